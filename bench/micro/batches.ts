@@ -1,13 +1,11 @@
 // Input data for the microbenchmarks: puts of 256 bytes, encoded as a client would encode them. A write frame consists
 // of a header and a CommandBatch, the FlatBuffers table with the commands.
-import {
-  allocateWriteFrame,
+import { createCommand, allocateWriteFrame,
   COMMAND,
   CommandBuffer,
   stampRequest,
   WRITE_FRAME_HEADERS_OFFSET,
-  writeFrameDataOffset,
-} from '../../ts/proto/command-batch.js';
+  writeFrameDataOffset, } from '../../ts/proto/command-batch.js';
 import { FRAME, FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 
 export const VALUE = new Uint8Array(256).fill(0xa5);
@@ -24,13 +22,13 @@ export function sampleKeys(count: number, offset = 0): string[] {
 /** Encodes puts into a write frame. `scratch` is reused between calls, as in the client. */
 export function encodePuts(scratch: CommandBuffer, keys: readonly string[], value: Uint8Array): Buffer {
   scratch.clear();
-  for (const key of keys) scratch.add(COMMAND.put, 0, 0, key, value);
+  for (const key of keys) scratch.add(createCommand(COMMAND.put, key, value));
   return finishFrame(scratch);
 }
 
 export function encodeIncrements(keys: readonly string[]): Buffer {
   const scratch = new CommandBuffer();
-  for (const key of keys) scratch.add(COMMAND.increment, 0, 0, key, undefined, 1);
+  for (const key of keys) scratch.add(createCommand(COMMAND.increment, key, undefined, { by: 1 }));
   return finishFrame(scratch);
 }
 

@@ -10,7 +10,7 @@ import {
   stampPeerFrameSequence,
 } from '../../ts/proto/peer-frames.js';
 import { CONSISTENCY, decodeReadResult, decodeReadSummary, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
-import { ResultReader } from '../../ts/proto/result-batch.js';
+import { decodeResultBatch } from '../../ts/proto/result-batch.js';
 import type { Message } from '../../ts/raft/index.js';
 import { BATCH_HEADER_BYTES, RESULT_RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
 import { BenchError } from '../lib/errors.js';
@@ -136,9 +136,9 @@ function readAll(driver: StorageDriver): Uint8Array {
 }
 
 function readResults(body: Uint8Array): number {
-  const reader = new ResultReader(body);
-  let sum = reader.count;
-  while (reader.next()) sum += reader.number;
+  const { count, results } = decodeResultBatch(body);
+  let sum = count;
+  for (const result of results) if (result.type === 'counter') sum += result.value;
   return sum;
 }
 

@@ -301,11 +301,12 @@ function replayLog(log: readonly AppliedCommand[]) {
   // A cross-shard transaction may log a key's write in another group. Sorting by revision restores the order of each
   // key's writes.
   for (const command of log.toSorted((a, b) => a.revision - b.revision)) {
-    const { kind, flags, key: bytes, value, number, revision, time } = command;
+    const { kind, flags, key: bytes, value, operands, revision, time } = command;
+    const ttlMs = kind === COMMAND.put || kind === COMMAND.touch ? operands.ttlMs : undefined;
     const key = Buffer.from(bytes).toString();
     const existing = liveKeys.get(key);
     const setExpiry = (putRevision: number): void => {
-      const requested = number === 0 ? Number.POSITIVE_INFINITY : time + number;
+      const requested = time + (ttlMs ?? Number.POSITIVE_INFINITY);
       const old = existing?.expiresAt ?? 0;
       const expiresAt = (flags & COMMAND_FLAG.keepTtl) !== 0 && Number.isFinite(old) && old > time ? old : requested;
       liveKeys.set(key, { revision: putRevision, expiresAt });

@@ -37,7 +37,7 @@ export interface CommittedLog {
   rangeAt(index: number): ShardRange;
 }
 
-export interface AppliedCommand extends DecodedCommand {
+export type AppliedCommand = DecodedCommand & {
   readonly revision: number;
   /** The id of the command's batch, as `group/session/sequence`. */
   readonly batch: string;
@@ -159,7 +159,7 @@ function* replayRecord(
     // An `events` command has no revision.
     const commands = decodeCommands(body).filter(({ kind }) => kind !== COMMAND.events);
     const { session, sequence } = decodeBatchSummary(body);
-    const batch = `${context.group}/${batchId(session, sequence)}`;
+    const batch = `${context.group}/${batchId(session ?? 0, sequence)}`;
     const isCrossShardBatch = commands.some(isCrossShard);
     const isAccepted = sessions.acceptBatch(
       body,
@@ -205,7 +205,7 @@ class SessionModel {
   /** Returns whether the batch whose first revision is `revision` is applied, and updates its session. */
   acceptBatch(body: Uint8Array, revision: number, canAccessKeys: boolean): boolean {
     const { session, sequence } = decodeBatchSummary(body);
-    if (session === 0) return canAccessKeys && this.#acceptIdempotencyKey(body);
+    if (session === undefined) return canAccessKeys && this.#acceptIdempotencyKey(body);
     const state = this.#sessions.get(session);
     if (state?.secret !== decodeSecret(body)) return false;
     state.lastUsed = revision;
@@ -275,9 +275,9 @@ function fingerprintOf(input: Input): string | null {
   return null;
 }
 
-function fingerprintOfCommand({ kind, key, value, number }: DecodedCommand): string | null {
+function fingerprintOfCommand({ kind, key, value, operands }: DecodedCommand): string | null {
   if (kind === COMMAND.put || kind === COMMAND.append) return `${text(key)} ${text(value)}`;
-  return kind === COMMAND.increment ? `${text(key)} ${number}` : null;
+  return kind === COMMAND.increment ? `${text(key)} ${operands.by}` : null;
 }
 
 function text(bytes: Uint8Array): string {

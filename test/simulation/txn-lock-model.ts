@@ -1,22 +1,22 @@
 // An independent model of a group's transaction locks, computed from its log. See docs/internals/log-format.md.
 //
 // A cross-shard transaction is a two-phase commit. One shard, the coordinator, executes it, and the others are
-// participants. It logs four commands, each of which uses its general-purpose `number` field differently:
+// participants. It logs four commands:
 //
-// - prepare: a participant locks its keys, and returns their values (the read set). `number` is the coordinator.
-// - import: the coordinator copies the read set into its log. `number` is the term in which the copy may be used.
+// - prepare: a participant locks its keys, and returns their values (the read set).
+// - import: the coordinator copies the read set into its log.
 // - decide: the coordinator ends the import, and produces the changes (the write set).
-// - resolve: the participant applies the write set, and unlocks the keys. `number` is the write set's highest revision.
+// - resolve: the participant applies the write set, and unlocks the keys.
 //
 // A revision numbers a group's commands. A batch is a list of commands that is accepted or rejected as a whole.
 
 import { fromLatin1 } from '../../ts/base/bytes.js';
 import { COMMAND, COMMAND_FLAG, type DecodedCommand } from '../../ts/proto/command-batch.js';
-import { decodeLockRequests, decodeTxnPayloadHeader } from '../../ts/proto/txn.js';
+import { decodeLockRequests, decodeWriteSetChunk } from '../../ts/proto/txn.js';
 import { containsKey, hex, type ShardRange } from './shard-range.js';
 
 const LOCK_ID_BYTES = 16;
-const READ_SET_HEADER_BYTES = 28;
+const READ_SET_HEADER_BYTES = 24;
 const ITEM_HEADER_BYTES = 24;
 /**
  * The kinds of command whose batch is accepted even if their key is locked. `retainChanges` makes a shard record its
@@ -27,11 +27,12 @@ const NEVER_BLOCKED_KINDS: readonly number[] = [
   COMMAND.reclaimPages,
   COMMAND.retainChanges,
   COMMAND.resolve,
+  COMMAND.fetch,
 ];
 
-/** Read set items with this state or a higher one are gaps: locked ranges, whose end is in the item's value. */
-const GAP_STATE = 4;
-const READ_PAGE_STATE = 6;
+/** The tags of read set items that are gaps: locked ranges, whose end is in the item's data. */
+const GAP_TAGS = [4, 5];
+const READ_PAGE_TAG = 6;
 /** Sorts after every hex string. */
 const UNBOUNDED = 'g';
 
@@ -99,19 +100,18 @@ export class TxnLockModel {
   }
 
   /** Applies one command of an accepted batch. Returns false if the command has no effect. */
-  apply({ kind, key, value, number }: DecodedCommand, revision: number, { range, term }: ApplyContext): boolean {
+  apply({ kind, key, value, operands }: DecodedCommand, revision: number, { range, term }: ApplyContext): boolean {
     const lockId = (): string => hex(value.subarray(0, LOCK_ID_BYTES));
     if (kind === COMMAND.prepare) {
       const keys = requestedSpans(value).filter((span) => isWithin(span, range));
       if (keys.some((span) => this.#isLocked(span, range))) return false;
-      if (keys.length > 0) this.#locked.set(encodeLockId(this.#group, number, revision), keys);
-    } else if (kind === COMMAND.import && decodeTxnPayloadHeader(value).count > 0)
-      this.#imported.set(lockId(), { keys: number === term ? keysOfReadSet(value) : [], term });
+      if (keys.length > 0) this.#locked.set(encodeLockId(this.#group, operands.coordinator, revision), keys);
+    } else if (kind === COMMAND.import && keysOfReadSet(value).length > 0)
+      this.#imported.set(lockId(), { keys: operands.term === term ? keysOfReadSet(value) : [], term });
     else if (kind === COMMAND.decide) this.#imported.delete(lockId());
     else if (kind === COMMAND.resolve) {
-      // The write set's revisions must be below this command's, or the store refuses it. The header's `count` is the
-      // number of parts of the write set that are still to come.
-      if (number < revision && decodeTxnPayloadHeader(value).count === 0) this.#locked.delete(lockId());
+      // The write set's revisions must be below this command's, or the store refuses it.
+      if ((operands.highestRevision ?? 0) < revision && decodeWriteSetChunk(value).isLast) this.#locked.delete(lockId());
     }
     // Expiring a locked key has no effect.
     return kind !== COMMAND.expire || !this.#isLocked(keySpan(hex(key)), range);
@@ -166,10 +166,10 @@ function keysOfReadSet(readSet: Uint8Array): Span[] {
   const keys: Span[] = [];
   for (let offset = READ_SET_HEADER_BYTES; offset < readSet.length; ) {
     const end = offset + ITEM_HEADER_BYTES + view.getUint16(offset + 2, true);
-    const [key, state] = [hex(readSet.subarray(offset + ITEM_HEADER_BYTES, end)), view.getUint8(offset) & 0xf];
+    const [key, tag] = [hex(readSet.subarray(offset + ITEM_HEADER_BYTES, end)), view.getUint8(offset) & 0xf];
     offset = end + view.getUint32(offset + 4, true);
-    if (state !== READ_PAGE_STATE)
-      keys.push(state >= GAP_STATE ? rangeSpan(key, hex(readSet.subarray(end, offset))) : keySpan(key));
+    if (tag !== READ_PAGE_TAG)
+      keys.push(GAP_TAGS.includes(tag) ? rangeSpan(key, hex(readSet.subarray(end, offset))) : keySpan(key));
   }
   return keys;
 }

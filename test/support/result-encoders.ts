@@ -1,6 +1,7 @@
 // Builds the bodies of write, read and scan responses. The encoders use the generated FlatBuffers code, so that the
 // bytes do not depend on the hand-written decoders under test. FlatBuffers vectors are built back to front.
 import { Builder } from 'flatbuffers';
+import { REJECTIONS, RESULT_TAGS, type Rejection } from '../../ts/proto/result-batch.js';
 import { CommandResult as WireCommandResult } from './proto/generated/command/command-result.js';
 import { EntryHeader } from './proto/generated/command/entry-header.js';
 import { ReadResult as WireReadResult } from './proto/generated/command/read-result.js';
@@ -8,18 +9,36 @@ import { ResultBatch as WireResultBatch } from './proto/generated/command/result
 import { ScanPage as WireScanPage } from './proto/generated/command/scan-page.js';
 
 /**
- * The result of one command. `CommandResult` in proto/command.fbs defines `status`, `flags` and `count`. Omitted fields
- * are zero, and `valueLength` defaults to the length of `value`.
+ * A `CommandResult` of proto/command.fbs. `type` defaults to `done`, `valueLength` to the length of `value`, and the
+ * other fields to zero.
  */
 export interface CommandResultFields {
-  readonly status?: number;
+  /** A number is used as the tag, even if it is invalid. */
+  readonly type?: (typeof RESULT_TAGS)[number] | number;
   readonly flags?: number;
-  readonly count?: number;
+  readonly conditionIndex?: number;
   readonly value?: Uint8Array;
   readonly valueLength?: number;
-  readonly revision?: number;
-  /** The numeric result, such as the new value after an increment. */
-  readonly number?: number;
+  readonly operands?: readonly (number | Rejection)[];
+}
+
+function tagOf({ type = 'done' }: CommandResultFields): number {
+  return typeof type === 'number' ? type : RESULT_TAGS.indexOf(type);
+}
+
+function operandsOf({ operands = [] }: CommandResultFields): [bigint, bigint] {
+  const encode = (operand: number | Rejection = 0) => BigInt(typeof operand === 'number' ? operand : REJECTIONS.indexOf(operand));
+  return [encode(operands[0]), encode(operands[1])];
+}
+
+/** Returns the result of a transaction whose operations have these results. */
+export function committed(operations: readonly CommandResultFields[]): CommandResultFields {
+  const encoded = operations.map((operation) => {
+    const bytes = Buffer.alloc(9, tagOf(operation));
+    bytes.writeBigInt64LE(operandsOf(operation)[0], 1);
+    return bytes;
+  });
+  return { type: 'committed', value: Buffer.concat(encoded) };
 }
 
 /** The response to a batch. `ResultBatch` in proto/command.fbs defines the fields. */
@@ -41,16 +60,8 @@ export function buildResultBatch(batch: ResultBatchFields): Uint8Array {
   WireResultBatch.startResultsVector(builder, results.length);
   for (const result of [...results].reverse()) {
     const length = result.valueLength ?? result.value?.length ?? 0;
-    const [revision, number] = [BigInt(result.revision ?? 0), BigInt(result.number ?? 0)];
-    WireCommandResult.createCommandResult(
-      builder,
-      result.status ?? 0,
-      result.flags ?? 0,
-      result.count ?? 0,
-      length,
-      revision,
-      number,
-    );
+    const { flags = 0, conditionIndex = 0 } = result;
+    WireCommandResult.createCommandResult(builder, tagOf(result), flags, conditionIndex, length, operandsOf(result));
   }
   const resultsVector = builder.endVector();
   WireResultBatch.startResultBatch(builder);
@@ -115,7 +126,7 @@ export interface ScanPageFields {
   /** Whether another page follows. */
   readonly more: boolean;
   /** The id of the read snapshot from which the scan reads its pages. */
-  readonly snapshot: number;
+  readonly snapshotId?: number | undefined;
   readonly entries: readonly EntryFields[];
 }
 
@@ -125,7 +136,7 @@ export function buildScanPage(page: ScanPageFields): Uint8Array {
   WireScanPage.startScanPage(builder);
   WireScanPage.addRevision(builder, BigInt(page.revision));
   WireScanPage.addMore(builder, page.more);
-  WireScanPage.addSnapshot(builder, BigInt(page.snapshot));
+  WireScanPage.addSnapshotId(builder, BigInt(page.snapshotId ?? 0));
   WireScanPage.addEntries(builder, headers);
   WireScanPage.addData(builder, data);
   builder.finish(WireScanPage.endScanPage(builder));

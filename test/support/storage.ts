@@ -7,17 +7,14 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { TestContext } from 'node:test';
-import type { Bytes } from '../../ts/base/bytes.js';
 import { MiB } from '../../ts/base/limits.js';
-import {
-  allocateWriteFrame,
+import { type CommandKind, createCommand, allocateWriteFrame,
   COMMAND,
   CommandBuffer,
   WRITE_FRAME_HEADERS_OFFSET,
-  writeFrameDataOffset,
-} from '../../ts/proto/command-batch.js';
+  writeFrameDataOffset, } from '../../ts/proto/command-batch.js';
 import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
-import { encodeScanRequest } from '../../ts/proto/scan-frames.js';
+import { type ScanSnapshot, encodeScanRequest } from '../../ts/proto/scan-frames.js';
 import {
   BATCH_HEADER_BYTES,
   openStorage,
@@ -52,14 +49,14 @@ export function makeTempDir(t: TestContext): string {
 export function putBatch(entries: Readonly<Record<string, string>>): Uint8Array {
   const commands = new CommandBuffer();
   for (const [key, value] of Object.entries(entries))
-    commands.add(COMMAND.put, /* flags */ 0, /* subcommandCount */ 0, key, value);
+    commands.add(createCommand(COMMAND.put, key, value));
   return encodeBatch(commands);
 }
 
 /** Encodes a `CommandBatch` with one command. The meaning of `number` depends on `kind`. */
-export function commandBatch(kind: number, key: Bytes, value: Bytes, number = 0): Uint8Array {
+export function commandBatch<Kind extends CommandKind>(...command: Parameters<typeof createCommand<Kind>>): Uint8Array {
   const commands = new CommandBuffer();
-  commands.add(kind, /* flags */ 0, /* subcommandCount */ 0, key, value, number);
+  commands.add(createCommand(...command));
   return encodeBatch(commands);
 }
 
@@ -298,7 +295,7 @@ export class StorageDriver {
  *
  * @param snapshot - 0 to read the current state, 1 to open a read snapshot, or the id of an open one.
  */
-export function fullScanRequest(limit: number, snapshot: number): Uint8Array {
+export function fullScanRequest(limit: number, snapshot: ScanSnapshot): Uint8Array {
   const request = {
     linearizable: true,
     minRevision: 0,

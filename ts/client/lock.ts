@@ -14,27 +14,14 @@ import type { Clock, Random, Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { formatKey } from '../base/format-key.js';
 import { CHANGE, type ChangeLogPosition } from '../proto/change-frames.js';
-import { COMMAND, generateSessionSecret } from '../proto/command-batch.js';
 import { onAbort } from './abort.js';
 import { abortError, type ClientLifecycle } from './call.js';
 import type { Lock, LockOptions } from './key-value.js';
-import {
-  createCommand,
-  TIMEOUT_MS_MAX,
-  validateFlag,
-  validateInteger,
-  validateOptionNames,
-  validateSignal,
-  validateTimeout,
-} from './options.js';
+import { TIMEOUT_MS_MAX, validateFlag, validateInteger, validateOptionNames, validateSignal, validateTimeout } from './options.js';
+import { createCommand, COMMAND, generateSessionSecret } from '../proto/command-batch.js';
 import { resolveRange } from './range.js';
-import {
-  type ChangeLogClient,
-  type ChangePage,
-  type CommandResult,
-  isHistoryLost,
-  isTransientError,
-} from './watch/change-log.js';
+import { type ChangeLogClient, type ChangePage, isHistoryLost, isTransientError } from './watch/change-log.js';
+import { type CommandResult } from '../proto/result-batch.js';
 
 const TTL_MS = { default: 10_000, min: 100 };
 /** The holder renews the lock after this fraction of the TTL. */
@@ -130,16 +117,16 @@ export class LockClient {
 
   /** @throws ERAFT_LOCK_LOST if this acquisition no longer holds the lock. */
   async renewDetached({ name, id, ttlMs }: DetachedLock, timeoutMs: number): Promise<LockGrant> {
-    const command = createCommand(COMMAND.renew, name, id, ttlMs);
-    const { number: token } = await this.#changeLog.submitCommand(command, this.#clock.now() + timeoutMs);
-    if (token === 0) throw lostError(name, 'is not held with this id: it expired, or was released or overwritten');
-    return { token, validMs: Math.floor(VALID_FRACTION * ttlMs) };
+    const command = createCommand(COMMAND.renew, name, id, { ttlMs });
+    const result = await this.#changeLog.submitCommand(command, this.#clock.now() + timeoutMs);
+    if (result.type !== 'fencingToken') throw lostError(name, 'is not held with this id: it expired, or was released or overwritten');
+    return { token: result.token, validMs: Math.floor(VALID_FRACTION * ttlMs) };
   }
 
   /** Returns false if this acquisition no longer held the lock. */
   async releaseDetached({ name, id }: DetachedLock, timeoutMs: number): Promise<boolean> {
     const command = createCommand(COMMAND.unlock, name, id);
-    return (await this.#changeLog.submitCommand(command, this.#clock.now() + timeoutMs)).number === 1;
+    return (await this.#changeLog.submitCommand(command, this.#clock.now() + timeoutMs)).type === 'done';
   }
 
   #createRequest(name: Bytes, ttlMs: number, signal: AbortSignal | undefined): LockRequest {
@@ -231,9 +218,8 @@ class LockRequest {
    * Repeats the lock command until the lock is granted, and returns the fencing token, a number that grows with each
    * grant. Each repetition renews this request's place in the queue.
    *
-   * If another client has the lock, the command's result has `logEnd`, the current end of the change log, from which to
-   * wait. Otherwise the result's `number` is the fencing token, or zero if this request does not hold the lock, which
-   * counts as a late grant.
+   * If another client has the lock, the command's result is the current end of the change log, from which to wait.
+   * A result without a fencing token counts as a late grant.
    */
   async #waitForGrant(idAndValue: Uint8Array, deadline: number, shouldWait: boolean): Promise<number> {
     let isTaken = false;
@@ -246,13 +232,13 @@ class LockRequest {
         Math.min(deadline, sentAt + Math.max(this.#ttlMs, this.#timeoutMs)),
       );
       if (EraftError.is(result)) lastError = result;
-      else if (result.logEnd !== undefined) {
+      else if (result.type === 'changeLogEnd') {
         isTaken = true;
         if (!shouldWait) break;
         await this.#waitUntilAvailable(result.logEnd, Math.min(deadline, sentAt + RENEW_FRACTION * this.#ttlMs));
-      } else if (result.number > 0 && this.#clock.now() - sentAt < this.#ttlMs / 2) {
+      } else if (result.type === 'fencingToken' && this.#clock.now() - sentAt < this.#ttlMs / 2) {
         this.#extendValidity(sentAt);
-        return result.number;
+        return result.token;
       } else if (++lateGrants === LATE_GRANTS_MAX) {
         throw this.#unavailableError(
           `the cluster took ${Math.round(this.#clock.now() - sentAt)} ms to respond. Use a ttlMs that is many times longer`,
@@ -274,8 +260,8 @@ class LockRequest {
 
   /**
    * Long-polls the shard's change log until the lock is free for this request, the shard splits, or `deadline` is
-   * reached. The shard tells the first waiter with a change whose key is its id, and whose revision is the holder's
-   * token, or zero if the lock is free. That waiter then watches the lock's key, to also see an ordinary delete.
+   * reached. The shard tells the first waiter with a change whose key is its id, and which has the holder's
+   * token unless the lock is free. That waiter then watches the lock's key, to also see an ordinary delete.
    */
   async #waitUntilAvailable(position: ChangeLogPosition, deadline: number): Promise<void> {
     const waitController = new AbortController();
@@ -290,12 +276,12 @@ class LockRequest {
       );
     try {
       const notice = (await poll(this.#id, CHANGE.lockAvailable, position.position)).changes.at(-1);
-      if (notice?.kind !== CHANGE.lockAvailable || notice.revision === 0) return;
+      if (notice?.kind !== CHANGE.lockAvailable || notice.holderToken === undefined) return;
       for (let from = position.position; ; ) {
         const { changes, nextPosition } = await poll(this.#name, CHANGE.delete, from);
         const last = changes.at(-1);
         // A deletion with a lower revision than the token ended the lock of an earlier holder.
-        if (last?.kind !== CHANGE.delete || last.revision > notice.revision) return;
+        if (last?.kind !== CHANGE.delete || last.revision > notice.holderToken) return;
         from = nextPosition;
       }
     } catch (error) {
@@ -309,10 +295,10 @@ class LockRequest {
   }
 
   /** Submits a lock command. After a transient error, waits briefly and returns the error instead of throwing it. */
-  async #trySubmit(kind: number, value: Uint8Array, deadline: number): Promise<CommandResult | EraftError> {
+  async #trySubmit(kind: typeof COMMAND.lock | typeof COMMAND.renew, value: Uint8Array, deadline: number): Promise<CommandResult | EraftError> {
     const { signal } = this.#ended;
     try {
-      return await this.#changeLog.submitCommand(createCommand(kind, this.#name, value, this.#ttlMs), deadline, signal);
+      return await this.#changeLog.submitCommand(createCommand(kind, this.#name, value, { ttlMs: this.#ttlMs }), deadline, signal);
     } catch (error) {
       if (!isTransientError(error)) throw error;
       // Sleep for at most a quarter of the remaining time, so that there is time to retry.
@@ -342,8 +328,7 @@ class LockRequest {
       const sentAt = this.#clock.now();
       const result = await this.#trySubmit(COMMAND.renew, this.#id, this.#validUntil);
       if (EraftError.is(result)) continue;
-      // `number` is the fencing token, or zero if this request no longer holds the lock.
-      if (result.number === 0) throw lostError(this.#name, 'was lost: its key expired, or was overwritten or deleted');
+      if (result.type !== 'fencingToken') throw lostError(this.#name, 'was lost: its key expired, or was overwritten or deleted');
       return this.#extendValidity(sentAt);
     }
   }

@@ -1,7 +1,7 @@
 // Validates the arguments of API calls and converts them to commands. An invalid argument causes a TypeError or
 // RangeError, and is never coerced.
 import type { Bytes } from '../base/bytes.js';
-import { COMMAND, COMMAND_FLAG } from '../proto/command-batch.js';
+import { COMMAND, COMMAND_FLAG, type Command, createCommand, NO_OPERANDS, type Operands } from '../proto/command-batch.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
 import type { CallOptions, ReadOptions, TtlOptions } from './key-value.js';
 
@@ -49,11 +49,14 @@ export function validateWriteOptions(method: keyof typeof WRITE_OPTION_NAMES, op
   if (options !== undefined) validateOptionNames(method, options, WRITE_OPTION_NAMES[method]);
 }
 
-/** Returns the validated `ttlMs` option, or 0 if it is absent. */
-export function validateTtl(options: TtlOptions | undefined): number {
-  if (options?.ttlMs === undefined) return 0;
+/** The operands of a put. */
+export type Ttl = Operands<typeof COMMAND.put>;
+
+/** Returns the validated `ttlMs` option. */
+export function validateTtl(options: TtlOptions | undefined): Ttl {
+  if (options?.ttlMs === undefined) return NO_OPERANDS;
   validateInteger(options.ttlMs, 'ttlMs', /* min */ 1);
-  return options.ttlMs;
+  return { ttlMs: options.ttlMs };
 }
 
 /** Returns the command flags for the validated `keepTtl` option. */
@@ -117,32 +120,13 @@ export function resolveReadMode(options: ReadOptions | undefined): ReadMode {
   return { consistency: CONSISTENCY[consistency], minRevision };
 }
 
-/** A command as it is sent to the cluster, before it is encoded; see proto/command.fbs. */
-export interface Command {
-  /** A value of `COMMAND`. */
-  readonly kind: number;
-  /** A bit set of `COMMAND_FLAG` values. */
-  readonly flags: number;
-  /** In the header command of a transaction, the number of conditions and operations that follow. Otherwise zero. */
-  readonly parts: number;
-  readonly key: Bytes;
-  readonly value: Bytes;
-  /** The numeric argument, such as a TTL, a revision or the amount of an increment. */
-  readonly number: number;
-}
-
-export function createCommand(kind: number, key: Bytes, value: Bytes = EMPTY, number = 0, flags = 0): Command {
-  return { kind, flags, parts: 0, key, value, number };
-}
-
-export function incrementCommand(key: Bytes, by: number, ttlMs: number, flags = 0): Command {
-  // The command's `number` field holds the amount, so the TTL is sent in its `value` field, as a 64-bit integer.
-  const ttl = ttlMs === 0 ? EMPTY : new Uint8Array(BigUint64Array.of(BigInt(ttlMs)).buffer);
-  return createCommand(COMMAND.increment, key, ttl, by, flags);
+export function incrementCommand(key: Bytes, by: number, { ttlMs }: Ttl = NO_OPERANDS, flags = 0): Command {
+  const value = ttlMs === undefined ? EMPTY : new Uint8Array(BigUint64Array.of(BigInt(ttlMs)).buffer);
+  return createCommand(COMMAND.increment, key, value, { by }, flags);
 }
 
 /** Creates the header command that precedes a transaction's conditions and operations. */
 export function transactCommand(partCount: number): Command {
   // The count has 16 bits. Clamping is safe, because a larger transaction is rejected for having too many commands.
-  return { kind: COMMAND.transact, flags: 0, parts: Math.min(partCount, 0xffff), key: EMPTY, value: EMPTY, number: 0 };
+  return { kind: COMMAND.transact, flags: 0, parts: Math.min(partCount, 0xffff), key: EMPTY, value: EMPTY, operands: NO_OPERANDS };
 }

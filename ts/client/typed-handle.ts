@@ -3,7 +3,6 @@
 
 import type { Bytes } from '../base/bytes.js';
 import { type TraceSource, traced } from '../base/tracing.js';
-import { COMMAND, COMMAND_FLAG } from '../proto/command-batch.js';
 import { decodeStatusReply } from '../proto/connection-frames.js';
 import { FRAME, FRAME_HEADER_BYTES } from '../proto/frame.js';
 import { CONSISTENCY, READ_FLAG } from '../proto/read-batch.js';
@@ -42,11 +41,10 @@ import type {
   WriteResult,
 } from './key-value.js';
 import type { LockClient } from './lock.js';
-import type { Command } from './options.js';
+import { createCommand, type Command, COMMAND, COMMAND_FLAG, NO_OPERANDS } from '../proto/command-batch.js';
 import {
   assertOptionsObject,
   CALL_OPTION_NAMES,
-  createCommand,
   incrementCommand,
   READ_OPTION_NAMES,
   type ReadMode,
@@ -58,6 +56,7 @@ import {
   validateOptionNames,
   validateSignal,
   validateTimeout,
+  type Ttl,
   validateTtl,
   validateWriteOptions,
 } from './options.js';
@@ -112,7 +111,6 @@ export interface KeyValueServices {
 /** Passed as `resultKeys` for calls whose result contains no `Entry` (key, value and revision). */
 const NO_RESULT_KEYS: readonly RetainedBytes[] = [];
 const NO_BYTES = new Uint8Array(0);
-const NO_TTL = 0;
 
 /** The `resolve` function of a promise of any type. */
 type Resolve = (value: never) => void;
@@ -250,7 +248,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     return this.#runTraced('delete', key, (resolve, reject) => {
       const storedKey = this.#codec.encodeKey(key);
       validateWriteOptions('delete', options);
-      this.#putOrDelete(resolve, reject, COMMAND.delete, storedKey, NO_BYTES, NO_TTL, options);
+      this.#putOrDelete(resolve, reject, COMMAND.delete, storedKey, NO_BYTES, NO_OPERANDS, options);
     });
   }
 
@@ -281,7 +279,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       const storedKey = this.#codec.encodeKey(key);
       if (ttlMs !== null) validateInteger(ttlMs, 'ttlMs', /* min */ 1);
       validateWriteOptions('touch', options);
-      const commands = [createCommand(COMMAND.touch, storedKey, NO_BYTES, ttlMs ?? NO_TTL)];
+      const commands = [createCommand(COMMAND.touch, storedKey, NO_BYTES, { ttlMs: ttlMs ?? undefined })];
       this.#write(resolve, reject, TOUCH_DECODER, NO_RESULT_KEYS, commands, options);
     });
   }
@@ -389,15 +387,15 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   #putOrDelete(
     resolve: Resolve,
     reject: Reject,
-    kind: number,
+    kind: typeof COMMAND.put | typeof COMMAND.delete,
     key: Bytes,
     value: Bytes,
-    ttlMs: number,
+    ttl: Ttl,
     options: (WriteOptions & TtlOptions) | undefined,
   ): void {
     const returnsPrevious = validateFlag(options?.previous, 'previous');
     const flags = ttlFlags(options) | (returnsPrevious ? COMMAND_FLAG.previous : 0);
-    const command = createCommand(kind, key, value, ttlMs, flags);
+    const command = createCommand(kind, key, value, ttl, flags);
     // The decoder converts the node's response into the call's result.
     if (returnsPrevious) this.#write(resolve, reject, PREVIOUS_DECODER, [retain(key)], [command], options);
     else if (options?.keepTtl) this.#write(resolve, reject, KEEP_TTL_DECODER, NO_RESULT_KEYS, [command], options);

@@ -66,7 +66,7 @@ export class LocalShards {
     const body = frameBody(frame);
     const summary = decodeReadSummary(body);
     // `tryHandleRead` has taken the reads of every snapshot that this node still knows.
-    if (summary.isFromCrossShardSnapshot) {
+    if (summary.snapshotId !== undefined) {
       const message = 'the cross-shard snapshot is no longer open on this node. Retry the read';
       throw new EraftError('ERAFT_SNAPSHOT_LOST', message);
     }

@@ -2,12 +2,14 @@
 // recent changes to the keys of one shard, which is identified by the id of its Raft group.
 
 import { Builder } from 'flatbuffers';
+import type { OwnedBytes } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
 import { type CollectionType, collectionTypeOf } from './collection-type.js';
 import { encodeFrame, FRAME } from './frame.js';
 import { ChangePage as WirePage } from './generated/command/change-page.js';
 import { ChangeRequest as Wire } from './generated/command/change-request.js';
 import { u16At, u32At } from './integers.js';
+import type { SliceCopier } from './slice-copier.js';
 import { malformed, readU64, TableReader } from './table-reader.js';
 
 /**
@@ -32,6 +34,29 @@ export interface ChangeLogPosition {
   readonly group: number;
   readonly position: number;
 }
+
+/** The current end of a shard's change log, from which a client can start watching, and the shard's end key. */
+export interface ChangeLogEnd extends ChangeLogPosition {
+  readonly end: Uint8Array;
+}
+
+/** A change to a key, or a pub/sub message, whose key and value are still bytes. */
+export interface RawChange {
+  readonly kind: (typeof CHANGE)['put' | 'delete' | 'touch' | 'message'];
+  /** 0 for an ordinary write, and 1 for expiry. Other values identify the Redis command that made the change. */
+  readonly cause: number;
+  readonly revision: number;
+  readonly ttlMs: number | undefined;
+  readonly collection?: CollectionType | undefined;
+  readonly key: OwnedBytes;
+  readonly value: OwnedBytes;
+}
+
+export type Change =
+  | RawChange
+  | { readonly kind: typeof CHANGE.split; readonly key: OwnedBytes; readonly childGroup: number }
+  /** Without a holder, the lock is free. */
+  | { readonly kind: typeof CHANGE.lockAvailable; readonly holderToken: number | undefined };
 
 export interface ChangeRequest extends ChangeLogPosition {
   /** The inclusive start of the key range. Empty means unbounded. */
@@ -152,23 +177,24 @@ export class ChangeReader {
     return (this.#body[this.#headerStart] ?? 0) & KIND_MASK;
   }
 
-  get collection(): CollectionType | undefined {
-    return collectionTypeOf((this.#body[this.#headerStart] ?? 0) >>> TYPE_SHIFT);
-  }
-
   /** The remaining time to live, for a put of a key that has one. */
   get ttlMs(): number | undefined {
     return this.#changeEnd === this.valueEnd ? undefined : readU64(this.#body, this.valueEnd);
   }
 
-  /** 0 for an ordinary write, and 1 for expiry. Other values identify the Redis command that made the change. */
-  get cause(): number {
-    return this.#body[this.#headerStart + 1] ?? 0;
-  }
-
-  /** The revision of the change. For a split, this is the id of the child group instead. */
-  get revision(): number {
-    return readU64(this.#body, this.#headerStart + 8);
+  /** Returns the current change. `copier` must be for the same body. */
+  copy(copier: SliceCopier): Change {
+    const { kind, ttlMs, keyStart, valueStart, valueEnd } = this;
+    const operand = readU64(this.#body, this.#headerStart + 8);
+    if (kind === CHANGE.lockAvailable) return { kind, holderToken: operand || undefined };
+    const key = copier.copy(keyStart, valueStart - keyStart);
+    if (kind === CHANGE.split) return { kind, key, childGroup: operand };
+    if (kind !== CHANGE.put && kind !== CHANGE.delete && kind !== CHANGE.touch && kind !== CHANGE.message)
+      throw malformed(`unknown change kind ${kind}`);
+    const collection = collectionTypeOf((this.#body[this.#headerStart] ?? 0) >>> TYPE_SHIFT);
+    const cause = this.#body[this.#headerStart + 1] ?? 0;
+    const value = copier.copy(valueStart, valueEnd - valueStart);
+    return { kind, cause, revision: operand, ttlMs, collection, key, value };
   }
 
   get position(): number {
@@ -176,23 +202,12 @@ export class ChangeReader {
   }
 }
 
-/**
- * Decodes the result of a command that precedes a watch: `retainChanges`, which makes the shard keep a change log, or a
- * `lock` that has to wait. The result gives the current end of the change log, from which the client can start
- * watching, and the shard's end key.
- *
- * @param value - Encoded as `| group u32 | cluster id, 16 bytes | end key |`.
- * @throws ERAFT_BAD_REQUEST
- */
-export function decodeChangeLogEnd(
-  position: number,
-  value: Uint8Array,
-): ChangeLogPosition & { readonly end: Uint8Array } {
-  const endKeyOffset = 4 + CLUSTER_ID_DIGITS / 2;
+/** Decodes a `changeLogEnd` result, whose value is `| cluster id, 16 bytes | end key |`. @throws ERAFT_BAD_REQUEST */
+export function decodeChangeLogEnd(position: number, group: number, value: Uint8Array): ChangeLogEnd {
+  const endKeyOffset = CLUSTER_ID_DIGITS / 2;
   if (value.length < endKeyOffset) throw malformed('truncated change log position');
-  const bytes = Buffer.from(value.buffer, value.byteOffset, value.length);
-  const end = new Uint8Array(value.subarray(endKeyOffset));
-  return { position, group: bytes.readUInt32LE(0), cluster: bytes.toString('hex', 4, endKeyOffset), end };
+  const cluster = Buffer.from(value.subarray(0, endKeyOffset)).toString('hex');
+  return { position, group, cluster, end: new Uint8Array(value.subarray(endKeyOffset)) };
 }
 
 function readKey(table: TableReader, slot: number): Uint8Array {

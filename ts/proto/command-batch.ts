@@ -37,6 +37,7 @@ export const COMMAND = {
   renew: 12,
   unlock: 13,
   redis: 14,
+  users: 15,
   revisionIs: 16,
   valueIs: 17,
   exists: 18,
@@ -50,6 +51,9 @@ export const COMMAND = {
   decide: 35,
   resolve: 36,
   forget: 37,
+  fetch: 38,
+  /** Asks a coordinator to release a lock and queue for it again, unless it has already proposed the transaction. */
+  wound: 39,
   /** Appends to the event log. It has no revision, and only nodes may send it. */
   events: 45,
   /** Deletes pages that no Redis collection refers to. */
@@ -57,18 +61,95 @@ export const COMMAND = {
 } as const;
 
 export const COMMAND_FLAG = {
-  previous: 1,
-  fromEnd: 2,
-  returnResult: 2,
+  previous: 1 << 0,
+  fromEnd: 1 << 1,
+  resp3: 1 << 2,
+  ifUnchanged: 1 << 3,
+  aclScoped: 1 << 4,
+  crossShard: 1 << 5,
+  keepTtl: 1 << 6,
+  returnResult: 1 << 7,
   /** Earlier Redis requests of the same run are in flight (ts/client/redis/sequence.ts). Unrelated to Raft's role. */
-  hasPredecessor: 1,
-  preamble: 2,
-  resp3: 4,
-  ifUnchanged: 8,
-  aclScoped: 16,
-  crossShard: 32,
-  keepTtl: 64,
+  hasPredecessor: 1 << 8,
+  preamble: 1 << 9,
 } as const;
+/** The flag of a deleteRange that has a limit. Only this codec sets and reads it. */
+const LIMITED = 1 << 10;
+
+/** The operand of each kind that has one. */
+const OPERAND_NAMES = {
+  [COMMAND.put]: 'ttlMs',
+  [COMMAND.increment]: 'by',
+  [COMMAND.deleteRange]: 'limit',
+  [COMMAND.transact]: 'retentionMs',
+  [COMMAND.touch]: 'ttlMs',
+  [COMMAND.lock]: 'ttlMs',
+  [COMMAND.renew]: 'ttlMs',
+  [COMMAND.redis]: 'timeMs',
+  [COMMAND.users]: 'expectedRevision',
+  [COMMAND.revisionIs]: 'expectedRevision',
+  [COMMAND.uses]: 'seed',
+  [COMMAND.countIs]: 'count',
+  [COMMAND.prepare]: 'coordinator',
+  [COMMAND.import]: 'term',
+  [COMMAND.decide]: 'chunkIndex',
+  [COMMAND.resolve]: 'highestRevision',
+} as const;
+/** The other operands are optional. */
+const REQUIRED_OPERANDS = ['by', 'count', 'coordinator', 'term', 'chunkIndex'] as const;
+const operandNames: Readonly<Record<number, string>> = OPERAND_NAMES;
+
+export type CommandKind = (typeof COMMAND)[keyof typeof COMMAND];
+type Named<Name extends string> = Name extends (typeof REQUIRED_OPERANDS)[number]
+  ? { readonly [N in Name]: number }
+  : { readonly [N in Name]?: number | undefined };
+/** The operand of a kind of command, under its name. For example, a put has `{ ttlMs?: number }`. */
+export type Operands<Kind> = Kind extends keyof typeof OPERAND_NAMES ? Named<(typeof OPERAND_NAMES)[Kind]> : object;
+export const NO_OPERANDS = {};
+
+/** A command or sub-command, discriminated by `kind`. proto/command.fbs describes the key and value of each kind. */
+export type CommandOf<B, Kind = CommandKind> = Kind extends CommandKind
+  ? {
+      readonly kind: Kind;
+      /** A bit set of `COMMAND_FLAG` values. */
+      readonly flags: number;
+      /** The number of sub-commands that follow. */
+      readonly parts: number;
+      readonly key: B;
+      readonly value: B;
+      readonly operands: Operands<Kind>;
+    }
+  : never;
+export type Command<Kind = CommandKind> = CommandOf<Bytes, Kind>;
+/** Its `key` and `value` share memory with the frame body. */
+export type DecodedCommand<Kind = CommandKind> = CommandOf<Uint8Array, Kind>;
+
+export function createCommand<Kind extends CommandKind>(
+  kind: Kind,
+  key: Bytes,
+  value: Bytes = NO_BYTES,
+  operands = NO_OPERANDS as Operands<Kind>,
+  flags = 0,
+): Command<Kind> {
+  return { kind, flags, parts: 0, key, value, operands } as Command<Kind>;
+}
+
+/** Returns the operand of a command, or undefined if it has none. */
+export function operandOf({ kind, operands }: Command): number | undefined {
+  if (operands === NO_OPERANDS) return undefined;
+  return (operands as Readonly<Record<string, number>>)[operandNames[kind] ?? ''];
+}
+
+function decodeOperand(kind: number, flags: number, operand: number): object {
+  const name = operandNames[kind];
+  if (name === undefined) return NO_OPERANDS;
+  const isPresent =
+    kind === COMMAND.deleteRange
+      ? (flags & LIMITED) !== 0
+      : operand !== 0 || (REQUIRED_OPERANDS as readonly string[]).includes(name);
+  return isPresent ? { [name]: operand } : NO_OPERANDS;
+}
+
 export const COMMAND_HEADER_BYTES = 24;
 
 /** The smallest valid key: a single zero byte. */
@@ -76,6 +157,7 @@ export const SMALLEST_KEY: Uint8Array = new Uint8Array(1);
 
 const HEADERS_OFFSET = 72;
 const SECRET_OFFSET = 48;
+const FLAGS_OFFSET = 12;
 const HEADER_WORDS = COMMAND_HEADER_BYTES / 4;
 /** The size of an empty batch, without the frame header. */
 export const EMPTY_BATCH_BYTES = HEADERS_OFFSET + 4;
@@ -112,23 +194,20 @@ export class CommandBuffer {
     return EMPTY_BATCH_BYTES + this.#headerWords.length * 4 + this.#data.length;
   }
 
-  /**
-   * Appends one command header, and copies its key and value.
-   *
-   * @param subcommandCount - The number of sub-commands that will follow.
-   * @param number - The command's numeric argument. A safe integer, encoded as two's complement.
-   */
-  add(kind: number, flags: number, subcommandCount: number, key: Bytes, value: Bytes = NO_BYTES, number = 0): void {
+  /** Appends one command header, and copies its key and value. */
+  add(command: Command): void {
+    const { kind, flags, parts, key, value } = command;
+    const operand = operandOf(command);
     const keyBytes = this.#data.append(key);
     const valueBytes = this.#data.append(value);
     const offset = this.#headerWords.length;
     const words = this.#headerWords.reserve(HEADER_WORDS);
-    const high = number === 0 ? 0 : Math.floor(number / TWO_POW_32);
-    words[offset] = kind | (flags << 8) | (subcommandCount << 16);
+    const high = operand === undefined ? 0 : Math.floor(operand / TWO_POW_32);
+    words[offset] = kind | (parts << 16);
     words[offset + 1] = keyBytes;
     words[offset + 2] = valueBytes;
-    words[offset + 3] = 0;
-    words[offset + 4] = number - high * TWO_POW_32;
+    words[offset + 3] = kind === COMMAND.deleteRange && operand !== undefined ? flags | LIMITED : flags;
+    words[offset + 4] = (operand ?? 0) - high * TWO_POW_32;
     words[offset + 5] = high;
     this.#headerWords.length = offset + HEADER_WORDS;
   }
@@ -245,20 +324,21 @@ export function stampRequest(
   writeFrameHeader(frame, 0, kind, group, requestId, deadlineMs);
 }
 
-/** Encodes a write frame that has one command and no session. */
-export function encodeSingleCommand(
-  group: number,
-  kind: number,
-  key: Bytes,
-  { flags = 0, value, number }: Partial<Pick<DecodedCommand, 'flags' | 'value' | 'number'>> = {},
-): Buffer {
+/** Encodes a write frame that has no session. */
+export function encodeCommands(group: number, commands: readonly Command[]): Buffer {
   const buffer = new CommandBuffer();
-  buffer.add(kind, flags, 0, key, value, number);
-  const frame = allocateWriteFrame(1, buffer.dataBytes);
-  buffer.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, 1);
-  buffer.copyData(frame, writeFrameDataOffset(1), 0, buffer.dataBytes);
+  for (const command of commands) buffer.add(command);
+  const { headerCount, dataBytes } = buffer;
+  const frame = allocateWriteFrame(headerCount, dataBytes);
+  buffer.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, headerCount);
+  buffer.copyData(frame, writeFrameDataOffset(headerCount), 0, dataBytes);
   stampRequest(frame, FRAME.write, /* requestId */ 0, /* deadlineMs */ 0, group);
   return frame;
+}
+
+/** Encodes a write frame that has one command and no session. */
+export function encodeSingleCommand<Kind extends CommandKind>(group: number, ...command: Parameters<typeof createCommand<Kind>>): Buffer {
+  return encodeCommands(group, [createCommand(...command)]);
 }
 
 /** Encodes the batch that registers a session. */
@@ -270,7 +350,7 @@ export function encodeRegisterFrame(secret: Uint8Array): Buffer {
 
 /** The fields of a CommandBatch that can be read without decoding its commands. */
 export interface BatchSummary {
-  readonly session: number;
+  readonly session: number | undefined;
   readonly sequence: number;
   readonly acknowledged: number;
   /** The number of command headers, including those of sub-commands. */
@@ -287,7 +367,7 @@ export function decodeBatchSummary(body: Uint8Array): BatchSummary {
   const headerCount = table.vector(4, COMMAND_HEADER_BYTES).count;
   // Called only to check the bounds of the data section.
   table.vector(5, 1);
-  return { session: table.u64(0), sequence: table.u64(1), acknowledged: table.u64(2), headerCount };
+  return { session: table.u64(0) || undefined, sequence: table.u64(1), acknowledged: table.u64(2), headerCount };
 }
 
 /**
@@ -300,26 +380,13 @@ export function decodeBatchKind(body: Uint8Array): 'singleShard' | 'crossShard' 
   const { start, count } = new TableReader(body).vector(4, COMMAND_HEADER_BYTES);
   if (count === 0) return 'singleShard';
   const kind = body[start] ?? 0;
-  if (kind >= COMMAND.prepare && kind <= COMMAND.forget) return 'txnStep';
-  return ((body[start + 1] ?? 0) & COMMAND_FLAG.crossShard) === 0 ? 'singleShard' : 'crossShard';
+  if (kind >= COMMAND.prepare && kind <= COMMAND.wound) return 'txnStep';
+  return (u32At(body, start + FLAGS_OFFSET) & COMMAND_FLAG.crossShard) === 0 ? 'singleShard' : 'crossShard';
 }
 
 /** Returns the batch's session secret as 16 hex digits. Used by tools and tests. */
 export function decodeSecret(body: Uint8Array): string {
   return new TableReader(body).hex(3);
-}
-
-/**
- * One command or sub-command. `key` and `value` share memory with the frame body. `parts` is the number of sub-commands
- * that follow, and `number` is the numeric argument (see proto/command.fbs).
- */
-export interface DecodedCommand {
-  readonly kind: number;
-  readonly flags: number;
-  readonly parts: number;
-  readonly key: Uint8Array;
-  readonly value: Uint8Array;
-  readonly number: number;
 }
 
 /** Returns whether the command's key and value are the start and the exclusive end of a range. */
@@ -343,7 +410,7 @@ export function hasCommandKind(body: Uint8Array, kinds: readonly number[]): bool
 }
 
 /**
- * Decodes all commands and sub-commands of a batch, in order.
+ * Decodes all commands and sub-commands of a batch, in order. Rust validates them later, so a kind may be unknown.
  *
  * @throws ERAFT_BAD_REQUEST if the lengths in the headers do not match the data.
  */
@@ -359,14 +426,16 @@ export function decodeCommands(body: Uint8Array): DecodedCommand[] {
     const keyEnd = offset + u32At(table.bytes, headerOffset + 4);
     const valueEnd = keyEnd + u32At(table.bytes, headerOffset + 8);
     if (valueEnd > end) throw malformed('a command extends past the end of the data');
+    const kind = table.bytes[headerOffset] ?? 0;
+    const flags = u32At(table.bytes, headerOffset + FLAGS_OFFSET);
     commands.push({
-      kind: table.bytes[headerOffset] ?? 0,
-      flags: table.bytes[headerOffset + 1] ?? 0,
+      kind,
+      flags: flags & ~LIMITED,
       parts: u16At(table.bytes, headerOffset + 2),
       key: body.subarray(offset, keyEnd),
       value: body.subarray(keyEnd, valueEnd),
-      number: readI64(table.bytes, headerOffset + 16),
-    });
+      operands: decodeOperand(kind, flags, readI64(table.bytes, headerOffset + 16)),
+    } as DecodedCommand);
     offset = valueEnd;
   }
   if (offset !== end) throw malformed('trailing data after the last command');

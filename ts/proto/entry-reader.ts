@@ -1,5 +1,5 @@
 // Reads the entries of a ReadResult or a ScanPage in one pass. An entry is a key with its value and revision. Each has
-// a header, `| value length u32 | key length and flags u32 | revision u64 |`, and the keys and values follow each other
+// a header, `| value length u32 | key length and flags u32 | operand u64 |`, and the keys and values follow each other
 // in a separate data vector. If a key has a TTL, it follows the value as a u64.
 
 import type { OwnedBytes } from '../base/bytes.js';
@@ -77,7 +77,7 @@ export class EntryReader {
       const keyLengthAndFlags = u32At(body, offset + 4);
       const present = (keyLengthAndFlags & PRESENT) !== 0;
       const keyBytes = keyLengthAndFlags & KEY_LENGTH_MASK;
-      if (!present && (keyLengthAndFlags !== 0 || valueBytes !== 0))
+      if (!present && ((keyLengthAndFlags & ~VALUE_OMITTED) !== 0 || valueBytes !== 0))
         throw malformed('an absent entry has flags or a nonzero length');
       if (hasKeys ? !present || keyBytes === 0 || (keyLengthAndFlags & VALUE_OMITTED) !== 0 : keyBytes !== 0)
         throw malformed('invalid entry header');
@@ -112,10 +112,10 @@ export class EntryReader {
   }
 
   /**
-   * Returns the total value size of the next `count` entries if any of their values was omitted, and zero otherwise.
-   * Does not advance the cursor.
+   * Returns the total value size of the next `count` entries if any of their values was omitted, and otherwise
+   * undefined. Does not advance the cursor.
    */
-  peekOmittedBytes(count: number): number {
+  peekOmittedBytes(count: number): number | undefined {
     let bytes = 0;
     let isAnyOmitted = false;
     for (let i = this.#nextIndex; i < this.#nextIndex + count && i < this.count; i++) {
@@ -123,10 +123,10 @@ export class EntryReader {
       bytes += u32At(this.#table.bytes, offset);
       isAnyOmitted ||= (u32At(this.#table.bytes, offset + 4) & VALUE_OMITTED) !== 0;
     }
-    // At least 1, because zero means that no value was omitted.
-    return isAnyOmitted ? Math.max(bytes, 1) : 0;
+    return isAnyOmitted ? bytes : undefined;
   }
 
+  /** False if the key is absent, or if `isValueOmitted` is set because it was not read. */
   get present(): boolean {
     return (this.#keyLengthAndFlags & PRESENT) !== 0;
   }
@@ -148,7 +148,18 @@ export class EntryReader {
     return this.#valueBytes;
   }
 
+  /** The revision of a present entry. */
   get revision(): number {
+    if (!this.present) throw new Error('an absent entry has no revision');
+    return this.#operand;
+  }
+
+  /** For an absent key, a number that two reads share only if the key was not written between them. */
+  get absenceToken(): number | undefined {
+    return (!this.present && this.#operand) || undefined;
+  }
+
+  get #operand(): number {
     return readU64(this.#table.bytes, this.#entries.start + (this.#nextIndex - 1) * ENTRY_BYTES + 8);
   }
 

@@ -5,10 +5,10 @@
 // n is the number of keys:
 //
 // ```text
-// 0   root u32 = 20        24  min_revision u64        40  consistency u8, 41 flags u8, 42 zero u16
-// 4   vtable, 14 bytes     32  -> key lengths u32      44  count u32, then at 48: key lengths, u32 each
-// 18  zero u16             36  -> data u32             48 + 4 n  length u32, then data
-// 20  -> vtable i32 = 16
+// 0   root u32 = 20        24  min_revision u64        48  consistency u8, 49 flags u8, 50 zero u16
+// 4   vtable, 16 bytes     32  snapshot_id u64         52  count u32, then at 56: key lengths, u32 each
+// 20  -> vtable i32 = 16   40  -> key lengths u32      56 + 4 n  length u32, then data
+//                          44  -> data u32
 // ```
 
 import type { Bytes } from '../base/bytes.js';
@@ -18,19 +18,15 @@ import { ByteBuffer, Uint32Buffer } from './growable-buffers.js';
 import { u32At } from './integers.js';
 import { malformed, TableReader } from './table-reader.js';
 
+export const CONSISTENCY = { linearizable: 0, stale: 1 } as const;
 /**
- * Read consistency levels. `crossShardSnapshot` reads from a point-in-time view of several shards, and the
- * `minRevision` field then holds the id of that snapshot.
- */
-export const CONSISTENCY = { linearizable: 0, stale: 1, crossShardSnapshot: 2 } as const;
-/**
- * Read flags. With `absenceTokens`, an absent key is returned with a token in place of a revision, so that a second
+ * Read flags. With `absenceTokens`, an absent key is returned with a token, so that a second
  * read can tell whether the key was written in between. `pointInTime` keeps a read from seeing half of a cross-shard
  * transaction: even a stale read is rejected while such a transaction has locked one of its keys.
  */
 export const READ_FLAG = { noValues: 1, absenceTokens: 2, pointInTime: 4 } as const;
 
-const LENGTHS_OFFSET = 48;
+const LENGTHS_OFFSET = 56;
 const TWO_POW_32 = 0x1_0000_0000;
 
 /** Accumulates the keys of point reads until they are encoded as a frame. */
@@ -73,24 +69,26 @@ export class ReadKeyBuffer {
   }
 
   /** Encodes all buffered keys as a read frame. The caller must still write the frame header. */
-  encodeFrame(consistency: number, flags: number, minRevision: number): Buffer {
+  encodeFrame(consistency: number, flags: number, minRevision: number, snapshotId?: number): Buffer {
     const keyCount = this.#lengths.length;
     const frame = Buffer.allocUnsafe(this.frameBytes);
     const bodyOffset = FRAME_HEADER_BYTES;
     const dataOffset = LENGTHS_OFFSET + 4 * keyCount;
     frame.fill(0, 0, bodyOffset + LENGTHS_OFFSET);
     frame.writeUInt32LE(20, bodyOffset);
-    // The vtable size, the table size, then the offsets of consistency, flags, min_revision, key lengths and data.
-    const vtable = [14, 24, 20, 21, 4, 12, 16];
+    // The vtable size, the table size, then the offsets of consistency, flags, min_revision, key lengths, data and
+    // snapshot_id.
+    const vtable = [16, 32, 28, 29, 4, 20, 24, 12];
     for (let i = 0; i < vtable.length; i++) frame.writeUInt16LE(vtable[i] ?? 0, bodyOffset + 4 + 2 * i);
     frame.writeInt32LE(16, bodyOffset + 20);
     frame.writeUInt32LE(minRevision % TWO_POW_32, bodyOffset + 24);
     frame.writeUInt32LE(Math.floor(minRevision / TWO_POW_32), bodyOffset + 28);
-    frame.writeUInt32LE(LENGTHS_OFFSET - 4 - 32, bodyOffset + 32);
-    frame.writeUInt32LE(dataOffset - 36, bodyOffset + 36);
-    frame[bodyOffset + 40] = consistency;
-    frame[bodyOffset + 41] = flags;
-    frame.writeUInt32LE(keyCount, bodyOffset + 44);
+    if (snapshotId !== undefined) frame.writeBigUInt64LE(BigInt(snapshotId), bodyOffset + 32);
+    frame.writeUInt32LE(LENGTHS_OFFSET - 4 - 40, bodyOffset + 40);
+    frame.writeUInt32LE(dataOffset - 44, bodyOffset + 44);
+    frame[bodyOffset + 48] = consistency;
+    frame[bodyOffset + 49] = flags;
+    frame.writeUInt32LE(keyCount, bodyOffset + 52);
     this.#lengths.copyTo(frame, bodyOffset + LENGTHS_OFFSET, 0, keyCount);
     frame.writeUInt32LE(this.#data.length, bodyOffset + dataOffset);
     this.#data.copyTo(frame, bodyOffset + dataOffset + 4, 0, this.#data.length);
@@ -101,7 +99,8 @@ export class ReadKeyBuffer {
 /** The fields that a node needs to schedule a ReadBatch. The keys themselves are decoded in Rust. */
 export interface ReadSummary {
   readonly linearizable: boolean;
-  readonly isFromCrossShardSnapshot: boolean;
+  /** The cross-shard snapshot to read from, if any. */
+  readonly snapshotId: number | undefined;
   readonly noValues: boolean;
   /** The response must reflect every command up to this revision. */
   readonly minRevision: number;
@@ -113,7 +112,7 @@ export function decodeReadSummary(body: Uint8Array): ReadSummary {
   const table = new TableReader(body);
   const consistency = table.u8(0);
   const flags = table.u8(1);
-  if (consistency > CONSISTENCY.crossShardSnapshot) throw malformed(`invalid consistency level ${consistency}`);
+  if (consistency > CONSISTENCY.stale) throw malformed(`invalid consistency level ${consistency}`);
   if (flags > (READ_FLAG.noValues | READ_FLAG.absenceTokens | READ_FLAG.pointInTime))
     throw malformed(`unknown read flags ${flags}`);
   const keyCount = table.vector(3, 4).count;
@@ -121,7 +120,7 @@ export function decodeReadSummary(body: Uint8Array): ReadSummary {
   table.vector(4, 1);
   return {
     linearizable: consistency === CONSISTENCY.linearizable,
-    isFromCrossShardSnapshot: consistency === CONSISTENCY.crossShardSnapshot,
+    snapshotId: table.u64(5) || undefined,
     noValues: (flags & READ_FLAG.noValues) !== 0,
     minRevision: table.u64(2),
     keyCount,

@@ -1,10 +1,12 @@
-// Reads a ResultBatch, the response to one CommandBatch, in one pass and without allocating an object per command.
+// Decodes a ResultBatch, the response to one CommandBatch.
 
 import { type OwnedBytes, toLatin1 } from '../base/bytes.js';
+import { type ChangeLogEnd, decodeChangeLogEnd } from './change-frames.js';
 import { type CollectionType, collectionTypeOf } from './collection-type.js';
 import { FRAME, frameBody } from './frame.js';
 import { u16At, u32At } from './integers.js';
-import { copySlice, malformed, readI64, readU64, type Span, TableReader } from './table-reader.js';
+import { copySlice, malformed, readI64, readU64, TableReader } from './table-reader.js';
+import { decodeReadSet, decodeWriteSetChunk, type ReadSet, type WriteSetChunk } from './txn.js';
 
 /** The status of a whole batch. proto/command.fbs describes each value. */
 export const BATCH_STATUS = {
@@ -19,179 +21,242 @@ export const BATCH_STATUS = {
   idempotencyTableFull: 8,
 } as const;
 
-/** The status of one command in an applied batch. */
-export const COMMAND_STATUS = {
-  ok: 0,
-  conditionFailed: 1,
-  notANumber: 2,
-  overLimit: 3,
-  retryLater: 4,
-  wrongType: 5,
-} as const;
+/** The variants of a CommandResult, indexed by their tag. proto/command.fbs describes each. */
+export const RESULT_TAGS = [
+  'done', 'noMatch', 'length', 'counter', 'deleted', 'fencingToken', 'previous', 'changeLogEnd',
+  'committed', 'failedCondition', 'conditionsFailed', 'rejected', 'conditionRejected', 'operationRejected',
+  'redisReplies', 'redisRolledBack', 'redisPostponed', 'redisScriptMissing', 'redisIncomplete',
+  'readSet', 'writeSetChunk', 'resolved',
+] as const;
 
-const RESULT_BYTES = 24;
-/** V8 copies a slice up to this length. A longer one would keep its whole string alive. */
-const COPIED_SLICE_MAX = 12;
-const PRESENT = 1;
-const IS_CONDITION = 2;
-const VALUE_OMITTED = 4;
-const TYPE_SHIFT = 3;
+/** Why a command changed nothing, indexed by the number in the protocol. */
+export const REJECTIONS = [
+  'notANumber', 'overLimit', 'retryLater', 'wrongType', 'malformedPayload', 'keyLocked',
+  'tooManyLocks', 'wrongLock', 'staleTerm', 'revisionBehind', 'chunkOutOfOrder',
+] as const;
+export type Rejection = (typeof REJECTIONS)[number];
 
-/**
- * A cursor over the results of a ResultBatch. Call `next()` before reading the fields of a result.
- *
- * The constructor validates the whole batch, so a malformed response is rejected before any of its results is used.
- */
-export class ResultReader {
-  readonly status: number;
-  /** Command i of the batch has revision `firstRevision + i`. */
-  readonly firstRevision: number;
+export interface ResultEntry {
+  readonly revision: number;
+  readonly ttlMs: number | undefined;
+  readonly collection: CollectionType | undefined;
+  /** Undefined if the value was omitted because the response would have been too large. */
+  readonly value: OwnedBytes | undefined;
+  readonly valueBytes: number;
+}
+
+export interface FailedCondition {
+  readonly index: number;
+  readonly current: ResultEntry | undefined;
+}
+
+/** The result of an operation, whether it is part of a transaction or not. */
+export type OperationOutcome =
+  | { readonly type: 'done' | 'noMatch' }
+  | { readonly type: 'length'; readonly length: number }
+  | { readonly type: 'counter'; readonly value: number }
+  | { readonly type: 'deleted'; readonly keyCount: number };
+
+/** Its strings have one character per byte. `cost` is the state machine's work, in the unit of its cost budget. */
+export type RedisOutcome = { readonly cost: number } & (
+  | { readonly type: 'redisReplies'; readonly replies: string; readonly hasWatchedKeyChanged: boolean; readonly hasFlushed: boolean }
+  | { readonly type: 'redisRolledBack'; readonly error: string }
+  | { readonly type: 'redisPostponed' | 'redisScriptMissing' }
+  | { readonly type: 'redisIncomplete'; readonly report: string }
+);
+
+export type CommandResult =
+  | OperationOutcome
+  | RedisOutcome
+  | { readonly type: 'fencingToken'; readonly token: number }
+  | { readonly type: 'previous'; readonly entry: ResultEntry | undefined }
+  | { readonly type: 'changeLogEnd'; readonly logEnd: ChangeLogEnd }
+  | { readonly type: 'committed'; readonly operations: readonly OperationOutcome[] }
+  | { readonly type: 'conditionsFailed'; readonly failed: readonly FailedCondition[] }
+  | { readonly type: 'rejected' | 'conditionRejected'; readonly reason: Rejection }
+  | { readonly type: 'operationRejected'; readonly reason: Rejection; readonly index: number }
+  | { readonly type: 'readSet'; readonly readSet: ReadSet }
+  | { readonly type: 'writeSetChunk'; readonly chunk: WriteSetChunk; readonly highestRevision: number | undefined }
+  /** `shardEnd` is empty if the shard is unbounded. */
+  | { readonly type: 'resolved'; readonly shardEnd: string }
+  /** The command was executed, but the response had no room for the value of its result. */
+  | { readonly type: 'omitted' };
+
+type BatchStatus = (typeof BATCH_STATUS)[keyof typeof BATCH_STATUS];
+
+/** Command i of the batch has revision `firstRevision + i`. */
+export type ResultBatch = {
   /** The number of commands in the batch, excluding sub-commands. */
   readonly count: number;
-  /** The sequence number of the last batch that the client's session has applied. */
-  readonly lastSequence: number;
-  /**
-   * False if the response has no per-command results. That is the case if `status` alone describes the outcome, or if
-   * all commands are puts and deletes that did not request the previous value.
-   */
-  readonly hasResults: boolean;
+  /** One result per command. Empty if `status` alone describes the outcome, or if all commands are plain writes. */
+  readonly results: readonly CommandResult[];
+} & (
+  | { readonly status: typeof BATCH_STATUS.applied; readonly firstRevision: number }
+  | { readonly status: Exclude<BatchStatus, typeof BATCH_STATUS.applied>; readonly firstRevision: number | undefined }
+);
+
+const RESULT_BYTES = 24;
+const OPERATION_RESULT_BYTES = 9;
+/** V8 copies a slice up to this length. A longer one would keep its whole string alive. */
+const COPIED_SLICE_MAX = 12;
+const VALUE_OMITTED = 1;
+const TYPE_SHIFT = 1;
+const WATCHED_KEY_CHANGED = 1 << 4;
+const FLUSHED = 1 << 5;
+
+/** @throws ERAFT_BAD_REQUEST */
+export function decodeResultBatch(body: Uint8Array): ResultBatch {
+  const table = new TableReader(body);
+  const status = table.u8(0);
+  const firstRevision = table.u64(1) || undefined;
+  const count = table.u32(2);
+  if (status > BATCH_STATUS.idempotencyTableFull) throw malformed(`unknown batch status ${status}`);
+  if (status === BATCH_STATUS.applied && firstRevision === undefined) throw malformed('an applied batch has no revision');
+  const results = new ResultReader(table, count).decodeAll();
+  if (results.length > 0 && results.length !== count) throw malformed('the number of results does not match the command count');
+  return { status, firstRevision, count, results } as ResultBatch;
+}
+
+/** Reads the `results` and `data` vectors in one pass. */
+class ResultReader {
   readonly #table: TableReader;
-  readonly #results: Span;
-  #nextIndex = 0;
-  #resultOffset = 0;
-  #dataOffset: number;
-  /** The whole batch as a Latin-1 string, once `latin1Value` has needed it. */
-  #text: string | undefined;
+  readonly #body: Uint8Array;
+  readonly #commandCount: number;
+  /** The offsets in the body of the current result, and of its value. */
+  #offset = 0;
+  #valueStart = 0;
+  #valueEnd = 0;
+  /** The whole body as a Latin-1 string, once `#text` has needed it. */
+  #bodyText: string | undefined;
 
-  /** @throws ERAFT_BAD_REQUEST */
-  constructor(body: Uint8Array) {
-    const table = new TableReader(body);
+  constructor(table: TableReader, commandCount: number) {
     this.#table = table;
-    this.status = table.u8(0);
-    this.firstRevision = table.u64(1);
-    this.count = table.u32(2);
-    this.lastSequence = table.u64(3);
-    this.#results = table.vector(4, RESULT_BYTES);
-    const data = table.vector(5, 1);
-    this.#dataOffset = data.start;
-    this.hasResults = this.#results.count > 0;
-    if (this.status > BATCH_STATUS.idempotencyTableFull) throw malformed(`unknown batch status ${this.status}`);
-    this.#validate(data.count);
+    this.#body = table.bytes;
+    this.#commandCount = commandCount;
   }
 
-  /**
-   * Returns the batch status without validating the results.
-   *
-   * @throws ERAFT_BAD_REQUEST
-   */
-  static statusOf(body: Uint8Array): number {
-    return new TableReader(body).u8(0);
-  }
-
-  /** Checks that the counts, flags and lengths are consistent. */
-  #validate(dataBytes: number): void {
-    const body = this.#table.bytes;
-    let pendingConditions = 0; // the number of failed-condition results that must still follow a failed transaction
-    let commands = 0;
-    let bytes = 0;
-    for (let i = 0; i < this.#results.count; i++) {
-      const offset = this.#results.start + i * RESULT_BYTES;
-      const flags = body[offset + 1] ?? 0;
-      const valueBytes = u32At(body, offset + 4);
-      if ((body[offset] ?? 0) > COMMAND_STATUS.wrongType) throw malformed('unknown command status');
-      if ((flags & PRESENT) === 0 && valueBytes !== 0) throw malformed('an absent entry has a value');
-      if ((flags & IS_CONDITION) !== 0) {
-        if (pendingConditions-- === 0) throw malformed('a failed condition does not follow a transaction result');
-      } else {
-        if (pendingConditions !== 0) throw malformed('a transaction result lacks some of its failed conditions');
-        if ((body[offset] ?? 0) === COMMAND_STATUS.conditionFailed) pendingConditions = u16At(body, offset + 2);
-        commands++;
-      }
-      if ((flags & VALUE_OMITTED) === 0) bytes += valueBytes;
-      // These reads throw if the revision or the numeric result is not a safe integer.
-      readU64(body, offset + 8);
-      readI64(body, offset + 16);
+  decodeAll(): CommandResult[] {
+    const headers = this.#table.vector(4, RESULT_BYTES);
+    const data = this.#table.vector(5, 1);
+    const results: CommandResult[] = [];
+    let failed: FailedCondition[] = [];
+    this.#valueEnd = data.start;
+    for (let i = 0; i < headers.count; i++) {
+      this.#offset = headers.start + i * RESULT_BYTES;
+      this.#valueStart = this.#valueEnd;
+      if (!this.#hasFlag(VALUE_OMITTED)) this.#valueEnd += u32At(this.#body, this.#offset + 4);
+      if (this.#valueEnd > data.start + data.count) throw malformed('a value extends past the end of the data');
+      const type = RESULT_TAGS[this.#body[this.#offset] ?? 0];
+      if (type === 'failedCondition') failed.push({ index: u16At(this.#body, this.#offset + 2), current: this.#entry() });
+      else if (failed.length === 0) results.push(this.#result(type));
+      else if (type === 'conditionsFailed') {
+        results.push({ type, failed });
+        failed = [];
+      } else break;
     }
-    if (pendingConditions !== 0) throw malformed('a transaction result lacks some of its failed conditions');
-    if (this.hasResults && commands !== this.count)
-      throw malformed('the number of results does not match the command count');
-    if (bytes !== dataBytes) throw malformed('the value lengths do not match the data length');
+    if (failed.length > 0) throw malformed('a failed condition does not precede the result of its transaction');
+    if (this.#valueEnd !== data.start + data.count) throw malformed('the value lengths do not match the data length');
+    return results;
   }
 
-  /** Advances to the next result. Returns false if there is none. */
-  next(): boolean {
-    if (this.#nextIndex === this.#results.count) return false;
-    if (this.#nextIndex > 0 && !this.isValueOmitted) this.#dataOffset += this.valueBytes;
-    this.#resultOffset = this.#results.start + this.#nextIndex * RESULT_BYTES;
-    this.#nextIndex++;
-    return true;
+  #result(type: (typeof RESULT_TAGS)[number] | undefined): CommandResult {
+    switch (type) {
+      case 'fencingToken':
+        return { type, token: this.#operand(0) };
+      case 'previous':
+        return { type, entry: this.#entry() };
+      case 'committed':
+        return { type, operations: this.#operations() };
+      case 'rejected':
+      case 'conditionRejected':
+        return { type, reason: this.#reason() };
+      case 'operationRejected':
+        return { type, reason: this.#reason(), index: this.#operand(1) };
+      case 'redisReplies':
+        return { type, cost: this.#operand(0), replies: this.#text(), hasWatchedKeyChanged: this.#hasFlag(WATCHED_KEY_CHANGED), hasFlushed: this.#hasFlag(FLUSHED) };
+      case 'redisRolledBack':
+        return { type, cost: this.#operand(0), error: this.#text() };
+      case 'redisPostponed':
+      case 'redisScriptMissing':
+        return { type, cost: this.#operand(0) };
+      case 'redisIncomplete':
+        return { type, cost: this.#operand(0), report: this.#text() };
+    }
+    if (this.#hasFlag(VALUE_OMITTED)) return { type: 'omitted' };
+    switch (type) {
+      case 'changeLogEnd':
+        return { type, logEnd: decodeChangeLogEnd(this.#operand(0), this.#operand(1), this.#value()) };
+      case 'readSet':
+        return { type, readSet: decodeReadSet(this.#value(), this.#operand(0), this.#operand(1)) };
+      case 'writeSetChunk':
+        return { type, chunk: decodeWriteSetChunk(this.#value()), highestRevision: this.#operand(0) || undefined };
+      case 'resolved':
+        return { type, shardEnd: this.#text() };
+      default:
+        return this.#operation(this.#offset, this.#offset + 8);
+    }
   }
 
-  get commandStatus(): number {
-    return this.#table.bytes[this.#resultOffset] ?? 0;
+  #operation(tagOffset: number, operandOffset: number): OperationOutcome {
+    const type = RESULT_TAGS[this.#body[tagOffset] ?? 0];
+    if (type === 'done' || type === 'noMatch') return { type };
+    if (type === 'length') return { type, length: readU64(this.#body, operandOffset) };
+    if (type === 'counter') return { type, value: readI64(this.#body, operandOffset) };
+    if (type === 'deleted') return { type, keyCount: readU64(this.#body, operandOffset) };
+    throw malformed(`unexpected result tag ${this.#body[tagOffset]}`);
   }
 
-  /** True if the result includes an entry: the value and revision of a key that exists. */
-  get present(): boolean {
-    return ((this.#table.bytes[this.#resultOffset + 1] ?? 0) & PRESENT) !== 0;
+  #operations(): OperationOutcome[] {
+    const operations: OperationOutcome[] = [];
+    for (let at = this.#valueStart; at + OPERATION_RESULT_BYTES <= this.#valueEnd; at += OPERATION_RESULT_BYTES)
+      operations.push(this.#operation(at, at + 1));
+    return operations;
   }
 
-  /** True if the entry's value was omitted because the response would have been too large. */
-  get isValueOmitted(): boolean {
-    return ((this.#table.bytes[this.#resultOffset + 1] ?? 0) & VALUE_OMITTED) !== 0;
+  #entry(): ResultEntry | undefined {
+    if (this.#operand(0) === 0) return undefined;
+    return {
+      revision: this.#operand(0),
+      ttlMs: this.#operand(1) || undefined,
+      collection: collectionTypeOf((this.#body[this.#offset + 1] ?? 0) >>> TYPE_SHIFT),
+      value: this.#hasFlag(VALUE_OMITTED) ? undefined : this.#value(),
+      valueBytes: u32At(this.#body, this.#offset + 4),
+    };
   }
 
-  get collection(): CollectionType | undefined {
-    return collectionTypeOf((this.#table.bytes[this.#resultOffset + 1] ?? 0) >>> TYPE_SHIFT);
+  #reason(): Rejection {
+    const reason = REJECTIONS[this.#operand(0)];
+    if (reason === undefined) throw malformed(`unknown rejection ${this.#operand(0)}`);
+    return reason;
   }
 
-  /** The length of the entry's value. */
-  get valueBytes(): number {
-    return u32At(this.#table.bytes, this.#resultOffset + 4);
+  #hasFlag(flag: number): boolean {
+    return ((this.#body[this.#offset + 1] ?? 0) & flag) !== 0;
   }
 
-  /**
-   * For a failed transaction, the number of failed conditions that follow. A failed condition reuses this field for its
-   * index in the transaction.
-   */
-  get conditionCount(): number {
-    return u16At(this.#table.bytes, this.#resultOffset + 2);
+  #operand(index: 0 | 1): number {
+    return readU64(this.#body, this.#offset + 8 + 8 * index);
   }
 
-  /** The revision of the entry. */
-  get revision(): number {
-    return readU64(this.#table.bytes, this.#resultOffset + 8);
+  #value(): OwnedBytes {
+    return copySlice(this.#body, this.#valueStart, this.#valueEnd - this.#valueStart);
   }
 
-  /** The numeric result, whose meaning depends on the command (see CommandResult in proto/command.fbs). */
-  get number(): number {
-    return readI64(this.#table.bytes, this.#resultOffset + 16);
-  }
-
-  /** For a successful transaction, the result of the `index`th of the operations that asked for one. */
-  operationResult(index: number): number | undefined {
-    if (this.isValueOmitted || 8 * (index + 1) > this.valueBytes) return undefined;
-    return readI64(this.#table.bytes, this.#dataOffset + 8 * index);
-  }
-
-  /** Like `copyValue`, as a string with one character per byte. */
-  latin1Value(): string {
-    const { bytes } = this.#table;
-    const end = this.#dataOffset + (this.isValueOmitted ? 0 : this.valueBytes);
-    if (this.valueBytes > COPIED_SLICE_MAX || bytes.length > 64 * this.count)
-      return toLatin1(bytes.subarray(this.#dataOffset, end));
+  #text(): string {
+    if (this.#valueEnd - this.#valueStart > COPIED_SLICE_MAX || this.#body.length > 64 * this.#commandCount)
+      return toLatin1(this.#body.subarray(this.#valueStart, this.#valueEnd));
     // For many tiny values, one conversion of the batch is much cheaper than one for each.
-    this.#text ??= toLatin1(bytes);
-    return this.#text.slice(this.#dataOffset, end);
+    this.#bodyText ??= toLatin1(this.#body);
+    return this.#bodyText.slice(this.#valueStart, this.#valueEnd);
   }
+}
 
-  /** Returns a copy of the entry's value, which is empty if the value was omitted. */
-  copyValue(): OwnedBytes {
-    return copySlice(this.#table.bytes, this.#dataOffset, this.isValueOmitted ? 0 : this.valueBytes);
-  }
+/** Returns why a command was rejected, or undefined if it was not. */
+export function rejectionOf(result: CommandResult): Rejection | undefined {
+  return 'reason' in result ? result.reason : undefined;
 }
 
 /** Returns the `BATCH_STATUS` of a write response, or undefined for any other frame. */
 export function batchStatusOf(frame: Uint8Array): number | undefined {
-  return frame[0] === FRAME.writeReply ? ResultReader.statusOf(frameBody(frame)) : undefined;
+  return frame[0] === FRAME.writeReply ? new TableReader(frameBody(frame)).u8(0) : undefined;
 }

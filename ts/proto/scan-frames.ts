@@ -8,10 +8,11 @@ import { CONSISTENCY } from './read-batch.js';
 import { malformed, TableReader } from './table-reader.js';
 
 /**
- * Special values of `ScanRequest.snapshot`. `none` reads each page from the current state. `open` opens a read
- * snapshot, a fixed state from which all pages are read. Any other value is the id of an open read snapshot.
+ * The state from which a page is read. `none` is the current state. `open` also keeps that state as a read snapshot,
+ * from which the later pages are read as `existing`.
  */
-export const SNAPSHOT = { none: 0, open: 1 } as const;
+export type ScanSnapshot = { readonly type: 'none' | 'open' } | { readonly type: 'existing'; readonly id: number };
+export const SNAPSHOT = { none: { type: 'none' }, open: { type: 'open' } } as const;
 
 export interface ScanRequest {
   readonly linearizable: boolean;
@@ -31,7 +32,7 @@ export interface ScanRequest {
   /** The maximum number of entries in this page. At least 1. */
   readonly limit: number;
   readonly pageBytes: number;
-  readonly snapshot: number;
+  readonly snapshot: ScanSnapshot;
 }
 
 /**
@@ -55,7 +56,8 @@ export function encodeScanRequest(request: ScanRequest): Uint8Array {
   Wire.addSkipCollections(builder, request.skipCollections === true);
   Wire.addLimit(builder, request.limit);
   Wire.addPageBytes(builder, request.pageBytes);
-  Wire.addSnapshot(builder, BigInt(request.snapshot));
+  Wire.addOpenSnapshot(builder, request.snapshot.type === 'open');
+  if (request.snapshot.type === 'existing') Wire.addSnapshotId(builder, BigInt(request.snapshot.id));
   builder.finish(Wire.endScanRequest(builder));
   return encodeFrame(FRAME.scan, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
@@ -80,10 +82,17 @@ export function decodeScanRequest(body: Uint8Array): ScanRequest {
     keysOnly: table.bool(5),
     limit,
     pageBytes: table.u32(7),
-    snapshot: table.u64(8),
+    snapshot: readSnapshot(table),
     ...(table.bool(10) && { skipLocks: true }),
     ...(table.bool(11) && { skipCollections: true }),
   };
+}
+
+function readSnapshot(table: TableReader): ScanSnapshot {
+  const [id, opens] = [table.u64(8), table.bool(13)];
+  if (id === 0) return opens ? SNAPSHOT.open : SNAPSHOT.none;
+  if (opens) throw malformed('a scan both opens and names a read snapshot');
+  return { type: 'existing', id };
 }
 
 function readBytes(table: TableReader, slot: number): Uint8Array {
@@ -96,8 +105,8 @@ export interface ScanPage {
   readonly revision: number;
   /** True if the range has further keys. Continue after the last key, or before it in a reverse scan. */
   readonly more: boolean;
-  /** The id of the read snapshot while `more` is true, and zero otherwise. */
-  readonly snapshot: number;
+  /** The scan's read snapshot, if it has one and `more` is true. */
+  readonly snapshotId: number | undefined;
   readonly entries: EntryReader;
 }
 
@@ -107,16 +116,27 @@ export function decodeScanPage(body: Uint8Array): ScanPage {
   const page = {
     revision: table.u64(0),
     more: table.bool(1),
-    snapshot: table.u64(2),
+    snapshotId: table.u64(2) || undefined,
     entries: new EntryReader(table, /* slot */ 3, /* hasKeys */ true),
   };
   if (page.more && page.entries.count === 0) throw malformed('an empty scan page reports that more keys follow');
   return page;
 }
 
+/** The result of a query. `reply` is in RESP2. */
+type QueryResult = { readonly cost: number } & ({ readonly type: 'reply'; readonly reply: Uint8Array } | { readonly type: 'tooLarge' });
+const QUERY_HEADER_BYTES = 5;
+
+/** Decodes the value of the entry on which a query ran. @throws ERAFT_BAD_REQUEST */
+export function decodeQueryResult(value: Uint8Array): QueryResult {
+  if (value.length < QUERY_HEADER_BYTES) throw malformed('truncated query result');
+  const cost = u32At(value, 1);
+  return value[0] === 0 ? { type: 'reply', cost, reply: value.subarray(QUERY_HEADER_BYTES) } : { type: 'tooLarge', cost };
+}
+
 /** Returns the cost of a page's query, or zero if none ran. Without a query, a collection's value is empty. */
 export function decodeQueryCost(body: Uint8Array): number {
   const { entries } = decodeScanPage(body);
-  if (!entries.next() || entries.collection === undefined || entries.valueBytes < 4) return 0;
-  return u32At(entries.copyValue(), entries.valueBytes - 4);
+  if (!entries.next() || entries.collection === undefined || entries.valueBytes === 0) return 0;
+  return decodeQueryResult(entries.copyValue()).cost;
 }

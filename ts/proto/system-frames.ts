@@ -3,7 +3,7 @@
 // after the first split has moved those away. The exception is the key `users`, which holds the user accounts and can
 // exist before that split.
 import { Builder } from 'flatbuffers';
-import { COMMAND } from './command-batch.js';
+import { COMMAND, type Command, createCommand, operandOf } from './command-batch.js';
 import { encodeFrame, FRAME, META_GROUP } from './frame.js';
 import { CommandBatch } from './generated/command/command-batch.js';
 import { CommandHeader } from './generated/command/command-header.js';
@@ -16,15 +16,13 @@ export type SystemCommand =
   | { readonly delete: string }
   | { readonly increment: string };
 
-/** The command that replaces the user accounts. It is valid only in a system batch. */
-const USERS_COMMAND = 15;
 /** The system key that counts the group ids assigned to splits. The highest id is `FIRST_SHARD` plus its value. */
 export const GROUP_COUNTER_KEY = 'groups';
 
 const PAGE_BYTES = 1024 * 1024;
 
 /** The table slot of the `system` field, by frame kind. */
-const SYSTEM_SLOT: Readonly<Record<number, number>> = { [FRAME.write]: 6, [FRAME.read]: 5, [FRAME.scan]: 9 };
+const SYSTEM_SLOT: Readonly<Record<number, number>> = { [FRAME.write]: 6, [FRAME.read]: 6, [FRAME.scan]: 9 };
 
 /**
  * Returns whether a request addresses system keys instead of client keys.
@@ -36,24 +34,15 @@ export function isSystemRequest(kind: number, body: Uint8Array): boolean {
   return slot !== undefined && new TableReader(body).u8(slot) !== 0;
 }
 
-interface RawCommand {
-  readonly kind: number;
-  readonly key: string;
-  readonly value: string;
-  readonly number: number;
-}
-
 /**
  * Encodes a write frame. If `requiredAbsentKey` is given, the commands form one transaction, which fails if that key
  * exists. Otherwise they are separate commands, each with its own result.
  */
 export function encodeSystemWrite(commands: readonly SystemCommand[], requiredAbsentKey = ''): Uint8Array {
-  const rawCommands = commands.map(toRawCommand);
-  if (requiredAbsentKey === '') return encodeBatch(rawCommands, 0);
-  return encodeBatch(
-    [{ kind: COMMAND.absent, key: requiredAbsentKey, value: '', number: 0 }, ...rawCommands],
-    rawCommands.length + 1,
-  );
+  const parts = commands.map(toCommand);
+  if (requiredAbsentKey === '') return encodeBatch(parts);
+  const transact = { ...createCommand(COMMAND.transact, ''), parts: parts.length + 1 };
+  return encodeBatch([transact, createCommand(COMMAND.absent, requiredAbsentKey), ...parts]);
 }
 
 /** Encodes a frame that requests one page of the system keys in [first, end). */
@@ -72,12 +61,12 @@ export function encodeUsersScan(keysOnly: boolean, row: MetaRow = 'users'): Uint
 
 /** Encodes a frame that replaces the value of the `users` key, provided that it still has this revision. */
 export function encodeUsersWrite(revision: number, value: string): Uint8Array {
-  return encodeBatch([{ kind: USERS_COMMAND, key: '', value, number: revision }], 0);
+  return encodeBatch([createCommand(COMMAND.users, '', value, { expectedRevision: revision })]);
 }
 
 /** Encodes a frame that appends to the event log. native/core/src/store/apply/events.rs describes the arguments. */
 export function encodeEventsWrite(batchId: string, lines: string): Uint8Array {
-  return encodeBatch([{ kind: COMMAND.events, key: batchId, value: lines, number: 0 }], 0);
+  return encodeBatch([createCommand(COMMAND.events, '', batchId + lines)]);
 }
 
 /** Encodes a frame that reads the whole event log from the local replica, in one page. */
@@ -116,29 +105,23 @@ function encodeScan(
   return encodeFrame(FRAME.scan, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
-function toRawCommand(command: SystemCommand): RawCommand {
-  if ('put' in command) return { kind: COMMAND.put, key: command.put, value: command.value, number: 0 };
-  if ('delete' in command) return { kind: COMMAND.delete, key: command.delete, value: '', number: 0 };
-  return { kind: COMMAND.increment, key: command.increment, value: '', number: 1 };
+function toCommand(command: SystemCommand): Command {
+  if ('put' in command) return createCommand(COMMAND.put, command.put, command.value);
+  if ('delete' in command) return createCommand(COMMAND.delete, command.delete);
+  return createCommand(COMMAND.increment, command.increment, '', { by: 1 });
 }
 
-/**
- * @param subcommandCount - If it is positive, the commands are wrapped in one transaction with this many sub-commands.
- */
-function encodeBatch(rawCommands: readonly RawCommand[], subcommandCount: number): Uint8Array {
+function encodeBatch(batch: readonly Command[]): Uint8Array {
   const builder = new Builder(1024);
-  const data = CommandBatch.createDataVector(
-    builder,
-    Buffer.from(rawCommands.map(({ key, value }) => key + value).join('')),
-  );
-  CommandBatch.startCommandsVector(builder, rawCommands.length + (subcommandCount > 0 ? 1 : 0));
-  for (const { kind, key, value, number } of rawCommands.toReversed()) {
+  const bytes = batch.flatMap(({ key, value }) => [key, value]).map((part) => Buffer.from(part));
+  const data = CommandBatch.createDataVector(builder, Buffer.concat(bytes));
+  CommandBatch.startCommandsVector(builder, batch.length);
+  for (const command of batch.toReversed()) {
+    const { kind, parts, key, value, flags } = command;
     const lengths = [Buffer.byteLength(key), Buffer.byteLength(value)] as const;
-    // The header's fields are kind, flags, sub-command count, key length, value length, a reserved zero, and number.
-    CommandHeader.createCommandHeader(builder, kind, 0, 0, ...lengths, 0, BigInt(number));
+    const operand = BigInt(operandOf(command) ?? 0);
+    CommandHeader.createCommandHeader(builder, kind, /* reserved */ 0, parts, ...lengths, flags, operand);
   }
-  if (subcommandCount > 0)
-    CommandHeader.createCommandHeader(builder, COMMAND.transact, 0, subcommandCount, 0, 0, 0, 0n);
   const commands = builder.endVector();
   CommandBatch.startCommandBatch(builder);
   CommandBatch.addCommands(builder, commands);

@@ -8,16 +8,15 @@
 import { fromLatin1, toLatin1 } from '../base/bytes.js';
 import { KeyedMap } from '../base/keyed-hash.js';
 import { UINT32_MAX } from '../base/limits.js';
-import { COMMAND, COMMAND_FLAG, countRangeConditions, decodeCommands } from './command-batch.js';
-import { malformed } from './table-reader.js';
+import { COMMAND, COMMAND_FLAG, countRangeConditions, type DecodedCommand, decodeCommands } from './command-batch.js';
+import { u32At } from './integers.js';
+import { malformed, readU64 } from './table-reader.js';
 
 const LOCK_ID_BYTES = 16;
-const COUNT_OFFSET = 24;
-export const PAYLOAD_HEADER_BYTES = 28;
-/** Takes the place of the `WANTS` bits in the lock request for a gap. */
+/** The size of the header of a read set, and also of a chunk of a write set. */
+const HEADER_BYTES = 24;
+/** The bit of a lock request that asks for the number of keys in a gap. It excludes the `WANTS` bits. */
 const GAP_TAG = 4;
-/** Starts a *fetch*: a prepare step that locks nothing, and returns more pages under an existing lock. */
-export const FETCH_TAG = 0xff;
 /** A participant ignores the rest of a longer page hint (native/core/src/store/txn/page_hint.rs). */
 const PAGE_HINT_BYTES_MAX = 256 * 1024;
 /** The size limit for the keys of one prepare step. Remaining keys are sent in a further step. */
@@ -29,16 +28,10 @@ const LOCK_REQUESTS_BYTES_MAX = 1024 * 1024;
  */
 export const LOCK_PRIORITY_BYTES = 14;
 
-/**
- * Marks a decide step as a *wound* request, which asks the coordinator to release the lock and queue for it again,
- * unless it has already proposed the transaction. Such a step never enters a log.
- */
-export const DECIDE_FLAG_WOUND = 1;
-
 /** The bits that tell what a coordinator needs to know about a key that it locks. `value` includes revision and TTL. */
 export const WANTS = { nothing: 0, value: 1, existence: 2, pages: 8 } as const;
 
-function wantsOf(kind: number, flags: number): number {
+function wantsOf({ kind, flags }: DecodedCommand): number {
   if (kind === COMMAND.redis || kind === COMMAND.uses) return WANTS.value | WANTS.pages;
   if (kind !== COMMAND.put && kind !== COMMAND.delete) return WANTS.value;
   if ((flags & (COMMAND_FLAG.previous | COMMAND_FLAG.keepTtl)) !== 0) return WANTS.value;
@@ -53,11 +46,12 @@ function wantsOf(kind: number, flags: number): number {
 export function decodeBatchKeys(body: Uint8Array): KeyedMap<string, number> {
   const keys = new KeyedMap<string, number>();
   const bytes = Buffer.from(body.buffer, body.byteOffset, body.length);
-  for (const { kind, flags, key } of decodeCommands(body)) {
+  for (const command of decodeCommands(body)) {
+    const { kind, key } = command;
     if (key.length === 0 || kind === COMMAND.countIs) continue;
     const offset = key.byteOffset - body.byteOffset;
     const latin1Key = bytes.toString('latin1', offset, offset + key.length);
-    keys.set(latin1Key, (keys.get(latin1Key) ?? 0) | wantsOf(kind, flags));
+    keys.set(latin1Key, (keys.get(latin1Key) ?? 0) | wantsOf(command));
   }
   return keys;
 }
@@ -82,8 +76,8 @@ export interface CountedRange {
 export function decodeBatchRanges(body: Uint8Array): CountedRange[] {
   if (countRangeConditions(body) === 0) return [];
   return decodeCommands(body)
-    .filter(({ kind }) => kind === COMMAND.countIs)
-    .map(({ key, value, number }) => ({ first: toLatin1(key) || '\0', end: toLatin1(value), count: number }))
+    .filter((command) => command.kind === COMMAND.countIs)
+    .map(({ key, value, operands }) => ({ first: toLatin1(key) || '\0', end: toLatin1(value), count: operands.count }))
     .filter(({ first, end }) => end === '' || first < end);
 }
 
@@ -130,7 +124,7 @@ export function decodeLockRequests(value: Uint8Array): { keys: string[]; gaps: [
     return text.slice(offset - length, offset);
   };
   const readKey = (): string => readText(readU16());
-  while (offset < text.length && value[offset] !== FETCH_TAG) {
+  while (offset < text.length) {
     const [tag = 0, key] = [value[offset++], readKey()];
     keys.push(key);
     if ((tag & WANTS.pages) !== 0) readText(readU16() + readU16() * 0x1_0000); // the page hint
@@ -141,33 +135,47 @@ export function decodeLockRequests(value: Uint8Array): { keys: string[]; gaps: [
   return { keys, gaps };
 }
 
-/**
- * Returns the name of the participant's lock (a 16-byte id that covers all of its locked keys), and a count. In a read
- * set, `count` is the number of keys. A write set may span several payloads, and `count` is the number that follow this
- * one.
- *
- * @throws ERAFT_BAD_REQUEST
- */
-export function decodeTxnPayloadHeader(payload: Uint8Array): { readonly name: string; readonly count: number } {
-  if (payload.length < PAYLOAD_HEADER_BYTES) throw malformed('truncated transaction payload header');
-  const count = new DataView(payload.buffer, payload.byteOffset).getUint32(COUNT_OFFSET, true);
-  return { name: toLatin1(payload.subarray(0, LOCK_ID_BYTES)), count };
+export interface ReadSet {
+  /** The name of the participant's lock, a 16-byte id that covers all of its locked keys. */
+  readonly name: string;
+  /** The participant's revision when it locked the keys. */
+  readonly revision: number;
+  /** The number of keys and gaps. */
+  readonly keyCount: number;
+  readonly bytes: Uint8Array;
+  /** If the last key has more pages, the value of the fetch step that returns them. */
+  readonly fetch: Uint8Array | undefined;
 }
 
-/**
- * Divides the result of a prepare step into its read set and, if the last key has more pages, the value of the fetch
- * that returns them. That value follows the payload's header, after `FETCH_TAG` and its length as a u32.
- */
-export function splitFetch(result: Uint8Array): { readonly bytes: Uint8Array; readonly fetch?: Uint8Array } {
-  const start = PAYLOAD_HEADER_BYTES + 5;
-  if (result[PAYLOAD_HEADER_BYTES] !== FETCH_TAG || result.length < start) return { bytes: result };
-  const end = start + new DataView(result.buffer, result.byteOffset).getUint32(start - 4, true);
-  const bytes = Buffer.concat([result.subarray(0, PAYLOAD_HEADER_BYTES), result.subarray(end)]);
-  return { bytes, fetch: result.subarray(start, end) };
+export interface WriteSetChunk {
+  /** As in `ReadSet`. */
+  readonly name: string;
+  readonly isLast: boolean;
+  readonly isEmpty: boolean;
+  readonly bytes: Uint8Array;
+}
+
+/** Decodes the result of a prepare or fetch step. @throws ERAFT_BAD_REQUEST */
+export function decodeReadSet(value: Uint8Array, keyCount: number, fetchLength: number): ReadSet {
+  const end = value.length - fetchLength;
+  if (end < HEADER_BYTES) throw malformed('truncated read set');
+  const fetch = fetchLength === 0 ? undefined : value.subarray(end);
+  return { name: lockNameOf(value), revision: readU64(value, 8), keyCount, bytes: value.subarray(0, end), fetch };
+}
+
+/** @throws ERAFT_BAD_REQUEST */
+export function decodeWriteSetChunk(bytes: Uint8Array): WriteSetChunk {
+  if (bytes.length < HEADER_BYTES) throw malformed('truncated write set chunk');
+  const isLast = u32At(bytes, LOCK_ID_BYTES + 4) === 0;
+  return { name: lockNameOf(bytes), isLast, isEmpty: bytes.length === HEADER_BYTES, bytes };
+}
+
+function lockNameOf(bytes: Uint8Array): string {
+  return toLatin1(bytes.subarray(0, LOCK_ID_BYTES));
 }
 
 /** Returns a write set that releases the lock `name` without changing any key. */
-export function emptyWriteSet(name: string): Buffer {
+export function emptyWriteSet(name: string): WriteSetChunk {
   // `concat` pads the rest of the header with zeros.
-  return Buffer.concat([fromLatin1(name)], PAYLOAD_HEADER_BYTES);
+  return decodeWriteSetChunk(Buffer.concat([fromLatin1(name)], HEADER_BYTES));
 }

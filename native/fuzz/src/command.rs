@@ -2,7 +2,7 @@
 //! them. Each `Decoder` has a name, a source of sample inputs, and a function that returns true if
 //! it accepted its input.
 //!
-//! They cover the parsers in batch.rs, bytes.rs, requests.rs, split.rs and record.rs.
+//! They cover the parsers in batch.rs, header.rs, bytes.rs, requests.rs, split.rs and record.rs.
 
 use eraft_core::command::limits::{KEY_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
 use eraft_core::command::*;
@@ -111,19 +111,15 @@ fn fuzz_batch(bytes: &mut [u8]) -> bool {
     let Ok(batch) = parse_batch(bytes) else {
         return false;
     };
-    let (mut commands, mut count) = (batch.commands(), 0);
-    while let Some(command) = commands.next() {
-        let sub_command_count = usize::from(command.sub_command_count);
+    let mut count = 0;
+    for (command, sub_commands) in batch.top_level_commands() {
+        let has_key = |part: &Command<'_>| !part.key.is_empty() || part.range_end().is_some();
         assert_eq!(
-            commands
-                .by_ref()
-                .take(sub_command_count)
-                .filter(|part| !part.key.is_empty() || part.kind == kind::COUNT_IS)
-                .count(),
-            sub_command_count
+            sub_commands.filter(has_key).count(),
+            usize::from(command.sub_command_count)
         );
-        assert!(!command.is_condition());
-        count += u32::from(command.kind != kind::EVENTS);
+        assert!(!matches!(command.action, Action::Condition(_)));
+        count += u32::from(!matches!(command.action, Action::Events { .. }));
     }
     assert_eq!(batch.count, count);
     true
@@ -198,11 +194,11 @@ pub(crate) fn sample_batches() -> Samples {
     // The id of the transaction lock that `PREPARE` creates below: participant group 1, coordinator
     // group 1, and revision 119 (0x77), because 19 commands precede it.
     let lock_id = "\x01\0\0\0\x01\0\0\0\x77\0\0\0\0\0\0\0";
-    // A `TxnPayload` (store/txn/payload.rs): the keys that the shards of a transaction exchange.
+    // Both a read set and a chunk of a write set (store/txn/payload.rs).
     let txn_payload = &[
         lock_id,
-        // `IMPORT` reads this as log time 0 and 1 item; `RESOLVE` as chunk 0 with 1 more to come
-        "\0\0\0\0\0\0\0\0\x01\0\0\0",
+        // `IMPORT` reads this as a time, and `RESOLVE` as chunk 0 with 1 more to come
+        "\0\0\0\0\x01\0\0\0",
         // an item: state 2 (present), cause 0 (ordinary write), key and value lengths 1
         "\x02\0\x01\0\x01\0\0\0",
         "\x01\0\0\0\0\0\0\0", // revision 1
@@ -212,10 +208,10 @@ pub(crate) fn sample_batches() -> Samples {
     .concat();
     vec![
         // The arguments are the session and the commands. Each command is (kind, sub-command count,
-        // key, value, number).
+        // key, value, operand).
         build_batch(0, &[(REGISTER, 0, "", "", 0)]),
         build_batch(0, &[(USERS, 0, "", "{}", 0)]),
-        build_batch(0, &[(EVENTS, 0, "000000000001000000000001", "a{}", 0)]),
+        build_batch(0, &[(EVENTS, 0, "", "000000000001000000000001a{}", 0)]),
         build_batch(
             0,
             &[
@@ -296,6 +292,7 @@ pub(crate) fn sample_batches() -> Samples {
         // Locks "w" and "x", and requests only the value of "w". Each key is encoded as `| wants
         // value u8 | key length u16 | key |`. The coordinator is group 1.
         build_batch(0, &[(PREPARE, 0, "w", "\x01\x01\0w\0\x01\0x", 1)]),
+        build_batch(0, &[(FETCH, 0, "w", lock_id, 0)]),
         // The final 1 is the current Raft term.
         build_batch(0, &[(IMPORT, 0, "", txn_payload, 1)]),
         build_batch(0, &[(DECIDE, 0, "", lock_id, 0)]),
@@ -305,23 +302,24 @@ pub(crate) fn sample_batches() -> Samples {
     ]
 }
 
-/// Builds a batch from tuples of (kind, sub-command count, key, value, number). The number depends
+/// Builds a batch from tuples of (kind, sub-command count, key, value, operand). The operand depends
 /// on the kind, and is for example a TTL. `session` is 0 for a batch without a session.
 fn build_batch(session: u64, commands: &[(u8, u16, &str, &str, i64)]) -> Vec<u8> {
     let (mut headers, mut data) = (Vec::new(), String::new());
-    for &(kind, sub_command_count, key, value, number) in commands {
+    for &(kind, sub_command_count, key, value, operand) in commands {
+        let flags = match kind {
+            kind::REDIS => flag::ACL_SCOPED,
+            kind::DELETE_RANGE => flag::LIMITED,
+            _ => 0,
+        };
         headers.push(fbs::CommandHeader::new(
             kind,
-            if kind == kind::REDIS {
-                flag::ACL_SCOPED
-            } else {
-                0
-            },
+            /* reserved */ 0,
             sub_command_count,
             key.len() as u32,
             value.len() as u32,
-            0, // reserved
-            number,
+            flags,
+            operand,
         ));
         data.extend([key, value]);
     }

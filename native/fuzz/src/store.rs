@@ -7,7 +7,8 @@
 //! pages.rs, redis.rs, rows.rs, sessions.rs, group_state.rs, payload.rs, page_hint.rs and
 //! page_reclamation.rs. Functions: Predecessor::decode, StoredValue::decode,
 //! parse_if_live, decode_session, decode_applied_batch, decode_applied, decode_row, decode_items,
-//! decode_lock_requests, TxnItem::decode and TxnPayload::decode.
+//! decode_lock_requests, TxnItem::decode, ReadSet::decode, WriteSetChunk::decode and
+//! ChangeKind::decode.
 
 use std::cell::Cell;
 use std::mem::ManuallyDrop;
@@ -41,7 +42,7 @@ pub(crate) const ROWS: Target = &[
         |bytes| {
             decode_walks(bytes)
                 .zip(bytes.chunks(16))
-                .inspect(|(walk, bytes)| assert_eq!(walk.encode()[..13], bytes[..13]))
+                .inspect(|(walk, bytes)| assert_eq!(walk.encode()[..15], bytes[..15]))
                 .count()
                 > 0
         },

@@ -1,4 +1,4 @@
-//! The two ways in which a command fails.
+//! The ways in which a command fails.
 
 use super::Reply;
 
@@ -9,6 +9,16 @@ pub enum RedisError {
     Error(String),
     /// The whole request failed and must be rolled back.
     Abort(&'static str),
+    /// The command needs a page that another shard has not sent, so the request must be repeated.
+    PageMissing,
+}
+
+/// Why a request must be rolled back.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Abort {
+    /// Holds the error message for the client.
+    Failed(&'static str),
+    PageMissing,
 }
 
 pub type RedisResult<T = Reply> = Result<T, RedisError>;

@@ -45,7 +45,7 @@ pub use collection::{
     MALFORMED, PAGE_BYTES_MAX, child_pages, next_page, page_bytes, root_children,
 };
 use error::command_error;
-pub use error::{BUDGET_EXCEEDED, RedisError, RedisResult};
+pub use error::{Abort, BUDGET_EXCEEDED, RedisError, RedisResult};
 pub use number::parse_number;
 pub use reply::Reply;
 pub use request::{Entry, Event, KeyAccess, Request};

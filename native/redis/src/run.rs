@@ -1,11 +1,10 @@
 //! The entry point for commands from clients, which include some that a script cannot call.
 
 use super::arguments::lowercase_name;
-use super::{RedisError, RedisResult, Reply, Request, database, script};
+use super::{Abort, RedisError, RedisResult, Reply, Request, database, script};
 
-/// Executes a command from a client. `Err` means that the whole request must be rolled back,
-/// and holds the error message.
-pub fn run(request: &mut Request<'_>, name: &[u8], args: &[&[u8]]) -> Result<Reply, &'static str> {
+/// Executes a command from a client.
+pub fn run(request: &mut Request<'_>, name: &[u8], args: &[&[u8]]) -> Result<Reply, Abort> {
     let result = match (lowercase_name(name).as_str(), args) {
         ("eval", [source, key_count, script_args @ ..]) => {
             script::eval(
@@ -35,10 +34,11 @@ pub fn run(request: &mut Request<'_>, name: &[u8], args: &[&[u8]]) -> Result<Rep
     into_reply(result)
 }
 
-pub(super) fn into_reply(result: RedisResult) -> Result<Reply, &'static str> {
+pub(super) fn into_reply(result: RedisResult) -> Result<Reply, Abort> {
     match result {
         Ok(reply) => Ok(reply),
         Err(RedisError::Error(text)) => Ok(Reply::Error(text.into())),
-        Err(RedisError::Abort(message)) => Err(message),
+        Err(RedisError::Abort(message)) => Err(Abort::Failed(message)),
+        Err(RedisError::PageMissing) => Err(Abort::PageMissing),
     }
 }

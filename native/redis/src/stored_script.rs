@@ -3,6 +3,7 @@
 
 use sha2::{Digest, Sha256};
 
+use super::Abort;
 use super::lua::{self, CompileHost, ScriptHost};
 use super::run::into_reply;
 use super::script::{eval, strip_shebang};
@@ -60,9 +61,11 @@ impl StoredScript {
         request: &mut Request<'_>,
         args: &[&[u8]],
         is_read_only: bool,
-    ) -> Result<Reply, &'static str> {
+    ) -> Result<Reply, Abort> {
         let [_digest, key_count, args @ ..] = args else {
-            return Err("ERR wrong number of arguments for 'evalsha' command");
+            return Err(Abort::Failed(
+                "ERR wrong number of arguments for 'evalsha' command",
+            ));
         };
         let digest = self.is_valid.then_some(&self.digest);
         into_reply(eval(

@@ -46,7 +46,8 @@ import {
   decodeBatchRanges,
   decodeLockRequests,
   decodePageHints,
-  decodeTxnPayloadHeader,
+  decodeReadSet,
+  decodeWriteSetChunk,
   emptyWriteSet,
   encodeLockRequests,
   WANTS,
@@ -55,7 +56,7 @@ import { decoder, type Target } from '../decoder.js';
 import { clientFrameDecoder, DIRECTORY_ID, HEX_ID, jsonInTable, jsonOf, KEY_A, KEY_M, KEY_Z } from './helpers.js';
 
 const RANGE = { first: KEY_A, end: KEY_Z, keysOnly: true, pageBytes: 100 };
-const SCAN = { ...RANGE, linearizable: false, minRevision: 1, reverse: true, limit: 2, snapshot: 3 };
+const SCAN = { ...RANGE, linearizable: false, minRevision: 1, reverse: true, limit: 2, snapshot: { type: 'existing', id: 3 } as const };
 const WATCH = { ...RANGE, cluster: HEX_ID, group: 1, position: 5, nextUnsentKey: KEY_M, kinds: 6, longPoll: true };
 const WRITES = [
   encodeRegisterFrame(Buffer.alloc(8, 7)),
@@ -124,7 +125,8 @@ export const CLIENT_FRAMES: Target = {
     ],
   },
   'lock-requests': { samples: [encodeLockRequests(['a', 'key'], () => WANTS.value)], decode: decodeLockRequests },
-  'txn-payload-header': { samples: [emptyWriteSet('name')], decode: decodeTxnPayloadHeader },
+  'write-set-chunk': { samples: [emptyWriteSet('name').bytes], decode: decodeWriteSetChunk },
+  'read-set': { samples: [Buffer.alloc(30)], decode: (value) => decodeReadSet(value, 1, /* fetchLength */ 2) },
   'read-summary': { samples: [frameBody(encodeReadFrame([KEY_A]))], decode: decodeReadSummary },
   'read-keys': clientFrameDecoder(decodeReadKeys, encodeReadFrame, [KEY_A, KEY_M, Buffer.from(HEX_ID)]),
   'scan-request': clientFrameDecoder(decodeScanRequest, encodeScanRequest, SCAN),

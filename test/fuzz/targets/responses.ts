@@ -9,12 +9,10 @@ import { EraftError } from '../../../ts/base/errors.js';
 import { configurationFromWire } from '../../../ts/client/admin/placement.js';
 import { rejectionBodyBytes, validateUpgradeResponse } from '../../../ts/client/transport/handshake.js';
 import { MessageReader, WebSocketProtocolError } from '../../../ts/client/transport/message-reader.js';
-import { decodeOperationResults } from '../../../ts/client/writes/call.js';
 import { decodePositionReply, parsePointPositions } from '../../../ts/proto/backup-content.js';
 import { decodeBackupReply, decodeCompactReply, encodeBackupReply } from '../../../ts/proto/backup-frames.js';
 import { encodeBundle, splitBundle } from '../../../ts/proto/bundle.js';
 import { ChangeReader, decodeChangeLogEnd } from '../../../ts/proto/change-frames.js';
-import { COMMAND } from '../../../ts/proto/command-batch.js';
 import {
   decodeError,
   decodeLeader,
@@ -33,11 +31,12 @@ import { ChangePage } from '../../../ts/proto/generated/command/change-page.js';
 import { decodeMembersReply } from '../../../ts/proto/members.js';
 import { decodeConfiguration } from '../../../ts/proto/placement.js';
 import { decodeReadResult } from '../../../ts/proto/read-batch.js';
-import { ResultReader } from '../../../ts/proto/result-batch.js';
-import { decodeQueryCost, decodeScanPage } from '../../../ts/proto/scan-frames.js';
+import { SliceCopier } from '../../../ts/proto/slice-copier.js';
+import { decodeResultBatch } from '../../../ts/proto/result-batch.js';
+import { decodeQueryResult, decodeQueryCost, decodeScanPage } from '../../../ts/proto/scan-frames.js';
 import { decodeShardMap, encodeShardMap, type ShardMap, shardIndexOf } from '../../../ts/proto/shard-map.js';
 import { parseClusterStatus } from '../../../ts/proto/status.js';
-import { buildReadResult, buildResultBatch, buildScanPage } from '../../support/result-encoders.js';
+import { committed, buildReadResult, buildResultBatch, buildScanPage } from '../../support/result-encoders.js';
 import { bufferOf, decoder, streamDecoder, type Target } from '../decoder.js';
 import {
   clientFrameDecoder,
@@ -60,7 +59,7 @@ function readAll<R extends { next(): boolean }>(reader: R, fields: (reader: R) =
   return results;
 }
 
-const readEntries = (reader: EntryReader) => readAll(reader, (e) => [e.revision, e.ttlMs, e.copyKey(), e.copyValue()]);
+const readEntries = (reader: EntryReader) => readAll(reader, (e) => [e.present ? e.revision : e.absenceToken, e.ttlMs, e.copyKey(), e.copyValue()]);
 
 /** Builds a watch response with two changes. Each is a 24-byte header, a one-byte key and a one-byte value. */
 function buildChangePage(): Uint8Array {
@@ -153,20 +152,19 @@ export const RESPONSES: Target = {
     samples: [
       buildResultBatch({
         firstRevision: 4,
-        count: 2,
-        // A transaction with one failed condition (status 1), that condition's current entry (flags 3: present, and is
-        // a condition), and a numeric result.
-        results: [{ status: 1, count: 1 }, { status: 1, flags: 3, value: KEY_A, revision: 1 }, { number: -5 }],
+        count: 6,
+        results: [
+          { type: 'failedCondition', value: KEY_A, operands: [1] },
+          { type: 'conditionsFailed' },
+          committed([{ type: 'counter', operands: [-5] }]),
+          { type: 'operationRejected', operands: ['overLimit', 1] },
+          { type: 'redisReplies', operands: [9], value: KEY_M },
+          { type: 'readSet', operands: [1, 2], value: Buffer.alloc(26) },
+          { type: 'writeSetChunk', value: Buffer.alloc(24) },
+        ],
       }),
     ],
-    decode: (body) =>
-      readAll(new ResultReader(body), (r) => [
-        r.commandStatus,
-        r.revision,
-        r.number,
-        decodeOperationResults([COMMAND.put, COMMAND.delete, COMMAND.increment], r),
-        r.copyValue(),
-      ]),
+    decode: decodeResultBatch,
   },
   'read-result': {
     samples: [buildReadResult(8, [ENTRY, { present: false }, { present: true, valueOmitted: true, valueLength: 9 }])],
@@ -177,21 +175,22 @@ export const RESPONSES: Target = {
       buildScanPage({
         revision: 8,
         more: true,
-        snapshot: 9,
+        snapshotId: 9,
         entries: [KEY_A, KEY_M].map((key) => ({ ...ENTRY, key })),
       }),
     ],
     decode: (body) => [readEntries(decodeScanPage(body).entries), decodeQueryCost(body)],
   },
+  'query-result': { samples: [Buffer.from('\0\x01\0\0\0:1\r\n')], decode: decodeQueryResult },
   'change-page': {
     samples: [buildChangePage()],
     decode: (body) =>
       readAll(new ChangeReader(body), (c) => {
         assert.ok(c.keyStart <= c.valueStart && c.valueStart <= c.valueEnd && c.valueEnd <= body.length);
-        return [c.kind, c.cause, c.revision, c.position, c.ttlMs];
+        return [c.position, c.copy(new SliceCopier(body, body.length))];
       }),
   },
-  'change-log-end': { samples: [Buffer.alloc(24, 1)], decode: (body) => decodeChangeLogEnd(1, body) },
+  'change-log-end': { samples: [Buffer.alloc(24, 1)], decode: (body) => decodeChangeLogEnd(1, 2, body) },
   'shard-map': {
     ...clientFrameDecoder(decodeShardMap, (map) => encodeShardMap(map, 1, 1), {
       version: 3,

@@ -5,7 +5,7 @@ import type { Socket } from 'node:net';
 import { mock, test } from 'node:test';
 import { systemClock } from '../../../ts/base/clock.js';
 import { FairShare, Quota, WORK_PER_REQUEST } from '../../../ts/kv/auth/quota.js';
-import { COMMAND, CommandBuffer } from '../../../ts/proto/command-batch.js';
+import { createCommand, type Command, COMMAND, CommandBuffer } from '../../../ts/proto/command-batch.js';
 import { encodeHello } from '../../../ts/proto/connection-frames.js';
 import { authNodeTest, bearerHeader, createUserWithToken, HOUR_MS, ROOT_TOKEN } from '../../support/access-control.js';
 import { connectRaw, TestWebSocket } from '../../support/http.js';
@@ -86,9 +86,9 @@ authNodeTest('a batch that is repeated with other commands cannot refund the req
   const socket = await TestWebSocket.open(node.port, '/v1/ws', bearerHeader(token));
   socket.send(encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: '', client: '' }));
   await socket.next();
-  const write = async (kind: number, key: string, number: number, options: WriteOptions): Promise<number> => {
+  const write = async (command: Command, options: WriteOptions): Promise<number> => {
     const commands = new CommandBuffer();
-    commands.add(kind, /* flags */ 0, /* subcommandCount */ 0, key, '', number);
+    commands.add(command);
     socket.send(writeFrame(commands, options));
     for (;;) {
       const response = decodeResponse(await socket.next());
@@ -96,9 +96,9 @@ authNodeTest('a batch that is repeated with other commands cannot refund the req
       if (response.kind === 'written') return response.revision;
     }
   };
-  const session = await write(COMMAND.register, '', 0, { session: 0 });
-  await write(COMMAND.increment, 'n', -1e15, { session, sequence: 1 });
-  await write(COMMAND.append, 'n', 0, { session, sequence: 1 });
+  const session = await write(createCommand(COMMAND.register, ''), { session: 0 });
+  await write(createCommand(COMMAND.increment, 'n', '', { by: -1e15 }), { session, sequence: 1 });
+  await write(createCommand(COMMAND.append, 'n'), { session, sequence: 1 });
   assert.equal(Math.min(...charges.mock.calls.map(({ arguments: [requests] }) => requests)), 0);
 });
 

@@ -273,7 +273,8 @@ authNodeTest(
       nextUnsentKey: Buffer.alloc(0),
       longPoll: false,
     };
-    const { snapshot } = decodeScanPage(await roundTrip(encodeScanRequest(scan)));
+    const { snapshotId } = decodeScanPage(await roundTrip(encodeScanRequest(scan)));
+    const snapshot = { type: 'existing', id: snapshotId ?? assert.fail('no read snapshot') } as const;
     // Requests that the client library would not send: a scan that reuses the read snapshot (a pinned view of the
     // store) for a wider range, watches for pub/sub messages and lock events, and a read and a write of the system key
     // that stores all users.

@@ -28,8 +28,8 @@ function openSession({ sim }: ShardedHarness) {
     const [commands, request] = [new CommandBuffer(), { commands: [args], keys: [KEY], resp3: false }];
     for (const run of runs) {
       const id = Buffer.from(String(run).padStart(8));
-      for (const { kind, flags, key, value } of encodeRequest(request, ATTEMPT, new ScriptDigests(), id, isFollower))
-        commands.add(kind, flags, /* parts */ 0, key, value);
+      for (const command of encodeRequest(request, ATTEMPT, new ScriptDigests(), id, isFollower))
+        commands.add(command);
     }
     const frame = writeFrame(commands);
     stampSession(frame, { id: registered.revision, secret: SESSION_SECRET }, ++sequence, acknowledged);

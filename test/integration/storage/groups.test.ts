@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { errorCodeFromWire } from '../../../ts/base/errors.js';
 import { FRAME_HEADER_BYTES } from '../../../ts/proto/frame.js';
 import { CONSISTENCY, ReadKeyBuffer } from '../../../ts/proto/read-batch.js';
-import { BATCH_STATUS, ResultReader } from '../../../ts/proto/result-batch.js';
+import { BATCH_STATUS, decodeResultBatch } from '../../../ts/proto/result-batch.js';
 import { encodeSplit, type Split } from '../../../ts/proto/split-record.js';
 import { CACHED_READ, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../../ts/storage/index.js';
 import { encodeFramedBatch, GROUP, makeTempDir, putBatch, StorageDriver } from '../../support/storage.js';
@@ -99,7 +99,7 @@ test('a split creates a child group with its own key range, which survives a reo
   );
   await driver.writeAndApply(putBatch({ b: '1', z: '3' }));
   const [result] = driver.takeResults();
-  assert.equal(new ResultReader(result?.batches[0] as Uint8Array).status, BATCH_STATUS.wrongShard);
+  assert.equal(decodeResultBatch(result?.batches[0] as Uint8Array).status, BATCH_STATUS.wrongShard);
 
   await driver.close();
   driver = await StorageDriver.open({ dir });

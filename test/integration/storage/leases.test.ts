@@ -82,7 +82,7 @@ test('a key that a transaction has locked is not read', async (t) => {
   const driver = await open(t);
   driver.storage.leases.start(GROUP, FOREVER, 0);
   const lockRequests = encodeLockRequests(['a'], () => WANTS.nothing);
-  await driver.writeAndApply(commandBatch(COMMAND.prepare, 'a', lockRequests, /* coordinator */ 2));
+  await driver.writeAndApply(commandBatch(COMMAND.prepare, 'a', lockRequests, { coordinator: 2 }));
   assert.deepEqual(read(driver.storage, 'a', 'b'), ['miss', '1']);
 });
 
@@ -90,7 +90,7 @@ for (const cause of ['the horizon', 'an unapplied entry']) {
   test(`a key is not read once ${cause} has reached its deadline`, async (t) => {
     const driver = await open(t);
     const { storage } = driver;
-    await driver.writeAndApply(commandBatch(COMMAND.put, 'a', '2', /* TTL */ 100));
+    await driver.writeAndApply(commandBatch(COMMAND.put, 'a', '2', { ttlMs: 100 }));
     storage.leases.start(GROUP, FOREVER, 99);
     assert.deepEqual(read(storage, 'a'), ['2']);
     driver.logTime = 100;

@@ -14,7 +14,7 @@ import { EraftError, errorCodeFromWire } from '../../../ts/base/errors.js';
 import { MiB } from '../../../ts/base/limits.js';
 import { FRAME_HEADER_BYTES } from '../../../ts/proto/frame.js';
 import { CONSISTENCY, decodeReadResult, ReadKeyBuffer } from '../../../ts/proto/read-batch.js';
-import { ResultReader } from '../../../ts/proto/result-batch.js';
+import { decodeResultBatch } from '../../../ts/proto/result-batch.js';
 import { decodeScanPage, SNAPSHOT } from '../../../ts/proto/scan-frames.js';
 import {
   CACHED_READ,
@@ -66,7 +66,7 @@ test('a sealed and submitted record becomes durable, is applied, and yields one 
   const [result] = driver.takeResults();
   assert.ok(result);
   assert.deepEqual([result.lastIndex, result.term, result.group, result.batches.length], [1, 1, GROUP, 2]);
-  const readers = result.batches.map((batch) => new ResultReader(batch));
+  const readers = result.batches.map((batch) => decodeResultBatch(batch));
   assert.deepEqual(
     readers.map((reader) => [reader.status, reader.firstRevision, reader.count]),
     [
@@ -183,8 +183,9 @@ test('reads from memory return synchronously, and scans and log fetches return a
   assert.deepEqual([response.tag, response.status], [21, 0]);
   const page = decodeScanPage(response.bytes);
   assert.deepEqual([page.entries.count, page.more], [2, true]);
-  stateMachine.closeReadSnapshot(page.snapshot);
-  const secondPageRequest = fullScanRequest(/* limit */ 2, page.snapshot);
+  assert.ok(page.snapshotId);
+  stateMachine.closeReadSnapshot(page.snapshotId);
+  const secondPageRequest = fullScanRequest(/* limit */ 2, { type: 'existing', id: page.snapshotId });
   stateMachine.scan(GROUP, /* tag */ 22, secondPageRequest, 0, secondPageRequest.length);
   const [lostSnapshotResponse] = await driver.waitForResponses();
   assert.equal(errorCodeFromWire(lostSnapshotResponse?.status ?? 0), 'ERAFT_SNAPSHOT_LOST');

@@ -12,7 +12,7 @@ const IGNORE_REPLIES = { alive: true, reply: () => undefined };
 export const guessSession: Fault = (sim) => {
   const leader = sim.cluster.leader();
   const batch = sim.clientNetwork.lastBatch;
-  if (leader === 0 || batch === null) return null;
+  if (leader === 0 || batch?.session === undefined) return null;
   const { kvNode, clock } = sim.cluster.node(leader);
   const frame = putFrame([{ key: 'attacker', value: 'was here' }]);
   // SESSION_SECRET is a fixed test value, whereas the client's real secret is random.

@@ -38,7 +38,7 @@ export class RejectedNotApplied implements Invariant {
     if (frame[0] !== FRAME.write) return;
     const { session, sequence } = decodeBatchSummary(frameBody(frame));
     // A batch without a session has no id by which it could be found in a log.
-    if (session === 0) return;
+    if (session === undefined) return;
     const { group, request } = readFrameHeader(frame);
     const id = `${group}/${batchId(session, sequence)}`;
     const batch = this.#getOrCreate(id);

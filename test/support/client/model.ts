@@ -15,22 +15,22 @@ import {
   decodeBatchSummary,
   decodeCommands,
   isRangeKind,
+  operandOf,
 } from '../../../ts/proto/command-batch.js';
 import { decodeCloseReadSnapshot, encodeError, encodeStatusReply } from '../../../ts/proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { decodeReadKeys, decodeReadSummary } from '../../../ts/proto/read-batch.js';
-import { BATCH_STATUS, COMMAND_STATUS } from '../../../ts/proto/result-batch.js';
-import { decodeScanRequest, SNAPSHOT } from '../../../ts/proto/scan-frames.js';
+import { BATCH_STATUS, type Rejection } from '../../../ts/proto/result-batch.js';
+import { decodeScanRequest } from '../../../ts/proto/scan-frames.js';
 import {
   buildReadResult,
   buildResultBatch,
   buildScanPage,
   type CommandResultFields,
+  committed,
   type EntryFields,
 } from '../result-encoders.js';
 
-/** The flags of a command's result: the key exists, and the result describes a transaction's failed condition. */
-const RESULT_FLAG = { present: 1, isCondition: 2 } as const;
 /** The group id in every response frame. */
 const REPLY_GROUP = 1;
 
@@ -56,8 +56,8 @@ export interface AppliedCommand {
   readonly kind: number;
   readonly key: string;
   readonly value: string;
-  /** The command's numeric argument, such as the amount of an increment. */
-  readonly number: number;
+  /** The command's operand, such as the amount of an increment. */
+  readonly operand: number | undefined;
   /** False for a range deletion that matched no keys. */
   readonly changed: boolean;
 }
@@ -86,7 +86,6 @@ export class GroupModel {
   /** A read omits the values that would make its response larger than this. */
   responseBytesMax: number = LIMITS.clientFrameBytesMax;
   pageEntriesMax: number = LIMITS.scanPageEntriesMax;
-  // Starts above the special values in `SNAPSHOT`.
   #lastSnapshotId = 1000;
 
   /** @param applied - Receives the applied commands in order. Several groups may share one array. */
@@ -128,8 +127,7 @@ export class GroupModel {
     if (kind === FRAME.read) return this.owns({ keys: decodeReadKeys(body) });
     if (kind !== FRAME.scan) return true;
     const scanRequest = decodeScanRequest(body);
-    // A value above `SNAPSHOT.open` is the id of an existing read snapshot.
-    return scanRequest.snapshot > SNAPSHOT.open || this.owns(scanRequest);
+    return scanRequest.snapshot.type === 'existing' || this.owns(scanRequest);
   }
 
   /** Applies a `CommandBatch` as if it were the next log entry, and returns the encoded results. */
@@ -148,7 +146,7 @@ export class GroupModel {
       return buildResultBatch({ firstRevision, count });
     }
     // A batch without a session is not deduplicated.
-    if (summary.session === 0)
+    if (summary.session === undefined)
       return buildResultBatch({ firstRevision, count, results: this.#execute(commands, firstRevision) });
     const session = this.sessions.get(summary.session);
     if (session === undefined) return buildResultBatch({ status: BATCH_STATUS.sessionUnknown, count });
@@ -200,37 +198,26 @@ export class GroupModel {
   /** Executes a transaction. `parts` are its conditions (the kinds from `revisionIs` upwards) and its operations. */
   #transact(parts: readonly DecodedCommand[], revision: number): CommandResultFields[] {
     const conditions = parts.filter((p) => p.kind >= COMMAND.revisionIs);
-    // Each failed condition gets its own result, whose `count` says which condition it was.
-    const failed = conditions.flatMap((c, index): CommandResultFields[] =>
-      conditionHolds(this.state, c) ? [] : [{ ...entryResult(this.#storedEntryFor(c)), count: index }],
+    const failed = conditions.flatMap((c, conditionIndex): CommandResultFields[] =>
+      conditionHolds(this.state, c) ? [] : [{ type: 'failedCondition', conditionIndex, ...entryResult(this.#storedEntryFor(c)) }],
     );
-    // The transaction's own result comes first. Its `count` is the number of failed conditions.
-    if (failed.length > 0)
-      return [
-        { status: COMMAND_STATUS.conditionFailed, count: failed.length },
-        ...failed.map((f) => ({
-          ...f,
-          status: COMMAND_STATUS.conditionFailed,
-          flags: (f.flags ?? 0) | RESULT_FLAG.isCondition,
-        })),
-      ];
+    if (failed.length > 0) return [...failed, { type: 'conditionsFailed' }];
     const staged: State = new Map(this.state);
     const appliedBefore = this.applied.length;
     const operations = parts.filter((p) => p.kind < COMMAND.revisionIs);
-    const numbers: number[] = [];
+    const results: CommandResultFields[] = [];
     for (const [index, operation] of operations.entries()) {
       const existed = staged.has(hex(operation.key));
       const result = this.#apply(staged, operation, revision);
-      if (result.status !== undefined && result.status !== COMMAND_STATUS.ok) {
+      if (result.type === 'rejected') {
         this.applied.length = appliedBefore;
-        // In a failed transaction's result, `number` says which operation failed.
-        return [{ status: result.status, number: index }];
+        return [{ type: 'operationRejected', operands: [...(result.operands ?? []), index] }];
       }
-      if ((operation.flags & COMMAND_FLAG.returnResult) !== 0) numbers.push(result.number ?? Number(existed));
+      if ((operation.flags & COMMAND_FLAG.returnResult) !== 0)
+        results.push(operation.kind === COMMAND.delete ? { type: 'deleted', operands: [Number(existed)] } : result);
     }
     this.state = staged;
-    const value = Buffer.from(BigInt64Array.from(numbers, BigInt).buffer);
-    return [numbers.length === 0 ? {} : { flags: RESULT_FLAG.present, value }];
+    return [committed(results)];
   }
 
   #storedEntryFor(command: DecodedCommand): StoredEntry | undefined {
@@ -244,38 +231,39 @@ export class GroupModel {
       state.set(key, { key: Buffer.from(command.key), value, revision });
     };
     // The `previous` flag asks for the entry that the command replaces.
-    let result: CommandResultFields = (command.flags & COMMAND_FLAG.previous) !== 0 ? entryResult(previous) : {};
+    let result: CommandResultFields = (command.flags & COMMAND_FLAG.previous) !== 0 ? { type: 'previous', ...entryResult(previous) } : {};
     if (command.kind === COMMAND.put) put(Buffer.from(command.value));
     else if (command.kind === COMMAND.delete) state.delete(key);
     else if (command.kind === COMMAND.append) {
       const value = Buffer.concat([previous?.value ?? Buffer.alloc(0), command.value]);
-      if (value.length > LIMITS.valueBytesMax) return { status: COMMAND_STATUS.overLimit };
+      if (value.length > LIMITS.valueBytesMax) return rejected('overLimit');
       put(value);
-      result = { number: value.length };
+      result = { type: 'length', operands: [value.length] };
     } else if (command.kind === COMMAND.increment) {
       const text = previous?.value.toString() ?? '0';
-      if (!/^-?\d+$/.test(text)) return { status: COMMAND_STATUS.notANumber };
-      const value = Number(text) + command.number;
-      if (!Number.isSafeInteger(value)) return { status: COMMAND_STATUS.overLimit };
+      if (!/^-?\d+$/.test(text)) return rejected('notANumber');
+      const value = Number(text) + command.operands.by;
+      if (!Number.isSafeInteger(value)) return rejected('overLimit');
       put(Buffer.from(String(value)));
-      result = { number: value };
+      result = { type: 'counter', operands: [value] };
     } else if (command.kind === COMMAND.deleteRange) {
-      // `key` and `value` are the bounds of the range. `number` limits the deletions, unless it is negative.
+      // `key` and `value` are the bounds of the range.
+      const { limit } = command.operands;
       const keys = entriesInRange(state, command.key, command.value);
-      if (this.deletionsToPostpone-- > 0) return { status: COMMAND_STATUS.retryLater };
-      if (command.number < 0 && keys.length > this.deleteRangeKeysMax) return { status: COMMAND_STATUS.overLimit };
+      if (this.deletionsToPostpone-- > 0) return rejected('retryLater');
+      if (limit === undefined && keys.length > this.deleteRangeKeysMax) return rejected('overLimit');
       if ((command.flags & COMMAND_FLAG.fromEnd) !== 0) keys.reverse();
-      const deleted = command.number < 0 ? keys : keys.slice(0, command.number);
+      const deleted = keys.slice(0, limit);
       for (const { key } of deleted) state.delete(hex(key));
-      result = { number: deleted.length };
+      result = { type: 'deleted', operands: [deleted.length] };
     }
     this.applied.push({
       revision,
       kind: command.kind,
       key: Buffer.from(command.key).toString(),
       value: Buffer.from(command.value).toString(),
-      number: command.number,
-      changed: command.kind !== COMMAND.deleteRange || result.number !== 0,
+      operand: operandOf(command),
+      changed: command.kind !== COMMAND.deleteRange || result.operands?.[0] !== 0,
     });
     return result;
   }
@@ -297,19 +285,20 @@ export class GroupModel {
 
   #scan(body: Uint8Array, request: number): Uint8Array {
     const scanRequest = decodeScanRequest(body);
-    let { snapshot } = scanRequest;
-    if (snapshot === SNAPSHOT.open) {
-      snapshot = ++this.#lastSnapshotId;
-      this.readSnapshots.set(snapshot, new Map(this.state));
+    const { snapshot } = scanRequest;
+    let snapshotId = snapshot.type === 'existing' ? snapshot.id : undefined;
+    if (snapshot.type === 'open') {
+      snapshotId = ++this.#lastSnapshotId;
+      this.readSnapshots.set(snapshotId, new Map(this.state));
     }
-    const state = snapshot === SNAPSHOT.none ? this.state : this.readSnapshots.get(snapshot);
+    const state = snapshotId === undefined ? this.state : this.readSnapshots.get(snapshotId);
     if (state === undefined)
       return encodeError(new EraftError('ERAFT_SNAPSHOT_LOST', 'no such read snapshot'), REPLY_GROUP, request);
     const range = entriesInRange(state, scanRequest.first, scanRequest.end);
     if (scanRequest.reverse) range.reverse();
     const page = range.slice(0, Math.min(scanRequest.limit, this.pageEntriesMax));
     const more = page.length < range.length;
-    if (!more) this.readSnapshots.delete(snapshot);
+    if (!more && snapshotId !== undefined) this.readSnapshots.delete(snapshotId);
     const entries = page.map((e) => ({
       present: true,
       key: e.key,
@@ -321,7 +310,7 @@ export class GroupModel {
       REPLY_GROUP,
       request,
       /* deadlineMs */ 0,
-      buildScanPage({ revision: this.revision, more, snapshot: more ? snapshot : 0, entries }),
+      buildScanPage({ revision: this.revision, more, snapshotId: more ? snapshotId : undefined, entries }),
     );
   }
 }
@@ -338,15 +327,19 @@ function countTopLevel(commands: readonly DecodedCommand[]): number {
 
 function conditionHolds(state: State, condition: DecodedCommand): boolean {
   if (condition.kind === COMMAND.countIs)
-    return entriesInRange(state, condition.key, condition.value).length === condition.number;
+    return entriesInRange(state, condition.key, condition.value).length === condition.operands.count;
   const entry = state.get(hex(condition.key));
-  if (condition.kind === COMMAND.revisionIs) return (entry?.revision ?? 0) === condition.number;
+  if (condition.kind === COMMAND.revisionIs) return entry?.revision === condition.operands.expectedRevision;
   if (condition.kind === COMMAND.valueIs) return entry?.value.equals(condition.value) === true;
   return (condition.kind === COMMAND.exists) === (entry !== undefined);
 }
 
 function entryResult(entry: StoredEntry | undefined): CommandResultFields {
-  return entry === undefined ? {} : { flags: RESULT_FLAG.present, value: entry.value, revision: entry.revision };
+  return entry === undefined ? {} : { value: entry.value, operands: [entry.revision] };
+}
+
+function rejected(reason: Rejection): CommandResultFields {
+  return { type: 'rejected', operands: [reason] };
 }
 
 function entriesInRange(state: State, first: Uint8Array, end: Uint8Array): StoredEntry[] {

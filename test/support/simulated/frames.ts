@@ -1,14 +1,12 @@
 // Encodes request frames and decodes response frames, for tests that bypass the client.
 import type { EraftError } from '../../../ts/base/errors.js';
-import {
-  allocateWriteFrame,
+import { createCommand, allocateWriteFrame,
   COMMAND,
   CommandBuffer,
   stampRequest,
   stampSession,
   WRITE_FRAME_HEADERS_OFFSET,
-  writeFrameDataOffset,
-} from '../../../ts/proto/command-batch.js';
+  writeFrameDataOffset, } from '../../../ts/proto/command-batch.js';
 import { decodeError } from '../../../ts/proto/connection-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import {
@@ -18,7 +16,7 @@ import {
   type MembersRequest,
 } from '../../../ts/proto/members.js';
 import { CONSISTENCY, decodeReadResult, ReadKeyBuffer } from '../../../ts/proto/read-batch.js';
-import { ResultReader } from '../../../ts/proto/result-batch.js';
+import { decodeResultBatch } from '../../../ts/proto/result-batch.js';
 
 /** The secret of every client session that these frames use. A write must present its session's id and secret. */
 export const SESSION_SECRET = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8);
@@ -38,19 +36,19 @@ export interface WriteOptions {
 
 export function putFrame(puts: readonly Put[], options: WriteOptions = {}): Buffer {
   const commands = new CommandBuffer();
-  for (const { key, value } of puts) commands.add(COMMAND.put, /* flags */ 0, /* subcommandCount */ 0, key, value);
+  for (const { key, value } of puts) commands.add(createCommand(COMMAND.put, key, value));
   return writeFrame(commands, options);
 }
 
 export function appendFrame(key: string, suffix: string, options: WriteOptions = {}): Buffer {
   const commands = new CommandBuffer();
-  commands.add(COMMAND.append, /* flags */ 0, /* subcommandCount */ 0, key, suffix);
+  commands.add(createCommand(COMMAND.append, key, suffix));
   return writeFrame(commands, options);
 }
 
 export function deleteFrame(key: string, options: WriteOptions = {}): Buffer {
   const commands = new CommandBuffer();
-  commands.add(COMMAND.delete, /* flags */ 0, /* subcommandCount */ 0, key);
+  commands.add(createCommand(COMMAND.delete, key));
   return writeFrame(commands, options);
 }
 
@@ -117,8 +115,8 @@ export function decodeResponse(frame: Uint8Array): DecodedResponse {
   const body = frameBody(frame);
   if (kind === FRAME.error) return { kind: 'error', error: decodeError(body) };
   if (kind === FRAME.writeReply) {
-    const { status, firstRevision, count } = new ResultReader(body);
-    return { kind: 'written', status, revision: firstRevision, count };
+    const { status, firstRevision, count } = decodeResultBatch(body);
+    return { kind: 'written', status, revision: firstRevision ?? 0, count };
   }
   if (kind === FRAME.membersReply) return { kind: 'members', members: decodeMembersReply(body) };
   if (kind !== FRAME.readReply) return { kind: 'other', frame: kind };

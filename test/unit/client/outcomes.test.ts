@@ -296,9 +296,8 @@ test('a failed transaction whose entries did not fit in the response is retried 
   const swap = track(kv.as('utf8', 'utf8').compareAndSwap({ key: 'k', revision: 7 }, 'v'));
   await clock.runUntilIdle();
   const request = readFrameHeader(transport.sent[0] ?? Buffer.alloc(16)).request;
-  // The results of the put, of the transaction (status 1: it failed, with 1 failed condition), and of that condition.
-  // Its flags are PRESENT, IS_CONDITION and VALUE_OMITTED.
-  const results = [{}, { status: 1, count: 1 }, { status: 1, flags: 1 | 2 | 4, valueLength: 1 << 20, revision: 3 }];
+  // The result of the put, then a failed condition whose value is omitted (flag 1), and the result of its transaction.
+  const results = [{}, { type: 'failedCondition', flags: 1, valueLength: 1 << 20, operands: [3] }, { type: 'conditionsFailed' }] as const;
   transport.deliver(
     encodeFrame(
       FRAME.writeReply,
@@ -313,11 +312,11 @@ test('a failed transaction whose entries did not fit in the response is retried 
   const retryFrame = transport.sent[1];
   assert.ok(retryFrame);
   assert.deepEqual(
-    decodeCommands(frameBody(retryFrame)).map((c) => [c.kind, c.number]),
+    decodeCommands(frameBody(retryFrame)).map((c) => [c.kind, c.operands]),
     [
-      [6, 0], // COMMAND.transact
-      [16, 7], // COMMAND.revisionIs
-      [1, 0], // COMMAND.put
+      [6, {}], // COMMAND.transact
+      [16, { expectedRevision: 7 }], // COMMAND.revisionIs
+      [1, {}], // COMMAND.put
     ],
   );
   assert.equal(

@@ -44,10 +44,10 @@ test('reads of one turn are sent as one batch per combination of read options', 
   assert.deepEqual(
     transport.sent.map((frame) => decodeReadSummary(frameBody(frame))),
     [
-      { linearizable: true, isFromCrossShardSnapshot: false, noValues: false, minRevision: 0, keyCount: 6 },
-      { linearizable: true, isFromCrossShardSnapshot: false, noValues: true, minRevision: 0, keyCount: 2 },
-      { linearizable: false, isFromCrossShardSnapshot: false, noValues: false, minRevision: 0, keyCount: 1 },
-      { linearizable: true, isFromCrossShardSnapshot: false, noValues: false, minRevision: 3, keyCount: 1 },
+      { linearizable: true, snapshotId: undefined, noValues: false, minRevision: 0, keyCount: 6 },
+      { linearizable: true, snapshotId: undefined, noValues: true, minRevision: 0, keyCount: 2 },
+      { linearizable: false, snapshotId: undefined, noValues: false, minRevision: 0, keyCount: 1 },
+      { linearizable: true, snapshotId: undefined, noValues: false, minRevision: 3, keyCount: 1 },
     ],
   );
 });

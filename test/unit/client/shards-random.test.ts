@@ -176,9 +176,9 @@ class RandomRun {
   }
 }
 
-/** Returns the write id that is encoded in an applied command. For a deleteRange, `number` is its limit. */
-function writeIdOf({ kind, value, number }: AppliedCommand): number {
-  return kind === COMMAND.deleteRange ? Math.ceil(number / LIMIT_STEP) : Number(value.slice(0, -1));
+/** Returns the write id that is encoded in an applied command. For a deleteRange, `operand` is its limit. */
+function writeIdOf({ kind, value, operand = 0 }: AppliedCommand): number {
+  return kind === COMMAND.deleteRange ? Math.ceil(operand / LIMIT_STEP) : Number(value.slice(0, -1));
 }
 
 function appliedTo(key: string, applied: readonly AppliedCommand[]): AppliedCommand[] {

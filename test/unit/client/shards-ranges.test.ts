@@ -165,8 +165,8 @@ test('a deleteRange that fails after deleting from some shards has an unknown ou
   await runUntilSettled(fixture, fixture.kv.put('z', '')); // Loads the shard map and opens a session.
   const lastGroup = fixture.model.groupOf('m');
   fixture.transport.actionFor = (frame) => {
-    // Let session registrations through. They carry session id 0.
-    const shouldReject = readFrameHeader(frame).group === lastGroup && decodeBatchSummary(frameBody(frame)).session > 0;
+    // Let session registrations through. They have no session.
+    const shouldReject = readFrameHeader(frame).group === lastGroup && decodeBatchSummary(frameBody(frame)).session !== undefined;
     return shouldReject ? new EraftError('ERAFT_OUT_OF_RANGE', 'too many') : 'respond';
   };
   const partial = await runUntilSettled(fixture, fixture.kv.deleteRange({ gte: 'b' }));

@@ -232,8 +232,8 @@ test('negative numbers and numbers above 2^32 are encoded exactly', async () => 
   assert.equal(frame[0], FRAME.write);
   const commands = decodeCommands(frameBody(frame));
   assert.deepEqual(
-    commands.map((c) => [c.kind, c.number]),
-    numbers.map((n) => [COMMAND.increment, n]),
+    commands.map((c) => [c.kind, c.operands]),
+    numbers.map((n) => [COMMAND.increment, { by: n }]),
   );
 });
 
@@ -272,16 +272,16 @@ test('deleteRange encodes its bounds as an inclusive first key and an exclusive 
   assert.deepEqual(
     decodeCommands(frameBody(frame)).map((c) => [
       c.flags,
-      c.number,
+      c.operands,
       Buffer.from(c.key).toString(),
       Buffer.from(c.value).toString(),
     ]),
     [
-      // Each row is [flags, limit, first key, end]. Flag 2 means reverse, limit -1 means none, and an empty end means
+      // Each row is [flags, operands, first key, end]. Flag 2 means reverse, and an empty end means
       // no upper bound. `lt: ''` matches no key, so it is encoded as an empty range.
-      [2, 3, 'a\0', 'b\0'],
-      [0, -1, '\0', '\0'],
-      [0, -1, '', ''],
+      [2, { limit: 3 }, 'a\0', 'b\0'],
+      [0, {}, '\0', '\0'],
+      [0, {}, '', ''],
     ],
   );
 });

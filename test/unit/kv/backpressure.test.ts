@@ -49,7 +49,7 @@ class BackpressureClient {
     if (kind === FRAME.leader) return; // The node also pushes frames that name the leader. They are not responses.
     this.unreadBytes += frame.length;
     if (kind === FRAME.scanPage) {
-      this.readSnapshotId = decodeScanPage(frameBody(frame)).snapshot;
+      this.readSnapshotId = decodeScanPage(frameBody(frame)).snapshotId ?? 0;
       this.responses.push('page');
     } else this.responses.push(errorCodeOrKind(decodeResponse(frame)));
   }
@@ -292,7 +292,7 @@ for (const role of ['leader', 'follower'] as const) {
     assert.deepEqual(await other.waitForResponses(), ['page']);
     sim.run(60_000); // The read snapshots are idle, but their clients are still connected.
     for (const client of [leakyClient, other]) {
-      client.send(encodeScanRequest({ linearizable: true, minRevision: 0, snapshot: client.readSnapshotId, ...range }));
+      client.send(encodeScanRequest({ linearizable: true, minRevision: 0, snapshot: { type: 'existing', id: client.readSnapshotId }, ...range }));
       assert.equal((await client.waitForResponses()).at(-1), 'page');
     }
     leakyClient.alive = false;

@@ -91,7 +91,7 @@ test('a leader that lags in applying waits for a write that a follower has alrea
 test('a follower does not return an expired key whose expiry it has not heard of', async () => {
   await using sim = await startCluster(5);
   const { leader, follower, client, put, read } = acquireLeases(sim);
-  client.call(leader, encodeSingleCommand(META_GROUP, COMMAND.put, 'a', { value: Buffer.from('new'), number: 200 }));
+  client.call(leader, encodeSingleCommand(META_GROUP, COMMAND.put, 'a', Buffer.from('new'), { ttlMs: 200 }));
   put('c', 'new');
   assert.deepEqual(read(follower, 'a'), ['new']);
   sim.hub.faultModel = () => ({ delays: [], inOrder: true }); // drops all frames
@@ -138,7 +138,7 @@ test('beside 500 writes per second to 1,000 keys, 99 % of the reads on a followe
 test('a holder that received the last entry late returns the TTL by the clock of the leader', async () => {
   await using sim = await startCluster(43);
   const { leader, follower, client, read, messagesOf } = acquireLeases(sim);
-  client.call(leader, encodeSingleCommand(META_GROUP, COMMAND.touch, 'a', { number: 60_000 }));
+  client.call(leader, encodeSingleCommand(META_GROUP, COMMAND.touch, 'a', undefined, { ttlMs: 60_000 }));
   await sim.crash(follower);
   sim.run(3_000);
   await sim.start(follower);

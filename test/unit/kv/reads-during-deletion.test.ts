@@ -25,10 +25,10 @@ function startDeletion(sim: Simulation, ttlMsOfA = 0) {
     };
   };
   send(putFrame([...'bcd'].map((key) => ({ key, value: 'old' }))));
-  send(encodeSingleCommand(META_GROUP, COMMAND.put, 'a', { value: Buffer.from('old'), number: ttlMsOfA }));
+  send(encodeSingleCommand(META_GROUP, COMMAND.put, 'a', Buffer.from('old'), { ttlMs: ttlMsOfA }));
   send(readFrame(['a'])); // makes the leader apply the puts
   const resumeApply = pauseApply(sim, leader, META_GROUP);
-  send(encodeSingleCommand(META_GROUP, COMMAND.deleteRange, 'b', { value: Buffer.from('d'), number: -1 }));
+  send(encodeSingleCommand(META_GROUP, COMMAND.deleteRange, 'b', Buffer.from('d')));
   const finishDeletion = (): void => {
     resumeApply();
     sim.run(300);
@@ -71,9 +71,9 @@ test('lock commands that follow the deletion delay only the reads of their key',
   await using sim = await Simulation.start({ seed: 13 });
   const { send, finishDeletion } = startDeletion(sim);
   const requestId = Buffer.alloc(16, 1);
-  send(encodeSingleCommand(META_GROUP, COMMAND.lock, 'l', { value: requestId, number: 60_000 }));
-  send(encodeSingleCommand(META_GROUP, COMMAND.renew, 'l', { value: requestId, number: 60_000 }));
-  send(encodeSingleCommand(META_GROUP, COMMAND.unlock, 'l', { value: requestId, number: 0 }));
+  send(encodeSingleCommand(META_GROUP, COMMAND.lock, 'l', requestId, { ttlMs: 60_000 }));
+  send(encodeSingleCommand(META_GROUP, COMMAND.renew, 'l', requestId, { ttlMs: 60_000 }));
+  send(encodeSingleCommand(META_GROUP, COMMAND.unlock, 'l', requestId));
   assert.equal(send(readFrame(['l']))(), 'waiting');
   assert.deepEqual(send(readFrame(['a']))(), ['old']);
   finishDeletion();
@@ -82,7 +82,7 @@ test('lock commands that follow the deletion delay only the reads of their key',
 test('a read waits for a command that changes keys which it does not name', async () => {
   await using sim = await Simulation.start({ seed: 3 });
   const { send, finishDeletion } = startDeletion(sim);
-  send(encodeSingleCommand(META_GROUP, COMMAND.journal, 'j', { value: Buffer.from('first') }));
+  send(encodeSingleCommand(META_GROUP, COMMAND.journal, 'j', Buffer.from('first')));
   const read = send(readFrame(['j\0\0\0\0\0\0\0\x01']));
   finishDeletion();
   assert.deepEqual(read(), ['first']);
@@ -136,7 +136,7 @@ test('reads proceed beside large unapplied writes, and wait once those exceed 1 
 test('a read waits for a deletion whose range has no end', async () => {
   await using sim = await Simulation.start({ seed: 8 });
   const { send, finishDeletion } = startDeletion(sim);
-  send(encodeSingleCommand(META_GROUP, COMMAND.deleteRange, 'c', { number: -1 }));
+  send(encodeSingleCommand(META_GROUP, COMMAND.deleteRange, 'c'));
   const read = send(readFrame(['d']));
   finishDeletion();
   assert.deepEqual(read(), [undefined]);

@@ -233,16 +233,15 @@ test('a follower forwards a scan, and a scan of an unknown read snapshot fails w
     keysOnly: false,
     pageBytes: 0,
   };
-  // `snapshot: 1` (SNAPSHOT.open) opens a new read snapshot. A larger number is the id of an existing one.
   const first = client.call(
     follower,
-    Buffer.from(encodeScanRequest({ ...scanOptions, limit: 1, pageBytes: 1000, snapshot: 1 })),
+    Buffer.from(encodeScanRequest({ ...scanOptions, limit: 1, pageBytes: 1000, snapshot: SNAPSHOT.open })),
   );
   // The test client does not decode scan pages, and reports only their frame kind.
   assert.deepEqual(first, { kind: 'other', frame: FRAME.scanPage });
   const unknownSnapshot = client.call(
     follower,
-    Buffer.from(encodeScanRequest({ ...scanOptions, limit: 1, pageBytes: 1000, snapshot: 12345 })),
+    Buffer.from(encodeScanRequest({ ...scanOptions, limit: 1, pageBytes: 1000, snapshot: { type: 'existing', id: 12345 } })),
   );
   assert.equal(errorCodeOrKind(unknownSnapshot), 'ERAFT_SNAPSHOT_LOST');
 });

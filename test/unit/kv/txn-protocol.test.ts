@@ -12,21 +12,19 @@ import {
   type Resolution,
   type StepResult,
 } from '../../../ts/kv/txn/protocol.js';
-import { emptyWriteSet, FETCH_TAG, PAYLOAD_HEADER_BYTES } from '../../../ts/proto/txn.js';
+import { emptyWriteSet } from '../../../ts/proto/txn.js';
 
 const lockName = (letter: string): string => letter.repeat(16);
 
-/** Returns a read set of `count` keys, or a chunk of a write set that `count` more chunks follow. */
-function keySet(letter: string, count: number, size = PAYLOAD_HEADER_BYTES) {
-  const bytes = Buffer.concat([emptyWriteSet(lockName(letter))], size);
-  bytes.writeUInt32LE(count, PAYLOAD_HEADER_BYTES - 4);
-  return { name: lockName(letter), count, revision: 7, bytes };
+/** Returns the result of a prepare or fetch step. */
+function keySet(letter: string, keyCount: number, size = 24) {
+  const readSet = { name: lockName(letter), keyCount, revision: 7, bytes: Buffer.alloc(size), fetch: undefined };
+  return { type: 'readSet', readSet } as const;
 }
 
 /** Returns a read set whose last key has more pages. */
-function withFetch(readSet: ReturnType<typeof keySet>) {
-  readSet.bytes[PAYLOAD_HEADER_BYTES] = FETCH_TAG;
-  return readSet;
+function withFetch({ type, readSet }: ReturnType<typeof keySet>) {
+  return { type, readSet: { ...readSet, fetch: Buffer.alloc(16) } };
 }
 
 function describeEffect(effect: AttemptEffect): string {
@@ -163,19 +161,21 @@ test('a read set that arrives after its abort fails the attempt', () => {
 });
 
 const LOCK = { name: lockName('A'), coordinator: 1, firstKey: 'm', lastKey: 'p' };
-const shardEnd = (key: string): StepResult => ({ revision: 9, bytes: Buffer.from(key) });
+const shardEnd = (key: string): StepResult => ({ type: 'resolved', shardEnd: key });
+const chunkOf = (chunksLeft: number) => ({ chunk: { ...emptyWriteSet(LOCK.name), isLast: chunksLeft === 0 }, highestRevision: 7 });
+const decided = (chunksLeft: number): StepResult => ({ type: 'writeSetChunk', ...chunkOf(chunksLeft) });
 const resolving = (key: string, chunksLeft: number, chunkIndex = 0): Resolution => ({
   state: 'resolving',
   chunkIndex,
-  writeSet: keySet('A', chunksLeft),
+  ...chunkOf(chunksLeft),
   key,
 });
 
 const RESOLUTION_TABLE: [event: string, Resolution, StepResult, next: Resolution][] = [
-  ['the first chunk', RESOLUTION_START, keySet('A', 1), resolving('m', 1)],
-  ['a later chunk', { state: 'deciding', chunkIndex: 1 }, keySet('A', 0), resolving('m', 0, 1)],
+  ['the first chunk', RESOLUTION_START, decided(1), resolving('m', 1)],
+  ['a later chunk', { state: 'deciding', chunkIndex: 1 }, decided(0), resolving('m', 0, 1)],
   ['a refusal', RESOLUTION_START, 'refused', { state: 'failed' }],
-  ['a malformed chunk', RESOLUTION_START, shardEnd(''), { state: 'failed' }],
+  ['the result of another step', RESOLUTION_START, shardEnd(''), { state: 'failed' }],
   ['a shard that ends after the lock', resolving('m', 0), shardEnd('q'), { state: 'resolved' }],
   ['an unbounded shard', resolving('m', 0), shardEnd(''), { state: 'resolved' }],
   ['a split at the last key', resolving('m', 1), shardEnd('p'), resolving('p', 1)],

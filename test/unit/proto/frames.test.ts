@@ -3,8 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ByteBuffer } from 'flatbuffers';
-import {
-  allocateWriteFrame,
+import { type Command, createCommand, allocateWriteFrame,
   COMMAND,
   CommandBuffer,
   type DecodedCommand,
@@ -13,47 +12,34 @@ import {
   encodeRegisterFrame,
   stampSession,
   WRITE_FRAME_HEADERS_OFFSET,
-  writeFrameDataOffset,
-} from '../../../ts/proto/command-batch.js';
+  writeFrameDataOffset, } from '../../../ts/proto/command-batch.js';
 import { encodeFrame, frameBody, readFrameHeader, readNeighbor, stampNeighbor } from '../../../ts/proto/frame.js';
 import { CommandBatch } from '../../../ts/proto/generated/command/command-batch.js';
 import { decodeReadKeys, decodeReadResult, decodeReadSummary, ReadKeyBuffer } from '../../../ts/proto/read-batch.js';
-import { ResultReader } from '../../../ts/proto/result-batch.js';
-import { decodeScanPage, decodeScanRequest, encodeScanRequest } from '../../../ts/proto/scan-frames.js';
+import { type CommandResult, decodeResultBatch } from '../../../ts/proto/result-batch.js';
+import { type ScanSnapshot, SNAPSHOT, decodeScanPage, decodeScanRequest, encodeScanRequest } from '../../../ts/proto/scan-frames.js';
 import { fc } from '../../support/fast-check.js';
 import { ReadBatch } from '../../support/proto/generated/command/read-batch.js';
-import { buildReadResult, buildResultBatch, buildScanPage } from '../../support/result-encoders.js';
+import { type ResultBatchFields, type CommandResultFields, committed, buildReadResult, buildResultBatch, buildScanPage } from '../../support/result-encoders.js';
 
 const bytes = fc.uint8Array({ maxLength: 200 });
 const u53 = fc.maxSafeNat();
 const i53 = fc.maxSafeInteger();
 const u32 = fc.nat(0xffff_ffff);
 
-/**
- * An arbitrary command. `parts` is its number of sub-commands, and `number` its numeric argument. The encoders do not
- * interpret `kind` or `flags`.
- */
+/** An arbitrary increment. The encoders do not interpret `flags` or `parts`. */
 const command = fc.record({
-  kind: fc.integer({ min: 1, max: 19 }),
-  flags: fc.nat(3),
+  kind: fc.constant(COMMAND.increment),
+  flags: fc.nat(1023),
   parts: fc.nat(0xffff),
   key: bytes,
   value: bytes,
-  number: i53,
+  operands: i53.map((by) => ({ by })),
 });
 
-function batchFrame(
-  commands: readonly {
-    kind: number;
-    flags: number;
-    parts: number;
-    key: Uint8Array;
-    value: Uint8Array;
-    number: number;
-  }[],
-): Buffer {
+function batchFrame(commands: readonly Command[]): Buffer {
   const buffer = new CommandBuffer();
-  for (const cmd of commands) buffer.add(cmd.kind, cmd.flags, cmd.parts, cmd.key, cmd.value, cmd.number);
+  for (const cmd of commands) buffer.add(cmd);
   const frame = allocateWriteFrame(buffer.headerCount, buffer.dataBytes);
   buffer.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, buffer.headerCount);
   buffer.copyData(frame, writeFrameDataOffset(buffer.headerCount), 0, buffer.dataBytes);
@@ -110,7 +96,7 @@ test('a command batch from the hand-written encoder is read correctly by the gen
           [batch.session(), batch.sequence(), batch.acknowledged(), batch.secret()],
           [BigInt(session), BigInt(sequence), BigInt(acknowledged), 0x0807060504030201n],
         );
-        assert.deepEqual(decodeBatchSummary(body), { session, sequence, acknowledged, headerCount: commands.length });
+        assert.deepEqual(decodeBatchSummary(body), { session: session || undefined, sequence, acknowledged, headerCount: commands.length });
         const comparable = (cmd: DecodedCommand) => ({ ...cmd, key: [...cmd.key], value: [...cmd.value] });
         assert.deepEqual(decodeCommands(body).map(comparable), commands.map(comparable));
         for (const [i, cmd] of commands.entries()) {
@@ -123,9 +109,9 @@ test('a command batch from the hand-written encoder is read correctly by the gen
               header?.keyLength(),
               header?.valueLength(),
               header?.reserved(),
-              header?.number(),
+              header?.operand(),
             ],
-            [cmd.kind, cmd.flags, cmd.parts, cmd.key.length, cmd.value.length, 0, BigInt(cmd.number)],
+            [cmd.kind, cmd.flags, cmd.parts, cmd.key.length, cmd.value.length, 0, BigInt(cmd.operands.by)],
           );
         }
         const data = Buffer.concat(commands.flatMap((cmd) => [cmd.key, cmd.value]));
@@ -138,10 +124,25 @@ test('a command batch from the hand-written encoder is read correctly by the gen
   );
 });
 
+test('a command is decoded with the named operand that it was encoded with, and an absent one stays absent', () => {
+  const commands = [
+    createCommand(COMMAND.put, 'k', 'v'),
+    createCommand(COMMAND.put, 'k', 'v', { ttlMs: 5 }),
+    createCommand(COMMAND.increment, 'k', '', { by: 0 }),
+    createCommand(COMMAND.deleteRange, 'a', 'b'),
+    createCommand(COMMAND.deleteRange, 'a', 'b', { limit: 0 }),
+    createCommand(COMMAND.revisionIs, 'k'),
+    createCommand(COMMAND.countIs, 'a', 'b', { count: 0 }),
+    createCommand(COMMAND.decide, '', 'lock', { chunkIndex: 0 }),
+  ];
+  const fieldsOf = ({ kind, flags, operands }: Command) => ({ kind, flags, operands });
+  assert.deepEqual(decodeCommands(frameBody(batchFrame(commands))).map(fieldsOf), commands.map(fieldsOf));
+});
+
 test('short and long strings in a command are encoded as UTF-8', () => {
   const buffer = new CommandBuffer();
   const long = 'ä€😀'.repeat(20_000);
-  buffer.add(COMMAND.put, 0, 0, 'schlüssel', long);
+  buffer.add(createCommand(COMMAND.put, 'schlüssel', long));
   assert.deepEqual([buffer.lastKeyBytes(), buffer.lastValueBytes()], [10, 180_000]);
   const frame = allocateWriteFrame(1, buffer.dataBytes);
   buffer.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, 1);
@@ -152,7 +153,7 @@ test('short and long strings in a command are encoded as UTF-8', () => {
 
 test('a registration frame has one command and no session', () => {
   const body = frameBody(encodeRegisterFrame(SECRET));
-  assert.deepEqual(decodeBatchSummary(body), { session: 0, sequence: 0, acknowledged: 0, headerCount: 1 });
+  assert.deepEqual(decodeBatchSummary(body), { session: undefined, sequence: 0, acknowledged: 0, headerCount: 1 });
   assert.equal(decodeCommands(body)[0]?.kind, COMMAND.register);
 });
 
@@ -163,17 +164,18 @@ test('a read batch from the hand-written encoder is read correctly by the genera
       fc.nat(1),
       fc.nat(1),
       u53,
-      (keys, consistency, flags, minRevision) => {
+      u53,
+      (keys, consistency, flags, minRevision, snapshotId) => {
         const buffer = new ReadKeyBuffer();
         for (const key of keys) buffer.add(key);
         // Consistency 0 is linearizable, and 1 is stale. Flag 1 asks for no values.
-        const frame = buffer.encodeFrame(consistency, flags, minRevision);
+        const frame = buffer.encodeFrame(consistency, flags, minRevision, snapshotId);
         assert.equal(frame.length, buffer.frameBytes);
         const body = frameBody(frame);
         const batch = ReadBatch.getRootAsReadBatch(new ByteBuffer(body));
         assert.deepEqual(
-          [batch.consistency(), batch.flags(), batch.minRevision()],
-          [consistency, flags, BigInt(minRevision)],
+          [batch.consistency(), batch.flags(), batch.minRevision(), batch.snapshotId()],
+          [consistency, flags, BigInt(minRevision), BigInt(snapshotId)],
         );
         assert.deepEqual(
           [...(batch.keyLengthsArray() ?? [])],
@@ -182,7 +184,7 @@ test('a read batch from the hand-written encoder is read correctly by the genera
         assert.deepEqual(Buffer.from(batch.dataArray() ?? []), Buffer.concat(keys));
         assert.deepEqual(decodeReadSummary(body), {
           linearizable: consistency === 0,
-          isFromCrossShardSnapshot: false,
+          snapshotId: snapshotId || undefined,
           noValues: flags === 1,
           minRevision,
           keyCount: keys.length,
@@ -207,7 +209,7 @@ test('any scan request decodes to the encoded values', () => {
     keysOnly: fc.boolean(),
     limit: fc.integer({ min: 1, max: 0xffff_ffff }),
     pageBytes: u32,
-    snapshot: u53,
+    snapshot: fc.constantFrom<ScanSnapshot>(SNAPSHOT.none, SNAPSHOT.open, { type: 'existing', id: 1 }),
   });
   fc.assert(
     fc.property(request, (scan) => {
@@ -221,65 +223,50 @@ test('any scan request decodes to the encoded values', () => {
   );
 });
 
-test('ResultReader returns each result of a valid batch in order', () => {
-  // Four commands. The third is a transaction that failed (status 1): its `count` is the number of failed conditions,
-  // whose results follow it. In those, `count` is the condition's index. The flags are 1 (key present), 2 (is a
-  // condition) and 4 (value omitted).
-  const response = buildResultBatch({
-    status: 0,
-    firstRevision: 7,
-    count: 4,
-    lastSequence: 3,
-    results: [
-      { number: -5 },
-      { flags: 1, value: Buffer.from('old'), revision: 2 },
-      { status: 1, count: 2 },
-      { status: 1, flags: 2, count: 0 },
-      { status: 1, flags: 7, count: 3, valueLength: 99, revision: 5 },
-      { flags: 1, value: Buffer.from('x'), revision: 1 },
-    ],
-  });
-  const result = new ResultReader(response);
-  assert.deepEqual(
-    [result.status, result.firstRevision, result.count, result.lastSequence, result.hasResults],
-    [0, 7, 4, 3, true],
-  );
-  const decodedRows = [];
-  while (result.next()) {
-    decodedRows.push([
-      result.commandStatus,
-      result.present,
-      result.isValueOmitted,
-      result.conditionCount,
-      result.revision,
-      result.number,
-      Buffer.from(result.copyValue()).toString(),
-    ]);
-  }
-  assert.deepEqual(decodedRows, [
-    [0, false, false, 0, 0, -5, ''],
-    [0, true, false, 0, 2, 0, 'old'],
-    [1, false, false, 2, 0, 0, ''],
-    [1, false, false, 0, 0, 0, ''],
-    [1, true, true, 3, 5, 0, ''],
-    [0, true, false, 0, 1, 0, 'x'],
-  ]);
+const OLD = new Uint8Array([1, 2]);
+const OLD_ENTRY = { revision: 2, ttlMs: undefined, collection: undefined, value: OLD, valueBytes: 2 };
+const [OMITTED, HASH, FLUSHED] = [1, 1 << 1, 1 << 5];
+
+/** The encoded results of one command, and what they are decoded to. */
+const RESULTS: [CommandResultFields[], CommandResult][] = [
+  [[{ type: 'noMatch' }], { type: 'noMatch' }],
+  [[{ type: 'counter', operands: [-5] }], { type: 'counter', value: -5 }],
+  [[{ type: 'fencingToken', operands: [8] }], { type: 'fencingToken', token: 8 }],
+  [[{ type: 'previous' }], { type: 'previous', entry: undefined }],
+  [[{ type: 'previous', operands: [2], value: OLD }], { type: 'previous', entry: OLD_ENTRY }],
+  [
+    [{ type: 'failedCondition' }, { type: 'failedCondition', conditionIndex: 3, flags: OMITTED | HASH, valueLength: 99, operands: [5, 60] }, { type: 'conditionsFailed' }],
+    { type: 'conditionsFailed', failed: [{ index: 0, current: undefined }, { index: 3, current: { revision: 5, ttlMs: 60, collection: 'hash', value: undefined, valueBytes: 99 } }] },
+  ],
+  [[committed([{}, { type: 'deleted', operands: [1] }])], { type: 'committed', operations: [{ type: 'done' }, { type: 'deleted', keyCount: 1 }] }],
+  [[{ type: 'operationRejected', operands: ['notANumber', 2] }], { type: 'operationRejected', reason: 'notANumber', index: 2 }],
+  [[{ type: 'redisScriptMissing' }], { type: 'redisScriptMissing', cost: 0 }],
+  [[{ type: 'redisReplies', operands: [7], flags: FLUSHED, value: Buffer.from('x') }], { type: 'redisReplies', cost: 7, replies: 'x', hasWatchedKeyChanged: false, hasFlushed: true }],
+  [[{ type: 'changeLogEnd', flags: OMITTED, valueLength: 16 }], { type: 'omitted' }],
+  [[{ type: 'resolved', value: Buffer.from('m') }], { type: 'resolved', shardEnd: 'm' }],
+];
+
+test('each result of a valid batch is decoded to its variant, in order', () => {
+  const header = { status: 0, firstRevision: 7, count: RESULTS.length };
+  const response = buildResultBatch({ ...header, results: RESULTS.flatMap(([encoded]) => encoded) });
+  assert.deepEqual(decodeResultBatch(response), { ...header, results: RESULTS.map(([, decoded]) => decoded) });
 });
 
 test('an inconsistent result batch is rejected before any result is read', () => {
-  const invalid = [
+  const invalid: ResultBatchFields[] = [
     { status: 9 },
+    { firstRevision: 0 },
     { count: 2, results: [{}] },
-    { count: 1, results: [{ status: 9 }] },
-    { count: 1, results: [{ valueLength: 3 }] },
-    { count: 1, results: [{ flags: 1, valueLength: 3 }] },
-    { count: 1, results: [{ status: 1, count: 1 }] },
-    { count: 1, results: [{}, { flags: 2, status: 1 }] },
-    { count: 2, results: [{ status: 1, count: 1 }, {}] },
+    { count: 1, results: [{ type: 99 }] },
+    { count: 1, results: [{ type: 'rejected', operands: [99] }] },
+    { count: 1, results: [{ type: 'previous', operands: [1], valueLength: 3 }] },
+    { count: 1, results: [{ type: 'conditionsFailed' }] },
+    { count: 1, results: [{}, { type: 'failedCondition' }] },
+    { count: 1, results: [{ type: 'failedCondition' }, {}] },
   ];
   for (const response of invalid)
     assert.throws(
-      () => new ResultReader(buildResultBatch(response)),
+      () => decodeResultBatch(buildResultBatch({ firstRevision: 1, ...response })),
       { code: 'ERAFT_BAD_REQUEST' },
       JSON.stringify(response),
     );
@@ -302,23 +289,23 @@ test('read results and scan pages return their entries in order, and inconsisten
       entries.present,
       entries.isValueOmitted,
       entries.valueBytes,
-      entries.revision,
+      entries.present ? entries.revision : entries.absenceToken,
       Buffer.from(entries.copyValue()).toString(),
     ]);
   assert.deepEqual(decodedRows, [
     [true, false, 1, 3, 'v'],
-    [false, false, 0, 0, ''],
+    [false, false, 0, undefined, ''],
     [true, true, 500, 4, ''],
   ]);
   const page = decodeScanPage(
     buildScanPage({
       revision: 9,
       more: true,
-      snapshot: 5,
+      snapshotId: 5,
       entries: [{ present: true, key: Buffer.from('k'), value: Buffer.from('v'), revision: 1 }],
     }),
   );
-  assert.deepEqual([page.revision, page.more, page.snapshot, page.entries.next()], [9, true, 5, true]);
+  assert.deepEqual([page.revision, page.more, page.snapshotId, page.entries.next()], [9, true, 5, true]);
   assert.deepEqual(
     [Buffer.from(page.entries.copyKey()).toString(), Buffer.from(page.entries.copyValue()).toString()],
     ['k', 'v'],
@@ -330,7 +317,7 @@ test('read results and scan pages return their entries in order, and inconsisten
   ];
   for (const list of invalidEntries)
     assert.throws(() => decodeReadResult(buildReadResult(1, list)), { code: 'ERAFT_BAD_REQUEST' });
-  assert.throws(() => decodeScanPage(buildScanPage({ revision: 1, more: true, snapshot: 0, entries: [] })), {
+  assert.throws(() => decodeScanPage(buildScanPage({ revision: 1, more: true, entries: [] })), {
     code: 'ERAFT_BAD_REQUEST',
   });
 });

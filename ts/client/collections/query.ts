@@ -3,6 +3,7 @@
 import { EraftError } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
 import { encodeLists } from '../../proto/redis-request.js';
+import { decodeQueryResult } from '../../proto/scan-frames.js';
 import type { CollectionType, KeyValue, ReadOptions } from '../key-value.js';
 import { QUERY } from '../reads/scan.js';
 import { decodeReply, encodeWord } from '../redis/commands.js';
@@ -32,10 +33,12 @@ export function querySource(
     const [entry] = (await store.scan({ ...options, ...query, gte: key, lte: key }).page()).entries;
     if (entry?.collection !== collection || entry.revision !== (revision ?? entry.revision))
       throw new EraftError('ERAFT_CONFLICT', `the key ${formatKey(key)} changed while it was read; read it again`);
-    const reply = decodeReply(Buffer.from(entry.value), /* asBytes */ true);
-    if (!(reply instanceof Error)) return reply;
-    const code = reply.message.startsWith('TOOLARGE') ? 'ERAFT_FRAME_TOO_LARGE' : 'ERAFT_BAD_REQUEST';
-    throw new EraftError(code, `cannot read the ${collection} ${formatKey(key)}: ${reply.message}`);
+    const result = decodeQueryResult(entry.value);
+    const failure = (code: EraftError['code'], reason: string): EraftError => new EraftError(code, `cannot read the ${collection} ${formatKey(key)}: ${reason}`);
+    if (result.type === 'tooLarge') throw failure('ERAFT_FRAME_TOO_LARGE', 'the elements do not fit into one reply; request fewer');
+    const reply = decodeReply(Buffer.from(result.reply), /* asBytes */ true);
+    if (reply instanceof Error) throw failure('ERAFT_BAD_REQUEST', reply.message);
+    return reply;
   };
   return { key, collection, call, nowMs: () => QUERY_TIME_MS };
 }

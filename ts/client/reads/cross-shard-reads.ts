@@ -63,10 +63,12 @@ const CACHED_KEY_BYTES_MAX = 256;
 /** The errors after which a round is repeated instead of failing the call. */
 const RESTART_ROUND_CODES = ['ERAFT_WRONG_SHARD', 'ERAFT_SNAPSHOT_LOST'];
 
+/** A key's revision, or its absence token. Undefined if the key is locked, or is absent and has no token. */
+type Version = number | `absent ${number}` | undefined;
+
 /** The result of one round, in the order of the call's keys. */
 interface RoundResult {
-  /** An absence token is stored negated, so that it never equals a revision, and is zero if the node sent none. */
-  readonly versions: number[];
+  readonly versions: Version[];
   readonly values: (OwnedBytes | undefined)[];
   readonly ttls: (number | undefined)[];
   readonly collections: (CollectionType | undefined)[];
@@ -95,7 +97,9 @@ export class ShardReadCall extends ReadCall {
     const result = this.#result;
     for (const keyIndex of this.#keyIndexes) {
       entries.next();
-      result.versions[keyIndex] = entries.present ? entries.revision : -entries.revision;
+      const { absenceToken } = entries;
+      if (absenceToken !== undefined) result.versions[keyIndex] = `absent ${absenceToken}`;
+      else result.versions[keyIndex] = entries.present ? entries.revision : undefined;
       if (entries.present) result.values[keyIndex] = entries.copyValue();
       result.ttls[keyIndex] = entries.ttlMs;
       result.collections[keyIndex] = entries.collection;
@@ -195,7 +199,7 @@ export class CrossShardReads {
   // Why:     the first round, however stale, shows that the version was committed by then. The second round is
   //          linearizable and starts later, so it shows that the version had not been replaced yet.
   // Assumes: a key never has the same revision twice, and a missing key has an absence token that changes with every
-  //          write (store/read/row_cache.rs). A key that a transaction has locked gets version 0.
+  //          write (store/read/row_cache.rs). A key that a transaction has locked gets no version.
   // Tested:  test/unit/scenarios/shards/get-many.test.ts
   async #read(call: ReadCall, keys: readonly Bytes[]): Promise<void> {
     if (keys.length > LIMITS.readKeysMax) throw batchTooLarge(keys.length, LIMITS.readKeysMax, 'keys');
@@ -218,7 +222,7 @@ export class CrossShardReads {
       }
       previousVersions = current?.versions;
       const shouldUseSnapshot = rounds % COMPARISONS_MAX === 0 || this.#turn.now() - startedAt > COMPARING_MS_MAX;
-      const hasLockedKey = current?.versions.includes(0) === true;
+      const hasLockedKey = current?.versions.includes(undefined) === true;
       const snapshotResult = shouldUseSnapshot ? await this.#readFromSnapshot(read, hasLockedKey) : undefined;
       if (snapshotResult !== undefined) return this.#complete(call, snapshotResult);
     }
@@ -346,8 +350,7 @@ export class CrossShardReads {
       this.#openingSnapshots.delete(shardSet);
       this.#turn.scheduleEnd();
     }
-    // At this consistency level, the `minRevision` field carries the snapshot's id.
-    const params = { consistency: CONSISTENCY.crossShardSnapshot, minRevision: snapshot.id, flags: 0 };
+    const params = { consistency: CONSISTENCY.stale, minRevision: 0, snapshotId: snapshot.id, flags: 0 };
     const serve = ({ read, resolve, reject }: SnapshotWaiter) =>
       read.call.isSettled ? resolve(undefined) : this.#readRound(read, snapshot, params).then(resolve, reject);
     await Promise.all(waiters.map(serve));
@@ -370,18 +373,17 @@ export class CrossShardReads {
   }
 }
 
-/** Version 0 means that the key is locked, or is missing and has no absence token. It never matches. */
-function versionsMatch(a: readonly number[], b: readonly number[]): boolean {
-  return a.every((version, i) => version !== 0 && version === b[i]);
+function versionsMatch(a: readonly Version[], b: readonly Version[]): boolean {
+  return a.every((version, i) => version !== undefined && version === b[i]);
 }
 
 /** The versions that recent calls returned. An outdated version only causes another round. */
 class VersionCache {
-  readonly #versions = new Map<string, number>();
+  readonly #versions = new Map<string, Version>();
 
   /** Returns the version of each key, or undefined if any key is not cached. */
-  getAll(keys: readonly Uint8Array[]): number[] | undefined {
-    const versions: number[] = [];
+  getAll(keys: readonly Uint8Array[]): Version[] | undefined {
+    const versions: Version[] = [];
     for (const key of keys) {
       const version = this.#versions.get(toLatin1(key));
       if (version === undefined) return undefined;
@@ -390,9 +392,9 @@ class VersionCache {
     return versions;
   }
 
-  setAll(keys: readonly Uint8Array[], versions: readonly number[]): void {
+  setAll(keys: readonly Uint8Array[], versions: readonly Version[]): void {
     if (keys.length > CACHED_KEYS_MAX || keys.some(({ length }) => length > CACHED_KEY_BYTES_MAX)) return;
     if (this.#versions.size + keys.length > CACHED_KEYS_MAX) this.#versions.clear();
-    for (const [i, key] of keys.entries()) this.#versions.set(toLatin1(key), versions[i] ?? 0);
+    for (const [i, key] of keys.entries()) this.#versions.set(toLatin1(key), versions[i]);
   }
 }

@@ -24,11 +24,10 @@ import { isRetryableRead, type ReadCall } from './call.js';
 export interface ReadParams {
   /** A `CONSISTENCY` value. */
   readonly consistency: number;
-  /**
-   * The revision (a shard's command counter) that the serving replica must have reached. A read from a cross-shard
-   * snapshot, a point-in-time view of several shards, reuses this field for the snapshot's id.
-   */
+  /** The revision that the serving replica must have reached. */
   readonly minRevision: number;
+  /** The cross-shard snapshot to read from, if any. */
+  readonly snapshotId?: number;
   /** A combination of `READ_FLAG` bits. */
   readonly flags: number;
 }
@@ -244,7 +243,7 @@ export class ReadPipeline extends Pipeline implements CallLocation {
     this.#backlog.bytes -= scratch.dataBytes;
     let batch: ReadBatch | undefined;
     if (isAwaited(calls)) {
-      batch = new ReadBatch(this, openBatch, scratch.encodeFrame(params.consistency, params.flags, params.minRevision));
+      batch = new ReadBatch(this, openBatch, scratch.encodeFrame(params.consistency, params.flags, params.minRevision, params.snapshotId));
       this.#sentBatches.push(batch);
       this.countInflight(1, batch.frame.length);
     }
@@ -303,9 +302,8 @@ export class ReadPipeline extends Pipeline implements CallLocation {
     const { entries } = decodeReadResult(body);
     let batchBytesLeft = 0;
     for (const { call, keys } of unbatchReads(batch)) {
-      // The total size of the call's values, or 0 if none of them was omitted.
       const valueBytes = entries.peekOmittedBytes(call.keyCount);
-      if (valueBytes === 0 || call.isSettled) {
+      if (valueBytes === undefined || call.isSettled) {
         this.#settle(call, entries);
         continue;
       }
@@ -314,7 +312,8 @@ export class ReadPipeline extends Pipeline implements CallLocation {
         this.#pending.reject(call, responseTooLarge(valueBytes, this.channel.limits.frameBytesMax));
         continue;
       }
-      batchBytesLeft -= valueBytes;
+      // A key that was not read has no known size, but must still start a new batch.
+      batchBytesLeft -= Math.max(valueBytes, 1);
       if (batchBytesLeft < 0) {
         this.#startBatch(batch.shard, batch.params);
         batchBytesLeft = this.channel.limits.frameBytesMax / 2 - valueBytes;
@@ -329,7 +328,7 @@ export class ReadPipeline extends Pipeline implements CallLocation {
   onBatchRejected(batch: ReadBatch, error: EraftError): void {
     batch.isInFlight = false;
     // A cross-shard snapshot keeps its own key ranges, so an error in reading it says nothing about the shard map.
-    if (error.code === 'ERAFT_WRONG_SHARD' && batch.params.consistency !== CONSISTENCY.crossShardSnapshot) {
+    if (error.code === 'ERAFT_WRONG_SHARD' && batch.params.snapshotId === undefined) {
       this.#removeBatch(batch);
       this.recordAnswer(this.turn.now());
       this.#backlog.misrouted.add({ shard: batch.shard, reads: unbatchReads(batch) });
@@ -338,7 +337,7 @@ export class ReadPipeline extends Pipeline implements CallLocation {
       return;
     }
     this.lastError = error;
-    const allowsStaleData = batch.params.consistency === CONSISTENCY.stale;
+    const allowsStaleData = batch.params.consistency === CONSISTENCY.stale && batch.params.snapshotId === undefined;
     // Execution continues below: `ERAFT_KEY_LOCKED` is retryable, so the new batches are sent after the backoff.
     if (error.code === 'ERAFT_KEY_LOCKED' && (batch.calls.length > 1 || allowsStaleData))
       this.#rebatchBlockedReads(batch);
@@ -379,7 +378,7 @@ function unbatchReads({ calls, frame, params }: ReadBatch): UnbatchedRead[] {
 }
 
 function sameParams(a: ReadParams, b: ReadParams): boolean {
-  return a.consistency === b.consistency && a.minRevision === b.minRevision && a.flags === b.flags;
+  return a.consistency === b.consistency && a.minRevision === b.minRevision && a.flags === b.flags && a.snapshotId === b.snapshotId;
 }
 
 export function responseTooLarge(bytes: number, bytesMax: number): EraftError {

@@ -9,7 +9,7 @@ import { type TraceSource, traced } from '../../base/tracing.js';
 import { encodeCloseReadSnapshot } from '../../proto/connection-frames.js';
 import { FRAME } from '../../proto/frame.js';
 import { CONSISTENCY } from '../../proto/read-batch.js';
-import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../proto/scan-frames.js';
+import { decodeScanPage, encodeScanRequest, SNAPSHOT, type ScanSnapshot } from '../../proto/scan-frames.js';
 import { malformed } from '../../proto/table-reader.js';
 import type { ClientLifecycle } from '../call.js';
 import type { Channel } from '../channel.js';
@@ -63,7 +63,7 @@ interface RawPage {
   readonly entries: readonly RawEntry[];
   readonly revision: number;
   readonly hasMore: boolean;
-  readonly snapshotId: number;
+  readonly snapshotId: number | undefined;
   readonly lastKey: Uint8Array | undefined;
 }
 
@@ -170,11 +170,10 @@ interface FetchedPage {
 type RawEntry = Entry<OwnedBytes, OwnedBytes>;
 
 /** Decodes a page and copies its entries, because the frame is valid only during the call. */
-function copyPage(body: Uint8Array, limit: number, snapshotId: number): RawPage {
+function copyPage(body: Uint8Array, limit: number, snapshot: ScanSnapshot): RawPage {
   const page = decodeScanPage(body);
   if (page.entries.count > limit) throw malformed(`${page.entries.count} entries in a page with a limit of ${limit}`);
-  // The special values `SNAPSHOT.none` and `SNAPSHOT.open` are lower than every real snapshot id.
-  if (snapshotId !== SNAPSHOT.none && page.more && page.snapshot <= SNAPSHOT.open)
+  if (snapshot.type !== 'none' && page.more && page.snapshotId === undefined)
     throw malformed('snapshot page without a snapshot id');
   const entries: RawEntry[] = [];
   let lastKey: Uint8Array | undefined;
@@ -186,7 +185,7 @@ function copyPage(body: Uint8Array, limit: number, snapshotId: number): RawPage 
   }
   // Copy the key, because the caller owns the returned keys and may modify them.
   if (lastKey !== undefined) lastKey = new Uint8Array(lastKey);
-  return { entries, revision: page.revision, hasMore: page.more, snapshotId: page.snapshot, lastKey };
+  return { entries, revision: page.revision, hasMore: page.more, snapshotId: page.snapshotId, lastKey };
 }
 
 /** Asks the node to release a read snapshot. If the request is lost, the snapshot expires after a timeout. */
@@ -313,11 +312,11 @@ export class Scanner {
         if (explicit?.isClosed) throw new EraftError('ERAFT_SNAPSHOT_LOST', 'the snapshot is closed');
         const fetchNext = (): Promise<FetchedPage> => this.#fetchPage(plan, state);
         const { page, shard, generation } = await traced(this.#traceSource, 'scan', /* key */ undefined, fetchNext);
-        const { entries, lastKey, hasMore } = page;
+        const { entries, lastKey, hasMore, snapshotId } = page;
         const { range, crossShardSnapshot } = state;
         // The node itself releases a read snapshot after the last page.
-        const holdsReadSnapshot = plan.snapshot && crossShardSnapshot === undefined && hasMore;
-        state.readSnapshot = holdsReadSnapshot ? { id: page.snapshotId, shard, generation } : undefined;
+        const holdsReadSnapshot = plan.snapshot && crossShardSnapshot === undefined && snapshotId !== undefined;
+        state.readSnapshot = holdsReadSnapshot ? { id: snapshotId, shard, generation } : undefined;
         // Keep the client from switching to another node while the snapshot is open.
         if (holdsReadSnapshot) unpinConnection ??= this.#channel.pinConnection();
         state.limitLeft -= entries.length;
@@ -378,8 +377,8 @@ export class Scanner {
   async #fetchPageFromShard(plan: ScanPlan, state: ScanState, shard: Shard, deadline: number): Promise<FetchedPage> {
     const limit = Math.min(state.limitLeft, LIMITS.scanPageEntriesMax);
     const { linearizable, reverse, keysOnly, skipLocks, skipCollections, query, pageBytes = PAGE_BYTES_DEFAULT } = plan;
-    // `SNAPSHOT.open` asks the node to open a new read snapshot.
-    const snapshotId = state.readSnapshot?.id ?? (plan.snapshot ? SNAPSHOT.open : SNAPSHOT.none);
+    const unnamed = plan.snapshot ? SNAPSHOT.open : SNAPSHOT.none;
+    const snapshot: ScanSnapshot = state.readSnapshot ? { type: 'existing', id: state.readSnapshot.id } : unnamed;
     const lastPageRevision = state.lastPage.group === shard.group ? state.lastPage.revision : 0;
     const minRevision = Math.max(plan.minRevision, lastPageRevision);
     const { first, end } = clampToShard(state.range, shard);
@@ -397,7 +396,7 @@ export class Scanner {
         query,
         limit,
         pageBytes,
-        snapshot: snapshotId,
+        snapshot,
       }),
       kind: FRAME.scan,
       responseKind: FRAME.scanPage,
@@ -413,7 +412,7 @@ export class Scanner {
       generation: state.readSnapshot?.generation,
       decode: (body) => {
         generation = this.#channel.generation;
-        return copyPage(body, limit, snapshotId);
+        return copyPage(body, limit, snapshot);
       },
     });
     return { page, shard, generation };

@@ -92,7 +92,7 @@ export class RedisCommands {
     this.#aclScope ??= this.#fetchAclScope(request);
     const aclScope = this.#aclScope;
     try {
-      const result = await this.#requests.run({ ...request, aclScope: await aclScope }, /* timeMs */ 0);
+      const result = await this.#requests.run({ ...request, aclScope: await aclScope }, /* timeMs */ undefined);
       return { result, replies: result.replies() };
     } catch (error) {
       if (error instanceof RedisError) throw toEraftError(error.message, 'not-applied');

@@ -6,8 +6,7 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { KiB } from '../../base/limits.js';
-import { COMMAND, COMMAND_HEADER_BYTES } from '../../proto/command-batch.js';
-import { type Command, createCommand } from '../options.js';
+import { type Command, createCommand, COMMAND, COMMAND_HEADER_BYTES } from '../../proto/command-batch.js';
 import type { ClientShardMap } from '../shard-map.js';
 import { RedisError, type RedisResult } from './result.js';
 
@@ -35,7 +34,7 @@ export class Discovery {
   #routingKey: Buffer | undefined;
   #executions = 0;
   /** Makes commands such as SPOP choose the same elements, and so the same pages, in each execution. */
-  #seed = 0;
+  #seed: number | undefined;
 
   constructor(shardMap: ClientShardMap) {
     this.#shardMap = shardMap;
@@ -56,7 +55,7 @@ export class Discovery {
 
   /** Adds the report of an execution. @throws RedisError if the request must not be tried again. */
   add({ report = '', revision }: RedisResult): void {
-    this.#seed ||= revision;
+    this.#seed ??= revision;
     const bytes = fromLatin1(report);
     for (let offset = 0; offset + ENTRY_HEADER_BYTES <= bytes.length; ) {
       const keyEnd = offset + ENTRY_HEADER_BYTES + bytes.readUInt16LE(offset + 1);
@@ -91,7 +90,7 @@ export class Discovery {
     const executingGroup = this.#routingKey && this.#groupOf(this.#routingKey);
     return [...this.#keys]
       .filter(([, { key, wasMissing }]) => wasMissing || this.#groupOf(key) !== executingGroup)
-      .map(([, { key, pageHint }]) => createCommand(COMMAND.uses, key, pageHint, this.#seed));
+      .map(([, { key, pageHint }]) => createCommand(COMMAND.uses, key, pageHint, { seed: this.#seed }));
   }
 
   #findingsAt(key: Buffer): number {

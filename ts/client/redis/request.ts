@@ -1,10 +1,9 @@
 // A Redis request, and its encoding as commands of a write batch.
 import { fromLatin1 } from '../../base/bytes.js';
 import { KiB, LIMITS } from '../../base/limits.js';
-import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, SMALLEST_KEY } from '../../proto/command-batch.js';
 import { redisCommandSpec } from '../../proto/redis-commands.js';
 import { type AclScope, encodeLists, listsBytes } from '../../proto/redis-request.js';
-import { type Command, createCommand } from '../options.js';
+import { type Command, createCommand, COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, SMALLEST_KEY } from '../../proto/command-batch.js';
 import type { WriteCall } from '../writes/call.js';
 import { commandsBytes, type Discovery } from './discovery.js';
 import type { RedisResult } from './result.js';
@@ -66,8 +65,8 @@ export interface RedisRequest {
 export interface Attempt {
   /** Undefined until an execution has lacked keys or pages. */
   readonly discovery: Discovery | undefined;
-  /** The Unix time that the commands see. Zero selects the shard's own time. */
-  readonly timeMs: number;
+  /** The Unix time that the commands see. Default: the shard's own time. */
+  readonly timeMs: number | undefined;
   /** True if the shard lacks one of the request's scripts. */
   readonly includesSources: boolean;
 }
@@ -126,8 +125,7 @@ export function encodeRequest(
     (resp3 ? COMMAND_FLAG.resp3 : 0) |
     (ifUnchanged ? COMMAND_FLAG.ifUnchanged : 0) |
     (aclScope ? COMMAND_FLAG.aclScoped : 0);
-  // `parts` is the number of subcommands. `number` is a generic operand, here the script's current time.
-  const command = { kind: COMMAND.redis, flags, parts: subcommands.length, key, value, number: timeMs };
+  const command = { kind: COMMAND.redis, flags, parts: subcommands.length, key, value, operands: { timeMs } };
   return subcommands.length === 0 ? [command] : [command, ...subcommands];
 }
 

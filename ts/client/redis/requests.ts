@@ -58,10 +58,10 @@ export class RedisRequests {
    * Executes the request like any other write: exactly once, and in order with the other writes to its shard. If a
    * script needs undeclared keys in other shards, it is retried with those keys added.
    *
-   * @param timeMs - The Unix time, or zero for the shard's own. It is constant across retries, because a script may
-   *   derive keys from it.
+   * @param timeMs - The Unix time, or undefined for the shard's own. It is constant across retries, because a script
+   *   may derive keys from it.
    */
-  run(request: RedisRequest, timeMs: number): Promise<RedisResult> {
+  run(request: RedisRequest, timeMs: number | undefined): Promise<RedisResult> {
     return new Promise((resolve, reject) => {
       const { sequence = this.createSequence() } = request;
       sequence.add(

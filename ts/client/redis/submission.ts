@@ -3,7 +3,7 @@
 import { EraftError } from '../../base/errors.js';
 import { abortError, type ClientLifecycle, type PendingCalls, type Turn } from '../call.js';
 import { RAW_ENTRIES } from '../entry-codec.js';
-import type { Command } from '../options.js';
+import { type Command } from '../../proto/command-batch.js';
 import type { ClientShardMap } from '../shard-map.js';
 import { WriteCall } from '../writes/call.js';
 import type { WriteRouter } from '../writes/router.js';
@@ -51,7 +51,7 @@ export class Submission implements SequencedRequest, Attempt {
   includesSources = false;
   readonly deadline: number;
   discovery: Discovery | undefined;
-  readonly timeMs: number;
+  readonly timeMs: number | undefined;
   readonly reject: OnError;
   readonly #resolve: OnResult;
   readonly #onDiscovery: OnDiscovery | undefined;
@@ -64,7 +64,7 @@ export class Submission implements SequencedRequest, Attempt {
     sequence: RequestSequence,
     request: RedisRequest,
     discovery: Discovery | undefined,
-    timeMs: number,
+    timeMs: number | undefined,
     resolve: OnResult,
     reject: OnError,
     onDiscovery?: OnDiscovery,

@@ -2,17 +2,16 @@
 //
 // SAFETY: the conditions detect every change to the keys and values that were read, including phantoms.
 // Claim:   if all conditions hold at one instant, each read would have returned the same keys and values then.
-// Why:     an equal revision means an equal value, and revision 0 means an absent key. A scan records the revision of
+// Why:     an equal revision means an equal value, and no revision means an absent key. A scan records the revision of
 //          each key that it passed, and their number. If those keys all exist and the range has no more, it is equal.
 // Assumes: `transact` evaluates all conditions atomically, also across shards.
 // Tested:  test/unit/scenarios/callback-transactions.test.ts, and the simulator's history checker.
 import { type Bytes, toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
-import { COMMAND } from '../../proto/command-batch.js';
 import { retain } from '../entry-codec.js';
 import type { Entry } from '../key-value.js';
-import { type Command, createCommand } from '../options.js';
+import { type Command, createCommand, COMMAND } from '../../proto/command-batch.js';
 import { EMPTY_RANGE, type Range } from '../range.js';
 import { countCommand } from '../writes/transact-commands.js';
 
@@ -32,7 +31,7 @@ export function keyId(key: Bytes): string {
 
 export class ReadSet {
   /** One `revisionIs` condition for each key, by `keyId`. */
-  readonly #keys = new Map<string, Command>();
+  readonly #keys = new Map<string, Command<typeof COMMAND.revisionIs>>();
   readonly #ranges: ScannedRange[] = [];
   /** True if a key has changed between two reads, so that validation cannot succeed. */
   hasConflict = false;
@@ -48,14 +47,14 @@ export class ReadSet {
   /** Records a read. @throws ERAFT_BATCH_TOO_LARGE */
   addKey(key: Bytes, entry: Entry<unknown, Uint8Array> | undefined): void {
     const id = keyId(key);
-    const revision = entry?.revision ?? 0;
+    const expectedRevision = entry?.revision;
     const earlier = this.#keys.get(id);
     if (earlier !== undefined) {
-      this.hasConflict ||= earlier.number !== revision;
+      this.hasConflict ||= earlier.operands.expectedRevision !== expectedRevision;
       return;
     }
     this.#assertNotFull();
-    this.#keys.set(id, createCommand(COMMAND.revisionIs, retain(key), undefined, revision));
+    this.#keys.set(id, createCommand(COMMAND.revisionIs, retain(key), undefined, { expectedRevision }));
     this.valueBytes += entry?.value.length ?? 0;
   }
 
@@ -68,7 +67,7 @@ export class ReadSet {
   }
 
   conditions(): Command[] {
-    const conditions = [...this.#keys.values()];
+    const conditions: Command[] = [...this.#keys.values()];
     for (const { range, count } of this.#ranges) if (range !== EMPTY_RANGE) conditions.push(countCommand(range, count));
     return conditions;
   }

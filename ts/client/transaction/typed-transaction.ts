@@ -1,18 +1,10 @@
 // The `tx` argument of a transaction's callback: validates and encodes the arguments of each call, and passes it to
 // the current attempt. See `Transaction` in key-value.ts for the documentation of the methods.
-import { COMMAND } from '../../proto/command-batch.js';
 import { assertNoCollection } from '../entry.js';
 import { type EntryCodec, retain } from '../entry-codec.js';
 import type { Entry, Input, KeyValue, Transaction, TransactionScanOptions, TtlOptions } from '../key-value.js';
-import {
-  createCommand,
-  incrementCommand,
-  ttlFlags,
-  validateFlag,
-  validateInteger,
-  validateOptionNames,
-  validateTtl,
-} from '../options.js';
+import { incrementCommand, ttlFlags, validateFlag, validateInteger, validateOptionNames, validateTtl } from '../options.js';
+import { createCommand, COMMAND } from '../../proto/command-batch.js';
 import { BOUNDS } from '../range.js';
 import type { Attempt } from './attempt.js';
 import type { StoredEntries } from './backend.js';
@@ -86,7 +78,7 @@ export class TypedTransaction<K, V> implements Transaction<K, V> {
     assertNoOptions('increment', options);
     validateInteger(by, 'by', -Number.MAX_SAFE_INTEGER);
     this.#codec.assertCanIncrement();
-    this.#attempt.write(incrementCommand(this.#encodeKey(key), by, /* no TTL */ 0));
+    this.#attempt.write(incrementCommand(this.#encodeKey(key), by));
   }
 
   #read<T>(keys: readonly unknown[], options: unknown, decode: (entries: StoredEntries) => T): Promise<T> {

@@ -2,11 +2,10 @@
 import { type Bytes, copyBytes, fromLatin1, type OwnedBytes, toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
-import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import { assertNoCollection, createEntry } from '../entry.js';
 import { type RetainedBytes, retain } from '../entry-codec.js';
 import type { Entry } from '../key-value.js';
-import type { Command } from '../options.js';
+import { type Command, COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import { contains, type Range } from '../range.js';
 import { keyId } from './read-set.js';
 
@@ -66,19 +65,20 @@ export function applyWrites(stored: StoredEntry | undefined, writes: KeyWrites):
 
 function applyWrite(old: StoredEntry | undefined, command: Command): StoredEntry | undefined {
   if (command.kind === COMMAND.delete) return undefined;
-  const isPut = command.kind === COMMAND.put;
-  const value = copyBytes(isPut ? command.value : String(incremented(old, command)));
-  const ttlMs = (replacesEntry(command) ? undefined : old?.ttlMs) ?? (isPut ? command.number : 0);
-  return createEntry(retain(command.key), value, /* revision */ 0, ttlMs || undefined);
+  const isIncrement = command.kind === COMMAND.increment;
+  const value = copyBytes(isIncrement ? String(incremented(old, command.key, command.operands.by)) : command.value);
+  const keptTtlMs = replacesEntry(command) ? undefined : old?.ttlMs;
+  const ttlMs = keptTtlMs ?? (command.kind === COMMAND.put ? command.operands.ttlMs : undefined);
+  return createEntry(retain(command.key), value, /* revision */ 0, ttlMs);
 }
 
 /** Follows `increment` in native/core/src/store/apply/operations.rs. */
-function incremented(old: StoredEntry | undefined, { key, number }: Command): number {
+function incremented(old: StoredEntry | undefined, key: Bytes, by: number): number {
   assertNoCollection(key, old?.collection);
   const text = old === undefined ? '0' : toLatin1(old.value);
   if (!/^(0|-?[1-9]\d{0,18})$/.test(text))
     throw new EraftError('ERAFT_NOT_A_NUMBER', `cannot increment ${formatKey(key)}: its value is not an integer`);
-  const sum = Number(BigInt(text) + BigInt(number));
+  const sum = Number(BigInt(text) + BigInt(by));
   if (Number.isSafeInteger(sum)) return sum;
   throw new EraftError('ERAFT_OUT_OF_RANGE', `cannot increment ${formatKey(key)}: the result is outside ±(2^53 - 1)`);
 }

@@ -72,7 +72,7 @@ export class LeaderConnections {
     const { kind, group, request: requestId } = readFrameHeader(frame);
     const leader = this.#leaders.get(group);
     if (leader === undefined || leader.id === mainNodeId || !DIRECT_FRAME_KINDS.has(kind)) return false;
-    if (kind === FRAME.read && decodeReadSummary(frameBody(frame)).isFromCrossShardSnapshot) return false;
+    if (kind === FRAME.read && decodeReadSummary(frameBody(frame)).snapshotId !== undefined) return false;
     return this.#connectionTo(leader.address)?.send(frame, requestId) ?? false;
   }
 

@@ -1,37 +1,22 @@
 // Requests to a shard's change log, the list of its recent changes that every replica keeps. Watches read their events
 // from it, and clients that wait for a distributed lock learn from it that the lock is available.
-import type { OwnedBytes } from '../../base/bytes.js';
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import {
   ChangeReader,
   type ChangeRequest,
-  decodeChangeLogEnd,
+  type Change,
   encodeChangeRequest,
 } from '../../proto/change-frames.js';
 import { FRAME } from '../../proto/frame.js';
 import { SliceCopier } from '../../proto/slice-copier.js';
 import { abortError, type ClientLifecycle } from '../call.js';
 import { RAW_ENTRIES } from '../entry-codec.js';
-import type { CollectionType } from '../key-value.js';
-import type { Command } from '../options.js';
+import { type CommandResult, rejectionOf } from '../../proto/result-batch.js';
+import { type Command } from '../../proto/command-batch.js';
 import type { SingleRequests } from '../single-request.js';
-import { assertCommandOk, type ResultDecoder, WriteCall } from '../writes/call.js';
+import { errorOf, type ResultDecoder, WriteCall } from '../writes/call.js';
 import type { WriteRouter } from '../writes/router.js';
-
-/**
- * A change whose key and value are still bytes. `kind` is a `CHANGE` value, such as put or delete. `cause` is 0 for an
- * ordinary write and 1 for expiry, and other values identify Redis commands.
- */
-export interface RawChange {
-  readonly kind: number;
-  readonly cause: number;
-  readonly revision: number;
-  readonly ttlMs: number | undefined;
-  readonly collection?: CollectionType | undefined;
-  readonly key: OwnedBytes;
-  readonly value: OwnedBytes;
-}
 
 /**
  * One response from a change log. `nextPosition` is where the next request continues, and `endPosition` is the current
@@ -39,31 +24,14 @@ export interface RawChange {
  * empty if none is in progress.
  */
 export interface ChangePage extends Pick<ChangeReader, 'nextPosition' | 'nextUnsentKey' | 'endPosition'> {
-  readonly changes: readonly RawChange[];
-}
-
-/** The result of a lock or watch command. */
-export interface CommandResult {
-  /** The numeric result, such as a lock's fencing token. */
-  readonly number: number;
-  /**
-   * The position at which the shard's change log currently ends, together with the shard's id and end key. Returned
-   * when a watch starts, and when a lock must be waited for.
-   */
-  readonly logEnd: ReturnType<typeof decodeChangeLogEnd> | undefined;
+  readonly changes: readonly Change[];
 }
 
 const COMMAND_RESULT_DECODER: ResultDecoder = {
   returnsOnlyRevision: false,
   decode(_call, result): CommandResult {
-    assertCommandOk(result, 'the request');
-    // The server reuses the result fields of a key lookup: `revision` holds the position, and the value holds the rest
-    // of `logEnd`.
-    const hasLogEnd = result.present && !result.isValueOmitted;
-    return {
-      number: result.number,
-      logEnd: hasLogEnd ? decodeChangeLogEnd(result.revision, result.copyValue()) : undefined,
-    };
+    if (rejectionOf(result) !== undefined) throw errorOf(result, 'the request');
+    return result;
   },
 };
 
@@ -146,14 +114,8 @@ export class ChangeLogClient {
 function copyPage(body: Uint8Array): ChangePage {
   const page = new ChangeReader(body);
   const copier = new SliceCopier(body, body.length);
-  const changes: RawChange[] = [];
-  while (page.next()) {
-    const { kind, cause, revision, ttlMs, collection, keyStart, valueStart, valueEnd } = page;
-    // In `body`, the value directly follows the key. `copy` takes an offset and a length.
-    const key = copier.copy(keyStart, valueStart - keyStart);
-    const value = copier.copy(valueStart, valueEnd - valueStart);
-    changes.push({ kind, cause, revision, ttlMs, collection, key, value });
-  }
+  const changes: Change[] = [];
+  while (page.next()) changes.push(page.copy(copier));
   return { changes, nextPosition: page.nextPosition, nextUnsentKey: page.nextUnsentKey, endPosition: page.endPosition };
 }
 

@@ -14,12 +14,11 @@
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
-import { CHANGE, type ChangeRequest } from '../../proto/change-frames.js';
-import { COMMAND } from '../../proto/command-batch.js';
-import { createCommand } from '../options.js';
+import { createCommand, COMMAND } from '../../proto/command-batch.js';
 import { clampToShard, EMPTY_RANGE, type Range, rangeAfterShard } from '../range.js';
 import type { ClientShardMap } from '../shard-map.js';
-import { type ChangeLogClient, type ChangePage, isTransientError, type RawChange } from './change-log.js';
+import { type ChangeLogClient, type ChangePage, isTransientError } from './change-log.js';
+import { type RawChange, CHANGE, type ChangeRequest } from '../../proto/change-frames.js';
 import { firstKeyOf, type ShardCursor, splitShardCursor } from './cursor.js';
 
 /** How long a request waits for a change. Jitter makes it up to twice as long. */
@@ -85,7 +84,7 @@ export class ChangePoller {
             cause: error,
           });
         });
-      if (result?.logEnd !== undefined) {
+      if (result?.type === 'changeLogEnd') {
         const shard = { first: range.first, end: result.logEnd.end };
         const remaining = rangeAfterShard(range, shard, /* reverse */ false);
         const others = remaining === EMPTY_RANGE ? [] : await this.startCursors(remaining, deadline, signal);
@@ -122,7 +121,8 @@ export class ChangePoller {
     // Usually the replica is only lagging. A command goes through the Raft log, so it returns the true end. If the
     // cursor is beyond that, the watch would silently skip all changes until the change log has grown to its position.
     const command = createCommand(COMMAND.retainChanges, firstKeyOf(shardCursor));
-    const { logEnd } = await this.#changeLog.submitCommand(command, deadline, signal);
+    const result = await this.#changeLog.submitCommand(command, deadline, signal);
+    const logEnd = result.type === 'changeLogEnd' ? result.logEnd : undefined;
     if (logEnd?.group === shardCursor.group && logEnd.position < shardCursor.position)
       throw new EraftError(
         'ERAFT_HISTORY_LOST',
@@ -156,7 +156,7 @@ export class ChangePoller {
         [...pages].map(([shardCursor, page]) => [shardCursor, advanceCursor(shardCursor, page)]),
       );
       shardCursors = shardCursors.flatMap((shardCursor) => advancedCursors.get(shardCursor) ?? shardCursor);
-      const changes = [...pages.values()].flatMap((page) => page.changes.filter(({ kind }) => kind !== CHANGE.split));
+      const changes = [...pages.values()].flatMap((page) => page.changes.filter((change) => 'revision' in change));
       if ([...pages].some(([shardCursor, page]) => hasProgress(shardCursor, page))) yield { changes, shardCursors };
       for (const [previous, page] of pages) {
         const isScanning = page.nextUnsentKey.length > 0;
@@ -211,14 +211,11 @@ function hasProgress({ position, nextUnsentKey }: ShardCursor, page: ChangePage)
   );
 }
 
-/**
- * Returns the cursor after a page, or two cursors if the page ends with a split. In a split change, `key` is the split
- * key and `revision` holds the id of the new group.
- */
+/** Returns the cursor after a page, or two cursors if the page ends with a split. */
 function advanceCursor(shardCursor: ShardCursor, { nextPosition, nextUnsentKey, changes }: ChangePage): ShardCursor[] {
   const advanced = { ...shardCursor, position: nextPosition, nextUnsentKey };
   const last = changes.at(-1);
-  return last?.kind === CHANGE.split ? splitShardCursor(advanced, new Uint8Array(last.key), last.revision) : [advanced];
+  return last?.kind === CHANGE.split ? splitShardCursor(advanced, new Uint8Array(last.key), last.childGroup) : [advanced];
 }
 
 /** Tracks the poll requests of one watch, and buffers their responses until they are consumed. */

@@ -5,23 +5,11 @@
 // *data*). A plain write is one command. A transaction is a `transact` command followed by its sub-commands.
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
-import {
-  allocateWriteFrame,
-  COMMAND,
-  COMMAND_HEADER_BYTES,
-  CommandBuffer,
-  type DecodedCommand,
-  decodeCommands,
-  EMPTY_BATCH_BYTES,
-  isRangeKind,
-  WRITE_FRAME_HEADERS_OFFSET,
-  writeFrameDataOffset,
-} from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { BufferPool } from '../../proto/growable-buffers.js';
 import { type CallLocation, isAwaited } from '../call.js';
 import type { Channel } from '../channel.js';
-import type { Command } from '../options.js';
+import { type Command, allocateWriteFrame, COMMAND, COMMAND_HEADER_BYTES, CommandBuffer, type DecodedCommand, decodeCommands, EMPTY_BATCH_BYTES, isRangeKind, WRITE_FRAME_HEADERS_OFFSET, writeFrameDataOffset } from '../../proto/command-batch.js';
 import { batchTooLarge, keyEmpty, keyTooLarge, tooManyRanges, valueTooLarge } from '../size-errors.js';
 import type { WriteCall, WriteLocation } from './call.js';
 
@@ -108,8 +96,7 @@ function rebatchWrites(writes: readonly UnbatchedWrite[], scratchPool: BufferPoo
   const scratch = scratchPool.acquire();
   for (const { call, commands } of writes) {
     call.firstHeader = scratch.headerCount;
-    for (const { kind, flags, parts, key, value, number } of commands)
-      scratch.add(kind, flags, parts, key, value, number);
+    for (const command of commands) scratch.add(command);
   }
   return finishFrame(scratch, scratchPool);
 }
@@ -251,8 +238,7 @@ export class WriteQueue {
     // again after encoding.
     if (key.length > keyBytesMax) throw keyTooLarge(key.length, keyBytesMax);
     if (value.length > valueLimit) throw valueTooLarge(value.length, valueLimit);
-    // `parts` is the number of sub-commands that follow, and `number` is the numeric argument, such as a TTL.
-    scratch.add(kind, command.flags, command.parts, key, value, command.number);
+    scratch.add(command);
     const keyBytes = scratch.lastKeyBytes();
     const valueBytes = scratch.lastValueBytes();
     if (keyBytes > keyBytesMax) throw keyTooLarge(keyBytes, keyBytesMax);

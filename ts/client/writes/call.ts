@@ -1,15 +1,13 @@
 // The state of one write call, and how the results of a batch become the return values of its calls.
 //
-// An *entry* here is a key with its value and revision, not a Raft log entry. `ResultReader` is a cursor over the
-// results of a batch. The result of a failed transaction is followed by one more result for each failed condition.
+// An *entry* here is a key with its value and revision, not a Raft log entry.
 import { EraftError, type Outcome } from '../../base/errors.js';
-import { COMMAND } from '../../proto/command-batch.js';
-import { COMMAND_STATUS, type ResultReader } from '../../proto/result-batch.js';
+import { type CommandResult, type OperationOutcome, type ResultEntry, rejectionOf } from '../../proto/result-batch.js';
 import { Call, type CallLocation, type PendingCalls } from '../call.js';
 import { createEntry } from '../entry.js';
 import type { EntryCodec, RetainedBytes } from '../entry-codec.js';
 import type { Entry, OperationResult, SwapResult, TransactionResult, WriteResult } from '../key-value.js';
-import type { Command } from '../options.js';
+import { type Command, COMMAND } from '../../proto/command-batch.js';
 import type { RangeDeletion } from './range-deletion.js';
 
 /** The queue or batch that currently holds a write. */
@@ -28,11 +26,8 @@ export interface ResultDecoder {
   readonly returnsOnlyRevision: boolean;
   /** The progress of the call, if it is a deleteRange. */
   readonly deletion?: RangeDeletion;
-  /**
-   * Decodes the current result, and consumes any failed conditions that follow it.
-   * @throws EraftError if the command failed.
-   */
-  decode(call: WriteCall, result: ResultReader, revision: number): unknown;
+  /** @throws EraftError if the command failed. */
+  decode(call: WriteCall, result: CommandResult, revision: number): unknown;
 }
 
 export class WriteCall extends Call {
@@ -110,19 +105,11 @@ export class WriteCall extends Call {
   }
 }
 
-/** Skips the failed conditions that follow the current result, if there are any. */
-function skipFailedConditions(result: ResultReader): void {
-  if (result.commandStatus !== COMMAND_STATUS.conditionFailed) return;
-  for (let remaining = result.conditionCount; remaining > 0; remaining--) result.next();
-}
-
 /** A transaction's conditions failed, and their current entries did not fit in the response. Nothing was changed. */
 class EntriesOmittedError extends Error {}
 
-/** Call it for a transaction with status `overLimit`. A range condition reports -1 as the failed operation's index. */
-export function assertRangesCounted(result: ResultReader): void {
-  if (result.number >= 0) return;
-  throw new EraftError(
+function rangeTooLargeError(): EraftError {
+  return new EraftError(
     'ERAFT_OUT_OF_RANGE',
     'a range condition or scan of the transaction covers too much data to check; nothing was changed. Use a smaller range',
   );
@@ -133,76 +120,68 @@ export function wrongTypeError(subject: string): EraftError {
   return new EraftError('ERAFT_WRONG_TYPE', message);
 }
 
-export function assertCommandOk(result: ResultReader, operation: string): void {
-  const status = result.commandStatus;
-  if (status === COMMAND_STATUS.ok) return;
-  // For a failed transaction, `result.number` is the index of the operation that failed.
-  const subject = operation === 'transaction' ? `operation ${result.number} of the transaction` : operation;
-  if (status === COMMAND_STATUS.wrongType) throw wrongTypeError(result.number < 0 ? 'a value condition' : subject);
-  if (status === COMMAND_STATUS.notANumber) {
-    throw new EraftError(
-      'ERAFT_NOT_A_NUMBER',
-      `${subject}: the stored value is not an integer between -(2^53 - 1) and 2^53 - 1`,
-    );
+/** Returns the error for a result that `operation` does not have if it succeeds. */
+export function errorOf(result: CommandResult, operation: string): EraftError {
+  const subject = result.type === 'operationRejected' ? `operation ${result.index} of the transaction` : operation;
+  switch (rejectionOf(result)) {
+    case 'wrongType':
+      return wrongTypeError(result.type === 'conditionRejected' ? 'a value condition' : subject);
+    case 'notANumber':
+      return new EraftError(
+        'ERAFT_NOT_A_NUMBER',
+        `${subject}: the stored value is not an integer between -(2^53 - 1) and 2^53 - 1`,
+      );
+    case 'overLimit': {
+      if (result.type === 'conditionRejected') return rangeTooLargeError();
+      const crossShardCause =
+        operation === 'transaction'
+          ? ', or the transaction reads more than 64 MiB, or more than 32 MiB of values from other shards'
+          : '';
+      return new EraftError(
+        'ERAFT_OUT_OF_RANGE',
+        `${subject}: the result would be too large (limits: 2^53 - 1 for a number, 1 MiB for a value)${crossShardCause}; nothing was changed`,
+      );
+    }
+    case 'retryLater':
+      return new EraftError(
+        'ERAFT_OVERLOADED',
+        `${operation} was not applied because earlier commands in the same log entry used up its work limit; retry the call`,
+      );
+    default:
+      return new EraftError(
+        'ERAFT_OUTCOME_UNKNOWN',
+        `${subject}: the response does not match the request; the write may have been applied`,
+      );
   }
-  if (status === COMMAND_STATUS.overLimit) {
-    if (operation === 'transaction') assertRangesCounted(result);
-    const crossShardCause =
-      operation === 'transaction'
-        ? ', or the transaction reads more than 64 MiB, or more than 32 MiB of values from other shards'
-        : '';
-    throw new EraftError(
-      'ERAFT_OUT_OF_RANGE',
-      `${subject}: the result would be too large (limits: 2^53 - 1 for a number, 1 MiB for a value)${crossShardCause}; nothing was changed`,
-    );
-  }
-  if (status === COMMAND_STATUS.retryLater) {
-    throw new EraftError(
-      'ERAFT_OVERLOADED',
-      `${operation} was not applied because earlier commands in the same log entry used up its work limit; retry the call`,
-    );
-  }
-  skipFailedConditions(result);
-  throw new EraftError(
-    'ERAFT_OUTCOME_UNKNOWN',
-    `${subject}: the response does not match the request; the write may have been applied`,
-  );
 }
 
-/**
- * Creates the error for a write that was definitely applied, but whose result is unavailable. `revision` is 0 if it is
- * unknown.
- */
-export function appliedWithoutResult(revision: number, reason: string, cause?: unknown): EraftError {
-  const revisionText = revision === 0 ? '' : ` with revision ${revision}`;
+/** Creates the error for a write that was definitely applied, but whose result is unavailable. */
+export function appliedWithoutResult(revision: number | undefined, reason: string, cause?: unknown): EraftError {
+  const revisionText = revision === undefined ? '' : ` with revision ${revision}`;
   return new EraftError('ERAFT_OUTCOME_UNKNOWN', `the write was applied${revisionText}, but ${reason}`, { cause });
 }
 
-function decodePreviousEntry(call: WriteCall, result: ResultReader, revision: number): unknown {
-  if (!result.present) return undefined;
-  if (result.isValueOmitted)
-    throw appliedWithoutResult(
-      revision,
-      `its previous value of ${result.valueBytes} bytes did not fit in the response`,
-    );
+function decodePreviousEntry(call: WriteCall, entry: ResultEntry, revision: number): unknown {
+  if (entry.value === undefined)
+    throw appliedWithoutResult(revision, `its previous value of ${entry.valueBytes} bytes did not fit in the response`);
   try {
-    return decodeEntry(call, /* keyIndex */ 0, result);
+    return decodeEntry(call, /* keyIndex */ 0, entry);
   } catch (error) {
     // Passing the error on would wrongly suggest that the write was not applied.
     throw appliedWithoutResult(revision, `the client ${(error as Error).message}`, error);
   }
 }
 
-function decodeEntry(call: WriteCall, keyIndex: number, result: ResultReader): Entry<unknown, unknown> {
-  const key = call.keys[keyIndex] as RetainedBytes;
-  const ttlMs = result.number || undefined;
-  return call.codec.decodeEntry(createEntry(key, result.copyValue(), result.revision, ttlMs, result.collection));
+function decodeEntry(call: WriteCall, keyIndex: number, entry: ResultEntry): Entry<unknown, unknown> {
+  const { value, revision, ttlMs, collection } = entry;
+  if (value === undefined) throw new EntriesOmittedError();
+  return call.codec.decodeEntry(createEntry(call.keys[keyIndex] as RetainedBytes, value, revision, ttlMs, collection));
 }
 
 export const REVISION_ONLY_DECODER: ResultDecoder = {
   returnsOnlyRevision: true,
   decode(_call, result, revision): WriteResult<unknown> {
-    assertCommandOk(result, 'write');
+    if (result.type !== 'done') throw errorOf(result, 'write');
     return { revision };
   },
 };
@@ -214,34 +193,33 @@ export const KEEP_TTL_DECODER: ResultDecoder = { ...REVISION_ONLY_DECODER, retur
 export const PREVIOUS_DECODER: ResultDecoder = {
   returnsOnlyRevision: false,
   decode(call, result, revision): WriteResult<unknown> {
-    assertCommandOk(result, 'write');
-    return { revision, previous: decodePreviousEntry(call, result, revision) };
+    if (result.type !== 'previous') throw errorOf(result, 'write');
+    return { revision, previous: result.entry && decodePreviousEntry(call, result.entry, revision) };
   },
 };
 
 export const APPEND_DECODER: ResultDecoder = {
   returnsOnlyRevision: false,
   decode(_call, result, revision) {
-    assertCommandOk(result, 'append');
-    return { revision, length: result.number };
+    if (result.type !== 'length') throw errorOf(result, 'append');
+    return { revision, length: result.length };
   },
 };
 
 export const INCREMENT_DECODER: ResultDecoder = {
   returnsOnlyRevision: false,
   decode(_call, result, revision) {
-    assertCommandOk(result, 'increment');
-    return { revision, value: result.number };
+    if (result.type !== 'counter') throw errorOf(result, 'increment');
+    return { revision, value: result.value };
   },
 };
 
-/** For `touch`, which changes a key's TTL. */
+/** For `touch`, which changes a key's TTL. Returns whether the key exists. */
 export const TOUCH_DECODER: ResultDecoder = {
   returnsOnlyRevision: false,
   decode(_call, result) {
-    assertCommandOk(result, 'touch');
-    // 1 means that the key exists.
-    return result.number === 1;
+    if (result.type !== 'done' && result.type !== 'noMatch') throw errorOf(result, 'touch');
+    return result.type === 'done';
   },
 };
 
@@ -249,10 +227,8 @@ export const TOUCH_DECODER: ResultDecoder = {
 export const COMMIT_DECODER: ResultDecoder = {
   returnsOnlyRevision: false,
   decode(_call, result): boolean {
-    const hasConflict = result.commandStatus === COMMAND_STATUS.conditionFailed;
-    if (hasConflict) skipFailedConditions(result);
-    else assertCommandOk(result, 'transaction');
-    return !hasConflict;
+    if (result.type !== 'committed' && result.type !== 'conditionsFailed') throw errorOf(result, 'transaction');
+    return result.type === 'committed';
   },
 };
 
@@ -261,10 +237,8 @@ export function deleteRangeDecoderFor(deletion: RangeDeletion): ResultDecoder {
     returnsOnlyRevision: false,
     deletion,
     decode(_call, result, revision) {
-      if (!deletion.retryStep(result.commandStatus)) {
-        assertCommandOk(result, 'deleteRange');
-        deletion.finishStep(result.number);
-      }
+      if (result.type === 'deleted') deletion.finishStep(result.keyCount);
+      else if (result.type !== 'rejected' || !deletion.retryStep(result.reason)) throw errorOf(result, 'deleteRange');
       return { revision, count: deletion.count };
     },
   };
@@ -273,39 +247,21 @@ export function deleteRangeDecoderFor(deletion: RangeDeletion): ResultDecoder {
 export const SWAP_DECODER = {
   returnsOnlyRevision: false,
   decode(call, result, revision): SwapResult<unknown> {
-    if (result.commandStatus !== COMMAND_STATUS.conditionFailed) {
-      assertCommandOk(result, 'transaction');
-      return { ok: true, revision };
-    }
-    const failed: { index: number; current: unknown }[] = [];
-    let isOmitted = false;
-    let decodeError: EraftError | undefined;
-    for (let remaining = result.conditionCount; remaining > 0; remaining--) {
-      result.next();
-      // Despite its name, `conditionCount` holds the condition's index when the cursor is on a failed condition.
-      const index = result.conditionCount;
-      isOmitted ||= result.isValueOmitted;
-      try {
-        if (!isOmitted) failed.push({ index, current: result.present ? decodeEntry(call, index, result) : undefined });
-      } catch (cause) {
-        // Keep consuming the remaining conditions, because the results of other calls follow them.
-        decodeError ??= cause as EraftError;
-      }
-    }
-    if (decodeError !== undefined) throw decodeError;
-    if (isOmitted) throw new EntriesOmittedError();
+    if (result.type === 'committed') return { ok: true, revision };
+    if (result.type !== 'conditionsFailed') throw errorOf(result, 'transaction');
+    const failed = result.failed.map(({ index, current }) => ({ index, current: current && decodeEntry(call, index, current) }));
     return { ok: false, failed };
   },
 } satisfies ResultDecoder;
 
-export function decodeOperationResults(kinds: readonly number[], result: ResultReader): OperationResult[] {
+/** `outcomes` has a result for each of the operations of `kinds`, except the puts. */
+export function decodeOperationResults(kinds: readonly number[], outcomes: readonly OperationOutcome[]): OperationResult[] {
   let index = 0;
   return kinds.map((kind) => {
-    const number = kind === COMMAND.put ? undefined : result.operationResult(index++);
-    if (number === undefined) return {};
-    // A negative number means that the node did not check whether the key existed.
-    if (kind === COMMAND.delete) return number < 0 ? {} : { deleted: number === 1 };
-    return kind === COMMAND.increment ? { value: number } : { length: number };
+    const outcome = kind === COMMAND.put ? undefined : outcomes[index++];
+    if (outcome?.type === 'deleted') return { deleted: outcome.keyCount > 0 };
+    if (outcome?.type === 'counter') return { value: outcome.value };
+    return outcome?.type === 'length' ? { length: outcome.length } : {};
   });
 }
 
@@ -313,9 +269,10 @@ export function transactDecoderFor(operations: readonly Command[]): ResultDecode
   const kinds = operations.map(({ kind }) => kind);
   return {
     returnsOnlyRevision: false,
-    decode(call, result, revision): TransactionResult<unknown> {
-      const outcome = SWAP_DECODER.decode(call, result, revision);
-      return outcome.ok ? { ok: true, revision, results: decodeOperationResults(kinds, result) } : outcome;
+    decode(call, result, revision) {
+      if (result.type !== 'committed') return SWAP_DECODER.decode(call, result, revision);
+      const results = decodeOperationResults(kinds, result.operations);
+      return { ok: true, revision, results } satisfies TransactionResult<unknown>;
     },
   };
 }
@@ -327,21 +284,15 @@ export function transactDecoderFor(operations: readonly Command[]): ResultDecode
  *   keys to delete. The other is a failed transaction whose response had no room for the current values of the keys
  *   that it compared. It changed nothing, so it is safe to repeat in a batch of its own.
  */
-export function settleApplied(calls: readonly WriteCall[], result: ResultReader, pending: PendingCalls): WriteCall[] {
+export function settleApplied(calls: readonly WriteCall[], firstRevision: number, results: readonly CommandResult[], pending: PendingCalls): WriteCall[] {
   const toResubmit: WriteCall[] = [];
   for (let i = 0; i < calls.length; i++) {
     const call = calls[i];
     if (call === undefined) break;
-    const revision = result.firstRevision + i;
-    if (!result.hasResults) {
-      settleWithoutResult(call, revision, pending);
-      continue;
-    }
-    result.next();
-    // A failed transaction's result is followed by one result per failed condition, which the cursor must pass even if
-    // the caller has stopped waiting.
-    if (call.isSettled) skipFailedConditions(result);
-    else if (!settleOne(call, result, revision, calls.length === 1, pending)) toResubmit.push(call);
+    const revision = firstRevision + i;
+    const result = results.length === 0 ? undefined : results[i];
+    if (result === undefined) settleWithoutResult(call, revision, pending);
+    else if (!call.isSettled && !settleOne(call, result, revision, calls.length === 1, pending)) toResubmit.push(call);
   }
   return toResubmit;
 }
@@ -361,7 +312,7 @@ function settleWithoutResult(call: WriteCall, revision: number, pending: Pending
 /** Settles one call with its result. Returns false if the call must be submitted again instead. */
 function settleOne(
   call: WriteCall,
-  result: ResultReader,
+  result: CommandResult,
   revision: number,
   isOnlyCall: boolean,
   pending: PendingCalls,
@@ -396,15 +347,14 @@ function toCallError(error: unknown): unknown {
  */
 export function settleWithoutStoredResults(
   calls: readonly WriteCall[],
-  result: ResultReader,
+  firstRevision: number | undefined,
   pending: PendingCalls,
 ): void {
   for (let i = 0; i < calls.length; i++) {
     const call = calls[i];
     if (call === undefined || call.isSettled) continue;
-    // Zero means that the revision is no longer known either.
-    const revision = result.firstRevision === 0 ? 0 : result.firstRevision + i;
-    if (call.decoder.returnsOnlyRevision && revision > 0) {
+    const revision = firstRevision === undefined ? undefined : firstRevision + i;
+    if (call.decoder.returnsOnlyRevision && revision !== undefined) {
       pending.resolve(call, { revision });
     } else {
       pending.reject(
@@ -417,12 +367,12 @@ export function settleWithoutStoredResults(
 
 /**
  * Handles the response to a batch that was refused because a cross-shard transaction has locked some of its keys. The
- * response has one result per call, whose status is `ok` unless the call's keys are locked. Sets `isBlocked` on the
+ * response has one result per call, which is `done` unless the call's keys are locked. Sets `isBlocked` on the
  * calls with locked keys, so that they are retried apart from the others. Returns true if it was newly set on any call.
  */
-export function markBlockedCalls(calls: readonly WriteCall[], result: ResultReader): boolean {
+export function markBlockedCalls(calls: readonly WriteCall[], results: readonly CommandResult[]): boolean {
   const newlyBlocked = calls.filter(
-    (call) => result.next() && result.commandStatus !== COMMAND_STATUS.ok && !call.isBlocked,
+    (call, i) => results[i]?.type === 'rejected' && !call.isBlocked,
   );
   for (const call of newlyBlocked) call.isBlocked = true;
   return newlyBlocked.length > 0;

@@ -27,18 +27,12 @@ import type { Backoff } from '../../base/backoff.js';
 import type { Random } from '../../base/clock.js';
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
-import {
-  encodeRegisterFrame,
-  generateSessionSecret,
-  type SessionCredentials,
-  stampSession,
-} from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
-import { BATCH_STATUS, ResultReader } from '../../proto/result-batch.js';
+import { BATCH_STATUS, decodeResultBatch, type ResultBatch } from '../../proto/result-batch.js';
 import { malformed } from '../../proto/table-reader.js';
 import { isAwaited, latestDeadline, type PendingCalls, type Turn } from '../call.js';
 import { type Channel, isNodeFailure, type ResponseHandler } from '../channel.js';
-import type { Command } from '../options.js';
+import { type Command, encodeRegisterFrame, generateSessionSecret, type SessionCredentials, stampSession } from '../../proto/command-batch.js';
 import { type InflightLimiter, LANE, type Lane, Pipeline, SendWindow } from '../pipeline.js';
 import type { ClientShardMap, Shard } from '../shard-map.js';
 import { type QueuedBatch, type UnbatchedWrite, unbatchWrites, type WriteBacklog, WriteQueue } from './batch-queue.js';
@@ -222,17 +216,17 @@ export class WritePipeline extends Pipeline {
   // Responses. A response may be for a batch that was already settled or requeued (`hasLeftSession`).
 
   onBatchResponse(batch: SessionBatch, body: Uint8Array): void {
-    const result = new ResultReader(body);
+    const result = decodeResultBatch(body);
     if (result.status === BATCH_STATUS.blocked) {
       this.#onKeyLocked(batch, result);
       return;
     }
     const callCount = batch.contents.calls.length;
-    // `resultsDiscarded`: an earlier copy was applied, and its results are no longer stored. If `firstRevision` is 0,
+    // `resultsDiscarded`: an earlier copy was applied, and its results are no longer stored. Without `firstRevision`,
     // its revisions and command count are gone too.
     const hasResultCount =
       result.status === BATCH_STATUS.applied ||
-      (result.status === BATCH_STATUS.resultsDiscarded && result.firstRevision > 0);
+      (result.status === BATCH_STATUS.resultsDiscarded && result.firstRevision !== undefined);
     if (hasResultCount && result.count !== callCount)
       throw malformed(`${result.count} results for a batch of ${callCount} commands`);
     this.#onAnswered(batch);
@@ -252,12 +246,13 @@ export class WritePipeline extends Pipeline {
     this.countInflight(-1, batch.frame.length);
   }
 
-  #onApplied(batch: SessionBatch, result: ResultReader): void {
+  #onApplied(batch: SessionBatch, result: ResultBatch): void {
     this.recordProgress(batch.contents.calls);
     this.#sessions.removeBatch(batch);
-    if (result.status === BATCH_STATUS.resultsDiscarded)
-      settleWithoutStoredResults(batch.contents.calls, result, this.#pending);
-    else this.#resubmit(batch, settleApplied(batch.contents.calls, result, this.#pending));
+    const { calls } = batch.contents;
+    if (result.status === BATCH_STATUS.applied)
+      this.#resubmit(batch, settleApplied(calls, result.firstRevision, result.results, this.#pending));
+    else settleWithoutStoredResults(calls, result.firstRevision, this.#pending);
     this.#onProgress();
   }
 
@@ -354,7 +349,7 @@ export class WritePipeline extends Pipeline {
    * separates the blocked calls from the others. A batch in doubt must stay in its session, so the pipeline is detached
    * instead.
    */
-  #onKeyLocked(batch: SessionBatch, result: ResultReader): void {
+  #onKeyLocked(batch: SessionBatch, result: ResultBatch): void {
     this.#onAnswered(batch);
     if (batch.hasLeftSession) return;
     this.lastError = new EraftError('ERAFT_KEY_LOCKED', 'some of the keys are locked by a cross-shard transaction');
@@ -363,7 +358,7 @@ export class WritePipeline extends Pipeline {
     this.#dropIfAbandoned(batch);
     if (batch.hasLeftSession) return;
     if (batch.certainlyNotProposed) {
-      if (markBlockedCalls(batch.contents.calls, result)) this.#onBlocked(batch);
+      if (markBlockedCalls(batch.contents.calls, result.results)) this.#onBlocked(batch);
     } else if (!this.isDetached) this.#detach();
   }
 
@@ -485,9 +480,9 @@ export class WritePipeline extends Pipeline {
       onResponse: (body) => {
         // Registration is a command in the Raft log. Its revision (the command's sequence number) becomes the session
         // id.
-        const { status, firstRevision } = new ResultReader(body);
+        const { status, firstRevision } = decodeResultBatch(body);
         if (status === BATCH_STATUS.wrongShard) this.#onRegistered(shard, 'wrong-shard');
-        else if (status !== BATCH_STATUS.applied || firstRevision === 0)
+        else if (status !== BATCH_STATUS.applied)
           throw malformed('registration response without a session id');
         else this.#onRegistered(shard, new WriteSession(firstRevision, secret));
       },

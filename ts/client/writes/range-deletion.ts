@@ -6,16 +6,13 @@
 import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
 import { LIMITS } from '../../base/limits.js';
-import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
-import { COMMAND_STATUS } from '../../proto/result-batch.js';
-import type { Command } from '../options.js';
+import { type Rejection } from '../../proto/result-batch.js';
+import { type Command, COMMAND, COMMAND_FLAG, createCommand } from '../../proto/command-batch.js';
 import { clampToShard, EMPTY_RANGE, type Range, rangeAfterShard } from '../range.js';
 import type { Shard } from '../shard-map.js';
 
 /** The keys of one step of a large deletion. Even with the longest keys, a shard never refuses this many. */
 const STEP_KEYS = 10_000;
-/** The limit of a command that deletes all keys of its range. */
-const NO_LIMIT = -1;
 
 export class RangeDeletion {
   /** True if keys are deleted from the highest to the lowest. */
@@ -58,22 +55,14 @@ export class RangeDeletion {
   commandFor(shard: Shard): Command {
     const { first, end } = clampToShard(this.remaining, shard);
     const limit = this.#stepLimit;
-    return {
-      kind: COMMAND.deleteRange,
-      // The direction matters only if a limit can stop the deletion early.
-      flags: this.reverse && limit !== NO_LIMIT ? COMMAND_FLAG.fromEnd : 0,
-      // `parts` counts sub-commands, and this command has none.
-      parts: 0,
-      // The key and the value hold the bounds of the range. `number` is the most keys to delete.
-      key: first,
-      value: end,
-      number: limit,
-    };
+    // The direction matters only if a limit can stop the deletion early.
+    const flags = this.reverse && limit !== undefined ? COMMAND_FLAG.fromEnd : 0;
+    return createCommand(COMMAND.deleteRange, first, end, { limit }, flags);
   }
 
-  get #stepLimit(): number {
+  get #stepLimit(): number | undefined {
     if (this.#isShardTooLarge) return Math.min(this.#limitLeft, STEP_KEYS);
-    return this.#limitLeft <= LIMITS.deleteRangeKeysMax ? this.#limitLeft : NO_LIMIT;
+    return this.#limitLeft <= LIMITS.deleteRangeKeysMax ? this.#limitLeft : undefined;
   }
 
   /** Records that the current step has deleted `count` keys. */
@@ -86,11 +75,11 @@ export class RangeDeletion {
     else if (isShardDone) [this.remaining, this.#isShardTooLarge] = [this.afterCurrentShard, false];
   }
 
-  /** Handles a step that changed nothing and returned `status`. Returns true if the deletion continues. */
-  retryStep(status: number): boolean {
+  /** Handles a step that was rejected. Returns true if the deletion continues. */
+  retryStep(reason: Rejection): boolean {
     // Without `mayRepeatShard`, later writes may already have been applied.
     if (!this.mayRepeatShard) return false;
-    if (status !== COMMAND_STATUS.overLimit || this.#isShardTooLarge) return status === COMMAND_STATUS.retryLater;
+    if (reason !== 'overLimit' || this.#isShardTooLarge) return reason === 'retryLater';
     this.#isShardTooLarge = true;
     this.#hasProgressed = true;
     return true;

@@ -1,16 +1,8 @@
 // Validates the conditions and operations of `transact`, and converts them to commands.
-import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import { type EntryCodec, RAW_ENTRIES } from '../entry-codec.js';
 import type { Condition, KeyCondition, Operation } from '../key-value.js';
-import {
-  type Command,
-  createCommand,
-  incrementCommand,
-  ttlFlags,
-  validateInteger,
-  validateOptionNames,
-  validateTtl,
-} from '../options.js';
+import { incrementCommand, ttlFlags, validateInteger, validateOptionNames, validateTtl } from '../options.js';
+import { type Command, createCommand, COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import { BOUNDS, type Range } from '../range.js';
 
 /** The allowed fields of each kind of operation. The first field identifies the kind. */
@@ -34,7 +26,7 @@ export function conditionCommand(when: Condition<unknown, unknown>, codec: AnyCo
 
 /** Creates the condition that a range has exactly `count` keys. */
 export function countCommand({ first, end }: Range, count: number): Command {
-  return createCommand(COMMAND.countIs, first, end, count);
+  return createCommand(COMMAND.countIs, first, end, { count });
 }
 
 export function keyConditionCommand(when: KeyCondition<unknown, unknown>, codec: AnyCodec): Command {
@@ -45,7 +37,7 @@ export function keyConditionCommand(when: KeyCondition<unknown, unknown>, codec:
   validateOptionNames('a condition', when, CONDITION_FIELDS);
   if ('revision' in when) {
     validateInteger(when.revision, 'revision of a condition', /* min */ 0);
-    return createCommand(COMMAND.revisionIs, key, undefined, when.revision);
+    return createCommand(COMMAND.revisionIs, key, undefined, { expectedRevision: when.revision });
   }
   if ('value' in when)
     return createCommand(COMMAND.valueIs, key, codec.encodeValue(when.value, 'value of a condition'));
@@ -70,8 +62,8 @@ export function operationCommand(operation: Operation<unknown, unknown>, codec: 
     );
   const { returnResult } = COMMAND_FLAG;
   if ('append' in operation)
-    return createCommand(COMMAND.append, key, codec.encodeSuffix(operation.value, 'value'), 0, returnResult);
-  if ('delete' in operation) return createCommand(COMMAND.delete, key, undefined, 0, returnResult);
+    return createCommand(COMMAND.append, key, codec.encodeSuffix(operation.value, 'value'), undefined, returnResult);
+  if ('delete' in operation) return createCommand(COMMAND.delete, key, undefined, undefined, returnResult);
   validateInteger(operation.by, 'the "by" field of an increment', -Number.MAX_SAFE_INTEGER);
   codec.assertCanIncrement();
   return incrementCommand(key, operation.by, validateTtl(operation), returnResult);

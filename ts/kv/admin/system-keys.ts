@@ -1,7 +1,7 @@
 import { EraftError } from '../../base/errors.js';
 import type { SystemKeys } from '../../placement/system-keys.js';
 import { FRAME } from '../../proto/frame.js';
-import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
+import { BATCH_STATUS, type CommandResult, decodeResultBatch } from '../../proto/result-batch.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import { encodeSystemScan, encodeSystemWrite, type SystemCommand } from '../../proto/system-frames.js';
 import { copyBody, type InternalClient } from '../internal-client.js';
@@ -45,22 +45,22 @@ export class SystemKeyClient implements SystemKeys {
 
   /** Applies the commands atomically. Returns false, and changes nothing, if `ifAbsentKey` is given and exists. */
   async write(commands: readonly SystemCommand[], ifAbsentKey = ''): Promise<boolean> {
-    const { status } = await this.#write(commands, ifAbsentKey);
-    return status !== COMMAND_STATUS.conditionFailed;
+    return (await this.#write(commands, ifAbsentKey))?.type !== 'conditionsFailed';
   }
 
   async incrementCounter(counter: string): Promise<number> {
-    const { number } = await this.#write([{ increment: counter }], /* ifAbsentKey */ '');
-    return number;
+    const result = await this.#write([{ increment: counter }], /* ifAbsentKey */ '');
+    if (result?.type === 'counter') return result.value;
+    throw new EraftError('ERAFT_OVERLOADED', `the system key ${counter} could not be incremented. Retry later`);
   }
 
-  /** Returns the `COMMAND_STATUS` and the numeric result of the first command, or zeros if there is no command. */
-  async #write(commands: readonly SystemCommand[], ifAbsentKey: string): Promise<{ status: number; number: number }> {
-    const results = new ResultReader(
+  /** Returns the result of the first command. Plain puts and deletes have none. */
+  async #write(commands: readonly SystemCommand[], ifAbsentKey: string): Promise<CommandResult | undefined> {
+    const { status, results } = decodeResultBatch(
       await this.#client.request(encodeSystemWrite(commands, ifAbsentKey), FRAME.writeReply, copyBody),
     );
-    if (results.status !== BATCH_STATUS.applied)
+    if (status !== BATCH_STATUS.applied)
       throw new EraftError('ERAFT_WRONG_SHARD', 'system keys are not available before the first split');
-    return results.next() ? { status: results.commandStatus, number: results.number } : { status: 0, number: 0 };
+    return results[0];
   }
 }

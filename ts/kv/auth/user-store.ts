@@ -5,7 +5,7 @@ import type { Logger } from '../../base/logger.js';
 import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
 import type { RequestTags } from '../../multiraft/request-tags.js';
 import { FRAME, FRAME_HEADER_BYTES } from '../../proto/frame.js';
-import { ResultReader } from '../../proto/result-batch.js';
+import { decodeResultBatch } from '../../proto/result-batch.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import { encodeUsersScan, encodeUsersWrite, META_ROWS, type MetaRow } from '../../proto/system-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
@@ -70,9 +70,8 @@ export class UserStore {
   /** Replaces the table if its revision is still `revision`. Otherwise changes nothing and returns false. */
   async compareAndSwap(revision: number, table: UserTable): Promise<boolean> {
     const frame = encodeUsersWrite(revision, JSON.stringify(table));
-    const results = new ResultReader(await this.#deps.client.request(frame, FRAME.writeReply, copyBody));
-    // The reply has one result. `results.number` is 1 if the table was replaced.
-    return results.next() && results.number === 1;
+    const { results } = decodeResultBatch(await this.#deps.client.request(frame, FRAME.writeReply, copyBody));
+    return results[0]?.type === 'done';
   }
 
   /**

@@ -12,7 +12,7 @@ import { NumberMap } from '../../base/number-map.js';
 import { COMMAND, decodeCommands, hasCommandKind } from '../../proto/command-batch.js';
 import { decodeError } from '../../proto/connection-frames.js';
 import { FRAME, frameBody, readRequestId } from '../../proto/frame.js';
-import { COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
+import { type CommandResult, decodeResultBatch, rejectionOf } from '../../proto/result-batch.js';
 import { decodeQueryCost } from '../../proto/scan-frames.js';
 import { isSystemRequest } from '../../proto/system-frames.js';
 import { decodeBatchRanges } from '../../proto/txn.js';
@@ -81,15 +81,9 @@ export class WorkMeter {
         this.#caller.fairShare?.chargeWork(SCRIPT_WORK_MAX);
     }
     if (kinds === undefined || frame[0] !== FRAME.writeReply) return;
-    const results = new ResultReader(frameBody(frame));
-    for (const kind of kinds) {
-      if (!results.next()) return;
-      if (kind === COMMAND.redis) this.#caller.chargeWork(Math.min(Math.abs(results.number), 2 * SCRIPT_WORK_MAX));
-      else this.#caller.chargeWorkToQuota(workOf(kind, results));
-      // Each failed condition has a result of its own.
-      if (results.commandStatus === COMMAND_STATUS.conditionFailed)
-        for (let left = results.conditionCount; left > 0; left--) results.next();
-    }
+    for (const [i, result] of decodeResultBatch(frameBody(frame)).results.entries())
+      if (kinds[i] !== COMMAND.redis) this.#caller.chargeWorkToQuota(workOf(kinds[i], result));
+      else if ('cost' in result) this.#caller.chargeWork(Math.min(result.cost, 2 * SCRIPT_WORK_MAX));
   }
 }
 
@@ -111,11 +105,11 @@ function meteredKindsOf(body: Uint8Array): (number | undefined)[] {
   return kinds;
 }
 
-function workOf(kind: number | undefined, { commandStatus, number }: ResultReader): number {
-  // A command that exceeds its limit has read up to that limit. `number` is clamped because a repeated batch gets the
-  // results of the original, whose commands may differ: a negative result of an increment would refund the quota.
-  const upTo = (limit: number): number =>
-    commandStatus === COMMAND_STATUS.overLimit ? limit : Math.min(Math.max(number, 0), limit);
-  if (kind === COMMAND.deleteRange) return KEY_WORK * upTo(LIMITS.deleteRangeKeysMax);
-  return kind === COMMAND.append ? upTo(LIMITS.valueBytesMax) : 0;
+function workOf(kind: number | undefined, result: CommandResult): number {
+  // A command that exceeds its limit has read up to that limit.
+  const isOverLimit = rejectionOf(result) === 'overLimit';
+  if (kind === COMMAND.deleteRange)
+    return KEY_WORK * (result.type === 'deleted' ? result.keyCount : isOverLimit ? LIMITS.deleteRangeKeysMax : 0);
+  if (kind !== COMMAND.append) return 0;
+  return result.type === 'length' ? result.length : isOverLimit ? LIMITS.valueBytesMax : 0;
 }

@@ -13,7 +13,7 @@ import {
   type StepReply,
 } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, writeFrameHeader } from '../../proto/frame.js';
-import { decodeTxnPayloadHeader, PAYLOAD_HEADER_BYTES } from '../../proto/txn.js';
+import { decodeWriteSetChunk } from '../../proto/txn.js';
 import type { InternalClient } from '../internal-client.js';
 import {
   type CoordinatorEffect,
@@ -251,10 +251,10 @@ export class SnapshotCoordinator {
   async #resolveLock(id: number, lock: ShardLock, from: number, to: number): Promise<void> {
     for (let chunkIndex = 0, hasMore = true; hasMore; chunkIndex++) {
       const { chunk = '' } = await this.#runStep(from, { type: 'fetch', id, lock, chunkIndex });
-      const payload = Buffer.from(chunk, 'base64');
-      hasMore = decodeTxnPayloadHeader(payload).count > 0;
+      const { isLast, isEmpty } = decodeWriteSetChunk(Buffer.from(chunk, 'base64'));
+      hasMore = !isLast;
       // A transaction that has not committed has no writes.
-      if (payload.length > PAYLOAD_HEADER_BYTES)
+      if (!isEmpty)
         await this.#runStep(to, { type: 'resolve', id, group: lock.group, chunk });
     }
   }

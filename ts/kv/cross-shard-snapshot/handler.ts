@@ -154,9 +154,8 @@ export class CrossShardSnapshotHandler {
     const { nodeId } = this.#deps.cluster;
     const body = frameBody(frame);
     const readSummary = pending.kind === FRAME.read ? decodeReadSummary(body) : null;
-    if (readSummary === null ? pending.kind !== FRAME.scan : !readSummary.isFromCrossShardSnapshot) return false;
-    // A point read has no field for the snapshot id, and carries it in `minRevision`.
-    const id = readSummary?.minRevision ?? decodeScanRequest(body).snapshot;
+    const id = pending.kind === FRAME.scan ? snapshotIdOfScan(body) : readSummary?.snapshotId;
+    if (id === undefined) return false;
     const node = this.#deps.coordinator.nodeOf(id, pending.group) ?? (this.#deps.participant.has(id) ? nodeId : 0);
     if (node === 0) return false;
     for (const ref of this.#refsOf(pending.requester, id))
@@ -210,4 +209,9 @@ export class CrossShardSnapshotHandler {
   #release(ref: ClientRef | undefined): void {
     if (ref !== undefined && this.#clientRefs.delete(ref)) this.#deps.coordinator.release(ref.id);
   }
+}
+
+function snapshotIdOfScan(body: Uint8Array): number | undefined {
+  const { snapshot } = decodeScanRequest(body);
+  return snapshot.type === 'existing' ? snapshot.id : undefined;
 }

@@ -3,7 +3,7 @@
 import { EraftError } from '../../base/errors.js';
 import { COMMAND, decodeCommands, hasCommandKind } from '../../proto/command-batch.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
-import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
+import { BATCH_STATUS, decodeResultBatch, type ResultBatch } from '../../proto/result-batch.js';
 import { malformed } from '../../proto/table-reader.js';
 import { ANONYMOUS_USER } from '../auth/access-control.js';
 import type { AuditAction } from '../auth/audit.js';
@@ -78,24 +78,19 @@ function deletionsIn(body: Uint8Array): Deletions {
 }
 
 function recordResults(body: Uint8Array, deletions: Deletions, shard: number, record: RecordEvent): void {
-  let results: ResultReader;
+  let batch: ResultBatch;
   try {
-    results = new ResultReader(body);
+    batch = decodeResultBatch(body);
   } catch {
     recordUnknown(deletions, record); // The response came from a faulty peer.
     return;
   }
-  if (results.status !== BATCH_STATUS.applied) return;
-  for (let position = 0; results.next(); position++) {
-    const bounds = deletions.get(position);
-    if (results.commandStatus === COMMAND_STATUS.conditionFailed) {
-      for (let left = results.conditionCount; left > 0; left--) results.next();
-    } else if (bounds !== undefined && results.commandStatus === COMMAND_STATUS.ok && results.number > 0)
-      record({
-        ...rangeDeletionEvent(...bounds, results.number),
-        shard,
-        writeId: `${shard}/${results.firstRevision + position}`,
-      });
+  if (batch.status !== BATCH_STATUS.applied) return;
+  for (const [position, bounds] of deletions) {
+    const result = batch.results[position];
+    if (result?.type !== 'deleted' || result.keyCount === 0) continue;
+    const writeId = `${shard}/${batch.firstRevision + position}`;
+    record({ ...rangeDeletionEvent(...bounds, result.keyCount), shard, writeId });
   }
 }
 

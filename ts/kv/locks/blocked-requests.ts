@@ -32,7 +32,7 @@ const STALL_MS_MAX = 1_000;
 interface BlockedRequest {
   /** The request's place in the shard's lock queue. It is granted once no transaction ahead of it holds its keys. */
   readonly lockRequest: LockRequest;
-  readonly session: number;
+  readonly session: number | undefined;
   /** The time at which the request was queued or granted, or at which it last moved up (see `STALL_MS_MAX`). */
   waitingSince: number;
   /** The size of `lockRequest.blockers` at the last sweep. */
@@ -108,7 +108,7 @@ export class BlockedRequests implements ResponseInterceptor {
     const status = batchStatusOf(response);
     return (
       status === BATCH_STATUS.blocked ||
-      (status === BATCH_STATUS.sequenceGap && this.#lastBySession.has(sessionOf(frame)))
+      (status === BATCH_STATUS.sequenceGap && this.#lastOf(sessionOf(frame)) !== undefined)
     );
   }
 
@@ -136,8 +136,8 @@ export class BlockedRequests implements ResponseInterceptor {
       if (pending.isWrite) this.#lockQueue.remove(lockRequest);
     };
     // The second argument keeps the request behind the previous one of its session.
-    const isGranted = this.#lockQueue.enqueue(lockRequest, this.#lastBySession.get(session));
-    if (session !== 0) this.#lastBySession.set(session, lockRequest);
+    const isGranted = this.#lockQueue.enqueue(lockRequest, this.#lastOf(session));
+    if (session !== undefined) this.#lastBySession.set(session, lockRequest);
     if (isGranted) lockRequest.onGranted();
     return true;
   }
@@ -146,7 +146,7 @@ export class BlockedRequests implements ResponseInterceptor {
     const blocked = this.#blocked.get(pending);
     if (blocked === undefined) return;
     this.#blocked.delete(pending);
-    if (this.#lastBySession.get(blocked.session) === blocked.lockRequest) this.#lastBySession.delete(blocked.session);
+    if (blocked.session !== undefined && this.#lastOf(blocked.session) === blocked.lockRequest) this.#lastBySession.delete(blocked.session);
     this.#lockQueue.remove(blocked.lockRequest);
   }
 
@@ -168,20 +168,24 @@ export class BlockedRequests implements ResponseInterceptor {
     }
   }
 
+  #lastOf(session: number | undefined): LockRequest | undefined {
+    return session === undefined ? undefined : this.#lastBySession.get(session);
+  }
+
   /**
    * Returns true for a read, and for a range write that delays no other write of its session. A range write that does
    * is rejected once, and the client then resends it alone, in a detached pipeline.
    */
   #needsItsPlace({ lockRequest, session }: BlockedRequest): boolean {
     const { kind, keys, ranges } = lockRequest;
-    const isLastOfSession = (this.#lastBySession.get(session) ?? lockRequest) === lockRequest;
+    const isLastOfSession = (this.#lastOf(session) ?? lockRequest) === lockRequest;
     return kind === 'read' || (ranges.length === 1 && keys.length === 1 && isLastOfSession);
   }
 }
 
-/** Returns the session of a write. Zero for a read, or for a write without a session. */
-function sessionOf(frame: Uint8Array): number {
-  return frame[0] === FRAME.write ? decodeBatchSummary(frameBody(frame)).session : 0;
+/** Returns the session of a write. Undefined for a read, or for a write without a session. */
+function sessionOf(frame: Uint8Array): number | undefined {
+  return frame[0] === FRAME.write ? decodeBatchSummary(frameBody(frame)).session : undefined;
 }
 
 /** Returns a lock request for the keys and ranges of a read, scan or write. */

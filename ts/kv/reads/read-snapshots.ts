@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
-import { decodeScanPage, SNAPSHOT } from '../../proto/scan-frames.js';
+import { decodeScanPage, type ScanSnapshot } from '../../proto/scan-frames.js';
 import type { PendingRequest } from '../pending-request.js';
 import { holderOf, type Requester } from '../requester.js';
 import { PeerRequester } from '../routing/peer-requesters.js';
@@ -40,13 +40,12 @@ export class ReadSnapshotTracker {
   /**
    * Tracks a scan that uses a read snapshot.
    *
-   * @param snapshotId - The id of an existing read snapshot, or the sentinel `SNAPSHOT.open` to open a new one.
    * @throws EraftError ERAFT_OVERLOADED if the client already holds as many read snapshots as there are free slots. One
    *   client can thus take at most half of the slots that the others leave.
    */
-  trackScan(pending: PendingRequest, snapshotId: number): void {
+  trackScan(pending: PendingRequest, snapshot: ScanSnapshot): void {
     // A `PeerRequester` is a node that forwards its clients' requests. It has already applied the limit to them.
-    if (snapshotId === SNAPSHOT.open && !this.#opening.has(pending) && !(pending.requester instanceof PeerRequester)) {
+    if (snapshot.type === 'open' && !this.#opening.has(pending) && !(pending.requester instanceof PeerRequester)) {
       const heldByClient = this.#countHeldBy(pending.requester);
       const totalCount = this.#open.size + this.#opening.size;
       if (heldByClient >= this.#max - totalCount) {
@@ -55,7 +54,7 @@ export class ReadSnapshotTracker {
       }
       this.#opening.add(pending);
     }
-    pending.observeResponses((frame, isDelivered) => this.#onReply(pending, snapshotId, frame, isDelivered));
+    pending.observeResponses((frame, isDelivered) => this.#onReply(pending, snapshot, frame, isDelivered));
   }
 
   /** Stops tracking a read snapshot that its client has closed. */
@@ -100,16 +99,16 @@ export class ReadSnapshotTracker {
    * Updates the open snapshots from a scan's response. `isDelivered` is false if the request has already timed out or
    * its client has disconnected.
    */
-  #onReply(pending: PendingRequest, requestedId: number, frame: Uint8Array, isDelivered: boolean): void {
+  #onReply(pending: PendingRequest, requested: ScanSnapshot, frame: Uint8Array, isDelivered: boolean): void {
     this.#opening.delete(pending);
     if (frame[0] !== FRAME.scanPage) return;
-    // `more` is true if further pages follow, and `snapshot` is the read snapshot's id.
-    const { more, snapshot } = decodeScanPage(frameBody(frame));
-    // The storage engine releases the snapshot itself after the last page.
-    if (!more) this.#open.delete(requestedId);
-    else if (isDelivered)
-      this.#open.set(snapshot, { group: pending.group, requester: pending.requester, lastUsedAt: this.#clock.now() });
+    const { snapshotId } = decodeScanPage(frameBody(frame));
+    if (snapshotId === undefined) {
+      // The storage engine releases the snapshot itself after the last page.
+      if (requested.type === 'existing') this.#open.delete(requested.id);
+    } else if (isDelivered)
+      this.#open.set(snapshotId, { group: pending.group, requester: pending.requester, lastUsedAt: this.#clock.now() });
     // The client never received its id.
-    else if (requestedId === SNAPSHOT.open) this.#closeSnapshot(snapshot, pending.group);
+    else if (requested.type === 'open') this.#closeSnapshot(snapshotId, pending.group);
   }
 }

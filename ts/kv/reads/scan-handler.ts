@@ -3,7 +3,7 @@ import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { decodeCloseReadSnapshot, encodeCloseReadSnapshot } from '../../proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import { decodeScanRequest, SNAPSHOT } from '../../proto/scan-frames.js';
+import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { isSystemRequest } from '../../proto/system-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { StateMachine } from '../../storage/index.js';
@@ -51,9 +51,8 @@ export class ScanHandler {
     const { linearizable, minRevision, snapshot } = decodeScanRequest(body);
     // Registers the scan to be retried later, in case it hits a key that a cross-shard transaction has locked.
     shard.enableRetryIfBlocked(frame, pending);
-    // `snapshot` is `SNAPSHOT.none`, `SNAPSHOT.open` to request a new read snapshot, or the id of an existing one.
-    const usesExistingSnapshot = snapshot !== SNAPSHOT.none && snapshot !== SNAPSHOT.open;
-    if (snapshot !== SNAPSHOT.none) this.readSnapshots.trackScan(pending, snapshot);
+    const usesExistingSnapshot = snapshot.type === 'existing';
+    if (snapshot.type !== 'none') this.readSnapshots.trackScan(pending, snapshot);
     if (linearizable && !usesExistingSnapshot) {
       // Only a leader's lease covers scans. The periodic scans of cluster metadata are too rare to profit from one.
       if (shard.replica.role === 'leader' && !isSystemRequest(FRAME.scan, body)) shard.replica.lease.request();

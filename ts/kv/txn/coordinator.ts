@@ -10,7 +10,7 @@ import { EraftError } from '../../base/errors.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { LIMITS } from '../../base/limits.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
-import { COMMAND, decodeBatchSummary } from '../../proto/command-batch.js';
+import { COMMAND, type Command, createCommand, decodeBatchSummary } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { BATCH_STATUS, batchStatusOf } from '../../proto/result-batch.js';
 import { copySlice } from '../../proto/table-reader.js';
@@ -38,7 +38,7 @@ import {
   type StepResult,
   type TxnLock,
 } from './protocol.js';
-import { canPropose, decideStep, type StepSender, type TxnStep } from './steps.js';
+import { canPropose, decideStep, type StepSender } from './steps.js';
 
 /**
  * How long new batches wait for the current lock attempt before they start a concurrent one. A batch keeps waiting
@@ -53,8 +53,8 @@ const ATTEMPT_BYTES_MAX = LIMITS.batchBytesMax / 8;
 interface CrossShardBatch {
   readonly frame: Uint8Array;
   readonly pending: PendingRequest;
-  /** Identifies the client, whose batches must be applied in order. Zero if the batch has no session. */
-  readonly session: number;
+  /** Identifies the client, whose batches must be applied in order. */
+  readonly session: number | undefined;
   /** Maps each key to its `WANTS` bits. Decoded on the first attempt. */
   keys?: KeyedMap<string, number>;
   readonly ranges: readonly CountedRange[];
@@ -161,7 +161,7 @@ export class Coordinator implements ResponseInterceptor {
   /** Proposes the forget steps, which delete this shard's records of the resolved locks. */
   forgetResolved(): void {
     if (canPropose(this.#deps.replica))
-      for (const name of this.#resolvedLocks) this.#proposeStep({ kind: COMMAND.forget, value: fromLatin1(name) });
+      for (const name of this.#resolvedLocks) this.#proposeStep(createCommand(COMMAND.forget, '', fromLatin1(name)));
     this.#resolvedLocks.clear();
   }
 
@@ -219,7 +219,7 @@ export class Coordinator implements ResponseInterceptor {
     this.#queue = this.#queue.filter((batch) => {
       if (batch.pending.releaseIfAbandoned()) return false;
       const fits = bytes < ATTEMPT_BYTES_MAX && batch.blockingShard === (batches[0] ?? batch).blockingShard;
-      if (!fits || batch.nextAttemptAt > now || (batch.session !== 0 && busySessions.has(batch.session))) {
+      if (!fits || batch.nextAttemptAt > now || (batch.session !== undefined && busySessions.has(batch.session))) {
         busySessions.add(batch.session);
         return true;
       }
@@ -285,7 +285,7 @@ export class Coordinator implements ResponseInterceptor {
     for (const effect of effects) {
       if (effect.type === 'lockLocal') this.#lockLocal(attempt, effect.keys);
       else if (effect.type === 'prepare') this.#prepare(attempt, effect);
-      else if (effect.type === 'fetch') this.#sendPrepare(attempt, 'fetched', effect.group, effect.key, effect.value);
+      else if (effect.type === 'fetch') this.#send(attempt, 'fetched', effect.group, createCommand(COMMAND.fetch, fromLatin1(effect.key), effect.value));
       else if (effect.type === 'forgetResolved') this.forgetResolved();
       else if (effect.type === 'import') this.#import(effect.lock, attempt.term);
       else if (effect.type === 'execute') for (const batch of attempt.batches) this.#proposeBatch(batch);
@@ -338,18 +338,12 @@ export class Coordinator implements ResponseInterceptor {
       attempt.pageHints ??= decodePageHints(attempt.batches.map(({ frame }) => frameBody(frame)));
       return attempt.pageHints.get(key);
     });
-    this.#sendPrepare(attempt, 'prepared', group, keys[0] ?? '', lockRequests);
+    const value = Buffer.concat([fromLatin1(attempt.priority), lockRequests]);
+    const operands = { coordinator: this.#deps.replica.groupId };
+    this.#send(attempt, 'prepared', group, createCommand(COMMAND.prepare, fromLatin1(keys[0] ?? ''), value, operands));
   }
 
-  #sendPrepare(
-    attempt: RunningAttempt,
-    type: 'prepared' | 'fetched',
-    group: number,
-    key: string,
-    request: Uint8Array,
-  ): void {
-    const value = Buffer.concat([fromLatin1(attempt.priority), request]);
-    const step = { kind: COMMAND.prepare, key, value, number: this.#deps.replica.groupId };
+  #send(attempt: RunningAttempt, type: 'prepared' | 'fetched', group: number, step: Command): void {
     this.#deps.steps.send(group, step, (result) => this.#dispatch(attempt, { type, group, result }));
   }
 
@@ -358,12 +352,12 @@ export class Coordinator implements ResponseInterceptor {
     // Each shard numbers its writes with its own revisions. A key's revision must grow, so the transaction needs a
     // higher revision than the participant has reached.
     this.#deps.replica.raiseRevision(lock.revision);
-    this.#proposeStep({ kind: COMMAND.import, value: lock.bytes, number: term }, (result) => {
+    this.#proposeStep(createCommand(COMMAND.import, '', lock.bytes, { term }), (result) => {
       // For example, the disk is full. The decide step would fail too, so release the lock now.
       if (result === 'refused') this.#abort(lock);
     });
     // If one of these fails, the requests that need its pages are retried.
-    for (const value of lock.pages) this.#proposeStep({ kind: COMMAND.import, value, number: term });
+    for (const value of lock.pages) this.#proposeStep(createCommand(COMMAND.import, '', value, { term }));
   }
 
   #decide(lock: TxnLock): void {
@@ -446,7 +440,7 @@ export class Coordinator implements ResponseInterceptor {
     return 'withhold';
   }
 
-  #proposeStep(step: TxnStep, onResult?: (result: StepResult) => void): void {
+  #proposeStep(step: Command, onResult?: (result: StepResult) => void): void {
     const { replica, steps, writes } = this.#deps;
     steps.propose(writes, replica.groupId, step, onResult);
   }

@@ -5,21 +5,19 @@ import { fromLatin1, toLatin1 } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
-import { COMMAND, type DecodedCommand } from '../../proto/command-batch.js';
+import { COMMAND, createCommand, type DecodedCommand, encodeSingleCommand } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import {
-  DECIDE_FLAG_WOUND,
   decodeLockRequests,
-  decodeTxnPayloadHeader,
-  FETCH_TAG,
+  decodeWriteSetChunk,
   LOCK_PRIORITY_BYTES,
 } from '../../proto/txn.js';
 import { readResponse } from '../internal-client.js';
 import { type LockQueue, LockRequest } from '../locks/lock-queue.js';
 import type { PendingRequest, ResponseAction, ResponseInterceptor } from '../pending-request.js';
 import type { WritePipeline } from '../write-pipeline.js';
-import { readKeySetChunk } from './protocol.js';
-import { canPropose, encodeStep, QUEUE_MOVING, readStepResult, type StepSender } from './steps.js';
+import { readSetOf } from './protocol.js';
+import { canPropose, QUEUE_MOVING, readStepResult, type StepSender } from './steps.js';
 
 interface GrantedLock {
   readonly lockRequest: LockRequest;
@@ -67,21 +65,21 @@ export class Participant implements ResponseInterceptor {
   }
 
   /** Handles a prepare step, which locks keys and returns their values (the read set). */
-  prepare(pending: PendingRequest, { key, value, number: coordinator }: DecodedCommand): void {
+  prepare(pending: PendingRequest, { key, value, operands }: DecodedCommand<typeof COMMAND.prepare>): void {
     const [priority, keys] = [toLatin1(value.subarray(0, LOCK_PRIORITY_BYTES)), value.subarray(LOCK_PRIORITY_BYTES)];
-    const step = { kind: COMMAND.prepare, key: toLatin1(key), value: keys, number: coordinator };
-    const frame = encodeStep(this.#replica.groupId, step);
-    if (keys[0] === FETCH_TAG) {
-      this.#propose(frame, pending); // its key is already locked
-      return;
-    }
+    const frame = encodeSingleCommand(this.#replica.groupId, COMMAND.prepare, key, keys, operands);
     const requested = decodeLockRequests(keys);
     const lockRequest = new LockRequest('lock', priority, requested.keys, requested.gaps);
     this.#pendingPrepares.set(pending, lockRequest);
-    this.#awaitedSteps.set(pending, { type: 'prepare', lockRequest, coordinator });
+    this.#awaitedSteps.set(pending, { type: 'prepare', lockRequest, coordinator: operands.coordinator });
     pending.interceptWith(this);
     lockRequest.onGranted = () => this.#propose(frame, pending);
     if (this.#lockQueue.enqueue(lockRequest)) lockRequest.onGranted();
+  }
+
+  /** Handles a fetch step. It does not queue, because its key is already locked. */
+  fetch(frame: Uint8Array, pending: PendingRequest): void {
+    this.#propose(frame, pending);
   }
 
   onResponse(pending: PendingRequest, response: Uint8Array): ResponseAction {
@@ -91,7 +89,7 @@ export class Participant implements ResponseInterceptor {
     // If the step failed, the result is a string, and has no read set.
     const result = readStepResult(readResponse(response, FRAME.writeReply));
     if (step.type === 'prepare') {
-      const readSet = readKeySetChunk(result);
+      const readSet = readSetOf(result);
       if (this.#pendingPrepares.delete(pending) && readSet !== undefined)
         this.#grantLock(readSet.name, step.lockRequest, step.coordinator);
       else this.#lockQueue.remove(step.lockRequest);
@@ -111,8 +109,7 @@ export class Participant implements ResponseInterceptor {
   #sendWoundIfNeeded(name: string): void {
     const lock = this.#grantedLocks.get(name);
     if (lock === undefined || !lock.lockRequest.isWounded) return;
-    const step = { kind: COMMAND.decide, flags: DECIDE_FLAG_WOUND, value: fromLatin1(name) };
-    this.#steps.send(lock.coordinator, step);
+    this.#steps.send(lock.coordinator, createCommand(COMMAND.wound, '', fromLatin1(name)));
   }
 
   /**
@@ -124,17 +121,13 @@ export class Participant implements ResponseInterceptor {
     else if (this.#writes.propose(frame, pending)) this.#unproposedPrepare = pending;
   }
 
-  /**
-   * Handles a resolve step, which applies one chunk of a transaction's writes. The command's `number` is the revision
-   * (write sequence number) that the coordinator has reached. This shard's revisions continue above it.
-   */
-  resolve(frame: Uint8Array, pending: PendingRequest, { value, number }: DecodedCommand): void {
-    const { name, count } = decodeTxnPayloadHeader(value);
-    // `count` is the number of chunks that follow.
-    if (count === 0) this.#awaitedSteps.set(pending, { type: 'lastResolve', name });
+  /** Handles a resolve step, which applies one chunk of a transaction's writes. Later revisions exceed theirs. */
+  resolve(frame: Uint8Array, pending: PendingRequest, { value, operands }: DecodedCommand<typeof COMMAND.resolve>): void {
+    const { name, isLast } = decodeWriteSetChunk(value);
+    if (isLast) this.#awaitedSteps.set(pending, { type: 'lastResolve', name });
     pending.interceptWith(this);
-    this.#replica.raiseRevision(number);
-    if (!this.#writes.propose(frame, pending) || count > 0) return;
+    if (operands.highestRevision !== undefined) this.#replica.raiseRevision(operands.highestRevision);
+    if (!this.#writes.propose(frame, pending) || !isLast) return;
     // If this step fails after all, the state machine still has the lock, and rejects the requests that follow.
     const lock = this.#grantedLocks.get(name);
     if (lock !== undefined) this.#lockQueue.unblockProposals(lock.lockRequest);

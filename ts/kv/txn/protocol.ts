@@ -14,9 +14,9 @@
 // docs/internals/transaction-protocol.md has their transition tables, and native/core/src/store/txn explains why each
 // step is safe.
 
-import { toLatin1 } from '../../base/bytes.js';
 import { MiB } from '../../base/limits.js';
-import { decodeTxnPayloadHeader, emptyWriteSet, splitFetch } from '../../proto/txn.js';
+import type { CommandResult } from '../../proto/result-batch.js';
+import { emptyWriteSet, type ReadSet, type WriteSetChunk } from '../../proto/txn.js';
 import { type LockPlan, lastKeyOf } from './lock-plan.js';
 
 /**
@@ -27,34 +27,15 @@ const READ_SET_BYTES_MAX = 32 * MiB;
 /** Once the read sets total this size, no more pages of collections are requested. That leaves room for values. */
 const PAGES_BYTES_MAX = 24 * MiB;
 
-interface StepOutput {
-  /** The revision (write sequence number) of the shard that ran the step. */
-  readonly revision: number;
-  /** A read set (prepare), a write set (decide), or the end of the shard's key range (resolve). */
-  readonly bytes: Uint8Array;
-}
-
 /**
  * `refused` means that the step was not applied and never will be. `unknown` means that it may have been applied.
  * `queueMoving` is a refusal too: a lock request timed out while its queue was advancing, so it needs no backoff.
  */
-export type StepResult = StepOutput | 'refused' | 'unknown' | 'queueMoving';
+export type StepResult = CommandResult | 'refused' | 'unknown' | 'queueMoving';
 
-/**
- * A read set, or one chunk of a write set, with the fields of its header. `name` is the id of the participant's lock.
- * `count` is the number of keys in a read set, or the number of chunks that follow in a write set.
- */
-type KeySetChunk = StepOutput & ReturnType<typeof decodeTxnPayloadHeader>;
-
-/** Decodes the result of a prepare or decide step. Returns undefined if the step failed. */
-export function readKeySetChunk(result: StepResult): KeySetChunk | undefined {
-  if (typeof result === 'string') return undefined;
-  try {
-    const { name, count } = decodeTxnPayloadHeader(result.bytes);
-    return { revision: result.revision, bytes: result.bytes, name, count };
-  } catch {
-    return undefined;
-  }
+/** Returns the result of a prepare or fetch step, or undefined if the step failed. */
+export function readSetOf(result: StepResult): ReadSet | undefined {
+  return typeof result !== 'string' && result.type === 'readSet' ? result.readSet : undefined;
 }
 
 export interface TxnLock {
@@ -69,9 +50,9 @@ export interface TxnLock {
 
 /**
  * A lock that a participant has granted, with its read set. If the pages of Redis collections do not fit into that,
- * further prepare steps (*fetches*) read them under the same lock. `pages` has their payloads.
+ * fetch steps read them under the same lock. `pages` has their payloads.
  */
-export type PreparedLock = TxnLock & KeySetChunk & { readonly pages: Uint8Array[] };
+export type PreparedLock = TxnLock & ReadSet & { readonly pages: Uint8Array[] };
 
 /** `group` is the shard whose keys the event concerns. */
 export type AttemptEvent =
@@ -184,28 +165,27 @@ export class LockAttempt {
   }
 
   #onPrepared(shard: ShardKeys, result: StepResult): AttemptEffect[] {
-    const readSet = readKeySetChunk(result);
+    const readSet = readSetOf(result);
     if (readSet === undefined || this.#abortRequestedLocks.has(readSet.name))
       return shard.state === 'released' ? this.#request(shard) : this.#fail(shard.group, result === 'queueMoving');
     const { requestedKeys } = shard;
     const [firstKey = ''] = requestedKeys;
-    const lastLocked = requestedKeys[readSet.count - 1] ?? firstKey;
+    const lastLocked = requestedKeys[readSet.keyCount - 1] ?? firstKey;
     const lastGap = this.#gaps?.get(lastLocked);
     const lastKey = lastGap === undefined ? lastLocked : lastKeyOf(lastGap);
-    const { revision, name, count } = readSet;
-    const { bytes, fetch } = splitFetch(readSet.bytes);
-    const lock = { revision, bytes, name, count, coordinator: this.#coordinator, firstKey, lastKey, pages: [] };
+    const lock = { ...readSet, coordinator: this.#coordinator, firstKey, lastKey, pages: [] };
     if (shard.state === 'released') return [{ type: 'abort', lock }, ...this.#request(shard)];
     shard.locks.push(lock);
     this.#readSetBytes += lock.bytes.length;
-    return this.#requestRemainder(shard, lock, fetch);
+    return this.#requestRemainder(shard, lock, readSet.fetch);
   }
 
   #onFetched(shard: ShardKeys, result: StepResult): AttemptEffect[] {
     const lock = shard.locks.at(-1);
     if (lock === undefined) return this.#request(shard); // released during the fetch
-    if (typeof result === 'string') return this.#fail(shard.group, /* isQueueMoving */ false);
-    const { bytes, fetch } = splitFetch(result.bytes);
+    const readSet = readSetOf(result);
+    if (readSet === undefined) return this.#fail(shard.group, /* isQueueMoving */ false);
+    const { bytes, fetch } = readSet;
     lock.pages.push(bytes);
     this.#readSetBytes += bytes.length;
     return this.#requestRemainder(shard, lock, fetch);
@@ -215,7 +195,7 @@ export class LockAttempt {
   #requestRemainder(shard: ShardKeys, lock: PreparedLock, fetch: Uint8Array | undefined): AttemptEffect[] {
     if (fetch !== undefined && this.#readSetBytes < PAGES_BYTES_MAX)
       return [{ type: 'fetch', group: shard.group, key: lock.lastKey, value: fetch }];
-    if (lock.count < shard.requestedKeys.length) return this.#request(shard, shard.requestedKeys.slice(lock.count));
+    if (lock.keyCount < shard.requestedKeys.length) return this.#request(shard, shard.requestedKeys.slice(lock.keyCount));
     shard.state = 'locked';
     return this.#proposeIfLocked();
   }
@@ -275,14 +255,13 @@ export class LockAttempt {
 export type Resolution = OpenResolution | { state: 'resolved' } | { state: 'failed' };
 type OpenResolution =
   | { state: 'deciding'; chunkIndex: number }
-  | { state: 'resolving'; chunkIndex: number; writeSet: KeySetChunk; key: string };
+  | { state: 'resolving'; chunkIndex: number; chunk: WriteSetChunk; highestRevision: number | undefined; key: string };
 
 export const RESOLUTION_START = { state: 'deciding', chunkIndex: 0 } as const;
 
 /** Starts with an empty write set. Only valid if the coordinator has not imported the lock, and never will. */
 export function abortResolution({ name, firstKey }: TxnLock): Resolution {
-  const writeSet = { name, count: 0, revision: 0, bytes: emptyWriteSet(name) };
-  return { state: 'resolving', chunkIndex: 0, writeSet, key: firstKey };
+  return { state: 'resolving', chunkIndex: 0, chunk: emptyWriteSet(name), highestRevision: undefined, key: firstKey };
 }
 
 // SAFETY: a coordinator deletes its record of a lock only after all the lock's keys are resolved.
@@ -296,11 +275,12 @@ export function advanceResolution(lock: TxnLock, current: OpenResolution, result
   if (typeof result === 'string') return { state: 'failed' };
   const { chunkIndex } = current;
   if (current.state === 'deciding') {
-    const writeSet = readKeySetChunk(result);
-    if (writeSet === undefined) return { state: 'failed' };
-    return { state: 'resolving', chunkIndex, writeSet, key: lock.firstKey };
+    if (result.type !== 'writeSetChunk') return { state: 'failed' };
+    const { chunk, highestRevision } = result;
+    return { state: 'resolving', chunkIndex, chunk, highestRevision, key: lock.firstKey };
   }
-  const shardEnd = toLatin1(result.bytes); // empty means unbounded
+  if (result.type !== 'resolved') return { state: 'failed' };
+  const { shardEnd } = result;
   if (shardEnd !== '' && shardEnd <= lock.lastKey) return { ...current, key: shardEnd };
-  return current.writeSet.count > 0 ? { state: 'deciding', chunkIndex: chunkIndex + 1 } : { state: 'resolved' };
+  return current.chunk.isLast ? { state: 'resolved' } : { state: 'deciding', chunkIndex: chunkIndex + 1 };
 }

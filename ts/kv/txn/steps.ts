@@ -5,22 +5,12 @@ import { fromLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ReplicaView } from '../../multiraft/replica-handle.js';
-import { COMMAND, encodeSingleCommand, stampRequest } from '../../proto/command-batch.js';
+import { COMMAND, type Command, createCommand, encodeCommands, stampRequest } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
-import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
+import { BATCH_STATUS, decodeResultBatch } from '../../proto/result-batch.js';
 import type { InternalClient, InternalResponse } from '../internal-client.js';
 import type { WritePipeline } from '../write-pipeline.js';
 import { advanceResolution, type Resolution, type StepResult, type TxnLock } from './protocol.js';
-
-/** The fields of the step's command. `kind` is a value of `COMMAND`, and determines the meaning of the others. */
-export interface TxnStep {
-  readonly kind: number;
-  readonly flags?: number;
-  readonly key?: string;
-  readonly value: Uint8Array;
-  /** The coordinator's shard id (prepare), term (import) or revision (resolve), or the index of a chunk (decide). */
-  readonly number?: number;
-}
 
 /** The response to a prepare step that is about to time out in a lock queue that moves. Only nodes receive it. */
 export const QUEUE_MOVING = new EraftError('ERAFT_KEY_LOCKED', 'older transactions are still queued for the keys');
@@ -63,18 +53,18 @@ export class StepSender {
   }
 
   /** Sends a step to the group's leader, which may be this node. `onResult` is called once, possibly synchronously. */
-  send(group: number, step: TxnStep, onResult?: (result: StepResult) => void): void {
-    const frame = encodeStep(group, step);
-    const timeoutMs = step.kind === COMMAND.prepare ? this.lockWaitMs : this.timeoutMs;
+  send(group: number, step: Command, onResult?: (result: StepResult) => void): void {
+    const frame = encodeCommands(group, [step]);
+    const timeoutMs = step.kind === COMMAND.prepare || step.kind === COMMAND.fetch ? this.lockWaitMs : this.timeoutMs;
     stampRequest(frame, FRAME.write, /* requestId */ 0, timeoutMs, group);
     this.#client.send(frame, FRAME.writeReply, (response) => onResult?.(readStepResult(response)));
   }
 
   /** Appends a step to a local replica's log, after all earlier proposals. It is never forwarded to another leader. */
-  propose(writes: WritePipeline, group: number, step: TxnStep, onResult?: (result: StepResult) => void): void {
+  propose(writes: WritePipeline, group: number, step: Command, onResult?: (result: StepResult) => void): void {
     const pending = this.#client.createLocalWrite(group, (response) => onResult?.(readStepResult(response)));
     pending.isTxnStep = true;
-    writes.propose(encodeStep(group, step), pending);
+    writes.propose(encodeCommands(group, [step]), pending);
   }
 
   /** Runs a resolution from `current` to its end, by sending the step that each state waits for. */
@@ -86,10 +76,10 @@ export class StepSender {
     const advance = (result: StepResult): void => this.resolve(lock, advanceResolution(lock, current, result), onDone);
     if (current.state === 'deciding') this.send(lock.coordinator, decideStep(lock, current.chunkIndex), advance);
     else {
-      const { key, writeSet } = current;
+      const { key, chunk, highestRevision } = current;
       const group = this.groupOf(key);
       if (group === 0) advance('refused');
-      else this.send(group, { kind: COMMAND.resolve, key, value: writeSet.bytes, number: writeSet.revision }, advance);
+      else this.send(group, createCommand(COMMAND.resolve, fromLatin1(key), chunk.bytes, { highestRevision }), advance);
     }
   }
 }
@@ -100,12 +90,8 @@ export function canPropose({ role, transferee, isStopped }: ReplicaView): boolea
 }
 
 /** Builds the command that asks the coordinator for one chunk of the lock's write set. */
-export function decideStep({ name }: TxnLock, chunkIndex: number): TxnStep {
-  return { kind: COMMAND.decide, value: fromLatin1(name), number: chunkIndex };
-}
-
-export function encodeStep(group: number, { kind, key = '', ...fields }: TxnStep): Buffer {
-  return encodeSingleCommand(group, kind, fromLatin1(key), fields);
+export function decideStep({ name }: TxnLock, chunkIndex: number): Command {
+  return createCommand(COMMAND.decide, '', fromLatin1(name), { chunkIndex });
 }
 
 export function readStepResult(response: InternalResponse): StepResult {
@@ -114,12 +100,11 @@ export function readStepResult(response: InternalResponse): StepResult {
     return response.message === QUEUE_MOVING.message ? 'queueMoving' : 'refused';
   }
   try {
-    const reader = new ResultReader(response);
-    // The batch must have been applied, and its only command (`next`) must have succeeded.
-    if (reader.status !== BATCH_STATUS.applied || !reader.next() || reader.commandStatus !== COMMAND_STATUS.ok)
-      return 'refused';
+    const { status, results } = decodeResultBatch(response);
+    const [result] = results;
+    if (status !== BATCH_STATUS.applied || result === undefined || result.type === 'rejected') return 'refused';
     // If the output did not fit in the response, the caller cannot continue, and treats the step like a lost response.
-    return reader.isValueOmitted ? 'unknown' : { revision: reader.revision, bytes: reader.copyValue() };
+    return result.type === 'omitted' ? 'unknown' : result;
   } catch {
     return 'unknown'; // a malformed response, which a correct node never sends
   }

@@ -13,7 +13,6 @@ import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { COMMAND, decodeCommands } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { malformed } from '../../proto/table-reader.js';
-import { DECIDE_FLAG_WOUND } from '../../proto/txn.js';
 import type { StateMachine } from '../../storage/index.js';
 import type { BlockedRequests } from '../locks/blocked-requests.js';
 import type { LockQueue } from '../locks/lock-queue.js';
@@ -100,12 +99,12 @@ export class Transactions {
     pending.isTxnStep = true;
     if (step?.kind === COMMAND.prepare) this.#participant.prepare(pending, step);
     else if (step?.kind === COMMAND.resolve) this.#participant.resolve(frame, pending, step);
-    else if (step?.kind !== COMMAND.decide)
-      throw malformed('a transaction step that only the coordinator itself may propose');
-    else if (step.flags === DECIDE_FLAG_WOUND) {
+    else if (step?.kind === COMMAND.fetch) this.#participant.fetch(frame, pending);
+    else if (step?.kind === COMMAND.wound) {
       this.#coordinator.wound(toLatin1(step.value));
       rejectLockConflict(pending); // The participant ignores the response.
-    }
+    } else if (step?.kind !== COMMAND.decide)
+      throw malformed('a transaction step that only the coordinator itself may propose');
     // A participant sends a decide step to ask for the outcome of the lock that `step.value` names. This aborts the
     // transaction if it has not run yet. `requestAbort` refuses if the coordinator is about to use that lock.
     else if (this.#coordinator.requestAbort(toLatin1(step.value))) this.#deps.writes.propose(frame, pending);

@@ -16,19 +16,12 @@ import { type Clock, systemClock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { abortError } from '../../client/call.js';
 import type { Condition } from '../../client/key-value.js';
-import { assertRangesCounted, decodeOperationResults, wrongTypeError } from '../../client/writes/call.js';
+import { errorOf, decodeOperationResults } from '../../client/writes/call.js';
 import { conditionCommand, operationCommand } from '../../client/writes/transact-commands.js';
 import { requestAsClient, retryLeaderChanges } from '../../kv/internal-client.js';
-import {
-  allocateWriteFrame,
-  COMMAND,
-  COMMAND_FLAG,
-  CommandBuffer,
-  WRITE_FRAME_HEADERS_OFFSET,
-  writeFrameDataOffset,
-} from '../../proto/command-batch.js';
+import { COMMAND, COMMAND_FLAG, createCommand, encodeCommands, operandOf } from '../../proto/command-batch.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
-import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
+import { BATCH_STATUS, type CommandResult, decodeResultBatch, rejectionOf } from '../../proto/result-batch.js';
 import type { ShardMap } from '../../proto/shard-map.js';
 import type { ServerLimits } from '../limits.js';
 import type { FrameHandler } from '../node-interface.js';
@@ -59,6 +52,11 @@ export interface IdempotentRequest {
   readonly key: string;
   /** The method and the path. A repeat must have the same ones, and the same operations and conditions. */
   readonly endpoint: string;
+}
+
+interface Applied {
+  readonly result: CommandResult;
+  readonly revision: number;
 }
 
 type ShardedService = FrameHandler & { readonly shardMap: ShardMap };
@@ -94,23 +92,24 @@ export class IdempotentWriter {
     return decodeWriteResult(result, write);
   }
 
-  /** Sends the write until the meta group has executed it. The returned reader is at the transaction's result. */
+  /** Sends the write until the meta group has executed it. */
   async #execute(
     request: IdempotentRequest,
     write: HttpWrite,
     deadline: number,
     signal?: AbortSignal,
-  ): Promise<ResultReader> {
+  ): Promise<Applied> {
     let isSplit = this.#service.shardMap.shards[0]?.group !== META_GROUP;
     do {
       if (signal?.aborted) throw abortError(signal, 'not-applied');
       const frame = encodeTransaction(request, write, this.#limits, isSplit ? COMMAND_FLAG.crossShard : 0);
       const message = { frame, kind: FRAME.write, group: META_GROUP, timeoutMs: deadline - this.#clock.now() };
-      const result = await requestAsClient(this.#service, message, FRAME.writeReply, (body) => new ResultReader(body));
-      assertKeyAccepted(result.status, this.#limits);
-      if (result.status === BATCH_STATUS.applied && result.next() && result.commandStatus !== COMMAND_STATUS.retryLater)
-        return result;
-      isSplit ||= result.status === BATCH_STATUS.wrongShard;
+      const batch = await requestAsClient(this.#service, message, FRAME.writeReply, decodeResultBatch);
+      assertKeyAccepted(batch.status, this.#limits);
+      const [result] = batch.results;
+      if (batch.status === BATCH_STATUS.applied && result !== undefined && rejectionOf(result) !== 'retryLater')
+        return { result, revision: batch.firstRevision };
+      isSplit ||= batch.status === BATCH_STATUS.wrongShard;
     } while (this.#clock.now() < deadline);
     throw new EraftError(
       'ERAFT_UNAVAILABLE',
@@ -137,18 +136,12 @@ function encodeTransaction(request: IdempotentRequest, write: HttpWrite, limits:
     ...write.when.map((each) => conditionCommand(each)),
     ...write.operations.map((each) => operationCommand(each)),
   ];
-  const content = parts.flatMap(({ kind, flags, number, key, value }) => [`${kind} ${flags} ${number}`, key, value]);
+  const content = parts.flatMap((part) => [`${part.kind} ${part.flags} ${operandOf(part) ?? 0}`, part.key, part.value]);
   const hashes = [[request.user], [request.key], [request.endpoint, ...content]].map(hashOf);
   const value = Buffer.concat(hashes, 3 * HASH_BYTES + 8);
   value.writeBigUInt64LE(BigInt(limits.idempotencyBytesMax), 3 * HASH_BYTES);
-  const commands = new CommandBuffer();
-  commands.add(COMMAND.transact, flags, parts.length, EMPTY, value, limits.idempotencyRetentionMs);
-  for (const part of parts) commands.add(part.kind, part.flags, part.parts, part.key, part.value, part.number);
-  const { headerCount, dataBytes } = commands;
-  const frame = allocateWriteFrame(headerCount, dataBytes);
-  commands.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, headerCount);
-  commands.copyData(frame, writeFrameDataOffset(headerCount), 0, dataBytes);
-  return frame;
+  const transact = createCommand(COMMAND.transact, EMPTY, value, { retentionMs: limits.idempotencyRetentionMs }, flags);
+  return encodeCommands(META_GROUP, [{ ...transact, parts: parts.length }, ...parts]);
 }
 
 function hashOf(fields: readonly Bytes[]): Buffer {
@@ -157,46 +150,25 @@ function hashOf(fields: readonly Bytes[]): Buffer {
   return hash.digest().subarray(0, HASH_BYTES);
 }
 
-function decodeWriteResult(result: ResultReader, write: HttpWrite): HttpWriteResult {
-  switch (result.commandStatus) {
-    case COMMAND_STATUS.conditionFailed:
-      return { ok: false, failed: failedConditions(result, write.when) };
-    case COMMAND_STATUS.notANumber:
-      throw new EraftError('ERAFT_NOT_A_NUMBER', 'the stored value is not a decimal integer; nothing was written');
-    case COMMAND_STATUS.wrongType:
-      throw wrongTypeError('the write');
-    case COMMAND_STATUS.overLimit:
-      assertRangesCounted(result);
-      throw new EraftError(
-        'ERAFT_OUT_OF_RANGE',
-        'the result would exceed the value size limit or the safe integer range; nothing was written',
-      );
-    default: {
-      const kinds = write.operations.map((operation) => operationCommand(operation).kind);
-      const results = decodeOperationResults(kinds, result);
-      if (write.returnsResults) return { ok: true, revision: result.firstRevision, results };
-      const [first] = results;
-      const isSingle = results.length === 1 && write.when.length === 0 && kinds[0] !== COMMAND.delete;
-      return { ok: true, revision: result.firstRevision, ...(isSingle && first) };
-    }
+function decodeWriteResult({ result, revision }: Applied, write: HttpWrite): HttpWriteResult {
+  if (result.type === 'conditionsFailed') {
+    const failed = result.failed.map(({ index, current }): FailedCondition => {
+      if (current === undefined) return { index, current };
+      const { value, revision, ttlMs, collection } = current;
+      return { index, current: { key: keyOf(write.when[index]), value, revision, ttlMs, collection } };
+    });
+    return { ok: false, failed };
   }
+  if (result.type !== 'committed') throw errorOf(result, 'transaction');
+  const kinds = write.operations.map((operation) => operationCommand(operation).kind);
+  const results = decodeOperationResults(kinds, result.operations);
+  if (write.returnsResults) return { ok: true, revision, results };
+  const [first] = results;
+  const isSingle = results.length === 1 && write.when.length === 0 && kinds[0] !== COMMAND.delete;
+  return { ok: true, revision, ...(isSingle && first) };
 }
 
-function failedConditions(result: ResultReader, when: readonly Condition[]): FailedCondition[] {
-  const failed: FailedCondition[] = [];
-  while (result.next()) {
-    // Despite its name, `conditionCount` holds the condition's index in `when` here.
-    const index = result.conditionCount;
-    const condition = when[index];
-    const key = condition !== undefined && 'key' in condition ? condition.key : EMPTY;
-    const bytes = typeof key === 'string' ? Buffer.from(key) : key;
-    const current = result.present ? currentEntry(bytes, result) : undefined;
-    failed.push({ index, current });
-  }
-  return failed;
-}
-
-function currentEntry(key: Uint8Array, result: ResultReader): FailedCondition['current'] {
-  const value = result.isValueOmitted ? undefined : result.copyValue();
-  return { key, value, revision: result.revision, ttlMs: result.number || undefined, collection: result.collection };
+function keyOf(condition: Condition | undefined): Uint8Array {
+  const key = condition !== undefined && 'key' in condition ? condition.key : EMPTY;
+  return typeof key === 'string' ? Buffer.from(key) : key;
 }

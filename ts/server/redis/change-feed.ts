@@ -1,7 +1,7 @@
 import type { Clock, Timer } from '../../base/clock.js';
 import type { ClientLifecycle } from '../../client/call.js';
 import { resolveRange } from '../../client/range.js';
-import type { RawChange } from '../../client/watch/change-log.js';
+import { type RawChange } from '../../proto/change-frames.js';
 import type { ShardCursor } from '../../client/watch/cursor.js';
 import type { ChangePoller } from '../../client/watch/poller.js';
 

@@ -1,6 +1,5 @@
 // Translates changes of keys to Redis keyspace notifications, and holds the `notify-keyspace-events` setting.
-import type { RawChange } from '../../client/watch/change-log.js';
-import { CHANGE } from '../../proto/change-frames.js';
+import { type RawChange, CHANGE } from '../../proto/change-frames.js';
 import { splitStoredKey } from './databases.js';
 import { throwRedisError, toByteString } from './replies.js';
 

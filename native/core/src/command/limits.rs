@@ -48,5 +48,5 @@ const _: () = assert!(KEY_BYTES_MAX + VALUE_BYTES_MAX + 1024 <= BATCH_BYTES_MAX)
 const _: () = assert!(BATCH_BYTES_MAX + 1024 <= ENTRY_BYTES_MAX);
 const _: () = assert!(KEY_BYTES_MAX == eraft_redis::KEY_BYTES_MAX);
 const _: () = assert!(VALUE_BYTES_MAX == eraft_redis::VALUE_BYTES_MAX);
-/// The length of the key of an `EVENTS` command.
+/// The length of the batch id of an `EVENTS` command.
 pub(crate) const EVENT_BATCH_ID_BYTES: usize = 24;

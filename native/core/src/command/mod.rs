@@ -9,19 +9,22 @@
 //!
 //! Apply uses the same parser, so an invalid batch is never executed.
 
+mod action;
 mod batch;
 mod error;
+mod header;
 pub mod limits;
 mod requests;
 mod split;
 
+pub use action::*;
 pub use batch::{
-    BatchView, COMMAND_HEADER_BYTES, Command, Commands, Idempotency, LOCK_REQUEST_ID_BYTES,
-    NUMBER_MAX, PayloadError, batches, flag, kind, parse_batch, push_batch,
+    BatchView, Commands, PayloadError, SessionHeader, batches, parse_batch, push_batch,
 };
 pub(crate) use eraft_redis::parse_number;
 pub use error::BatchError;
+pub use header::{COMMAND_HEADER_BYTES, NUMBER_MAX, flag, kind};
 pub use requests::{
-    ParsedChangeRequest, ParsedScan, ReadRequest, parse_changes, parse_read, parse_scan,
+    ParsedChangeRequest, ParsedScan, ReadRequest, ScanSource, parse_changes, parse_read, parse_scan,
 };
 pub use split::Split;

@@ -9,17 +9,15 @@ use crate::generated::command::eraft::command as fbs;
 
 /// A bit of `ReadBatch.flags`: omit values from the response.
 const FLAG_NO_VALUES: u8 = 1;
-/// The default value of the `consistency` field. Value 1 is a stale read.
-const CONSISTENCY_LINEARIZABLE: u8 = 0;
 /// A bit of `ReadBatch.flags`: see `ReadRequest::wants_absence_tokens`.
 const FLAG_ABSENCE_TOKENS: u8 = 2;
 /// A bit of `ReadBatch.flags`: all values must be from the same moment. The read therefore fails if
 /// a cross-shard transaction has locked one of the keys, even if it is a stale read. The locked
 /// key's value may be older than the others.
 const FLAG_POINT_IN_TIME: u8 = 4;
-/// The highest value of the `consistency` field: read from a snapshot of several shards that was
-/// opened earlier. The request's `min_revision` field then holds the id of that snapshot.
-const CONSISTENCY_CROSS_SHARD_SNAPSHOT: u8 = 2;
+// The values of the `consistency` field.
+const LINEARIZABLE: u8 = 0;
+const STALE: u8 = 1;
 
 /// A validated batch of point reads.
 #[derive(Clone, Copy, Debug)]
@@ -29,7 +27,7 @@ pub struct ReadRequest<'a> {
     /// The read fails if a cross-shard transaction's lock on one of its keys could hide a write up
     /// to this revision. With `u64::MAX`, every such lock makes it fail.
     pub required_revision: u64,
-    /// If true, each absent key gets a token in place of a revision. If two reads return the same
+    /// If true, each absent key gets a token. If two reads return the same
     /// token, the key was not created and deleted again between them.
     pub wants_absence_tokens: bool,
     /// The cross-shard snapshot to read from, or `None` for the current state.
@@ -58,6 +56,18 @@ impl<'a> ReadRequest<'a> {
     }
 }
 
+/// The state from which a page of a scan is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScanSource {
+    Current,
+    /// The current state, which is kept open for the later pages.
+    NewSnapshot,
+    /// A cross-shard snapshot, or the read snapshot that the scan's first page opened.
+    Snapshot {
+        id: u64,
+    },
+}
+
 /// A validated request for one page of a scan.
 #[derive(Clone, Copy, Debug)]
 pub struct ParsedScan<'a> {
@@ -73,9 +83,7 @@ pub struct ParsedScan<'a> {
     pub query: Option<&'a [u8]>,
     pub limit: usize,
     pub page_bytes: usize,
-    /// Zero reads the current state, and 1 opens a RocksDB snapshot that later pages can use. Any
-    /// other value is the id of such a snapshot.
-    pub snapshot: u64,
+    pub source: ScanSource,
     /// See `ReadRequest::required_revision`.
     pub required_revision: u64,
     /// True if the request addresses system keys.
@@ -128,10 +136,11 @@ pub fn parse_changes(bytes: &[u8]) -> Result<ParsedChangeRequest<'_>, BatchError
     })
 }
 
-fn required_revision(consistency: u8, min_revision: u64) -> u64 {
+fn required_revision(consistency: u8, min_revision: u64) -> Result<u64, BatchError> {
     match consistency {
-        CONSISTENCY_LINEARIZABLE => u64::MAX,
-        _ => min_revision,
+        LINEARIZABLE => Ok(u64::MAX),
+        STALE => Ok(min_revision),
+        _ => malformed("unknown consistency level"),
     }
 }
 
@@ -161,21 +170,19 @@ pub fn parse_read(bytes: &[u8]) -> Result<ReadRequest<'_>, BatchError> {
     if !rest.is_empty() || sum != data.len() {
         return malformed("the key lengths do not add up to the data length");
     }
-    if table.consistency() > CONSISTENCY_CROSS_SHARD_SNAPSHOT
-        || table.flags() & !(FLAG_NO_VALUES | FLAG_ABSENCE_TOKENS | FLAG_POINT_IN_TIME) != 0
-    {
-        return malformed("unknown consistency level or flag");
+    if table.flags() & !(FLAG_NO_VALUES | FLAG_ABSENCE_TOKENS | FLAG_POINT_IN_TIME) != 0 {
+        return malformed("unknown read flag");
     }
+    let required_revision = required_revision(table.consistency(), table.min_revision())?;
     Ok(ReadRequest {
         no_values: table.flags() & FLAG_NO_VALUES != 0,
         // With `u64::MAX`, the read fails if any of its keys is locked by a transaction.
         required_revision: match table.flags() & FLAG_POINT_IN_TIME {
-            0 => required_revision(table.consistency(), table.min_revision()),
+            0 => required_revision,
             _ => u64::MAX,
         },
         wants_absence_tokens: table.flags() & FLAG_ABSENCE_TOKENS != 0,
-        cross_shard_snapshot_id: (table.consistency() == CONSISTENCY_CROSS_SHARD_SNAPSHOT)
-            .then(|| table.min_revision()),
+        cross_shard_snapshot_id: Some(table.snapshot_id()).filter(|id| *id != 0),
         system: table.system(),
         key_lengths: lengths,
         data,
@@ -196,8 +203,13 @@ pub fn parse_scan(bytes: &[u8]) -> Result<ParsedScan<'_>, BatchError> {
         keys_only: table.keys_only(),
         limit: table.limit() as usize,
         page_bytes: table.page_bytes() as usize,
-        snapshot: table.snapshot(),
-        required_revision: required_revision(table.consistency(), table.min_revision()),
+        source: match (table.open_snapshot(), table.snapshot_id()) {
+            (false, 0) => ScanSource::Current,
+            (true, 0) => ScanSource::NewSnapshot,
+            (false, id) => ScanSource::Snapshot { id },
+            (true, _) => return malformed("a scan both opens and names a read snapshot"),
+        },
+        required_revision: required_revision(table.consistency(), table.min_revision())?,
         system: table.system(),
     };
     // A bound may be the successor of the longest key, which is one byte longer.
@@ -208,10 +220,6 @@ pub fn parse_scan(bytes: &[u8]) -> Result<ParsedScan<'_>, BatchError> {
     }
     if scan.limit == 0 || scan.limit > SCAN_PAGE_ENTRIES_MAX {
         return malformed("the page limit is 0 or exceeds the maximum");
-    }
-    // A scan is either linearizable (0) or stale (1).
-    if table.consistency() > 1 {
-        return malformed("unknown consistency level");
     }
     Ok(scan)
 }

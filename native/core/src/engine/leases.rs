@@ -19,7 +19,7 @@ use parking_lot::RwLock;
 use rustc_hash::FxHashMap;
 
 use super::clock::Clock;
-use crate::command::{BatchView, batches, kind, parse_batch};
+use crate::command::{Action, BatchView, batches, parse_batch};
 use crate::record::{self, KIND_COMMANDS, RecordView};
 use crate::store::{KeyedHasher, ReadCondition};
 
@@ -144,22 +144,20 @@ impl Leases {
     /// Returns false if the batch may change, lock or move a key that it does not name.
     fn add_batch(&self, lease: &Lease, batch: &BatchView<'_>, index: u64) -> bool {
         for command in batch.commands() {
-            match command.kind {
-                kind::PUT
-                | kind::APPEND
-                | kind::DELETE
-                | kind::INCREMENT
-                | kind::TOUCH
-                | kind::EXPIRE
-                | kind::LOCK
-                | kind::RENEW
-                | kind::UNLOCK => {
+            match command.action {
+                Action::Operation(..)
+                | Action::Touch { .. }
+                | Action::Expire
+                | Action::Lock(..) => {
                     for slot in self.slots_of(lease, command.key) {
                         raise(slot, index);
                     }
                 }
-                kind::TRANSACT | kind::REGISTER | kind::RETAIN_CHANGES | kind::RECLAIM_PAGES => {}
-                _ if command.is_condition() => {}
+                Action::Transact { .. }
+                | Action::Condition(_)
+                | Action::Register
+                | Action::RetainChanges
+                | Action::ReclaimPages { .. } => {}
                 _ => return false,
             }
         }

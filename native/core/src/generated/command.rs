@@ -12,59 +12,86 @@ pub mod command {
 
 extern crate alloc;
 
-/// One command or sub-command, in 24 bytes. Sub-commands directly follow the header of their transact or redis command.
+/// One command or sub-command, in 24 bytes: a tagged union whose tag is `kind`. All times are in ms.
 ///
 /// ```text
-/// kind: 1 put, 2 append, 3 delete, 4 increment, 5 deleteRange, 6 transact, 7 register, 8 touch, 9 expire,
-///       10 retainChanges, 11 lock, 12 renew, 13 unlock, 14 redis, 15 users, 32 journal, 46 reclaimPages.
-///       Sub-commands of transact: first the conditions (16 revisionIs, 17 valueIs, 18 exists, 19 absent,
-///       22 countIs), then operations of kinds 1 to 4.
-///       Sub-commands of redis: 20 uses, 21 unchanged.
-///       Two-phase commit steps: 33 prepare, 34 import, 35 decide, 36 resolve, 37 forget. Only nodes send them, each in
-///       its own batch. See docs/internals/log-format.md.
-/// flags: bit 0: return the previous entry (put and delete, outside transactions).
-///               Earlier requests of the same run are in flight (redis).
-///        bit 1: delete from the end of the range (deleteRange with a limit).
-///               Return the result (append, delete and increment inside transactions).
-///               The value has a preamble (redis).
-///        bit 2: reply in RESP3 (redis).
-///        bit 3: do nothing if a watched key has changed (redis).
-///        bit 4: the value starts with an ACL scope (redis).
-///        bit 5: cross-shard, so the keys may be in any shard (kinds 1 to 4, 6, 8, 14). Set on all commands of a batch or
-///               on none.
-///        bit 6: keep the key's TTL; `number` applies only if it has none (put, also inside transactions).
-/// parts: the number of sub-commands, for transact (at least 1) and redis. Otherwise 0.
-/// number: increment: the amount to add, within +-(2^53 - 1).
-///         revisionIs: the expected revision, or 0 to expect no entry.
-///         countIs: the expected number of live keys in a range, whose bounds are given as for deleteRange.
-///         deleteRange: the maximum number of keys to delete, or -1 for all, up to LIMITS.deleteRangeKeysMax.
-///         put, touch, lock, renew: the TTL in ms. 0 means no expiry, which locks do not allow.
-///         redis, users: see below. Otherwise 0.
+/// kind              key    operand               value                       flags
+///  1 put            key    ttl?                  value                       previous, keepTtl
+///  2 append         key                          suffix                      returnResult
+///  3 delete         key                                                      previous or returnResult
+///  4 increment      key    by                    empty, or ttl? u64          returnResult
+///  5 deleteRange    first  limit, with limited   end                         limited, and with it fromEnd
+///  6 transact              retention, with a value   empty, or idempotency key
+///  7 register
+///  8 touch          key    ttl?
+///  9 expire         key or none
+/// 10 retainChanges  key
+/// 11 lock           key    ttl                   request id, value
+/// 12 renew          key    ttl                   request id
+/// 13 unlock         key                          request id
+/// 14 redis          key    time?                 request                     resp3, ifUnchanged, aclScoped,
+///                                                                            hasPredecessor, preamble
+/// 15 users                 expected_revision?    accounts
+/// 32 journal        key                          item
+/// 45 events                                      batch id (24 bytes), lines
+/// 46 reclaimPages   key                          page numbers, u64 each
+///
+/// Sub-commands of transact: first these conditions, and then operations of kinds 1 to 4.
+/// 16 revisionIs     key    expected_revision?
+/// 17 valueIs        key                          expected value
+/// 18 exists         key
+/// 19 absent         key
+/// 22 countIs        first  count                 end
+///
+/// Sub-commands of redis.
+/// 20 uses           key    seed?                 page hint
+/// 21 unchanged      key                          version that WATCH returned
+///
+/// Two-phase commit steps. Only nodes send them, each in its own batch (docs/internals/log-format.md).
+/// 33 prepare        key    coordinator           lock requests
+/// 34 import                term                  read set
+/// 35 decide                chunk_index           lock id
+/// 36 resolve        key    highest_revision?     write set chunk
+/// 37 forget                                      lock id
+/// 38 fetch          key                          lock id, walks
+/// 39 wound                                       lock id (never enters a log)
+///
+/// flag bit
+///  0 previous        return the previous entry. Only outside transactions.
+///  1 fromEnd         delete the highest keys first.
+///  2 resp3           reply in RESP3.
+///  3 ifUnchanged     do nothing if a watched key has changed.
+///  4 aclScoped       the request starts with an ACL scope.
+///  5 crossShard      the keys may be in any shard (kinds 1 to 4, 6, 8 and 14). Set on all top-level commands of a
+///                    batch, or on none.
+///  6 keepTtl         keep the key's TTL. `ttl` applies only if it has none.
+///  7 returnResult    return the operation's result. Only inside transactions.
+///  8 hasPredecessor  earlier requests of the same run are in flight.
+///  9 preamble        the request has a preamble.
+/// 10 limited         delete at most `limit` keys. Otherwise all, up to LIMITS.deleteRangeKeysMax.
 /// ```
 ///
-/// Unused lengths must be 0. Transact and register have no key. Delete, register, touch, expire,
-/// retainChanges, revisionIs, exists and absent have no value.
+/// parts: the number of sub-commands that directly follow, for transact (at least 1) and redis.
 ///
 /// ```text
-/// increment:     the value is empty, or a u64 TTL in ms that is applied if the key has no TTL yet.
-/// transact:      the value is empty, or an idempotency key: 16-byte hashes of the user, the key and the request, and
-///                the table's size limit as a u64. `number` is then the retention in ms, and the command must be alone
-///                in a batch without a session.
-/// journal:       increments the key by 1 and returns the new count. Stores the value under the key followed by that
-///                count as a big-endian u64. Fails with status 3 if a shard boundary lies among those keys.
+/// increment:     `by` is within +-(2^53 - 1). The TTL is applied if the key has none yet.
+/// deleteRange, countIs: `first` is inclusive and `end` exclusive. Empty means unbounded.
+/// transact:      an idempotency key is three 16-byte hashes, of the user, the key and the request, and the table's
+///                size limit as a u64. Such a command must be alone in a batch without a session.
+/// revisionIs, users: without `expected_revision`, the key must be absent.
+/// journal:       increments the key by 1 and returns the new count. Stores the item under the key followed by that
+///                count as a big-endian u64. Rejected with overLimit if a shard boundary lies among those keys.
 /// expire:        deletes the key if it has expired. Without a key, it only advances log time.
-/// reclaimPages:  the value is a list of u64 page numbers. Deletes those pages of the key that are unreferenced.
+/// reclaimPages:  deletes those of the pages that are unreferenced.
 /// retainChanges: makes the key's shard record its change log for the next few minutes.
-/// lock, renew, unlock: the value is a 16-byte lock request id. For lock, the value to store follows it.
-/// deleteRange:   the key is the inclusive start and the value is the exclusive end. Empty means unbounded.
-/// redis:         the key is one of the keys used, and number is Unix time in ms. The value is a list of Redis commands,
-///                each a list of arguments. Every list item is encoded as | length u32 | item |. An ACL scope is two
-///                lists of at most 64 prefixes each, for readable and for writable keys. The preamble follows it: a list
-///                of an 8-byte run id and the sources of scripts to store. `evalsha` names a script by its SHA-256.
-/// uses:          names another key of the request. In a retry, the value is a page hint and number a random seed.
-/// unchanged:     the value is the version of the key that WATCH returned.
-/// users:         replaces the system key `users` with the value if number equals its revision (0 if it is absent), and
-///                then returns number 1. It has no key, requires `system`, and is also allowed before the first split.
+/// lock, renew, unlock: a request id has 16 bytes.
+/// redis:         the key is one of the keys used. `time` is Unix time, and defaults to the shard's. The request is a
+///                list of Redis commands, each a list of arguments. Every list item is encoded as
+///                | length u32 | item |. An ACL scope is two lists of at most 64 prefixes each, for readable and for
+///                writable keys. The preamble follows it: a list of an 8-byte run id and the sources of scripts to
+///                store. `evalsha` names a script by its SHA-256.
+/// uses:          names another key of the request. Only a retry has a page hint and a seed.
+/// users:         replaces the system key `users`. It requires `system`, and is also allowed before the first split.
 ///                A system scan that starts at `users` reads only that key.
 /// ```
 // struct CommandHeader, aligned to 8
@@ -80,12 +107,12 @@ impl ::core::fmt::Debug for CommandHeader {
   fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
     f.debug_struct("CommandHeader")
       .field("kind", &self.kind())
-      .field("flags", &self.flags())
+      .field("reserved", &self.reserved())
       .field("parts", &self.parts())
       .field("key_length", &self.key_length())
       .field("value_length", &self.value_length())
-      .field("reserved", &self.reserved())
-      .field("number", &self.number())
+      .field("flags", &self.flags())
+      .field("operand", &self.operand())
       .finish()
   }
 }
@@ -131,21 +158,21 @@ impl<'a> CommandHeader {
   #[allow(clippy::too_many_arguments)]
   pub fn new(
     kind: u8,
-    flags: u8,
+    reserved: u8,
     parts: u16,
     key_length: u32,
     value_length: u32,
-    reserved: u32,
-    number: i64,
+    flags: u32,
+    operand: i64,
   ) -> Self {
     let mut s = Self([0; 24]);
     s.set_kind(kind);
-    s.set_flags(flags);
+    s.set_reserved(reserved);
     s.set_parts(parts);
     s.set_key_length(key_length);
     s.set_value_length(value_length);
-    s.set_reserved(reserved);
-    s.set_number(number);
+    s.set_flags(flags);
+    s.set_operand(operand);
     s
   }
 
@@ -178,7 +205,7 @@ impl<'a> CommandHeader {
     }
   }
 
-  pub fn flags(&self) -> u8 {
+  pub fn reserved(&self) -> u8 {
     let mut mem = ::core::mem::MaybeUninit::<<u8 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
     // Safety:
     // Created from a valid Table for this object
@@ -193,7 +220,7 @@ impl<'a> CommandHeader {
     })
   }
 
-  pub fn set_flags(&mut self, x: u8) {
+  pub fn set_reserved(&mut self, x: u8) {
     let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
     // Safety:
     // Created from a valid Table for this object
@@ -294,7 +321,7 @@ impl<'a> CommandHeader {
     }
   }
 
-  pub fn reserved(&self) -> u32 {
+  pub fn flags(&self) -> u32 {
     let mut mem = ::core::mem::MaybeUninit::<<u32 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
     // Safety:
     // Created from a valid Table for this object
@@ -309,7 +336,7 @@ impl<'a> CommandHeader {
     })
   }
 
-  pub fn set_reserved(&mut self, x: u32) {
+  pub fn set_flags(&mut self, x: u32) {
     let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
     // Safety:
     // Created from a valid Table for this object
@@ -323,7 +350,7 @@ impl<'a> CommandHeader {
     }
   }
 
-  pub fn number(&self) -> i64 {
+  pub fn operand(&self) -> i64 {
     let mut mem = ::core::mem::MaybeUninit::<<i64 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
     // Safety:
     // Created from a valid Table for this object
@@ -338,7 +365,7 @@ impl<'a> CommandHeader {
     })
   }
 
-  pub fn set_number(&mut self, x: i64) {
+  pub fn set_operand(&mut self, x: i64) {
     let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
     // Safety:
     // Created from a valid Table for this object
@@ -354,47 +381,49 @@ impl<'a> CommandHeader {
 
 }
 
-/// The result of one command, or one failed condition of a transaction, in 24 bytes.
+/// The result of one command, or one failed condition of a transaction, in 24 bytes: a tagged union whose tag is `tag`.
 ///
 /// ```text
-/// status: 0 ok. Only this status means that the command changed anything.
-///         1 a condition failed.
-///         2 the stored value is not a number (increment).
-///         3 a limit was exceeded (append, increment, deleteRange).
-///         4 not executed, because the log entry's cost budget was used up. A retry may succeed.
-///         5 the key holds a collection (append, increment, lock, valueIs).
-///         A transaction has status 2 to 5 if one of its operations has.
-/// flags: bit 0: an entry is present, with its revision and `value_length` bytes of data.
-///        bit 1: this is a failed condition of the preceding transact result.
-///        bit 2: the entry's value is omitted because the reply would be too large. `value_length` is still its length.
-///        bits 3 to 5: the entry's type, as in EntryHeader.
-/// count: for a failed transact, the number of failed conditions that follow. For a failed condition, its index among
-///        the conditions.
-/// revision: the entry's revision, or 0 if no entry is present.
-/// number: append: the new length. increment: the new value. deleteRange: the number of deleted keys.
-///         transact with status 2, 3 or 5: the index of the failed operation, or -1 for a condition.
-///         touch, unlock: 1 on success, 0 if the key is absent or the caller does not hold the lock.
-///         lock, renew: the fencing token, or 0 if the lock is not held.
-///         a previous entry or failed condition: the entry's remaining TTL in ms, or 0 if it has none.
+/// tag                    operands                 value                   returned by
+///  0 done                                                                 any command without another result
+///  1 noMatch                                                              touch (the key is absent), renew and unlock
+///                                                                         (not the holder), users (another revision)
+///  2 length              length                                           append
+///  3 counter             value                                            increment, journal
+///  4 deleted             key_count                                        deleteRange
+///  5 fencingToken        token                                            lock, renew
+///  6 previous            revision?, ttl?          the entry's value       put and delete with `previous`
+///  7 changeLogEnd        position, group          cluster id (16 bytes),  retainChanges, a lock that must wait
+///                                                 the shard's end key
+///  8 committed                                    operation results       transact
+///  9 failedCondition     revision?, ttl?          the entry's value       precedes conditionsFailed, once for each
+/// 10 conditionsFailed                                                     transact
+/// 11 rejected            reason                                           any command
+/// 12 conditionRejected   reason                                           transact
+/// 13 operationRejected   reason, operation_index                          transact
+/// 14 redisReplies        cost                     list of RESP replies    redis
+/// 15 redisRolledBack     cost                     error message           redis
+/// 16 redisPostponed      cost                                             redis: no room for its work or its reply
+/// 17 redisScriptMissing  cost                                             redis: repeat it with its scripts' sources
+/// 18 redisIncomplete     cost                     report (discovery.rs)   redis: it lacks another shard's keys or pages
+/// 19 readSet             key_count, fetch_length  read set, fetch value   prepare, fetch
+/// 20 writeSetChunk       highest_revision?        write set chunk         decide
+/// 21 resolved                                     the shard's end key     resolve
+///
+/// reason: 0 notANumber, 1 overLimit, 2 retryLater (a later log entry may succeed), 3 wrongType (the key holds a
+///         collection), 4 malformedPayload, 5 keyLocked, 6 tooManyLocks, 7 wrongLock, 8 staleTerm, 9 revisionBehind,
+///         10 chunkOutOfOrder.
+/// flags:  bit 0: the value is omitted because the reply would be too large. `value_length` is still its length.
+///         bits 1 to 3: the entry's type, as in EntryHeader.
+///         bit 4: a watched key has changed. Bit 5: the request ran FLUSHDB or FLUSHALL. Both are for redisReplies.
+/// condition_index: for failedCondition, its index among the conditions.
 /// ```
 ///
-/// If operations of a successful transact ask for their results, it returns an entry whose value has an i64 for each of
-/// them: the new length or value, or for a delete 1 if the key existed, 0 if not, and -1 if that was not checked.
+/// An entry without a revision is absent, and `ttl` is its remaining TTL in ms. A command with tag 1, 10 to 13 or 15 to
+/// 18 has changed no key.
 ///
-/// RetainChanges, and a lock that must wait, return an entry that describes the end of the change log. Its revision is
-/// the position, and its value is | group u32 | cluster id, 16 bytes | end key of the shard |.
-///
-/// A Redis request also has status 4 if its reply does not fit, if an earlier request of its run had that status, or if
-/// the shard lacks one of its scripts. In the last case, `number` is negated.
-///
-/// Redis returns the cost of its work in `number`, and an entry whose revision is a result code:
-///
-/// ```text
-/// 0  the value is a list of RESP replies.
-/// 1  the same, but a watched key has changed.
-/// 2  rolled back. The value is the reason.
-/// ```
-/// If it lacks keys or pages of another shard, it must be retried, and the value reports them (store/txn/discovery.rs).
+/// Each operation with `returnResult` has an operation result, | tag u8 | first operand i64 |. For a delete, that is
+/// `deleted`, or `done` if it was not checked whether the key existed.
 // struct CommandResult, aligned to 8
 #[repr(transparent)]
 #[derive(Clone, Copy, PartialEq)]
@@ -407,12 +436,11 @@ impl Default for CommandResult {
 impl ::core::fmt::Debug for CommandResult {
   fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
     f.debug_struct("CommandResult")
-      .field("status", &self.status())
+      .field("tag", &self.tag())
       .field("flags", &self.flags())
-      .field("count", &self.count())
+      .field("condition_index", &self.condition_index())
       .field("value_length", &self.value_length())
-      .field("revision", &self.revision())
-      .field("number", &self.number())
+      .field("operands", &self.operands())
       .finish()
   }
 }
@@ -457,24 +485,22 @@ impl<'a> ::flatbuffers::Verifiable for CommandResult {
 impl<'a> CommandResult {
   #[allow(clippy::too_many_arguments)]
   pub fn new(
-    status: u8,
+    tag: u8,
     flags: u8,
-    count: u16,
+    condition_index: u16,
     value_length: u32,
-    revision: u64,
-    number: i64,
+    operands: &[i64; 2],
   ) -> Self {
     let mut s = Self([0; 24]);
-    s.set_status(status);
+    s.set_tag(tag);
     s.set_flags(flags);
-    s.set_count(count);
+    s.set_condition_index(condition_index);
     s.set_value_length(value_length);
-    s.set_revision(revision);
-    s.set_number(number);
+    s.set_operands(operands);
     s
   }
 
-  pub fn status(&self) -> u8 {
+  pub fn tag(&self) -> u8 {
     let mut mem = ::core::mem::MaybeUninit::<<u8 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
     // Safety:
     // Created from a valid Table for this object
@@ -489,7 +515,7 @@ impl<'a> CommandResult {
     })
   }
 
-  pub fn set_status(&mut self, x: u8) {
+  pub fn set_tag(&mut self, x: u8) {
     let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
     // Safety:
     // Created from a valid Table for this object
@@ -532,7 +558,7 @@ impl<'a> CommandResult {
     }
   }
 
-  pub fn count(&self) -> u16 {
+  pub fn condition_index(&self) -> u16 {
     let mut mem = ::core::mem::MaybeUninit::<<u16 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
     // Safety:
     // Created from a valid Table for this object
@@ -547,7 +573,7 @@ impl<'a> CommandResult {
     })
   }
 
-  pub fn set_count(&mut self, x: u16) {
+  pub fn set_condition_index(&mut self, x: u16) {
     let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
     // Safety:
     // Created from a valid Table for this object
@@ -590,69 +616,31 @@ impl<'a> CommandResult {
     }
   }
 
-  pub fn revision(&self) -> u64 {
-    let mut mem = ::core::mem::MaybeUninit::<<u64 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+  pub fn operands(&'a self) -> ::flatbuffers::Array<'a, i64, 2> {
     // Safety:
     // Created from a valid Table for this object
-    // Which contains a valid value in this slot
-    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-      ::core::ptr::copy_nonoverlapping(
-        self.0[8..].as_ptr(),
-        mem.as_mut_ptr() as *mut u8,
-        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
-      );
-      mem.assume_init()
-    })
+    // Which contains a valid array in this slot
+    use ::flatbuffers::Follow;
+    unsafe { ::flatbuffers::Array::follow(&self.0, 8) }
   }
 
-  pub fn set_revision(&mut self, x: u64) {
-    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+  pub fn set_operands(&mut self, items: &[i64; 2]) {
     // Safety:
     // Created from a valid Table for this object
-    // Which contains a valid value in this slot
-    unsafe {
-      ::core::ptr::copy_nonoverlapping(
-        &x_le as *const _ as *const u8,
-        self.0[8..].as_mut_ptr(),
-        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
-      );
-    }
-  }
-
-  pub fn number(&self) -> i64 {
-    let mut mem = ::core::mem::MaybeUninit::<<i64 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
-    // Safety:
-    // Created from a valid Table for this object
-    // Which contains a valid value in this slot
-    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-      ::core::ptr::copy_nonoverlapping(
-        self.0[16..].as_ptr(),
-        mem.as_mut_ptr() as *mut u8,
-        ::core::mem::size_of::<<i64 as ::flatbuffers::EndianScalar>::Scalar>(),
-      );
-      mem.assume_init()
-    })
-  }
-
-  pub fn set_number(&mut self, x: i64) {
-    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-    // Safety:
-    // Created from a valid Table for this object
-    // Which contains a valid value in this slot
-    unsafe {
-      ::core::ptr::copy_nonoverlapping(
-        &x_le as *const _ as *const u8,
-        self.0[16..].as_mut_ptr(),
-        ::core::mem::size_of::<<i64 as ::flatbuffers::EndianScalar>::Scalar>(),
-      );
-    }
+    // Which contains a valid array in this slot
+    unsafe { ::flatbuffers::emplace_scalar_array(&mut self.0, 8, items) };
   }
 
 }
 
-/// One entry of a ReadResult or ScanPage, in 16 bytes.
+/// One entry of a ReadResult or ScanPage, in 16 bytes: a tagged union whose tag is bits 30 and 31.
 ///
 /// ```text
+/// variant   bit 31  bit 30  operand
+/// present   1       any     revision
+/// absent    0       0       absence_token?, which is the same in two reads only if the key was not written between them
+/// unread    0       1       none. The key was skipped because the request had read too much.
+///
 /// key_length_and_flags: bits 0 to 25: the key length in scans, and 0 in point reads.
 ///                       bits 26 to 28: the type: 0 string, 1 hash, 2 list, 3 set, 4 sorted set, 5 stream. Only a
 ///                                      string has a value.
@@ -675,7 +663,7 @@ impl ::core::fmt::Debug for EntryHeader {
     f.debug_struct("EntryHeader")
       .field("value_length", &self.value_length())
       .field("key_length_and_flags", &self.key_length_and_flags())
-      .field("revision", &self.revision())
+      .field("operand", &self.operand())
       .finish()
   }
 }
@@ -722,12 +710,12 @@ impl<'a> EntryHeader {
   pub fn new(
     value_length: u32,
     key_length_and_flags: u32,
-    revision: u64,
+    operand: u64,
   ) -> Self {
     let mut s = Self([0; 16]);
     s.set_value_length(value_length);
     s.set_key_length_and_flags(key_length_and_flags);
-    s.set_revision(revision);
+    s.set_operand(operand);
     s
   }
 
@@ -789,7 +777,7 @@ impl<'a> EntryHeader {
     }
   }
 
-  pub fn revision(&self) -> u64 {
+  pub fn operand(&self) -> u64 {
     let mut mem = ::core::mem::MaybeUninit::<<u64 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
     // Safety:
     // Created from a valid Table for this object
@@ -804,7 +792,7 @@ impl<'a> EntryHeader {
     })
   }
 
-  pub fn set_revision(&mut self, x: u64) {
+  pub fn set_operand(&mut self, x: u64) {
     let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
     // Safety:
     // Created from a valid Table for this object
@@ -820,16 +808,27 @@ impl<'a> EntryHeader {
 
 }
 
-/// One change, in 24 bytes. Its key and value follow without padding.
+/// One change, in 24 bytes: a tagged union whose tag is its kind. Its key and value follow without padding.
 ///
 /// ```text
-/// kind: 1 put, 2 delete, 4 touch (no value).
-///       3 split: the keys from `key` upwards continue at position 0 of the group whose id is in `revision`.
-///       5 lock available: the lock request that `key` identifies is now first in the queue.
-///       6 pub/sub message: `key` is the key of the command, and the value is | length u32 | channel | message |.
-///       Bit 7 is a flag of a put: the remaining TTL in ms follows the value, as a u64.
+/// kind             operand             key               value
+/// 1 put            revision            key               value
+/// 2 delete         revision            key
+/// 3 split          child_group         first moved key
+/// 4 touch          revision            key
+/// 5 lockAvailable  holder_token?       lock request id
+/// 6 message        revision            key of a command  | length u32 | channel | message |
+/// 7 pageSplice     start u32, end u32  page key          the bytes that replace that range
+/// 8 pageReplace                        page key          the page
+///
+/// split: the moved keys continue at position 0 of the child's change log.
+/// lockAvailable: the request is now first in the lock's queue. Without a holder, the lock is free.
+/// pageSplice, pageReplace: only stored, for incremental backups. They are never in a ChangePage.
+///
+/// kind_and_flags: bits 0 to 3: the kind. Bits 4 to 6: the value's type, as in EntryHeader.
+///                 Bit 7: the remaining TTL in ms follows the value, as a u64.
 /// cause: 0 a write, 1 expiry. Other values identify Redis commands.
-/// position: the change's position in the change log, or 0 for a current value from the initial scan.
+/// position: where the change log ended when the change was made, or when the initial scan read the value.
 /// ```
 // struct ChangeHeader, aligned to 8
 #[repr(transparent)]
@@ -843,11 +842,11 @@ impl Default for ChangeHeader {
 impl ::core::fmt::Debug for ChangeHeader {
   fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
     f.debug_struct("ChangeHeader")
-      .field("kind", &self.kind())
+      .field("kind_and_flags", &self.kind_and_flags())
       .field("cause", &self.cause())
       .field("key_length", &self.key_length())
       .field("value_length", &self.value_length())
-      .field("revision", &self.revision())
+      .field("operand", &self.operand())
       .field("position", &self.position())
       .finish()
   }
@@ -893,24 +892,24 @@ impl<'a> ::flatbuffers::Verifiable for ChangeHeader {
 impl<'a> ChangeHeader {
   #[allow(clippy::too_many_arguments)]
   pub fn new(
-    kind: u8,
+    kind_and_flags: u8,
     cause: u8,
     key_length: u16,
     value_length: u32,
-    revision: u64,
+    operand: u64,
     position: u64,
   ) -> Self {
     let mut s = Self([0; 24]);
-    s.set_kind(kind);
+    s.set_kind_and_flags(kind_and_flags);
     s.set_cause(cause);
     s.set_key_length(key_length);
     s.set_value_length(value_length);
-    s.set_revision(revision);
+    s.set_operand(operand);
     s.set_position(position);
     s
   }
 
-  pub fn kind(&self) -> u8 {
+  pub fn kind_and_flags(&self) -> u8 {
     let mut mem = ::core::mem::MaybeUninit::<<u8 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
     // Safety:
     // Created from a valid Table for this object
@@ -925,7 +924,7 @@ impl<'a> ChangeHeader {
     })
   }
 
-  pub fn set_kind(&mut self, x: u8) {
+  pub fn set_kind_and_flags(&mut self, x: u8) {
     let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
     // Safety:
     // Created from a valid Table for this object
@@ -1026,7 +1025,7 @@ impl<'a> ChangeHeader {
     }
   }
 
-  pub fn revision(&self) -> u64 {
+  pub fn operand(&self) -> u64 {
     let mut mem = ::core::mem::MaybeUninit::<<u64 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
     // Safety:
     // Created from a valid Table for this object
@@ -1041,7 +1040,7 @@ impl<'a> ChangeHeader {
     })
   }
 
-  pub fn set_revision(&mut self, x: u64) {
+  pub fn set_operand(&mut self, x: u64) {
     let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
     // Safety:
     // Created from a valid Table for this object
@@ -1092,8 +1091,8 @@ pub enum CommandBatchOffset {}
 /// The commands that one client sent in one turn. A batch is the unit of replication, deduplication and replies. It has
 /// at least one command, no unknown fields, and at most 128 bytes in addition to its headers and data.
 ///
-/// session: 0 disables deduplication, and then sequence and acknowledged are 0 too. A session is created by a batch
-/// that has session 0 and a single register command. That command's revision is the session id.
+/// session: the session id. A batch without one is not deduplicated, and has no sequence. A session is created by a
+/// batch that has a single register command. That command's revision is the session id.
 ///
 /// sequence: the batch is applied only if this is the session's last sequence plus one. A duplicate receives its saved
 /// results.
@@ -1314,14 +1313,14 @@ pub enum ResultBatchOffset {}
 ///         4 the secret does not match the session. Nothing was applied.
 ///         5 wrong shard: some keys are in another shard. Nothing was applied, and the sequence was not consumed.
 ///         6 blocked: a cross-shard transaction has locked some keys. As for 5, nothing was applied; resend the batch.
-///           The blocked commands have command status 4.
+///           The blocked commands are rejected with keyLocked.
 ///         7 the idempotency key belongs to another request. 8 the idempotency table is full. Nothing was applied.
-/// first_revision: command i has revision first_revision + i. It is 0 for batch status 1, 2 and 4 to 8, and for
+/// first_revision: command i has revision first_revision + i. It is absent for batch status 1, 2 and 4 to 8, and for
 ///                 acknowledged duplicates.
-/// last_sequence: the session's last applied sequence after this batch. It is 0 without a session, and for batch status
-///                1 and 4.
-/// results: empty for batch status 1 to 5, and if every command is a register, or a put or delete without flag bits 0
-///          and 6.
+/// last_sequence: the session's last applied sequence after this batch. It is absent without a session, and for
+///                batch status 1 and 4.
+/// results: empty for batch status 1 to 5, and if every command is a register, or a put or delete without `previous`
+///          and `keepTtl`.
 /// ```
 pub struct ResultBatch<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
@@ -1506,8 +1505,10 @@ pub enum ReadBatchOffset {}
 
 /// The point reads that one client made in one turn. They are served from one consistent state.
 ///
-/// consistency: 0 = linearizable, 1 = stale, 2 = from the cross-shard snapshot whose id is in min_revision.
-/// flags: bit 0 = omit values. Bit 1 = return an absence token as the revision of an absent key. Bit 2 = reject even a
+/// consistency: 0 = linearizable, 1 = stale.
+/// min_revision: a stale read reflects every command up to this revision.
+/// snapshot_id: the cross-shard snapshot from which a stale read is served, if any.
+/// flags: bit 0 = omit values. Bit 1 = return an absence token for each absent key. Bit 2 = reject even a
 /// stale read while a cross-shard transaction has locked one of its keys.
 /// data: the keys, concatenated.
 /// system: as in CommandBatch.
@@ -1529,7 +1530,8 @@ impl<'a> ReadBatch<'a> {
   pub const VT_MIN_REVISION: ::flatbuffers::VOffsetT = 8;
   pub const VT_KEY_LENGTHS: ::flatbuffers::VOffsetT = 10;
   pub const VT_DATA: ::flatbuffers::VOffsetT = 12;
-  pub const VT_SYSTEM: ::flatbuffers::VOffsetT = 14;
+  pub const VT_SNAPSHOT_ID: ::flatbuffers::VOffsetT = 14;
+  pub const VT_SYSTEM: ::flatbuffers::VOffsetT = 16;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -1541,6 +1543,7 @@ impl<'a> ReadBatch<'a> {
     args: &'args ReadBatchArgs<'args>
   ) -> ::flatbuffers::WIPOffset<ReadBatch<'bldr>> {
     let mut builder = ReadBatchBuilder::new(_fbb);
+    builder.add_snapshot_id(args.snapshot_id);
     builder.add_min_revision(args.min_revision);
     if let Some(x) = args.data { builder.add_data(x); }
     if let Some(x) = args.key_lengths { builder.add_key_lengths(x); }
@@ -1587,6 +1590,13 @@ impl<'a> ReadBatch<'a> {
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ReadBatch::VT_DATA, None)}
   }
   #[inline]
+  pub fn snapshot_id(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ReadBatch::VT_SNAPSHOT_ID, Some(0)).unwrap()}
+  }
+  #[inline]
   pub fn system(&self) -> bool {
     // Safety:
     // Created from valid Table for this object
@@ -1606,6 +1616,7 @@ impl ::flatbuffers::Verifiable for ReadBatch<'_> {
      .visit_field::<u64>("min_revision", Self::VT_MIN_REVISION, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u32>>>("key_lengths", Self::VT_KEY_LENGTHS, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("data", Self::VT_DATA, false)?
+     .visit_field::<u64>("snapshot_id", Self::VT_SNAPSHOT_ID, false)?
      .visit_field::<bool>("system", Self::VT_SYSTEM, false)?
      .finish();
     Ok(())
@@ -1617,6 +1628,7 @@ pub struct ReadBatchArgs<'a> {
     pub min_revision: u64,
     pub key_lengths: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u32>>>,
     pub data: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub snapshot_id: u64,
     pub system: bool,
 }
 impl<'a> Default for ReadBatchArgs<'a> {
@@ -1628,6 +1640,7 @@ impl<'a> Default for ReadBatchArgs<'a> {
       min_revision: 0,
       key_lengths: None,
       data: None,
+      snapshot_id: 0,
       system: false,
     }
   }
@@ -1659,6 +1672,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ReadBatchBuilder<'a, 'b, A> {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ReadBatch::VT_DATA, data);
   }
   #[inline]
+  pub fn add_snapshot_id(&mut self, snapshot_id: u64) {
+    self.fbb_.push_slot::<u64>(ReadBatch::VT_SNAPSHOT_ID, snapshot_id, 0);
+  }
+  #[inline]
   pub fn add_system(&mut self, system: bool) {
     self.fbb_.push_slot::<bool>(ReadBatch::VT_SYSTEM, system, false);
   }
@@ -1685,6 +1702,7 @@ impl ::core::fmt::Debug for ReadBatch<'_> {
       ds.field("min_revision", &self.min_revision());
       ds.field("key_lengths", &self.key_lengths());
       ds.field("data", &self.data());
+      ds.field("snapshot_id", &self.snapshot_id());
       ds.field("system", &self.system());
       ds.finish()
   }
@@ -1832,16 +1850,18 @@ pub enum ScanRequestOffset {}
 /// limit, page_bytes: the limits of this page. `limit` is at least 1. `page_bytes` counts the whole ScanPage, but the
 /// first entry is always returned.
 ///
-/// snapshot: 0 reads the current state, 1 opens a read snapshot, and any other value is the id of an open read
-/// snapshot. A read snapshot is released after the last page, by CloseReadSnapshot, or when it has been idle for too
-/// long.
+/// open_snapshot: keep the current state open as a read snapshot, for the later pages. It is released after the last
+/// page, by CloseReadSnapshot, or when it has been idle for too long.
+///
+/// snapshot_id: the open read snapshot or cross-shard snapshot to read from, if any. Excludes `open_snapshot`.
 ///
 /// system: as in CommandBatch.
 ///
 /// skip_locks, skip_collections: omit the keys of held locks, and the keys that hold collections.
 ///
 /// query: a Redis command that reads elements, as a list of words with u32 lengths. If the page's first entry is a
-/// collection, the command runs on it, whatever key it names, and the entry's value is | RESP2 reply | cost u32 |.
+/// collection, the command runs on it, whatever key it names, and the entry's value is the result:
+/// | 0 | cost u32 | RESP2 reply |, or | 1 | cost u32 | if the elements do not fit into one reply.
 pub struct ScanRequest<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }
@@ -1863,11 +1883,12 @@ impl<'a> ScanRequest<'a> {
   pub const VT_KEYS_ONLY: ::flatbuffers::VOffsetT = 14;
   pub const VT_LIMIT: ::flatbuffers::VOffsetT = 16;
   pub const VT_PAGE_BYTES: ::flatbuffers::VOffsetT = 18;
-  pub const VT_SNAPSHOT: ::flatbuffers::VOffsetT = 20;
+  pub const VT_SNAPSHOT_ID: ::flatbuffers::VOffsetT = 20;
   pub const VT_SYSTEM: ::flatbuffers::VOffsetT = 22;
   pub const VT_SKIP_LOCKS: ::flatbuffers::VOffsetT = 24;
   pub const VT_SKIP_COLLECTIONS: ::flatbuffers::VOffsetT = 26;
   pub const VT_QUERY: ::flatbuffers::VOffsetT = 28;
+  pub const VT_OPEN_SNAPSHOT: ::flatbuffers::VOffsetT = 30;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -1879,13 +1900,14 @@ impl<'a> ScanRequest<'a> {
     args: &'args ScanRequestArgs<'args>
   ) -> ::flatbuffers::WIPOffset<ScanRequest<'bldr>> {
     let mut builder = ScanRequestBuilder::new(_fbb);
-    builder.add_snapshot(args.snapshot);
+    builder.add_snapshot_id(args.snapshot_id);
     builder.add_min_revision(args.min_revision);
     if let Some(x) = args.query { builder.add_query(x); }
     builder.add_page_bytes(args.page_bytes);
     builder.add_limit(args.limit);
     if let Some(x) = args.end { builder.add_end(x); }
     if let Some(x) = args.first { builder.add_first(x); }
+    builder.add_open_snapshot(args.open_snapshot);
     builder.add_skip_collections(args.skip_collections);
     builder.add_skip_locks(args.skip_locks);
     builder.add_system(args.system);
@@ -1953,11 +1975,11 @@ impl<'a> ScanRequest<'a> {
     unsafe { self._tab.get::<u32>(ScanRequest::VT_PAGE_BYTES, Some(0)).unwrap()}
   }
   #[inline]
-  pub fn snapshot(&self) -> u64 {
+  pub fn snapshot_id(&self) -> u64 {
     // Safety:
     // Created from valid Table for this object
     // which contains a valid value in this slot
-    unsafe { self._tab.get::<u64>(ScanRequest::VT_SNAPSHOT, Some(0)).unwrap()}
+    unsafe { self._tab.get::<u64>(ScanRequest::VT_SNAPSHOT_ID, Some(0)).unwrap()}
   }
   #[inline]
   pub fn system(&self) -> bool {
@@ -1987,6 +2009,13 @@ impl<'a> ScanRequest<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ScanRequest::VT_QUERY, None)}
   }
+  #[inline]
+  pub fn open_snapshot(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(ScanRequest::VT_OPEN_SNAPSHOT, Some(false)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for ScanRequest<'_> {
@@ -2003,11 +2032,12 @@ impl ::flatbuffers::Verifiable for ScanRequest<'_> {
      .visit_field::<bool>("keys_only", Self::VT_KEYS_ONLY, false)?
      .visit_field::<u32>("limit", Self::VT_LIMIT, false)?
      .visit_field::<u32>("page_bytes", Self::VT_PAGE_BYTES, false)?
-     .visit_field::<u64>("snapshot", Self::VT_SNAPSHOT, false)?
+     .visit_field::<u64>("snapshot_id", Self::VT_SNAPSHOT_ID, false)?
      .visit_field::<bool>("system", Self::VT_SYSTEM, false)?
      .visit_field::<bool>("skip_locks", Self::VT_SKIP_LOCKS, false)?
      .visit_field::<bool>("skip_collections", Self::VT_SKIP_COLLECTIONS, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("query", Self::VT_QUERY, false)?
+     .visit_field::<bool>("open_snapshot", Self::VT_OPEN_SNAPSHOT, false)?
      .finish();
     Ok(())
   }
@@ -2021,11 +2051,12 @@ pub struct ScanRequestArgs<'a> {
     pub keys_only: bool,
     pub limit: u32,
     pub page_bytes: u32,
-    pub snapshot: u64,
+    pub snapshot_id: u64,
     pub system: bool,
     pub skip_locks: bool,
     pub skip_collections: bool,
     pub query: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub open_snapshot: bool,
 }
 impl<'a> Default for ScanRequestArgs<'a> {
   #[inline]
@@ -2039,11 +2070,12 @@ impl<'a> Default for ScanRequestArgs<'a> {
       keys_only: false,
       limit: 0,
       page_bytes: 0,
-      snapshot: 0,
+      snapshot_id: 0,
       system: false,
       skip_locks: false,
       skip_collections: false,
       query: None,
+      open_snapshot: false,
     }
   }
 }
@@ -2086,8 +2118,8 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ScanRequestBuilder<'a, 'b, A>
     self.fbb_.push_slot::<u32>(ScanRequest::VT_PAGE_BYTES, page_bytes, 0);
   }
   #[inline]
-  pub fn add_snapshot(&mut self, snapshot: u64) {
-    self.fbb_.push_slot::<u64>(ScanRequest::VT_SNAPSHOT, snapshot, 0);
+  pub fn add_snapshot_id(&mut self, snapshot_id: u64) {
+    self.fbb_.push_slot::<u64>(ScanRequest::VT_SNAPSHOT_ID, snapshot_id, 0);
   }
   #[inline]
   pub fn add_system(&mut self, system: bool) {
@@ -2104,6 +2136,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ScanRequestBuilder<'a, 'b, A>
   #[inline]
   pub fn add_query(&mut self, query: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ScanRequest::VT_QUERY, query);
+  }
+  #[inline]
+  pub fn add_open_snapshot(&mut self, open_snapshot: bool) {
+    self.fbb_.push_slot::<bool>(ScanRequest::VT_OPEN_SNAPSHOT, open_snapshot, false);
   }
   #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ScanRequestBuilder<'a, 'b, A> {
@@ -2131,11 +2167,12 @@ impl ::core::fmt::Debug for ScanRequest<'_> {
       ds.field("keys_only", &self.keys_only());
       ds.field("limit", &self.limit());
       ds.field("page_bytes", &self.page_bytes());
-      ds.field("snapshot", &self.snapshot());
+      ds.field("snapshot_id", &self.snapshot_id());
       ds.field("system", &self.system());
       ds.field("skip_locks", &self.skip_locks());
       ds.field("skip_collections", &self.skip_collections());
       ds.field("query", &self.query());
+      ds.field("open_snapshot", &self.open_snapshot());
       ds.finish()
   }
 }
@@ -2143,7 +2180,7 @@ pub enum ScanPageOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
 /// more: the range has further keys. Continue after the last key, or before it in a reverse scan.
-/// snapshot: the id of the read snapshot while `more` is true, and 0 otherwise.
+/// snapshot_id: the scan's read snapshot, if it has one and `more` is true.
 pub struct ScanPage<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }
@@ -2159,7 +2196,7 @@ impl<'a> ::flatbuffers::Follow<'a> for ScanPage<'a> {
 impl<'a> ScanPage<'a> {
   pub const VT_REVISION: ::flatbuffers::VOffsetT = 4;
   pub const VT_MORE: ::flatbuffers::VOffsetT = 6;
-  pub const VT_SNAPSHOT: ::flatbuffers::VOffsetT = 8;
+  pub const VT_SNAPSHOT_ID: ::flatbuffers::VOffsetT = 8;
   pub const VT_ENTRIES: ::flatbuffers::VOffsetT = 10;
   pub const VT_DATA: ::flatbuffers::VOffsetT = 12;
 
@@ -2173,7 +2210,7 @@ impl<'a> ScanPage<'a> {
     args: &'args ScanPageArgs<'args>
   ) -> ::flatbuffers::WIPOffset<ScanPage<'bldr>> {
     let mut builder = ScanPageBuilder::new(_fbb);
-    builder.add_snapshot(args.snapshot);
+    builder.add_snapshot_id(args.snapshot_id);
     builder.add_revision(args.revision);
     if let Some(x) = args.data { builder.add_data(x); }
     if let Some(x) = args.entries { builder.add_entries(x); }
@@ -2197,11 +2234,11 @@ impl<'a> ScanPage<'a> {
     unsafe { self._tab.get::<bool>(ScanPage::VT_MORE, Some(false)).unwrap()}
   }
   #[inline]
-  pub fn snapshot(&self) -> u64 {
+  pub fn snapshot_id(&self) -> u64 {
     // Safety:
     // Created from valid Table for this object
     // which contains a valid value in this slot
-    unsafe { self._tab.get::<u64>(ScanPage::VT_SNAPSHOT, Some(0)).unwrap()}
+    unsafe { self._tab.get::<u64>(ScanPage::VT_SNAPSHOT_ID, Some(0)).unwrap()}
   }
   #[inline]
   pub fn entries(&self) -> Option<::flatbuffers::Vector<'a, EntryHeader>> {
@@ -2227,7 +2264,7 @@ impl ::flatbuffers::Verifiable for ScanPage<'_> {
     v.visit_table(pos)?
      .visit_field::<u64>("revision", Self::VT_REVISION, false)?
      .visit_field::<bool>("more", Self::VT_MORE, false)?
-     .visit_field::<u64>("snapshot", Self::VT_SNAPSHOT, false)?
+     .visit_field::<u64>("snapshot_id", Self::VT_SNAPSHOT_ID, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, EntryHeader>>>("entries", Self::VT_ENTRIES, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("data", Self::VT_DATA, false)?
      .finish();
@@ -2237,7 +2274,7 @@ impl ::flatbuffers::Verifiable for ScanPage<'_> {
 pub struct ScanPageArgs<'a> {
     pub revision: u64,
     pub more: bool,
-    pub snapshot: u64,
+    pub snapshot_id: u64,
     pub entries: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, EntryHeader>>>,
     pub data: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
 }
@@ -2247,7 +2284,7 @@ impl<'a> Default for ScanPageArgs<'a> {
     ScanPageArgs {
       revision: 0,
       more: false,
-      snapshot: 0,
+      snapshot_id: 0,
       entries: None,
       data: None,
     }
@@ -2268,8 +2305,8 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ScanPageBuilder<'a, 'b, A> {
     self.fbb_.push_slot::<bool>(ScanPage::VT_MORE, more, false);
   }
   #[inline]
-  pub fn add_snapshot(&mut self, snapshot: u64) {
-    self.fbb_.push_slot::<u64>(ScanPage::VT_SNAPSHOT, snapshot, 0);
+  pub fn add_snapshot_id(&mut self, snapshot_id: u64) {
+    self.fbb_.push_slot::<u64>(ScanPage::VT_SNAPSHOT_ID, snapshot_id, 0);
   }
   #[inline]
   pub fn add_entries(&mut self, entries: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , EntryHeader>>) {
@@ -2299,7 +2336,7 @@ impl ::core::fmt::Debug for ScanPage<'_> {
     let mut ds = f.debug_struct("ScanPage");
       ds.field("revision", &self.revision());
       ds.field("more", &self.more());
-      ds.field("snapshot", &self.snapshot());
+      ds.field("snapshot_id", &self.snapshot_id());
       ds.field("entries", &self.entries());
       ds.field("data", &self.data());
       ds.finish()

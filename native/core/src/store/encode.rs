@@ -15,7 +15,7 @@ use crate::store::db::keys::NEVER;
 
 /// The encoded size of a `CommandResult`.
 pub(super) const RESULT_BYTES: usize = 24;
-/// The encoded size of an `EntryHeader`: value length (u32), key length and flags (u32), revision
+/// The encoded size of an `EntryHeader`: value length (u32), key length and flags (u32), operand
 /// (u64).
 const ENTRY_BYTES: usize = 16;
 /// A flag in `EntryHeader.key_length_and_flags`: the key exists.
@@ -87,10 +87,11 @@ fn put_pointer(out: &mut [u8], start: usize, field: usize, target: usize) {
 #[derive(Clone, Copy)]
 pub(super) struct ResultBatchHeader {
     pub(super) status: u8,
-    pub(super) first_revision: u64,
+    /// `None` if no command was executed, or the revision is no longer known.
+    pub(super) first_revision: Option<u64>,
     pub(super) count: u32,
     /// The sequence number of the last batch that was applied for the client's session.
-    pub(super) last_sequence: u64,
+    pub(super) last_sequence: Option<u64>,
 }
 
 /// Appends a `ResultBatch`. `results` holds encoded `CommandResult`s. If it is empty, both vectors
@@ -128,8 +129,16 @@ pub(super) fn write_result_batch(
         data_field,
     ];
     let start = begin_message(out, &fields, TABLE_END);
-    put_u64(out, start + FIRST_REVISION, header.first_revision);
-    put_u64(out, start + LAST_SEQUENCE, header.last_sequence);
+    put_u64(
+        out,
+        start + FIRST_REVISION,
+        header.first_revision.unwrap_or(0),
+    );
+    put_u64(
+        out,
+        start + LAST_SEQUENCE,
+        header.last_sequence.unwrap_or(0),
+    );
     put_u32(out, start + COUNT, header.count);
     out[start + STATUS] = header.status;
     if results.is_empty() {
@@ -192,11 +201,13 @@ impl<'o> ReadResultWriter<'o> {
         }
     }
 
-    /// Adds an entry for a key that does not exist. Its revision field holds `absence_token`: a
-    /// number by which a later read can tell whether the key was written in between, or zero if
-    /// there is none.
-    pub(super) fn push_absent(&mut self, absence_token: u64) {
-        put_u64(self.out, self.next_entry_offset + 8, absence_token);
+    /// Adds an entry for a key that does not exist.
+    pub(super) fn push_absent(&mut self, absence_token: Option<u64>) {
+        put_u64(
+            self.out,
+            self.next_entry_offset + 8,
+            absence_token.unwrap_or(0),
+        );
         self.next_entry_offset += ENTRY_BYTES;
     }
 
@@ -238,16 +249,10 @@ impl<'o> ReadResultWriter<'o> {
         });
     }
 
-    /// Adds a placeholder for a key that was skipped because the request had read too much. It is
-    /// flagged like a value that did not fit, which makes the client request the key again.
+    /// Adds an entry for a key that was skipped because the request had read too much.
     pub(super) fn push_unread(&mut self) {
-        self.write_entry_header(&WrittenEntry {
-            revision: 0,
-            expires_at: NEVER,
-            value_type: ValueType::String,
-            length: 0,
-            value_offset: None,
-        });
+        put_u32(self.out, self.next_entry_offset + 4, VALUE_OMITTED);
+        self.next_entry_offset += ENTRY_BYTES;
     }
 
     fn fits(&self, bytes: usize) -> bool {
@@ -284,7 +289,7 @@ pub(super) struct ScanPageWriter {
 pub(super) struct ScanPageHeader {
     pub(super) revision: u64,
     pub(super) has_more: bool,
-    pub(super) snapshot_id: u64,
+    pub(super) snapshot_id: Option<u64>,
 }
 
 const PAGE_ENTRIES_OFFSET: usize = 56;
@@ -335,7 +340,7 @@ impl ScanPageWriter {
         const TABLE_END: usize = 52;
         let start = begin_message(out, &[REVISION, MORE, SNAPSHOT, ENTRIES, DATA], TABLE_END);
         put_u64(out, start + REVISION, header.revision);
-        put_u64(out, start + SNAPSHOT, header.snapshot_id);
+        put_u64(out, start + SNAPSHOT, header.snapshot_id.unwrap_or(0));
         put_pointer(out, start, ENTRIES, PAGE_ENTRIES_OFFSET - LENGTH_BYTES);
         put_pointer(out, start, DATA, PAGE_ENTRIES_OFFSET + self.entries.len());
         out[start + MORE] = u8::from(header.has_more);
@@ -361,9 +366,9 @@ mod tests {
             let mut out = Vec::new();
             let header = ResultBatchHeader {
                 status: 3,
-                first_revision: 1 << 52,
+                first_revision: Some(1 << 52),
                 count: 9,
-                last_sequence: 77,
+                last_sequence: Some(77),
             };
             write_result_batch(&mut out, header, results, data);
             let read = flatbuffers::root::<fbs::ResultBatch>(&out).unwrap();
@@ -386,7 +391,7 @@ mod tests {
         let mut out = Vec::new();
         let mut writer = ReadResultWriter::new(&mut out, 5, 3);
         writer.push_present(3, NEVER, ValueType::String, Some(b"xyz"));
-        writer.push_absent(0);
+        writer.push_absent(None);
         writer.push_present(4, NEVER, ValueType::String, None);
         writer.finish();
         let read = flatbuffers::root::<fbs::ReadResult>(&out).unwrap();
@@ -394,7 +399,7 @@ mod tests {
             .entries()
             .unwrap()
             .iter()
-            .map(|e| (e.value_length(), e.key_length_and_flags(), e.revision()))
+            .map(|e| (e.value_length(), e.key_length_and_flags(), e.operand()))
             .collect();
         assert_eq!(read.revision(), 5);
         assert_eq!(entries, [(3, PRESENT, 3), (0, 0, 0), (0, PRESENT, 4)]);
@@ -413,13 +418,13 @@ mod tests {
             ScanPageHeader {
                 revision: 10,
                 has_more: true,
-                snapshot_id: 1 << 50,
+                snapshot_id: Some(1 << 50),
             },
         );
         assert_eq!(out.len(), expected_bytes);
         let read = flatbuffers::root::<fbs::ScanPage>(&out).unwrap();
         assert_eq!(
-            (read.revision(), read.more(), read.snapshot()),
+            (read.revision(), read.more(), read.snapshot_id()),
             (10, true, 1 << 50)
         );
         assert_eq!(

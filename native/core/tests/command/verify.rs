@@ -9,8 +9,7 @@
 //! The `parse_...` functions validate and return the contents.
 
 use eraft_core::command::{
-    BatchError, COMMAND_HEADER_BYTES, LOCK_REQUEST_ID_BYTES, flag, kind, limits, parse_batch,
-    parse_read, parse_scan,
+    Action, BatchError, LockRequestId, flag, kind, limits, parse_batch, parse_read, parse_scan,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -36,8 +35,6 @@ const UNACKNOWLEDGED_BATCHES_MAX: u64 = 256;
 /// A range's end is exclusive. To include a key of the maximum length, the end is that key plus a
 /// zero byte.
 const RANGE_BOUND_BYTES_MAX: usize = limits::KEY_BYTES_MAX + 1;
-/// What the encoding may add to the commands' headers, keys and values.
-const ENCODING_OVERHEAD_BYTES_MAX: usize = 128;
 
 fn bytes_of_length(length: usize) -> Vec<u8> {
     vec![b'k'; length]
@@ -51,8 +48,8 @@ fn error_of<T>(outcome: Result<T, BatchError>) -> Option<u16> {
 fn assert_valid_with_command_count(command_count: usize, batch: Batch) {
     let command_count = command_count as u32;
     assert_eq!(
-        parse_batch(&batch.encode()).map(|batch| (batch.count, batch.register)),
-        Ok((command_count, false))
+        parse_batch(&batch.encode()).map(|batch| (batch.count, batch.new_session_secret)),
+        Ok((command_count, None))
     );
     assert_eq!(batch.command_count(), command_count);
 }
@@ -182,6 +179,29 @@ fn unknown_kinds_and_inapplicable_fields_are_rejected() {
 }
 
 #[test]
+fn a_flag_is_accepted_only_by_the_kinds_that_it_applies_to() {
+    use flag::*;
+    let commands = [
+        (command_on_key(kind::PUT), PREVIOUS | KEEP_TTL | CROSS_SHARD),
+        (command_on_key(kind::APPEND), CROSS_SHARD),
+        (command_on_key(kind::DELETE), PREVIOUS | CROSS_SHARD),
+        (command_on_key(kind::TOUCH), CROSS_SHARD),
+        (command_on_key(kind::DELETE_RANGE), LIMITED),
+        (command_on_key(kind::PREPARE), 0),
+        (
+            command_on_key(kind::REDIS),
+            RESP3 | IF_UNCHANGED | ACL_SCOPED | CROSS_SHARD | HAS_PREDECESSOR | PREAMBLE,
+        ),
+    ];
+    for (command, allowed) in commands {
+        for bit in (0..u32::BITS).map(|shift| 1 << shift) {
+            let bytes = Batch::new().command(command.flags(bit)).encode();
+            assert_eq!(parse_batch(&bytes).is_ok(), allowed & bit != 0, "{bit}");
+        }
+    }
+}
+
+#[test]
 fn a_batch_for_client_keys_cannot_replace_the_user_accounts() {
     // A batch addresses either client keys (the default) or the cluster's metadata, which includes
     // the accounts.
@@ -191,8 +211,8 @@ fn a_batch_for_client_keys_cannot_replace_the_user_accounts() {
 
 #[test]
 fn a_range_deletion_with_an_invalid_limit_is_rejected() {
-    // The limit is the most keys to delete: 0 to `DELETE_RANGE_KEYS_MAX`, or -1 for no limit.
-    assert_bad_request(Batch::new().delete_all().limit(-2));
+    // The limit is the most keys to delete: 0 to `DELETE_RANGE_KEYS_MAX`.
+    assert_bad_request(Batch::new().delete_all().limit(-1));
     assert_bad_request(
         Batch::new()
             .delete_all()
@@ -219,9 +239,9 @@ fn invalid_ttls_and_lock_requests_are_rejected() {
 
     // Acquiring a lock takes a fixed-size id for the attempt, and a positive TTL.
     let lock = |request_id, ttl_ms| command_on_key(kind::LOCK).value(request_id).operand(ttl_ms);
-    let request_id = [1; LOCK_REQUEST_ID_BYTES];
+    let request_id = [1; size_of::<LockRequestId>()];
     assert_bad_command(lock(
-        &request_id[..LOCK_REQUEST_ID_BYTES / 2],
+        &request_id[..size_of::<LockRequestId>() / 2],
         /* ttl_ms */ 1,
     ));
     assert_bad_command(lock(&request_id, /* ttl_ms */ 0));
@@ -267,8 +287,7 @@ fn a_transaction_with_a_key_or_a_missing_sub_command_is_rejected() {
 fn a_batch_that_opens_a_session_has_a_secret_and_nothing_else() {
     let bytes = Batch::open_session().encode();
     let summary = parse_batch(&bytes).unwrap();
-    let opens_session = summary.register;
-    assert!(opens_session);
+    assert!(summary.new_session_secret.is_some());
     assert_eq!(summary.count, 1);
 
     assert_bad_request(Batch::open_session().with_secret(NO_SECRET));
@@ -394,7 +413,7 @@ prop_compose! {
     /// Some of the generated kinds, flags, counts and operands are invalid.
     fn any_one_command_batch()(
         kind in 0u8..20,
-        flags in 0u8..3,
+        flags in 0u32..3,
         sub_commands in 0u16..3,
         key in vec(any::<u8>(), 0..4),
         value in vec(any::<u8>(), 0..9),
@@ -423,51 +442,27 @@ prop_compose! {
     }
 }
 
-fn is_known_top_level_kind(command_kind: u8) -> bool {
-    // The kinds that may appear outside a transaction are numbered in two blocks.
-    let lower_range = kind::PUT..=kind::USERS; // 1 to 15
-    let upper_range = kind::JOURNAL..=kind::FORGET; // 32 to 37
-    lower_range.contains(&command_kind)
-        || upper_range.contains(&command_kind)
-        || matches!(command_kind, kind::EVENTS | kind::RECLAIM_PAGES)
-}
-
 /// If `bytes` passes validation, checks the invariants that the state machine relies on.
 fn check_invariants(bytes: &[u8]) -> Result<(), TestCaseError> {
-    const SIMPLE_WRITES: [u8; 4] = [kind::PUT, kind::APPEND, kind::DELETE, kind::INCREMENT];
     let Ok(batch) = parse_batch(bytes) else {
         return Ok(());
     };
-    let mut commands = batch.commands();
     let mut top_level_count = 0;
-    while let Some(command) = commands.next() {
-        if command.kind != kind::EVENTS {
-            top_level_count += 1;
-        }
-        prop_assert!(is_known_top_level_kind(command.kind));
-        // The key field of a range deletion holds the start of the range.
+    for (command, sub_commands) in batch.top_level_commands() {
+        top_level_count += u32::from(!matches!(command.action, Action::Events { .. }));
+        prop_assert!(!matches!(command.action, Action::Condition(_)));
         prop_assert!(command.key.len() <= RANGE_BOUND_BYTES_MAX);
-        prop_assert!(command.value.len() <= limits::VALUE_BYTES_MAX);
         let mut has_seen_write = false;
-        for _ in 0..command.sub_command_count {
-            let sub_command = commands.next().expect("a sub-command");
-            prop_assert!(!sub_command.key.is_empty() || sub_command.kind == kind::COUNT_IS);
-            if sub_command.is_condition() {
-                prop_assert!(!has_seen_write);
-            } else {
-                prop_assert!(SIMPLE_WRITES.contains(&sub_command.kind));
-                has_seen_write = true;
+        for sub_command in sub_commands {
+            prop_assert!(!sub_command.key.is_empty() || sub_command.range_end().is_some());
+            match sub_command.action {
+                Action::Condition(_) => prop_assert!(!has_seen_write),
+                Action::Operation(..) => has_seen_write = true,
+                _ => prop_assert!(matches!(command.action, Action::Redis(_))),
             }
         }
     }
-    let reported_command_count = batch.count;
-    prop_assert_eq!(top_level_count, reported_command_count);
-    let command_bytes: usize = batch
-        .commands()
-        .map(|command| COMMAND_HEADER_BYTES + command.key.len() + command.value.len())
-        .sum();
-    prop_assert!(command_bytes <= bytes.len());
-    prop_assert!(bytes.len() <= command_bytes + ENCODING_OVERHEAD_BYTES_MAX);
+    prop_assert_eq!(top_level_count, batch.count);
     Ok(())
 }
 

@@ -156,11 +156,11 @@ fn a_position_at_a_forged_change_header_is_rejected() {
     let mut watcher = shards.watch_from_now(GROUP);
     let value_position = watcher.position + (size_of::<ChangeHeader>() + b"a".len()) as u64;
     let mut forged = ChangeHeader::default();
-    forged.set_kind(KIND_PUT);
+    forged.set_kind_and_flags(KIND_PUT);
     // The forged change ends exactly where the change log does.
     let second_change_bytes = size_of::<ChangeHeader>() + b"b".len() + b"other".len();
     forged.set_value_length(second_change_bytes as u32);
-    forged.set_revision(1);
+    forged.set_operand(1);
     // A real header states its own position.
     forged.set_position(value_position);
     let ChangeHeader(forged_bytes) = forged;

@@ -57,7 +57,10 @@ fn an_expired_key_is_absent_for_all_commands_before_it_is_deleted() {
         CommandResult::number(1), // The new value of "a".
         CommandResult::number(2), // The new length of "b".
         CommandResult::ok(),      // No previous entry.
-        CommandResult::number(0), // TTLs removed.
+        CommandResult {
+            is_no_match: true,
+            ..CommandResult::ok()
+        }, // No TTL was removed.
         CommandResult::ok(),      // Both conditions hold.
     ];
     assert_eq!(shards.apply(GROUP, batch).results, expected);

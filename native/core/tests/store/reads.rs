@@ -15,8 +15,8 @@ use eraft_core::engine::ErrorCode;
 use eraft_core::store::StoreError;
 
 use crate::support::batches::{
-    Batch, Entry, GROUP, NO_SNAPSHOT, PIN_NEW_SNAPSHOT, ScanRequest, decode_scan_page,
-    encode_read_request, encode_read_without_values,
+    Batch, Entry, GROUP, ScanRequest, decode_scan_page, encode_read_request,
+    encode_read_without_values,
 };
 use crate::support::stores::{MemoryRead, StoreHelpers, TestStore, as_slices};
 
@@ -247,9 +247,7 @@ fn a_pinned_scan_keeps_its_snapshot_until_the_last_page() {
     let first = db.scan(&ScanRequest::all_keys().limit(2).pinning_snapshot());
     let id = first.snapshot_id;
     assert!(first.has_more);
-    // In a request's `snapshot_id` field, these two values have special meanings.
-    let reserved_ids = [NO_SNAPSHOT, PIN_NEW_SNAPSHOT];
-    assert!(!reserved_ids.contains(&id));
+    assert_ne!(id, 0);
     // Clients hold the id in a JavaScript number.
     assert!(id <= JAVASCRIPT_SAFE_INTEGER_MAX);
     db.apply(Batch::new().delete_all());
@@ -264,7 +262,7 @@ fn a_pinned_scan_keeps_its_snapshot_until_the_last_page() {
 
     let last = db.scan(&from_key_3().limit(3));
     assert_eq!(last.keys(), keys(3..=5));
-    assert_eq!((last.has_more, last.snapshot_id), (false, NO_SNAPSHOT));
+    assert_eq!((last.has_more, last.snapshot_id), (false, 0));
     assert_eq!(db.pinned_snapshot_count(), 0);
     assert_eq!(
         db.try_scan(&from_key_3()).err(),
@@ -277,7 +275,7 @@ fn a_pinned_scan_keeps_its_snapshot_until_the_last_page() {
 fn a_scan_that_fits_into_one_page_pins_no_snapshot() {
     let db = store_with_keys(5);
     let page = db.scan(&ScanRequest::all_keys().pinning_snapshot());
-    assert_eq!((page.has_more, page.snapshot_id), (false, NO_SNAPSHOT));
+    assert_eq!((page.has_more, page.snapshot_id), (false, 0));
     assert_eq!(db.pinned_snapshot_count(), 0);
 }
 

@@ -1,14 +1,11 @@
 //! To read all its pages from one state, a scan *pins* a RocksDB snapshot: the store keeps the
 //! snapshot open under an id. Tests the number, lifetime and ids of these snapshots.
 //!
-//! Two ids are reserved: `PIN_NEW_SNAPSHOT` asks for a new snapshot, and `NO_SNAPSHOT` for none.
 
 use eraft_core::store::StoreError::{SnapshotLost, TooManySnapshots};
 use eraft_core::store::{StoreError, StoreLimits, StoreOptions};
 
-use crate::support::batches::{
-    Batch, GROUP, NO_SNAPSHOT, PIN_NEW_SNAPSHOT, ScanRequest, decode_scan_page,
-};
+use crate::support::batches::{Batch, GROUP, ScanRequest, decode_scan_page};
 use crate::support::stores::{StoreHelpers, TestStore};
 
 /// The current time, which the store takes from its caller.
@@ -24,8 +21,12 @@ fn store_with_two_keys(options: StoreOptions) -> TestStore {
 
 /// Reads the first of the two pages, so that the scan stays unfinished, and returns the id of the
 /// snapshot that it used.
-fn read_first_page(db: &TestStore, snapshot_id: u64, AtMs(now): AtMs) -> Result<u64, StoreError> {
-    let request = ScanRequest::all_keys().limit(1).in_snapshot(snapshot_id);
+fn read_first_page(
+    db: &TestStore,
+    request: ScanRequest,
+    AtMs(now): AtMs,
+) -> Result<u64, StoreError> {
+    let request = request.limit(1);
     let mut page = Vec::new();
     db.store()
         .scanner
@@ -35,7 +36,7 @@ fn read_first_page(db: &TestStore, snapshot_id: u64, AtMs(now): AtMs) -> Result<
 
 /// Starts a scan in a new snapshot, and returns the id of that snapshot.
 fn pin_snapshot(db: &TestStore, now: AtMs) -> Result<u64, StoreError> {
-    read_first_page(db, PIN_NEW_SNAPSHOT, now)
+    read_first_page(db, ScanRequest::all_keys().pinning_snapshot(), now)
 }
 
 #[test]
@@ -55,14 +56,20 @@ fn scan_snapshots_are_limited_in_number_and_expire_when_idle() {
     assert_eq!(pin_snapshot(db, AtMs(50)), Err(TooManySnapshots));
 
     // Each read restarts the idle timer of its snapshot, even a read of the same page.
-    assert!(read_first_page(db, active, AtMs(100)).is_ok());
-    assert_eq!(read_first_page(db, idle, AtMs(101)), Err(SnapshotLost));
-    assert!(read_first_page(db, active, AtMs(200)).is_ok());
+    assert!(read_first_page(db, ScanRequest::all_keys().in_snapshot(active), AtMs(100)).is_ok());
+    assert_eq!(
+        read_first_page(db, ScanRequest::all_keys().in_snapshot(idle), AtMs(101)),
+        Err(SnapshotLost)
+    );
+    assert!(read_first_page(db, ScanRequest::all_keys().in_snapshot(active), AtMs(200)).is_ok());
     // The expiry of `idle` has made room for another snapshot.
     let _abandoned = pin_snapshot(db, AtMs(200)).unwrap();
 
     db.store().scanner.close_scan_snapshot(active);
-    assert_eq!(read_first_page(db, active, AtMs(200)), Err(SnapshotLost));
+    assert_eq!(
+        read_first_page(db, ScanRequest::all_keys().in_snapshot(active), AtMs(200)),
+        Err(SnapshotLost)
+    );
     // The abandoned snapshot has now been idle for 101 ms.
     db.store().scanner.expire_scan_snapshots(/* now_ms */ 301);
     assert_eq!(db.pinned_snapshot_count(), 0);
@@ -92,8 +99,7 @@ fn scan_snapshot_ids_differ_between_restarts() {
     });
     assert!(ids[0] != ids[1] && ids[1] != ids[2]);
     for id in ids {
-        assert_ne!(id, NO_SNAPSHOT);
-        assert_ne!(id, PIN_NEW_SNAPSHOT);
+        assert_ne!(id, 0);
         // Clients hold the id in a JavaScript number.
         assert!(id <= JAVASCRIPT_SAFE_INTEGER_MAX);
     }

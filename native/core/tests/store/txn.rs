@@ -14,6 +14,7 @@ use eraft_core::command::{flag, kind};
 use eraft_core::store::{Deadlines, StoreError, is_valid_row};
 
 use crate::support::batches::batch_status::{APPLIED, KEY_LOCKED};
+use crate::support::batches::command_status::{self, OK};
 use crate::support::batches::{Batch, Command, GROUP as PARTICIPANT, ScanRequest};
 use crate::support::shards::{ShardedStore, StoreHelpers};
 
@@ -41,15 +42,19 @@ fn increment(key: &[u8]) -> Batch {
 }
 
 impl ShardedStore {
-    /// Returns the output of a step, or `None` if the step was rejected.
-    fn apply_step(&mut self, group: u32, command: Command) -> Option<Vec<u8>> {
-        let mut reply = self.apply(group, Batch::new().command(command));
-        // A step returns its output in the field where other commands return a key's value.
-        reply.results.remove(0).entry?.value
+    /// Returns the output of a step, or the `command_status` with which it was rejected.
+    fn apply_step(&mut self, group: u32, command: Command) -> Result<Vec<u8>, u8> {
+        let result = self
+            .apply(group, Batch::new().command(command))
+            .results
+            .remove(0);
+        (result.status == OK)
+            .then_some(result.output)
+            .ok_or(result.status)
     }
 
-    /// Returns the read set, or `None` if a key is already locked.
-    fn prepare(&mut self, keys: &[&str]) -> Option<Vec<u8>> {
+    /// Returns the read set.
+    fn prepare(&mut self, keys: &[&str]) -> Result<Vec<u8>, u8> {
         const INCLUDE_VALUE_IN_READ_SET: u8 = 1;
         let mut requests = Vec::new();
         for key in keys {
@@ -65,17 +70,16 @@ impl ShardedStore {
         self.apply_step(PARTICIPANT, command.operand(COORDINATOR.into()))
     }
 
-    /// Returns true if the coordinator accepts the read set.
-    fn import(&mut self, read_set: &[u8], Term(term): Term) -> bool {
+    fn import(&mut self, read_set: &[u8], Term(term): Term) -> Result<(), u8> {
         let command = Command::new(kind::IMPORT).value(read_set).operand(term);
-        self.apply_step(COORDINATOR, command).is_some()
+        self.apply_step(COORDINATOR, command).map(drop)
     }
 
     fn prepare_and_import(&mut self, keys: &[&str]) -> LockId {
         const LOCK_ID_BYTES: usize = 16;
         let read_set = self.prepare(keys).unwrap();
         self.raise_revision_to_highest(COORDINATOR);
-        assert!(self.import(&read_set, Term(1)));
+        self.import(&read_set, Term(1)).unwrap();
         LockId(read_set[..LOCK_ID_BYTES].to_vec())
     }
 
@@ -87,15 +91,15 @@ impl ShardedStore {
         self.apply(COORDINATOR, batch).status
     }
 
-    /// Fetches one chunk from the coordinator, and applies it to `group`. Returns `None` if either
-    /// step was rejected. Otherwise returns the end of `group`'s key range, which tells the caller
+    /// Fetches one chunk from the coordinator, and applies it to `group`. Unless a step was
+    /// rejected, returns the end of `group`'s key range, which tells the caller
     /// where to continue if a split has moved some of the locked keys.
     fn decide_and_resolve(
         &mut self,
         lock: &LockId,
         Chunk(chunk): Chunk,
         group: u32,
-    ) -> Option<Vec<u8>> {
+    ) -> Result<Vec<u8>, u8> {
         let decide = Command::new(kind::DECIDE).value(&lock.0).operand(chunk);
         let writes = self.apply_step(COORDINATOR, decide)?;
         self.raise_revision_to_highest(group);
@@ -109,7 +113,8 @@ impl ShardedStore {
     }
 
     fn forget(&mut self, lock: &LockId) {
-        self.apply_step(COORDINATOR, Command::new(kind::FORGET).value(&lock.0));
+        self.apply_step(COORDINATOR, Command::new(kind::FORGET).value(&lock.0))
+            .unwrap();
     }
 
     /// Makes `group` skip ahead to the highest revision of any shard. A leader does this before it
@@ -144,7 +149,7 @@ fn a_lock_blocks_other_access_to_its_keys_after_a_restart() {
     shards.prepare_and_import(&["a", "c"]);
     shards.validate_and_restart();
 
-    assert_eq!(shards.prepare(&["b", "c"]), None);
+    assert_eq!(shards.prepare(&["b", "c"]), Err(command_status::KEY_LOCKED));
     for batch in [
         Batch::new().put(b"a", b"x"),
         Batch::new().delete_range(b"b", b"d"),
@@ -181,7 +186,7 @@ fn a_transaction_completes_across_restarts_and_a_split_of_the_participant() {
     assert_eq!(shards.execute_on_copies(increment(b"c")), KEY_LOCKED);
     assert_eq!(shards.read(CHILD, &[b"c"]), Err(StoreError::KeyLocked));
 
-    shards.decide_and_resolve(lock, Chunk(0), CHILD);
+    shards.decide_and_resolve(lock, Chunk(0), CHILD).unwrap();
     shards.forget(lock);
     shards.validate_and_restart();
     assert_eq!(shards.value(PARTICIPANT, b"a").unwrap(), b"2");
@@ -196,15 +201,22 @@ fn an_import_requires_the_current_term_and_a_later_revision() {
     let mut shards = two_shards();
     // The prepare takes a revision of the participant, which puts it ahead of the coordinator.
     let read_set = &shards.prepare(&["a"]).unwrap();
-    assert!(
-        !shards.import(read_set, Term(1)),
-        "the coordinator's revision is behind that of the lock"
+    assert_eq!(
+        shards.import(read_set, Term(1)),
+        Err(command_status::REVISION_BEHIND)
     );
 
     shards.raise_revision_to_highest(COORDINATOR);
     shards.log(COORDINATOR).builder.term = 2;
-    assert!(!shards.import(read_set, Term(1)), "the term is outdated");
-    assert!(shards.import(read_set, Term(2)));
+    assert_eq!(
+        shards.import(read_set, Term(1)),
+        Err(command_status::STALE_TERM)
+    );
+    assert_eq!(shards.import(read_set, Term(2)), Ok(()));
+    assert_eq!(
+        shards.import(read_set, Term(2)),
+        Err(command_status::WRONG_LOCK)
+    );
 }
 
 /// A watcher reads the stream of changes to a shard's keys.
@@ -218,15 +230,11 @@ fn watchers_see_each_change_once_despite_repeated_or_reordered_resolves() {
     shards.execute_on_copies(Batch::new().put(b"a", value.as_bytes()));
     shards.execute_on_copies(Batch::new().append_to_value(b"a", b"y"));
 
-    let mut is_accepted = |chunk| {
-        shards
-            .decide_and_resolve(lock, chunk, PARTICIPANT)
-            .is_some()
-    };
-    assert!(!is_accepted(Chunk(1)), "chunk 0 must come first");
+    let mut resolve = |chunk| shards.decide_and_resolve(lock, chunk, PARTICIPANT);
+    assert_eq!(resolve(Chunk(1)), Err(command_status::CHUNK_OUT_OF_ORDER));
     // A repeated chunk is accepted, but has no effect.
     for chunk in [Chunk(0), Chunk(0), Chunk(1), Chunk(0)] {
-        assert!(is_accepted(chunk));
+        resolve(chunk).unwrap();
     }
     let changes = watcher.next_changes(&shards).unwrap();
     // `assert_eq!` would print megabytes on failure.
@@ -252,7 +260,9 @@ fn keys_expire_by_the_participants_clock_and_not_while_locked() {
     let mut now = 50;
     shards.advance_time(PARTICIPANT, now);
     shards.delete_expired_keys(PARTICIPANT);
-    shards.decide_and_resolve(lock, Chunk(0), PARTICIPANT);
+    shards
+        .decide_and_resolve(lock, Chunk(0), PARTICIPANT)
+        .unwrap();
 
     let mut changes_until = |time| {
         shards.advance_time(PARTICIPANT, time - now);
@@ -295,8 +305,10 @@ fn merging_a_lagging_shard_does_not_overwrite_keys_of_its_split_child() {
     start_transaction(&mut lagging);
     let lock = &start_transaction(&mut ahead);
     ahead.split(PARTICIPANT, CHILD, b"b");
-    ahead.decide_and_resolve(lock, Chunk(0), PARTICIPANT);
-    ahead.decide_and_resolve(lock, Chunk(0), CHILD);
+    ahead
+        .decide_and_resolve(lock, Chunk(0), PARTICIPANT)
+        .unwrap();
+    ahead.decide_and_resolve(lock, Chunk(0), CHILD).unwrap();
     ahead.apply(
         CHILD,
         Batch::new()

@@ -4,7 +4,7 @@
 //! that a retry is applied only once. Each command gets the next *revision*, a counter of its Raft
 //! group.
 
-use eraft_core::command::{Split, flag, kind, push_batch};
+use eraft_core::command::{ScanSource, Split, flag, kind, push_batch};
 use eraft_core::generated::command::eraft::command as wire;
 use eraft_core::record::{self, Header, KIND_COMMANDS, RecordView};
 use eraft_core::store::AppliedPosition;
@@ -26,7 +26,7 @@ pub const UNBOUNDED: &[u8] = b"";
 #[derive(Clone, Copy, Default)]
 pub struct Command<'a> {
     kind: u8,
-    flags: u8,
+    flags: u32,
     sub_commands: u16,
     key: &'a [u8],
     value: &'a [u8],
@@ -42,7 +42,7 @@ impl<'a> Command<'a> {
         }
     }
 
-    pub fn flags(self, flags: u8) -> Self {
+    pub fn flags(self, flags: u32) -> Self {
         Command { flags, ..self }
     }
 
@@ -141,11 +141,11 @@ impl Batch {
         let mut header = wire::CommandHeader::default();
         header.set_kind(command.kind);
         header.set_flags(command.flags);
-        // The wire format calls the sub-commands `parts`, and the operand `number`.
+        // The wire format calls the sub-commands `parts`.
         header.set_parts(command.sub_commands);
         header.set_key_length(command.key.len() as u32);
         header.set_value_length(command.value.len() as u32);
-        header.set_number(command.operand);
+        header.set_operand(command.operand);
         self.headers.push(header);
         self.data.extend_from_slice(command.key);
         self.data.extend_from_slice(command.value);
@@ -158,7 +158,7 @@ impl Batch {
 
     pub fn put_returning_previous(self, key: &[u8], value: &[u8]) -> Batch {
         self.put(key, value)
-            .set_flags_of_last_command(flag::PREVIOUS)
+            .add_flags_to_last_command(flag::PREVIOUS)
     }
 
     pub fn append_to_value(self, key: &[u8], suffix: &[u8]) -> Batch {
@@ -170,7 +170,7 @@ impl Batch {
     }
 
     pub fn delete_returning_previous(self, key: &[u8]) -> Batch {
-        self.delete(key).set_flags_of_last_command(flag::PREVIOUS)
+        self.delete(key).add_flags_to_last_command(flag::PREVIOUS)
     }
 
     pub fn increment(self, key: &[u8], by: i64) -> Batch {
@@ -179,10 +179,9 @@ impl Batch {
 
     /// Deletes the keys in `[first, end)`.
     pub fn delete_range(self, first: &[u8], end: &[u8]) -> Batch {
-        const NO_LIMIT: i64 = -1;
         // This command carries the end of its range in the value field.
         let command = Command::new(kind::DELETE_RANGE).key(first).value(end);
-        self.command(command.operand(NO_LIMIT))
+        self.command(command)
     }
 
     pub fn delete_all(self) -> Batch {
@@ -191,17 +190,18 @@ impl Batch {
 
     /// Makes the preceding range deletion stop after `keys` keys.
     pub fn limit(mut self, keys: i64) -> Batch {
-        self.headers.last_mut().unwrap().set_number(keys);
-        self
+        self.headers.last_mut().unwrap().set_operand(keys);
+        self.add_flags_to_last_command(flag::LIMITED)
     }
 
     /// Makes the preceding range deletion start at the end of its range.
     pub fn highest_first(self) -> Batch {
-        self.set_flags_of_last_command(flag::FROM_END)
+        self.add_flags_to_last_command(flag::FROM_END)
     }
 
-    fn set_flags_of_last_command(mut self, flags: u8) -> Batch {
-        self.headers.last_mut().unwrap().set_flags(flags);
+    fn add_flags_to_last_command(mut self, flags: u32) -> Batch {
+        let header = self.headers.last_mut().unwrap();
+        header.set_flags(header.flags() | flags);
         self
     }
 
@@ -388,12 +388,6 @@ fn encode_read_with_flags(keys: &[&[u8]], flags: u8) -> Vec<u8> {
     builder.finished_data().to_vec()
 }
 
-/// A reserved snapshot id, which makes a scan read the current state.
-pub const NO_SNAPSHOT: u64 = 0;
-/// A reserved snapshot id, which makes a scan *pin* (keep open) a RocksDB snapshot. A scan returns
-/// one *page* of keys per request, and can read its later pages from that snapshot.
-pub const PIN_NEW_SNAPSHOT: u64 = 1;
-
 /// A builder for a scan request. By default it scans all client keys in ascending order.
 #[derive(Clone, Debug)]
 pub struct ScanRequest {
@@ -406,9 +400,7 @@ pub struct ScanRequest {
     pub limit: u32,
     /// The maximum size of one page.
     pub page_bytes: u32,
-    /// `NO_SNAPSHOT`, `PIN_NEW_SNAPSHOT`, or the id of the snapshot that an earlier page has
-    /// pinned.
-    pub snapshot: u64,
+    pub source: ScanSource,
     pub is_for_cluster_metadata: bool,
 }
 
@@ -421,7 +413,7 @@ impl Default for ScanRequest {
             keys_only: false,
             limit: 1000,
             page_bytes: 1 << 20,
-            snapshot: NO_SNAPSHOT,
+            source: ScanSource::Current,
             is_for_cluster_metadata: false,
         }
     }
@@ -437,11 +429,13 @@ impl ScanRequest {
     }
 
     pub fn pinning_snapshot(self) -> ScanRequest {
-        self.in_snapshot(PIN_NEW_SNAPSHOT)
+        let source = ScanSource::NewSnapshot;
+        ScanRequest { source, ..self }
     }
 
-    pub fn in_snapshot(self, snapshot: u64) -> ScanRequest {
-        ScanRequest { snapshot, ..self }
+    pub fn in_snapshot(self, id: u64) -> ScanRequest {
+        let source = ScanSource::Snapshot { id };
+        ScanRequest { source, ..self }
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -455,7 +449,11 @@ impl ScanRequest {
             keys_only: self.keys_only,
             limit: self.limit,
             page_bytes: self.page_bytes,
-            snapshot: self.snapshot,
+            open_snapshot: self.source == ScanSource::NewSnapshot,
+            snapshot_id: match self.source {
+                ScanSource::Snapshot { id } => id,
+                _ => 0,
+            },
             system: self.is_for_cluster_metadata,
             ..Default::default()
         };

@@ -10,6 +10,7 @@
 
 use std::ops::RangeInclusive;
 
+use eraft_core::command::ScanSource;
 use eraft_core::engine::{
     EngineError, EngineHandle, ErrorCode, RESPONSE_HEADER_BYTES, RESULT_HEADER_BYTES, ReadOutcome,
     ReadRequest, SnapshotRequest,
@@ -302,16 +303,14 @@ impl TestEngine {
 
     /// Requests a scan of the two lowest keys, and returns the request id.
     pub fn start_scan(&self, at: ScanAt) -> u32 {
-        const NO_SNAPSHOT: u64 = 0;
-        const CREATE_SNAPSHOT: u64 = 1;
-        let snapshot = match at {
-            ScanAt::CurrentState => NO_SNAPSHOT,
-            ScanAt::NewRocksDbSnapshot => CREATE_SNAPSHOT,
-            ScanAt::RocksDbSnapshot(id) => id,
+        let source = match at {
+            ScanAt::CurrentState => ScanSource::Current,
+            ScanAt::NewRocksDbSnapshot => ScanSource::NewSnapshot,
+            ScanAt::RocksDbSnapshot(id) => ScanSource::Snapshot { id },
         };
         let scan = ScanRequest {
             limit: 2,
-            snapshot,
+            source,
             ..ScanRequest::default()
         };
         self.start_request(|id| self.scan(GROUP, id, &scan.encode()))

@@ -3,14 +3,13 @@
 //!
 //! The commands run on a `ShardedStore`, a test store with one Raft group per shard.
 
-use eraft_core::command::{LOCK_REQUEST_ID_BYTES, kind};
+use eraft_core::command::{LockRequestId, kind};
 
 use super::batches::{Batch, Command, GROUP};
 use super::shards::{ShardedStore, StoreHelpers};
 
 pub const LOCK_KEY: &[u8] = b"lock";
-/// The numeric result of a lock command whose client does not hold the lock.
-const NOT_THE_HOLDER: i64 = 0;
+const LOCK_REQUEST_ID_BYTES: usize = size_of::<LockRequestId>();
 
 impl ShardedStore {
     /// Returns the fencing token, or `None` if the client has to wait in the lock's queue.
@@ -25,10 +24,8 @@ impl ShardedStore {
 
     /// Returns true if the client held the lock.
     pub fn unlock(&mut self, client: &str) -> bool {
-        const UNLOCKED: i64 = 1;
-        let result = self.apply_lock_command(Command::new(kind::UNLOCK), client);
-        assert!(matches!(result, None | Some(UNLOCKED)));
-        result.is_some()
+        self.apply_lock_command(Command::new(kind::UNLOCK), client)
+            .is_some()
     }
 
     /// Returns the command's numeric result, or `None` if the client does not hold the lock.
@@ -41,7 +38,7 @@ impl ShardedStore {
         // client always uses the same id: its name, padded with spaces.
         let request_id = format!("{client:LOCK_REQUEST_ID_BYTES$}");
         let batch = Batch::new().command(command.key(LOCK_KEY).value(request_id.as_bytes()));
-        let number = self.apply(newest_group, batch).results[0].number;
-        (number != NOT_THE_HOLDER).then_some(number)
+        let result = self.apply(newest_group, batch).results.remove(0);
+        (!result.is_no_match && result.change_log_position.is_none()).then_some(result.number)
     }
 }

@@ -17,8 +17,6 @@ use super::batches::command_status::{CONDITION_FAILED, NOT_A_NUMBER, OK, OVER_LI
 use super::batches::{Batch, CommandResult, Entry, Reply};
 
 const NO_SESSION: u64 = 0;
-/// A client can limit a range deletion to a number of keys. This value means that it has not.
-const NO_CLIENT_LIMIT: i64 = -1;
 
 /// Maps each key to its (revision, value).
 pub type Entries = BTreeMap<Vec<u8>, (u64, Vec<u8>)>;
@@ -47,7 +45,7 @@ pub struct ModelSession {
 /// A decoded command.
 struct Command {
     kind: u8,
-    flags: u8,
+    flags: u32,
     /// The number of sub-commands that follow a transaction: its conditions, then its operations.
     sub_command_count: u16,
     key: Vec<u8>,
@@ -226,14 +224,15 @@ impl Model {
         // The command's key and value are the start and end of the range.
         let mut keys = keys_in_range(&self.entries, &command.key, &command.value);
         // Without a limit from the client, the store refuses a range that has too many keys.
-        if command.operand == NO_CLIENT_LIMIT && keys.len() > self.limits.delete_range_keys_max {
+        let is_limited = command.flags & flag::LIMITED != 0;
+        if !is_limited && keys.len() > self.limits.delete_range_keys_max {
             return CommandResult::status(OVER_LIMIT);
         }
         // With a limit, `FROM_END` deletes the last keys of the range instead of the first.
         if command.flags & flag::FROM_END != 0 {
             keys.reverse();
         }
-        if command.operand != NO_CLIENT_LIMIT {
+        if is_limited {
             keys.truncate(command.operand as usize);
         }
         for key in &keys {
@@ -320,7 +319,7 @@ fn decode(batch: &Batch) -> Vec<Command> {
         sub_command_count: header.parts(),
         key: take(header.key_length()),
         value: take(header.value_length()),
-        operand: header.number(),
+        operand: header.operand(),
     };
     batch.headers.iter().map(command).collect()
 }

@@ -26,21 +26,36 @@ pub mod batch_status {
     pub const KEY_LOCKED: u8 = 6;
 }
 
+/// How the tests classify a result. A rejection has the status `reason + 2`.
 pub mod command_status {
     pub const OK: u8 = 0;
     pub const CONDITION_FAILED: u8 = 1;
     pub const NOT_A_NUMBER: u8 = 2;
     /// The command exceeds a limit by itself, such as the maximum size of a value.
     pub const OVER_LIMIT: u8 = 3;
-    /// The command was not executed, but may succeed if it is resent. For example, its key is
-    /// locked, or earlier commands have used up the bytes that one log entry may process.
+    /// The command was not executed, but may succeed if it is resent. For example,
+    /// earlier commands have used up the bytes that one log entry may process.
     pub const RETRY_LATER: u8 = 4;
+    pub const KEY_LOCKED: u8 = 7;
+    pub const WRONG_LOCK: u8 = 9;
+    pub const STALE_TERM: u8 = 10;
+    pub const REVISION_BEHIND: u8 = 11;
+    pub const CHUNK_OUT_OF_ORDER: u8 = 12;
 }
 
-// Flags of a command's result.
-const RESULT_HAS_ENTRY: u32 = 1;
-const RESULT_IS_FAILED_CONDITION: u32 = 2;
-const RESULT_VALUE_OMITTED: u32 = 4;
+/// The values of `CommandResult.tag` that need their own decoding.
+mod tag {
+    pub const NO_MATCH: u8 = 1;
+    pub const LENGTH: u8 = 2;
+    pub const FENCING_TOKEN: u8 = 5;
+    pub const PREVIOUS: u8 = 6;
+    pub const CHANGE_LOG_END: u8 = 7;
+    pub const FAILED_CONDITION: u8 = 9;
+    pub const CONDITIONS_FAILED: u8 = 10;
+    pub const REJECTED: u8 = 11;
+    pub const OPERATION_REJECTED: u8 = 13;
+}
+const RESULT_VALUE_OMITTED: u8 = 1;
 
 // An entry's header packs its key length and three flags into one number.
 const ENTRY_KEY_LENGTH_MASK: u32 = (1 << 29) - 1;
@@ -89,6 +104,12 @@ pub struct CommandResult {
     pub condition_index: Option<u16>,
     /// For example, what a put has overwritten, or what a failed condition has found.
     pub entry: Option<Entry>,
+    /// True if a touch, renew or unlock has found nothing to change.
+    pub is_no_match: bool,
+    /// The position from which a watch starts.
+    pub change_log_position: Option<u64>,
+    /// The value of a result that has no entry, such as a read set.
+    pub output: Vec<u8>,
 }
 
 /// A key with its value, and the revision of its last write.
@@ -160,12 +181,17 @@ impl CommandResult {
 pub fn decode_reply(bytes: &[u8]) -> Reply {
     let batch = flatbuffers::root::<wire::ResultBatch>(bytes).expect("a ResultBatch");
     let mut data = batch.data().map_or(&[][..], |data| data.bytes());
-    let results = batch
-        .results()
-        .into_iter()
-        .flatten()
-        .map(|result| decode_command_result(result, &mut data))
-        .collect();
+    let (mut results, mut failed) = (Vec::new(), Vec::new());
+    for encoded in batch.results().into_iter().flatten() {
+        let mut result = decode_command_result(encoded, &mut data);
+        if result.condition_index.is_some() {
+            failed.push(result);
+            continue;
+        }
+        result.failed_condition_count = failed.len() as u16;
+        results.push(result);
+        results.append(&mut failed);
+    }
     assert!(data.is_empty(), "unexpected data after the last result");
     Reply {
         status: batch.status(),
@@ -177,22 +203,47 @@ pub fn decode_reply(bytes: &[u8]) -> Reply {
 }
 
 fn decode_command_result(result: &wire::CommandResult, data: &mut &[u8]) -> CommandResult {
-    let flags = u32::from(result.flags());
-    let present = flags & RESULT_HAS_ENTRY != 0;
-    let value_omitted = flags & RESULT_VALUE_OMITTED != 0;
+    let value_omitted = result.flags() & RESULT_VALUE_OMITTED != 0;
     let value = (!value_omitted).then(|| take_prefix(data, result.value_length()));
-    let is_condition = flags & RESULT_IS_FAILED_CONDITION != 0;
-    CommandResult {
-        status: result.status(),
-        number: result.number(),
-        // These two share the field `count` of the wire format.
-        failed_condition_count: if is_condition { 0 } else { result.count() },
-        condition_index: is_condition.then_some(result.count()),
-        entry: present.then(|| Entry {
-            key: Vec::new(),
-            revision: result.revision(),
-            value,
-        }),
+    let (first, second) = (result.operands().get(0), result.operands().get(1));
+    let entry = (first != 0).then(|| Entry {
+        key: Vec::new(),
+        revision: first as u64,
+        value: value.clone(),
+    });
+    let (ok, failed) = (
+        CommandResult::ok(),
+        CommandResult::status(command_status::CONDITION_FAILED),
+    );
+    match result.tag() {
+        tag::NO_MATCH => CommandResult {
+            is_no_match: true,
+            ..ok
+        },
+        tag::LENGTH..=tag::FENCING_TOKEN => CommandResult::number(first),
+        tag::PREVIOUS => CommandResult {
+            entry,
+            number: second,
+            ..ok
+        },
+        tag::CHANGE_LOG_END => CommandResult {
+            change_log_position: Some(first as u64),
+            ..ok
+        },
+        tag::FAILED_CONDITION => CommandResult {
+            entry,
+            number: second,
+            condition_index: Some(result.condition_index()),
+            ..failed
+        },
+        tag::CONDITIONS_FAILED => failed,
+        tag::REJECTED..=tag::OPERATION_REJECTED => {
+            CommandResult::transaction_failed_at(second, first as u8 + 2)
+        }
+        _ => CommandResult {
+            output: value.unwrap_or_default(),
+            ..ok
+        },
     }
 }
 
@@ -259,7 +310,7 @@ fn decode_entry(entry: &wire::EntryHeader, data: &mut &[u8]) -> Option<Entry> {
     }
     (flags & ENTRY_PRESENT != 0).then(|| Entry {
         key,
-        revision: entry.revision(),
+        revision: entry.operand(),
         value,
     })
 }
@@ -295,7 +346,7 @@ pub fn decode_scan_page(bytes: &[u8]) -> Page {
     Page {
         revision: page.revision(),
         has_more: page.more(),
-        snapshot_id: page.snapshot(),
+        snapshot_id: page.snapshot_id(),
         entries,
     }
 }

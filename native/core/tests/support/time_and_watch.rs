@@ -97,9 +97,7 @@ impl ShardedStore {
         // The command affects the whole group, but must name some key that the group owns.
         let command = Command::new(kind::RETAIN_CHANGES).key(b"a");
         let reply = self.apply(group, Batch::new().command(command));
-        // The result has the form of a key-value entry, whose `revision` field holds the byte
-        // offset of the change log's end.
-        let position = reply.results[0].entry.as_ref().unwrap().revision;
+        let position = reply.results[0].change_log_position.unwrap();
         Watcher {
             position,
             ..Watcher::from_start(group)
@@ -189,7 +187,7 @@ fn describe_changes(mut bytes: &[u8]) -> Vec<String> {
         let header = wire::ChangeHeader(header);
         let (key, rest) = rest.split_at(header.key_length().into());
         let (value, rest) = rest.split_at(header.value_length() as usize);
-        let action = match header.kind() & !HAS_TTL {
+        let action = match header.kind_and_flags() & !HAS_TTL {
             PUT => "put",
             DELETE => "delete",
             SHARD_SPLIT => "split at",
@@ -204,7 +202,11 @@ fn describe_changes(mut bytes: &[u8]) -> Vec<String> {
             [] => format!("{action} {key}"),
             _ => format!("{action} {key}={}", value.escape_ascii()),
         });
-        let ttl_bytes = if header.kind() & HAS_TTL == 0 { 0 } else { 8 };
+        let ttl_bytes = if header.kind_and_flags() & HAS_TTL == 0 {
+            0
+        } else {
+            8
+        };
         bytes = &rest[ttl_bytes..];
     }
     changes

@@ -236,7 +236,7 @@ for (const nextNode of [2, 3])
     let node = 1;
     const kv = localClientOn(harness, node, {
       handle(frame, requester) {
-        if (frame[0] === FRAME.read && decodeReadSummary(frameBody(frame)).isFromCrossShardSnapshot) node = nextNode;
+        if (frame[0] === FRAME.read && decodeReadSummary(frameBody(frame)).snapshotId !== undefined) node = nextNode;
         harness.sim.kvNode(node).service.handle(frame, requester);
       },
     });

@@ -118,6 +118,6 @@ test('a write that the work limit of its log entry postpones is executed by a la
 });
 
 test('only an administrator can send an idempotency key over the binary protocol', () => {
-  const frame = encodeSingleCommand(META_GROUP, COMMAND.transact, '', { value: new Uint8Array(56), number: 1 });
+  const frame = encodeSingleCommand(META_GROUP, COMMAND.transact, '', new Uint8Array(56), { retentionMs: 1 });
   assert.deepEqual(framePermissions(frame), [ADMIN]);
 });

@@ -171,7 +171,7 @@ test('writes to a locked key that only the storage engine can decode get respons
   const client = new FrameClient(harness.sim);
   const group = harness.sim.node(1).multiRaft?.shardMap.shards[0]?.group ?? assert.fail('no shard');
   const send = (flags: number, isUnusual: boolean): number => {
-    const frame = encodeSingleCommand(group, COMMAND.delete, '1', { flags });
+    const frame = encodeSingleCommand(group, COMMAND.delete, '1', '', {}, flags);
     if (isUnusual) frame.writeUInt16LE(40, FRAME_HEADER_BYTES + 6); // a table size that leaves out the last field
     return client.send(/* node */ 1, frame);
   };

@@ -11,8 +11,8 @@ import { CommandHeader } from './command-header.js';
  * The commands that one client sent in one turn. A batch is the unit of replication, deduplication and replies. It has
  * at least one command, no unknown fields, and at most 128 bytes in addition to its headers and data.
  *
- * session: 0 disables deduplication, and then sequence and acknowledged are 0 too. A session is created by a batch
- * that has session 0 and a single register command. That command's revision is the session id.
+ * session: the session id. A batch without one is not deduplicated, and has no sequence. A session is created by a
+ * batch that has a single register command. That command's revision is the session id.
  *
  * sequence: the batch is applied only if this is the session's last sequence plus one. A duplicate receives its saved
  * results.

@@ -5,59 +5,86 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * One command or sub-command, in 24 bytes. Sub-commands directly follow the header of their transact or redis command.
+ * One command or sub-command, in 24 bytes: a tagged union whose tag is `kind`. All times are in ms.
  *
  * ```text
- * kind: 1 put, 2 append, 3 delete, 4 increment, 5 deleteRange, 6 transact, 7 register, 8 touch, 9 expire,
- *       10 retainChanges, 11 lock, 12 renew, 13 unlock, 14 redis, 15 users, 32 journal, 46 reclaimPages.
- *       Sub-commands of transact: first the conditions (16 revisionIs, 17 valueIs, 18 exists, 19 absent,
- *       22 countIs), then operations of kinds 1 to 4.
- *       Sub-commands of redis: 20 uses, 21 unchanged.
- *       Two-phase commit steps: 33 prepare, 34 import, 35 decide, 36 resolve, 37 forget. Only nodes send them, each in
- *       its own batch. See docs/internals/log-format.md.
- * flags: bit 0: return the previous entry (put and delete, outside transactions).
- *               Earlier requests of the same run are in flight (redis).
- *        bit 1: delete from the end of the range (deleteRange with a limit).
- *               Return the result (append, delete and increment inside transactions).
- *               The value has a preamble (redis).
- *        bit 2: reply in RESP3 (redis).
- *        bit 3: do nothing if a watched key has changed (redis).
- *        bit 4: the value starts with an ACL scope (redis).
- *        bit 5: cross-shard, so the keys may be in any shard (kinds 1 to 4, 6, 8, 14). Set on all commands of a batch or
- *               on none.
- *        bit 6: keep the key's TTL; `number` applies only if it has none (put, also inside transactions).
- * parts: the number of sub-commands, for transact (at least 1) and redis. Otherwise 0.
- * number: increment: the amount to add, within +-(2^53 - 1).
- *         revisionIs: the expected revision, or 0 to expect no entry.
- *         countIs: the expected number of live keys in a range, whose bounds are given as for deleteRange.
- *         deleteRange: the maximum number of keys to delete, or -1 for all, up to LIMITS.deleteRangeKeysMax.
- *         put, touch, lock, renew: the TTL in ms. 0 means no expiry, which locks do not allow.
- *         redis, users: see below. Otherwise 0.
+ * kind              key    operand               value                       flags
+ *  1 put            key    ttl?                  value                       previous, keepTtl
+ *  2 append         key                          suffix                      returnResult
+ *  3 delete         key                                                      previous or returnResult
+ *  4 increment      key    by                    empty, or ttl? u64          returnResult
+ *  5 deleteRange    first  limit, with limited   end                         limited, and with it fromEnd
+ *  6 transact              retention, with a value   empty, or idempotency key
+ *  7 register
+ *  8 touch          key    ttl?
+ *  9 expire         key or none
+ * 10 retainChanges  key
+ * 11 lock           key    ttl                   request id, value
+ * 12 renew          key    ttl                   request id
+ * 13 unlock         key                          request id
+ * 14 redis          key    time?                 request                     resp3, ifUnchanged, aclScoped,
+ *                                                                            hasPredecessor, preamble
+ * 15 users                 expected_revision?    accounts
+ * 32 journal        key                          item
+ * 45 events                                      batch id (24 bytes), lines
+ * 46 reclaimPages   key                          page numbers, u64 each
+ *
+ * Sub-commands of transact: first these conditions, and then operations of kinds 1 to 4.
+ * 16 revisionIs     key    expected_revision?
+ * 17 valueIs        key                          expected value
+ * 18 exists         key
+ * 19 absent         key
+ * 22 countIs        first  count                 end
+ *
+ * Sub-commands of redis.
+ * 20 uses           key    seed?                 page hint
+ * 21 unchanged      key                          version that WATCH returned
+ *
+ * Two-phase commit steps. Only nodes send them, each in its own batch (docs/internals/log-format.md).
+ * 33 prepare        key    coordinator           lock requests
+ * 34 import                term                  read set
+ * 35 decide                chunk_index           lock id
+ * 36 resolve        key    highest_revision?     write set chunk
+ * 37 forget                                      lock id
+ * 38 fetch          key                          lock id, walks
+ * 39 wound                                       lock id (never enters a log)
+ *
+ * flag bit
+ *  0 previous        return the previous entry. Only outside transactions.
+ *  1 fromEnd         delete the highest keys first.
+ *  2 resp3           reply in RESP3.
+ *  3 ifUnchanged     do nothing if a watched key has changed.
+ *  4 aclScoped       the request starts with an ACL scope.
+ *  5 crossShard      the keys may be in any shard (kinds 1 to 4, 6, 8 and 14). Set on all top-level commands of a
+ *                    batch, or on none.
+ *  6 keepTtl         keep the key's TTL. `ttl` applies only if it has none.
+ *  7 returnResult    return the operation's result. Only inside transactions.
+ *  8 hasPredecessor  earlier requests of the same run are in flight.
+ *  9 preamble        the request has a preamble.
+ * 10 limited         delete at most `limit` keys. Otherwise all, up to LIMITS.deleteRangeKeysMax.
  * ```
  *
- * Unused lengths must be 0. Transact and register have no key. Delete, register, touch, expire,
- * retainChanges, revisionIs, exists and absent have no value.
+ * parts: the number of sub-commands that directly follow, for transact (at least 1) and redis.
  *
  * ```text
- * increment:     the value is empty, or a u64 TTL in ms that is applied if the key has no TTL yet.
- * transact:      the value is empty, or an idempotency key: 16-byte hashes of the user, the key and the request, and
- *                the table's size limit as a u64. `number` is then the retention in ms, and the command must be alone
- *                in a batch without a session.
- * journal:       increments the key by 1 and returns the new count. Stores the value under the key followed by that
- *                count as a big-endian u64. Fails with status 3 if a shard boundary lies among those keys.
+ * increment:     `by` is within +-(2^53 - 1). The TTL is applied if the key has none yet.
+ * deleteRange, countIs: `first` is inclusive and `end` exclusive. Empty means unbounded.
+ * transact:      an idempotency key is three 16-byte hashes, of the user, the key and the request, and the table's
+ *                size limit as a u64. Such a command must be alone in a batch without a session.
+ * revisionIs, users: without `expected_revision`, the key must be absent.
+ * journal:       increments the key by 1 and returns the new count. Stores the item under the key followed by that
+ *                count as a big-endian u64. Rejected with overLimit if a shard boundary lies among those keys.
  * expire:        deletes the key if it has expired. Without a key, it only advances log time.
- * reclaimPages:  the value is a list of u64 page numbers. Deletes those pages of the key that are unreferenced.
+ * reclaimPages:  deletes those of the pages that are unreferenced.
  * retainChanges: makes the key's shard record its change log for the next few minutes.
- * lock, renew, unlock: the value is a 16-byte lock request id. For lock, the value to store follows it.
- * deleteRange:   the key is the inclusive start and the value is the exclusive end. Empty means unbounded.
- * redis:         the key is one of the keys used, and number is Unix time in ms. The value is a list of Redis commands,
- *                each a list of arguments. Every list item is encoded as | length u32 | item |. An ACL scope is two
- *                lists of at most 64 prefixes each, for readable and for writable keys. The preamble follows it: a list
- *                of an 8-byte run id and the sources of scripts to store. `evalsha` names a script by its SHA-256.
- * uses:          names another key of the request. In a retry, the value is a page hint and number a random seed.
- * unchanged:     the value is the version of the key that WATCH returned.
- * users:         replaces the system key `users` with the value if number equals its revision (0 if it is absent), and
- *                then returns number 1. It has no key, requires `system`, and is also allowed before the first split.
+ * lock, renew, unlock: a request id has 16 bytes.
+ * redis:         the key is one of the keys used. `time` is Unix time, and defaults to the shard's. The request is a
+ *                list of Redis commands, each a list of arguments. Every list item is encoded as
+ *                | length u32 | item |. An ACL scope is two lists of at most 64 prefixes each, for readable and for
+ *                writable keys. The preamble follows it: a list of an 8-byte run id and the sources of scripts to
+ *                store. `evalsha` names a script by its SHA-256.
+ * uses:          names another key of the request. Only a retry has a page hint and a seed.
+ * users:         replaces the system key `users`. It requires `system`, and is also allowed before the first split.
  *                A system scan that starts at `users` reads only that key.
  * ```
  */
@@ -74,7 +101,7 @@ kind():number {
   return this.bb!.readUint8(this.bb_pos);
 }
 
-flags():number {
+reserved():number {
   return this.bb!.readUint8(this.bb_pos + 1);
 }
 
@@ -90,11 +117,11 @@ valueLength():number {
   return this.bb!.readUint32(this.bb_pos + 8);
 }
 
-reserved():number {
+flags():number {
   return this.bb!.readUint32(this.bb_pos + 12);
 }
 
-number():bigint {
+operand():bigint {
   return this.bb!.readInt64(this.bb_pos + 16);
 }
 
@@ -102,14 +129,14 @@ static sizeOf():number {
   return 24;
 }
 
-static createCommandHeader(builder:flatbuffers.Builder, kind: number, flags: number, parts: number, key_length: number, value_length: number, reserved: number, number: bigint):flatbuffers.Offset {
+static createCommandHeader(builder:flatbuffers.Builder, kind: number, reserved: number, parts: number, key_length: number, value_length: number, flags: number, operand: bigint):flatbuffers.Offset {
   builder.prep(8, 24);
-  builder.writeInt64(BigInt(number ?? 0));
-  builder.writeInt32(reserved);
+  builder.writeInt64(BigInt(operand ?? 0));
+  builder.writeInt32(flags);
   builder.writeInt32(value_length);
   builder.writeInt32(key_length);
   builder.writeInt16(parts);
-  builder.writeInt8(flags);
+  builder.writeInt8(reserved);
   builder.writeInt8(kind);
   return builder.offset();
 }

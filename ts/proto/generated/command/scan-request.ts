@@ -13,16 +13,18 @@ import * as flatbuffers from 'flatbuffers';
  * limit, page_bytes: the limits of this page. `limit` is at least 1. `page_bytes` counts the whole ScanPage, but the
  * first entry is always returned.
  *
- * snapshot: 0 reads the current state, 1 opens a read snapshot, and any other value is the id of an open read
- * snapshot. A read snapshot is released after the last page, by CloseReadSnapshot, or when it has been idle for too
- * long.
+ * open_snapshot: keep the current state open as a read snapshot, for the later pages. It is released after the last
+ * page, by CloseReadSnapshot, or when it has been idle for too long.
+ *
+ * snapshot_id: the open read snapshot or cross-shard snapshot to read from, if any. Excludes `open_snapshot`.
  *
  * system: as in CommandBatch.
  *
  * skip_locks, skip_collections: omit the keys of held locks, and the keys that hold collections.
  *
  * query: a Redis command that reads elements, as a list of words with u32 lengths. If the page's first entry is a
- * collection, the command runs on it, whatever key it names, and the entry's value is | RESP2 reply | cost u32 |.
+ * collection, the command runs on it, whatever key it names, and the entry's value is the result:
+ * | 0 | cost u32 | RESP2 reply |, or | 1 | cost u32 | if the elements do not fit into one reply.
  */
 export class ScanRequest {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -102,7 +104,7 @@ pageBytes():number {
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
 
-snapshot():bigint {
+snapshotId():bigint {
   const offset = this.bb!.__offset(this.bb_pos, 20);
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
@@ -137,8 +139,13 @@ queryArray():Uint8Array|null {
   return offset ? new Uint8Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
 }
 
+openSnapshot():boolean {
+  const offset = this.bb!.__offset(this.bb_pos, 30);
+  return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
+}
+
 static startScanRequest(builder:flatbuffers.Builder) {
-  builder.startObject(13);
+  builder.startObject(14);
 }
 
 static addConsistency(builder:flatbuffers.Builder, consistency:number) {
@@ -197,8 +204,8 @@ static addPageBytes(builder:flatbuffers.Builder, pageBytes:number) {
   builder.addFieldInt32(7, pageBytes, 0);
 }
 
-static addSnapshot(builder:flatbuffers.Builder, snapshot:bigint) {
-  builder.addFieldInt64(8, snapshot, BigInt('0'));
+static addSnapshotId(builder:flatbuffers.Builder, snapshotId:bigint) {
+  builder.addFieldInt64(8, snapshotId, BigInt('0'));
 }
 
 static addSystem(builder:flatbuffers.Builder, system:boolean) {
@@ -229,12 +236,16 @@ static startQueryVector(builder:flatbuffers.Builder, numElems:number) {
   builder.startVector(1, numElems, 1);
 }
 
+static addOpenSnapshot(builder:flatbuffers.Builder, openSnapshot:boolean) {
+  builder.addFieldInt8(13, +openSnapshot, +false);
+}
+
 static endScanRequest(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createScanRequest(builder:flatbuffers.Builder, consistency:number, minRevision:bigint, firstOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, reverse:boolean, keysOnly:boolean, limit:number, pageBytes:number, snapshot:bigint, system:boolean, skipLocks:boolean, skipCollections:boolean, queryOffset:flatbuffers.Offset):flatbuffers.Offset {
+static createScanRequest(builder:flatbuffers.Builder, consistency:number, minRevision:bigint, firstOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, reverse:boolean, keysOnly:boolean, limit:number, pageBytes:number, snapshotId:bigint, system:boolean, skipLocks:boolean, skipCollections:boolean, queryOffset:flatbuffers.Offset, openSnapshot:boolean):flatbuffers.Offset {
   ScanRequest.startScanRequest(builder);
   ScanRequest.addConsistency(builder, consistency);
   ScanRequest.addMinRevision(builder, minRevision);
@@ -244,11 +255,12 @@ static createScanRequest(builder:flatbuffers.Builder, consistency:number, minRev
   ScanRequest.addKeysOnly(builder, keysOnly);
   ScanRequest.addLimit(builder, limit);
   ScanRequest.addPageBytes(builder, pageBytes);
-  ScanRequest.addSnapshot(builder, snapshot);
+  ScanRequest.addSnapshotId(builder, snapshotId);
   ScanRequest.addSystem(builder, system);
   ScanRequest.addSkipLocks(builder, skipLocks);
   ScanRequest.addSkipCollections(builder, skipCollections);
   ScanRequest.addQuery(builder, queryOffset);
+  ScanRequest.addOpenSnapshot(builder, openSnapshot);
   return ScanRequest.endScanRequest(builder);
 }
 }

@@ -16,7 +16,7 @@ use super::overlay::Overlay;
 use super::page_buffer::PageBuffer;
 use super::results::ResultBuilder;
 use super::sessions::Sessions;
-use crate::command::{BatchView, Split};
+use crate::command::{BatchView, SessionHeader, Split};
 use crate::store::db::database::Database;
 use crate::store::db::keys::{NEVER, data_prefix, group_prefix, timer_prefix};
 use crate::store::db::write_batch::WriteBatchBuilder;
@@ -139,11 +139,12 @@ impl ApplyState {
     pub fn record_session_results(
         &mut self,
         client_batch: &BatchView<'_>,
+        header: &SessionHeader,
         first_revision: u64,
         result_builder: &ResultBuilder,
     ) {
         self.sessions
-            .record_applied(client_batch, first_revision, result_builder);
+            .record_applied(client_batch, header, first_revision, result_builder);
         // The results of plain puts and deletes are implied by `first_revision`, and not stored.
         if !client_batch.has_implied_results {
             let returned_value_bytes = result_builder.data().len();

@@ -20,7 +20,7 @@
 //! Tested:  `tests/store/limits.rs`, the_cost_budget_does_not_depend_on_apply_batch_boundaries;
 //!          `tests/store/model.rs`.
 
-use super::results::{OVER_LIMIT, Outcome, RETRY_LATER};
+use super::outcome::Rejection;
 use crate::store::StoreError;
 
 /// The budget of a record, and also of each single command.
@@ -190,24 +190,29 @@ impl CostBudget {
     /// Returns the rejection for the current command, if a budget is exhausted. Call this before
     /// each read of the state.
     #[inline]
-    pub fn rejection(&self) -> Option<Outcome> {
+    pub fn rejection(&self) -> Option<Rejection> {
         if self.is_record_exhausted {
-            return Some(Outcome::rejected(RETRY_LATER));
+            return Some(Rejection::RetryLater);
         }
         (self.command_cost > self.command_cost_max).then(|| {
             match self.is_command_budget_reduced() {
-                true => Outcome::rejected(RETRY_LATER),
-                false => Outcome::rejected(OVER_LIMIT),
+                true => Rejection::RetryLater,
+                false => Rejection::OverLimit,
             }
         })
     }
 
+    #[inline]
+    pub fn check(&self) -> Result<(), Rejection> {
+        self.rejection().map_or(Ok(()), Err)
+    }
+
     /// Counts one range scan, and returns a rejection if the scan must not run.
-    pub fn begin_range_scan(&mut self) -> Option<Outcome> {
+    pub fn begin_range_scan(&mut self) -> Option<Rejection> {
         self.range_scan_count += 1;
         let too_many = self.range_scan_count > RANGE_SCANS_MAX;
         self.rejection()
-            .or(too_many.then_some(Outcome::rejected(RETRY_LATER)))
+            .or(too_many.then_some(Rejection::RetryLater))
     }
 
     pub fn allows_unlimited_deletion(&self) -> bool {

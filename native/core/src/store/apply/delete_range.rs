@@ -16,10 +16,10 @@ use rocksdb::{DBRawIterator, ReadOptions};
 
 use super::cost::CostBudget;
 use super::empty_ranges::EmptyRanges;
+use super::outcome::{Executed, Outcome, Rejection};
 use super::overlay::Overlay;
-use super::results::{OVER_LIMIT, Outcome, RETRY_LATER};
 use super::staged_data::StagedData;
-use crate::command::{Command, flag};
+use crate::command::RangeDeletion;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{PREFIX_BYTES, data_prefix};
 use crate::store::db::value::StoredValue;
@@ -55,31 +55,34 @@ impl RangeScanner<'_> {
     pub fn delete_range(
         &mut self,
         data: &mut StagedData<'_>,
-        command: &Command<'_>,
+        first: &[u8],
+        deletion: RangeDeletion<'_>,
         revision: u64,
-    ) -> Result<Outcome, StoreError> {
-        let (first, end) = (command.key, command.value);
-        if command.number == 0 || (!end.is_empty() && first >= end) {
-            return Ok(Outcome::number(0));
+    ) -> Executed {
+        let RangeDeletion {
+            end,
+            limit,
+            from_end,
+        } = deletion;
+        if limit == Some(0) || (!end.is_empty() && first >= end) {
+            return Ok(Outcome::Deleted { key_count: 0 });
         }
         // The cost budget (`cost.rs`) limits the work of a log entry, including its range scans.
         if let Some(rejection) = data.budget.begin_range_scan() {
-            return Ok(rejection);
+            return Err(rejection.into());
         }
-        let limit = usize::try_from(command.number).ok();
         if limit.is_none() && !data.budget.allows_unlimited_deletion() {
-            return Ok(Outcome::rejected(RETRY_LATER));
+            return Err(Rejection::RetryLater.into());
         }
-        let from_end = command.flags & flag::FROM_END != 0;
-        let Some(listing) = self.list_keys(data, first, end, limit, from_end)? else {
-            return Ok(Outcome::rejected(OVER_LIMIT));
-        };
+        let listing = self.list_keys(data, first, end, limit, from_end)?;
+        let listing = listing.ok_or(Rejection::OverLimit)?;
         for key in &listing.keys {
             data.overlay.delete(key, revision);
         }
-        self.add_range_tombstone(data.overlay, command, &listing);
-        self.record_empty_range(command, &listing.keys);
-        Ok(Outcome::number(listing.keys.len() as i64))
+        self.add_range_tombstone(data.overlay, first, end, &listing);
+        self.record_empty_range(first, deletion, &listing.keys);
+        let key_count = listing.keys.len();
+        Ok(Outcome::Deleted { key_count })
     }
 
     /// Covers the deleted keys with a range tombstone, if there are many.
@@ -91,7 +94,13 @@ impl RangeScanner<'_> {
     ///          applies the overlay's puts after the tombstone.
     /// Assumes: the group's rows in RocksDB do not change until this overlay is written.
     /// Tested:  tests/store/model.rs; tests/store/range_tombstones.rs.
-    fn add_range_tombstone(&self, overlay: &mut Overlay, command: &Command<'_>, listing: &Listing) {
+    fn add_range_tombstone(
+        &self,
+        overlay: &mut Overlay,
+        first: &[u8],
+        end: &[u8],
+        listing: &Listing,
+    ) {
         let [a, .., b] = &listing.keys[..] else {
             return;
         };
@@ -101,7 +110,7 @@ impl RangeScanner<'_> {
         }
         // The scan left out the cached empty ranges, which may contain expired rows.
         let empty_ranges = &self.empty_ranges;
-        let (scan_first, scan_end) = empty_ranges.trim(command.key, command.value);
+        let (scan_first, scan_end) = empty_ranges.trim(first, end);
         let after_highest = [&a.max(b)[..], &[0]].concat();
         let first = scan_first.max(&a.min(b)[..]);
         let end = scan_end.min(&after_highest[..]);
@@ -112,12 +121,12 @@ impl RangeScanner<'_> {
 
     /// Adds the range to `EmptyRanges`, the cache of ranges that are known to have no keys. If the
     /// command stopped at its limit, only the part up to the last deleted key is added.
-    fn record_empty_range(&mut self, command: &Command<'_>, keys: &[Vec<u8>]) {
-        let (first, end) = (command.key, command.value);
+    fn record_empty_range(&mut self, first: &[u8], deletion: RangeDeletion<'_>, keys: &[Vec<u8>]) {
+        let end = deletion.end;
         let empty_ranges = &mut self.empty_ranges;
         match keys.last() {
-            Some(last) if keys.len() as i64 == command.number => {
-                if command.flags & flag::FROM_END != 0 {
+            Some(last) if deletion.limit == Some(keys.len()) => {
+                if deletion.from_end {
                     empty_ranges.add(last, end);
                 } else {
                     // Appending a zero byte gives the smallest key after `last`.

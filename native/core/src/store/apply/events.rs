@@ -10,10 +10,9 @@
 //! "events" ring u8, slot u8  the event's id             the event
 //! ```
 
+use super::outcome::{Executed, Outcome};
 use super::overlay::Overlay;
-use super::results::Outcome;
 use super::staged_data::StagedData;
-use crate::command::Command;
 use crate::command::limits::EVENT_BATCH_ID_BYTES;
 use crate::store::StoreError;
 use crate::store::db::keys::{EVENTS_KEY, group_prefix};
@@ -27,7 +26,7 @@ const RING_SLOTS: u64 = 100;
 const EVENT_BYTES_MAX: usize = 1024;
 const BATCH_EVENTS_MAX: usize = 512;
 
-/// Appends the events in `command.value`. Each line is the letter of a ring followed by an event,
+/// Appends the events in `lines`. Each line is the letter of a ring followed by an event,
 /// and other lines are skipped. The work is bounded, and is not charged to the cost budget, so it
 /// never causes a client's command to be rejected.
 ///
@@ -40,18 +39,19 @@ pub(super) fn append_events(
     data: &mut StagedData<'_>,
     rows: &mut Overlay,
     group_keyspace: u32,
-    command: &Command<'_>,
-) -> Result<Outcome, StoreError> {
+    batch_id: &[u8],
+    lines: &[u8],
+) -> Executed {
     let mut read = |rows: &mut Overlay, key: &[u8]| -> Result<(u64, Vec<u8>), StoreError> {
         let current = data.fetch(rows.find(key), group_prefix(group_keyspace), key)?;
         let (number, bytes) = current.entry(rows).unwrap_or_default();
         Ok((number, bytes.to_vec()))
     };
     let (mut last_id, senders) = read(rows, SENDERS_KEY)?;
-    let Some(senders) = admit_batch(&senders, command.key) else {
-        return Ok(Outcome::DONE);
+    let Some(senders) = admit_batch(&senders, batch_id) else {
+        return Ok(Outcome::Done);
     };
-    let lines = command.value.split(|byte| *byte == b'\n');
+    let lines = lines.split(|byte| *byte == b'\n');
     for (ring, event) in lines.take(BATCH_EVENTS_MAX).filter_map(<[u8]>::split_first) {
         if !RINGS.contains(ring) || event.len() > EVENT_BYTES_MAX {
             continue;
@@ -64,7 +64,7 @@ pub(super) fn append_events(
         rows.put(&count_key, count.saturating_add(1), &[]);
     }
     rows.put(SENDERS_KEY, last_id, &senders);
-    Ok(Outcome::DONE)
+    Ok(Outcome::Done)
 }
 
 /// Returns the senders' last batch ids with `batch_id` in front, or `None` if the batch is a retry.

@@ -14,15 +14,16 @@ use super::cost::{CallLimits, CostBudget};
 use super::delete_range::RangeScanner;
 use super::halted_runs::remove_halted_runs;
 use super::idempotency::Lookup;
+use super::outcome::{Outcome, Rejection};
 use super::redis::estimate_redis_cost;
-use super::results::{Outcome, RETRY_LATER, ResultBuilder};
+use super::results::{Recipient, ResultBuilder};
 use super::scripts::DiscountedScripts;
 use super::sessions::{
     Admission, AppliedBatch, ResultLocation, decode_stored_results, encode_stored_results,
 };
 use super::staged_data::StagedData;
 use super::stored_rows::StoredRows;
-use crate::command::{BatchView, Idempotency, batches, parse_batch};
+use crate::command::{BatchView, Idempotency, SessionHeader, batches, parse_batch};
 use crate::panics::catch_panic;
 use crate::record::{Header, KIND_COMMANDS, KIND_CONF, KIND_NOOP, KIND_SPLIT, RecordView};
 use crate::store::db::keys::{group_prefix, session_result_key};
@@ -44,10 +45,6 @@ const APPLY_BATCH_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// This is the largest accepted gap between records. A cluster that is restored from a backup skips
 /// 2^32 revisions, so that it does not reuse any. ts/multiraft/log/log-tail.ts has the same limit.
 const REVISIONS_SKIPPED_MAX: u64 = 1 << 33;
-
-/// A response reports the sequence number of the session's last applied batch. This value stands in
-/// for it if there is no valid session.
-const NO_SEQUENCE: u64 = 0;
 
 // The statuses of a client batch. `proto/command.fbs` describes them.
 const STATUS_APPLIED: u8 = 0;
@@ -346,8 +343,8 @@ impl<'a> Executor<'a> {
         Ok(batch_count)
     }
 
-    /// Executes or rejects one client batch, whose first command has `revision`. A batch with
-    /// session 0 has no session, and is deduplicated only if it has an idempotency key.
+    /// Executes or rejects one client batch, whose first command has `revision`. A batch
+    /// without a session is deduplicated only if it has an idempotency key.
     fn execute_batch(
         &mut self,
         batch: &BatchView<'_>,
@@ -363,38 +360,39 @@ impl<'a> Executor<'a> {
                 .then_some(STATUS_BLOCKED),
             false => Some(STATUS_WRONG_SHARD),
         };
-        if let Some(request) = batch.idempotency() {
+        if let Some(request) = batch.idempotency {
             let rejection_status = rejection_status();
             return self.execute_idempotent(batch, &request, rejection_status, revision, out);
         }
-        if batch.session == 0 {
+        let Some(session) = &batch.session else {
             if let Some(status) = rejection_status() {
-                self.reject(out, batch, status, NO_SEQUENCE);
+                self.reject(out, batch, status, None);
                 return Ok(());
             }
             // A `register` batch creates a session, whose id is `revision`. The session's batches
             // must present the same `secret`.
-            if batch.register {
+            if let Some(secret) = batch.new_session_secret {
                 let sessions_max = self.limits.sessions_max;
                 let sessions = &mut self.state.sessions;
-                for evicted in sessions.register(sessions_max, revision, batch.secret) {
+                for evicted in sessions.register(sessions_max, revision, secret) {
                     remove_halted_runs(&mut self.state.group_rows, evicted);
                 }
             } else {
                 let wants_results = self.mode.wants_results;
                 self.dispatcher().execute(batch, revision, wants_results)?;
             }
-            self.reply(out, batch, revision, NO_SEQUENCE);
+            self.reply(out, batch, revision, None);
             return Ok(());
-        }
+        };
         // Check the batch against its session: is it the next one, a retry, or out of order?
         let (admission, last_sequence) =
-            self.state.sessions.admit(batch, revision, rejection_status);
+            self.state
+                .sessions
+                .admit(session, revision, rejection_status);
+        let last_sequence = Some(last_sequence);
         match admission {
-            Admission::UnknownSession => {
-                self.reject(out, batch, STATUS_UNKNOWN_SESSION, NO_SEQUENCE)
-            }
-            Admission::WrongSecret => self.reject(out, batch, STATUS_WRONG_SECRET, NO_SEQUENCE),
+            Admission::UnknownSession => self.reject(out, batch, STATUS_UNKNOWN_SESSION, None),
+            Admission::WrongSecret => self.reject(out, batch, STATUS_WRONG_SECRET, None),
             Admission::Rejected(status) => self.reject(out, batch, status, last_sequence),
             Admission::SequenceGap => self.reject(out, batch, STATUS_SEQUENCE_GAP, last_sequence),
             // A duplicate of a batch whose response the client has confirmed. Its results are gone.
@@ -406,12 +404,12 @@ impl<'a> Executor<'a> {
                 self.dispatcher()
                     .execute(batch, revision, /* wants_results */ true)?;
                 self.state
-                    .record_session_results(batch, revision, &self.result_builder);
+                    .record_session_results(batch, session, revision, &self.result_builder);
                 self.reply(out, batch, revision, last_sequence);
             }
             // A retry of an applied batch. Repeat the stored results.
             Admission::Duplicate(original) if self.mode.wants_results => {
-                self.reply_to_duplicate(batch, original, last_sequence, out)?;
+                self.reply_to_duplicate(session, original, last_sequence, out)?;
             }
             Admission::Duplicate(_) => {}
         }
@@ -433,37 +431,33 @@ impl<'a> Executor<'a> {
             (Lookup::Repeat { revision, results }, _) if self.mode.wants_results => {
                 let header = ResultBatchHeader {
                     status: STATUS_APPLIED,
-                    first_revision: revision,
+                    first_revision: Some(revision),
                     count: batch.count,
-                    last_sequence: NO_SEQUENCE,
+                    last_sequence: None,
                 };
                 let (results, data) = decode_stored_results(&results)?;
                 write_result_batch(out, header, results, data);
             }
             (Lookup::Repeat { .. }, _) => {}
-            (Lookup::Reused, _) => {
-                self.reject(out, batch, STATUS_IDEMPOTENCY_KEY_REUSED, NO_SEQUENCE)
-            }
-            (Lookup::Full, _) => {
-                self.reject(out, batch, STATUS_IDEMPOTENCY_TABLE_FULL, NO_SEQUENCE)
-            }
+            (Lookup::Reused, _) => self.reject(out, batch, STATUS_IDEMPOTENCY_KEY_REUSED, None),
+            (Lookup::Full, _) => self.reject(out, batch, STATUS_IDEMPOTENCY_TABLE_FULL, None),
             (Lookup::RetryLater, _) => {
                 let results = &mut self.result_builder;
-                results.begin_batch(self.mode.wants_results, /* has_session */ false, 1);
-                results.push_outcome(Outcome::rejected(RETRY_LATER));
-                self.reply(out, batch, revision, NO_SEQUENCE);
+                results.begin_batch(Recipient::Client, 1);
+                results.push(&Outcome::Rejected(Rejection::RetryLater));
+                self.reply(out, batch, revision, None);
             }
-            (Lookup::New, Some(status)) => self.reject(out, batch, status, NO_SEQUENCE),
+            (Lookup::New, Some(status)) => self.reject(out, batch, status, None),
             (Lookup::New, None) => {
                 self.dispatcher()
                     .execute(batch, revision, /* wants_results */ true)?;
                 // A postponed transaction has changed nothing, and its retry must be executed.
-                if self.result_builder.first_status() != Some(RETRY_LATER) {
+                if !self.result_builder.is_last_postponed() {
                     let results = encode_stored_results(&self.result_builder);
                     let mut table = self.dispatcher().into_idempotency_table();
                     table.insert(request, revision, &results)?;
                 }
-                self.reply(out, batch, revision, NO_SEQUENCE);
+                self.reply(out, batch, revision, None);
             }
         }
         Ok(())
@@ -509,10 +503,17 @@ impl<'a> Executor<'a> {
             group_keyspace: state.descriptor.group_keyspace.id(),
             term: self.record.term,
             unix_time: self.record.unix_time,
+            has_refused_reply: false,
         }
     }
 
-    fn reject(&self, out: &mut Vec<u8>, batch: &BatchView<'_>, status: u8, last_sequence: u64) {
+    fn reject(
+        &self,
+        out: &mut Vec<u8>,
+        batch: &BatchView<'_>,
+        status: u8,
+        last_sequence: Option<u64>,
+    ) {
         if self.mode.wants_results {
             // Mark the commands that are blocked by a lock, so that the client can resend the
             // others at once.
@@ -522,7 +523,7 @@ impl<'a> Executor<'a> {
                 out,
                 ResultBatchHeader {
                     status,
-                    first_revision: 0, // no command was executed
+                    first_revision: None,
                     count: batch.count,
                     last_sequence,
                 },
@@ -539,12 +540,12 @@ impl<'a> Executor<'a> {
         out: &mut Vec<u8>,
         batch: &BatchView<'_>,
         first_revision: u64,
-        last_sequence: u64,
+        last_sequence: Option<u64>,
     ) {
         if self.mode.wants_results {
             let header = ResultBatchHeader {
                 status: STATUS_APPLIED,
-                first_revision,
+                first_revision: Some(first_revision),
                 count: batch.count,
                 last_sequence,
             };
@@ -565,9 +566,9 @@ impl<'a> Executor<'a> {
     /// derive the results from it, or they were discarded.
     fn reply_to_duplicate(
         &self,
-        batch: &BatchView<'_>,
+        session: &SessionHeader,
         original: AppliedBatch,
-        last_sequence: u64,
+        last_sequence: Option<u64>,
         out: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
         let header = ResultBatchHeader {
@@ -575,7 +576,7 @@ impl<'a> Executor<'a> {
                 ResultLocation::Discarded => STATUS_RESULTS_DISCARDED,
                 _ => STATUS_APPLIED,
             },
-            first_revision: original.first_revision,
+            first_revision: Some(original.first_revision),
             count: original.count,
             last_sequence,
         };
@@ -584,13 +585,13 @@ impl<'a> Executor<'a> {
             return Ok(());
         }
         // The results of a recent batch are still in the open apply batch.
-        if let Some(stored) = self.state.sessions.staged_results(batch) {
+        if let Some(stored) = self.state.sessions.staged_results(session) {
             let (results, data) = decode_stored_results(stored)?;
             write_result_batch(out, header, results, data);
             return Ok(());
         }
         let prefix = group_prefix(self.state.descriptor.group_keyspace.id());
-        let key = session_result_key(batch.session, batch.sequence);
+        let key = session_result_key(session.id, session.sequence);
         let stored = self.stored.get(&[&prefix[..], &key].concat())?;
         let stored = stored.ok_or_else(|| {
             StoreError::corrupted("the stored results of a session's batch are missing")

@@ -1,17 +1,18 @@
 //! Keeps Redis requests from overtaking a postponed one. The requests that a connection has in
-//! flight form a *run* with a random id. Once one of them gets `RETRY_LATER`, the run is *halted*,
-//! and its later requests get that status too. `ts/client/redis/sequence.ts` then submits them all
+//! flight form a *run* with a random id. Once one of them is postponed, the run is *halted*,
+//! and its later requests are postponed too. `ts/client/redis/sequence.ts` then submits them all
 //! again in a new run. Each client session has a row with its own halted runs:
 //!
 //! ```text
 //! suffix               bytes
-//! "p" session u64 BE   n × (run id, sequence u64 LE of the last batch that postponed a request)
+//! "p" session u64 BE   n × (run id, sequence), then one more sequence if all runs are halted
 //! ```
+//! A sequence is a u64 LE, and names the last batch that postponed a request.
 //!
 //! SAFETY: a halted run is remembered while its requests are in flight.
 //! Why:     an entry is dropped only when the client has acknowledged its batch, or together with
-//!          its session, which then applies nothing more. A run that finds the row full is recorded
-//!          as `ALL_RUNS`. That postpones more requests than necessary, but never the first request
+//!          its session, which then applies nothing more. A run that finds the row full halts
+//!          all runs. That postpones more requests than necessary, but never the first request
 //!          of a run, so every connection still makes progress.
 //! Assumes: the client adds no request to a batch once it knows that the run is halted.
 //! Tested:  test/integration/redis/halted-runs.test.ts
@@ -22,35 +23,35 @@ use super::overlay::Overlay;
 use super::redis_payload::RunId;
 use super::staged_data::StagedData;
 use crate::bytes::u64_at;
-use crate::command::BatchView;
+use crate::command::SessionHeader;
 use crate::store::StoreError;
 use crate::store::db::keys::{HALTED_RUNS_TAG, group_prefix};
 
-/// The limit on the runs that a row lists individually. Further runs share one additional entry,
-/// `ALL_RUNS`, which marks every run of the session as halted.
+/// The limit on the runs that a row lists individually.
 const RUNS_MAX: usize = 256;
-const ALL_RUNS: RunId = [0; 8];
 const ENTRY_BYTES: usize = 16;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Halted {
+    Run(RunId),
+    AllRuns,
+}
 
 /// A session's halted runs, cached while one client batch is applied, so that the row is read and
 /// written at most once per batch.
 pub(super) struct HaltedRuns {
     group_keyspace: u32,
-    session: u64,
-    sequence: u64,
-    acknowledged: u64,
+    session: SessionHeader,
     /// `None` until the row is needed.
-    entries: Option<BTreeMap<RunId, u64>>,
+    entries: Option<BTreeMap<Halted, u64>>,
     has_changed: bool,
 }
 
 impl HaltedRuns {
-    pub fn new(group_keyspace: u32, batch: &BatchView<'_>) -> HaltedRuns {
+    pub fn new(group_keyspace: u32, session: SessionHeader) -> HaltedRuns {
         HaltedRuns {
             group_keyspace,
-            session: batch.session,
-            sequence: batch.sequence,
-            acknowledged: batch.acknowledged,
+            session,
             entries: None,
             has_changed: false,
         }
@@ -63,7 +64,7 @@ impl HaltedRuns {
         run: RunId,
     ) -> Result<bool, StoreError> {
         let entries = self.load(data, rows)?;
-        Ok(entries.contains_key(&run) || entries.contains_key(&ALL_RUNS))
+        Ok(entries.contains_key(&Halted::Run(run)) || entries.contains_key(&Halted::AllRuns))
     }
 
     /// Marks `run` as halted until the client acknowledges the current batch. Called for every
@@ -75,10 +76,10 @@ impl HaltedRuns {
         rows: &mut Overlay,
         run: RunId,
     ) -> Result<(), StoreError> {
-        let sequence = self.sequence;
+        let (run, sequence) = (Halted::Run(run), self.session.sequence);
         let entries = self.load(data, rows)?;
         let fits = entries.len() < RUNS_MAX || entries.contains_key(&run);
-        entries.insert(if fits { run } else { ALL_RUNS }, sequence);
+        entries.insert(if fits { run } else { Halted::AllRuns }, sequence);
         self.has_changed = true;
         Ok(())
     }
@@ -87,13 +88,16 @@ impl HaltedRuns {
         let (Some(entries), true) = (self.entries, self.has_changed) else {
             return;
         };
-        let fields: Vec<[u8; 8]> = entries
-            .into_iter()
-            .flat_map(|(run, sequence)| [run, sequence.to_le_bytes()])
-            .collect();
-        match fields.as_flattened() {
-            [] => remove_halted_runs(rows, self.session),
-            bytes => rows.put(&row_key(self.session), /* revision */ 0, bytes),
+        let mut bytes = Vec::new();
+        for (halted, sequence) in entries {
+            if let Halted::Run(run) = halted {
+                bytes.extend_from_slice(&run);
+            }
+            bytes.extend_from_slice(&sequence.to_le_bytes());
+        }
+        match &bytes[..] {
+            [] => remove_halted_runs(rows, self.session.id),
+            bytes => rows.put(&row_key(self.session.id), /* revision */ 0, bytes),
         }
     }
 
@@ -102,18 +106,23 @@ impl HaltedRuns {
         &mut self,
         data: &mut StagedData<'_>,
         rows: &mut Overlay,
-    ) -> Result<&mut BTreeMap<RunId, u64>, StoreError> {
+    ) -> Result<&mut BTreeMap<Halted, u64>, StoreError> {
         if self.entries.is_none() {
-            let key = row_key(self.session);
+            let key = row_key(self.session.id);
             let current = data.fetch(rows.find(&key), group_prefix(self.group_keyspace), &key)?;
             let bytes = current.stored(rows).map_or(&[][..], |row| row.bytes);
             data.budget.charge_call(2 * bytes.len());
-            let entries: BTreeMap<_, _> = bytes
-                .chunks_exact(ENTRY_BYTES)
-                .map(|entry| (u64_at(entry, 0).to_le_bytes(), u64_at(entry, 8)))
-                .filter(|&(_, sequence)| sequence > self.acknowledged)
+            let (runs, rest) = bytes.as_chunks::<ENTRY_BYTES>();
+            let run = |entry: &[u8]| Halted::Run(u64_at(entry, 0).to_le_bytes());
+            let all_runs = rest.first_chunk().copied().map(u64::from_le_bytes);
+            let mut entries: BTreeMap<_, _> = runs
+                .iter()
+                .map(|entry| (run(entry), u64_at(entry, 8)))
+                .chain(all_runs.map(|sequence| (Halted::AllRuns, sequence)))
                 .collect();
-            self.has_changed = entries.len() * ENTRY_BYTES < bytes.len();
+            let count = entries.len();
+            entries.retain(|_, sequence| *sequence > self.session.acknowledged);
+            self.has_changed = entries.len() < count;
             self.entries = Some(entries);
         }
         Ok(self.entries.get_or_insert_default())

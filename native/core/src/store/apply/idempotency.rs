@@ -29,7 +29,7 @@ use super::overlay::Overlay;
 use super::sessions::decode_stored_results;
 use super::staged_data::StagedData;
 use crate::bytes::u64_at;
-use crate::command::Idempotency;
+use crate::command::{HASH_BYTES, Idempotency};
 use crate::store::StoreError;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{IDEMPOTENCY_TOTALS_KEY, RowRange, group_prefix};
@@ -38,7 +38,6 @@ use crate::store::db::value::StoredValue;
 const ENTRY_TAG: &[u8] = b"ie";
 const QUEUE_TAG: &[u8] = b"iq";
 const USER_TAG: &[u8] = b"iu";
-const HASH_BYTES: usize = Idempotency::HASH_BYTES;
 const ID_BYTES: usize = 2 * HASH_BYTES;
 
 /// The size of an entry without its results. It also bounds the number of entries.
@@ -135,13 +134,13 @@ impl IdempotencyTable<'_> {
         results: &[u8],
     ) -> Result<(), StoreError> {
         let size = ENTRY_OVERHEAD_BYTES + results.len() as u64;
-        let entry = [request.request_hash, results].concat();
+        let entry = [&request.request_hash[..], results].concat();
         self.data.budget.charge(entry.len());
         self.rows.put(&entry_key(request.id), revision, &entry);
         self.rows.put(
             &queue_key(self.totals.next_position),
-            self.data.expiry_time(request.retention_ms),
-            &[request.id, &size.to_le_bytes()].concat(),
+            self.data.expiry_time(Some(request.retention_ms)),
+            &[&request.id[..], &size.to_le_bytes()].concat(),
         );
         self.totals.next_position += 1;
         self.adjust_usage(request.id, |bytes| bytes.saturating_add(size))

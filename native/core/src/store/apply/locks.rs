@@ -18,55 +18,41 @@
 //!          starts far above the revision of its backup.
 //! Tested:  tests/store/locks.rs
 
-use super::results::{Outcome, ResultBuilder, WRONG_TYPE};
+use super::outcome::{Executed, Outcome, Rejection};
 use super::staged_data::StagedData;
-use crate::command::{Command, LOCK_REQUEST_ID_BYTES, kind};
+use crate::command::{LockRequestId, LockStep};
 use crate::store::StoreError;
 use crate::store::db::keys::{NEVER, split_u64};
 use crate::store::expiry::clock::lock_expiry;
-use crate::store::watch::change_log::{ChangeCapture, change};
+use crate::store::watch::change_log::{ChangeCapture, ChangeKind};
 
 /// The limit on waiters for one lock. Each renewal by a waiter rewrites the whole queue.
 const WAITERS_MAX: usize = 1_024;
-
-/// The random id that a client chooses for one attempt to acquire a lock. Its retries, renewals and
-/// unlock carry the same id; together they are one *request*.
-type RequestId = [u8; LOCK_REQUEST_ID_BYTES];
 
 /// The state of a lock at the log entry that is being executed.
 pub(in crate::store) struct LockState {
     /// The revision and expiry time of the lock's key, or `None` if the lock is free.
     revision_and_expiry: Option<(u64, u64)>,
     /// `None` if the lock is free, or if an ordinary write created its key.
-    holder: Option<RequestId>,
+    holder: Option<LockRequestId>,
     /// The waiters in FIFO order. Each has the time at which it is dropped unless it renews its
     /// request.
-    waiters: Vec<(RequestId, u64)>,
+    waiters: Vec<(LockRequestId, u64)>,
 }
 
-/// Executes a lock, renew or unlock command. If the request holds the lock afterwards, the
-/// result of lock and renew is the fencing token. Otherwise renew returns 0, and lock joins the
-/// queue (see `enqueue_waiter`). The result of unlock is 1 if the request held the lock, and 0
-/// if not.
+/// Executes a lock, renew or unlock command. A lock command that cannot acquire the lock joins its
+/// queue.
 pub(in crate::store) fn execute_lock(
     data: &mut StagedData<'_>,
     changes: &mut ChangeCapture<'_>,
-    results: &mut ResultBuilder,
-    command: &Command<'_>,
+    name: &[u8],
+    request_id: LockRequestId,
+    step: LockStep<'_>,
     revision: u64,
-) -> Result<(), StoreError> {
-    // Reject the command if this log entry has used up its limit on work (see `cost.rs`).
-    if let Some(rejection) = data.budget.rejection() {
-        results.push_outcome(rejection);
-        return Ok(());
-    }
-    let name = command.key;
-    let expires_at = match command.ttl_ms() {
-        0 => NEVER,
-        ttl_ms => lock_expiry(data.clock.log_time + ttl_ms),
-    };
-    // `parse_batch` has checked that the value starts with a request id.
-    let (&request_id, value) = command.value.split_first_chunk().expect("verified");
+) -> Executed {
+    data.budget.check()?;
+    let log_time = data.clock.log_time;
+    let expiry_after = |ttl_ms| lock_expiry(log_time + ttl_ms);
     let mut state = load_lock_state(data, name, revision)?;
     let held_by_request = state
         .revision_and_expiry
@@ -75,48 +61,48 @@ pub(in crate::store) fn execute_lock(
         .waiters
         .first()
         .is_none_or(|(first, _)| *first == request_id);
-    match (command.kind, held_by_request) {
-        (kind::UNLOCK, _) => {
+    let is_available = state.revision_and_expiry.is_none() && has_no_waiter_ahead;
+    let outcome = match (step, held_by_request) {
+        (LockStep::Release, _) => {
             if held_by_request.is_some() {
-                // The overlay collects the writes that are not in RocksDB yet.
                 data.overlay.delete(name, revision);
                 (state.revision_and_expiry, state.holder) = (None, None);
             }
             state.waiters.retain(|(waiter, _)| *waiter != request_id);
-            results.push_outcome(Outcome::number(held_by_request.is_some().into()));
+            held_by_request.map_or(Outcome::NoMatch, |_| Outcome::Done)
         }
         // A renewal, or a retried lock command, by the current holder.
-        (_, Some((token, _))) => {
+        (LockStep::Acquire { ttl_ms, .. } | LockStep::Renew { ttl_ms }, Some((token, _))) => {
+            let expires_at = expiry_after(ttl_ms);
             data.update_expiry(name, expires_at)?;
             state.revision_and_expiry = Some((token, expires_at));
-            results.push_outcome(Outcome::number(token as i64));
+            Outcome::FencingToken(token)
         }
-        (kind::RENEW, None) => results.push_outcome(Outcome::number(0)),
-        // A lock command acquires the free lock.
-        _ if state.revision_and_expiry.is_none() && has_no_waiter_ahead => {
+        (LockStep::Renew { .. }, None) => Outcome::NoMatch,
+        (LockStep::Acquire { value, ttl_ms }, None) if is_available => {
+            let expires_at = expiry_after(ttl_ms);
             data.overlay.put(name, revision, value);
             data.overlay.last_write().expires_at = expires_at;
             (state.revision_and_expiry, state.holder) =
                 (Some((revision, expires_at)), Some(request_id));
             state.waiters.retain(|(waiter, _)| *waiter != request_id);
-            results.push_outcome(Outcome::number(revision as i64));
+            Outcome::FencingToken(revision)
         }
         _ if state.holder.is_none() && data.read_and_charge(name)?.is_collection(data.overlay) => {
-            results.push_outcome(Outcome::rejected(WRONG_TYPE))
+            Outcome::Rejected(Rejection::WrongType)
         }
-        _ => {
-            enqueue_waiter(&mut state, request_id, expires_at);
-            // Instead of a token, the result has a position in the *change log*, the stream that
-            // serves watches. The client watches from there for a `LOCK_AVAILABLE` event.
-            changes.push_watch_start_result(results);
+        (LockStep::Acquire { ttl_ms, .. }, None) => {
+            enqueue_waiter(&mut state, request_id, expiry_after(ttl_ms));
+            // The client watches the change log from this position, until the lock is available.
+            changes.start_watch()
         }
-    }
+    };
     save_lock_state(data, changes, name, &state);
-    Ok(())
+    Ok(outcome)
 }
 
 /// Adds the request to the queue, or extends its expiry time if it is already waiting.
-fn enqueue_waiter(state: &mut LockState, request_id: RequestId, expires_at: u64) {
+fn enqueue_waiter(state: &mut LockState, request_id: LockRequestId, expires_at: u64) {
     let count = state.waiters.len();
     match state
         .waiters
@@ -143,11 +129,13 @@ pub(in crate::store) fn load_lock_state(
     let (_due_time, bytes) = timer.entry(data.timers).unwrap_or_default();
     data.budget.charge(bytes.len());
     // Each item is a request id and a u64: the holder's token, or a waiter's expiry time.
-    let mut items = bytes.chunks(LOCK_REQUEST_ID_BYTES + 8).filter_map(|item| {
-        let (&request_id, number) = item.split_first_chunk()?;
-        let (number, _rest) = split_u64(number)?;
-        Some((request_id, number))
-    });
+    let mut items = bytes
+        .chunks(size_of::<LockRequestId>() + 8)
+        .filter_map(|item| {
+            let (&request_id, number) = item.split_first_chunk()?;
+            let (number, _rest) = split_u64(number)?;
+            Some((request_id, number))
+        });
     // The stored holder is stale if the key has since expired or been overwritten.
     let holder = items
         .next()
@@ -162,9 +150,8 @@ pub(in crate::store) fn load_lock_state(
 }
 
 /// Stores the lock's state in its timer row, which is due when the key or the first waiter
-/// expires. Notifies the first waiter through the change log. The event's revision is 0 if the
-/// lock is free, and otherwise the holder's token. In the latter case, the waiter watches the
-/// key itself, because an ordinary delete frees the lock without reading its queue.
+/// expires. Notifies the first waiter through the change log. If the lock is held, that waiter
+/// then watches the key itself, because an ordinary delete frees the lock without reading its queue.
 pub(in crate::store) fn save_lock_state(
     data: &mut StagedData<'_>,
     changes: &mut ChangeCapture<'_>,
@@ -172,20 +159,15 @@ pub(in crate::store) fn save_lock_state(
     state: &LockState,
 ) {
     let first_waiter = state.waiters.first();
-    let (token, expires_at) = state.revision_and_expiry.unwrap_or((0, NEVER));
+    let (holder_token, expires_at) = state.revision_and_expiry.unzip();
     if let Some((request_id, _)) = first_waiter {
-        changes.emit_event(
-            change::LOCK_AVAILABLE,
-            /* revision */ token,
-            /* key */ request_id,
-            /* value */ &[],
-        );
+        changes.emit_event(ChangeKind::LockAvailable { holder_token }, request_id, &[]);
     }
     let waiter_expiry = first_waiter.map_or(NEVER, |(_, waiter_expiry)| *waiter_expiry);
     // Downtime makes the timer of a lock fire early. It is then only set again.
     let due = data
         .clock
-        .deadline(expires_at)
+        .deadline(expires_at.unwrap_or(NEVER))
         .min(data.clock.deadline(waiter_expiry));
     // Nothing is left to expire, so delete the row. Every write to `timers` states the row's
     // new due time, which is `NEVER` for a deletion.
@@ -195,10 +177,7 @@ pub(in crate::store) fn save_lock_state(
     let mut bytes = Vec::new();
     if state.holder.is_some() || first_waiter.is_some() {
         // Without a holder, the first item is all zeros.
-        let holder = state
-            .holder
-            .map(|request_id| (request_id, token))
-            .unwrap_or_default();
+        let holder = state.holder.zip(holder_token).unwrap_or_default();
         for (request_id, number) in std::iter::once(&holder).chain(&state.waiters) {
             bytes.extend_from_slice(request_id);
             bytes.extend_from_slice(&number.to_le_bytes());

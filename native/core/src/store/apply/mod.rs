@@ -13,6 +13,7 @@ pub(super) mod halted_runs;
 pub(super) mod idempotency;
 pub(super) mod locks;
 pub(super) mod operations;
+pub(super) mod outcome;
 pub(super) mod overlay;
 pub(super) mod page_buffer;
 pub(super) mod page_reclamation;

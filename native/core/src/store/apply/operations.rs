@@ -1,77 +1,88 @@
-//! The operations that compute a key's new entry from its old one: append, increment, journal, and
-//! a put that keeps the TTL.
+//! The writes to one key: put, append, delete, increment and journal.
 
-use super::results::{NOT_A_NUMBER, OK, OVER_LIMIT, Outcome, WRONG_TYPE};
+use super::outcome::{Executed, Outcome, Rejection};
 use super::staged_data::{CurrentValue, StagedData};
 use crate::command::limits::VALUE_BYTES_MAX;
-use crate::command::{Command, NUMBER_MAX, kind, parse_number};
-use crate::store::StoreError;
+use crate::command::{NUMBER_MAX, Operation, parse_number};
 use crate::store::db::keys::NEVER;
 use crate::store::db::value::StoredValue;
 
-pub(super) fn put_keeping_ttl(
+/// Executes an operation, either standalone or inside a transaction.
+#[inline]
+pub(super) fn execute_operation(
     data: &mut StagedData<'_>,
-    command: &Command<'_>,
+    key: &[u8],
+    operation: Operation<'_>,
     revision: u64,
-) -> Result<Outcome, StoreError> {
-    if let Some(rejection) = data.budget.rejection() {
-        return Ok(rejection);
+) -> Executed {
+    match operation {
+        Operation::Put {
+            value,
+            ttl_ms,
+            keeps_ttl,
+        } => {
+            if keeps_ttl {
+                data.budget.check()?;
+                let current = data.read_and_charge(key)?;
+                replace_value(data, key, &current, value, ttl_ms, revision);
+            } else {
+                data.overlay.put(key, revision, value);
+                data.set_expiry_of_last_write(key, data.expiry_time(ttl_ms));
+            }
+        }
+        Operation::Delete => data.overlay.delete(key, revision),
+        Operation::Append { suffix } => return append(data, key, suffix, revision),
+        Operation::Increment { by, ttl_ms } => {
+            return increment(data, key, by, ttl_ms, revision).map(Outcome::Counter);
+        }
     }
-    let current = data.read_and_charge(command.key)?;
-    replace_value(data, command, &current, command.value, revision);
-    Ok(Outcome::DONE)
+    Ok(Outcome::Done)
 }
 
-/// Writes `value` with the expiry time of `current`, or with the command's TTL if there is none.
+/// Writes `value` with the expiry time of `current`, or with `ttl_ms` if there is none.
 fn replace_value(
     data: &mut StagedData<'_>,
-    command: &Command<'_>,
+    key: &[u8],
     current: &CurrentValue<'_>,
     value: &[u8],
+    ttl_ms: Option<u64>,
     revision: u64,
 ) {
     let expires_at = current.expires_at(data.overlay);
-    data.overlay.put(command.key, revision, value);
+    data.overlay.put(key, revision, value);
     // A new TTL must also schedule the key's expiry. An existing one is just copied.
     match expires_at {
-        NEVER => data.set_expiry_of_last_write(command.key, data.expiry_time(command.ttl_ms())),
+        NEVER => data.set_expiry_of_last_write(key, data.expiry_time(ttl_ms)),
         _ => data.overlay.last_write().expires_at = expires_at,
     }
 }
 
 /// Appends to a value. An absent key counts as an empty value.
-pub(super) fn append(
-    data: &mut StagedData<'_>,
-    command: &Command<'_>,
-    revision: u64,
-) -> Result<Outcome, StoreError> {
-    if let Some(rejection) = data.budget.rejection() {
-        return Ok(rejection);
-    }
+fn append(data: &mut StagedData<'_>, key: &[u8], suffix: &[u8], revision: u64) -> Executed {
+    data.budget.check()?;
     // `current` only locates the value, which may be in the overlay or in RocksDB.
-    let current = data.current(command.key)?;
+    let current = data.current(key)?;
     // `entry` returns the key's revision and value, or `None` if it is absent.
     let length = current
         .entry(data.overlay)
         .map_or(0, |(_, value)| value.len())
-        + command.value.len();
+        + suffix.len();
     // The first append in a record copies the whole value. Later ones extend that copy in
     // place.
     let copied_bytes = if data.is_appended_by_this_record(&current) {
-        command.value.len()
+        suffix.len()
     } else {
         length
     };
     data.budget.charge(copied_bytes);
     if current.is_collection(data.overlay) {
-        return Ok(Outcome::rejected(WRONG_TYPE));
+        return Err(Rejection::WrongType.into());
     }
     if length > VALUE_BYTES_MAX {
-        return Ok(Outcome::rejected(OVER_LIMIT));
+        return Err(Rejection::OverLimit.into());
     }
     let overlay = &mut *data.overlay;
     let expires_at = current.expires_at(overlay);
-    let (key, suffix) = (command.key, command.value);
     match &current {
         CurrentValue::Absent => overlay.put(key, revision, suffix),
         CurrentValue::InOverlay(position) => {
@@ -83,68 +94,54 @@ pub(super) fn append(
     }
     // The key keeps its TTL.
     overlay.last_write().expires_at = expires_at;
-    Ok(Outcome::number(length as i64))
+    Ok(Outcome::Length(length))
 }
 
 /// Adds to an integer that is stored as decimal ASCII, as in Redis. An absent key counts as 0.
-/// The command's TTL applies only if the key has none yet.
-pub(super) fn increment(
+fn increment(
     data: &mut StagedData<'_>,
-    command: &Command<'_>,
+    key: &[u8],
+    by: i64,
+    ttl_ms: Option<u64>,
     revision: u64,
-) -> Result<Outcome, StoreError> {
-    if let Some(rejection) = data.budget.rejection() {
-        return Ok(rejection);
-    }
-    let current = data.read_and_charge(command.key)?;
+) -> Executed<i64> {
+    data.budget.check()?;
+    let current = data.read_and_charge(key)?;
     if current.is_collection(data.overlay) {
-        return Ok(Outcome::rejected(WRONG_TYPE));
+        return Err(Rejection::WrongType.into());
     }
-    let Some(old) = current
+    let old = current
         .entry(data.overlay)
         .map_or(Some(0), |(_, value)| parse_number(value))
-    else {
-        return Ok(Outcome::rejected(NOT_A_NUMBER));
-    };
-    match old.checked_add(command.number) {
+        .ok_or(Rejection::NotANumber)?;
+    match old.checked_add(by) {
         Some(sum) if (-NUMBER_MAX..=NUMBER_MAX).contains(&sum) => {
             let text = sum.to_string();
-            replace_value(data, command, &current, text.as_bytes(), revision);
-            Ok(Outcome::number(sum))
+            replace_value(data, key, &current, text.as_bytes(), ttl_ms, revision);
+            Ok(sum)
         }
-        _ => Ok(Outcome::rejected(OVER_LIMIT)),
+        _ => Err(Rejection::OverLimit.into()),
     }
 }
 
 /// Appends a value to a *journal*, a sequence of consecutively numbered keys. Applications that run
 /// their own state machine on eraft (`ReplicatedStateMachine`) keep its input in a journal.
 ///
-/// Increments the counter at `command.key`. Then stores the value under that key followed by
-/// the new count, as a big-endian u64. Both writes get `revision`, the command's version
-/// number.
+/// Increments the counter at `key`. Then stores `item` under that key followed by the new count,
+/// as a big-endian u64.
 pub(super) fn journal(
     data: &mut StagedData<'_>,
-    command: &Command<'_>,
+    key: &[u8],
+    item: &[u8],
     revision: u64,
-) -> Result<Outcome, StoreError> {
-    let entry_key = |number: u64| [command.key, &number.to_be_bytes()].concat();
+) -> Executed {
+    let entry_key = |number: u64| [key, &number.to_be_bytes()].concat();
     // The counter and all its numbered keys must be in this shard, to be written atomically.
     let shard_range = data.key_range;
     if !shard_range.contains(&entry_key(u64::MAX)) {
-        return Ok(Outcome::rejected(OVER_LIMIT));
+        return Err(Rejection::OverLimit.into());
     }
-    let increment_command = Command {
-        kind: kind::INCREMENT,
-        value: &[],
-        number: 1, // the amount to add
-        ..*command
-    };
-    let outcome = increment(data, &increment_command, revision)?;
-    if outcome.status == OK {
-        let new_count = outcome.number as u64;
-        let key = entry_key(new_count);
-        // The overlay buffers writes in memory until they are written to RocksDB.
-        data.overlay.put(&key, revision, command.value);
-    }
-    Ok(outcome)
+    let count = increment(data, key, 1, /* ttl_ms */ None, revision)?;
+    data.overlay.put(&entry_key(count as u64), revision, item);
+    Ok(Outcome::Counter(count))
 }

@@ -13,9 +13,9 @@
 use eraft_redis::ValueType;
 use rocksdb::ReadOptions;
 
-use super::results::Outcome;
+use super::outcome::{Executed, Outcome};
 use super::staged_data::StagedData;
-use crate::command::{Command, kind};
+use crate::command::kind;
 use crate::store::batch_writer::CommandBatchWriter;
 use crate::store::db::keys::{
     PREFIX_BYTES, data_prefix, page_key, page_prefix, page_row_range_between, split_page_key,
@@ -36,19 +36,17 @@ fn first_unreferenced_page(stored: Option<StoredValue<'_>>) -> u64 {
     header.map_or(0, |header| eraft_redis::next_page(header.bytes))
 }
 
-/// Deletes those of the pages in `command.value` that are unreferenced.
+/// Deletes those of the pages in `numbers` that are unreferenced.
 #[inline(never)]
 pub(super) fn reclaim_pages(
     data: &mut StagedData<'_>,
     txn_locks: &TxnLocks,
-    command: &Command<'_>,
-) -> Result<Outcome, StoreError> {
-    if let Some(rejection) = data.budget.rejection() {
-        return Ok(rejection);
-    }
-    let (key, numbers) = (command.key, command.value.as_chunks().0);
+    key: &[u8],
+    numbers: &[[u8; 8]],
+) -> Executed {
+    data.budget.check()?;
     if txn_locks.is_locked(key) {
-        return Ok(Outcome::DONE);
+        return Ok(Outcome::Done);
     }
     data.budget
         .charge(numbers.len().saturating_mul(PAGE_COST + 2 * key.len()));
@@ -56,16 +54,14 @@ pub(super) fn reclaim_pages(
     let stored = current.stored(data.overlay);
     data.budget
         .charge(stored.map_or(0, |stored| stored.bytes.len()));
-    if let Some(rejection) = data.budget.rejection() {
-        return Ok(rejection);
-    }
+    data.budget.check()?;
     let first = first_unreferenced_page(stored);
     let numbers = numbers.iter().copied().map(u64::from_le_bytes);
     for number in numbers.filter(|number| *number >= first) {
         let slot = data.pages.slot(data.keyspace, key, number);
         data.pages.replace(slot, &[]);
     }
-    Ok(Outcome::DONE)
+    Ok(Outcome::Done)
 }
 
 /// Searches a part of the shard's pages, from `cursor` on. Reads from disk. Appends to `out`:

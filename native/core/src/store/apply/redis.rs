@@ -13,23 +13,23 @@
 use std::ops::Range;
 
 use eraft_redis::{
-    BUDGET_EXCEEDED, Entry, Event, KeyAccess, RedisError, RedisResult, Request, ValueType,
+    Abort, BUDGET_EXCEEDED, Entry, Event, KeyAccess, RedisError, RedisResult, Request, ValueType,
 };
 
 use super::delete_range::RangeScanner;
+use super::outcome::{Executed, RedisOutcome, Rejection};
 use super::page_buffer::PageSlot;
 use super::redis_payload::{called_script, is_eval, list_items, redis_commands};
-use super::results::{Outcome, RETRY_LATER, ResultBuilder};
 use super::scripts::{CalledScripts, ScriptStore};
-use super::staged_data::StagedData;
+use super::staged_data::{DataSavepoint, StagedData};
 use crate::command::limits::KEY_BYTES_MAX;
-use crate::command::{Command, Commands, flag, kind};
+use crate::command::{Action, Command, Commands, RedisRequest};
 use crate::store::StoreError;
 use crate::store::db::keys::NEVER;
 use crate::store::txn::cross_shard::KeyOwnership;
 use crate::store::txn::discovery::Discovery;
 use crate::store::txn::imported_pages::ImportedPages;
-use crate::store::watch::change_log::{ChangeCapture, change};
+use crate::store::watch::change_log::{ChangeCapture, ChangeKind};
 
 const TOO_MANY_KEYS: RedisError = RedisError::Abort(
     "ERR in a script or MULTI, FLUSHDB, FLUSHALL, KEYS, SCAN and DBSIZE have a limit of 100,000 keys; nothing was changed. Run the command on its own",
@@ -44,8 +44,6 @@ const MESSAGE_COST: usize = 1024;
 /// The limit on prefixes in an `AclScope`. Further prefixes are ignored.
 const PREFIXES_MAX: usize = 64;
 const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;
-/// Added to the `RedisStatus` of a request that has run FLUSHDB or FLUSHALL, for the event log.
-const STATUS_FLUSHED: u64 = 4;
 const TYPICAL_COMMAND_COST: usize = 8 * 1024;
 /// A little more than the cost of a job queue's script.
 const TYPICAL_SCRIPT_COST: usize = 128 * 1024;
@@ -58,10 +56,8 @@ const FORBIDDEN: RedisError = RedisError::Abort(
     "NOPERM the script or transaction reaches for a key or channel beyond the rights of this user; nothing was changed",
 );
 
-/// Aborts a request whose `RedisExecutor` has the reason, in `store_error`.
-const ABORT_WITH_STORED_REASON: RedisError = RedisError::Abort("");
-/// Ends a command that needs a page from another shard. No client sees this reason.
-const PAGE_MISSING: &str = "page missing";
+const REPLIES_TOO_LARGE: &str =
+    "ERR the reply would be larger than 3 MiB; nothing was changed. Ask for less";
 
 /// An encoded list of the key prefixes that a request may use. `None` allows every key.
 #[derive(Clone, Copy)]
@@ -78,14 +74,6 @@ impl AclScope<'_> {
     }
 }
 
-/// How the request ended. A command's result has a field for a key's revision (version number).
-/// Redis requests do not need that field, and use it for this status.
-enum RedisStatus {
-    Done,
-    WatchedKeyChanged,
-    RolledBack,
-}
-
 /// Gives `eraft_redis` access to the keys, and enforces ACL scopes and the cost budget.
 pub(super) struct RedisExecutor<'b, 'a> {
     data: &'b mut StagedData<'a>,
@@ -95,7 +83,12 @@ pub(super) struct RedisExecutor<'b, 'a> {
     writable: AclScope<'b>,
     revision: u64,
     messages: Vec<Vec<u8>>,
-    command: &'b Command<'b>,
+    /// The key by which the request was routed, which is any one of its keys.
+    routing_key: &'b [u8],
+    request: RedisRequest<'b>,
+    /// They name the request's other keys, and the keys of a preceding WATCH.
+    sub_commands: Commands<'b>,
+    savepoint: DataSavepoint,
     /// Seeds random choices. A retry repeats the first execution's, so that it needs the same
     /// pages.
     seed: u64,
@@ -119,18 +112,22 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         data: &'b mut StagedData<'a>,
         ranges: &'b RangeScanner<'a>,
         ownership: KeyOwnership<'b>,
-        command: &'b Command<'b>,
+        (routing_key, request): (&'b [u8], RedisRequest<'b>),
+        sub_commands: Commands<'b>,
         revision: u64,
     ) -> Self {
-        // `command.value` is an encoded list: the readable and the writable ACL scope, if any, and
-        // then the Redis commands.
-        let mut list = list_items(command.value);
-        let has_acl_scopes = command.flags & flag::ACL_SCOPED != 0;
+        let mut list = list_items(request.items);
+        let has_acl_scopes = request.has_acl_scopes;
         let mut next_acl_scope =
             || AclScope(has_acl_scopes.then(|| list.next().unwrap_or_default()));
+        let seeds = sub_commands.filter_map(|sub_command| match sub_command.action {
+            Action::Uses { seed, .. } => seed,
+            _ => None,
+        });
         Self {
             first_write: data.overlay.writes().len(),
-            may_extend_budget: !has_acl_scopes && redis_commands(command).any(is_eval),
+            savepoint: data.savepoint(),
+            may_extend_budget: !has_acl_scopes && redis_commands(&request).any(is_eval),
             data,
             ranges,
             ownership,
@@ -138,8 +135,10 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
             writable: next_acl_scope(),
             revision,
             messages: Vec::new(),
-            command,
-            seed: revision,
+            routing_key,
+            request,
+            sub_commands,
+            seed: seeds.last().unwrap_or(revision),
             discovery: Discovery::default(),
             imported_pages: ImportedPages::default(),
             store_error: None,
@@ -147,130 +146,87 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         }
     }
 
-    /// Executes a Redis request, and consumes its sub-commands from `sub_commands`. They name the
-    /// keys that the request uses, and the keys of a preceding WATCH (`kind::UNCHANGED`).
-    /// `command.key` is any one key of the request, and is used for routing.
-    /// `unix_time` is an upper bound of the Unix time at the record, or zero if none is known.
-    /// If the request takes effect, returns its pages of other shards, which the caller must
-    /// commit.
-    pub fn execute(
-        mut self,
-        sub_commands: &mut Commands<'_>,
+    /// Runs the request, and returns its outcome and cost. The caller must then call `commit` or
+    /// `roll_back`. `unix_time` is an upper bound of the Unix time at the record.
+    pub fn run(
+        &mut self,
         mut scripts: ScriptStore<'_>,
         unix_time: u64,
-        changes: &mut ChangeCapture<'_>,
-        results: &mut ResultBuilder,
-    ) -> Result<Option<ImportedPages>, StoreError> {
-        let command = self.command;
-        let declarations = sub_commands.clone().take(command.sub_command_count.into());
-        let mut watched = Vec::new();
-        for sub_command in sub_commands.take(command.sub_command_count.into()) {
-            match sub_command.kind {
-                kind::UNCHANGED => watched.push(sub_command),
-                _ if sub_command.number != 0 => self.seed = sub_command.number as u64,
-                _ => {}
-            }
-        }
-        self.data
-            .budget
-            .begin_redis_request(results.has_refused_reply());
-        if let Some(rejection) = self.data.budget.rejection() {
-            results.push_outcome(rejection);
-            return Ok(None);
-        }
-        let Some(scripts) = scripts.prepare(self.data, command)? else {
-            let cost = self.data.budget.end_redis_request();
-            results.push_outcome(postponed(-(cost as i64)));
-            return Ok(None);
+    ) -> Executed<(RedisOutcome, usize)> {
+        let Some(scripts) = scripts.prepare(self.data, &self.request)? else {
+            return Ok((
+                RedisOutcome::ScriptMissing,
+                self.data.budget.end_redis_request(),
+            ));
         };
-        let savepoint = self.data.savepoint();
-        // For this kind of command, `number` is the Unix time at which a node received the request.
-        // It is zero if that node could not check its clock against any other.
-        let received_at_ms = match command.number {
-            0 => unix_time as i64,
-            received_at_ms => received_at_ms,
-        };
-        let request = Request {
-            keys: &mut self,
-            received_at_ms,
-            database: 0,
-            resp3: command.flags & flag::RESP3 != 0,
-        };
-        let result = run_commands(request, command, &scripts, &watched);
+        let result = self.run_commands(&scripts, unix_time);
         self.store_error.take().map_or(Ok(()), Err)?;
         let cost = self.data.budget.end_redis_request();
         self.data.budget.charge_call(scripts.uncached_cost);
-        if self.discovery.must_retry() {
-            self.data.undo(savepoint);
-            self.push_report(declarations, results);
-            results.set_last_number(cost as i64);
-            return Ok(None);
-        }
-        let imported_pages = result.is_ok().then_some(self.imported_pages);
-        let has_written = self.data.overlay.writes().len() > self.first_write;
-        let is_reply_admitted = match &result {
-            Ok((_, replies)) => results.admit_redis_reply(replies.len(), has_written),
-            Err(_) => true,
-        };
-        if !is_reply_admitted {
-            self.data.undo(savepoint);
-            results.push_outcome(postponed(cost as i64));
-            return Ok(None);
-        }
-        let flags = if self.has_flushed && result.is_ok() {
-            STATUS_FLUSHED
-        } else {
-            0
-        };
-        let (status, bytes) = match result {
-            Ok(result) => {
-                let key_range = self.data.key_range;
-                // Pub/sub messages reach subscribers as events in the change log, the stream that
-                // serves watches. Each event needs some key in this shard's range.
-                const LOWEST_VALID_KEY: &[u8] = &[0];
-                let key = if key_range.contains(command.key) {
-                    command.key
-                } else {
-                    key_range.start.as_slice().max(LOWEST_VALID_KEY)
-                };
-                for message in self.messages {
-                    changes.emit_event(change::MESSAGE, self.revision, key, &message);
-                }
-                result
+        let outcome = match result {
+            _ if self.discovery.must_retry() => RedisOutcome::Incomplete {
+                report: self
+                    .discovery
+                    .report(&self.imported_pages, self.sub_commands),
+            },
+            Ok(replies) => replies,
+            // A request that was limited by the earlier ones of its record may succeed later.
+            Err(_) if self.data.budget.rejection() == Some(Rejection::RetryLater) => {
+                RedisOutcome::Postponed
             }
-            Err(reason) => {
-                self.data.undo(savepoint);
-                // A request that was limited by the earlier ones of its record may succeed later.
-                let rejection = self.data.budget.rejection();
-                if rejection.is_some_and(|outcome| outcome.status == RETRY_LATER)
-                    || !results.admit_redis_reply(reason.len(), /* has_written */ false)
-                {
-                    results.push_outcome(postponed(cost as i64));
-                    return Ok(None);
-                }
-                (RedisStatus::RolledBack, reason.into())
-            }
+            Err(error) => RedisOutcome::RolledBack { error },
         };
-        results.push_entry(Some((status as u64 | flags, &bytes)));
-        // The node that received the request charges this work to its user.
-        results.set_last_number(cost as i64);
-        Ok(imported_pages)
+        Ok((outcome, cost))
     }
 
-    /// Tells the sender which keys and pages the rolled-back request needs.
-    fn push_report<'c>(
-        &self,
-        declarations: impl Iterator<Item = Command<'c>>,
-        results: &mut ResultBuilder,
-    ) {
-        let report = self.discovery.report(&self.imported_pages, declarations);
-        // The session must store the report, or a lost response would leave the outcome unknown.
-        if !results.admit_redis_reply(report.len(), /* has_written */ true) {
-            results.push_outcome(Outcome::rejected(RETRY_LATER));
-        } else {
-            // This halts the run, so that the connection's later requests do not overtake it.
-            results.push_retry_with(&report);
+    pub fn has_written(&self) -> bool {
+        self.data.overlay.writes().len() > self.first_write
+    }
+
+    pub fn roll_back(self) {
+        self.data.undo(self.savepoint);
+    }
+
+    /// Publishes the request's messages. Returns its pages of other shards, which the caller must
+    /// commit.
+    pub fn commit(self, changes: &mut ChangeCapture<'_>) -> ImportedPages {
+        // Pub/sub messages reach subscribers through the change log, where each needs some key in
+        // this shard's range.
+        const LOWEST_VALID_KEY: &[u8] = &[0];
+        let (key_range, revision) = (self.data.key_range, self.revision);
+        let key = match key_range.contains(self.routing_key) {
+            true => self.routing_key,
+            false => key_range.start.as_slice().max(LOWEST_VALID_KEY),
+        };
+        for message in self.messages {
+            changes.emit_event(ChangeKind::Message { revision }, key, &message);
         }
+        self.imported_pages
+    }
+
+    /// Returns `RedisOutcome::Replies`, or the error with which the request was aborted.
+    fn run_commands(
+        &mut self,
+        scripts: &CalledScripts,
+        unix_time: u64,
+    ) -> Result<RedisOutcome, &'static str> {
+        let (encoded, sub_commands) = (self.request, self.sub_commands);
+        let mut request = Request {
+            keys: self,
+            received_at_ms: encoded.received_at_ms.unwrap_or(unix_time) as i64,
+            database: 0,
+            resp3: encoded.resp3,
+        };
+        let has_watched_key_changed = has_watched_key_changed(&mut request, sub_commands);
+        let replies = match has_watched_key_changed && encoded.if_unchanged {
+            true => Vec::new(),
+            false => collect_replies(&mut request, &encoded, scripts)?,
+        };
+        Ok(RedisOutcome::Replies {
+            replies,
+            has_watched_key_changed,
+            has_flushed: self.has_flushed,
+        })
     }
 
     fn with_data<T>(
@@ -279,7 +235,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
     ) -> RedisResult<T> {
         action(self.data).map_err(|error| {
             self.store_error = Some(error);
-            ABORT_WITH_STORED_REASON
+            RedisError::Abort("ERR the store has failed")
         })
     }
 
@@ -287,7 +243,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
     /// runs as if the key had been absent.
     fn use_key(&mut self, key: &[u8]) {
         if self.ownership.can_access(self.data, key) {
-            if key != self.command.key {
+            if key != self.routing_key {
                 self.discovery.add_used(key);
             }
         } else if self.discovery.add_missing(key) {
@@ -324,7 +280,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         self.discovery.lacks_pages |= page.is_none();
         self.data.budget.charge(page.map_or(0, <[u8]>::len));
         self.data.budget.retain(page.map_or(0, <[u8]>::len));
-        page.ok_or(RedisError::Abort(PAGE_MISSING))
+        page.ok_or(RedisError::PageMissing)
     }
 
     /// Labels the last write with `event`, for Redis keyspace notifications.
@@ -333,66 +289,49 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
     }
 }
 
-/// Runs the request's Redis commands, and returns their replies as an encoded list.
-fn run_commands(
-    mut request: Request<'_>,
-    command: &Command<'_>,
-    scripts: &CalledScripts,
-    watched: &[Command<'_>],
-) -> Result<(RedisStatus, Vec<u8>), &'static str> {
+/// Compares each watched key with its version from the time of the WATCH, which encodes its
+/// revision and expiry time. A key that cannot be read counts as changed.
+fn has_watched_key_changed(request: &mut Request<'_>, sub_commands: Commands<'_>) -> bool {
     let mut has_changed = false;
-    for watched_key in watched {
-        // The token encodes the key's revision and expiry time, and `watched_key.value` is the
-        // token from the time of the WATCH. A key that cannot be read counts as changed.
-        has_changed |= !request
-            .watch_token(watched_key.key)
-            .is_ok_and(|token| token == watched_key.value);
+    for Command { key, action, .. } in sub_commands {
+        if let Action::Unchanged { version } = action {
+            has_changed |= !request.watch_token(key).is_ok_and(|token| token == version);
+        }
     }
-    let status = if has_changed {
-        RedisStatus::WatchedKeyChanged
-    } else {
-        RedisStatus::Done
-    };
+    has_changed
+}
+
+/// Runs the request's Redis commands, and returns their replies as an encoded list.
+fn collect_replies(
+    request: &mut Request<'_>,
+    encoded: &RedisRequest<'_>,
+    scripts: &CalledScripts,
+) -> Result<Vec<u8>, &'static str> {
     let mut replies = Vec::new();
-    // With `IF_UNCHANGED`, a changed key cancels the commands, as in Redis's EXEC. Otherwise they
-    // still run, and the status only reports the change.
-    if has_changed && command.flags & flag::IF_UNCHANGED != 0 {
-        return Ok((status, replies));
-    }
-    for argv in redis_commands(command) {
+    for argv in redis_commands(encoded) {
         let script = called_script(argv).and_then(|digest| scripts.by_digest.get(digest));
         let argv: Vec<_> = list_items(argv).collect();
         let (name, args) = argv.split_first().ok_or("ERR a command without a name")?;
         let reply = match script {
-            Some(script) => script.run(&mut request, args, *name == b"evalsha_ro"),
-            None => eraft_redis::run(&mut request, name, args),
+            Some(script) => script.run(request, args, *name == b"evalsha_ro"),
+            None => eraft_redis::run(request, name, args),
         };
         let reply = match reply {
+            Ok(reply) => reply,
             // The request will be rolled back. Find out what its other commands need.
-            Err(PAGE_MISSING) => continue,
-            reply => reply?,
+            Err(Abort::PageMissing) => continue,
+            Err(Abort::Failed(error)) => return Err(error),
         };
         let length_offset = replies.len();
         replies.extend_from_slice(&[0; 4]);
-        reply.encode(command.flags & flag::RESP3 != 0, &mut replies);
+        reply.encode(encoded.resp3, &mut replies);
         if replies.len() > REPLIES_BYTES_MAX {
-            return Err(
-                "ERR the reply would be larger than 3 MiB; nothing was changed. Ask for less",
-            );
+            return Err(REPLIES_TOO_LARGE);
         }
         let length = (replies.len() - length_offset - 4) as u32;
         replies[length_offset..length_offset + 4].copy_from_slice(&length.to_le_bytes());
     }
-    Ok((status, replies))
-}
-
-/// The result of a request that its sender must submit again. `number` is its cost so far,
-/// negated if the shard lacks one of its scripts.
-fn postponed(number: i64) -> Outcome {
-    Outcome {
-        status: RETRY_LATER,
-        number,
-    }
+    Ok(replies)
 }
 
 /// Guesses the cost of a command from its words alone. It is zero unless it is a Redis request.
@@ -400,8 +339,8 @@ pub(super) fn estimate_redis_cost(command: &Command<'_>) -> usize {
     let cost = |words: &[u8]| {
         2 * words.len() + called_script(words).map_or(TYPICAL_COMMAND_COST, |_| TYPICAL_SCRIPT_COST)
     };
-    match command.kind {
-        kind::REDIS => redis_commands(command).map(cost).sum(),
+    match &command.action {
+        Action::Redis(request) => redis_commands(request).map(cost).sum(),
         _ => 0,
     }
 }
@@ -597,9 +536,9 @@ impl KeyAccess for RedisExecutor<'_, '_> {
 
     fn publish(&mut self, channel: &[u8], message: &[u8]) -> RedisResult<()> {
         self.writable.check(channel)?;
-        // The change log stores `command.key` with each message.
+        // The change log stores the routing key with each message.
         self.charge_retained(
-            MESSAGE_COST + self.command.key.len() + channel.len() + message.len(),
+            MESSAGE_COST + self.routing_key.len() + channel.len() + message.len(),
         )?;
         self.messages
             .push([&(channel.len() as u32).to_le_bytes(), channel, message].concat());

@@ -5,37 +5,38 @@
 //! run id and the sources of the scripts that the shard should store.
 
 pub(super) use crate::bytes::list_items;
-use crate::command::{Command, flag};
+use crate::command::RedisRequest;
 
 /// The id of a run of requests (see `halted_runs.rs`).
 pub(super) type RunId = [u8; 8];
 
-fn after_acl_scopes<'c>(command: &Command<'c>) -> impl Iterator<Item = &'c [u8]> + use<'c> {
-    list_items(command.value).skip(2 * usize::from(command.flags & flag::ACL_SCOPED != 0))
+fn after_acl_scopes<'c>(request: &RedisRequest<'c>) -> impl Iterator<Item = &'c [u8]> + use<'c> {
+    list_items(request.items).skip(2 * usize::from(request.has_acl_scopes))
 }
 
-fn preamble<'c>(command: &Command<'c>) -> impl Iterator<Item = &'c [u8]> + use<'c> {
-    let has_preamble = command.flags & flag::PREAMBLE != 0;
-    let preamble = after_acl_scopes(command).next().filter(|_| has_preamble);
+fn preamble<'c>(request: &RedisRequest<'c>) -> impl Iterator<Item = &'c [u8]> + use<'c> {
+    let preamble = after_acl_scopes(request)
+        .next()
+        .filter(|_| request.has_preamble);
     list_items(preamble.unwrap_or_default())
 }
 
-pub(super) fn run_id(command: &Command<'_>) -> Option<RunId> {
-    preamble(command).next()?.try_into().ok()
+pub(super) fn run_id(request: &RedisRequest<'_>) -> Option<RunId> {
+    preamble(request).next()?.try_into().ok()
 }
 
 /// Returns the sources of the scripts that the request asks the shard to store.
 pub(super) fn script_sources<'c>(
-    command: &Command<'c>,
+    request: &RedisRequest<'c>,
 ) -> impl Iterator<Item = &'c [u8]> + use<'c> {
-    preamble(command).skip(1)
+    preamble(request).skip(1)
 }
 
 /// Returns the Redis commands, each an encoded list of words.
 pub(super) fn redis_commands<'c>(
-    command: &Command<'c>,
+    request: &RedisRequest<'c>,
 ) -> impl Iterator<Item = &'c [u8]> + use<'c> {
-    after_acl_scopes(command).skip(usize::from(command.flags & flag::PREAMBLE != 0))
+    after_acl_scopes(request).skip(usize::from(request.has_preamble))
 }
 
 /// Returns the digest of the stored script that a Redis command calls, if it calls one.

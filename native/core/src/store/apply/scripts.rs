@@ -25,7 +25,7 @@ use super::overlay::Overlay;
 use super::redis_payload::{called_script, redis_commands, script_sources};
 use super::staged_data::StagedData;
 use crate::bytes::u32_at;
-use crate::command::Command;
+use crate::command::RedisRequest;
 use crate::store::StoreError;
 use crate::store::db::keys::group_prefix;
 
@@ -72,7 +72,7 @@ impl ScriptStore<'_> {
     pub fn prepare(
         &mut self,
         data: &mut StagedData<'_>,
-        request: &Command<'_>,
+        request: &RedisRequest<'_>,
     ) -> Result<Option<CalledScripts>, StoreError> {
         let mut called = CalledScripts::default();
         // For each script that this request stores: its loading cost, and whether its next call is

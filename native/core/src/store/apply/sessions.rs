@@ -18,7 +18,7 @@ use std::hash::Hasher;
 
 use super::results::ResultBuilder;
 use crate::bytes::{u32_at, u64_at};
-use crate::command::BatchView;
+use crate::command::{BatchView, SessionHeader};
 use crate::store::StoreError;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
@@ -394,8 +394,8 @@ impl Sessions {
 
     /// Stages and returns the batch's session. If the session is unknown or the secret is wrong,
     /// changes nothing and returns the rejection.
-    fn stage_session(&mut self, batch: &BatchView<'_>) -> Result<&mut StagedSession, Admission> {
-        let id = batch.session;
+    fn stage_session(&mut self, batch: &SessionHeader) -> Result<&mut StagedSession, Admission> {
+        let id = batch.id;
         let secret_hash = hash_secret(batch.secret);
         if let Some(&index) = self.by_id.get(&id) {
             return match &self.staged[index as usize] {
@@ -428,7 +428,7 @@ impl Sessions {
     /// been locked.
     pub fn admit(
         &mut self,
-        batch: &BatchView<'_>,
+        batch: &SessionHeader,
         first_revision: u64,
         rejection_status: impl FnOnce() -> Option<u8>,
     ) -> (Admission, u64) {
@@ -457,12 +457,12 @@ impl Sessions {
     }
 
     /// Returns the applied, unacknowledged batch that `retry` repeats. Its session must be staged.
-    fn original(&self, retry: &BatchView<'_>) -> AppliedBatch {
-        let staged = &self.staged[self.by_id[&retry.session] as usize];
+    fn original(&self, retry: &SessionHeader) -> AppliedBatch {
+        let staged = &self.staged[self.by_id[&retry.id] as usize];
         let later_batches = (staged.sequence - retry.sequence) as usize;
         match staged.added.iter().nth_back(later_batches) {
             Some(original) => *original,
-            None => self.committed[&retry.session].applied_batch(retry.sequence),
+            None => self.committed[&retry.id].applied_batch(retry.sequence),
         }
     }
 
@@ -470,10 +470,11 @@ impl Sessions {
     pub fn record_applied(
         &mut self,
         batch: &BatchView<'_>,
+        header: &SessionHeader,
         first_revision: u64,
         result_builder: &ResultBuilder,
     ) {
-        let index = self.by_id[&batch.session];
+        let index = self.by_id[&header.id];
         let session = self.save_and_get_mut(index);
         // Plain puts and deletes return only their revisions, which `first_revision` implies.
         let location = if batch.has_implied_results {
@@ -483,7 +484,7 @@ impl Sessions {
         } else {
             session
                 .results
-                .push((batch.sequence, encode_stored_results(result_builder)));
+                .push((header.sequence, encode_stored_results(result_builder)));
             ResultLocation::Stored
         };
         session.added.push(AppliedBatch {
@@ -495,8 +496,8 @@ impl Sessions {
 
     /// Returns the batch's results if this apply batch produced them. Otherwise they are in
     /// RocksDB.
-    pub fn staged_results(&self, batch: &BatchView<'_>) -> Option<&[u8]> {
-        let session = &self.staged[*self.by_id.get(&batch.session)? as usize];
+    pub fn staged_results(&self, batch: &SessionHeader) -> Option<&[u8]> {
+        let session = &self.staged[*self.by_id.get(&batch.id)? as usize];
         session
             .results
             .iter()

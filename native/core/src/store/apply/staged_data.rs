@@ -8,6 +8,7 @@
 use rocksdb::DBPinnableSlice;
 
 use super::cost::CostBudget;
+use super::outcome::Entry;
 use super::overlay::{self, Overlay, Value};
 use super::page_buffer::PageBuffer;
 use super::stored_rows::StoredRows;
@@ -164,9 +165,12 @@ impl<'a> StagedData<'a> {
         Ok(Some(!self.clock.has_passed(stored.expires_at)))
     }
 
-    /// Returns the remaining TTL of a value, or 0 if it is permanent or absent.
-    pub fn ttl_ms(&self, current: &CurrentValue<'_>) -> i64 {
-        self.clock.remaining_ms(current.expires_at(self.overlay)) as i64
+    /// Returns the entry of a key as a result reports it.
+    pub fn entry<'v>(&'v self, current: &'v CurrentValue<'_>) -> Option<Entry<'v>> {
+        let stored = current.stored(self.overlay)?;
+        let has_ttl = stored.expires_at != NEVER;
+        let ttl_ms = has_ttl.then(|| self.clock.remaining_ms(stored.expires_at));
+        Some(Entry { stored, ttl_ms })
     }
 
     /// Returns true if an append in the current record produced the value. Appends produce a
@@ -181,14 +185,10 @@ impl<'a> StagedData<'a> {
         }
     }
 
-    /// Returns the TTL time that is `ttl_ms` after that of the current record. A TTL of zero yields
-    /// `NEVER`.
+    /// Returns the expiry time of a key that is written now with this TTL.
     #[inline]
-    pub fn expiry_time(&self, ttl_ms: u64) -> u64 {
-        match ttl_ms {
-            0 => NEVER,
-            _ => self.clock.ttl_time().saturating_add(ttl_ms),
-        }
+    pub fn expiry_time(&self, ttl_ms: Option<u64>) -> u64 {
+        ttl_ms.map_or(NEVER, |ttl_ms| self.clock.ttl_time().saturating_add(ttl_ms))
     }
 
     /// Sets the expiry time and the timer of `key`. The most recent write must be a put of `key`.

@@ -6,38 +6,31 @@
 //! needed earlier, so this row is stored with group 1's internal rows, under the RocksDB key prefix
 //! `group_keyspace`. A split never moves it, and ordinary range scans and watches do not see it.
 
+use super::outcome::{Executed, Outcome};
 use super::overlay::Overlay;
-use super::results::Outcome;
 use super::staged_data::StagedData;
-use crate::command::Command;
-use crate::store::StoreError;
 use crate::store::db::keys::{USERS_KEY, group_prefix};
 
-/// A compare-and-set: replaces the row with `command.value` if the row still has the revision
-/// that the command expects. An absent row has revision 0. The result is 1 if the row was
-/// replaced, and 0 otherwise.
+/// A compare-and-set: replaces the row with `accounts` if it still has the expected revision.
 pub(in crate::store) fn replace_users(
     data: &mut StagedData<'_>,
     users: &mut Overlay,
     group_keyspace: u32,
-    command: &Command<'_>,
+    accounts: &[u8],
+    expected_revision: Option<u64>,
     revision: u64,
-) -> Result<Outcome, StoreError> {
-    // Reject the command if this log entry has used up its limit on work (see `cost.rs`).
-    if let Some(rejection) = data.budget.rejection() {
-        return Ok(rejection);
-    }
+) -> Executed {
+    data.budget.check()?;
     // Prefer the latest write in `users`, the in-memory overlay of writes that are
     // not in RocksDB yet. `fetch` locates the row, and `entry` reads it.
     let overlay_position = users.find(USERS_KEY);
     let prefix = group_prefix(group_keyspace);
     let current = data.fetch(overlay_position, prefix, USERS_KEY)?;
-    let (current_revision, value) = current.entry(users).unwrap_or_default();
-    data.budget.charge(value.len());
-    let expected_revision = command.number as u64;
-    let is_expected = current_revision == expected_revision;
-    if is_expected {
-        users.put(USERS_KEY, revision, command.value);
+    let (current_revision, value) = current.entry(users).unzip();
+    data.budget.charge(value.map_or(0, <[u8]>::len));
+    if current_revision != expected_revision {
+        return Ok(Outcome::NoMatch);
     }
-    Ok(Outcome::number(is_expected.into()))
+    users.put(USERS_KEY, revision, accounts);
+    Ok(Outcome::Done)
 }

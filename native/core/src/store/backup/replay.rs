@@ -12,7 +12,7 @@ use crate::store::db::keys::{
 use crate::store::db::value::StoredValue;
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::expiry::clock::{ExpiryClock, is_lock_expiry};
-use crate::store::watch::change_log::{Change, change};
+use crate::store::watch::change_log::{Change, ChangeKind};
 use crate::store::{AppliedPosition, StagedState, StoreError};
 
 const BATCH_BYTES: usize = 1024 * 1024;
@@ -173,14 +173,13 @@ impl<'s> BackupReplay<'s> {
         );
         let Change {
             key,
-            revision,
             expires_at,
             value_type,
             value: bytes,
             ..
         } = next;
         match next.kind {
-            change::PUT => self.batch.put_value(
+            ChangeKind::Put { revision } => self.batch.put_value(
                 &data,
                 key,
                 StoredValue {
@@ -190,7 +189,7 @@ impl<'s> BackupReplay<'s> {
                     bytes,
                 },
             ),
-            change::TOUCH => {
+            ChangeKind::Touch { .. } => {
                 // The key is absent if the previous backup had its deletion as a pending row.
                 if let Some(row) = self.read(&data, key)? {
                     self.batch.put_value(
@@ -208,7 +207,7 @@ impl<'s> BackupReplay<'s> {
         if expires_at != NEVER {
             self.batch
                 .put_value(&timers, key, StoredValue::timer(clock.deadline(expires_at)));
-        } else if next.kind != change::PUT {
+        } else if !matches!(next.kind, ChangeKind::Put { .. }) {
             self.batch.delete(&timers, key);
         }
         Ok(())

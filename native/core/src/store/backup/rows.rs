@@ -8,7 +8,7 @@ use crate::store::db::keys::{
     KIND_DATA, KIND_GROUP, KIND_PAGE, KIND_TIMER, USERS_KEY, split_page_key,
 };
 use crate::store::is_valid_row;
-use crate::store::watch::change_log::{CHANGE_HEADER_BYTES, Change, change};
+use crate::store::watch::change_log::{CHANGE_HEADER_BYTES, Change, ChangeKind};
 
 /// The first byte of each key in an incremental backup. No row of the store has this kind, so it
 /// tells an incremental backup from a full one.
@@ -141,15 +141,17 @@ impl IncrementReader {
             let Some(encoded) = rest.split_off(..length) else {
                 break;
             };
-            let next = Change::from_encoded(encoded);
-            if matches!(next.kind, change::PUT | change::DELETE | change::TOUCH) {
+            let next = Change::from_encoded(encoded)?;
+            if let ChangeKind::Put { .. } | ChangeKind::Delete { .. } | ChangeKind::Touch { .. } =
+                next.kind
+            {
                 if !is_valid_key(next.key) || next.value.len() > VALUE_BYTES_MAX {
                     return None;
                 }
                 visit(Operation::Change(next));
-            } else if next.kind == change::PAGE_EDIT {
+            } else if let Some(edit) = next.to_page_edit() {
                 split_page_key(next.key)?;
-                visit(Operation::PageEdit(next.to_page_edit()));
+                visit(Operation::PageEdit(edit));
             }
             self.position = self.position.checked_add(length as u64)?;
         }

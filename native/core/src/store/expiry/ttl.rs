@@ -22,7 +22,7 @@
 
 use crate::store::StoreError;
 use crate::store::apply::locks::{load_lock_state, save_lock_state};
-use crate::store::apply::results::Outcome;
+use crate::store::apply::outcome::{Executed, Outcome};
 use crate::store::apply::staged_data::StagedData;
 use crate::store::txn::lock_table::TxnLocks;
 use crate::store::watch::change_log::ChangeCapture;
@@ -31,17 +31,13 @@ use crate::store::watch::change_log::ChangeCapture;
 /// this much.
 const LOCKED_KEY_RETRY_MS: u64 = 250;
 
-/// Changes a key's expiry time, and keeps its value and revision. The command's result is 1 if
-/// the key exists, and 0 otherwise.
-pub(in crate::store) fn touch(
-    data: &mut StagedData<'_>,
-    key: &[u8],
-    expires_at: u64,
-) -> Result<Outcome, StoreError> {
-    if let Some(rejection) = data.budget.rejection() {
-        return Ok(rejection);
-    }
-    Ok(Outcome::number(data.update_expiry(key, expires_at)?.into()))
+/// Changes a key's expiry time, and keeps its value and revision.
+pub(in crate::store) fn touch(data: &mut StagedData<'_>, key: &[u8], expires_at: u64) -> Executed {
+    data.budget.check()?;
+    Ok(match data.update_expiry(key, expires_at)? {
+        true => Outcome::Done,
+        false => Outcome::NoMatch,
+    })
 }
 
 /// Deletes the key if it has expired, and reschedules or removes its timer. A command with an
@@ -52,13 +48,11 @@ pub(in crate::store) fn expire(
     txn_locks: &TxnLocks,
     key: &[u8],
     revision: u64,
-) -> Result<Outcome, StoreError> {
+) -> Executed {
     if key.is_empty() {
-        return Ok(Outcome::DONE);
+        return Ok(Outcome::Done);
     }
-    if let Some(rejection) = data.budget.rejection() {
-        return Ok(rejection);
-    }
+    data.budget.check()?;
     if txn_locks.is_locked(key) {
         // A cross-shard transaction is using the key.
         postpone_timer(data, key)?;
@@ -69,7 +63,7 @@ pub(in crate::store) fn expire(
         // Saving sets the timer to the next expiry, or deletes it if nothing is left to expire.
         save_lock_state(data, changes, key, &lock_state);
     }
-    Ok(Outcome::DONE)
+    Ok(Outcome::Done)
 }
 
 /// Makes the timer of `key` due a little later, and keeps the contents of its row.

@@ -126,7 +126,7 @@ impl CrossShardSnapshots {
         let snapshot = snapshot.ok_or(StoreError::SnapshotLost)?;
         let txn_locks = &snapshot.descriptor().txn_locks;
         Ok(txn_locks
-            .write_set_chunk(LockId(lock_id), chunk_index as u64)
+            .write_set_chunk(LockId(lock_id), chunk_index as u32)
             .encode())
     }
 

@@ -402,14 +402,11 @@ impl<'o> ReadResponse<'o> {
         }
     }
 
-    /// Returns a token for an absent key, or zero for no token. If two reads return the same token,
+    /// Returns a token for an absent key. If two reads return the same token,
     /// the client knows that the key stayed absent in between.
-    fn absence_token(&self, key: &[u8]) -> u64 {
+    fn absence_token(&self, key: &[u8]) -> Option<u64> {
         let descriptor = self.snapshot.descriptor();
-        let Some(row_cache) = self.token_source else {
-            return 0;
-        };
-        row_cache.absence_token(
+        self.token_source?.absence_token(
             &stored_key(descriptor, key),
             self.snapshot.sequence_number(),
         )
@@ -424,7 +421,7 @@ impl<'o> ReadResponse<'o> {
     fn add(&mut self, key: &[u8], row: Option<&[u8]>) -> Result<Option<WrittenEntry>, StoreError> {
         let snapshot = self.snapshot;
         if self.token_source.is_some() && snapshot.descriptor().txn_locks.is_locked(key) {
-            self.writer.push_absent(/* no token */ 0);
+            self.writer.push_absent(/* absence_token */ None);
             return Ok(None);
         }
         let row = snapshot.visible_row(key, row);

@@ -5,7 +5,9 @@
 use std::collections::btree_map::{BTreeMap, Entry as MapEntry};
 use std::ops::Range;
 
-use eraft_redis::{Entry, Event, KeyAccess, RedisError, RedisResult, Reply, Request, ValueType};
+use eraft_redis::{
+    Abort, Entry, Event, KeyAccess, RedisError, RedisResult, Reply, Request, ValueType,
+};
 
 use super::read_snapshot::ReadSnapshot;
 use crate::bytes::list_items;
@@ -27,10 +29,14 @@ const REPLY_BYTES_MAX: usize = 3 * 1024 * 1024;
 /// `ts/client/collections/query.ts` has the same number.
 const QUERY_TIME_MS: i64 = 1 << 48;
 
-const TOO_LARGE: &str = "TOOLARGE the elements do not fit into one reply; request fewer";
+// The tags of a query's result.
+const REPLY: u8 = 0;
+const TOO_LARGE: u8 = 1;
+
 const UNSUPPORTED: &str = "ERR a scan cannot run this command";
 
-/// Returns the RESP2 reply of `query` on the collection `stored`, followed by its cost as a u32 LE.
+/// Runs `query` on the collection `stored`. Returns `| REPLY | cost u32 | RESP2 reply |`, or
+/// `| TOO_LARGE | cost u32 |`.
 pub(super) fn run_query(
     snapshot: &ReadSnapshot,
     key: &[u8],
@@ -56,17 +62,18 @@ pub(super) fn run_query(
         Some((name, args)) if COMMANDS.map(str::as_bytes).contains(name) => {
             eraft_redis::run(&mut request, name, args)
         }
-        _ => Err(UNSUPPORTED),
+        _ => Err(Abort::Failed(UNSUPPORTED)),
     };
-    let mut encoded = Vec::new();
-    let reply = result.unwrap_or_else(|message| Reply::Error(message.into()));
+    let reply = result.unwrap_or_else(|abort| match abort {
+        Abort::Failed(message) => Reply::Error(message.into()),
+        Abort::PageMissing => unreachable!("a snapshot has all pages of its collections"),
+    });
+    let cost = (collection.cost.min(COST_MAX) as u32).to_le_bytes();
+    let mut encoded = [&[REPLY][..], &cost].concat();
     reply.encode(/* resp3 */ false, &mut encoded);
-    if encoded.len() > REPLY_BYTES_MAX {
-        encoded.clear();
-        Reply::Error(TOO_LARGE.into()).encode(/* resp3 */ false, &mut encoded);
+    if collection.cost > COST_MAX || encoded.len() > REPLY_BYTES_MAX {
+        encoded = [&[TOO_LARGE][..], &cost].concat();
     }
-    let cost = collection.cost.min(COST_MAX) as u32;
-    encoded.extend_from_slice(&cost.to_le_bytes());
     collection.error.map_or(Ok(encoded), Err)
 }
 
@@ -124,7 +131,7 @@ impl KeyAccess for SnapshotCollection<'_> {
         self.cost = self.cost.saturating_add(cost);
         match self.cost <= COST_MAX {
             true => Ok(()),
-            false => Err(RedisError::Abort(TOO_LARGE)),
+            false => Err(eraft_redis::BUDGET_EXCEEDED),
         }
     }
 

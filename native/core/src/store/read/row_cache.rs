@@ -118,16 +118,16 @@ impl RowCache {
     ///          stamped. They also have the same stamp, so the last write precedes both snapshots.
     /// Assumes: installing a Raft snapshot, whose writes are not stamped, uses a new keyspace id.
     /// Tested:  test/unit/scenarios/shards/get-many.test.ts
-    pub fn absence_token(&self, stored_key: &[u8], sequence: u64) -> u64 {
+    pub fn absence_token(&self, stored_key: &[u8], sequence: u64) -> Option<u64> {
         let last_write =
             self.write_stamps[stamp_index(self.hash(stored_key))].load(Ordering::Acquire);
         if last_write > sequence {
-            return 0;
+            return None;
         }
         let mut hasher = DefaultHasher::new();
         (self.seed, stored_key, last_write).hash(&mut hasher);
         // Keep 53 bits, which JavaScript represents exactly, and avoid zero.
-        (hasher.finish() >> (u64::BITS - 53)) | 1
+        Some((hasher.finish() >> (u64::BITS - 53)) | 1)
     }
 
     /// Returns `None` if another thread holds the lock. The caller then bypasses the cache.

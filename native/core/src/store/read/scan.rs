@@ -13,7 +13,7 @@ use super::query::run_query;
 use super::read_snapshot::ReadSnapshot;
 use super::scan_snapshots::ScanSnapshots;
 use crate::command::limits::{REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
-use crate::command::{ParsedScan, parse_changes, parse_scan};
+use crate::command::{ParsedScan, ScanSource, parse_changes, parse_scan};
 use crate::store::StoreError;
 use crate::store::db::keys::{
     EVENTS_KEY, IDEMPOTENCY_TOTALS_KEY, PREFIX_BYTES, USERS_KEY, data_row_range_between,
@@ -25,12 +25,6 @@ use crate::store::expiry::clock::is_lock_expiry;
 use crate::store::shard::published::PublishedGroups;
 use crate::store::watch::pages::read_change_page;
 
-/// The value of `ScanRequest.snapshot` that reads the current state without pinning it.
-const UNPINNED: u64 = 0;
-/// The value of `ScanRequest.snapshot` that pins a new read snapshot.
-const PIN: u64 = 1;
-/// The snapshot id of a scan that has no pinned snapshot.
-const NO_ID: u64 = 0;
 /// Makes `blocks_range` consider every lock, whenever it was taken.
 const ANY_REVISION: u64 = u64::MAX;
 
@@ -62,26 +56,29 @@ impl Scanner {
         out: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
         let scan_request = parse_scan(request)?;
-        let (snapshot, id) = match scan_request.snapshot {
-            UNPINNED => (self.published.snapshot(group)?, NO_ID),
-            PIN => {
+        let (snapshot, id) = match scan_request.source {
+            ScanSource::Current => (self.published.snapshot(group)?, None),
+            ScanSource::NewSnapshot => {
                 let snapshot = self.published.snapshot(group)?;
                 let id = self.pinned.lock().pin(snapshot.clone(), now_ms)?;
-                (snapshot, id)
+                (snapshot, Some(id))
             }
-            // Any other value is the id of an open snapshot: either a view of several shards that
-            // the client opened separately, or the snapshot that this scan's first page pinned.
-            id => match self.cross_shard.part_for_key(id, scan_request.first) {
-                Some(snapshot) => (snapshot, id),
-                None => (self.pinned.lock().get(id, group, now_ms)?, id),
-            },
+            ScanSource::Snapshot { id } => {
+                match self.cross_shard.part_for_key(id, scan_request.first) {
+                    Some(snapshot) => (snapshot, Some(id)),
+                    None => (self.pinned.lock().get(id, group, now_ms)?, Some(id)),
+                }
+            }
         };
         let page = read_page(&snapshot, &scan_request);
         let has_more = page.as_ref().is_ok_and(|(_, has_more)| *has_more);
         // Release the snapshot after its last page. Also release it if its first page failed,
         // because the client never learns the id. A view of several shards stays open, because
         // `release` does not know its id.
-        if id != NO_ID && !has_more && (page.is_ok() || scan_request.snapshot == PIN) {
+        if let Some(id) = id
+            && !has_more
+            && (page.is_ok() || scan_request.source == ScanSource::NewSnapshot)
+        {
             self.pinned.lock().release(id);
         }
         let (page, has_more) = page?;
@@ -90,7 +87,7 @@ impl Scanner {
             ScanPageHeader {
                 revision: snapshot.revision(),
                 has_more,
-                snapshot_id: if has_more { id } else { NO_ID },
+                snapshot_id: id.filter(|_| has_more),
             },
         );
         Ok(())
@@ -233,15 +230,19 @@ fn read_page(
     // A scan that could miss such a write fails with `KeyLocked`.
     let txn_locks = &descriptor.txn_locks;
     let check_unlocked = |first: &[u8], end: &[u8]| {
-        let is_blocked = match scan_request.snapshot {
+        let is_blocked = match scan_request.source {
             // Check only this page's keys, and only locks that could hide a write up to the
             // revision that the client must see.
-            UNPINNED => txn_locks.blocks_range(first, end, scan_request.required_revision),
+            ScanSource::Current => {
+                txn_locks.blocks_range(first, end, scan_request.required_revision)
+            }
             // All pages must show one point in time, so any lock in the whole range blocks the
             // first page.
-            PIN => txn_locks.blocks_range(scan_request.first, scan_request.end, ANY_REVISION),
+            ScanSource::NewSnapshot => {
+                txn_locks.blocks_range(scan_request.first, scan_request.end, ANY_REVISION)
+            }
             // A snapshot that is already open needs no further check.
-            _ => false,
+            ScanSource::Snapshot { .. } => false,
         };
         if is_blocked {
             Err(StoreError::KeyLocked)

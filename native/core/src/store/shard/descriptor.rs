@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use crate::command::{BatchView, Command, kind};
+use crate::command::{Action, BatchView, Command, TxnStep};
 use crate::store::KeyRange;
 use crate::store::db::keys::{RowRange, client_row_ranges, group_row_range};
 use crate::store::db::keyspace::Keyspace;
@@ -53,13 +53,17 @@ impl RangeDescriptor {
 
     /// Returns true if the batch was routed to the right group.
     pub fn accepts_batch(&self, batch: &BatchView<'_>) -> bool {
-        // These commands address no key of this range. `USERS` and `EVENTS` have own rows. With the
+        // These commands address no key of this range. Users and events have own rows. With the
         // other three, the coordinator of a cross-shard transaction copies in the other shards'
         // values, decides the outcome, and deletes its record of the transaction.
         let is_range_independent = |command: Command<'_>| {
             matches!(
-                command.kind,
-                kind::USERS | kind::EVENTS | kind::IMPORT | kind::DECIDE | kind::FORGET
+                command.action,
+                Action::Users { .. }
+                    | Action::Events { .. }
+                    | Action::TxnStep(
+                        TxnStep::Import { .. } | TxnStep::Decide { .. } | TxnStep::Forget { .. }
+                    )
             )
         };
         // A cross-shard batch may use other groups' keys. `TxnLocks::blocks_batch` checks them.

@@ -1,7 +1,7 @@
 //! The range of keys that a Raft group serves, and how a split divides it.
 
 use crate::command::limits::KEY_BYTES_MAX;
-use crate::command::{Command, kind};
+use crate::command::{Action, Command};
 
 /// The keys that a group serves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,13 +55,12 @@ impl KeyRange {
     }
 
     pub(super) fn contains_keys_of(&self, command: &Command<'_>) -> bool {
-        match command.kind {
+        match (command.action, command.range_end()) {
             // These commands begin a transaction and open a client session. They have no key.
-            kind::TRANSACT | kind::REGISTER => true,
+            (Action::Transact { .. } | Action::Register, _) => true,
             // Without a key, this command only advances the group's replicated clock.
-            kind::EXPIRE if command.key.is_empty() => true,
-            // The command uses the range from `key` to `value`.
-            kind::DELETE_RANGE | kind::COUNT_IS => self.covers(command.key, command.value),
+            (Action::Expire, _) if command.key.is_empty() => true,
+            (_, Some(end)) => self.covers(command.key, end),
             _ => self.contains(command.key),
         }
     }

@@ -28,11 +28,11 @@ use super::descriptor::RangeDescriptor;
 use super::group_state::put_group_state;
 use super::log_base::LogBase;
 use crate::command::Split;
-use crate::store::db::keys::{NEVER, RowRange, client_row_ranges, log_base_key};
+use crate::store::db::keys::{RowRange, client_row_ranges, log_base_key};
 use crate::store::db::keyspace::{Keyspace, Keyspaces};
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::txn::lock_table::TxnLocks;
-use crate::store::watch::change_log::{Change, ChangeLog, change};
+use crate::store::watch::change_log::{Change, ChangeKind, ChangeLog};
 use crate::store::{AppliedPosition, KeyRange};
 
 /// A group that a split created on this node.
@@ -69,17 +69,9 @@ pub(in crate::store) fn execute_split(
 ) -> Option<Split> {
     let split = Split::decode(payload)
         .filter(|split| split.group != group && key_range.split(&split.key).is_some())?;
-    // Tell watchers which group serves the keys from now on. An event has no field for a
-    // group id, so the id is passed in place of the revision.
-    let event = Change {
-        value_type: eraft_redis::ValueType::String,
-        kind: change::SPLIT,
-        cause: 0,
-        revision: split.group.into(),
-        key: &split.key,
-        value: &[],
-        expires_at: NEVER,
-    };
+    // Tell watchers which group serves the keys from now on.
+    let child_group = split.group;
+    let event = Change::new(ChangeKind::Split { child_group }, &split.key, &[]);
     change_log.push(event, log_time);
     Some(split)
 }

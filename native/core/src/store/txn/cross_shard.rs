@@ -15,11 +15,11 @@ use std::sync::Arc;
 
 use super::lock_table::TxnLocks;
 use super::participant::write_item;
-use super::payload::{ItemState, TxnItem, decode_items};
-use crate::command::{Command, Commands, flag, kind};
+use super::payload::{Content, TxnItem, decode_items};
+use crate::command::{Action, Command, Commands, Returns};
 use crate::store::StoreError;
+use crate::store::apply::outcome::Rejection;
 use crate::store::apply::overlay::Overlay;
-use crate::store::apply::results::{OVER_LIMIT, Outcome, RETRY_LATER};
 use crate::store::apply::staged_data::{DataSavepoint, StagedData};
 use crate::store::expiry::clock::ExpiryClock;
 
@@ -29,7 +29,7 @@ use crate::store::expiry::clock::ExpiryClock;
 const WRITE_SET_COMPACT_BYTES: usize = 8 * 1024 * 1024;
 
 /// The most bytes that a coordinator imports for one attempt at a transaction
-/// (ts/kv/txn/protocol.ts). A command that needs more fails with `OVER_LIMIT`, because a retry
+/// (ts/kv/txn/protocol.ts). A command that needs more fails with `OverLimit`, because a retry
 /// could not succeed.
 const READ_SET_BYTES_MAX: usize = 32 * 1024 * 1024;
 
@@ -49,23 +49,19 @@ impl KeyOwnership<'_> {
         self,
         data: &mut StagedData<'_>,
         command: &Command<'_>,
-        sub_commands: &Commands<'_>,
-    ) -> Option<Outcome> {
-        let with_sub_commands = std::iter::once(*command)
-            .chain(sub_commands.clone().take(command.sub_command_count.into()));
+        sub_commands: Commands<'_>,
+    ) -> Option<Rejection> {
+        let with_sub_commands = std::iter::once(*command).chain(sub_commands);
         let bytes_before = data.overlay.memory_bytes();
         let rejection = with_sub_commands
             .filter_map(|sub_command| self.stage_imported_value(data, &sub_command))
             .last();
         let is_read_set_full = data.overlay.memory_bytes() - bytes_before >= READ_SET_BYTES_MAX;
         // If this command fills the read set by itself, a retry cannot help.
-        rejection.map(|rejected| {
-            if is_read_set_full {
-                Outcome::rejected(OVER_LIMIT)
-            } else {
-                rejected
-            }
-        })
+        match rejection {
+            Some(_) if is_read_set_full => Some(Rejection::OverLimit),
+            rejection => rejection,
+        }
     }
 
     /// Returns true if the current command may use `key`: it is either local and unlocked, or
@@ -87,16 +83,16 @@ impl KeyOwnership<'_> {
             return data.exists(key);
         }
         let imported = self.txn_locks.find_imported(key, self.term);
-        Ok(imported.and_then(|(.., item)| item.exists()))
+        Ok(imported.and_then(|imported| imported.item.exists()))
     }
 
     /// Converts `time` from this group's TTL time (the replicated clock for expiry) to the TTL
     /// time of the participant that owns `key`. Returns it unchanged for a local key.
     pub fn to_participant_time(self, clock: ExpiryClock, key: &[u8], time: u64) -> u64 {
         let imported = self.txn_locks.find_imported(key, self.term);
-        imported.map_or(time, |(_, lock, _)| {
+        imported.map_or(time, |imported| {
             time.saturating_sub(clock.ttl_time())
-                .saturating_add(lock.participant_time)
+                .saturating_add(imported.participant_time)
         })
     }
 
@@ -107,32 +103,34 @@ impl KeyOwnership<'_> {
         self,
         data: &mut StagedData<'_>,
         command: &Command<'_>,
-    ) -> Option<Outcome> {
+    ) -> Option<Rejection> {
         // A range is counted directly in the locks.
-        if command.kind == kind::COUNT_IS {
+        if command.range_end().is_some() {
             return None;
         }
         // A put or delete does not read the key, unless it needs the previous value or TTL.
-        let is_blind_write = matches!(command.kind, kind::PUT | kind::DELETE)
-            && command.flags & (flag::PREVIOUS | flag::KEEP_TTL) == 0;
+        let is_blind_write = matches!(command.action,
+            Action::Operation(operation, returns) if operation.is_blind() && returns != Returns::Previous);
         if is_blind_write || command.key.is_empty() || self.can_access(data, command.key) {
             return None;
         }
         let imported = self.txn_locks.find_imported(command.key, self.term);
-        let Some((_, lock, item)) = imported.filter(|(.., item)| item.state != ItemState::Unread)
+        let Some(imported) = imported
+            .filter(|imported| !matches!(imported.item.content, Content::Unread | Content::Exists))
         else {
-            // The value is missing. `Unread` means that the participant locked the key but did not
-            // send its value, because the read set had reached its size limit.
-            return Some(Outcome::rejected(RETRY_LATER));
+            // The participant may have locked the key without sending its value, because the read
+            // set had reached its size limit.
+            return Some(Rejection::RetryLater);
         };
+        let (item, participant_time) = (imported.item, imported.participant_time);
         if let Some(rejected) = data.budget.rejection() {
             return Some(rejected);
         }
-        data.budget.charge(item.stored.bytes.len());
+        data.budget.charge(item.data().len());
         // Convert the expiry time from the participant's clock to this group's.
         write_item(
             data,
-            item.rebase_expiry(lock.participant_time, data.clock.ttl_time()),
+            item.rebase_expiry(participant_time, data.clock.ttl_time()),
         );
         None
     }
@@ -158,22 +156,33 @@ fn encode_writes_since(overlay: &Overlay, first_write: usize) -> Vec<u8> {
     let mut writes: Vec<_> = overlay.writes()[first_write..]
         .iter()
         .map(|write| {
-            let mut item = TxnItem::from_stored(overlay.key(write), overlay.stored_value(write));
-            (item.cause, item.stored.revision) = (write.cause, write.revision);
-            if write.is_ttl_only {
-                item.state = ItemState::Touched;
+            let content = match overlay.stored_value(write) {
+                None => Content::Deleted {
+                    revision: write.revision,
+                },
+                Some(stored) if write.is_ttl_only => Content::Touched(stored),
+                Some(stored) => Content::Present(stored),
+            };
+            let (key, cause) = (overlay.key(write), write.cause);
+            TxnItem {
+                key,
+                content,
+                cause,
             }
-            item
         })
         .collect();
     if writes.iter().map(TxnItem::encoded_len).sum::<usize>() > WRITE_SET_COMPACT_BYTES {
         writes.sort_by_key(|item| item.key);
         // Keep the last write of each key. If that write changed only the TTL (`Touched`), keep
-        // the earlier write's `state`, so that a put is still reported as a put.
+        // the earlier write's variant, so that a put is still reported as a put.
         writes.dedup_by(|later, kept| {
             let is_same = later.key == kept.key;
-            match later.state {
-                ItemState::Touched if is_same => kept.stored = later.stored,
+            match (later.content, &mut kept.content) {
+                (Content::Touched(stored), Content::Present(old) | Content::Touched(old))
+                    if is_same =>
+                {
+                    *old = stored
+                }
                 _ if is_same => *kept = *later,
                 _ => {}
             }
@@ -195,6 +204,5 @@ fn route_write(
     if data.key_range.contains_client_key(item.key) {
         return write_item(data, item);
     }
-    let lock = Arc::make_mut(txn_locks).imported_mut(item.key, term);
-    lock.push_item(item.rebase_expiry(data.clock.ttl_time(), lock.participant_time));
+    Arc::make_mut(txn_locks).push_write(item, term, data.clock.ttl_time());
 }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::imported_pages::ImportedPages;
 use crate::bytes::list_items;
-use crate::command::{Command, kind};
+use crate::command::{Action, Commands};
 
 /// Entries beyond this size are left to the next execution.
 const REPORT_BYTES_MAX: usize = 512 * 1024;
@@ -49,16 +49,14 @@ impl Discovery {
     }
 
     /// Encodes the report for a request with these `sub_commands`.
-    pub fn report<'c>(
-        &self,
-        pages: &ImportedPages,
-        sub_commands: impl Iterator<Item = Command<'c>>,
-    ) -> Vec<u8> {
+    pub fn report(&self, pages: &ImportedPages, sub_commands: Commands<'_>) -> Vec<u8> {
         // The hint of each declared key. A key may be declared twice, but has at most one hint.
         let mut declared = BTreeMap::<&[u8], &[u8]>::new();
-        for uses in sub_commands.filter(|sub_command| sub_command.kind == kind::USES) {
-            let hint = declared.entry(uses.key).or_default();
-            *hint = uses.value.max(hint);
+        for command in sub_commands {
+            if let Action::Uses { page_hint, .. } = command.action {
+                let hint = declared.entry(command.key).or_default();
+                *hint = page_hint.max(hint);
+            }
         }
         let mut report = Vec::new();
         for (key, pages) in &pages.by_key {

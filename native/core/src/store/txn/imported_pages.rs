@@ -19,14 +19,14 @@ use eraft_redis::{PAGE_BYTES_MAX, child_pages};
 use super::cross_shard::KeyOwnership;
 use super::lock_table::TxnLocks;
 use super::page_hint::{HINT_WALKS_MAX, Walk, decode_walks, general_walks, walk};
-use super::payload::{ItemState, TxnItem};
+use super::payload::{Content, TxnItem};
 use crate::store::apply::page_buffer::splice;
 
 /// The limit on the leaves that one hint requests around its missing pages.
 const SURROUNDING_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 struct Page {
-    state: ItemState,
+    is_written: bool,
     bytes: Vec<u8>,
 }
 
@@ -47,14 +47,15 @@ impl KeyPages {
             btree_map::Entry::Occupied(entry) => entry.into_mut(),
             btree_map::Entry::Vacant(entry) => {
                 let imported = ownership.txn_locks.find_imported(key, ownership.term);
-                let Some(bytes) = imported.and_then(|(_, lock, _)| lock.page(key, number)) else {
+                let Some(bytes) = imported.and_then(|imported| imported.lock.page(key, number))
+                else {
                     self.missing.insert(number);
                     return None;
                 };
                 self.read.push(number);
                 self.read_bytes += bytes.len();
                 entry.insert(Page {
-                    state: ItemState::ReadPage,
+                    is_written: false,
                     bytes: bytes.to_vec(),
                 })
             }
@@ -67,7 +68,7 @@ impl KeyPages {
         self.pages.insert(
             number,
             Page {
-                state: ItemState::WrittenPage,
+                is_written: true,
                 bytes: bytes.to_vec(),
             },
         );
@@ -77,7 +78,7 @@ impl KeyPages {
     pub fn splice(&mut self, number: u64, range: Range<usize>, bytes: &[u8]) -> Option<()> {
         let page = self.pages.get_mut(&number)?;
         page.bytes.get(range.clone())?;
-        page.state = ItemState::WrittenPage;
+        page.is_written = true;
         splice(&mut page.bytes, range, bytes);
         (page.bytes.len() <= PAGE_BYTES_MAX).then_some(())
     }
@@ -93,7 +94,7 @@ impl KeyPages {
         }
         let failures = decode_walks(previous)
             .find(|hinted| hinted.kind == walk::EDGES)
-            .map_or(0, |edges| edges.page);
+            .map_or(0, |edges| edges.failures);
         let general = general_walks(failures.saturating_add(1), self.read_bytes);
         let is_parent = |page: &Page| {
             child_pages(&page.bytes)
@@ -133,14 +134,15 @@ impl ImportedPages {
 
     /// Adds the changed pages to the write sets. They are sent whole, because a backup may apply a
     /// write set twice (see `pinned.rs`).
-    pub fn commit(self, txn_locks: &mut Arc<TxnLocks>, term: u64) {
+    pub fn commit(self, txn_locks: &mut Arc<TxnLocks>, term: u64, ttl_time: u64) {
         for (key, KeyPages { pages, .. }) in &self.by_key {
-            for (&number, page) in pages
-                .iter()
-                .filter(|(_, page)| page.state == ItemState::WrittenPage)
-            {
-                let lock = Arc::make_mut(txn_locks).imported_mut(key, term);
-                lock.push_item(TxnItem::page(page.state, key, number, &page.bytes));
+            for (&number, page) in pages.iter().filter(|(_, page)| page.is_written) {
+                let content = Content::Page {
+                    number,
+                    bytes: &page.bytes,
+                    is_written: true,
+                };
+                Arc::make_mut(txn_locks).push_write(TxnItem::new(key, content), term, ttl_time);
             }
         }
     }

@@ -17,18 +17,22 @@
 //!
 //! ```text
 //! key             | tag: prepared or imported | lock id | chunk u32 BE |
-//! chunk 0         | participant time u64 | term or next chunk u64 | items in key order |
+//! chunk 0         | state | items in key order |
 //! later chunks    | pages of the read set, or items of the write set |
+//! state           | 0 (prepared) | next chunk u32 |
+//!                 | 1 (imported) | term u64 | participant time u64 |
+//!                 | 2 (decided) |
 //! ```
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::payload::{
-    ITEMS_BYTES_MAX, ItemState, LockId, TxnItem, TxnPayload, are_valid_items, decode_items,
+    Content, ITEMS_BYTES_MAX, LockId, TxnItem, WriteSetChunk, are_valid_items, decode_items,
 };
-use crate::command::{BatchView, Command, kind};
-use crate::store::apply::results::{Outcome, RETRY_LATER, ResultBuilder};
+use crate::command::{Action, BatchView, Command, Condition};
+use crate::store::apply::outcome::{Outcome, Rejection};
+use crate::store::apply::results::{Recipient, ResultBuilder};
 use crate::store::db::database::Database;
 use crate::store::db::keys::{PREFIX_BYTES, group_prefix, split_u64, tagged_row_range};
 use crate::store::db::write_batch::WriteBatchBuilder;
@@ -44,21 +48,65 @@ pub(super) const TXN_LOCKS_MAX: usize = 4_096;
 /// A revision after every lock. `blocks_range` considers the locks taken before a given revision.
 const AFTER_ALL_LOCKS: u64 = u64::MAX;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LockState {
+    /// On a participant. `next_chunk` is the chunk of the write set that it will apply next.
+    Prepared { next_chunk: u32 },
+    /// On the coordinator, whose commands may use the keys only in the Raft `term` of the import.
+    /// `participant_time` is the participant's TTL time when it locked the keys. The coordinator
+    /// computes each key's remaining TTL as of that time.
+    Imported { term: u64, participant_time: u64 },
+    /// On the coordinator, once the write set is final.
+    Decided,
+}
+
+impl LockState {
+    fn encode(self) -> Vec<u8> {
+        match self {
+            LockState::Prepared { next_chunk } => [&[0][..], &next_chunk.to_le_bytes()].concat(),
+            LockState::Imported {
+                term,
+                participant_time,
+            } => [
+                &[1][..],
+                &term.to_le_bytes(),
+                &participant_time.to_le_bytes(),
+            ]
+            .concat(),
+            LockState::Decided => vec![2],
+        }
+    }
+
+    /// Returns the state at the start of `bytes`, and the bytes after it.
+    fn split_from(bytes: &[u8]) -> Option<(LockState, &[u8])> {
+        match bytes.split_first()? {
+            (0, rest) => {
+                let (&next_chunk, rest) = rest.split_first_chunk()?;
+                let next_chunk = u32::from_le_bytes(next_chunk);
+                Some((LockState::Prepared { next_chunk }, rest))
+            }
+            (1, rest) => {
+                let (term, rest) = split_u64(rest)?;
+                let (participant_time, rest) = split_u64(rest)?;
+                Some((
+                    LockState::Imported {
+                        term,
+                        participant_time,
+                    },
+                    rest,
+                ))
+            }
+            (2, rest) => Some((LockState::Decided, rest)),
+            _ => None,
+        }
+    }
+}
+
 #[derive(Clone)]
 pub(super) struct TxnLock {
-    /// The time on the participant's replicated clock when it locked the keys. Each group has its
-    /// own clock. The coordinator computes each key's remaining TTL as of this time. Zero in a lock
-    /// that holds no values.
-    pub(super) participant_time: u64,
-    /// The meaning depends on the kind of lock.
-    ///
-    /// Prepared: the index of the next write set chunk that the participant will apply.
-    ///
-    /// Imported: the coordinator's Raft term at the import, which is the only term in which
-    /// commands may use the keys. Zero once the lock is decided.
-    pub(super) term_or_next_chunk: u64,
+    pub(super) state: LockState,
     /// `chunks[0]` holds one item for each locked key. The chunks with the read set's pages follow,
-    /// and then those of the write set, in order. Each fits in one `TxnPayload`.
+    /// and then those of the write set, in order. Each fits in one command.
     chunks: Vec<Arc<Vec<u8>>>,
     /// The chunk and offset of each key's latest item, in key order. Never empty.
     latest_items: Vec<(usize, usize)>,
@@ -68,20 +116,19 @@ pub(super) struct TxnLock {
 }
 
 impl TxnLock {
-    /// `keys` holds the encoded items of the locked keys. Returns `None` if there are none, or if
-    /// they are not in strictly ascending key order.
-    pub(super) fn new(
-        participant_time: u64,
-        term_or_next_chunk: u64,
-        keys: Vec<u8>,
+    /// Returns `None` if there are no `items`, or if they are not in strictly ascending key order.
+    pub(super) fn new<'k>(
+        state: LockState,
+        items: impl IntoIterator<Item = TxnItem<'k>>,
     ) -> Option<TxnLock> {
-        let latest_items: Vec<_> = items_with_offsets(&keys)
-            .map(|(offset, _)| (0, offset))
-            .collect();
+        let (mut keys, mut latest_items) = (Vec::new(), Vec::new());
+        for item in items {
+            latest_items.push((0, keys.len()));
+            item.encode_into(&mut keys);
+        }
         let is_sorted = decode_items(&keys).is_sorted_by(|a, b| a.is_before(b.key));
         (is_sorted && !latest_items.is_empty()).then(|| TxnLock {
-            participant_time,
-            term_or_next_chunk,
+            state,
             chunks: vec![Arc::new(keys)],
             latest_items,
             latest_pages: BTreeMap::new(),
@@ -91,14 +138,11 @@ impl TxnLock {
 
     /// Creates a lock that holds only keys and gaps, without their values and counts.
     pub(super) fn from_items<'k>(
-        term_or_next_chunk: u64,
+        state: LockState,
         items: impl Iterator<Item = TxnItem<'k>>,
     ) -> Option<TxnLock> {
-        let mut bytes = Vec::new();
-        items
-            .filter(|item| item.page_number().is_none())
-            .for_each(|item| item.without_contents().encode_into(&mut bytes));
-        TxnLock::new(/* participant_time */ 0, term_or_next_chunk, bytes)
+        let keys = items.filter(|item| !item.is_page());
+        TxnLock::new(state, keys.map(TxnItem::without_contents))
     }
 
     fn item(&self, &(chunk, offset): &(usize, usize)) -> TxnItem<'_> {
@@ -119,7 +163,7 @@ impl TxnLock {
     /// Returns the latest version of a page, if the read set or the write set has one.
     pub(super) fn page(&self, key: &[u8], number: u64) -> Option<&[u8]> {
         let location = self.latest_pages.get(&(self.search(key).ok()?, number))?;
-        Some(self.item(location).stored.bytes)
+        Some(self.item(location).data())
     }
 
     /// Starts at the item that covers `first`, or else at the next higher one.
@@ -151,7 +195,7 @@ impl TxnLock {
                 }
                 None => key_range.contains(item.key).then_some(item),
             });
-        TxnLock::from_items(self.term_or_next_chunk, items).filter(|_| !key_range.system)
+        TxnLock::from_items(self.state, items).filter(|_| !key_range.system)
     }
 
     pub(super) fn info(&self, lock_id: LockId) -> TxnLockInfo {
@@ -170,7 +214,7 @@ impl TxnLock {
     /// Adds a write, or a page of the read set. Such a page is ignored after the first write,
     /// because it could be outdated.
     pub(super) fn push_item(&mut self, item: TxnItem<'_>) {
-        let is_read = item.state == ItemState::ReadPage;
+        let is_read = item.is_read_page();
         let chunks = match is_read {
             true if !self.write_set().is_empty() => return,
             true => &self.chunks[1..],
@@ -185,22 +229,30 @@ impl TxnLock {
         }
         let chunk = self.chunks.len() - 1;
         let location = (chunk, self.chunks[chunk].len());
-        match (self.search(item.key), item.page_number()) {
-            (Ok(index), Some(number)) => _ = self.latest_pages.insert((index, number), location),
-            (Ok(index), None) => self.latest_items[index] = location,
+        match (self.search(item.key), item.content) {
+            (Ok(index), Content::Page { number, .. }) => {
+                _ = self.latest_pages.insert((index, number), location)
+            }
+            (Ok(index), _) => self.latest_items[index] = location,
             (Err(_), _) => {}
         }
         item.encode_into(Arc::make_mut(&mut self.chunks[chunk]));
     }
 
-    /// For an imported lock, returns true once the decide step has made its write set final.
-    pub(super) fn is_decided(&self) -> bool {
-        self.term_or_next_chunk == 0
+    /// Returns `None` unless the lock was imported in `current_term` and is not decided yet.
+    pub(super) fn participant_time_in(&self, current_term: u64) -> Option<u64> {
+        match self.state {
+            LockState::Imported {
+                term,
+                participant_time,
+            } if term == current_term => Some(participant_time),
+            _ => None,
+        }
     }
 
     /// For a prepared lock, returns true once the participant has begun to apply the write set.
     fn is_partly_applied(&self) -> bool {
-        self.term_or_next_chunk > 0
+        matches!(self.state, LockState::Prepared { next_chunk: 1.. })
     }
 
     /// Returns the reduced lock that is kept after the decide step. It has the write set, and only
@@ -209,19 +261,19 @@ impl TxnLock {
     pub(super) fn to_decided(&self) -> TxnLock {
         // `take` drops the duplicate bound of a lock with a single key.
         let key_bounds = self.outer_items().into_iter().take(self.latest_items.len());
-        let mut decided = TxnLock::from_items(/* term_or_next_chunk */ 0, key_bounds)
+        let mut decided = TxnLock::from_items(LockState::Decided, key_bounds)
             .expect("a lock has at least one key");
         decided.chunks.extend_from_slice(self.write_set());
         decided
     }
 }
 
-fn items_with_offsets(bytes: &[u8]) -> impl Iterator<Item = (usize, TxnItem<'_>)> {
-    decode_items(bytes).scan(0, |offset, item| {
-        let item_offset = *offset;
-        *offset += item.encoded_len();
-        Some((item_offset, item))
-    })
+/// A key that the coordinator's commands may use.
+pub(super) struct ImportedKey<'l> {
+    lock_id: LockId,
+    pub lock: &'l TxnLock,
+    pub participant_time: u64,
+    pub item: TxnItem<'l>,
 }
 
 type LockMap = BTreeMap<LockId, Arc<TxnLock>>;
@@ -277,47 +329,48 @@ impl TxnLocks {
     }
 
     /// Finds an imported key whose lock was imported in `term` and is not decided yet.
-    pub(super) fn find_imported(
-        &self,
-        key: &[u8],
-        term: u64,
-    ) -> Option<(LockId, &TxnLock, TxnItem<'_>)> {
-        let mut usable = self
-            .imported
-            .iter()
-            .filter(|(_, lock)| lock.term_or_next_chunk == term);
-        usable.find_map(|(lock_id, lock)| Some((*lock_id, &**lock, lock.find(key)?)))
+    pub(super) fn find_imported(&self, key: &[u8], term: u64) -> Option<ImportedKey<'_>> {
+        self.imported.iter().find_map(|(&lock_id, lock)| {
+            Some(ImportedKey {
+                lock_id,
+                lock,
+                participant_time: lock.participant_time_in(term)?,
+                item: lock.find(key)?,
+            })
+        })
     }
 
-    /// Returns the lock of a key that the current command has written.
-    pub(super) fn imported_mut(&mut self, key: &[u8], term: u64) -> &mut TxnLock {
-        let (lock_id, ..) = self
-            .find_imported(key, term)
+    /// Adds a write of the current command to the write set of its key's lock. The item's expiry
+    /// time is converted from this group's `ttl_time`.
+    pub(super) fn push_write(&mut self, item: TxnItem<'_>, term: u64, ttl_time: u64) {
+        let imported = self
+            .find_imported(item.key, term)
             .expect("blocks_batch checked that the key is imported");
-        Arc::make_mut(self.imported.get_mut(&lock_id).expect("just found"))
+        let (lock_id, participant_time) = (imported.lock_id, imported.participant_time);
+        let lock = Arc::make_mut(self.imported.get_mut(&lock_id).expect("just found"));
+        lock.push_item(item.rebase_expiry(ttl_time, participant_time));
     }
 
-    /// Visits the items, imported in `term`, that make up the range of a `COUNT_IS` condition
-    /// outside the `local` range. Returns false if they do not cover it exactly.
+    /// Visits the items, imported in `term`, that make up the part of `[first, end)` outside the
+    /// `local` range, each with its participant's time. Returns false if they do not cover it exactly.
     pub(super) fn visit_imported_range(
         &self,
-        condition: &Command<'_>,
+        (first, end): (&[u8], &[u8]),
         local: &KeyRange,
         term: u64,
-        mut visit: impl FnMut(&TxnLock, TxnItem<'_>),
+        mut visit: impl FnMut(TxnItem<'_>, u64),
     ) -> bool {
-        let end = condition.value;
         // The lowest key that is not covered yet. It is empty after the last possible key.
-        let mut next = condition.key.max(&[0]).to_vec();
+        let mut next = first.max(&[0]).to_vec();
         while !next.is_empty() && is_before_end(&next, end) {
             if local.contains_client_key(&next) {
                 next.clone_from(&local.end);
                 continue;
             }
-            let has_next = |lock: &&Arc<TxnLock>| {
-                lock.term_or_next_chunk == term && lock.search(&next).is_ok()
-            };
-            let Some(lock) = self.imported.values().find(has_next) else {
+            let Some((lock, participant_time)) = self.imported.values().find_map(|lock| {
+                let time = lock.participant_time_in(term)?;
+                lock.search(&next).is_ok().then_some((lock, time))
+            }) else {
                 return false;
             };
             for item in lock.items_from(&next) {
@@ -328,7 +381,7 @@ impl TxnLocks {
                 if !ends_within(&next, end) {
                     return false;
                 }
-                visit(lock, item);
+                visit(item, participant_time);
             }
         }
         true
@@ -392,9 +445,7 @@ impl TxnLocks {
                 {
                     continue;
                 }
-                let header = [lock.participant_time, lock.term_or_next_chunk]
-                    .map(u64::to_le_bytes)
-                    .concat();
+                let header = lock.state.encode();
                 for (chunk, bytes) in lock.chunks.iter().enumerate() {
                     let old = previous.get(lock_id).and_then(|old| old.chunks.get(chunk));
                     if chunk > 0 && old.is_some_and(|old| Arc::ptr_eq(old, bytes)) {
@@ -438,17 +489,17 @@ impl TxnLocks {
 
     /// On the coordinator, returns one chunk of a lock's write set: the transaction's writes to
     /// one participant's keys. The chunk is empty if this group has no copy of the lock.
-    pub fn write_set_chunk(&self, lock_id: LockId, index: u64) -> TxnPayload<'_> {
+    pub fn write_set_chunk(&self, lock_id: LockId, index: u32) -> WriteSetChunk<'_> {
         let lock = self.imported.get(&lock_id);
         let (items, remaining) = match lock.and_then(|lock| lock.write_set().get(index as usize..))
         {
             Some([chunk, rest @ ..]) => (&chunk[..], rest.len() as u32),
             _ => (&[][..], 0),
         };
-        TxnPayload {
+        WriteSetChunk {
             lock_id,
-            time_or_chunk_index: index,
-            item_or_chunk_count: remaining,
+            index,
+            later_chunk_count: remaining,
             items,
         }
     }
@@ -465,9 +516,11 @@ impl TxnLocks {
         if !batch.cross_shard && !self.has_locked_keys() {
             return false;
         }
-        let is_missing = |command: &Command<'_>| match command.kind {
+        let is_missing = |command: &Command<'_>| match command.action {
             _ if !batch.cross_shard => false,
-            kind::COUNT_IS => !self.visit_imported_range(command, key_range, term, |_, _| {}),
+            Action::Condition(Condition::CountIs { end, .. }) => {
+                !self.visit_imported_range((command.key, end), key_range, term, |_, _| {})
+            }
             _ => {
                 !command.key.is_empty()
                     && !key_range.contains_client_key(command.key)
@@ -479,52 +532,42 @@ impl TxnLocks {
             .any(|command| is_missing(&command) || self.blocks_command(&command))
     }
 
-    fn blocks_command(
-        &self,
-        &Command {
-            kind, key, value, ..
-        }: &Command<'_>,
-    ) -> bool {
-        match kind {
-            // This command's key and value are the bounds of the range.
-            kind::DELETE_RANGE | kind::COUNT_IS => self.blocks_range(key, value, AFTER_ALL_LOCKS),
+    fn blocks_command(&self, command: &Command<'_>) -> bool {
+        let key = command.key;
+        if let Some(end) = command.range_end() {
+            return self.blocks_range(key, end, AFTER_ALL_LOCKS);
+        }
+        match command.action {
             // This command appends to a list: it writes a counter at `key`, and the new element at
             // `key` followed by the count. The range up to `key` + 0xFF covers both.
-            kind::JOURNAL => self.blocks_range(key, &[key, &[u8::MAX]].concat(), AFTER_ALL_LOCKS),
+            Action::Journal { .. } => {
+                self.blocks_range(key, &[key, &[u8::MAX]].concat(), AFTER_ALL_LOCKS)
+            }
             // Deletes an expired key, but leaves a locked one for later.
-            kind::EXPIRE => false,
+            Action::Expire => false,
             // Skips a locked key too.
-            kind::RECLAIM_PAGES => false,
+            Action::ReclaimPages { .. } => false,
             // Starts a watch, and accesses no key.
-            kind::RETAIN_CHANGES => false,
+            Action::RetainChanges => false,
             // The steps of two-phase commit, which manage the locks.
-            kind::PREPARE..=kind::FORGET => false,
+            Action::TxnStep(_) => false,
             _ => self.is_locked(key),
         }
     }
 
     /// Builds the results for a blocked batch. None of its commands is executed, so the client must
     /// resend them all. The results only tell the client which commands must wait for a lock of
-    /// this shard: those get `RETRY_LATER`. For all others, `DONE` means just that no lock is in
+    /// this shard: those get `KeyLocked`. For all others, `Done` means just that no lock is in
     /// their way.
     pub fn blocked_command_results(&self, batch: &BatchView<'_>) -> ResultBuilder {
-        let (mut results, mut commands) = (ResultBuilder::default(), batch.commands());
-        // Build the results for the caller, but do not store them in a client session.
-        let (builds_results, has_session) = (true, false);
-        let count_with_sub_commands = batch.header_count();
-        results.begin_batch(builds_results, has_session, count_with_sub_commands);
-        while let Some(command) = commands.next() {
-            let with_sub_commands = std::iter::once(command)
-                .chain(commands.by_ref().take(command.sub_command_count.into()));
-            results.push_outcome(
-                match with_sub_commands
-                    .filter(|sub_command| self.blocks_command(sub_command))
-                    .count()
-                {
-                    0 => Outcome::DONE,
-                    _ => Outcome::rejected(RETRY_LATER),
-                },
-            );
+        let mut results = ResultBuilder::default();
+        results.begin_batch(Recipient::Client, batch.header_count());
+        for (command, sub_commands) in batch.top_level_commands() {
+            let mut parts = std::iter::once(command).chain(sub_commands);
+            results.push(&match parts.any(|part| self.blocks_command(&part)) {
+                true => Outcome::Rejected(Rejection::KeyLocked),
+                false => Outcome::Done,
+            });
         }
         results
     }
@@ -535,13 +578,10 @@ impl TxnLocks {
 fn decode_row(locks: &mut LockMap, key: &[u8], value: &[u8]) -> Option<()> {
     let (&lock_id, chunk) = key.split_first_chunk()?;
     if chunk == [0; 4] {
-        let (time, rest) = split_u64(value)?;
-        let (term_or_next_chunk, keys) =
-            split_u64(rest).filter(|(_, keys)| are_valid_items(keys))?;
-        locks.insert(
-            LockId(lock_id),
-            Arc::new(TxnLock::new(time, term_or_next_chunk, keys.to_vec())?),
-        );
+        let (state, keys) =
+            LockState::split_from(value).filter(|(_, keys)| are_valid_items(keys))?;
+        let lock = TxnLock::new(state, decode_items(keys))?;
+        locks.insert(LockId(lock_id), Arc::new(lock));
     } else {
         let lock = Arc::make_mut(locks.get_mut(&LockId(lock_id))?);
         decode_items(value).for_each(|item| lock.push_item(item));

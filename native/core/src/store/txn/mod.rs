@@ -7,6 +7,7 @@
 //! coordinator            └─ import ── cross-shard batches ── decide ┘           └─ forget
 //!
 //! prepare   locks the keys and returns their values, the read set
+//! fetch     returns more pages of a locked collection, if they did not fit into the read set
 //! import    stores the lock with its read set, so that commands can use the keys as if local
 //! decide    stops commands from using the keys, and returns their writes, the write set
 //! resolve   applies one chunk of the write set; the last chunk unlocks the keys
@@ -15,7 +16,7 @@
 //! A *cross-shard batch* is a batch of client commands that may use the imported keys. Participants
 //! do not vote on the outcome: an aborted transaction just has an empty write set.
 //!
-//! `participant` and `coordinator` implement the five steps, `cross_shard` executes the batches of
+//! `participant` and `coordinator` implement these steps, `cross_shard` executes the batches of
 //! client commands, `lock_table` holds a group's locks, and `payload` encodes read sets and write
 //! sets. `range_condition` extends the protocol to key ranges. `ts/kv/txn` proposes each step to
 //! the right group. `discovery`, `imported_pages`, `page_hint` and `page_reader` extend it to Redis

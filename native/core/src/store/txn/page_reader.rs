@@ -1,13 +1,13 @@
 //! On a participant, copies the pages that a hint selects (see `page_hint.rs`) into a read set. If
-//! they exceed one payload, the remaining walks become the request for a *fetch*, a further prepare
-//! command that reads under the existing lock.
+//! they exceed one payload, the remaining walks become the request for a fetch, a step
+//! that reads under the existing lock.
 
 use std::collections::BTreeSet;
 
 use eraft_redis::{child_pages, next_page, page_bytes, root_children};
 
 use super::page_hint::{HINT_WALKS_MAX, Walk, decode_walks, general_walks, walk};
-use super::payload::{ITEMS_BYTES_MAX, ItemState, TxnItem};
+use super::payload::{Content, ITEMS_BYTES_MAX, TxnItem};
 use crate::store::StoreError;
 use crate::store::apply::staged_data::StagedData;
 
@@ -93,7 +93,12 @@ impl<'k> PageReader<'k> {
                 .charge(VISIT_COST + 2 * self.key.len() + page.len());
             data.budget.check_call_limit()?;
             if !page.is_empty() && !self.sent.contains(&current.page) {
-                let item = TxnItem::page(ItemState::ReadPage, self.key, current.page, page);
+                let content = Content::Page {
+                    number: current.page,
+                    bytes: page,
+                    is_written: false,
+                };
+                let item = TxnItem::new(self.key, content);
                 if items.len() + item.encoded_len() > ITEMS_BYTES_MAX {
                     self.pending.push(current);
                     return Ok(Some(self.into_state()));

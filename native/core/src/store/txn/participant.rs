@@ -1,26 +1,18 @@
-//! The steps of a cross-shard transaction on a participant, a shard that has some of the
-//! transaction's keys (see `mod.rs` for the protocol). *Prepare* locks keys and returns their
-//! values (the *read set*) to the coordinator, the shard that executes the transaction. *Resolve*
-//! applies the coordinator's writes (the *write set*) to those keys, and unlocks them. A step
-//! returns `None` if it is rejected and may be retried.
-//!
-//! A *revision* is a number that grows with each command of a group. Steps write to the overlay,
-//! which collects the changes that are not yet in RocksDB.
+//! A participant's steps of a cross-shard transaction: prepare, fetch and resolve. `mod.rs`
+//! describes the protocol.
 
 use std::sync::Arc;
 
-use eraft_redis::ValueType;
-
-use super::lock_table::{TXN_LOCKS_MAX, TxnLock, TxnLocks};
+use super::lock_table::{LockState, TXN_LOCKS_MAX, TxnLock, TxnLocks};
 use super::page_reader::PageReader;
 use super::payload::{
-    FETCH_TAG, ITEMS_BYTES_MAX, ItemState, LockId, StepResult, TxnItem, TxnPayload, Wanted,
-    decode_items, decode_lock_requests,
+    Content, ITEMS_BYTES_MAX, LockId, ReadSet, TxnItem, Wanted, WriteSetChunk, decode_items,
+    decode_lock_requests,
 };
-use crate::command::Command;
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::store::StoreError;
 use crate::store::apply::delete_range::RangeScanner;
+use crate::store::apply::outcome::{Executed, Outcome, Rejection};
 use crate::store::apply::staged_data::StagedData;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{NEVER, data_prefix, page_key, timer_prefix};
@@ -29,127 +21,133 @@ use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::shard::published::PublishedGroups;
 
 #[derive(Default)]
-struct ReadSet {
+struct ReadSetBuilder {
     items: Vec<u8>,
     /// The number of keys and gaps.
-    count: u32,
+    count: usize,
     /// Set if the last key has more pages.
     remaining_walks: Option<Vec<u8>>,
 }
 
-impl ReadSet {
-    fn encode(self, lock_id: LockId, data: &StagedData<'_>) -> Vec<u8> {
-        TxnPayload {
+impl ReadSetBuilder {
+    fn finish(self, lock_id: LockId, data: &StagedData<'_>) -> Outcome<'static> {
+        let read_set = ReadSet {
             lock_id,
-            time_or_chunk_index: data.clock.ttl_time(),
-            item_or_chunk_count: self.count,
+            participant_time: data.clock.ttl_time(),
             items: &self.items,
+        };
+        let fetch = self
+            .remaining_walks
+            .map(|walks| [&lock_id.0[..], &walks].concat())
+            .unwrap_or_default();
+        let mut bytes = read_set.encode();
+        bytes.extend_from_slice(&fetch);
+        Outcome::ReadSet {
+            bytes,
+            key_count: self.count,
+            fetch_length: fetch.len(),
         }
-        .encode_read_set(self.remaining_walks)
     }
 }
 
 /// Locks the requested keys in order, and returns the read set. Stops at the first key that is
-/// in another shard, does not fit into the result, or exceeds the log entry's limit on work
-/// (`budget`). Locks nothing if it reaches a key that is already locked. `command.number` is
-/// the coordinator's group id. A gap is treated like a key.
+/// in another shard, does not fit into the result, or exceeds the cost budget. Locks nothing if it
+/// reaches a key that is already locked. A gap is treated like a key.
 pub(in crate::store) fn prepare(
     data: &mut StagedData<'_>,
     ranges: &RangeScanner<'_>,
     txn_locks: &mut Arc<TxnLocks>,
-    group: u32,
-    command: &Command<'_>,
-    revision: u64,
-) -> Result<StepResult, StoreError> {
-    if let [FETCH_TAG, request @ ..] = command.value {
-        return fetch(data, txn_locks, command.key, request);
+    lock_id: LockId,
+    requests: &[u8],
+) -> Executed {
+    // Only prepare and fetch depend on the budget. The other steps lead to the release of locks.
+    data.budget.check()?;
+    let read_set = read_requested(data, ranges, txn_locks, requests)?;
+    if txn_locks.prepared.len() >= TXN_LOCKS_MAX {
+        return Err(Rejection::TooManyLocks.into());
     }
-    let lock_id = LockId::new(group, command.number as u32, revision);
-    let Some(read_set) = read_requested(data, ranges, txn_locks, command.value)? else {
-        return Ok(None);
-    };
-    // The coordinator keeps the values, so this lock needs only the keys. `resolve` later
-    // applies the write set in chunks, starting with chunk 0.
-    let lock = TxnLock::from_items(
-        /* term_or_next_chunk */ 0,
-        decode_items(&read_set.items),
-    );
-    let Some(lock) = lock.filter(|_| txn_locks.prepared.len() < TXN_LOCKS_MAX) else {
-        return Ok(None);
-    };
+    // The coordinator keeps the values, so this lock needs only the keys. It has none if the first
+    // key was not reached.
+    let state = LockState::Prepared { next_chunk: 0 };
+    let lock =
+        TxnLock::from_items(state, decode_items(&read_set.items)).ok_or(Rejection::RetryLater)?;
     Arc::make_mut(txn_locks)
         .prepared
         .insert(lock_id, Arc::new(lock));
-    Ok(Some((revision, read_set.encode(lock_id, data))))
+    Ok(read_set.finish(lock_id, data))
 }
 
 /// Returns more pages of `key`. Its lock must still exist, so that they match the header.
-fn fetch(
+pub(in crate::store) fn fetch(
     data: &mut StagedData<'_>,
     txn_locks: &TxnLocks,
+    lock_id: LockId,
     key: &[u8],
-    request: &[u8],
-) -> Result<StepResult, StoreError> {
-    let is_locked_by = |lock_id| {
-        let lock = txn_locks.prepared.get(&LockId(lock_id));
-        lock.is_some_and(|lock| lock.find(key).is_some())
-    };
-    let Some((&lock_id, walks)) = request
-        .split_first_chunk()
-        .filter(|(id, _)| is_locked_by(**id))
-    else {
-        return Ok(None);
-    };
-    let mut read_set = ReadSet::default();
+    walks: &[u8],
+) -> Executed {
+    data.budget.check()?;
+    let lock = txn_locks.prepared.get(&lock_id);
+    lock.and_then(|lock| lock.find(key))
+        .ok_or(Rejection::WrongLock)?;
+    let mut read_set = ReadSetBuilder::default();
     read_set.remaining_walks =
         PageReader::resume(key, walks).read_into(data, &mut read_set.items)?;
-    Ok(Some((
-        /* no revision to report */ 0,
-        read_set.encode(LockId(lock_id), data),
-    )))
+    Ok(read_set.finish(lock_id, data))
 }
 
-/// Returns `None` if it reaches a locked key.
 fn read_requested(
     data: &mut StagedData<'_>,
     ranges: &RangeScanner<'_>,
     txn_locks: &TxnLocks,
     requests: &[u8],
-) -> Result<Option<ReadSet>, StoreError> {
+) -> Executed<ReadSetBuilder> {
     let key_range = data.key_range;
     let is_local = |item: &TxnItem<'_>| match item.gap_end() {
         Some(end) => key_range.covers(item.key, end),
         None => key_range.contains(item.key),
     };
-    let (mut read_set, mut bytes_max) = (ReadSet::default(), ITEMS_BYTES_MAX);
+    let (mut read_set, mut bytes_max) = (ReadSetBuilder::default(), ITEMS_BYTES_MAX);
     for (request, wanted) in decode_lock_requests(requests).take_while(|(item, _)| is_local(item)) {
         if txn_locks.blocks_item(&request) {
-            return Ok(None);
+            return Err(Rejection::KeyLocked.into());
         }
         let current;
-        let mut item = match wanted {
-            Wanted::Nothing => request,
+        let content = match wanted {
+            Wanted::Nothing => Content::Unread,
             // A range condition needs the answer, and the next prepare command has a new budget.
             Wanted::Existence if !data.budget.allows_existence_check() => break,
-            Wanted::Existence => TxnItem::from_existence(request.key, data.exists(request.key)?),
+            Wanted::Existence => match data.exists(request.key)? {
+                Some(true) => Content::Exists,
+                Some(false) => Content::Absent,
+                None => Content::Unread,
+            },
             Wanted::Value | Wanted::ValueAndPages { .. } => {
                 // If the key was written recently, `current` only points into `overlay`, the
                 // unwritten values, and `stored` fetches it from there.
                 current = data.read_and_charge(request.key)?;
-                TxnItem::from_stored(request.key, current.stored(data.overlay))
+                current
+                    .stored(data.overlay)
+                    .map_or(Content::Absent, |stored| {
+                        let expires_at = data.clock.deadline(stored.expires_at);
+                        Content::Present(StoredValue {
+                            expires_at,
+                            ..stored
+                        })
+                    })
             }
             Wanted::Count { end, count_max } => {
                 // Splits may replace the lock's two outer bounds with longer keys.
                 bytes_max = ITEMS_BYTES_MAX - 2 * KEY_BYTES_MAX;
-                request.with_gap_count(ranges.count_keys(
-                    data,
-                    request.key,
+                let (count, is_exact) =
+                    ranges.count_keys(data, request.key, end, count_max.into())?;
+                Content::Gap {
                     end,
-                    count_max.into(),
-                )?)
+                    count,
+                    is_exact,
+                }
             }
         };
-        item.stored.expires_at = data.clock.deadline(item.stored.expires_at);
+        let item = TxnItem::new(request.key, content);
         // A gap that exceeds the budget by itself stays partly counted, since no retry could help.
         let is_over_budget = data.budget.rejection().is_some();
         if read_set.items.len() + item.encoded_len() > bytes_max
@@ -160,16 +158,16 @@ fn read_requested(
         item.encode_into(&mut read_set.items);
         read_set.count += 1;
         if let Wanted::ValueAndPages { hint } = wanted
-            && item.stored.value_type != ValueType::String
+            && let Some(stored) = item.stored().filter(StoredValue::is_collection)
         {
-            let pages = PageReader::start(request.key, item.stored.bytes, hint);
+            let pages = PageReader::start(request.key, stored.bytes, hint);
             read_set.remaining_walks = pages.read_into(data, &mut read_set.items)?;
             if read_set.remaining_walks.is_some() {
                 break;
             }
         }
     }
-    Ok(Some(read_set))
+    Ok(read_set)
 }
 
 /// Applies one chunk of the write set to the locked keys of this shard, and unlocks them after
@@ -185,80 +183,73 @@ fn read_requested(
 pub(in crate::store) fn resolve(
     data: &mut StagedData<'_>,
     txn_locks: &mut Arc<TxnLocks>,
-    command: &Command<'_>,
+    chunk: &[u8],
     revision: u64,
-) -> StepResult {
-    let payload = TxnPayload::decode(command.value)?;
-    let chunk_index = payload.time_or_chunk_index;
-    let remaining_chunks = payload.item_or_chunk_count;
-    let next_chunk = |lock: &TxnLock| lock.term_or_next_chunk;
-    let success = Some((
-        /* no revision to report */ 0,
-        data.key_range.end.clone(),
-    ));
-    let lock = txn_locks.prepared.get(&payload.lock_id);
-    let Some(lock) = lock.filter(|lock| next_chunk(lock) <= chunk_index).cloned() else {
+) -> Executed {
+    let chunk = WriteSetChunk::decode(chunk).ok_or(Rejection::MalformedPayload)?;
+    let shard_end = data.key_range.end.clone();
+    let lock = txn_locks.prepared.get(&chunk.lock_id);
+    let lock = match lock.map(|lock| (lock, lock.state)) {
+        Some((_, LockState::Prepared { next_chunk })) if next_chunk < chunk.index => {
+            return Err(Rejection::ChunkOutOfOrder.into());
+        }
+        Some((lock, LockState::Prepared { next_chunk })) if next_chunk == chunk.index => lock,
         // A duplicate: this chunk was already applied.
-        return success;
+        _ => return Ok(Outcome::Resolved { shard_end }),
     };
-    // Reject a chunk that arrives too early, or whose revisions this group has not reached. To
-    // avoid the latter, the sender announces the chunk's highest revision in the command, and
-    // this group then advances its own revision past it.
-    if next_chunk(&lock) < chunk_index
-        || decode_items(payload.items).any(|item| item.stored.revision >= revision)
+    // To avoid this, the sender announces the chunk's highest revision in the command, and the
+    // leader advances the group's revision past it.
+    if chunk
+        .highest_revision()
+        .is_some_and(|highest| highest >= revision)
     {
-        return None;
+        return Err(Rejection::RevisionBehind.into());
     }
-    for item in decode_items(payload.items).filter(|item| lock.find(item.key).is_some()) {
+    for item in decode_items(chunk.items).filter(|item| lock.find(item.key).is_some()) {
         write_item(data, item);
     }
     let prepared = &mut Arc::make_mut(txn_locks).prepared;
-    match remaining_chunks {
-        0 => drop(prepared.remove(&payload.lock_id)),
-        _ => Arc::make_mut(prepared.get_mut(&payload.lock_id)?).term_or_next_chunk += 1,
+    if let Some(mut lock) = prepared
+        .remove(&chunk.lock_id)
+        .filter(|_| chunk.later_chunk_count > 0)
+    {
+        let next_chunk = chunk.index.saturating_add(1);
+        Arc::make_mut(&mut lock).state = LockState::Prepared { next_chunk };
+        prepared.insert(chunk.lock_id, lock);
     }
-    success
+    Ok(Outcome::Resolved { shard_end })
 }
 
 /// Writes one item to this group, and updates the timer that schedules the key's expiry. A
 /// participant calls this for the items of a write set. A coordinator also calls it to make a
 /// temporary copy of a key from a read set (see `cross_shard.rs`).
-pub(super) fn write_item(
-    data: &mut StagedData<'_>,
-    TxnItem {
-        state,
-        cause,
-        key,
-        stored: entry,
-    }: TxnItem<'_>,
-) {
-    match state {
-        ItemState::Unread | ItemState::Gap | ItemState::PartlyCountedGap | ItemState::ReadPage => {
-            return;
+pub(super) fn write_item(data: &mut StagedData<'_>, item: TxnItem<'_>) {
+    let key = item.key;
+    match item.content {
+        Content::Page {
+            number,
+            bytes,
+            is_written: true,
+        } => {
+            let slot = data.pages.slot(data.keyspace, key, number);
+            return data.pages.replace(slot, bytes);
         }
-        ItemState::WrittenPage => {
-            let slot = data
-                .pages
-                .slot(data.keyspace, key, /* number */ entry.expires_at);
-            return data.pages.replace(slot, entry.bytes);
-        }
-        ItemState::Absent => data.overlay.delete(key, entry.revision),
-        ItemState::Present | ItemState::Touched => {
-            data.overlay.put(key, entry.revision, entry.bytes)
+        Content::Unread | Content::Exists | Content::Gap { .. } | Content::Page { .. } => return,
+        Content::Absent => data.overlay.delete(key, /* revision */ 0),
+        Content::Deleted { revision } => data.overlay.delete(key, revision),
+        Content::Present(stored) | Content::Touched(stored) => {
+            let is_ttl_only = matches!(item.content, Content::Touched(_));
+            data.overlay.put(key, stored.revision, stored.bytes);
+            let write = data.overlay.last_write();
+            (write.value_type, write.is_ttl_only) = (stored.value_type, is_ttl_only);
+            match stored.expires_at {
+                // The key's TTL was removed, so delete its timer.
+                NEVER if is_ttl_only => data.timers.delete(key, /* new due time */ NEVER),
+                expires_at => data.set_expiry_of_last_write(key, expires_at),
+            }
         }
     }
-    // Record what watchers are told: why the key changed, and whether only its TTL did.
-    let write = data.overlay.last_write();
-    write.cause = cause;
-    write.value_type = entry.value_type;
-    write.is_ttl_only = state == ItemState::Touched;
-    match (state, entry.expires_at) {
-        // The key's TTL was removed, so delete its timer.
-        (ItemState::Touched, NEVER) => {
-            data.timers.delete(key, /* new due time */ NEVER)
-        }
-        (_, expires_at) => data.set_expiry_of_last_write(key, expires_at),
-    }
+    data.overlay.last_write().cause = item.cause;
 }
 
 /// Finishes the transactions that have locked this group's keys, directly and without the Raft
@@ -281,25 +272,22 @@ pub(in crate::store) fn resolve_txn_locks_offline(
             .get(lock_id)
             .map_or(&[][..], |lock| lock.write_set());
         let write_set = write_set.iter().flat_map(|chunk| decode_items(chunk));
-        for item @ TxnItem {
-            state,
-            key,
-            stored: entry,
-            ..
-        } in
+        for item in
             write_set.filter(|item| prepared_lock.find(item.key).is_some() && owns_key(item.key))
         {
-            if let Some(number) = item.page_number() {
-                batch.set_page(keyspace, &page_key(key, number), entry.bytes);
-                continue;
-            }
-            match state {
-                ItemState::Absent => batch.delete(&data_prefix(keyspace), key),
-                _ => batch.put_value(&data_prefix(keyspace), key, entry),
-            }
-            if entry.expires_at != NEVER {
-                let timer = StoredValue::timer(entry.expires_at);
-                batch.put_value(&timer_prefix(keyspace), key, timer);
+            let key = item.key;
+            match (item.content, item.stored()) {
+                (Content::Page { number, bytes, .. }, _) => {
+                    batch.set_page(keyspace, &page_key(key, number), bytes)
+                }
+                (_, None) => batch.delete(&data_prefix(keyspace), key),
+                (_, Some(entry)) => {
+                    batch.put_value(&data_prefix(keyspace), key, entry);
+                    if entry.expires_at != NEVER {
+                        let timer = StoredValue::timer(entry.expires_at);
+                        batch.put_value(&timer_prefix(keyspace), key, timer);
+                    }
+                }
             }
         }
     }

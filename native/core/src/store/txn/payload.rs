@@ -1,27 +1,29 @@
 //! The encoding of the data that the shards of a cross-shard transaction exchange (see `mod.rs`). A
-//! participant shard locks keys with a *prepare* command. A *read set* carries their values to the
-//! coordinator shard, and a *write set* carries the new values back, in one or more *chunks*.
-//! Numbers are little-endian.
+//! read set carries the values of locked keys to the coordinator, and a write set carries the new
+//! values back, in one or more *chunks*. Both are lists of *items*. Numbers are little-endian, and
+//! expiry times are in the participant's TTL time.
 //!
 //! ```text
-//! lock id  | participant u32 | coordinator u32 | revision of the prepare u64 |
-//! payload  | lock id | time or chunk index u64 | item or chunk count u32 | items … |
-//! item     | state u8 | cause u8 | key length u16 | value length u32 | revision u64 |
-//!          | expiry time u64 | key | value |
+//! lock id   | participant u32 | coordinator u32 | revision of the prepare u64 |
+//! read set  | lock id | participant's TTL time u64 | items in key order |
+//! chunk     | lock id | index u32 | number of later chunks u32 | items |
+//! item      | tag u8 | cause u8 | key length u16 | data length u32 | operands 2 × u64 | key | data |
 //! ```
-//! A *payload* is a read set or one chunk of a write set, and an *item* is one key in it. Each
-//! shard has its own replicated clock, its *TTL time*. Expiry times are always in the participant's
-//! TTL time.
+//! An item is a tagged union. Bits 0 to 3 of its tag select the variant of `Content`, and bits 4 to
+//! 6 are the type of its value. Unused operands are zero.
 //!
-//! An item of a read set may instead be a *gap*, a locked range (see `range_condition.rs`). Its key
-//! is the first key, its value the exclusive end, and its revision the number of live keys.
-//!
-//! An item may also be a page of the collection at its key. Its expiry time is the page's number.
-//! If the pages of a read set's last key do not fit, `| FETCH_TAG | length u32 | request |` precedes
-//! the items. The coordinator removes that, and sends the request as a *fetch* (`page_reader.rs`).
+//! ```text
+//! tag                         operands                data
+//! 0 unread, 1 absent, 8 exists
+//! 2 present, 3 touched        revision, expiry time   the value
+//! 4 gap, 5 partly counted gap number of live keys     the exclusive end
+//! 6 read page, 7 written page page number             the page
+//! 9 deleted                   revision
+//! ```
 
 use eraft_redis::{PAGE_BYTES_MAX, ValueType};
 
+use crate::bytes::{u32_at, u64_at};
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::store::db::keys::{NEVER, split_u64};
 use crate::store::db::value::StoredValue;
@@ -30,15 +32,13 @@ use crate::store::shard::key_range::{is_before_end, key_after, key_before};
 const ITEM_HEADER_BYTES: usize = 24;
 /// The limit for the items of one payload. The largest possible item just fits.
 pub(super) const ITEMS_BYTES_MAX: usize = ITEM_HEADER_BYTES + KEY_BYTES_MAX + PAGE_BYTES_MAX;
-/// Starts the value of a prepare command that is a fetch. A lock id and walks follow.
-pub(super) const FETCH_TAG: u8 = 0xff;
 
 /// The unique id of a transaction lock. A retried prepare creates a lock with a new id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::store) struct LockId(pub [u8; 16]);
 
 impl LockId {
-    pub(super) fn new(participant: u32, coordinator: u32, revision: u64) -> LockId {
+    pub fn new(participant: u32, coordinator: u32, revision: u64) -> LockId {
         LockId(
             (u128::from(participant) | u128::from(coordinator) << 32 | u128::from(revision) << 64)
                 .to_le_bytes(),
@@ -57,119 +57,104 @@ impl LockId {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum ItemState {
-    /// The key is locked, but its value was not requested. The revision is 1 if the key is known to
-    /// exist, and otherwise 0.
+/// What an item says about its key.
+#[derive(Clone, Copy)]
+pub(super) enum Content<'p> {
+    /// The key is locked, and nothing else is known about it.
     Unread,
+    /// The key exists, but its value was not requested.
+    Exists,
     Absent,
-    Present,
+    Deleted {
+        revision: u64,
+    },
+    Present(StoredValue<'p>),
     /// The key is present, and only its expiry time has changed.
-    Touched,
-    Gap,
-    /// A gap whose count is a lower bound, because its scan stopped at a limit.
-    PartlyCountedGap,
-    ReadPage,
-    /// An empty page is deleted.
-    WrittenPage,
+    Touched(StoredValue<'p>),
+    /// A locked range that starts at the key (see `range_condition.rs`). An empty `end` is
+    /// unbounded. Unless `is_exact`, `count` is a lower bound, because its scan stopped at a limit.
+    Gap {
+        end: &'p [u8],
+        count: u64,
+        is_exact: bool,
+    },
+    /// A page of the key's collection. A written page that is empty is deleted.
+    Page {
+        number: u64,
+        bytes: &'p [u8],
+        is_written: bool,
+    },
 }
 
 #[derive(Clone, Copy)]
 pub(super) struct TxnItem<'p> {
-    pub(super) state: ItemState,
-    /// Why the key changed, as reported to watchers. Zero is an ordinary write. Other values mean
-    /// that the key expired, or name the Redis command that wrote it (see `change_log::cause`).
-    pub(super) cause: u8,
     pub(super) key: &'p [u8],
-    pub(super) stored: StoredValue<'p>,
+    pub(super) content: Content<'p>,
+    /// Why the key changed, as reported to watchers (see `change_log::cause`).
+    pub(super) cause: u8,
 }
 
 impl<'p> TxnItem<'p> {
-    pub(super) fn key_only(key: &'p [u8]) -> TxnItem<'p> {
+    pub(super) fn new(key: &'p [u8], content: Content<'p>) -> TxnItem<'p> {
+        let cause = 0;
         TxnItem {
-            state: ItemState::Unread,
-            cause: 0,
             key,
-            stored: StoredValue {
-                revision: 0,
-                expires_at: NEVER,
-                value_type: ValueType::String,
-                bytes: &[],
-            },
+            content,
+            cause,
         }
     }
 
-    /// Returns an item that tells at most whether its key exists.
-    pub(super) fn from_existence(key: &'p [u8], exists: Option<bool>) -> TxnItem<'p> {
-        let mut item = TxnItem::key_only(key);
-        match exists {
-            Some(true) => item.stored.revision = 1,
-            Some(false) => item.state = ItemState::Absent,
-            None => {}
-        }
-        item
-    }
-
-    pub(super) fn exists(&self) -> Option<bool> {
-        match self.state {
-            ItemState::Unread => (self.stored.revision != 0).then_some(true),
-            state => Some(state != ItemState::Absent),
-        }
-    }
-
-    pub(super) fn from_stored(key: &'p [u8], stored: Option<StoredValue<'p>>) -> TxnItem<'p> {
-        match stored {
-            None => TxnItem {
-                state: ItemState::Absent,
-                ..TxnItem::key_only(key)
-            },
-            Some(stored) => TxnItem {
-                state: ItemState::Present,
-                stored,
-                ..TxnItem::key_only(key)
-            },
-        }
-    }
-
-    pub(super) fn page(
-        state: ItemState,
-        key: &'p [u8],
-        number: u64,
-        bytes: &'p [u8],
-    ) -> TxnItem<'p> {
-        let mut item = TxnItem::key_only(key);
-        (item.state, item.stored.expires_at, item.stored.bytes) = (state, number, bytes);
-        item
-    }
-
-    /// Returns `None` if the item is a key or a gap.
-    pub(super) fn page_number(&self) -> Option<u64> {
-        matches!(self.state, ItemState::ReadPage | ItemState::WrittenPage)
-            .then_some(self.stored.expires_at)
-    }
-
+    /// Returns a gap that has not been counted.
     pub(super) fn gap(first: &'p [u8], end: &'p [u8]) -> TxnItem<'p> {
-        let mut item = TxnItem::key_only(first);
-        (item.state, item.stored.bytes) = (ItemState::PartlyCountedGap, end);
-        item
+        let (count, is_exact) = (0, false);
+        TxnItem::new(
+            first,
+            Content::Gap {
+                end,
+                count,
+                is_exact,
+            },
+        )
     }
 
-    pub(super) fn with_gap_count(mut self, (count, is_exact): (u64, bool)) -> TxnItem<'p> {
-        self.stored.revision = count;
-        if is_exact {
-            self.state = ItemState::Gap;
+    pub(super) fn is_page(&self) -> bool {
+        matches!(self.content, Content::Page { .. })
+    }
+
+    pub(super) fn is_read_page(&self) -> bool {
+        matches!(self.content, Content::Page { is_written, .. } if !is_written)
+    }
+
+    /// Returns `None` if the key was locked without a lookup.
+    pub(super) fn exists(&self) -> Option<bool> {
+        match self.content {
+            Content::Unread => None,
+            Content::Absent | Content::Deleted { .. } => Some(false),
+            _ => Some(true),
         }
-        self
     }
 
-    pub(super) fn gap_count(&self) -> u64 {
-        self.stored.revision
+    pub(super) fn stored(&self) -> Option<StoredValue<'p>> {
+        match self.content {
+            Content::Present(stored) | Content::Touched(stored) => Some(stored),
+            _ => None,
+        }
     }
 
-    /// Returns `None` if the item is a key. An empty end is unbounded.
+    /// Returns the revision of the write that the item records, if it records one.
+    pub(super) fn revision(&self) -> Option<u64> {
+        match self.content {
+            Content::Deleted { revision } => Some(revision),
+            _ => self.stored().map(|stored| stored.revision),
+        }
+    }
+
+    /// Returns `None` unless the item is a gap.
     pub(super) fn gap_end(&self) -> Option<&'p [u8]> {
-        matches!(self.state, ItemState::Gap | ItemState::PartlyCountedGap)
-            .then_some(self.stored.bytes)
+        match self.content {
+            Content::Gap { end, .. } => Some(end),
+            _ => None,
+        }
     }
 
     /// Returns the exclusive end of the keys that the item covers.
@@ -192,83 +177,107 @@ impl<'p> TxnItem<'p> {
     pub(super) fn without_contents(self) -> TxnItem<'p> {
         match self.gap_end() {
             Some(end) => TxnItem::gap(self.key, end),
-            None => TxnItem::key_only(self.key),
+            None => TxnItem::new(self.key, Content::Unread),
         }
     }
 
     fn is_valid(&self) -> bool {
         (1..=KEY_BYTES_MAX).contains(&self.key.len())
-            && match self.gap_end() {
-                Some(end) => end.len() <= KEY_BYTES_MAX && is_before_end(self.key, end),
-                None if self.page_number().is_some() => self.stored.bytes.len() <= PAGE_BYTES_MAX,
-                None => self.stored.bytes.len() <= VALUE_BYTES_MAX,
+            && match self.content {
+                Content::Gap { end, .. } => {
+                    end.len() <= KEY_BYTES_MAX && is_before_end(self.key, end)
+                }
+                Content::Page { bytes, .. } => bytes.len() <= PAGE_BYTES_MAX,
+                _ => self.data().len() <= VALUE_BYTES_MAX,
             }
     }
 
     /// Converts the expiry time from one group's clock to another's, and preserves the remaining
     /// TTL. `from` and `to` are the readings of the two clocks at the same moment.
     pub(super) fn rebase_expiry(mut self, from: u64, to: u64) -> TxnItem<'p> {
-        if self.stored.expires_at != NEVER {
-            self.stored.expires_at = self
-                .stored
-                .expires_at
-                .saturating_sub(from)
-                .saturating_add(to);
+        if let Content::Present(stored) | Content::Touched(stored) = &mut self.content
+            && stored.expires_at != NEVER
+        {
+            stored.expires_at = stored.expires_at.saturating_sub(from).saturating_add(to);
         }
         self
     }
 
+    /// Returns the bytes that follow the key in the encoding.
+    pub(super) fn data(&self) -> &'p [u8] {
+        match self.content {
+            Content::Gap { end: bytes, .. } | Content::Page { bytes, .. } => bytes,
+            _ => self.stored().map_or(&[], |stored| stored.bytes),
+        }
+    }
+
     pub(super) fn encoded_len(&self) -> usize {
-        ITEM_HEADER_BYTES + self.key.len() + self.stored.bytes.len()
+        ITEM_HEADER_BYTES + self.key.len() + self.data().len()
     }
 
     pub(super) fn encode_into(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&[
-            self.state as u8 | (self.stored.value_type as u8) << 4,
-            self.cause,
-        ]);
+        let (tag, operands) = match self.content {
+            Content::Unread => (0, [0, 0]),
+            Content::Absent => (1, [0, 0]),
+            Content::Present(stored) => (2, [stored.revision, stored.expires_at]),
+            Content::Touched(stored) => (3, [stored.revision, stored.expires_at]),
+            Content::Gap {
+                count, is_exact, ..
+            } => (if is_exact { 4 } else { 5 }, [count, 0]),
+            Content::Page {
+                number, is_written, ..
+            } => (if is_written { 7 } else { 6 }, [number, 0]),
+            Content::Exists => (8, [0, 0]),
+            Content::Deleted { revision } => (9, [revision, 0]),
+        };
+        let value_type = self.stored().map_or(0, |stored| stored.value_type as u8);
+        out.extend_from_slice(&[tag | value_type << 4, self.cause]);
         out.extend_from_slice(&(self.key.len() as u16).to_le_bytes());
-        out.extend_from_slice(&(self.stored.bytes.len() as u32).to_le_bytes());
-        out.extend_from_slice(&self.stored.revision.to_le_bytes());
-        out.extend_from_slice(&self.stored.expires_at.to_le_bytes());
+        out.extend_from_slice(&(self.data().len() as u32).to_le_bytes());
+        out.extend_from_slice(operands.map(u64::to_le_bytes).as_flattened());
         out.extend_from_slice(self.key);
-        out.extend_from_slice(self.stored.bytes);
+        out.extend_from_slice(self.data());
     }
 
     /// Decodes the item at the start of `bytes`.
     #[inline]
     pub(super) fn decode(bytes: &'p [u8]) -> Option<TxnItem<'p>> {
-        // `header` packs the state, the cause, the key length and the value length.
-        let (header, rest) = split_u64(bytes)?;
-        let (revision, rest) = split_u64(rest)?;
-        let (expires_at, rest) = split_u64(rest)?;
-        let (state_number, cause) = (header as u8, (header >> 8) as u8);
-        let (key_length, value_length) = ((header >> 16) as u16, (header >> 32) as usize);
-        let (key, rest) = rest.split_at_checked(usize::from(key_length))?;
-        let bytes = rest.get(..value_length)?;
-        let states = [
-            ItemState::Unread,
-            ItemState::Absent,
-            ItemState::Present,
-            ItemState::Touched,
-            ItemState::Gap,
-            ItemState::PartlyCountedGap,
-            ItemState::ReadPage,
-            ItemState::WrittenPage,
-        ];
-        let state = *states.get(usize::from(state_number & 0xf))?;
-        let item = TxnItem {
-            state,
-            cause,
-            key,
-            stored: StoredValue {
-                revision,
-                expires_at,
-                value_type: ValueType::from_u8(state_number >> 4)?,
-                bytes,
-            },
+        let (header, rest) = bytes.split_first_chunk::<ITEM_HEADER_BYTES>()?;
+        let (tag, cause, operand) = (header[0] & 0xf, header[1], u64_at(header, 8));
+        let (key, rest) =
+            rest.split_at_checked(u16::from_le_bytes([header[2], header[3]]).into())?;
+        let bytes = rest.get(..u32_at(header, 4) as usize)?;
+        let stored = StoredValue {
+            revision: operand,
+            expires_at: u64_at(header, 16),
+            value_type: ValueType::from_u8(header[0] >> 4)?,
+            bytes,
         };
-        item.is_valid().then_some(item)
+        let content = match (tag, bytes) {
+            (0, []) => Content::Unread,
+            (1, []) => Content::Absent,
+            (2, _) => Content::Present(stored),
+            (3, _) => Content::Touched(stored),
+            (4 | 5, end) => Content::Gap {
+                end,
+                count: operand,
+                is_exact: tag == 4,
+            },
+            (6 | 7, _) => Content::Page {
+                number: operand,
+                bytes,
+                is_written: tag == 7,
+            },
+            (8, []) => Content::Exists,
+            (9, []) => Content::Deleted { revision: operand },
+            _ => return None,
+        };
+        Some(TxnItem {
+            key,
+            content,
+            cause,
+        })
+        .filter(TxnItem::is_valid)
     }
 }
 
@@ -287,49 +296,59 @@ pub(super) fn are_valid_items(bytes: &[u8]) -> bool {
             == bytes.len()
 }
 
-/// A read set, whose keys ascend, or one chunk of a write set. Both have the same layout, but use
-/// its two numbers differently.
-pub(in crate::store) struct TxnPayload<'p> {
-    pub(super) lock_id: LockId,
-    /// In a read set, the participant's TTL time. In a write set, the index of this chunk.
-    pub(super) time_or_chunk_index: u64,
-    /// In a read set, the number of keys and gaps. In a write set, the number of chunks after this one.
-    pub(super) item_or_chunk_count: u32,
-    pub(super) items: &'p [u8],
+/// The result of a prepare step, or of a fetch, which has only pages.
+pub(super) struct ReadSet<'p> {
+    pub lock_id: LockId,
+    pub participant_time: u64,
+    pub items: &'p [u8],
 }
 
-impl<'p> TxnPayload<'p> {
-    pub(super) fn decode(bytes: &'p [u8]) -> Option<TxnPayload<'p>> {
+impl<'p> ReadSet<'p> {
+    pub fn decode(bytes: &'p [u8]) -> Option<ReadSet<'p>> {
         let (&lock_id, rest) = bytes.split_first_chunk()?;
-        let (time_or_chunk_index, rest) = split_u64(rest)?;
-        let (&count, items) = rest.split_first_chunk()?;
-        are_valid_items(items).then_some(TxnPayload {
+        let (participant_time, items) = split_u64(rest)?;
+        are_valid_items(items).then_some(ReadSet {
             lock_id: LockId(lock_id),
-            time_or_chunk_index,
-            item_or_chunk_count: u32::from_le_bytes(count),
+            participant_time,
             items,
         })
     }
 
-    /// Encodes a read set. `remaining_walks` is set if its last key has more pages.
-    pub(super) fn encode_read_set(self, remaining_walks: Option<Vec<u8>>) -> Vec<u8> {
-        let Some(walks) = remaining_walks else {
-            return self.encode();
-        };
-        let fetch = [&[FETCH_TAG][..], &self.lock_id.0, &walks].concat();
-        let length = (fetch.len() as u32).to_le_bytes();
-        let items = &[&[FETCH_TAG][..], &length, &fetch, self.items].concat();
-        TxnPayload { items, ..self }.encode()
+    pub fn encode(&self) -> Vec<u8> {
+        let time = self.participant_time.to_le_bytes();
+        [&self.lock_id.0[..], &time, self.items].concat()
+    }
+}
+
+pub(in crate::store) struct WriteSetChunk<'p> {
+    pub(super) lock_id: LockId,
+    pub(super) index: u32,
+    pub(super) later_chunk_count: u32,
+    pub(super) items: &'p [u8],
+}
+
+impl<'p> WriteSetChunk<'p> {
+    pub(super) fn decode(bytes: &'p [u8]) -> Option<WriteSetChunk<'p>> {
+        let (&lock_id, rest) = bytes.split_first_chunk()?;
+        let (numbers, items) = rest.split_first_chunk::<8>()?;
+        are_valid_items(items).then_some(WriteSetChunk {
+            lock_id: LockId(lock_id),
+            index: u32_at(numbers, 0),
+            later_chunk_count: u32_at(numbers, 4),
+            items,
+        })
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        [
-            &self.lock_id.0[..],
-            &self.time_or_chunk_index.to_le_bytes(),
-            &self.item_or_chunk_count.to_le_bytes(),
-            self.items,
-        ]
-        .concat()
+        let numbers = [self.index, self.later_chunk_count].map(u32::to_le_bytes);
+        [&self.lock_id.0[..], numbers.as_flattened(), self.items].concat()
+    }
+
+    /// Returns the revision that the participant must have passed before it applies the chunk.
+    pub(super) fn highest_revision(&self) -> Option<u64> {
+        decode_items(self.items)
+            .filter_map(|item| item.revision())
+            .max()
     }
 }
 
@@ -349,23 +368,24 @@ pub(super) enum Wanted<'p> {
 /// ```text
 /// key  | wants u8 (bit 0: value, bit 1: existence, bit 3: pages) | length u16 | key |
 ///      | with bit 3: length u32 | page hint |
-/// gap  | 4 u8 | length u16 | first key | length u16 | end | highest expected count u32 |
+/// gap  | wants u8 (bit 2: count) | length u16 | first key | length u16 | end | highest expected count u32 |
 /// ```
 pub(super) fn decode_lock_requests(
     mut bytes: &[u8],
 ) -> impl Iterator<Item = (TxnItem<'_>, Wanted<'_>)> {
-    let mut previous = TxnItem::key_only(&[]);
+    let mut previous = TxnItem::new(&[], Content::Unread);
     std::iter::from_fn(move || {
         let (&tag, rest) = bytes.split_first()?;
         let (key, rest) = split_key(rest)?;
+        let unread = TxnItem::new(key, Content::Unread);
         let (item, wanted, rest) = match tag {
-            0 => (TxnItem::key_only(key), Wanted::Nothing, rest),
-            1 | 3 => (TxnItem::key_only(key), Wanted::Value, rest),
-            2 => (TxnItem::key_only(key), Wanted::Existence, rest),
+            0 => (unread, Wanted::Nothing, rest),
+            1 | 3 => (unread, Wanted::Value, rest),
+            2 => (unread, Wanted::Existence, rest),
             9 | 11 => {
                 let (&length, rest) = rest.split_first_chunk()?;
                 let (hint, rest) = rest.split_at_checked(u32::from_le_bytes(length) as usize)?;
-                (TxnItem::key_only(key), Wanted::ValueAndPages { hint }, rest)
+                (unread, Wanted::ValueAndPages { hint }, rest)
             }
             4 => {
                 let (end, rest) = split_key(rest)?;
@@ -389,7 +409,3 @@ fn split_key(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (&length, rest) = bytes.split_first_chunk()?;
     rest.split_at_checked(u16::from_le_bytes(length).into())
 }
-
-/// What a step returns to its sender: a revision and a byte string. Each step's function documents
-/// their meaning. `None` if the step was rejected and changed nothing.
-pub(in crate::store) type StepResult = Option<(u64, Vec<u8>)>;

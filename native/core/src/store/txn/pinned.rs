@@ -5,7 +5,7 @@
 //! describes the steps prepare, import and resolve, and `lock_table.rs` the locks.
 
 use super::lock_table::TxnLocks;
-use super::payload::{ItemState, TxnPayload, decode_items};
+use super::payload::{Content, WriteSetChunk, decode_items};
 use crate::store::db::keys::{NEVER, Prefix, data_prefix, page_key, page_prefix, timer_prefix};
 use crate::store::db::value::StoredValue;
 use crate::store::read::rows::PendingRows;
@@ -19,21 +19,25 @@ pub(in crate::store) fn add_pending_rows(
     keyspace: u32,
     rows: &mut PendingRows,
 ) -> Option<()> {
-    let payload = TxnPayload::decode(chunk)?;
+    let payload = WriteSetChunk::decode(chunk)?;
     let lock = txn_locks.prepared.get(&payload.lock_id)?;
     // A split may have moved some of the lock's keys to another group.
     for item in decode_items(payload.items).filter(|item| lock.find(item.key).is_some()) {
-        if let Some(number) = item.page_number() {
+        if let Content::Page {
+            number,
+            bytes: page,
+            ..
+        } = item.content
+        {
             let row_key = [&page_prefix(keyspace)[..], &page_key(item.key, number)].concat();
-            let page = item.stored.bytes;
             rows.insert(row_key, (!page.is_empty()).then(|| page.to_vec()));
             continue;
         }
         let row_key = |prefix: Prefix| [&prefix[..], item.key].concat();
-        let row = (item.state != ItemState::Absent).then(|| encode_row(item.stored));
+        let row = item.stored().map(encode_row);
         rows.insert(row_key(data_prefix(keyspace)), row);
-        if item.stored.expires_at != NEVER {
-            let timer = StoredValue::timer(item.stored.expires_at);
+        if let Some(stored) = item.stored().filter(|stored| stored.expires_at != NEVER) {
+            let timer = StoredValue::timer(stored.expires_at);
             rows.insert(row_key(timer_prefix(keyspace)), Some(encode_row(timer)));
         }
     }

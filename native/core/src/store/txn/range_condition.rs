@@ -16,15 +16,10 @@
 //! Tested:  test/sim/scenarios/shards/range-conditions.test.ts
 
 use super::lock_table::TxnLocks;
-use super::payload::ItemState;
-use crate::command::Command;
-use crate::store::StoreError;
+use super::payload::Content;
 use crate::store::apply::delete_range::RangeScanner;
-use crate::store::apply::results::{OVER_LIMIT, Outcome, RETRY_LATER};
+use crate::store::apply::outcome::{Executed, Rejection};
 use crate::store::apply::staged_data::StagedData;
-
-/// Takes the place of the failed operation's index if a range condition rejects a transaction.
-const NO_OPERATION: i64 = -1;
 
 /// Returns whether the condition holds, or a rejection if finding out would exceed a limit.
 pub(in crate::store) fn count_holds(
@@ -32,25 +27,22 @@ pub(in crate::store) fn count_holds(
     ranges: &RangeScanner<'_>,
     txn_locks: &TxnLocks,
     term: u64,
-    condition: &Command<'_>,
-) -> Result<Result<bool, Outcome>, StoreError> {
-    let expected = condition.number as u64;
-    let (mut count, mut rejection) = count_imported(data, txn_locks, term, condition);
+    range: (&[u8], &[u8]),
+    expected: u64,
+) -> Executed<bool> {
+    let (mut count, mut rejection) = count_imported(data, txn_locks, term, range);
     if count <= expected
         && !data.key_range.system
-        && let Some((first, end)) = data.key_range.clip(condition.key, condition.value)
+        && let Some((first, end)) = data.key_range.clip(range.0, range.1)
     {
         let (local, is_exact) = ranges.count_keys(data, first, end, expected - count)?;
         count += local;
-        rejection = rejection.or((!is_exact).then_some(Outcome::rejected(OVER_LIMIT)));
+        rejection = rejection.or((!is_exact).then_some(Rejection::OverLimit));
     }
-    Ok(match rejection {
-        Some(rejection) if count <= expected => Err(Outcome {
-            number: NO_OPERATION,
-            ..rejection
-        }),
+    match rejection {
+        Some(rejection) if count <= expected => Err(rejection.into()),
         _ => Ok(count == expected),
-    })
+    }
 }
 
 /// Counts the range's keys in other shards. With a rejection, the count is only a lower bound.
@@ -58,26 +50,32 @@ fn count_imported(
     data: &mut StagedData<'_>,
     txn_locks: &TxnLocks,
     term: u64,
-    condition: &Command<'_>,
-) -> (u64, Option<Outcome>) {
-    let (mut count, mut status) = (0u64, None);
-    txn_locks.visit_imported_range(condition, data.key_range, term, |lock, item| {
+    range: (&[u8], &[u8]),
+) -> (u64, Option<Rejection>) {
+    let (mut total, mut rejection) = (0u64, None);
+    txn_locks.visit_imported_range(range, data.key_range, term, |item, participant_time| {
         data.budget.charge_range_key(item.key);
-        if item.state == ItemState::PartlyCountedGap {
-            status = Some(OVER_LIMIT);
-        } else if item.exists().is_none() {
+        let item = item.rebase_expiry(participant_time, data.clock.ttl_time());
+        total = total.saturating_add(match item.content {
+            Content::Page { .. } | Content::Absent | Content::Deleted { .. } => 0,
+            Content::Exists => 1,
             // The key was locked without a lookup, so it may or may not exist.
-            status = status.or(Some(RETRY_LATER));
-        }
-        count = count.saturating_add(match item.state {
-            ItemState::ReadPage | ItemState::WrittenPage => 0,
-            ItemState::Unread | ItemState::Absent => u64::from(item.exists() == Some(true)),
-            ItemState::Gap | ItemState::PartlyCountedGap => item.gap_count(),
-            ItemState::Present | ItemState::Touched => {
-                let item = item.rebase_expiry(lock.participant_time, data.clock.ttl_time());
-                u64::from(!data.clock.has_passed(item.stored.expires_at))
+            Content::Unread => {
+                rejection = rejection.or(Some(Rejection::RetryLater));
+                0
+            }
+            Content::Gap {
+                count, is_exact, ..
+            } => {
+                if !is_exact {
+                    rejection = Some(Rejection::OverLimit);
+                }
+                count
+            }
+            Content::Present(stored) | Content::Touched(stored) => {
+                u64::from(!data.clock.has_passed(stored.expires_at))
             }
         });
     });
-    (count, status.map(Outcome::rejected))
+    (total, rejection)
 }

@@ -20,9 +20,9 @@ use eraft_redis::ValueType;
 
 use crate::command::limits::{CHANGE_LOG_BYTES_MAX, CHANGE_LOG_RETENTION_MS};
 use crate::generated::command::eraft::command::ChangeHeader;
+use crate::store::apply::outcome::Outcome;
 use crate::store::apply::overlay::Overlay;
 use crate::store::apply::page_buffer::{PageBuffer, PageEdit};
-use crate::store::apply::results::ResultBuilder;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
     CHANGE_LOG_HEAD_BYTES, CHANGE_LOG_HEAD_TAG, CHANGE_LOG_PAGE_BYTES, NEVER, change_log_page_key,
@@ -39,28 +39,88 @@ pub(in crate::store) const CHANGE_HEADER_BYTES: usize = size_of::<ChangeHeader>(
 /// Stored as the offset of a page's first change if no change begins in that page.
 const NO_CHANGE_BEGINS: u16 = u16::MAX;
 
-/// A flag in `ChangeHeader.kind`: an expiry time follows the value.
+/// A flag in `ChangeHeader.kind_and_flags`: an expiry time follows the value.
 const HAS_TTL: u8 = 1 << 7;
-/// Bits 4 to 6 of `ChangeHeader.kind` are the `ValueType`.
+/// Bits 4 to 6 of `ChangeHeader.kind_and_flags` are the `ValueType`.
 const TYPE_SHIFT: u8 = 4;
-const WHOLE_PAGE: u64 = u64::MAX;
 
-/// The values of `ChangeHeader.kind`.
-pub(in crate::store) mod change {
-    pub const PUT: u8 = 1;
-    pub const DELETE: u8 = 2;
-    /// The group's key range was split.
-    pub const SPLIT: u8 = 3;
+/// What happened. Each variant is a kind of `ChangeHeader`, with its operand.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::store) enum ChangeKind {
+    Put {
+        revision: u64,
+    },
+    Delete {
+        revision: u64,
+    },
+    /// The keys from the change's key upwards have moved to a new group.
+    Split {
+        child_group: u32,
+    },
     /// Only the key's TTL changed.
-    pub const TOUCH: u8 = 4;
+    Touch {
+        revision: u64,
+    },
     /// A request is first in the wait queue of a distributed lock (`apply/locks.rs`). It may take
-    /// the lock if the event's revision, the holder's token, is 0.
-    pub const LOCK_AVAILABLE: u8 = 5;
+    /// the lock if there is no holder.
+    LockAvailable {
+        holder_token: Option<u64>,
+    },
     /// A Redis pub/sub message.
-    pub const MESSAGE: u8 = 6;
-    /// A `PageEdit`, which only incremental backups read. Its revision field holds the start and
-    /// the end of the replaced range, as two u32, or `WHOLE_PAGE`.
-    pub const PAGE_EDIT: u8 = 7;
+    Message {
+        revision: u64,
+    },
+    /// The value replaces this range of a page. Only incremental backups read page changes.
+    PageSplice {
+        start: u32,
+        end: u32,
+    },
+    PageReplace,
+}
+
+impl ChangeKind {
+    pub fn tag_and_operand(self) -> (u8, u64) {
+        match self {
+            ChangeKind::Put { revision } => (1, revision),
+            ChangeKind::Delete { revision } => (2, revision),
+            ChangeKind::Split { child_group } => (3, child_group.into()),
+            ChangeKind::Touch { revision } => (4, revision),
+            ChangeKind::LockAvailable { holder_token } => (5, holder_token.unwrap_or(0)),
+            ChangeKind::Message { revision } => (6, revision),
+            ChangeKind::PageSplice { start, end } => (7, u64::from(start) | u64::from(end) << 32),
+            ChangeKind::PageReplace => (8, 0),
+        }
+    }
+
+    fn decode(tag: u8, operand: u64) -> Option<ChangeKind> {
+        let (low, high) = (operand as u32, (operand >> 32) as u32);
+        Some(match tag {
+            1 => ChangeKind::Put { revision: operand },
+            2 => ChangeKind::Delete { revision: operand },
+            3 => ChangeKind::Split { child_group: low },
+            4 => ChangeKind::Touch { revision: operand },
+            5 => ChangeKind::LockAvailable {
+                holder_token: Some(operand).filter(|token| *token != 0),
+            },
+            6 => ChangeKind::Message { revision: operand },
+            7 => ChangeKind::PageSplice {
+                start: low,
+                end: high,
+            },
+            8 => ChangeKind::PageReplace,
+            _ => return None,
+        })
+    }
+
+    pub fn revision(self) -> Option<u64> {
+        match self {
+            ChangeKind::Put { revision }
+            | ChangeKind::Delete { revision }
+            | ChangeKind::Touch { revision }
+            | ChangeKind::Message { revision } => Some(revision),
+            _ => None,
+        }
+    }
 }
 
 /// The values of `ChangeHeader.cause`, which says why a key changed. Zero is an ordinary write, and
@@ -71,9 +131,8 @@ pub(in crate::store) mod cause {
 
 #[derive(Clone, Copy)]
 pub(in crate::store) struct Change<'c> {
-    pub kind: u8,
+    pub kind: ChangeKind,
     pub cause: u8,
-    pub revision: u64,
     pub key: &'c [u8],
     pub value_type: ValueType,
     pub value: &'c [u8],
@@ -86,52 +145,61 @@ fn header_of(encoded: &[u8]) -> ChangeHeader {
 }
 
 impl<'c> Change<'c> {
-    /// Returns the length of the change whose header begins `bytes`, if it belongs at `position`.
-    pub fn length_at(bytes: &[u8], position: u64) -> Option<usize> {
-        let header = header_of(bytes);
-        let expiry_length = usize::from(header.kind() & HAS_TTL != 0) * size_of::<u64>();
-        let length = usize::from(header.key_length()) + header.value_length() as usize;
-        (header.position() == position).then_some(CHANGE_HEADER_BYTES + length + expiry_length)
-    }
-
-    /// `encoded` must have the length that `length_at` returned.
-    pub fn from_encoded(encoded: &[u8]) -> Change<'_> {
-        let header = header_of(encoded);
-        let (key, rest) = encoded[CHANGE_HEADER_BYTES..].split_at(header.key_length().into());
-        let (value, expiry) = rest.split_at(header.value_length() as usize);
+    /// Returns a change that has no cause, value type or expiry time.
+    pub fn new(kind: ChangeKind, key: &'c [u8], value: &'c [u8]) -> Change<'c> {
         Change {
-            kind: header.kind() & ((1 << TYPE_SHIFT) - 1),
-            value_type: ValueType::from_u8((header.kind() & !HAS_TTL) >> TYPE_SHIFT)
-                .unwrap_or_default(),
-            cause: header.cause(),
-            revision: header.revision(),
-            key,
-            value,
-            expires_at: expiry.try_into().map_or(NEVER, u64::from_le_bytes),
-        }
-    }
-
-    fn from_page_edit(edit: PageEdit<'_>) -> Change<'_> {
-        Change {
-            kind: change::PAGE_EDIT,
+            kind,
             cause: 0,
-            revision: edit.range.map_or(WHOLE_PAGE, |range| {
-                range.start as u64 | (range.end as u64) << 32
-            }),
-            key: edit.page_key,
+            key,
             value_type: ValueType::String,
-            value: edit.bytes,
+            value,
             expires_at: NEVER,
         }
     }
 
-    pub fn to_page_edit(self) -> PageEdit<'c> {
-        let range = self.revision as u32 as usize..(self.revision >> 32) as usize;
-        PageEdit {
+    /// Returns the length of the change whose header begins `bytes`, if it belongs at `position`.
+    pub fn length_at(bytes: &[u8], position: u64) -> Option<usize> {
+        let header = header_of(bytes);
+        let expiry_length = usize::from(header.kind_and_flags() & HAS_TTL != 0) * size_of::<u64>();
+        let length = usize::from(header.key_length()) + header.value_length() as usize;
+        (header.position() == position).then_some(CHANGE_HEADER_BYTES + length + expiry_length)
+    }
+
+    /// `encoded` must have the length that `length_at` returned. Returns `None` for an unknown kind.
+    pub fn from_encoded(encoded: &[u8]) -> Option<Change<'_>> {
+        let header = header_of(encoded);
+        let (key, rest) = encoded[CHANGE_HEADER_BYTES..].split_at(header.key_length().into());
+        let (value, expiry) = rest.split_at(header.value_length() as usize);
+        let bits = header.kind_and_flags() & !HAS_TTL;
+        Some(Change {
+            kind: ChangeKind::decode(bits & ((1 << TYPE_SHIFT) - 1), header.operand())?,
+            value_type: ValueType::from_u8(bits >> TYPE_SHIFT)?,
+            cause: header.cause(),
+            key,
+            value,
+            expires_at: expiry.try_into().map_or(NEVER, u64::from_le_bytes),
+        })
+    }
+
+    fn from_page_edit(edit: PageEdit<'_>) -> Change<'_> {
+        let kind = edit.range.map_or(ChangeKind::PageReplace, |range| {
+            let (start, end) = (range.start as u32, range.end as u32);
+            ChangeKind::PageSplice { start, end }
+        });
+        Change::new(kind, edit.page_key, edit.bytes)
+    }
+
+    pub fn to_page_edit(self) -> Option<PageEdit<'c>> {
+        let range = match self.kind {
+            ChangeKind::PageSplice { start, end } => Some(start as usize..end as usize),
+            ChangeKind::PageReplace => None,
+            _ => return None,
+        };
+        Some(PageEdit {
             page_key: self.key,
-            range: (self.revision != WHOLE_PAGE).then_some(range),
+            range,
             bytes: self.value,
-        }
+        })
     }
 
     pub fn encoded_len(&self) -> usize {
@@ -140,14 +208,14 @@ impl<'c> Change<'c> {
 
     pub fn encode(&self, position: u64, out: &mut Vec<u8>) {
         let (key_length, value_length) = (self.key.len() as u16, self.value.len() as u32);
+        let (tag, operand) = self.kind.tag_and_operand();
         let header = ChangeHeader::new(
-            self.kind
-                | (self.value_type as u8) << TYPE_SHIFT
+            tag | (self.value_type as u8) << TYPE_SHIFT
                 | if self.expires_at == NEVER { 0 } else { HAS_TTL },
             self.cause,
             key_length,
             value_length,
-            self.revision,
+            operand,
             position,
         );
         let header_bytes = &header.0;
@@ -448,16 +516,18 @@ impl ChangeCapture<'_> {
             return Ok(());
         }
         for write in &overlay.writes()[first_write..] {
+            let revision = write.revision;
             let (kind, value, expires_at) = match overlay.value_bytes(write.value) {
-                None => (change::DELETE, &[][..], NEVER),
+                None => (ChangeKind::Delete { revision }, &[][..], NEVER),
                 // A touch changes only the key's TTL.
-                Some(_) if write.is_ttl_only => (change::TOUCH, &[][..], write.expires_at),
-                Some(value) => (change::PUT, value, write.expires_at),
+                Some(_) if write.is_ttl_only => {
+                    (ChangeKind::Touch { revision }, &[][..], write.expires_at)
+                }
+                Some(value) => (ChangeKind::Put { revision }, value, write.expires_at),
             };
             let change = Change {
                 kind,
                 cause: write.cause,
-                revision: write.revision,
                 key: overlay.key(write),
                 value_type: write.value_type,
                 value,
@@ -498,30 +568,20 @@ impl ChangeCapture<'_> {
 
     /// Logs an event that is not a write, such as a shard split. When a command fails, its writes
     /// are undone but its events are not, so call this only once the command is certain to succeed.
-    pub fn emit_event(&mut self, kind: u8, revision: u64, key: &[u8], value: &[u8]) {
-        let change = Change {
-            kind,
-            cause: 0, // an ordinary change, not one caused by expiry or the like
-            value_type: ValueType::String,
-            revision,
-            key,
-            value,
-            expires_at: NEVER,
-        };
-        self.change_log.push(change, self.log_time);
+    pub fn emit_event(&mut self, kind: ChangeKind, key: &[u8], value: &[u8]) {
+        self.change_log
+            .push(Change::new(kind, key, value), self.log_time);
     }
 
     /// Executes the command that starts a watch. It keeps the change log recording for another
     /// `CHANGE_LOG_RETENTION_MS`, and tells the client the position (byte offset) in the change log
     /// from which to read.
-    pub fn push_watch_start_result(&mut self, results: &mut ResultBuilder) {
-        let position = self.change_log.extend_recording(self.log_time);
-        let group = self.group.to_le_bytes();
-        // The client needs the end of the range to find the next shard to watch.
-        let range_end = &self.key_range.end;
-        let shard_info = [&group[..], &self.cluster_id, range_end].concat();
-        // The reply has the format of a key-value entry, with the position in place of the revision
-        // and `shard_info` as the value.
-        results.push_entry(Some((position, &shard_info)));
+    pub fn start_watch(&mut self) -> Outcome<'static> {
+        Outcome::ChangeLogEnd {
+            position: self.change_log.extend_recording(self.log_time),
+            group: self.group,
+            // The client needs the end of the range to find the next shard to watch.
+            shard: [&self.cluster_id[..], &self.key_range.end].concat(),
+        }
     }
 }

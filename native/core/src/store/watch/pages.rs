@@ -18,7 +18,7 @@ use eraft_redis::ValueType;
 use flatbuffers::FlatBufferBuilder;
 
 use super::change_log::{
-    CHANGE_HEADER_BYTES, Change, ChangeLogHead, STORED_PAGE_BYTES, change, parse_page,
+    CHANGE_HEADER_BYTES, Change, ChangeKind, ChangeLogHead, STORED_PAGE_BYTES, parse_page,
 };
 use crate::command::ParsedChangeRequest;
 use crate::command::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX};
@@ -89,8 +89,9 @@ impl ChangePageBuilder<'_> {
             // All changes of a command have the same revision. A page may exceed its limit to keep
             // them together, so that the watcher sees the command as a whole. A request for keys
             // without values does not get this guarantee.
+            let revision = next_change.kind.revision();
             let is_same_command =
-                last_added_revision == Some(next_change.revision) && !self.request.keys_only;
+                revision.is_some() && revision == last_added_revision && !self.request.keys_only;
             if (is_over_limit && !is_same_command)
                 || self.changes.len() + next_change.encoded_len() > CHANGES_BYTES_MAX
             {
@@ -98,11 +99,11 @@ impl ChangePageBuilder<'_> {
             }
             let is_wanted = self.matches_filter(&next_change);
             if is_wanted {
-                self.add(next_change, self.position);
-                last_added_revision = Some(next_change.revision);
+                self.add(next_change);
+                last_added_revision = revision;
             }
             self.position += next_change.encoded_len() as u64;
-            if is_wanted && next_change.kind == change::SPLIT {
+            if is_wanted && matches!(next_change.kind, ChangeKind::Split { .. }) {
                 return Ok(false);
             }
         }
@@ -119,12 +120,13 @@ impl ChangePageBuilder<'_> {
         } = self.request;
         let is_below = |bound: &[u8]| bound.is_empty() || next_change.key < bound;
         // Every watcher must learn of a split, to follow the keys that moved.
-        if next_change.kind == change::SPLIT {
+        if matches!(next_change.kind, ChangeKind::Split { .. }) {
             return true;
         }
         // Bit n of `kinds` selects changes of kind n.
-        let is_wanted_kind = kinds.unbounded_shr(next_change.kind.into()) & 1 == 1
-            && next_change.kind != change::PAGE_EDIT;
+        let (tag, _) = next_change.kind.tag_and_operand();
+        let is_wanted_kind =
+            kinds.unbounded_shr(tag.into()) & 1 == 1 && next_change.to_page_edit().is_none();
         is_wanted_kind && next_change.key >= first && is_below(end) && is_below(next_unsent_key)
     }
 
@@ -153,25 +155,13 @@ impl ChangePageBuilder<'_> {
                 return Ok(());
             }
             scanned_bytes += CHANGE_HEADER_BYTES + key.len() + row.len();
-            if let Some(StoredValue {
-                revision,
-                value_type,
-                bytes: value,
-                expires_at,
-            }) = StoredValue::parse_if_live(row, self.clock)?
-            {
-                self.add(
-                    Change {
-                        kind: change::PUT,
-                        cause: 0, // an ordinary write, as opposed to expiry
-                        value_type,
-                        revision,
-                        key,
-                        value,
-                        expires_at,
-                    },
-                    /* position (none for an initial key) */ 0,
-                );
+            if let Some(stored) = StoredValue::parse_if_live(row, self.clock)? {
+                let revision = stored.revision;
+                self.add(Change {
+                    value_type: stored.value_type,
+                    expires_at: stored.expires_at,
+                    ..Change::new(ChangeKind::Put { revision }, key, stored.bytes)
+                });
             }
             rows.advance();
         }
@@ -183,14 +173,14 @@ impl ChangePageBuilder<'_> {
         self.changes.len() > self.request.page_bytes
     }
 
-    fn add(&mut self, change: Change<'_>, position: u64) {
+    fn add(&mut self, change: Change<'_>) {
         let value = if self.request.keys_only || change.value_type != ValueType::String {
             &[]
         } else {
             change.value
         };
         let expires_at = match change.kind {
-            change::TOUCH => NEVER, // stored only for incremental backups
+            ChangeKind::Touch { .. } => NEVER, // stored only for incremental backups
             _ => self.clock.to_log_time(change.expires_at),
         };
         let change = Change {
@@ -198,7 +188,7 @@ impl ChangePageBuilder<'_> {
             expires_at,
             ..change
         };
-        change.encode(position, &mut self.changes);
+        change.encode(self.position, &mut self.changes);
     }
 
     fn finish(&self, log_end: u64, out: &mut Vec<u8>) {
@@ -262,7 +252,7 @@ impl<'v> ChangeLogReader<'v> {
         let length =
             Change::length_at(header, position).filter(|length| *length <= CHANGES_BYTES_MAX);
         let encoded = self.read(position, length.ok_or(StoreError::HistoryLost)?)?;
-        Ok(Change::from_encoded(encoded))
+        Change::from_encoded(encoded).ok_or(StoreError::HistoryLost)
     }
 
     fn read(&mut self, position: u64, length: usize) -> Result<&[u8], StoreError> {

@@ -5,47 +5,49 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * The result of one command, or one failed condition of a transaction, in 24 bytes.
+ * The result of one command, or one failed condition of a transaction, in 24 bytes: a tagged union whose tag is `tag`.
  *
  * ```text
- * status: 0 ok. Only this status means that the command changed anything.
- *         1 a condition failed.
- *         2 the stored value is not a number (increment).
- *         3 a limit was exceeded (append, increment, deleteRange).
- *         4 not executed, because the log entry's cost budget was used up. A retry may succeed.
- *         5 the key holds a collection (append, increment, lock, valueIs).
- *         A transaction has status 2 to 5 if one of its operations has.
- * flags: bit 0: an entry is present, with its revision and `value_length` bytes of data.
- *        bit 1: this is a failed condition of the preceding transact result.
- *        bit 2: the entry's value is omitted because the reply would be too large. `value_length` is still its length.
- *        bits 3 to 5: the entry's type, as in EntryHeader.
- * count: for a failed transact, the number of failed conditions that follow. For a failed condition, its index among
- *        the conditions.
- * revision: the entry's revision, or 0 if no entry is present.
- * number: append: the new length. increment: the new value. deleteRange: the number of deleted keys.
- *         transact with status 2, 3 or 5: the index of the failed operation, or -1 for a condition.
- *         touch, unlock: 1 on success, 0 if the key is absent or the caller does not hold the lock.
- *         lock, renew: the fencing token, or 0 if the lock is not held.
- *         a previous entry or failed condition: the entry's remaining TTL in ms, or 0 if it has none.
+ * tag                    operands                 value                   returned by
+ *  0 done                                                                 any command without another result
+ *  1 noMatch                                                              touch (the key is absent), renew and unlock
+ *                                                                         (not the holder), users (another revision)
+ *  2 length              length                                           append
+ *  3 counter             value                                            increment, journal
+ *  4 deleted             key_count                                        deleteRange
+ *  5 fencingToken        token                                            lock, renew
+ *  6 previous            revision?, ttl?          the entry's value       put and delete with `previous`
+ *  7 changeLogEnd        position, group          cluster id (16 bytes),  retainChanges, a lock that must wait
+ *                                                 the shard's end key
+ *  8 committed                                    operation results       transact
+ *  9 failedCondition     revision?, ttl?          the entry's value       precedes conditionsFailed, once for each
+ * 10 conditionsFailed                                                     transact
+ * 11 rejected            reason                                           any command
+ * 12 conditionRejected   reason                                           transact
+ * 13 operationRejected   reason, operation_index                          transact
+ * 14 redisReplies        cost                     list of RESP replies    redis
+ * 15 redisRolledBack     cost                     error message           redis
+ * 16 redisPostponed      cost                                             redis: no room for its work or its reply
+ * 17 redisScriptMissing  cost                                             redis: repeat it with its scripts' sources
+ * 18 redisIncomplete     cost                     report (discovery.rs)   redis: it lacks another shard's keys or pages
+ * 19 readSet             key_count, fetch_length  read set, fetch value   prepare, fetch
+ * 20 writeSetChunk       highest_revision?        write set chunk         decide
+ * 21 resolved                                     the shard's end key     resolve
+ *
+ * reason: 0 notANumber, 1 overLimit, 2 retryLater (a later log entry may succeed), 3 wrongType (the key holds a
+ *         collection), 4 malformedPayload, 5 keyLocked, 6 tooManyLocks, 7 wrongLock, 8 staleTerm, 9 revisionBehind,
+ *         10 chunkOutOfOrder.
+ * flags:  bit 0: the value is omitted because the reply would be too large. `value_length` is still its length.
+ *         bits 1 to 3: the entry's type, as in EntryHeader.
+ *         bit 4: a watched key has changed. Bit 5: the request ran FLUSHDB or FLUSHALL. Both are for redisReplies.
+ * condition_index: for failedCondition, its index among the conditions.
  * ```
  *
- * If operations of a successful transact ask for their results, it returns an entry whose value has an i64 for each of
- * them: the new length or value, or for a delete 1 if the key existed, 0 if not, and -1 if that was not checked.
+ * An entry without a revision is absent, and `ttl` is its remaining TTL in ms. A command with tag 1, 10 to 13 or 15 to
+ * 18 has changed no key.
  *
- * RetainChanges, and a lock that must wait, return an entry that describes the end of the change log. Its revision is
- * the position, and its value is | group u32 | cluster id, 16 bytes | end key of the shard |.
- *
- * A Redis request also has status 4 if its reply does not fit, if an earlier request of its run had that status, or if
- * the shard lacks one of its scripts. In the last case, `number` is negated.
- *
- * Redis returns the cost of its work in `number`, and an entry whose revision is a result code:
- *
- * ```text
- * 0  the value is a list of RESP replies.
- * 1  the same, but a watched key has changed.
- * 2  rolled back. The value is the reason.
- * ```
- * If it lacks keys or pages of another shard, it must be retried, and the value reports them (store/txn/discovery.rs).
+ * Each operation with `returnResult` has an operation result, | tag u8 | first operand i64 |. For a delete, that is
+ * `deleted`, or `done` if it was not checked whether the key existed.
  */
 export class CommandResult {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -56,7 +58,7 @@ export class CommandResult {
   return this;
 }
 
-status():number {
+tag():number {
   return this.bb!.readUint8(this.bb_pos);
 }
 
@@ -64,7 +66,7 @@ flags():number {
   return this.bb!.readUint8(this.bb_pos + 1);
 }
 
-count():number {
+conditionIndex():number {
   return this.bb!.readUint16(this.bb_pos + 2);
 }
 
@@ -72,26 +74,25 @@ valueLength():number {
   return this.bb!.readUint32(this.bb_pos + 4);
 }
 
-revision():bigint {
-  return this.bb!.readUint64(this.bb_pos + 8);
-}
-
-number():bigint {
-  return this.bb!.readInt64(this.bb_pos + 16);
+operands(index: number):bigint|null {
+    return this.bb!.readInt64(this.bb_pos + 8 + index * 8);
 }
 
 static sizeOf():number {
   return 24;
 }
 
-static createCommandResult(builder:flatbuffers.Builder, status: number, flags: number, count: number, value_length: number, revision: bigint, number: bigint):flatbuffers.Offset {
+static createCommandResult(builder:flatbuffers.Builder, tag: number, flags: number, condition_index: number, value_length: number, operands: bigint[]):flatbuffers.Offset {
   builder.prep(8, 24);
-  builder.writeInt64(BigInt(number ?? 0));
-  builder.writeInt64(BigInt(revision ?? 0));
+
+  for (let i = 1; i >= 0; --i) {
+    builder.writeInt64(BigInt(operands?.[i] ?? 0));
+  }
+
   builder.writeInt32(value_length);
-  builder.writeInt16(count);
+  builder.writeInt16(condition_index);
   builder.writeInt8(flags);
-  builder.writeInt8(status);
+  builder.writeInt8(tag);
   return builder.offset();
 }
 

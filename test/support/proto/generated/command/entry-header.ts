@@ -5,9 +5,14 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * One entry of a ReadResult or ScanPage, in 16 bytes.
+ * One entry of a ReadResult or ScanPage, in 16 bytes: a tagged union whose tag is bits 30 and 31.
  *
  * ```text
+ * variant   bit 31  bit 30  operand
+ * present   1       any     revision
+ * absent    0       0       absence_token?, which is the same in two reads only if the key was not written between them
+ * unread    0       1       none. The key was skipped because the request had read too much.
+ *
  * key_length_and_flags: bits 0 to 25: the key length in scans, and 0 in point reads.
  *                       bits 26 to 28: the type: 0 string, 1 hash, 2 list, 3 set, 4 sorted set, 5 stream. Only a
  *                                      string has a value.
@@ -34,7 +39,7 @@ keyLengthAndFlags():number {
   return this.bb!.readUint32(this.bb_pos + 4);
 }
 
-revision():bigint {
+operand():bigint {
   return this.bb!.readUint64(this.bb_pos + 8);
 }
 
@@ -42,9 +47,9 @@ static sizeOf():number {
   return 16;
 }
 
-static createEntryHeader(builder:flatbuffers.Builder, value_length: number, key_length_and_flags: number, revision: bigint):flatbuffers.Offset {
+static createEntryHeader(builder:flatbuffers.Builder, value_length: number, key_length_and_flags: number, operand: bigint):flatbuffers.Offset {
   builder.prep(8, 16);
-  builder.writeInt64(BigInt(revision ?? 0));
+  builder.writeInt64(BigInt(operand ?? 0));
   builder.writeInt32(key_length_and_flags);
   builder.writeInt32(value_length);
   return builder.offset();

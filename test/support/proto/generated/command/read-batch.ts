@@ -7,8 +7,10 @@ import * as flatbuffers from 'flatbuffers';
 /**
  * The point reads that one client made in one turn. They are served from one consistent state.
  *
- * consistency: 0 = linearizable, 1 = stale, 2 = from the cross-shard snapshot whose id is in min_revision.
- * flags: bit 0 = omit values. Bit 1 = return an absence token as the revision of an absent key. Bit 2 = reject even a
+ * consistency: 0 = linearizable, 1 = stale.
+ * min_revision: a stale read reflects every command up to this revision.
+ * snapshot_id: the cross-shard snapshot from which a stale read is served, if any.
+ * flags: bit 0 = omit values. Bit 1 = return an absence token for each absent key. Bit 2 = reject even a
  * stale read while a cross-shard transaction has locked one of its keys.
  * data: the keys, concatenated.
  * system: as in CommandBatch.
@@ -76,13 +78,18 @@ dataArray():Uint8Array|null {
   return offset ? new Uint8Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
 }
 
-system():boolean {
+snapshotId():bigint {
   const offset = this.bb!.__offset(this.bb_pos, 14);
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
+}
+
+system():boolean {
+  const offset = this.bb!.__offset(this.bb_pos, 16);
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
 static startReadBatch(builder:flatbuffers.Builder) {
-  builder.startObject(6);
+  builder.startObject(7);
 }
 
 static addConsistency(builder:flatbuffers.Builder, consistency:number) {
@@ -134,8 +141,12 @@ static startDataVector(builder:flatbuffers.Builder, numElems:number) {
   builder.startVector(1, numElems, 1);
 }
 
+static addSnapshotId(builder:flatbuffers.Builder, snapshotId:bigint) {
+  builder.addFieldInt64(5, snapshotId, BigInt('0'));
+}
+
 static addSystem(builder:flatbuffers.Builder, system:boolean) {
-  builder.addFieldInt8(5, +system, +false);
+  builder.addFieldInt8(6, +system, +false);
 }
 
 static endReadBatch(builder:flatbuffers.Builder):flatbuffers.Offset {
@@ -143,13 +154,14 @@ static endReadBatch(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createReadBatch(builder:flatbuffers.Builder, consistency:number, flags:number, minRevision:bigint, keyLengthsOffset:flatbuffers.Offset, dataOffset:flatbuffers.Offset, system:boolean):flatbuffers.Offset {
+static createReadBatch(builder:flatbuffers.Builder, consistency:number, flags:number, minRevision:bigint, keyLengthsOffset:flatbuffers.Offset, dataOffset:flatbuffers.Offset, snapshotId:bigint, system:boolean):flatbuffers.Offset {
   ReadBatch.startReadBatch(builder);
   ReadBatch.addConsistency(builder, consistency);
   ReadBatch.addFlags(builder, flags);
   ReadBatch.addMinRevision(builder, minRevision);
   ReadBatch.addKeyLengths(builder, keyLengthsOffset);
   ReadBatch.addData(builder, dataOffset);
+  ReadBatch.addSnapshotId(builder, snapshotId);
   ReadBatch.addSystem(builder, system);
   return ReadBatch.endReadBatch(builder);
 }

@@ -9,7 +9,7 @@ import { EntryHeader } from './entry-header.js';
 
 /**
  * more: the range has further keys. Continue after the last key, or before it in a reverse scan.
- * snapshot: the id of the read snapshot while `more` is true, and 0 otherwise.
+ * snapshot_id: the scan's read snapshot, if it has one and `more` is true.
  */
 export class ScanPage {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -39,7 +39,7 @@ more():boolean {
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
-snapshot():bigint {
+snapshotId():bigint {
   const offset = this.bb!.__offset(this.bb_pos, 8);
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
@@ -81,8 +81,8 @@ static addMore(builder:flatbuffers.Builder, more:boolean) {
   builder.addFieldInt8(1, +more, +false);
 }
 
-static addSnapshot(builder:flatbuffers.Builder, snapshot:bigint) {
-  builder.addFieldInt64(2, snapshot, BigInt('0'));
+static addSnapshotId(builder:flatbuffers.Builder, snapshotId:bigint) {
+  builder.addFieldInt64(2, snapshotId, BigInt('0'));
 }
 
 static addEntries(builder:flatbuffers.Builder, entriesOffset:flatbuffers.Offset) {
@@ -114,11 +114,11 @@ static endScanPage(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createScanPage(builder:flatbuffers.Builder, revision:bigint, more:boolean, snapshot:bigint, entriesOffset:flatbuffers.Offset, dataOffset:flatbuffers.Offset):flatbuffers.Offset {
+static createScanPage(builder:flatbuffers.Builder, revision:bigint, more:boolean, snapshotId:bigint, entriesOffset:flatbuffers.Offset, dataOffset:flatbuffers.Offset):flatbuffers.Offset {
   ScanPage.startScanPage(builder);
   ScanPage.addRevision(builder, revision);
   ScanPage.addMore(builder, more);
-  ScanPage.addSnapshot(builder, snapshot);
+  ScanPage.addSnapshotId(builder, snapshotId);
   ScanPage.addEntries(builder, entriesOffset);
   ScanPage.addData(builder, dataOffset);
   return ScanPage.endScanPage(builder);

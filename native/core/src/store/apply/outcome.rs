@@ -1,0 +1,270 @@
+//! What a command returns, and its encoding as a `CommandResult` (see `proto/command.fbs`). As in
+//! the client API, an *entry* here is a key's revision and value.
+
+use crate::generated::command::eraft::command::CommandResult;
+use crate::store::StoreError;
+use crate::store::db::value::StoredValue;
+
+// The bits of `CommandResult.flags`.
+const VALUE_OMITTED: u8 = 1;
+const VALUE_TYPE_SHIFT: u8 = 1;
+const WATCHED_KEY_CHANGED: u8 = 1 << 4;
+const FLUSHED: u8 = 1 << 5;
+
+/// Why a command changed nothing. The numbers are part of the protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::store) enum Rejection {
+    NotANumber = 0,
+    /// The command exceeds a limit by itself, such as the maximum value size.
+    OverLimit = 1,
+    /// The command may succeed in a later record. The usual cause is that this record has used up
+    /// its cost budget.
+    RetryLater = 2,
+    /// The command needs a string, but its key holds a collection.
+    WrongType = 3,
+    // The remaining reasons concern the steps of two-phase commit.
+    MalformedPayload = 4,
+    KeyLocked = 5,
+    TooManyLocks = 6,
+    /// The lock is unknown, already imported or decided, or belongs to another coordinator.
+    WrongLock = 7,
+    /// The lock was requested under an earlier leader.
+    StaleTerm = 8,
+    /// This group has not reached a revision that the step carries.
+    RevisionBehind = 9,
+    ChunkOutOfOrder = 10,
+}
+
+pub(in crate::store) enum CommandError {
+    /// The result of the command, which is the same on every replica.
+    Rejected(Rejection),
+    /// A fault of this replica, which must never become a result.
+    Store(StoreError),
+}
+
+impl From<Rejection> for CommandError {
+    fn from(rejection: Rejection) -> CommandError {
+        CommandError::Rejected(rejection)
+    }
+}
+
+impl From<StoreError> for CommandError {
+    fn from(error: StoreError) -> CommandError {
+        CommandError::Store(error)
+    }
+}
+
+pub(in crate::store) type Executed<T = Outcome<'static>> = Result<T, CommandError>;
+
+#[derive(Clone, Copy)]
+pub(in crate::store) struct Entry<'v> {
+    pub stored: StoredValue<'v>,
+    pub ttl_ms: Option<u64>,
+}
+
+/// How a Redis request ended. Only with `Replies` has it changed anything.
+pub(in crate::store) enum RedisOutcome {
+    /// `replies` is an encoded list. `has_flushed` reports FLUSHDB or FLUSHALL, for the event log.
+    Replies {
+        replies: Vec<u8>,
+        has_watched_key_changed: bool,
+        has_flushed: bool,
+    },
+    RolledBack {
+        error: &'static str,
+    },
+    /// The request may succeed in a later record.
+    Postponed,
+    /// The request must be sent again with the sources of its scripts.
+    ScriptMissing,
+    /// The request must be sent again with the keys and pages in `report` (see `discovery.rs`).
+    Incomplete {
+        report: Vec<u8>,
+    },
+}
+
+impl RedisOutcome {
+    pub fn value(&self) -> &[u8] {
+        match self {
+            RedisOutcome::Replies { replies, .. } => replies,
+            RedisOutcome::RolledBack { error } => error.as_bytes(),
+            RedisOutcome::Postponed | RedisOutcome::ScriptMissing => &[],
+            RedisOutcome::Incomplete { report } => report,
+        }
+    }
+}
+
+pub(in crate::store) enum Outcome<'v> {
+    Done,
+    /// Nothing was changed, because the key is absent (touch), the request does not hold the lock
+    /// (renew, unlock), or the revision differs (users).
+    NoMatch,
+    Length(usize),
+    Counter(i64),
+    Deleted {
+        key_count: usize,
+    },
+    FencingToken(u64),
+    Previous(Option<Entry<'v>>),
+    /// `shard` is `| cluster id | end key |`.
+    ChangeLogEnd {
+        position: u64,
+        group: u32,
+        shard: Vec<u8>,
+    },
+    /// `operation_results` is the output of `Outcome::encode_as_operation_result`.
+    Committed {
+        operation_results: Vec<u8>,
+    },
+    /// Precedes the `ConditionsFailed` of its transaction.
+    FailedCondition {
+        index: u16,
+        current: Option<Entry<'v>>,
+    },
+    ConditionsFailed,
+    Rejected(Rejection),
+    ConditionRejected(Rejection),
+    OperationRejected {
+        reason: Rejection,
+        index: usize,
+    },
+    /// The node that received the request charges `cost` to its user.
+    Redis {
+        outcome: RedisOutcome,
+        cost: usize,
+    },
+    /// The last `fetch_length` bytes are not part of the read set, but the value of a fetch step.
+    ReadSet {
+        bytes: Vec<u8>,
+        key_count: usize,
+        fetch_length: usize,
+    },
+    WriteSetChunk {
+        bytes: Vec<u8>,
+        highest_revision: Option<u64>,
+    },
+    Resolved {
+        shard_end: Vec<u8>,
+    },
+}
+
+impl Outcome<'_> {
+    /// Returns true if the command has changed nothing, and its sender will repeat it.
+    pub fn is_postponed(&self) -> bool {
+        match self {
+            Outcome::Rejected(reason)
+            | Outcome::ConditionRejected(reason)
+            | Outcome::OperationRejected { reason, .. } => *reason == Rejection::RetryLater,
+            Outcome::Redis { outcome, .. } => !matches!(
+                outcome,
+                RedisOutcome::Replies { .. } | RedisOutcome::RolledBack { .. }
+            ),
+            _ => false,
+        }
+    }
+
+    /// Returns the bytes that accompany the `CommandResult`.
+    pub fn value(&self) -> &[u8] {
+        match self {
+            Outcome::Previous(Some(entry))
+            | Outcome::FailedCondition {
+                current: Some(entry),
+                ..
+            } => entry.stored.visible_bytes(),
+            Outcome::ChangeLogEnd { shard: bytes, .. }
+            | Outcome::Committed {
+                operation_results: bytes,
+            }
+            | Outcome::ReadSet { bytes, .. }
+            | Outcome::WriteSetChunk { bytes, .. }
+            | Outcome::Resolved { shard_end: bytes } => bytes,
+            Outcome::Redis { outcome, .. } => outcome.value(),
+            _ => &[],
+        }
+    }
+
+    pub fn encode(&self, is_value_omitted: bool) -> CommandResult {
+        let (tag, operands) = self.tag_and_operands();
+        let condition_index = match self {
+            Outcome::FailedCondition { index, .. } => *index,
+            _ => 0,
+        };
+        let flags = self.flags() | if is_value_omitted { VALUE_OMITTED } else { 0 };
+        let (value_length, operands) = (self.value().len() as u32, operands.map(u64::cast_signed));
+        CommandResult::new(tag, flags, condition_index, value_length, &operands)
+    }
+
+    /// Appends `| tag u8 | first operand i64 |`.
+    pub fn encode_as_operation_result(&self, out: &mut Vec<u8>) {
+        let (tag, [operand, _]) = self.tag_and_operands();
+        out.push(tag);
+        out.extend_from_slice(&operand.to_le_bytes());
+    }
+
+    fn tag_and_operands(&self) -> (u8, [u64; 2]) {
+        let of_entry = |entry: Option<Entry<'_>>| {
+            entry.map_or([0, 0], |entry| {
+                [entry.stored.revision, entry.ttl_ms.unwrap_or(0)]
+            })
+        };
+        match *self {
+            Outcome::Done => (0, [0, 0]),
+            Outcome::NoMatch => (1, [0, 0]),
+            Outcome::Length(length) => (2, [length as u64, 0]),
+            Outcome::Counter(value) => (3, [value.cast_unsigned(), 0]),
+            Outcome::Deleted { key_count } => (4, [key_count as u64, 0]),
+            Outcome::FencingToken(token) => (5, [token, 0]),
+            Outcome::Previous(entry) => (6, of_entry(entry)),
+            Outcome::ChangeLogEnd {
+                position, group, ..
+            } => (7, [position, group.into()]),
+            Outcome::Committed { .. } => (8, [0, 0]),
+            Outcome::FailedCondition { current, .. } => (9, of_entry(current)),
+            Outcome::ConditionsFailed => (10, [0, 0]),
+            Outcome::Rejected(reason) => (11, [reason as u64, 0]),
+            Outcome::ConditionRejected(reason) => (12, [reason as u64, 0]),
+            Outcome::OperationRejected { reason, index } => (13, [reason as u64, index as u64]),
+            Outcome::Redis { ref outcome, cost } => {
+                let tag = match outcome {
+                    RedisOutcome::Replies { .. } => 14,
+                    RedisOutcome::RolledBack { .. } => 15,
+                    RedisOutcome::Postponed => 16,
+                    RedisOutcome::ScriptMissing => 17,
+                    RedisOutcome::Incomplete { .. } => 18,
+                };
+                (tag, [cost as u64, 0])
+            }
+            Outcome::ReadSet {
+                key_count,
+                fetch_length,
+                ..
+            } => (19, [key_count as u64, fetch_length as u64]),
+            Outcome::WriteSetChunk {
+                highest_revision, ..
+            } => (20, [highest_revision.unwrap_or(0), 0]),
+            Outcome::Resolved { .. } => (21, [0, 0]),
+        }
+    }
+
+    fn flags(&self) -> u8 {
+        match self {
+            Outcome::Previous(Some(entry))
+            | Outcome::FailedCondition {
+                current: Some(entry),
+                ..
+            } => (entry.stored.value_type as u8) << VALUE_TYPE_SHIFT,
+            Outcome::Redis { outcome, .. } => match *outcome {
+                RedisOutcome::Replies {
+                    has_watched_key_changed,
+                    has_flushed,
+                    ..
+                } => {
+                    (u8::from(has_watched_key_changed) * WATCHED_KEY_CHANGED)
+                        | (u8::from(has_flushed) * FLUSHED)
+                }
+                _ => 0,
+            },
+            _ => 0,
+        }
+    }
+}
