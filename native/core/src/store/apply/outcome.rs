@@ -253,17 +253,18 @@ impl Outcome<'_> {
                 current: Some(entry),
                 ..
             } => (entry.stored.value_type as u8) << VALUE_TYPE_SHIFT,
-            Outcome::Redis { outcome, .. } => match *outcome {
-                RedisOutcome::Replies {
-                    has_watched_key_changed,
-                    has_flushed,
-                    ..
-                } => {
-                    (u8::from(has_watched_key_changed) * WATCHED_KEY_CHANGED)
-                        | (u8::from(has_flushed) * FLUSHED)
-                }
-                _ => 0,
-            },
+            &Outcome::Redis {
+                outcome:
+                    RedisOutcome::Replies {
+                        has_watched_key_changed,
+                        has_flushed,
+                        ..
+                    },
+                ..
+            } => {
+                (u8::from(has_watched_key_changed) * WATCHED_KEY_CHANGED)
+                    | (u8::from(has_flushed) * FLUSHED)
+            }
             _ => 0,
         }
     }
