@@ -1,11 +1,14 @@
 // Input data for the microbenchmarks: puts of 256 bytes, encoded as a client would encode them. A write frame consists
 // of a header and a CommandBatch, the FlatBuffers table with the commands.
-import { createCommand, allocateWriteFrame,
+import {
+  allocateWriteFrame,
   COMMAND,
   CommandBuffer,
+  createCommand,
   stampRequest,
   WRITE_FRAME_HEADERS_OFFSET,
-  writeFrameDataOffset, } from '../../ts/proto/command-batch.js';
+  writeFrameDataOffset,
+} from '../../ts/proto/command-batch.js';
 import { FRAME, FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 
 export const VALUE = new Uint8Array(256).fill(0xa5);

@@ -45,7 +45,7 @@ export type AppliedCommand = DecodedCommand & {
   readonly time: number;
   /** The state of the shard's clocks at that entry. */
   readonly clocks: ShardClocks;
-}
+};
 
 /** Within a record, each batch follows a prefix that starts with the batch's length as a u32. */
 const BATCH_PREFIX_BYTES = 8;

@@ -111,7 +111,8 @@ export class TxnLockModel {
     else if (kind === COMMAND.decide) this.#imported.delete(lockId());
     else if (kind === COMMAND.resolve) {
       // The write set's revisions must be below this command's, or the store refuses it.
-      if ((operands.highestRevision ?? 0) < revision && decodeWriteSetChunk(value).isLast) this.#locked.delete(lockId());
+      if ((operands.highestRevision ?? 0) < revision && decodeWriteSetChunk(value).isLast)
+        this.#locked.delete(lockId());
     }
     // Expiring a locked key has no effect.
     return kind !== COMMAND.expire || !this.#isLocked(keySpan(hex(key)), range);

@@ -27,7 +27,8 @@ function tagOf({ type = 'done' }: CommandResultFields): number {
 }
 
 function operandsOf({ operands = [] }: CommandResultFields): [bigint, bigint] {
-  const encode = (operand: number | Rejection = 0) => BigInt(typeof operand === 'number' ? operand : REJECTIONS.indexOf(operand));
+  const encode = (operand: number | Rejection = 0) =>
+    BigInt(typeof operand === 'number' ? operand : REJECTIONS.indexOf(operand));
   return [encode(operands[0]), encode(operands[1])];
 }
 

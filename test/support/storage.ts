@@ -8,13 +8,17 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { TestContext } from 'node:test';
 import { MiB } from '../../ts/base/limits.js';
-import { type CommandKind, createCommand, allocateWriteFrame,
+import {
+  allocateWriteFrame,
   COMMAND,
   CommandBuffer,
+  type CommandKind,
+  createCommand,
   WRITE_FRAME_HEADERS_OFFSET,
-  writeFrameDataOffset, } from '../../ts/proto/command-batch.js';
+  writeFrameDataOffset,
+} from '../../ts/proto/command-batch.js';
 import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
-import { type ScanSnapshot, encodeScanRequest } from '../../ts/proto/scan-frames.js';
+import { encodeScanRequest, type ScanSnapshot } from '../../ts/proto/scan-frames.js';
 import {
   BATCH_HEADER_BYTES,
   openStorage,
@@ -48,8 +52,7 @@ export function makeTempDir(t: TestContext): string {
 /** Encodes a `CommandBatch` with one put per entry. */
 export function putBatch(entries: Readonly<Record<string, string>>): Uint8Array {
   const commands = new CommandBuffer();
-  for (const [key, value] of Object.entries(entries))
-    commands.add(createCommand(COMMAND.put, key, value));
+  for (const [key, value] of Object.entries(entries)) commands.add(createCommand(COMMAND.put, key, value));
   return encodeBatch(commands);
 }
 

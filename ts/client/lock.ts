@@ -14,14 +14,21 @@ import type { Clock, Random, Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { formatKey } from '../base/format-key.js';
 import { CHANGE, type ChangeLogPosition } from '../proto/change-frames.js';
+import { COMMAND, createCommand, generateSessionSecret } from '../proto/command-batch.js';
+import type { CommandResult } from '../proto/result-batch.js';
 import { onAbort } from './abort.js';
 import { abortError, type ClientLifecycle } from './call.js';
 import type { Lock, LockOptions } from './key-value.js';
-import { TIMEOUT_MS_MAX, validateFlag, validateInteger, validateOptionNames, validateSignal, validateTimeout } from './options.js';
-import { createCommand, COMMAND, generateSessionSecret } from '../proto/command-batch.js';
+import {
+  TIMEOUT_MS_MAX,
+  validateFlag,
+  validateInteger,
+  validateOptionNames,
+  validateSignal,
+  validateTimeout,
+} from './options.js';
 import { resolveRange } from './range.js';
 import { type ChangeLogClient, type ChangePage, isHistoryLost, isTransientError } from './watch/change-log.js';
-import { type CommandResult } from '../proto/result-batch.js';
 
 const TTL_MS = { default: 10_000, min: 100 };
 /** The holder renews the lock after this fraction of the TTL. */
@@ -119,7 +126,8 @@ export class LockClient {
   async renewDetached({ name, id, ttlMs }: DetachedLock, timeoutMs: number): Promise<LockGrant> {
     const command = createCommand(COMMAND.renew, name, id, { ttlMs });
     const result = await this.#changeLog.submitCommand(command, this.#clock.now() + timeoutMs);
-    if (result.type !== 'fencingToken') throw lostError(name, 'is not held with this id: it expired, or was released or overwritten');
+    if (result.type !== 'fencingToken')
+      throw lostError(name, 'is not held with this id: it expired, or was released or overwritten');
     return { token: result.token, validMs: Math.floor(VALID_FRACTION * ttlMs) };
   }
 
@@ -295,10 +303,18 @@ class LockRequest {
   }
 
   /** Submits a lock command. After a transient error, waits briefly and returns the error instead of throwing it. */
-  async #trySubmit(kind: typeof COMMAND.lock | typeof COMMAND.renew, value: Uint8Array, deadline: number): Promise<CommandResult | EraftError> {
+  async #trySubmit(
+    kind: typeof COMMAND.lock | typeof COMMAND.renew,
+    value: Uint8Array,
+    deadline: number,
+  ): Promise<CommandResult | EraftError> {
     const { signal } = this.#ended;
     try {
-      return await this.#changeLog.submitCommand(createCommand(kind, this.#name, value, { ttlMs: this.#ttlMs }), deadline, signal);
+      return await this.#changeLog.submitCommand(
+        createCommand(kind, this.#name, value, { ttlMs: this.#ttlMs }),
+        deadline,
+        signal,
+      );
     } catch (error) {
       if (!isTransientError(error)) throw error;
       // Sleep for at most a quarter of the remaining time, so that there is time to retry.
@@ -328,7 +344,8 @@ class LockRequest {
       const sentAt = this.#clock.now();
       const result = await this.#trySubmit(COMMAND.renew, this.#id, this.#validUntil);
       if (EraftError.is(result)) continue;
-      if (result.type !== 'fencingToken') throw lostError(this.#name, 'was lost: its key expired, or was overwritten or deleted');
+      if (result.type !== 'fencingToken')
+        throw lostError(this.#name, 'was lost: its key expired, or was overwritten or deleted');
       return this.#extendValidity(sentAt);
     }
   }

@@ -1,7 +1,14 @@
 // Validates the arguments of API calls and converts them to commands. An invalid argument causes a TypeError or
 // RangeError, and is never coerced.
 import type { Bytes } from '../base/bytes.js';
-import { COMMAND, COMMAND_FLAG, type Command, createCommand, NO_OPERANDS, type Operands } from '../proto/command-batch.js';
+import {
+  COMMAND,
+  COMMAND_FLAG,
+  type Command,
+  createCommand,
+  NO_OPERANDS,
+  type Operands,
+} from '../proto/command-batch.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
 import type { CallOptions, ReadOptions, TtlOptions } from './key-value.js';
 
@@ -128,5 +135,12 @@ export function incrementCommand(key: Bytes, by: number, { ttlMs }: Ttl = NO_OPE
 /** Creates the header command that precedes a transaction's conditions and operations. */
 export function transactCommand(partCount: number): Command {
   // The count has 16 bits. Clamping is safe, because a larger transaction is rejected for having too many commands.
-  return { kind: COMMAND.transact, flags: 0, parts: Math.min(partCount, 0xffff), key: EMPTY, value: EMPTY, operands: NO_OPERANDS };
+  return {
+    kind: COMMAND.transact,
+    flags: 0,
+    parts: Math.min(partCount, 0xffff),
+    key: EMPTY,
+    value: EMPTY,
+    operands: NO_OPERANDS,
+  };
 }

@@ -3,6 +3,7 @@
 
 import type { Bytes } from '../base/bytes.js';
 import { type TraceSource, traced } from '../base/tracing.js';
+import { COMMAND, COMMAND_FLAG, type Command, createCommand, NO_OPERANDS } from '../proto/command-batch.js';
 import { decodeStatusReply } from '../proto/connection-frames.js';
 import { FRAME, FRAME_HEADER_BYTES } from '../proto/frame.js';
 import { CONSISTENCY, READ_FLAG } from '../proto/read-batch.js';
@@ -41,7 +42,6 @@ import type {
   WriteResult,
 } from './key-value.js';
 import type { LockClient } from './lock.js';
-import { createCommand, type Command, COMMAND, COMMAND_FLAG, NO_OPERANDS } from '../proto/command-batch.js';
 import {
   assertOptionsObject,
   CALL_OPTION_NAMES,
@@ -49,6 +49,7 @@ import {
   READ_OPTION_NAMES,
   type ReadMode,
   resolveReadMode,
+  type Ttl,
   transactCommand,
   ttlFlags,
   validateFlag,
@@ -56,7 +57,6 @@ import {
   validateOptionNames,
   validateSignal,
   validateTimeout,
-  type Ttl,
   validateTtl,
   validateWriteOptions,
 } from './options.js';

@@ -337,7 +337,10 @@ export function encodeCommands(group: number, commands: readonly Command[]): Buf
 }
 
 /** Encodes a write frame that has one command and no session. */
-export function encodeSingleCommand<Kind extends CommandKind>(group: number, ...command: Parameters<typeof createCommand<Kind>>): Buffer {
+export function encodeSingleCommand<Kind extends CommandKind>(
+  group: number,
+  ...command: Parameters<typeof createCommand<Kind>>
+): Buffer {
   return encodeCommands(group, [createCommand(...command)]);
 }
 

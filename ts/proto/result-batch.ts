@@ -23,16 +23,43 @@ export const BATCH_STATUS = {
 
 /** The variants of a CommandResult, indexed by their tag. proto/command.fbs describes each. */
 export const RESULT_TAGS = [
-  'done', 'noMatch', 'length', 'counter', 'deleted', 'fencingToken', 'previous', 'changeLogEnd',
-  'committed', 'failedCondition', 'conditionsFailed', 'rejected', 'conditionRejected', 'operationRejected',
-  'redisReplies', 'redisRolledBack', 'redisPostponed', 'redisScriptMissing', 'redisIncomplete',
-  'readSet', 'writeSetChunk', 'resolved',
+  'done',
+  'noMatch',
+  'length',
+  'counter',
+  'deleted',
+  'fencingToken',
+  'previous',
+  'changeLogEnd',
+  'committed',
+  'failedCondition',
+  'conditionsFailed',
+  'rejected',
+  'conditionRejected',
+  'operationRejected',
+  'redisReplies',
+  'redisRolledBack',
+  'redisPostponed',
+  'redisScriptMissing',
+  'redisIncomplete',
+  'readSet',
+  'writeSetChunk',
+  'resolved',
 ] as const;
 
 /** Why a command changed nothing, indexed by the number in the protocol. */
 export const REJECTIONS = [
-  'notANumber', 'overLimit', 'retryLater', 'wrongType', 'malformedPayload', 'keyLocked',
-  'tooManyLocks', 'wrongLock', 'staleTerm', 'revisionBehind', 'chunkOutOfOrder',
+  'notANumber',
+  'overLimit',
+  'retryLater',
+  'wrongType',
+  'malformedPayload',
+  'keyLocked',
+  'tooManyLocks',
+  'wrongLock',
+  'staleTerm',
+  'revisionBehind',
+  'chunkOutOfOrder',
 ] as const;
 export type Rejection = (typeof REJECTIONS)[number];
 
@@ -59,7 +86,12 @@ export type OperationOutcome =
 
 /** Its strings have one character per byte. `cost` is the state machine's work, in the unit of its cost budget. */
 export type RedisOutcome = { readonly cost: number } & (
-  | { readonly type: 'redisReplies'; readonly replies: string; readonly hasWatchedKeyChanged: boolean; readonly hasFlushed: boolean }
+  | {
+      readonly type: 'redisReplies';
+      readonly replies: string;
+      readonly hasWatchedKeyChanged: boolean;
+      readonly hasFlushed: boolean;
+    }
   | { readonly type: 'redisRolledBack'; readonly error: string }
   | { readonly type: 'redisPostponed' | 'redisScriptMissing' }
   | { readonly type: 'redisIncomplete'; readonly report: string }
@@ -111,9 +143,11 @@ export function decodeResultBatch(body: Uint8Array): ResultBatch {
   const firstRevision = table.u64(1) || undefined;
   const count = table.u32(2);
   if (status > BATCH_STATUS.idempotencyTableFull) throw malformed(`unknown batch status ${status}`);
-  if (status === BATCH_STATUS.applied && firstRevision === undefined) throw malformed('an applied batch has no revision');
+  if (status === BATCH_STATUS.applied && firstRevision === undefined)
+    throw malformed('an applied batch has no revision');
   const results = new ResultReader(table, count).decodeAll();
-  if (results.length > 0 && results.length !== count) throw malformed('the number of results does not match the command count');
+  if (results.length > 0 && results.length !== count)
+    throw malformed('the number of results does not match the command count');
   return { status, firstRevision, count, results } as ResultBatch;
 }
 
@@ -147,7 +181,8 @@ class ResultReader {
       if (!this.#hasFlag(VALUE_OMITTED)) this.#valueEnd += u32At(this.#body, this.#offset + 4);
       if (this.#valueEnd > data.start + data.count) throw malformed('a value extends past the end of the data');
       const type = RESULT_TAGS[this.#body[this.#offset] ?? 0];
-      if (type === 'failedCondition') failed.push({ index: u16At(this.#body, this.#offset + 2), current: this.#entry() });
+      if (type === 'failedCondition')
+        failed.push({ index: u16At(this.#body, this.#offset + 2), current: this.#entry() });
       else if (failed.length === 0) results.push(this.#result(type));
       else if (type === 'conditionsFailed') {
         results.push({ type, failed });
@@ -173,7 +208,13 @@ class ResultReader {
       case 'operationRejected':
         return { type, reason: this.#reason(), index: this.#operand(1) };
       case 'redisReplies':
-        return { type, cost: this.#operand(0), replies: this.#text(), hasWatchedKeyChanged: this.#hasFlag(WATCHED_KEY_CHANGED), hasFlushed: this.#hasFlag(FLUSHED) };
+        return {
+          type,
+          cost: this.#operand(0),
+          replies: this.#text(),
+          hasWatchedKeyChanged: this.#hasFlag(WATCHED_KEY_CHANGED),
+          hasFlushed: this.#hasFlag(FLUSHED),
+        };
       case 'redisRolledBack':
         return { type, cost: this.#operand(0), error: this.#text() };
       case 'redisPostponed':

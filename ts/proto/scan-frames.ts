@@ -124,14 +124,19 @@ export function decodeScanPage(body: Uint8Array): ScanPage {
 }
 
 /** The result of a query. `reply` is in RESP2. */
-type QueryResult = { readonly cost: number } & ({ readonly type: 'reply'; readonly reply: Uint8Array } | { readonly type: 'tooLarge' });
+type QueryResult = { readonly cost: number } & (
+  | { readonly type: 'reply'; readonly reply: Uint8Array }
+  | { readonly type: 'tooLarge' }
+);
 const QUERY_HEADER_BYTES = 5;
 
 /** Decodes the value of the entry on which a query ran. @throws ERAFT_BAD_REQUEST */
 export function decodeQueryResult(value: Uint8Array): QueryResult {
   if (value.length < QUERY_HEADER_BYTES) throw malformed('truncated query result');
   const cost = u32At(value, 1);
-  return value[0] === 0 ? { type: 'reply', cost, reply: value.subarray(QUERY_HEADER_BYTES) } : { type: 'tooLarge', cost };
+  return value[0] === 0
+    ? { type: 'reply', cost, reply: value.subarray(QUERY_HEADER_BYTES) }
+    : { type: 'tooLarge', cost };
 }
 
 /** Returns the cost of a page's query, or zero if none ran. Without a query, a collection's value is empty. */

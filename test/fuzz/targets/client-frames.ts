@@ -56,7 +56,14 @@ import { decoder, type Target } from '../decoder.js';
 import { clientFrameDecoder, DIRECTORY_ID, HEX_ID, jsonInTable, jsonOf, KEY_A, KEY_M, KEY_Z } from './helpers.js';
 
 const RANGE = { first: KEY_A, end: KEY_Z, keysOnly: true, pageBytes: 100 };
-const SCAN = { ...RANGE, linearizable: false, minRevision: 1, reverse: true, limit: 2, snapshot: { type: 'existing', id: 3 } as const };
+const SCAN = {
+  ...RANGE,
+  linearizable: false,
+  minRevision: 1,
+  reverse: true,
+  limit: 2,
+  snapshot: { type: 'existing', id: 3 } as const,
+};
 const WATCH = { ...RANGE, cluster: HEX_ID, group: 1, position: 5, nextUnsentKey: KEY_M, kinds: 6, longPoll: true };
 const WRITES = [
   encodeRegisterFrame(Buffer.alloc(8, 7)),

@@ -31,12 +31,12 @@ import { ChangePage } from '../../../ts/proto/generated/command/change-page.js';
 import { decodeMembersReply } from '../../../ts/proto/members.js';
 import { decodeConfiguration } from '../../../ts/proto/placement.js';
 import { decodeReadResult } from '../../../ts/proto/read-batch.js';
-import { SliceCopier } from '../../../ts/proto/slice-copier.js';
 import { decodeResultBatch } from '../../../ts/proto/result-batch.js';
-import { decodeQueryResult, decodeQueryCost, decodeScanPage } from '../../../ts/proto/scan-frames.js';
+import { decodeQueryCost, decodeQueryResult, decodeScanPage } from '../../../ts/proto/scan-frames.js';
 import { decodeShardMap, encodeShardMap, type ShardMap, shardIndexOf } from '../../../ts/proto/shard-map.js';
+import { SliceCopier } from '../../../ts/proto/slice-copier.js';
 import { parseClusterStatus } from '../../../ts/proto/status.js';
-import { committed, buildReadResult, buildResultBatch, buildScanPage } from '../../support/result-encoders.js';
+import { buildReadResult, buildResultBatch, buildScanPage, committed } from '../../support/result-encoders.js';
 import { bufferOf, decoder, streamDecoder, type Target } from '../decoder.js';
 import {
   clientFrameDecoder,
@@ -59,7 +59,8 @@ function readAll<R extends { next(): boolean }>(reader: R, fields: (reader: R) =
   return results;
 }
 
-const readEntries = (reader: EntryReader) => readAll(reader, (e) => [e.present ? e.revision : e.absenceToken, e.ttlMs, e.copyKey(), e.copyValue()]);
+const readEntries = (reader: EntryReader) =>
+  readAll(reader, (e) => [e.present ? e.revision : e.absenceToken, e.ttlMs, e.copyKey(), e.copyValue()]);
 
 /** Builds a watch response with two changes. Each is a 24-byte header, a one-byte key and a one-byte value. */
 function buildChangePage(): Uint8Array {

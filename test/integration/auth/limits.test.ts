@@ -5,7 +5,7 @@ import type { Socket } from 'node:net';
 import { mock, test } from 'node:test';
 import { systemClock } from '../../../ts/base/clock.js';
 import { FairShare, Quota, WORK_PER_REQUEST } from '../../../ts/kv/auth/quota.js';
-import { createCommand, type Command, COMMAND, CommandBuffer } from '../../../ts/proto/command-batch.js';
+import { COMMAND, type Command, CommandBuffer, createCommand } from '../../../ts/proto/command-batch.js';
 import { encodeHello } from '../../../ts/proto/connection-frames.js';
 import { authNodeTest, bearerHeader, createUserWithToken, HOUR_MS, ROOT_TOKEN } from '../../support/access-control.js';
 import { connectRaw, TestWebSocket } from '../../support/http.js';

@@ -28,8 +28,7 @@ function openSession({ sim }: ShardedHarness) {
     const [commands, request] = [new CommandBuffer(), { commands: [args], keys: [KEY], resp3: false }];
     for (const run of runs) {
       const id = Buffer.from(String(run).padStart(8));
-      for (const command of encodeRequest(request, ATTEMPT, new ScriptDigests(), id, isFollower))
-        commands.add(command);
+      for (const command of encodeRequest(request, ATTEMPT, new ScriptDigests(), id, isFollower)) commands.add(command);
     }
     const frame = writeFrame(commands);
     stampSession(frame, { id: registered.revision, secret: SESSION_SECRET }, ++sequence, acknowledged);

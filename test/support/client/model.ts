@@ -199,7 +199,9 @@ export class GroupModel {
   #transact(parts: readonly DecodedCommand[], revision: number): CommandResultFields[] {
     const conditions = parts.filter((p) => p.kind >= COMMAND.revisionIs);
     const failed = conditions.flatMap((c, conditionIndex): CommandResultFields[] =>
-      conditionHolds(this.state, c) ? [] : [{ type: 'failedCondition', conditionIndex, ...entryResult(this.#storedEntryFor(c)) }],
+      conditionHolds(this.state, c)
+        ? []
+        : [{ type: 'failedCondition', conditionIndex, ...entryResult(this.#storedEntryFor(c)) }],
     );
     if (failed.length > 0) return [...failed, { type: 'conditionsFailed' }];
     const staged: State = new Map(this.state);
@@ -231,7 +233,8 @@ export class GroupModel {
       state.set(key, { key: Buffer.from(command.key), value, revision });
     };
     // The `previous` flag asks for the entry that the command replaces.
-    let result: CommandResultFields = (command.flags & COMMAND_FLAG.previous) !== 0 ? { type: 'previous', ...entryResult(previous) } : {};
+    let result: CommandResultFields =
+      (command.flags & COMMAND_FLAG.previous) !== 0 ? { type: 'previous', ...entryResult(previous) } : {};
     if (command.kind === COMMAND.put) put(Buffer.from(command.value));
     else if (command.kind === COMMAND.delete) state.delete(key);
     else if (command.kind === COMMAND.append) {

@@ -1,12 +1,15 @@
 // Encodes request frames and decodes response frames, for tests that bypass the client.
 import type { EraftError } from '../../../ts/base/errors.js';
-import { createCommand, allocateWriteFrame,
+import {
+  allocateWriteFrame,
   COMMAND,
   CommandBuffer,
+  createCommand,
   stampRequest,
   stampSession,
   WRITE_FRAME_HEADERS_OFFSET,
-  writeFrameDataOffset, } from '../../../ts/proto/command-batch.js';
+  writeFrameDataOffset,
+} from '../../../ts/proto/command-batch.js';
 import { decodeError } from '../../../ts/proto/connection-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import {

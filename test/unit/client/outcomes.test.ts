@@ -297,7 +297,11 @@ test('a failed transaction whose entries did not fit in the response is retried 
   await clock.runUntilIdle();
   const request = readFrameHeader(transport.sent[0] ?? Buffer.alloc(16)).request;
   // The result of the put, then a failed condition whose value is omitted (flag 1), and the result of its transaction.
-  const results = [{}, { type: 'failedCondition', flags: 1, valueLength: 1 << 20, operands: [3] }, { type: 'conditionsFailed' }] as const;
+  const results = [
+    {},
+    { type: 'failedCondition', flags: 1, valueLength: 1 << 20, operands: [3] },
+    { type: 'conditionsFailed' },
+  ] as const;
   transport.deliver(
     encodeFrame(
       FRAME.writeReply,

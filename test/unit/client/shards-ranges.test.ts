@@ -166,7 +166,8 @@ test('a deleteRange that fails after deleting from some shards has an unknown ou
   const lastGroup = fixture.model.groupOf('m');
   fixture.transport.actionFor = (frame) => {
     // Let session registrations through. They have no session.
-    const shouldReject = readFrameHeader(frame).group === lastGroup && decodeBatchSummary(frameBody(frame)).session !== undefined;
+    const shouldReject =
+      readFrameHeader(frame).group === lastGroup && decodeBatchSummary(frameBody(frame)).session !== undefined;
     return shouldReject ? new EraftError('ERAFT_OUT_OF_RANGE', 'too many') : 'respond';
   };
   const partial = await runUntilSettled(fixture, fixture.kv.deleteRange({ gte: 'b' }));

@@ -292,7 +292,14 @@ for (const role of ['leader', 'follower'] as const) {
     assert.deepEqual(await other.waitForResponses(), ['page']);
     sim.run(60_000); // The read snapshots are idle, but their clients are still connected.
     for (const client of [leakyClient, other]) {
-      client.send(encodeScanRequest({ linearizable: true, minRevision: 0, snapshot: { type: 'existing', id: client.readSnapshotId }, ...range }));
+      client.send(
+        encodeScanRequest({
+          linearizable: true,
+          minRevision: 0,
+          snapshot: { type: 'existing', id: client.readSnapshotId },
+          ...range,
+        }),
+      );
       assert.equal((await client.waitForResponses()).at(-1), 'page');
     }
     leakyClient.alive = false;

@@ -241,7 +241,9 @@ test('a follower forwards a scan, and a scan of an unknown read snapshot fails w
   assert.deepEqual(first, { kind: 'other', frame: FRAME.scanPage });
   const unknownSnapshot = client.call(
     follower,
-    Buffer.from(encodeScanRequest({ ...scanOptions, limit: 1, pageBytes: 1000, snapshot: { type: 'existing', id: 12345 } })),
+    Buffer.from(
+      encodeScanRequest({ ...scanOptions, limit: 1, pageBytes: 1000, snapshot: { type: 'existing', id: 12345 } }),
+    ),
   );
   assert.equal(errorCodeOrKind(unknownSnapshot), 'ERAFT_SNAPSHOT_LOST');
 });

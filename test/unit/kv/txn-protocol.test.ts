@@ -162,7 +162,10 @@ test('a read set that arrives after its abort fails the attempt', () => {
 
 const LOCK = { name: lockName('A'), coordinator: 1, firstKey: 'm', lastKey: 'p' };
 const shardEnd = (key: string): StepResult => ({ type: 'resolved', shardEnd: key });
-const chunkOf = (chunksLeft: number) => ({ chunk: { ...emptyWriteSet(LOCK.name), isLast: chunksLeft === 0 }, highestRevision: 7 });
+const chunkOf = (chunksLeft: number) => ({
+  chunk: { ...emptyWriteSet(LOCK.name), isLast: chunksLeft === 0 },
+  highestRevision: 7,
+});
 const decided = (chunksLeft: number): StepResult => ({ type: 'writeSetChunk', ...chunkOf(chunksLeft) });
 const resolving = (key: string, chunksLeft: number, chunkIndex = 0): Resolution => ({
   state: 'resolving',

@@ -3,24 +3,41 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ByteBuffer } from 'flatbuffers';
-import { type Command, createCommand, allocateWriteFrame,
+import {
+  allocateWriteFrame,
   COMMAND,
+  type Command,
   CommandBuffer,
+  createCommand,
   type DecodedCommand,
   decodeBatchSummary,
   decodeCommands,
   encodeRegisterFrame,
   stampSession,
   WRITE_FRAME_HEADERS_OFFSET,
-  writeFrameDataOffset, } from '../../../ts/proto/command-batch.js';
+  writeFrameDataOffset,
+} from '../../../ts/proto/command-batch.js';
 import { encodeFrame, frameBody, readFrameHeader, readNeighbor, stampNeighbor } from '../../../ts/proto/frame.js';
 import { CommandBatch } from '../../../ts/proto/generated/command/command-batch.js';
 import { decodeReadKeys, decodeReadResult, decodeReadSummary, ReadKeyBuffer } from '../../../ts/proto/read-batch.js';
 import { type CommandResult, decodeResultBatch } from '../../../ts/proto/result-batch.js';
-import { type ScanSnapshot, SNAPSHOT, decodeScanPage, decodeScanRequest, encodeScanRequest } from '../../../ts/proto/scan-frames.js';
+import {
+  decodeScanPage,
+  decodeScanRequest,
+  encodeScanRequest,
+  type ScanSnapshot,
+  SNAPSHOT,
+} from '../../../ts/proto/scan-frames.js';
 import { fc } from '../../support/fast-check.js';
 import { ReadBatch } from '../../support/proto/generated/command/read-batch.js';
-import { type ResultBatchFields, type CommandResultFields, committed, buildReadResult, buildResultBatch, buildScanPage } from '../../support/result-encoders.js';
+import {
+  buildReadResult,
+  buildResultBatch,
+  buildScanPage,
+  type CommandResultFields,
+  committed,
+  type ResultBatchFields,
+} from '../../support/result-encoders.js';
 
 const bytes = fc.uint8Array({ maxLength: 200 });
 const u53 = fc.maxSafeNat();
@@ -96,7 +113,12 @@ test('a command batch from the hand-written encoder is read correctly by the gen
           [batch.session(), batch.sequence(), batch.acknowledged(), batch.secret()],
           [BigInt(session), BigInt(sequence), BigInt(acknowledged), 0x0807060504030201n],
         );
-        assert.deepEqual(decodeBatchSummary(body), { session: session || undefined, sequence, acknowledged, headerCount: commands.length });
+        assert.deepEqual(decodeBatchSummary(body), {
+          session: session || undefined,
+          sequence,
+          acknowledged,
+          headerCount: commands.length,
+        });
         const comparable = (cmd: DecodedCommand) => ({ ...cmd, key: [...cmd.key], value: [...cmd.value] });
         assert.deepEqual(decodeCommands(body).map(comparable), commands.map(comparable));
         for (const [i, cmd] of commands.entries()) {
@@ -235,13 +257,32 @@ const RESULTS: [CommandResultFields[], CommandResult][] = [
   [[{ type: 'previous' }], { type: 'previous', entry: undefined }],
   [[{ type: 'previous', operands: [2], value: OLD }], { type: 'previous', entry: OLD_ENTRY }],
   [
-    [{ type: 'failedCondition' }, { type: 'failedCondition', conditionIndex: 3, flags: OMITTED | HASH, valueLength: 99, operands: [5, 60] }, { type: 'conditionsFailed' }],
-    { type: 'conditionsFailed', failed: [{ index: 0, current: undefined }, { index: 3, current: { revision: 5, ttlMs: 60, collection: 'hash', value: undefined, valueBytes: 99 } }] },
+    [
+      { type: 'failedCondition' },
+      { type: 'failedCondition', conditionIndex: 3, flags: OMITTED | HASH, valueLength: 99, operands: [5, 60] },
+      { type: 'conditionsFailed' },
+    ],
+    {
+      type: 'conditionsFailed',
+      failed: [
+        { index: 0, current: undefined },
+        { index: 3, current: { revision: 5, ttlMs: 60, collection: 'hash', value: undefined, valueBytes: 99 } },
+      ],
+    },
   ],
-  [[committed([{}, { type: 'deleted', operands: [1] }])], { type: 'committed', operations: [{ type: 'done' }, { type: 'deleted', keyCount: 1 }] }],
-  [[{ type: 'operationRejected', operands: ['notANumber', 2] }], { type: 'operationRejected', reason: 'notANumber', index: 2 }],
+  [
+    [committed([{}, { type: 'deleted', operands: [1] }])],
+    { type: 'committed', operations: [{ type: 'done' }, { type: 'deleted', keyCount: 1 }] },
+  ],
+  [
+    [{ type: 'operationRejected', operands: ['notANumber', 2] }],
+    { type: 'operationRejected', reason: 'notANumber', index: 2 },
+  ],
   [[{ type: 'redisScriptMissing' }], { type: 'redisScriptMissing', cost: 0 }],
-  [[{ type: 'redisReplies', operands: [7], flags: FLUSHED, value: Buffer.from('x') }], { type: 'redisReplies', cost: 7, replies: 'x', hasWatchedKeyChanged: false, hasFlushed: true }],
+  [
+    [{ type: 'redisReplies', operands: [7], flags: FLUSHED, value: Buffer.from('x') }],
+    { type: 'redisReplies', cost: 7, replies: 'x', hasWatchedKeyChanged: false, hasFlushed: true },
+  ],
   [[{ type: 'changeLogEnd', flags: OMITTED, valueLength: 16 }], { type: 'omitted' }],
   [[{ type: 'resolved', value: Buffer.from('m') }], { type: 'resolved', shardEnd: 'm' }],
 ];

@@ -34,8 +34,10 @@ export function querySource(
     if (entry?.collection !== collection || entry.revision !== (revision ?? entry.revision))
       throw new EraftError('ERAFT_CONFLICT', `the key ${formatKey(key)} changed while it was read; read it again`);
     const result = decodeQueryResult(entry.value);
-    const failure = (code: EraftError['code'], reason: string): EraftError => new EraftError(code, `cannot read the ${collection} ${formatKey(key)}: ${reason}`);
-    if (result.type === 'tooLarge') throw failure('ERAFT_FRAME_TOO_LARGE', 'the elements do not fit into one reply; request fewer');
+    const failure = (code: EraftError['code'], reason: string): EraftError =>
+      new EraftError(code, `cannot read the ${collection} ${formatKey(key)}: ${reason}`);
+    if (result.type === 'tooLarge')
+      throw failure('ERAFT_FRAME_TOO_LARGE', 'the elements do not fit into one reply; request fewer');
     const reply = decodeReply(Buffer.from(result.reply), /* asBytes */ true);
     if (reply instanceof Error) throw failure('ERAFT_BAD_REQUEST', reply.message);
     return reply;

@@ -243,7 +243,11 @@ export class ReadPipeline extends Pipeline implements CallLocation {
     this.#backlog.bytes -= scratch.dataBytes;
     let batch: ReadBatch | undefined;
     if (isAwaited(calls)) {
-      batch = new ReadBatch(this, openBatch, scratch.encodeFrame(params.consistency, params.flags, params.minRevision, params.snapshotId));
+      batch = new ReadBatch(
+        this,
+        openBatch,
+        scratch.encodeFrame(params.consistency, params.flags, params.minRevision, params.snapshotId),
+      );
       this.#sentBatches.push(batch);
       this.countInflight(1, batch.frame.length);
     }
@@ -378,7 +382,12 @@ function unbatchReads({ calls, frame, params }: ReadBatch): UnbatchedRead[] {
 }
 
 function sameParams(a: ReadParams, b: ReadParams): boolean {
-  return a.consistency === b.consistency && a.minRevision === b.minRevision && a.flags === b.flags && a.snapshotId === b.snapshotId;
+  return (
+    a.consistency === b.consistency &&
+    a.minRevision === b.minRevision &&
+    a.flags === b.flags &&
+    a.snapshotId === b.snapshotId
+  );
 }
 
 export function responseTooLarge(bytes: number, bytesMax: number): EraftError {

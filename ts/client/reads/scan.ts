@@ -9,7 +9,7 @@ import { type TraceSource, traced } from '../../base/tracing.js';
 import { encodeCloseReadSnapshot } from '../../proto/connection-frames.js';
 import { FRAME } from '../../proto/frame.js';
 import { CONSISTENCY } from '../../proto/read-batch.js';
-import { decodeScanPage, encodeScanRequest, SNAPSHOT, type ScanSnapshot } from '../../proto/scan-frames.js';
+import { decodeScanPage, encodeScanRequest, type ScanSnapshot, SNAPSHOT } from '../../proto/scan-frames.js';
 import { malformed } from '../../proto/table-reader.js';
 import type { ClientLifecycle } from '../call.js';
 import type { Channel } from '../channel.js';

@@ -6,7 +6,7 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { KiB } from '../../base/limits.js';
-import { type Command, createCommand, COMMAND, COMMAND_HEADER_BYTES } from '../../proto/command-batch.js';
+import { COMMAND, COMMAND_HEADER_BYTES, type Command, createCommand } from '../../proto/command-batch.js';
 import type { ClientShardMap } from '../shard-map.js';
 import { RedisError, type RedisResult } from './result.js';
 

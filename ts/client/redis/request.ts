@@ -1,9 +1,16 @@
 // A Redis request, and its encoding as commands of a write batch.
 import { fromLatin1 } from '../../base/bytes.js';
 import { KiB, LIMITS } from '../../base/limits.js';
+import {
+  COMMAND,
+  COMMAND_FLAG,
+  COMMAND_HEADER_BYTES,
+  type Command,
+  createCommand,
+  SMALLEST_KEY,
+} from '../../proto/command-batch.js';
 import { redisCommandSpec } from '../../proto/redis-commands.js';
 import { type AclScope, encodeLists, listsBytes } from '../../proto/redis-request.js';
-import { type Command, createCommand, COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, SMALLEST_KEY } from '../../proto/command-batch.js';
 import type { WriteCall } from '../writes/call.js';
 import { commandsBytes, type Discovery } from './discovery.js';
 import type { RedisResult } from './result.js';

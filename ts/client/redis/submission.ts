@@ -1,9 +1,9 @@
 // Submits one Redis request as a write, and again whenever its sequence (sequence.ts) restarts it after a shard has
 // postponed it.
 import { EraftError } from '../../base/errors.js';
+import type { Command } from '../../proto/command-batch.js';
 import { abortError, type ClientLifecycle, type PendingCalls, type Turn } from '../call.js';
 import { RAW_ENTRIES } from '../entry-codec.js';
-import { type Command } from '../../proto/command-batch.js';
 import type { ClientShardMap } from '../shard-map.js';
 import { WriteCall } from '../writes/call.js';
 import type { WriteRouter } from '../writes/router.js';

@@ -1,11 +1,11 @@
 // One run of a transaction's callback. Reads go to the cluster and are recorded, and writes are buffered. All keys here
 // are stored keys (entry-codec.ts).
-import { COMMAND } from '../../proto/command-batch.js';
+
 import { compareBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';
+import { COMMAND, type Command } from '../../proto/command-batch.js';
 import type { RetainedBytes } from '../entry-codec.js';
-import { type Command } from '../../proto/command-batch.js';
 import { intersect, type Range, resolveRange } from '../range.js';
 import type { RequestOptions, StoredEntries, TransactionBackend } from './backend.js';
 import { ReadSet } from './read-set.js';
@@ -189,7 +189,9 @@ export class Attempt {
       const entries = await new Promise<StoredEntries>((resolve, reject) =>
         this.#backend.read(keys, this.#options, resolve, reject),
       );
-      return conditions.every(({ kind, operands }, i) => kind === COMMAND.revisionIs && operands.expectedRevision === entries[i]?.revision);
+      return conditions.every(
+        ({ kind, operands }, i) => kind === COMMAND.revisionIs && operands.expectedRevision === entries[i]?.revision,
+      );
     } catch (cause) {
       if (!EraftError.is(cause)) throw cause;
       if (cause.code === 'ERAFT_FRAME_TOO_LARGE') return false; // The values have grown.

@@ -1,12 +1,12 @@
 // The requests that callback transactions send. All keys are stored keys, and all reads are linearizable.
 import type { OwnedBytes } from '../../base/bytes.js';
+import type { Command } from '../../proto/command-batch.js';
 import { CONSISTENCY } from '../../proto/read-batch.js';
 import { abortError, type ClientLifecycle, type Turn } from '../call.js';
 import { BYTES_CODEC } from '../codecs.js';
 import { EntryCodec, RAW_ENTRIES, type RetainedBytes } from '../entry-codec.js';
 import type { Entry, ScanOptions } from '../key-value.js';
 import { transactCommand } from '../options.js';
-import { type Command } from '../../proto/command-batch.js';
 import { ReadCall } from '../reads/call.js';
 import type { ReadRouter } from '../reads/router.js';
 import type { Scanner } from '../reads/scan.js';

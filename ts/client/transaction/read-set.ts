@@ -9,9 +9,9 @@
 import { type Bytes, toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
+import { COMMAND, type Command, createCommand } from '../../proto/command-batch.js';
 import { retain } from '../entry-codec.js';
 import type { Entry } from '../key-value.js';
-import { type Command, createCommand, COMMAND } from '../../proto/command-batch.js';
 import { EMPTY_RANGE, type Range } from '../range.js';
 import { countCommand } from '../writes/transact-commands.js';
 

@@ -1,10 +1,18 @@
 // The `tx` argument of a transaction's callback: validates and encodes the arguments of each call, and passes it to
 // the current attempt. See `Transaction` in key-value.ts for the documentation of the methods.
+
+import { COMMAND, createCommand } from '../../proto/command-batch.js';
 import { assertNoCollection } from '../entry.js';
 import { type EntryCodec, retain } from '../entry-codec.js';
 import type { Entry, Input, KeyValue, Transaction, TransactionScanOptions, TtlOptions } from '../key-value.js';
-import { incrementCommand, ttlFlags, validateFlag, validateInteger, validateOptionNames, validateTtl } from '../options.js';
-import { createCommand, COMMAND } from '../../proto/command-batch.js';
+import {
+  incrementCommand,
+  ttlFlags,
+  validateFlag,
+  validateInteger,
+  validateOptionNames,
+  validateTtl,
+} from '../options.js';
 import { BOUNDS } from '../range.js';
 import type { Attempt } from './attempt.js';
 import type { StoredEntries } from './backend.js';

@@ -2,10 +2,10 @@
 import { type Bytes, copyBytes, fromLatin1, type OwnedBytes, toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
+import { COMMAND, COMMAND_FLAG, type Command } from '../../proto/command-batch.js';
 import { assertNoCollection, createEntry } from '../entry.js';
 import { type RetainedBytes, retain } from '../entry-codec.js';
 import type { Entry } from '../key-value.js';
-import { type Command, COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import { contains, type Range } from '../range.js';
 import { keyId } from './read-set.js';
 

@@ -2,18 +2,13 @@
 // from it, and clients that wait for a distributed lock learn from it that the lock is available.
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import {
-  ChangeReader,
-  type ChangeRequest,
-  type Change,
-  encodeChangeRequest,
-} from '../../proto/change-frames.js';
+import { type Change, ChangeReader, type ChangeRequest, encodeChangeRequest } from '../../proto/change-frames.js';
+import type { Command } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
+import { type CommandResult, rejectionOf } from '../../proto/result-batch.js';
 import { SliceCopier } from '../../proto/slice-copier.js';
 import { abortError, type ClientLifecycle } from '../call.js';
 import { RAW_ENTRIES } from '../entry-codec.js';
-import { type CommandResult, rejectionOf } from '../../proto/result-batch.js';
-import { type Command } from '../../proto/command-batch.js';
 import type { SingleRequests } from '../single-request.js';
 import { errorOf, type ResultDecoder, WriteCall } from '../writes/call.js';
 import type { WriteRouter } from '../writes/router.js';

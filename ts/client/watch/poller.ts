@@ -14,11 +14,11 @@
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
-import { createCommand, COMMAND } from '../../proto/command-batch.js';
+import { CHANGE, type ChangeRequest, type RawChange } from '../../proto/change-frames.js';
+import { COMMAND, createCommand } from '../../proto/command-batch.js';
 import { clampToShard, EMPTY_RANGE, type Range, rangeAfterShard } from '../range.js';
 import type { ClientShardMap } from '../shard-map.js';
 import { type ChangeLogClient, type ChangePage, isTransientError } from './change-log.js';
-import { type RawChange, CHANGE, type ChangeRequest } from '../../proto/change-frames.js';
 import { firstKeyOf, type ShardCursor, splitShardCursor } from './cursor.js';
 
 /** How long a request waits for a change. Jitter makes it up to twice as long. */
@@ -215,7 +215,9 @@ function hasProgress({ position, nextUnsentKey }: ShardCursor, page: ChangePage)
 function advanceCursor(shardCursor: ShardCursor, { nextPosition, nextUnsentKey, changes }: ChangePage): ShardCursor[] {
   const advanced = { ...shardCursor, position: nextPosition, nextUnsentKey };
   const last = changes.at(-1);
-  return last?.kind === CHANGE.split ? splitShardCursor(advanced, new Uint8Array(last.key), last.childGroup) : [advanced];
+  return last?.kind === CHANGE.split
+    ? splitShardCursor(advanced, new Uint8Array(last.key), last.childGroup)
+    : [advanced];
 }
 
 /** Tracks the poll requests of one watch, and buffers their responses until they are consumed. */

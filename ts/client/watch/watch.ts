@@ -1,6 +1,7 @@
 // Implements `KeyValue.watch`: validates options, decodes changes, restarts after missed changes and handles
 // cancellation. poller.ts fetches the changes, starting from one cursor per shard (cursor.ts).
 import type { Clock } from '../../base/clock.js';
+import { CHANGE, type RawChange } from '../../proto/change-frames.js';
 import { onAbort } from '../abort.js';
 import { abortError, type ClientLifecycle } from '../call.js';
 import { createEntry } from '../entry.js';
@@ -9,7 +10,6 @@ import type { Change, ChangeBatch, Watch, WatchOptions } from '../key-value.js';
 import { validateFlag, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
 import { BOUNDS, type Range, resolveRange } from '../range.js';
 import { isHistoryLost, isTransientError } from './change-log.js';
-import { type RawChange, CHANGE } from '../../proto/change-frames.js';
 import { decodeCursor, encodeCursor, firstKeyOf, type ShardCursor } from './cursor.js';
 import type { ChangePoller } from './poller.js';
 

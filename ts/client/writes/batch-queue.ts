@@ -5,11 +5,23 @@
 // *data*). A plain write is one command. A transaction is a `transact` command followed by its sub-commands.
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
+import {
+  allocateWriteFrame,
+  COMMAND,
+  COMMAND_HEADER_BYTES,
+  type Command,
+  CommandBuffer,
+  type DecodedCommand,
+  decodeCommands,
+  EMPTY_BATCH_BYTES,
+  isRangeKind,
+  WRITE_FRAME_HEADERS_OFFSET,
+  writeFrameDataOffset,
+} from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { BufferPool } from '../../proto/growable-buffers.js';
 import { type CallLocation, isAwaited } from '../call.js';
 import type { Channel } from '../channel.js';
-import { type Command, allocateWriteFrame, COMMAND, COMMAND_HEADER_BYTES, CommandBuffer, type DecodedCommand, decodeCommands, EMPTY_BATCH_BYTES, isRangeKind, WRITE_FRAME_HEADERS_OFFSET, writeFrameDataOffset } from '../../proto/command-batch.js';
 import { batchTooLarge, keyEmpty, keyTooLarge, tooManyRanges, valueTooLarge } from '../size-errors.js';
 import type { WriteCall, WriteLocation } from './call.js';
 

@@ -2,12 +2,12 @@
 //
 // An *entry* here is a key with its value and revision, not a Raft log entry.
 import { EraftError, type Outcome } from '../../base/errors.js';
+import { COMMAND, type Command } from '../../proto/command-batch.js';
 import { type CommandResult, type OperationOutcome, type ResultEntry, rejectionOf } from '../../proto/result-batch.js';
 import { Call, type CallLocation, type PendingCalls } from '../call.js';
 import { createEntry } from '../entry.js';
 import type { EntryCodec, RetainedBytes } from '../entry-codec.js';
 import type { Entry, OperationResult, SwapResult, TransactionResult, WriteResult } from '../key-value.js';
-import { type Command, COMMAND } from '../../proto/command-batch.js';
 import type { RangeDeletion } from './range-deletion.js';
 
 /** The queue or batch that currently holds a write. */
@@ -249,13 +249,19 @@ export const SWAP_DECODER = {
   decode(call, result, revision): SwapResult<unknown> {
     if (result.type === 'committed') return { ok: true, revision };
     if (result.type !== 'conditionsFailed') throw errorOf(result, 'transaction');
-    const failed = result.failed.map(({ index, current }) => ({ index, current: current && decodeEntry(call, index, current) }));
+    const failed = result.failed.map(({ index, current }) => ({
+      index,
+      current: current && decodeEntry(call, index, current),
+    }));
     return { ok: false, failed };
   },
 } satisfies ResultDecoder;
 
 /** `outcomes` has a result for each of the operations of `kinds`, except the puts. */
-export function decodeOperationResults(kinds: readonly number[], outcomes: readonly OperationOutcome[]): OperationResult[] {
+export function decodeOperationResults(
+  kinds: readonly number[],
+  outcomes: readonly OperationOutcome[],
+): OperationResult[] {
   let index = 0;
   return kinds.map((kind) => {
     const outcome = kind === COMMAND.put ? undefined : outcomes[index++];
@@ -284,7 +290,12 @@ export function transactDecoderFor(operations: readonly Command[]): ResultDecode
  *   keys to delete. The other is a failed transaction whose response had no room for the current values of the keys
  *   that it compared. It changed nothing, so it is safe to repeat in a batch of its own.
  */
-export function settleApplied(calls: readonly WriteCall[], firstRevision: number, results: readonly CommandResult[], pending: PendingCalls): WriteCall[] {
+export function settleApplied(
+  calls: readonly WriteCall[],
+  firstRevision: number,
+  results: readonly CommandResult[],
+  pending: PendingCalls,
+): WriteCall[] {
   const toResubmit: WriteCall[] = [];
   for (let i = 0; i < calls.length; i++) {
     const call = calls[i];
@@ -371,9 +382,7 @@ export function settleWithoutStoredResults(
  * calls with locked keys, so that they are retried apart from the others. Returns true if it was newly set on any call.
  */
 export function markBlockedCalls(calls: readonly WriteCall[], results: readonly CommandResult[]): boolean {
-  const newlyBlocked = calls.filter(
-    (call, i) => results[i]?.type === 'rejected' && !call.isBlocked,
-  );
+  const newlyBlocked = calls.filter((call, i) => results[i]?.type === 'rejected' && !call.isBlocked);
   for (const call of newlyBlocked) call.isBlocked = true;
   return newlyBlocked.length > 0;
 }

@@ -20,8 +20,8 @@
 import { type Bytes, compareBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { extendHash, HASH_SEED } from '../../base/keyed-hash.js';
+import { COMMAND, COMMAND_FLAG, type Command, isRangeKind } from '../../proto/command-batch.js';
 import type { Channel } from '../channel.js';
-import { type Command, COMMAND, COMMAND_FLAG, isRangeKind } from '../../proto/command-batch.js';
 import type { Lane } from '../pipeline.js';
 import type { QueueProgress } from '../queue-progress.js';
 import { EMPTY_RANGE, overlaps, type Range, RangeSet } from '../range.js';

@@ -27,12 +27,18 @@ import type { Backoff } from '../../base/backoff.js';
 import type { Random } from '../../base/clock.js';
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
+import {
+  type Command,
+  encodeRegisterFrame,
+  generateSessionSecret,
+  type SessionCredentials,
+  stampSession,
+} from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import { BATCH_STATUS, decodeResultBatch, type ResultBatch } from '../../proto/result-batch.js';
 import { malformed } from '../../proto/table-reader.js';
 import { isAwaited, latestDeadline, type PendingCalls, type Turn } from '../call.js';
 import { type Channel, isNodeFailure, type ResponseHandler } from '../channel.js';
-import { type Command, encodeRegisterFrame, generateSessionSecret, type SessionCredentials, stampSession } from '../../proto/command-batch.js';
 import { type InflightLimiter, LANE, type Lane, Pipeline, SendWindow } from '../pipeline.js';
 import type { ClientShardMap, Shard } from '../shard-map.js';
 import { type QueuedBatch, type UnbatchedWrite, unbatchWrites, type WriteBacklog, WriteQueue } from './batch-queue.js';
@@ -482,8 +488,7 @@ export class WritePipeline extends Pipeline {
         // id.
         const { status, firstRevision } = decodeResultBatch(body);
         if (status === BATCH_STATUS.wrongShard) this.#onRegistered(shard, 'wrong-shard');
-        else if (status !== BATCH_STATUS.applied)
-          throw malformed('registration response without a session id');
+        else if (status !== BATCH_STATUS.applied) throw malformed('registration response without a session id');
         else this.#onRegistered(shard, new WriteSession(firstRevision, secret));
       },
       onRejected: (error) => {

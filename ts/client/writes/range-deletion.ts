@@ -6,8 +6,8 @@
 import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
 import { LIMITS } from '../../base/limits.js';
-import { type Rejection } from '../../proto/result-batch.js';
-import { type Command, COMMAND, COMMAND_FLAG, createCommand } from '../../proto/command-batch.js';
+import { COMMAND, COMMAND_FLAG, type Command, createCommand } from '../../proto/command-batch.js';
+import type { Rejection } from '../../proto/result-batch.js';
 import { clampToShard, EMPTY_RANGE, type Range, rangeAfterShard } from '../range.js';
 import type { Shard } from '../shard-map.js';
 

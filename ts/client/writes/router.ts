@@ -25,8 +25,9 @@
 //          numerous to track, so a write enters another pipeline only after all earlier plain writes to its shards have
 //          received a response.
 // Tested:  test/unit/scenarios/shards/transaction-order.test.ts
+
+import { COMMAND, type Command } from '../../proto/command-batch.js';
 import type { PendingCalls, Turn } from '../call.js';
-import { type Command, COMMAND } from '../../proto/command-batch.js';
 import { LANE, type Lane, type PipelinePool } from '../pipeline.js';
 import type { ClientShardMap, Shard } from '../shard-map.js';
 import type { WriteBacklog } from './batch-queue.js';

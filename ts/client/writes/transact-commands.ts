@@ -1,8 +1,9 @@
 // Validates the conditions and operations of `transact`, and converts them to commands.
+
+import { COMMAND, COMMAND_FLAG, type Command, createCommand } from '../../proto/command-batch.js';
 import { type EntryCodec, RAW_ENTRIES } from '../entry-codec.js';
 import type { Condition, KeyCondition, Operation } from '../key-value.js';
 import { incrementCommand, ttlFlags, validateInteger, validateOptionNames, validateTtl } from '../options.js';
-import { type Command, createCommand, COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import { BOUNDS, type Range } from '../range.js';
 
 /** The allowed fields of each kind of operation. The first field identifies the kind. */

@@ -254,8 +254,7 @@ export class SnapshotCoordinator {
       const { isLast, isEmpty } = decodeWriteSetChunk(Buffer.from(chunk, 'base64'));
       hasMore = !isLast;
       // A transaction that has not committed has no writes.
-      if (!isEmpty)
-        await this.#runStep(to, { type: 'resolve', id, group: lock.group, chunk });
+      if (!isEmpty) await this.#runStep(to, { type: 'resolve', id, group: lock.group, chunk });
     }
   }
 

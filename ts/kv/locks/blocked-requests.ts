@@ -146,7 +146,8 @@ export class BlockedRequests implements ResponseInterceptor {
     const blocked = this.#blocked.get(pending);
     if (blocked === undefined) return;
     this.#blocked.delete(pending);
-    if (blocked.session !== undefined && this.#lastOf(blocked.session) === blocked.lockRequest) this.#lastBySession.delete(blocked.session);
+    if (blocked.session !== undefined && this.#lastOf(blocked.session) === blocked.lockRequest)
+      this.#lastBySession.delete(blocked.session);
     this.#lockQueue.remove(blocked.lockRequest);
   }
 

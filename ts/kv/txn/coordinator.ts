@@ -285,7 +285,13 @@ export class Coordinator implements ResponseInterceptor {
     for (const effect of effects) {
       if (effect.type === 'lockLocal') this.#lockLocal(attempt, effect.keys);
       else if (effect.type === 'prepare') this.#prepare(attempt, effect);
-      else if (effect.type === 'fetch') this.#send(attempt, 'fetched', effect.group, createCommand(COMMAND.fetch, fromLatin1(effect.key), effect.value));
+      else if (effect.type === 'fetch')
+        this.#send(
+          attempt,
+          'fetched',
+          effect.group,
+          createCommand(COMMAND.fetch, fromLatin1(effect.key), effect.value),
+        );
       else if (effect.type === 'forgetResolved') this.forgetResolved();
       else if (effect.type === 'import') this.#import(effect.lock, attempt.term);
       else if (effect.type === 'execute') for (const batch of attempt.batches) this.#proposeBatch(batch);

@@ -7,11 +7,7 @@ import { EraftError } from '../../base/errors.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { COMMAND, createCommand, type DecodedCommand, encodeSingleCommand } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
-import {
-  decodeLockRequests,
-  decodeWriteSetChunk,
-  LOCK_PRIORITY_BYTES,
-} from '../../proto/txn.js';
+import { decodeLockRequests, decodeWriteSetChunk, LOCK_PRIORITY_BYTES } from '../../proto/txn.js';
 import { readResponse } from '../internal-client.js';
 import { type LockQueue, LockRequest } from '../locks/lock-queue.js';
 import type { PendingRequest, ResponseAction, ResponseInterceptor } from '../pending-request.js';
@@ -122,7 +118,11 @@ export class Participant implements ResponseInterceptor {
   }
 
   /** Handles a resolve step, which applies one chunk of a transaction's writes. Later revisions exceed theirs. */
-  resolve(frame: Uint8Array, pending: PendingRequest, { value, operands }: DecodedCommand<typeof COMMAND.resolve>): void {
+  resolve(
+    frame: Uint8Array,
+    pending: PendingRequest,
+    { value, operands }: DecodedCommand<typeof COMMAND.resolve>,
+  ): void {
     const { name, isLast } = decodeWriteSetChunk(value);
     if (isLast) this.#awaitedSteps.set(pending, { type: 'lastResolve', name });
     pending.interceptWith(this);

@@ -195,7 +195,8 @@ export class LockAttempt {
   #requestRemainder(shard: ShardKeys, lock: PreparedLock, fetch: Uint8Array | undefined): AttemptEffect[] {
     if (fetch !== undefined && this.#readSetBytes < PAGES_BYTES_MAX)
       return [{ type: 'fetch', group: shard.group, key: lock.lastKey, value: fetch }];
-    if (lock.keyCount < shard.requestedKeys.length) return this.#request(shard, shard.requestedKeys.slice(lock.keyCount));
+    if (lock.keyCount < shard.requestedKeys.length)
+      return this.#request(shard, shard.requestedKeys.slice(lock.keyCount));
     shard.state = 'locked';
     return this.#proposeIfLocked();
   }

@@ -16,7 +16,7 @@ import { type Clock, systemClock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { abortError } from '../../client/call.js';
 import type { Condition } from '../../client/key-value.js';
-import { errorOf, decodeOperationResults } from '../../client/writes/call.js';
+import { decodeOperationResults, errorOf } from '../../client/writes/call.js';
 import { conditionCommand, operationCommand } from '../../client/writes/transact-commands.js';
 import { requestAsClient, retryLeaderChanges } from '../../kv/internal-client.js';
 import { COMMAND, COMMAND_FLAG, createCommand, encodeCommands, operandOf } from '../../proto/command-batch.js';

@@ -1,9 +1,9 @@
 import type { Clock, Timer } from '../../base/clock.js';
 import type { ClientLifecycle } from '../../client/call.js';
 import { resolveRange } from '../../client/range.js';
-import { type RawChange } from '../../proto/change-frames.js';
 import type { ShardCursor } from '../../client/watch/cursor.js';
 import type { ChangePoller } from '../../client/watch/poller.js';
+import type { RawChange } from '../../proto/change-frames.js';
 
 /**
  * The feed keeps running this long after its last `release`, because clients that use pub/sub for request and reply

@@ -1,5 +1,5 @@
 // Translates changes of keys to Redis keyspace notifications, and holds the `notify-keyspace-events` setting.
-import { type RawChange, CHANGE } from '../../proto/change-frames.js';
+import { CHANGE, type RawChange } from '../../proto/change-frames.js';
 import { splitStoredKey } from './databases.js';
 import { throwRedisError, toByteString } from './replies.js';
 

@@ -13,7 +13,7 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import type { Clock, Timer } from '../../base/clock.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
-import { type RawChange, CHANGE } from '../../proto/change-frames.js';
+import { CHANGE, type RawChange } from '../../proto/change-frames.js';
 import { isSilent } from './keyspace-events.js';
 
 /** A watch outlives its last waiter by this time, because a worker usually blocks on the same key again. */

@@ -221,7 +221,13 @@ test('a transaction succeeds when its read set and write set span many log entri
 test('a prepare step sent by a client is rejected', async () => {
   await using harness = await ShardedHarness.open({ seed: 5212, nodes: 1, splits: '5' });
   // A prepare command's `value` lists the keys to lock. The callback tells whether a key's value is needed too.
-  const prepareFrame = encodeSingleCommand(FIRST_SHARD, COMMAND.prepare, '1', encodeLockRequests(['1'], () => WANTS.value), { coordinator: 99 });
+  const prepareFrame = encodeSingleCommand(
+    FIRST_SHARD,
+    COMMAND.prepare,
+    '1',
+    encodeLockRequests(['1'], () => WANTS.value),
+    { coordinator: 99 },
+  );
   assert.equal(new FrameClient(harness.sim).call(1, prepareFrame).kind, 'error');
 });
 
