@@ -35,6 +35,8 @@ const UNACKNOWLEDGED_BATCHES_MAX: u64 = 256;
 /// A range's end is exclusive. To include a key of the maximum length, the end is that key plus a
 /// zero byte.
 const RANGE_BOUND_BYTES_MAX: usize = limits::KEY_BYTES_MAX + 1;
+/// What the encoding may add to the commands' headers, keys and values.
+const ENCODING_OVERHEAD_BYTES_MAX: usize = 128;
 
 fn bytes_of_length(length: usize) -> Vec<u8> {
     vec![b'k'; length]
