@@ -84,7 +84,7 @@ impl ShardedStore {
             count += found.count as usize;
             // `apply` takes a `Batch`, not its encoding.
             let batch = Batch::each(found.commands(), |batch, command| {
-                batch.command(Command::new(command.kind).key(command.key))
+                batch.command(Command::new(kind::EXPIRE).key(command.key))
             });
             assert_eq!(self.apply(group, batch).status, batch_status::APPLIED);
         }
