@@ -25,8 +25,8 @@ use crate::store::StoreError;
 
 /// The budget of a record, and also of each single command.
 ///
-/// A command that starts after the record's budget is used up is rejected with `RETRY_LATER`. A
-/// command that exceeds its own budget is rejected with `OVER_LIMIT`. The last command may start
+/// A command that starts after the record's budget is used up is rejected with `RetryLater`. A
+/// command that exceeds its own budget is rejected with `OverLimit`. The last command may start
 /// just below the record's limit, so a record can cost twice this value, about 30 ms of work.
 /// Only `extend_for_deletion` allows more.
 const COST_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -43,7 +43,7 @@ const RANGE_KEY_COST: usize = 256;
 /// cannot be charged because they differ between replicas.
 const RANGE_SCANS_MAX: usize = 64;
 /// Once a record has cost this much, a deleteRange that sets no maximum number of keys is rejected
-/// with `RETRY_LATER`. The shard's reads wait for a whole record, and can run between two large
+/// with `RetryLater`. The shard's reads wait for a whole record, and can run between two large
 /// deletions only if each has its own record.
 const UNLIMITED_DELETION_START_MAX: usize = 8 * 1024 * 1024;
 

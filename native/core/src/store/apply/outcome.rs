@@ -92,6 +92,30 @@ impl RedisOutcome {
             RedisOutcome::Incomplete { report } => report,
         }
     }
+
+    fn tag(&self) -> u8 {
+        match self {
+            RedisOutcome::Replies { .. } => 14,
+            RedisOutcome::RolledBack { .. } => 15,
+            RedisOutcome::Postponed => 16,
+            RedisOutcome::ScriptMissing => 17,
+            RedisOutcome::Incomplete { .. } => 18,
+        }
+    }
+
+    fn flags(&self) -> u8 {
+        match *self {
+            RedisOutcome::Replies {
+                has_watched_key_changed,
+                has_flushed,
+                ..
+            } => {
+                (u8::from(has_watched_key_changed) * WATCHED_KEY_CHANGED)
+                    | (u8::from(has_flushed) * FLUSHED)
+            }
+            _ => 0,
+        }
+    }
 }
 
 pub(in crate::store) enum Outcome<'v> {
@@ -165,107 +189,73 @@ impl Outcome<'_> {
 
     /// Returns the bytes that accompany the `CommandResult`.
     pub fn value(&self) -> &[u8] {
-        match self {
-            Outcome::Previous(Some(entry))
-            | Outcome::FailedCondition {
-                current: Some(entry),
-                ..
-            } => entry.stored.visible_bytes(),
-            Outcome::ChangeLogEnd { shard: bytes, .. }
-            | Outcome::Committed {
-                operation_results: bytes,
-            }
-            | Outcome::ReadSet { bytes, .. }
-            | Outcome::WriteSetChunk { bytes, .. }
-            | Outcome::Resolved { shard_end: bytes } => bytes,
-            Outcome::Redis { outcome, .. } => outcome.value(),
-            _ => &[],
-        }
+        self.fields().2
     }
 
     pub fn encode(&self, is_value_omitted: bool) -> CommandResult {
-        let (tag, operands) = self.tag_and_operands();
-        let condition_index = match self {
-            Outcome::FailedCondition { index, .. } => *index,
-            _ => 0,
+        let (tag, operands, value) = self.fields();
+        let (condition_index, flags) = match self {
+            Outcome::Previous(entry) => (0, type_flags(entry)),
+            Outcome::FailedCondition { index, current } => (*index, type_flags(current)),
+            Outcome::Redis { outcome, .. } => (0, outcome.flags()),
+            _ => (0, 0),
         };
-        let flags = self.flags() | if is_value_omitted { VALUE_OMITTED } else { 0 };
-        let (value_length, operands) = (self.value().len() as u32, operands.map(u64::cast_signed));
+        let flags = flags | if is_value_omitted { VALUE_OMITTED } else { 0 };
+        let (value_length, operands) = (value.len() as u32, operands.map(u64::cast_signed));
         CommandResult::new(tag, flags, condition_index, value_length, &operands)
     }
 
     /// Appends `| tag u8 | first operand i64 |`.
     pub fn encode_as_operation_result(&self, out: &mut Vec<u8>) {
-        let (tag, [operand, _]) = self.tag_and_operands();
+        let (tag, [operand, _], _) = self.fields();
         out.push(tag);
         out.extend_from_slice(&operand.to_le_bytes());
     }
 
-    fn tag_and_operands(&self) -> (u8, [u64; 2]) {
-        let of_entry = |entry: Option<Entry<'_>>| {
-            entry.map_or([0, 0], |entry| {
-                [entry.stored.revision, entry.ttl_ms.unwrap_or(0)]
-            })
-        };
-        match *self {
-            Outcome::Done => (0, [0, 0]),
-            Outcome::NoMatch => (1, [0, 0]),
-            Outcome::Length(length) => (2, [length as u64, 0]),
-            Outcome::Counter(value) => (3, [value.cast_unsigned(), 0]),
-            Outcome::Deleted { key_count } => (4, [key_count as u64, 0]),
-            Outcome::FencingToken(token) => (5, [token, 0]),
-            Outcome::Previous(entry) => (6, of_entry(entry)),
-            Outcome::ChangeLogEnd {
-                position, group, ..
-            } => (7, [position, group.into()]),
-            Outcome::Committed { .. } => (8, [0, 0]),
-            Outcome::FailedCondition { current, .. } => (9, of_entry(current)),
-            Outcome::ConditionsFailed => (10, [0, 0]),
-            Outcome::Rejected(reason) => (11, [reason as u64, 0]),
-            Outcome::ConditionRejected(reason) => (12, [reason as u64, 0]),
-            Outcome::OperationRejected { reason, index } => (13, [reason as u64, index as u64]),
-            Outcome::Redis { ref outcome, cost } => {
-                let tag = match outcome {
-                    RedisOutcome::Replies { .. } => 14,
-                    RedisOutcome::RolledBack { .. } => 15,
-                    RedisOutcome::Postponed => 16,
-                    RedisOutcome::ScriptMissing => 17,
-                    RedisOutcome::Incomplete { .. } => 18,
-                };
-                (tag, [cost as u64, 0])
-            }
-            Outcome::ReadSet {
+    /// Returns the tag, the operands and the value.
+    fn fields(&self) -> (u8, [u64; 2], &[u8]) {
+        use Outcome::*;
+        match self {
+            Done => (0, [0, 0], &[]),
+            NoMatch => (1, [0, 0], &[]),
+            Length(length) => (2, [*length as u64, 0], &[]),
+            Counter(value) => (3, [value.cast_unsigned(), 0], &[]),
+            Deleted { key_count } => (4, [*key_count as u64, 0], &[]),
+            FencingToken(token) => (5, [*token, 0], &[]),
+            Previous(entry) => entry_fields(6, entry),
+            ChangeLogEnd {
+                position,
+                group,
+                shard,
+            } => (7, [*position, (*group).into()], shard),
+            Committed { operation_results } => (8, [0, 0], operation_results),
+            FailedCondition { current, .. } => entry_fields(9, current),
+            ConditionsFailed => (10, [0, 0], &[]),
+            Rejected(reason) => (11, [*reason as u64, 0], &[]),
+            ConditionRejected(reason) => (12, [*reason as u64, 0], &[]),
+            OperationRejected { reason, index } => (13, [*reason as u64, *index as u64], &[]),
+            Redis { outcome, cost } => (outcome.tag(), [*cost as u64, 0], outcome.value()),
+            ReadSet {
+                bytes,
                 key_count,
                 fetch_length,
-                ..
-            } => (19, [key_count as u64, fetch_length as u64]),
-            Outcome::WriteSetChunk {
-                highest_revision, ..
-            } => (20, [highest_revision.unwrap_or(0), 0]),
-            Outcome::Resolved { .. } => (21, [0, 0]),
+            } => (19, [*key_count as u64, *fetch_length as u64], bytes),
+            WriteSetChunk {
+                bytes,
+                highest_revision,
+            } => (20, [highest_revision.unwrap_or(0), 0], bytes),
+            Resolved { shard_end } => (21, [0, 0], shard_end),
         }
     }
+}
 
-    fn flags(&self) -> u8 {
-        match self {
-            Outcome::Previous(Some(entry))
-            | Outcome::FailedCondition {
-                current: Some(entry),
-                ..
-            } => (entry.stored.value_type as u8) << VALUE_TYPE_SHIFT,
-            &Outcome::Redis {
-                outcome:
-                    RedisOutcome::Replies {
-                        has_watched_key_changed,
-                        has_flushed,
-                        ..
-                    },
-                ..
-            } => {
-                (u8::from(has_watched_key_changed) * WATCHED_KEY_CHANGED)
-                    | (u8::from(has_flushed) * FLUSHED)
-            }
-            _ => 0,
-        }
-    }
+fn entry_fields<'v>(tag: u8, entry: &Option<Entry<'v>>) -> (u8, [u64; 2], &'v [u8]) {
+    entry.map_or((tag, [0, 0], &[]), |Entry { stored, ttl_ms }| {
+        let operands = [stored.revision, ttl_ms.unwrap_or(0)];
+        (tag, operands, stored.visible_bytes())
+    })
+}
+
+fn type_flags(entry: &Option<Entry<'_>>) -> u8 {
+    entry.map_or(0, |entry| entry.stored.value_type as u8) << VALUE_TYPE_SHIFT
 }
