@@ -31,7 +31,7 @@ test('the writes of one turn are sent as one batch, after the session is registe
   assert.ok(register && batch);
   // Each command has one header, even inside a transaction, so `headerCount` counts all commands. `acknowledged` is the
   // sequence number up to which the client has received responses.
-  assert.deepEqual(decodeBatchSummary(register), { session: 0, sequence: 0, acknowledged: 0, headerCount: 1 });
+  assert.deepEqual(decodeBatchSummary(register), { session: undefined, sequence: 0, acknowledged: 0, headerCount: 1 });
   assert.deepEqual(decodeBatchSummary(batch), { session: 1, sequence: 1, acknowledged: 0, headerCount: 3 });
 });
 

@@ -1,7 +1,5 @@
 //! The deleteRange command, which adds one deletion to the overlay for each key. It finds the
 //! keys by merging RocksDB with the *overlay*, the in-memory writes that are not in RocksDB yet.
-//! The command's `key` and `value` are the bounds of the range, and its `number` is the most keys
-//! to delete, or -1 for all.
 //!
 //! Only a large deletion reaches RocksDB as a range tombstone, because many of those slow down
 //! every read (facebook/rocksdb#3959). Reads wait until a deletion is written, and inserting a
