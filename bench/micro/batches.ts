@@ -4,6 +4,7 @@ import {
   allocateWriteFrame,
   COMMAND,
   CommandBuffer,
+  createCommand,
   stampRequest,
   WRITE_FRAME_HEADERS_OFFSET,
   writeFrameDataOffset,
@@ -24,13 +25,13 @@ export function sampleKeys(count: number, offset = 0): string[] {
 /** Encodes puts into a write frame. `scratch` is reused between calls, as in the client. */
 export function encodePuts(scratch: CommandBuffer, keys: readonly string[], value: Uint8Array): Buffer {
   scratch.clear();
-  for (const key of keys) scratch.add(COMMAND.put, 0, 0, key, value);
+  for (const key of keys) scratch.add(createCommand(COMMAND.put, key, value));
   return finishFrame(scratch);
 }
 
 export function encodeIncrements(keys: readonly string[]): Buffer {
   const scratch = new CommandBuffer();
-  for (const key of keys) scratch.add(COMMAND.increment, 0, 0, key, undefined, 1);
+  for (const key of keys) scratch.add(createCommand(COMMAND.increment, key, undefined, { by: 1 }));
   return finishFrame(scratch);
 }
 

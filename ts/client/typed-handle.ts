@@ -4,7 +4,7 @@
 import type { Bytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { type TraceSource, traced } from '../base/tracing.js';
-import { COMMAND, COMMAND_FLAG } from '../proto/command-batch.js';
+import { COMMAND, COMMAND_FLAG, type Command, createCommand, NO_OPERANDS } from '../proto/command-batch.js';
 import { decodeStatusReply } from '../proto/connection-frames.js';
 import { FRAME, FRAME_HEADER_BYTES } from '../proto/frame.js';
 import { CONSISTENCY, READ_FLAG } from '../proto/read-batch.js';
@@ -43,15 +43,14 @@ import type {
   WriteResult,
 } from './key-value.js';
 import type { LockClient } from './lock.js';
-import type { Command } from './options.js';
 import {
   assertOptionsObject,
   CALL_OPTION_NAMES,
-  createCommand,
   incrementCommand,
   READ_OPTION_NAMES,
   type ReadMode,
   resolveReadMode,
+  type Ttl,
   transactCommand,
   ttlFlags,
   validateFlag,
@@ -114,7 +113,6 @@ export interface KeyValueServices {
 /** Passed as `resultKeys` for calls whose result contains no `Entry` (key, value and revision). */
 const NO_RESULT_KEYS: readonly RetainedBytes[] = [];
 const NO_BYTES = new Uint8Array(0);
-const NO_TTL = 0;
 
 /** The `resolve` function of a promise of any type. */
 type Resolve = (value: never) => void;
@@ -252,7 +250,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     return this.#runTraced('delete', key, (resolve, reject) => {
       const storedKey = this.#codec.encodeKey(key);
       validateWriteOptions('delete', options);
-      this.#putOrDelete(resolve, reject, COMMAND.delete, storedKey, NO_BYTES, NO_TTL, options);
+      this.#putOrDelete(resolve, reject, COMMAND.delete, storedKey, NO_BYTES, NO_OPERANDS, options);
     });
   }
 
@@ -283,7 +281,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       const storedKey = this.#codec.encodeKey(key);
       if (ttlMs !== null) validateInteger(ttlMs, 'ttlMs', /* min */ 1);
       validateWriteOptions('touch', options);
-      const commands = [createCommand(COMMAND.touch, storedKey, NO_BYTES, ttlMs ?? NO_TTL)];
+      const commands = [createCommand(COMMAND.touch, storedKey, NO_BYTES, { ttlMs: ttlMs ?? undefined })];
       this.#write(resolve, reject, TOUCH_DECODER, NO_RESULT_KEYS, commands, options);
     });
   }
@@ -397,15 +395,15 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   #putOrDelete(
     resolve: Resolve,
     reject: Reject,
-    kind: number,
+    kind: typeof COMMAND.put | typeof COMMAND.delete,
     key: Bytes,
     value: Bytes,
-    ttlMs: number,
+    ttl: Ttl,
     options: (WriteOptions & TtlOptions) | undefined,
   ): void {
     const returnsPrevious = validateFlag(options?.previous, 'previous');
     const flags = ttlFlags(options) | (returnsPrevious ? COMMAND_FLAG.previous : 0);
-    const command = createCommand(kind, key, value, ttlMs, flags);
+    const command = createCommand(kind, key, value, ttl, flags);
     // The decoder converts the node's response into the call's result.
     if (returnsPrevious) this.#write(resolve, reject, PREVIOUS_DECODER, [retain(key)], [command], options);
     else if (options?.keepTtl) this.#write(resolve, reject, KEEP_TTL_DECODER, NO_RESULT_KEYS, [command], options);

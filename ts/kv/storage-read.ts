@@ -14,8 +14,8 @@ export interface StorageReadDeps {
  */
 export function readFromStorage({ tags, turns }: StorageReadDeps, subject: string, start: (tag: number) => void) {
   return new Promise<Buffer>((resolve, reject) => {
-    const tag = tags.register((status, bytes, from, to) => {
-      if (status === 0) resolve(Buffer.from(bytes.subarray(from, to)));
+    const tag = tags.register((error, bytes, from, to) => {
+      if (error === undefined) resolve(Buffer.from(bytes.subarray(from, to)));
       else reject(new EraftError('ERAFT_UNAVAILABLE', `this node cannot read ${subject} at the moment`));
     });
     try {

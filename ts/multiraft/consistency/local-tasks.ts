@@ -5,7 +5,7 @@ import { type Clock, type Timer, withErrorHandler } from '../../base/clock.js';
 import { type ReplicaTaskReport, type ReplicaTaskRequest, TASK_TEXT_LENGTH_MAX } from '../../proto/control-messages.js';
 import type { SnapshotStore } from '../../storage/index.js';
 import type { Replica } from '../replica.js';
-import type { RequestTags, ResponseHandler } from '../request-tags.js';
+import type { RequestTags, StorageResponseHandler } from '../request-tags.js';
 import type { Scheduler } from '../scheduler.js';
 
 /**
@@ -184,7 +184,7 @@ export class LocalTasks {
 
 /** Converts a storage response whose payload is text. */
 function outcomeOf(
-  ...[error, bytes, start, end]: Parameters<ResponseHandler>
+  ...[error, bytes, start, end]: Parameters<StorageResponseHandler>
 ): Pick<ReplicaTaskReport, 'result' | 'problem'> {
   if (error !== undefined) return { problem: error.message.slice(0, TASK_TEXT_LENGTH_MAX) };
   return { result: Buffer.from(bytes.subarray(start, end)).toString().slice(0, TASK_TEXT_LENGTH_MAX) };

@@ -20,13 +20,13 @@
 //! Tested:  `tests/store/limits.rs`, the_cost_budget_does_not_depend_on_apply_batch_boundaries;
 //!          `tests/store/model.rs`.
 
-use super::results::{OVER_LIMIT, Outcome, RETRY_LATER};
+use super::outcome::Rejection;
 use crate::store::StoreError;
 
 /// The budget of a record, and also of each single command.
 ///
-/// A command that starts after the record's budget is used up is rejected with `RETRY_LATER`. A
-/// command that exceeds its own budget is rejected with `OVER_LIMIT`. The last command may start
+/// A command that starts after the record's budget is used up is rejected with `RetryLater`. A
+/// command that exceeds its own budget is rejected with `OverLimit`. The last command may start
 /// just below the record's limit, so a record can cost twice this value, about 30 ms of work.
 /// Only `extend_for_deletion` allows more.
 const COST_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -43,7 +43,7 @@ const RANGE_KEY_COST: usize = 256;
 /// cannot be charged because they differ between replicas.
 const RANGE_SCANS_MAX: usize = 64;
 /// Once a record has cost this much, a deleteRange that sets no maximum number of keys is rejected
-/// with `RETRY_LATER`. The shard's reads wait for a whole record, and can run between two large
+/// with `RetryLater`. The shard's reads wait for a whole record, and can run between two large
 /// deletions only if each has its own record.
 const UNLIMITED_DELETION_START_MAX: usize = 8 * 1024 * 1024;
 
@@ -190,24 +190,29 @@ impl CostBudget {
     /// Returns the rejection for the current command, if a budget is exhausted. Call this before
     /// each read of the state.
     #[inline]
-    pub fn rejection(&self) -> Option<Outcome> {
+    pub fn rejection(&self) -> Option<Rejection> {
         if self.is_record_exhausted {
-            return Some(Outcome::rejected(RETRY_LATER));
+            return Some(Rejection::RetryLater);
         }
         (self.command_cost > self.command_cost_max).then(|| {
             match self.is_command_budget_reduced() {
-                true => Outcome::rejected(RETRY_LATER),
-                false => Outcome::rejected(OVER_LIMIT),
+                true => Rejection::RetryLater,
+                false => Rejection::OverLimit,
             }
         })
     }
 
+    #[inline]
+    pub fn check(&self) -> Result<(), Rejection> {
+        self.rejection().map_or(Ok(()), Err)
+    }
+
     /// Counts one range scan, and returns a rejection if the scan must not run.
-    pub fn begin_range_scan(&mut self) -> Option<Outcome> {
+    pub fn begin_range_scan(&mut self) -> Option<Rejection> {
         self.range_scan_count += 1;
         let too_many = self.range_scan_count > RANGE_SCANS_MAX;
         self.rejection()
-            .or(too_many.then_some(Outcome::rejected(RETRY_LATER)))
+            .or(too_many.then_some(Rejection::RetryLater))
     }
 
     pub fn allows_unlimited_deletion(&self) -> bool {

@@ -29,7 +29,7 @@ use super::overlay::Overlay;
 use super::sessions::decode_stored_results;
 use super::staged_data::StagedData;
 use crate::bytes::u64_at;
-use crate::command::Idempotency;
+use crate::command::{HASH_BYTES, Idempotency};
 use crate::store::StoreError;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{IDEMPOTENCY_TOTALS_KEY, RowRange, group_prefix};
@@ -37,7 +37,6 @@ use crate::store::db::keys::{IDEMPOTENCY_TOTALS_KEY, RowRange, group_prefix};
 const ENTRY_TAG: &[u8] = b"ie";
 const QUEUE_TAG: &[u8] = b"iq";
 const USER_TAG: &[u8] = b"iu";
-const HASH_BYTES: usize = Idempotency::HASH_BYTES;
 const ID_BYTES: usize = 2 * HASH_BYTES;
 /// Where an "ie" row has its results.
 const RESULTS_OFFSET: usize = 8 + HASH_BYTES;
@@ -163,10 +162,10 @@ impl IdempotencyTable<'_> {
     ) -> Result<(), StoreError> {
         let size = ENTRY_OVERHEAD_BYTES + results.len() as u64;
         self.data.budget.charge(HASH_BYTES + results.len());
-        let entry = [&revision.to_le_bytes(), request.request_hash, results];
+        let entry = [&revision.to_le_bytes()[..], request.request_hash, results];
         self.rows.put_row(&entry_key(request.id), entry);
         let queued = QueuedEntry {
-            expires_at: self.data.expiry_time(request.retention_ms),
+            expires_at: self.data.expiry_time(Some(request.retention_ms)),
             size,
             id: request.id,
         };

@@ -13,7 +13,7 @@ use crate::store::db::value::StoredValue;
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::expiry::clock::{ExpiryClock, is_lock_expiry};
 use crate::store::expiry::timer::Timer;
-use crate::store::watch::change_log::{Change, change};
+use crate::store::watch::change_log::{Change, ChangeKind};
 use crate::store::{AppliedPosition, StagedState, StoreError};
 
 const BATCH_BYTES: usize = 1024 * 1024;
@@ -168,14 +168,13 @@ impl<'s> BackupReplay<'s> {
         );
         let Change {
             key,
-            revision,
             expires_at,
             value_type,
             value: bytes,
             ..
         } = next;
         match next.kind {
-            change::PUT => self.batch.put_value(
+            ChangeKind::Put { revision } => self.batch.put_value(
                 &data,
                 key,
                 StoredValue {
@@ -185,7 +184,7 @@ impl<'s> BackupReplay<'s> {
                     bytes,
                 },
             ),
-            change::TOUCH => {
+            ChangeKind::Touch { .. } => {
                 // The key is absent if the previous backup had its deletion as a pending row.
                 if let Some(row) = self.read(&data, key)? {
                     self.batch.put_value(
@@ -203,7 +202,7 @@ impl<'s> BackupReplay<'s> {
         if expires_at != NEVER {
             let timer = Timer::at(clock.deadline(expires_at));
             self.batch.put_timer(self.data_keyspace, key, timer);
-        } else if next.kind != change::PUT {
+        } else if !matches!(next.kind, ChangeKind::Put { .. }) {
             self.batch.delete(&timers, key);
         }
         Ok(())
