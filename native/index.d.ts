@@ -45,7 +45,10 @@ export declare class Engine {
    * ERAFT_DATA_MISSING if the disk has no data directory.
    */
   static readMemoryDiskMembership(name: string): Uint8Array
-  /** Limits an in-memory disk's WAL files and its RocksDB tables to `bytes` each, or removes the limit. */
+  /**
+   * Limits an in-memory disk's WAL files and its RocksDB tables to `bytes` each, or removes the
+   * limit.
+   */
   static setMemoryDiskCapacity(name: string, bytes?: number | undefined | null): void
   /**
    * Makes the next `writes` store writes and the next `flushes` store flushes on an in-memory
@@ -284,8 +287,8 @@ export declare class Engine {
   receiveChunk(group: number, chunk: number, buffer: Uint8Array, start: number, end: number, tag: number): void
   /**
    * Replaces the group's log and state with a received snapshot. An empty response with `tag`
-   * arrives when the install is durable. If `conf` is given, it is recorded as of `index`, instead
-   * of the snapshot's configuration.
+   * arrives when the install is durable. If `conf` is given, it is recorded as of `index`,
+   * instead of the snapshot's configuration.
    */
   installSnapshot(group: number, index: number, term: number, tag: number, conf?: Uint8Array | undefined | null): void
   /**
@@ -566,8 +569,8 @@ export interface EngineGroup {
   /** The lowest revision (a per-group command counter, as in etcd) that the next entry may use. */
   nextRevision: number
   /**
-   * The log index up to which `conf`, the encoded Raft configuration that was saved last, accounts
-   * for the configuration entries.
+   * The log index up to which `conf`, the encoded Raft configuration that was saved last,
+   * accounts for the configuration entries.
    */
   confIndex: number
   conf?: Uint8Array
@@ -718,6 +721,11 @@ export interface EngineSnapshot {
   nextRevision: number
   /** The encoded Raft configuration, if one was saved. */
   conf?: Uint8Array
+  /** The key range is `start..end`. An empty bound is unbounded. */
+  start: Uint8Array
+  end: Uint8Array
+  /** True if the range holds cluster metadata instead of client keys. */
+  system: boolean
 }
 
 /** A group that a split has created on this node. */
