@@ -308,7 +308,8 @@ fn decode_entry(entry: &wire::EntryHeader, data: &mut &[u8]) -> Option<Entry> {
     if flags & ENTRY_HAS_TTL != 0 {
         take_prefix(data, 8);
     }
-    (flags & ENTRY_PRESENT != 0).then(|| Entry {
+    // A key that was not read becomes an entry without a value or revision.
+    (flags & ENTRY_PRESENT != 0 || value_omitted).then(|| Entry {
         key,
         revision: entry.operand(),
         value,
