@@ -9,7 +9,6 @@ import { encodeFrame, FRAME } from './frame.js';
 import { ChangePage as WirePage } from './generated/command/change-page.js';
 import { ChangeRequest as Wire } from './generated/command/change-request.js';
 import { u16At, u32At } from './integers.js';
-import type { SliceCopier } from './slice-copier.js';
 import { malformed, readU64, TableReader } from './table-reader.js';
 
 /**
@@ -182,8 +181,8 @@ export class ChangeReader {
     return this.#changeEnd === this.valueEnd ? undefined : readU64(this.#body, this.valueEnd);
   }
 
-  /** Returns the current change. `copier` must be for the same body. */
-  copy(copier: SliceCopier): Change {
+  /** Returns the current change. `copier` is a `SliceCopier` of the same body. */
+  copy(copier: { copy(offset: number, length: number): OwnedBytes }): Change {
     const { kind, ttlMs, keyStart, valueStart, valueEnd } = this;
     const operand = readU64(this.#body, this.#headerStart + 8);
     if (kind === CHANGE.lockAvailable) return { kind, holderToken: operand || undefined };

@@ -2,7 +2,8 @@
 //! them. Each `Decoder` has a name, a source of sample inputs, and a function that returns true if
 //! it accepted its input.
 //!
-//! They cover the parsers in batch.rs, header.rs, bytes.rs, requests.rs, split.rs and record.rs.
+//! They cover the parsers in batch.rs, header.rs, bytes.rs, requests.rs, split.rs and record.rs,
+//! including parse_session and Header::decode.
 
 use eraft_core::command::limits::{KEY_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
 use eraft_core::command::*;

@@ -8,7 +8,7 @@
 //! page_reclamation.rs. Functions: Predecessor::decode, StoredValue::decode,
 //! parse_if_live, decode_session, decode_applied_batch, decode_applied, decode_row, decode_items,
 //! decode_lock_requests, TxnItem::decode, ReadSet::decode, WriteSetChunk::decode and
-//! ChangeKind::decode.
+//! ChangeKind::decode. They also reach the rows of lock_table.rs.
 
 use std::cell::Cell;
 use std::mem::ManuallyDrop;

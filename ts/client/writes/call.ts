@@ -258,10 +258,7 @@ export const SWAP_DECODER = {
 } satisfies ResultDecoder;
 
 /** `outcomes` has a result for each of the operations of `kinds`, except the puts. */
-export function decodeOperationResults(
-  kinds: readonly number[],
-  outcomes: readonly OperationOutcome[],
-): OperationResult[] {
+export function operationResultsOf(kinds: readonly number[], outcomes: readonly OperationOutcome[]): OperationResult[] {
   let index = 0;
   return kinds.map((kind) => {
     const outcome = kind === COMMAND.put ? undefined : outcomes[index++];
@@ -277,7 +274,7 @@ export function transactDecoderFor(operations: readonly Command[]): ResultDecode
     returnsOnlyRevision: false,
     decode(call, result, revision) {
       if (result.type !== 'committed') return SWAP_DECODER.decode(call, result, revision);
-      const results = decodeOperationResults(kinds, result.operations);
+      const results = operationResultsOf(kinds, result.operations);
       return { ok: true, revision, results } satisfies TransactionResult<unknown>;
     },
   };

@@ -16,7 +16,7 @@ import { type Clock, systemClock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { abortError } from '../../client/call.js';
 import type { Condition } from '../../client/key-value.js';
-import { decodeOperationResults, errorOf } from '../../client/writes/call.js';
+import { errorOf, operationResultsOf } from '../../client/writes/call.js';
 import { conditionCommand, operationCommand } from '../../client/writes/transact-commands.js';
 import { requestAsClient, retryLeaderChanges } from '../../kv/internal-client.js';
 import { COMMAND, COMMAND_FLAG, createCommand, encodeCommands, operandOf } from '../../proto/command-batch.js';
@@ -161,7 +161,7 @@ function decodeWriteResult({ result, revision }: Applied, write: HttpWrite): Htt
   }
   if (result.type !== 'committed') throw errorOf(result, 'transaction');
   const kinds = write.operations.map((operation) => operationCommand(operation).kind);
-  const results = decodeOperationResults(kinds, result.operations);
+  const results = operationResultsOf(kinds, result.operations);
   if (write.returnsResults) return { ok: true, revision, results };
   const [first] = results;
   const isSingle = results.length === 1 && write.when.length === 0 && kinds[0] !== COMMAND.delete;

@@ -21,7 +21,7 @@ extern crate alloc;
 ///  3 delete         key                                                      previous or returnResult
 ///  4 increment      key    by                    empty, or ttl? u64          returnResult
 ///  5 deleteRange    first  limit, with limited   end                         limited, and with it fromEnd
-///  6 transact              retention, with a value   empty, or idempotency key
+///  6 transact              retention, if keyed   empty, or idempotency key
 ///  7 register
 ///  8 touch          key    ttl?
 ///  9 expire         key or none
@@ -405,7 +405,7 @@ impl<'a> CommandHeader {
 /// 15 redisRolledBack     cost                     error message           redis
 /// 16 redisPostponed      cost                                             redis: no room for its work or its reply
 /// 17 redisScriptMissing  cost                                             redis: repeat it with its scripts' sources
-/// 18 redisIncomplete     cost                     report (discovery.rs)   redis: it lacks another shard's keys or pages
+/// 18 redisIncomplete     cost                     report (discovery.rs)   redis: it lacks keys or pages
 /// 19 readSet             key_count, fetch_length  read set, fetch value   prepare, fetch
 /// 20 writeSetChunk       highest_revision?        write set chunk         decide
 /// 21 resolved                                     the shard's end key     resolve

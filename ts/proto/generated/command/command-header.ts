@@ -14,7 +14,7 @@ import * as flatbuffers from 'flatbuffers';
  *  3 delete         key                                                      previous or returnResult
  *  4 increment      key    by                    empty, or ttl? u64          returnResult
  *  5 deleteRange    first  limit, with limited   end                         limited, and with it fromEnd
- *  6 transact              retention, with a value   empty, or idempotency key
+ *  6 transact              retention, if keyed   empty, or idempotency key
  *  7 register
  *  8 touch          key    ttl?
  *  9 expire         key or none

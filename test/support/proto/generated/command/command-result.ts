@@ -29,7 +29,7 @@ import * as flatbuffers from 'flatbuffers';
  * 15 redisRolledBack     cost                     error message           redis
  * 16 redisPostponed      cost                                             redis: no room for its work or its reply
  * 17 redisScriptMissing  cost                                             redis: repeat it with its scripts' sources
- * 18 redisIncomplete     cost                     report (discovery.rs)   redis: it lacks another shard's keys or pages
+ * 18 redisIncomplete     cost                     report (discovery.rs)   redis: it lacks keys or pages
  * 19 readSet             key_count, fetch_length  read set, fetch value   prepare, fetch
  * 20 writeSetChunk       highest_revision?        write set chunk         decide
  * 21 resolved                                     the shard's end key     resolve
