@@ -24,7 +24,6 @@ const RESERVED: u32 = 0;
 
 // The layout of the header that `sample_header` returns.
 const FILE_HEADER_BYTES: usize = 176;
-const VERSION_OFFSET: usize = 8;
 const HEADER_SIZE_OFFSET: usize = 12;
 const RAFT_CONF_SIZE_OFFSET: usize = 148;
 const HEADER_CRC_OFFSET: usize = 168;
