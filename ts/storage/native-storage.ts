@@ -9,7 +9,7 @@ import type { LeaseStore } from './lease-store.js';
 import type { LogStore } from './log-store.js';
 import { awaitNative, callNative, type Engine, loadAddon, toEraftError } from './native.js';
 import { type StorageOptions, toEngineOptions } from './options.js';
-import { decodeLeaseCheck, decodeLookup, decodeOutput } from './outcomes.js';
+import { toLeaseCheck, toLookup, toOutput } from './outcomes.js';
 import type { SnapshotStore } from './snapshot-store.js';
 import type { StateMachine } from './state-machine.js';
 import type { Storage } from './storage.js';
@@ -97,7 +97,7 @@ function bindStorage(engine: Engine, callback: ProgressCallback): Storage {
     token: engine.token,
     identity: native.identity(),
     poll: bindPoll(engine),
-    takeResponses: (out: Uint8Array, outStart: number) => decodeOutput(native.takeResponses(out, outStart)),
+    takeResponses: (out: Uint8Array, outStart: number) => toOutput(native.takeResponses(out, outStart)),
     failure(): EraftError | undefined {
       try {
         engine.throwIfFailed();
@@ -151,7 +151,7 @@ function bindLog(engine: Engine, native: BoundEngine): LogStore {
     verifyBatch: bind(engine, verifyBatch),
     sealRecord,
     inspectRecords: bind(engine, inspectRecords),
-    readTail: (...args) => decodeLookup(native.readTail(...args)),
+    readTail: (...args) => toLookup(native.readTail(...args)),
     submit(buffer, start, end, hardStates, hardStateCount) {
       hasUnstartedWrite = true;
       return native.submit(buffer, start, end, hardStates, hardStateCount);
@@ -168,9 +168,9 @@ function bindStateMachine(native: BoundEngine): StateMachine {
   let hasDeferredApply = false;
   return {
     ...native,
-    takeResults: (out, outStart) => decodeOutput(native.takeResults(out, outStart)),
-    read: (...args) => decodeOutput(native.read(...args)),
-    getCached: (group, key, out) => decodeLookup(native.getCached(group, key, out)),
+    takeResults: (out, outStart) => toOutput(native.takeResults(out, outStart)),
+    read: (...args) => toOutput(native.read(...args)),
+    getCached: (group, key, out) => toLookup(native.getCached(group, key, out)),
     getLeased: bindGetLeased(native),
     clusterId: (group) => native.clusterId(group) ?? undefined,
     apply(group, to, wantResults, isUrgent) {
@@ -200,7 +200,7 @@ function bindGetLeased(native: BoundEngine): StateMachine['getLeased'] {
     try {
       // This reference also keeps the engine reachable, which the id requires.
       readerId ??= native.registerReader();
-      return decodeLookup(getLeased(readerId, group, key, out));
+      return toLookup(getLeased(readerId, group, key, out));
     } catch (error) {
       throw toEraftError(error);
     }
@@ -214,7 +214,7 @@ function bindLeases(native: BoundEngine): LeaseStore {
     end: native.endLease,
     takeWasRead: native.takeLeaseWasRead,
     isUsable: native.isLeaseUsable,
-    checkRead: (group, batch) => decodeLeaseCheck(native.checkLeasedRead(group, batch)),
+    checkRead: (group, batch) => toLeaseCheck(native.checkLeasedRead(group, batch)),
     readCount: native.leaseReadCount,
   };
 }

@@ -19,17 +19,17 @@ export type LeaseCheck =
   /** There is no usable lease, a key is locked or may have expired, or the batch is not a plain read of client keys. */
   | { readonly kind: 'refused' };
 
-export function decodeOutput(encoded: number): Output {
+export function toOutput(encoded: number): Output {
   const bytes = Math.floor(encoded / 4);
   return encoded % 4 === 0 ? { kind: 'written', bytes } : { kind: 'tooSmall', bytesNeeded: bytes };
 }
 
-export function decodeLookup(encoded: number): Lookup {
-  if (encoded % 4 < 2) return decodeOutput(encoded);
+export function toLookup(encoded: number): Lookup {
+  if (encoded % 4 < 2) return toOutput(encoded);
   return encoded % 4 === 2 ? { kind: 'absent' } : { kind: 'miss' };
 }
 
-export function decodeLeaseCheck(encoded: number): LeaseCheck {
+export function toLeaseCheck(encoded: number): LeaseCheck {
   if (encoded % 4 === 1) return { kind: 'afterApplying', index: Math.floor(encoded / 4) };
   return encoded % 4 === 0 ? { kind: 'ready' } : { kind: 'refused' };
 }

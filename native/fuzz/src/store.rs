@@ -8,6 +8,7 @@
 //! page_reclamation.rs. Functions: Predecessor::decode, StoredValue::decode,
 //! parse_if_live, decode_session, decode_applied_batch, decode_applied, decode_row, decode_items,
 //! decode_lock_requests, TxnItem::decode and TxnPayload::decode.
+//! Checking snapshot rows reaches `Timer::parse`, `QueuedEntry::parse` and `parse_source_row`.
 
 use std::cell::Cell;
 use std::mem::ManuallyDrop;

@@ -9,6 +9,7 @@
 //! WAL, and its file. These are covered indirectly: `FrameHeader::decode` (layout.rs),
 //! `GroupRepairState::decode` (repair_state.rs) and `Item::decode`. `parse_submission` is
 //! `submit::parse`.
+//! The targets also reach items.rs, salvage.rs and `decode_base`.
 
 use std::path::Path;
 

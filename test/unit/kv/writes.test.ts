@@ -63,9 +63,9 @@ function setUp(proposeBatch = (): void => undefined): {
   const stateMachine = {
     takeResults: (out: Uint8Array) => {
       const next = queue.shift();
-      if (next === undefined) return 0;
-      out.set(next);
-      return next.length;
+      if (next === undefined) return { kind: 'written', bytes: 0 };
+            out.set(next);
+            return { kind: 'written', bytes: next.length };
     },
   } as unknown as StateMachine;
   const resultDispatcher = new ResultDispatcher(stateMachine);

@@ -56,7 +56,7 @@ pub fn recover_data_dir(
                 "an in-memory disk cannot be recovered",
             ));
         }
-        core.recover(snapshots, conf, options)
+        recover(core, snapshots, conf, options)
     })
 }
 
@@ -69,133 +69,130 @@ struct SurvivingShard {
 }
 
 /// `self` is the open data directory of the surviving node.
-impl Core {
-    fn recover(
-        &self,
-        snapshots: &[SnapshotId],
-        conf: Vec<u8>,
-        options: Options,
-    ) -> Result<PathBuf, EngineError> {
-        let identity = *self.identity.lock();
-        let old_data_dir = self.dir.path().join(dir_swap::OLD_DATA_DIR);
-        // Detect a repeated recovery. A directory that an earlier recovery built has the old data
-        // set aside, and is `uninitialized` until its node first votes.
-        if identity.uninitialized && exists(self.dir.fs(), &old_data_dir)? {
-            return Ok(old_data_dir); // nothing left to do
+fn recover(
+    core: &Core,
+    snapshots: &[SnapshotId],
+    conf: Vec<u8>,
+    options: Options,
+) -> Result<PathBuf, EngineError> {
+    let identity = *core.identity.lock();
+    let old_data_dir = core.dir.path().join(dir_swap::OLD_DATA_DIR);
+    // Detect a repeated recovery. A directory that an earlier recovery built has the old data
+    // set aside, and is `uninitialized` until its node first votes.
+    if identity.uninitialized && exists(core.dir.fs(), &old_data_dir)? {
+        return Ok(old_data_dir); // nothing left to do
+    }
+    let groups = core.store.groups();
+    // The new cluster continues from the highest index, term and revision of any shard.
+    let applied = groups.iter().map(|group| core.store.applied(*group));
+    let applied = applied
+        .reduce(AppliedPosition::max_with)
+        .unwrap_or_default();
+    check_restorable(applied, &conf, core.dir.path())?;
+    let (node_id, bootstrap_id) = (identity.node_id, identity.configured_bootstrap_id());
+    let options = Options {
+        dir: dir_swap::prepare(core.dir.fs(), core.dir.path())?,
+        node_id: Some(node_id),
+        bootstrap_id: Some(bootstrap_id),
+        ..options
+    };
+    let mut origin_id: [u8; 16] = options.random_id();
+    // `create_cluster_dir` XORs this new origin id into the bootstrap id. The first half of the
+    // bootstrap id identifies the kind of state machine: key-value store or custom. Zeros leave
+    // that half unchanged.
+    origin_id[..8].fill(0);
+    create_cluster_dir(options, (node_id, bootstrap_id), origin_id, |store| {
+        let merged = store.create_staged_state();
+        for shard in &mut shards(core, snapshots)? {
+            recover_shard(core, store, &merged, shard)?;
         }
-        let groups = self.store.groups();
-        // The new cluster continues from the highest index, term and revision of any shard.
-        let applied = groups.iter().map(|group| self.store.applied(*group));
-        let applied = applied
-            .reduce(AppliedPosition::max_with)
-            .unwrap_or_default();
-        check_restorable(applied, &conf, self.dir.path())?;
-        let (node_id, bootstrap_id) = (identity.node_id, identity.configured_bootstrap_id());
-        let options = Options {
-            dir: dir_swap::prepare(self.dir.fs(), self.dir.path())?,
-            node_id: Some(node_id),
-            bootstrap_id: Some(bootstrap_id),
-            ..options
+        store.merge_shards(META_GROUP, &merged, Deadlines::Absolute)?;
+        Ok(conf)
+    })
+    .inspect_err(|_| dir_swap::abort(core.dir.path()))?;
+    dir_swap::commit(core.dir.fs(), core.dir.path())?;
+    Ok(old_data_dir)
+}
+
+/// Lists the shards in key order. Two shards have the same start key if the older one (the
+/// lower group id) has not applied the split that handed its keys to the newer one. The older
+/// one comes first, so that the newer one overwrites its data.
+fn shards(core: &Core, snapshots: &[SnapshotId]) -> Result<Vec<SurvivingShard>, EngineError> {
+    let mut shards = Vec::new();
+    for id in snapshots {
+        let Some(found) = core.snapshots.find(id) else {
+            return Err(EngineError::bad_request("the snapshot does not exist"));
         };
-        let mut origin_id: [u8; 16] = options.random_id();
-        // `create_cluster_dir` XORs this new origin id into the bootstrap id. The first half of the
-        // bootstrap id identifies the kind of state machine: key-value store or custom. Zeros leave
-        // that half unchanged.
-        origin_id[..8].fill(0);
-        create_cluster_dir(options, (node_id, bootstrap_id), origin_id, |store| {
-            let merged = store.create_staged_state();
-            for shard in &mut self.shards(snapshots)? {
-                self.recover_shard(store, &merged, shard)?;
-            }
-            store.merge_shards(META_GROUP, &merged, Deadlines::Absolute)?;
-            Ok(conf)
-        })
-        .inspect_err(|_| dir_swap::abort(self.dir.path()))?;
-        dir_swap::commit(self.dir.fs(), self.dir.path())?;
-        Ok(old_data_dir)
+        let reader = Reader::open_single(core.dir.fs(), found.path())?;
+        shards.push(SurvivingShard {
+            group: reader.header().group,
+            key_range: key_range_of(reader.header()),
+            received_snapshot: Some(reader),
+        });
     }
+    let mut groups = core.store.groups();
+    if !groups.contains(&META_GROUP) {
+        groups.push(META_GROUP); // its data may be entirely in the log
+    }
+    groups.retain(|group| shards.iter().all(|shard| shard.group != *group));
+    shards.extend(groups.into_iter().map(|group| SurvivingShard {
+        group,
+        key_range: core.store.key_range_and_size(group).unwrap_or_default().0,
+        received_snapshot: None,
+    }));
+    shards.sort_by(|a, b| (&a.key_range.start, a.group).cmp(&(&b.key_range.start, b.group)));
+    Ok(shards)
+}
 
-    /// Lists the shards in key order. Two shards have the same start key if the older one (the
-    /// lower group id) has not applied the split that handed its keys to the newer one. The older
-    /// one comes first, so that the newer one overwrites its data.
-    fn shards(&self, snapshots: &[SnapshotId]) -> Result<Vec<SurvivingShard>, EngineError> {
-        let mut shards = Vec::new();
-        for id in snapshots {
-            let Some(found) = self.snapshots.find(id) else {
-                return Err(EngineError::bad_request("the snapshot does not exist"));
-            };
-            let reader = Reader::open_single(self.dir.fs(), found.path())?;
-            shards.push(SurvivingShard {
-                group: reader.header().group,
-                key_range: key_range_of(reader.header()),
-                received_snapshot: Some(reader),
-            });
-        }
-        let mut groups = self.store.groups();
-        if !groups.contains(&META_GROUP) {
-            groups.push(META_GROUP); // its data may be entirely in the log
-        }
-        groups.retain(|group| shards.iter().all(|shard| shard.group != *group));
-        shards.extend(groups.into_iter().map(|group| SurvivingShard {
-            group,
-            key_range: self.store.key_range_and_size(group).unwrap_or_default().0,
-            received_snapshot: None,
-        }));
-        shards.sort_by(|a, b| (&a.key_range.start, a.group).cmp(&(&b.key_range.start, b.group)));
-        Ok(shards)
+/// Copies the shard into the new directory's `store` under the same group id, and replays the
+/// rest of its log. Splits in the log may create further groups in `store`. The keys of all
+/// these groups go into `merged`, a state that is still under construction (*staged*).
+fn recover_shard(
+    core: &Core,
+    store: &Store,
+    merged: &StagedState,
+    shard: &mut SurvivingShard,
+) -> Result<(), EngineError> {
+    // `staged` shares the keyspace (RocksDB key prefix) of `merged`, so client keys that are
+    // written to it also belong to `merged`. Only the meta group's own rows, such as the user
+    // accounts, are kept.
+    let staged = store.stage_shard_for_merge(merged, &shard.key_range, shard.group == META_GROUP);
+    let staged = staged?;
+    if let Some(reader) = &mut shard.received_snapshot {
+        return restore::load_snapshot(store, shard.group, &staged, reader);
     }
+    copy_applied_state(core, store, shard.group, &staged)?;
+    let group = core.groups.get_or_create(shard.group);
+    let last_index = group.durable_index(core.wal.durable_seq());
+    replay(&core.wal, store, shard.group, last_index)
+}
 
-    /// Copies the shard into the new directory's `store` under the same group id, and replays the
-    /// rest of its log. Splits in the log may create further groups in `store`. The keys of all
-    /// these groups go into `merged`, a state that is still under construction (*staged*).
-    fn recover_shard(
-        &self,
-        store: &Store,
-        merged: &StagedState,
-        shard: &mut SurvivingShard,
-    ) -> Result<(), EngineError> {
-        // `staged` shares the keyspace (RocksDB key prefix) of `merged`, so client keys that are
-        // written to it also belong to `merged`. Only the meta group's own rows, such as the user
-        // accounts, are kept.
-        let staged =
-            store.stage_shard_for_merge(merged, &shard.key_range, shard.group == META_GROUP);
-        let staged = staged?;
-        if let Some(reader) = &mut shard.received_snapshot {
-            return restore::load_snapshot(store, shard.group, &staged, reader);
-        }
-        self.copy_applied_state(store, shard.group, &staged)?;
-        let group = self.groups.get_or_create(shard.group);
-        let last_index = group.durable_index(self.wal.durable_seq());
-        replay(&self.wal, store, shard.group, last_index)
+/// Copies the group's applied state into `store`.
+fn copy_applied_state(
+    core: &Core,
+    store: &Store,
+    group: u32,
+    staged: &StagedState,
+) -> Result<(), EngineError> {
+    let activate =
+        |key_range, applied| Ok(store.install_state(group, staged, key_range, applied, None)?);
+    let Some(mut export) = core.store.export(group) else {
+        let (key_range, applied) = (KeyRange::default(), AppliedPosition::default());
+        return activate(key_range, applied); // all data is in the log
+    };
+    let mut is_done = false;
+    while !is_done {
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        // The visit pauses when the closure returns true, and the next call resumes it.
+        let exported = export.visit_rows(&mut |key, value| {
+            bytes += key.len() + value.len();
+            rows.push((key.to_vec(), value.to_vec()));
+            bytes >= COPY_BATCH_BYTES
+        });
+        is_done = exported?;
+        let mut rows = rows.iter().map(|(key, value)| (&key[..], &value[..]));
+        store.add_rows(staged, &mut rows)?;
     }
-
-    /// Copies the group's applied state into `store`.
-    fn copy_applied_state(
-        &self,
-        store: &Store,
-        group: u32,
-        staged: &StagedState,
-    ) -> Result<(), EngineError> {
-        let activate =
-            |key_range, applied| Ok(store.install_state(group, staged, key_range, applied, None)?);
-        let Some(mut export) = self.store.export(group) else {
-            let (key_range, applied) = (KeyRange::default(), AppliedPosition::default());
-            return activate(key_range, applied); // all data is in the log
-        };
-        let mut is_done = false;
-        while !is_done {
-            let (mut rows, mut bytes) = (Vec::new(), 0);
-            // The visit pauses when the closure returns true, and the next call resumes it.
-            let exported = export.visit_rows(&mut |key, value| {
-                bytes += key.len() + value.len();
-                rows.push((key.to_vec(), value.to_vec()));
-                bytes >= COPY_BATCH_BYTES
-            });
-            is_done = exported?;
-            let mut rows = rows.iter().map(|(key, value)| (&key[..], &value[..]));
-            store.add_rows(staged, &mut rows)?;
-        }
-        let (key_range, applied) = (export.key_range().clone(), export.applied());
-        activate(key_range, applied)
-    }
+    let (key_range, applied) = (export.key_range().clone(), export.applied());
+    activate(key_range, applied)
 }

@@ -138,7 +138,7 @@ impl Item<'_> {
                 keeps_entries,
                 ..
             } => {
-                bytes[8..40].copy_from_slice(&base.encode());
+                bytes[8..40].copy_from_slice(&encode_base(&base));
                 put_u32(bytes, 40, u32::from(*keeps_entries));
             }
         }
@@ -177,7 +177,7 @@ impl Item<'_> {
             REMOVE_GROUP => Item::RemoveGroup { group },
             BASE => Item::Base {
                 group,
-                base: Base::decode(&bytes.get(..BASE_BYTES)?[8..])?,
+                base: decode_base(&bytes.get(..BASE_BYTES)?[8..])?,
                 keeps_entries: u32_at(bytes, 40) != 0,
             },
             _ => return None,
@@ -185,22 +185,20 @@ impl Item<'_> {
     }
 }
 
-impl Base {
-    /// Encodes `| index | term | time | next revision |`.
-    pub(super) fn encode(&self) -> Vec<u8> {
-        [self.index, self.term, self.time, self.next_revision]
-            .map(u64::to_le_bytes)
-            .concat()
-    }
+/// Encodes `| index | term | time | next revision |`.
+pub(super) fn encode_base(base: &Base) -> Vec<u8> {
+    [base.index, base.term, base.time, base.next_revision]
+        .map(u64::to_le_bytes)
+        .concat()
+}
 
-    pub(super) fn decode(bytes: &[u8]) -> Option<Base> {
-        Some(Base {
-            index: index_at(bytes, 0)?,
-            term: u64_at(bytes, 8),
-            time: u64_at(bytes, 16),
-            next_revision: u64_at(bytes, 24),
-        })
-    }
+pub(super) fn decode_base(bytes: &[u8]) -> Option<Base> {
+    Some(Base {
+        index: index_at(bytes, 0)?,
+        term: u64_at(bytes, 8),
+        time: u64_at(bytes, 16),
+        next_revision: u64_at(bytes, 24),
+    })
 }
 
 /// Iterates over the items in `bytes`. Yields `None` for a malformed item, and then stops.

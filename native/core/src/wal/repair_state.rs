@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::WalError;
+use super::items::{decode_base, encode_base};
 use super::layout::FORMAT_VERSION;
 use super::types::{Base, Damage, Vote};
 use crate::bytes::{nonzero, put_u32, put_u64, u32_at, u64_at};
@@ -221,7 +222,7 @@ impl GroupRepairState {
             24,
             self.damage.highest_term_vote.map_or(0, NonZeroU64::get),
         );
-        bytes[32..64].copy_from_slice(&self.base.encode());
+        bytes[32..64].copy_from_slice(&encode_base(&self.base));
         let (conf_index, conf) = self.conf.clone().unwrap_or_default();
         put_u64(bytes, 64, conf_index);
         put_u32(bytes, 72, conf.len() as u32);
@@ -251,7 +252,7 @@ impl GroupRepairState {
                 highest_term_vote: NonZeroU64::new(u64_at(header, 24)),
                 is_exact: u32_at(header, 4) != 0,
             },
-            base: Base::decode(&header[32..])?,
+            base: decode_base(&header[32..])?,
             conf: (!conf.is_empty()).then(|| (conf_index, conf.to_vec())),
             repaired: u32_at(header, 80) != 0,
         };

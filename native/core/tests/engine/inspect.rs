@@ -65,9 +65,9 @@ fn inspect_reports_the_contents_without_changing_any_file() {
     assert_report_contains(
         &snapshot,
         &[
-            r#"{"kind":"snapshot","version":5,"#,
-            // "cluster" is the id that a cluster gets from its first leader. None was elected here.
-            r#""bootstrapId":"07070707070707070707070707070707","cluster":"","group":1,"#,
+            r#"{"kind":"snapshot","version":6,"#,
+            // There is no "cluster" id, which a cluster gets from its first leader.
+            r#""bootstrapId":"07070707070707070707070707070707","group":1,"#,
             // `TestEngine` gives entry n the timestamp 1000 + n. The revision counts the applied
             // commands.
             r#""index":10,"term":3,"time":1010,"revision":10,"nextRevision":11,"#,
@@ -93,7 +93,7 @@ fn inspect_reports_the_contents_without_changing_any_file() {
             r#"{"kind":"data","bootstrapId":"07070707070707070707070707070707","#,
             r#""nodeId":1,"directoryId":""#,
             r#","log":{"kind":"log","#,
-            r#""store":[{"group":1,"index":10,"term":3,"revision":10,"cluster":"","#,
+            r#""store":[{"group":1,"index":10,"term":3,"revision":10,"#,
             // An empty "start" and "end" mean that the group serves all keys. "system" would mark
             // the group that holds the cluster's metadata.
             r#""start":"","end":"","system":false,"keys":9,"sessions":1,"#,

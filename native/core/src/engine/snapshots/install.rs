@@ -72,181 +72,191 @@ impl InstallTask {
     }
 }
 
-impl ReplicaLifecycle {
-    /// Prepares the install of the received snapshot `key`, which is (group, index, term). `conf`,
-    /// if given, is a log index and an encoded Raft configuration that replace those in the
-    /// snapshot.
-    pub(super) fn prepare_install(
-        &self,
-        key: SnapshotKey,
-        conf: Option<(u64, Vec<u8>)>,
-    ) -> Result<InstallTask, EngineError> {
-        let (group, index, _) = key;
-        self.reject_if_stale(group, index)?;
-        let path = snapshot_path(self.dir.path(), key);
-        let reader = Reader::open_single(self.dir.fs(), &path)
-            .map_err(|error| self.handle_read_error(key, error))?;
-        let header = reader.header();
-        let conf = conf.or_else(|| header.conf.clone());
-        if matches!(&conf, Some((at, bytes)) if bytes.len() > CONF_BYTES_MAX || *at > index) {
-            return Err(EngineError::bad_request(
-                "invalid snapshot configuration: it is too large, or its index is after the snapshot's",
-            ));
+/// Prepares the install of the received snapshot `key`, which is (group, index, term). `conf`,
+/// if given, is a log index and an encoded Raft configuration that replace those in the
+/// snapshot.
+pub(super) fn prepare_install(
+    lifecycle: &ReplicaLifecycle,
+    key: SnapshotKey,
+    conf: Option<(u64, Vec<u8>)>,
+) -> Result<InstallTask, EngineError> {
+    let (group, index, _) = key;
+    reject_if_stale(lifecycle, group, index)?;
+    let path = snapshot_path(lifecycle.dir.path(), key);
+    let reader = Reader::open_single(lifecycle.dir.fs(), &path)
+        .map_err(|error| handle_read_error(lifecycle, key, error))?;
+    let header = reader.header();
+    let conf = conf.or_else(|| header.conf.clone());
+    if matches!(&conf, Some((at, bytes)) if bytes.len() > CONF_BYTES_MAX || *at > index) {
+        return Err(EngineError::bad_request(
+            "invalid snapshot configuration: it is too large, or its index is after the snapshot's",
+        ));
+    }
+    check_header(header, key, lifecycle.bootstrap_id, &path)?;
+    Ok(InstallTask {
+        group,
+        base: LogBase {
+            next_revision: header.next_revision,
+            ..LogBase::after(&applied_position_of(header), conf)
+        },
+        reader,
+        staged: lifecycle.store.create_staged_state(),
+        stage: Stage::LoadRows {
+            has_pending_part: false,
+            is_last: false,
+        },
+    })
+}
+
+/// If the snapshot file is unreadable, drops it from the catalog of this node's snapshots, so
+/// that a new one is requested. Returns `error` as an `EngineError`.
+fn handle_read_error(
+    lifecycle: &ReplicaLifecycle,
+    key: SnapshotKey,
+    error: SnapshotError,
+) -> EngineError {
+    if is_unreadable(&error) {
+        lifecycle
+            .snapshots
+            .update_catalog(|catalog| catalog.drop_damaged_by_key(key));
+    }
+    error.into()
+}
+
+fn reject_if_stale(
+    lifecycle: &ReplicaLifecycle,
+    group: u32,
+    index: u64,
+) -> Result<(), EngineError> {
+    // Entries are executed in memory before they are applied to RocksDB, so this is the higher
+    // index.
+    let executed = lifecycle
+        .groups
+        .get_or_create(group)
+        .executed
+        .load(Ordering::Acquire);
+    if index > executed {
+        return Ok(());
+    }
+    Err(EngineError::bad_request(format!(
+        "cannot install a snapshot at index {index}: index {executed} is already applied"
+    )))
+}
+
+/// Runs the current stage. Returns `None` when the install is complete. An error ends the
+/// install.
+pub(super) fn advance_install(
+    lifecycle: &ReplicaLifecycle,
+    task: &mut InstallTask,
+) -> Result<Option<StepOutcome>, EngineError> {
+    let InstallTask {
+        group,
+        base,
+        reader,
+        staged,
+        stage,
+    } = task;
+    let group = *group;
+    let next = match stage {
+        Stage::LoadRows {
+            has_pending_part,
+            is_last,
+        } => {
+            if !*has_pending_part {
+                *is_last = reader
+                    .verify_next(&mut |(key, value)| is_valid_row(key, value))
+                    .map_err(|error| {
+                        handle_read_error(lifecycle, (group, base.index, base.term), error)
+                    })?;
+                *has_pending_part = true;
+            }
+            // `flatten` would skip a truncated row, but verification has ruled that out.
+            let added = lifecycle
+                .store
+                .add_rows(staged, &mut reader.rows().flatten());
+            if let Err(error) = added {
+                return retry_if_disk_full(&lifecycle.disk_space, error);
+            }
+            // Flushes the memtables if they are large, and checks the free disk space.
+            lifecycle.maintenance.on_store_write();
+            let rows = reader.rows().flatten();
+            let bytes = rows.map(|(key, value)| key.len() + value.len()).sum();
+            *stage = match is_last {
+                true => Stage::SuspendApply,
+                false => Stage::LoadRows {
+                    has_pending_part: false,
+                    is_last: false,
+                },
+            };
+            return Ok(Some(StepOutcome::Wrote(bytes)));
         }
-        check_header(header, key, self.bootstrap_id, &path)?;
-        Ok(InstallTask {
-            group,
-            base: LogBase {
-                next_revision: header.next_revision,
-                ..LogBase::after(&applied_position_of(header), conf)
-            },
-            reader,
-            staged: self.store.create_staged_state(),
-            stage: Stage::LoadRows {
-                has_pending_part: false,
-                is_last: false,
-            },
-        })
-    }
-
-    /// If the snapshot file is unreadable, drops it from the catalog of this node's snapshots, so
-    /// that a new one is requested. Returns `error` as an `EngineError`.
-    fn handle_read_error(&self, key: SnapshotKey, error: SnapshotError) -> EngineError {
-        if is_unreadable(&error) {
-            self.snapshots
-                .update_catalog(|catalog| catalog.drop_damaged_by_key(key));
+        Stage::SuspendApply => {
+            if !lifecycle.apply_queue.suspend(group) {
+                return Ok(Some(StepOutcome::RetryLater));
+            }
+            reject_if_stale(lifecycle, group, base.index)?;
+            Stage::Activate
         }
-        error.into()
-    }
-
-    fn reject_if_stale(&self, group: u32, index: u64) -> Result<(), EngineError> {
-        // Entries are executed in memory before they are applied to RocksDB, so this is the higher
-        // index.
-        let executed = self
-            .groups
-            .get_or_create(group)
-            .executed
-            .load(Ordering::Acquire);
-        if index > executed {
-            return Ok(());
+        Stage::Activate => {
+            let header = reader.header();
+            let (key_range, applied) = (key_range_of(header), applied_position_of(header));
+            let activated =
+                lifecycle
+                    .store
+                    .install_state(group, staged, key_range, applied, Some(base));
+            if let Err(error) = activated {
+                return retry_if_disk_full(&lifecycle.disk_space, error);
+            }
+            // `install_state` first writes any pending effects of other groups, which may
+            // include a shard split. Start the Raft log of each group that such a split
+            // created.
+            lifecycle.split_children.start_and_report()?;
+            Stage::RebaseLog
         }
-        Err(EngineError::bad_request(format!(
-            "cannot install a snapshot at index {index}: index {executed} is already applied"
-        )))
-    }
-
-    /// Runs the current stage. Returns `None` when the install is complete. An error ends the
-    /// install.
-    pub(super) fn advance_install(
-        &self,
-        task: &mut InstallTask,
-    ) -> Result<Option<StepOutcome>, EngineError> {
-        let InstallTask {
-            group,
-            base,
-            reader,
-            staged,
-            stage,
-        } = task;
-        let group = *group;
-        let next = match stage {
-            Stage::LoadRows {
-                has_pending_part,
-                is_last,
-            } => {
-                if !*has_pending_part {
-                    *is_last = reader
-                        .verify_next(&mut |(key, value)| is_valid_row(key, value))
-                        .map_err(|error| {
-                            self.handle_read_error((group, base.index, base.term), error)
-                        })?;
-                    *has_pending_part = true;
-                }
-                // `flatten` would skip a truncated row, but verification has ruled that out.
-                let added = self.store.add_rows(staged, &mut reader.rows().flatten());
-                if let Err(error) = added {
-                    return retry_if_disk_full(&self.disk_space, error);
-                }
-                // Flushes the memtables if they are large, and checks the free disk space.
-                self.maintenance.on_store_write();
-                let rows = reader.rows().flatten();
-                let bytes = rows.map(|(key, value)| key.len() + value.len()).sum();
-                *stage = match is_last {
-                    true => Stage::SuspendApply,
-                    false => Stage::LoadRows {
-                        has_pending_part: false,
-                        is_last: false,
-                    },
-                };
-                return Ok(Some(StepOutcome::Wrote(bytes)));
+        Stage::RebaseLog => Stage::AwaitLogDurable(submit_log_base(&lifecycle.wal, group, base)?),
+        Stage::AwaitLogDurable(wal_seq) => {
+            if lifecycle.wal.durable_seq() < *wal_seq {
+                lifecycle.health.check_healthy()?;
+                return Ok(Some(StepOutcome::RetryLater));
             }
-            Stage::SuspendApply => {
-                if !self.apply_queue.suspend(group) {
-                    return Ok(Some(StepOutcome::RetryLater));
-                }
-                self.reject_if_stale(group, base.index)?;
-                Stage::Activate
-            }
-            Stage::Activate => {
-                let header = reader.header();
-                let (key_range, applied) = (key_range_of(header), applied_position_of(header));
-                let activated =
-                    self.store
-                        .install_state(group, staged, key_range, applied, Some(base));
-                if let Err(error) = activated {
-                    return retry_if_disk_full(&self.disk_space, error);
-                }
-                // `install_state` first writes any pending effects of other groups, which may
-                // include a shard split. Start the Raft log of each group that such a split
-                // created.
-                self.split_children.start_and_report()?;
-                Stage::RebaseLog
-            }
-            Stage::RebaseLog => Stage::AwaitLogDurable(submit_log_base(&self.wal, group, base)?),
-            Stage::AwaitLogDurable(wal_seq) => {
-                if self.wal.durable_seq() < *wal_seq {
-                    self.health.check_healthy()?;
-                    return Ok(Some(StepOutcome::RetryLater));
-                }
-                // If this fails, startup finds the saved base and sees that the log has already
-                // been rebased.
-                let _ = self.store.delete_log_base(group);
-                self.complete(group, base, reader.header());
-                return Ok(None);
-            }
-        };
-        *stage = next;
-        Ok(Some(StepOutcome::Progress))
-    }
-
-    /// Updates the group's in-memory indexes to the snapshot's, and resumes apply.
-    fn complete(&self, group: u32, base: &LogBase, header: &Header) {
-        let log = self.wal.group(group);
-        self.groups.get_or_create(group).reset_to_snapshot(
-            &applied_position_of(header),
-            base.conf.clone(),
-            log.map_or(0, |log| log.last_index),
-        );
-        // The writes have succeeded, so clear any disk-full state.
-        self.disk_space.set_store_full(false);
-        self.apply_queue.resume(group);
-        // Compacts the Raft log, and deletes obsolete snapshots.
-        self.maintenance.request_compaction(group);
-        // Tells `poll`, which JavaScript calls to learn of progress, that an applied index has
-        // changed.
-        self.groups.apply_count.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Ends an install for which `advance_install` has failed.
-    pub(super) fn abort_install(&self, task: InstallTask, error: EngineError) {
-        self.apply_queue.resume(task.group);
-        match task.stage {
-            Stage::LoadRows { .. } | Stage::SuspendApply => {
-                self.store.discard_staged_state(task.staged)
-            }
-            // The new state may already be current, so stop the engine.
-            _ => self.health.fail(install_error(&task.base, error)),
+            // If this fails, startup finds the saved base and sees that the log has already
+            // been rebased.
+            let _ = lifecycle.store.delete_log_base(group);
+            complete(lifecycle, group, base, reader.header());
+            return Ok(None);
         }
+    };
+    *stage = next;
+    Ok(Some(StepOutcome::Progress))
+}
+
+/// Updates the group's in-memory indexes to the snapshot's, and resumes apply.
+fn complete(lifecycle: &ReplicaLifecycle, group: u32, base: &LogBase, header: &Header) {
+    let log = lifecycle.wal.group(group);
+    lifecycle.groups.get_or_create(group).reset_to_snapshot(
+        &applied_position_of(header),
+        base.conf.clone(),
+        log.map_or(0, |log| log.last_index),
+    );
+    // The writes have succeeded, so clear any disk-full state.
+    lifecycle.disk_space.set_store_full(false);
+    lifecycle.apply_queue.resume(group);
+    // Compacts the Raft log, and deletes obsolete snapshots.
+    lifecycle.maintenance.request_compaction(group);
+    // Tells `poll`, which JavaScript calls to learn of progress, that an applied index has
+    // changed.
+    lifecycle.groups.apply_count.fetch_add(1, Ordering::Relaxed);
+}
+
+/// Ends an install for which `advance_install` has failed.
+pub(super) fn abort_install(lifecycle: &ReplicaLifecycle, task: InstallTask, error: EngineError) {
+    lifecycle.apply_queue.resume(task.group);
+    match task.stage {
+        Stage::LoadRows { .. } | Stage::SuspendApply => {
+            lifecycle.store.discard_staged_state(task.staged)
+        }
+        // The new state may already be current, so stop the engine.
+        _ => lifecycle.health.fail(install_error(&task.base, error)),
     }
 }
 

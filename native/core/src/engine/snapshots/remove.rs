@@ -40,74 +40,79 @@ impl RemoveTask {
     }
 }
 
-impl ReplicaLifecycle {
-    /// Runs the current stage. Returns `None` when the removal is complete.
-    pub(super) fn advance_removal(
-        &self,
-        receivers: &mut Receivers,
-        task: &mut RemoveTask,
-    ) -> Result<Option<StepOutcome>, EngineError> {
-        let group = task.group;
-        task.stage = match task.stage {
-            Stage::SuspendApply if !self.apply_queue.suspend(group) => {
-                return Ok(Some(StepOutcome::RetryLater));
+/// Runs the current stage. Returns `None` when the removal is complete.
+pub(super) fn advance_removal(
+    lifecycle: &ReplicaLifecycle,
+    receivers: &mut Receivers,
+    task: &mut RemoveTask,
+) -> Result<Option<StepOutcome>, EngineError> {
+    let group = task.group;
+    task.stage = match task.stage {
+        Stage::SuspendApply if !lifecycle.apply_queue.suspend(group) => {
+            return Ok(Some(StepOutcome::RetryLater));
+        }
+        Stage::SuspendApply => {
+            // Delete snapshots first: they may have filled the disk, and the later steps need
+            // space.
+            drop_snapshots(lifecycle, receivers, group)?;
+            Stage::RemoveState
+        }
+        Stage::RemoveState => {
+            if let Err(error) = lifecycle.store.remove(group, task.replica_id) {
+                return retry_if_disk_full(&lifecycle.disk_space, error);
             }
-            Stage::SuspendApply => {
-                // Delete snapshots first: they may have filled the disk, and the later steps need
-                // space.
-                self.drop_snapshots(receivers, group)?;
-                Stage::RemoveState
+            // `remove` also wrote the executed entries of other groups to RocksDB. If one of
+            // them was a shard split, the new group needs its log started.
+            lifecycle.split_children.start_and_report()?;
+            Stage::RemoveLog
+        }
+        Stage::RemoveLog => Stage::AwaitLogDurable(lifecycle.wal.remove_group(group)?),
+        Stage::AwaitLogDurable(wal_seq) if lifecycle.wal.durable_seq() < wal_seq => {
+            lifecycle.health.check_healthy()?;
+            return Ok(Some(StepOutcome::RetryLater));
+        }
+        Stage::AwaitLogDurable(_) => {
+            // A removed log needs no repair, so clear both marks that it may have lost entries:
+            // WAL corruption, and the suspicion that the data directory is an older copy.
+            lifecycle.wal.clear_removed_group_damage(group)?;
+            lifecycle.incarnations.clear_rollback_suspicion(group)?;
+            // Again, because a snapshot may have been received since the first stage.
+            drop_snapshots(lifecycle, receivers, group)?;
+            Stage::Finish
+        }
+        Stage::Finish => {
+            if let Err(error) = lifecycle.store.finish_removal(group) {
+                return retry_if_disk_full(&lifecycle.disk_space, error);
             }
-            Stage::RemoveState => {
-                if let Err(error) = self.store.remove(group, task.replica_id) {
-                    return retry_if_disk_full(&self.disk_space, error);
-                }
-                // `remove` also wrote the executed entries of other groups to RocksDB. If one of
-                // them was a shard split, the new group needs its log started.
-                self.split_children.start_and_report()?;
-                Stage::RemoveLog
-            }
-            Stage::RemoveLog => Stage::AwaitLogDurable(self.wal.remove_group(group)?),
-            Stage::AwaitLogDurable(wal_seq) if self.wal.durable_seq() < wal_seq => {
-                self.health.check_healthy()?;
-                return Ok(Some(StepOutcome::RetryLater));
-            }
-            Stage::AwaitLogDurable(_) => {
-                // A removed log needs no repair, so clear both marks that it may have lost entries:
-                // WAL corruption, and the suspicion that the data directory is an older copy.
-                self.wal.clear_removed_group_damage(group)?;
-                self.incarnations.clear_rollback_suspicion(group)?;
-                // Again, because a snapshot may have been received since the first stage.
-                self.drop_snapshots(receivers, group)?;
-                Stage::Finish
-            }
-            Stage::Finish => {
-                if let Err(error) = self.store.finish_removal(group) {
-                    return retry_if_disk_full(&self.disk_space, error);
-                }
-                self.groups.remove(group);
-                self.apply_queue.remove_group(group);
-                // Requested only because compaction also cleans up obsolete snapshots.
-                self.maintenance.request_compaction(group);
-                return Ok(None);
-            }
-        };
-        Ok(Some(StepOutcome::Progress))
-    }
+            lifecycle.groups.remove(group);
+            lifecycle.apply_queue.remove_group(group);
+            // Requested only because compaction also cleans up obsolete snapshots.
+            lifecycle.maintenance.request_compaction(group);
+            return Ok(None);
+        }
+    };
+    Ok(Some(StepOutcome::Progress))
+}
 
-    /// Deletes all of the group's snapshots. This is safe even if the removal never completes,
-    /// because the store and the log hold all of the group's data.
-    fn drop_snapshots(&self, receivers: &mut Receivers, group: u32) -> Result<(), EngineError> {
-        receivers.cancel(group);
-        self.snapshots
-            .update_catalog_now(|catalog| catalog.drop_group(group));
-        remove_snapshot_files(self.dir.fs(), self.dir.path(), group)
-    }
+/// Deletes all of the group's snapshots. This is safe even if the removal never completes,
+/// because the store and the log hold all of the group's data.
+fn drop_snapshots(
+    lifecycle: &ReplicaLifecycle,
+    receivers: &mut Receivers,
+    group: u32,
+) -> Result<(), EngineError> {
+    receivers.cancel(group);
+    lifecycle
+        .snapshots
+        .update_catalog_now(|catalog| catalog.drop_group(group));
+    remove_snapshot_files(lifecycle.dir.fs(), lifecycle.dir.path(), group)
+}
 
-    /// Stops the engine after `advance_removal` has failed.
-    pub(super) fn abort_removal(&self, task: RemoveTask, error: EngineError) {
-        let action = format!("remove the replica of group {}", task.group);
-        let data_impact = "the other replicas have the data, and the removal resumes at startup";
-        self.health.fail(node_stopped(&action, error, data_impact));
-    }
+/// Stops the engine after `advance_removal` has failed.
+pub(super) fn abort_removal(lifecycle: &ReplicaLifecycle, task: RemoveTask, error: EngineError) {
+    let action = format!("remove the replica of group {}", task.group);
+    let data_impact = "the other replicas have the data, and the removal resumes at startup";
+    lifecycle
+        .health
+        .fail(node_stopped(&action, error, data_impact));
 }

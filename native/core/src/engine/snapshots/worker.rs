@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::create::{CreateTask, Creator, Purpose};
-use super::install::InstallTask;
+use super::install::{InstallTask, abort_install, advance_install, prepare_install};
 use super::manager::{Job, SnapshotManager, SnapshotRequest};
 use super::receive::Receivers;
-use super::remove::RemoveTask;
+use super::remove::{RemoveTask, abort_removal, advance_removal};
 use super::stream::{StreamContent, Streams};
 use super::task::{ReplicaLifecycle, StepOutcome, busy_error};
 use crate::engine::completions::{CompletionQueues, Responder};
@@ -175,23 +175,22 @@ impl SnapshotWorker {
                 }
                 return StepOutcome::Progress;
             }
-            Task::Install(mut task) => match self.lifecycle.advance_install(&mut task) {
+            Task::Install(mut task) => match advance_install(&self.lifecycle, &mut task) {
                 Ok(outcome) => Ok(outcome.zip(Some(Task::Install(task)))),
                 Err(error) => {
-                    self.lifecycle.abort_install(*task, error.clone());
+                    abort_install(&self.lifecycle, *task, error.clone());
                     Err(error)
                 }
             },
-            Task::Remove(mut task) => match self
-                .lifecycle
-                .advance_removal(&mut self.receivers, &mut task)
-            {
-                Ok(outcome) => Ok(outcome.zip(Some(Task::Remove(task)))),
-                Err(error) => {
-                    self.lifecycle.abort_removal(task, error.clone());
-                    Err(error)
+            Task::Remove(mut task) => {
+                match advance_removal(&self.lifecycle, &mut self.receivers, &mut task) {
+                    Ok(outcome) => Ok(outcome.zip(Some(Task::Remove(task)))),
+                    Err(error) => {
+                        abort_removal(&self.lifecycle, task, error.clone());
+                        Err(error)
+                    }
                 }
-            },
+            }
         };
         match unfinished {
             Ok(Some((outcome, task))) => {
@@ -289,7 +288,7 @@ impl SnapshotWorker {
     ) -> Result<Task, EngineError> {
         let (group, ..) = key;
         self.reject_if_replacing_state(group)?;
-        let task = self.lifecycle.prepare_install(key, conf)?;
+        let task = prepare_install(&self.lifecycle, key, conf)?;
         // A snapshot that is being created would be older than the installed state.
         self.cancel_create(group, "by a snapshot install");
         Ok(Task::Install(Box::new(task)))
