@@ -13,9 +13,8 @@ import { ADVICE } from '../build/ts/cli/error-advice.js';
 import { EXIT } from '../build/ts/cli/exit.js';
 import { PROCESS_IO } from '../build/ts/cli/io.js';
 import { buildProgram } from '../build/ts/cli/program.js';
-import { REDIS_COMMANDS } from '../build/ts/proto/redis-commands.js';
+import { PUBLIC_REDIS_COMMANDS } from '../build/ts/proto/redis-commands.js';
 import { renderMetrics } from '../build/ts/server/metrics.js';
-import { commandTable } from '../build/ts/server/redis/server.js';
 
 const ROOT = new URL('..', import.meta.url);
 const read = (path) => readFileSync(new URL(path, ROOT), 'utf8');
@@ -160,19 +159,14 @@ function metrics() {
 // ---- Redis
 
 function redisCommands() {
-  // The commands use the server's services only when they run, so empty objects can stand in for those.
-  const commands = commandTable(...Array.from({ length: commandTable.length }, () => ({})));
-  const lists = read('native/redis/src/commands.rs').matchAll(/const (?:READ|WRITE)_COMMANDS: &str =\s*"([^"]+)"/g);
-  const inScripts = [...Object.keys(REDIS_COMMANDS), ...[...lists].flatMap(([, list]) => list.match(/\w+/g))];
-  const names = Object.keys(commands).sort();
-  const rows = names.map((name) => {
-    const { arity, inMulti } = commands[name];
+  const commands = PUBLIC_REDIS_COMMANDS.toSorted((a, b) => (a.name < b.name ? -1 : 1));
+  const rows = commands.map(({ name, arity, inMulti, isAllowedInScripts }) => {
     const words = name.toUpperCase().split('|');
     return [
       code(words.join(' ')),
       `${Math.abs(arity) - words.length}${arity < 0 ? ' or more' : ''}`,
       { runs: 'not queued', refused: 'rejected' }[inMulti] ?? 'queued',
-      yesNo(inScripts.includes(name)),
+      yesNo(isAllowedInScripts),
     ];
   });
   return { commands: table(['Command', 'Arguments', 'After MULTI', 'In scripts'], rows) };
@@ -186,7 +180,7 @@ const PAGES = [
   ['errors.md', 'ts/base/errors.ts', errors],
   ['limits.md', 'ts/base/limits.ts', limits],
   ['metrics.md', 'ts/server/metrics.ts', metrics],
-  ['redis-commands.md', 'ts/server/redis', redisCommands],
+  ['redis-commands.md', 'proto/redis-commands.txt', redisCommands],
 ];
 
 for (const [name, source, generate] of PAGES) {

@@ -15,8 +15,8 @@ import { parseArgs } from 'node:util';
 import { cachedBuild } from '../../bench/lib/cache.js';
 import { Workspace } from '../../bench/lib/workspace.js';
 import { Store } from '../../ts/index.js';
+import { PUBLIC_REDIS_COMMANDS } from '../../ts/proto/redis-commands.js';
 import { freePort } from '../support/ports.js';
-import { COMMANDS } from '../support/redis-commands.js';
 import { readText } from '../support/sources.js';
 import { DIFFERENCES } from './differences.js';
 
@@ -73,10 +73,10 @@ function copyTestsWithFilter(source: string, directory: string): void {
   // Removes the runner's FUNCTION FLUSH call, because eraft does not support FUNCTION.
   edit('support/server.tcl', 'r function flush', '');
   edit('unit/scripting.tcl', 'is_eval {0 1}', 'is_eval {1}'); // Skip the second pass, which uses FUNCTION.
-  // A subcommand is named `config|get` in `COMMANDS`, and config-get.json in the Redis sources. Both become `config
+  // A subcommand is named `config|get` in the table, and config-get.json in the Redis sources. Both become `config
   // get`.
   const supportedCommands = new Set(
-    Object.keys(COMMANDS).flatMap((name) => [name.replace('|', ' '), name.split('|')[0]]),
+    PUBLIC_REDIS_COMMANDS.flatMap(({ name }) => [name.replace('|', ' '), name.split('|')[0]]),
   );
   const redisCommands = readdirSync(join(source, 'src/commands')).map((file) =>
     file.replace('.json', '').replace('-', ' '),

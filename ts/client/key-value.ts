@@ -194,8 +194,8 @@ export interface Scan<T> extends AsyncIterable<T> {
   /** Yields the same entries in non-empty arrays, one for each response from the cluster. */
   pages(): AsyncIterable<readonly T[]>;
   /**
-   * Reads the first `limit` entries, and returns them with a cursor for the rest. If `pageBytes` is given, it also limits
-   * the total size of their keys and values, except for the first entry.
+   * Reads the first `limit` entries, and returns them with a cursor for the rest. If `pageBytes` is given, it also
+   * limits the total size of their keys and values, except for the first entry.
    *
    * @throws `TypeError` or `RangeError` if the scan's `cursor` is damaged or belongs to another scan.
    * @example
@@ -210,8 +210,8 @@ export interface Page<T> {
   /** The entries, in scan order. */
   readonly entries: readonly T[];
   /**
-   * The {@link ScanOptions.cursor} of the next page, or undefined after the last page. It is safe in a URL, works on any
-   * node and never expires. It is not encrypted, and reveals the last key of this page.
+   * The {@link ScanOptions.cursor} of the next page, or undefined after the last page. It is safe in a URL, works on
+   * any node and never expires. It is not encrypted, and reveals the last key of this page.
    */
   readonly cursor: string | undefined;
 }
@@ -488,7 +488,8 @@ export interface Transaction<K = Encoding['bytes'], V = Encoding['bytes']> {
  *
  * - `ERAFT_KEY_EMPTY`, `ERAFT_KEY_TOO_LARGE`, `ERAFT_VALUE_TOO_LARGE`: a size limit was violated.
  * - `ERAFT_DECODE_FAILED`: the handle's codec rejected stored data. The error names the key.
- * - `ERAFT_WRONG_TYPE`: `get`, `getEntry`, `append`, `increment`, `lock` or a `value` condition found a Redis collection.
+ * - `ERAFT_WRONG_TYPE`: `get`, `getEntry`, `append`, `increment`, `lock` or a `value` condition found a Redis
+ * collection.
  *   Other calls accept such a key, and mark its entry with {@link Entry.collection}.
  * - `ERAFT_UNAVAILABLE`, `ERAFT_OVERLOADED`, `ERAFT_READ_TIMEOUT`: nothing was changed, and it is safe to retry.
  * - `ERAFT_TIMEOUT`, `ERAFT_OUTCOME_UNKNOWN`: the write may have been applied. Read the key before you retry.
@@ -550,12 +551,13 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    */
   scan(options?: ScanOptions<K>): Scan<T>;
   /**
-   * Takes a snapshot of a range of keys, as of an instant during this call. Use it to scan the same state several times;
-   * for a single scan, `scan({ snapshot: true })` is simpler. If the range spans several shards, their writes pause
-   * briefly. Close the snapshot when you are done, because it keeps overwritten data on disk.
+   * Takes a snapshot of a range of keys, as of an instant during this call. Use it to scan the same state several
+   * times; for a single scan, `scan({ snapshot: true })` is simpler. If the range spans several shards, their writes
+   * pause briefly. Close the snapshot when you are done, because it keeps overwritten data on disk.
    *
    * @param options - The range. Default: all keys.
-   * @throws {@link EraftError} `ERAFT_OVERLOADED` if too many snapshots stay open. By default a client may hold 32. With
+   * @throws {@link EraftError} `ERAFT_OVERLOADED` if too many snapshots stay open. By default a client may hold 32.
+   * With
    *   authentication, a user's connections to one node may share that limit.
    * @example
    * const snapshot = await kv.snapshot({ prefix: 'order/' });
@@ -669,8 +671,8 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * is their number; call it again to delete the rest.
    *
    * @param options - The range, as in `scan`. At least one bound is required; `{ gte: '' }` selects all keys, and an
-   *   empty `prefix` is refused. With `reverse`, keys are deleted from the end of the range. `timeoutMs` applies to each
-   *   step; `signal` can limit the whole call.
+   *   empty `prefix` is refused. With `reverse`, keys are deleted from the end of the range. `timeoutMs` applies to
+   *   each step; `signal` can limit the whole call.
    * @returns The number of deleted keys, and the revision of the last step.
    * @example
    * const { count } = await kv.deleteRange({ prefix: 'tmp/' });
@@ -729,13 +731,14 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * Each key that is read, each scan and each write counts towards the limits of {@link KeyValue.transact}: 16,383 in
    * all, and 2 MiB of keys and written values.
    *
-   * @param options.timeoutMs - The time after which no further read or commit is started. It is also the timeout of each
+   * @param options.timeoutMs - The time after which no further read or commit is started. It is also the timeout of
+   * each
    *   of them.
    * @param options.signal - Cancels the transaction at once, even while the callback waits for something else.
    * @returns The result of the callback's last run.
    * @throws {@link EraftError} `ERAFT_CONFLICT` or `ERAFT_DEADLINE_EXCEEDED` if the time is up, or
-   *   `ERAFT_BATCH_TOO_LARGE`. Nothing was written, unless the error's `outcome` is `'unknown'`. The callback never runs
-   *   again after a commit with an unknown outcome.
+   *   `ERAFT_BATCH_TOO_LARGE`. Nothing was written, unless the error's `outcome` is `'unknown'`. The callback never
+   *   runs again after a commit with an unknown outcome.
    * @example
    * const stock = client.as('utf8', codecs.json<number>());
    * const isReserved = await stock.transaction(async (tx) => {
@@ -755,7 +758,8 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    *   if the cluster did not respond in that time.
    * @example
    * await using lock = await kv.lock('report/lock');
-   * await kv.transact([{ put: 'report/text', value: 'done' }], { when: [{ key: 'report/lock', revision: lock.token }] });
+   * await kv.transact([{ put: 'report/text', value: 'done' }], { when: [{ key: 'report/lock', revision: lock.token }]
+   * });
    */
   lock(name: Input<K>, options?: LockOptions<V>): Promise<Lock>;
   /**
@@ -820,8 +824,8 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
 export type RedisWord = string | number | bigint | Uint8Array;
 
 /**
- * The reply to a Redis command. An integer is a `bigint` only if it is not a safe integer. An `Error` occurs only inside
- * an array that a script returns.
+ * The reply to a Redis command. An integer is a `bigint` only if it is not a safe integer. An `Error` occurs only
+ * inside an array that a script returns.
  */
 export type RedisReply = string | Uint8Array | number | bigint | null | Error | RedisReply[];
 

@@ -88,7 +88,8 @@ async function inspect(storage: Storage, dir: string, lastWritten: Date | null) 
   const log = survivingLogOf(metaGroupState, storage.snapshots.latest(META_GROUP), storage.identity.nodeId);
   const survivingData = findSurvivingShards(storage);
   if (log.lastIndex === 0 || survivingData.shards.length === 0) throw noDataError(dir);
-  // The cluster's feature level is like etcd's cluster version. `levelError` is empty if this build supports that level.
+  // The cluster's feature level is like etcd's cluster version. `levelError` is empty if this build supports that
+  // level.
   const levelError = checkBuildSupportsLevel(log.conf.level, toBuildInfo(BUILD));
   if (levelError !== '') throw new EraftError('ERAFT_VERSION', levelError);
   const survivor = await inspectSurvivor(storage, metaGroupState, log, survivingData, lastWritten);

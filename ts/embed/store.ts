@@ -46,9 +46,9 @@ export interface StoreOptions extends NodeOptions {
   readonly shared?: boolean | undefined;
   /**
    * Where the node and its server run. With `'worker'` they have their own thread, so your code cannot delay other
-   * nodes, and their requests do not use your event loop. `'caller'` saves that thread's memory, and two thread switches
-   * per request. Default: `'worker'` with `peers`, `join`, `listen` or `shared`, if a worker can be started; otherwise
-   * `'caller'`.
+   * nodes, and their requests do not use your event loop. `'caller'` saves that thread's memory, and two thread
+   * switches per request. Default: `'worker'` with `peers`, `join`, `listen` or `shared`, if a worker can be started;
+   * otherwise `'caller'`.
    */
   readonly thread?: 'worker' | 'caller' | undefined;
 }

@@ -107,7 +107,8 @@ export class KeyExpiry {
     if (this.#nextExpiryAt <= this.#replica.logTime.now) {
       if (this.#passCutoff === null) this.#schedule();
       this.#lastReadAt = now;
-      // While a snapshot of several shards briefly pauses proposals, log time cannot be written. Keep the reads waiting.
+      // While a snapshot of several shards briefly pauses proposals, log time cannot be written. Keep the reads
+      // waiting.
       if (this.#replica.isProposingPaused) this.#delayReadsUntil = now + READ_DELAY_MS_MAX;
     }
     return now < Math.max(this.#delayReadsUntil, this.#refreshDeadline ?? now);

@@ -91,7 +91,8 @@ export class EventLoop {
       if (!this.#hasMoreWork(submittedWork)) break;
     }
     // A node whose meta log was damaged fetches it again (membership/repair.ts). Replaying that log could recreate a
-    // lost replica of the first shard under its old id, so the repair ends only once that replica's tombstone is durable.
+    // lost replica of the first shard under its old id, so the repair ends only once that replica's tombstone is
+    // durable.
     const canFinishRepair =
       metaReplica.isPersisted && (!admission.isPersistingRepair || lifecycle.tombstoneFirstShardIfLost());
     if (admission.advanceRepair(canFinishRepair)) scheduler.schedule(metaReplica);

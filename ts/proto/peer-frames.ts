@@ -32,8 +32,8 @@ import { malformed, readU64, TableReader, writeI64 } from './table-reader.js';
 
 export const PEER_PREFIX_BYTES = 24;
 /**
- * Not negotiated: nodes with different values cannot connect. Changes between releases must use a feature level instead,
- * so that rolling upgrades work (docs/internals/add-a-command.md).
+ * Not negotiated: nodes with different values cannot connect. Changes between releases must use a feature level
+ * instead, so that rolling upgrades work (docs/internals/add-a-command.md).
  */
 const PEER_VERSION = 2;
 export const PEER_FRAME = {

@@ -88,8 +88,8 @@ export function decodeBatchRanges(body: Uint8Array): CountedRange[] {
 }
 
 /**
- * Encodes the value of a prepare command, with as many of the sorted `keys` as fit. A key in `gaps` stands for the range
- * that starts there (kv/txn/lock-plan.ts). `decode_lock_requests` in payload.rs describes the format.
+ * Encodes the value of a prepare command, with as many of the sorted `keys` as fit. A key in `gaps` stands for the
+ * range that starts there (kv/txn/lock-plan.ts). `decode_lock_requests` in payload.rs describes the format.
  */
 export function encodeLockRequests(
   keys: readonly string[],

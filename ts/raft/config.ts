@@ -53,8 +53,8 @@ export interface RaftConfig {
    */
   readonly isThrifty?: () => boolean;
   /**
-   * Returns the highest index that a leader may commit, which is at most the `quorumIndex` that a quorum has. Read leases
-   * use it. If it rises without an acknowledgement, the caller must call `RaftNode.onCommitLimitRaised`.
+   * Returns the highest index that a leader may commit, which is at most the `quorumIndex` that a quorum has. Read
+   * leases use it. If it rises without an acknowledgement, the caller must call `RaftNode.onCommitLimitRaised`.
    */
   readonly commitLimit?: (quorumIndex: number) => number;
   /**

@@ -67,8 +67,9 @@ export interface StorageTuning {
    */
   readonly responsesBytesMax: number;
   /**
-   * RocksDB is flushed after this many log bytes were applied, so that the log can be compacted. Expensive commands count
-   * as more than their size, which bounds the replay after a crash. Default: 128 MiB, or 1 MiB for a shared directory.
+   * RocksDB is flushed after this many log bytes were applied, so that the log can be compacted. Expensive commands
+   * count as more than their size, which bounds the replay after a crash. Default: 128 MiB, or 1 MiB for a shared
+   * directory.
    */
   readonly flushLogBytes: number;
   /** The maximum number of RocksDB snapshots that scans may hold at a time. Default: 64. */

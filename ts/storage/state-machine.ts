@@ -141,8 +141,8 @@ export interface StateMachine {
    */
   getCached(group: number, key: Uint8Array, out: Uint8Array): number;
   /**
-   * Like `getCached`, but linearizable, on any thread. Also returns `CACHED_READ.notInMemory` if the group has no usable
-   * read lease, an unapplied entry may change the key, or the key is locked or may have expired.
+   * Like `getCached`, but linearizable, on any thread. Also returns `CACHED_READ.notInMemory` if the group has no
+   * usable read lease, an unapplied entry may change the key, or the key is locked or may have expired.
    */
   getLeased(group: number, key: Uint8Array, out: Uint8Array): number;
   /** Returns the last executed index. Its results are queued or were already taken. */

@@ -1,5 +1,5 @@
-//! Little-endian numbers at fixed offsets, and lists with length prefixes. The functions for numbers
-//! panic if `bytes` is too short.
+//! Little-endian numbers at fixed offsets, and lists with length prefixes. The functions for
+//! numbers panic if `bytes` is too short.
 
 #[inline]
 pub fn u32_at(bytes: &[u8], offset: usize) -> u32 {

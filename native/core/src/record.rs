@@ -94,8 +94,9 @@ pub const fn padded_size(payload_bytes: usize) -> usize {
 /// `RECORD_HEADER_BYTES`.
 ///
 /// ```text
-/// 0        4        8         9      10      12      16      24     32     40               48      52     56
-/// | crc32c | length | version | kind | flags | group | index | term | time | first revision | count | zero | payload … | zero … |
+/// 0        4        8         9      10      12      16      24     32     40               48    
+///  52     56 | crc32c | length | version | kind | flags | group | index | term | time | first
+///  revision | count | zero | payload … | zero … |
 /// ```
 /// Integers are little-endian. `length` is the size of the payload only. `crc32c` covers all
 /// following bytes, including the padding. `kind` is never 0, so the zeros of a preallocated file

@@ -91,7 +91,7 @@ const COMMANDS: &[&str] = &[
     "scan 0 match [a-n]* count 5 type string",
     "flushall async",
     "publish c m",
-    "watch n",
+    "watchstamp n",
     "time",
 ];
 

@@ -11,6 +11,7 @@ pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
 pub const SCRIPT_BYTES_MAX: usize = 512 * 1024;
 
 pub(super) const SYNTAX_ERROR: &str = "syntax error";
+pub(super) const WRONG_ARITY: &str = "Wrong number of args calling Redis command from script";
 /// Exceeds the length of every command name and option name, so a truncated argument never equals a
 /// valid name.
 const NAME_BYTES_MAX: usize = 32;
@@ -57,6 +58,14 @@ pub(super) fn wrong_arity<T>(name: &str) -> RedisResult<T> {
     command_error(format!("wrong number of arguments for '{name}' command"))
 }
 
+/// Divides the arguments of the command `name` into pairs.
+pub(super) fn pairs<'a>(name: &str, args: &'a [&'a [u8]]) -> RedisResult<&'a [[&'a [u8]; 2]]> {
+    match args.as_chunks() {
+        (pairs, []) => Ok(pairs),
+        _ => wrong_arity(name),
+    }
+}
+
 /// Resolves two inclusive indexes, which count from the end if they are negative.
 pub(super) fn rank_range(first: i64, last: i64, length: usize) -> Range<usize> {
     let [first, last] = [first, last].map(|index| {
@@ -84,7 +93,7 @@ pub(super) fn validate_timeout(arg: &[u8]) -> RedisResult<()> {
     }
 }
 
-/// The arguments of LMPOP, ZMPOP and their blocking forms.
+/// The arguments of LMPOP, ZMPOP and their blocking forms, without the timeout.
 pub(super) struct MultiPop<'a, End> {
     pub keys: &'a [&'a [u8]],
     pub end: End,
@@ -92,11 +101,13 @@ pub(super) struct MultiPop<'a, End> {
 }
 
 impl<'a, End> MultiPop<'a, End> {
-    /// The caller has checked the command's arity.
-    pub fn parse(name: &str, args: &'a [&'a [u8]], ends: [(&str, End); 2]) -> RedisResult<Self> {
-        let (timeout, args) = args.split_at(name.starts_with('b').into());
-        let key_count = at_least(1, args[0], "numkeys should be greater than 0")?;
-        let Some((keys, [end, options @ ..])) = args[1..].split_at_checked(key_count) else {
+    pub fn parse(
+        key_count: &[u8],
+        args: &'a [&'a [u8]],
+        ends: [(&str, End); 2],
+    ) -> RedisResult<Self> {
+        let key_count = at_least(1, key_count, "numkeys should be greater than 0")?;
+        let Some((keys, [end, options @ ..])) = args.split_at_checked(key_count) else {
             return command_error(SYNTAX_ERROR);
         };
         let end = choice(end, ends)?;
@@ -107,9 +118,6 @@ impl<'a, End> MultiPop<'a, End> {
             }
             _ => return command_error(SYNTAX_ERROR),
         };
-        timeout
-            .iter()
-            .try_for_each(|timeout| validate_timeout(timeout))?;
         Ok(MultiPop { keys, end, count })
     }
 }

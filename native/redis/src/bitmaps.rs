@@ -5,33 +5,29 @@ use std::ops::Range;
 
 use super::arguments::{SYNTAX_ERROR, choice, integer, lowercase_name, validate_key_value};
 use super::collection::delete_if_exists;
+use super::generated::BitmapCommand::{self, *};
 use super::strings::value_or_empty;
 use super::{Event, RedisResult, Reply, Request, command_error, parse_number};
-
-pub(super) const READ_COMMANDS: &str = "getbit bitcount bitpos bitfield_ro";
-pub(super) const WRITE_COMMANDS: &str = "setbit bitop bitfield";
 
 /// The cost of one operation of BITFIELD.
 const FIELD_COST: usize = 256;
 
-pub(super) fn dispatch(
-    request: &mut Request<'_>,
-    name: &str,
-    args: &[&[u8]],
-) -> Option<RedisResult> {
-    Some(match (name, args) {
-        ("getbit", [key, offset]) => single_bit(request, key, offset, None),
-        ("setbit", [key, offset, bit]) => single_bit(request, key, offset, Some(bit)),
-        ("bitcount", [key, range @ ..]) => count(request, key, range),
-        ("bitpos", [key, bit, range @ ..]) => position(request, key, bit, range),
-        ("bitop", [operator, destination, _, ..]) => {
-            combine(request, operator, destination, &args[2..])
+pub(super) fn execute(request: &mut Request<'_>, command: BitmapCommand<'_>) -> RedisResult {
+    match command {
+        Getbit(key, offset) => single_bit(request, key, offset, None),
+        Setbit(key, offset, bit) => single_bit(request, key, offset, Some(bit)),
+        Bitcount(key, range) => count(request, key, range),
+        Bitpos(key, bit, range) => position(request, key, bit, range),
+        Bitop(operator, destination, keys) => combine(request, operator, destination, keys),
+        Bitfield(key, args) => apply(request, key, &parse_operations(args)?).map(Reply::Array),
+        BitfieldRo(key, args) => {
+            let operations = parse_operations(args)?;
+            if written_length(&operations) > 0 {
+                return command_error("BITFIELD_RO only supports the GET subcommand");
+            }
+            apply(request, key, &operations).map(Reply::Array)
         }
-        ("bitfield" | "bitfield_ro", [key, rest @ ..]) => parse_operations(name, rest)
-            .and_then(|operations| execute(request, key, &operations))
-            .map(Reply::Array),
-        _ => return None,
-    })
+    }
 }
 
 // Ranges of bits.
@@ -277,10 +273,10 @@ fn single_bit(
         bits: offset..offset + 1,
         is_signed: false,
     };
-    Ok(execute(request, key, &[(field, operation)])?.remove(0))
+    Ok(apply(request, key, &[(field, operation)])?.remove(0))
 }
 
-fn parse_operations(name: &str, mut args: &[&[u8]]) -> RedisResult<Vec<(Field, Operation)>> {
+fn parse_operations(mut args: &[&[u8]]) -> RedisResult<Vec<(Field, Operation)>> {
     let (mut operations, mut overflow) = (Vec::new(), Overflow::Wrap);
     while let Some(keyword) = args.split_off_first() {
         args = match (&*lowercase_name(keyword), args) {
@@ -288,16 +284,14 @@ fn parse_operations(name: &str, mut args: &[&[u8]]) -> RedisResult<Vec<(Field, O
                 operations.push((Field::parse(encoding, offset)?, Operation::Get));
                 rest
             }
-            (keyword @ ("set" | "incrby"), [encoding, offset, number, rest @ ..]) => {
-                let operation = if keyword == "set" {
-                    Operation::Set
-                } else {
-                    Operation::Increment
-                };
-                operations.push((
-                    Field::parse(encoding, offset)?,
-                    operation(integer(number)?, overflow),
-                ));
+            ("set", [encoding, offset, number, rest @ ..]) => {
+                let field = Field::parse(encoding, offset)?;
+                operations.push((field, Operation::Set(integer(number)?, overflow)));
+                rest
+            }
+            ("incrby", [encoding, offset, delta, rest @ ..]) => {
+                let field = Field::parse(encoding, offset)?;
+                operations.push((field, Operation::Increment(integer(delta)?, overflow)));
                 rest
             }
             ("overflow", [mode, rest @ ..]) => {
@@ -312,9 +306,6 @@ fn parse_operations(name: &str, mut args: &[&[u8]]) -> RedisResult<Vec<(Field, O
             _ => return command_error(SYNTAX_ERROR),
         };
     }
-    if name == "bitfield_ro" && written_length(&operations) > 0 {
-        return command_error("BITFIELD_RO only supports the GET subcommand");
-    }
     Ok(operations)
 }
 
@@ -328,7 +319,7 @@ fn written_length(operations: &[(Field, Operation)]) -> usize {
     })
 }
 
-fn execute(
+fn apply(
     request: &mut Request<'_>,
     key: &[u8],
     operations: &[(Field, Operation)],

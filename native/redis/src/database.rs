@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use super::arguments::{SYNTAX_ERROR, integer, lowercase_name, validate_key_value};
 use super::collection::copy_value;
-use super::commands::{self, COMMAND_COST};
+use super::generated::DatabaseCommand;
+use super::keyspace::flush;
 use super::{
     Entry, Event, KeyAccess, RedisError, RedisResult, Reply, Request, ValueType, command_error,
 };
@@ -15,24 +16,26 @@ const DATABASE_COUNT: i64 = 16;
 const RESERVED_PREFIX: &str = "__redis_db:";
 const SAME_KEY: &str = "source and destination objects are the same";
 
-/// Executes a command in the request's selected database.
-pub(super) fn dispatch(request: &mut Request<'_>, name: &str, args: &[&[u8]]) -> RedisResult {
-    match (name, args) {
-        ("select", [index]) => select(request, index),
-        ("move", [key, index]) => move_key(request, key, index),
-        ("copy", [from, to, options @ ..]) => copy(request, from, to, options),
-        ("keys" | "scan" | "dbsize" | "flushdb", _) => dispatch_in_view(request, name, args),
-        _ if request.database == 0 || name == "flushall" => commands::dispatch(request, name, args),
-        _ => dispatch_in_view(request, name, args),
+/// `request` must present the stored keys, and not those of one database.
+pub(super) fn execute(request: &mut Request<'_>, command: DatabaseCommand<'_>) -> RedisResult {
+    match command {
+        DatabaseCommand::Select(index) => select(request, index),
+        DatabaseCommand::Move(key, index) => move_key(request, key, index),
+        DatabaseCommand::Copy(from, to, options) => copy(request, from, to, options),
+        DatabaseCommand::Flushall(mode) => flush(request, mode),
     }
 }
 
-fn dispatch_in_view(request: &mut Request<'_>, name: &str, args: &[&[u8]]) -> RedisResult {
+/// Calls `execute` with a request that presents only the keys of the selected database.
+pub(super) fn with_selected_database(
+    request: &mut Request<'_>,
+    execute: impl FnOnce(&mut Request<'_>) -> RedisResult,
+) -> RedisResult {
     let keys = &mut DatabaseView {
         prefix: prefix(request.database),
         stored: request.keys,
     };
-    commands::dispatch(&mut Request { keys, ..*request }, name, args)
+    execute(&mut Request { keys, ..*request })
 }
 
 fn prefix(database: u8) -> Vec<u8> {
@@ -60,7 +63,6 @@ fn parse_database(index: &[u8]) -> RedisResult<u8> {
 /// An invalid index aborts the request. If only the command failed, a script that catches the error
 /// would go on in the wrong database.
 fn select(request: &mut Request<'_>, index: &[u8]) -> RedisResult {
-    request.keys.charge(COMMAND_COST)?;
     request.database = parse_database(index).or(Err(RedisError::Abort(
         "ERR DB index is out of range: the databases are 0 to 15; nothing was changed",
     )))?;
@@ -68,7 +70,6 @@ fn select(request: &mut Request<'_>, index: &[u8]) -> RedisResult {
 }
 
 fn move_key(request: &mut Request<'_>, key: &[u8], index: &[u8]) -> RedisResult {
-    request.keys.charge(COMMAND_COST)?;
     let databases = [request.database, parse_database(index)?];
     if databases[0] == databases[1] {
         return command_error(SAME_KEY);
@@ -85,7 +86,6 @@ fn move_key(request: &mut Request<'_>, key: &[u8], index: &[u8]) -> RedisResult 
 }
 
 fn copy(request: &mut Request<'_>, from: &[u8], to: &[u8], mut options: &[&[u8]]) -> RedisResult {
-    request.keys.charge(COMMAND_COST)?;
     let (mut overwrite, mut target) = (false, request.database);
     while let [option, rest @ ..] = options {
         match (lowercase_name(option).as_str(), rest) {

@@ -8,22 +8,23 @@
 //! The `Event` that is passed with a write selects its keyspace notification.
 
 use super::arguments::{SYNTAX_ERROR, integer, lowercase_name};
+use super::generated::ExpiryCommand::{self, *};
 use super::request::value_or_null;
 use super::{Event, RedisResult, Reply, Request, command_error};
 
 /// The meaning of a time argument: seconds or milliseconds, and a duration or a Unix time. The
 /// constants are named after the options of SET.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 pub(super) struct TimeUnit {
     ms_per_unit: i64,
     is_absolute: bool,
 }
 
 impl TimeUnit {
-    pub(super) const EX: TimeUnit = TimeUnit::new(1000, /* is_absolute */ false);
-    pub(super) const PX: TimeUnit = TimeUnit::new(1, /* is_absolute */ false);
-    pub(super) const EXAT: TimeUnit = TimeUnit::new(1000, /* is_absolute */ true);
-    pub(super) const PXAT: TimeUnit = TimeUnit::new(1, /* is_absolute */ true);
+    const EX: TimeUnit = TimeUnit::new(1000, /* is_absolute */ false);
+    const PX: TimeUnit = TimeUnit::new(1, /* is_absolute */ false);
+    const EXAT: TimeUnit = TimeUnit::new(1000, /* is_absolute */ true);
+    const PXAT: TimeUnit = TimeUnit::new(1, /* is_absolute */ true);
 
     const fn new(ms_per_unit: i64, is_absolute: bool) -> TimeUnit {
         TimeUnit {
@@ -40,6 +41,25 @@ impl TimeUnit {
             "pxat" => Some(TimeUnit::PXAT),
             _ => None,
         }
+    }
+}
+
+pub(super) fn execute(
+    request: &mut Request<'_>,
+    name: &str,
+    command: ExpiryCommand<'_>,
+) -> RedisResult {
+    match command {
+        Ttl(key) => ttl(request, key, TimeUnit::EX),
+        Pttl(key) => ttl(request, key, TimeUnit::PX),
+        Expiretime(key) => ttl(request, key, TimeUnit::EXAT),
+        Pexpiretime(key) => ttl(request, key, TimeUnit::PXAT),
+        Expire(key, time, options) => expire(request, name, key, TimeUnit::EX, time, options),
+        Pexpire(key, time, options) => expire(request, name, key, TimeUnit::PX, time, options),
+        Expireat(key, time, options) => expire(request, name, key, TimeUnit::EXAT, time, options),
+        Pexpireat(key, time, options) => expire(request, name, key, TimeUnit::PXAT, time, options),
+        Persist(key) => persist(request, key),
+        Getex(key, options) => get_ex(request, key, options),
     }
 }
 
@@ -97,7 +117,7 @@ fn set_expiry(request: &mut Request<'_>, key: &[u8], expires_at: u64) -> RedisRe
 
 /// Implements EXPIRE, PEXPIRE, EXPIREAT and PEXPIREAT. Replies 1 if the key exists and
 /// `conditions` hold, and 0 otherwise.
-pub(super) fn expire(
+fn expire(
     request: &mut Request<'_>,
     command_name: &str,
     key: &[u8],
@@ -105,22 +125,19 @@ pub(super) fn expire(
     time: &[u8],
     conditions: &[&[u8]],
 ) -> RedisResult {
-    let mut is_option_given = [false; 4];
+    let [mut nx, mut xx, mut gt, mut lt] = [false; 4];
     for condition in conditions {
-        match ["nx", "xx", "gt", "lt"]
-            .iter()
-            .position(|option| *option == lowercase_name(condition))
-        {
-            Some(position) => is_option_given[position] = true,
-            None => {
-                return command_error(format!(
-                    "Unsupported option {}",
-                    String::from_utf8_lossy(condition)
-                ));
+        match &*lowercase_name(condition) {
+            "nx" => nx = true,
+            "xx" => xx = true,
+            "gt" => gt = true,
+            "lt" => lt = true,
+            _ => {
+                let condition = String::from_utf8_lossy(condition);
+                return command_error(format!("Unsupported option {condition}"));
             }
         }
     }
-    let [nx, xx, gt, lt] = is_option_given;
     if nx && (xx || gt || lt) {
         return command_error("NX and XX, GT or LT options at the same time are not compatible");
     }
@@ -143,7 +160,7 @@ pub(super) fn expire(
     Ok(Reply::count(conditions_hold))
 }
 
-pub(super) fn persist(request: &mut Request<'_>, key: &[u8]) -> RedisResult {
+fn persist(request: &mut Request<'_>, key: &[u8]) -> RedisResult {
     let entry = request.keys.get(key)?;
     let has_ttl = entry.is_some_and(|entry| entry.expires.is_some());
     if has_ttl {
@@ -153,7 +170,7 @@ pub(super) fn persist(request: &mut Request<'_>, key: &[u8]) -> RedisResult {
 }
 
 /// Implements GETEX: returns the value, and optionally sets or clears its TTL.
-pub(super) fn get_ex(request: &mut Request<'_>, key: &[u8], options: &[&[u8]]) -> RedisResult {
+fn get_ex(request: &mut Request<'_>, key: &[u8], options: &[&[u8]]) -> RedisResult {
     let old = request.get_string(key)?;
     let option = lowercase_name(options.first().copied().unwrap_or_default());
     match (options, TimeUnit::from_option(&option)) {
@@ -172,22 +189,19 @@ pub(super) fn get_ex(request: &mut Request<'_>, key: &[u8], options: &[&[u8]]) -
 
 /// Implements TTL, PTTL, EXPIRETIME and PEXPIRETIME, rounding to the nearest unit. Replies -2
 /// for a missing key, and -1 for a key without a TTL.
-pub(super) fn ttl(request: &mut Request<'_>, key: &[u8], unit: TimeUnit) -> RedisResult {
-    Ok(Reply::Integer(
-        match request.keys.get(key)?.map(|entry| entry.expires) {
-            None => -2,
-            Some(None) => -1,
-            Some(Some(expires_at)) => {
-                let origin_ms = if unit.is_absolute {
-                    request.received_at_ms
-                } else {
-                    0
-                };
-                // Adding half a unit makes the division round to the nearest.
-                (origin_ms + unit.ms_per_unit / 2)
-                    .saturating_add_unsigned(expires_at - request.keys.now())
-                    / unit.ms_per_unit
-            }
-        },
-    ))
+fn ttl(request: &mut Request<'_>, key: &[u8], unit: TimeUnit) -> RedisResult {
+    let Some(entry) = request.keys.get(key)? else {
+        return Ok(Reply::Integer(-2));
+    };
+    let Some(expires_at) = entry.expires else {
+        return Ok(Reply::Integer(-1));
+    };
+    let origin_ms = match unit.is_absolute {
+        true => request.received_at_ms,
+        false => 0,
+    };
+    // Adding half a unit makes the division round to the nearest.
+    let ms =
+        (origin_ms + unit.ms_per_unit / 2).saturating_add_unsigned(expires_at - request.keys.now());
+    Ok(Reply::Integer(ms / unit.ms_per_unit))
 }

@@ -1,60 +1,50 @@
 //! Redis commands on hashes.
 
-use super::arguments::{float, integer, wrong_arity};
-use super::members::{self, Members, flat_replies};
+use super::arguments::{float, integer, pairs};
+use super::collection::Item;
+use super::generated::HashCommand::{self, *};
+use super::members::{Members, flat_replies, random_members, scan, values_reply};
 use super::{Event, RedisResult, Reply, Request, ValueType, command_error, parse_number, strings};
 
-pub(super) const READ_COMMANDS: &str =
-    "hget hmget hexists hstrlen hlen hgetall hkeys hvals hrandfield hscan";
-pub(super) const WRITE_COMMANDS: &str = "hset hmset hsetnx hdel hincrby hincrbyfloat";
+const TYPE: ValueType = ValueType::Hash;
 
-pub(super) fn dispatch(
+pub(super) fn execute(
     request: &mut Request<'_>,
     name: &str,
-    args: &[&[u8]],
-) -> Option<RedisResult> {
-    Some(match (name, args) {
-        ("hget", [key, field]) => get(request, key, field).map(Reply::bulk_or_null),
-        ("hexists", [key, field]) => {
-            get(request, key, field).map(|value| Reply::count(value.is_some()))
-        }
-        ("hstrlen", [key, field]) => {
-            get(request, key, field).map(|value| Reply::count(value.unwrap_or_default().len()))
-        }
-        ("hmget", [key, fields @ ..]) if !fields.is_empty() => get_many(request, key, fields),
-        ("hlen", [key]) => open(request, key).map(|hash| Reply::count(hash.len())),
-        ("hgetall" | "hkeys" | "hvals", [key]) => get_all(request, name, key),
-        ("hrandfield", [key, rest @ ..]) => members::random_members(
-            request,
-            key,
-            ValueType::Hash,
-            rest,
-            Some(("withvalues", Reply::Bulk)),
-        ),
-        ("hscan", [key, cursor, options @ ..]) => members::scan(
-            request,
-            key,
-            ValueType::Hash,
-            cursor,
-            options,
+    command: HashCommand<'_>,
+) -> RedisResult {
+    match command {
+        Hget(key, field) => get(request, key, field).map(Reply::bulk_or_null),
+        Hexists(key, field) => Ok(Reply::count(get(request, key, field)?.is_some())),
+        Hstrlen(key, field) => Ok(Reply::count(
+            get(request, key, field)?.unwrap_or_default().len(),
+        )),
+        Hmget(key, fields) => get_many(request, key, fields),
+        Hlen(key) => Ok(Reply::count(open(request, key)?.len())),
+        Hgetall(key) => Ok(Reply::Map(flat_replies(
+            all(request, key)?,
             Some(Reply::Bulk),
-        ),
-        ("hset", [key, _, _, ..]) => set(request, name, key, &args[1..]),
-        ("hmset", [key, _, _, ..]) => set(request, name, key, &args[1..]).map(|_| Reply::ok()),
-        ("hsetnx", [key, field, _]) => get(request, key, field).and_then(|old| match old {
+        ))),
+        Hkeys(key) => Ok(Reply::Array(flat_replies(all(request, key)?, None))),
+        Hvals(key) => all(request, key).map(values_reply),
+        Hrandfield(key, args) => {
+            random_members(request, key, TYPE, args, Some(("withvalues", Reply::Bulk)))
+        }
+        Hscan(key, cursor, options) => scan(request, key, TYPE, cursor, options, Some(Reply::Bulk)),
+        Hset(key, args) => set(request, key, pairs(name, args)?),
+        Hmset(key, args) => set(request, key, pairs(name, args)?).map(|_| Reply::ok()),
+        Hsetnx(key, field, value) => match get(request, key, field)? {
             Some(_) => Ok(Reply::Integer(0)),
-            None => set(request, name, key, &args[1..]),
-        }),
-        ("hdel", [key, _, ..]) => open(request, key)
-            .and_then(|hash| hash.remove_and_save(request, &args[1..], Event::HDel)),
-        ("hincrby", [key, field, delta]) => increment(request, key, field, delta),
-        ("hincrbyfloat", [key, field, delta]) => increment_float(request, key, field, delta),
-        _ => return None,
-    })
+            None => set(request, key, &[[field, value]]),
+        },
+        Hdel(key, fields) => open(request, key)?.remove_and_save(request, fields, Event::HDel),
+        Hincrby(key, field, delta) => increment(request, key, field, delta),
+        Hincrbyfloat(key, field, delta) => increment_float(request, key, field, delta),
+    }
 }
 
 fn open<'k>(request: &mut Request<'_>, key: &'k [u8]) -> RedisResult<Members<'k>> {
-    Members::open(request, key, ValueType::Hash)
+    Members::open(request, key, TYPE)
 }
 
 pub(super) fn get(
@@ -67,31 +57,15 @@ pub(super) fn get(
 
 fn get_many(request: &mut Request<'_>, key: &[u8], fields: &[&[u8]]) -> RedisResult {
     let hash = open(request, key)?;
-    Reply::try_array(
-        fields
-            .iter()
-            .map(|field| hash.get(request, field).map(Reply::bulk_or_null)),
-    )
+    let values = fields.iter().map(|field| hash.get(request, field));
+    Reply::try_array(values.map(|value| value.map(Reply::bulk_or_null)))
 }
 
-fn get_all(request: &mut Request<'_>, name: &str, key: &[u8]) -> RedisResult {
-    let items = open(request, key)?.all(request)?;
-    Ok(match name {
-        "hkeys" => Reply::Array(flat_replies(items, None)),
-        "hvals" => Reply::Array(
-            items
-                .into_iter()
-                .map(|item| Reply::Bulk(item.value))
-                .collect(),
-        ),
-        _ => Reply::Map(flat_replies(items, Some(Reply::Bulk))),
-    })
+fn all(request: &mut Request<'_>, key: &[u8]) -> RedisResult<Vec<Item>> {
+    open(request, key)?.all(request)
 }
 
-fn set(request: &mut Request<'_>, name: &str, key: &[u8], args: &[&[u8]]) -> RedisResult {
-    let (pairs, []) = args.as_chunks() else {
-        return wrong_arity(name);
-    };
+fn set(request: &mut Request<'_>, key: &[u8], pairs: &[[&[u8]; 2]]) -> RedisResult {
     let (mut hash, mut added) = (open(request, key)?, 0);
     for [field, value] in pairs {
         added += i64::from(hash.put(request, field, value)?.is_none());

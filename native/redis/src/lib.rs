@@ -4,11 +4,13 @@
 //! run                         the entry point
 //! ├── script                  EVAL: the calls available to a script, and its result
 //! │   └── lua                 the deterministic interpreter
-//! ├── database                SELECT, and the key prefixes of databases
-//! └── commands                dispatch by name; `arguments` parses the arguments
+//! └── commands                passes a command to its family, in the selected database
 //!     └── strings, lists, …   the commands' implementations, one file per family
 //!         └── collection      the trees in which hashes, lists, sets and streams are stored
 //! ```
+//! `proto/redis-commands.txt` lists the commands. `generated` has an enum for each of its families,
+//! whose variants hold the arguments.
+//!
 //! A command accesses data through `KeyAccess` and produces a `Reply`. This crate uses no
 //! connections, RocksDB, clocks or randomness. `store/apply/redis.rs` implements `KeyAccess`, and
 //! `ts/server/redis` handles client connections.
@@ -20,8 +22,11 @@ mod commands;
 mod database;
 mod error;
 mod expiry;
+mod generated;
 mod glob;
 mod hashes;
+mod keys;
+mod keyspace;
 mod lists;
 mod lua;
 mod members;
@@ -46,10 +51,11 @@ pub use collection::{
 };
 use error::command_error;
 pub use error::{BUDGET_EXCEEDED, RedisError, RedisResult};
+pub use generated::{Event, Spec};
 pub use number::parse_number;
 pub use reply::Reply;
-pub use request::{Entry, Event, KeyAccess, Request};
-pub use run::run;
+pub use request::{Entry, KeyAccess, Request};
+pub use run::{command_spec, run};
 pub use stored_script::{ScriptDigest, StoredScript, script_digest};
 pub use value_type::ValueType;
 

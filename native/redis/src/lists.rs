@@ -1,6 +1,7 @@
 //! Redis commands on lists. A list is a collection's primary tree, whose items have empty keys.
 //!
-//! A blocking command replies null here if it finds nothing. The Redis listener waits and repeats it.
+//! A blocking command replies null here if it finds nothing. The Redis listener waits and repeats
+//! it.
 
 use std::ops::Range;
 
@@ -9,71 +10,64 @@ use super::arguments::{
     validate_timeout, wrong_arity,
 };
 use super::collection::Direction::{self, Backward, Forward};
-use super::collection::{Collection, Item, Tree};
+use super::collection::{Collection, Tree};
+use super::generated::ListCommand::{self, *};
+use super::members::values_reply;
 use super::{Event, RedisResult, Reply, Request, ValueType, command_error};
-
-pub(super) const READ_COMMANDS: &str = "llen lindex lrange lpos";
-pub(super) const WRITE_COMMANDS: &str = "lpush rpush lpushx rpushx lpop rpop blpop brpop lmpop blmpop lmove blmove rpoplpush brpoplpush lset linsert lrem ltrim";
 
 const TREE: Tree = Tree::Primary;
 /// An end of a list is given as the direction in which the list continues from there.
 const ENDS: [(&str, Direction); 2] = [("left", Forward), ("right", Backward)];
 
-pub(super) fn dispatch(
+pub(super) fn execute(
     request: &mut Request<'_>,
     name: &str,
-    args: &[&[u8]],
-) -> Option<RedisResult> {
-    Some(match (name, args) {
-        ("llen", [key]) => open(request, key).map(|list| Reply::count(list.len(TREE))),
-        ("lindex", [key, index]) => get(request, key, index),
-        ("lrange", [key, first, last]) => range(request, key, first, last),
-        ("lpos", [key, element, options @ ..]) => position(request, key, element, options),
-        ("lpush" | "lpushx", [key, _, ..]) => {
-            push(request, key, Forward, &args[1..], name == "lpushx")
+    command: ListCommand<'_>,
+) -> RedisResult {
+    match command {
+        Llen(key) => Ok(Reply::count(open(request, key)?.len(TREE))),
+        Lindex(key, index) => get(request, key, index),
+        Lrange(key, first, last) => range(request, key, first, last),
+        Lpos(key, element, options) => position(request, key, element, options),
+        Lpush(key, elements) => push(request, key, Forward, elements),
+        Rpush(key, elements) => push(request, key, Backward, elements),
+        Lpushx(key, elements) => push_if_exists(request, key, Forward, elements),
+        Rpushx(key, elements) => push_if_exists(request, key, Backward, elements),
+        Lpop(_, [_, _, ..]) | Rpop(_, [_, _, ..]) => wrong_arity(name),
+        Lpop(key, count) => pop(request, key, Forward, count.first().copied()),
+        Rpop(key, count) => pop(request, key, Backward, count.first().copied()),
+        Blpop(keys, timeout) => {
+            validate_timeout(timeout).and_then(|()| pop_first(request, keys, Forward, None))
         }
-        ("rpush" | "rpushx", [key, _, ..]) => {
-            push(request, key, Backward, &args[1..], name == "rpushx")
+        Brpop(keys, timeout) => {
+            validate_timeout(timeout).and_then(|()| pop_first(request, keys, Backward, None))
         }
-        ("lpop", [key] | [key, _]) => pop(request, key, Forward, args.get(1).copied()),
-        ("rpop", [key] | [key, _]) => pop(request, key, Backward, args.get(1).copied()),
-        ("lpop" | "rpop", [_, ..]) => wrong_arity(name),
-        ("blpop" | "brpop", [keys @ .., timeout]) if !keys.is_empty() => {
-            let end = if name == "blpop" { Forward } else { Backward };
-            validate_timeout(timeout).and_then(|()| pop_first(request, keys, end, None))
+        Lmpop(key_count, args) | Blmpop(_, key_count, args) => {
+            let pop = MultiPop::parse(key_count, args, ENDS)?;
+            if let Blmpop(timeout, ..) = command {
+                validate_timeout(timeout)?;
+            }
+            pop_first(request, pop.keys, pop.end, Some(pop.count))
         }
-        ("lmpop", [_, _, _, ..]) | ("blmpop", [_, _, _, _, ..]) => {
-            MultiPop::parse(name, args, ENDS)
-                .and_then(|pop| pop_first(request, pop.keys, pop.end, Some(pop.count)))
+        Lmove(from, to, from_end, to_end) | Blmove(from, to, from_end, to_end, _) => {
+            let ends = [choice(from_end, ENDS)?, choice(to_end, ENDS)?];
+            if let Blmove(.., timeout) = command {
+                validate_timeout(timeout)?;
+            }
+            move_element(request, from, to, ends)
         }
-        ("lmove", [from, to, a, b]) | ("blmove", [from, to, a, b, _]) => {
-            move_element(request, [from, to], [a, b], args.get(4).copied())
-        }
-        ("rpoplpush", [from, to]) | ("brpoplpush", [from, to, _]) => move_element(
-            request,
-            [from, to],
-            [b"right", b"left"],
-            args.get(2).copied(),
-        ),
-        ("lset", [key, index, element]) => set(request, key, index, element),
-        ("linsert", [key, side, pivot, element]) => insert(request, key, side, pivot, element),
-        ("lrem", [key, count, element]) => remove(request, key, count, element),
-        ("ltrim", [key, first, last]) => trim(request, key, first, last),
-        _ => return None,
-    })
+        Rpoplpush(from, to) => move_element(request, from, to, [Backward, Forward]),
+        Brpoplpush(from, to, timeout) => validate_timeout(timeout)
+            .and_then(|()| move_element(request, from, to, [Backward, Forward])),
+        Lset(key, index, element) => set(request, key, index, element),
+        Linsert(key, side, pivot, element) => insert(request, key, side, pivot, element),
+        Lrem(key, count, element) => remove(request, key, count, element),
+        Ltrim(key, first, last) => trim(request, key, first, last),
+    }
 }
 
 fn open<'k>(request: &mut Request<'_>, key: &'k [u8]) -> RedisResult<Collection<'k>> {
     Collection::open(request, key, ValueType::List)
-}
-
-fn elements_reply(items: Vec<Item>) -> Reply {
-    Reply::Array(
-        items
-            .into_iter()
-            .map(|item| Reply::Bulk(item.value))
-            .collect(),
-    )
 }
 
 /// Resolves an index, which counts from the end if it is negative.
@@ -94,13 +88,8 @@ fn get(request: &mut Request<'_>, key: &[u8], index: &[u8]) -> RedisResult {
 
 fn range(request: &mut Request<'_>, key: &[u8], first: &[u8], last: &[u8]) -> RedisResult {
     let (first, last, list) = (integer(first)?, integer(last)?, open(request, key)?);
-    list.items(
-        request,
-        TREE,
-        rank_range(first, last, list.len(TREE)),
-        Forward,
-    )
-    .map(elements_reply)
+    let ranks = rank_range(first, last, list.len(TREE));
+    list.items(request, TREE, ranks, Forward).map(values_reply)
 }
 
 /// Returns the ranks of the first `count` occurrences of `element` within `ranks`.
@@ -130,12 +119,14 @@ fn position(
     element: &[u8],
     options: &[&[u8]],
 ) -> RedisResult {
-    let (mut occurrence, mut count, mut length_max) = (1, None, 0);
+    let (mut occurrence, mut count, mut length_max) = (1, None, usize::MAX);
     for option in options.chunks(2) {
         match (&*lowercase_name(option[0]), option.get(1)) {
             ("rank", Some(value)) => occurrence = integer(value)?,
             ("count", Some(value)) => count = Some(at_least(0, value, "COUNT can't be negative")?),
-            ("maxlen", Some(value)) => length_max = at_least(0, value, "MAXLEN can't be negative")?,
+            ("maxlen", Some(value)) => {
+                length_max = unlimited_if_zero(at_least(0, value, "MAXLEN can't be negative")?)
+            }
             _ => return command_error(SYNTAX_ERROR),
         }
     }
@@ -148,11 +139,9 @@ fn position(
         i64::MIN => return command_error("value is out of range"),
         _ => occurrence.unsigned_abs() as usize - 1,
     };
-    let (list, direction) = (
-        open(request, key)?,
-        if occurrence > 0 { Forward } else { Backward },
-    );
-    let ranks = direction.first(0..list.len(TREE), unlimited_if_zero(length_max));
+    let list = open(request, key)?;
+    let direction = if occurrence > 0 { Forward } else { Backward };
+    let ranks = direction.first(0..list.len(TREE), length_max);
     let wanted = skipped.saturating_add(count.map_or(1, unlimited_if_zero));
     let mut found = find(request, &list, element, ranks, direction, wanted)?
         .into_iter()
@@ -164,17 +153,19 @@ fn position(
     })
 }
 
-fn push(
+fn push(request: &mut Request<'_>, key: &[u8], end: Direction, elements: &[&[u8]]) -> RedisResult {
+    open(request, key).and_then(|list| push_and_save(request, list, end, elements))
+}
+
+fn push_if_exists(
     request: &mut Request<'_>,
     key: &[u8],
     end: Direction,
     elements: &[&[u8]],
-    only_if_exists: bool,
 ) -> RedisResult {
-    let list = open(request, key)?;
-    match only_if_exists && !list.exists() {
-        true => Ok(Reply::Integer(0)),
-        false => push_and_save(request, list, end, elements),
+    match open(request, key)? {
+        list if list.exists() => push_and_save(request, list, end, elements),
+        _ => Ok(Reply::Integer(0)),
     }
 }
 
@@ -189,14 +180,11 @@ fn push_and_save(
         list.insert_at(request, TREE, rank, &[], element)?;
     }
     let length = list.len(TREE);
-    list.save(
-        request,
-        if end == Forward {
-            Event::LPush
-        } else {
-            Event::RPush
-        },
-    )?;
+    let event = match end {
+        Forward => Event::LPush,
+        Backward => Event::RPush,
+    };
+    list.save(request, event)?;
     Ok(Reply::count(length))
 }
 
@@ -207,14 +195,11 @@ fn remove_and_save(
     count: usize,
 ) -> RedisResult<()> {
     list.remove_range(request, TREE, end.first(0..list.len(TREE), count))?;
-    list.save(
-        request,
-        if end == Forward {
-            Event::LPop
-        } else {
-            Event::RPop
-        },
-    )
+    let event = match end {
+        Forward => Event::LPop,
+        Backward => Event::RPop,
+    };
+    list.save(request, event)
 }
 
 fn pop(request: &mut Request<'_>, key: &[u8], end: Direction, count: Option<&[u8]>) -> RedisResult {
@@ -234,15 +219,11 @@ fn pop_if_exists(
     if !list.exists() {
         return Ok(None);
     }
-    let mut items = list.items(
-        request,
-        TREE,
-        end.first(0..list.len(TREE), count.unwrap_or(1)),
-        end,
-    )?;
+    let ranks = end.first(0..list.len(TREE), count.unwrap_or(1));
+    let mut items = list.items(request, TREE, ranks, end)?;
     remove_and_save(request, list, end, items.len())?;
     Ok(match count {
-        Some(_) => Some(elements_reply(items)),
+        Some(_) => Some(values_reply(items)),
         None => items.pop().map(|item| Reply::Bulk(item.value)),
     })
 }
@@ -264,25 +245,17 @@ fn pop_first(
 
 fn move_element(
     request: &mut Request<'_>,
-    [from, to]: [&[u8]; 2],
-    ends: [&[u8]; 2],
-    timeout: Option<&[u8]>,
+    from: &[u8],
+    to: &[u8],
+    [from_end, to_end]: [Direction; 2],
 ) -> RedisResult {
-    let (from_end, to_end) = (choice(ends[0], ENDS)?, choice(ends[1], ENDS)?);
-    timeout.map(validate_timeout).transpose()?;
     let mut source = open(request, from)?;
     let Some(rank) = from_end.next(&mut (0..source.len(TREE))) else {
         return Ok(Reply::Null);
     };
     let element = source.item(request, TREE, rank)?.value;
     // The push comes first. It can fail, and a list that is moved onto itself must keep its TTL.
-    push(
-        request,
-        to,
-        to_end,
-        &[&element],
-        /* only_if_exists */ false,
-    )?;
+    push(request, to, to_end, &[&element])?;
     if from == to {
         source = open(request, from)?;
     }

@@ -1,11 +1,11 @@
-//! A map from members to values, in the primary tree of a collection. It holds the fields of a hash,
-//! the members of a set, and the scores of a sorted set. This file also has their scans and their
-//! random selection.
+//! A map from members to values, in the primary tree of a collection. It holds the fields of a
+//! hash, the members of a set, and the scores of a sorted set. This file also has their scans and
+//! their random selection.
 //!
-//! A small map is a plain sequence, so that clients see the order that Redis has: that of insertion,
-//! or numeric order in a set. A large map is *hashed*: each item's key begins with a hash of the
-//! member. That hash is the cursor of a scan, and stays valid however the map changes. The function
-//! is fixed, but collisions cost nothing, because the tree is sorted by the whole key.
+//! A small map is a plain sequence, so that clients see the order that Redis has: that of
+//! insertion, or numeric order in a set. A large map is *hashed*: each item's key begins with a
+//! hash of the member. That hash is the cursor of a scan, and stays valid however the map changes.
+//! The function is fixed, but collisions cost nothing, because the tree is sorted by the whole key.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -128,12 +128,10 @@ impl<'k> Members<'k> {
         members: &[&[u8]],
         event: Event,
     ) -> RedisResult {
-        let mut count = 0;
-        for member in members {
-            count += i64::from(self.remove(request, member)?.is_some());
-        }
-        self.save(request, event)?;
-        Ok(Reply::Integer(count))
+        let count = Reply::count_where(members, |member| {
+            Ok(self.remove(request, member)?.is_some())
+        })?;
+        self.save(request, event).map(|()| count)
     }
 
     pub fn all(&self, request: &mut Request<'_>) -> RedisResult<Vec<Item>> {
@@ -229,8 +227,9 @@ impl<'k> Members<'k> {
         Ok(items)
     }
 
-    /// Returns about `count` items from `cursor` on, and the next cursor. The lower half of a cursor
-    /// is a hash. The upper half counts the members with that hash that were already returned.
+    /// Returns about `count` items from `cursor` on, and the next cursor. The lower half of a
+    /// cursor is a hash. The upper half counts the members with that hash that were already
+    /// returned.
     pub fn scan(
         &self,
         request: &mut Request<'_>,
@@ -303,6 +302,12 @@ fn mix(number: u64) -> u64 {
 /// Converts the stored value of a member to a reply.
 pub(super) type ValueReply = fn(Vec<u8>) -> Reply;
 
+/// Returns the values of the items, without their keys.
+pub(super) fn values_reply(items: Vec<Item>) -> Reply {
+    let values = items.into_iter().map(|item| Reply::Bulk(item.value));
+    Reply::Array(values.collect())
+}
+
 /// Returns the members, each followed by its value if `value_reply` is given.
 pub(super) fn flat_replies(items: Vec<Item>, value_reply: Option<ValueReply>) -> Vec<Reply> {
     let replies = items.into_iter().flat_map(|item| {
@@ -325,7 +330,8 @@ pub(super) fn items_reply(items: Vec<Item>, value_reply: Option<ValueReply>, res
     })
 }
 
-/// Implements HRANDFIELD, SRANDMEMBER and ZRANDMEMBER. `values` has the option that asks for values.
+/// Implements HRANDFIELD, SRANDMEMBER and ZRANDMEMBER. `values` has the option that asks for
+/// values.
 pub(super) fn random_members(
     request: &mut Request<'_>,
     key: &[u8],

@@ -40,6 +40,15 @@ impl Reply {
         Reply::Integer(count.into() as i64)
     }
 
+    /// Calls `test` on each of `words`, and returns how often it was true.
+    pub(super) fn count_where<E>(
+        words: &[&[u8]],
+        mut test: impl FnMut(&[u8]) -> Result<bool, E>,
+    ) -> Result<Reply, E> {
+        let counts = words.iter().map(|word| test(word).map(i64::from));
+        counts.sum::<Result<_, E>>().map(Reply::Integer)
+    }
+
     pub fn encode(&self, resp3: bool, out: &mut Vec<u8>) {
         match self {
             Reply::Null | Reply::NullArray if resp3 => write_line(b'_', b"", out),

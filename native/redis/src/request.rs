@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::arguments::validate_key_value;
-use super::{RedisError, RedisResult, Reply, ValueType};
+use super::{Event, RedisError, RedisResult, Reply, ValueType};
 
 /// A key's value and metadata (not a Raft log entry).
 pub struct Entry {
@@ -16,71 +16,6 @@ pub struct Entry {
     /// The expiry time in TTL time, a clock that the leader advances through the Raft log. `None`
     /// if the key has no TTL.
     pub expires: Option<u64>,
-}
-
-/// The cause of a key's change. It is recorded with the change, and
-/// `ts/server/redis/keyspace-events.ts` maps it to a Redis keyspace notification. The value 1 is
-/// skipped here: it is reserved for a key's expiry, which no Redis command causes.
-#[derive(Clone, Copy)]
-pub enum Event {
-    /// A write that needs no special name: its notification is `set`, `del` or `expire`, depending
-    /// on what changed.
-    Plain = 0,
-    /// A SET that also gives the key a TTL.
-    SetExpiring = 2,
-    IncrBy,
-    IncrByFloat,
-    Append,
-    SetRange,
-    RenameFrom,
-    RenameTo,
-    CopyTo,
-    Persist,
-    /// A change that has no notification, such as XACK.
-    Silent,
-    MoveFrom,
-    MoveTo,
-    SetBit,
-    SortStore,
-    HSet,
-    HDel,
-    HIncrBy,
-    HIncrByFloat,
-    LPush,
-    RPush,
-    LPop,
-    RPop,
-    LInsert,
-    LSet,
-    LRem,
-    LTrim,
-    SAdd,
-    SRem,
-    SPop,
-    SInterStore,
-    SUnionStore,
-    SDiffStore,
-    ZAdd,
-    ZIncr,
-    ZRem,
-    ZPopMin,
-    ZPopMax,
-    ZRemRangeByRank,
-    ZRemRangeByScore,
-    ZRemRangeByLex,
-    ZRangeStore,
-    ZInterStore,
-    ZUnionStore,
-    ZDiffStore,
-    XAdd,
-    XDel,
-    XTrim,
-    XSetId,
-    XGroupCreate,
-    XGroupSetId,
-    XGroupDestroy,
-    XGroupCreateConsumer,
-    XGroupDelConsumer,
 }
 
 /// A request's access to the stored keys.

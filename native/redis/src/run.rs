@@ -1,38 +1,33 @@
 //! The entry point for commands from clients, which include some that a script cannot call.
 
 use super::arguments::lowercase_name;
-use super::{RedisError, RedisResult, Reply, Request, database, script};
+use super::commands::dispatch;
+use super::generated::{Command, Spec, TopLevelCommand, find};
+use super::script::{eval, script_load};
+use super::{RedisError, RedisResult, Reply, Request};
+
+/// Returns a command's row of `proto/redis-commands.txt`. The number of arguments is not checked.
+pub fn command_spec(name: &[u8], args: &[&[u8]]) -> Option<&'static Spec> {
+    find(&lowercase_name(name), args)
+}
 
 /// Executes a command from a client. `Err` means that the whole request must be rolled back,
 /// and holds the error message.
 pub fn run(request: &mut Request<'_>, name: &[u8], args: &[&[u8]]) -> Result<Reply, &'static str> {
-    let result = match (lowercase_name(name).as_str(), args) {
-        ("eval", [source, key_count, script_args @ ..]) => {
-            script::eval(
-                request,
-                source,
-                /* digest */ None,
-                key_count,
-                script_args,
-                /* is_read_only */ false,
-            )
-        }
-        ("eval_ro", [source, key_count, script_args @ ..]) => {
-            script::eval(
-                request,
-                source,
-                /* digest */ None,
-                key_count,
-                script_args,
-                /* is_read_only */ true,
-            )
-        }
-        // SCRIPT LOAD. The server handles the other subcommands without sending them here.
-        ("script", [_load, source]) => script::script_load(request, source),
-        ("watch", [key]) => request.watch_token(key).map(Reply::Bulk),
-        (name, _) => database::dispatch(request, name, args),
+    use TopLevelCommand::*;
+    let name = lowercase_name(name);
+    let spec = find(&name, args);
+    let Some(Command::TopLevel(command)) = spec.and_then(|spec| (spec.bind)(args)) else {
+        return into_reply(dispatch(request, &name, spec, args));
     };
-    into_reply(result)
+    let is_read_only = spec.is_some_and(|spec| spec.is_read_only);
+    into_reply(match command {
+        Eval(source, key_count, args) | EvalRo(source, key_count, args) => {
+            eval(request, source, None, key_count, args, is_read_only)
+        }
+        ScriptLoad(source) => script_load(request, source),
+        Watchstamp(key) => request.watch_token(key).map(Reply::Bulk),
+    })
 }
 
 pub(super) fn into_reply(result: RedisResult) -> Result<Reply, &'static str> {

@@ -19,12 +19,9 @@ pub(super) fn encode_score(score: f64) -> [u8; SCORE_BYTES] {
     (if bits & SIGN == 0 { bits | SIGN } else { !bits }).to_be_bytes()
 }
 
-/// The members of a plain set have empty values, and count as having the score 1.
 pub(super) fn decode_score(bytes: &[u8]) -> f64 {
-    let bits = bytes.first_chunk().map(|bytes| u64::from_be_bytes(*bytes));
-    bits.map_or(1.0, |bits| {
-        f64::from_bits(if bits & SIGN == 0 { !bits } else { bits ^ SIGN })
-    })
+    let bits = u64::from_be_bytes(bytes.first_chunk().copied().unwrap_or_default());
+    f64::from_bits(if bits & SIGN == 0 { !bits } else { bits ^ SIGN })
 }
 
 /// Converts an item of the secondary tree.
@@ -142,8 +139,8 @@ impl<'k> SortedSet<'k> {
         }
     }
 
-    /// Like `count_to_score`, for members. As in Redis, the result is unspecified unless the members
-    /// are in byte order, which is the case if their scores are equal.
+    /// Like `count_to_score`, for members. As in Redis, the result is unspecified unless the
+    /// members are in byte order, which is the case if their scores are equal.
     pub fn count_to_member(
         &self,
         request: &mut Request<'_>,

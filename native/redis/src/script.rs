@@ -6,8 +6,8 @@
 //! script's KEYS.
 
 use super::arguments::{SizeLimit, integer, lowercase_name};
-use super::commands::is_write;
-use super::database::dispatch;
+use super::commands::dispatch;
+use super::generated::find;
 use super::lua::{self, ScriptHost, VALUE_COST, Value};
 use super::reply::format_double;
 use super::{RedisError, RedisResult, Reply, Request, command_error};
@@ -164,10 +164,11 @@ impl Script<'_, '_> {
             return command_error("Please specify at least one argument for this redis lib call");
         };
         let name = lowercase_name(name);
-        if self.is_read_only && is_write(&name) {
+        let spec = find(&name, args).filter(|spec| spec.is_allowed_in_scripts);
+        if self.is_read_only && spec.is_some_and(|spec| !spec.is_read_only) {
             return command_error("Write commands are not allowed from read-only scripts.");
         }
-        dispatch(self.request, &name, args)
+        dispatch(self.request, &name, spec, args)
     }
 
     fn reply_to_lua(&self, reply: Reply) -> Value<'static> {

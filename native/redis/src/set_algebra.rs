@@ -4,16 +4,12 @@ use std::collections::BTreeMap;
 
 use super::arguments::{SYNTAX_ERROR, at_least, choice, float, integer, lowercase_name};
 use super::collection::Item;
+use super::generated::SetAlgebraCommand::{self, *};
 use super::members::{Members, flat_replies, items_reply};
 use super::score_index::{decode_score, encode_score};
 use super::{
     Event, RedisResult, Reply, Request, ValueType, command_error, parse_number, sorted_sets,
 };
-
-pub(super) const READ_COMMANDS: &str =
-    "sunion sinter sdiff sintercard zunion zinter zdiff zintercard";
-pub(super) const WRITE_COMMANDS: &str =
-    "sunionstore sinterstore sdiffstore zunionstore zinterstore zdiffstore";
 
 /// The cost of merging and sorting one member, in addition to reading it.
 const MEMBER_COST: usize = 256;
@@ -36,51 +32,88 @@ struct Query<'a> {
     inputs: Vec<(Members<'a>, f64)>,
     aggregate: Aggregate,
     with_scores: bool,
-    /// Zero means no limit.
-    count_max: usize,
+    count_max: Option<usize>,
 }
 
-pub(super) fn dispatch(
+#[derive(Clone, Copy)]
+enum Output<'a> {
+    Elements,
+    Count,
+    Store(&'a [u8], Event),
+}
+
+/// The arguments of a command, after its destination.
+struct Arguments<'a> {
+    /// The type of the result. A command on sorted sets also accepts sets.
+    value_type: ValueType,
+    keys: &'a [&'a [u8]],
+    options: &'a [&'a [u8]],
+}
+
+pub(super) fn execute<'a>(
     request: &mut Request<'_>,
     name: &str,
-    args: &[&[u8]],
-) -> Option<RedisResult> {
-    let is_sorted = name.starts_with('z');
-    let (operation, events) = match name.strip_prefix(['s', 'z'])? {
-        "union" | "unionstore" => (Operation::Union, [Event::SUnionStore, Event::ZUnionStore]),
-        "inter" | "interstore" | "intercard" => (
-            Operation::Intersection,
-            [Event::SInterStore, Event::ZInterStore],
-        ),
-        "diff" | "diffstore" => (
-            Operation::Difference,
-            [Event::SDiffStore, Event::ZDiffStore],
-        ),
-        _ => return None,
+    command: SetAlgebraCommand<'a>,
+) -> RedisResult {
+    use {Event::*, Operation::*, Output::*};
+    let sets = |keys| Arguments {
+        value_type: ValueType::Set,
+        keys,
+        options: &[],
     };
-    let (destination, args) = args.split_at_checked(name.ends_with("store").into())?;
-    args.first()?;
-    Some(
-        Query::parse(request, name, operation, args).and_then(|query| {
-            let with_scores = query.with_scores;
-            let mut items = query.run(request)?;
-            match is_sorted {
-                true => items.sort_by(|a, b| a.value.cmp(&b.value)),
-                false => items.sort_by_cached_key(|item| parse_number(&item.key)),
-            }
-            match (destination, is_sorted) {
-                _ if name.ends_with("card") => Ok(Reply::count(items.len())),
-                ([key], false) => store_set(request, key, &items, events[0]),
-                ([key], true) => sorted_sets::store(request, key, &items, events[1]),
-                (_, false) => Ok(Reply::Set(flat_replies(items, None))),
-                (_, true) => Ok(items_reply(
-                    items,
-                    with_scores.then_some(sorted_sets::score_reply),
-                    request.resp3,
-                )),
-            }
-        }),
-    )
+    let sorted = |key_count: &[u8], args: &'a [&'a [u8]]| match integer(key_count)? {
+        ..1 => command_error(format!(
+            "at least 1 input key is needed for '{name}' command"
+        )),
+        count => Arguments::split(ValueType::SortedSet, args, count as usize, SYNTAX_ERROR),
+    };
+    let (operation, args, output) = match command {
+        Sunion(keys) => (Union, sets(keys), Elements),
+        Sinter(keys) => (Intersection, sets(keys), Elements),
+        Sdiff(keys) => (Difference, sets(keys), Elements),
+        Sunionstore(to, keys) => (Union, sets(keys), Store(to, SUnionStore)),
+        Sinterstore(to, keys) => (Intersection, sets(keys), Store(to, SInterStore)),
+        Sdiffstore(to, keys) => (Difference, sets(keys), Store(to, SDiffStore)),
+        Sintercard(count, args) => {
+            let count = at_least(1, count, "numkeys should be greater than 0")?;
+            let too_few = "Number of keys can't be greater than number of args";
+            let args = Arguments::split(ValueType::Set, args, count, too_few)?;
+            (Intersection, args, Count)
+        }
+        Zunion(count, args) => (Union, sorted(count, args)?, Elements),
+        Zinter(count, args) => (Intersection, sorted(count, args)?, Elements),
+        Zdiff(count, args) => (Difference, sorted(count, args)?, Elements),
+        Zunionstore(to, count, args) => (Union, sorted(count, args)?, Store(to, ZUnionStore)),
+        Zinterstore(to, count, args) => {
+            (Intersection, sorted(count, args)?, Store(to, ZInterStore))
+        }
+        Zdiffstore(to, count, args) => (Difference, sorted(count, args)?, Store(to, ZDiffStore)),
+        Zintercard(count, args) => (Intersection, sorted(count, args)?, Count),
+    };
+    combine(request, operation, args, output)
+}
+
+fn combine(
+    request: &mut Request<'_>,
+    operation: Operation,
+    args: Arguments<'_>,
+    output: Output<'_>,
+) -> RedisResult {
+    let is_sorted = args.value_type == ValueType::SortedSet;
+    let query = Query::parse(request, operation, args, output)?;
+    let value_reply = query.with_scores.then_some(sorted_sets::score_reply as _);
+    let mut items = query.run(request)?;
+    match is_sorted {
+        true => items.sort_by(|a, b| a.value.cmp(&b.value)),
+        false => items.sort_by_cached_key(|item| parse_number(&item.key)),
+    }
+    match output {
+        Output::Count => Ok(Reply::count(items.len())),
+        Output::Store(key, event) if is_sorted => sorted_sets::store(request, key, &items, event),
+        Output::Store(key, event) => store_set(request, key, &items, event),
+        Output::Elements if is_sorted => Ok(items_reply(items, value_reply, request.resp3)),
+        Output::Elements => Ok(Reply::Set(flat_replies(items, None))),
+    }
 }
 
 fn store_set(request: &mut Request<'_>, key: &[u8], items: &[Item], event: Event) -> RedisResult {
@@ -92,23 +125,31 @@ fn store_set(request: &mut Request<'_>, key: &[u8], items: &[Item], event: Event
     Ok(Reply::count(items.len()))
 }
 
-/// Removes the keys, and their number if the command has one, from the front of `args`.
-fn take_keys<'a>(name: &str, args: &mut &'a [&'a [u8]]) -> RedisResult<&'a [&'a [u8]]> {
-    let (count, too_many) = match name {
-        "sintercard" => (
-            at_least(1, args[0], "numkeys should be greater than 0")?,
-            "Number of keys can't be greater than number of args",
-        ),
-        _ if name.starts_with('s') => return Ok(std::mem::take(args)),
-        _ if integer(args[0])? < 1 => {
-            return command_error(format!(
-                "at least 1 input key is needed for '{name}' command"
-            ));
-        }
-        _ => (integer(args[0])? as usize, SYNTAX_ERROR),
-    };
-    args.split_off(..count + 1)
-        .map_or_else(|| command_error(too_many), |keys| Ok(&keys[1..]))
+impl<'a> Arguments<'a> {
+    /// Fails with the message `too_few` if there are fewer than `key_count` arguments.
+    fn split(
+        value_type: ValueType,
+        args: &'a [&'a [u8]],
+        key_count: usize,
+        too_few: &str,
+    ) -> RedisResult<Self> {
+        let Some((keys, options)) = args.split_at_checked(key_count) else {
+            return command_error(too_few);
+        };
+        Ok(Arguments {
+            value_type,
+            keys,
+            options,
+        })
+    }
+}
+
+/// The members of a plain set count as having the score 1.
+fn score_in(set: &Members<'_>, value: &[u8]) -> f64 {
+    match set.collection.value_type() {
+        ValueType::SortedSet => decode_score(value),
+        _ => 1.0,
+    }
 }
 
 fn zero_if_nan(score: f64) -> f64 {
@@ -118,9 +159,9 @@ fn zero_if_nan(score: f64) -> f64 {
 impl<'a> Query<'a> {
     fn parse(
         request: &mut Request<'_>,
-        name: &str,
         operation: Operation,
-        mut args: &'a [&'a [u8]],
+        arguments: Arguments<'a>,
+        output: Output<'_>,
     ) -> RedisResult<Self> {
         let sum: Aggregate = |a, b| zero_if_nan(a + b);
         let mut query = Query {
@@ -128,24 +169,19 @@ impl<'a> Query<'a> {
             inputs: Vec::new(),
             aggregate: sum,
             with_scores: false,
-            count_max: 0,
+            count_max: None,
         };
-        for key in take_keys(name, &mut args)? {
-            let is_sorted = name.starts_with('z')
-                && request
-                    .keys
-                    .get(key)?
-                    .is_some_and(|entry| entry.value_type == ValueType::SortedSet);
-            let value_type = if is_sorted {
-                ValueType::SortedSet
-            } else {
-                ValueType::Set
+        for key in arguments.keys {
+            let stored_type = match arguments.value_type {
+                ValueType::SortedSet => request.keys.get(key)?.map(|entry| entry.value_type),
+                _ => None,
             };
-            query
-                .inputs
-                .push((Members::open(request, key, value_type)?, 1.0));
+            let value_type = stored_type.filter(|stored| *stored == ValueType::SortedSet);
+            let set = Members::open(request, key, value_type.unwrap_or(ValueType::Set))?;
+            query.inputs.push((set, 1.0));
         }
-        let counts = name.ends_with("card");
+        let mut args = arguments.options;
+        let counts = matches!(output, Output::Count);
         let combines_scores = !counts && operation != Operation::Difference;
         while let Some(option) = args.split_off_first() {
             match (&*lowercase_name(option), args) {
@@ -157,16 +193,13 @@ impl<'a> Query<'a> {
                     args = &args[query.inputs.len()..];
                 }
                 ("aggregate", [value, rest @ ..]) if combines_scores => {
-                    (query.aggregate, args) = (
-                        choice(value, [("sum", sum), ("min", f64::min), ("max", f64::max)])?,
-                        rest,
-                    )
+                    let functions = [("sum", sum), ("min", f64::min), ("max", f64::max)];
+                    (query.aggregate, args) = (choice(value, functions)?, rest)
                 }
-                ("withscores", _) if !counts && !name.ends_with("store") => {
-                    query.with_scores = true
-                }
+                ("withscores", _) if matches!(output, Output::Elements) => query.with_scores = true,
                 ("limit", [value, rest @ ..]) if counts => {
-                    (query.count_max, args) = (at_least(0, value, "LIMIT can't be negative")?, rest)
+                    let limit = at_least(0, value, "LIMIT can't be negative")?;
+                    (query.count_max, args) = ((limit > 0).then_some(limit), rest)
                 }
                 _ => return command_error(SYNTAX_ERROR),
             }
@@ -179,7 +212,8 @@ impl<'a> Query<'a> {
         if self.operation != Operation::Difference {
             self.inputs.sort_by_key(|(set, _)| set.len());
         }
-        // A union reads all sets. The other operations read one, and look its members up in the rest.
+        // A union reads all sets. The other operations read one, and look its members up in the
+        // rest.
         let (read, looked_up) = self.inputs.split_at(if self.operation == Operation::Union {
             self.inputs.len()
         } else {
@@ -192,13 +226,13 @@ impl<'a> Query<'a> {
                     request
                         .keys
                         .charge(MEMBER_COST + looked_up.len() * LOOKUP_COST + item.key.len())?;
-                    let score = zero_if_nan(decode_score(&item.value) * weight);
+                    let score = zero_if_nan(score_in(set, &item.value) * weight);
                     if let Some(score) = self.look_up(request, looked_up, &item.key, score)? {
                         scores
                             .entry(item.key)
                             .and_modify(|old| *old = (self.aggregate)(*old, score))
                             .or_insert(score);
-                        if scores.len() == self.count_max {
+                        if Some(scores.len()) == self.count_max {
                             break 'sets;
                         }
                     }
@@ -225,7 +259,7 @@ impl<'a> Query<'a> {
         for (set, weight) in sets {
             match (set.get(request, member)?, self.operation) {
                 (Some(value), Operation::Intersection) => {
-                    score = (self.aggregate)(score, decode_score(&value) * weight)
+                    score = (self.aggregate)(score, score_in(set, &value) * weight)
                 }
                 (None, Operation::Difference) => {}
                 _ => return Ok(None),

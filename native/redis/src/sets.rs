@@ -1,47 +1,33 @@
 //! Redis commands on sets. `set_algebra.rs` has unions, intersections and differences.
 
 use super::arguments::{SYNTAX_ERROR, pop_count};
-use super::members::{self, Members, flat_replies};
+use super::generated::SetCommand::{self, *};
+use super::members::{Members, flat_replies, random_members, scan};
 use super::{Event, RedisResult, Reply, Request, ValueType, command_error};
 
-pub(super) const READ_COMMANDS: &str = "scard sismember smismember smembers srandmember sscan";
-pub(super) const WRITE_COMMANDS: &str = "sadd srem spop smove";
-
-pub(super) fn dispatch(
-    request: &mut Request<'_>,
-    name: &str,
-    args: &[&[u8]],
-) -> Option<RedisResult> {
-    Some(match (name, args) {
-        ("scard", [key]) => open(request, key).map(|set| Reply::count(set.len())),
-        ("sismember", [key, member]) => {
+pub(super) fn execute(request: &mut Request<'_>, command: SetCommand<'_>) -> RedisResult {
+    match command {
+        Scard(key) => Ok(Reply::count(open(request, key)?.len())),
+        Sismember(key, member) => {
             open(request, key).and_then(|set| contains(request, &set, member))
         }
-        ("smismember", [key, _, ..]) => open(request, key).and_then(|set| {
-            Reply::try_array(
-                args[1..]
-                    .iter()
-                    .map(|member| contains(request, &set, member)),
-            )
-        }),
-        ("smembers", [key]) => {
-            open(request, key).and_then(|set| Ok(Reply::Set(flat_replies(set.all(request)?, None))))
+        Smismember(key, members) => {
+            let set = open(request, key)?;
+            Reply::try_array(members.iter().map(|member| contains(request, &set, member)))
         }
-        ("srandmember", [key, rest @ ..]) => {
-            members::random_members(request, key, ValueType::Set, rest, None)
+        Smembers(key) => {
+            let items = open(request, key)?.all(request)?;
+            Ok(Reply::Set(flat_replies(items, None)))
         }
-        ("sscan", [key, cursor, options @ ..]) => {
-            members::scan(request, key, ValueType::Set, cursor, options, None)
-        }
-        ("sadd", [key, _, ..]) => add(request, key, &args[1..]),
-        ("srem", [key, _, ..]) => {
-            open(request, key).and_then(|set| set.remove_and_save(request, &args[1..], Event::SRem))
-        }
-        ("spop", [key] | [key, _]) => pop(request, key, args.get(1).copied()),
-        ("spop", [_, ..]) => command_error(SYNTAX_ERROR),
-        ("smove", [from, to, member]) => move_member(request, from, to, member),
-        _ => return None,
-    })
+        Srandmember(key, count) => random_members(request, key, ValueType::Set, count, None),
+        Sscan(key, cursor, options) => scan(request, key, ValueType::Set, cursor, options, None),
+        Sadd(key, members) => add(request, key, members),
+        Srem(key, members) => open(request, key)?.remove_and_save(request, members, Event::SRem),
+        Spop(key, []) => pop(request, key, None),
+        Spop(key, [count]) => pop(request, key, Some(pop_count(count)?)),
+        Spop(..) => command_error(SYNTAX_ERROR),
+        Smove(from, to, member) => move_member(request, from, to, member),
+    }
 }
 
 fn open<'k>(request: &mut Request<'_>, key: &'k [u8]) -> RedisResult<Members<'k>> {
@@ -61,8 +47,7 @@ fn add(request: &mut Request<'_>, key: &[u8], members: &[&[u8]]) -> RedisResult 
     Ok(Reply::Integer(added))
 }
 
-fn pop(request: &mut Request<'_>, key: &[u8], count: Option<&[u8]>) -> RedisResult {
-    let count = count.map(pop_count).transpose()?;
+fn pop(request: &mut Request<'_>, key: &[u8], count: Option<usize>) -> RedisResult {
     let set = open(request, key)?;
     let mut items = set.sample(request, count.unwrap_or(1) as i64)?;
     let members: Vec<_> = items.iter().map(|item| &item.key[..]).collect();

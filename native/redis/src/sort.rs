@@ -3,12 +3,10 @@
 use super::arguments::{SYNTAX_ERROR, float, integer, lowercase_name};
 use super::collection::Direction::{self, Backward, Forward};
 use super::collection::{Collection, Tree};
+use super::generated::SortCommand::{self, *};
 use super::members::Members;
 use super::score_index::{SortedSet, encode_score};
 use super::{Event, RedisResult, Reply, Request, ValueType, command_error, hashes};
-
-pub(super) const READ_COMMANDS: &str = "sort_ro";
-pub(super) const WRITE_COMMANDS: &str = "sort";
 
 /// The cost of one comparison, in addition to an eighth of the compared bytes.
 const COMPARISON_COST: usize = 16;
@@ -27,19 +25,15 @@ struct Query<'a> {
     destination: Option<&'a [u8]>,
 }
 
-pub(super) fn dispatch(
-    request: &mut Request<'_>,
-    name: &str,
-    args: &[&[u8]],
-) -> Option<RedisResult> {
-    let ("sort" | "sort_ro", [key, options @ ..]) = (name, args) else {
-        return None;
-    };
-    Some(Query::parse(name, options).and_then(|query| query.run(request, key)))
+pub(super) fn execute(request: &mut Request<'_>, command: SortCommand<'_>) -> RedisResult {
+    match command {
+        Sort(key, options) => Query::parse(options, /* may_store */ true)?.run(request, key),
+        SortRo(key, options) => Query::parse(options, /* may_store */ false)?.run(request, key),
+    }
 }
 
 impl<'a> Query<'a> {
-    fn parse(name: &str, mut options: &[&'a [u8]]) -> RedisResult<Self> {
+    fn parse(mut options: &[&'a [u8]], may_store: bool) -> RedisResult<Self> {
         let mut query = Query {
             direction: Forward,
             is_alphabetic: false,
@@ -68,7 +62,7 @@ impl<'a> Query<'a> {
                     query.result_patterns.push(pattern);
                     options = rest;
                 }
-                ("store", [key, rest @ ..]) if name == "sort" => {
+                ("store", [key, rest @ ..]) if may_store => {
                     (query.destination, options) = (Some(*key), rest)
                 }
                 _ => return command_error(SYNTAX_ERROR),
@@ -125,12 +119,8 @@ impl<'a> Query<'a> {
             }
             _ => {
                 let list = Collection::open(request, key, ValueType::List)?;
-                let items = list.items(
-                    request,
-                    Tree::Primary,
-                    ranks(list.len(Tree::Primary)),
-                    direction,
-                )?;
+                let ranks = ranks(list.len(Tree::Primary));
+                let items = list.items(request, Tree::Primary, ranks, direction)?;
                 return Ok(items.into_iter().map(|item| item.value).collect());
             }
         };
@@ -204,13 +194,8 @@ fn look_up(
 fn store(request: &mut Request<'_>, key: &[u8], results: &[Option<Vec<u8>>]) -> RedisResult {
     let mut list = Collection::replacing(key, ValueType::List);
     for (rank, result) in results.iter().enumerate() {
-        list.insert_at(
-            request,
-            Tree::Primary,
-            rank,
-            &[],
-            result.as_deref().unwrap_or_default(),
-        )?;
+        let element = result.as_deref().unwrap_or_default();
+        list.insert_at(request, Tree::Primary, rank, &[], element)?;
     }
     list.save(request, Event::SortStore)?;
     Ok(Reply::count(results.len()))

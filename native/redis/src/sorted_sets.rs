@@ -7,89 +7,80 @@ use super::arguments::{
 };
 use super::collection::Direction::{self, Backward, Forward};
 use super::collection::Item;
-use super::members::{self, Members, flat_replies, items_reply};
+use super::generated::SortedSetCommand::{self, *};
+use super::members::{Members, flat_replies, items_reply, random_members, scan};
 use super::reply::format_double;
 use super::score_index::{SortedSet, decode_score};
 use super::{Event, RedisResult, Reply, Request, ValueType, command_error};
 
-pub(super) const READ_COMMANDS: &str = "zcard zscore zmscore zrank zrevrank zcount zlexcount zrange zrevrange zrangebyscore zrevrangebyscore zrangebylex zrevrangebylex zrandmember zscan";
-pub(super) const WRITE_COMMANDS: &str = "zadd zincrby zrem zremrangebyrank zremrangebyscore zremrangebylex zrangestore zpopmin zpopmax bzpopmin bzpopmax zmpop bzmpop";
+const TYPE: ValueType = ValueType::SortedSet;
+const ENDS: [(&str, Direction); 2] = [("min", Forward), ("max", Backward)];
 
-pub(super) fn dispatch(
-    request: &mut Request<'_>,
-    name: &str,
-    args: &[&[u8]],
-) -> Option<RedisResult> {
-    Some(match (name, args) {
-        ("zcard", [key]) => SortedSet::open(request, key).map(|set| Reply::count(set.len())),
-        ("zscore", [key, member]) => {
+pub(super) fn execute(request: &mut Request<'_>, command: SortedSetCommand<'_>) -> RedisResult {
+    use RangeSyntax::{Fixed, General, Store};
+    match command {
+        Zcard(key) => Ok(Reply::count(SortedSet::open(request, key)?.len())),
+        Zscore(key, member) => {
             SortedSet::open(request, key).and_then(|set| score(request, &set, member))
         }
-        ("zmscore", [key, _, ..]) => SortedSet::open(request, key).and_then(|set| {
-            Reply::try_array(args[1..].iter().map(|member| score(request, &set, member)))
-        }),
-        ("zrank" | "zrevrank", [key, member]) => rank(request, key, member, direction_of(name)),
-        ("zcount", [key, min, max]) => count(request, key, Limits::parse(By::Score, min, max)),
-        ("zlexcount", [key, min, max]) => count(request, key, Limits::parse(By::Member, min, max)),
-        (
-            "zrange" | "zrevrange" | "zrangebyscore" | "zrevrangebyscore" | "zrangebylex"
-            | "zrevrangebylex",
-            [key, from, to, options @ ..],
-        ) => RangeQuery::parse(name, from, to, options).and_then(|query| {
-            Ok(items_reply(
-                query.run(request, key)?,
-                query.with_scores.then_some(score_reply),
-                request.resp3,
-            ))
-        }),
-        ("zrangestore", [destination, key, from, to, options @ ..]) => {
-            RangeQuery::parse(name, from, to, options)
-                .and_then(|query| query.run(request, key))
-                .and_then(|items| store(request, destination, &items, Event::ZRangeStore))
+        Zmscore(key, members) => {
+            let set = SortedSet::open(request, key)?;
+            Reply::try_array(members.iter().map(|member| score(request, &set, member)))
         }
-        ("zrandmember", [key, rest @ ..]) => members::random_members(
-            request,
-            key,
-            ValueType::SortedSet,
-            rest,
-            Some(("withscores", score_reply)),
-        ),
-        ("zscan", [key, cursor, options @ ..]) => {
-            let as_text = |score: Vec<u8>| Reply::Bulk(format_double(decode_score(&score)).into());
-            members::scan(
-                request,
-                key,
-                ValueType::SortedSet,
-                cursor,
-                options,
-                Some(as_text),
-            )
+        Zrank(key, member) => rank(request, key, member, Forward),
+        Zrevrank(key, member) => rank(request, key, member, Backward),
+        Zcount(key, min, max) => count(request, key, Limits::parse(By::Score, min, max)?),
+        Zlexcount(key, min, max) => count(request, key, Limits::parse(By::Member, min, max)?),
+        Zrange(key, from, to, options) => range(request, key, General, from, to, options),
+        Zrevrange(key, from, to, options) => {
+            range(request, key, Fixed(By::Rank, Backward), from, to, options)
         }
-        ("zadd", [key, _, _, ..]) => add(request, key, &args[1..]),
-        ("zincrby", [key, delta, member]) => add(request, key, &[b"incr", delta, member]),
-        ("zrem", [key, _, ..]) => remove(request, key, &args[1..]),
-        ("zremrangebyrank" | "zremrangebyscore" | "zremrangebylex", [key, min, max]) => {
-            remove_range(request, key, By::of(name), min, max)
+        Zrangebyscore(key, from, to, options) => {
+            range(request, key, Fixed(By::Score, Forward), from, to, options)
         }
-        ("zpopmin" | "zpopmax", [key, count @ ..]) => pop(request, key, direction_of(name), count),
-        ("bzpopmin" | "bzpopmax", [keys @ .., timeout]) if !keys.is_empty() => {
-            validate_timeout(timeout)
-                .and_then(|()| pop_first(request, keys, direction_of(name), None))
+        Zrevrangebyscore(key, from, to, options) => {
+            range(request, key, Fixed(By::Score, Backward), from, to, options)
         }
-        ("zmpop", [_, _, _, ..]) | ("bzmpop", [_, _, _, _, ..]) => {
-            MultiPop::parse(name, args, [("min", Forward), ("max", Backward)])
-                .and_then(|pop| pop_first(request, pop.keys, pop.end, Some(pop.count)))
+        Zrangebylex(key, from, to, options) => {
+            range(request, key, Fixed(By::Member, Forward), from, to, options)
         }
-        _ => return None,
-    })
+        Zrevrangebylex(key, from, to, options) => {
+            range(request, key, Fixed(By::Member, Backward), from, to, options)
+        }
+        Zrangestore(destination, key, from, to, options) => {
+            let items = RangeQuery::parse(Store, from, to, options)?.run(request, key)?;
+            store(request, destination, &items, Event::ZRangeStore)
+        }
+        Zrandmember(key, args) => {
+            random_members(request, key, TYPE, args, Some(("withscores", score_reply)))
+        }
+        Zscan(key, cursor, options) => scan(request, key, TYPE, cursor, options, Some(score_text)),
+        Zadd(key, args) => add(request, key, args),
+        Zincrby(key, delta, member) => add(request, key, &[b"incr", delta, member]),
+        Zrem(key, members) => remove(request, key, members),
+        Zremrangebyrank(key, min, max) => remove_range(request, key, By::Rank, min, max),
+        Zremrangebyscore(key, min, max) => remove_range(request, key, By::Score, min, max),
+        Zremrangebylex(key, min, max) => remove_range(request, key, By::Member, min, max),
+        Zpopmin(key, count) => pop(request, key, Forward, count),
+        Zpopmax(key, count) => pop(request, key, Backward, count),
+        Bzpopmin(keys, timeout) => {
+            validate_timeout(timeout).and_then(|()| pop_first(request, keys, Forward, None))
+        }
+        Bzpopmax(keys, timeout) => {
+            validate_timeout(timeout).and_then(|()| pop_first(request, keys, Backward, None))
+        }
+        Zmpop(key_count, args) | Bzmpop(_, key_count, args) => {
+            let pop = MultiPop::parse(key_count, args, ENDS)?;
+            if let Bzmpop(timeout, ..) = command {
+                validate_timeout(timeout)?;
+            }
+            pop_first(request, pop.keys, pop.end, Some(pop.count))
+        }
+    }
 }
 
-fn direction_of(name: &str) -> Direction {
-    if name.starts_with("zrev") || name.ends_with("max") {
-        Backward
-    } else {
-        Forward
-    }
+fn score_text(score: Vec<u8>) -> Reply {
+    Reply::Bulk(format_double(decode_score(&score)).into())
 }
 
 pub(super) fn score_reply(score: Vec<u8>) -> Reply {
@@ -124,15 +115,14 @@ enum By {
     Member,
 }
 
-impl By {
-    /// `name` is that of a command or an option.
-    fn of(name: &str) -> By {
-        match name {
-            _ if name.ends_with("score") => By::Score,
-            _ if name.ends_with("lex") => By::Member,
-            _ => By::Rank,
-        }
-    }
+#[derive(Clone, Copy, PartialEq)]
+enum RangeSyntax {
+    /// ZRANGE, whose options select the kind of limits and the direction.
+    General,
+    /// ZRANGESTORE, which has the same options except for WITHSCORES.
+    Store,
+    /// An older command, whose name selects both.
+    Fixed(By, Direction),
 }
 
 /// The limits of a range. For scores and members, both limits are stored as upper bounds, so that
@@ -202,20 +192,26 @@ struct RangeQuery<'a> {
 }
 
 impl<'a> RangeQuery<'a> {
-    fn parse(name: &str, from: &'a [u8], to: &'a [u8], mut options: &[&[u8]]) -> RedisResult<Self> {
-        let (mut by, mut direction) = (By::of(name), direction_of(name));
+    fn parse(
+        syntax: RangeSyntax,
+        from: &'a [u8],
+        to: &'a [u8],
+        mut options: &[&[u8]],
+    ) -> RedisResult<Self> {
+        let (mut by, mut direction, is_general) = match syntax {
+            RangeSyntax::Fixed(by, direction) => (by, direction, false),
+            _ => (By::Rank, Forward, true),
+        };
         let (mut offset, mut count, mut with_scores) = (0, -1, false);
-        let is_general = matches!(name, "zrange" | "zrangestore");
         while let Some(option) = options.split_off_first() {
             match (&*lowercase_name(option), options) {
-                ("withscores", _) if name != "zrangestore" => with_scores = true,
+                ("withscores", _) if syntax != RangeSyntax::Store => with_scores = true,
                 ("limit", [first, second, rest @ ..]) => {
                     (offset, count, options) = (integer(first)?, integer(second)?, rest)
                 }
                 ("rev", _) if is_general && direction == Forward => direction = Backward,
-                (option @ ("byscore" | "bylex"), _) if is_general && by == By::Rank => {
-                    by = By::of(option)
-                }
+                ("byscore", _) if is_general && by == By::Rank => by = By::Score,
+                ("bylex", _) if is_general && by == By::Rank => by = By::Member,
                 _ => return command_error(SYNTAX_ERROR),
             }
         }
@@ -234,16 +230,12 @@ impl<'a> RangeQuery<'a> {
         } else {
             (from, to)
         };
-        // A negative offset skips all members, and a negative count takes all.
-        let (offset, count) = (
-            if by == By::Rank { 0 } else { offset as usize },
-            count as usize,
-        );
         Ok(RangeQuery {
             limits: Limits::parse(by, min, max)?,
             direction,
-            offset,
-            count,
+            // A negative offset skips all members, and a negative count takes all.
+            offset: if by == By::Rank { 0 } else { offset as usize },
+            count: count as usize,
             with_scores,
         })
     }
@@ -258,8 +250,22 @@ impl<'a> RangeQuery<'a> {
     }
 }
 
-fn count(request: &mut Request<'_>, key: &[u8], limits: RedisResult<Limits<'_>>) -> RedisResult {
-    let (limits, set) = (limits?, SortedSet::open(request, key)?);
+fn range(
+    request: &mut Request<'_>,
+    key: &[u8],
+    syntax: RangeSyntax,
+    from: &[u8],
+    to: &[u8],
+    options: &[&[u8]],
+) -> RedisResult {
+    let query = RangeQuery::parse(syntax, from, to, options)?;
+    let items = query.run(request, key)?;
+    let value_reply = query.with_scores.then_some(score_reply as _);
+    Ok(items_reply(items, value_reply, request.resp3))
+}
+
+fn count(request: &mut Request<'_>, key: &[u8], limits: Limits<'_>) -> RedisResult {
+    let set = SortedSet::open(request, key)?;
     Ok(Reply::count(limits.ranks(request, &set, Forward)?.len()))
 }
 
@@ -283,6 +289,7 @@ pub(super) fn store(
 }
 
 /// The options of ZADD.
+#[derive(Default)]
 struct AddOptions {
     only_new: bool,
     only_existing: bool,
@@ -295,40 +302,31 @@ struct AddOptions {
 impl AddOptions {
     /// Removes the options from the front of `args`.
     fn parse(args: &mut &[&[u8]]) -> RedisResult<AddOptions> {
-        const NAMES: [&str; 6] = ["nx", "xx", "gt", "lt", "ch", "incr"];
-        let mut is_given = [false; 6];
-        while let Some(index) = args.first().and_then(|arg| {
-            NAMES
-                .iter()
-                .position(|name| arg.eq_ignore_ascii_case(name.as_bytes()))
-        }) {
-            (is_given[index], *args) = (true, &args[1..]);
+        let mut options = AddOptions::default();
+        while let [option, rest @ ..] = *args {
+            let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
+            match option {
+                _ if is("nx") => options.only_new = true,
+                _ if is("xx") => options.only_existing = true,
+                _ if is("gt") => options.only_greater = true,
+                _ if is("lt") => options.only_less = true,
+                _ if is("ch") => options.counts_changes = true,
+                _ if is("incr") => options.increments = true,
+                _ => break,
+            }
+            *args = rest;
         }
-        let [
-            only_new,
-            only_existing,
-            only_greater,
-            only_less,
-            counts_changes,
-            increments,
-        ] = is_given;
+        let exclusive = [options.only_new, options.only_greater, options.only_less];
         if args.is_empty() || args.len() % 2 == 1 {
             command_error(SYNTAX_ERROR)
-        } else if only_new && only_existing {
+        } else if options.only_new && options.only_existing {
             command_error("XX and NX options at the same time are not compatible")
-        } else if u8::from(only_new) + u8::from(only_greater) + u8::from(only_less) > 1 {
+        } else if exclusive.into_iter().filter(|is_given| *is_given).count() > 1 {
             command_error("GT, LT, and/or NX options at the same time are not compatible")
-        } else if increments && args.len() > 2 {
+        } else if options.increments && args.len() > 2 {
             command_error("INCR option supports a single increment-element pair")
         } else {
-            Ok(AddOptions {
-                only_new,
-                only_existing,
-                only_greater,
-                only_less,
-                counts_changes,
-                increments,
-            })
+            Ok(options)
         }
     }
 
@@ -353,10 +351,8 @@ fn add(request: &mut Request<'_>, key: &[u8], args: &[&[u8]]) -> RedisResult {
     let options = AddOptions::parse(&mut pairs)?;
     let has_options = pairs.len() < args.len();
     let pairs = pairs.chunks(2).map(|pair| Ok((float(pair[0])?, pair[1])));
-    let (pairs, mut set) = (
-        pairs.collect::<RedisResult<Vec<_>>>()?,
-        SortedSet::open(request, key)?,
-    );
+    let pairs = pairs.collect::<RedisResult<Vec<_>>>()?;
+    let mut set = SortedSet::open(request, key)?;
     let (mut count, mut stored_score) = (0, None);
     for (score, member) in pairs {
         // This can fail only with INCR, which has a single pair, so nothing has changed yet.
@@ -418,14 +414,11 @@ fn pop_items(
     let ranks = direction.first(0..set.len(), count);
     let items = set.items(request, ranks.clone(), direction)?;
     set.remove_range(request, ranks)?;
-    set.members.save(
-        request,
-        if direction == Forward {
-            Event::ZPopMin
-        } else {
-            Event::ZPopMax
-        },
-    )?;
+    let event = match direction {
+        Forward => Event::ZPopMin,
+        Backward => Event::ZPopMax,
+    };
+    set.members.save(request, event)?;
     Ok(items)
 }
 
@@ -435,11 +428,8 @@ fn pop(request: &mut Request<'_>, key: &[u8], direction: Direction, args: &[&[u8
         [count] => (pop_count(count)?, request.resp3),
         _ => return command_error(SYNTAX_ERROR),
     };
-    Ok(items_reply(
-        pop_items(request, key, direction, count)?,
-        Some(score_reply),
-        is_nested,
-    ))
+    let items = pop_items(request, key, direction, count)?;
+    Ok(items_reply(items, Some(score_reply), is_nested))
 }
 
 /// Pops from the first of `keys` that exists. With a `count`, the reply has the shape of ZMPOP.

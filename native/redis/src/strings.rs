@@ -5,50 +5,112 @@
 //! the default one: `set` for a put, and `del` for a delete.
 
 use super::arguments::{
-    SYNTAX_ERROR, float, integer, lowercase_name, validate_key_value, wrong_arity,
+    SYNTAX_ERROR, float, integer, lowercase_name, pairs, validate_key_value, wrong_arity,
 };
-use super::expiry::{self, TimeUnit};
+use super::collection::delete_if_exists;
+use super::expiry::{TimeUnit, positive_expiry_time};
+use super::generated::StringCommand::{self, *};
 use super::request::value_or_null;
 use super::{Event, RedisResult, Reply, Request, ValueType, command_error};
 
 /// The maximum number of decimal places in the result of INCRBYFLOAT.
 const DECIMALS_MAX: usize = 17;
 
-/// The name and argument of the option chosen from a set of mutually exclusive ones. The name is
-/// empty if none was given. `'w` is the lifetime of the request's arguments.
-type ChosenOption<'w> = (String, &'w [u8]);
-
-/// Parses the options of SET into three groups: the condition, the TTL and GET.
-fn parse_set_options<'w>(args: &[&'w [u8]]) -> RedisResult<[ChosenOption<'w>; 3]> {
-    let mut chosen = <[ChosenOption<'w>; 3]>::default();
-    let mut args = args.iter().copied();
-    while let Some(name) = args.next().map(lowercase_name) {
-        let no_argument = Some(&[][..]);
-        let (group_index, argument) = match name.as_str() {
-            "nx" | "xx" => (0, no_argument),
-            "ifeq" | "ifne" => (0, args.next()),
-            "keepttl" => (1, no_argument),
-            "ex" | "px" | "exat" | "pxat" => (1, args.next()),
-            "get" => (2, no_argument),
-            _ => return command_error(SYNTAX_ERROR),
-        };
-        let previous_name = &chosen[group_index].0;
-        match argument {
-            Some(argument) if previous_name.is_empty() || *previous_name == name => {
-                chosen[group_index] = (name, argument)
-            }
-            _ => return command_error(SYNTAX_ERROR),
+pub(super) fn execute(
+    request: &mut Request<'_>,
+    name: &str,
+    command: StringCommand<'_>,
+) -> RedisResult {
+    match command {
+        Get(key) => request.get_string(key).map(value_or_null),
+        Mget(keys) => Reply::try_array(keys.iter().map(|key| get_if_string(request, key))),
+        Strlen(key) => value_or_empty(request, key).map(|(value, _)| Reply::count(value.len())),
+        Getrange(key, from, to) | Substr(key, from, to) => {
+            get_range(request, key, integer(from)?, integer(to)?)
         }
+        Set(key, value, options) => set(request, name, key, value, options),
+        Setex(key, time, value) => set(request, name, key, value, &[b"ex", time]),
+        Psetex(key, time, value) => set(request, name, key, value, &[b"px", time]),
+        Getset(key, value) => set(request, name, key, value, &[b"get"]),
+        Getdel(key) => get_del(request, key),
+        Delex(key, []) => delete_if_exists(request, key, Event::Plain).map(Reply::count),
+        Delex(key, [condition, value]) => delete_if(request, key, condition, value),
+        Delex(..) => wrong_arity(name),
+        Mset(args) => set_many(
+            request,
+            pairs(name, args)?,
+            /* only_if_none_exist */ false,
+        )
+        .map(|_| Reply::ok()),
+        Msetnx(args) => set_many(
+            request,
+            pairs(name, args)?,
+            /* only_if_none_exist */ true,
+        )
+        .map(Reply::count),
+        Setnx(key, value) => {
+            set_many(request, &[[key, value]], /* only_if_none_exist */ true).map(Reply::count)
+        }
+        Append(key, suffix) => append(request, key, suffix),
+        Setrange(key, offset, patch) => set_range(request, key, integer(offset)?, patch),
+        Incr(key) => incr_by(request, key, 1),
+        Decr(key) => incr_by(request, key, -1),
+        Incrby(key, delta) => incr_by(request, key, integer(delta)?),
+        Decrby(key, delta) => decr_by(request, key, integer(delta)?),
+        Incrbyfloat(key, delta) => incr_by_float(request, key, delta),
     }
-    Ok(chosen)
 }
 
-pub(super) fn get(request: &mut Request<'_>, key: &[u8]) -> RedisResult {
-    request.get_string(key).map(value_or_null)
+#[derive(Clone, Copy)]
+enum Condition<'a> {
+    Absent,
+    Present,
+    Equal(&'a [u8]),
+    NotEqual(&'a [u8]),
+}
+
+#[derive(Clone, Copy)]
+enum Ttl<'a> {
+    Keep,
+    Expire(TimeUnit, &'a [u8]),
+}
+
+#[derive(Default)]
+struct SetOptions<'a> {
+    condition: Option<Condition<'a>>,
+    ttl: Option<Ttl<'a>>,
+    returns_old: bool,
+}
+
+/// An option may be repeated, but two different conditions or kinds of TTL are an error.
+fn parse_set_options<'a>(args: &[&'a [u8]]) -> RedisResult<SetOptions<'a>> {
+    use Condition::*;
+    let mut options = SetOptions::default();
+    let mut args = args.iter().copied();
+    while let Some(name) = args.next().map(lowercase_name) {
+        let mut value = || args.next().map_or_else(|| command_error(SYNTAX_ERROR), Ok);
+        match (&*name, options.condition, options.ttl) {
+            ("get", ..) => options.returns_old = true,
+            ("nx", None | Some(Absent), _) => options.condition = Some(Absent),
+            ("xx", None | Some(Present), _) => options.condition = Some(Present),
+            ("ifeq", None | Some(Equal(_)), _) => options.condition = Some(Equal(value()?)),
+            ("ifne", None | Some(NotEqual(_)), _) => options.condition = Some(NotEqual(value()?)),
+            ("keepttl", _, None | Some(Ttl::Keep)) => options.ttl = Some(Ttl::Keep),
+            (name, _, ttl) => match TimeUnit::from_option(name) {
+                Some(unit)
+                    if ttl.is_none_or(|ttl| matches!(ttl, Ttl::Expire(old, _) if old == unit)) =>
+                {
+                    options.ttl = Some(Ttl::Expire(unit, value()?))
+                }
+                _ => return command_error(SYNTAX_ERROR),
+            },
+        }
+    }
+    Ok(options)
 }
 
 /// Implements one key of MGET, for which a collection counts as absent.
-pub(super) fn get_if_string(request: &mut Request<'_>, key: &[u8]) -> RedisResult {
+fn get_if_string(request: &mut Request<'_>, key: &[u8]) -> RedisResult {
     let entry = request.keys.get(key)?;
     Ok(value_or_null(
         entry.filter(|entry| entry.value_type == ValueType::String),
@@ -75,78 +137,61 @@ fn value_or(
     ))
 }
 
-pub(super) fn set(
+fn set(
     request: &mut Request<'_>,
-    command_name: &str,
+    name: &str,
     key: &[u8],
     value: &[u8],
     options: &[&[u8]],
 ) -> RedisResult {
-    let [
-        (condition, comparison_value),
-        (ttl_option, ttl_argument),
-        (get_option, _),
-    ] = parse_set_options(options)?;
-    let expires_at = TimeUnit::from_option(&ttl_option)
-        .map(|unit| expiry::positive_expiry_time(request, command_name, unit, ttl_argument))
-        .transpose()?;
-    // `positive_expiry_time` rejects a time that is not positive, and turns any time in the
-    // past into the current time.
-    let (is_expired, keeps_ttl) = (
-        expires_at == Some(request.keys.now()),
-        ttl_option == "keepttl",
-    );
-    // An unconditional SET does not need the old value.
-    let skips_read = condition.is_empty() && get_option.is_empty() && !keeps_ttl && !is_expired;
-    let old = if skips_read {
-        None
-    } else if get_option.is_empty() && !condition.starts_with("if") {
-        request.keys.get(key)?
-    } else {
-        request.get_string(key)?
+    let options = parse_set_options(options)?;
+    let expires_at = match options.ttl {
+        Some(Ttl::Expire(unit, time)) => Some(positive_expiry_time(request, name, unit, time)?),
+        _ => None,
     };
-    let is_equal = old
-        .as_ref()
-        .is_some_and(|old| old.value == comparison_value);
-    let condition_holds = match condition.as_str() {
-        "nx" => old.is_none(),
-        "xx" => old.is_some(),
-        "ifeq" => is_equal,
-        "ifne" => !is_equal,
-        _ => true,
+    // `positive_expiry_time` turns any time in the past into the current time.
+    let is_expired = expires_at == Some(request.keys.now());
+    let keeps_ttl = matches!(options.ttl, Some(Ttl::Keep));
+    let old = match options.condition {
+        _ if options.returns_old => request.get_string(key)?,
+        Some(Condition::Equal(_) | Condition::NotEqual(_)) => request.get_string(key)?,
+        // An unconditional SET does not need the old value.
+        None if !keeps_ttl && !is_expired => None,
+        _ => request.keys.get(key)?,
     };
+    let old_value = old.as_ref().map(|old| &old.value[..]);
+    let condition_holds = options.condition.is_none_or(|condition| match condition {
+        Condition::Absent => old.is_none(),
+        Condition::Present => old.is_some(),
+        Condition::Equal(expected) => old_value == Some(expected),
+        Condition::NotEqual(expected) => old_value != Some(expected),
+    });
     if condition_holds && !is_expired {
-        let kept_expiry = old
-            .as_ref()
-            .filter(|_| keeps_ttl)
-            .and_then(|old| old.expires);
+        let kept_expiry = old.as_ref().and_then(|old| old.expires);
+        let event = expires_at.map_or(Event::Plain, |_| Event::SetExpiring);
         request.put(
             key,
             value,
-            expires_at.or(kept_expiry),
-            expires_at.map_or(Event::Plain, |_| Event::SetExpiring),
+            expires_at.or(kept_expiry.filter(|_| keeps_ttl)),
+            event,
         )?;
     } else if condition_holds && old.is_some() {
         request.keys.delete(key, Event::Plain)?;
     }
-    Ok(match (get_option.is_empty(), condition_holds) {
-        (false, _) => value_or_null(old),
-        (true, true) => Reply::ok(),
-        (true, false) => Reply::Null,
+    Ok(match condition_holds {
+        _ if options.returns_old => value_or_null(old),
+        true => Reply::ok(),
+        false => Reply::Null,
     })
 }
 
 /// Implements MSET. With `only_if_none_exist`, implements SETNX and MSETNX. Returns true if the
 /// keys were written.
-pub(super) fn set_many(
+fn set_many(
     request: &mut Request<'_>,
-    command_name: &str,
-    args: &[&[u8]],
+    pairs: &[[&[u8]; 2]],
     only_if_none_exist: bool,
 ) -> RedisResult<bool> {
-    let (pairs, []) = args.as_chunks() else {
-        return wrong_arity(command_name);
-    };
     for [key, value] in pairs {
         validate_key_value(key, value.len())?;
         if only_if_none_exist && request.keys.get(key)?.is_some() {
@@ -159,7 +204,7 @@ pub(super) fn set_many(
     Ok(true)
 }
 
-pub(super) fn get_del(request: &mut Request<'_>, key: &[u8]) -> RedisResult {
+fn get_del(request: &mut Request<'_>, key: &[u8]) -> RedisResult {
     let old = request.get_string(key)?;
     if old.is_some() {
         request.keys.delete(key, Event::Plain)?;
@@ -168,12 +213,7 @@ pub(super) fn get_del(request: &mut Request<'_>, key: &[u8]) -> RedisResult {
 }
 
 /// Implements DELEX with an IFEQ or IFNE condition.
-pub(super) fn delete_if(
-    request: &mut Request<'_>,
-    key: &[u8],
-    condition: &[u8],
-    value: &[u8],
-) -> RedisResult {
+fn delete_if(request: &mut Request<'_>, key: &[u8], condition: &[u8], value: &[u8]) -> RedisResult {
     let if_equal = match lowercase_name(condition).as_str() {
         "ifeq" => true,
         "ifne" => false,
@@ -188,7 +228,7 @@ pub(super) fn delete_if(
     Ok(Reply::count(condition_holds))
 }
 
-pub(super) fn get_range(request: &mut Request<'_>, key: &[u8], from: i64, to: i64) -> RedisResult {
+fn get_range(request: &mut Request<'_>, key: &[u8], from: i64, to: i64) -> RedisResult {
     let (value, _) = value_or_empty(request, key)?;
     let resolve_offset = |offset: i64| if offset < 0 { (value.len() as i64 + offset).max(0) } else { offset } as usize;
     // If both offsets are negative, both may be clamped to 0, which would hide that `from` is
@@ -200,19 +240,14 @@ pub(super) fn get_range(request: &mut Request<'_>, key: &[u8], from: i64, to: i6
     ))
 }
 
-pub(super) fn append(request: &mut Request<'_>, key: &[u8], suffix: &[u8]) -> RedisResult {
+fn append(request: &mut Request<'_>, key: &[u8], suffix: &[u8]) -> RedisResult {
     let (mut value, expires) = value_or_empty(request, key)?;
     value.extend_from_slice(suffix);
     request.put(key, &value, expires, Event::Append)?;
     Ok(Reply::count(value.len()))
 }
 
-pub(super) fn set_range(
-    request: &mut Request<'_>,
-    key: &[u8],
-    offset: i64,
-    patch: &[u8],
-) -> RedisResult {
+fn set_range(request: &mut Request<'_>, key: &[u8], offset: i64, patch: &[u8]) -> RedisResult {
     let Ok(offset) = usize::try_from(offset) else {
         return command_error("offset is out of range");
     };
@@ -227,7 +262,7 @@ pub(super) fn set_range(
     Ok(Reply::count(value.len()))
 }
 
-pub(super) fn incr_by(request: &mut Request<'_>, key: &[u8], delta: i64) -> RedisResult {
+fn incr_by(request: &mut Request<'_>, key: &[u8], delta: i64) -> RedisResult {
     let (old, expires) = value_or(request, key, b"0")?;
     let Some(sum) = integer(&old)?.checked_add(delta) else {
         return command_error("increment or decrement would overflow");
@@ -236,14 +271,14 @@ pub(super) fn incr_by(request: &mut Request<'_>, key: &[u8], delta: i64) -> Redi
     Ok(Reply::Integer(sum))
 }
 
-pub(super) fn decr_by(request: &mut Request<'_>, key: &[u8], delta: i64) -> RedisResult {
+fn decr_by(request: &mut Request<'_>, key: &[u8], delta: i64) -> RedisResult {
     match delta.checked_neg() {
         Some(delta) => incr_by(request, key, delta),
         None => command_error("decrement would overflow"),
     }
 }
 
-pub(super) fn incr_by_float(request: &mut Request<'_>, key: &[u8], delta: &[u8]) -> RedisResult {
+fn incr_by_float(request: &mut Request<'_>, key: &[u8], delta: &[u8]) -> RedisResult {
     let (old, expires) = value_or(request, key, b"0")?;
     let sum = decimal_sum(float(&old)?, float(delta)?)?;
     request.put(key, sum.as_bytes(), expires, Event::IncrByFloat)?;

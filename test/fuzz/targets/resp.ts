@@ -24,7 +24,8 @@ function readRequests(chunks: readonly Buffer[]): string[][] | undefined {
   for (const chunk of chunks) {
     reader.append(chunk);
     receivedBytes += chunk.length;
-    for (let args = reader.next(); args !== undefined; args = reader.next()) commands.push(args);
+    for (let args = reader.next(); args !== undefined; args = reader.next())
+      if (args !== 'too-large') commands.push(args);
     assert.ok(reader.memoryBytes <= 2 * receivedBytes, 'the reader allocated memory for bytes that have not arrived');
   }
   return commands.length === 0 ? undefined : commands.map((args) => args.map(textOf));

@@ -6,11 +6,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS, MiB } from '../../../ts/base/limits.js';
+import { PUBLIC_REDIS_COMMANDS } from '../../../ts/proto/redis-commands.js';
 import { LruCache } from '../../../ts/server/redis/lru-cache.js';
 import { goldenFile } from '../../support/golden.js';
 import { goldenReplies } from '../../support/messages.js';
 import { collectMessages, redisTest, sendInlineCommands } from '../../support/redis.js';
-import { COMMANDS } from '../../support/redis-commands.js';
 
 const assertGolden = goldenFile(import.meta.url);
 const goldenReply = goldenReplies(assertGolden);
@@ -23,6 +23,11 @@ const EXPECTED_REPLIES = [
   ['setex a 99 1; set a 2; ttl a; set a 3 pxat 1; type a', '+OK +OK :-1 +OK +none'],
   ['set a 1; expire a 99 xx; expire a 99 nx; expire a 50 gt; expire a 0; get a', '+OK :0 :1 :0 :1 $-1'],
   ['set a 1 nx xx; set a 1 ex 0', "-ERR syntax error -ERR invalid expire time in 'set' command"],
+  ['set a 1 nx nx ex 1 ex 99; set a 2 ifne 0 ifne 1; set a 3 ifne 0 keepttl get; persist a', '+OK $-1 $1 1 :1'],
+  [
+    'set a 1 ex 1 px 1; set a 1 keepttl ex 1; set a 1 ifeq; set a 1 ifeq 1 ifne 1',
+    Array(4).fill('-ERR syntax error').join(' '),
+  ],
   ['incrby a 9223372036854775807; incr a', ':9223372036854775807 -ERR increment or decrement would overflow'],
   ['incrbyfloat a 0.1; incrbyfloat a 0.2', '$3 0.1 $3 0.3'],
   ['mset a 1 b 2; msetnx b 3 c 3; mget a c b; del a a b c', '+OK :0 *3 $1 1 $-1 $1 2 :2'],
@@ -55,23 +60,53 @@ redisTest('commands return the same replies as Redis', async ({ port, store, red
   assert.equal(await redis.incr('n'), 6);
   assert.ok((await redis.pttl('n')) > 0);
   // The number of error replies that the commands above have caused.
-  assert.match(await metrics(), /^eraft_redis_errors_total\S* 7$/m);
+  assert.match(await metrics(), /^eraft_redis_errors_total\S* 11$/m);
 });
 
-redisTest('every logged command is implemented by the state machine', async ({ port, redis }) => {
-  // A logged command is one that goes through the Raft log, and has `replicated` set. If the state machine does not
-  // know such a command, or expects other arguments, its error contains "from script", even outside a script. First
-  // check that this wording is still in use.
-  for (const script of ["redis.call('nosuch')", "redis.call('get')"])
-    await assert.rejects(redis.eval(script, 0), /from script/);
-  for (const [name, { arity, replicated }] of Object.entries(COMMANDS)) {
-    // Call the command with as many dummy arguments as it needs. A subcommand is named `command|subcommand`. As in
-    // Redis, the arity includes the name, and a negative arity is a minimum.
-    const line = name.replace('|', ' ') + ' 1'.repeat(Math.abs(arity) - name.split('|').length);
-    if (replicated !== undefined)
-      assert.doesNotMatch(await sendInlineCommands(port, 'multi', line, 'exec'), /from script|EXECABORT/, line);
-  }
-});
+/** Returns a command's name, followed by dummy arguments up to `count` words. */
+function dummyWords(name: string, count: number): string[] {
+  const names = name.split('|');
+  return Array.from({ length: count }, (_, i) => names[i] ?? '1');
+}
+
+redisTest(
+  'the listener and scripts accept and reject each command as its row of the table says',
+  async ({ redis, port }) => {
+    const outcomeIn = async (command: 'eval' | 'eval_ro', words: string[]): Promise<string> => {
+      const script = "local reply = redis.pcall(unpack(ARGV)) return type(reply) == 'table' and reply.err or ''";
+      const error = String(await redis.call(command, script, 0, ...words));
+      // These errors share the code ERR, as in Redis.
+      return /Unknown Redis command|Wrong number of args|read-only scripts/.exec(error)?.[0] ?? 'executed';
+    };
+    for (const { name, arity, isAllowedInScripts, isReadOnly } of PUBLIC_REDIS_COMMANDS) {
+      const words = dummyWords(name, Math.abs(arity));
+      const expected = isAllowedInScripts ? 'executed' : 'Unknown Redis command';
+      assert.equal(await outcomeIn('eval', words), expected, name);
+      assert.equal(
+        await outcomeIn('eval_ro', words),
+        isAllowedInScripts && !isReadOnly ? 'read-only scripts' : expected,
+        name,
+      );
+      const wrongCounts = arity < 0 ? [-arity - 1] : [arity - 1, arity + 1];
+      for (const count of wrongCounts.filter((count) => count >= name.split('|').length)) {
+        const wrongWords = dummyWords(name, count);
+        assert.match(await sendInlineCommands(port, wrongWords.join(' ')), /^-ERR wrong number of arguments/, name);
+        if (isAllowedInScripts) assert.equal(await outcomeIn('eval', wrongWords), 'Wrong number of args', name);
+      }
+    }
+  },
+);
+
+redisTest(
+  'internal commands are unknown to the listener, to scripts and to the native client',
+  async ({ redis, store }) => {
+    for (const name of ['xlastid', 'watchstamp']) {
+      await assert.rejects(redis.call(name, 'k'), /^ReplyError: ERR /);
+      await assert.rejects(redis.eval('return redis.call(ARGV[1], "k")', 0, name), /^ReplyError: ERR /);
+      await assert.rejects(store.redis(name, 'k'), { code: 'ERAFT_REDIS' });
+    }
+  },
+);
 
 redisTest('a limit that Redis does not have aborts the whole transaction or script', async ({ redis }) => {
   const [large, longKey] = [Buffer.alloc(LIMITS.valueBytesMax + 1), 'k'.repeat(LIMITS.keyBytesMax + 1)];

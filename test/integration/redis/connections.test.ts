@@ -20,8 +20,8 @@ import { collectMessages, HOST, redisTest, sendInlineCommands } from '../../supp
 const goldenReply = goldenReplies(goldenFile(import.meta.url));
 
 /** Returns the requests that precede the first protocol error, if any. */
-function parseInChunks(text: string, chunkBytes: number): string[][] {
-  const [reader, requests] = [new RequestReader(), [] as Args[]];
+function parseInChunks(text: string, chunkBytes: number): (string[] | 'too-large')[] {
+  const [reader, requests] = [new RequestReader(), [] as (Args | 'too-large')[]];
   try {
     for (let offset = 0; offset < text.length; offset += chunkBytes) {
       reader.append(fromLatin1(text.slice(offset, offset + chunkBytes)));
@@ -30,7 +30,7 @@ function parseInChunks(text: string, chunkBytes: number): string[][] {
   } catch (error) {
     assert.ok(error instanceof RedisError, String(error));
   }
-  return requests.map((args) => args.map(toByteString));
+  return requests.map((args) => (args === 'too-large' ? args : args.map(toByteString)));
 }
 
 test('requests parse identically for any chunk size and any trailing bytes', () => {
@@ -54,8 +54,8 @@ test('a request with more than 32,768 arguments is skipped, and the next one is 
   const text = [32_768, 32_769, 1].map(request).join('');
   for (const chunkBytes of [1_000, MiB])
     assert.deepEqual(
-      parseInChunks(text, chunkBytes).map((args) => args.length),
-      [32_769, 0, 2],
+      parseInChunks(text, chunkBytes).map((args) => (args === 'too-large' ? args : args.length)),
+      [32_769, 'too-large', 2],
     );
 });
 

@@ -12,7 +12,7 @@ test('FLUSHDB holds back other connections for one bounded deletion at a time, a
     return { count: limit };
   };
   const { flushdb } = keyspaceCommands({ deleteRange } as never, /* timeSlicer */ undefined as never);
-  const flush = async () => await flushdb?.run?.(/* session */ { database: 0 } as never, [Buffer.from('flushdb')]);
+  const flush = async () => await flushdb.run?.(/* session */ { database: 0 } as never, [Buffer.from('flushdb')]);
   await assert.rejects(flush, { code: 'ERAFT_OUTCOME_UNKNOWN' });
   assert.deepEqual(limits, Array(3).fill(LIMITS.deleteRangeKeysMax));
 });

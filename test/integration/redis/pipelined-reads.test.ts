@@ -5,9 +5,9 @@ import { EraftError } from '../../../ts/base/errors.js';
 import { LIMITS } from '../../../ts/base/limits.js';
 import { Dispatcher, dispatch } from '../../../ts/server/redis/dispatch.js';
 import { PipelinedReads } from '../../../ts/server/redis/pipelined-reads.js';
+import { commandTable } from '../../../ts/server/redis/server.js';
 import { Transaction } from '../../../ts/server/redis/transaction.js';
 import { redisTest } from '../../support/redis.js';
-import { COMMANDS } from '../../support/redis-commands.js';
 
 const PIPELINES = [
   'mget a z; get a',
@@ -42,7 +42,9 @@ redisTest('pipelined reads never go back in time, on one shard or on several', a
 });
 
 test('on a split store, read-only scripts and transactions run one at a time', () => {
-  const dispatcher = new Dispatcher(COMMANDS, {} as never, /* shardCount */ () => 2);
+  const absent = {} as never;
+  const commands = commandTable(absent, absent, absent, absent, absent, absent, absent, absent, () => []);
+  const dispatcher = new Dispatcher(commands, absent, /* shardCount */ () => 2);
   const parse = (line: string) => dispatcher.lookUp(line.split(' ').map((word) => Buffer.from(word)));
   const orderingOf = (name: string, ...queuedLines: string[]) => {
     const transaction = new Transaction({} as never, () => undefined);
@@ -54,6 +56,18 @@ test('on a split store, read-only scripts and transactions run one at a time', (
   assert.deepEqual([orderingOf('evalsha_ro'), orderingOf('exec', 'get k', 'ttl k')], ['exclusive', 'exclusive']);
   assert.deepEqual([orderingOf('evalsha'), orderingOf('exec', 'get k', 'set k v')], ['write', 'write']);
 });
+
+redisTest(
+  'on a split store, a read waits for a blocked XREAD before it in its pipeline',
+  async ({ redis, newClient, store }) => {
+    await store.cluster.split('m');
+    const replies = redis.pipeline().xread('BLOCK', 0, 'STREAMS', 's', 0).xlen('s').exec();
+    const writer = newClient();
+    while (!(await writer.info('clients')).includes('blocked_clients:1'));
+    await writer.xadd('s', '1-1', 'field', 'value');
+    assert.deepEqual((await replies)?.[1], [null, 1]);
+  },
+);
 
 /** Runs one command per string, whose characters are its keys. Returns the outcomes and the keys of each `getMany`. */
 async function readPipeline(commands: string[], failureOf: (keys: string) => EraftError['code'] | undefined) {
@@ -69,7 +83,7 @@ async function readPipeline(commands: string[], failureOf: (keys: string) => Era
     let values = '';
     const keyList = [...keys].map((key) => Buffer.from(key));
     return reads
-      .read(keyList, (_, value) => {
+      .read(keyList, (_, { value }) => {
         values += value;
       })
       .then(

@@ -124,5 +124,5 @@ test('SCRIPT LOAD is queued like EVAL, because compiling can use up a whole budg
   const session = { caller: { aclScope } };
   const args = ['script', 'load', 'return 1'].map((arg) => Buffer.from(arg));
   // A session queues the commands that have an `aclScope`.
-  assert.equal(scriptCommands()['script|load']?.replicated?.(session as never, args, 0).aclScope, aclScope);
+  assert.equal(scriptCommands()['script|load'].replicated(session as never, args).aclScope, aclScope);
 });

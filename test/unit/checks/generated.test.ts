@@ -4,7 +4,7 @@ import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';
 import { ROOT, readText } from '../../support/sources.js';
 
-test('the generated TypeScript and Rust are up to date with proto/*.fbs', () => {
+test('the generated TypeScript and Rust are up to date with proto/', () => {
   const run = spawnSync(process.execPath, ['scripts/proto.mjs', '--check'], { cwd: ROOT, encoding: 'utf8' });
   assert.equal(run.status, 0, run.stderr);
 });

@@ -1,5 +1,5 @@
-// Reads the keys of etcd at one revision. A position holds that revision and the next key, so a resumed import reads the
-// same state.
+// Reads the keys of etcd at one revision. A position holds that revision and the next key, so a resumed import reads
+// the same state.
 import { prefixEnd } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';

@@ -236,7 +236,8 @@ export interface Cluster {
    * the setting; `backupStatus` shows when the first point is complete. See docs/how-to/operate/continuous-backup.md.
    *
    * @param backup - Replaces the whole setting. `null` turns backup off, and leaves the files in the target.
-   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the leader cannot use the target, or it holds the backups of another
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the leader cannot use the target, or it holds the backups of
+   * another
    *   cluster. The setting is then unchanged.
    * @example
    * await client.cluster.setBackup({ target: 's3://backups/production', retentionMs: 30 * 86_400_000 });
@@ -297,7 +298,8 @@ export interface Cluster {
    * @throws RangeError if `limit`, `before` or `type` is invalid.
    * @throws {@link EraftError} `ERAFT_FORBIDDEN` if the user may not see the state of the cluster.
    * @example
-   * for (const { user, message } of await client.cluster.events({ type: 'range-deletion' })) console.log(user, message);
+   * for (const { user, message } of await client.cluster.events({ type: 'range-deletion' })) console.log(user,
+   * message);
    */
   events(options?: CallOptions & EventFilter): Promise<readonly ClusterEvent[]>;
 

@@ -2,7 +2,7 @@
 import { assertBytes, copyBytes, fromLatin1, toLatin1 } from '../../base/bytes.js';
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
-import { redisCommandSpec } from '../../proto/redis-commands.js';
+import { acceptsWordCount, redisCommandSpec } from '../../proto/redis-commands.js';
 import { type AclScope, aclScopeOf } from '../../proto/redis-request.js';
 import type { Users } from '../admin/users.js';
 import type { RedisOptions, RedisReply, RedisWord } from '../key-value.js';
@@ -16,7 +16,7 @@ import {
 } from '../options.js';
 import type { Args, RedisRequest } from './request.js';
 import type { RedisRequests } from './requests.js';
-import { RedisError, type RedisResult } from './result.js';
+import { errorOfReply, RedisError, type RedisResult } from './result.js';
 import { EVAL } from './scripts.js';
 import type { RequestSequence } from './sequence.js';
 
@@ -53,7 +53,7 @@ export class RedisCommands {
     const [reply = ''] = (await this.#executeWithDeadline(request)).replies;
     const value = decodeReply(fromLatin1(reply), asBytes);
     // A script that raises an error keeps its earlier writes, as in Redis. Any other failed command changes nothing.
-    if (value instanceof Error) throw toEraftError(value.message, args[0] === EVAL.eval ? 'unknown' : 'not-applied');
+    if (value instanceof RedisError) throw toEraftError(value, args[0] === EVAL.eval ? 'unknown' : 'not-applied');
     return value;
   }
 
@@ -64,7 +64,7 @@ export class RedisCommands {
    */
   async update(key: Buffer, commands: readonly (readonly RedisWord[])[], stamp?: Buffer): Promise<Buffer | undefined> {
     const request: RedisRequest = {
-      commands: [...commands, ['watch', key]].map((words) => words.map(encodeWord)),
+      commands: [...commands, ['watchstamp', key]].map((words) => words.map(encodeWord)),
       keys: [key],
       resp3: false,
       sequence: this.#sequence,
@@ -72,8 +72,8 @@ export class RedisCommands {
     };
     const { result, replies } = await this.#executeWithDeadline(request);
     if (result.hasWatchedKeyChanged) return undefined;
-    const error = replies.find((reply) => reply.startsWith('-'));
-    if (error !== undefined) throw toEraftError(`cannot write ${formatKey(key)}: ${error.slice(1).trim()}`, 'unknown');
+    const [error] = replies.flatMap((reply) => errorOfReply(reply) ?? []);
+    if (error !== undefined) throw rejection(`cannot write ${formatKey(key)}: ${error.message}`, 'unknown');
     return Buffer.from(decodeReply(fromLatin1(replies.at(-1) ?? ''), /* asBytes */ true) as Uint8Array);
   }
 
@@ -95,7 +95,7 @@ export class RedisCommands {
       const result = await this.#requests.run({ ...request, aclScope: await aclScope }, /* timeMs */ 0);
       return { result, replies: result.replies() };
     } catch (error) {
-      if (error instanceof RedisError) throw toEraftError(error.message, 'not-applied');
+      if (error instanceof RedisError) throw toEraftError(error, 'not-applied');
       if (!mayRefreshScope || !EraftError.is(error) || error.code !== 'ERAFT_FORBIDDEN') throw error;
       // The user's rights may have changed.
       if (this.#aclScope === aclScope) this.#aclScope = undefined;
@@ -124,28 +124,24 @@ export function encodeWord(word: unknown): Buffer {
 /** Checks the command's name and arity, and finds its keys. */
 function parseCommand(args: Args): { args: Args; keys: Args } {
   const name = args[0]?.toString('utf8', 0, 32).toLowerCase() ?? '';
+  const spec = redisCommandSpec(args);
+  if (spec?.keys === undefined || !spec.runsInStateMachine || spec.isInternal)
+    throw rejection(`ERR unknown command '${name}'. This method runs only commands on keys, EVAL and EVAL_RO`);
+  if (!acceptsWordCount(spec, args.length)) throw rejection(`ERR wrong number of arguments for '${name}' command`);
   const isScript = name === 'eval' || name === 'eval_ro';
-  const spec = isScript ? { arity: -3, keys: scriptKeys } : redisCommandSpec(args);
-  if (spec === undefined)
-    throw toEraftError(
-      `ERR unknown command '${name}'. This method runs only commands on keys, EVAL and EVAL_RO`,
-      'not-applied',
-    );
-  if (spec.arity < 0 ? args.length < -spec.arity : args.length !== spec.arity)
-    throw toEraftError(`ERR wrong number of arguments for '${name}' command`, 'not-applied');
   return { args: isScript ? args.with(0, EVAL[name]) : args, keys: spec.keys(args) };
 }
 
-function scriptKeys(args: Args): Args {
-  return args.slice(3, 3 + Math.max(0, Number(args[2]?.toString()) || 0));
+function rejection(message: string, outcome: Outcome = 'not-applied'): EraftError {
+  return new EraftError('ERAFT_REDIS', message, { outcome });
 }
 
-function toEraftError(message: string, outcome: Outcome): EraftError {
+function toEraftError({ code, message }: RedisError, outcome: Outcome): EraftError {
   // The specific codes promise that nothing was changed.
-  const prefix = outcome === 'not-applied' ? message.split(' ', 1)[0] : undefined;
-  if (prefix === 'WRONGTYPE') return new EraftError('ERAFT_WRONG_TYPE', message);
-  if (prefix === 'NOPERM') return new EraftError('ERAFT_FORBIDDEN', message);
-  return new EraftError(prefix === 'TRYAGAIN' ? 'ERAFT_OVERLOADED' : 'ERAFT_REDIS', message, { outcome });
+  if (outcome !== 'not-applied') return rejection(message, outcome);
+  if (code === 'WRONGTYPE') return new EraftError('ERAFT_WRONG_TYPE', message);
+  if (code === 'NOPERM') return new EraftError('ERAFT_FORBIDDEN', message);
+  return new EraftError(code === 'TRYAGAIN' ? 'ERAFT_OVERLOADED' : 'ERAFT_REDIS', message, { outcome });
 }
 
 export function decodeReply(reply: Buffer, asBytes: boolean): RedisReply {
@@ -156,7 +152,7 @@ export function decodeReply(reply: Buffer, asBytes: boolean): RedisReply {
     const [type, line] = [String.fromCharCode(reply[offset] ?? 0), reply.toString('utf8', offset + 1, lineEnd)];
     offset = lineEnd + 2;
     if (type === '+') return line;
-    if (type === '-') return new Error(line);
+    if (type === '-') return new RedisError(line);
     if (!/^-?\d{1,19}$/.test(line)) throw malformedReply();
     const number = Number(line);
     if (type === ':') return Number.isSafeInteger(number) ? number : BigInt(line);

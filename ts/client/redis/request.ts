@@ -81,13 +81,8 @@ export function encodedBytes(commands: readonly Args[]): number {
   return bytes;
 }
 
-/** The commands that change no key and are not in the table of ts/proto/redis-commands.ts. */
-const OTHER_READS = /^(eval_ro|script|watch|select|xlastid|keys|scan|dbsize)$/i;
-
 export function isReadOnly({ commands }: RedisRequest): boolean {
-  return commands.every(
-    (args) => redisCommandSpec(args)?.isWrite === false || OTHER_READS.test(args[0]?.toString('latin1') ?? ''),
-  );
+  return commands.every((args) => redisCommandSpec(args)?.isReadOnly);
 }
 
 /** Returns false for empty and oversized keys. They never exist and cannot be written. */

@@ -1,5 +1,5 @@
-// The result of a Redis request, as the state machine reports it (proto/command.fbs). Replies are RESP-encoded, and held
-// in Latin-1 strings with one character per byte.
+// The result of a Redis request, as the state machine reports it (proto/command.fbs). Replies are RESP-encoded, and
+// held in Latin-1 strings with one character per byte.
 import { COMMAND_STATUS } from '../../proto/result-batch.js';
 import { assertCommandOk, type ResultDecoder } from '../writes/call.js';
 
@@ -7,7 +7,14 @@ import { assertCommandOk, type ResultDecoder } from '../writes/call.js';
  * An error that is sent to the client as is. Its message starts with an upper-case code, such as ERR, that clients
  * match on.
  */
-export class RedisError extends Error {}
+export class RedisError extends Error {
+  readonly code = this.message.split(' ', 1)[0];
+}
+
+/** Returns the error that a RESP reply holds, if it is one. */
+export function errorOfReply(reply: string): RedisError | undefined {
+  return reply.startsWith('-') ? new RedisError(reply.slice(1, -2)) : undefined;
+}
 
 export function throwRedisError(message: string): never {
   throw new RedisError(message);

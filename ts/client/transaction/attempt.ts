@@ -75,8 +75,8 @@ export class Attempt {
   }
 
   /**
-   * Reads keys as they are after the writes so far, and converts the entries with `decode`. It creates only one promise,
-   * because promises dominate the cost of a small transaction.
+   * Reads keys as they are after the writes so far, and converts the entries with `decode`. It creates only one
+   * promise, because promises dominate the cost of a small transaction.
    */
   read<T>(keys: readonly RetainedBytes[], decode: (entries: StoredEntries) => T): Promise<T> {
     return new Promise((resolve, reject) => {

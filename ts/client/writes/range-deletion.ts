@@ -1,5 +1,5 @@
-// Tracks the progress of one deleteRange call. It runs in *steps*, one at a time. Each step is one command in one shard,
-// and is applied atomically and at most once, like any other write.
+// Tracks the progress of one deleteRange call. It runs in *steps*, one at a time. Each step is one command in one
+// shard, and is applied atomically and at most once, like any other write.
 //
 // The first step in a shard tries to delete all its keys in the range. If the shard refuses because there are too many,
 // the following steps delete `STEP_KEYS` keys each, in key order, until one finds fewer.

@@ -170,8 +170,8 @@ export class CrossShardSnapshotHandler {
         `node ${node}, which holds part of this cross-shard snapshot, is unreachable. Start the read again`,
       );
     }
-    // After a failover, a client resends its reads to a node that may hold only other parts of the snapshot. The storage
-    // engine would report ERAFT_WRONG_SHARD, although no shard has split.
+    // After a failover, a client resends its reads to a node that may hold only other parts of the snapshot. The
+    // storage engine would report ERAFT_WRONG_SHARD, although no shard has split.
     if (!this.#deps.participant.canRead(id, pending.group))
       throw new EraftError(
         'ERAFT_SNAPSHOT_LOST',

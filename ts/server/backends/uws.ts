@@ -11,7 +11,8 @@
 // - With TLS, sending from a message's callback can discard input, so `TlsSendScheduler` postpones it.
 // - An HTTP write that overflows the cork buffer is lost if the socket is full, so streams are written in pieces.
 // - Unread HTTP responses are buffered without limit, so bodies are sent with `tryEnd`; see uws-unread-responses.ts.
-// - All pipelined requests of a read are delivered at once, so those without a token are limited by deferring responses.
+// - All pipelined requests of a read are delivered at once, so those without a token are limited by deferring
+// responses.
 import { type AddressInfo, createServer } from 'node:net';
 import { CERTIFICATE_NOT_REQUESTED } from '../../kv/auth/access-control.js';
 import type { ServerLimits } from '../limits.js';

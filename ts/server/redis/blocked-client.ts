@@ -15,7 +15,7 @@ import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
 import type { Withdrawal } from '../../client/redis/withdrawal.js';
 import { storedKey, storedKeys } from './databases.js';
-import { type Reply, throwRedisError, toByteString } from './replies.js';
+import { errorOfReply, type Reply, throwRedisError, toByteString } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 import { isValidKey } from './store.js';
@@ -40,8 +40,8 @@ const TYPE = fromLatin1('type');
 export interface Wait {
   readonly keys: Args;
   readonly type: 'list' | 'zset' | 'stream';
-  /** Zero waits indefinitely. It is used only after the state machine has accepted the command. */
-  readonly timeoutMs: number;
+  /** Undefined for an indefinite wait. It is used only after the state machine has accepted the command. */
+  readonly timeoutMs: number | undefined;
   /** See `Waiter`. */
   readonly queueName: string;
   /** True if the command fails when its key is deleted or changes its type. Otherwise it keeps waiting. */
@@ -111,7 +111,7 @@ export class BlockedClient implements Waiter {
     try {
       const reply = await firstAttempt();
       if (!NULL_REPLIES.includes(reply)) return reply;
-      if (this.#wait.timeoutMs !== 0) this.#interruptAt(startedAt + this.#wait.timeoutMs);
+      if (this.#wait.timeoutMs !== undefined) this.#interruptAt(startedAt + this.#wait.timeoutMs);
       return await this.#block(retry);
     } catch (error) {
       if (EraftError.is(error) && error.code === 'ERAFT_ABORTED') return this.#interruptionReply();
@@ -182,7 +182,7 @@ export class BlockedClient implements Waiter {
   /** As in Redis, a key that has received a value of another type does not end the wait. */
   async #retryKeys(keys: Args, retry: Attempt): Promise<Reply | undefined> {
     let reply = await retry(this.#wait.argsFor(keys));
-    if (reply.startsWith('-WRONGTYPE') && !this.#wait.needsKey) {
+    if (errorOfReply(reply)?.code === 'WRONGTYPE' && !this.#wait.needsKey) {
       const usable = await this.#keysOfAwaitedType(keys);
       if (usable.length === 0 || this.#interruption !== undefined) return undefined;
       reply = await retry(this.#wait.argsFor(usable));

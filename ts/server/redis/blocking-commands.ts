@@ -2,12 +2,13 @@
 // blocked-client.ts does the waiting. In MULTI and in scripts these commands do not block, and this file is not used.
 import { fromLatin1 } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
-import { REDIS_COMMANDS, type RedisCommandSpec, streamReadLayout } from '../../proto/redis-commands.js';
+import { REDIS_COMMANDS, type RedisCommandSpec } from '../../proto/redis-commands.js';
+import { streamReadLayout } from '../../proto/redis-keys.js';
 import { BlockedClient, type Wait } from './blocked-client.js';
-import { argAt, type Command, type Commands } from './command.js';
+import { argAt, type Handler, type Handlers } from './command.js';
+import { permissionsOf, replicate } from './command-table.js';
 import { storedKey } from './databases.js';
-import { logCommand } from './log-command.js';
-import { lowerCaseArg, type Reply, throwRedisError, toByteString } from './replies.js';
+import { errorOfReply, lowerCaseArg, type Reply, toByteString } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 import { WaitQueues, type WatchKey } from './wait-queues.js';
@@ -19,8 +20,13 @@ const GROUP_NAME_BYTES_MAX = 1_024;
 /** Returns undefined if the command does not block with these arguments. */
 type WaitOf = (args: Args, session: Session) => Wait | undefined;
 
+/** The state machine validates the argument. Zero waits indefinitely. */
+function timeoutMsOf(arg: Buffer | undefined, unitMs: number): number | undefined {
+  return unitMs * Number(toByteString(arg)) || undefined;
+}
+
 function popWait(type: Wait['type'], keys: Args, seconds: Buffer | undefined, argsFor: Wait['argsFor']): Wait {
-  return { keys, type, timeoutMs: 1000 * Number(toByteString(seconds)), queueName: type, needsKey: false, argsFor };
+  return { keys, type, timeoutMs: timeoutMsOf(seconds, 1000), queueName: type, needsKey: false, argsFor };
 }
 
 /** `BLPOP key… timeout` */
@@ -52,7 +58,7 @@ const streamRead: WaitOf = (args, session) => {
   return {
     keys: allKeys,
     type: 'stream',
-    timeoutMs: Number(lowerCaseArg(args[timeoutIndex])),
+    timeoutMs: timeoutMsOf(args[timeoutIndex], 1),
     queueName: sharesQueue ? `group ${toByteString(group)}` : `client ${session.id}`,
     needsKey: group !== undefined,
     argsFor: (keys) => [...args.slice(0, keysIndex), ...keys, ...keys.map(idOf)],
@@ -70,52 +76,48 @@ async function resolveLastIds(session: Session, args: Buffer[]): Promise<void> {
   const commands = keys.map((key) => [XLASTID, key]);
   const replies = (await session.runInStateMachine({ commands, keys, resp3: false })).replies();
   for (const [i, index] of indexes.entries()) {
-    const [header = '', id = ''] = replies[i]?.split('\r\n') ?? [];
-    args[index] = header.startsWith('-') ? throwRedisError(header.slice(1)) : fromLatin1(id);
+    const reply = replies[i] ?? '';
+    const error = errorOfReply(reply);
+    if (error !== undefined) throw error;
+    // The second line of a bulk string is its text.
+    args[index] = fromLatin1(reply.split('\r\n')[1] ?? '');
   }
 }
 
-function blockingCommand(spec: RedisCommandSpec, waitOf: WaitOf, queues: WaitQueues, clock: Clock): Command {
-  const command = logCommand(spec);
-  const run = (session: Session, received: Args): Promise<Reply> => {
-    const { database, caller } = session;
-    const args = [...received];
-    const withdrawal = session.createWithdrawal();
-    const attempt = (words: Args): Promise<Reply> =>
-      session
-        .runReplicated(command.replicated(session, words, database), withdrawal)
-        .finally(() => withdrawal.onFinished());
-    const wait = waitOf(args, session);
-    if (wait === undefined) return attempt(args);
-    const firstAttempt = async (): Promise<Reply> => {
-      if (spec === REDIS_COMMANDS.xread) await resolveLastIds(session, args);
-      return await attempt(args);
-    };
-    return new BlockedClient(session, wait, queues, withdrawal, clock).run(firstAttempt, (words) => {
-      // The rights may have changed during the wait. Each attempt also counts towards the user's quota.
-      const bytes = words.reduce((sum, word) => sum + word.length, 0);
-      const rejection = caller?.authorize(() => command.permissions(words, database), undefined, bytes);
-      return rejection === undefined ? attempt(words) : Promise.reject(rejection);
-    });
-  };
-  return { ...command, ordering: 'exclusive', mayBlock: true, run };
-}
-
-export function blockingCommands(watchKey: WatchKey, clock: Clock): Commands {
+export function blockingCommands(watchKey: WatchKey, clock: Clock) {
   const queues = new WaitQueues(watchKey, clock);
-  const waits: [keyof typeof REDIS_COMMANDS, WaitOf][] = [
-    ['blpop', pop('list')],
-    ['brpop', pop('list')],
-    ['blmpop', multiPop('list')],
-    ['blmove', move],
-    ['brpoplpush', move],
-    ['bzpopmin', pop('zset')],
-    ['bzpopmax', pop('zset')],
-    ['bzmpop', multiPop('zset')],
-    ['xread', streamRead],
-    ['xreadgroup', streamRead],
-  ];
-  return Object.fromEntries(
-    waits.map(([name, waitOf]) => [name, blockingCommand(REDIS_COMMANDS[name], waitOf, queues, clock)]),
-  );
+  /** @param prepare - May change the arguments before the first attempt. */
+  const blocking = (spec: RedisCommandSpec, waitOf: WaitOf, prepare?: typeof resolveLastIds): Handler => ({
+    ordering: 'exclusive',
+    run(session, received) {
+      const { database, caller } = session;
+      const args = [...received];
+      const withdrawal = session.createWithdrawal();
+      const attempt = (words: Args): Promise<Reply> =>
+        session
+          .runReplicated(replicate(spec, session, words, database), withdrawal)
+          .finally(() => withdrawal.onFinished());
+      const wait = waitOf(args, session);
+      if (wait === undefined) return attempt(args);
+      const firstAttempt = () => prepare?.(session, args).then(() => attempt(args)) ?? attempt(args);
+      return new BlockedClient(session, wait, queues, withdrawal, clock).run(firstAttempt, (words) => {
+        // The rights may have changed during the wait. Each attempt also counts towards the user's quota.
+        const bytes = words.reduce((sum, word) => sum + word.length, 0);
+        const rejection = caller?.authorize(() => permissionsOf(spec, words, database), undefined, bytes);
+        return rejection === undefined ? attempt(words) : Promise.reject(rejection);
+      });
+    },
+  });
+  return {
+    blpop: blocking(REDIS_COMMANDS.blpop, pop('list')),
+    brpop: blocking(REDIS_COMMANDS.brpop, pop('list')),
+    blmpop: blocking(REDIS_COMMANDS.blmpop, multiPop('list')),
+    blmove: blocking(REDIS_COMMANDS.blmove, move),
+    brpoplpush: blocking(REDIS_COMMANDS.brpoplpush, move),
+    bzpopmin: blocking(REDIS_COMMANDS.bzpopmin, pop('zset')),
+    bzpopmax: blocking(REDIS_COMMANDS.bzpopmax, pop('zset')),
+    bzmpop: blocking(REDIS_COMMANDS.bzmpop, multiPop('zset')),
+    xread: blocking(REDIS_COMMANDS.xread, streamRead, resolveLastIds),
+    xreadgroup: blocking(REDIS_COMMANDS.xreadgroup, streamRead),
+  } satisfies Handlers;
 }

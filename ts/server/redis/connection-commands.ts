@@ -1,8 +1,8 @@
 // Connection and server commands, such as HELLO, AUTH, MULTI, CLIENT, CONFIG and INFO.
 import { memoryUsage } from '../../base/process-limits.js';
 import { VERSION } from '../../base/version.js';
-import { ADMIN, keyPermission, OBSERVE } from '../../kv/auth/access-control.js';
-import type { Command, Commands } from './command.js';
+import { ADMIN, OBSERVE } from '../../kv/auth/access-control.js';
+import type { Handler, Handlers } from './command.js';
 import { DATABASE_COUNT, parseDatabase, storedKeys } from './databases.js';
 import { matchesGlob, validatePattern } from './glob.js';
 import type { KeyspaceEvents } from './keyspace-events.js';
@@ -41,9 +41,8 @@ const SETTINGS = {
 export const NO_AUTH = 'NOAUTH Authentication required.';
 
 /** Defines a command that replies OK unless `run` throws. */
-function okCommand(arity: number, run: (session: Session, args: Args) => void): Command {
+function okCommand(run: (session: Session, args: Args) => void): Handler {
   return {
-    arity,
     run(session, args) {
       run(session, args);
       return OK;
@@ -225,28 +224,20 @@ function time(now: number): Reply {
   return array([Math.floor(now / 1000), (now % 1000) * 1000].map(String).map(bulk));
 }
 
-/**
- * The keys are command names; `client|id` is the subcommand CLIENT ID. `arity` counts the arguments including the name,
- * and gives the minimum if negative. An `exclusive` command never overlaps with other pipelined commands. `inMulti`
- * makes a command run at once or fail inside MULTI, instead of being queued.
- */
-export const CONNECTION_COMMANDS: Commands = {
-  hello: { arity: -1, ordering: 'exclusive', inMulti: 'refused', run: hello },
-  auth: { ...okCommand(-2, (session, args) => authenticate(session, args.slice(1))), inMulti: 'refused' },
-  quit: { ...okCommand(-1, ({ connection }) => connection.end()), inMulti: 'runs' },
-  reset: { arity: 1, ordering: 'exclusive', inMulti: 'runs', run: reset },
-  ping: { arity: -1, run: ping },
-  echo: { arity: 2, run: (_, args) => bulk(toByteString(args[1])) },
-  select: okCommand(2, (session, args) => session.select(parseDatabase(args[1]))),
+export const CONNECTION_COMMANDS = {
+  hello: { ordering: 'exclusive', run: hello },
+  auth: okCommand((session, args) => authenticate(session, args.slice(1))),
+  quit: okCommand(({ connection }) => connection.end()),
+  reset: { ordering: 'exclusive', run: reset },
+  ping: { run: ping },
+  echo: { run: (_, args) => bulk(toByteString(args[1])) },
+  select: okCommand((session, args) => session.select(parseDatabase(args[1]))),
   // A master with replication offset 0 and no replicas.
-  role: { arity: 1, run: () => array([bulk('master'), integer(0), array([])]) },
-  'client|id': { arity: 2, run: ({ id }) => integer(id) },
-  'client|getname': {
-    arity: 2,
-    run: ({ clientInfo, resp3 }) => (clientInfo.name === '' ? nil(resp3) : bulk(clientInfo.name)),
-  },
-  'client|setname': okCommand(3, (session, args) => setClientInfo(session, 'name', args[2])),
-  'client|setinfo': okCommand(4, (session, args) => {
+  role: { run: () => array([bulk('master'), integer(0), array([])]) },
+  'client|id': { run: ({ id }) => integer(id) },
+  'client|getname': { run: ({ clientInfo, resp3 }) => (clientInfo.name === '' ? nil(resp3) : bulk(clientInfo.name)) },
+  'client|setname': okCommand((session, args) => setClientInfo(session, 'name', args[2])),
+  'client|setinfo': okCommand((session, args) => {
     const field = lowerCaseArg(args[2]);
     setClientInfo(
       session,
@@ -254,41 +245,27 @@ export const CONNECTION_COMMANDS: Commands = {
       args[3],
     );
   }),
-  'client|tracking': okCommand(-3, (_, args) => {
+  'client|tracking': okCommand((_, args) => {
     if (lowerCaseArg(args[2]) !== 'off')
       throwRedisError('ERR eraft supports only CLIENT TRACKING OFF. Disable client-side caching in the client');
   }),
-  'client|info': { arity: 2, run: (session) => verbatimText(session, clientInfoLine(session)) },
-};
+  'client|info': { run: (session) => verbatimText(session, clientInfoLine(session)) },
+} satisfies Handlers;
 
-/**
- * `inMulti: 'runs'` means that a command runs at once inside MULTI, instead of being queued. `ordering` decides which
- * pipelined commands may run concurrently. EXEC has `mayRetry` because the queue may contain a script.
- */
-export const TRANSACTION_COMMANDS: Commands = {
-  multi: { arity: 1, inMulti: 'runs', run: ({ transaction }) => transaction.open() },
-  exec: {
-    arity: 1,
-    inMulti: 'runs',
-    ordering: 'write',
-    mayRetry: true,
-    run: (session) => session.transaction.exec(session),
-  },
+export const TRANSACTION_COMMANDS = {
+  multi: { run: ({ transaction }) => transaction.open() },
+  // The queue may contain a script, which may be retried.
+  exec: { ordering: 'write', mayRetry: true, run: (session) => session.transaction.exec(session) },
   discard: {
-    arity: 1,
-    inMulti: 'runs',
     run: ({ transaction }) =>
       transaction.isOpen ? transaction.discard() : throwRedisError('ERR DISCARD without MULTI'),
   },
   watch: {
-    arity: -2,
-    inMulti: 'runs',
     ordering: 'exclusive',
-    permissions: (args, database) => storedKeys(database, args.slice(1)).map((key) => keyPermission('read', key)),
     run: ({ transaction, database }, args) => transaction.watch(storedKeys(database, args.slice(1))),
   },
-  unwatch: { arity: 1, run: ({ transaction }) => transaction.discard() },
-};
+  unwatch: { run: ({ transaction }) => transaction.discard() },
+} satisfies Handlers;
 
 /** The commands that inspect or configure the whole server. `sessions` lists those of the open connections. */
 export function serverCommands(
@@ -297,27 +274,16 @@ export function serverCommands(
   stats: RedisStats,
   events: KeyspaceEvents,
   sessions: () => Session[],
-): Commands {
+) {
   return {
-    time: { arity: 1, run: () => time(unixMs()) },
-    info: { arity: -1, run: (session, args) => info(session, args, stats, nodeId, sessions()) },
+    time: { run: () => time(unixMs()) },
+    info: { run: (session, args) => info(session, args, stats, nodeId, sessions()) },
     'client|list': {
-      arity: -2,
-      permissions: () => [OBSERVE],
       run: (session, args) => verbatimText(session, listedClients(sessions(), args).map(clientInfoLine).join('')),
     },
-    'client|unblock': { arity: -3, run: (session, args) => clientUnblock(sessions(), session, args) },
-    'client|kill': {
-      arity: 4,
-      permissions: () => [ADMIN],
-      isAudited: true,
-      run: (_, args) => clientKill(sessions(), args),
-    },
-    'config|get': { arity: -3, run: (session, args) => configGet(events, session, args) },
-    'config|set': {
-      ...okCommand(-4, (_, args) => configSet(events, args)),
-      permissions: () => [ADMIN],
-      isAudited: true,
-    },
-  };
+    'client|unblock': { run: (session, args) => clientUnblock(sessions(), session, args) },
+    'client|kill': { run: (_, args) => clientKill(sessions(), args) },
+    'config|get': { run: (session, args) => configGet(events, session, args) },
+    'config|set': okCommand((_, args) => configSet(events, args)),
+  } satisfies Handlers;
 }

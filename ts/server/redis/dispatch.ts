@@ -1,45 +1,32 @@
 // Looks up the command of a request, checks that the client may run it, and executes it.
 import { EraftError } from '../../base/errors.js';
-import { argAt, type Command, type Commands, type OrderingClass } from './command.js';
+import { acceptsWordCount } from '../../proto/redis-commands.js';
+import { argAt, type Command, type OrderingClass } from './command.js';
 import { NO_AUTH } from './connection-commands.js';
 import { DATABASE_COUNT, parseDatabase, storedKeys } from './databases.js';
 import {
   catchToReply,
+  errorOfReply,
   lowerCaseArg,
   OK,
+  QUEUED,
   type ReplyOrPromise,
   throwRedisError,
   throwWrongArity,
   toByteString,
+  wrongArityMessage,
 } from './replies.js';
 import { type Args, estimateMemoryBytes, REQUEST_ARGS_MAX, REQUEST_BYTES_MAX } from './request-reader.js';
 import type { Session } from './session.js';
 import { isValidKey, type RedisStore } from './store.js';
 import type { CombinedWrites } from './write-combiner.js';
 
-const ALLOWED_BEFORE_AUTH = new Set(['auth', 'hello', 'quit', 'reset']);
-/**
- * Quotas never reject these commands. MULTI, EXEC and DISCARD are included because client and server must agree on
- * whether a transaction is open.
- */
-const EXEMPT_FROM_QUOTAS = new Set([...ALLOWED_BEFORE_AUTH, 'multi', 'exec', 'discard']);
-const ALLOWED_WHILE_SUBSCRIBED = new Set([
-  'subscribe',
-  'psubscribe',
-  'unsubscribe',
-  'punsubscribe',
-  'ping',
-  'quit',
-  'reset',
-]);
+/** A request's command, or the error message for a request that has none. */
+export type ParsedCommand =
+  | { readonly command: Command; readonly args: Args; readonly memoryBytes: number }
+  | { readonly command: undefined; readonly error: string; readonly memoryBytes: number };
 
-export interface ParsedCommand {
-  readonly name: string;
-  /** Undefined if the command is unknown. */
-  readonly command: Command | undefined;
-  readonly args: Args;
-  readonly memoryBytes: number;
-}
+const TOO_LARGE = `ERR request exceeds maximum allowed size (${REQUEST_BYTES_MAX} bytes or ${REQUEST_ARGS_MAX} arguments); split it into smaller ones`;
 
 /** Compares an argument with a lower-case name, ignoring the case of ASCII letters. */
 function isNamed(arg: Buffer | undefined, name: string): boolean {
@@ -57,53 +44,61 @@ export class Dispatcher {
   readonly #withSubcommands: ReadonlySet<string>;
   readonly #store: RedisStore;
   readonly #shardCount: () => number;
-  /** The last lookup. A pipeline often repeats one command, whose name then need not be decoded again. */
-  #lastName = '';
+  /** A pipeline often repeats one command, whose name then need not be decoded again. Never a subcommand. */
   #lastCommand: Command | undefined;
 
-  constructor(commands: Commands, store: RedisStore, shardCount: () => number) {
-    this.#commands = new Map(Object.entries(commands));
-    this.#withSubcommands = new Set(Object.keys(commands).flatMap((name) => name.split('|').slice(0, -1)));
+  constructor(commands: readonly Command[], store: RedisStore, shardCount: () => number) {
+    this.#commands = new Map(commands.map((command) => [command.name, command]));
+    this.#withSubcommands = new Set(commands.flatMap(({ name }) => name.split('|').slice(0, -1)));
     this.#store = store;
     this.#shardCount = shardCount;
   }
 
-  /** Finds the command that `args` names. A client may not send a table name such as `client|id` directly. */
-  lookUp(args: Args): ParsedCommand {
-    if (!isNamed(args[0], this.#lastName)) {
-      const first = lowerCaseArg(args[0]);
-      const name = this.#withSubcommands.has(first) ? `${first}|${lowerCaseArg(args[1])}` : first;
-      const command = first.includes('|') ? undefined : this.#commands.get(name);
-      if (name !== first) return { name, command, args, memoryBytes: estimateMemoryBytes(args) };
-      this.#lastName = name;
-      this.#lastCommand = command;
-    }
-    return { name: this.#lastName, command: this.#lastCommand, args, memoryBytes: estimateMemoryBytes(args) };
+  lookUp(args: Args | 'too-large'): ParsedCommand {
+    if (args === 'too-large') return { command: undefined, error: TOO_LARGE, memoryBytes: 0 };
+    const memoryBytes = estimateMemoryBytes(args);
+    const command = this.#find(args);
+    if (command !== undefined) return { command, args, memoryBytes };
+    const hasSubcommands = this.#withSubcommands.has(lowerCaseArg(args[0]));
+    return { command, error: unknownCommandMessage(args, hasSubcommands), memoryBytes };
+  }
+
+  /** A client may not send a table name such as `client|id` directly. */
+  #find(args: Args): Command | undefined {
+    if (this.#lastCommand !== undefined && isNamed(args[0], this.#lastCommand.name)) return this.#lastCommand;
+    const name = lowerCaseArg(args[0]);
+    if (this.#withSubcommands.has(name)) return this.#commands.get(`${name}|${lowerCaseArg(args[1])}`);
+    this.#lastCommand = name.includes('|') ? undefined : this.#commands.get(name);
+    return this.#lastCommand;
   }
 
   /**
    * Returns the ordering class in which a command runs. Pipelined commands of one connection run concurrently only if
-   * they have the same class, and `exclusive` ones run alone. Returns undefined if the command does not use the store, or
-   * is only being queued by MULTI (`inMulti: 'runs'` marks the commands that are never queued).
+   * they have the same class, and `exclusive` ones run alone. Returns undefined if the command does not use the store,
+   * or is only being queued by MULTI (`inMulti: 'runs'` marks the commands that are never queued).
    *
    * @param isBetweenWrites - True if writes are in flight and more are queued. A GET then runs as a write, because as a
    *   read it would stall the pipeline for two round trips.
    */
   orderingFor(
     { transaction, database }: Session,
-    { command, args }: ParsedCommand,
+    parsed: ParsedCommand,
     isBetweenWrites: boolean,
   ): OrderingClass | undefined {
-    if (command?.ordering === undefined || (transaction.isOpen && command.inMulti !== 'runs')) return undefined;
+    if (parsed.command === undefined) return undefined;
+    const { command, args } = parsed;
+    if (command.ordering === undefined || (transaction.isOpen && command.inMulti !== 'runs')) return undefined;
     // Under WATCH, each command must check its watched keys before the next command starts. A transaction with *local*
-    // commands, which run on this node instead of in the state machine, must also finish before the next command starts.
-    if (transaction.isWatching || transaction.hasLocalCommands) return 'exclusive';
+    // commands, which run on this node instead of in the state machine, must also finish before the next command
+    // starts.
+    if (command.ordering === 'exclusive' || transaction.isWatching || transaction.hasLocalCommands) return 'exclusive';
     // A script that uses a key not declared in KEYS may be retried, and later commands must not overtake the retry. To
     // avoid the cost, this applies only once such a retry has happened on this node.
     if (command.mayRetry && this.#store.hasSeenUndeclaredKeys) return this.#shardClass(command, args, database);
     // Concurrent reads through the log keep their order only if there is a single log.
     if (command.runAsWrite && isBetweenWrites && this.#shardCount() <= 1) return 'write';
-    if ((command.isLogRead || transaction.isReadOnly) && this.#shardCount() > 1)
+    const readsKeysThroughLog = command.isReadOnly && command.keys !== undefined && command.ordering === 'write';
+    if ((readsKeysThroughLog || transaction.isReadOnly) && this.#shardCount() > 1)
       return this.#shardClass(command, args, database);
     // A PUBLISH must not overtake earlier writes, because its message may announce them. With a single shard, the log
     // guarantees that order, so PUBLISH can run concurrently with writes.
@@ -131,10 +126,14 @@ export function dispatch(
   ordering: OrderingClass | undefined,
 ): ReplyOrPromise | CombinedWrites {
   const { transaction } = session;
-  const { name, args } = parsed;
-  let command: Command;
+  if (parsed.command === undefined) {
+    transaction.markFailed();
+    return throwRedisError(parsed.error);
+  }
+  const { command, args } = parsed;
+  const { name } = command;
   try {
-    command = validateCommand(session, parsed);
+    validateCommand(session, command, args);
   } catch (error) {
     // If a MULTI is open, its EXEC now fails with EXECABORT.
     transaction.markFailed();
@@ -149,8 +148,7 @@ export function dispatch(
   if (command.isAudited !== true) return execute(session, command, args, ordering);
   const logOutcome = session.caller?.beginAudit({ action: `redis.${name.replace('|', '.')}` });
   return catchToReply(() => execute(session, command, args, ordering)).then((reply) => {
-    // The pattern captures the first word of an error reply (`-CODE ...`), or the QUEUED of `+QUEUED`.
-    logOutcome?.(/^(?:-|\+(?=QUEUED))(\w+)/.exec(reply)?.[1] ?? 'ok');
+    logOutcome?.(errorOfReply(reply)?.code ?? (reply === QUEUED ? 'QUEUED' : 'ok'));
     return reply;
   });
 }
@@ -169,30 +167,23 @@ function execute(session: Session, command: Command, args: Args, ordering: Order
   return run?.(session, args) ?? OK;
 }
 
-function queue(
-  session: Session,
-  { replicated, run, ordering, isLogRead = false }: Command,
-  args: Args,
-): ReplyOrPromise {
+function queue(session: Session, { replicated, run, isReadOnly }: Command, args: Args): ReplyOrPromise {
   const database = session.databaseOfNextCommand;
   const prepare = (queued: Args) => replicated?.(session, queued, database) ?? (() => run?.(session, queued) ?? OK);
-  const isReadOnly = ordering === 'read' || isLogRead;
   return session.transaction.add({ isLocal: replicated === undefined, isReadOnly, prepare }, args);
 }
 
-function validateCommand(session: Session, { name, command, args }: ParsedCommand): Command {
-  if (command === undefined) return rejectUnknownCommand(name, args);
-  const { arity } = command;
-  // As in Redis, a negative arity is a minimum.
-  if (arity < 0 ? args.length < -arity : args.length !== arity) throwWrongArity(name);
+function validateCommand(session: Session, command: Command, args: Args): void {
+  const { name } = command;
+  if (!acceptsWordCount(command, args.length)) throwWrongArity(name);
   // `caller` is the client's user, and is undefined until the client has authenticated.
-  if (session.caller === undefined && !ALLOWED_BEFORE_AUTH.has(name)) throwRedisError(NO_AUTH);
+  if (session.caller === undefined && !command.isAllowedBeforeAuth) throwRedisError(NO_AUTH);
   const bytes = args.reduce((sum, arg) => sum + arg.length, 0);
-  const permissions = () => command.permissions?.(args, session.databaseOfNextCommand) ?? [];
+  const permissions = () => command.permissions(args, session.databaseOfNextCommand);
   // `authorize` checks the user's permissions and quota, and returns an error if the command is refused.
-  const rejection = EXEMPT_FROM_QUOTAS.has(name) ? undefined : session.caller?.authorize(permissions, args, bytes);
+  const rejection = command.isExemptFromQuotas ? undefined : session.caller?.authorize(permissions, args, bytes);
   if (rejection !== undefined) throw rejection;
-  if (session.isInSubscriberMode && !ALLOWED_WHILE_SUBSCRIBED.has(name))
+  if (session.isInSubscriberMode && !command.isAllowedWhileSubscribed)
     throwRedisError(
       `ERR Can't execute '${name}': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context`,
     );
@@ -205,24 +196,14 @@ function validateCommand(session: Session, { name, command, args }: ParsedComman
     throwRedisError(
       `ERR the last SELECT of this connection failed, so it cannot use keys. Select a database from 0 to ${DATABASE_COUNT - 1}`,
     );
-  return command;
 }
 
-function rejectUnknownCommand(name: string, args: Args): never {
-  // The request reader returns no arguments for a request that it skipped as too large.
-  if (args.length === 0)
-    throwRedisError(
-      `ERR request exceeds maximum allowed size (${REQUEST_BYTES_MAX} bytes or ${REQUEST_ARGS_MAX} arguments); split it into smaller ones`,
-    );
+function unknownCommandMessage(args: Args, hasSubcommands: boolean): string {
   const quoted = (arg: Buffer): string => `'${toByteString(arg.subarray(0, 128))}'`;
-  const first = lowerCaseArg(args[0]);
-  // The name is longer than the first argument if the command has subcommands.
-  if (name !== first)
+  if (hasSubcommands)
     return args.length === 1
-      ? throwWrongArity(first)
-      : throwRedisError(`ERR unknown subcommand ${quoted(argAt(args, 1))}. See docs/reference/redis-commands.md.`);
+      ? wrongArityMessage(lowerCaseArg(args[0]))
+      : `ERR unknown subcommand ${quoted(argAt(args, 1))}. See docs/reference/redis-commands.md.`;
   const quotedArgs = args.slice(1, 8).map((arg) => `${quoted(arg)} `);
-  return throwRedisError(
-    `ERR unknown command ${quoted(argAt(args, 0))}, with args beginning with: ${quotedArgs.join('')}`,
-  );
+  return `ERR unknown command ${quoted(argAt(args, 0))}, with args beginning with: ${quotedArgs.join('')}`;
 }

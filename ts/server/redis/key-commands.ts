@@ -1,17 +1,19 @@
-// Commands on individual keys. Most go through the Raft log to the command interpreter in native/redis/src, and
-// are defined by the table in ts/proto/redis-commands.ts. Simple reads and a plain SET bypass the interpreter and use
-// eraft's own client API.
-import { LIMITS, MiB } from '../../base/limits.js';
-import type { CollectionType } from '../../client/key-value.js';
-import { REDIS_COMMANDS } from '../../proto/redis-commands.js';
-import { argAt, type Command, type Commands } from './command.js';
-import { storedKey } from './databases.js';
-import { LOG_COMMANDS, logCommand } from './log-command.js';
+// The handlers of those commands on keys for which the listener does more than their row of the table says. Reads of
+// strings and a plain SET bypass the state machine's Redis commands, DEL may be divided, and MOVE and COPY can name a
+// key in another database.
+//
+// Each `run` converts its keys to stored keys (see databases.ts), so what it sends to the log needs no SELECT.
+import { LIMITS } from '../../base/limits.js';
+import { keyPermission } from '../../kv/auth/access-control.js';
+import { argAt, type Handler, type Handlers } from './command.js';
+import { storedKey, storedKeys } from './databases.js';
+import type { FoundEntry } from './pipelined-reads.js';
 import {
   array,
   bulk,
   integer,
   integerOfReply,
+  lowerCaseArg,
   nil,
   OK,
   type Reply,
@@ -19,138 +21,112 @@ import {
   throwRedisError,
   toByteString,
 } from './replies.js';
+import { withReplyAccounting } from './reply-accounting.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 import { isValidKey, type RedisStore } from './store.js';
 
-/** The size limit of replies such as those of MGET and KEYS. */
-const REPLY_BYTES_MAX = 64 * MiB;
-
-/**
- * The limit on the key bytes that one DEL deletes atomically. `del` counts each key as at least 50 bytes, so this also
- * limits the number of keys.
- */
+/** The limit on the key bytes that one DEL deletes atomically. */
 const DELETION_BYTES_MAX = 750_000;
+/** A shorter key counts as this long, so that DELETION_BYTES_MAX also limits the number of keys. */
+const DELETED_KEY_BYTES_MIN = 50;
 
 const WRONG_TYPE: Reply = '-WRONGTYPE Operation against a key holding the wrong kind of value\r\n';
 
-const firstArg = (args: Args): Args => args.slice(1, 2);
-const allArgs = (args: Args): Args => args.slice(1);
+const firstKey = ({ database }: Session, args: Args): Buffer => storedKey(database, argAt(args, 1));
+const allKeys = ({ database }: Session, args: Args): Args => storedKeys(database, args.slice(1));
 
-/**
- * Passes stored keys (see databases.ts) to `run` and `runAsWrite`, which can then ignore the selected database. The keys
- * are the arguments from 1 to `lastKeyIndex`.
- */
-function onStoredKeys(command: Command, lastKeyIndex = Number.POSITIVE_INFINITY): Command {
-  const translate = ({ database }: Session, args: Args): Args =>
-    database === 0 ? args : args.map((arg, i) => (i >= 1 && i <= lastKeyIndex ? storedKey(database, arg) : arg));
-  const { run, runAsWrite } = command;
-  return {
-    ...command,
-    ...(run && { run: (session, args) => run(session, translate(session, args)) }),
-    ...(runAsWrite && { runAsWrite: (session, args) => runAsWrite(session, translate(session, args)) }),
+// Reads. They go through the log only inside MULTI, or if one of their keys is under WATCH.
+
+/** Returns the `run` of a command that reads one key. `reply` receives undefined if the key does not exist. */
+function readOneKey(reply: (entry: FoundEntry | undefined, session: Session) => Reply): NonNullable<Handler['run']> {
+  return (session, args) => {
+    const key = firstKey(session, args);
+    if (!isValidKey(key)) return reply(undefined, session);
+    let found: FoundEntry | undefined;
+    const onEntry = (_: Buffer, entry: FoundEntry): void => {
+      found = entry;
+    };
+    return session.reads.read([key], onEntry).then(() => reply(found, session));
   };
 }
 
-/**
- * Defines a read that this node serves with `run`. It goes through the Raft log only inside MULTI, or if one of its
- * keys is under WATCH.
- */
-function readCommand(arity: number, run: (session: Session, args: Args) => ReplyOrPromise): Command {
-  return { ...logCommand(REDIS_COMMANDS.mget), arity, isLogRead: false, ordering: 'read', run };
+/** Charges for a value that was read but is not sent, and whose size the quota would therefore miss. */
+function chargeUnsentValue({ caller }: Session, { value }: FoundEntry): void {
+  caller?.chargeWork(value.length);
 }
 
-function singleKeyReadCommand(
-  reply: (value: Uint8Array | undefined, resp3: boolean) => Reply,
-  collectionReply = (_: CollectionType): Reply => WRONG_TYPE,
-): Command {
-  return readCommand(2, ({ reads, resp3, caller }, args) => {
-    const key = argAt(args, 1);
-    if (!isValidKey(key)) return reply(undefined, resp3);
-    let found: Uint8Array | undefined;
-    let foundType: CollectionType | undefined;
-    const onValue = (_: Buffer, value: Uint8Array, collection: CollectionType | undefined): void => {
-      foundType = collection;
-      found = value;
-      // STRLEN and TYPE read a whole value, which the size of their reply does not show.
-      if (reply !== valueReply) caller?.chargeWork(value.length);
-    };
-    return reads.read([key], onValue).then(() => (foundType ? collectionReply(foundType) : reply(found, resp3)));
-  });
+function getReply(entry: FoundEntry | undefined, { resp3 }: Session): Reply {
+  if (entry === undefined) return nil(resp3);
+  return entry.collection === undefined ? bulk(toByteString(entry.value)) : WRONG_TYPE;
 }
 
-const valueReply = (value: Uint8Array | undefined, resp3: boolean): Reply =>
-  value === undefined ? nil(resp3) : bulk(toByteString(value));
-
-/** Sends a GET that is pipelined between writes through the Raft log, so that it keeps its position among them. */
-function getThroughLog(session: Session, args: Args): Promise<Reply> {
-  return session.runReplicated({ args, keys: firstArg(args) });
+function strlenReply(entry: FoundEntry | undefined, session: Session): Reply {
+  if (entry === undefined) return integer(0);
+  chargeUnsentValue(session, entry);
+  return entry.collection === undefined ? integer(entry.value.length) : WRONG_TYPE;
 }
 
-function set(store: RedisStore, session: Session, args: Args): ReplyOrPromise {
-  const [key, value] = [argAt(args, 1), argAt(args, 2)];
-  const isPlain = args.length === 3 && isValidKey(key) && value.length <= LIMITS.valueBytesMax;
-  // A put would overtake an earlier request that the shard postpones.
-  return isPlain && session.sequence.isIdle
-    ? store.put(key, value).then(() => OK)
-    : session.runReplicated({ args, keys: [key] });
-}
-
-/**
- * Runs `build` for a reply that needs many reads. Until `build` ends, each value passed to `encodeValue` counts against
- * REPLY_BYTES_MAX and against the connection's memory usage.
- */
-export async function withReplyAccounting(
-  { connection }: Session,
-  build: (encodeValue: (bytes: Uint8Array) => Reply) => Promise<Reply>,
-): Promise<Reply> {
-  let [accountedBytes, isFinished] = [0, false];
-  try {
-    return await build((bytes) => {
-      if (accountedBytes > REPLY_BYTES_MAX || connection.isClosed || isFinished)
-        throwRedisError(`ERR the reply would exceed ${REPLY_BYTES_MAX} bytes; request fewer keys`);
-      const reply = bulk(toByteString(bytes));
-      accountedBytes += reply.length;
-      connection.trackMemory(reply.length);
-      return reply;
-    });
-  } finally {
-    isFinished = true;
-    connection.trackMemory(-accountedBytes);
-  }
+function typeReply(entry: FoundEntry | undefined, session: Session): Reply {
+  if (entry === undefined) return '+none\r\n';
+  chargeUnsentValue(session, entry);
+  return `+${entry.collection ?? 'string'}\r\n`;
 }
 
 function mget(session: Session, args: Args): Promise<Reply> {
+  const keys = allKeys(session, args);
   return withReplyAccounting(session, async (encodeValue) => {
     const values = new Map<Buffer, Reply>();
-    await session.reads.read(allArgs(args).filter(isValidKey), (key, value, collection) => {
+    await session.reads.read(keys.filter(isValidKey), (key, { value, collection }) => {
       if (collection === undefined) values.set(key, encodeValue(value));
     });
-    return array(allArgs(args).map((key) => values.get(key) ?? nil(session.resp3)));
+    return array(keys.map((key) => values.get(key) ?? nil(session.resp3)));
   });
 }
 
 async function exists(session: Session, args: Args): Promise<Reply> {
   let count = 0;
-  await session.reads.read(allArgs(args).filter(isValidKey), (_, value) => {
-    session.caller?.chargeWork(value.length);
+  await session.reads.read(allKeys(session, args).filter(isValidKey), (_, entry) => {
+    chargeUnsentValue(session, entry);
     count++;
   });
   return integer(count);
 }
 
-/** Implements DEL. It is atomic unless the keys exceed DELETION_BYTES_MAX, in which case they are deleted in chunks. */
-async function del(session: Session, args: Args): Promise<Reply> {
+// Writes.
+
+/** Sends a command whose only key is its first argument through the log. */
+function runThroughLog(session: Session, args: Args): Promise<Reply> {
+  const key = firstKey(session, args);
+  return session.runReplicated({ args: args.with(1, key), keys: [key] });
+}
+
+function set(store: RedisStore, session: Session, args: Args): ReplyOrPromise {
+  const key = firstKey(session, args);
+  const value = argAt(args, 2);
+  const isPlain = args.length === 3 && isValidKey(key) && value.length <= LIMITS.valueBytesMax;
+  // A put would overtake an earlier request that the shard postpones.
+  return isPlain && session.sequence.isIdle ? store.put(key, value).then(() => OK) : runThroughLog(session, args);
+}
+
+/** Divides keys into chunks, each of which ends with the key that reaches DELETION_BYTES_MAX. */
+function deletionChunks(keys: Args): Args[] {
   const chunks: Buffer[][] = [];
   let remainingBytes = 0;
-  for (const key of allArgs(args)) {
+  for (const key of keys) {
     if (remainingBytes <= 0) {
       chunks.push([]);
       remainingBytes = DELETION_BYTES_MAX;
     }
     chunks.at(-1)?.push(key);
-    remainingBytes -= Math.max(key.length, 50);
+    remainingBytes -= Math.max(key.length, DELETED_KEY_BYTES_MIN);
   }
+  return chunks;
+}
+
+/** Implements DEL and UNLINK. Each chunk is deleted atomically. */
+async function del(session: Session, args: Args): Promise<Reply> {
+  const chunks = deletionChunks(allKeys(session, args));
   const deletions = chunks.map((keys) => session.runReplicated({ args: [argAt(args, 0), ...keys], keys }));
   let count = 0;
   for (const deletion of await Promise.allSettled(deletions)) {
@@ -162,24 +138,48 @@ async function del(session: Session, args: Args): Promise<Reply> {
   return integer(count);
 }
 
-const shortcuts = (store: RedisStore): Commands => ({
-  get: { ...singleKeyReadCommand(valueReply), runAsWrite: getThroughLog },
-  strlen: singleKeyReadCommand((value) => integer(value?.length ?? 0)),
-  type: singleKeyReadCommand(
-    (value) => (value === undefined ? '+none\r\n' : '+string\r\n'),
-    (type) => `+${type}\r\n`,
-  ),
-  mget: readCommand(-2, mget),
-  exists: readCommand(-2, exists),
-  touch: readCommand(-2, exists),
-  set: { ...logCommand(REDIS_COMMANDS.set), run: (session, args) => set(store, session, args) },
-  del: { ...logCommand(REDIS_COMMANDS.del), run: del },
-  unlink: { ...logCommand(REDIS_COMMANDS.unlink), run: del },
-});
+// Transfers between databases.
 
-export function keyCommands(store: RedisStore): Commands {
-  const commands = { ...LOG_COMMANDS };
-  for (const [name, command] of Object.entries(shortcuts(store)))
-    commands[name] = onStoredKeys(command, name === 'set' ? 1 : undefined);
-  return commands;
+/** Returns the key that a command writes, and the index of its database unless that is the selected one. */
+type TargetOf = (args: Args) => [key: Buffer, index: Buffer | undefined];
+
+/** `MOVE key index` */
+const moveTarget: TargetOf = (args) => [argAt(args, 1), args[2]];
+
+/** `COPY from to [DB index] [REPLACE]`. If DB is repeated, the last one counts. */
+const copyTarget: TargetOf = (args) => [
+  argAt(args, 2),
+  args.findLast((_, i) => i > 3 && lowerCaseArg(args[i - 1]) === 'db'),
+];
+
+/** Routes and authorizes a command by the stored key of its target. The state machine rejects an invalid index. */
+function transfer(sourceRight: 'read' | 'write', targetOf: TargetOf): Handler {
+  const keysOf = (args: Args, database: number): [source: Buffer, target: Buffer] => {
+    const [target, index] = targetOf(args);
+    const targetDatabase = index === undefined ? database : Number(lowerCaseArg(index));
+    return [storedKey(database, argAt(args, 1)), storedKey(targetDatabase, target)];
+  };
+  return {
+    permissions(args, database) {
+      const [source, target] = keysOf(args, database);
+      return [keyPermission(sourceRight, source), keyPermission('write', target)];
+    },
+    replicated: (_, args, database) => ({ args, database, keys: keysOf(args, database) }),
+  };
+}
+
+export function keyCommands(store: RedisStore) {
+  return {
+    get: { ordering: 'read', run: readOneKey(getReply), runAsWrite: runThroughLog },
+    strlen: { ordering: 'read', run: readOneKey(strlenReply) },
+    type: { ordering: 'read', run: readOneKey(typeReply) },
+    mget: { ordering: 'read', run: mget },
+    exists: { ordering: 'read', run: exists },
+    touch: { ordering: 'read', run: exists },
+    set: { run: (session, args) => set(store, session, args) },
+    del: { run: del },
+    unlink: { run: del },
+    move: transfer('write', moveTarget),
+    copy: transfer('read', copyTarget),
+  } satisfies Handlers;
 }

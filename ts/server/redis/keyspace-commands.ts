@@ -7,10 +7,9 @@ import { KiB, LIMITS, MiB } from '../../base/limits.js';
 import { EMPTY_RANGE, resolveRange } from '../../client/range.js';
 import { KEY_WORK } from '../../kv/auth/quota.js';
 import { flushEvent } from '../../kv/events/event.js';
-import type { Command, Commands } from './command.js';
+import type { Handler, Handlers } from './command.js';
 import { databasePrefix, databaseRanges, type KeyBounds, storedKey } from './databases.js';
 import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
-import { withReplyAccounting } from './key-commands.js';
 import { LruCache } from './lru-cache.js';
 import {
   array,
@@ -24,6 +23,7 @@ import {
   throwRedisError,
   toByteString,
 } from './replies.js';
+import { withReplyAccounting } from './reply-accounting.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 import type { RedisStore } from './store.js';
@@ -171,7 +171,7 @@ async function flush(store: RedisStore, args: Args, ranges: KeyBounds[]): Promis
  * permission. Inside MULTI, the command goes through the Raft log (`replicated`), and the prefix also selects the
  * shard.
  */
-function patternCommand(patternOf: (args: Args) => string): Pick<Command, 'ordering' | 'permissions' | 'replicated'> {
+function patternCommand(patternOf: (args: Args) => string): Handler {
   const prefix = (args: Args, database: number): Buffer => storedPrefix(database, patternOf(args));
   return {
     ordering: 'exclusive',
@@ -182,13 +182,11 @@ function patternCommand(patternOf: (args: Args) => string): Pick<Command, 'order
 
 const ALL_KEYS_COMMAND = patternCommand(() => '*');
 
-function flushCommand(store: RedisStore, scope: 'database' | 'all'): Command {
+function flushCommand(store: RedisStore, scope: 'database' | 'all'): Handler {
   const prefix = (database: number): Buffer => storedPrefix(scope === 'all' ? 0 : database, '*');
   return {
     ...ALL_KEYS_COMMAND,
-    arity: -1,
     permissions: (_, database) => [{ right: 'write', keys: resolveRange({ prefix: prefix(database) }) }],
-    isAudited: true,
     async run({ caller, database }, args) {
       const ranges = scope === 'all' ? [{ gte: '' }] : databaseRanges(database);
       const reply = await flush(store, args, ranges).catch((error: unknown) => {
@@ -202,23 +200,20 @@ function flushCommand(store: RedisStore, scope: 'database' | 'all'): Command {
   };
 }
 
-/** As in Redis, `arity` includes the command name, and a negative arity is a minimum. */
-export function keyspaceCommands(store: RedisStore, timeSlicer: TimeSlicer): Commands {
+export function keyspaceCommands(store: RedisStore, timeSlicer: TimeSlicer) {
   // Maps SCAN cursors to the last key that was returned.
   const cursors = new LruCache(CURSOR_CACHE_BYTES_MAX);
   return {
     keys: {
       ...patternCommand((args) => toByteString(args[1])),
-      arity: 2,
       run: (session, args) => keys(store, session, args, timeSlicer),
     },
     scan: {
       ...patternCommand((args) => parseScanOptions(args).pattern),
-      arity: -2,
       run: (session, args) => scan(store, session, args, timeSlicer, cursors),
     },
-    dbsize: { ...ALL_KEYS_COMMAND, arity: 1, run: (session) => dbSize(store, session) },
+    dbsize: { ...ALL_KEYS_COMMAND, run: (session) => dbSize(store, session) },
     flushdb: flushCommand(store, 'database'),
     flushall: flushCommand(store, 'all'),
-  };
+  } satisfies Handlers;
 }

@@ -1,78 +1,20 @@
 // Translates changes of keys to Redis keyspace notifications, and holds the `notify-keyspace-events` setting.
 import type { RawChange } from '../../client/watch/change-log.js';
 import { CHANGE } from '../../proto/change-frames.js';
+import { EVENTS_BY_CAUSE, type KeyspaceEvent } from '../../proto/generated/redis-events.js';
 import { splitStoredKey } from './databases.js';
 import { throwRedisError, toByteString } from './replies.js';
 
+const DELETED: KeyspaceEvent = ['g', 'del'];
 /**
- * The events for a change whose `cause` is not in `EVENTS_BY_CAUSE`. Each name is prefixed with the letter of its class
- * in `notify-keyspace-events`: `$` for string commands, `g` for generic commands, `x` for expiry, and `h`, `l`, `s`,
- * `z` and `t` for the collections. `touch` changes only a key's TTL.
+ * The events for a change whose cause has none of its own in proto/redis-events.txt. `touch` changes only a key's TTL.
+ * The classes are `$` for strings, `g` for generic commands, `x` for expiry, and `h`, `l`, `s`, `z` and `t` for the
+ * collections.
  */
-const EVENTS_BY_KIND: Readonly<Record<number, string[]>> = {
-  [CHANGE.put]: ['$set'],
-  [CHANGE.delete]: ['gdel'],
-  [CHANGE.touch]: ['gexpire'],
-};
-/**
- * The events for a change that was caused by expiry or by a specific Redis command (2 is a SET with a TTL). The numbers
- * are the values of `Event` in native/redis/src/request.rs.
- */
-const EVENTS_BY_CAUSE: Readonly<Record<number, string[]>> = {
-  1: ['xexpired'],
-  2: ['$set', 'gexpire'],
-  3: ['$incrby'],
-  4: ['$incrbyfloat'],
-  5: ['$append'],
-  6: ['$setrange'],
-  7: ['grename_from'],
-  8: ['grename_to'],
-  9: ['gcopy_to'],
-  10: ['gpersist'],
-  11: [],
-  12: ['gmove_from'],
-  13: ['gmove_to'],
-  14: ['$setbit'],
-  15: ['lsortstore'],
-  16: ['hhset'],
-  17: ['hhdel'],
-  18: ['hhincrby'],
-  19: ['hhincrbyfloat'],
-  20: ['llpush'],
-  21: ['lrpush'],
-  22: ['llpop'],
-  23: ['lrpop'],
-  24: ['llinsert'],
-  25: ['llset'],
-  26: ['llrem'],
-  27: ['lltrim'],
-  28: ['ssadd'],
-  29: ['ssrem'],
-  30: ['sspop'],
-  31: ['ssinterstore'],
-  32: ['ssunionstore'],
-  33: ['ssdiffstore'],
-  34: ['zzadd'],
-  35: ['zzincr'],
-  36: ['zzrem'],
-  37: ['zzpopmin'],
-  38: ['zzpopmax'],
-  39: ['zzremrangebyrank'],
-  40: ['zzremrangebyscore'],
-  41: ['zzremrangebylex'],
-  42: ['zzrangestore'],
-  43: ['zzinterstore'],
-  44: ['zzunionstore'],
-  45: ['zzdiffstore'],
-  46: ['txadd'],
-  47: ['txdel'],
-  48: ['txtrim'],
-  49: ['txsetid'],
-  50: ['txgroup-create'],
-  51: ['txgroup-setid'],
-  52: ['txgroup-destroy'],
-  53: ['txgroup-createconsumer'],
-  54: ['txgroup-delconsumer'],
+const EVENTS_BY_KIND: Readonly<Record<number, readonly KeyspaceEvent[]>> = {
+  [CHANGE.put]: [['$', 'set']],
+  [CHANGE.delete]: [DELETED],
+  [CHANGE.touch]: [['g', 'expire']],
 };
 /** The classes for which the flag `A` is shorthand in `notify-keyspace-events`. */
 const EVENT_CLASSES = 'g$lshzxetd';
@@ -87,10 +29,12 @@ export const EVENT_PREFIX = '__key';
 /** Returns true for a change that Redis does not announce, such as XACK. It adds no element. */
 export const isSilent = ({ cause }: Pick<RawChange, 'cause'>): boolean => EVENTS_BY_CAUSE[cause]?.length === 0;
 
-function eventsOf(kind: number, cause: number): string[] {
+function eventsOf(kind: number, cause: number): readonly KeyspaceEvent[] {
   const events = EVENTS_BY_CAUSE[cause] ?? EVENTS_BY_KIND[kind] ?? [];
   // A command that removes the last element of a collection also deletes its key.
-  return kind === CHANGE.delete && /^[hlsz]/.test(events[0] ?? '') ? [...events, 'gdel'] : events;
+  return kind === CHANGE.delete && events.some(([eventClass]) => 'hlsz'.includes(eventClass))
+    ? [...events, DELETED]
+    : events;
 }
 
 export class KeyspaceEvents {
@@ -119,10 +63,10 @@ export class KeyspaceEvents {
 
   *notificationsFor({ kind, cause, key }: RawChange): Iterable<[channel: string, message: string]> {
     const [database, name] = splitStoredKey(toByteString(key));
-    for (const event of eventsOf(kind, cause)) {
-      if (!this.#flags.includes(event.charAt(0))) continue;
-      if (this.#flags.includes('K')) yield [`__keyspace@${database}__:${name}`, event.slice(1)];
-      if (this.#flags.includes('E')) yield [`__keyevent@${database}__:${event.slice(1)}`, name];
+    for (const [eventClass, event] of eventsOf(kind, cause)) {
+      if (!this.#flags.includes(eventClass)) continue;
+      if (this.#flags.includes('K')) yield [`__keyspace@${database}__:${name}`, event];
+      if (this.#flags.includes('E')) yield [`__keyevent@${database}__:${event}`, name];
     }
   }
 }

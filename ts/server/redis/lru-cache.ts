@@ -2,7 +2,7 @@ const ENTRY_OVERHEAD_BYTES = 256;
 
 /** The entries that one user has added. */
 interface Share {
-  readonly user: string;
+  readonly user: string | undefined;
   /** Ordered from least to most recently used. */
   readonly names: Set<string>;
   bytes: number;
@@ -14,7 +14,7 @@ interface Share {
  */
 export class LruCache {
   readonly #entries = new Map<string, { readonly value: Buffer; readonly share: Share }>();
-  readonly #shares = new Map<string, Share>();
+  readonly #shares = new Map<string | undefined, Share>();
   readonly #bytesMax: number;
   #bytes = 0;
 
@@ -31,7 +31,7 @@ export class LruCache {
   }
 
   /** Stores a copy of `bytes` and charges it to `user`, unless `name` is already present. */
-  add(name: string, bytes: Uint8Array, user = ''): void {
+  add(name: string, bytes: Uint8Array, user: string | undefined): void {
     if (this.get(name) !== undefined) return;
     const share = this.#shares.get(user) ?? { user, names: new Set(), bytes: 0 };
     this.#shares.set(user, share);

@@ -9,7 +9,7 @@
 // Assumes: no read command starts while earlier ones are in flight (connection.ts).
 // Tested:  test/integration/redis/pipelined-reads.test.ts
 import { EraftError } from '../../base/errors.js';
-import type { CollectionType, Entry } from '../../client/key-value.js';
+import type { Entry } from '../../client/key-value.js';
 import type { Args } from './request-reader.js';
 import type { RedisStore } from './store.js';
 
@@ -17,12 +17,14 @@ import type { RedisStore } from './store.js';
 const AVAILABILITY_CHECK_MS = 500;
 const UNAVAILABLE_CODES = ['ERAFT_READ_TIMEOUT', 'ERAFT_UNAVAILABLE'] as const;
 
-/** Receives a key that exists, with its value. If it throws, its command fails. */
-type OnValue = (key: Buffer, value: Uint8Array, collection: CollectionType | undefined) => void;
+export type FoundEntry = Entry<unknown, Uint8Array>;
+
+/** Receives a key that exists. If it throws, its command fails. */
+type OnEntry = (key: Buffer, entry: FoundEntry) => void;
 
 interface Read {
   readonly keys: Args;
-  readonly onValue: OnValue;
+  readonly onEntry: OnEntry;
   readonly resolve: () => void;
   readonly reject: (error: unknown) => void;
 }
@@ -38,10 +40,10 @@ export class PipelinedReads {
   }
 
   /** Reads the keys of one command. They are read atomically if they fit into one request and response. */
-  read(keys: Args, onValue: OnValue): Promise<void> {
+  read(keys: Args, onEntry: OnEntry): Promise<void> {
     // The connection starts its commands synchronously, so the microtask runs after the last of them.
     if (this.#queue.length === 0) void Promise.resolve().then(this.#flush);
-    return new Promise((resolve, reject) => this.#queue.push({ keys, onValue, resolve, reject }));
+    return new Promise((resolve, reject) => this.#queue.push({ keys, onEntry, resolve, reject }));
   }
 
   readonly #flush = (): void => {
@@ -118,12 +120,12 @@ export class PipelinedReads {
 }
 
 /** Settles `read`, whose entries begin at `offset`. */
-function deliver(read: Read, entries: readonly (Entry<unknown, Uint8Array> | undefined)[], offset: number): void {
+function deliver(read: Read, entries: readonly (FoundEntry | undefined)[], offset: number): void {
   let index = offset;
   try {
     for (const key of read.keys) {
       const entry = entries[index++];
-      if (entry !== undefined) read.onValue(key, entry.value, entry.collection);
+      if (entry !== undefined) read.onEntry(key, entry);
     }
     read.resolve();
   } catch (error) {

@@ -1,12 +1,11 @@
-// The pub/sub commands. For authorization, a channel is treated as the key with the same name. In the command
-// definitions, a negative `arity` is a minimum, as in Redis. Pipelined commands may run concurrently if they have the
-// same `ordering`, unless it is `exclusive`.
+// The pub/sub commands. For authorization, a channel is treated as the key with the same name.
 import { fromLatin1 } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
 import { resolveRange } from '../../client/range.js';
-import { keyPermission, OBSERVE, type Permission } from '../../kv/auth/access-control.js';
+import { keyPermission, type Permission } from '../../kv/auth/access-control.js';
 import { type Broker, mayMatchKeyspaceEvents, SENTINEL_CHANNELS, type SubscriptionKind } from './broker.js';
-import { argAt, type Command, type Commands, requireReadAll } from './command.js';
+import { argAt, type Handler, type Handlers } from './command.js';
+import { READ_ALL } from './command-table.js';
 import { databasePrefix } from './databases.js';
 import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
 import { array, bulk, integer, nil, push, type Reply, throwRedisError, toByteString } from './replies.js';
@@ -25,18 +24,16 @@ const CHANNEL_BYTES_MAX = '__keyspace@0__:'.length + LIMITS.keyBytesMax;
 function subscriptionPermissions(kind: SubscriptionKind, name: string): Permission[] {
   if (SENTINEL_CHANNELS.test(name)) return [];
   const match = KEYSPACE_CHANNEL.exec(name);
-  if (match === null && mayMatchKeyspaceEvents(kind, name)) return requireReadAll();
+  if (match === null && mayMatchKeyspaceEvents(kind, name)) return [READ_ALL];
   const key = match === null ? name : databasePrefix(Number(match[1])) + match[2];
   if (kind === 'channel') return [keyPermission('read', fromLatin1(key))];
   // A pattern requires access to all keys that start with its text before the first wildcard.
   return [{ right: 'read', keys: resolveRange({ prefix: fromLatin1(literalPrefix(key)) }) }];
 }
 
-function subscribeCommand(broker: Broker, commandName: string, kind: SubscriptionKind): Command {
+function subscribeCommand(broker: Broker, commandName: string, kind: SubscriptionKind): Handler {
   return {
-    arity: -2,
     ordering: 'subscribe',
-    inMulti: 'refused',
     permissions: (args) => args.slice(1).flatMap((name) => subscriptionPermissions(kind, toByteString(name))),
     async run(session, args) {
       const names = args.slice(1).map(toByteString);
@@ -55,10 +52,8 @@ function subscribeCommand(broker: Broker, commandName: string, kind: Subscriptio
   };
 }
 
-function unsubscribeCommand(broker: Broker, commandName: string, kind: SubscriptionKind): Command {
+function unsubscribeCommand(broker: Broker, commandName: string, kind: SubscriptionKind): Handler {
   return {
-    arity: -1,
-    inMulti: 'refused',
     run(session, args) {
       const names = args.length > 1 ? args.slice(1).map(toByteString) : session.subscribed[kind].keys();
       const confirm = (encodedName: string): string =>
@@ -73,18 +68,17 @@ function unsubscribeCommand(broker: Broker, commandName: string, kind: Subscript
   };
 }
 
-export function pubsubCommands(broker: Broker, timeSlicer: TimeSlicer): Commands {
+export function pubsubCommands(broker: Broker, timeSlicer: TimeSlicer) {
   return {
     subscribe: subscribeCommand(broker, 'subscribe', 'channel'),
     psubscribe: subscribeCommand(broker, 'psubscribe', 'pattern'),
     unsubscribe: unsubscribeCommand(broker, 'unsubscribe', 'channel'),
     punsubscribe: unsubscribeCommand(broker, 'punsubscribe', 'pattern'),
     publish: {
-      arity: 3,
       ordering: 'publish',
       permissions: (args) => [keyPermission('write', argAt(args, 1))],
-      // The message goes through the Raft log. `postProcess` then replaces the reply with the number of receivers on this
-      // node.
+      // The message goes through the Raft log. `postProcess` then replaces the reply with the number of receivers on
+      // this node.
       replicated: (_, args) => ({
         args,
         keys: [],
@@ -92,7 +86,6 @@ export function pubsubCommands(broker: Broker, timeSlicer: TimeSlicer): Commands
       }),
     },
     'pubsub|numsub': {
-      arity: -2,
       ordering: 'read',
       permissions: (args) => args.slice(2).map((channel) => keyPermission('read', channel)),
       async run(_, args) {
@@ -101,15 +94,9 @@ export function pubsubCommands(broker: Broker, timeSlicer: TimeSlicer): Commands
         return array(channels.flatMap((channel, i) => [bulk(channel), integer(counts[i] ?? 0)]));
       },
     },
-    'pubsub|numpat': {
-      arity: 2,
-      permissions: () => [OBSERVE],
-      run: () => integer(broker.names('pattern').length),
-    },
+    'pubsub|numpat': { run: () => integer(broker.names('pattern').length) },
     'pubsub|channels': {
-      arity: -2,
       ordering: 'exclusive',
-      permissions: requireReadAll,
       async run(_, args) {
         const pattern = args.length > 2 ? validatePattern(toByteString(args[2])) : '*';
         const found: Reply[] = [];
@@ -120,5 +107,5 @@ export function pubsubCommands(broker: Broker, timeSlicer: TimeSlicer): Commands
         return array(found);
       },
     },
-  };
+  } satisfies Handlers;
 }

@@ -2,13 +2,14 @@
 // 2. Throughout the Redis server, binary data is held in Latin-1 strings, with one character per byte.
 import { toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import { RedisError, throwRedisError } from '../../client/redis/result.js';
+import { errorOfReply, RedisError, throwRedisError } from '../../client/redis/result.js';
 
 /** A RESP-encoded reply. */
 export type Reply = string;
 export type ReplyOrPromise = Reply | Promise<Reply>;
 
 export const OK: Reply = '+OK\r\n';
+export const QUEUED: Reply = '+QUEUED\r\n';
 
 export function toByteString(bytes: Uint8Array | undefined): string {
   return bytes === undefined ? '' : toLatin1(bytes);
@@ -34,12 +35,14 @@ export function map(resp3: boolean, fields: Readonly<Record<string, Reply>>): Re
   return `${resp3 ? `%${pairs.length}` : `*${2 * pairs.length}`}\r\n${pairs.join('')}`;
 }
 
-export { RedisError, throwRedisError };
+export { errorOfReply, RedisError, throwRedisError };
 
 export const SYNTAX_ERROR = 'ERR syntax error';
 
+export const wrongArityMessage = (name: string): string => `ERR wrong number of arguments for '${name}' command`;
+
 export function throwWrongArity(name: string): never {
-  return throwRedisError(`ERR wrong number of arguments for '${name}' command`);
+  return throwRedisError(wrongArityMessage(name));
 }
 
 /** Accepts a decimal integer of up to 19 digits, the length of a 64-bit integer. @throws RedisError */

@@ -7,7 +7,7 @@ import { fromLatin1 } from '../../base/bytes.js';
 import { KiB, LIMITS, MiB } from '../../base/limits.js';
 import { throwRedisError } from './replies.js';
 
-/** A command name and its arguments. An empty array stands for a request that was skipped because it was too large. */
+/** A command name and its arguments. */
 export type Args = readonly Buffer[];
 
 export const REQUEST_BYTES_MAX = LIMITS.batchBytesMax;
@@ -22,8 +22,8 @@ const ARG_BYTES_MAX = 512 * MiB;
 /** The limit on an inline command. */
 const LINE_BYTES_MAX = 64 * KiB;
 /**
- * The limit on a request before authentication, including the blank lines that precede it. Parsing one request cannot be
- * interrupted, so this keeps each step of such a client short.
+ * The limit on a request before authentication, including the blank lines that precede it. Parsing one request cannot
+ * be interrupted, so this keeps each step of such a client short.
  */
 const PRE_AUTH_REQUEST_BYTES_MAX = 4 * KiB;
 /** Limits the digits of a length, which leading zeros could otherwise extend forever. */
@@ -80,11 +80,11 @@ export class RequestReader {
   }
 
   /**
-   * Returns the next request, or undefined if it is not yet complete.
+   * Returns the next request, or undefined if it is not yet complete. A request that is too large is skipped.
    *
    * @throws RedisError on a protocol violation, after which the reader is unusable.
    */
-  next(isAuthenticated = true): Args | undefined {
+  next(isAuthenticated = true): Args | 'too-large' | undefined {
     const endMax = isAuthenticated ? undefined : this.#requestStart + PRE_AUTH_REQUEST_BYTES_MAX;
     while (this.#argsRemaining === undefined) {
       this.#checkEnd(endMax);
@@ -127,9 +127,11 @@ export class RequestReader {
       throwRedisError(`NOAUTH Authentication required for a request of more than ${PRE_AUTH_REQUEST_BYTES_MAX} bytes.`);
   }
 
-  /** Consumes the current request and returns its arguments. They are empty for a request that is too large. */
-  #decode(): Args {
-    const args = this.#isTooLarge ? [] : sliceArgs(this.#buffer, this.#memory, this.#requestStart, this.#validatedEnd);
+  /** Consumes the current request and returns its arguments. */
+  #decode(): Args | 'too-large' {
+    const args = this.#isTooLarge
+      ? 'too-large'
+      : sliceArgs(this.#buffer, this.#memory, this.#requestStart, this.#validatedEnd);
     this.#requestStart = this.#validatedEnd;
     this.#argsRemaining = undefined;
     this.#isTooLarge = false;

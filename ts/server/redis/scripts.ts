@@ -1,16 +1,16 @@
-// EVAL, EVALSHA and SCRIPT. The SHA-1 cache is local to each node. A node that has not cached a script replies NOSCRIPT,
-// and the client resends the source, as after a Redis failover. So the node always has the source of a script that it
-// runs, and can supply it to a shard that has not stored it (client/redis/scripts.ts).
+// EVAL, EVALSHA and SCRIPT. The SHA-1 cache is local to each node. A node that has not cached a script replies
+// NOSCRIPT, and the client resends the source, as after a Redis failover. So the node always has the source of a script
+// that it runs, and can supply it to a shard that has not stored it (client/redis/scripts.ts).
 
 import { createHash } from 'node:crypto';
 import { MiB } from '../../base/limits.js';
 import { EVAL, SCRIPT_BYTES_MAX } from '../../client/redis/scripts.js';
-import { ADMIN, keyPermission, READ_EMPTY_RANGE } from '../../kv/auth/access-control.js';
-import { argAt, type Command, type Commands } from './command.js';
+import { keyPermission, READ_EMPTY_RANGE } from '../../kv/auth/access-control.js';
+import { REDIS_COMMANDS } from '../../proto/redis-commands.js';
+import { argAt, type Handler, type Handlers } from './command.js';
 import { storedKeys } from './databases.js';
 import { LruCache } from './lru-cache.js';
-import { array, integer, lowerCaseArg, OK, parseInteger, throwRedisError } from './replies.js';
-import type { Args } from './request-reader.js';
+import { array, integer, lowerCaseArg, OK, throwRedisError } from './replies.js';
 import type { Session } from './session.js';
 
 const CACHE_BYTES_MAX = 16 * MiB;
@@ -32,31 +32,21 @@ function lookUpScript(scripts: LruCache, _session: Session, sha1: Buffer): Buffe
   return scripts.get(lowerCaseArg(sha1)) ?? throwRedisError('NOSCRIPT No matching script. Please use EVAL.');
 }
 
-/** Returns the keys of `EVAL script numkeys key… arg…`. */
-function declaredKeys(args: Args): Args {
-  return args.slice(3, 3 + Math.max(0, parseInteger(args[2])));
-}
-
 /**
- * Defines a command that runs a script. `mayRetry` is set because a script is run again if it uses an undeclared key in
- * another shard.
+ * Defines a command that runs a script.
  *
  * @param resolveSource - Returns the script's source, given the command's first argument.
  */
-function evalCommand(name: 'eval' | 'eval_ro', scripts: LruCache, resolveSource: typeof lookUpScript): Command {
+function evalCommand(name: 'eval' | 'eval_ro', scripts: LruCache, resolveSource: typeof lookUpScript): Handler {
+  const declaredKeys = REDIS_COMMANDS[name].keys;
   return {
-    arity: -3,
     ordering: 'write',
-    isLogRead: name === 'eval_ro',
-    mayRetry: true,
-    keys: (args) => args.slice(3, 3 + Number(lowerCaseArg(args[2]))),
     // This is only a first check: the state machine checks each access against the user's key prefixes (`aclScope`).
     // Without declared keys, READ_EMPTY_RANGE only requires that the user may read at least one key.
     permissions: (args, database) =>
       declaredKeys(args).length === 0
         ? [READ_EMPTY_RANGE]
         : storedKeys(database, declaredKeys(args)).map((key) => keyPermission('read', key)),
-    // Builds the command that goes through the Raft log.
     replicated: (session, args, database) => ({
       args: [EVAL[name], resolveSource(scripts, session, argAt(args, 1)), ...args.slice(2)],
       database,
@@ -66,8 +56,7 @@ function evalCommand(name: 'eval' | 'eval_ro', scripts: LruCache, resolveSource:
   };
 }
 
-/** As in Redis, `arity` counts the command name too, and a negative one is a minimum. `a|b` names a subcommand. */
-export function scriptCommands(): Commands {
+export function scriptCommands() {
   // Maps SHA-1 digests to script sources.
   const scripts = new LruCache(CACHE_BYTES_MAX);
   return {
@@ -77,7 +66,6 @@ export function scriptCommands(): Commands {
     evalsha_ro: evalCommand('eval_ro', scripts, lookUpScript),
     // The source goes through the log too, so that the state machine compiles it and reports syntax errors.
     'script|load': {
-      arity: 3,
       ordering: 'write',
       mayRetry: true,
       permissions: () => [READ_EMPTY_RANGE],
@@ -88,18 +76,14 @@ export function scriptCommands(): Commands {
       },
     },
     'script|exists': {
-      arity: -3,
       run: (_, args) => array(args.slice(2).map((name) => integer(scripts.get(lowerCaseArg(name)) ? 1 : 0))),
     },
     'script|flush': {
-      arity: -2,
-      permissions: () => [ADMIN],
-      isAudited: true,
       run() {
         scripts.clear();
         return OK;
       },
     },
-    'script|kill': { arity: 2, run: () => throwRedisError('NOTBUSY No scripts in execution right now.') },
-  };
+    'script|kill': { run: () => throwRedisError('NOTBUSY No scripts in execution right now.') },
+  } satisfies Handlers;
 }

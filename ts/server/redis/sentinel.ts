@@ -2,7 +2,7 @@
 // reported as the master. Any node serves every command, so reporting a stale master costs an extra hop but loses no
 // data.
 import type { Broker } from './broker.js';
-import type { Command, Commands } from './command.js';
+import type { Handler, Handlers } from './command.js';
 import type { StatusSource } from './discovery.js';
 import { discoverRedisNodes, type RedisNode } from './discovery.js';
 import { array, bulk, map, type Reply, throwRedisError } from './replies.js';
@@ -104,17 +104,9 @@ function describeMaster({ name, master, others }: Topology, resp3: boolean): Rep
   return describeNode(resp3, master, { name, flags: 'master', 'num-slaves': 0, 'num-other-sentinels': others.length });
 }
 
-/**
- * Builds a SENTINEL subcommand. `arity` counts all words, including SENTINEL. The third word, if any, is the master
- * name.
- */
-function topologyCommand(
-  sentinel: Sentinel,
-  arity: number,
-  reply: (topology: Topology, resp3: boolean) => Reply,
-): Command {
+/** Builds a SENTINEL subcommand. Its third word, if any, is the master name. */
+function topologyCommand(sentinel: Sentinel, reply: (topology: Topology, resp3: boolean) => Reply): Handler {
   return {
-    arity,
     ordering: 'read',
     run: async ({ resp3 }, args) =>
       reply(await sentinel.topology(args[2]?.toString('latin1', 0, NAME_BYTES_MAX)), resp3),
@@ -122,19 +114,19 @@ function topologyCommand(
 }
 
 /** Every node claims to be a master in ROLE and INFO, so the list of Redis replicas is empty. */
-const NO_REPLICAS: Command = { arity: 3, run: () => array([]) };
+const NO_REPLICAS: Handler = { run: () => array([]) };
 
-export function sentinelCommands(sentinel: Sentinel): Commands {
+export function sentinelCommands(sentinel: Sentinel) {
   return {
-    'sentinel|get-master-addr-by-name': topologyCommand(sentinel, 3, ({ master }) =>
+    'sentinel|get-master-addr-by-name': topologyCommand(sentinel, ({ master }) =>
       array([master.host, String(master.port)].map(bulk)),
     ),
-    'sentinel|master': topologyCommand(sentinel, 3, describeMaster),
-    'sentinel|masters': topologyCommand(sentinel, 2, (topology, resp3) => array([describeMaster(topology, resp3)])),
-    'sentinel|sentinels': topologyCommand(sentinel, 3, ({ others }, resp3) =>
+    'sentinel|master': topologyCommand(sentinel, describeMaster),
+    'sentinel|masters': topologyCommand(sentinel, (topology, resp3) => array([describeMaster(topology, resp3)])),
+    'sentinel|sentinels': topologyCommand(sentinel, ({ others }, resp3) =>
       array(others.map((redisNode) => describeNode(resp3, redisNode, { flags: 'sentinel' }))),
     ),
     'sentinel|replicas': NO_REPLICAS,
     'sentinel|slaves': NO_REPLICAS,
-  };
+  } satisfies Handlers;
 }

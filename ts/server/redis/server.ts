@@ -18,7 +18,8 @@ import { formatHostPort, type HostPort, isWildcard, tryParseHostPort } from '../
 import { Authenticator } from './authenticator.js';
 import { blockingCommands } from './blocking-commands.js';
 import { Broker } from './broker.js';
-import type { Commands } from './command.js';
+import type { Command } from './command.js';
+import { defineCommands } from './command-table.js';
 import { RedisConnection } from './connection.js';
 import { CONNECTION_COMMANDS, serverCommands, TRANSACTION_COMMANDS } from './connection-commands.js';
 import type { RedisStatusFields, StatusSource } from './discovery.js';
@@ -241,8 +242,8 @@ export function commandTable(
   timeSlicer: TimeSlicer,
   clock: Clock,
   sessions: () => Session[],
-): Commands {
-  return {
+): Command[] {
+  return defineCommands({
     ...keyCommands(store),
     ...blockingCommands((key, signal) => store.watchKey(key, signal), clock),
     ...keyspaceCommands(store, timeSlicer),
@@ -252,5 +253,5 @@ export function commandTable(
     ...CONNECTION_COMMANDS,
     ...serverCommands(nodeId, unixMs, stats, broker.keyspaceEvents, sessions),
     ...sentinelCommands(sentinel),
-  };
+  });
 }

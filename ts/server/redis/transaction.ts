@@ -15,11 +15,20 @@ import { KeyedMap } from '../../base/keyed-hash.js';
 import type { Caller } from '../../kv/auth/access-control.js';
 import { selectCommand } from './databases.js';
 import { postProcessReply, type ReplicatedCommand } from './replicated-command.js';
-import { array, catchToReply, OK, type Reply, type ReplyOrPromise, throwRedisError, toByteString } from './replies.js';
+import {
+  array,
+  catchToReply,
+  OK,
+  QUEUED,
+  type Reply,
+  type ReplyOrPromise,
+  throwRedisError,
+  toByteString,
+} from './replies.js';
 import { type Args, estimateMemoryBytes, REQUEST_BYTES_MAX } from './request-reader.js';
 import { encodedBytes, isValidKey, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
 
-const WATCH = fromLatin1('watch');
+const WATCHSTAMP = fromLatin1('watchstamp');
 const STAMP_BYTES = 16;
 
 /** A command's form for the state machine or, for a local command, a function that runs it. */
@@ -107,7 +116,7 @@ export class Transaction {
     // Copy the arguments, or they would keep the whole receive buffer alive.
     this.#queue?.push([command, args.map((arg) => Buffer.from(arg))]);
     this.#trackMemory(estimateMemoryBytes(args));
-    return '+QUEUED\r\n';
+    return QUEUED;
   }
 
   /** Records that a command was rejected before it was queued, which makes EXEC fail with EXECABORT. */
@@ -135,9 +144,8 @@ export class Transaction {
     if (this.isOpen) throwRedisError('ERR WATCH inside MULTI is not allowed');
     const keys = requestedKeys.filter((key) => isValidKey(key) && !this.#watched.has(toByteString(key)));
     try {
-      // In the state machine, the `watch` command returns the key's stamp.
       const watchResult = await this.#store.run({
-        commands: keys.map((key) => [WATCH, key]),
+        commands: keys.map((key) => [WATCHSTAMP, key]),
         keys,
         resp3: false,
       });

@@ -2,15 +2,12 @@
 // several times more than executing such a write.
 //
 // Each write keeps its own reply and its own errors, as in MULTI. Only a limit of the whole request would fail them
-// together, so only commands with little work and a short reply are combined.
+// together, so only commands with little work and a short reply have the flag `combinable`.
 import { selectCommand, storedKey } from './databases.js';
 import type { Reply } from './replies.js';
 import type { Args } from './request-reader.js';
 import { isValidKey } from './store.js';
 
-export const COMBINABLE_COMMANDS: ReadonlySet<string> = new Set(
-  'hset hmset hsetnx hdel hincrby lpush rpush sadd srem zadd zincrby zrem'.split(' '),
-);
 const COMMANDS_MAX = 16;
 const ARGS_MAX = 8;
 const ARG_BYTES_MAX = 1_024;
@@ -38,7 +35,7 @@ export class WriteCombiner {
   }
 
   /**
-   * Adds one of `COMBINABLE_COMMANDS`, and returns the request that it has joined. If the command is too large or its
+   * Adds a combinable command, and returns the request that it has joined. If the command is too large or its
    * key is invalid, submits the earlier writes and returns undefined. The caller must then run the command alone.
    */
   add(args: Args, database: number): CombinedWrites | undefined {

@@ -8,8 +8,8 @@
 //!
 //! ```text
 //! 0       8         12      16              20              24
-//! | magic | version | count | record length | reason length | ids u64 …, membership record …, rollback reason … | crc32c |
-//! ```
+//! | magic | version | count | record length | reason length | ids u64 …, membership record …,
+//! rollback reason … | crc32c | ```
 //! Little-endian; `count` is the number of ids, and lengths are in bytes. A corrupt or missing file
 //! counts as empty, so peers treat the node as rolled back.
 

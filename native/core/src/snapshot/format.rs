@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! chunk    0       4          8             12     16           20              24     28       32
-//!          | magic | sequence | compression | rows | raw length | stored length | zero | crc32c | stored …, zeros up to 8 |
+//!          | magic | sequence | compression | rows | raw length | stored length | zero | crc32c |
+//!          stored …, zeros up to 8 |
 //! trailer  0       8        12     16     24          32                  36       40
 //!          | magic | chunks | zero | rows | raw bytes | combined checksum | crc32c |
 //! ```

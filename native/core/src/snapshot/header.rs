@@ -2,11 +2,12 @@
 //! version.
 //!
 //! ```text
-//! 0        8         12             16                20      24             40        56   72      80     88     96         104
-//! | magic  | version | header bytes | chunk bytes max | group | bootstrap id | cluster | id | index | term | time | revision |
+//! 0        8         12             16                20      24             40        56   72    
+//!  80     88     96         104 | magic  | version | header bytes | chunk bytes max | group |
+//!  bootstrap id | cluster | id | index | term | time | revision |
 //! 104             112          120           124      128        136         144
-//! | next revision | conf index | conf length | bounds | downtime | unix time | conf …, start …, end …, zeros up to 8 | crc32c | zero |
-//! ```
+//! | next revision | conf index | conf length | bounds | downtime | unix time | conf …, start …,
+//! end …, zeros up to 8 | crc32c | zero | ```
 //! Little-endian. `bounds` holds, from the low bits up: the lengths of `start` and `end` (15 bits
 //! each), a zero bit, and the `system` flag. The checksum covers all preceding bytes.
 

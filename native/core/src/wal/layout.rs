@@ -38,9 +38,9 @@ const _: () =
 /// The first bytes of a segment file.
 ///
 /// ```text
-/// 0        4       8         12     16        24     32              40               48         52     56     64
-/// | crc32c | magic | version | zero | segment | salt | segment bytes | first sequence | previous | zero | zero |
-/// ```
+/// 0        4       8         12     16        24     32              40               48        
+/// 52     56     64 | crc32c | magic | version | zero | segment | salt | segment bytes | first
+/// sequence | previous | zero | zero | ```
 /// - `crc32c` covers bytes 4 to 64.
 /// - `segment` is the segment's number, which is also its file name.
 /// - `first sequence` is the sequence number of the first frame, which is always a checkpoint.
@@ -117,8 +117,9 @@ pub enum FrameKind {
 /// The first bytes of a frame. A frame is the unit that the WAL writes and syncs.
 ///
 /// ```text
-/// 0        4       8      16        24         32       40            48           56      60       64
-/// | crc32c | magic | salt | segment | sequence | synced | first index | last index | group | length | …
+/// 0        4       8      16        24         32       40            48           56      60     
+///  64 | crc32c | magic | salt | segment | sequence | synced | first index | last index | group |
+///  length | …
 /// 64      68         72     73        74     80
 /// | items | previous | kind | version | zero | items … | records … | commit u32 | magic u32 |
 /// ```

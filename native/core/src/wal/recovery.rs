@@ -6,20 +6,26 @@
 //! needed. Each segment starts with one, may contain more, and is renamed into place once the first
 //! is durable. A *seal* frame ends a segment that has a successor.
 //!
-//! | State of the newest segment                    | Conclusion                                                  |
-//! |------------------------------------------------|-------------------------------------------------------------|
-//! | invalid header or first checkpoint             | corrupted: both were durable before the file was renamed    |
-//! | shorter than its header states                 | corrupted: its length was durable before the rename         |
-//! | a seal follows the last valid frame            | corrupted: the next segment was durable, and is missing     |
-//! | invalid frame, with no frame header after it   | end of the WAL: the rest is a torn tail or recycled bytes   |
-//! | invalid frame, with a frame header after it    | corrupted: the frame was durable before the later write     |
+//! | State of the newest segment                    | Conclusion                                   
+//!               |
+//!               |------------------------------------------------|-------------------------------------------------------------|
+//! | invalid header or first checkpoint             | corrupted: both were durable before the file
+//! was renamed    | | shorter than its header states                 | corrupted: its length was
+//! durable before the rename         | | a seal follows the last valid frame            |
+//! corrupted: the next segment was durable, and is missing     | | invalid frame, with no frame
+//! header after it   | end of the WAL: the rest is a torn tail or recycled bytes   | | invalid
+//! frame, with a frame header after it    | corrupted: the frame was durable before the later write
+//!     |
 //!
-//! | State of an older segment                      | Conclusion                                                  |
-//! |------------------------------------------------|-------------------------------------------------------------|
-//! | before the oldest needed segment               | obsolete: not read                                          |
-//! | missing, or invalid header                     | corrupted                                                   |
-//! | valid up to the next segment's first frame     | intact: any further bytes are ignored                       |
-//! | an invalid frame before that point             | corrupted                                                   |
+//! | State of an older segment                      | Conclusion                                   
+//!               |
+//!               |------------------------------------------------|-------------------------------------------------------------|
+//! | before the oldest needed segment               | obsolete: not read                           
+//!               | | missing, or invalid header                     | corrupted                    
+//!                                             |
+//! | valid up to the next segment's first frame     | intact: any further bytes are ignored        
+//!               | | an invalid frame before that point             | corrupted                    
+//!                                             |
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;

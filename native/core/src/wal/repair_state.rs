@@ -7,13 +7,17 @@
 //! offset:
 //!
 //! ```text
-//!  0 crc32c u32 of the rest | 4 magic "eDMG" | 8 version u32 2 | 12 stage u32 1 planned, 2 quarantined
-//! 16 id u64 | 24 first segment u64 | 32 last segment u64 (0 if none is intact) | 40 offset u64 | 48 sequence u64
-//! 56 last checksum u32 | 60 group count u32 | 64 quarantined segment count u32 | 68 zero u32
-//! 72 numbers of the quarantined segments, u64 each; then a `GroupRepairState` for each group:
-//!    0 group u32 | 4 damage: is_exact u32, then highest_index, highest_term, highest_term_vote, u64 each
+//!  0 crc32c u32 of the rest | 4 magic "eDMG" | 8 version u32 2 | 12 stage u32 1 planned, 2
+//!  quarantined
+//! 16 id u64 | 24 first segment u64 | 32 last segment u64 (0 if none is intact) | 40 offset u64 |
+//! 48 sequence u64 56 last checksum u32 | 60 group count u32 | 64 quarantined segment count u32 |
+//! 68 zero u32 72 numbers of the quarantined segments, u64 each; then a `GroupRepairState` for each
+//! group:
+//!    0 group u32 | 4 damage: is_exact u32, then highest_index, highest_term, highest_term_vote,
+//!    u64 each
 //!   32 term u64 | 40 vote u64 | 48 base: index, term, time, next revision, u64 each
-//!   80 configuration index u64 | 88 its length u32 | 92 description length u32 | 96 repaired u32 | 100 zero u32
+//!   80 configuration index u64 | 88 its length u32 | 92 description length u32 | 96 repaired u32 |
+//!   100 zero u32
 //!  104 description, padded to 8, then the configuration, padded to 8
 //! ```
 

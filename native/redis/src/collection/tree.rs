@@ -73,14 +73,29 @@ pub(super) struct Step {
     node_bytes: usize,
     /// Empty at the end of a leaf.
     pub entry: Range<usize>,
-    /// In an inner node, the entry's count and its offset.
+}
+
+impl Step {
+    fn new(page: Option<u64>, node: &[u8], entry: Range<usize>) -> Step {
+        Step {
+            page,
+            node_bytes: node.len(),
+            entry,
+        }
+    }
+}
+
+/// A step through an inner node.
+struct Ancestor {
+    step: Step,
+    /// The number of items below the step's entry, and where the node stores that number.
     count: usize,
     count_offset: usize,
 }
 
 pub(super) struct Path {
     /// The inner nodes, starting with the root.
-    ancestors: Vec<Step>,
+    ancestors: Vec<Ancestor>,
     pub leaf: Step,
     pub rank: usize,
 }
@@ -106,25 +121,21 @@ impl Pages<'_> {
         target: Target<'_>,
         read: impl FnOnce(&[u8], usize) -> T,
     ) -> RedisResult<(Path, T)> {
-        self.keys.charge(
-            SEARCH_COST
-                + root.node.len() / 2
-                + match target {
-                    Target::Rank(_) => 0,
-                    Target::Key(key) => key.len(),
-                },
-        )?;
+        let key_bytes = match target {
+            Target::Rank(_) => 0,
+            Target::Key(key) => key.len(),
+        };
+        self.keys
+            .charge(SEARCH_COST + root.node.len() / 2 + key_bytes)?;
         let height = node::height(&root.node);
         let (mut ancestors, mut page, mut rank) = (Vec::with_capacity(height.into()), None, 0);
         for _ in 0..height {
             let node = self.node(root, page)?;
             let child = find_child(node, target, &mut rank).ok_or(MALFORMED)?;
-            ancestors.push(Step {
-                page,
-                node_bytes: node.len(),
+            ancestors.push(Ancestor {
+                step: Step::new(page, node, child.span.clone()),
                 count: child.count(),
                 count_offset: child.span.end - child.value.len(),
-                entry: child.span.clone(),
             });
             page = Some(child.child_page().ok_or(MALFORMED)?);
         }
@@ -134,21 +145,13 @@ impl Pages<'_> {
             return Err(MALFORMED);
         }
         let result = read(node, entry.start);
-        let leaf = Step {
-            page,
-            node_bytes: node.len(),
-            entry,
-            count: 0,
-            count_offset: 0,
+        let leaf = Step::new(page, node, entry);
+        let path = Path {
+            ancestors,
+            leaf,
+            rank,
         };
-        Ok((
-            Path {
-                ancestors,
-                leaf,
-                rank,
-            },
-            result,
-        ))
+        Ok((path, result))
     }
 }
 
@@ -207,7 +210,7 @@ impl TreeWriter<'_> {
         u32::try_from(self.root.item_count).or(Err(TOO_MANY_ELEMENTS))?;
         let mut step = &path.leaf;
         for parent in path.ancestors.iter().rev() {
-            match self.edit_page(step, parent, &edit, growth)? {
+            match self.edit_page(step, &parent.step, &edit, growth)? {
                 Some(parent_edit) => edit = parent_edit,
                 None if count_change == 0 => return Ok(()),
                 None => {
@@ -216,7 +219,7 @@ impl TreeWriter<'_> {
                     count.to_le_bytes()[..].clone_into(&mut edit.1);
                 }
             }
-            step = parent;
+            step = &parent.step;
         }
         self.root.node = edited(&self.root.node, &edit)?;
         self.grow_root(growth)?;
@@ -348,7 +351,8 @@ impl TreeWriter<'_> {
         Ok(())
     }
 
-    /// Gives the tree its own pages. Until now, its root refers to those of the collection `source`.
+    /// Gives the tree its own pages. Until now, its root refers to those of the collection
+    /// `source`.
     pub fn copy_pages_from(&mut self, source: &[u8]) -> RedisResult<()> {
         self.root.node = self.copy_children(source, self.root.node.clone())?;
         Ok(())

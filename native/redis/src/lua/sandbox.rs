@@ -312,13 +312,12 @@ impl Drop for Sandbox {
 
 impl RunningScript<'_> {
     /// Charges for the memory and work used since the last call, then runs `work`. `Err` holds a
-    /// message to raise as a Lua error. If the script must be aborted instead, `abort_reason` is
-    /// set and the message is empty.
+    /// message to raise as a Lua error, or `None` if the script must be aborted for `abort_reason`.
     fn charge_and_run<T>(
         &mut self,
         arena: &Arena,
         work: impl FnOnce(&mut dyn ScriptHost) -> RedisResult<T>,
-    ) -> Result<T, String> {
+    ) -> Result<T, Option<String>> {
         if self.abort_reason.is_none() {
             let pending_cost = meter::take_cost() + arena.used_bytes()
                 - replace(&mut self.charged_bytes, arena.used_bytes());
@@ -332,12 +331,12 @@ impl RunningScript<'_> {
             }));
             self.abort_reason = match outcome {
                 Ok(Ok(result)) => return Ok(result),
-                Ok(Err(RedisError::Error(message))) => return Err(message),
+                Ok(Err(RedisError::Error(message))) => return Err(Some(message)),
                 Ok(Err(error)) => Some(AbortReason::Error(error)),
                 Err(panic) => Some(AbortReason::Panic(panic)),
             };
         }
-        Err(String::new())
+        Err(None)
     }
 }
 
@@ -429,7 +428,8 @@ unsafe fn dispatch_host_call(lua: *mut lua_State, callback_state: *mut CallbackS
         );
         (*callback_state).running = running;
         let succeeded = outcome.is_ok();
-        (*callback_state).results = outcome.unwrap_or_else(|message| vec![Value::text(message)]);
+        (*callback_state).results =
+            outcome.unwrap_or_else(|message| vec![Value::text(message.unwrap_or_default())]);
         succeeded
     }
 }

@@ -1,6 +1,6 @@
 //! The commands that manage consumer groups and their pending entries.
 
-use super::group::{Group, Pending, UNKNOWN_COUNT, idle_ms};
+use super::group::{Group, Pending, idle_ms};
 use super::stream::{
     DELIVERED_BYTES_MAX, Id, delivered_bytes, entry_reply, id_reply, parse_id, parse_id_range,
     parse_ids,
@@ -28,87 +28,130 @@ pub(super) fn open_existing<'k>(
         })
 }
 
-pub(super) fn no_such_group<T>(key: &[u8], name: &[u8]) -> RedisResult<T> {
-    let [key, name] = [key, name].map(String::from_utf8_lossy);
+/// Like `open_existing`, with the message of XGROUP and XINFO.
+pub(super) fn require_group(group: Group<'_>) -> RedisResult<Group<'_>> {
+    if group.exists {
+        return Ok(group);
+    }
+    let [key, name] = [group.stream.collection.key, group.name].map(String::from_utf8_lossy);
     Err(RedisError::Error(format!(
         "NOGROUP No such consumer group '{name}' for key name '{key}'"
     )))
 }
 
-/// Parses MKSTREAM and ENTRIESREAD.
-fn parse_group_options(subcommand: &str, mut options: &[&[u8]]) -> RedisResult<(bool, i64)> {
-    let (mut creates_stream, mut entries_read) = (false, UNKNOWN_COUNT);
+/// Returns whether MKSTREAM is given, and the count of ENTRIESREAD unless it is unknown.
+fn parse_group_options(
+    mut options: &[&[u8]],
+    may_create: bool,
+) -> RedisResult<(bool, Option<i64>)> {
+    let (mut creates_stream, mut entries_read) = (false, None);
     while let Some(option) = options.split_off_first() {
         match (&*lowercase_name(option), options) {
-            ("mkstream", _) if subcommand == "create" => creates_stream = true,
+            ("mkstream", _) if may_create => creates_stream = true,
             ("entriesread", [value, rest @ ..]) => {
-                (entries_read, options) = (integer(value)?, rest)
+                (entries_read, options) = (Some(integer(value)?), rest)
             }
             _ => return command_error(SYNTAX_ERROR),
         }
     }
     match entries_read {
-        UNKNOWN_COUNT.. => Ok((creates_stream, entries_read)),
-        _ => command_error("value for ENTRIESREAD must be positive or -1"),
+        Some(..-1) => command_error("value for ENTRIESREAD must be positive or -1"),
+        count => Ok((creates_stream, count.filter(|count| *count >= 0))),
     }
 }
 
-/// Implements XGROUP.
-pub(super) fn manage(
+/// Opens the group of an XGROUP command. The group need not exist, but its stream must.
+fn open_in_stream<'k>(
     request: &mut Request<'_>,
-    subcommand: &str,
+    key: &'k [u8],
+    name: &'k [u8],
+) -> RedisResult<Group<'k>> {
+    match Group::open(request, key, name)? {
+        group if group.stream.exists() => Ok(group),
+        _ => command_error(
+            "The XGROUP subcommand requires the key to exist. Create the stream first, or pass MKSTREAM to XGROUP CREATE",
+        ),
+    }
+}
+
+pub(super) fn create_group(
+    request: &mut Request<'_>,
     key: &[u8],
     name: &[u8],
-    args: &[&[u8]],
+    id: &[u8],
+    options: &[&[u8]],
 ) -> RedisResult {
-    let (creates_stream, entries_read) =
-        parse_group_options(subcommand, args.get(1..).unwrap_or_default())?;
-    let mut group = Group::open(request, key, name)?;
-    if !group.stream.exists() && !creates_stream {
-        return command_error(
-            "The XGROUP subcommand requires the key to exist. Create the stream first, or pass MKSTREAM to XGROUP CREATE",
-        );
-    }
-    let (event, reply) = match (subcommand, args) {
-        ("destroy", []) if group.exists => {
-            return group.destroy(request).map(|()| Reply::Integer(1));
-        }
-        ("destroy", []) => return Ok(Reply::Integer(0)),
-        ("create", _) if group.exists => {
-            return Err(RedisError::Error(
-                "BUSYGROUP Consumer Group name already exists".into(),
-            ));
-        }
-        _ if subcommand != "create" && !group.exists => return no_such_group(key, name),
-        ("create" | "setid", [id, ..]) => {
-            group.entries_read = entries_read;
-            group.last_delivered = match *id {
-                b"$" => group.stream.last_id,
-                b"-" if group.exists => 0,
-                _ => parse_id(id, 0)?,
-            };
-            (
-                if group.exists {
-                    Event::XGroupSetId
-                } else {
-                    Event::XGroupCreate
-                },
-                Reply::ok(),
-            )
-        }
-        ("createconsumer", [consumer]) if group.has_consumer(request, consumer)? => {
-            return Ok(Reply::Integer(0));
-        }
-        ("createconsumer", [consumer]) => {
-            (group.touch_consumer(request, consumer)?, Reply::Integer(1))
-        }
-        ("delconsumer", [consumer]) => (
-            Event::XGroupDelConsumer,
-            Reply::count(group.delete_consumer(request, consumer)?),
-        ),
-        _ => return command_error(SYNTAX_ERROR),
+    let (creates_stream, entries_read) = parse_group_options(options, /* may_create */ true)?;
+    let mut group = match creates_stream {
+        true => Group::open(request, key, name)?,
+        false => open_in_stream(request, key, name)?,
     };
-    group.save(request, event).map(|()| reply)
+    if group.exists {
+        return Err(RedisError::Error(
+            "BUSYGROUP Consumer Group name already exists".into(),
+        ));
+    }
+    group.entries_read = entries_read;
+    group.last_delivered = match id {
+        b"$" => group.stream.last_id,
+        _ => parse_id(id, 0)?,
+    };
+    group.save(request, Event::XGroupCreate)?;
+    Ok(Reply::ok())
+}
+
+pub(super) fn set_group_id(
+    request: &mut Request<'_>,
+    key: &[u8],
+    name: &[u8],
+    id: &[u8],
+    options: &[&[u8]],
+) -> RedisResult {
+    let (_, entries_read) = parse_group_options(options, /* may_create */ false)?;
+    let mut group = open_in_stream(request, key, name).and_then(require_group)?;
+    group.entries_read = entries_read;
+    group.last_delivered = match id {
+        b"$" => group.stream.last_id,
+        b"-" => 0,
+        _ => parse_id(id, 0)?,
+    };
+    group.save(request, Event::XGroupSetId)?;
+    Ok(Reply::ok())
+}
+
+pub(super) fn destroy_group(request: &mut Request<'_>, key: &[u8], name: &[u8]) -> RedisResult {
+    match open_in_stream(request, key, name)? {
+        group if group.exists => group.destroy(request).map(|()| Reply::Integer(1)),
+        _ => Ok(Reply::Integer(0)),
+    }
+}
+
+/// Implements XGROUP CREATECONSUMER.
+pub(super) fn create(
+    request: &mut Request<'_>,
+    key: &[u8],
+    name: &[u8],
+    consumer: &[u8],
+) -> RedisResult {
+    let mut group = open_in_stream(request, key, name).and_then(require_group)?;
+    if group.has_consumer(request, consumer)? {
+        return Ok(Reply::Integer(0));
+    }
+    let event = group.touch_consumer(request, consumer)?;
+    group.save(request, event).map(|()| Reply::Integer(1))
+}
+
+/// Implements XGROUP DELCONSUMER.
+pub(super) fn delete(
+    request: &mut Request<'_>,
+    key: &[u8],
+    name: &[u8],
+    consumer: &[u8],
+) -> RedisResult {
+    let mut group = open_in_stream(request, key, name).and_then(require_group)?;
+    let pending_count = group.delete_consumer(request, consumer)?;
+    group.save(request, Event::XGroupDelConsumer)?;
+    Ok(Reply::count(pending_count))
 }
 
 pub(super) fn acknowledge(
@@ -247,15 +290,13 @@ impl<'a> Claim<'a> {
         let delivery_count = self
             .delivery_count
             .unwrap_or(old_count.saturating_add((!self.returns_only_ids).into()));
-        group.put_pending(
-            request,
-            &Pending {
-                id,
-                delivered_at: self.delivered_at,
-                delivery_count,
-                consumer: self.consumer.to_vec(),
-            },
-        )?;
+        let pending = Pending {
+            id,
+            delivered_at: self.delivered_at,
+            delivery_count,
+            consumer: self.consumer.to_vec(),
+        };
+        group.put_pending(request, &pending)?;
         self.claimed.push(if self.returns_only_ids {
             id_reply(id)
         } else {
@@ -281,10 +322,8 @@ pub(super) fn claim(
     args: &[&[u8]],
 ) -> RedisResult {
     let mut group = open_existing(request, key, name, "")?;
-    let (mut claim, now) = (
-        Claim::new(request, consumer, idle_ms_min)?,
-        request.received_at_ms,
-    );
+    let mut claim = Claim::new(request, consumer, idle_ms_min)?;
+    let now = request.received_at_ms;
     let ids: Vec<_> = args.iter().map_while(|arg| parse_id(arg, 0).ok()).collect();
     let mut options = &args[ids.len()..];
     while let Some(option) = options.split_off_first() {
@@ -322,11 +361,9 @@ pub(super) fn auto_claim(
     mut options: &[&[u8]],
 ) -> RedisResult {
     const INVALID_COUNT: &str = "COUNT must be > 0";
-    let (mut claim, ids, mut count) = (
-        Claim::new(request, consumer, idle_ms_min)?,
-        parse_id_range(start, b"+")?,
-        100,
-    );
+    let mut claim = Claim::new(request, consumer, idle_ms_min)?;
+    let ids = parse_id_range(start, b"+")?;
+    let mut count = 100;
     while let Some(option) = options.split_off_first() {
         match (&*lowercase_name(option), options) {
             ("justid", _) => claim.returns_only_ids = true,

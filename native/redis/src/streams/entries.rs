@@ -214,26 +214,29 @@ pub(super) fn set_id(
     id: &[u8],
     options: &[&[u8]],
 ) -> RedisResult {
-    let (id, mut entries_added, mut max_deleted_id) = (parse_id(id, 0)?, None, 0);
+    let (id, mut entries_added, mut max_deleted_id) = (parse_id(id, 0)?, None, None);
     for option in options.chunks(2) {
         match (&*lowercase_name(option[0]), option.get(1)) {
             ("entriesadded", Some(value)) => {
                 entries_added = Some(not_negative(value, "entries_added must be positive")?)
             }
-            ("maxdeletedid", Some(value)) => max_deleted_id = parse_id(value, 0)?,
+            // As in Redis, 0-0 leaves the stream's value unchanged.
+            ("maxdeletedid", Some(value)) => {
+                max_deleted_id = Some(parse_id(value, 0)?).filter(|id| *id > 0)
+            }
             _ => return command_error(SYNTAX_ERROR),
         }
     }
     let too_small =
         |than| command_error(format!("The ID specified in XSETID is smaller than {than}"));
-    if id < max_deleted_id {
+    if Some(id) < max_deleted_id {
         return too_small("the provided max_deleted_entry_id");
     }
     let mut stream = Stream::open_existing(request, key)?;
     if id < stream.max_deleted_id {
         return too_small("current max_deleted_entry_id");
     }
-    if id < stream.edge_id(request, Direction::Backward)? {
+    if Some(id) < stream.edge_id(request, Direction::Backward)? {
         return too_small("the target stream top item");
     }
     if entries_added.is_some_and(|added| added < stream.len()) {
@@ -243,8 +246,6 @@ pub(super) fn set_id(
     }
     stream.last_id = id;
     stream.entries_added = entries_added.map_or(stream.entries_added, |added| added as i64);
-    if max_deleted_id != 0 {
-        stream.max_deleted_id = max_deleted_id;
-    }
+    stream.max_deleted_id = max_deleted_id.unwrap_or(stream.max_deleted_id);
     stream.save(request, Event::XSetId).map(|()| Reply::ok())
 }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! key                          value
-//! "g" group                    last delivered ID, entries read (-1 if unknown)
+//! "g" group                    last delivered ID, entries read (as in ENTRIESREAD, -1 if unknown)
 //! "c" (group) consumer         the time at which the consumer was last seen
 //! "p" (group) ID               a pending entry: delivery time, delivery count, consumer
 //! "o" (group) (consumer) ID    nothing; indexes the pending entries by their owner
@@ -16,7 +16,9 @@ use crate::collection::{Direction, Item, Tree};
 use crate::{Event, MALFORMED, RedisResult, Request};
 
 const GROUPS: Tree = Tree::Secondary;
-pub(super) const UNKNOWN_COUNT: i64 = -1;
+/// The two parts of `Group::pending_bytes`.
+const PENDING_BYTES_BASE: usize = 384;
+const PENDING_BYTES_PER_NAME_BYTE: usize = 4;
 
 /// An entry that was delivered and not yet acknowledged.
 pub(super) struct Pending {
@@ -74,6 +76,10 @@ fn items_under(
     Ok(items)
 }
 
+fn group_key(name: &[u8]) -> Vec<u8> {
+    [b"g", name].concat()
+}
+
 pub(super) fn group_names(
     request: &mut Request<'_>,
     stream: &Stream<'_>,
@@ -89,35 +95,30 @@ pub(super) struct Group<'k> {
     pub name: &'k [u8],
     pub exists: bool,
     pub last_delivered: Id,
-    pub entries_read: i64,
+    /// The number of entries up to `last_delivered` that were ever added, if it is known.
+    pub entries_read: Option<i64>,
 }
 
 impl<'k> Group<'k> {
     pub fn open(request: &mut Request<'_>, key: &'k [u8], name: &'k [u8]) -> RedisResult<Self> {
         let stream = Stream::open(request, key)?;
-        let value = stream
-            .collection
-            .get(request, GROUPS, &[b"g", name].concat())?
-            .unwrap_or_default();
+        let stored = stream.collection.get(request, GROUPS, &group_key(name))?;
+        let value = stored.as_deref().unwrap_or_default();
+        let entries_read = i64::from_be_bytes(bytes_at(value, 16));
         Ok(Group {
             stream,
             name,
-            exists: !value.is_empty(),
-            last_delivered: Id::from_be_bytes(bytes_at(&value, 0)),
-            entries_read: i64::from_be_bytes(bytes_at(&value, 16)),
+            exists: stored.is_some(),
+            last_delivered: Id::from_be_bytes(bytes_at(value, 0)),
+            entries_read: (entries_read >= 0).then_some(entries_read),
         })
     }
 
     /// Writes the group and its stream, and creates them if they do not exist.
     pub fn save(mut self, request: &mut Request<'_>, event: Event) -> RedisResult<()> {
-        let value = [
-            &self.last_delivered.to_be_bytes()[..],
-            &self.entries_read.to_be_bytes(),
-        ]
-        .concat();
-        self.stream
-            .collection
-            .put(request, GROUPS, &[b"g", self.name].concat(), &value)?;
+        let entries_read = self.entries_read.unwrap_or(-1).to_be_bytes();
+        let value = [&self.last_delivered.to_be_bytes()[..], &entries_read].concat();
+        self.put(request, &group_key(self.name), &value)?;
         self.stream.save(request, event)
     }
 
@@ -128,10 +129,26 @@ impl<'k> Group<'k> {
                 .collection
                 .remove_range(request, GROUPS, ranks)?;
         }
-        self.stream
-            .collection
-            .remove(request, GROUPS, &[b"g", self.name].concat())?;
+        self.remove(request, &group_key(self.name))?;
         self.stream.save(request, Event::XGroupDestroy)
+    }
+
+    fn get(&self, request: &mut Request<'_>, key: &[u8]) -> RedisResult<Option<Vec<u8>>> {
+        self.stream.collection.get(request, GROUPS, key)
+    }
+
+    /// Returns the previous value, as does `remove`.
+    fn put(
+        &mut self,
+        request: &mut Request<'_>,
+        key: &[u8],
+        value: &[u8],
+    ) -> RedisResult<Option<Vec<u8>>> {
+        self.stream.collection.put(request, GROUPS, key, value)
+    }
+
+    fn remove(&mut self, request: &mut Request<'_>, key: &[u8]) -> RedisResult<Option<Vec<u8>>> {
+        self.stream.collection.remove(request, GROUPS, key)
     }
 
     fn key(&self, tag: u8, suffix: &[u8]) -> Vec<u8> {
@@ -148,48 +165,49 @@ impl<'k> Group<'k> {
         key
     }
 
-    /// Returns the number of entries up to `id` that were ever added, or `None` if the stream's
-    /// counters do not determine it. `first_id` is that of the stream's first entry.
-    fn position_of(&self, id: Id, first_id: Id) -> Option<i64> {
+    // Progress. XINFO reports these numbers, so they follow Redis's rules for when they are known.
+    // `first_id` is that of the stream's first entry, if it has one.
+
+    /// Returns the number of entries up to `id` that were ever added. The stream counts only all
+    /// entries ever added and those that remain, which determines the result only at its two ends.
+    fn position_of(&self, id: Id, first_id: Option<Id>) -> Option<i64> {
         let stream = &self.stream;
-        if stream.entries_added == 0
-            || id == stream.last_id
-            || (stream.len() == 0 && id < stream.last_id)
-        {
+        // No entry was ever added after `id`. In an empty stream, none that could still be read.
+        let is_at_end = id == stream.last_id || (first_id.is_none() && id < stream.last_id);
+        if is_at_end || stream.entries_added == 0 {
             return Some(stream.entries_added);
         }
-        let trimmed = stream.entries_added.saturating_sub(stream.len() as i64);
-        (stream.max_deleted_id < first_id && id <= first_id)
-            .then(|| trimmed + i64::from(id == first_id))
+        // Unless XDEL has left a gap, all entries that are gone came before the first one. They
+        // count as read, because they can no longer be delivered.
+        let first_id = first_id.filter(|first_id| stream.max_deleted_id < *first_id)?;
+        let removed = stream.entries_added.saturating_sub(stream.len() as i64);
+        (id <= first_id).then(|| removed + i64::from(id == first_id))
     }
 
-    /// Returns `entries_read`, unless it is unknown or XDEL may have left a gap from `id` on.
-    fn reliable_entries_read(&self, id: Id, first_id: Id) -> Option<i64> {
-        let has_gap = self.stream.len() > 0 && self.stream.max_deleted_id >= id.max(first_id);
-        (self.entries_read != UNKNOWN_COUNT && !has_gap).then_some(self.entries_read)
+    /// Returns `entries_read`, unless XDEL may have left a gap from `id` on. The deleted entries
+    /// were added but will never be delivered, so counting deliveries would miss them.
+    fn reliable_entries_read(&self, id: Id, first_id: Option<Id>) -> Option<i64> {
+        let has_gap = first_id.is_some_and(|first| self.stream.max_deleted_id >= id.max(first));
+        self.entries_read.filter(|_| !has_gap)
     }
 
-    /// Records the delivery of a new entry. `first_id` is that of the stream's first entry.
-    pub fn advance(&mut self, id: Id, first_id: Id) {
-        let counted = self
-            .reliable_entries_read(id, first_id)
-            .map(|count| count.saturating_add(1));
-        self.entries_read = counted
-            .or(self.position_of(id, first_id))
-            .unwrap_or(UNKNOWN_COUNT);
+    /// Records the delivery of a new entry.
+    pub fn advance(&mut self, id: Id, first_id: Option<Id>) {
+        let before = self.reliable_entries_read(id, first_id);
+        let counted = before.map(|count| count.saturating_add(1));
+        self.entries_read = counted.or(self.position_of(id, first_id));
         self.last_delivered = id;
     }
 
     /// Returns the number of entries that the group has not read, if it is known.
-    pub fn lag(&self, first_id: Id) -> Option<i64> {
-        let read = self
-            .reliable_entries_read(self.last_delivered, first_id)
-            .filter(|_| self.stream.entries_added > 0);
-        Some(
-            self.stream
-                .entries_added
-                .saturating_sub(read.or(self.position_of(self.last_delivered, first_id))?),
-        )
+    pub fn lag(&self, first_id: Option<Id>) -> Option<i64> {
+        let (id, added) = (self.last_delivered, self.stream.entries_added);
+        // If nothing was ever added, the lag is 0 whatever ENTRIESREAD has claimed.
+        let counted = self.reliable_entries_read(id, first_id);
+        let read = counted
+            .filter(|_| added > 0)
+            .or(self.position_of(id, first_id))?;
+        Some(added.saturating_sub(read))
     }
 
     // Consumers.
@@ -204,11 +222,7 @@ impl<'k> Group<'k> {
     }
 
     pub fn has_consumer(&self, request: &mut Request<'_>, consumer: &[u8]) -> RedisResult<bool> {
-        Ok(self
-            .stream
-            .collection
-            .get(request, GROUPS, &self.key(b'c', consumer))?
-            .is_some())
+        Ok(self.get(request, &self.key(b'c', consumer))?.is_some())
     }
 
     /// Marks a consumer as seen, or creates it. Returns the event with which to save the group.
@@ -217,11 +231,8 @@ impl<'k> Group<'k> {
         request: &mut Request<'_>,
         consumer: &[u8],
     ) -> RedisResult<Event> {
-        let (key, now) = (
-            self.key(b'c', consumer),
-            request.received_at_ms.to_be_bytes(),
-        );
-        let old = self.stream.collection.put(request, GROUPS, &key, &now)?;
+        let now = request.received_at_ms.to_be_bytes();
+        let old = self.put(request, &self.key(b'c', consumer), &now)?;
         Ok(old.map_or(Event::XGroupCreateConsumer, |_| Event::Silent))
     }
 
@@ -235,17 +246,22 @@ impl<'k> Group<'k> {
         for item in &owned {
             self.remove_pending(request, id_in(&item.key))?;
         }
-        self.stream
-            .collection
-            .remove(request, GROUPS, &self.key(b'c', consumer))?;
+        self.remove(request, &self.key(b'c', consumer))?;
         Ok(owned.len())
     }
 
     // Pending entries.
 
     /// Returns what the work on one pending entry counts towards `DELIVERED_BYTES_MAX`.
+    ///
+    /// A pending entry adds nothing to a reply, but writing its two items uses the cost budget. A
+    /// command that delivered too many small entries would exceed that budget on every attempt.
+    /// This estimate stops it after about 2,000, which leaves about 30 KiB of the budget for each.
+    /// Long names lower that number: every access to a page is charged for the stream's key, and
+    /// both items contain the names of the group and the consumer.
     pub fn pending_bytes(&self, consumer: &[u8]) -> usize {
-        384 + 4 * (self.stream.collection.key.len() + self.name.len() + consumer.len())
+        let name_bytes = self.stream.collection.key.len() + self.name.len() + consumer.len();
+        PENDING_BYTES_BASE + PENDING_BYTES_PER_NAME_BYTE * name_bytes
     }
 
     /// Returns the ranks, for `pending_at`, of the pending entries of one consumer or of all.
@@ -264,65 +280,40 @@ impl<'k> Group<'k> {
 
     pub fn pending_at(&self, request: &mut Request<'_>, rank: usize) -> RedisResult<Pending> {
         let Item { key, value } = self.stream.collection.item(request, GROUPS, rank)?;
-        match value.is_empty() {
-            true => self.pending(request, id_in(&key))?.ok_or(MALFORMED),
-            false => Ok(Pending::decode(id_in(&key), &value)),
+        match key.first() {
+            Some(b'p') => Ok(Pending::decode(id_in(&key), &value)),
+            // An item of the index by owner has only the ID.
+            _ => self.pending(request, id_in(&key))?.ok_or(MALFORMED),
         }
     }
 
     pub fn pending(&self, request: &mut Request<'_>, id: Id) -> RedisResult<Option<Pending>> {
-        let value =
-            self.stream
-                .collection
-                .get(request, GROUPS, &self.key(b'p', &id.to_be_bytes()))?;
+        let value = self.get(request, &self.key(b'p', &id.to_be_bytes()))?;
         Ok(value.map(|value| Pending::decode(id, &value)))
     }
 
     pub fn put_pending(&mut self, request: &mut Request<'_>, pending: &Pending) -> RedisResult<()> {
-        let (id, numbers) = (
-            pending.id.to_be_bytes(),
-            [pending.delivered_at, pending.delivery_count].map(i64::to_be_bytes),
-        );
+        let id = pending.id.to_be_bytes();
+        let numbers = [pending.delivered_at, pending.delivery_count].map(i64::to_be_bytes);
         let value = [numbers.as_flattened(), &pending.consumer].concat();
-        let old = self
-            .stream
-            .collection
-            .put(request, GROUPS, &self.key(b'p', &id), &value)?;
-        self.remove_owner(request, pending.id, old)?;
-        self.stream
-            .collection
-            .put(
-                request,
-                GROUPS,
-                &self.owner_key(&pending.consumer, &id),
-                &[],
-            )
-            .map(drop)
+        if let Some(old) = self.put(request, &self.key(b'p', &id), &value)? {
+            self.remove_owner(request, &Pending::decode(pending.id, &old))?;
+        }
+        self.put(request, &self.owner_key(&pending.consumer, &id), &[])?;
+        Ok(())
     }
 
     /// Returns true if the entry was pending.
     pub fn remove_pending(&mut self, request: &mut Request<'_>, id: Id) -> RedisResult<bool> {
-        let old =
-            self.stream
-                .collection
-                .remove(request, GROUPS, &self.key(b'p', &id.to_be_bytes()))?;
-        self.remove_owner(request, id, old)
+        let old = self.remove(request, &self.key(b'p', &id.to_be_bytes()))?;
+        if let Some(old) = &old {
+            self.remove_owner(request, &Pending::decode(id, old))?;
+        }
+        Ok(old.is_some())
     }
 
-    fn remove_owner(
-        &mut self,
-        request: &mut Request<'_>,
-        id: Id,
-        pending: Option<Vec<u8>>,
-    ) -> RedisResult<bool> {
-        let Some(pending) = pending else {
-            return Ok(false);
-        };
-        let key = self.owner_key(&Pending::decode(id, &pending).consumer, &id.to_be_bytes());
-        Ok(self
-            .stream
-            .collection
-            .remove(request, GROUPS, &key)?
-            .is_some())
+    fn remove_owner(&mut self, request: &mut Request<'_>, pending: &Pending) -> RedisResult<()> {
+        let key = self.owner_key(&pending.consumer, &pending.id.to_be_bytes());
+        self.remove(request, &key).map(drop)
     }
 }

@@ -1,7 +1,7 @@
 //! XINFO. Clients read its fields by position too, so they have the order of Redis 7.0.
 
-use super::consumers::no_such_group;
-use super::group::{Group, UNKNOWN_COUNT, group_names, idle_ms};
+use super::consumers::require_group;
+use super::group::{Group, group_names, idle_ms};
 use super::stream::{Id, Stream, entries_reply, entry_reply, id_in, id_reply};
 use crate::arguments::{SYNTAX_ERROR, integer, lowercase_name};
 use crate::collection::Direction::{Backward, Forward};
@@ -20,39 +20,32 @@ fn map(fields: impl IntoIterator<Item = Field>) -> Reply {
     )
 }
 
-pub(super) fn info(
-    request: &mut Request<'_>,
-    subcommand: &str,
-    key: &[u8],
-    args: &[&[u8]],
-) -> RedisResult {
+pub(super) fn stream(request: &mut Request<'_>, key: &[u8], options: &[&[u8]]) -> RedisResult {
     let stream = Stream::open_existing(request, key)?;
-    let is_full = args
-        .first()
-        .is_some_and(|arg| lowercase_name(arg) == "full");
-    match (subcommand, args) {
-        ("stream", []) => stream_summary(request, &stream),
-        ("stream", [_]) if is_full => stream_details(request, key, &stream, FULL_COUNT_DEFAULT),
-        ("stream", [_, option, count]) if is_full && lowercase_name(option) == "count" => {
-            let count = usize::try_from(integer(count)?).unwrap_or(FULL_COUNT_DEFAULT);
-            stream_details(
-                request,
-                key,
-                &stream,
-                if count == 0 { usize::MAX } else { count },
-            )
+    let count = match options {
+        [] => return stream_summary(request, &stream),
+        [full] if lowercase_name(full) == "full" => FULL_COUNT_DEFAULT,
+        [full, option, count] if [*full, *option].map(lowercase_name) == ["full", "count"] => {
+            match integer(count)? {
+                ..0 => FULL_COUNT_DEFAULT,
+                0 => usize::MAX,
+                count => count as usize,
+            }
         }
-        ("groups", []) => Reply::try_array(
-            group_names(request, &stream)?
-                .iter()
-                .map(|name| group_summary(request, key, name)),
-        ),
-        ("consumers", [name]) => consumers(request, key, name),
-        _ => command_error(SYNTAX_ERROR),
-    }
+        _ => return command_error(SYNTAX_ERROR),
+    };
+    stream_details(request, key, &stream, count)
+}
+
+pub(super) fn groups(request: &mut Request<'_>, key: &[u8]) -> RedisResult {
+    let stream = Stream::open_existing(request, key)?;
+    let names = group_names(request, &stream)?;
+    Reply::try_array(names.iter().map(|name| group_summary(request, key, name)))
 }
 
 fn stream_fields(request: &mut Request<'_>, stream: &Stream<'_>) -> RedisResult<Vec<Field>> {
+    // Redis reports 0-0 for an empty stream.
+    let first_id = stream.edge_id(request, Forward)?.unwrap_or(0);
     Ok(vec![
         ("length", Reply::count(stream.len())),
         // These two describe a data structure that eraft does not have.
@@ -61,10 +54,7 @@ fn stream_fields(request: &mut Request<'_>, stream: &Stream<'_>) -> RedisResult<
         ("last-generated-id", id_reply(stream.last_id)),
         ("max-deleted-entry-id", id_reply(stream.max_deleted_id)),
         ("entries-added", Reply::Integer(stream.entries_added)),
-        (
-            "recorded-first-entry-id",
-            id_reply(stream.edge_id(request, Forward)?),
-        ),
+        ("recorded-first-entry-id", id_reply(first_id)),
     ])
 }
 
@@ -73,12 +63,8 @@ fn stream_summary(request: &mut Request<'_>, stream: &Stream<'_>) -> RedisResult
     fields.push(("groups", Reply::count(group_names(request, stream)?.len())));
     for (name, direction) in [("first-entry", Forward), ("last-entry", Backward)] {
         let entry = stream.edge(request, direction)?;
-        fields.push((
-            name,
-            entry.map_or(Ok(Reply::Null), |item| {
-                entry_reply(request, id_in(&item.key), &item.value)
-            })?,
-        ));
+        let reply = entry.map(|item| entry_reply(request, id_in(&item.key), &item.value));
+        fields.push((name, reply.transpose()?.unwrap_or(Reply::Null)));
     }
     Ok(map(fields))
 }
@@ -89,28 +75,19 @@ fn stream_details(
     stream: &Stream<'_>,
     count: usize,
 ) -> RedisResult {
-    let (mut fields, entries) = (
-        stream_fields(request, stream)?,
-        stream.entries(request, 0..=Id::MAX, Forward, count)?,
-    );
+    let mut fields = stream_fields(request, stream)?;
+    let entries = stream.entries(request, 0..=Id::MAX, Forward, count)?;
     fields.push(("entries", entries_reply(request, &entries)?));
     let names = group_names(request, stream)?;
-    fields.push((
-        "groups",
-        Reply::try_array(
-            names
-                .iter()
-                .map(|name| group_details(request, key, name, count)),
-        )?,
-    ));
+    let details = |name: &Vec<u8>| group_details(request, key, name, count);
+    fields.push(("groups", Reply::try_array(names.iter().map(details))?));
     Ok(map(fields))
 }
 
 fn progress_fields(request: &mut Request<'_>, group: &Group<'_>) -> RedisResult<[Field; 3]> {
-    let entries_read = Some(group.entries_read).filter(|count| *count != UNKNOWN_COUNT);
     let lag = group.lag(group.stream.edge_id(request, Forward)?);
     let [entries_read, lag] =
-        [entries_read, lag].map(|count| count.map_or(Reply::Null, Reply::Integer));
+        [group.entries_read, lag].map(|count| count.map_or(Reply::Null, Reply::Integer));
     Ok([
         ("last-delivered-id", id_reply(group.last_delivered)),
         ("entries-read", entries_read),
@@ -120,17 +97,15 @@ fn progress_fields(request: &mut Request<'_>, group: &Group<'_>) -> RedisResult<
 
 fn group_summary(request: &mut Request<'_>, key: &[u8], name: &[u8]) -> RedisResult {
     let group = Group::open(request, key, name)?;
+    let consumers = group.consumers(request)?;
+    let pending = group.pending_ranks(request, None, 0..=Id::MAX)?;
     let fields = [
         ("name", Reply::Bulk(name.into())),
-        ("consumers", Reply::count(group.consumers(request)?.len())),
-        (
-            "pending",
-            Reply::count(group.pending_ranks(request, None, 0..=Id::MAX)?.len()),
-        ),
+        ("consumers", Reply::count(consumers.len())),
+        ("pending", Reply::count(pending.len())),
     ];
-    Ok(map(fields
-        .into_iter()
-        .chain(progress_fields(request, &group)?)))
+    let progress = progress_fields(request, &group)?;
+    Ok(map(fields.into_iter().chain(progress)))
 }
 
 fn group_details(request: &mut Request<'_>, key: &[u8], name: &[u8], count: usize) -> RedisResult {
@@ -174,26 +149,16 @@ fn pending_fields(
     ])
 }
 
-fn consumers(request: &mut Request<'_>, key: &[u8], name: &[u8]) -> RedisResult {
-    let group = Group::open(request, key, name)?;
-    if !group.exists {
-        return no_such_group(key, name);
-    }
-    Reply::try_array(
-        group
-            .consumers(request)?
-            .into_iter()
-            .map(|(consumer, seen_at)| {
-                let pending = Reply::count(
-                    group
-                        .pending_ranks(request, Some(&consumer), 0..=Id::MAX)?
-                        .len(),
-                );
-                Ok(map([
-                    ("name", Reply::Bulk(consumer)),
-                    ("pending", pending),
-                    ("idle", Reply::Integer(idle_ms(request, seen_at))),
-                ]))
-            }),
-    )
+pub(super) fn consumers(request: &mut Request<'_>, key: &[u8], name: &[u8]) -> RedisResult {
+    Stream::open_existing(request, key)?;
+    let group = require_group(Group::open(request, key, name)?)?;
+    let consumers = group.consumers(request)?;
+    Reply::try_array(consumers.into_iter().map(|(consumer, seen_at)| {
+        let pending = group.pending_ranks(request, Some(&consumer), 0..=Id::MAX)?;
+        Ok(map([
+            ("name", Reply::Bulk(consumer)),
+            ("pending", Reply::count(pending.len())),
+            ("idle", Reply::Integer(idle_ms(request, seen_at))),
+        ]))
+    }))
 }

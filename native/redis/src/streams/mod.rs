@@ -10,49 +10,46 @@ mod stream;
 
 use stream::{Stream, id_reply};
 
-use crate::arguments::lowercase_name;
 use crate::collection::Direction::{Backward, Forward};
+use crate::generated::StreamCommand::{self, *};
 use crate::{RedisResult, Reply, Request};
 
-pub(super) const READ_COMMANDS: &str = "xlen xrange xrevrange xread xpending xinfo";
-pub(super) const WRITE_COMMANDS: &str =
-    "xadd xdel xtrim xsetid xgroup xreadgroup xack xclaim xautoclaim";
-
-pub(super) fn dispatch(
-    request: &mut Request<'_>,
-    name: &str,
-    args: &[&[u8]],
-) -> Option<RedisResult> {
-    Some(match (name, args) {
-        ("xadd", [key, _, _, _, ..]) => entries::add(request, key, &args[1..]),
-        ("xtrim", [key, _, _, ..]) => entries::trim(request, key, &args[1..]),
-        ("xdel", [key, _, ..]) => entries::delete(request, key, &args[1..]),
-        ("xsetid", [key, id, options @ ..]) => entries::set_id(request, key, id, options),
-        ("xlen", [key]) => Stream::open(request, key).map(|stream| Reply::count(stream.len())),
-        // The Redis listener sends this to resolve the ID `$` of a blocking XREAD.
-        ("xlastid", [key]) => Stream::open(request, key).map(|stream| id_reply(stream.last_id)),
-        ("xrange", [key, start, end, options @ ..]) => {
+pub(super) fn execute(request: &mut Request<'_>, command: StreamCommand<'_>) -> RedisResult {
+    match command {
+        Xadd(key, args) => entries::add(request, key, args),
+        Xtrim(key, options) => entries::trim(request, key, options),
+        Xdel(key, ids) => entries::delete(request, key, ids),
+        Xsetid(key, id, options) => entries::set_id(request, key, id, options),
+        Xlen(key) => Ok(Reply::count(Stream::open(request, key)?.len())),
+        Xlastid(key) => Ok(id_reply(Stream::open(request, key)?.last_id)),
+        Xrange(key, start, end, options) => {
             entries::range(request, key, [start, end], Forward, options)
         }
-        ("xrevrange", [key, end, start, options @ ..]) => {
+        Xrevrange(key, end, start, options) => {
             entries::range(request, key, [start, end], Backward, options)
         }
-        ("xread" | "xreadgroup", [_, _, _, ..]) => read::read(request, name, args),
-        ("xgroup", [subcommand, key, group, rest @ ..]) => {
-            consumers::manage(request, &lowercase_name(subcommand), key, group, rest)
+        Xread(args) => read::read(request, args, /* has_group */ false),
+        Xreadgroup(args) => read::read(request, args, /* has_group */ true),
+        XgroupCreate(key, group, id, options) => {
+            consumers::create_group(request, key, group, id, options)
         }
-        ("xack", [key, group, _, ..]) => consumers::acknowledge(request, key, group, &args[2..]),
-        ("xpending", [key, group]) => consumers::summarize_pending(request, key, group),
-        ("xpending", [key, group, rest @ ..]) => consumers::list_pending(request, key, group, rest),
-        ("xclaim", [key, group, consumer, idle, _, ..]) => {
-            consumers::claim(request, [key, group, consumer, idle], &args[4..])
+        XgroupSetid(key, group, id, options) => {
+            consumers::set_group_id(request, key, group, id, options)
         }
-        ("xautoclaim", [key, group, consumer, idle, start, options @ ..]) => {
+        XgroupDestroy(key, group) => consumers::destroy_group(request, key, group),
+        XgroupCreateconsumer(key, group, name) => consumers::create(request, key, group, name),
+        XgroupDelconsumer(key, group, name) => consumers::delete(request, key, group, name),
+        Xack(key, group, ids) => consumers::acknowledge(request, key, group, ids),
+        Xpending(key, group, []) => consumers::summarize_pending(request, key, group),
+        Xpending(key, group, range) => consumers::list_pending(request, key, group, range),
+        Xclaim(key, group, consumer, idle, args) => {
+            consumers::claim(request, [key, group, consumer, idle], args)
+        }
+        Xautoclaim(key, group, consumer, idle, start, options) => {
             consumers::auto_claim(request, [key, group, consumer, idle], start, options)
         }
-        ("xinfo", [subcommand, key, rest @ ..]) => {
-            info::info(request, &lowercase_name(subcommand), key, rest)
-        }
-        _ => return None,
-    })
+        XinfoStream(key, options) => info::stream(request, key, options),
+        XinfoGroups(key) => info::groups(request, key),
+        XinfoConsumers(key, group) => info::consumers(request, key, group),
+    }
 }

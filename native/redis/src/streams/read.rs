@@ -19,8 +19,8 @@ struct Read<'a> {
     new_bytes: usize,
 }
 
-pub(super) fn read(request: &mut Request<'_>, name: &str, mut args: &[&[u8]]) -> RedisResult {
-    let mut read = Read::parse(name, &mut args)?;
+pub(super) fn read(request: &mut Request<'_>, mut args: &[&[u8]], has_group: bool) -> RedisResult {
+    let mut read = Read::parse(&mut args, has_group)?;
     let (keys, ids) = args.split_at(args.len() / 2);
     // All streams are validated before the first one changes.
     let ids = keys
@@ -42,14 +42,14 @@ pub(super) fn read(request: &mut Request<'_>, name: &str, mut args: &[&[u8]]) ->
 
 impl<'a> Read<'a> {
     /// Leaves the keys and IDs in `args`.
-    fn parse(name: &str, args: &mut &[&'a [u8]]) -> RedisResult<Read<'a>> {
+    fn parse(args: &mut &[&'a [u8]], has_group: bool) -> RedisResult<Read<'a>> {
         let mut read = Read {
             count: usize::MAX,
             group: None,
             needs_acknowledgement: true,
             new_bytes: 0,
         };
-        let has_group = name == "xreadgroup";
+        let name = if has_group { "xreadgroup" } else { "xread" };
         while let Some(option) = args.split_off_first() {
             match (&*lowercase_name(option), *args) {
                 ("count", [count, rest @ ..]) if integer(count)? <= 0 => {
@@ -109,12 +109,8 @@ impl<'a> Read<'a> {
     ) -> RedisResult<Option<Reply>> {
         let Some([name, consumer]) = self.group else {
             let stream = Stream::open(request, key)?;
-            let entries = self.entries_after(
-                request,
-                &stream,
-                id.unwrap_or(stream.last_id),
-                /* pending_bytes */ 0,
-            )?;
+            let id = id.unwrap_or(stream.last_id);
+            let entries = self.entries_after(request, &stream, id, /* pending_bytes */ 0)?;
             return reply_unless_empty(request, &entries);
         };
         let mut group = Group::open(request, key, name)?;
@@ -160,12 +156,8 @@ impl<'a> Read<'a> {
         group: &mut Group<'_>,
         consumer: &[u8],
     ) -> RedisResult<Option<Reply>> {
-        let entries = self.entries_after(
-            request,
-            &group.stream,
-            group.last_delivered,
-            group.pending_bytes(consumer),
-        )?;
+        let (id, pending_bytes) = (group.last_delivered, group.pending_bytes(consumer));
+        let entries = self.entries_after(request, &group.stream, id, pending_bytes)?;
         let first_id = group.stream.edge_id(request, Direction::Forward)?;
         for id in entries.iter().map(|entry| id_in(&entry.key)) {
             group.advance(id, first_id);
@@ -197,10 +189,8 @@ impl<'a> Read<'a> {
             let Some(fields) = group.stream.fields(request, pending.id)? else {
                 return Ok(Reply::Array(vec![id_reply(pending.id), Reply::NullArray]));
             };
-            (pending.delivered_at, pending.delivery_count) = (
-                request.received_at_ms,
-                pending.delivery_count.saturating_add(1),
-            );
+            pending.delivered_at = request.received_at_ms;
+            pending.delivery_count = pending.delivery_count.saturating_add(1);
             group.put_pending(request, &pending)?;
             entry_reply(request, pending.id, &fields)
         }))

@@ -1,5 +1,5 @@
-//! The storage of a stream. The primary tree maps each entry's ID to its fields, and the metadata has
-//! the counters that outlive the entries. `group.rs` describes the secondary tree.
+//! The storage of a stream. The primary tree maps each entry's ID to its fields, and the metadata
+//! has the counters that outlive the entries. `group.rs` describes the secondary tree.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -14,7 +14,8 @@ const FIELD_COST: usize = 32;
 /// several replies, as with COUNT. Otherwise each of its reads would exceed a limit and fail.
 pub(super) const DELIVERED_BYTES_MAX: usize = 1024 * 1024;
 
-/// Returns what an entry counts towards `DELIVERED_BYTES_MAX`.
+/// Returns what an entry counts towards `DELIVERED_BYTES_MAX`. It is an estimate of its size in the
+/// reply, where the ID is text, and each field has a longer header than in the store.
 pub(super) fn delivered_bytes(fields: &[u8]) -> usize {
     128 + 2 * fields.len()
 }
@@ -109,7 +110,7 @@ pub(super) fn entries_reply(request: &mut Request<'_>, entries: &[Item]) -> Redi
 pub(super) struct Stream<'k> {
     pub collection: Collection<'k>,
     pub last_id: Id,
-    /// The highest ID that XDEL has deleted.
+    /// An upper bound of the IDs that XDEL has deleted. It starts at 0-0, which no entry can have.
     pub max_deleted_id: Id,
     pub entries_added: i64,
 }
@@ -161,16 +162,11 @@ impl<'k> Stream<'k> {
         prefix: &[u8],
         ids: RangeInclusive<Id>,
     ) -> RedisResult<Range<usize>> {
-        let start = self.collection.lower_bound(
-            request,
-            tree,
-            &[prefix, &ids.start().to_be_bytes()].concat(),
-        )?;
-        let end = self.collection.lower_bound(
-            request,
-            tree,
-            &[prefix, &ids.end().to_be_bytes(), &[0]].concat(),
-        )?;
+        let first_key = [prefix, &ids.start().to_be_bytes()].concat();
+        // The added byte gives the least key after the last ID.
+        let end_key = [prefix, &ids.end().to_be_bytes(), &[0]].concat();
+        let start = self.collection.lower_bound(request, tree, &first_key)?;
+        let end = self.collection.lower_bound(request, tree, &end_key)?;
         Ok(start..end.max(start))
     }
 
@@ -191,21 +187,16 @@ impl<'k> Stream<'k> {
         request: &mut Request<'_>,
         direction: Direction,
     ) -> RedisResult<Option<Item>> {
-        Ok(self
-            .collection
-            .items(
-                request,
-                ENTRIES,
-                direction.first(0..self.len(), 1),
-                direction,
-            )?
-            .pop())
+        let ranks = direction.first(0..self.len(), 1);
+        let mut items = self.collection.items(request, ENTRIES, ranks, direction)?;
+        Ok(items.pop())
     }
 
-    /// Returns 0 if the stream is empty.
-    pub fn edge_id(&self, request: &mut Request<'_>, direction: Direction) -> RedisResult<Id> {
-        Ok(self
-            .edge(request, direction)?
-            .map_or(0, |item| id_in(&item.key)))
+    pub fn edge_id(
+        &self,
+        request: &mut Request<'_>,
+        direction: Direction,
+    ) -> RedisResult<Option<Id>> {
+        Ok(self.edge(request, direction)?.map(|item| id_in(&item.key)))
     }
 }

@@ -7,7 +7,7 @@ import { connect } from 'node:net';
 import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
 import { isDeepStrictEqual } from 'node:util';
-import { REDIS_COMMANDS } from '../../../../ts/proto/redis-commands.js';
+import { PUBLIC_REDIS_COMMANDS } from '../../../../ts/proto/redis-commands.js';
 import { Prng } from '../../../../ts/simulation/prng.js';
 import { encodeCommand, type RedisCommand } from '../../../simulation/redis-client.js';
 import { withTempDir } from '../../../support/directories.js';
@@ -124,8 +124,9 @@ redisTest('random commands return the same replies as Redis across shards', asyn
   await compareRounds(port, 2, ['0']);
 });
 
-test('the grammar has every command, except those with absolute times and those that Redis 7.0 lacks', () => {
-  const names = Object.keys(REDIS_COMMANDS).flatMap((name) => name.toUpperCase().split('|'));
+test('the grammar has every command on keys, except those with absolute times and those that Redis 7.0 lacks', () => {
+  const onKeys = PUBLIC_REDIS_COMMANDS.filter(({ keys, isAllowedInScripts }) => keys && isAllowedInScripts);
+  const names = onKeys.flatMap(({ name }) => name.toUpperCase().split('|'));
   const missing = names.filter((name) => !KEYWORDS.has(name));
   assert.deepEqual(missing.sort(), ['DELEX', 'EXPIREAT', 'EXPIRETIME', 'PEXPIREAT', 'PEXPIRETIME']);
 });

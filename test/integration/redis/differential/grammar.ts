@@ -7,6 +7,7 @@ import type { Prng } from '../../../../ts/simulation/prng.js';
 
 const GENERIC = `
   (DEL|UNLINK|PERSIST|TYPE|TTL|PTTL) key; (EXISTS|TOUCH|MGET) key key; (RENAME|RENAMENX) key key; COPY key key [REPLACE]
+  MOVE key (0|5)
   (EXPIRE|PEXPIRE) key (9000000|-1) [(NX|XX)]; SET other value [(NX|XX)] [GET] [KEEPTTL]; (GET|STRLEN|GETDEL|INCR) key
   (RPUSH|SADD) other member; (HSET|ZADD) other 1 member; DBSIZE; KEYS *`;
 const SORT = 'SORT key [LIMIT index index] [GET #] [(ASC|DESC)] ALPHA [STORE other]; SORT_RO key [DESC]';

@@ -418,8 +418,9 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
-    /// Executes a transaction that has an idempotency key, or repeats its first results. A repeat is
-    /// answered even if its keys have since moved or been locked, which `rejection_status` reports.
+    /// Executes a transaction that has an idempotency key, or repeats its first results. A repeat
+    /// is answered even if its keys have since moved or been locked, which `rejection_status`
+    /// reports.
     fn execute_idempotent(
         &mut self,
         batch: &BatchView<'_>,

@@ -214,8 +214,8 @@ impl<'s> BackupReplay<'s> {
         Ok(())
     }
 
-    /// Deletes the entries before `first_position`, and the sizes of their users. The backup's later
-    /// rows have the sizes of all users that still have entries.
+    /// Deletes the entries before `first_position`, and the sizes of their users. The backup's
+    /// later rows have the sizes of all users that still have entries.
     fn trim_idempotency_table(&mut self, first_position: u64) -> Result<(), StoreError> {
         let prefix = group_prefix(self.group_keyspace);
         let old_totals =

@@ -98,7 +98,8 @@ impl IncrementReader {
         self.predecessor.filter(|_| self.partial_change.is_empty())
     }
 
-    /// Passes the operations that end in the next row to `visit`. Returns `None` if it is malformed.
+    /// Passes the operations that end in the next row to `visit`. Returns `None` if it is
+    /// malformed.
     pub(super) fn read(
         &mut self,
         key: &[u8],

@@ -1,7 +1,7 @@
 //! A wrapper around RocksDB. A *row* is one RocksDB key with its value; `keys.rs` describes their
 //! layout. All rows are in the default column family, except for those of `change_log_family.rs`.
-//! RocksDB's own write-ahead log is disabled, because the Raft log restores unflushed writes after a
-//! crash.
+//! RocksDB's own write-ahead log is disabled, because the Raft log restores unflushed writes after
+//! a crash.
 
 use std::path::Path;
 

@@ -145,7 +145,8 @@ pub(in crate::store) const fn page_prefix(keyspace: u32) -> Prefix {
 }
 
 /// Appends the key suffix of a collection's page. In the client's key, a 1 follows each zero byte,
-/// and two zero bytes mark the end. Pages thus sort like their keys, so a split divides no collection.
+/// and two zero bytes mark the end. Pages thus sort like their keys, so a split divides no
+/// collection.
 pub(in crate::store) fn push_page_key(out: &mut Vec<u8>, key: &[u8], number: u64) {
     for part in key.split_inclusive(|byte| *byte == 0) {
         out.extend_from_slice(part);

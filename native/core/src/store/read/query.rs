@@ -1,6 +1,6 @@
-//! Reads the elements of one collection from a read snapshot, by running a Redis command outside the
-//! Raft log. A scan carries the command as its *query*, and so supplies routing, access control and
-//! snapshots. `ts/client/collections` uses this for exports, restores and the console.
+//! Reads the elements of one collection from a read snapshot, by running a Redis command outside
+//! the Raft log. A scan carries the command as its *query*, and so supplies routing, access control
+//! and snapshots. `ts/client/collections` uses this for exports, restores and the console.
 
 use std::collections::btree_map::{BTreeMap, Entry as MapEntry};
 use std::ops::Range;
@@ -13,10 +13,6 @@ use crate::store::StoreError;
 use crate::store::db::keys::{page_key, page_prefix};
 use crate::store::db::value::StoredValue;
 
-const COMMANDS: [&str; 12] = [
-    "hlen", "hscan", "llen", "lrange", "scard", "sscan", "zcard", "zrange", "xlen", "xrange",
-    "xinfo", "xpending",
-];
 const WORDS_MAX: usize = 8;
 /// Bounds the time and memory of one query.
 const COST_MAX: usize = 16 * 1024 * 1024;
@@ -53,7 +49,9 @@ pub(super) fn run_query(
         database: 0,
     };
     let result = match words.split_first() {
-        Some((name, args)) if COMMANDS.map(str::as_bytes).contains(name) => {
+        Some((name, args))
+            if eraft_redis::command_spec(name, args).is_some_and(|spec| spec.is_query) =>
+        {
             eraft_redis::run(&mut request, name, args)
         }
         _ => Err(UNSUPPORTED),
@@ -128,7 +126,7 @@ impl KeyAccess for SnapshotCollection<'_> {
         }
     }
 
-    // `COMMANDS` use none of the remaining methods.
+    // The commands with the flag `query` use none of the remaining methods.
 
     fn now(&self) -> u64 {
         0

@@ -1,0 +1,52 @@
+// Joins the rows of proto/redis-commands.txt with the listener's handlers. A command on keys needs no handler: its row
+// says enough to authorize it and to send it through the Raft log.
+import { ADMIN, ALL_KEYS, keyPermission, OBSERVE, type Permission } from '../../kv/auth/access-control.js';
+import { type NameWithHandler, PUBLIC_REDIS_COMMANDS, type RedisCommandSpec } from '../../proto/redis-commands.js';
+import type { Command, Handler, Handlers } from './command.js';
+import { storedKeys } from './databases.js';
+import type { ReplicatedCommand } from './replicated-command.js';
+import type { Args } from './request-reader.js';
+import type { Session } from './session.js';
+
+export const READ_ALL: Permission = { right: 'read', keys: ALL_KEYS };
+const RIGHTS = { observe: OBSERVE, admin: ADMIN, readAll: READ_ALL };
+
+/** Returns the permissions that a command's row requires. */
+export function permissionsOf(spec: RedisCommandSpec, args: Args, database: number): Permission[] {
+  const { right, keys, writtenKeys, isReadOnly } = spec;
+  const needs = (access: 'read' | 'write', names: Args = []): Permission[] =>
+    storedKeys(database, names).map((key) => keyPermission(access, key));
+  const permissions = needs(isReadOnly || writtenKeys ? 'read' : 'write', keys?.(args));
+  return permissions.concat(needs('write', writtenKeys?.(args)), right === undefined ? [] : RIGHTS[right]);
+}
+
+/** Returns a command on keys in the form that goes through the Raft log. */
+export function replicate(
+  spec: RedisCommandSpec,
+  { caller }: Session,
+  args: Args,
+  database: number,
+): ReplicatedCommand {
+  const keys = storedKeys(database, spec.keys?.(args) ?? []);
+  return { args, database, keys, aclScope: spec.hasUndeclaredKeys && caller?.aclScope };
+}
+
+/**
+ * Even a read gets the ordering class `write`, because it goes through the log: in a pipeline it may overlap with
+ * writes, but not with reads that bypass the log, such as GET.
+ */
+function logHandler(spec: RedisCommandSpec): Handler {
+  return { ordering: 'write', replicated: (session, args, database) => replicate(spec, session, args, database) };
+}
+
+/** Returns all commands. The type of `handlers` makes the compiler report a row that lacks one. */
+export function defineCommands(handlers: Handlers & Readonly<Record<NameWithHandler, Handler>>): Command[] {
+  const byName = new Map<string, Handler>(Object.entries(handlers));
+  return PUBLIC_REDIS_COMMANDS.map((spec) => ({
+    ...spec,
+    mayRetry: spec.hasUndeclaredKeys === true,
+    permissions: (args, database) => permissionsOf(spec, args, database),
+    ...(spec.runsInStateMachine && spec.keys && logHandler(spec)),
+    ...byName.get(spec.name),
+  }));
+}
