@@ -12,8 +12,9 @@ export interface StorageReadDeps {
  *
  * @param subject - Names what is read in the ERAFT_UNAVAILABLE error of a failed read.
  */
-export function readFromStorage({ tags, turns }: StorageReadDeps, subject: string, start: (tag: number) => void) {
-  return new Promise<Buffer>((resolve, reject) => {
+export function readFromStorage(deps: StorageReadDeps, subject: string, start: (tag: number) => void): Promise<Buffer> {
+  const { tags, turns } = deps;
+  return new Promise((resolve, reject) => {
     const tag = tags.register((status, bytes, from, to) => {
       if (status === 0) resolve(Buffer.from(bytes.subarray(from, to)));
       else reject(new EraftError('ERAFT_UNAVAILABLE', `this node cannot read ${subject} at the moment`));
