@@ -116,7 +116,7 @@ export declare class Engine {
    * in ts/storage/storage.ts.
    */
   poll(out: Float64Array): void
-  /** Returns the message of the failure that `poll` reports, or null while the engine is healthy. */
+  /** Returns the JSON explanation of the failure that `poll` reports, or null while the engine is healthy. */
   failure(): string | null
   /** Returns statistics for metrics. Allocates JavaScript objects, so avoid it on hot paths. */
   stats(): EngineStats

@@ -2,8 +2,9 @@
 // contain native code, so the addon is loaded at run time from an installed eraft package, in a way that bundlers do
 // not follow.
 
-export function requireAddon() {
-  const { createRequire } = process.getBuiltinModule('node:module');
-  // In a CommonJS bundle, `import.meta` is empty and `__filename` is the path of the bundle.
-  return createRequire(import.meta.url ?? __filename)('eraft/native');
-}
+// In a CommonJS bundle, `import.meta` is empty and `__filename` is the path of the bundle.
+const requireFrom = (path = import.meta.url ?? __filename) =>
+  process.getBuiltinModule('node:module').createRequire(path);
+
+export const requireAddon = () => requireFrom()('eraft/native');
+export const requireBesideAddon = (id) => requireFrom(requireFrom().resolve('eraft/native'))(id);

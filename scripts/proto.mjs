@@ -14,6 +14,16 @@ const RUST = join(root, 'native/core/src/generated');
 /** Rust needs only the schema of commands and reads. TypeScript handles all other frames. */
 const RUST_SCHEMAS = new Set(['command']);
 
+const RAFT_MESSAGE_BODIES = [
+  'append',
+  'append-rejected',
+  'follower-state',
+  'leader-state',
+  'match-reply',
+  'snapshot',
+  'vote-reply',
+  'vote-request',
+];
 /** The product reads and writes these types directly. Tests use the generated code as an independent reference. */
 const TEST_ONLY_TYPES = new Set([
   'command/command-result',
@@ -25,6 +35,7 @@ const TEST_ONLY_TYPES = new Set([
   'peer/forward',
   'peer/raft-frame',
   'peer/raft-message',
+  ...RAFT_MESSAGE_BODIES.map((name) => `peer/${name}`),
 ]);
 /** These structs only specify a byte layout. */
 const UNUSED_TYPES = new Set(['client/frame-header', 'command/change-header']);

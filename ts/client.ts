@@ -5,7 +5,14 @@
  */
 
 export type { JsonBytes, OwnedBytes } from './base/bytes.js';
-export { EraftError, type ErrorCode, type ErrorDetails, type Outcome } from './base/errors.js';
+export {
+  EraftError,
+  type ErrorCode,
+  type ErrorDetails,
+  type ErrorExplanation,
+  type NodeAddress,
+  type Outcome,
+} from './base/errors.js';
 export type { TokenSource } from './base/token.js';
 export type { TracedCall } from './base/tracing.js';
 export type {

@@ -6,7 +6,15 @@
  */
 
 export type { JsonBytes, OwnedBytes } from './base/bytes.js';
-export { ERRORS, EraftError, type ErrorCode, type ErrorDetails, type Outcome } from './base/errors.js';
+export {
+  ERRORS,
+  EraftError,
+  type ErrorCode,
+  type ErrorDetails,
+  type ErrorExplanation,
+  type NodeAddress,
+  type Outcome,
+} from './base/errors.js';
 export type { NodeLabels } from './base/labels.js';
 export { LIMITS } from './base/limits.js';
 export type { Logger } from './base/logger.js';

@@ -27,7 +27,7 @@ export async function compareReplicas({ cluster }: Client, report: Report): Prom
       JSON.stringify(check),
     );
     report.count('replica digests compared', digests.length);
-    indexes.push(check.index);
+    indexes.push(check.index ?? 0);
   }
   report.log(`  ${checks.length} groups are consistent, at the indexes ${indexes.join(', ')}`);
 }

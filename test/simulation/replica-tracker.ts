@@ -93,7 +93,7 @@ export class ReplicaTracker {
     const members = decodeGroupConf(conf);
     const id = replicaOnNode(members, this.#node.id);
     if (id === 0) return null;
-    const replica = this.#add(group, id, { parent: members.parent, index, term });
+    const replica = this.#add(group, id, { parent: members.parent ?? 0, index, term });
     // The child starts with the parent's entries up to `index`. After the child's first configuration change, `parent`
     // is 0, and the entries are looked up under the child's own group id.
     replica.image.initFromSplit(this.#observer.entriesUpTo?.(members.parent || group, index, term) ?? []);

@@ -84,6 +84,11 @@ export const ERRORS = {
   ERAFT_CONFLICT: { wire: 90, retryable: true, outcome: 'not-applied' },
   /** The callback of a `transaction` ran for longer than `timeoutMs`. */
   ERAFT_DEADLINE_EXCEEDED: { wire: 91, retryable: true, outcome: 'not-applied' },
+  /**
+   * A step of a cross-shard transaction is still queued behind older transactions, and that queue is advancing. Only
+   * nodes receive this error, and they repeat the step.
+   */
+  ERAFT_KEY_QUEUED: { wire: 95, retryable: true, outcome: 'not-applied' },
 
   // ---- Invalid requests
 
@@ -187,6 +192,26 @@ export function isErrorCode(text: unknown): text is ErrorCode {
 /** The outcome of a failed write: `'not-applied'` if it had no effect, or `'unknown'` if it may have been applied. */
 export type Outcome = 'not-applied' | 'unknown';
 
+/** A node of a cluster. */
+export interface NodeAddress {
+  /** The node id. */
+  readonly id: number;
+  /** The address at which it serves clients, as host:port. Undefined if it is unknown, or the node serves none. */
+  readonly address: string | undefined;
+}
+
+/** The parts of an error's message, for programs that lay them out themselves. Their wording may change. */
+export interface ErrorExplanation {
+  /** What failed. */
+  readonly summary: string;
+  /** Why it failed. */
+  readonly reason?: string | undefined;
+  /** The next step for the user. */
+  readonly advice?: string | undefined;
+  /** The effect on the data, such as `nothing was changed`. */
+  readonly impact?: string | undefined;
+}
+
 /** Optional details for the {@link EraftError} constructor. */
 export interface ErrorDetails {
   /** The underlying error. */
@@ -194,7 +219,7 @@ export interface ErrorDetails {
   /** The outcome of the write. Required for codes whose outcome is `'varies'`, and ignored for all others. */
   readonly outcome?: Outcome | undefined;
   /** The current leader, if it is known. */
-  readonly leader?: { readonly id: number; readonly address: string } | undefined;
+  readonly leader?: NodeAddress | undefined;
   /** The shard whose keys a cross-shard transaction could not lock. */
   readonly shard?: number | undefined;
   /** The key that could not be decoded, or whose value could not be, including its namespace. */
@@ -232,8 +257,10 @@ const CODE_BY_WIRE_NUMBER = new Map<number, ErrorCode>(
 export class EraftError extends Error {
   /** The stable identifier of the failure. See {@link ERRORS}. */
   readonly code: ErrorCode;
+  /** The parts of `message`. Many errors have only a summary. */
+  readonly explanation: ErrorExplanation;
   /** The current leader's id and address, if they are known. */
-  readonly leader: { readonly id: number; readonly address: string } | undefined;
+  readonly leader: NodeAddress | undefined;
   /** The shard whose keys a cross-shard transaction could not lock. */
   readonly shard: number | undefined;
   /** The key that could not be decoded, or whose value could not be, including its namespace. */
@@ -249,10 +276,12 @@ export class EraftError extends Error {
   readonly #outcome: Outcome | undefined;
 
   /** Creates an error with the given code, for example to simulate a failure in your tests. */
-  constructor(code: ErrorCode, message: string, details: ErrorDetails = {}) {
-    super(message, details.cause === undefined ? undefined : { cause: details.cause });
+  constructor(code: ErrorCode, message: string | ErrorExplanation, details: ErrorDetails = {}) {
+    const explanation = typeof message === 'string' ? { summary: message } : message;
+    super(formatExplanation(explanation), details.cause === undefined ? undefined : { cause: details.cause });
     this.name = code === 'ERAFT_ABORTED' ? 'AbortError' : 'EraftError';
     this.code = code;
+    this.explanation = explanation;
     this.leader = details.leader;
     this.shard = details.shard;
     this.key = details.key;
@@ -285,6 +314,23 @@ export class EraftError extends Error {
   static is(error: unknown): error is EraftError {
     return typeof error === 'object' && error !== null && BRAND in error;
   }
+}
+
+function formatExplanation({ summary, reason, advice, impact }: ErrorExplanation): string {
+  const sentences = [
+    impact ? `${summary}; ${impact}` : summary,
+    reason && `Cause: ${reason.replace(/\.$/, '')}`,
+    advice && `Next step: ${advice}`,
+  ];
+  return sentences.filter(Boolean).join('. ');
+}
+
+/** Returns a copy of `error` in which the given parts of the explanation are replaced. */
+export function reworded(
+  { code, explanation, cause, outcome }: EraftError,
+  parts: Partial<ErrorExplanation>,
+): EraftError {
+  return new EraftError(code, { ...explanation, ...parts }, { cause, outcome });
 }
 
 /** Returns the error code for a wire number, or undefined if this version does not know the number. */

@@ -30,17 +30,17 @@ export function highestLevel(levels: Build['levels']): FeatureLevel {
   return levels.at(-1) ?? levels[0];
 }
 
-/** Returns an error message if the build is too old for the cluster's feature level, and '' otherwise. */
+/** Returns an error message if the build is too old for the cluster's feature level, and undefined otherwise. */
 export function checkBuildNotTooOld(
   { number, since }: FeatureLevel,
   { version, levelMax }: Omit<BuildInfo, 'levelMin'>,
-): string {
-  if (levelMax >= number) return '';
+): string | undefined {
+  if (levelMax >= number) return undefined;
   return `eraft ${version} does not support the active feature level ${number}: install eraft ${since} or newer`;
 }
 
-/** Returns an error message if the build is too old or too new for the cluster's feature level, and '' otherwise. */
-export function checkBuildSupportsLevel(level: FeatureLevel, build: BuildInfo): string {
+/** Returns an error message if the build is too old or too new for the cluster's feature level, and undefined otherwise. */
+export function checkBuildSupportsLevel(level: FeatureLevel, build: BuildInfo): string | undefined {
   const { version, levelMin } = build;
   if (levelMin <= level.number) return checkBuildNotTooOld(level, build);
   return (

@@ -50,11 +50,10 @@ export function descriptorShares(limit = openFilesLimit()): DescriptorShares {
 /** @throws EraftError ERAFT_CONFIG if the limit on open files is too low for a node. */
 export function checkOpenFilesLimit(limit = openFilesLimit()): void {
   if (limit >= OPEN_FILES_MIN) return;
-  throw new EraftError(
-    'ERAFT_CONFIG',
-    `the limit on open files is ${limit}, but a node needs at least ${OPEN_FILES_MIN}\n` +
-      '  do:   raise it, preferably to 65536: ulimit -n, LimitNOFILE in systemd, or --ulimit nofile in Docker',
-  );
+  throw new EraftError('ERAFT_CONFIG', {
+    summary: `the limit on open files is ${limit}, but a node needs at least ${OPEN_FILES_MIN}`,
+    advice: 'raise it, preferably to 65536: ulimit -n, LimitNOFILE in systemd, or --ulimit nofile in Docker',
+  });
 }
 
 /**
@@ -161,7 +160,7 @@ export function checkMemoryLimit(sizes: CacheSizes, limitBytes = memoryLimitByte
   const limit = `this process may use ${formatBytes(limitBytes)} of memory (set by the machine, the container or ulimit -v)`;
   const raise = `raise the limit to at least ${formatBytes(RECOMMENDED_MEMORY_BYTES_MIN)}`;
   if (limitBytes < BASE_MEMORY_BYTES)
-    throw new EraftError('ERAFT_CONFIG', `${limit}, which is too little for a node\n  do:   ${raise}`);
+    throw new EraftError('ERAFT_CONFIG', { summary: `${limit}, which is too little for a node`, advice: raise });
   if (cacheBytes > limitBytes)
     throw new EraftError('ERAFT_CONFIG', `cacheBytes is ${formatBytes(cacheBytes)}, but ${limit}`);
   if (limitBytes < RECOMMENDED_MEMORY_BYTES_MIN) return `${limit}, which a node can exceed under load; ${raise}`;

@@ -17,6 +17,7 @@ export const ADVICE: Readonly<Record<ErrorCode, string>> = {
   ERAFT_ABORTED: 'if the outcome is unknown, read the key before you retry the write',
   ERAFT_CLOSED: 'open a new client or store. If the outcome is unknown, read the key before you retry the write',
   ERAFT_WRONG_SHARD: 'retry the request',
+  ERAFT_KEY_QUEUED: 'retry the request',
   ERAFT_HISTORY_LOST: 'start a new watch with the initial option, which first delivers the current keys',
   ERAFT_LOCK_TAKEN: 'use a longer timeout, or retry later',
   ERAFT_LOCK_LOST: 'stop the work that the lock protects, and acquire the lock again',

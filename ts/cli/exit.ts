@@ -1,5 +1,5 @@
 // Exit codes and error output. An error is printed with its cause, the next step, and whether anything was changed.
-import { EraftError, type ErrorCode } from '../base/errors.js';
+import { EraftError, type ErrorCode, type ErrorExplanation } from '../base/errors.js';
 import { ADVICE } from './error-advice.js';
 
 /** The exit codes, which are documented in docs/reference/errors.md. */
@@ -20,6 +20,8 @@ export const EXIT = {
   lockLost: 6,
 } as const;
 export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
+
+const NOTHING_CHANGED = 'nothing was changed';
 
 /** An error in the command line or the configuration, detected before anything was changed. */
 export class UsageError extends Error {
@@ -81,37 +83,49 @@ export function exitCodeOf(error: unknown): ExitCode {
 /** Formats an error for stderr, including the final newline. */
 export function renderError(error: unknown): string {
   if (error instanceof UsageError) {
-    return `eraft: ${error.message}\n  why:  ${error.reason}\n  do:   ${error.advice}\n  code: exit ${EXIT.usage}; nothing was changed\n`;
+    const { message: summary, reason, advice } = error;
+    return renderExplanation({ summary, reason, advice, impact: NOTHING_CHANGED }, `exit ${EXIT.usage}`);
   }
   if (isSystemError(error)) {
     const advice = error.code === 'EMFILE' ? 'raise the limit on open files (ulimit -n)' : ADVICE.ERAFT_IO;
-    return `eraft: ${error.message}\n  do:   ${advice}\n  code: ERAFT_IO (exit ${EXIT.environment})\n`;
+    return renderExplanation({ summary: error.message, advice }, `ERAFT_IO (exit ${EXIT.environment})`);
   }
   if (!EraftError.is(error)) {
     const stack = error instanceof Error ? (error.stack ?? error.message) : String(error);
-    return `eraft: unexpected error, please report it as a bug: ${stack}\n`;
+    return renderExplanation({ summary: `unexpected error, please report it as a bug: ${stack}` });
   }
-  // Some messages already have the `eraft:` prefix or their own `why:`, `do:` and `code:` lines. Add only the missing
-  // parts.
-  const lines = [error.message.startsWith('eraft: ') ? error.message : `eraft: ${error.message}`];
-  if (!/^\s*why:/m.test(error.message)) {
-    const cause = error.cause instanceof Error ? error.cause.message : undefined;
-    if (cause !== undefined && !error.message.includes(cause)) lines.push(`  why:  ${cause}`);
-  }
-  if (!/^\s*do:/m.test(error.message)) lines.push(`  do:   ${ADVICE[error.code]}`);
-  const exitNote = `(exit ${exitCodeOf(error)})`;
-  if (!/^\s*code:/m.test(error.message)) lines.push(`  code: ${error.code} ${exitNote}${outcomeSuffix(error)}`);
-  // If the message has its own `code:` line, insert the exit code there.
-  return `${lines.join('\n').replace(/^(\s*code: ERAFT_\w+)\b(?! \(exit)/m, `$1 ${exitNote}`)}\n`;
+  const {
+    summary,
+    reason = unquotedCause(error),
+    advice = ADVICE[error.code],
+    impact = impactOf(error),
+  } = error.explanation;
+  return renderExplanation({ summary, reason, advice, impact }, `${error.code} (exit ${exitCodeOf(error)})`);
 }
 
-/** `error.outcome` states whether a failed write is known not to have been applied, or may have been. */
-function outcomeSuffix(error: EraftError): string {
-  if (error.outcome === 'unknown') return '; the write may have been applied';
-  if (error.outcome === 'not-applied' || ENVIRONMENT_ERRORS.has(error.code) || error.code === 'ERAFT_CONFIG') {
-    return '; nothing was changed';
-  }
-  return '';
+/** Lays out the parts of an error, one per line. */
+export function renderExplanation({ summary, reason, advice, impact }: ErrorExplanation, code?: string): string {
+  const lines = [
+    `eraft: ${summary}`,
+    reason && `  why:  ${reason}`,
+    advice && `  do:   ${advice}`,
+    code && `  code: ${impact ? `${code}; ${impact}` : code}`,
+  ];
+  return `${lines.filter(Boolean).join('\n')}\n`;
+}
+
+/** Returns the message of the error's cause, unless printing it would repeat a part of the summary. */
+function unquotedCause({ cause, explanation }: EraftError): string | undefined {
+  if (!(cause instanceof Error)) return undefined;
+  const text = EraftError.is(cause) ? cause.explanation.summary : cause.message;
+  return explanation.summary.includes(text) ? undefined : text;
+}
+
+function impactOf({ code, outcome }: EraftError): string | undefined {
+  if (outcome === 'unknown') return 'the write may have been applied';
+  return outcome === 'not-applied' || ENVIRONMENT_ERRORS.has(code) || code === 'ERAFT_CONFIG'
+    ? NOTHING_CHANGED
+    : undefined;
 }
 
 /** Runs a command and resolves with an `ExitCode`, or with the exit status of a program that it ran. */

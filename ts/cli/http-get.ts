@@ -2,6 +2,7 @@
 import { once } from 'node:events';
 import { get, type IncomingMessage } from 'node:http';
 import { text } from 'node:stream/consumers';
+import { encodeTlsRejection } from '../proto/http-error.js';
 import { loadTls } from '../tls/load.js';
 import type { ClientTlsOptions } from '../tls/options.js';
 import { requiresTls, TLS_REQUIRED_MESSAGE } from '../tls/probe.js';
@@ -39,6 +40,6 @@ export async function httpGet(
     const mayRequireTls = tls === undefined && (error as NodeJS.ErrnoException).code === 'ECONNRESET';
     if (!mayRequireTls || !(await requiresTls(address.host, address.port, options.timeoutMs))) throw error;
     // The response that a node with the `ws` backend sends.
-    return { status: 403, body: `ERAFT_TLS: ${TLS_REQUIRED_MESSAGE}\n` };
+    return { status: 403, body: encodeTlsRejection(TLS_REQUIRED_MESSAGE) };
   }
 }

@@ -1,6 +1,6 @@
 // Runs a cluster change that may take a long time, such as moving a shard (a key range with its own Raft group). On a
 // terminal it shows a live progress line; otherwise it prints a single notice that it is still waiting.
-import { EraftError } from '../base/errors.js';
+import { EraftError, reworded } from '../base/errors.js';
 import type { Configuration } from '../client/admin/cluster.js';
 import type { Client } from '../client/client.js';
 import { type ClientFlags, withClient } from './commands/client-options.js';
@@ -17,8 +17,7 @@ const STATUS_LOG_INTERVAL_MS = 10_000;
 const WAITING_NOTICE_AFTER_MS = 3_000;
 const WAITING_NOTICE =
   'eraft: still waiting. Ctrl-C stops waiting, but a change that has started may still complete: see eraft status\n';
-const TIMEOUT_ADVICE =
-  '  do:   run eraft status to check the progress, or repeat the command: completed steps are kept';
+const TIMEOUT_ADVICE = 'run eraft status to check the progress, or repeat the command: completed steps are kept';
 const CLEAR_LINE = '\r\x1b[K';
 
 /**
@@ -39,7 +38,7 @@ export function runClusterChange<R>(
       } catch (error) {
         if (!EraftError.is(error) || error.code !== 'ERAFT_TIMEOUT') throw error;
         if (retryWhileMoving && describeMoves(await client.cluster.shards()).length > 0) continue;
-        throw new EraftError(error.code, `${error.message}\n${TIMEOUT_ADVICE}`, { cause: error.cause });
+        throw reworded(error, { advice: TIMEOUT_ADVICE });
       }
     }
   };

@@ -9,6 +9,7 @@ import {
   FRAME,
   frameBody,
   META_GROUP,
+  type Neighbor,
   readFrameHeader,
   stampNeighbor,
   writeFrameHeader,
@@ -112,7 +113,7 @@ export class Channel implements TransportEvents {
    *
    * @param neighbor - Lets the node detect that the client's shard map is outdated. It is the group of the shard that
    *   follows `group` in key order in that map. If `group` has split since, the node's own map has a different
-   *   neighbor, and the node rejects the request. Zero disables the check.
+   *   neighbor, and the node rejects the request.
    * @returns The request id.
    */
   send(
@@ -121,7 +122,7 @@ export class Channel implements TransportEvents {
     group: number,
     timeoutMs: number,
     handler: ResponseHandler,
-    neighbor = 0,
+    neighbor?: Neighbor,
   ): number {
     do {
       this.#lastRequestId = this.#lastRequestId === REQUEST_ID_MAX ? 1 : this.#lastRequestId + 1;
@@ -130,7 +131,7 @@ export class Channel implements TransportEvents {
     const serverTimeoutMs = timeoutMs - Math.min(timeoutMs / 10, ERROR_MARGIN_MS);
     const headerTimeoutMs = Math.max(1, Math.min(Math.ceil(serverTimeoutMs), HEADER_TIMEOUT_MS_MAX));
     writeFrameHeader(frame, /* offset */ 0, kind, group, this.#lastRequestId, headerTimeoutMs);
-    stampNeighbor(frame, neighbor);
+    if (neighbor !== undefined) stampNeighbor(frame, neighbor);
     const requestId = this.#lastRequestId;
     this.#handlers.add(requestId, handler);
     this.#transport.send(frame);
@@ -232,16 +233,15 @@ export class Channel implements TransportEvents {
     const { kind, group, request: requestId } = readFrameHeader(frame);
     // An unsolicited notice of a group's leader. The transport may send to that leader directly, or reconnect to it.
     if (kind === FRAME.leader) {
-      const leader = decodeLeader(frameBody(frame));
+      const { target, endpoints, removed } = decodeLeader(frameBody(frame));
       if (group !== META_GROUP) {
-        this.#transport.setShardLeader(group, leader);
+        if (target !== undefined) this.#transport.setShardLeader(group, target);
         return;
       }
-      // A leader id of 0 means that the node knows no leader. Its list of the cluster's endpoints may then be
-      // incomplete.
-      this.#transport.updateEndpoints(leader.endpoints, /* isComplete */ leader.id !== 0);
-      if (leader.id === 0) this.#transport.reportNoLeader();
-      else this.#transport.followLeader(leader);
+      // A node that knows no leader may not know all endpoints either.
+      this.#transport.updateEndpoints(endpoints, /* isComplete */ target !== undefined);
+      if (target === undefined) this.#transport.reportNoLeader();
+      else this.#transport.followLeader({ ...target, removed });
       return;
     }
     const handler = this.#handlers.get(requestId);

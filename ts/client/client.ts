@@ -152,7 +152,7 @@ export class Client extends KeyValueClient {
     const transport = new NetworkTransport(
       {
         endpoints: parseEndpoints(endpoints),
-        cluster: options.cluster ?? '',
+        cluster: options.cluster || undefined,
         name: options.name ?? '',
         connectTimeoutMs: validateTimeout(options.connectTimeoutMs, CLIENT_DEFAULTS.connectTimeoutMs),
         silenceMs: validateTimeout(options.silenceMs, CLIENT_DEFAULTS.silenceMs),

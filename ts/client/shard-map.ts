@@ -8,7 +8,7 @@ import { Backoff } from '../base/backoff.js';
 import { type Bytes, equalBytes } from '../base/bytes.js';
 import type { Clock, Random } from '../base/clock.js';
 import type { EraftError } from '../base/errors.js';
-import { FRAME, META_GROUP } from '../proto/frame.js';
+import { FRAME, META_GROUP, type Neighbor } from '../proto/frame.js';
 import {
   decodeShardMap,
   encodeShardsRequest,
@@ -26,12 +26,8 @@ import { readTimeoutError } from './reads/call.js';
 /** A shard descriptor: a key range, from `first` up to but excluding `end`, and the Raft group that serves it. */
 export interface Shard extends Range {
   readonly group: number;
-  /**
-   * The group of the next shard in key order, or this shard's own group if it is the last. Splitting this shard gives
-   * it a new neighbor. Requests include this field, so that a node can compare it with its own map and detect a stale
-   * route.
-   */
-  readonly neighbor: number;
+  /** Sent with requests, so that a node can detect a stale route. Undefined disables that check. */
+  readonly neighbor: Neighbor | undefined;
 }
 
 /**
@@ -257,5 +253,5 @@ class RefreshWaiter extends Call {
 function shardAt({ shards }: ShardMap, index: number): Shard {
   const { start, group } = shards[index] ?? { start: UNBOUNDED, group: META_GROUP };
   const next = shards[index + 1];
-  return { group, first: start, end: next?.start ?? UNBOUNDED, neighbor: next?.group ?? group };
+  return { group, first: start, end: next?.start ?? UNBOUNDED, neighbor: next?.group ?? 'none' };
 }

@@ -4,7 +4,7 @@
 import { Backoff } from '../base/backoff.js';
 import type { Clock, Random } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
-import { FRAME, META_GROUP } from '../proto/frame.js';
+import { FRAME, META_GROUP, type Neighbor } from '../proto/frame.js';
 import { abortError, Call, type PendingCalls } from './call.js';
 import { type Channel, type ChannelListener, isNodeFailure, type ResponseHandler } from './channel.js';
 import { isRetryableRead, readTimeoutError } from './reads/call.js';
@@ -17,7 +17,7 @@ export interface SingleRequestOptions<T> {
   /** The Raft group of the target shard. Default: the meta group, which stores the cluster's metadata. */
   readonly group?: number;
   /** See `Shard.neighbor`. */
-  readonly neighbor?: number;
+  readonly neighbor?: Neighbor | undefined;
   /** Describes the request in error messages. */
   readonly description: string;
   readonly deadline: number;

@@ -19,7 +19,7 @@ export function Health({ status, diagnosis: { state, findings } }: { status: Clu
     'Nodes up': `${status.nodes.filter(isParticipating).length} of ${status.nodes.length}`,
     'Shards available': `${shards.filter(({ leader }) => leader !== null).length} of ${shards.length}`,
     'Reported by': `Node ${status.answeredBy}`,
-    Cluster: status.clusterId.slice(0, 8) || 'not formed',
+    Cluster: status.clusterId?.slice(0, 8) ?? 'not formed',
   };
   return (
     <section class={`card health ${state}`} aria-label="Health">
@@ -127,7 +127,8 @@ export function Checks({ diagnosis }: { diagnosis: Diagnosis }) {
 
 export function ConnectionLost({ error, snapshot }: { error: string; snapshot: ClusterSnapshot | undefined }) {
   const otherNodes =
-    snapshot?.status.nodes.filter(({ id, address }) => id !== snapshot.status.answeredBy && address !== '') ?? [];
+    snapshot?.status.nodes.filter(({ id, address }) => id !== snapshot.status.answeredBy && address !== undefined) ??
+    [];
   return (
     <section class="card health critical" role="alert">
       <div class="verdict">

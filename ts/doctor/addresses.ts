@@ -89,7 +89,7 @@ function* checkSlowNetworks({ status, reachableNodes }: CheckInput): Generator<F
  */
 function* checkEndpoints({ status, probes }: CheckInput): Generator<Finding> {
   for (const { address, status: probedStatus, failure } of probes.filter(({ isTlsFailure }) => !isTlsFailure)) {
-    if (probedStatus !== undefined && probedStatus.clusterId !== '' && probedStatus.clusterId !== status.clusterId) {
+    if (probedStatus !== undefined && probedStatus.clusterId !== null && probedStatus.clusterId !== status.clusterId) {
       yield {
         code: 'other-cluster',
         severity: 'critical',
@@ -112,9 +112,10 @@ function* checkEndpoints({ status, probes }: CheckInput): Generator<Finding> {
 
 function* checkAdvertisedAddresses({ reachableNodes, probes }: CheckInput): Generator<Finding> {
   const spansMachines = reachableNodes.some(({ peers = [] }) =>
-    peers.some(({ address }) => address !== '' && !LOCAL_ADDRESS.test(address)),
+    peers.some(({ address }) => address !== undefined && !LOCAL_ADDRESS.test(address)),
   );
-  for (const { id, address } of reachableNodes.filter((node) => node.address !== '')) {
+  for (const { id, address } of reachableNodes) {
+    if (address === undefined) continue;
     const probe = probes.find((candidate) => candidate.address === address);
     if (probe?.isTlsFailure) continue;
     // The node that responded at this address. Without a response, the first node that advertises the address.

@@ -23,7 +23,10 @@ export const checkCertificates: Check = function* ({ reachableNodes, nodesWithVi
   const tlsNodes = nodesWithVitals.flatMap(({ id, tls, vitals }) =>
     tls ? [{ id, ...tls, remainingMs: Date.parse(tls.expiresAt) - vitals.timeMs }] : [],
   );
-  if (tlsNodes.length === 0 && nodesWithVitals.some(({ address }) => address !== '' && !LOCAL_ADDRESS.test(address))) {
+  if (
+    tlsNodes.length === 0 &&
+    nodesWithVitals.some(({ address }) => address !== undefined && !LOCAL_ADDRESS.test(address))
+  ) {
     yield {
       code: 'tls-off',
       severity: 'note',

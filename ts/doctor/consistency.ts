@@ -7,7 +7,7 @@ import type { Check, Finding } from './finding.js';
 const MISMATCHES_LISTED_MAX = 16;
 
 export const checkConsistency: Check = function* ({ status: { consistency, clusterId }, nodesWithVitals }) {
-  if (consistency === undefined || clusterId === '') return undefined;
+  if (consistency === undefined || clusterId === null) return undefined;
   const { mismatches, ageMs, intervalMs } = consistency;
   yield* mismatchFindings(consistency);
   // A cluster that was never checked is at least as old as its longest-running process.

@@ -47,7 +47,7 @@ export interface Diagnosis {
 }
 
 /** The status to diagnose when no node responded. */
-export const EMPTY_STATUS: ClusterStatus = { clusterId: '', leader: null, nodes: [] };
+export const EMPTY_STATUS: ClusterStatus = { clusterId: null, leader: null, nodes: [] };
 
 /**
  * Runs all checks.

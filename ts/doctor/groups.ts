@@ -15,7 +15,7 @@ const ELECTIONS_MAX = 5;
 
 export const checkGroups: Check = function* ({ status, reachableNodes, nodesWithVitals }) {
   if (reachableNodes.length === 0) return undefined;
-  if (status.clusterId === '') {
+  if (status.clusterId === null) {
     const unreachableIds = idsOf(status.nodes.filter(({ reachable }) => !reachable));
     yield {
       code: 'not-formed',
@@ -115,10 +115,10 @@ export const checkNodes: Check = function* (input) {
   const allGroups = [...new Set([metaGroup, ...shards])];
   for (const node of status.nodes) {
     if (!node.reachable) yield unreachableNodeFinding(node, input, metaGroup);
-    else if (isUnhealthy(node, status.clusterId !== '')) yield unhealthyNodeFinding(node);
+    else if (isUnhealthy(node, status.clusterId !== null)) yield unhealthyNodeFinding(node);
     else yield* checkReplicationLag(node, allGroups);
   }
-  const nodesWithoutAuth = reachableNodes.filter(({ auth, address }) => auth !== true && address !== '');
+  const nodesWithoutAuth = reachableNodes.filter(({ auth, address }) => auth !== true && address !== undefined);
   if (nodesWithoutAuth.length > 0 && reachableNodes.some(({ auth }) => auth)) {
     yield {
       code: 'auth-partial',

@@ -89,7 +89,8 @@ async function joinViaClientPort(
   try {
     if (requiresSameMachine(joinRequest)) {
       for (const { peerAddress } of await client.cluster.nodes({ timeoutMs: JOIN_TIMEOUT_MS }))
-        if (await isRemote(peerAddress)) throw new LoopbackJoinError(joinRequest.address, peerAddress);
+        if (peerAddress !== null && (await isRemote(peerAddress)))
+          throw new LoopbackJoinError(joinRequest.address, peerAddress);
     }
     return await client.cluster.join(joinRequest, { timeoutMs: JOIN_TIMEOUT_MS });
   } finally {
@@ -165,13 +166,13 @@ export function toJoinResult(
     );
   const members = nodes.map((node): readonly [number, Member] => [
     node.id,
-    { directoryId: node.directoryId, role: ROLES[node.role], address: node.peerAddress },
+    { directoryId: node.directoryId, role: ROLES[node.role], address: node.peerAddress ?? undefined },
   ]);
   return {
     id: ownNode.id,
     bootstrapId,
     index,
-    conf: { members: new Map(members), nextId, voters, level, splitLimits, readLeaseMs, backup, parent: 0 },
+    conf: { members: new Map(members), nextId, voters, level, splitLimits, readLeaseMs, backup },
   };
 }
 
@@ -179,12 +180,11 @@ export function toJoinResult(
 export class LoopbackJoinError extends EraftError {
   /** @param memberAddress - The address of a member on another machine. */
   constructor(ownAddress: string, memberAddress: string) {
-    super(
-      'ERAFT_CONFIG',
-      `cannot join with the peer address ${ownAddress}\n` +
-        `  why:  the node at ${memberAddress} is on another machine, and cannot reach a loopback address on this one\n` +
-        '  do:   set --peer-listen (the listen option) to an address of this machine that the other nodes can reach',
-    );
+    super('ERAFT_CONFIG', {
+      summary: `cannot join with the peer address ${ownAddress}`,
+      reason: `the node at ${memberAddress} is on another machine, and cannot reach a loopback address on this one`,
+      advice: 'set --peer-listen (the listen option) to an address of this machine that the other nodes can reach',
+    });
   }
 }
 

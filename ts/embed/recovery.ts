@@ -88,9 +88,10 @@ async function inspect(storage: Storage, dir: string, lastWritten: Date | null) 
   const log = survivingLogOf(metaGroupState, storage.snapshots.latest(META_GROUP), storage.identity.nodeId);
   const survivingData = findSurvivingShards(storage);
   if (log.lastIndex === 0 || survivingData.shards.length === 0) throw noDataError(dir);
-  // The cluster's feature level is like etcd's cluster version. `levelError` is empty if this build supports that level.
+  // The cluster's feature level is like etcd's cluster version. `levelError` is empty if this build supports that
+  // level.
   const levelError = checkBuildSupportsLevel(log.conf.level, toBuildInfo(BUILD));
-  if (levelError !== '') throw new EraftError('ERAFT_VERSION', levelError);
+  if (levelError !== undefined) throw new EraftError('ERAFT_VERSION', levelError);
   const survivor = await inspectSurvivor(storage, metaGroupState, log, survivingData, lastWritten);
   return { survivor, log, pendingSnapshotIds: survivingData.pendingSnapshotIds };
 }
@@ -162,16 +163,14 @@ function singleNodeConf(
   nodeId: number,
   directoryId: string,
 ): GroupConf {
-  const address = members.get(nodeId)?.address ?? '';
+  const address = members.get(nodeId)?.address;
   return {
     members: new Map([[nodeId, { directoryId, role: ROLE.voter, address }]]),
-    nextId: Math.max(nextId, nodeId + 1, ...[...members.keys()].map((memberId) => memberId + 1)),
+    nextId: Math.max(nextId ?? 0, nodeId + 1, ...[...members.keys()].map((memberId) => memberId + 1)),
     voters,
     level,
     splitLimits,
     readLeaseMs,
-    // The group was not created by a shard split.
-    parent: 0,
   };
 }
 
@@ -195,8 +194,8 @@ function noDataError(dir: string): EraftError {
 }
 
 function cannotRecoverError(dir: string, problems: readonly string[], cause?: EraftError): EraftError {
-  const message =
-    `cannot recover ${dir}\n  why:  ${problems.join('; ')}\n` +
-    '  do:   fix the problem, or use another surviving node or a backup. As a last resort, set force (--force); data that this directory lacks is then lost';
-  return new EraftError(cause?.code ?? 'ERAFT_CONFIG', message, cause && { cause });
+  const advice =
+    'fix the problem, or use another surviving node or a backup. As a last resort, set force (--force); data that this directory lacks is then lost';
+  const explanation = { summary: `cannot recover ${dir}`, reason: problems.join('; '), advice };
+  return new EraftError(cause?.code ?? 'ERAFT_CONFIG', explanation, { cause });
 }

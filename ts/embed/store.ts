@@ -6,7 +6,7 @@
 // (several processes on one directory).
 import { EventEmitter } from 'node:events';
 import { assertBytes, type Bytes, byteLength, type OwnedBytes } from '../base/bytes.js';
-import { EraftError } from '../base/errors.js';
+import { EraftError, type NodeAddress } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { safeLogger } from '../base/user-callbacks.js';
 import { closedError } from '../client/call.js';
@@ -46,9 +46,9 @@ export interface StoreOptions extends NodeOptions {
   readonly shared?: boolean | undefined;
   /**
    * Where the node and its server run. With `'worker'` they have their own thread, so your code cannot delay other
-   * nodes, and their requests do not use your event loop. `'caller'` saves that thread's memory, and two thread switches
-   * per request. Default: `'worker'` with `peers`, `join`, `listen` or `shared`, if a worker can be started; otherwise
-   * `'caller'`.
+   * nodes, and their requests do not use your event loop. `'caller'` saves that thread's memory, and two thread
+   * switches per request. Default: `'worker'` with `peers`, `join`, `listen` or `shared`, if a worker can be started;
+   * otherwise `'caller'`.
    */
   readonly thread?: 'worker' | 'caller' | undefined;
 }
@@ -62,7 +62,7 @@ export interface StoreEvents {
    * The known leader has changed. `id` is its node id, or 0 if no leader is known, and `address` is where it serves
    * clients.
    */
-  leader: [leader: { readonly id: number; readonly address: string }];
+  leader: [leader: NodeAddress];
   /** This node's role or Raft term has changed. */
   state: [role: NodeRole, term: number];
   /**
@@ -214,12 +214,12 @@ export class Store extends KeyValueClient {
 
   /**
    * The leader that this node currently knows. `id` is its node id, or 0 if no leader is known. `address` is where it
-   * serves clients, or an empty string if that is unknown.
+   * serves clients, or undefined if that is unknown.
    *
    * @example
    * if (store.leader.id === 0) console.log('no leader is known');
    */
-  get leader(): { readonly id: number; readonly address: string } {
+  get leader(): NodeAddress {
     return this.#host.state.leader;
   }
 

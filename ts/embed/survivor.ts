@@ -46,8 +46,8 @@ export interface SurvivorPeer {
   readonly id: number;
   /** The member's role: `'voter'`, `'learner'` or `'leaving'` (being removed). */
   readonly role: NodeInfo['role'];
-  /** The member's address for node-to-node traffic, as `host:port`, or an empty string if it is unknown. */
-  readonly address: string;
+  /** The member's address for node-to-node traffic, as `host:port`, or undefined if it is unknown. */
+  readonly address: string | undefined;
   /** True if `address` accepted a TCP connection within one second, which suggests that the node is still running. */
   readonly isReachable: boolean;
 }
@@ -117,8 +117,8 @@ function checkQuorumIsLost(peers: readonly SurvivorPeer[], isThisNodeVoter: bool
 }
 
 /** Returns true if a TCP connection to `address` succeeds. */
-function isReachable(address: string): Promise<boolean> {
-  if (address === '') return Promise.resolve(false);
+function isReachable(address: string | undefined): Promise<boolean> {
+  if (address === undefined) return Promise.resolve(false);
   return new Promise((resolve) => {
     const socket = connect({ ...parseHostPort(address), timeout: PROBE_TIMEOUT_MS });
     const finish = (isConnected: boolean): void => {

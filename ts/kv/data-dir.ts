@@ -81,7 +81,7 @@ export async function openDataDir(options: DataDirOptions): Promise<OpenedDataDi
 function validateDataDir(storage: Storage, { build, join, peerCount, address }: DataDirOptions): EraftError | null {
   const groups = storage.recoveredGroups(); // read only once, because this is slow with many groups
   const versionProblem = featureLevelProblem(groups, toBuildInfo(build));
-  if (versionProblem !== '') return new EraftError('ERAFT_VERSION', versionProblem);
+  if (versionProblem !== undefined) return new EraftError('ERAFT_VERSION', versionProblem);
   const { nodeId } = storage.identity;
   // The first group is the meta group, which stores the cluster's metadata and has all nodes as members. `conf` is its
   // last saved configuration, and `confRecords` are the later ones in its log.
@@ -114,17 +114,17 @@ function validateDataDir(storage: Storage, { build, join, peerCount, address }: 
 }
 
 /**
- * Returns why this build cannot run at the directory's feature level, or an empty string if it can. The directory's
+ * Returns why this build cannot run at the directory's feature level, or undefined if it can. The directory's
  * level is the highest one in any group's configuration. Uncommitted configurations count too, because this node may
  * have acknowledged them.
  */
-function featureLevelProblem(groups: readonly GroupRecovery[], build: BuildInfo): string {
+function featureLevelProblem(groups: readonly GroupRecovery[], build: BuildInfo): string | undefined {
   const confs = groups.flatMap(({ conf, confRecords }) => {
     const recorded = confRecords.map((record) => record.conf);
     return conf === undefined ? recorded : [conf, ...recorded];
   });
   const [highest] = confs.map((conf) => decodeGroupConf(conf).level).sort((a, b) => b.number - a.number);
-  return highest === undefined ? '' : checkBuildSupportsLevel(highest, build);
+  return highest === undefined ? undefined : checkBuildSupportsLevel(highest, build);
 }
 
 async function openOrJoin({ join, ...options }: DataDirOptions): Promise<OpenedDataDir> {
@@ -187,8 +187,8 @@ async function openExisting({ open, bootstrapId }: Omit<DataDirOptions, 'join'>)
 }
 
 function hasMembershipChanged(conf: Uint8Array | undefined): boolean {
-  // `nextId`, the next node id to assign, stays zero until the first membership change. A join is such a change.
-  return conf !== undefined && decodeGroupConf(conf).nextId !== 0;
+  // `nextId`, the next node id to assign, is absent until the first membership change. A join is such a change.
+  return conf !== undefined && decodeGroupConf(conf).nextId !== undefined;
 }
 
 /**

@@ -277,8 +277,8 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
   const network = (nodeId: ReplicaId): Network => {
     if (options.environment?.network !== undefined) return options.environment.network(nodeId);
     if (listen === '') return new NoNetwork();
-    const certificateProblem = tls === undefined ? '' : checkNodeIdentity(tls.credentials.nodeId, nodeId);
-    if (certificateProblem !== '')
+    const certificateProblem = tls && checkNodeIdentity(tls.credentials.nodeId, nodeId);
+    if (certificateProblem !== undefined)
       throw new EraftError('ERAFT_TLS', `the certificate ${certificateProblem}. Give this node its own certificate`);
     return new TcpNetwork({ ...tcpOptions, id: nodeId, queueBytesMax: limits.peerQueueBytesMax });
   };

@@ -193,7 +193,8 @@ export class PendingRequest {
 
   /** Responds with an error, and counts it. A lock conflict is retried, so it does not count. */
   reject(error: EraftError): void {
-    if (error.code !== 'ERAFT_KEY_LOCKED') this.#rejector.countRejection(error.code);
+    if (error.code !== 'ERAFT_KEY_LOCKED' && error.code !== 'ERAFT_KEY_QUEUED')
+      this.#rejector.countRejection(error.code);
     this.fail(error);
   }
 

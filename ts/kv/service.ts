@@ -429,7 +429,8 @@ export class KvService implements MultiRaftService {
   /** Returns whether the shard of `key` has no known leader. Always false before the first split. */
   isShardLeaderless(key: Bytes): boolean {
     const { shardMap } = this.#cluster;
-    return shardMap.shards.length > 1 && shardMap.shardOf(toLatin1(copyBytes(key)))?.leader === 0;
+    const shard = shardMap.shards.length > 1 ? shardMap.shardOf(toLatin1(copyBytes(key))) : undefined;
+    return shard !== undefined && shard.leader === undefined;
   }
 
   /** The client addresses of the members, as a comma-separated list of `host:port`. */

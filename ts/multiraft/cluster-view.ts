@@ -54,7 +54,7 @@ interface ClusterViewSources {
   readonly peerTable: Pick<PeerTable, 'peers' | 'infoOf' | 'disconnectedFor'>;
   readonly scheduler: Readonly<Pick<Scheduler, 'all' | 'find' | 'progress' | 'entryCounts'>>;
   readonly quiescence: { readonly activeReplicas: Iterable<ReplicaView> };
-  readonly lifecycle: { readonly problem: string };
+  readonly lifecycle: { readonly problem: string | undefined };
   readonly checker: { readonly status: ConsistencyStatus };
   readonly snapshotTraffic: Pick<SnapshotTraffic, 'counts'>;
   readonly hasBrokenLink: (node: number) => boolean;
@@ -113,9 +113,11 @@ export class ClusterView {
     return node === this.nodeId ? this.#sources.labels : this.#sources.peerTable.infoOf(node).labels;
   }
 
-  /** Returns the address at which a node serves clients, or an empty string if none is known. */
-  clientAddressOf(node: number): string {
-    return (node === this.nodeId ? this.#sources.admission : this.#sources.peerTable.infoOf(node)).clientAddress;
+  /** Returns the address at which a node serves clients, if it is known. */
+  clientAddressOf(node: number): string | undefined {
+    return (
+      (node === this.nodeId ? this.#sources.admission : this.#sources.peerTable.infoOf(node)).clientAddress || undefined
+    );
   }
 
   /** All replicas on this node. */
@@ -128,8 +130,8 @@ export class ClusterView {
     return this.#sources.scheduler.find(groupId);
   }
 
-  /** The reason why this node does not participate, or another warning for the operator. Empty if there is none. */
-  get problem(): string {
+  /** The reason why this node does not participate, or another warning for the operator. Undefined if there is none. */
+  get problem(): string | undefined {
     if (this.failure !== null) return this.failure.message;
     const { admission, lifecycle } = this.#sources;
     return (
@@ -139,13 +141,15 @@ export class ClusterView {
 
   /**
    * A note for the node's status: `this.problem` if there is one, or else the progress of an incoming shard snapshot.
-   * Empty if there is neither.
+   * Undefined if there is neither.
    */
-  get statusNote(): string {
+  get statusNote(): string | undefined {
     const receiver = [...this.#sources.quiescence.activeReplicas].find(
-      ({ snapshotProgress }) => snapshotProgress !== '',
+      ({ snapshotProgress }) => snapshotProgress !== undefined,
     );
-    return this.problem || (receiver === undefined ? '' : `shard ${receiver.groupId}: ${receiver.snapshotProgress}`);
+    return (
+      this.problem || (receiver === undefined ? undefined : `shard ${receiver.groupId}: ${receiver.snapshotProgress}`)
+    );
   }
 
   get consistency(): ConsistencyStatus {
@@ -189,7 +193,7 @@ export class ClusterView {
 
 /** Returns a warning if a leader's log contradicts that of a replica, which Raft rules out. */
 function describeLogConflict(replicas: readonly ReplicaView[]): string | undefined {
-  const replica = replicas.find(({ logConflict }) => logConflict !== '');
+  const replica = replicas.find(({ logConflict }) => logConflict !== undefined);
   if (replica === undefined) return undefined;
   return `the leader of shard ${replica.groupId} contradicts this node's log: ${replica.logConflict}. If another node was started from an older copy of its data directory, acknowledged writes may now exist only here. Keep this node's data directory, and see eraft recover --dry-run`;
 }

@@ -270,9 +270,9 @@ export class MultiRaft implements TurnRequests, NodeCommands {
   }
 
   sendPlacementCommand(command: ControlMessage): void {
-    const leader = this.shardMap.find(command.group)?.leader ?? 0;
+    const leader = this.shardMap.find(command.group)?.leader;
     if (leader === this.nodeId) this.#placementCommands.handle(command);
-    else if (leader !== 0) this.#controlMessages.send(leader, command);
+    else if (leader !== undefined) this.#controlMessages.send(leader, command);
     this.requestTurn();
   }
 
@@ -306,11 +306,12 @@ export class MultiRaft implements TurnRequests, NodeCommands {
   fail(cause: unknown): void {
     if (this.isStopped) return;
     const rootCause = this.#options.storage.failure() ?? cause;
-    const message = rootCause instanceof Error ? rootCause.message : String(rootCause);
-    const error = new EraftError('ERAFT_FAILED', `node ${this.nodeId} has failed and stopped: ${message}`, {
-      cause: rootCause,
-      outcome: 'unknown',
-    });
+    const root = EraftError.is(rootCause)
+      ? rootCause.explanation
+      : { summary: rootCause instanceof Error ? rootCause.message : String(rootCause) };
+    const code = EraftError.is(rootCause) && rootCause.code !== 'ERAFT_FAILED' ? ` (${rootCause.code})` : '';
+    const explanation = { ...root, summary: `node ${this.nodeId} has failed and stopped: ${root.summary}${code}` };
+    const error = new EraftError('ERAFT_FAILED', explanation, { cause: rootCause, outcome: 'unknown' });
     this.#runState.failure = error;
     this.stop();
     this.#options.logger.error('the node has failed', { error: rootCause });

@@ -31,11 +31,11 @@ export interface ReplicaView {
   /** True if `applyNow` would pass more entries to the state machine. */
   readonly hasEntriesToApply: boolean;
   readonly isInstallingSnapshot: boolean;
-  /** The progress of an incoming snapshot, for the node's status. Empty if no snapshot is being received. */
-  readonly snapshotProgress: string;
+  /** The progress of an incoming snapshot, for the node's status. Undefined if no snapshot is being received. */
+  readonly snapshotProgress: string | undefined;
   readonly latestSnapshot: SnapshotInfo | null;
-  /** Why the leader's last append or snapshot message was invalid. Empty if it was valid. */
-  readonly logConflict: string;
+  /** Why the leader's last append or snapshot message was invalid. Undefined if it was valid. */
+  readonly logConflict: string | undefined;
   /** The voters and learners at the end of the log, committed or not. */
   readonly latestConf: Configuration;
   /** The voters with full disks, if they prevent this leader from committing. */

@@ -126,7 +126,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   readonly #raft: RaftNode;
   readonly #applier: Applier;
   readonly #proposals: Proposals;
-  #logConflict = '';
+  #logConflict: string | undefined;
   /** The WAL writes that are not durable yet, each with the messages that wait for it. */
   readonly #pendingWrites = new PendingWrites();
   /** Tracks unfinished splits, each of which moves the upper part of the key range to a new group. */
@@ -576,18 +576,18 @@ export class Replica implements ReplicaHandle, AppendSource {
   /**
    * Proposes a split that moves the keys from `key` onward to a new group.
    * @param origin - The cause of the split. Default: an operator's request.
-   * @returns An empty string if the split was appended to the log, or otherwise the reason why it has to wait.
+   * @returns Undefined if the split was appended to the log, or otherwise the reason why it has to wait.
    */
   split(
     key: Uint8Array,
     childGroupId: number,
-    origin: ShardOrigin = { from: this.groupId, by: 'manual', limit: 0 },
-  ): string {
+    origin: ShardOrigin = { from: this.groupId, by: 'manual' },
+  ): string | undefined {
     const blocker = this.#proposer.splitBlocker();
-    if (blocker !== '' || this.#blockedReady !== null) return blocker || 'the WAL write queue is full';
+    if (blocker !== undefined || this.#blockedReady !== null) return blocker ?? 'the WAL write queue is full';
     this.processReady(); // appends a new leader's no-op entry, which must precede the split
     const refusal = this.#proposer.proposeSplit(key, childGroupId, origin);
-    if (refusal === '') this.schedule();
+    if (refusal === undefined) this.schedule();
     return refusal;
   }
 
@@ -681,8 +681,8 @@ export class Replica implements ReplicaHandle, AppendSource {
     const problem = this.#raft.validateMessage(message);
     if ((message.type === 'append' || message.type === 'snapshot') && message.term >= this.#raft.term)
       this.#logConflict = problem;
-    else if (this.#raft.role === 'leader') this.#logConflict = '';
-    if (problem !== '')
+    else if (this.#raft.role === 'leader') this.#logConflict = undefined;
+    if (problem !== undefined)
       throw malformed(`invalid ${message.type} message from node ${nodeOf(message.from)}: ${problem}`);
     // A new leader's first entry needs the wall clocks of a quorum, so a vote counts only if that clock is known.
     // A clock is read as soon as the node connects, so a vote is dropped only if that reading was lost.
@@ -965,12 +965,12 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#snapshots?.advance();
   }
 
-  get logConflict(): string {
+  get logConflict(): string | undefined {
     return this.#logConflict;
   }
 
-  get snapshotProgress(): string {
-    return this.#snapshots?.statusNote ?? '';
+  get snapshotProgress(): string | undefined {
+    return this.#snapshots?.statusNote ?? undefined;
   }
 
   get latestSnapshot(): SnapshotInfo | null {

@@ -96,9 +96,9 @@ export class Scheduler implements ReplicaScheduler {
   add(replica: Replica): void {
     this.#replicas.set(replica.groupId, replica);
     this.#quiescence.unquiesce(replica); // registers the replica as active
-    // If a split created this group, its parent makes no membership change until the group has committed an entry. For
-    // any other group, `conf.parent` is zero, so the lookup below finds no parent.
+    // If a split created this group, its parent makes no membership change until the group has committed an entry.
     const { groupId, conf, confIndex } = replica;
+    if (conf.parent === undefined) return;
     // A replica is removed only by a membership change, so a removed child has also committed an entry.
     this.find(conf.parent)?.onChildCreated(() => replica.commitIndex > confIndex || this.find(groupId) !== replica);
   }

@@ -210,7 +210,7 @@ export class PlacementController {
   #restoreDescriptors(): void {
     for (const { shard: group, start, end, nodes, learners, origin } of this.#history.shards) {
       // With term and indexes at zero, any descriptor from a shard's leader takes precedence.
-      const defaults = { term: 0, index: 0, confIndex: 0, leader: 0, hasSteppedDown: false, bytes: 0, system: false };
+      const defaults = { term: 0, index: 0, confIndex: 0, hasSteppedDown: false, bytes: 0, system: false };
       this.#deps.shardMap.merge({
         group,
         start: base64ToLatin1Key(start),

@@ -72,7 +72,9 @@ export class LayoutHistory {
 
   /** Records `shards` as the next layout if it differs from the latest one. Leaders and sizes are ignored. */
   async record(shards: readonly ShardInfo[]): Promise<void> {
-    const serialized = shards.map((shard) => [shard.shard, JSON.stringify({ ...shard, leader: 0, bytes: 0 })] as const);
+    const serialized = shards.map(
+      (shard) => [shard.shard, JSON.stringify({ ...shard, leader: undefined, bytes: 0 })] as const,
+    );
     const changed = serialized
       .filter(([shard, json]) => this.#shards.get(shard)?.latestJson !== json)
       .slice(0, SHARDS_PER_WRITE_MAX);

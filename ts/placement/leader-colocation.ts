@@ -27,7 +27,8 @@ export function planLeaders(targets: readonly TargetPlacement[]): ReadonlyMap<nu
   const changes = new Map<number, number>();
   for (const { targets: members, leader } of sets) {
     for (const { shard } of members)
-      if (leader !== undefined && shard.leader !== 0 && shard.leader !== leader.id) changes.set(shard.group, leader.id);
+      if (leader !== undefined && shard.leader !== undefined && shard.leader !== leader.id)
+        changes.set(shard.group, leader.id);
   }
   return changes;
 }
@@ -44,7 +45,7 @@ function formShardSets(targets: readonly TargetPlacement[]): ShardSet[] {
     else set.targets.push(target);
   }
   return [...sets.values()]
-    .filter((set) => set.targets.some(({ shard }) => shard.leader !== 0))
+    .filter((set) => set.targets.some(({ shard }) => shard.leader !== undefined))
     .sort((a, b) => a.targets.length - b.targets.length);
 }
 

@@ -147,7 +147,7 @@ export class LeaderLoadBalancer {
   #isMovable(shard: Shard): boolean {
     if (this.#overrides.preferredLeaders.get(shard.group) !== undefined) return false;
     const assignment = this.#overrides.leadersByLoad.get(shard.group);
-    const assignedRate = assignment?.node === shard.leader ? assignment.opsPerSecond : 0;
+    const assignedRate = assignment !== undefined && assignment.node === shard.leader ? assignment.opsPerSecond : 0;
     return this.#rateOf(shard) > REASSIGN_RATE_FACTOR * assignedRate;
   }
 
@@ -200,7 +200,7 @@ export class LeaderLoadBalancer {
   }
 
   #rateOf({ group, leader }: Shard): number {
-    return this.#loads.get(leader)?.rates.get(group) ?? 0;
+    return leader === undefined ? 0 : (this.#loads.get(leader)?.rates.get(group) ?? 0);
   }
 
   #dropStaleLoads(now: number): void {

@@ -45,7 +45,8 @@ export class MoveScheduler {
     // These are stored only after the next load report.
     const inherited = assignmentsAfterSplits(shards, this.#overrides.leadersByLoad);
     const planShards = shards.map(({ group, nodes: currentNodes, leader, verdict }) => {
-      // A move copies the leader's data and deletes another replica, which in a disputed shard may be the only right one.
+      // A move copies the leader's data and deletes another replica, which in a disputed shard may be the only right
+      // one.
       const defaultPin = verdict?.isDisputed && currentNodes.length >= replicationFactor ? currentNodes : null;
       // The planner must keep a `pinned` shard on those nodes. An active move counts as a pin, so that it is not
       // redirected.
@@ -94,7 +95,7 @@ export class MoveScheduler {
       nodes.every((node) => node.isHealthy || !to.includes(node.id));
     const groupsWithLearners = new Set(shards.filter(({ learners }) => learners.length > 0).map(({ group }) => group));
     // A shard without a leader cannot move, so its move does not count toward the concurrency limit.
-    const groupsWithLeader = new Set(shards.filter(({ leader }) => leader !== 0).map(({ group }) => group));
+    const groupsWithLeader = new Set(shards.filter(({ leader }) => leader !== undefined).map(({ group }) => group));
     const isProgressing = (group: number, move: Move): boolean =>
       groupsWithLeader.has(group) && nowMs - move.startedAt < STALLED_MOVE_MS && allHealthy(move.to);
     for (const [group, to] of placements) {

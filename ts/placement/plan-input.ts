@@ -26,7 +26,7 @@ export interface PlanShard {
   /** The nodes that currently have a replica. */
   readonly nodes: readonly number[];
   /** The current leader's node, or zero if there is no leader. */
-  readonly leader: number;
+  readonly leader?: number | undefined;
   /**
    * The nodes that must hold the shard, or null if the planner may choose. The planner substitutes other nodes for
    * removed or unhealthy ones.

@@ -192,7 +192,7 @@ export class PlacementRequests {
     }
     const conf = metaGroupConf();
     const before = this.#view.planInput([
-      { group: metaGroupId, nodes: confStateOf(conf).voters, leader: 0, verdict: conf.verdict },
+      { group: metaGroupId, nodes: confStateOf(conf).voters, verdict: conf.verdict },
     ]);
     assertToleranceKept(before, { replicationFactor: DEFAULT_REPLICATION_FACTOR });
   }
@@ -230,10 +230,11 @@ export class PlacementRequests {
   async #autoSplit(pending: PendingRequest, request: AutoSplitRequest): Promise<boolean> {
     const { shardMap } = this.#deps;
     const { metaGroupConf, nodes, shardsPerNodeMax } = this.#cluster;
-    const key = base64ToLatin1Key(request.key);
-    const shard = shardMap.shardOf(key || base64ToLatin1Key(request.start));
+    const key = request.key === undefined ? undefined : base64ToLatin1Key(request.key);
+    if (key === '') throw new EraftError('ERAFT_BAD_REQUEST', 'the split key is empty');
+    const shard = shardMap.shardOf(key ?? base64ToLatin1Key(request.start));
     if (shard === undefined) return false;
-    if (key !== '' && shard.start === key) return true;
+    if (shard.start === key) return true;
     // Process automatic splits one at a time, so that each is checked against the result of the previous ones.
     if ([...this.#queue].find((other) => other.request.type === 'autoSplit') !== pending) return false;
     const { shards } = shardMap;
@@ -246,9 +247,9 @@ export class PlacementRequests {
       replicationFactor: this.#view.replicationFactor,
       overrides: this.#deps.overrides,
     };
-    const reason = checkAutoSplit(request, shard, context) || checkShardLimit(shard, shards, shardsPerNodeMax);
-    if (reason !== '') throw new EraftError('ERAFT_BAD_REQUEST', reason);
-    return key === '' || (await this.#split(pending, key, request));
+    const reason = checkAutoSplit(request, shard, context) ?? checkShardLimit(shard, shards, shardsPerNodeMax);
+    if (reason !== undefined) throw new EraftError('ERAFT_BAD_REQUEST', reason);
+    return key === undefined || (await this.#split(pending, key, request));
   }
 
   /**
@@ -272,9 +273,10 @@ export class PlacementRequests {
       return false;
     }
     const shard = shardMap.shardOf(key);
-    if (shard === undefined || shard.start === key) return shard !== undefined && shard.leader !== 0;
+    if (shard === undefined || shard.start === key) return shard !== undefined && shard.leader !== undefined;
     const capacityError = checkShardLimit(shard, shardMap.shards, shardsPerNodeMax);
-    if (capacityError !== '') throw new EraftError('ERAFT_BAD_REQUEST', `cannot split the shard: ${capacityError}`);
+    if (capacityError !== undefined)
+      throw new EraftError('ERAFT_BAD_REQUEST', `cannot split the shard: ${capacityError}`);
     if (pending.childGroupId === 0)
       pending.childGroupId = FIRST_SHARD + (await systemKeys.incrementCounter(GROUP_COUNTER_KEY));
     sendCommand({ type: 'split', group: shard.group, id: pending.childGroupId, key, ...splitOrigin(shard.group) });
@@ -285,7 +287,9 @@ export class PlacementRequests {
   async #pinShard({ group, nodes, learners, leader }: ShardDescriptor, to: readonly number[]): Promise<boolean> {
     const targetNodes = [...new Set(to)].sort((a, b) => a - b);
     if (await this.#deps.overrides.pinnedNodes.set(group, targetNodes)) this.#deps.moves.cancel(group);
-    return learners.length === 0 && areSameNodes(nodes, targetNodes) && (leader === 0 || nodes.includes(leader));
+    return (
+      learners.length === 0 && areSameNodes(nodes, targetNodes) && (leader === undefined || nodes.includes(leader))
+    );
   }
 
   /** Makes `node` the shard's preferred leader. Returns true once it leads. */

@@ -1,4 +1,5 @@
 import type { ShardDescriptor } from '../proto/control-messages.js';
+import type { Neighbor } from '../proto/frame.js';
 import { META_GROUP } from '../proto/frame.js';
 import type { ShardMap } from '../proto/shard-map.js';
 import { DescriptorDigest } from './digest.js';
@@ -79,8 +80,9 @@ export class ShardMapCache {
   }
 
   #updateLocalView(descriptor: ShardDescriptor): void {
-    const hasReachableLeader = !descriptor.hasSteppedDown && this.#reachableNodes.has(descriptor.leader);
-    this.#localView.set(descriptor.group, hasReachableLeader ? descriptor : { ...descriptor, leader: 0 });
+    const { leader, hasSteppedDown } = descriptor;
+    const hasReachableLeader = leader !== undefined && !hasSteppedDown && this.#reachableNodes.has(leader);
+    this.#localView.set(descriptor.group, hasReachableLeader ? descriptor : { ...descriptor, leader: undefined });
     this.#shards = null;
     this.#isComplete = null;
     this.#map = null;
@@ -130,16 +132,15 @@ export class ShardMapCache {
    * Returns whether `group` has been split since the sender of a request fetched its shard map, so that the request may
    * be misrouted.
    *
-   * @param neighbor - The group that follows `group` in the sender's map. It equals `group` for the last shard, and is
-   *   zero if the sender did not set it.
+   * @param neighbor - The group that follows `group` in the sender's map, if the sender has stated it.
    */
-  hasSplit(group: number, neighbor: number): boolean {
+  hasSplit(group: number, neighbor: Neighbor | undefined): boolean {
     const descriptor = this.#localView.get(group);
-    if (descriptor === undefined || neighbor === 0) return false;
+    if (descriptor === undefined || neighbor === undefined) return false;
     if (descriptor.system) return true; // The meta group has handed all user keys to the first shard.
     if (descriptor.end === '') return false; // The shard still extends to the end of the key space.
     // Check whether the shard now ends earlier than in the sender's map.
-    const isShorter = neighbor === group || descriptor.end < (this.#localView.get(neighbor)?.start ?? '');
+    const isShorter = neighbor === 'none' || descriptor.end < (this.#localView.get(neighbor)?.start ?? '');
     // Report the split only once this node knows the new shard, and so can give the sender a better map.
     return isShorter && this.shardOf(descriptor.end)?.group !== group;
   }

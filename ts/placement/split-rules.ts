@@ -26,14 +26,14 @@ export interface SplitContext {
 }
 
 /**
- * Returns the reason why the shard must not be split automatically, or '' if it may be. The request names the kind of
- * limit that was exceeded (`by`, 'size' or 'load'), that limit's value, and the shard's range at the time.
+ * Returns the reason why the shard must not be split automatically, or undefined if it may be. The request names the
+ * kind of limit that was exceeded (`by`, 'size' or 'load'), that limit's value, and the shard's range at the time.
  */
 export function checkAutoSplit(
   { by, limit, start, end }: AutoSplitRequest,
   shard: ShardDescriptor,
   context: SplitContext,
-): string {
+): string | undefined {
   if (context.limits[by] !== limit) return 'the split limit has changed since the request';
   if (shard.start !== base64ToLatin1Key(start) || shard.end !== base64ToLatin1Key(end))
     return 'the shard has been split since the request';
@@ -45,7 +45,7 @@ export function checkAutoSplit(
   // The first split gives each shard three replicas by default, so with fewer voters it would also use learner nodes.
   if (context.shards.length === 1 && context.members.voters.length < 3 && context.members.learners.length > 0)
     return 'the new shards would depend on a node that is only a learner. Use three voting nodes, or split the shard manually';
-  if (by === 'size') return '';
+  if (by === 'size') return undefined;
   const healthyNodeCount = context.nodes.filter(
     ({ remainsInCluster, isHealthy }) => remainsInCluster && isHealthy,
   ).length;
@@ -54,22 +54,22 @@ export function checkAutoSplit(
   // `origin` is the split that created a shard.
   const loadSplitCount = context.shards.filter(({ origin }) => origin?.by === 'load').length;
   return loadSplitCount < LOAD_SPLITS_PER_NODE_MAX * healthyNodeCount
-    ? ''
+    ? undefined
     : `load-based splits have already created ${loadSplitCount} shards (limit ${LOAD_SPLITS_PER_NODE_MAX} per healthy node). Add nodes, or split the shard manually`;
 }
 
-/** Returns an error message if one of the shard's nodes is at its shard limit, and '' otherwise. */
+/** Returns an error message if one of the shard's nodes is at its shard limit, and undefined otherwise. */
 export function checkShardLimit(
   { nodes }: ShardDescriptor,
   shards: readonly ShardDescriptor[],
   shardsPerNodeMax: number,
-): string {
-  if (shards.length < shardsPerNodeMax) return '';
+): string | undefined {
+  if (shards.length < shardsPerNodeMax) return undefined;
   const fullNode = nodes.find(
     (node) => shards.filter((other) => other.nodes.includes(node)).length >= shardsPerNodeMax,
   );
   return fullNode === undefined
-    ? ''
+    ? undefined
     : `node ${fullNode} has reached its limit of ${shardsPerNodeMax} shards. Add nodes first`;
 }
 

@@ -3,30 +3,39 @@ import { Builder } from 'flatbuffers';
 import { encodeFrame, FRAME, META_GROUP } from './frame.js';
 import { BackupReply as WireBackupReply } from './generated/client/backup-reply.js';
 import { BackupRequest as WireBackupRequest } from './generated/client/backup-request.js';
+import { BackupShard as WireBackupShard } from './generated/client/backup-shard.js';
 import { CompactReply as WireCompactReply } from './generated/client/compact-reply.js';
 import { CompactRequest as WireCompactRequest } from './generated/client/compact-request.js';
 import { readJson } from './json-frames.js';
 import { hasFields, isListOf, isNumber, isString } from './json-validators.js';
-import { malformed, TableReader } from './table-reader.js';
+import { optionalOffset } from './optional-fields.js';
+import { copySlice, malformed, TableReader } from './table-reader.js';
 
-export interface BackupRequest {
-  /** A random id below 2^53 that the client chose for this backup. */
-  readonly backupId: number;
-  /** The node that creates the backup. Zero selects the node that receives this request. */
-  readonly node: number;
-  /** Counts from 0. The last index may be repeated if its response was lost. */
-  readonly chunkIndex: number;
-  /**
-   * Zero requests a new backup of all shards. A nonzero id is sent only from one node to another, and identifies a
-   * point-in-time view of several shards. It requests a backup of one shard from that view: the frame's `group`.
-   */
-  readonly crossShardSnapshotId?: number;
-  /** What to read from that shard; see backup-content.ts. */
-  readonly content?: Uint8Array;
+/** One shard, the frame's group, of a cross-shard snapshot. Only nodes request it. */
+export interface BackupShard {
+  readonly snapshotId: number;
+  /** What to read from the shard; see backup-content.ts. */
+  readonly content?: Uint8Array | undefined;
 }
 
-/** The `chunkIndex` with which a client ends a backup. */
-export const END_OF_BACKUP = 0xffff_ffff;
+interface BackupRoute {
+  /** A random id below 2^53 that the client chose for this backup. */
+  readonly backupId: number;
+  /** The node that creates the backup. By default, the one that receives the request. */
+  readonly node?: number | undefined;
+}
+
+export interface FetchChunk extends BackupRoute {
+  readonly action: 'fetch';
+  /** Counts from 0. The last index may be repeated if its response was lost. */
+  readonly chunkIndex: number;
+  /** Undefined for a backup of the whole cluster. */
+  readonly shard?: BackupShard | undefined;
+}
+
+export type BackupRequest = FetchChunk | (BackupRoute & { readonly action: 'cancel' });
+/** The index of an action is its number on the wire. */
+const ACTIONS = ['fetch', 'cancel'] as const;
 
 export interface BackupReply {
   readonly node: number;
@@ -37,35 +46,37 @@ export interface BackupReply {
 /**
  * @param group - The Raft group of the shard to back up. Other requests use `META_GROUP`, the cluster's first group.
  */
-export function encodeBackupRequest(
-  { backupId, node, chunkIndex, crossShardSnapshotId = 0, content }: BackupRequest,
-  group = META_GROUP,
-): Uint8Array {
+export function encodeBackupRequest(request: BackupRequest, group = META_GROUP): Uint8Array {
   const builder = new Builder(64);
-  const contentOffset = content?.length ? WireBackupRequest.createContentVector(builder, content) : 0;
-  builder.finish(
-    WireBackupRequest.createBackupRequest(
-      builder,
-      BigInt(backupId),
-      node,
-      chunkIndex,
-      BigInt(crossShardSnapshotId),
-      contentOffset,
-    ),
-  );
+  const fetch = request.action === 'fetch' ? request : undefined;
+  const shard = optionalOffset(fetch?.shard, ({ snapshotId, content }) => {
+    const contentOffset = optionalOffset(content, (bytes) => WireBackupShard.createContentVector(builder, bytes));
+    return WireBackupShard.createBackupShard(builder, BigInt(snapshotId), contentOffset);
+  });
+  WireBackupRequest.startBackupRequest(builder);
+  WireBackupRequest.addAction(builder, ACTIONS.indexOf(request.action));
+  WireBackupRequest.addBackup(builder, BigInt(request.backupId));
+  if (request.node !== undefined) WireBackupRequest.addNode(builder, request.node);
+  if (fetch !== undefined) WireBackupRequest.addChunkIndex(builder, fetch.chunkIndex);
+  WireBackupRequest.addShard(builder, shard);
+  builder.finish(WireBackupRequest.endBackupRequest(builder));
   return encodeFrame(FRAME.backup, group, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
+/** @throws ERAFT_BAD_REQUEST */
 export function decodeBackupRequest(body: Uint8Array): BackupRequest {
   const table = new TableReader(body);
-  const { start, count } = table.vector(4, 1);
-  return {
-    backupId: table.u64(0),
-    node: table.u32(1),
-    chunkIndex: table.u32(2),
-    crossShardSnapshotId: table.u64(3),
-    ...(count > 0 && { content: new Uint8Array(table.bytes.subarray(start, start + count)) }),
-  };
+  const [action, backupId, node] = [ACTIONS[table.u8(0)], table.u64(1), table.optional('u32', 2)];
+  if (action === undefined) throw malformed('unknown backup action');
+  if (action === 'cancel') return { action, backupId, node };
+  const shard = table.table(4);
+  return { action, backupId, node, chunkIndex: table.u32(3), shard: shard && readBackupShard(shard) };
+}
+
+function readBackupShard(table: TableReader): BackupShard {
+  const [snapshotId, { start, count }] = [table.u64(0), table.vector(1, 1)];
+  if (snapshotId === 0) throw malformed('the backup request lacks a snapshot id');
+  return { snapshotId, content: table.has(1) ? copySlice(table.bytes, start, count) : undefined };
 }
 
 export function encodeBackupReply(reply: BackupReply, group: number, requestId: number): Uint8Array {

@@ -2,14 +2,24 @@
 // a hello, and the node responds with a welcome. These frames are not on the hot path, so they use the FlatBuffers
 // builder.
 import { Builder } from 'flatbuffers';
-import { ERRORS, EraftError, type ErrorCode, errorCodeFromWire, type Outcome } from '../base/errors.js';
+import {
+  ERRORS,
+  EraftError,
+  type ErrorCode,
+  errorCodeFromWire,
+  type NodeAddress,
+  type Outcome,
+} from '../base/errors.js';
 import { encodeFrame, FRAME, META_GROUP } from './frame.js';
 import { CloseReadSnapshot as WireCloseReadSnapshot } from './generated/client/close-read-snapshot.js';
 import { ErrorReply as WireErrorReply } from './generated/client/error-reply.js';
+import { ExceededSize } from './generated/client/exceeded-size.js';
 import { Hello as WireHello } from './generated/client/hello.js';
 import { Leader as WireLeader } from './generated/client/leader.js';
+import { NodeAddress as WireNodeAddress } from './generated/client/node-address.js';
 import { StatusReply as WireStatusReply } from './generated/client/status-reply.js';
 import { Welcome as WireWelcome } from './generated/client/welcome.js';
+import { optionalOffset, optionalString } from './optional-fields.js';
 import { TableReader } from './table-reader.js';
 
 const NAME_BYTES_MAX = 256;
@@ -33,8 +43,8 @@ export interface Hello {
   readonly versionMin: number;
   readonly versionMax: number;
   readonly features: Features;
-  /** The cluster id that the client expects, as 32 hex digits. Empty to accept any cluster. */
-  readonly cluster: string;
+  /** The cluster id that the client expects, as 32 hex digits. Without it, any cluster is accepted. */
+  readonly cluster?: string | undefined;
   /** The client's name and version, for logs. */
   readonly client: string;
 }
@@ -53,17 +63,23 @@ export interface Welcome {
   readonly inflightBatchesMax: number;
 }
 
-/** A leader notification. `id` is the leader's node id, or zero if no leader is known. */
-export interface Leader {
-  readonly id: number;
-  readonly address: string;
+/** The node to which a client should send a group's requests. */
+export interface Leader extends NodeAddress {
   /** True if the sender was removed from the cluster, so that its clients must connect to another node. */
-  readonly removed?: boolean;
+  readonly removed?: boolean | undefined;
+}
+
+export interface LeaderNotice {
+  /** Normally the leader. Undefined if the sender knows no better node. */
+  readonly target: NodeAddress | undefined;
+  /** The client addresses of all nodes, as comma-separated host:port pairs. */
+  readonly endpoints: string;
+  readonly removed?: boolean | undefined;
 }
 
 export function encodeHello(hello: Hello): Uint8Array {
   const builder = new Builder(256);
-  const cluster = builder.createString(hello.cluster);
+  const cluster = optionalString(builder, hello.cluster);
   const client = builder.createString(hello.client);
   WireHello.startHello(builder);
   WireHello.addVersionMin(builder, hello.versionMin);
@@ -81,7 +97,7 @@ export function decodeHello(body: Uint8Array): Hello {
     versionMin: table.u16(0),
     versionMax: table.u16(1),
     features: features(table, 2),
-    cluster: table.string(3, NAME_BYTES_MAX),
+    cluster: table.optionalString(3, NAME_BYTES_MAX),
     client: table.string(4, NAME_BYTES_MAX),
   };
 }
@@ -121,20 +137,30 @@ export function decodeWelcome(body: Uint8Array): Welcome {
   };
 }
 
-/** @param endpoints - The client addresses of all nodes, as comma-separated host:port pairs. */
-export function encodeLeader(leader: Leader, endpoints: string, group: number): Uint8Array {
+export function encodeLeader({ target, endpoints, removed = false }: LeaderNotice, group: number): Uint8Array {
   const builder = new Builder(256);
-  const endpointsOffset = builder.createString(endpoints);
-  const address = builder.createString(leader.address);
-  builder.finish(WireLeader.createLeader(builder, leader.id, address, endpointsOffset, leader.removed === true));
+  const targetOffset = createNodeAddress(builder, target);
+  builder.finish(WireLeader.createLeader(builder, targetOffset, builder.createString(endpoints), removed));
   return encodeFrame(FRAME.leader, group, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
-export function decodeLeader(body: Uint8Array): Leader & { readonly endpoints: string } {
+export function decodeLeader(body: Uint8Array): LeaderNotice {
   const table = new TableReader(body);
-  const endpoints = table.string(2, ENDPOINTS_BYTES_MAX);
-  const leader = { id: table.u32(0), address: table.string(1, NAME_BYTES_MAX), endpoints };
-  return table.bool(3) ? { ...leader, removed: true } : leader;
+  return {
+    target: readNodeAddress(table.table(0)),
+    endpoints: table.string(1, ENDPOINTS_BYTES_MAX),
+    removed: table.bool(2),
+  };
+}
+
+function createNodeAddress(builder: Builder, node: NodeAddress | undefined): number {
+  return optionalOffset(node, ({ id, address }) =>
+    WireNodeAddress.createNodeAddress(builder, id, optionalString(builder, address)),
+  );
+}
+
+function readNodeAddress(table: TableReader | undefined): NodeAddress | undefined {
+  return table && { id: table.u32(0), address: table.optionalString(1, NAME_BYTES_MAX) };
 }
 
 export function encodeCloseReadSnapshot(snapshotId: number, group: number, requestId: number): Uint8Array {
@@ -169,16 +195,17 @@ const OUTCOMES: readonly (Outcome | undefined)[] = [undefined, 'not-applied', 'u
 export function encodeError(error: EraftError, group: number, requestId: number): Uint8Array {
   const builder = new Builder(256);
   const message = builder.createString(truncateMessage(error.message));
-  const address = builder.createString(error.leader?.address ?? '');
+  const leader = createNodeAddress(builder, error.leader);
+  const size = optionalOffset(error.bytesMax, (max) =>
+    ExceededSize.createExceededSize(builder, BigInt(error.bytes ?? max), BigInt(max)),
+  );
   WireErrorReply.startErrorReply(builder);
   WireErrorReply.addCode(builder, ERRORS[error.code].wire);
-  WireErrorReply.addOutcome(builder, OUTCOMES.indexOf(error.outcome));
+  if (error.outcome !== undefined) WireErrorReply.addOutcome(builder, OUTCOMES.indexOf(error.outcome));
   WireErrorReply.addMessage(builder, message);
-  WireErrorReply.addLeader(builder, error.leader?.id ?? 0);
-  WireErrorReply.addLeaderAddress(builder, address);
-  WireErrorReply.addBytes(builder, BigInt(error.bytes ?? 0));
-  WireErrorReply.addBytesMax(builder, BigInt(error.bytesMax ?? 0));
-  WireErrorReply.addShard(builder, error.shard ?? 0);
+  WireErrorReply.addLeader(builder, leader);
+  WireErrorReply.addSize(builder, size);
+  if (error.shard !== undefined) WireErrorReply.addShard(builder, error.shard);
   builder.finish(WireErrorReply.endErrorReply(builder));
   return encodeFrame(FRAME.error, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
@@ -192,21 +219,17 @@ export function decodeError(body: Uint8Array): EraftError {
   const wireCode = table.u16(0);
   const outcome = OUTCOMES[table.u8(1)];
   const message = table.string(2, MESSAGE_BYTES_MAX);
-  const leader = table.u32(3);
-  const address = table.string(4, NAME_BYTES_MAX);
-  const bytes = table.u64(5);
-  const bytesMax = table.u64(6);
+  const size = table.table(4);
   const knownCode = errorCodeFromWire(wireCode);
-  const code = codeForOutcome(knownCode, outcome);
   return new EraftError(
-    code,
+    codeForOutcome(knownCode, outcome),
     knownCode === undefined ? `unknown error code ${wireCode} from a newer node: ${message}` : message,
     {
       outcome,
-      leader: leader === 0 ? undefined : { id: leader, address },
-      shard: table.u32(7) || undefined,
-      bytes: bytesMax === 0 ? undefined : bytes,
-      bytesMax: bytesMax === 0 ? undefined : bytesMax,
+      leader: readNodeAddress(table.table(3)),
+      bytes: size?.u64(0),
+      bytesMax: size?.u64(1),
+      shard: table.optional('u32', 5),
     },
   );
 }

@@ -8,15 +8,15 @@ import { malformed } from './table-reader.js';
 
 /** What the checks of a shard have established so far. It is part of the group's configuration. */
 export interface Verdict {
-  /** When the last check started in which all members took part, in ms since the Unix epoch. Zero if there was none. */
-  readonly checkedAtMs: number;
+  /** When the last check started in which all members took part, in ms since the Unix epoch, if there was one. */
+  readonly checkedAtMs: number | undefined;
   /** The members that disagreed with a quorum: replica ids in a configuration, and node ids in a shard descriptor. */
   readonly diverged: readonly number[];
   /** True if members disagreed, and no quorum agreed. It is then unknown which data is right. */
   readonly isDisputed: boolean;
 }
 
-export const NO_VERDICT: Verdict = { checkedAtMs: 0, diverged: [], isDisputed: false };
+export const NO_VERDICT: Verdict = { checkedAtMs: undefined, diverged: [], isDisputed: false };
 
 /** One replica's part in a check. */
 export interface ReplicaCheck {
@@ -41,8 +41,8 @@ export interface ShardCheck {
    * - `incomplete`: no difference was found, but not all replicas could be compared.
    */
   readonly outcome: (typeof OUTCOMES)[number];
-  /** The log index at which the replicas were compared, or zero if the check could not run. */
-  readonly index: number;
+  /** The log index at which the replicas were compared. Absent if the check could not run. */
+  readonly index?: number | undefined;
   /** The ids of the nodes whose replica has diverged. */
   readonly diverged: readonly number[];
   /** The members of the shard, including learners. Empty if the check could not run. */
@@ -58,8 +58,8 @@ export interface ShardCheck {
 export type ConsistencyRequest =
   | { readonly type: 'check'; readonly id: number }
   /**
-   * Replaces the data of the replica on `node` with the leader's. If `from` is set, that node must be the leader, and no
-   * other replica has to confirm its data.
+   * Replaces the data of the replica on `node` with the leader's. If `from` is set, that node must be the leader, and
+   * no other replica has to confirm its data.
    */
   | { readonly type: 'rebuild'; readonly id: number; readonly node: number; readonly from?: number | undefined };
 
@@ -74,7 +74,7 @@ const JSON_BYTES_MAX = 256 * 1024;
 const MEMBERS_MAX = 128;
 
 export const isVerdict = hasFields({
-  checkedAtMs: isNonNegativeInteger,
+  checkedAtMs: isOptional(isNonNegativeInteger),
   diverged: isListOf(isNonNegativeInteger, MEMBERS_MAX),
   isDisputed: isBoolean,
 });
@@ -82,7 +82,7 @@ const isOptionalString = isOptional(isString());
 const isShardCheck = hasFields({
   shard: isNonNegativeInteger,
   outcome: (value) => OUTCOMES.some((outcome) => outcome === value),
-  index: isNonNegativeInteger,
+  index: isOptional(isNonNegativeInteger),
   diverged: isListOf(isNonNegativeInteger),
   replicas: isListOf(hasFields({ node: isNonNegativeInteger, digest: isOptionalString, problem: isOptionalString })),
   problem: isOptionalString,

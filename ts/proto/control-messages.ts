@@ -35,8 +35,8 @@ export interface ShardDescriptor {
   readonly learners: readonly number[];
   /** The log index of the configuration entry that defines these members. */
   readonly confIndex: number;
-  /** The last known leader's node id, or zero if none is known. It led in `term`. */
-  readonly leader: number;
+  /** The last known leader's node id, if any. It led in `term`. */
+  readonly leader?: number | undefined;
   readonly term: number;
   /** True if that leader has stepped down, so that the shard has no leader in `term`. */
   readonly hasSteppedDown: boolean;
@@ -315,7 +315,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
     system: isBoolean,
     nodes: isNodeList,
     learners: isNodeList,
-    leader: isNonNegativeInteger,
+    leader: isOptional(isUint32Id),
     hasSteppedDown: isBoolean,
     bytes: isNonNegativeInteger,
     confIndex: isNonNegativeInteger,

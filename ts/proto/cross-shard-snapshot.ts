@@ -36,9 +36,6 @@ export interface CrossShardSnapshot {
   readonly shards: readonly PinnedShard[];
 }
 
-/** The reply to requests that return no data. */
-export const EMPTY_SNAPSHOT: CrossShardSnapshot = { id: 0, shards: [] };
-
 /** A lock that a cross-shard transaction holds on keys of the shard `group`. Its range contains all of these keys. */
 export interface ShardLock extends HexKeyRange {
   /** The lock's unique id, in hexadecimal. */
@@ -184,11 +181,11 @@ export function decodeCrossShardSnapshotRequest(body: Uint8Array): CrossShardSna
 
 /** @throws ERAFT_FRAME_TOO_LARGE */
 export function encodeCrossShardSnapshot(
-  reply: CrossShardSnapshot | StepReply,
+  reply: CrossShardSnapshot | StepReply | undefined,
   group: number,
   requestId: number,
 ): Uint8Array {
-  return checkFrameSize(encodeJson(reply, FRAME.crossShardSnapshotReply, group, requestId));
+  return checkFrameSize(encodeJson(reply ?? {}, FRAME.crossShardSnapshotReply, group, requestId));
 }
 
 /** @throws ERAFT_BAD_REQUEST */

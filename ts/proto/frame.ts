@@ -7,7 +7,7 @@
 //
 // Read this file first, then connection-frames.ts, command-batch.ts and result-batch.ts. docs/internals/protocol.md
 // specifies the protocol.
-import { putU32, u32At } from './integers.js';
+import { putU32, u16At, u32At } from './integers.js';
 import { malformed } from './table-reader.js';
 
 export const FRAME_HEADER_BYTES = 16;
@@ -18,8 +18,8 @@ export const FRAME_HEADER_BYTES = 16;
  */
 export const META_GROUP = 1;
 
-export const PROTOCOL_VERSION_MIN = 1;
-export const PROTOCOL_VERSION_MAX = 1;
+export const PROTOCOL_VERSION_MIN = 2;
+export const PROTOCOL_VERSION_MAX = 2;
 
 /** Frame kinds. Clients send the kinds below 128, and nodes those above. Each comment names the body's table. */
 export const FRAME = {
@@ -68,16 +68,16 @@ export interface FrameHeader {
   readonly group: number;
   /** An id that the client chooses and the response repeats. Zero in unsolicited frames. */
   readonly request: number;
-  /** How long the client will wait, measured from receipt. Zero in responses. */
-  readonly deadlineMs: number;
+  /** How long the client will wait, measured from receipt. Undefined in responses, and if the node may choose. */
+  readonly deadlineMs: number | undefined;
 }
 
 /**
- * Decodes the header of a frame, except for the neighbor field (see `readNeighbor`).
+ * Decodes the header of a frame, except for the route (see `readNeighbor`).
  *
  * ```text
- * 0      1          4       8         12            16
- * | kind | neighbor | group | request | deadline_ms | body …
+ * 0      1       2          4       8         12            16
+ * | kind | route | neighbor | group | request | deadline_ms | body …
  * ```
  *
  * @throws ERAFT_BAD_REQUEST if the frame is shorter than a header.
@@ -86,7 +86,7 @@ export function readFrameHeader(frame: Uint8Array): FrameHeader {
   if (frame.length < FRAME_HEADER_BYTES)
     throw malformed(`the frame has ${frame.length} bytes, but its header needs 16`);
   const kind = frame[0] ?? 0;
-  return { kind, group: u32At(frame, 4), request: u32At(frame, 8), deadlineMs: u32At(frame, 12) };
+  return { kind, group: u32At(frame, 4), request: u32At(frame, 8), deadlineMs: u32At(frame, 12) || undefined };
 }
 
 /** Writes the 16-byte header at `offset`. */
@@ -113,20 +113,22 @@ export function readRequestId(frame: Uint8Array): number {
 }
 
 /**
- * Returns the header's neighbor field: the group of the next shard in key order, according to the sender's shard map. A
- * node compares it with its own map to detect that the sender has missed a split. For the last shard it is the shard's
- * own group, and it is zero if the sender did not set it.
+ * The group of the shard that follows another in key order, or `'none'` after the last shard. A node compares the
+ * sender's view with its own, to detect that the sender has missed a split.
  */
-export function readNeighbor(frame: Uint8Array): number {
-  return u32At(frame, 0) >>> 8;
+export type Neighbor = number | 'none';
+const ROUTE = { lastShard: 1, neighbor: 2 } as const;
+
+/** Returns undefined if the sender did not state the neighbor. */
+export function readNeighbor(frame: Uint8Array): Neighbor | undefined {
+  if (frame[1] === ROUTE.lastShard) return 'none';
+  return frame[1] === ROUTE.neighbor ? u16At(frame, 2) : undefined;
 }
 
-/** Sets the header's neighbor field (see `readNeighbor`). Does nothing if the group id does not fit in three bytes. */
-export function stampNeighbor(frame: Uint8Array, neighbor: number): void {
-  if (neighbor > 0xff_ffff) return;
-  frame[1] = neighbor;
-  frame[2] = neighbor >>> 8;
-  frame[3] = neighbor >>> 16;
+/** Does nothing if the group id does not fit in two bytes. */
+export function stampNeighbor(frame: Uint8Array, neighbor: Neighbor): void {
+  if (neighbor === 'none') frame[1] = ROUTE.lastShard;
+  else if (neighbor <= 0xffff) putU32(frame, 0, (frame[0] ?? 0) | (ROUTE.neighbor << 8) | (neighbor << 16));
 }
 
 /** Returns the body of a frame without copying it. */

@@ -1,15 +1,22 @@
 // Codec for a Raft group's configuration, which is the payload of a configuration entry (ConfState in
-// proto/command.fbs). Each shard is one group. The meta group is the first one, and the others are created by splitting
+// proto/conf.fbs). Each shard is one group. The meta group is the first one, and the others are created by splitting
 // a parent group.
 import { Builder } from 'flatbuffers';
 import type { FeatureLevel } from '../base/feature-level.js';
 import { BUILD } from '../base/version.js';
 import type { ConfState, ReplicaId } from '../raft/messages.js';
-import { NO_VERDICT, type Verdict } from './consistency.js';
+import type { Verdict } from './consistency.js';
 import { BACKUP_TARGET_LENGTH_MAX, type BackupSetting, isBackupSetting } from './continuous-backup.js';
-import { ConfState as ConfTable } from './generated/command/conf-state.js';
-import { Member as MemberTable } from './generated/command/member.js';
+import { Backup as BackupTable } from './generated/conf/backup.js';
+import { ConfState as ConfTable } from './generated/conf/conf-state.js';
+import { Member as MemberTable } from './generated/conf/member.js';
+import { Origin as OriginTable } from './generated/conf/origin.js';
+import { SplitLimit as SplitLimitTable } from './generated/conf/split-limit.js';
+import { Verdict as VerdictTable } from './generated/conf/verdict.js';
+import { optionalOffset, optionalString, optionalU64 } from './optional-fields.js';
+import { isReadLeaseSetting } from './read-lease-setting.js';
 import {
+  isOrigin,
   isSplitLimitOverrides,
   pickSplitLimits,
   type ShardOrigin,
@@ -30,16 +37,14 @@ const VALID_ROLES: readonly number[] = [
   ROLE.learner,
   ROLE.learner | ROLE.outgoing,
 ];
-/** The encoded role of a learner with `isJoining`. */
-const JOINING_LEARNER = ROLE.learner | 8;
 
 /** One member of a group. */
 export interface Member {
   /** The id of the node's data directory, as 16 hex digits. Null if none has been recorded yet. */
   readonly directoryId: string | null;
   readonly role: number;
-  /** The node's peer address, as host:port. If it is empty, each peer uses the address from its own options. */
-  readonly address: string;
+  /** The node's peer address, as host:port. Without it, each peer uses the address from its own options. */
+  readonly address?: string | undefined;
   /** Present from a node's join until a leader has seen it caught up (meta group only). */
   readonly isJoining?: true;
 }
@@ -48,10 +53,10 @@ export interface Member {
 export interface GroupConf {
   readonly members: ReadonlyMap<ReplicaId, Member>;
   /**
-   * Ids are assigned in ascending order, so this is above all past and present members' ids. Zero if membership has
-   * never changed.
+   * Ids are assigned in ascending order, so this is above all past and present members' ids. Absent if membership
+   * has never changed.
    */
-  readonly nextId: number;
+  readonly nextId?: number | undefined;
   /** The target number of voters. A group with fewer members has fewer voters. */
   readonly voters: number;
   /**
@@ -59,8 +64,8 @@ export interface GroupConf {
    * `level.since` is the first eraft version that supports it.
    */
   readonly level: FeatureLevel;
-  /** In the first configuration of a group that a split created, the id of the parent group. Otherwise zero. */
-  readonly parent: number;
+  /** In the first configuration of a group that a split created, the id of the parent group. */
+  readonly parent?: number | undefined;
   /**
    * The size and load above which shards split, if an operator has set them (meta group only). They are not stored with
    * the other cluster metadata, because until the first split the meta group's keys belong to the clients.
@@ -79,20 +84,11 @@ export interface GroupConf {
   readonly backup?: BackupSetting | undefined;
 }
 
-export const READ_LEASE_MS_MIN = 50;
-/** A failed node can delay writes by one lease, which must stay well below the clients' default timeout. */
-export const READ_LEASE_MS_MAX = 2_000;
-/** The wire value for leases that were turned off. Zero means that the duration was never set. */
-const READ_LEASES_OFF = 2 ** 32 - 1;
-
 /** Chosen so that all members and their addresses fit in a snapshot header (`CONF_BYTES_MAX`). */
 export const MEMBERS_MAX = 128;
 const ADDRESS_BYTES_MAX = 256;
 export const VOTERS_MAX = 31;
 const VOTERS_DEFAULT = 3;
-/** The wire value of a split limit that is disabled (null). Zero means that the limit was not set. */
-const NO_LIMIT = Number.MAX_SAFE_INTEGER;
-const NO_DIRECTORY_ID = '0'.repeat(16);
 const VERSION_LENGTH_MAX = 64;
 
 /**
@@ -100,9 +96,9 @@ const VERSION_LENGTH_MAX = 64;
  * because some initial nodes may run an older version.
  */
 export function initialConf(ids: readonly ReplicaId[], level: FeatureLevel = BUILD.levels[0]): GroupConf {
-  const member: Member = { directoryId: null, role: ROLE.voter, address: '' };
+  const member: Member = { directoryId: null, role: ROLE.voter };
   const members = new Map(ids.map((id) => [id, member]));
-  return { members, nextId: 0, voters: Math.max(VOTERS_DEFAULT, ids.length), level, parent: 0 };
+  return { members, voters: Math.max(VOTERS_DEFAULT, ids.length), level };
 }
 
 /** Returns the voters and learners in the form that the Raft core uses. */
@@ -124,54 +120,47 @@ export function withRoles(conf: GroupConf, { voters, outgoing, learners }: ConfS
 
 /** Encodes the payload of a configuration entry. Equal configurations produce identical bytes. */
 export function encodeGroupConf(conf: GroupConf): Uint8Array {
-  const { members, nextId, voters, level, parent, splitLimits = {}, origin, verdict = NO_VERDICT } = conf;
   const builder = new Builder(256);
-  const offsets = [...members]
-    .sort(([idA], [idB]) => idA - idB)
-    .map(([id, { directoryId, role, address, isJoining = false }]) => {
-      const addressOffset = builder.createString(address);
-      return MemberTable.createMember(
-        builder,
-        BigInt(id),
-        BigInt(`0x${directoryId ?? NO_DIRECTORY_ID}`),
-        isJoining && role === ROLE.learner ? JOINING_LEARNER : role, // a promotion ends the join
-        addressOffset,
-      );
-    });
-  const since = builder.createString(level.since);
-  const vector = ConfTable.createMembersVector(builder, offsets);
-  const diverged = verdict.diverged.filter((id) => members.has(id)).map(BigInt);
-  // The offset zero omits the field.
-  const divergedVector = diverged.length === 0 ? 0 : ConfTable.createDivergedVector(builder, diverged);
-  const backupTarget = conf.backup === undefined ? 0 : builder.createString(conf.backup.target);
-  const { size = 0, load = 0 } = splitLimits;
-  const limits = [BigInt(size ?? NO_LIMIT), BigInt(load ?? NO_LIMIT)] as const;
-  const originFields = [
-    origin?.from ?? 0,
-    SPLIT_CAUSES.indexOf(origin?.by ?? 'manual'),
-    BigInt(origin?.limit ?? 0),
-  ] as const;
-  builder.finish(
-    ConfTable.createConfState(
-      builder,
-      vector,
-      BigInt(nextId),
-      voters,
-      level.number,
-      since,
-      parent,
-      ...limits,
-      ...originFields,
-      BigInt(verdict.checkedAtMs),
-      divergedVector,
-      verdict.isDisputed,
-      conf.readLeaseMs === 0 ? READ_LEASES_OFF : (conf.readLeaseMs ?? 0),
-      backupTarget,
-      BigInt(conf.backup?.fullEveryMs ?? 0),
-      BigInt(conf.backup?.retentionMs ?? 0),
-    ),
+  const sorted = [...conf.members].sort(([idA], [idB]) => idA - idB);
+  const members = ConfTable.createMembersVector(
+    builder,
+    sorted.map(([id, member]) => createMember(builder, id, member)),
   );
+  const since = builder.createString(conf.level.since);
+  const createLimit = (max: number | null): number => SplitLimitTable.createSplitLimit(builder, optionalU64(max));
+  const splitSize = optionalOffset(conf.splitLimits?.size, createLimit);
+  const splitLoad = optionalOffset(conf.splitLimits?.load, createLimit);
+  const origin = optionalOffset(conf.origin, ({ from, by, limit }) =>
+    OriginTable.createOrigin(builder, from, SPLIT_CAUSES.indexOf(by), optionalU64(limit)),
+  );
+  const verdict = optionalOffset(conf.verdict, ({ checkedAtMs, diverged, isDisputed }) => {
+    const ids = VerdictTable.createDivergedVector(builder, diverged.filter((id) => conf.members.has(id)).map(BigInt));
+    return VerdictTable.createVerdict(builder, optionalU64(checkedAtMs), ids, isDisputed);
+  });
+  const backup = optionalOffset(conf.backup, ({ target, fullEveryMs, retentionMs }) =>
+    BackupTable.createBackup(builder, builder.createString(target), BigInt(fullEveryMs), BigInt(retentionMs)),
+  );
+  ConfTable.startConfState(builder);
+  ConfTable.addMembers(builder, members);
+  if (conf.nextId !== undefined) ConfTable.addNextId(builder, BigInt(conf.nextId));
+  ConfTable.addVoters(builder, conf.voters);
+  ConfTable.addLevel(builder, conf.level.number);
+  ConfTable.addLevelSince(builder, since);
+  if (conf.parent !== undefined) ConfTable.addParent(builder, conf.parent);
+  ConfTable.addSplitSize(builder, splitSize);
+  ConfTable.addSplitLoad(builder, splitLoad);
+  ConfTable.addOrigin(builder, origin);
+  ConfTable.addVerdict(builder, verdict);
+  if (conf.readLeaseMs !== undefined) ConfTable.addReadLeaseMs(builder, conf.readLeaseMs);
+  ConfTable.addBackup(builder, backup);
+  builder.finish(ConfTable.endConfState(builder));
   return builder.asUint8Array().slice();
+}
+
+function createMember(builder: Builder, id: ReplicaId, { directoryId, role, address, isJoining }: Member): number {
+  const isStillJoining = isJoining === true && role === ROLE.learner; // a promotion ends the join
+  const addressOffset = optionalString(builder, address);
+  return MemberTable.createMember(builder, BigInt(id), optionalU64(directoryId), role, addressOffset, isStillJoining);
 }
 
 /**
@@ -187,75 +176,75 @@ export function decodeGroupConf(bytes: Uint8Array): GroupConf {
 
 function parseGroupConf(bytes: Uint8Array): GroupConf {
   const table = new TableReader(bytes);
+  const members = readMembers(table);
+  const [nextId, voters, readLeaseMs] = [table.optional('u64', 1), table.u8(2), table.optional('u32', 10)];
+  if (nextId !== undefined && nextId <= Math.max(...members.keys()))
+    throw malformed(`the next member id ${nextId} is not above the existing ids`);
+  if (voters < 1 || voters > VOTERS_MAX) throw malformed(`invalid voter count ${voters}`);
+  const level = { number: table.u32(3, /* defaultValue */ 1), since: table.string(4, VERSION_LENGTH_MAX) };
+  if (level.number < 1) throw malformed(`invalid feature level ${level.number}`);
+  if (readLeaseMs !== undefined && !isReadLeaseSetting(readLeaseMs))
+    throw malformed(`invalid read lease of ${readLeaseMs} ms`);
+  const [parent, origin, verdict, backup] = [table.optional('u32', 5), table.table(8), table.table(9), table.table(11)];
+  return {
+    members,
+    voters,
+    level,
+    ...(nextId !== undefined && { nextId }),
+    ...(parent !== undefined && { parent }),
+    ...((table.has(6) || table.has(7)) && { splitLimits: readSplitLimits(table) }),
+    ...(origin && { origin: readOrigin(origin) }),
+    ...(verdict && { verdict: readVerdict(verdict, members) }),
+    ...(readLeaseMs !== undefined && { readLeaseMs }),
+    ...(backup && { backup: readBackup(backup) }),
+  };
+}
+
+function readMembers(table: TableReader): GroupConf['members'] {
   const { start, count } = table.vector(0, 4);
-  if (!(count > 0 && count <= MEMBERS_MAX))
-    throw malformed(`the group has ${count} members, expected 1 to ${MEMBERS_MAX}`);
+  if (count > MEMBERS_MAX) throw malformed(`the group has ${count} members, but the limit is ${MEMBERS_MAX}`);
   const members = new Map<ReplicaId, Member>();
   let previousId = 0;
   for (let i = 0; i < count; i++) {
-    const member = new TableReader(bytes, start + 4 * i);
-    const [id, role, address] = [member.u64(0), member.u8(2, ROLE.voter), member.string(3, ADDRESS_BYTES_MAX)];
+    const member = new TableReader(table.bytes, start + 4 * i);
+    const [id, role, isJoining] = [member.u64(0), member.u8(2, ROLE.voter), member.bool(4)];
     if (!(id > previousId)) throw malformed('member ids are not in ascending order');
-    if (!VALID_ROLES.includes(role) && role !== JOINING_LEARNER)
+    if (!VALID_ROLES.includes(role) || (isJoining && role !== ROLE.learner))
       throw malformed(`member ${id} has invalid role ${role}`);
-    const directoryId = member.hex(1);
-    const roleFields = role === JOINING_LEARNER ? ({ role: ROLE.learner, isJoining: true } as const) : { role };
-    members.set(id, { directoryId: directoryId === NO_DIRECTORY_ID ? null : directoryId, address, ...roleFields });
+    const [directoryId, address] = [member.optional('hex', 1) ?? null, member.optionalString(3, ADDRESS_BYTES_MAX)];
+    members.set(id, { directoryId, role, ...(address !== undefined && { address }), ...(isJoining && { isJoining }) });
     previousId = id;
   }
-  const [nextId, voters] = [table.u64(1), table.u8(2)];
-  if (nextId !== 0 && nextId <= previousId)
-    throw malformed(`the next member id ${nextId} is not above the existing id ${previousId}`);
-  if (voters < 1 || voters > VOTERS_MAX) throw malformed(`invalid voter count ${voters}`);
-  const hasRole = (role: number): boolean => [...members.values()].some((member) => (member.role & role) !== 0);
-  if (!hasRole(ROLE.voter)) throw malformed('the group has no voter');
-  const level = { number: table.u32(3, /* defaultValue */ 1), since: table.string(4, VERSION_LENGTH_MAX) };
-  if (level.number < 1) throw malformed(`invalid feature level ${level.number}`);
-  return {
-    members,
-    nextId,
-    voters,
-    level,
-    parent: table.u32(5),
-    ...readSplitFields(table),
-    ...readVerdict(table, members),
-    ...parseReadLease(table.u32(14)),
-    ...readBackup(table),
-  };
+  if (![...members.values()].some(({ role }) => (role & ROLE.voter) !== 0)) throw malformed('the group has no voter');
+  return members;
 }
 
-function parseReadLease(ms: number): Pick<GroupConf, 'readLeaseMs'> {
-  if (ms === 0) return {};
-  if (ms === READ_LEASES_OFF) return { readLeaseMs: 0 };
-  if (ms < READ_LEASE_MS_MIN || ms > READ_LEASE_MS_MAX) throw malformed(`invalid read lease of ${ms} ms`);
-  return { readLeaseMs: ms };
+function readSplitLimits(table: TableReader): Partial<SplitLimits> {
+  const [size, load] = [table.table(6), table.table(7)].map((limit) => limit && (limit.optional('u64', 0) ?? null));
+  if (!isSplitLimitOverrides({ size, load })) throw malformed('invalid split limits');
+  return pickSplitLimits({ size, load });
 }
 
-function readBackup(table: TableReader): Pick<GroupConf, 'backup'> {
-  // A UTF-16 code unit takes at most three bytes.
-  const target = table.string(15, 3 * BACKUP_TARGET_LENGTH_MAX);
-  if (target === '') return {};
-  const backup = { target, fullEveryMs: table.u64(16), retentionMs: table.u64(17) };
-  if (!isBackupSetting(backup)) throw malformed('invalid backup setting');
-  return { backup };
+function readOrigin(table: TableReader): ShardOrigin {
+  const origin = { from: table.u32(0), by: SPLIT_CAUSES[table.u8(1)], ...(table.has(2) && { limit: table.u64(2) }) };
+  if (!isOrigin(origin)) throw malformed('invalid split origin');
+  return origin as ShardOrigin;
 }
 
-function readSplitFields(table: TableReader): Pick<GroupConf, 'splitLimits' | 'origin'> {
-  const [size, load] = [table.u64(6), table.u64(7)].map((limit) => (limit === NO_LIMIT ? null : limit || undefined));
-  const [splitLimits, from, by] = [pickSplitLimits({ size, load }), table.u32(8), SPLIT_CAUSES[table.u8(9)]];
-  if (by === undefined || !isSplitLimitOverrides(splitLimits)) throw malformed('invalid split cause or split limits');
-  return {
-    ...(Object.keys(splitLimits).length > 0 && { splitLimits }),
-    ...(from !== 0 && { origin: { from, by, limit: table.u64(10) } }),
-  };
-}
-
-function readVerdict(table: TableReader, members: GroupConf['members']): Pick<GroupConf, 'verdict'> {
-  const [checkedAtMs, { start, count }, isDisputed] = [table.u64(11), table.vector(12, 8), table.bool(13)];
+function readVerdict(table: TableReader, members: GroupConf['members']): Verdict {
+  const { start, count } = table.vector(1, 8);
   if (count > MEMBERS_MAX) throw malformed(`${count} members have diverged, but the limit is ${MEMBERS_MAX}`);
   const diverged = Array.from({ length: count }, (_, i) => readU64(table.bytes, start + 8 * i));
   if (!diverged.every((id) => members.has(id))) throw malformed('a diverged replica is not a member');
-  return checkedAtMs === 0 && count === 0 && !isDisputed ? {} : { verdict: { checkedAtMs, diverged, isDisputed } };
+  return { checkedAtMs: table.optional('u64', 0), diverged, isDisputed: table.bool(2) };
+}
+
+function readBackup(table: TableReader): BackupSetting {
+  // A UTF-16 code unit takes at most three bytes.
+  const target = table.string(0, 3 * BACKUP_TARGET_LENGTH_MAX);
+  const backup = { target, fullEveryMs: table.u64(1), retentionMs: table.u64(2) };
+  if (!isBackupSetting(backup)) throw malformed('invalid backup setting');
+  return backup;
 }
 
 /** Returns whether a consistency check has found that the member's data differs from that of a quorum. */
@@ -265,7 +254,7 @@ export function isDiverged({ verdict }: Pick<GroupConf, 'verdict'>, id: ReplicaI
 
 /** Returns whether the replica was removed from the group. */
 export function isRemoved({ members, nextId }: Pick<GroupConf, 'members' | 'nextId'>, id: ReplicaId): boolean {
-  return id < nextId && !members.has(id);
+  return nextId !== undefined && id < nextId && !members.has(id);
 }
 
 /** Returns whether the configuration is joint, which means that it still lists the old (`outgoing`) voters. */

@@ -15,6 +15,10 @@ export function isOptional(validator: Validator): Validator {
   return (value) => value === undefined || validator(value);
 }
 
+export function isNullable(validator: Validator): Validator {
+  return (value) => value === null || validator(value);
+}
+
 export function isListOf(validator: Validator, lengthMax = Number.POSITIVE_INFINITY): Validator {
   return (value) => Array.isArray(value) && value.length <= lengthMax && value.every(validator);
 }

@@ -12,6 +12,7 @@ import {
   isBoolean,
   isListOf,
   isNonNegativeInteger,
+  isNullable,
   isOptional,
   isString,
   requireInteger,
@@ -75,10 +76,10 @@ export interface NodeInfo {
    * A `leaving` node is being removed.
    */
   readonly role: 'voter' | 'learner' | 'leaving';
-  /** The address for clients, as host:port. Empty if it is not known yet. */
-  readonly address: string;
-  /** The address for other nodes, as host:port. Empty if it is not known yet. */
-  readonly peerAddress: string;
+  /** The address for clients, as host:port. Null if it is not known yet. */
+  readonly address: string | null;
+  /** The address for other nodes, as host:port. Null if it is not known yet. */
+  readonly peerAddress: string | null;
   /** Whether the leader is connected to this node. */
   readonly connected: boolean;
   /** Whether this node is the leader. */
@@ -94,8 +95,8 @@ export interface MembersReply {
   readonly bootstrapId: string;
   /** The log index of the configuration entry that defines these members. */
   readonly index: number;
-  /** The lowest node id that has never been assigned. Zero if membership has never changed. */
-  readonly nextId: number;
+  /** The lowest node id that has never been assigned. Absent if membership has never changed. */
+  readonly nextId?: number | undefined;
   /** The target number of voters. */
   readonly voters: number;
   /** The version of replicated behaviour that all nodes support, like etcd's cluster version. */
@@ -121,8 +122,8 @@ const isNode = hasFields({
   directoryId: (directoryId) =>
     directoryId === null || (typeof directoryId === 'string' && DIRECTORY_ID_PATTERN.test(directoryId)),
   role: isString(),
-  address: isString(),
-  peerAddress: isString(),
+  address: isNullable(isString()),
+  peerAddress: isNullable(isString()),
   connected: isBoolean,
   leader: isBoolean,
 });
@@ -130,7 +131,7 @@ const isReply = hasFields({
   cluster: isString(),
   bootstrapId: isString(),
   index: isNonNegativeInteger,
-  nextId: isNonNegativeInteger,
+  nextId: isOptional(isNonNegativeInteger),
   voters: isNonNegativeInteger,
   level: hasFields({ number: isNonNegativeInteger, since: isString() }),
   splitLimits: isOptional(isSplitLimitOverrides),

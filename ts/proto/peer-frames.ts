@@ -18,24 +18,16 @@ import { crc32 } from 'node:zlib';
 import type { Builder } from 'flatbuffers';
 import type { OwnedBytes } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
-import {
-  type AppendReply,
-  type Entry,
-  HEALTH,
-  type Health,
-  type HeartbeatReply,
-  type LeaderMessage,
-  type Message,
-} from '../raft/messages.js';
+import { type Entry, HEALTH, type Message } from '../raft/messages.js';
 import { putU32, u16At, u32At } from './integers.js';
 import { malformed, readU64, TableReader, writeI64 } from './table-reader.js';
 
 export const PEER_PREFIX_BYTES = 24;
 /**
- * Not negotiated: nodes with different values cannot connect. Changes between releases must use a feature level instead,
- * so that rolling upgrades work (docs/internals/add-a-command.md).
+ * Not negotiated: nodes with different values cannot connect. Changes between releases must use a feature level
+ * instead, so that rolling upgrades work (docs/internals/add-a-command.md).
  */
-const PEER_VERSION = 2;
+const PEER_VERSION = 3;
 export const PEER_FRAME = {
   hello: 1,
   raft: 2,
@@ -71,11 +63,14 @@ export interface PeerPrefix {
  * @throws ERAFT_BAD_REQUEST
  */
 export function readPeerPrefix(bytes: Uint8Array, offset: number, frameBytesMax: number): PeerPrefix {
-  const version = bytes[offset + 13] ?? 0;
-  if (version !== PEER_VERSION) throw malformed(`unsupported frame version ${version}, expected ${PEER_VERSION}`);
   if (crc32(bytes.subarray(offset, offset + PREFIX_CRC_OFFSET)) !== u32At(bytes, offset + PREFIX_CRC_OFFSET)) {
     throw malformed('frame prefix checksum mismatch');
   }
+  const version = bytes[offset + 13];
+  if (version !== PEER_VERSION)
+    throw malformed(
+      `the peer uses version ${version} of the protocol between nodes, but this node uses version ${PEER_VERSION}. Upgrade the older node`,
+    );
   const length = u32At(bytes, offset);
   const headLength = u32At(bytes, offset + 4);
   const kind = bytes[offset + 12] ?? 0;
@@ -260,27 +255,25 @@ export interface IncomingMessage {
   readonly end: number;
 }
 
-/** The wire number of a message type is its index here plus one. Never reorder this list. */
-const MESSAGE_TYPES = [
-  'preVote',
-  'vote',
-  'preVoteReply',
-  'voteReply',
-  'append',
-  'heartbeat',
-  'appendReply',
-  'heartbeatReply',
-  'snapshot',
-  'timeoutNow',
-] as const satisfies readonly Message['type'][];
-const MESSAGE_TYPE_NUMBERS = new Map<string, number>(MESSAGE_TYPES.map((type, i) => [type, i + 1]));
-/** Message flags. Bits 2 and 3 of a reply hold the sender's disk health. */
-const GRANTED = 1;
-const IS_TRANSFER = 2;
-const HEALTH_SHIFT = 2;
-const FLAGS_MAX = 15;
+/** The values of `RaftMessage.type`. An `appendReply` has one for each of its two forms. */
+const TYPE = {
+  preVote: 1,
+  vote: 2,
+  preVoteReply: 3,
+  voteReply: 4,
+  append: 5,
+  heartbeat: 6,
+  appendAccepted: 7,
+  heartbeatReply: 8,
+  snapshot: 9,
+  timeoutNow: 10,
+  appendRejected: 11,
+} as const;
 
-export const RAFT_MESSAGE_BYTES = 112;
+export const RAFT_MESSAGE_BYTES = 96;
+/** The offset of `RaftMessage.body`. */
+const BODY = 32;
+const RECORD_BYTES_OFFSET = BODY + 56;
 const RAFT_MESSAGES_MAX = 65_536; // per frame
 const MESSAGES_OFFSET = 32;
 
@@ -317,59 +310,49 @@ export function encodeRaftFrame(messages: readonly OutgoingMessage[]): OwnedByte
   return frame;
 }
 
-/** Writes one fixed-size message. ts/raft/messages.ts describes the fields. */
-function writeMessage(view: DataView, offset: number, { group, message, recordBytes }: OutgoingMessage): void {
-  view.setUint8(offset, MESSAGE_TYPE_NUMBERS.get(message.type) ?? 0);
+/** Writes one RaftMessage. proto/peer.fbs defines the body of each type. */
+function writeMessage(view: DataView, offset: number, { group, message: m, recordBytes }: OutgoingMessage): void {
+  const body = offset + BODY;
+  view.setUint8(
+    offset,
+    m.type !== 'appendReply' ? TYPE[m.type] : m.granted ? TYPE.appendAccepted : TYPE.appendRejected,
+  );
   view.setUint32(offset + 4, group, true);
-  writeI64(view, offset + 8, message.from);
-  writeI64(view, offset + 16, message.to);
-  writeI64(view, offset + 24, message.term);
-  view.setUint32(offset + 104, recordBytes, true);
-  switch (message.type) {
+  writeI64(view, offset + 8, m.from);
+  writePair(view, offset + 16, m.to, m.term);
+  switch (m.type) {
     case 'append':
     case 'heartbeat':
     case 'snapshot':
-      writeLeaderFields(view, offset, message);
+      writePair(view, body, m.session, m.round);
+      writePair(view, body + 16, m.commit, m.compactionLimit);
+      if (m.type !== 'heartbeat') writePair(view, body + 32, m.index, m.logTerm);
+      if (m.type === 'append') writePair(view, body + 48, m.last, recordBytes);
       break;
     case 'appendReply':
     case 'heartbeatReply':
-      writeReplyFields(view, offset, message);
+      writePair(view, body, m.session, m.round);
+      writePair(view, body + 16, HEALTH.indexOf(m.health), m.index);
+      if (m.type === 'appendReply' && !m.granted) writePair(view, body + 32, m.hintIndex, m.hintTerm);
       break;
     case 'preVote':
     case 'vote':
-      view.setUint8(offset + 1, message.isTransfer ? IS_TRANSFER : 0);
-      writeI64(view, offset + 40, message.index);
-      writeI64(view, offset + 48, message.logTerm);
+      writePair(view, body, m.index, m.logTerm);
+      view.setUint8(body + 16, Number(m.isTransfer));
       break;
     case 'preVoteReply':
     case 'voteReply':
-      view.setUint8(offset + 1, message.granted ? GRANTED : 0);
+      view.setUint8(body, Number(m.granted));
       break;
     case 'timeoutNow':
       break;
   }
 }
 
-function writeLeaderFields(view: DataView, offset: number, message: LeaderMessage): void {
-  writeI64(view, offset + 32, message.session);
-  writeI64(view, offset + 64, message.commit);
-  writeI64(view, offset + 72, message.compactionLimit);
-  writeI64(view, offset + 80, message.round);
-  if (message.type === 'heartbeat') return;
-  writeI64(view, offset + 40, message.index);
-  writeI64(view, offset + 48, message.logTerm);
-  if (message.type === 'append') writeI64(view, offset + 56, message.last);
-}
-
-function writeReplyFields(view: DataView, offset: number, message: AppendReply | HeartbeatReply): void {
-  const granted = message.type === 'appendReply' && message.granted ? GRANTED : 0;
-  view.setUint8(offset + 1, granted | (HEALTH.indexOf(message.health) << HEALTH_SHIFT));
-  writeI64(view, offset + 32, message.session);
-  writeI64(view, offset + 40, message.index);
-  writeI64(view, offset + 80, message.round);
-  if (message.type === 'heartbeatReply') return;
-  writeI64(view, offset + 88, message.hintIndex);
-  writeI64(view, offset + 96, message.hintTerm);
+/** Writes two adjacent fields, each of which takes 8 bytes with its padding. */
+function writePair(view: DataView, offset: number, first: number, second: number): void {
+  writeI64(view, offset, first);
+  writeI64(view, offset + 8, second);
 }
 
 /**
@@ -396,65 +379,67 @@ export function decodeRaftFrame(head: Uint8Array, tailLength: number): IncomingM
 }
 
 function readMessage(head: Uint8Array, offset: number, start: number): IncomingMessage {
-  const type = MESSAGE_TYPES[(head[offset] ?? 0) - 1];
-  if (type === undefined) throw malformed(`unknown Raft message type ${head[offset] ?? 0}`);
-  const flags = head[offset + 1] ?? 0;
-  if (flags > FLAGS_MAX) throw malformed(`unknown Raft message flags ${flags}`);
   const entries: Entry[] = [];
-  const message = readMessageFields(head, offset, type, flags, entries);
+  const message = readMessageFields(head, offset, entries);
   if (message.from === 0 || message.to === 0) throw malformed('a Raft message has a zero sender or recipient id');
-  const recordBytes = u32At(head, offset + 104);
+  const recordBytes = message.type === 'append' ? u32At(head, offset + RECORD_BYTES_OFFSET) : 0;
   if (message.type === 'append') {
     if (message.last < message.index) throw malformed('the last index of an append is below its previous index');
     // An append has records exactly if its index range is not empty.
     if (recordBytes > 0 !== message.last > message.index)
       throw malformed('the index range of an append does not match its records');
-  } else if (recordBytes > 0) throw malformed(`a ${type} message must not carry log records`);
+  }
   return { group: u32At(head, offset + 4), message, entries, start, end: start + recordBytes };
 }
 
-function readMessageFields(
-  head: Uint8Array,
-  offset: number,
-  type: Message['type'],
-  flags: number,
-  entries: Entry[],
-): Message {
-  const granted = (flags & GRANTED) !== 0;
-  const health = HEALTH[flags >> HEALTH_SHIFT] as Health;
+function readMessageFields(head: Uint8Array, offset: number, entries: Entry[]): Message {
+  const tag = head[offset];
   const from = readU64(head, offset + 8);
   const to = readU64(head, offset + 16);
   const term = readU64(head, offset + 24);
-  const session = readU64(head, offset + 32);
-  const index = readU64(head, offset + 40);
-  const logTerm = readU64(head, offset + 48);
-  const commit = readU64(head, offset + 64);
-  const compactionLimit = readU64(head, offset + 72);
-  const round = readU64(head, offset + 80);
-  switch (type) {
-    case 'preVote':
-    case 'vote':
-      return { type, from, to, term, index, logTerm, isTransfer: (flags & IS_TRANSFER) !== 0 };
-    case 'preVoteReply':
-    case 'voteReply':
-      return { type, from, to, term, granted };
-    case 'append': {
-      const last = readU64(head, offset + 56);
-      return { type, from, to, term, session, commit, compactionLimit, round, index, logTerm, entries, last };
+  const body = offset + BODY;
+  switch (tag) {
+    case TYPE.append:
+    case TYPE.heartbeat:
+    case TYPE.snapshot: {
+      const session = readU64(head, body);
+      const round = readU64(head, body + 8);
+      const commit = readU64(head, body + 16);
+      const compactionLimit = readU64(head, body + 24);
+      if (tag === TYPE.heartbeat) return { type: 'heartbeat', from, to, term, session, commit, compactionLimit, round };
+      const index = readU64(head, body + 32);
+      const logTerm = readU64(head, body + 40);
+      if (tag === TYPE.snapshot)
+        return { type: 'snapshot', from, to, term, session, commit, compactionLimit, round, index, logTerm };
+      const last = readU64(head, body + 48);
+      return { type: 'append', from, to, term, session, commit, compactionLimit, round, index, logTerm, entries, last };
     }
-    case 'heartbeat':
-      return { type, from, to, term, session, commit, compactionLimit, round };
-    case 'snapshot':
-      return { type, from, to, term, session, commit, compactionLimit, round, index, logTerm };
-    case 'appendReply': {
-      const hintIndex = readU64(head, offset + 88);
-      const hintTerm = readU64(head, offset + 96);
-      return { type, from, to, term, session, granted, index, hintIndex, hintTerm, round, health };
+    case TYPE.appendAccepted:
+    case TYPE.appendRejected:
+    case TYPE.heartbeatReply: {
+      const session = readU64(head, body);
+      const round = readU64(head, body + 8);
+      const health = HEALTH[head[body + 16] ?? 0];
+      if (health === undefined) throw malformed('a Raft message has an unknown disk health');
+      const index = readU64(head, body + 24);
+      if (tag === TYPE.heartbeatReply) return { type: 'heartbeatReply', from, to, term, session, index, round, health };
+      const granted = tag === TYPE.appendAccepted;
+      const hintIndex = granted ? 0 : readU64(head, body + 32);
+      const hintTerm = granted ? 0 : readU64(head, body + 40);
+      return { type: 'appendReply', from, to, term, session, granted, index, hintIndex, hintTerm, round, health };
     }
-    case 'heartbeatReply':
-      return { type, from, to, term, session, index, round, health };
-    case 'timeoutNow':
-      return { type, from, to, term };
+    case TYPE.preVote:
+    case TYPE.vote: {
+      const [index, logTerm, isTransfer] = [readU64(head, body), readU64(head, body + 8), head[body + 16] !== 0];
+      return { type: tag === TYPE.vote ? 'vote' : 'preVote', from, to, term, index, logTerm, isTransfer };
+    }
+    case TYPE.preVoteReply:
+    case TYPE.voteReply:
+      return { type: tag === TYPE.voteReply ? 'voteReply' : 'preVoteReply', from, to, term, granted: head[body] !== 0 };
+    case TYPE.timeoutNow:
+      return { type: 'timeoutNow', from, to, term };
+    default:
+      throw malformed(`unknown Raft message type ${tag}`);
   }
 }
 
@@ -471,8 +456,8 @@ export function randomInitialId(random: Random): number {
 export interface ForwardHead {
   /** An id that the forwarding node chooses and the reply repeats. Different processes use different ids. */
   readonly requestId: number;
-  /** The time that remains of the client's timeout. Zero in replies. */
-  readonly deadlineMs: number;
+  /** The time that remains of the client's timeout. Undefined if the frame expects no response. */
+  readonly deadlineMs?: number | undefined;
   /** The node to which the receiver must relay the request. Undefined if the receiver handles it itself. */
   readonly relayTo?: number | undefined;
 }
@@ -486,7 +471,7 @@ export interface ForwardHead {
  */
 export function encodeForward(
   kind: typeof PEER_FRAME.forwardRequest | typeof PEER_FRAME.forwardReply,
-  { requestId, deadlineMs, relayTo = 0 }: ForwardHead,
+  { requestId, deadlineMs, relayTo }: ForwardHead,
   tail: Uint8Array,
 ): Uint8Array {
   const frame = new Uint8Array(PEER_PREFIX_BYTES + 40);
@@ -495,17 +480,18 @@ export function encodeForward(
   view.setUint16(4, 10, true);
   view.setUint16(6, 20, true);
   view.setUint16(8, 8, true);
-  view.setUint16(10, 4, true);
-  view.setUint16(12, 16, true);
+  // A field is absent while its entry in the vtable is zero.
+  if (deadlineMs !== undefined) view.setUint16(10, 4, true);
+  if (relayTo !== undefined) view.setUint16(12, 16, true);
   view.setInt32(16, 12, true);
-  view.setUint32(20, deadlineMs, true);
+  view.setUint32(20, deadlineMs ?? 0, true);
   writeI64(view, 24, requestId);
-  view.setUint32(32, relayTo, true);
+  view.setUint32(32, relayTo ?? 0, true);
   return sealPeerFrame(frame, kind, tail);
 }
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeForward(head: Uint8Array): ForwardHead {
   const table = new TableReader(head);
-  return { requestId: table.u64(0), deadlineMs: table.u32(1), relayTo: table.u32(2) || undefined };
+  return { requestId: table.u64(0), deadlineMs: table.optional('u32', 1), relayTo: table.optional('u32', 2) };
 }

@@ -6,9 +6,11 @@
 import { Builder } from 'flatbuffers';
 import { ERRORS, type ErrorCode, errorCodeFromWire } from '../base/errors.js';
 import type { Labels } from '../base/labels.js';
+import { DurablePosition as PositionTable } from './generated/peer/durable-position.js';
 import { Hello } from './generated/peer/hello.js';
 import { Refusal as RefusalTable } from './generated/peer/refusal.js';
 import { u32At } from './integers.js';
+import { optionalOffset, optionalString } from './optional-fields.js';
 import { finishPeerFrame, PEER_FRAME } from './peer-frames.js';
 import { malformed, TableReader } from './table-reader.js';
 
@@ -27,8 +29,8 @@ export interface PeerHello {
   readonly directoryId: DirectoryId;
   /** The node id that the sender expects the receiver to have. */
   readonly to: number;
-  readonly clientAddress: string;
-  readonly peerAddress: string;
+  readonly clientAddress: string | undefined;
+  readonly peerAddress: string | undefined;
   /** True if the sender has never voted or acknowledged an entry. */
   readonly isUninitialized: boolean;
   /** The directory id that the sender has persisted for the receiver's node id. Null if there is none. */
@@ -42,8 +44,8 @@ export interface PeerHello {
    * A random id of 16 hex digits that is new at every process start. A changed value means that the node has restarted.
    */
   readonly incarnation: string;
-  /** The cluster id. Empty if the sender does not know it yet. */
-  readonly cluster: string;
+  /** The cluster id. Undefined if the sender does not know it yet. */
+  readonly cluster: string | undefined;
   /** The receiver's incarnations that the sender has persisted, oldest first. At most `KNOWN_INCARNATIONS_MAX`. */
   readonly knownIncarnations: readonly string[];
   /**
@@ -54,10 +56,10 @@ export interface PeerHello {
   /** The meta group's members, in the sender's committed and uncommitted configurations. */
   readonly members: readonly number[];
   /**
-   * A node whose id is below `nextId` and not in `members` was removed permanently. Zero if membership has never
-   * changed.
+   * A node whose id is below `nextId` and not in `members` was removed permanently. Undefined if membership has
+   * never changed.
    */
-  readonly nextId: number;
+  readonly nextId: number | undefined;
   /** The sender's placement labels, such as its zone. */
   readonly labels: Labels;
   /** The voters of the last configuration in the sender's log. `outgoing` has the old voters if it is joint. */
@@ -79,8 +81,8 @@ export interface DurablePosition {
 /** The reason why a node rejects a peer. */
 export interface PeerRefusal {
   readonly code: ErrorCode;
-  /** The node whose directory id does not match the sender's record. Zero if the refusal has another reason. */
-  readonly subjectNode: number;
+  /** The node whose directory id does not match the sender's record, if that is the reason. */
+  readonly subjectNode?: number | undefined;
   readonly reason: string;
 }
 
@@ -89,21 +91,23 @@ const TEXT_BYTES_MAX = 1024;
 /** Incarnations have the same format as directory ids, so they share these constants and the `DirectoryId` type. */
 const DIRECTORY_ID_DIGITS = 16;
 export const KNOWN_INCARNATIONS_MAX = TEXT_BYTES_MAX / DIRECTORY_ID_DIGITS;
-const NO_DIRECTORY_ID = '0'.repeat(16);
 
 /** Encodes a whole hello frame. */
 export function encodePeerHello(hello: PeerHello): Uint8Array {
   const builder = new Builder(512);
   const version = builder.createString(hello.version);
   const bootstrapId = builder.createString(hello.bootstrapId);
-  const cluster = builder.createString(hello.cluster);
+  const cluster = optionalString(builder, hello.cluster);
   const knownIncarnations = builder.createString(hello.knownIncarnations.join(''));
-  const clientAddress = builder.createString(hello.clientAddress);
-  const peerAddress = builder.createString(hello.peerAddress);
+  const clientAddress = optionalString(builder, hello.clientAddress);
+  const peerAddress = optionalString(builder, hello.peerAddress);
   const labels = builder.createString(JSON.stringify(hello.labels));
   const members = Hello.createMembersVector(builder, [...hello.members]);
   const voters = Hello.createVotersVector(builder, [...hello.voters]);
   const outgoing = Hello.createOutgoingVector(builder, [...hello.outgoing]);
+  const position = optionalOffset(hello.knownDurablePosition, ({ group, replica, index }) =>
+    PositionTable.createDurablePosition(builder, group, BigInt(replica), BigInt(index)),
+  );
   Hello.startHello(builder);
   Hello.addVersion(builder, version);
   Hello.addLevelMax(builder, hello.levelMax);
@@ -114,25 +118,22 @@ export function encodePeerHello(hello: PeerHello): Uint8Array {
   Hello.addClientAddress(builder, clientAddress);
   Hello.addPeerAddress(builder, peerAddress);
   Hello.addUninitialized(builder, hello.isUninitialized);
-  Hello.addKnownDirectoryId(builder, BigInt(`0x${hello.knownDirectoryId ?? NO_DIRECTORY_ID}`));
+  if (hello.knownDirectoryId !== null) Hello.addKnownDirectoryId(builder, BigInt(`0x${hello.knownDirectoryId}`));
   Hello.addFrameBytesMax(builder, hello.frameBytesMax);
   Hello.addTerm(builder, BigInt(hello.term));
   Hello.addLogDamaged(builder, hello.isLogDamaged);
   Hello.addCluster(builder, cluster);
   Hello.addIncarnation(builder, BigInt(`0x${hello.incarnation}`));
   Hello.addKnownIncarnations(builder, knownIncarnations);
-  Hello.addConfirmedIncarnation(builder, BigInt(`0x${hello.confirmedIncarnation ?? NO_DIRECTORY_ID}`));
+  if (hello.confirmedIncarnation !== null)
+    Hello.addConfirmedIncarnation(builder, BigInt(`0x${hello.confirmedIncarnation}`));
   Hello.addMembers(builder, members);
-  Hello.addNextId(builder, hello.nextId);
+  if (hello.nextId !== undefined) Hello.addNextId(builder, hello.nextId);
   Hello.addLabels(builder, labels);
   Hello.addVoters(builder, voters);
   Hello.addOutgoing(builder, outgoing);
   Hello.addHeardIntactQuorum(builder, hello.hasHeardIntactQuorum);
-  if (hello.knownDurablePosition !== undefined) {
-    Hello.addDurableGroup(builder, hello.knownDurablePosition.group);
-    Hello.addDurableReplica(builder, BigInt(hello.knownDurablePosition.replica));
-    Hello.addDurableIndex(builder, BigInt(hello.knownDurablePosition.index));
-  }
+  Hello.addDurablePosition(builder, position);
   return finishPeerFrame(builder, Hello.endHello(builder), PEER_FRAME.hello);
 }
 
@@ -142,7 +143,7 @@ export function encodePeerRefusal({ code, subjectNode, reason }: PeerRefusal): U
   const reasonOffset = builder.createString(truncateReason(reason));
   return finishPeerFrame(
     builder,
-    RefusalTable.createRefusal(builder, ERRORS[code].wire, subjectNode, reasonOffset),
+    RefusalTable.createRefusal(builder, ERRORS[code].wire, subjectNode ?? null, reasonOffset),
     PEER_FRAME.refusal,
   );
 }
@@ -151,12 +152,13 @@ export function encodePeerRefusal({ code, subjectNode, reason }: PeerRefusal): U
 export function decodePeerRefusal(head: Uint8Array): PeerRefusal {
   const table = new TableReader(head);
   const code = errorCodeFromWire(table.u16(0)) ?? 'ERAFT_BAD_REQUEST';
-  return { code, subjectNode: table.u32(1), reason: table.string(2, TEXT_BYTES_MAX) };
+  return { code, subjectNode: table.optional('u32', 1), reason: table.string(2, TEXT_BYTES_MAX) };
 }
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodePeerHello(head: Uint8Array): PeerHello {
   const table = new TableReader(head);
+  const position = table.table(23);
   const hello: PeerHello = {
     version: table.string(0, TEXT_BYTES_MAX),
     levelMax: table.u32(1),
@@ -164,34 +166,27 @@ export function decodePeerHello(head: Uint8Array): PeerHello {
     node: table.u32(3),
     directoryId: table.hex(4),
     to: table.u32(5),
-    clientAddress: table.string(6, TEXT_BYTES_MAX),
-    peerAddress: table.string(7, TEXT_BYTES_MAX),
+    clientAddress: table.optionalString(6, TEXT_BYTES_MAX),
+    peerAddress: table.optionalString(7, TEXT_BYTES_MAX),
     isUninitialized: table.u8(8) !== 0,
-    knownDirectoryId: readOptionalId(table, 9),
+    knownDirectoryId: table.optional('hex', 9) ?? null,
     frameBytesMax: table.u32(10),
     term: table.u64(11),
     isLogDamaged: table.u8(12) !== 0,
     incarnation: table.hex(13),
-    cluster: table.string(14, TEXT_BYTES_MAX),
+    cluster: table.optionalString(14, TEXT_BYTES_MAX),
     knownIncarnations: parseIncarnations(table.string(15, TEXT_BYTES_MAX)),
-    confirmedIncarnation: readOptionalId(table, 16),
+    confirmedIncarnation: table.optional('hex', 16) ?? null,
     members: readNodeIds(table, 17),
-    nextId: table.u32(18),
+    nextId: table.optional('u32', 18),
     labels: parseLabels(table.string(19, TEXT_BYTES_MAX)),
     voters: readNodeIds(table, 20),
     outgoing: readNodeIds(table, 21),
     hasHeardIntactQuorum: table.u8(22) !== 0,
-    knownDurablePosition:
-      table.u32(23) === 0 ? undefined : { group: table.u32(23), replica: table.u64(24), index: table.u64(25) },
+    knownDurablePosition: position && { group: position.u32(0), replica: position.u64(1), index: position.u64(2) },
   };
-  if (hello.node === 0 || hello.directoryId === NO_DIRECTORY_ID)
-    throw malformed('the hello has a zero node id or directory id');
+  if (hello.node === 0 || !table.has(4)) throw malformed('the hello lacks a node id or a directory id');
   return hello;
-}
-
-function readOptionalId(table: TableReader, slot: number): DirectoryId | null {
-  const directoryId = table.hex(slot);
-  return directoryId === NO_DIRECTORY_ID ? null : directoryId;
 }
 
 function parseLabels(json: string): Labels {

@@ -17,14 +17,14 @@ import { type ExceededLimit, isOrigin, type ShardOrigin, SPLIT_LIMIT_MAX } from 
 import { malformed } from './table-reader.js';
 
 /**
- * Sent by the leader of the shard [start, end), which has exceeded a split limit, to request a split at `key`. An empty
- * `key` only checks whether a split would be allowed.
+ * Sent by the leader of the shard [start, end), which has exceeded a split limit, to request a split at `key`. Without
+ * a `key`, it only checks whether a split would be allowed.
  */
 export interface AutoSplitRequest extends ExceededLimit {
   readonly type: 'autoSplit';
   readonly start: string;
   readonly end: string;
-  readonly key: string;
+  readonly key?: string | undefined;
 }
 
 /** A request that is rejected with `ERAFT_NEEDS_FORCE` if it would reduce fault tolerance, unless `force` is set. */
@@ -64,8 +64,8 @@ export interface ShardInfo {
   /** The ids of the nodes that have a voter. `learners` lists the nodes that are still receiving or leaving the shard. */
   readonly nodes: readonly number[];
   readonly learners: readonly number[];
-  /** The leader's node id, or zero if no leader is known. */
-  readonly leader: number;
+  /** The leader's node id, if a leader is known. */
+  readonly leader?: number | undefined;
   /** The approximate size on disk. */
   readonly bytes: number;
   /** True if an operator has pinned the shard to specific nodes. */
@@ -98,7 +98,7 @@ const isShard = hasFields({
   end: isString(),
   nodes: isNodeList,
   learners: isNodeList,
-  leader: isNonNegativeInteger,
+  leader: isOptional(isNonNegativeInteger),
   bytes: isNonNegativeInteger,
   pinned: isBoolean,
   wanted: isNodeList,
@@ -128,10 +128,10 @@ export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
       if (isKey(key)) return { type, key, ...readForce(fields) };
       throw malformed('the split key is not valid base64 or is too long');
     case 'autoSplit':
-      if (!isKey(start) || !isKey(end) || !isKey(key))
+      if (!isKey(start) || !isKey(end) || (key !== undefined && !isKey(key)))
         throw malformed('a key of the split request is not valid base64 or is too long');
       if (by !== 'size' && by !== 'load') throw malformed('unknown split cause');
-      return { type, by, limit: requireInteger(limit, SPLIT_LIMIT_MAX), start, end, key };
+      return { type, by, limit: requireInteger(limit, SPLIT_LIMIT_MAX), start, end, ...(key !== undefined && { key }) };
     case 'move':
       if (!Array.isArray(nodes) || nodes.length === 0 || nodes.length > NODES_MAX)
         throw malformed(`nodes must be a list of 1 to ${NODES_MAX} node ids`);

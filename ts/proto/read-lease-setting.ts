@@ -1,6 +1,8 @@
 // The values of the cluster's read lease setting, and the text that describes it to operators.
-import { READ_LEASE_MS_MAX, READ_LEASE_MS_MIN } from './group-conf.js';
 
+export const READ_LEASE_MS_MIN = 50;
+/** A failed node can delay writes by one lease, which must stay well below the clients' default timeout. */
+export const READ_LEASE_MS_MAX = 2_000;
 export const READ_LEASE_RANGE = `from ${READ_LEASE_MS_MIN} to ${READ_LEASE_MS_MAX} (500 is recommended)`;
 
 /** Shown wherever read leases are enabled. */

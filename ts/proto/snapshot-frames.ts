@@ -3,9 +3,11 @@
 // peer-frames.ts describes a frame's prefix, head and tail.
 
 import { Builder } from 'flatbuffers';
+import { ERRORS, type ErrorCode, errorCodeFromWire } from '../base/errors.js';
 import { SnapshotAck as AckTable } from './generated/peer/snapshot-ack.js';
 import { SnapshotChunk as ChunkTable } from './generated/peer/snapshot-chunk.js';
 import { SnapshotOffer as OfferTable } from './generated/peer/snapshot-offer.js';
+import { optionalString } from './optional-fields.js';
 import { finishPeerFrame, PEER_FRAME } from './peer-frames.js';
 import { malformed, TableReader } from './table-reader.js';
 
@@ -28,18 +30,17 @@ export interface SnapshotOffer {
   readonly bytes: number;
 }
 
-/** The follower's response to an offer or a chunk. */
-export interface SnapshotAck {
-  readonly group: number;
-  readonly transferId: number;
-  /**
-   * The next chunk that the follower needs. It equals the chunk count once the snapshot is complete, verified and
-   * durable.
-   */
-  readonly nextChunk: number;
-  /** Empty to continue. Otherwise an error code and a reason, which end the transfer. */
-  readonly rejection: string;
-}
+/** The follower's response to an offer, a chunk or Raft's snapshot message. */
+export type SnapshotResponse =
+  /** `nextChunk` is the next one that it needs, or the chunk count once the snapshot is verified and durable. */
+  | { readonly kind: 'progress'; readonly transferId: number; readonly nextChunk: number }
+  /** Ends the transfer. */
+  | { readonly kind: 'rejected'; readonly transferId: number; readonly code: ErrorCode; readonly reason: string }
+  /** It lacks the file that Raft's snapshot message names. */
+  | { readonly kind: 'missing' };
+export type SnapshotAck = SnapshotResponse & { readonly group: number };
+/** The index of a kind is its number on the wire. */
+const ACK_KINDS = ['progress', 'rejected', 'missing'] as const;
 
 /** Identifies a chunk. The chunk's bytes are the tail of the frame. */
 export interface SnapshotChunk {
@@ -85,25 +86,29 @@ export function decodeSnapshotOffer(head: Uint8Array): SnapshotOffer {
 }
 
 /** Encodes a whole acknowledgement frame. */
-export function encodeSnapshotAck({ group, transferId, nextChunk, rejection }: SnapshotAck): Uint8Array {
+export function encodeSnapshotAck(ack: SnapshotAck): Uint8Array {
   const builder = new Builder(128);
-  const rejectionOffset = builder.createString(rejection.slice(0, TEXT_BYTES_MAX / 4)); // at most 4 bytes per character
-  return finishPeerFrame(
-    builder,
-    AckTable.createSnapshotAck(builder, BigInt(transferId), nextChunk, rejectionOffset, group),
-    PEER_FRAME.snapshotAck,
-  );
+  // A character has at most 4 bytes.
+  const reason = optionalString(builder, ack.kind === 'rejected' ? ack.reason.slice(0, TEXT_BYTES_MAX / 4) : undefined);
+  AckTable.startSnapshotAck(builder);
+  AckTable.addKind(builder, ACK_KINDS.indexOf(ack.kind));
+  AckTable.addGroup(builder, ack.group);
+  if (ack.kind !== 'missing') AckTable.addTransfer(builder, BigInt(ack.transferId));
+  if (ack.kind === 'progress') AckTable.addNextChunk(builder, ack.nextChunk);
+  if (ack.kind === 'rejected') AckTable.addCode(builder, ERRORS[ack.code].wire);
+  AckTable.addReason(builder, reason);
+  return finishPeerFrame(builder, AckTable.endSnapshotAck(builder), PEER_FRAME.snapshotAck);
 }
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeSnapshotAck(head: Uint8Array): SnapshotAck {
   const table = new TableReader(head);
-  return {
-    transferId: table.u64(0),
-    nextChunk: table.u32(1),
-    rejection: table.string(2, TEXT_BYTES_MAX),
-    group: table.u32(3),
-  };
+  const [kind, group, transferId] = [ACK_KINDS[table.u8(0)], table.u32(1), table.u64(2)];
+  if (kind === undefined) throw malformed('unknown kind of snapshot acknowledgement');
+  if (kind === 'missing') return { kind, group };
+  if (kind === 'progress') return { kind, group, transferId, nextChunk: table.u32(3) };
+  const code = errorCodeFromWire(table.u16(4)) ?? 'ERAFT_FAILED';
+  return { kind, group, transferId, code, reason: table.string(5, TEXT_BYTES_MAX) };
 }
 
 /** Encodes the prefix and head of a chunk frame. The caller sends the chunk as the tail. */

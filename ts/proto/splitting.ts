@@ -26,15 +26,11 @@ export interface ExceededLimit {
   readonly limit: number;
 }
 
-/** Describes the split that created a shard. */
-export interface ShardOrigin {
+/** Describes the split that created a shard: an operator's request, or a limit that the parent shard exceeded. */
+export type ShardOrigin = {
   /** The id of the parent shard. */
   readonly from: number;
-  /** The cause of the split: an operator's request (`'manual'`), or the `'size'` or `'load'` limit. */
-  readonly by: 'manual' | keyof SplitLimits;
-  /** The value of the limit that the parent exceeded, in the unit of {@link SplitLimits}. Zero for a manual split. */
-  readonly limit: number;
-}
+} & (ExceededLimit | { readonly by: 'manual'; readonly limit?: undefined });
 
 /** A shard that exceeds a split limit but cannot be split. */
 export interface BlockedSplit extends ExceededLimit {
@@ -52,11 +48,12 @@ export const isSplitLimit: Validator = (value) =>
   isNonNegativeInteger(value) && value !== 0 && (value as number) <= SPLIT_LIMIT_MAX;
 const isOptionalLimit: Validator = (value) => value === undefined || value === null || isSplitLimit(value);
 export const isSplitLimitOverrides = hasFields({ size: isOptionalLimit, load: isOptionalLimit });
-export const isOrigin = hasFields({
+const hasParent = hasFields({
   from: (from) => isNonNegativeInteger(from) && from !== 0 && (from as number) <= UINT32_MAX,
-  by: (by) => SPLIT_CAUSES.some((cause) => cause === by),
-  limit: isNonNegativeInteger,
 });
+const isManual = hasFields({ by: (by) => by === 'manual', limit: (limit) => limit === undefined });
+const isExceededLimit = hasFields({ by: (by) => by === 'size' || by === 'load', limit: isSplitLimit });
+export const isOrigin: Validator = (value) => hasParent(value) && (isManual(value) || isExceededLimit(value));
 
 /** Returns the default limits with `overrides` applied. */
 export function effectiveSplitLimits(overrides: Partial<SplitLimits> = {}): SplitLimits {

@@ -7,7 +7,7 @@ import type { JsonBytes } from '../base/bytes.js';
 import type { TlsStatus } from '../tls/status.js';
 import type { BackupStatus } from './continuous-backup.js';
 import { readJson } from './json-frames.js';
-import { hasFields, isBoolean, isListOf, isNumber, isString } from './json-validators.js';
+import { hasFields, isBoolean, isListOf, isNullable, isNumber, isOptional, isString } from './json-validators.js';
 import type { BlockedSplit, ShardOrigin, SplitLimits } from './splitting.js';
 import { malformed } from './table-reader.js';
 import type { ShardUsage, Vitals } from './vitals.js';
@@ -37,8 +37,8 @@ export type NodeRole =
 export interface PeerStatus {
   /** The peer's node id. */
   readonly id: number;
-  /** The peer's address, as host:port. */
-  readonly address: string;
+  /** The peer's address, as host:port. Absent if it is unknown. */
+  readonly address?: string | undefined;
   /** Whether the connections in both directions are established. */
   readonly connected: boolean;
   /** The peer's directory id, as 16 hex digits. Null if none has been recorded yet. */
@@ -61,8 +61,8 @@ export interface PeerStatus {
 export interface NodeStatus {
   /** The node id. */
   readonly id: number;
-  /** The node's client address, as host:port. */
-  readonly address: string;
+  /** The node's client address, as host:port. Absent if it is unknown, or if the node serves no clients. */
+  readonly address?: string | undefined;
   /** Whether the node responded to the node that collected the status. */
   readonly reachable: boolean;
   /** The node's role in the meta group, or the reason why it has none. */
@@ -208,8 +208,8 @@ export interface ConsistencyStatus {
  * const unreachable = nodes.filter((node) => !node.reachable);
  */
 export interface ClusterStatus {
-  /** The cluster's id, as 32 hexadecimal digits. */
-  readonly clusterId: string;
+  /** The cluster's id, as 32 hexadecimal digits. Null until the cluster has formed. */
+  readonly clusterId: string | null;
   /** The node id of the meta group's leader, or null if no leader is known. */
   readonly leader: number | null;
   /** The id of the node that collected this status. */
@@ -246,7 +246,7 @@ export function parseClusterStatus(json: string): ClusterStatus {
 }
 
 const isClusterStatus = hasFields({
-  clusterId: isString(),
-  leader: (leader) => leader === null || isNumber(leader),
-  nodes: isListOf(hasFields({ id: isNumber, address: isString(), reachable: isBoolean, role: isString() })),
+  clusterId: isNullable(isString()),
+  leader: isNullable(isNumber),
+  nodes: isListOf(hasFields({ id: isNumber, address: isOptional(isString()), reachable: isBoolean, role: isString() })),
 });

@@ -68,6 +68,25 @@ export class TableReader {
     return this.#table + offset;
   }
 
+  has(slot: number): boolean {
+    return this.#fieldOffset(slot, 1) !== 0;
+  }
+
+  /** Reads a field that may be absent, with one of the methods below. */
+  optional<M extends 'u32' | 'u64' | 'hex'>(method: M, slot: number): ReturnType<TableReader[M]> | undefined {
+    return this.has(slot) ? (this[method](slot) as ReturnType<TableReader[M]>) : undefined;
+  }
+
+  optionalString(slot: number, bytesMax: number): string | undefined {
+    return this.has(slot) ? this.string(slot, bytesMax) : undefined;
+  }
+
+  /** Returns a reader for a nested table, or undefined if it is absent. */
+  table(slot: number): TableReader | undefined {
+    const position = this.#fieldOffset(slot, 4);
+    return position === 0 ? undefined : new TableReader(this.bytes, position);
+  }
+
   /** @param defaultValue - The field's default in the schema. */
   u8(slot: number, defaultValue = 0): number {
     const position = this.#fieldOffset(slot, 1);

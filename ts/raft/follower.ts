@@ -73,15 +73,15 @@ export class FollowerState {
 
   /**
    * Checks a leader's message of `currentTerm` or later against the local state. Returns a description of the protocol
-   * violation, or '' if there is none.
+   * violation, or undefined if there is none.
    */
-  validateMessage(m: LeaderMessage | TimeoutNow, currentTerm: number): string {
+  validateMessage(m: LeaderMessage | TimeoutNow, currentTerm: number): string | undefined {
     const leader = this.#leader;
     const inThisTerm = m.term === currentTerm;
     if (inThisTerm && leader !== 0 && leader !== m.from)
       return `the sender claims to lead term ${m.term}, but the leader of that term is ${leader}`;
     return m.type === 'timeoutNow'
-      ? ''
+      ? undefined
       : validateLeaderMessage(m, this.#log, inThisTerm ? this.#matchIndex : this.#log.commit);
   }
 
@@ -344,12 +344,12 @@ const INDEX_MAX = 2 ** 50;
 // attacker who can authenticate as a member can still break Raft's guarantees.
 
 /**
- * Returns a description of how a leader's message contradicts the local log, or '' if it does not.
+ * Returns a description of how a leader's message contradicts the local log, or undefined if it does not.
  *
  * @param matchIndex - The index up to which the log is known to match this leader's.
  */
-function validateLeaderMessage(m: LeaderMessage, log: RaftLog, matchIndex: number): string {
-  if (m.type === 'heartbeat') return '';
+function validateLeaderMessage(m: LeaderMessage, log: RaftLog, matchIndex: number): string | undefined {
+  if (m.type === 'heartbeat') return undefined;
   if (m.index > INDEX_MAX) return `entry index ${m.index} exceeds the limit of 2^50`;
   if (m.logTerm > m.term)
     return `entry ${m.index} has term ${m.logTerm}, which is higher than the message's term ${m.term}`;
@@ -360,18 +360,18 @@ function validateLeaderMessage(m: LeaderMessage, log: RaftLog, matchIndex: numbe
   if (localTerm !== m.logTerm) return describeConflict(m.index, m.logTerm, localTerm);
   const committedTerm = log.termAt(log.commit);
   if (m.index > log.commit && m.logTerm < committedTerm) return describeConflict(m.index, m.logTerm, committedTerm);
-  return m.type === 'append' ? validateEntries(m, log, matchIndex) : '';
+  return m.type === 'append' ? validateEntries(m, log, matchIndex) : undefined;
 }
 
-function validateEntries({ index, entries }: Append, log: RaftLog, matchIndex: number): string {
-  if (index >= matchIndex) return ''; // The usual case: only resent entries overlap the matched prefix.
+function validateEntries({ index, entries }: Append, log: RaftLog, matchIndex: number): string | undefined {
+  if (index >= matchIndex) return undefined; // The usual case: only resent entries overlap the matched prefix.
   for (const entry of entries) {
     if (entry.index > matchIndex) break;
     if (!log.hasTermAt(entry.index)) continue;
     const term = log.termAt(entry.index);
     if (term !== entry.term) return describeConflict(entry.index, entry.term, term);
   }
-  return '';
+  return undefined;
 }
 
 function describeConflict(index: number, messageTerm: number, localTerm: number): string {

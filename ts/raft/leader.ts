@@ -263,14 +263,14 @@ export class LeaderState {
     this.#mayHaveMessages = true;
   }
 
-  /** Returns a description of how the reply violates the protocol, or '' if it does not. */
-  validateReply({ session, index, round, from }: AppendReply | HeartbeatReply): string {
+  /** Returns a description of how the reply violates the protocol, or undefined if it does not. */
+  validateReply({ session, index, round, from }: AppendReply | HeartbeatReply): string | undefined {
     const { lastSession } = this.#followers;
     if (session > lastSession) return `the reply has session ${session}, but the latest session is ${lastSession}`;
-    if (this.#followers.get(from)?.session !== session) return ''; // `onReply` ignores a reply from a stale session.
+    if (this.#followers.get(from)?.session !== session) return undefined; // `onReply` ignores a reply from a stale session.
     if (round > this.#reads.round)
       return `the reply has read round ${round}, but the latest round is ${this.#reads.round}`;
-    return index > this.#log.last ? `the reply has index ${index}, but the log ends at ${this.#log.last}` : '';
+    return index > this.#log.last ? `the reply has index ${index}, but the log ends at ${this.#log.last}` : undefined;
   }
 
   onReply(m: AppendReply | HeartbeatReply): void {

@@ -163,11 +163,11 @@ export class RaftNode {
   // ---- Input
 
   /**
-   * Checks a received message against the local state. Returns a description of the protocol violation, or '' if there
-   * is none. Every message from the network must pass this check before it is passed to `step`.
+   * Checks a received message against the local state. Returns a description of the protocol violation, or undefined if
+   * there is none. Every message from the network must pass this check before it is passed to `step`.
    */
-  validateMessage(m: Message): string {
-    if (m.term < this.term) return '';
+  validateMessage(m: Message): string | undefined {
+    if (m.term < this.term) return undefined;
     switch (m.type) {
       case 'append':
       case 'heartbeat':
@@ -178,9 +178,9 @@ export class RaftNode {
         return this.#followerState.validateMessage(m, this.term);
       case 'appendReply':
       case 'heartbeatReply':
-        return m.term === this.term ? (this.#leaderState?.validateReply(m) ?? '') : '';
+        return m.term === this.term ? this.#leaderState?.validateReply(m) : undefined;
       default:
-        return '';
+        return undefined;
     }
   }
 

@@ -12,8 +12,8 @@ import type { ShardMap } from '../proto/shard-map.js';
 export interface LeaderInfo {
   /** The leader's node id, or zero if no leader is known. */
   readonly id: number;
-  /** The address at which the leader serves clients, or an empty string if it is unknown. */
-  readonly address: string;
+  /** The address at which the leader serves clients, if it is known. */
+  readonly address: string | undefined;
 }
 
 /** Describes a completed Raft snapshot on this node. */

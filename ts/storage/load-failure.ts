@@ -1,55 +1,71 @@
 // Explains why the native addon failed to load.
+import type { ErrorExplanation } from '../base/errors.js';
 import { summarizeLoadError } from '../base/load-errors.js';
 
 /** The platforms for which the addon can be built (`napi.targets` in package.json). */
 const PLATFORMS = ['linux-x64', 'linux-arm64', 'darwin-x64', 'darwin-arm64'];
-const BUILD_FROM_SOURCE = 'build eraft from source on this system (npm run build)';
 
-/**
- * Returns the message for an error from loading the addon.
- *
- * @param platform - The operating system and the architecture, as in `linux-x64`.
- */
-export function describeLoadFailure(error: unknown, platform: string): string {
-  const [reason, advice] = diagnose(error, platform);
-  return `eraft: the native addon cannot be loaded on ${platform}\n  why:  ${reason}\n  do:   ${advice}\n  code: ERAFT_CONFIG; nothing was changed`;
+/** Selects a build of the addon. */
+interface Target {
+  /** The operating system and the architecture, as in `linux-x64`. */
+  readonly platform: string;
+  /** The C library, on Linux. */
+  readonly libc?: 'gnu' | 'musl' | undefined;
 }
 
-function diagnose(error: unknown, platform: string): [reason: string, advice: string] {
-  const attempts = attemptsOf(error);
-  if (attempts.some((message) => message.includes("'eraft/native'")))
+export function currentTarget(): Target {
+  const platform = `${process.platform}-${process.arch}`;
+  if (process.platform !== 'linux') return { platform };
+  const { header } = process.report.getReport() as { header: { glibcVersionRuntime?: string } };
+  return { platform, libc: header.glibcVersionRuntime === undefined ? 'musl' : 'gnu' };
+}
+
+/**
+ * Explains an error from loading the addon. The generated loader reports only a guess and discards the codes of the
+ * errors that it met, so this function repeats its attempts with `load`.
+ */
+export function describeLoadFailure(error: unknown, target: Target, load: (id: string) => unknown): ErrorExplanation {
+  const [reason, advice] = diagnose(error, target, load);
+  return { summary: `the native addon cannot be loaded on ${target.platform}`, reason, advice };
+}
+
+function diagnose(
+  error: unknown,
+  { platform, libc }: Target,
+  load: (id: string) => unknown,
+): [reason: string, advice: string] {
+  // The loader itself is missing.
+  if (isNotFound(error))
     return [
       'eraft was bundled, and a bundle cannot contain native code',
       'leave eraft out of the bundle, and install it where the bundle runs: see "Bundlers and test runners" in docs/how-to/develop/embed.md',
     ];
   if (!PLATFORMS.includes(platform))
     return ['eraft does not support this platform', `use one of ${PLATFORMS.join(', ')}; eraft/client runs anywhere`];
-  const failure = attempts.find((message) => !/^Cannot find (module|package)/.test(message));
-  if (failure === undefined && attempts.some((message) => message.includes(`${platform}-musl`)))
+  const name = libc === undefined ? platform : `${platform}-${libc}`;
+  for (const id of [`./eraft.${name}.node`, `eraft-${name}`]) {
+    try {
+      load(id);
+      return [`the loader rejected ${id}`, 'install the same version of eraft and of its addon'];
+    } catch (failure) {
+      if (!isNotFound(failure)) return [summarizeLoadError(failure), UNUSABLE_ADDON_ADVICE];
+    }
+  }
+  if (libc === 'musl')
     return [
-      `this system uses the musl C library, as Alpine Linux does, and the package eraft-${platform}-musl is not installed`,
+      `this system uses the musl C library, as Alpine Linux does, and the package eraft-${name} is not installed`,
       'install that package (docs/reference/platforms.md explains how to build it), or use an image with glibc, such as node:22-slim',
     ];
-  if (failure === undefined) {
-    const name = `eraft-${platform}${platform.startsWith('linux') ? '-gnu' : ''}`;
-    return [
-      `the package ${name}, which contains the addon, is not installed`,
-      "it is not on npm. In a clone of eraft on this platform, run 'npm run pack:all', and install both files from " +
-        "build/packages together (see docs/tutorials/install.md). To run eraft in the clone itself, run 'npm run build'",
-    ];
-  }
-  if (/\b(GLIBC|GLIBCXX|CXXABI)_\d/.test(failure))
-    return [failure, `use a system or image with newer C and C++ libraries, or ${BUILD_FROM_SOURCE}`];
-  return [failure, `fix that problem. If the file is damaged or for another platform, install eraft again`];
+  return [
+    `the package eraft-${name}, which contains the addon, is not installed`,
+    "it is not on npm. In a clone of eraft on this platform, run 'npm run pack:all', and install both files from " +
+      "build/packages together (see docs/tutorials/install.md). To run eraft in the clone itself, run 'npm run build'",
+  ];
 }
 
-/**
- * Returns why each attempt to load the addon failed. The generated loader tries several files and packages, and chains
- * their errors as the causes of an error whose own message is only a guess.
- */
-function attemptsOf(error: unknown): string[] {
-  const messages: string[] = [];
-  for (let next = error; next !== undefined && next !== null; next = (next as Error).cause)
-    messages.push(summarizeLoadError(next));
-  return messages.length > 1 ? messages.slice(1).reverse() : messages;
+const UNUSABLE_ADDON_ADVICE =
+  'if a C or C++ library is too old, use a newer system or image, or build eraft from source on this system (npm run build). If the file is damaged or for another platform, install eraft again';
+
+function isNotFound(error: unknown): boolean {
+  return (error as NodeJS.ErrnoException | undefined)?.code === 'MODULE_NOT_FOUND';
 }

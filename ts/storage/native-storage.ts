@@ -3,7 +3,7 @@
 // The addon queues two kinds of output: the *results* of committed commands, and the *responses* to asynchronous
 // operations such as disk reads. A response carries its operation's *tag*, a request id that the caller chose.
 
-import { EraftError, errorCodeFromWire } from '../base/errors.js';
+import { EraftError, type ErrorExplanation, errorCodeFromWire } from '../base/errors.js';
 import type { IncarnationStore } from './incarnation-store.js';
 import type { LeaseStore } from './lease-store.js';
 import type { LogStore } from './log-store.js';
@@ -107,11 +107,11 @@ function bindStorage(engine: Engine, callback: ProgressCallback): Storage {
     failOperation: bind(engine, engine.failOperation),
     setCapacity: bind(engine, engine.setCapacity),
     failure(): EraftError | undefined {
-      const message = engine.failure();
-      if (message === null) return undefined;
+      const json = engine.failure();
+      if (json === null) return undefined;
       const code = errorCodeFromWire(storage.poll().failureCode) ?? 'ERAFT_FAILED';
       // Writes that were in progress at the failure may or may not be durable.
-      return new EraftError(code, message, { outcome: 'unknown' });
+      return new EraftError(code, JSON.parse(json) as ErrorExplanation, { outcome: 'unknown' });
     },
     markInitialized(): void {
       callNative(() => engine.markInitialized());

@@ -2,9 +2,9 @@
 // package.json), so sources and compiled files load the same addon.
 
 import { types } from 'node:util';
-import { requireAddon } from '#require-addon';
-import { EraftError, isErrorCode } from '../base/errors.js';
-import { describeLoadFailure } from './load-failure.js';
+import { requireAddon, requireBesideAddon } from '#require-addon';
+import { EraftError, type ErrorExplanation, isErrorCode } from '../base/errors.js';
+import { currentTarget, describeLoadFailure } from './load-failure.js';
 
 type Addon = typeof import('#native');
 /** The Rust storage engine of one open data directory. */
@@ -33,7 +33,7 @@ export function loadAddon(): Addon {
   try {
     return requireAddon();
   } catch (cause) {
-    throw new EraftError('ERAFT_CONFIG', describeLoadFailure(cause, `${process.platform}-${process.arch}`), { cause });
+    throw new EraftError('ERAFT_CONFIG', describeLoadFailure(cause, currentTarget(), requireBesideAddon), { cause });
   }
 }
 
@@ -55,14 +55,15 @@ export function trimNativeHeap(): Promise<void> {
 
 /**
  * Converts an error from the addon to an `EraftError` if it has an eraft code, and returns any other value unchanged. A
- * native call that throws has had no effect, so the outcome is `not-applied`.
+ * native call that throws has had no effect, so the outcome is `not-applied`. The addon sends the explanation as JSON,
+ * in the message.
  */
 export function toEraftError(error: unknown): unknown {
   // `instanceof` would fail in a test runner such as Jest, which runs this code with its own `Error` class.
   if (!types.isNativeError(error) || EraftError.is(error)) return error;
   const { code } = error as { code?: unknown };
   if (!isErrorCode(code)) return error;
-  return new EraftError(code, error.message, { cause: error, outcome: 'not-applied' });
+  return new EraftError(code, JSON.parse(error.message) as ErrorExplanation, { outcome: 'not-applied' });
 }
 
 /** Runs a native call, and rethrows its errors as `EraftError`. */

@@ -138,7 +138,7 @@ export class TlsAcceptor {
   #onSecure(socket: TLSSocket): void {
     socket.on('error', () => socket.destroy());
     const reason = this.#checkCertificate(socket);
-    if (reason !== '') {
+    if (reason !== undefined) {
       this.#reject(socket, reason);
       return;
     }
@@ -147,18 +147,20 @@ export class TlsAcceptor {
     this.#admit(socket);
   }
 
-  /** Returns the reason to reject the client's certificate, or '' if it is acceptable. */
-  #checkCertificate(socket: TLSSocket): string {
+  /** Returns the reason to reject the client's certificate, or undefined if it is acceptable. */
+  #checkCertificate(socket: TLSSocket): string | undefined {
     const hasCertificate = socket.getPeerCertificate()?.raw !== undefined;
     if (hasCertificate && !socket.authorized)
       return `the client certificate ${describeCertificateError(String(socket.authorizationError))}`;
     if (this.#options.accepts === 'nodes') {
       if (!hasCertificate) return 'this port is for nodes and requires a node certificate, but none was presented';
       // `checkNodeIdentity(0, 0)` returns the message for a certificate that names no node.
-      return authenticatedNodeId(socket) === 0 ? `the client certificate ${checkNodeIdentity(0, 0)}` : '';
+      return authenticatedNodeId(socket) === 0 ? `the client certificate ${checkNodeIdentity(0, 0)}` : undefined;
     }
     const isMissing = this.#tls.requiresClientCert && authenticatedClientName(socket) === undefined;
-    return isMissing ? 'this port requires a client certificate. Set --tls-cert and --tls-key (tls.cert, tls.key)' : '';
+    return isMissing
+      ? 'this port requires a client certificate. Set --tls-cert and --tls-key (tls.cert, tls.key)'
+      : undefined;
   }
 
   #admitPlaintext(socket: Socket): void {

@@ -92,9 +92,11 @@ export function credentialsFromPem(
     );
     if (!leaf.checkPrivateKey(key)) throw invalidPemError(options, 'key', 'does not match the certificate');
     const problem =
-      checkValidityPeriod(chain) ||
-      (expectedNodeId === undefined ? '' : checkNodeIdentity(certificateNodeId(leaf.toLegacyObject()), expectedNodeId));
-    if (problem !== '') throw invalidPemError(options, 'cert', problem);
+      checkValidityPeriod(chain) ??
+      (expectedNodeId === undefined
+        ? undefined
+        : checkNodeIdentity(certificateNodeId(leaf.toLegacyObject()), expectedNodeId));
+    if (problem !== undefined) throw invalidPemError(options, 'cert', problem);
     const isTrusted = chain.some((certificate) => authorities.includes(certificate) && isRoot(certificate));
     if (expectedNodeId !== undefined && !isTrusted)
       throw invalidPemError(
@@ -147,8 +149,8 @@ function buildChain(
   return chain;
 }
 
-/** Returns '' if the whole chain is valid now, and otherwise a description to follow the words "the certificate". */
-function checkValidityPeriod(chain: readonly X509Certificate[]): string {
+/** Returns undefined if the whole chain is valid now, and otherwise a description to follow the words "the certificate". */
+function checkValidityPeriod(chain: readonly X509Certificate[]): string | undefined {
   for (const [i, certificate] of chain.entries()) {
     const prefix = i === 0 ? '' : 'was issued by a CA certificate that ';
     if (expiryOf(certificate) < Date.now())
@@ -156,7 +158,7 @@ function checkValidityPeriod(chain: readonly X509Certificate[]): string {
     if (Date.parse(certificate.validFrom) > Date.now())
       return `${prefix}is not valid yet (${certificate.validFrom}). Check the clock`;
   }
-  return '';
+  return undefined;
 }
 
 function isRoot({ subject, issuer }: X509Certificate): boolean {

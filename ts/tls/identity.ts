@@ -36,13 +36,15 @@ export function certificateNodeId(certificate: PeerCertificate): number {
 }
 
 /**
- * Checks the node id in a certificate. An `expectedId` of zero accepts any node. Returns '' on success, and otherwise a
- * description to follow the words "the certificate".
+ * Checks the node id in a certificate. An `expectedId` of zero accepts any node. Returns undefined on success, and
+ * otherwise a description to follow the words "the certificate".
  */
-export function checkNodeIdentity(actualId: number, expectedId: number): string {
+export function checkNodeIdentity(actualId: number, expectedId: number): string | undefined {
   if (actualId === 0)
     return 'is not a node certificate, which needs the common name eraft-node-ID and the usages serverAuth and clientAuth. Create one with eraft cert node';
-  return expectedId === 0 || actualId === expectedId ? '' : `is for node ${actualId}, not for node ${expectedId}`;
+  return expectedId === 0 || actualId === expectedId
+    ? undefined
+    : `is for node ${actualId}, not for node ${expectedId}`;
 }
 
 export function isEncrypted(socket: Socket): socket is TLSSocket {

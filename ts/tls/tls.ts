@@ -100,8 +100,8 @@ export class TlsContext implements TlsCredentialSource {
   connect(target: TcpSocketConnectOpts & { readonly host: string }, expectedNodeId?: number): TLSSocket {
     const checkIdentity = (host: string, certificate: PeerCertificate): Error | undefined => {
       const problem =
-        expectedNodeId === undefined ? '' : checkNodeIdentity(certificateNodeId(certificate), expectedNodeId);
-      if (problem !== '') return new EraftError('ERAFT_TLS', `its certificate ${problem}`);
+        expectedNodeId === undefined ? undefined : checkNodeIdentity(certificateNodeId(certificate), expectedNodeId);
+      if (problem !== undefined) return new EraftError('ERAFT_TLS', `its certificate ${problem}`);
       return expectedNodeId ? undefined : checkServerIdentity(host, certificate);
     };
     return connect({

@@ -29,10 +29,9 @@ export function validateExposure(
     ...(audience === 'clients' && auth !== true ? ['enable access control with --auth (auth)'] : []),
   ];
   if (steps.length === 0) return;
-  throw new EraftError(
-    'ERAFT_CONFIG',
-    `the address for ${audience}, ${address}, is reachable from other machines and not protected\n` +
-      '  why:  anyone on that network could read and change all data\n' +
-      `  do:   ${steps.join(', and ')}. Or listen on 127.0.0.1. On a trusted network, use --insecure (insecure)`,
-  );
+  throw new EraftError('ERAFT_CONFIG', {
+    summary: `the address for ${audience}, ${address}, is reachable from other machines and not protected`,
+    reason: 'anyone on that network could read and change all data',
+    advice: `${steps.join(', and ')}. Or listen on 127.0.0.1. On a trusted network, use --insecure (insecure)`,
+  });
 }

@@ -11,8 +11,8 @@ import type { Refusal } from './peer-error.js';
 export interface LocalIdentity {
   /** A hash of the cluster's name and initial nodes, like etcd's initial cluster token. */
   readonly bootstrapId: string;
-  /** The random id that the cluster commits after its first election. Empty if this node does not know it yet. */
-  readonly clusterId: string;
+  /** The random id that the cluster commits after its first election. Undefined until this node knows it. */
+  readonly clusterId: string | undefined;
   readonly nodeId: NodeId;
   readonly directoryId: DirectoryId;
   /** The highest node id that any member is known to have had. */
@@ -73,7 +73,7 @@ function checkCluster(local: LocalIdentity, { node, bootstrapId, cluster }: Peer
     const reason = `node ${node} belongs to a cluster with a different name, initial members, source backup or state machine type`;
     return refusal('ERAFT_WRONG_CLUSTER', reason, publicReason);
   }
-  if (cluster === local.clusterId || cluster === '' || local.clusterId === '') return null;
+  if (cluster === local.clusterId || cluster === undefined || local.clusterId === undefined) return null;
   return refusal(
     'ERAFT_WRONG_CLUSTER',
     `node ${node} belongs to cluster ${cluster}, not ${local.clusterId}`,
@@ -112,17 +112,16 @@ function checkDirectoryIds(local: LocalIdentity, { node, directoryId, knownDirec
 }
 
 function checkVersion({ level }: LocalIdentity, hello: PeerHello): Refusal | null {
-  // An error message if the peer's version of eraft does not support `level`, and otherwise empty.
   const reason = checkBuildNotTooOld(level, hello);
-  return reason === '' ? null : refusal('ERAFT_VERSION', `node ${hello.node}: ${reason}`);
+  return reason === undefined ? null : refusal('ERAFT_VERSION', `node ${hello.node}: ${reason}`);
 }
 
 const DIRECTORY_REPLACED = 'its data directory was wiped or replaced';
 
 /**
  * Builds a refusal. `reason` is for the local operator, and `publicReason` is sent to the peer. `subjectNode` is the
- * node whose directory id is wrong, or zero for any other cause.
+ * node whose directory id is wrong, if that is the cause.
  */
-function refusal(code: ErrorCode, reason: string, publicReason = reason, subjectNode = 0): Refusal {
+function refusal(code: ErrorCode, reason: string, publicReason = reason, subjectNode?: NodeId): Refusal {
   return { code, subjectNode, reason, publicReason };
 }

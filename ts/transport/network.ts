@@ -44,10 +44,10 @@ export interface NetworkHandler {
   /** Called whenever the error of the connection to a peer changes. Null means that the error has cleared. */
   onPeerError(id: NodeId, error: PeerError | null): void;
   /**
-   * Called whenever the state of this node's listening port changes. `problem` says why it cannot listen, and is empty
-   * once it is listening.
+   * Called whenever the state of this node's listening port changes. `problem` says why it cannot listen, and is
+   * undefined once it is listening.
    */
-  onListenStatus(problem: string): void;
+  onListenStatus(problem: string | undefined): void;
   /** Called with a join request, encoded in the client protocol. `frame` is valid only during the call. */
   onJoinRequest(frame: Uint8Array, request: JoinRequest): void;
   /**

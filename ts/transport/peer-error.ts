@@ -1,15 +1,10 @@
-import type { ErrorCode } from '../base/errors.js';
 import type { PeerHello, PeerRefusal } from '../proto/peer-hello.js';
 import { describeTlsError } from '../tls/error-messages.js';
 import { isEncrypted } from '../tls/identity.js';
 import type { HostPort } from './address.js';
 import type { TcpConnection } from './tcp-connection.js';
 
-/**
- * The reason why this node refuses a peer, in a private and a public version. `PeerRefusal`, the form that is sent over
- * the network, has only an error `code`, one `reason`, and `subjectNode`. If the refusal is about a node that has an
- * unexpected data directory, `subjectNode` is that node's id, and otherwise it is zero.
- */
+/** The reason why this node refuses a peer, in a private and a public version. */
 export interface Refusal extends PeerRefusal {
   /**
    * The reason that is sent to the other side, which may be an attacker. The inherited `reason` is more detailed, and
@@ -44,21 +39,12 @@ export function refusedByPeer({ code, subjectNode, reason }: PeerRefusal, isAuth
 export function unreachableError({ host, port }: HostPort, connection: TcpConnection, closeReason: string): PeerError {
   const tlsError = describeTlsError(connection.error);
   if (tlsError !== undefined)
-    return refusedLocally(
-      { code: 'ERAFT_TLS', subjectNode: 0, reason: `${host}:${port}: ${tlsError}` },
-      /* isAuthenticated */ false,
-    );
+    return refusedLocally({ code: 'ERAFT_TLS', reason: `${host}:${port}: ${tlsError}` }, /* isAuthenticated */ false);
   const cause = closedDuringTlsHandshake(connection)
     ? TLS_HANGUP_MESSAGE
     : (NETWORK_ERRORS[connection.error?.code ?? ''] ?? (closeReason || 'the peer closed the connection'));
-  const code: ErrorCode = 'ERAFT_UNAVAILABLE';
-  return {
-    source: 'network',
-    code,
-    subjectNode: 0,
-    reason: `${host}:${port} is unreachable: ${cause}`,
-    isAuthenticated: false,
-  };
+  const reason = `${host}:${port} is unreachable: ${cause}`;
+  return { source: 'network', code: 'ERAFT_UNAVAILABLE', reason, isAuthenticated: false };
 }
 
 const TLS_HANGUP_MESSAGE =
@@ -85,11 +71,11 @@ export function duplicateNodeRefusal(
   const reason =
     `two processes run as node ${firstHello.node} with the same data: one at ${first}, which is connected, and ` +
     `one at ${second}, which is refused. Stop one of them: a copied data directory must never run alongside its original`;
-  return { code: 'ERAFT_DUPLICATE_NODE', subjectNode: 0, reason };
+  return { code: 'ERAFT_DUPLICATE_NODE', reason };
 }
 
 function describeProcess({ clientAddress, incarnation }: PeerHello, { socket }: TcpConnection): string {
-  const clients = clientAddress === '' ? '' : `clients at ${clientAddress}, `;
+  const clients = clientAddress === undefined ? '' : `clients at ${clientAddress}, `;
   return `${socket.remoteAddress} (${clients}incarnation ${incarnation})`;
 }
 

@@ -24,9 +24,9 @@ export interface PeerListenerOptions {
   /** The handlers for every accepted connection. */
   readonly events: ConnectionEvents;
   /**
-   * Called when the listening status changes. `problem` says why the port is not listening, and is empty once it is.
+   * Called when the listening status changes. `problem` says why the port is not listening, or is undefined.
    */
-  readonly onListenStatus: (problem: string) => void;
+  readonly onListenStatus: (problem: string | undefined) => void;
 }
 
 const JOIN_REQUESTS_MAX = 16;
@@ -57,7 +57,7 @@ export class PeerListener {
   readonly #joinRequests = new Set<TcpConnection>(); // connections with a join request in progress
   readonly #sockets = new Set<Socket>(); // all open sockets; the server closes only after they have closed
   #tlsAcceptor: TlsAcceptor | undefined;
-  #listenProblem = '';
+  #listenProblem: string | undefined;
   #closed = false;
 
   /** @throws EraftError `ERAFT_CONFIG` if the listen address is invalid. */
@@ -169,13 +169,13 @@ export class PeerListener {
     this.#options.clock.after(LISTEN_RETRY_MS, () => {
       if (this.#closed) return;
       this.#listen().then(
-        () => this.#reportListenStatus(''),
+        () => this.#reportListenStatus(undefined),
         (error: Error) => this.#retryListen(`cannot listen for peers on ${this.#options.listen}: ${error.message}`),
       );
     });
   }
 
-  #reportListenStatus(problem: string): void {
+  #reportListenStatus(problem: string | undefined): void {
     if (problem === this.#listenProblem) return;
     this.#listenProblem = problem;
     this.#options.onListenStatus(problem);

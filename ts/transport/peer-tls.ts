@@ -11,11 +11,10 @@ import type { TcpConnection } from './tcp-connection.js';
  * exist only if TLS is off or optional.
  */
 export function validateCertificate({ socket }: TcpConnection, { node }: PeerHello): Refusal | null {
-  // The rest of the sentence below, or an empty string if the certificate is correct.
-  const mismatch = isEncrypted(socket) ? checkNodeIdentity(authenticatedNodeId(socket), node) : '';
+  const mismatch = isEncrypted(socket) ? checkNodeIdentity(authenticatedNodeId(socket), node) : undefined;
+  if (mismatch === undefined) return null;
   const reason = `the connecting node's certificate ${mismatch}`;
-  // `subjectNode` is used only for directory id mismatches. `publicReason` is the text that the peer receives.
-  return mismatch === '' ? null : { code: 'ERAFT_TLS', subjectNode: 0, reason, publicReason: reason };
+  return { code: 'ERAFT_TLS', reason, publicReason: reason };
 }
 
 /**
@@ -23,7 +22,7 @@ export function validateCertificate({ socket }: TcpConnection, { node }: PeerHel
  * connection, so its sequence number is 0.
  */
 export function encodeTlsRefusal(reason: string): Uint8Array {
-  const frame = encodePeerRefusal({ code: 'ERAFT_TLS', subjectNode: 0, reason });
+  const frame = encodePeerRefusal({ code: 'ERAFT_TLS', reason });
   stampPeerFrameSequence(frame, 0);
   return frame;
 }

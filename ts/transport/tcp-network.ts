@@ -66,7 +66,7 @@ export class TcpNetwork implements Network {
     if (state.name !== 'starting') return;
     const { listen, clock, logger, keepAlive, tls } = this.#options;
     const events = this.#acceptedEvents(handler);
-    const onListenStatus = (problem: string): void => handler.onListenStatus(problem);
+    const onListenStatus = (problem: string | undefined): void => handler.onListenStatus(problem);
     this.#listener = new PeerListener({ listen, clock, logger, keepAlive, tls, events, onListenStatus });
     await this.#listener.open();
     if (this.#state.name === 'closed') return;
@@ -185,7 +185,8 @@ export class TcpNetwork implements Network {
     if (connection.isEstablished) throw new Error('received a second hello on an accepted connection');
     const refusal = validateCertificate(connection, hello) ?? handler.validateHello(hello, /* dialledId */ null);
     if (refusal === null) {
-      if (!this.#peers.has(hello.node)) this.setAddress(hello.node, hello.peerAddress);
+      if (!this.#peers.has(hello.node))
+        this.setAddress(hello.node, ...(hello.peerAddress === undefined ? [] : [hello.peerAddress]));
       this.#peers.get(hello.node)?.onAccepted(connection, hello);
       return;
     }

@@ -8,7 +8,8 @@ use napi::{Error, JsError};
 /// napi-derive recognizes a fallible export by this name.
 pub type Result<T> = std::result::Result<T, Exception>;
 
-/// An error that is thrown as a JavaScript `Error`, with an eraft error name as its `code`.
+/// An error that is thrown as a JavaScript `Error`, with an eraft error name as its `code`, and
+/// `EngineError::explanation_json` as its `message`.
 pub struct Exception(ErrorCode, String);
 
 /// The largest safe integer in JavaScript.
@@ -16,7 +17,7 @@ const SAFE_INTEGER_MAX: f64 = 9_007_199_254_740_991.0;
 
 impl From<EngineError> for Exception {
     fn from(error: EngineError) -> Self {
-        Self(error.code, error.message)
+        Self(error.code, error.explanation_json())
     }
 }
 
@@ -27,7 +28,7 @@ impl From<Exception> for JsError<ErrorCode> {
 }
 
 pub fn bad_request(message: String) -> Exception {
-    Exception(ErrorCode::BadRequest, message)
+    EngineError::bad_request(message).into()
 }
 
 /// Converts a JavaScript number, which must be an integer from 0 to 2^53 - 1. `name` identifies the

@@ -279,10 +279,10 @@ impl Engine {
         Ok(())
     }
 
-    /// Returns the message of the failure that `poll` reports, or null while the engine is healthy.
+    /// Returns the JSON explanation of the failure that `poll` reports, or null while the engine is healthy.
     #[napi(catch_unwind)]
     pub fn failure(&self) -> Option<String> {
-        self.handle.failure().map(|error| error.message)
+        self.handle.failure().map(|error| error.explanation_json())
     }
 
     /// Returns statistics for metrics. Allocates JavaScript objects, so avoid it on hot paths.

@@ -91,7 +91,7 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ['critical no-response', diagnose(EMPTY_STATUS, [{ address: 'h:1', failure: 'no' }])],
   [
     'critical not-formed node-unreachable',
-    diagnose({ ...clusterStatus(UNREACHABLE, { role: 'uninitialized' }), clusterId: '' }),
+    diagnose({ ...clusterStatus(UNREACHABLE, { role: 'uninitialized' }), clusterId: null }),
   ],
   ['critical no-quorum node-unreachable node-unhealthy', diagnoseWith(UNREACHABLE, { role: 'failed' })],
   [
@@ -112,7 +112,7 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
       ...clusterStatus(),
       nodes: [...'aabc'].map((name, i) => ({
         id: i + 1,
-        address: '',
+        address: undefined,
         reachable: true,
         role: 'follower',
         ...zone(name),
@@ -133,7 +133,7 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
     diagnoseWith(vitals({ files: { open: 75e3, max: 1e5 } }), vitals({ files: { open: 9, max: 1024 } })),
   ],
   ['critical auth-partial', diagnoseWith({ auth: true })],
-  ['ok', diagnoseWith({ auth: true }, { auth: true }, { address: '' })],
+  ['ok', diagnoseWith({ auth: true }, { auth: true }, { address: undefined })],
   ['critical tls-failed', diagnose(EMPTY_STATUS, [{ address: 'h:1', failure: 'no', isTlsFailure: true }])],
   ['critical tls-failed', diagnose(clusterStatus(), [{ address: '127.0.0.1:1', failure: 'no', isTlsFailure: true }])],
   ['warning node-unhealthy', diagnoseWith({ role: 'identityMismatch' }, peer({ refused: 'no' }))],
@@ -146,7 +146,7 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ['warning link-broken', diagnoseWith({}, peer({}), peer({}))],
   [
     'ok tls-off address-local',
-    diagnoseWith({ address: 'h1:1' }, peer({ address: 'h1:2', connected: true }), { address: '' }),
+    diagnoseWith({ address: 'h1:1' }, peer({ address: 'h1:2', connected: true }), { address: undefined }),
   ],
   ['warning address-wrong', diagnoseWith({ address: '127.0.0.2:1' })],
   [

@@ -134,12 +134,12 @@ export const CLIENT_FRAMES: Target = {
     (snapshotId) => encodeCloseReadSnapshot(snapshotId, 1, 1),
     7,
   ),
-  'backup-request': clientFrameDecoder(decodeBackupRequest, encodeBackupRequest, {
-    backupId: 1,
-    node: 2,
-    chunkIndex: 3,
-    crossShardSnapshotId: 4,
-  }),
+  'backup-request': clientFrameDecoder(
+    decodeBackupRequest,
+    encodeBackupRequest,
+    { action: 'fetch', backupId: 1, node: 2, chunkIndex: 3, shard: { snapshotId: 4, content: KEY_A } },
+    { action: 'cancel', backupId: 1 },
+  ),
   'compact-request': clientFrameDecoder(decodeCompactRequest, encodeCompactRequest, 7),
   'json-frame': {
     samples: [frameBody(LIST_MEMBERS)],

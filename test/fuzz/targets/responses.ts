@@ -30,6 +30,7 @@ import type { EntryReader } from '../../../ts/proto/entry-reader.js';
 import { decodeEventFilter, decodeEventsReply } from '../../../ts/proto/events.js';
 import { frameBody } from '../../../ts/proto/frame.js';
 import { ChangePage } from '../../../ts/proto/generated/command/change-page.js';
+import { decodeHttpError, encodeTlsRejection } from '../../../ts/proto/http-error.js';
 import { decodeMembersReply } from '../../../ts/proto/members.js';
 import { decodeConfiguration } from '../../../ts/proto/placement.js';
 import { decodeReadResult } from '../../../ts/proto/read-batch.js';
@@ -121,12 +122,12 @@ export const RESPONSES: Target = {
     isExpectedError: isWebSocketProtocolError,
   },
   welcome: clientFrameDecoder(decodeWelcome, encodeWelcome, {
-    ...{ version: 1, features: 1n, cluster: HEX_ID, node: 2, server: 'eraft' },
+    ...{ version: 2, features: 1n, cluster: HEX_ID, node: 2, server: 'eraft' },
     ...{ keyBytesMax: 3, valueBytesMax: 4, frameBytesMax: 5, batchCommandsMax: 6, inflightBatchesMax: 7 },
   }),
-  leader: clientFrameDecoder(decodeLeader, (leader) => encodeLeader(leader, leader.endpoints, /* group */ 1), {
-    id: 1,
-    address: 'a:1',
+  'http-error': { samples: [encodeTlsRejection('why')], decode: (input) => decodeHttpError(input.toString())?.message },
+  leader: clientFrameDecoder(decodeLeader, (leader) => encodeLeader(leader, /* group */ 1), {
+    target: { id: 1, address: 'a:1' },
     endpoints: 'a:1,b:2',
     removed: true,
   }),

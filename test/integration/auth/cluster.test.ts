@@ -92,7 +92,7 @@ storeTest(
 authNodeTest('a replayed issue request does not restore a revoked token', async ({ store, port, address }) => {
   await store.users.add('ada', {});
   const socket = await TestWebSocket.open(port, '/v1/ws', bearerHeader(ROOT_TOKEN));
-  socket.send(encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: '', client: '' }));
+  socket.send(encodeHello({ versionMin: 2, versionMax: 2, features: 0n, client: '' }));
   await socket.next();
   const hash = hashToken('token');
   const issue = async (): Promise<number> => {

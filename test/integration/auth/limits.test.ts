@@ -84,7 +84,7 @@ authNodeTest('a batch that is repeated with other commands cannot refund the req
   using _ = { [Symbol.dispose]: () => charges.mock.restore() };
   const token = await createUserWithToken(node.store, 'eve', { write: [''], limits: { requestsPerSecond: 10 } });
   const socket = await TestWebSocket.open(node.port, '/v1/ws', bearerHeader(token));
-  socket.send(encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: '', client: '' }));
+  socket.send(encodeHello({ versionMin: 2, versionMax: 2, features: 0n, client: '' }));
   await socket.next();
   const write = async (kind: number, key: string, number: number, options: WriteOptions): Promise<number> => {
     const commands = new CommandBuffer();

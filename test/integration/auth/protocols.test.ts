@@ -249,7 +249,7 @@ authNodeTest(
     await assert.rejects(node.store.users.add('eve', { read: [{ base64: '?' }] }), { code: 'ERAFT_BAD_REQUEST' });
 
     const socket = await TestWebSocket.open(node.port, '/v1/ws', bearerHeader(token));
-    socket.send(encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: '', client: '' }));
+    socket.send(encodeHello({ versionMin: 2, versionMax: 2, features: 0n, client: '' }));
     assert.deepEqual([(await socket.next())[0], (await socket.next())[0]], [FRAME.welcome, FRAME.leader]);
     const roundTrip = async (frame: Uint8Array): Promise<Uint8Array> => {
       writeFrameHeader(frame, 0, /* kind */ frame[0] ?? 0, /* group */ 1, /* requestId */ 1, /* deadlineMs */ 30_000);

@@ -129,7 +129,7 @@ describe('a local cluster', () => {
 
   test('status reports all nodes and one leader, with the documented fields', async () => {
     const status = JSON.parse((await run('status', '--json')).stdout) as ClusterStatus;
-    assert.match(status.clusterId, /^[0-9a-f]{32}$/);
+    assert.match(String(status.clusterId), /^[0-9a-f]{32}$/);
     assert.deepEqual(
       status.nodes.map(({ id }) => id),
       [1, 2, 3],
@@ -149,12 +149,12 @@ describe('a local cluster', () => {
       snapshotBytes,
     } of status.nodes) {
       assert.ok(reachable);
-      assert.ok(supervisor.endpoints.split(',').includes(address), address);
+      assert.ok(supervisor.endpoints.split(',').includes(String(address)), address);
       for (const value of [term, commitIndex, appliedIndex, logBytes, storeBytes, snapshotBytes])
         assert.equal(typeof value, 'number');
     }
     const table = (await run('status')).stdout;
-    assertGolden('status heading', maskNumbers(firstLine(table).replace(status.clusterId, '<cluster>')));
+    assertGolden('status heading', maskNumbers(firstLine(table).replace(String(status.clusterId), '<cluster>')));
     assert.match(table, /^\d \*\s+127\.0\.0\.1:\d+ +leader /m);
   });
 

@@ -49,17 +49,17 @@ test('the table marks the leader and unreachable nodes, and lists warnings below
         ...{ id: 2, address: 'h2:2', reachable: true, role: 'identityMismatch', version: '1.2.9', featureLevelMax: 1 },
         ...{ problem: 'its data directory was emptied', diskFull: true },
       },
-      { id: 3, address: '', reachable: false, role: 'unreachable' },
+      { id: 3, address: undefined, reachable: false, role: 'unreachable' },
     ],
   };
   assertGolden('table with warnings', formatStatus(status));
 });
 
 test('the node that still has the data is shown, even if most other nodes were wiped', () => {
-  const unreachable = (id: number) => ({ id, address: '', reachable: false, role: 'unreachable' }) as const;
+  const unreachable = (id: number) => ({ id, address: undefined, reachable: false, role: 'unreachable' }) as const;
   const wiped = (id: number) => ({ id, address: `h${id}:1`, reachable: true, role: 'identityMismatch' }) as const;
   const survivor = { id: 3, address: 'h3:1', reachable: true, role: 'preCandidate' } as const;
-  const wipedNodeView: ClusterStatus = { clusterId: '', leader: null, nodes: [wiped(1), wiped(2), unreachable(3)] };
+  const wipedNodeView: ClusterStatus = { clusterId: null, leader: null, nodes: [wiped(1), wiped(2), unreachable(3)] };
   const survivorView: ClusterStatus = {
     clusterId: 'c',
     leader: null,

@@ -25,7 +25,7 @@ test('a new client sends a hello and can then write, read and scan', async () =>
   assert.equal(client.state, 'connected');
   assert.equal(client.clusterId, CLUSTER_ID);
   assert.deepEqual(node.hellos, [
-    { versionMin: 1, versionMax: 1, features: FEATURE.bundles, cluster: CLUSTER_ID, client: 'test 1.0' },
+    { versionMin: 2, versionMax: 2, features: FEATURE.bundles, cluster: CLUSTER_ID, client: 'test 1.0' },
   ]);
   const text = client.as('utf8', 'utf8');
   await Promise.all(Array.from({ length: 100 }, (_, i) => text.put(`k${i}`, `v${i}`)));

@@ -94,7 +94,7 @@ async function writeRound({ store, address }: Served, round: number, previous?: 
 /** Opens a session in the first shard, and makes a write that it never acknowledges. */
 async function writeInSession({ store, address }: Served): Promise<SessionWrite> {
   const [shard] = (await store.cluster.shards()).shards;
-  const hello = encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: store.clusterId, client: '' });
+  const hello = encodeHello({ versionMin: 2, versionMax: 2, features: 0n, cluster: store.clusterId, client: '' });
   const send = async (frame: Buffer): Promise<SessionWrite> => {
     stampRequest(frame, FRAME.write, /* requestId */ 1, /* deadlineMs */ 60_000);
     frame.writeUInt32LE(shard?.id ?? 0, /* offset of the group */ 4);

@@ -116,7 +116,7 @@ for (const server of HTTP_BACKENDS) {
       // 404 shows that the read was permitted: the key does not exist.
       assert.equal((await http(port, '/v1/kv/mine%2Fa', { headers: { authorization: 'Bearer a:b' } })).status, 404);
       const socket = await TestWebSocket.open(port, '/v1/ws', { authorization: `Basic ${btoa('Ada:a:b')}` });
-      socket.send(encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: '', client: '' }));
+      socket.send(encodeHello({ versionMin: 2, versionMax: 2, features: 0n, client: '' }));
       // Byte 0 of a frame is its kind.
       assert.deepEqual([(await socket.next())[0], (await socket.next())[0]], [FRAME.welcome, FRAME.leader]);
       const frame = encodeSystemWrite([{ delete: 'mine/a' }]);

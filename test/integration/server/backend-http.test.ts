@@ -242,8 +242,7 @@ for (const backendKind of HTTP_BACKENDS) {
             (error) => {
               assert.ok(EraftError.is(error));
               assert.equal(error.code, 'ERAFT_PORT_IN_USE');
-              // The message gives the cause on a `why:` line, and the next step on a `do:` line.
-              assert.match(error.message, /why:.*\n.*do:/);
+              assert.ok(error.explanation.reason && error.explanation.advice);
               return true;
             },
           );

@@ -100,16 +100,21 @@ for (const backend of HTTP_BACKENDS) {
     test('a hello is answered with a welcome and the leader, and each leader change is pushed to the client', async () => {
       await withServer({}, async (server, node) => {
         const client = await TestWebSocket.open(server.port);
-        client.send(encodeHello({ ...HELLO, cluster: '' }));
+        client.send(encodeHello({ ...HELLO, cluster: undefined }));
         assert.equal(decodeWelcome(frameBody(await client.next())).cluster, CLUSTER_ID);
         assert.deepEqual(decodeLeader(frameBody(await client.next())), {
-          ...node.leader,
+          target: node.leader,
+          removed: false,
           endpoints: node.endpoints,
         });
         node.setLeader({ id: 2, address: 'other:1' });
         const frame = await client.next();
         assert.deepEqual([readFrameHeader(frame).kind, readFrameHeader(frame).request], [FRAME.leader, 0]);
-        assert.deepEqual(decodeLeader(frameBody(frame)), { id: 2, address: 'other:1', endpoints: node.endpoints });
+        assert.deepEqual(decodeLeader(frameBody(frame)), {
+          target: { id: 2, address: 'other:1' },
+          endpoints: node.endpoints,
+          removed: false,
+        });
         client.ws.close();
         await client.closed();
       });
@@ -139,7 +144,7 @@ for (const backend of HTTP_BACKENDS) {
     test('a hello with an unsupported version or another cluster id gets an error, and the connection is closed', async () => {
       await withServer({}, async (server) => {
         for (const [hello, code] of [
-          [{ ...HELLO, versionMin: 2, versionMax: 9 }, 'ERAFT_VERSION'],
+          [{ ...HELLO, versionMin: 3, versionMax: 9 }, 'ERAFT_VERSION'],
           [{ ...HELLO, cluster: 'f'.repeat(32) }, 'ERAFT_WRONG_CLUSTER'],
         ] as const) {
           const client = await TestWebSocket.open(server.port);

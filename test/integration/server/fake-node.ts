@@ -153,9 +153,9 @@ export class FakeNode implements ServedNode, ServedService {
   #handleHello(frame: Uint8Array, requester: Requester): void {
     const hello = decodeHello(frameBody(frame));
     const error =
-      hello.versionMin > 1 || hello.versionMax < 1
+      hello.versionMin > 2 || hello.versionMax < 2
         ? new EraftError('ERAFT_VERSION', 'only version 1')
-        : hello.cluster !== '' && hello.cluster !== CLUSTER_ID
+        : hello.cluster !== undefined && hello.cluster !== CLUSTER_ID
           ? new EraftError('ERAFT_WRONG_CLUSTER', 'another cluster')
           : undefined;
     if (error !== undefined) {
@@ -164,7 +164,7 @@ export class FakeNode implements ServedNode, ServedService {
     }
     requester.reply(
       encodeWelcome({
-        version: 1,
+        version: 2,
         features: hello.features,
         cluster: CLUSTER_ID,
         node: 7,
@@ -180,7 +180,7 @@ export class FakeNode implements ServedNode, ServedService {
 }
 
 /** A valid hello, the first frame that a client sends. The node responds with a welcome frame. */
-export const HELLO: Hello = { versionMin: 1, versionMax: 1, features: 0n, cluster: CLUSTER_ID, client: 'test' };
+export const HELLO: Hello = { versionMin: 2, versionMax: 2, features: 0n, cluster: CLUSTER_ID, client: 'test' };
 
 /** Returns a write frame with the request id `request` and a body of `bytes` zeros. */
 export function writeFrame(request: number, bytes = 8): Uint8Array {

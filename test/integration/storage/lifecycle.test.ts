@@ -119,8 +119,7 @@ test('opening fails for the directory of another node or cluster, and for a regu
   assert.equal(withoutBootstrapId.identity.bootstrapId, bootstrapId);
   await withoutBootstrapId.close();
   writeFileSync(join(dir, 'a file'), '');
-  // The message must have a `why:` line with the cause and a `do:` line with advice.
-  await assert.rejects(open(join(dir, 'a file')), errorWithCode('ERAFT_IO', /why: {2}.*\n {2}do: /));
+  await assert.rejects(open(join(dir, 'a file')), errorWithCode('ERAFT_IO', /Cause: .* Next step: /));
 });
 
 test('invalid options are rejected with the reason', async (t) => {

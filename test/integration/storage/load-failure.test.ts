@@ -5,43 +5,45 @@ import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { summarizeLoadError } from '../../../ts/base/load-errors.js';
-import { describeLoadFailure } from '../../../ts/storage/load-failure.js';
+import { currentTarget, describeLoadFailure } from '../../../ts/storage/load-failure.js';
 import { withTempDir } from '../../support/directories.js';
 import { assertMentions } from '../../support/messages.js';
 import { ROOT } from '../../support/sources.js';
 
-/** Returns an error like that of the generated loader, whose attempts failed with `messages`. */
-function loaderError(...messages: string[]): Error | undefined {
-  const chain = [...messages, 'Cannot find native binding. npm has a bug related to optional dependencies.'];
-  return chain.reduce<Error | undefined>((cause, message) => new Error(message, { cause }), undefined);
-}
+const LOADER_ERROR = new Error('Cannot find native binding. npm has a bug related to optional dependencies.');
+const LINUX = { platform: 'linux-x64', libc: 'gnu' } as const;
+
+const loadError = (code: string, message = 'any text'): Error => Object.assign(new Error(message), { code });
+const failWith = (error: Error) => (): never => {
+  throw error;
+};
 
 test('only a missing package leads to the advice to build it, and nothing advises the npm registry', () => {
-  const missing = "Cannot find module 'eraft-linux-x64-gnu'\nRequire stack:\n- /app/index.js";
-  const advice = describeLoadFailure(loaderError(missing), 'linux-x64');
+  const missing = loadError('MODULE_NOT_FOUND');
+  const { advice = '' } = describeLoadFailure(LOADER_ERROR, LINUX, failWith(missing));
   assertMentions(advice, 'npm run pack:all', 'docs/tutorials/install.md');
   assert.doesNotMatch(advice, /npm install/);
-  for (const [error, platform, cause] of [
-    [loaderError("Cannot find module 'eraft-linux-x64-musl'"), 'linux-x64', 'musl'],
-    [loaderError('eraft.linux-x64-musl.node: Exec format error'), 'linux-x64', 'Exec format error'],
-    [loaderError(missing, "libc.so.6: version `GLIBC_2.36' not found", missing), 'linux-x64', 'GLIBC_2.36'],
-    [loaderError("Cannot find module 'eraft-win32-x64-msvc'"), 'win32-x64', 'linux-x64'],
-    [new Error("Cannot find module 'eraft/native'"), 'linux-x64', 'bundle'],
+  for (const [error, target, load, cause] of [
+    [LOADER_ERROR, { ...LINUX, libc: 'musl' }, failWith(missing), 'musl'],
+    [LOADER_ERROR, LINUX, failWith(loadError('ERR_DLOPEN_FAILED', "version `GLIBC_2.36' not found")), 'GLIBC_2.36'],
+    [LOADER_ERROR, LINUX, () => undefined, 'same version'],
+    [LOADER_ERROR, { platform: 'win32-x64' }, failWith(missing), 'linux-x64'],
+    [missing, LINUX, failWith(missing), 'bundle'],
   ] as const) {
-    const message = describeLoadFailure(error, platform);
-    assert.ok(message.includes(cause) && !/npm install|pack:all/.test(message), message);
+    const text = JSON.stringify(describeLoadFailure(error, target, load));
+    assert.ok(text.includes(cause) && !/npm install|pack:all/.test(text), text);
   }
 });
 
-test("the dynamic linker's message is found in the error of the generated loader", () =>
+test("the dynamic linker's message is reported for an addon that cannot be loaded", () =>
   withTempDir(async (dir) => {
-    const platform = `${process.platform}-${process.arch}`;
-    const addon = join(dir, `eraft.${platform}${process.platform === 'linux' ? '-gnu' : ''}.node`);
+    const target = currentTarget();
+    const addon = join(dir, `eraft.${target.platform}${target.libc ? `-${target.libc}` : ''}.node`);
     writeFileSync(addon, 'not a library');
-    copyFileSync(join(ROOT, 'native/index.js'), join(dir, 'index.cjs'));
-    assert.throws(
-      () => createRequire(import.meta.url)(join(dir, 'index.cjs')),
-      (error) => describeLoadFailure(error, platform).includes(addon),
+    for (const name of ['index.js', 'require-addon.js']) copyFileSync(join(ROOT, 'native', name), join(dir, name));
+    const { requireAddon, requireBesideAddon } = createRequire(import.meta.url)(join(dir, 'require-addon.js'));
+    assert.throws(requireAddon, (error) =>
+      describeLoadFailure(error, target, requireBesideAddon).reason?.includes(addon),
     );
   }));
 

@@ -76,7 +76,7 @@ for (const server of HTTP_BACKENDS) {
     assert.match(body, new RegExp(`^eraft_tls_certificate_expiry_timestamp_seconds.* ${Number(expiry) / 1_000}$`, 'm'));
 
     await assertConnectRejected(address, undefined, 'client: no TLS');
-    assert.match((await httpGet(address, '/health', { timeoutMs })).body, /^ERAFT_TLS: /);
+    assert.match((await httpGet(address, '/health', { timeoutMs })).body, /"code":"ERAFT_TLS"/);
     assert.equal((await client.status()).nodes[0]?.httpBackend?.kind, server);
     assert.doesNotMatch(await sendAndReadReply(address, undefined, getRequest('/v1/kv/a')), /200/);
     assertGolden('port: no TLS', clientRejectionReason(await sendAndReadReply(redisAddress, undefined, 'GET a\r\n')));

@@ -48,14 +48,14 @@ export class RecordingHandler implements NetworkHandler {
       directoryId: directoryIdOf(id),
       to: 0,
       clientAddress: `client-${id}`,
-      peerAddress: '',
+      peerAddress: undefined,
       isUninitialized: false,
       knownDirectoryId: null,
       incarnation: incarnationOf(id),
       knownIncarnations: [],
       confirmedIncarnation: null,
       members: [],
-      nextId: 0,
+      nextId: undefined,
       term: 0,
       isLogDamaged: false,
       hasHeardIntactQuorum: false,
@@ -109,9 +109,9 @@ export class RecordingHandler implements NetworkHandler {
     this.#record({ kind: 'peerError', id, value: error });
   }
 
-  /** `problem` says why the port is not listening, and is empty once it is. */
-  onListenStatus(problem: string): void {
-    this.#record({ kind: 'listening', id: this.ownHello.node, value: problem });
+  /** `problem` says why the port is not listening, and is undefined once it is. */
+  onListenStatus(problem: string | undefined): void {
+    this.#record({ kind: 'listening', id: this.ownHello.node, value: problem ?? '' });
   }
 
   /** `head` is the frame's message, and `tail` is the bulk data that follows it. */

@@ -100,7 +100,7 @@ test('frames of every size up to the limit arrive intact', async () => {
 const rejections: readonly [name: string, handler: RecordingHandler, code: string][] = [
   [
     'a different bootstrap id',
-    new RecordingHandler(2, { bootstrapId: 'd'.repeat(32), cluster: '' }),
+    new RecordingHandler(2, { bootstrapId: 'd'.repeat(32), cluster: undefined }),
     'ERAFT_WRONG_CLUSTER',
   ],
   ['a different cluster id', new RecordingHandler(2, { cluster: 'd'.repeat(32) }), 'ERAFT_WRONG_CLUSTER'],

@@ -20,7 +20,7 @@ export const CLUSTER_ID = '0123456789abcdef0123456789abcdef';
 /** Returns the welcome that the node with id `node` would send. */
 export function welcomeFrom(node: number, cluster = CLUSTER_ID): Welcome {
   return {
-    version: 1,
+    version: 2,
     features: 0n,
     cluster,
     node,
@@ -90,7 +90,7 @@ export class FakeNode {
    */
   announceLeader(leader: { readonly id: number; readonly address: string }, endpoints = ''): void {
     for (const socket of this.sockets)
-      socket.send(encodeLeader({ id: leader.id, address: leader.address }, endpoints, /* group */ 1));
+      socket.send(encodeLeader({ target: leader.id === 0 ? undefined : leader, endpoints }, /* group */ 1));
   }
 
   dropConnections(): void {

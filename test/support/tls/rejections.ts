@@ -3,12 +3,15 @@
 import assert from 'node:assert/strict';
 import { decodeError } from '../../../ts/proto/connection-frames.js';
 import { frameBody } from '../../../ts/proto/frame.js';
+import { decodeHttpError } from '../../../ts/proto/http-error.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES, readPeerPrefix } from '../../../ts/proto/peer-frames.js';
 import { decodePeerRefusal } from '../../../ts/proto/peer-hello.js';
 
 /** Asserts that an HTTP or Redis port responded with ERAFT_TLS, and returns the reason. */
 export function clientRejectionReason(response: string): string {
-  const reason = /^(?:HTTP\/1.1 403.*\r\n\r\n|-ERR )ERAFT_TLS: ([^\r\n]+)/s.exec(response)?.[1];
+  const httpError = decodeHttpError(/^HTTP\/1.1 403.*\r\n\r\n(.*)/s.exec(response)?.[1] ?? '');
+  const reason =
+    httpError?.code === 'ERAFT_TLS' ? httpError.message : /^-ERR ERAFT_TLS: ([^\r\n]+)/.exec(response)?.[1];
   assert.ok(reason !== undefined, `not a TLS rejection: ${response}`);
   return reason;
 }

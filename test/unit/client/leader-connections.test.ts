@@ -54,7 +54,7 @@ async function createConnectedTransport() {
     };
   };
   const listener = { onConnected: noop, onDisconnected: noop, onConnectFailed: noop, onLeader: noop, onEnded: noop };
-  const options = { endpoints: ['node:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 1_000 };
+  const options = { endpoints: ['node:1'], cluster: undefined, name: '', connectTimeoutMs: 1_000, silenceMs: 1_000 };
   const transport = new NetworkTransport(
     { ...options, clock, random: () => 0.5, dial },
     { ...listener, onPermanentFailure: noop },
@@ -159,10 +159,10 @@ test('a leader connection ignores leader announcements, but closes if its node w
   send(1);
   await clock.advance(200);
   send(2);
-  respond(2, encodeLeader(leaderAt(3), /* endpoints */ '', /* group */ 1));
+  respond(2, encodeLeader({ target: leaderAt(3), endpoints: '' }, /* group */ 1));
   assert.deepEqual([receivedKinds, lost], [[], []]);
   // `removed` refers to the sender, node 2.
-  respond(2, encodeLeader({ ...leaderAt(3), removed: true }, /* endpoints */ '', /* group */ 1));
+  respond(2, encodeLeader({ target: leaderAt(3), endpoints: '', removed: true }, /* group */ 1));
   assert.deepEqual(lost, [2]);
   assert.deepEqual(send(3), ['1:3']);
   transport.close();

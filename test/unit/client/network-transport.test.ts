@@ -31,7 +31,13 @@ test('after a leader change, clients reconnect gradually and use the old node un
     return { send: () => sent.push(address), ping: noop, close: noop, terminate: noop };
   };
   const transports = Array.from({ length: 100 }, () => {
-    const options = { endpoints: ['replica:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
+    const options = {
+      endpoints: ['replica:1'],
+      cluster: undefined,
+      name: '',
+      connectTimeoutMs: 1_000,
+      silenceMs: 60_000,
+    };
     const listener = { onConnected: noop, onDisconnected: noop, onConnectFailed: noop, onLeader: noop, onEnded: noop };
     const transport = new NetworkTransport(
       { ...options, clock, random, dial },
@@ -75,7 +81,7 @@ test('a member list from a node without a leader does not remove known endpoints
     return { send: noop, ping: noop, close: noop, terminate: noop };
   };
   const listener = { onConnected: noop, onDisconnected: noop, onConnectFailed: noop, onLeader: noop, onEnded: noop };
-  const options = { endpoints: ['old:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
+  const options = { endpoints: ['old:1'], cluster: undefined, name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
   const transport = new NetworkTransport(
     { ...options, clock, random: () => 0.5, dial },
     { ...listener, onPermanentFailure: noop },
@@ -108,7 +114,13 @@ test('a pinned connection stays on its node, and moves to the leader after it is
     onEnded: noop,
     onPermanentFailure: noop,
   };
-  const options = { endpoints: ['replica:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
+  const options = {
+    endpoints: ['replica:1'],
+    cluster: undefined,
+    name: '',
+    connectTimeoutMs: 1_000,
+    silenceMs: 60_000,
+  };
   const onConnected = (_: unknown, address: string): void => void connected.push(address);
   const transport = new NetworkTransport({ ...options, clock, random: () => 0.5, dial }, { ...listener, onConnected });
   transport.open(IGNORE_EVENTS);
@@ -159,7 +171,13 @@ test('the client leaves a removed node even if the first attempt fails, and is n
     onEnded: noop,
     onPermanentFailure: noop,
   };
-  const options = { endpoints: ['replica:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
+  const options = {
+    endpoints: ['replica:1'],
+    cluster: undefined,
+    name: '',
+    connectTimeoutMs: 1_000,
+    silenceMs: 60_000,
+  };
   const onConnected = (_: unknown, address: string): void => void connected.push(address);
   const transport = new NetworkTransport({ ...options, clock, random: () => 0.5, dial }, { ...listener, onConnected });
   transport.open(IGNORE_EVENTS);
@@ -196,7 +214,13 @@ for (const [incompatible, expected] of [
     };
     const codes = new Set<string>();
     const listener = { onConnected: noop, onDisconnected: noop, onConnectFailed: noop, onLeader: noop, onEnded: noop };
-    const options = { endpoints: ['configured:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
+    const options = {
+      endpoints: ['configured:1'],
+      cluster: undefined,
+      name: '',
+      connectTimeoutMs: 1_000,
+      silenceMs: 60_000,
+    };
     const transport = new NetworkTransport(
       { ...options, clock, random: () => 0.5, dial },
       { ...listener, onPermanentFailure: ({ code }) => codes.add(code) },

@@ -24,6 +24,8 @@ const EXEMPT = Object.values({
     'ts/storage/state-machine.ts',
     'ts/transport/memory-network.ts',
     'ts/simulation/',
+    'ts/storage/native.ts',
+    'ts/storage/native-storage.ts',
     'ts/storage/offline-tools.ts',
     'native/core/src/engine/reads.rs',
     'native/core/src/engine/options.rs',

@@ -35,7 +35,7 @@ interface ChunkRequest {
   /** Chosen by the client, and the same for all chunks of one backup. */
   readonly backupId: number;
   readonly chunkIndex: number;
-  /** The id of the node that creates the backup. The default, 0, means the node that receives the request. */
+  /** The id of the node that creates the backup. By default, the node that receives the request. */
   readonly node?: number;
 }
 
@@ -46,7 +46,7 @@ export async function requestChunk(
   request: ChunkRequest,
   connection?: { alive: boolean },
 ): Promise<Buffer | string> {
-  const response = await sendRequest(sim, nodeId, encodeBackupRequest({ node: 0, ...request }), connection);
+  const response = await sendRequest(sim, nodeId, encodeBackupRequest({ action: 'fetch', ...request }), connection);
   // The first byte of a frame is its type.
   if (response[0] === FRAME.error) return decodeError(frameBody(response)).code;
   return Buffer.from(decodeBackupReply(frameBody(response)).data);

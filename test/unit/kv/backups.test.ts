@@ -10,7 +10,7 @@ import { test } from 'node:test';
 import {
   type Compaction,
   decodeCompactReply,
-  END_OF_BACKUP,
+  encodeBackupRequest,
   encodeCompactRequest,
 } from '../../../ts/proto/backup-frames.js';
 import { frameBody } from '../../../ts/proto/frame.js';
@@ -60,11 +60,7 @@ test('a backup from a follower includes every acknowledged write, and other node
       await requestChunk(sim, leader, { backupId: 7 + i, chunkIndex: 1, node: follower }),
       Buffer.alloc(0),
     );
-    assert.deepEqual(
-      // The client releases the backup by sending END_OF_BACKUP in place of a chunk index.
-      await requestChunk(sim, leader, { backupId: 7 + i, chunkIndex: END_OF_BACKUP, node: follower }),
-      Buffer.alloc(0),
-    );
+    await sendRequest(sim, leader, encodeBackupRequest({ action: 'cancel', backupId: 7 + i, node: follower }));
     assert.equal(await requestChunk(sim, follower, { backupId: 7 + i, chunkIndex: 2 }), 'ERAFT_SNAPSHOT_LOST');
   }
 });

@@ -26,7 +26,13 @@ function sendHello(sim: Simulation, nodeId: number, cluster = ''): Uint8Array[] 
   const reply = (frame: Uint8Array): void => {
     responses.push(frame.slice());
   };
-  const hello = encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster, client: 'test' });
+  const hello = encodeHello({
+    versionMin: 2,
+    versionMax: 2,
+    features: 0n,
+    cluster: cluster || undefined,
+    client: 'test',
+  });
   sim.kvNode(nodeId).service.handle(hello, { alive: true, reply });
   return responses;
 }

@@ -17,7 +17,6 @@ const DUPLICATE_NODE_ERROR: PeerError = {
   source: 'peer',
   code: 'ERAFT_DUPLICATE_NODE',
   // Used only by errors about an unexpected data directory.
-  subjectNode: 0,
   reason: 'two processes run as replica 2',
   isAuthenticated: true,
 };

@@ -79,7 +79,7 @@ test('a former leader forwards requests to the transferee only while it is conne
   // With `FEATURE.direct`, the client declares that it can connect to the leader itself. A node forwards such a
   // client's requests only if it has just transferred its leadership.
   const client = new FrameClient(sim);
-  const hello = { versionMin: 1, versionMax: 1, features: FEATURE.direct, cluster: '', client: '' };
+  const hello = { versionMin: 2, versionMax: 2, features: FEATURE.direct, client: '' };
   sim.kvNode(oldLeader).service.handle(encodeHello(hello), client);
   sim.node(oldLeader).raft?.transferLeadership();
   // Makes the node send the messages that its Raft core has just produced.

@@ -100,10 +100,7 @@ test('when unauthenticated peers claim that a node was removed, the node shows t
   const reportPeerError = (peerError: PeerError | null): void => {
     for (const id of [leader, otherFollower]) sim.node(target).peerEvents?.onPeerError(id, peerError);
   };
-  // `subjectNode` does not matter here.
-  reportPeerError(
-    refusedByPeer({ code: 'ERAFT_IDENTITY_MISMATCH', subjectNode: 0, reason }, /* isAuthenticated */ false),
-  );
+  reportPeerError(refusedByPeer({ code: 'ERAFT_IDENTITY_MISMATCH', reason }, /* isAuthenticated */ false));
   assertGolden('status after peers report a removal', maskNumbers(sim.kvNode(target).service.status().problem ?? ''));
   await sim.crash(otherFollower);
   assert.equal(errorCodeOrKind(client.call(leader, putFrame([{ key: 'k', value: 'v' }]))), 'written');

@@ -127,7 +127,11 @@ test('a backup that times out on a shard without a quorum names the shard in its
   for (const id of remoteShard.nodes.slice(0, 2)) await sim.crash(id);
   for (let chunkIndex = 0; ; chunkIndex++) {
     // `node: 0` lets the node that receives the request create the backup.
-    const response = await sendRequest(sim, backupNode, encodeBackupRequest({ backupId: 1, node: 0, chunkIndex }));
+    const response = await sendRequest(
+      sim,
+      backupNode,
+      encodeBackupRequest({ action: 'fetch', backupId: 1, chunkIndex }),
+    );
     if (response[0] !== FRAME.error) continue;
     const { code, message } = decodeError(frameBody(response));
     assert.equal(code, 'ERAFT_READ_TIMEOUT');

@@ -111,8 +111,8 @@ test('a client with a route from before the first split gets a wrong-shard error
   stampRequest(registerSession, FRAME.write, /* requestId */ 1, /* deadlineMs */ 5_000);
   const requestIds = [registerSession, readFrame(['a']), putFrame([{ key: 'a', value: '2' }])].map((frame) => {
     // The neighbor is the next shard in key order, according to the client's map. A node uses it to detect a split that
-    // the client has missed. Naming group 1 as its own neighbor claims that it is the last shard.
-    stampNeighbor(frame, 1);
+    // the client has missed.
+    stampNeighbor(frame, 'none');
     return client.send(id, frame);
   });
   await runUntilAsync(

@@ -14,7 +14,10 @@ const goldenError = goldenErrors(goldenFile(import.meta.url));
 const conf: GroupConf = {
   ...initialConf([1, 2, 3]),
   members: new Map(
-    [1, 2, 3, 4].map((id) => [id, { directoryId: `${id}`, role: id < 4 ? ROLE.voter : ROLE.learner, address: '' }]),
+    [1, 2, 3, 4].map((id) => [
+      id,
+      { directoryId: `${id}`, role: id < 4 ? ROLE.voter : ROLE.learner, address: undefined },
+    ]),
   ),
   nextId: 5,
 };
@@ -48,7 +51,7 @@ test('a running node can be replaced after a vote has moved to its replacement',
   const members = new Map(
     [1, 2, 3, 4, 5].map((id) => [
       id,
-      { directoryId: `${id}`, role: [2, 5].includes(id) ? ROLE.learner : ROLE.voter, address: '' },
+      { directoryId: `${id}`, role: [2, 5].includes(id) ? ROLE.learner : ROLE.voter, address: undefined },
     ]),
   );
   const afterReplace = (id: number, by: number, unreachable = 0): string => {
@@ -69,7 +72,7 @@ test('a running node can be replaced after a vote has moved to its replacement',
 
 test('removing the only voter promotes a learner once it has caught up, and fails if there is no learner', () => {
   const role = (id: number): number => (id === 3 ? ROLE.voter : ROLE.learner);
-  const members = new Map([3, 4, 5].map((id) => [id, { directoryId: `${id}`, role: role(id), address: '' }]));
+  const members = new Map([3, 4, 5].map((id) => [id, { directoryId: `${id}`, role: role(id), address: undefined }]));
   const removeOnlyVoter = (...caughtUp: readonly number[]): unknown => {
     const peerState = {
       labelsOf: () => ({}),

@@ -78,7 +78,7 @@ function sendHello(
   receiver: Incarnations,
   directoryId = directoryIdOf(from),
 ): string {
-  return receiver.onHello(buildHello(from, sender, to, directoryId));
+  return receiver.onHello(buildHello(from, sender, to, directoryId)) ?? '';
 }
 
 test('a node that restarts repeatedly on the same data directory detects no rollback', () => {

@@ -38,19 +38,19 @@ function hello(from: Membership, to: number): PeerHello {
     version: '1.2.3',
     levelMax: 1,
     bootstrapId: '',
-    cluster: '',
+    cluster: undefined,
     node: from.id,
     directoryId: from.directoryId,
     to,
-    clientAddress: '',
-    peerAddress: '',
+    clientAddress: undefined,
+    peerAddress: undefined,
     isUninitialized: from.state !== 'member',
     knownDirectoryId: from.durableDirectoryIdOf(to),
     incarnation: '1'.repeat(16),
     knownIncarnations: [],
     confirmedIncarnation: null,
     members: [],
-    nextId: 0,
+    nextId: undefined,
     term: 0,
     isLogDamaged: false,
     hasHeardIntactQuorum: false,
@@ -68,7 +68,7 @@ function conf(directoryIds: readonly (readonly [number, string | null])[]): Grou
     build.levels[0],
   );
   const members = directoryIds.map(
-    ([id, knownDirectoryId]) => [id, { directoryId: knownDirectoryId, role: ROLE.voter, address: '' }] as const,
+    ([id, knownDirectoryId]) => [id, { directoryId: knownDirectoryId, role: ROLE.voter, address: undefined }] as const,
   );
   return { ...initial, members: new Map(members) };
 }
@@ -205,7 +205,11 @@ test('a leader publishes the directory ids of initialized nodes only, once per t
 
 test('the feature level rises to the lowest level of all members, including learners, once all are connected, and never falls', () => {
   const leader = createMembership(1, [1, 2, 3], {});
-  const members = new Map(leader.conf.members).set(4, { directoryId: directoryId(4), role: ROLE.learner, address: '' });
+  const members = new Map(leader.conf.members).set(4, {
+    directoryId: directoryId(4),
+    role: ROLE.learner,
+    address: undefined,
+  });
   // Returns the level after the leader's next update. `peerLevels` holds the highest levels that nodes 2 to 4 support,
   // with 0 for a disconnected node.
   const nextLevel = (level: number, peerLevels: readonly [number, number, number]): number => {

@@ -35,19 +35,19 @@ function hello(node: number, term: number, overrides: Partial<PeerHello> = {}): 
     version: '1.2.3',
     levelMax: 1,
     bootstrapId: '',
-    cluster: '',
+    cluster: undefined,
     node,
     directoryId: '',
     to: 1,
-    clientAddress: '',
-    peerAddress: '',
+    clientAddress: undefined,
+    peerAddress: undefined,
     isUninitialized: false,
     knownDirectoryId: null,
     incarnation: '1'.repeat(16),
     knownIncarnations: [],
     confirmedIncarnation: null,
     members: [],
-    nextId: 0,
+    nextId: undefined,
     frameBytesMax: 0,
     labels: {},
     term,
@@ -64,7 +64,7 @@ function hello(node: number, term: number, overrides: Partial<PeerHello> = {}): 
  * membership has never changed.
  */
 function initialQuorumOf(n: number): RecoveryQuorum {
-  return new RecoveryQuorum(1, { members: Array.from({ length: n }, (_, i) => i + 1), nextId: 0 });
+  return new RecoveryQuorum(1, { members: Array.from({ length: n }, (_, i) => i + 1), nextId: undefined });
 }
 
 /** Returns replica 1 of three, under repair. Its readable log ends with entry 4 of term 2. */
@@ -135,7 +135,7 @@ function grantsVote(raft: RaftNode, from: number, term: number): boolean {
 test('a replica without corruption needs no repair', () => {
   const { raft } = replicaUnderRepair();
   const repair = new LogRepair(undefined, initialQuorumOf(3));
-  assert.deepEqual([repair.phase, repair.problem, repair.advance(asReplica(raft), true)], ['intact', '', false]);
+  assert.deepEqual([repair.phase, repair.problem, repair.advance(asReplica(raft), true)], ['intact', undefined, false]);
 });
 
 test('a replica under repair waits for its recovery quorum, and then enters the highest reported term', () => {
@@ -149,7 +149,7 @@ test('a replica under repair waits for its recovery quorum, and then enters the 
     false,
     'a peer counts only once, and not at all if it is uninitialized or under repair',
   );
-  assertGolden('waiting for replica 3', repair.problem);
+  assertGolden('waiting for replica 3', String(repair.problem));
   repair.onHello(hello(3, 4));
   assert.equal(repair.advance(asReplica(raft), true), true);
   assert.deepEqual([repair.phase, raft.term], ['catchingUp', 6]);
@@ -193,7 +193,7 @@ test("the repair ends once the replica has the leader's committed entries and co
   persistAll(raft);
   assert.equal(grantsVote(raft, 3, 6), false, 'the vote for this term is reserved for the leader');
   assert.equal(repair.advance(asReplica(raft), true), true);
-  assert.deepEqual([repair.phase, repair.problem], ['intact', '']);
+  assert.deepEqual([repair.phase, repair.problem], ['intact', undefined]);
   for (let i = 0; i < 20; i++) raft.tick();
   assert.equal(grantsVote(raft, 3, 99), true, 'the replica votes normally in a later term');
 });
@@ -299,13 +299,13 @@ test('after a membership change, the recovery quorum consists of all current mem
   // is committed, so its `nextId` is still 5.
   repair.onHello(hello(2, 7, { members: [1, 2, 4, 5], nextId: 5 }));
   assert.equal(repair.advance(asReplica(raft), true), false);
-  assertGolden('waiting for replicas 4 and 5', repair.problem);
+  assertGolden('waiting for replicas 4 and 5', String(repair.problem));
   repair.onHello(hello(5, 9, { members: [1, 2, 4, 5], nextId: 6 }));
   assert.equal(repair.advance(asReplica(raft), true), false);
   repair.onHello(hello(2, 9, { members: [1, 2, 5], nextId: 6 })); // Replica 4 has been removed since.
   // Replica 5 does not know that yet, so it could still elect replica 4 together with the forgotten vote.
   assert.equal(repair.advance(asReplica(raft), true), false);
-  assertGolden('waiting for replica 5 to confirm a removal', repair.problem);
+  assertGolden('waiting for replica 5 to confirm a removal', String(repair.problem));
   repair.onHello(hello(5, 10, { members: [1, 2, 5], nextId: 6 }));
   assert.equal(repair.advance(asReplica(raft), true), true);
   assert.equal(raft.term, 10);

@@ -288,7 +288,9 @@ describe('snapshot receiver', () => {
     };
     receiver.onOffer(3, offer);
     receiver.onOffer(1, { ...offer, term: 4 });
-    const errorCodes = harness.inFlight.map((sent) => decodeSnapshotAck(sent.head).rejection.split(':')[0]);
+    const errorCodes = harness.inFlight
+      .map((sent) => decodeSnapshotAck(sent.head))
+      .map((ack) => ack.kind === 'rejected' && ack.code);
     assert.deepEqual(errorCodes, ['ERAFT_NOT_LEADER', 'ERAFT_NOT_LEADER']);
     harness.inFlight.length = 0;
     harness.requestSnapshotFor(2);

@@ -12,7 +12,7 @@ const LAYOUTS_KEPT = 1_000;
  * Returns a shard's descriptor after `moveCount` moves. The count is stored as its node id, so each version differs.
  */
 const shardAfterMoves = (shard: number, moveCount: number): ShardInfo => ({
-  ...{ shard, start: '', end: '', nodes: [moveCount], learners: [], leader: 0, bytes: 0, pinned: false, wanted: [] },
+  ...{ shard, start: '', end: '', nodes: [moveCount], learners: [], bytes: 0, pinned: false, wanted: [] },
 });
 
 test('when a shard changes in every layout, old keys are deleted and the retained layouts stay readable', async () => {

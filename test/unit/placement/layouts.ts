@@ -86,7 +86,7 @@ export function applyPlan({ nodes, shards, replicas }: Layout, plan: Plan): Layo
   const after = shards.map((shard) => {
     const nodeIds = plan.placements.get(shard.group) ?? shard.nodes;
     const leader = plan.leaders.get(shard.group) ?? shard.leader;
-    return { ...shard, nodes: nodeIds, leader: nodeIds.includes(leader) ? leader : 0 };
+    return { ...shard, nodes: nodeIds, leader: nodeIds.find((id) => id === leader) };
   });
   return { nodes, shards: after, replicas };
 }

@@ -163,7 +163,7 @@ describe('leader placement', () => {
       for (const shard of before.shards) {
         const next = leaders.get(shard.group);
         if (next === undefined) continue;
-        assert.ok(shard.leader !== 0 && next !== shard.leader);
+        assert.ok(shard.leader !== undefined && next !== shard.leader);
         assert.ok(availableIds(before).includes(next) && shard.nodes.includes(next));
         assert.ok(placements.get(shard.group)?.includes(next) ?? true);
       }
@@ -177,7 +177,7 @@ describe('leader placement', () => {
       for (const shard of shards) {
         const colocated = shards.filter((other) => copysetOf(other) === copysetOf(shard));
         assert.ok(colocated.every(({ leader }) => leader === shard.leader));
-        assert.ok(shard.nodes.every((id) => ledBy(id) + 1.5 * colocated.length > ledBy(shard.leader)));
+        assert.ok(shard.nodes.every((id) => ledBy(id) + 1.5 * colocated.length > ledBy(shard.leader ?? 0)));
       }
     });
   });
@@ -260,7 +260,7 @@ describe('minimal movement', () => {
       isHealthy: true,
     });
     const nodes = Array.from({ length: 9 }, (_, i) => node(i + 1));
-    const shards = Array.from({ length: 360 }, (_, i) => ({ group: i + 1, nodes: [], leader: 0, pinned: null }));
+    const shards = Array.from({ length: 360 }, (_, i) => ({ group: i + 1, nodes: [], pinned: null }));
     const start = converged({ nodes, shards, replicas: 3 });
     assert.deepEqual(replicaCounts(start), Array(9).fill(120));
 

@@ -16,12 +16,12 @@ const descriptor = { ...baseDescriptor, nodes: [1, 2, 3], leader: 2, term: 3, ha
 test("a shard's leader is reported only while its node is reachable", () => {
   const cache = new ShardMapCache(1);
   cache.merge(descriptor);
-  assert.equal(cache.find(2)?.leader, 0);
+  assert.equal(cache.find(2)?.leader, undefined);
   cache.onNodeReachable(2);
   assert.equal(cache.find(2)?.leader, 2);
   cache.onNodeUnreachable(2);
   cache.merge({ ...descriptor, index: 10, bytes: 5 });
-  assert.equal(cache.find(2)?.leader, 0);
+  assert.equal(cache.find(2)?.leader, undefined);
   cache.onNodeReachable(3);
   cache.merge({ ...descriptor, term: 4, leader: 3 });
   assert.equal(cache.find(2)?.leader, 3);
@@ -34,7 +34,7 @@ test('after a leader reports that it stepped down, later descriptors of the same
   assert.ok(cache.merge({ ...descriptor, hasSteppedDown: true }));
   cache.merge(descriptor);
   cache.merge({ ...descriptor, index: 10 });
-  assert.equal(cache.find(2)?.leader, 0);
+  assert.equal(cache.find(2)?.leader, undefined);
   cache.merge({ ...descriptor, term: 4 });
   assert.equal(cache.find(2)?.leader, 2);
 });

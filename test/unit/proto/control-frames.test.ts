@@ -27,7 +27,7 @@ test('hello, welcome, leader, status and close-snapshot frames decode to the enc
   const hello = { versionMin: 1, versionMax: 3, features: 2n ** 63n + 1n, cluster: 'ab', client: 'ü' };
   assert.deepEqual(decodeHello(frameBody(encodeHello(hello))), hello);
   const welcome = {
-    version: 1,
+    version: 2,
     features: 0n,
     cluster: 'c'.repeat(32),
     node: 3,
@@ -39,9 +39,12 @@ test('hello, welcome, leader, status and close-snapshot frames decode to the enc
     inflightBatchesMax: 5,
   };
   assert.deepEqual(decodeWelcome(frameBody(encodeWelcome(welcome))), welcome);
-  const leader = encodeLeader({ id: 2, address: '[::1]:2460' }, 'a:1,b:2', /* group */ 9);
-  assert.deepEqual(readFrameHeader(leader), { kind: FRAME.leader, group: 9, request: 0, deadlineMs: 0 });
-  assert.deepEqual(decodeLeader(frameBody(leader)), { id: 2, address: '[::1]:2460', endpoints: 'a:1,b:2' });
+  const notice = { target: { id: 2, address: '[::1]:2460' }, endpoints: 'a:1,b:2', removed: false };
+  const leader = encodeLeader(notice, /* group */ 9);
+  assert.deepEqual(readFrameHeader(leader), { kind: FRAME.leader, group: 9, request: 0, deadlineMs: undefined });
+  assert.deepEqual(decodeLeader(frameBody(leader)), notice);
+  for (const target of [undefined, { id: 2, address: undefined }])
+    assert.deepEqual(decodeLeader(frameBody(encodeLeader({ ...notice, target }, 9))).target, target);
   assert.equal(decodeStatusReply(frameBody(encodeStatusReply('{"ü":1}', /* group */ 1, /* requestId */ 5))), '{"ü":1}');
   assert.equal(decodeCloseReadSnapshot(frameBody(encodeCloseReadSnapshot(2 ** 52, 1, 5))), 2 ** 52);
 });
@@ -65,27 +68,18 @@ test('an error with any code keeps its code, message, outcome and details when e
 });
 
 test('an error with an unknown code keeps its outcome', () => {
-  const errorBodyWithUnknownCode = (outcome: number): Uint8Array => {
+  const errorBodyWithUnknownCode = (outcome?: number): Uint8Array => {
     const builder = new Builder(64);
-    builder.finish(
-      ErrorReply.createErrorReply(
-        builder,
-        /* code */ 999,
-        outcome,
-        builder.createString('new'),
-        /* leader */ 0,
-        /* leaderAddress */ builder.createString(''),
-        /* bytes */ 0n,
-        /* bytesMax */ 0n,
-        /* shard */ 0,
-      ),
-    );
+    ErrorReply.startErrorReply(builder);
+    ErrorReply.addCode(builder, 999);
+    if (outcome !== undefined) ErrorReply.addOutcome(builder, outcome);
+    builder.finish(ErrorReply.endErrorReply(builder));
     return builder.asUint8Array();
   };
-  // On the wire, outcome 1 is `not-applied`, 2 is `unknown`, and 0 is missing.
+  // On the wire, outcome 1 is `not-applied`, and 2 is `unknown`.
   assert.equal(decodeError(errorBodyWithUnknownCode(1)).outcome, 'not-applied');
   assert.equal(decodeError(errorBodyWithUnknownCode(2)).outcome, 'unknown');
-  assert.equal(decodeError(errorBodyWithUnknownCode(0)).outcome, 'unknown', 'a missing outcome is decoded as unknown');
+  assert.equal(decodeError(errorBodyWithUnknownCode()).outcome, 'unknown', 'a missing outcome is decoded as unknown');
 });
 
 test('an error with a very long message is still encoded, and keeps the start of the message', () => {

@@ -71,12 +71,12 @@ test('any frame header decodes to the encoded values', () => {
   );
 });
 
-test("a header carries the neighboring shard's id if it fits in 24 bits, and zero otherwise", () => {
-  for (const neighbor of [0, 1, 0x12_3456, 0xff_ffff, 0x100_0001]) {
+test("a header carries the neighboring shard's id if it fits in 16 bits", () => {
+  for (const neighbor of ['none', 1, 0x1234, 0xffff, 0x1_0000] as const) {
     const frame = encodeFrame(255, 7, 8, 9, new Uint8Array(0));
     // The sender names the next shard in key order, so that a node can tell whether the sender has missed a split.
     stampNeighbor(frame, neighbor);
-    assert.equal(readNeighbor(frame), neighbor < 2 ** 24 ? neighbor : 0);
+    assert.equal(readNeighbor(frame), neighbor === 0x1_0000 ? undefined : neighbor);
     assert.deepEqual(readFrameHeader(frame), { kind: 255, group: 7, request: 8, deadlineMs: 9 });
   }
 });

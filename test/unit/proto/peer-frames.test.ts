@@ -26,11 +26,16 @@ import {
 } from '../../../ts/proto/peer-hello.js';
 import { HEALTH, type Message } from '../../../ts/raft/messages.js';
 import { fc } from '../../support/fast-check.js';
+import { Append } from '../../support/proto/generated/peer/append.js';
+import { AppendRejected } from '../../support/proto/generated/peer/append-rejected.js';
 import { Forward } from '../../support/proto/generated/peer/forward.js';
+import { LeaderState } from '../../support/proto/generated/peer/leader-state.js';
 import { RaftFrame } from '../../support/proto/generated/peer/raft-frame.js';
+import { VoteRequest } from '../../support/proto/generated/peer/vote-request.js';
 
 const number = fc.nat({ max: Number.MAX_SAFE_INTEGER });
 const id = fc.integer({ min: 1, max: 0xffff_ffff });
+const optional = <T>(value: fc.Arbitrary<T>) => fc.option(value, { nil: undefined });
 const envelope = { from: id, to: id, term: number };
 // `session` is the leader's replication session with the follower, and `round` the latest ReadIndex round.
 const leaderFields = { ...envelope, session: number, commit: number, compactionLimit: number, round: number };
@@ -54,17 +59,19 @@ const message: fc.Arbitrary<Message> = fc.oneof(
     .map(({ count, ...m }): Message => ({ type: 'append', ...m, entries: [], last: m.index + count })),
   fc.record({ type: fc.constant('heartbeat' as const), ...leaderFields }),
   fc.record({ type: fc.constant('snapshot' as const), ...leaderFields, index: number, logTerm: number }),
-  fc.record({
-    type: fc.constant('appendReply' as const),
-    ...envelope,
-    session: number,
-    granted: fc.boolean(),
-    index: number,
-    hintIndex: number,
-    hintTerm: number,
-    round: number,
-    health: fc.constantFrom(...HEALTH),
-  }),
+  ...[true, false].map((granted) =>
+    fc.record({
+      type: fc.constant('appendReply' as const),
+      ...envelope,
+      session: number,
+      granted: fc.constant(granted),
+      index: number,
+      hintIndex: granted ? fc.constant(0) : number,
+      hintTerm: granted ? fc.constant(0) : number,
+      round: number,
+      health: fc.constantFrom(...HEALTH),
+    }),
+  ),
   fc.record({
     type: fc.constant('heartbeatReply' as const),
     ...envelope,
@@ -114,6 +121,40 @@ test('Raft messages decode to the encoded values, with the offsets of their reco
   );
 });
 
+/** Returns the fields of a message's body as the generated code reads them at `offset`, and as they should be. */
+function bodyFields(m: Message, recordBytes: number, offset: number, bytes: ByteBuffer): [number[], number[]] {
+  const pair = (actual: unknown[], expected: unknown[]): [number[], number[]] => [
+    actual.map(Number),
+    expected.map(Number),
+  ];
+  if (m.type === 'append') {
+    const [body, leader] = [new Append().__init(offset, bytes), new LeaderState().__init(offset, bytes)];
+    return pair(
+      [
+        leader.session(),
+        leader.round(),
+        leader.commit(),
+        leader.compactionLimit(),
+        body.prevIndex(),
+        body.prevTerm(),
+        body.lastIndex(),
+        body.recordBytes(),
+      ],
+      [m.session, m.round, m.commit, m.compactionLimit, m.index, m.logTerm, m.last, recordBytes],
+    );
+  }
+  if (m.type === 'appendReply' && !m.granted) {
+    const body = new AppendRejected().__init(offset, bytes);
+    return pair(
+      [body.follower()?.diskHealth(), body.prevIndex(), body.hintIndex(), body.hintTerm()],
+      [HEALTH.indexOf(m.health), m.index, m.hintIndex, m.hintTerm],
+    );
+  }
+  if (m.type !== 'vote') return [[], []];
+  const body = new VoteRequest().__init(offset, bytes);
+  return pair([body.lastIndex(), body.lastTerm(), body.isTransfer()], [m.index, m.logTerm, m.isTransfer]);
+}
+
 test('Raft and forward frames from the hand-written encoders are read correctly by the generated code', () => {
   fc.assert(
     fc.property(fc.array(outgoing, { maxLength: 5 }), (messages) => {
@@ -124,7 +165,7 @@ test('Raft and forward frames from the hand-written encoders are read correctly 
         assert.equal(read?.group(), group);
         assert.equal(read?.from(), BigInt(message.from));
         assert.equal(read?.term(), BigInt(message.term));
-        assert.equal(read?.recordBytes(), recordBytes);
+        assert.deepEqual(...bodyFields(message, recordBytes, (read?.bb_pos ?? 0) + 32, table.bb as ByteBuffer));
       }
     }),
   );
@@ -190,19 +231,19 @@ test('a peer hello and a group configuration decode to the encoded values', () =
         version: fc.string(),
         levelMax: id,
         bootstrapId: fc.string(),
-        cluster: fc.string(),
+        cluster: optional(fc.string()),
         node: id,
         directoryId,
         to: id,
-        clientAddress: fc.string(),
-        peerAddress: fc.string(),
+        clientAddress: optional(fc.string()),
+        peerAddress: optional(fc.string()),
         isUninitialized: fc.boolean(),
         knownDirectoryId: fc.option(directoryId),
         incarnation: directoryId,
         knownIncarnations: fc.array(directoryId, { maxLength: KNOWN_INCARNATIONS_MAX }),
         confirmedIncarnation: fc.option(directoryId),
         members: fc.array(id, { maxLength: 128 }),
-        nextId: id,
+        nextId: optional(id),
         term: fc.maxSafeNat(),
         isLogDamaged: fc.boolean(),
         hasHeardIntactQuorum: fc.boolean(),
@@ -221,8 +262,8 @@ test('a peer hello and a group configuration decode to the encoded values', () =
   const conf: GroupConf = {
     members: new Map([
       [1, { directoryId: '00000000000000ff', role: ROLE.voter, address: 'one:2470' }],
-      [2, { directoryId: 'ffffffffffffffff', role: ROLE.voter | ROLE.outgoing, address: '' }],
-      [3, { directoryId: null, role: ROLE.learner, address: '[::1]:2470' }],
+      [2, { directoryId: 'ffffffffffffffff', role: ROLE.voter | ROLE.outgoing }],
+      [3, { directoryId: null, role: ROLE.learner, address: '[::1]:2470', isJoining: true }],
     ]),
     nextId: 9,
     voters: 5,
@@ -232,6 +273,19 @@ test('a peer hello and a group configuration decode to the encoded values', () =
   // The decoder must ignore trailing padding.
   const padded = new Uint8Array([...encodeGroupConf(conf), 0, 0, 0, 0]);
   assert.deepEqual(decodeGroupConf(padded), conf);
+  const settings: Partial<GroupConf>[] = [
+    { readLeaseMs: 0 },
+    { readLeaseMs: 500 },
+    { splitLimits: { size: null } },
+    { splitLimits: { size: 5, load: null } },
+    { origin: { from: 1, by: 'manual' } },
+    { origin: { from: 2, by: 'load', limit: 100 } },
+    { verdict: { checkedAtMs: undefined, diverged: [2], isDisputed: false } },
+    { verdict: { checkedAtMs: 0, diverged: [], isDisputed: true } },
+    { backup: { target: '/backups', fullEveryMs: 1_000, retentionMs: 2_000 } },
+  ];
+  for (const setting of settings)
+    assert.deepEqual(decodeGroupConf(encodeGroupConf({ ...conf, ...setting })), { ...conf, ...setting });
 });
 
 test('a peer rejection decodes to the encoded values', () => {
@@ -263,7 +317,7 @@ test('a frame prefix with an excessive length is rejected before the body is rea
     prefix.writeUInt32LE(length, 0);
     prefix.writeUInt32LE(headLength, 4);
     prefix[12] = PEER_FRAME.raft;
-    prefix[13] = 2; // The format version.
+    prefix[13] = 3; // The format version.
     stampPeerFrameSequence(prefix, 0);
     return prefix;
   };
@@ -272,9 +326,9 @@ test('a frame prefix with an excessive length is rejected before the body is rea
   assert.equal(readPeerPrefix(frame(1000, 1000), /* offset */ 0, /* frameBytesMax */ 1000).length, 1000);
 });
 
-test('a frame of version 1 is rejected, because its sender cannot answer pings or clock requests', () => {
+test('a frame of an earlier protocol version is rejected', () => {
   const frame = encodeForward(PEER_FRAME.forwardReply, { requestId: 1, deadlineMs: 0 }, new Uint8Array(0));
-  frame[13] = 1;
+  frame[13] = 2;
   stampPeerFrameSequence(frame, 0);
   assert.throws(() => readPeerPrefix(frame, /* offset */ 0, /* frameBytesMax */ 1000), isMalformed);
 });

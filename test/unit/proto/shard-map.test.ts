@@ -30,7 +30,7 @@ test('shard map requests and responses carry their kind, group and request id in
   const request = readFrameHeader(encodeShardsRequest(5, 800));
   assert.deepEqual(request, { kind: FRAME.shards, group: 1, request: 5, deadlineMs: 800 });
   const response = readFrameHeader(encodeShardMap(mapOf(['', 1]), /* group */ 3, /* requestId */ 5));
-  assert.deepEqual(response, { kind: FRAME.shardMap, group: 3, request: 5, deadlineMs: 0 });
+  assert.deepEqual(response, { kind: FRAME.shardMap, group: 3, request: 5, deadlineMs: undefined });
 });
 
 test('any valid shard map decodes to the encoded values', () => {

@@ -1,6 +1,6 @@
 // A faulty or malicious peer can send any message, and no message may crash a replica. `validateMessage` must reject
 // each message that would violate an invariant, and the Raft core must handle all others. `validateMessage` returns a
-// description of the violation, or '' for a valid message. `cluster.turn(id)` processes a replica's Ready.
+// description of the violation, or undefined for a valid message. `cluster.turn(id)` processes a replica's Ready.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -92,7 +92,7 @@ function applyEvent(cluster: TestCluster, action: Message | string): void {
   const replica = cluster.replica(1);
   const { raft } = replica;
   if (typeof action !== 'string') {
-    if (raft.validateMessage(action) === '') raft.step(action);
+    if (raft.validateMessage(action) === undefined) raft.step(action);
   } else if (action === 'tick') for (let i = 0; i < 12; i++) raft.tick();
   else if (action === 'campaign') raft.campaign();
   else if (action === 'win') winElection(cluster);
@@ -154,8 +154,11 @@ describe('validateMessage', () => {
 
   test("a heartbeat from a second leader of a term is rejected by the term's leader, former leader and followers", () => {
     const cluster = clusterWithLeader();
-    assertGolden('heartbeat in a term that the receiver led', cluster.raft(1).validateMessage(heartbeat(3, 1, 1)));
-    assertGolden('heartbeat from a second leader', cluster.raft(2).validateMessage(heartbeat(3, 2, 1)));
+    assertGolden(
+      'heartbeat in a term that the receiver led',
+      String(cluster.raft(1).validateMessage(heartbeat(3, 1, 1))),
+    );
+    assertGolden('heartbeat from a second leader', String(cluster.raft(2).validateMessage(heartbeat(3, 2, 1))));
     assert.throws(
       () => cluster.raft(2).step(heartbeat(3, 2, 1)),
       InvariantError,
@@ -163,16 +166,19 @@ describe('validateMessage', () => {
     );
     // Replica 1 is now the former leader, still in term 1.
     cluster.forceStepDown(1);
-    assertGolden('heartbeat in a term that the receiver led', cluster.raft(1).validateMessage(heartbeat(3, 1, 1)));
-    assert.equal(cluster.raft(1).validateMessage(heartbeat(3, 1, 2)), '');
+    assertGolden(
+      'heartbeat in a term that the receiver led',
+      String(cluster.raft(1).validateMessage(heartbeat(3, 1, 1))),
+    );
+    assert.equal(cluster.raft(1).validateMessage(heartbeat(3, 1, 2)), undefined);
   });
 
   test('a reply with an unsent index, an unknown ReadIndex round or an unknown session is rejected', () => {
     const raft = clusterWithLeader().raft(1);
-    assert.equal(raft.validateMessage(heartbeatReply({})), '');
-    assertGolden('acknowledgement of an unsent index', raft.validateMessage(heartbeatReply({ index: 2 })));
-    assertGolden('reply to an unknown read round', raft.validateMessage(heartbeatReply({ round: 1 })));
-    assertGolden('reply in an unknown session', raft.validateMessage(heartbeatReply({ session: 9 })));
+    assert.equal(raft.validateMessage(heartbeatReply({})), undefined);
+    assertGolden('acknowledgement of an unsent index', String(raft.validateMessage(heartbeatReply({ index: 2 }))));
+    assertGolden('reply to an unknown read round', String(raft.validateMessage(heartbeatReply({ round: 1 }))));
+    assertGolden('reply in an unknown session', String(raft.validateMessage(heartbeatReply({ session: 9 }))));
   });
 
   test('a follower that received a forged session and round resumes replication after the connection is reset', () => {
@@ -183,7 +189,7 @@ describe('validateMessage', () => {
     const [replyWithForgedFields] = cluster.takeMessages(2, 1);
     assert.ok(replyWithForgedFields !== undefined);
     // The leader would close the connection.
-    assert.notEqual(cluster.raft(1).validateMessage(replyWithForgedFields), '');
+    assert.notEqual(cluster.raft(1).validateMessage(replyWithForgedFields), undefined);
     // Replicas 1 and 2 each learn that the connection to the other was lost.
     for (const id of [1, 2]) cluster.raft(id).onUnreachable(3 - id);
     cluster.stabilize();

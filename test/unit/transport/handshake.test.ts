@@ -22,7 +22,7 @@ function localIdentity(overrides: Partial<LocalIdentity>): LocalIdentity {
   const memberDirectoryId = (id: number) => (id === 1 ? 'new' : undefined);
   return {
     bootstrapId: 'f',
-    clusterId: '',
+    clusterId: undefined,
     nodeId: 1,
     directoryId: 'new',
     highestNodeId: 1,

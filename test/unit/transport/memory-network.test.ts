@@ -21,13 +21,13 @@ class TermRecorder implements NetworkHandler {
 
   /** Builds a hello for node `to`. Only `term` matters to the test; the other fields are valid placeholders. */
   hello(to: number): PeerHello {
-    const clusterAndAddresses = { bootstrapId: 'f', cluster: 'c', clientAddress: '', peerAddress: '' };
+    const clusterAndAddresses = { bootstrapId: 'f', cluster: 'c', clientAddress: undefined, peerAddress: undefined };
     const incarnations = {
       incarnation: '1'.repeat(16),
       knownIncarnations: [],
       confirmedIncarnation: null,
       members: [],
-      nextId: 0,
+      nextId: undefined,
     };
     const identity = {
       node: this.#id,

@@ -221,12 +221,12 @@ export class Dataset {
   /** Returns whether the record is still this run's own. Otherwise the run is displaced. */
   async #checkOwner(signal: AbortSignal): Promise<boolean> {
     if (this.#expectedOwners.has((await this.#readRecord(signal))?.owner)) return true;
-    const lines = [
-      `the run lost the prefix ${JSON.stringify(this.#prefix)}, so it stopped and left its keys`,
-      '  why:  its lock expired during a pause or an outage, and another run or a cleanup changed its record',
-      `  do:   once no other run needs the data under this prefix, run ${cleanupCommand(this.#prefix)}`,
-    ];
-    this.#displaced.abort(new EraftError('ERAFT_LOCK_LOST', lines.join('\n')));
+    const error = new EraftError('ERAFT_LOCK_LOST', {
+      summary: `the run lost the prefix ${JSON.stringify(this.#prefix)}, so it stopped and left its keys`,
+      reason: 'its lock expired during a pause or an outage, and another run or a cleanup changed its record',
+      advice: `once no other run needs the data under this prefix, run ${cleanupCommand(this.#prefix)}`,
+    });
+    this.#displaced.abort(error);
     await this.recordDisplacedKeys(); // At once, because the run may be killed before it ends.
     return false;
   }
@@ -240,7 +240,7 @@ export class Dataset {
     if (!EraftError.is(error)) throw error;
     if (error.code === 'ERAFT_FORBIDDEN') {
       const advice = 'choose a --prefix that you may read and write. eraft user whoami lists them';
-      throw new EraftError(error.code, `you may not write under ${JSON.stringify(this.#prefix)}\n  do:   ${advice}`);
+      throw new EraftError(error.code, { summary: `you may not write under ${JSON.stringify(this.#prefix)}`, advice });
     }
     if (error.code !== 'ERAFT_LOCK_TAKEN') throw error;
     const holder = await this.#client.as('utf8', 'utf8').holder(this.#lockKey);

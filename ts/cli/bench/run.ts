@@ -3,7 +3,7 @@ import { EraftError } from '../../base/errors.js';
 import { formatBytes, formatCount } from '../../base/format.js';
 import { Client } from '../../client/client.js';
 import { explainConnectError } from '../commands/client-options.js';
-import { EXIT } from '../exit.js';
+import { EXIT, renderExplanation } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
 import { type Io, write } from '../io.js';
 import { withStatusLine } from '../progress.js';
@@ -80,12 +80,12 @@ async function removeKeys(dataset: Dataset, prefix: string, io: Io, signal: Abor
   } catch (error) {
     await failIfDisplaced(dataset);
     const cause = EraftError.is(error) ? error.message : String(error);
-    const lines = [
-      `eraft: the cleanup ${progress()}, but the rest of the benchmark's keys under ${JSON.stringify(prefix)} remain`,
-      `  why:  ${signal.aborted ? 'it was interrupted' : cause}`,
-      `  do:   run ${cleanupCommand(prefix)}`,
-    ];
-    await write(io.stderr, `${lines.join('\n')}\n`);
+    const text = renderExplanation({
+      summary: `the cleanup ${progress()}, but the rest of the benchmark's keys under ${JSON.stringify(prefix)} remain`,
+      reason: signal.aborted ? 'it was interrupted' : cause,
+      advice: `run ${cleanupCommand(prefix)}`,
+    });
+    await write(io.stderr, text);
     return false;
   }
 }

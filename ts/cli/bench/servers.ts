@@ -17,7 +17,7 @@ interface Unavailable {
 
 interface NodeAddress {
   readonly id: number;
-  readonly address: string;
+  readonly address: string | undefined;
 }
 
 export type ClusterDescription =
@@ -57,6 +57,7 @@ export async function describeCluster(client: Client, signal: AbortSignal): Prom
 }
 
 async function scrape({ address }: NodeAddress, connection: HttpGetOptions): Promise<Scrape> {
+  if (address === undefined) return { unavailable: 'the node serves no clients' };
   try {
     const { status, body } = await httpGet(address, '/metrics', { ...connection, timeoutMs: SCRAPE_TIMEOUT_MS });
     if (status !== 200) return { unavailable: `${address}/metrics returned status ${status}` };

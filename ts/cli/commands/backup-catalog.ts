@@ -22,8 +22,7 @@ interface ChainSummary {
 }
 
 /** Replaces the default advice, which is about data directories. */
-const DAMAGE_ADVICE =
-  '  do:   check the storage. If the newest chain is affected, run eraft backup enable with a new location';
+const DAMAGE_ADVICE = 'check the storage. If the newest chain is affected, run eraft backup enable with a new location';
 
 const formatTime = (timeMs: number): string => new Date(timeMs).toISOString();
 
@@ -39,10 +38,10 @@ function formatChain({ fromMs, toMs, points, bytes }: ChainSummary): string {
 async function openCatalog(location: string): Promise<Catalog> {
   const catalog = await Catalog.open(openBackupTarget(location));
   if (catalog.newestPoint !== undefined || catalog.orphans().length > 0) return catalog;
-  throw new EraftError(
-    'ERAFT_DATA_MISSING',
-    `${location} has no restore point\n  do:   run eraft backup status to check the location and the first backup`,
-  );
+  throw new EraftError('ERAFT_DATA_MISSING', {
+    summary: `${location} has no restore point`,
+    advice: 'run eraft backup status to check the location and the first backup',
+  });
 }
 
 /** Describes each place at which a chain lacks a file. */
@@ -108,7 +107,8 @@ async function verify(location: string, flags: CatalogFlags, io: Io): Promise<Ex
     if (!flags.json) await write(io.stdout, `${formatChain(summary)}: ${summary.verified ? 'verified' : 'damaged'}\n`);
   }
   await writeResult(io, flags, { clusterId: catalog.clusterId, chains, problems: [...problems] }, '');
-  if (problems.size > 0) throw new EraftError('ERAFT_DATA_DAMAGED', [...problems, DAMAGE_ADVICE].join('\n'));
+  if (problems.size > 0)
+    throw new EraftError('ERAFT_DATA_DAMAGED', { summary: [...problems].join('\n'), advice: DAMAGE_ADVICE });
   return EXIT.ok;
 }
 

@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs';
 import { buffer } from 'node:stream/consumers';
 import { type Command, InvalidArgumentError } from 'commander';
-import { EraftError } from '../../base/errors.js';
+import { EraftError, reworded } from '../../base/errors.js';
 import { UINT32_MAX } from '../../base/limits.js';
 import type { Client } from '../../client/client.js';
 import type { ScanOptions } from '../../client/key-value.js';
@@ -155,7 +155,7 @@ export function explainConnectError(cause: unknown): unknown {
   if (!EraftError.is(cause) || cause.code !== 'ERAFT_UNAVAILABLE') return cause;
   const advice =
     'start eraft (eraft serve or eraft cluster), or specify running nodes with --endpoints. If the nodes are still starting, retry';
-  return new EraftError(cause.code, `${cause.message}\n  do:   ${advice}`, { cause });
+  return reworded(cause, { advice });
 }
 
 export type OutputEncoding = 'text' | 'hex' | 'base64';
@@ -244,12 +244,11 @@ export function rangeFromOptions(flags: RangeFlags): RangeOptions {
 /** Explains ERAFT_FORBIDDEN for a range scan or watch, where the user may have permission for part of the range. */
 export function explainForbiddenRange(cause: unknown, { prefix, from, to }: RangeFlags): unknown {
   if (!EraftError.is(cause) || cause.code !== 'ERAFT_FORBIDDEN') return cause;
-  const lines = [
-    `you do not have permission to read all keys${(prefix ?? from ?? to) === undefined ? '' : ' of this range'}`,
-    '  why:  this command needs read permission for its whole range; it does not skip forbidden keys',
-    '  do:   narrow the range with --prefix. eraft user whoami lists the prefixes that you may read',
-  ];
-  return new EraftError(cause.code, lines.join('\n'), { cause });
+  return reworded(cause, {
+    summary: `you do not have permission to read all keys${(prefix ?? from ?? to) === undefined ? '' : ' of this range'}`,
+    reason: 'this command needs read permission for its whole range; it does not skip forbidden keys',
+    advice: 'narrow the range with --prefix. eraft user whoami lists the prefixes that you may read',
+  });
 }
 
 /** Reads a value from the argument, from standard input (if the argument is `-`), or from a file. */

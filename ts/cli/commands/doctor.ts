@@ -1,10 +1,11 @@
 // `eraft doctor`: fetches the status of every node that it can discover, and prints the diagnosis from ts/doctor.
 import type { Command } from 'commander';
-import { EraftError, type ErrorCode } from '../../base/errors.js';
+import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
 import { describeNetworkError } from '../../base/network-errors.js';
 import type { Diagnosis } from '../../doctor/diagnose.js';
 import type { Probe } from '../../doctor/finding.js';
+import { decodeHttpError } from '../../proto/http-error.js';
 import { parseClusterStatus } from '../../proto/status.js';
 import { describeTlsError } from '../../tls/error-messages.js';
 import { type Highlights, writeHighlighted } from '../colour.js';
@@ -28,13 +29,10 @@ async function probe(address: string, options: HttpGetOptions): Promise<Probe & 
   try {
     const { status, body } = await httpGet(address, '/v1/status', options);
     if (status === 200) return { address, status: parseClusterStatus(body) };
-    const { code = 'ERAFT_FAILED', message = `it responded with HTTP status ${status}` } = parseErrorBody(body);
-    const isClientError = ['ERAFT_UNAUTHENTICATED', 'ERAFT_FORBIDDEN', 'ERAFT_TLS'].includes(code);
-    return {
-      address,
-      failure: String(message),
-      ...(isClientError && { clientError: new EraftError(code, String(message)) }),
-    };
+    const error = decodeHttpError(body);
+    if (error === undefined) return { address, failure: `it responded with HTTP status ${status}` };
+    const isClientError = ['ERAFT_UNAUTHENTICATED', 'ERAFT_FORBIDDEN', 'ERAFT_TLS'].includes(error.code);
+    return { address, failure: error.message, ...(isClientError && { clientError: error }) };
   } catch (error) {
     if (EraftError.is(error) && error.code === 'ERAFT_CONFIG')
       return { address, failure: error.message, clientError: error };
@@ -49,16 +47,8 @@ async function probe(address: string, options: HttpGetOptions): Promise<Probe & 
   }
 }
 
-/** Parses an error response: either JSON, or the one-line reply that a port sends after a TLS mismatch. */
-function parseErrorBody(body: string): { readonly code?: ErrorCode; readonly message?: string } {
-  if (body.startsWith('{')) return JSON.parse(body);
-  const message = /^ERAFT_TLS: (.*)/.exec(body)?.[1];
-  return message === undefined ? {} : { code: 'ERAFT_TLS', message };
-}
-
 /**
- * Probes the given endpoints, then the other addresses that their statuses list, and diagnoses the merged status. An
- * empty cluster id means that a node does not know its cluster yet.
+ * Probes the given endpoints, then the other addresses that their statuses list, and diagnoses the merged status.
  */
 async function diagnoseCluster(endpoints: readonly string[], options: HttpGetOptions): Promise<Diagnosis> {
   const { diagnose, EMPTY_STATUS } = await import('../../doctor/diagnose.js');
@@ -71,12 +61,12 @@ async function diagnoseCluster(endpoints: readonly string[], options: HttpGetOpt
   if (bestStatus === undefined && clientError !== undefined) throw clientError;
   if (bestStatus === undefined) return diagnose(EMPTY_STATUS, endpointProbes);
   const advertised = bestStatus.nodes
-    .map(({ address }) => address)
-    .filter((address) => address !== '' && !endpoints.includes(address));
+    .flatMap(({ address }) => address ?? [])
+    .filter((address) => !endpoints.includes(address));
   const probes = [...endpointProbes, ...(await probeAll(advertised.slice(0, DISCOVERED_NODES_MAX)))];
   const sameClusterStatuses = probes
     .flatMap(({ status }) => status ?? [])
-    .filter(({ clusterId }) => [bestStatus.clusterId, ''].includes(clusterId));
+    .filter(({ clusterId }) => [bestStatus.clusterId, null].includes(clusterId));
   return diagnose(mergeStatuses(sameClusterStatuses) ?? bestStatus, probes);
 }
 

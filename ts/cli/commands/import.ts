@@ -1,12 +1,11 @@
 // `eraft import` stores the keys of a JSON Lines file, of a Redis database or of an etcd cluster.
 import { accessSync, constants, createReadStream } from 'node:fs';
 import type { Command } from 'commander';
-import { EraftError } from '../../base/errors.js';
+import { EraftError, reworded } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
 import { formatKey } from '../../base/format-key.js';
 import { KiB } from '../../base/limits.js';
 import type { Client } from '../../client/client.js';
-import { ADVICE } from '../error-advice.js';
 import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write, writeResultLine } from '../io.js';
 import { stopSignals } from '../signals.js';
@@ -81,18 +80,13 @@ async function load(kv: Client, source: ImportSource, io: Io): Promise<number> {
         io.stderr,
         `eraft: to continue after the error below, repeat the command with --resume ${position}\n`,
       );
-    throw EraftError.is(error) ? withImportedCount(error, keys) : error;
+    // The default impact could claim that nothing was changed.
+    const impact = `${formatCount(keys, 'key')} confirmed as imported`;
+    throw EraftError.is(error) ? reworded(error, { impact }) : error;
   } finally {
     for (const signal of stopSignals()) process.off(signal, interrupt);
     source.close();
   }
-}
-
-/** Replaces the error's usual last line, which could claim that nothing was changed. */
-function withImportedCount({ code, message, outcome, cause }: EraftError, keys: number): EraftError {
-  const advice = /^\s*do:/m.test(message) ? '' : `\n  do:   ${ADVICE[code]}`;
-  const result = `${formatCount(keys, 'key')} confirmed as imported`;
-  return new EraftError(code, `${message}${advice}\n  code: ${code}; ${result}`, { outcome, cause });
 }
 
 async function importKeys(name: string, flags: ImportFlags, io: Io): Promise<ExitCode> {
@@ -100,10 +94,10 @@ async function importKeys(name: string, flags: ImportFlags, io: Io): Promise<Exi
   const source = await createSource(name, flags, io, (key, problem) => {
     if (flags.skipUnsupported) return void skipped.set(problem, (skipped.get(problem) ?? 0) + 1);
     const advice = 'convert or delete the key in the source, or add --skip-unsupported';
-    throw new EraftError(
-      'ERAFT_BAD_REQUEST',
-      `cannot import ${formatKey(key)}: eraft does not support ${problem}\n  do:   ${advice}`,
-    );
+    throw new EraftError('ERAFT_BAD_REQUEST', {
+      summary: `cannot import ${formatKey(key)}: eraft does not support ${problem}`,
+      advice,
+    });
   });
   const keys = await withClient(flags, io, (client) => load(client, source, io), TIMEOUT_MS);
   const notes = [...skipped].map(([problem, count]) => `\nskipped ${formatCount(count, 'key')} with ${problem}`);

@@ -14,7 +14,7 @@ import { EraftError } from '../../base/errors.js';
 import type { Client } from '../../client/client.js';
 import type { Bytes, Lock, LockOptions } from '../../client/key-value.js';
 import { writeError } from '../colour.js';
-import { type CommandAction, EXIT, invalidValue } from '../exit.js';
+import { type CommandAction, EXIT, invalidValue, renderExplanation } from '../exit.js';
 import type { Io } from '../io.js';
 import { exitStatusOfSignal, ProcessGroup } from '../process-group.js';
 import { stopSignals } from '../signals.js';
@@ -116,19 +116,17 @@ class LockedCommand {
     } finally {
       await this.#group?.stop(Math.min(GRACE_FRACTION * this.#options.ttlMs, GRACE_MS_MAX));
     }
-    const lines = [
-      'the lock was lost, so the command was stopped',
-      `  why:  ${lock.lost.reason.message}`,
-      '  do:   check how far the command got before you run it again. A longer --ttl-ms survives longer outages',
-      '  code: ERAFT_LOCK_LOST',
-    ];
-    throw new EraftError('ERAFT_LOCK_LOST', lines.join('\n'));
+    throw new EraftError('ERAFT_LOCK_LOST', {
+      summary: 'the lock was lost, so the command was stopped',
+      reason: lock.lost.reason.message,
+      advice: 'check how far the command got before you run it again. A longer --ttl-ms survives longer outages',
+    });
   }
 
   #reportStartFailure(program: string, { code }: NodeJS.ErrnoException): number {
     const reason = code === 'ENOENT' ? 'there is no such program' : `starting it failed with ${code}`;
     const advice = "name an executable program. For shell syntax, use sh -c 'COMMAND'";
-    writeError(this.#io, `eraft: cannot run ${JSON.stringify(program)}\n  why:  ${reason}\n  do:   ${advice}\n`);
+    writeError(this.#io, renderExplanation({ summary: `cannot run ${JSON.stringify(program)}`, reason, advice }));
     return code === 'ENOENT' ? SHELL_STATUS.notFound : SHELL_STATUS.notExecutable;
   }
 }

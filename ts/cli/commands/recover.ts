@@ -22,7 +22,7 @@ interface RecoverFlags {
  */
 function formatSurvivor(dir: string, survivor: Survivor): string {
   const others = survivor.peers.map(
-    ({ id, role, address }) => `${id} (${role}${address === '' ? '' : `, ${address}`})`,
+    ({ id, role, address }) => `${id} (${role}${address === undefined ? '' : `, ${address}`})`,
   );
   const rows = [
     ['directory', dir],

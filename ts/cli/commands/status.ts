@@ -178,7 +178,7 @@ function readLeaseLines({ readLeaseMs }: ClusterStatus): string[] {
 }
 
 function consistencyLines({ consistency, clusterId }: ClusterStatus): string[] {
-  if (consistency === undefined || clusterId === '') return [];
+  if (consistency === undefined || clusterId === null) return [];
   const mismatches = mismatchFindings(consistency).map(({ summary }) => `${summary}: run eraft doctor`);
   return [`consistency: ${formatLastCheck(consistency)}`, ...mismatches];
 }
@@ -188,8 +188,8 @@ export function formatStatus(status: ClusterStatus): string {
   for (const node of [...status.nodes].sort((a, b) => a.id - b.id)) rows.push(nodeRow(node, status));
   const leader = status.leader === null ? 'no leader' : `leader ${status.leader}`;
   const { clusterId, featureLevel = '-' } = status;
-  const cluster = clusterId === '' ? 'cluster not yet formed' : `cluster ${clusterId}`;
-  const level = clusterId === '' ? '' : `, feature level ${featureLevel}`;
+  const cluster = clusterId === null ? 'cluster not yet formed' : `cluster ${clusterId}`;
+  const level = clusterId === null ? '' : `, feature level ${featureLevel}`;
   return `${[`${cluster}, ${leader}${level}`, ...formatTable(rows), ...statusWarnings(status), ...serverLines(status), ...consistencyLines(status), ...readLeaseLines(status), ...backupLines(status.backup), ...shardLines(status), ...splitLimitLines(status)].join('\n')}\n`;
 }
 
@@ -202,7 +202,7 @@ async function fetchStatusOverHttp(flags: ClientFlags, io: Io): Promise<ClusterS
   const options = { timeoutMs: Math.min(timeoutMs, HTTP_TIMEOUT_MS_MAX), tls, token };
   const responses = await Promise.all(resolveEndpoints(flags, io).map((endpoint) => fetchStatus(endpoint, options)));
   const statuses = responses.flatMap((response) => response ?? []);
-  const clusters = new Set(statuses.map(({ clusterId }) => clusterId).filter((cluster) => cluster !== ''));
+  const clusters = new Set(statuses.map(({ clusterId }) => clusterId).filter((cluster) => cluster !== null));
   if (clusters.size > 1)
     await write(io.stderr, `eraft: these endpoints belong to ${clusters.size} clusters: ${[...clusters].join(', ')}\n`);
   return mergeStatuses(statuses);
@@ -213,7 +213,7 @@ async function fetchStatusOverHttp(flags: ClientFlags, io: Io): Promise<ClusterS
  * reachable nodes.
  */
 function statusScore({ leader, clusterId, nodes }: ClusterStatus): number {
-  const rank = (leader === null ? 0 : 2) + (clusterId === '' ? 0 : 1);
+  const rank = (leader === null ? 0 : 2) + (clusterId === null ? 0 : 1);
   return rank * (nodes.length + 1) + nodes.filter(({ reachable }) => reachable).length;
 }
 
@@ -224,7 +224,7 @@ function statusScore({ leader, clusterId, nodes }: ClusterStatus): number {
 export function mergeStatuses(statuses: readonly ClusterStatus[]): ClusterStatus | undefined {
   const [best] = [...statuses].sort((a, b) => statusScore(b) - statusScore(a));
   if (best === undefined) return undefined;
-  const sameCluster = statuses.filter(({ clusterId }) => clusterId === best.clusterId || clusterId === '');
+  const sameCluster = statuses.filter(({ clusterId }) => clusterId === best.clusterId || clusterId === null);
   const reachableNodes = sameCluster.flatMap(({ nodes }) => nodes).filter(({ reachable }) => reachable);
   const nodes = best.nodes.map((node) =>
     node.reachable ? node : (reachableNodes.find(({ id }) => id === node.id) ?? node),
@@ -245,7 +245,7 @@ async function fetchStatus(endpoint: string, options: HttpGetOptions): Promise<C
 
 /** Says which part of the cluster cannot serve requests. Returns undefined if every group has a quorum and a leader. */
 export function describeOutage(status: ClusterStatus): string | undefined {
-  if (status.clusterId === '') return 'the cluster has not formed yet';
+  if (status.clusterId === null) return 'the cluster has not formed yet';
   const { metaGroup, shards } = assessGroups(status);
   const ids = shards.filter((shard) => shard !== metaGroup && shard.leader === null).map(({ id }) => id);
   if (ids.length > 0) return `no quorum or no leader in ${formatIdList('shard', ids)}`;

@@ -1,5 +1,5 @@
 // Creates the data directory for one node of a new cluster from a backup.
-import { EraftError } from '../../base/errors.js';
+import { EraftError, reworded } from '../../base/errors.js';
 import { checkBuildNotTooOld, type FeatureLevel, toBuildInfo } from '../../base/feature-level.js';
 import { formatCount } from '../../base/format.js';
 import { BUILD } from '../../base/version.js';
@@ -107,17 +107,13 @@ function chooseFeatureLevel(snapshots: readonly InspectedSnapshot[]): FeatureLev
  */
 function explainDiskError(cause: unknown, dir: string, dirSetting: string): unknown {
   if (!EraftError.is(cause) || (cause.code !== 'ERAFT_DISK_FULL' && cause.code !== 'ERAFT_IO')) return cause;
-  // A refusal that changed nothing needs no rewriting.
-  if (cause.message.endsWith('nothing was changed')) return cause;
-  const reason = /^\s*why:\s*(.*)/m.exec(cause.message)?.[1] ?? cause.message;
-  const advice = /^\s*do:\s*(.*)/m.exec(cause.message)?.[1] ?? 'check free space, permissions and the disk';
-  const lines = [
-    `cannot restore into ${dir}`,
-    `  why:  ${reason}`,
-    `  do:   ${advice}, or choose another ${dirSetting}. Then run eraft restore again`,
-    `  code: ${cause.code}; the backup is unchanged, but the data directory may contain a partial restore`,
-  ];
-  return new EraftError(cause.code, lines.join('\n'), { cause });
+  const { summary, reason = summary, advice = 'check free space, permissions and the disk' } = cause.explanation;
+  return reworded(cause, {
+    summary: `cannot restore into ${dir}`,
+    reason,
+    advice: `${advice}, or choose another ${dirSetting}. Then run eraft restore again`,
+    impact: 'the backup is unchanged, but the data directory may contain a partial restore',
+  });
 }
 
 /** @param options.isTemporary - The directory only serves as a source of keys, so it needs no locks. */

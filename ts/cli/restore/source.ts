@@ -4,7 +4,7 @@ import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';
 import type { Catalog } from '../../backup/catalog.js';
-import { EraftError } from '../../base/errors.js';
+import { EraftError, reworded } from '../../base/errors.js';
 import { formatBytes, formatDuration } from '../../base/format.js';
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
 import { UsageError } from '../exit.js';
@@ -47,8 +47,8 @@ async function inspectFile(path: string, name = path): Promise<readonly Inspecte
     return (await inspectBackup(path)).snapshots;
   } catch (error) {
     if (!EraftError.is(error)) throw error;
-    const advice = error.code === 'ERAFT_DATA_DAMAGED' ? '\n  do:   use another backup' : '';
-    throw new EraftError(error.code, error.message.split(path).join(name) + advice);
+    const summary = error.explanation.summary.replaceAll(path, () => name);
+    throw reworded(error, { summary, ...(error.code === 'ERAFT_DATA_DAMAGED' && { advice: 'use another backup' }) });
   }
 }
 
@@ -62,7 +62,7 @@ async function readPipe(input: Readable, name: string, temporary: TemporaryDirec
   const path = join(temporary.path(), 'backup.snap');
   await writeFile(path, input, { mode: 0o600 }).catch((cause: unknown) => {
     const advice = 'if the disk is full, set TMPDIR to a directory with more space';
-    throw new EraftError('ERAFT_IO', `cannot copy ${name} to ${path}\n  do:   ${advice}`, { cause });
+    throw new EraftError('ERAFT_IO', { summary: `cannot copy ${name} to ${path}`, advice }, { cause });
   });
   return readFile(path, name);
 }
@@ -94,7 +94,7 @@ function chooseChain(catalog: Catalog, atMs: number | undefined) {
   } catch (error) {
     if (!EraftError.is(error)) throw error;
     // The default advice for these codes is about data directories.
-    throw new EraftError(error.code, `${error.message}\n  do:   run eraft backup list to see what can be restored`);
+    throw reworded(error, { advice: 'run eraft backup list to see what can be restored' });
   }
 }
 

@@ -1,5 +1,5 @@
-// Reads the keys of etcd at one revision. A position holds that revision and the next key, so a resumed import reads the
-// same state.
+// Reads the keys of etcd at one revision. A position holds that revision and the next key, so a resumed import reads
+// the same state.
 import { prefixEnd } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';
@@ -87,7 +87,7 @@ export class EtcdSource implements ImportSource {
       if (!(error instanceof GatewayError)) throw error;
       if (error.status === STATUS.outOfRange) {
         const advice = 'make etcd keep its history for longer than the import takes, and repeat it without --resume';
-        throw new EraftError('ERAFT_HISTORY_LOST', `etcd no longer has revision ${revision}\n  do:   ${advice}`);
+        throw new EraftError('ERAFT_HISTORY_LOST', { summary: `etcd no longer has revision ${revision}`, advice });
       }
       if (error.status !== STATUS.resourceExhausted || limit === 1) throw error;
       this.#pageKeys = 1;

@@ -159,6 +159,6 @@ function keyId({ key }: Pick<PutEntry, 'key'>): string {
   return Buffer.from(key).toString('latin1');
 }
 
-function invalidInput(message: string, advice: string): EraftError {
-  return new EraftError('ERAFT_BAD_REQUEST', `${message}\n  do:   ${advice}`);
+function invalidInput(summary: string, advice: string): EraftError {
+  return new EraftError('ERAFT_BAD_REQUEST', { summary, advice });
 }

@@ -38,7 +38,9 @@ export class Importer {
   }
 
   interrupt(): void {
-    this.#stop.abort(new EraftError('ERAFT_ABORTED', 'the import was interrupted\n  do:   resume or repeat it'));
+    this.#stop.abort(
+      new EraftError('ERAFT_ABORTED', { summary: 'the import was interrupted', advice: 'resume or repeat it' }),
+    );
   }
 
   async #read(batches: AsyncIterable<Batch>): Promise<void> {

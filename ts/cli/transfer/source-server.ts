@@ -110,10 +110,10 @@ export function sourceError({ kind, host, port, password }: SourceServer, error:
   const { message, code } = error as NodeJS.ErrnoException;
   const reason = (password ? message.replaceAll(password, '***') : message).trim() || code;
   const advice = `check that ${kind} is running, and check its address, credentials and certificates`;
-  return new EraftError(
-    'ERAFT_UNAVAILABLE',
-    `cannot read from ${kind} at ${host}:${port}: ${reason}\n  do:   ${advice}`,
-  );
+  return new EraftError('ERAFT_UNAVAILABLE', {
+    summary: `cannot read from ${kind} at ${host}:${port}: ${reason}`,
+    advice,
+  });
 }
 
 /**

@@ -25,7 +25,7 @@ import {
   ringOf,
 } from '../../proto/events.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
-import { READ_LEASE_MS_MAX, READ_LEASE_MS_MIN, VOTERS_MAX } from '../../proto/group-conf.js';
+import { VOTERS_MAX } from '../../proto/group-conf.js';
 import { encodeJson } from '../../proto/json-frames.js';
 import {
   decodeMembersReply,
@@ -36,6 +36,7 @@ import {
   type NodeInfo,
 } from '../../proto/members.js';
 import { decodeConfiguration, encodePlacementRequest, type PlacementRequest } from '../../proto/placement.js';
+import { READ_LEASE_MS_MAX, READ_LEASE_MS_MIN } from '../../proto/read-lease-setting.js';
 import {
   effectiveSplitLimits,
   isSplitLimit,
@@ -236,7 +237,8 @@ export interface Cluster {
    * the setting; `backupStatus` shows when the first point is complete. See docs/how-to/operate/continuous-backup.md.
    *
    * @param backup - Replaces the whole setting. `null` turns backup off, and leaves the files in the target.
-   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the leader cannot use the target, or it holds the backups of another
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the leader cannot use the target, or it holds the backups of
+   * another
    *   cluster. The setting is then unchanged.
    * @example
    * await client.cluster.setBackup({ target: 's3://backups/production', retentionMs: 30 * 86_400_000 });
@@ -297,7 +299,8 @@ export interface Cluster {
    * @throws RangeError if `limit`, `before` or `type` is invalid.
    * @throws {@link EraftError} `ERAFT_FORBIDDEN` if the user may not see the state of the cluster.
    * @example
-   * for (const { user, message } of await client.cluster.events({ type: 'range-deletion' })) console.log(user, message);
+   * for (const { user, message } of await client.cluster.events({ type: 'range-deletion' })) console.log(user,
+   * message);
    */
   events(options?: CallOptions & EventFilter): Promise<readonly ClusterEvent[]>;
 

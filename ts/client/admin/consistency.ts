@@ -56,7 +56,7 @@ async function checkShard(
   } catch (error) {
     if (!EraftError.is(error) || (error.code !== 'ERAFT_UNAVAILABLE' && error.code !== 'ERAFT_READ_TIMEOUT'))
       throw error;
-    return { shard, outcome: 'incomplete', index: 0, diverged: [], replicas: [], problem: error.message };
+    return { shard, outcome: 'incomplete', diverged: [], replicas: [], problem: error.message };
   }
 }
 

@@ -4,10 +4,10 @@ import { ReadableStream } from 'node:stream/web';
 import type { Clock, Random } from '../../base/clock.js';
 import {
   type BackupReply,
+  type BackupRequest,
   type Compaction,
   decodeBackupReply,
   decodeCompactReply,
-  END_OF_BACKUP,
   encodeBackupRequest,
   encodeCompactRequest,
 } from '../../proto/backup-frames.js';
@@ -43,33 +43,26 @@ async function* backupChunks(
 ): AsyncGenerator<Uint8Array, void, undefined> {
   const send = requests.sender(options);
   const backupId = requests.randomJobId();
-  let nodeId = 0; // Zero until the first response names the node that produces the backup.
-  const fetchChunk = (chunkIndex: number): Promise<BackupReply> =>
-    send(
-      'the request for a backup chunk',
-      FRAME.backup,
-      FRAME.backupChunk,
-      encodeBackupRequest({ backupId, node: nodeId, chunkIndex }),
-      (body) => {
-        const reply = decodeBackupReply(body);
-        // Copy the data, because `body` is valid only during this call.
-        return { ...reply, data: reply.data.slice() };
-      },
-    );
+  let node: number | undefined; // The first response names the node that produces the backup.
+  const sendRequest = (request: BackupRequest): Promise<BackupReply> =>
+    send('the request for a backup chunk', FRAME.backup, FRAME.backupChunk, encodeBackupRequest(request), (body) => {
+      const reply = decodeBackupReply(body);
+      // Copy the data, because `body` is valid only during this call.
+      return { ...reply, data: reply.data.slice() };
+    });
   let isComplete = false;
   try {
     for (let chunkIndex = 0; ; chunkIndex++) {
-      const reply = await fetchChunk(chunkIndex);
-      nodeId = reply.node;
+      const reply = await sendRequest({ action: 'fetch', backupId, node, chunkIndex });
+      node = reply.node;
       // An empty chunk ends the backup.
       isComplete = reply.data.length === 0;
       if (isComplete) return;
       yield reply.data;
     }
   } finally {
-    // Cancel the unfinished backup by requesting the special chunk index END_OF_BACKUP, and ignore the response. If the
-    // request is lost, the node releases the backup after a timeout.
-    if (!isComplete && nodeId !== 0) fetchChunk(END_OF_BACKUP).catch(() => undefined);
+    // If this request is lost, the node releases the backup after a timeout.
+    if (!isComplete && node !== undefined) sendRequest({ action: 'cancel', backupId, node }).catch(() => undefined);
   }
 }
 

@@ -60,7 +60,7 @@ function shardFromWire(wire: WireShardInfo): ShardInfo {
     end: end === '' ? undefined : decodeBase64(end),
     nodes: [...nodes].sort((a, b) => a - b),
     learners,
-    leader: leader === 0 ? null : leader,
+    leader: leader ?? null,
     bytes,
     pinned,
     wanted,

@@ -54,7 +54,7 @@ export class CrossShardSnapshotHandle {
     // the client's shard map is stale. 0 disables that check, because a snapshot keeps its ranges after a split.
     this.#shards = shards.map((entry) => ({
       ...entry,
-      shard: { ...rangeFromHex(entry), group: entry.group, neighbor: 0 },
+      shard: { ...rangeFromHex(entry), group: entry.group, neighbor: undefined },
     }));
     // Keep the client from switching to another node while the snapshot is open.
     this.#unpinConnection = channel.pinConnection();

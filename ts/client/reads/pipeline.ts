@@ -173,7 +173,12 @@ export class ReadPipeline extends Pipeline implements CallLocation {
       const openBatch = this.#openBatches[i];
       // `neighbor` identifies the next shard in key order, and changes with each split. It is sent with the batch so
       // that the node can detect outdated routing. Reads from before and after a split therefore cannot share a batch.
-      if (openBatch?.shard.neighbor === shard.neighbor && sameParams(openBatch.params, params)) return openBatch;
+      if (
+        openBatch !== undefined &&
+        openBatch.shard.neighbor === shard.neighbor &&
+        sameParams(openBatch.params, params)
+      )
+        return openBatch;
     }
     return this.#startBatch(shard, params);
   }

@@ -404,7 +404,7 @@ export class Scanner {
       group: shard.group,
       // `neighbor` is the group of the next shard in key order. A split changes it, so a node can detect that the
       // client's shard map is stale. 0 disables that check, because a snapshot keeps its range after a split.
-      neighbor: state.readSnapshot === undefined ? shard.neighbor : 0,
+      neighbor: state.readSnapshot === undefined ? shard.neighbor : undefined,
       description: PAGE_REQUEST,
       // `fetchPage` handles this error, by switching to a linearizable read.
       noRetryCode: linearizable ? undefined : 'ERAFT_KEY_LOCKED',

@@ -35,7 +35,8 @@ function parseEndpoint(text: string): string {
 }
 
 /** Returns true if `text` is a valid host:port. */
-export function isEndpoint(text: string): boolean {
+export function isEndpoint(text: string | undefined): text is string {
+  if (text === undefined) return false;
   try {
     return parseEndpoint(text) === text;
   } catch {

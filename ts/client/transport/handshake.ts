@@ -1,6 +1,8 @@
 // The WebSocket opening handshake (RFC 6455, section 4): one HTTP request and its response. Failures use the close code
 // 1002, "protocol error".
 import { createHash } from 'node:crypto';
+import type { ErrorCode } from '../../base/errors.js';
+import { decodeHttpError } from '../../proto/http-error.js';
 import { WebSocketProtocolError } from './message-reader.js';
 
 /** The limit on the size of the server's HTTP response to the upgrade request. */
@@ -28,16 +30,19 @@ export function buildUpgradeRequest(address: string, path: string, key: string, 
   return lines.join('\r\n') + HEADERS_END;
 }
 
-/**
- * The server rejected the upgrade with an HTTP error. The message is `text`, the reason from the response body, or
- * names the status if `text` is empty.
- */
+/** The server rejected the upgrade with an HTTP error. */
 export class HandshakeRejectedError extends WebSocketProtocolError {
   readonly status: number;
+  /** The code in the response body, if it has one. */
+  readonly errorCode: ErrorCode | undefined;
 
-  constructor(status: number, text: string) {
-    super(1002, text === '' ? `the server responded with HTTP status ${status}` : text);
+  constructor(status: number, body: string) {
+    const error = decodeHttpError(body);
+    // An eraft node gives its reason in one short line of text. Drop any other body, such as a proxy's HTML error page.
+    const line = /^[^<\n]{1,400}\n?$/.test(body) ? body.trim() : undefined;
+    super(1002, error?.message ?? (line || `the server responded with HTTP status ${status}`));
     this.status = status;
+    this.errorCode = error?.code;
   }
 }
 
@@ -60,9 +65,7 @@ export function validateUpgradeResponse(head: string, body: string, key: string)
   const [statusLine = '', ...lines] = head.split('\r\n');
   const code = /^HTTP\/1\.1 (\d{3})(?: |$)/.exec(statusLine)?.[1];
   if (code === undefined) throw invalidHandshake('the response is not HTTP');
-  // An eraft node gives its reason in one short line of text. Drop any other body, such as a proxy's HTML error page.
-  if (code !== '101')
-    throw new HandshakeRejectedError(Number(code), /^[^<\n]{1,400}\n?$/.test(body) ? body.trim() : '');
+  if (code !== '101') throw new HandshakeRejectedError(Number(code), body);
   const headers = new Map<string, string>();
   for (const line of lines) {
     const colon = line.indexOf(':');

@@ -40,7 +40,7 @@ const DIRECT_FRAME_KINDS: ReadonlySet<number> = new Set([FRAME.write, FRAME.read
 export class LeaderConnections {
   readonly #options: LeaderConnectionsOptions;
   /** The last known leader of each group. */
-  readonly #leaders = new Map<number, Leader>();
+  readonly #leaders = new Map<number, { readonly id: number; readonly address: string }>();
   /** The connections, by address. */
   readonly #connections = new Map<string, LeaderConnection>();
   /** The connection whose frame is being passed to `onFrame`, if any. */
@@ -53,8 +53,8 @@ export class LeaderConnections {
   /**
    * Records the leader of a group. If the leader has no valid `host:port` address, the group uses the main connection.
    */
-  setShardLeader(group: number, leader: Leader): void {
-    if (isEndpoint(leader.address)) this.#leaders.set(group, leader);
+  setShardLeader(group: number, { id, address }: Leader): void {
+    if (isEndpoint(address)) this.#leaders.set(group, { id, address });
     else this.#leaders.delete(group);
   }
 

@@ -5,19 +5,23 @@
 //
 // A *round* is one attempt to connect to each known endpoint.
 //
-// | State                | Event                             | Action                                                  |
-// |----------------------|-----------------------------------|---------------------------------------------------------|
-// | disconnected         | start, or backoff elapsed         | dial the last known leader, else the next endpoint      |
-// | dialling             | handshake done                    | `onUp`                                                  |
-// | dialling             | failure                           | dial the next endpoint; back off after a full round     |
-// | connected            | failure                           | `onDown`; redial at once, or back off if this repeats   |
-// | connected            | another node is the leader        | also dial the leader, within `FOLLOW_JITTER_MS`         |
-// | connected            | `pinConnection`                   | do not dial the leader until unpinned                   |
-// | connected            | the node has no leader            | also dial the next endpoint, unless a leader appears    |
-// | connected + dialling | handshake done                    | close the old socket; `onDown`, then `onUp`             |
-// | connected + dialling | the new socket fails              | keep the old one; wait `FOLLOW_INTERVAL_MS` to retry    |
-// | disconnected         | all endpoints are another cluster | `onEnded`, if the client was ever connected             |
-// | disconnected         | some are, the others are down     | `onForeignCluster` after `FOREIGN_CLUSTER_MS`; continue |
+// | State                | Event                             | Action
+// |
+// |----------------------|-----------------------------------|---------------------------------------------------------| | disconnected         | start, or backoff elapsed         | dial the last known leader, else the next endpoint      |
+// | dialling             | handshake done                    | `onUp`
+// | | dialling             | failure                           | dial the next endpoint; back off after a full round
+//  | | connected            | failure                           | `onDown`; redial at once, or back off if this repeats
+//    |
+// | connected            | another node is the leader        | also dial the leader, within `FOLLOW_JITTER_MS`
+// | | connected            | `pinConnection`                   | do not dial the leader until unpinned
+//  | | connected            | the node has no leader            | also dial the next endpoint, unless a leader appears
+//    |
+// | connected + dialling | handshake done                    | close the old socket; `onDown`, then `onUp`
+// | | connected + dialling | the new socket fails              | keep the old one; wait `FOLLOW_INTERVAL_MS` to retry
+//  | | disconnected         | all endpoints are another cluster | `onEnded`, if the client was ever connected
+//    |
+// | disconnected         | some are, the others are down     | `onForeignCluster` after `FOREIGN_CLUSTER_MS`; continue
+// |
 
 import { Backoff } from '../../base/backoff.js';
 import type { Clock, Random, Timer } from '../../base/clock.js';
@@ -33,7 +37,7 @@ export interface NetworkTransportOptions {
   /** At least one address, as host:port. */
   readonly endpoints: readonly string[];
   /** The expected cluster id. If empty, the id of the first node that responds is adopted. */
-  readonly cluster: string;
+  readonly cluster: string | undefined;
   /** The client's name, for the node's log. */
   readonly name: string;
   readonly connectTimeoutMs: number;
@@ -112,7 +116,7 @@ export class NetworkTransport implements ClientTransport {
   /** Receives frames and connection changes for the request layer. Undefined before `open` and after `close`. */
   #events: TransportEvents | undefined;
   #stopWatchingTls: (() => void) | undefined;
-  #clusterId: string;
+  #clusterId: string | undefined;
   /** The configured endpoints, followed by the discovered ones. */
   #endpoints: readonly string[];
   /** The main connection. Undefined while disconnected. */

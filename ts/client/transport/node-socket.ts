@@ -55,7 +55,7 @@ export interface SocketOptions {
   /** The node's address, as host:port. */
   readonly address: string;
   /** The expected cluster id. If empty, any cluster is accepted. */
-  readonly cluster: string;
+  readonly cluster: string | undefined;
   /** The client's name, for the node's log. */
   readonly name: string;
   /** The time allowed for connecting, up to the node's welcome frame. */
@@ -231,14 +231,13 @@ export class NodeSocket {
  * same client again.
  */
 function connectionError(address: string, reason: string, cause?: unknown): EraftError {
-  if (cause instanceof HandshakeRejectedError && cause.status === 401)
-    return new EraftError('ERAFT_UNAUTHENTICATED', `${address}: ${reason}`);
-  const forbidden = cause instanceof HandshakeRejectedError && cause.status === 403;
-  // `describeTlsError` recognizes a failed TLS handshake. A node can also reject the client for a TLS problem
-  // afterwards, with status 403 and a body (`reason`) that starts with the error code.
-  if (describeTlsError(cause) !== undefined || (forbidden && reason.startsWith('ERAFT_TLS: ')))
-    return new EraftError('ERAFT_TLS', `${address}: ${reason.replace('ERAFT_TLS: ', '')}`);
-  return new EraftError(forbidden ? 'ERAFT_CONFIG' : 'ERAFT_UNAVAILABLE', `${address}: ${reason}`, { cause });
+  const rejection = cause instanceof HandshakeRejectedError ? cause : undefined;
+  const message = `${address}: ${reason}`;
+  if (rejection?.status === 401) return new EraftError('ERAFT_UNAUTHENTICATED', message);
+  // A node can also reject the client for a TLS problem after the TLS handshake.
+  if (describeTlsError(cause) !== undefined || rejection?.errorCode === 'ERAFT_TLS')
+    return new EraftError('ERAFT_TLS', message);
+  return new EraftError(rejection?.status === 403 ? 'ERAFT_CONFIG' : 'ERAFT_UNAVAILABLE', message, { cause });
 }
 
 /** @throws ERAFT_VERSION, ERAFT_WRONG_CLUSTER or ERAFT_BAD_REQUEST if the client cannot use this node. */
@@ -251,7 +250,7 @@ function validateWelcome(welcome: Welcome, options: SocketOptions): void {
       `${options.address} uses protocol version ${version}, but this client supports ${range}: update the older side`,
     );
   }
-  if (options.cluster !== '' && cluster !== options.cluster) {
+  if (options.cluster !== undefined && cluster !== options.cluster) {
     const message = `${options.address} belongs to another cluster: ${cluster} instead of ${options.cluster}`;
     throw new EraftError('ERAFT_WRONG_CLUSTER', message);
   }

@@ -95,7 +95,7 @@ export class WritePipeline extends Pipeline {
   constructor(shard: Shard, lane: Lane, options: WritePipelineOptions) {
     super(shard.group, lane, options.channel, options.turn, options.inflight, options.backoff);
     // A coordinator stays valid after a split, so the check of `Shard.neighbor` is disabled for it.
-    this.shard = lane === LANE.crossShard || lane === LANE.blocked ? { ...shard, neighbor: 0 } : shard;
+    this.shard = lane === LANE.crossShard || lane === LANE.blocked ? { ...shard, neighbor: undefined } : shard;
     this.isDetached = lane === LANE.detached;
     this.acceptsCalls = !this.isDetached;
     this.#pending = options.pending;
@@ -215,7 +215,7 @@ export class WritePipeline extends Pipeline {
     // The deadline is 0 if no caller is waiting any more.
     const timeoutMs = deadline === 0 ? this.#timeoutMs : deadline - batch.sentAt;
     // A batch in doubt disables the check of `Shard.neighbor`, because only the log can decide its outcome.
-    const neighbor = batch.maybeProposed ? 0 : batch.shard.neighbor;
+    const neighbor = batch.maybeProposed ? undefined : batch.shard.neighbor;
     batch.requestId = this.channel.send(batch.frame, FRAME.write, this.group, timeoutMs, batch, neighbor);
   }
 

@@ -6,7 +6,7 @@
 // | length u32 | 0 | IpcMessage as JSON |
 // ```
 import type { Socket } from 'node:net';
-import { EraftError, type ErrorCode } from '../../base/errors.js';
+import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import { nextTick } from '../../base/timers.js';
 import type { MetricsSnapshot } from '../../kv/status/metrics.js';
@@ -35,10 +35,7 @@ export type IpcMessage =
   | { readonly kind: 'metrics'; readonly metrics: MetricsSnapshot }
   | { readonly kind: 'metricsError'; readonly error: SerializedError };
 
-export interface SerializedError {
-  readonly code: ErrorCode;
-  readonly message: string;
-}
+export type SerializedError = Pick<EraftError, 'code' | 'explanation'>;
 
 export interface IpcChannelEvents {
   /** `frame` is valid only during the call. Throwing an EraftError closes the channel. */

@@ -183,6 +183,6 @@ class IpcConnection implements Requester {
   }
 }
 
-function serializeError({ code, message }: EraftError): SerializedError {
-  return { code, message };
+function serializeError({ code, explanation }: EraftError): SerializedError {
+  return { code, explanation };
 }

@@ -64,7 +64,7 @@ export class SharedDirectory implements NodeHandle {
   state: OwnerStatus = {
     nodeId: 0,
     clusterId: '',
-    leader: { id: 0, address: '' },
+    leader: { id: 0, address: undefined },
     role: 'follower',
     term: 0,
     isReady: false,
@@ -155,7 +155,7 @@ export class SharedDirectory implements NodeHandle {
     await this.#waitFor(() => this.#isConnected || this.#lockError !== undefined, /* no timeout */ undefined);
     if (this.#isConnected) return;
     const reason = `Its owner did not respond within ${timeoutMs} ms: that process was opened without shared: true, or it is busy or suspended`;
-    throw new EraftError('ERAFT_DATA_LOCKED', `${this.#lockError?.message.split('\n')[0]}. ${reason}`, {
+    throw new EraftError('ERAFT_DATA_LOCKED', `${this.#lockError?.explanation.summary}. ${reason}`, {
       cause: this.#lockError,
     });
   }
@@ -334,6 +334,6 @@ export class SharedDirectory implements NodeHandle {
   }
 }
 
-function deserializeError({ code, message }: SerializedError): EraftError {
-  return new EraftError(isErrorCode(code) ? code : 'ERAFT_FAILED', message, { outcome: 'unknown' });
+function deserializeError({ code, explanation }: SerializedError): EraftError {
+  return new EraftError(isErrorCode(code) ? code : 'ERAFT_FAILED', explanation, { outcome: 'unknown' });
 }

@@ -35,7 +35,7 @@ export class WorkerHost implements NodeHost {
   readonly transport = new LocalTransport(undefined);
   readonly events = new EventEmitter<NodeHandleEvents>();
   /** The worker sends the actual state before `open` resolves. */
-  state: NodeState = { nodeId: 0, clusterId: '', leader: { id: 0, address: '' }, role: 'follower' };
+  state: NodeState = { nodeId: 0, clusterId: '', leader: { id: 0, address: undefined }, role: 'follower' };
   ownsDirectory = false;
   readonly #worker: Worker;
   readonly #slots: Int32Array;

@@ -111,7 +111,7 @@ export class MembershipHandler {
         'ERAFT_WRONG_CLUSTER',
         `cannot join: the cluster at this address runs ${CLUSTER_KIND_NAMES[clusterKind]}. Check the address`,
       );
-    if (request.type === 'join' && cluster.membership.addressOf(cluster.nodeId) === '') {
+    if (request.type === 'join' && cluster.membership.addressOf(cluster.nodeId) === undefined) {
       const reason = `peers cannot reach node ${cluster.nodeId}, because it was started without --peer-listen (option: listen)`;
       throw new EraftError('ERAFT_BAD_REQUEST', `cannot join: ${reason}. Restart that node with the option`);
     }
@@ -200,7 +200,7 @@ export class MembershipHandler {
   #drainTimeoutReason(node: number): string {
     const { shards } = this.#deps.cluster.shardMap;
     const leaderlessShardIds = shards
-      .filter(({ nodes, leader }) => leader === 0 && nodes.includes(node))
+      .filter(({ nodes, leader }) => leader === undefined && nodes.includes(node))
       .map(({ group }) => group);
     if (leaderlessShardIds.length === 0) return `shards are still moving off node ${node}. Retry`;
     const reason = `shard ${leaderlessShardIds.join(', ')} has a replica on node ${node} and cannot move while most of its nodes are unreachable`;
@@ -270,8 +270,8 @@ export class MembershipHandler {
       id,
       directoryId: cluster.membership.directoryIdOf(id) ?? null,
       role: (role & ROLE.voter) !== 0 ? 'voter' : (role & ROLE.learner) !== 0 ? 'learner' : 'leaving',
-      address: cluster.clientAddressOf(id),
-      peerAddress: cluster.membership.addressOf(id),
+      address: cluster.clientAddressOf(id) ?? null,
+      peerAddress: cluster.membership.addressOf(id) ?? null,
       connected: isLocalNode || network.connected(id),
       leader: id === cluster.metaReplica.leader,
     };

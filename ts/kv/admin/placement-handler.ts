@@ -147,7 +147,8 @@ export class PlacementHandler {
     // `move` chooses the nodes of a shard, and `lead` its leader.
     if (request.type !== 'move' && request.type !== 'lead') return `${TIMEOUT_PREFIX}. Retry`;
     const { shard } = request;
-    if (this.#deps.cluster.shardMap.find(shard)?.leader === 0)
+    const descriptor = this.#deps.cluster.shardMap.find(shard);
+    if (descriptor !== undefined && descriptor.leader === undefined)
       return `${TIMEOUT_PREFIX}: shard ${shard} has no leader and cannot move while most of its nodes are unreachable. Start those nodes`;
     if (request.type === 'lead' && this.#deps.cluster.shardMap.find(shard)?.verdict?.diverged.includes(request.node))
       return `${TIMEOUT_PREFIX}: shard ${shard} has diverged on node ${request.node}. Run eraft shard rebuild ${shard} ${request.node}`;
@@ -157,7 +158,7 @@ export class PlacementHandler {
     if (request.type === 'lead' && links.fasterLeaders(request.node, shardMap.find(shard)?.nodes ?? []).length > 0)
       return `${TIMEOUT_PREFIX}: the network of node ${request.node} is, or recently was, too slow for a leader. Run eraft doctor`;
     const nodes = request.type === 'move' ? request.nodes : [request.node];
-    const obstacle = nodes.map((id) => this.#ineligibilityReason(id)).find((reason) => reason !== '');
+    const obstacle = nodes.map((id) => this.#ineligibilityReason(id)).find((reason) => reason !== undefined);
     return obstacle === undefined
       ? `${TIMEOUT_PREFIX}. Retry`
       : `${TIMEOUT_PREFIX}: ${obstacle}, or choose another node`;
@@ -165,11 +166,11 @@ export class PlacementHandler {
 
   /** Returns whether the node may be given replicas, leaderships or a vote now. */
   isEligible(id: number): boolean {
-    return this.#ineligibilityReason(id) === '';
+    return this.#ineligibilityReason(id) === undefined;
   }
 
-  /** Returns why the node cannot receive replicas or leaders now, with advice. Empty if the node is eligible. */
-  #ineligibilityReason(id: number): string {
+  /** Returns why the node cannot receive replicas or leaders now, with advice. Undefined if the node is eligible. */
+  #ineligibilityReason(id: number): string | undefined {
     const { cluster } = this.#deps;
     if (!this.#isReachable(id)) return `node ${id} is unreachable. Start it`;
     if (this.#isDraining(id)) return `node ${id} is being removed. Cancel the removal`;
@@ -178,7 +179,7 @@ export class PlacementHandler {
       return `node ${id} is repairing its log. Wait for the repair to finish`;
     const localHealth = cluster.progress.diskFull ? 'full' : 'healthy';
     const health = id === cluster.nodeId ? localHealth : cluster.metaReplica.healthOf(id);
-    return health === 'healthy' ? '' : `the disk of node ${id} ${DISK_ADVICE[health]}`;
+    return health === 'healthy' ? undefined : `the disk of node ${id} ${DISK_ADVICE[health]}`;
   }
 
   /** Returns whether `id` is this node (`membership.id`) or a connected peer. */

@@ -93,14 +93,17 @@ export class FrameAuditor {
       }
       case FRAME.placement: {
         const request = decodePlacementRequest(frameBody(frame));
-        const readableKey = 'key' in request && { key: toJsonBytes(Buffer.from(request.key, 'base64')) };
+        const readableKey = 'key' in request &&
+          request.key !== undefined && { key: toJsonBytes(Buffer.from(request.key, 'base64')) };
         return actionUnlessReadOnly('shards', { ...request, ...readableKey }, /* readOnlyOperation */ 'shards');
       }
       case FRAME.users:
         return userAction(decodeUsersRequest(frameBody(frame)));
-      case FRAME.backup:
+      case FRAME.backup: {
         // A backup is downloaded in many requests. Audit only the first.
-        return decodeBackupRequest(frameBody(frame)).chunkIndex === 0 ? { action: 'backup' } : undefined;
+        const request = decodeBackupRequest(frameBody(frame));
+        return request.action === 'fetch' && request.chunkIndex === 0 ? { action: 'backup' } : undefined;
+      }
       case FRAME.compact: {
         const previousJob = this.#lastCompactionJob;
         this.#lastCompactionJob = decodeCompactRequest(frameBody(frame));

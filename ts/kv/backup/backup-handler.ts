@@ -4,8 +4,8 @@ import type { ClusterView } from '../../multiraft/cluster-view.js';
 import {
   type BackupRequest,
   decodeBackupRequest,
-  END_OF_BACKUP,
   encodeBackupReply,
+  type FetchChunk,
 } from '../../proto/backup-frames.js';
 import { frameBody } from '../../proto/frame.js';
 import type { PendingRequest } from '../pending-request.js';
@@ -117,30 +117,28 @@ export class BackupHandler {
   }
 
   /**
-   * Brings a request to the node that is producing the backup, because a client may switch nodes between chunks. Node
-   * zero means that any node may start the backup.
+   * Brings a request to the node that is producing the backup, because a client may switch nodes between chunks.
    */
   handle(frame: Uint8Array, pending: PendingRequest): void {
     const request = decodeBackupRequest(frameBody(frame));
-    if (request.node === this.#deps.cluster.nodeId || request.node === 0) this.#serve(request, pending);
+    if (request.node === this.#deps.cluster.nodeId || request.node === undefined) this.#serve(request, pending);
     else if (pending.isLeaderOnly || !this.#deps.forwarder.forward(frame, pending, request.node))
       throw new EraftError('ERAFT_UNAVAILABLE', `node ${request.node}, which is producing the backup, is unreachable`);
   }
 
-  /** The special chunk index `END_OF_BACKUP` closes the backup. */
   #serve(request: BackupRequest, pending: PendingRequest): void {
-    const { backupId: id, chunkIndex } = request;
+    const id = request.backupId;
     const { clock, cluster } = this.#deps;
     const respond = (data: Uint8Array): void =>
       pending.reply(encodeBackupReply({ node: cluster.nodeId, data }, pending.group, pending.requestId));
-    if (chunkIndex === END_OF_BACKUP) {
+    if (request.action === 'cancel') {
       this.#closeSession(id);
       respond(new Uint8Array(0));
       return;
     }
     const session = this.#sessions.get(id) ?? this.#openSession(request, pending.group);
     session.onRequest(pending, clock.now());
-    session.getChunk(chunkIndex).then(respond, (error: EraftError) => {
+    session.getChunk(request.chunkIndex).then(respond, (error: EraftError) => {
       this.#closeSession(id);
       pending.reject(error);
     });
@@ -152,10 +150,9 @@ export class BackupHandler {
       if (now - lastRequestAt > IDLE_TIMEOUT_MS) this.#closeSession(id);
   }
 
-  #openSession(request: BackupRequest, group: number): BackupSession {
-    const { backupId: id, chunkIndex, crossShardSnapshotId: snapshotId = 0, content } = request;
+  #openSession({ backupId: id, chunkIndex, shard }: FetchChunk, group: number): BackupSession {
     if (chunkIndex !== 0) throw backupLostError();
-    const isSingleShard = snapshotId !== 0;
+    const isSingleShard = shard !== undefined;
     if (this.#activeCount(isSingleShard) >= BACKUPS_MAX) this.#evictIdle();
     if (this.#activeCount(isSingleShard) >= BACKUPS_MAX) {
       throw new EraftError(
@@ -168,12 +165,12 @@ export class BackupHandler {
     const metaGroup = this.#deps.cluster.metaGroupId;
     // Names the awaited shard in timeout errors. The default message is used for zero (no shard) and for the meta
     // group, which holds the cluster's metadata.
-    const onWaitingFor = (shard: number): void =>
-      session.setTimeoutReason(shard === 0 || shard === metaGroup ? null : shardTimeoutReason(shard));
+    const onWaitingFor = (awaited: number): void =>
+      session.setTimeoutReason(awaited === 0 || awaited === metaGroup ? null : shardTimeoutReason(awaited));
     const session: BackupSession = new BackupSession(
-      snapshotId === 0
+      shard === undefined
         ? this.#source.streamAll(isStillOpen, onWaitingFor)
-        : this.#source.streamLocalShard(snapshotId, group, content),
+        : this.#source.streamLocalShard(shard.snapshotId, group, shard.content),
       isSingleShard,
     );
     this.#sessions.set(id, session);

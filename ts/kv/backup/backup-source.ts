@@ -3,7 +3,12 @@ import { EraftError } from '../../base/errors.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { WallClocks } from '../../multiraft/peers/wall-clocks.js';
 import { encodeFullContent } from '../../proto/backup-content.js';
-import { type BackupReply, decodeBackupReply, END_OF_BACKUP, encodeBackupRequest } from '../../proto/backup-frames.js';
+import {
+  type BackupReply,
+  type BackupShard,
+  decodeBackupReply,
+  encodeBackupRequest,
+} from '../../proto/backup-frames.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import { holdsSystemKeys } from '../../proto/snapshot-header.js';
@@ -175,7 +180,7 @@ export class BackupSource {
   #streamPinned(snapshotId: number, group: number, node: number, content: Uint8Array): ByteStream {
     return node === this.#deps.cluster.nodeId
       ? this.streamLocalShard(snapshotId, group, content)
-      : this.#streamRemoteShard(snapshotId, group, node, content);
+      : this.#streamRemoteShard(group, node, { snapshotId, content });
   }
 
   #streamApplied(group: number): ByteStream {
@@ -195,7 +200,7 @@ export class BackupSource {
     const { metaReplica } = this.#deps.cluster;
     const { leader, role } = metaReplica;
     if (leader === 0 || role === 'leader') throw metaReplica.divergedError();
-    return this.#streamRemoteShard(/* snapshotId */ 0, metaReplica.groupId, leader);
+    return this.#streamRemoteShard(metaReplica.groupId, leader);
   }
 
   /** Streams the meta group's snapshot if it holds all keys, and nothing if the store has been split. */
@@ -254,19 +259,14 @@ export class BackupSource {
   }
 
   /** Streams one shard, chunk by chunk, from the node that holds its read snapshot. */
-  async *#streamRemoteShard(
-    snapshotId: number,
-    group: number,
-    node: number,
-    content: Uint8Array = EMPTY_BYTES,
-  ): ByteStream {
+  async *#streamRemoteShard(group: number, node: number, shard?: BackupShard): ByteStream {
     // A random non-zero id, by which the other node recognizes the requests of this transfer.
     const backupId = 1 + Math.floor(this.#deps.random() * (Number.MAX_SAFE_INTEGER - 1));
     let isComplete = false;
     try {
       for (let chunkIndex = 0; ; chunkIndex++) {
         const reply = await this.#fetchChunk(
-          encodeBackupRequest({ backupId, node, chunkIndex, crossShardSnapshotId: snapshotId, content }, group),
+          encodeBackupRequest({ action: 'fetch', backupId, node, chunkIndex, shard }, group),
           chunkIndex,
         );
         isComplete = reply.data.length === 0;
@@ -274,7 +274,7 @@ export class BackupSource {
         yield reply.data;
       }
     } finally {
-      const closeRequest = encodeBackupRequest({ backupId, node, chunkIndex: END_OF_BACKUP }, group);
+      const closeRequest = encodeBackupRequest({ action: 'cancel', backupId, node }, group);
       // End an unfinished transfer. The second argument is a requester that stays connected and ignores the response.
       if (!isComplete) this.#deps.client.notify(closeRequest);
     }

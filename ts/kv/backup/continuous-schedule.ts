@@ -46,7 +46,7 @@ export interface BackupScheduleDeps {
   readonly target: BackupTarget;
   readonly clusterId: string;
   readonly setting: BackupSetting;
-  readonly shards: () => readonly { readonly group: number; readonly leader: number }[];
+  readonly shards: () => readonly { readonly group: number; readonly leader?: number | undefined }[];
   readonly clock: Clock;
   readonly unixMs: () => number;
   readonly random: Random;
@@ -179,7 +179,7 @@ export class BackupSchedule {
       this.#blockedShard = undefined;
       return capture;
     } catch (cause) {
-      this.#blockedShard = shards().find(({ leader }) => leader === 0)?.group ?? awaitedShard;
+      this.#blockedShard = shards().find(({ leader }) => leader === undefined)?.group ?? awaitedShard;
       if (this.#blockedShard === undefined) throw cause;
       const message = `a restore point needs shard ${this.#blockedShard}, which is unavailable: ${describeFailure(cause)}`;
       throw new EraftError('ERAFT_UNAVAILABLE', message, { cause });

@@ -8,7 +8,6 @@ import type { ClusterView } from '../../multiraft/cluster-view.js';
 import {
   type CrossShardSnapshot,
   type CrossShardSnapshotRequest,
-  EMPTY_SNAPSHOT,
   encodeCrossShardSnapshot,
   type StepReply,
 } from '../../proto/cross-shard-snapshot.js';
@@ -84,14 +83,14 @@ export class CrossShardSnapshotHandler {
     request: CrossShardSnapshotRequest,
     pending: PendingRequest,
     node: number,
-  ): Promise<CrossShardSnapshot | StepReply> {
+  ): Promise<CrossShardSnapshot | StepReply | undefined> {
     if (request.type === 'open') return await this.#open(request, request.isShortLived, pending);
     if (request.type === 'probe') return await this.#deps.participant.probe(pending.group);
     if (request.type === 'close') {
       this.#release(
         this.#refsOf(pending.requester, request.id).find(({ isShortLived }) => isShortLived === request.isShortLived),
       );
-      return EMPTY_SNAPSHOT;
+      return undefined;
     }
     return await this.#deps.participant.runStep(request, node);
   }
@@ -170,8 +169,8 @@ export class CrossShardSnapshotHandler {
         `node ${node}, which holds part of this cross-shard snapshot, is unreachable. Start the read again`,
       );
     }
-    // After a failover, a client resends its reads to a node that may hold only other parts of the snapshot. The storage
-    // engine would report ERAFT_WRONG_SHARD, although no shard has split.
+    // After a failover, a client resends its reads to a node that may hold only other parts of the snapshot. The
+    // storage engine would report ERAFT_WRONG_SHARD, although no shard has split.
     if (!this.#deps.participant.canRead(id, pending.group))
       throw new EraftError(
         'ERAFT_SNAPSHOT_LOST',

@@ -44,7 +44,7 @@ const ASYNC_SCANS_MAX = ASYNC_READS_MAX / 2;
  */
 export function checkLocalReadsAllowed(cluster: ClusterView): EraftError | null {
   return cluster.membership.state === 'identityMismatch'
-    ? new EraftError('ERAFT_IDENTITY_MISMATCH', cluster.problem)
+    ? new EraftError('ERAFT_IDENTITY_MISMATCH', cluster.problem ?? 'this node is not a member of the cluster')
     : null;
 }
 

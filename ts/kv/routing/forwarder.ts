@@ -160,7 +160,7 @@ export class Forwarder {
   /** Passes a cancellation on to `target`, which then responds to the watch. */
   #cancelWatch({ group, requestId }: PendingRequest, target: ReplicaId, forwardId: number): void {
     const frame = encodeFrame(FRAME.cancelWatch, group, requestId, /* deadlineMs */ 0, new Uint8Array(0));
-    const head = encodeForward(PEER_FRAME.forwardRequest, { requestId: forwardId, deadlineMs: 0 }, frame);
+    const head = encodeForward(PEER_FRAME.forwardRequest, { requestId: forwardId }, frame);
     this.#deps.network.send(target, head, [frame]);
     this.#deps.turns.requestNetworkFlush();
   }

@@ -125,7 +125,7 @@ function validateHello({ versionMin, versionMax, cluster: clientClusterId }: Hel
       `the client supports protocol versions ${range}, but this node uses version ${PROTOCOL_VERSION_MAX}. Upgrade the older side`,
     );
   }
-  if (clientClusterId !== '' && clientClusterId !== clusterId) {
+  if (clientClusterId !== undefined && clientClusterId !== clusterId) {
     throw new EraftError('ERAFT_WRONG_CLUSTER', `this node belongs to cluster ${clusterId}, not ${clientClusterId}`);
   }
 }

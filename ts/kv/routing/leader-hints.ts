@@ -8,13 +8,19 @@ import type { Requester } from '../requester.js';
 export interface LeaderHint {
   /** The leader's node id. Zero if no leader is known. */
   readonly id: ReplicaId;
-  /** The address at which the leader serves clients. Empty if it is unknown. */
-  readonly address: string;
+  /** The address at which the leader serves clients, if it is known. */
+  readonly address: string | undefined;
   /**
    * True if the local node has been removed from the cluster. The hint then redirects clients to any remaining member,
    * which may not be the leader.
    */
   readonly removed?: boolean;
+}
+
+export const NO_LEADER: LeaderHint = { id: 0, address: undefined };
+
+export function encodeLeaderHint({ id, address, removed }: LeaderHint, endpoints: string, group: number): Uint8Array {
+  return encodeLeader({ target: id === 0 ? undefined : { id, address }, endpoints, removed }, group);
 }
 
 export type LeaderListener = (leader: LeaderHint, endpoints: string) => void;
@@ -28,7 +34,7 @@ export class LeaderHints {
   readonly #group: number;
   readonly #listeners = new Set<LeaderListener>();
   #notified = new WeakSet<Requester>(); // the request senders, such as client connections, that have the current hint
-  #hint: LeaderHint = { id: 0, address: '' };
+  #hint: LeaderHint = NO_LEADER;
   #endpoints = '';
 
   constructor(nodeId: ReplicaId, group: number) {
@@ -68,9 +74,9 @@ export class LeaderHints {
    * Sends the current hint to a requester that has not received it yet, so that the client can connect to the leader.
    */
   sendHintOnce(requester: Requester): void {
-    if (this.#hint.address === '' || this.#notified.has(requester) || !requester.alive) return;
+    if (this.#hint.address === undefined || this.#notified.has(requester) || !requester.alive) return;
     this.#notified.add(requester);
-    requester.reply(encodeLeader(this.#hint, this.#endpoints, this.#group));
+    requester.reply(encodeLeaderHint(this.#hint, this.#endpoints, this.#group));
   }
 
   notLeaderError(): EraftError {

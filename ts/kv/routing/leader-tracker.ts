@@ -88,7 +88,7 @@ export class LeaderTracker {
     // Check the connection too: in a one-way partition, a node knows its leader but cannot send to it.
     if (id === this.#deps.cluster.nodeId || this.#deps.network.connected(id)) return true;
     // The shard map is this node's cache of every shard's key range and leader.
-    return shardMap.shards.some(({ group, leader }) => leader !== 0 && group !== metaReplica.groupId);
+    return shardMap.shards.some(({ group, leader }) => leader !== undefined && group !== metaReplica.groupId);
   }
 
   /** Explains why the meta group has no leader, for timeout errors. A leader may have appeared since the timeout. */
@@ -133,7 +133,7 @@ export class LeaderTracker {
     // The node to which this one last handed its leadership, or zero.
     const transferee = nodeOf(replica.status().lastTransferee);
     const leader = nodeOf(replica.leader);
-    const membersWithAddress = membership.ids.filter((member) => this.#addressOf(member) !== '');
+    const membersWithAddress = membership.ids.filter((member) => this.#addressOf(member) !== undefined);
     const shouldRedirect = leader === 0 && membershipState === 'removed';
     const others = membersWithAddress.filter((member) => member !== this.#deps.cluster.nodeId);
     const id = shouldRedirect ? this.#redirectTarget(others, transferee) : leader;
@@ -162,8 +162,7 @@ export class LeaderTracker {
     return order[Math.floor((now - this.#firstRedirectAt) / ROTATION_MS) % order.length] ?? 0;
   }
 
-  /** Returns a node's client address, or an empty string if it is unknown. */
-  #addressOf(id: number): string {
+  #addressOf(id: number): string | undefined {
     return this.#deps.cluster.clientAddressOf(id);
   }
 }

@@ -16,7 +16,7 @@ export function explainNoLeader(cluster: ClusterView, network: Network, replica:
     return `shard ${group} is led by node ${nodeId}, whose data has diverged, and no other replica can take over yet. Start the unreachable nodes`;
   if (leader !== 0) return undefined;
   // `problem` is a warning for the operator, such as the reason why this node does not take part in Raft.
-  if (cluster.problem !== '') return `this node has no leader: ${cluster.problem}`;
+  if (cluster.problem !== undefined) return `this node has no leader: ${cluster.problem}`;
   const isReachable = (id: ReplicaId): boolean => nodeOf(id) === nodeId || network.connected(nodeOf(id));
   // `allVoters` includes the old voters of a joint configuration. `nodeOf` maps a replica id to its node's id.
   const unreachable = conf.allVoters.filter((id) => !isReachable(id)).map(nodeOf);
@@ -69,5 +69,5 @@ function describeUnreachableNode(id: ReplicaId, cluster: ClusterView): string {
   const duration = wasConnected
     ? `unreachable for ${Math.round(ms / 1_000)} s`
     : 'never reached since this node started';
-  return `node ${id} (${cluster.peers.get(id)?.error?.reason ?? cluster.membership.addressOf(id)}; ${duration})`;
+  return `node ${id} (${cluster.peers.get(id)?.error?.reason ?? cluster.membership.addressOf(id) ?? 'no address'}; ${duration})`;
 }

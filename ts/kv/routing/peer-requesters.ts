@@ -64,7 +64,7 @@ class PeerSink implements ResponseSink {
     const { network, turns } = this.#deps;
     const copy = copySlice(frame, 0, frame.length);
     // The header format is shared with requests. A response has no deadline.
-    const head = encodeForward(PEER_FRAME.forwardReply, { requestId: forwardId, deadlineMs: 0 }, copy);
+    const head = encodeForward(PEER_FRAME.forwardReply, { requestId: forwardId }, copy);
     // The last argument is a callback for when the frame has left the send queue.
     network.send(this.node, head, [copy], frame.length > SMALL_RESPONSE_BYTES ? this.#deps.onCapacity : undefined);
     turns.requestNetworkFlush();

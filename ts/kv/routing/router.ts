@@ -92,7 +92,12 @@ export class Router implements Rejector {
   }
 
   /** Handles a frame that a peer has forwarded, because it expects this node or else `relayTo` to be the leader. */
-  handleForwarded(frame: Uint8Array, requester: Requester, deadlineMs: number, relayTo: ReplicaId | undefined): void {
+  handleForwarded(
+    frame: Uint8Array,
+    requester: Requester,
+    deadlineMs: number | undefined,
+    relayTo: ReplicaId | undefined,
+  ): void {
     if (frame[0] !== FRAME.status) this.#deps.counters.forwardsReceived++;
     if (relayTo !== undefined) this.#relay(frame, requester, relayTo, deadlineMs);
     else this.#accept(frame, readFrameHeader(frame), requester, deadlineMs, /* isLeaderOnly */ true);
@@ -104,7 +109,7 @@ export class Router implements Rejector {
   }
 
   /** Passes a peer's request on to node `to`, which that peer cannot reach, and returns the response. */
-  #relay(frame: Uint8Array, requester: Requester, to: ReplicaId, deadlineMs: number): void {
+  #relay(frame: Uint8Array, requester: Requester, to: ReplicaId, deadlineMs: number | undefined): void {
     const { forwarder, cluster } = this.#deps;
     const pending = this.#createPending(requester, readFrameHeader(frame), deadlineMs);
     pending.isLeaderOnly = true;
@@ -198,7 +203,13 @@ export class Router implements Rejector {
     if (this.#makeClosedError !== null) throw this.#makeClosedError(/* inDoubt */ false);
   }
 
-  #accept(frame: Uint8Array, header: FrameHeader, from: Requester, deadlineMs: number, isLeaderOnly: boolean): void {
+  #accept(
+    frame: Uint8Array,
+    header: FrameHeader,
+    from: Requester,
+    deadlineMs: number | undefined,
+    isLeaderOnly: boolean,
+  ): void {
     if (header.kind === FRAME.cancelWatch) {
       this.#watches.cancel(from, header.request);
       if (from.isShared) this.#onCancel?.(from, header.request);
@@ -215,8 +226,12 @@ export class Router implements Rejector {
     this.route(frame, pending);
   }
 
-  #createPending(requester: Requester, { kind, group, request }: FrameHeader, deadlineMs: number): PendingRequest {
-    const timeoutMs = Math.min(deadlineMs === 0 ? DEADLINE_MS_DEFAULT : deadlineMs, DEADLINE_MS_MAX);
+  #createPending(
+    requester: Requester,
+    { kind, group, request }: FrameHeader,
+    deadlineMs: number | undefined,
+  ): PendingRequest {
+    const timeoutMs = Math.min(deadlineMs ?? DEADLINE_MS_DEFAULT, DEADLINE_MS_MAX);
     const pending = new PendingRequest(this, requester, kind, group, request, this.#deps.clock.now() + timeoutMs);
     this.#deadlines.add(pending);
     if (pending.isWatch) this.#watches.add(pending);

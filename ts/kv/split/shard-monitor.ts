@@ -113,17 +113,19 @@ export class ShardSplitMonitor {
     const limit = this.#limits.size;
     if (this.#sizeCheck === null || limit === null || !this.isValid) return;
     const exceededLimit = { by: 'size', limit } as const;
-    // Why the controller would reject a split. Empty if it would allow one, or was not asked.
+    // Why the controller would reject a split. Undefined if it would allow one, or was not asked.
     const reason =
       this.#lastSizeAttemptAt === null || ++this.#sizeRetryCount % RETRIES_PER_RESCAN === 0
-        ? ''
-        : await this.#requestSplit(exceededLimit, /* no key: check only */ '');
+        ? undefined
+        : await this.#requestSplit(exceededLimit);
     // Set before the scan, so that a failed scan also delays the retry.
     this.#lastSizeAttemptAt = this.#deps.clock.now();
     // Report the rejection only if an earlier scan has shown that the shard is too large.
-    if (reason !== '' && !this.#blockedSplits.has('size')) return;
+    if (reason !== undefined && !this.#blockedSplits.has('size')) return;
     const decision =
-      reason === '' ? await this.#sizeCheck.measure(this.#start, this.#queuePrefixOf, () => this.isValid) : { reason };
+      reason === undefined
+        ? await this.#sizeCheck.measure(this.#start, this.#queuePrefixOf, () => this.isValid)
+        : { reason };
     await this.#applyDecision(exceededLimit, decision);
     if (decision === null) this.#lastSizeAttemptAt = null;
   }
@@ -142,26 +144,27 @@ export class ShardSplitMonitor {
     if (!this.isValid) return;
     const reason =
       decision === null
-        ? ''
+        ? undefined
         : 'reason' in decision
           ? decision.reason
           : await this.#requestSplit(exceededLimit, decision.key);
-    if (reason === '') this.#blockedSplits.delete(exceededLimit.by);
+    if (reason === undefined) this.#blockedSplits.delete(exceededLimit.by);
     else this.#blockedSplits.set(exceededLimit.by, { shard: this.#shard.replica.groupId, ...exceededLimit, reason });
   }
 
   /**
-   * Requests a split at `key` from the placement controller. An empty key only checks whether a split would be allowed.
+   * Requests a split at `key` from the placement controller. Without a key, only checks whether a split would be
+   * allowed.
    *
-   * @returns The reason for a rejection, or an empty string on success.
+   * @returns The reason for a rejection, or undefined on success.
    */
-  async #requestSplit(exceededLimit: ExceededLimit, key: string): Promise<string> {
-    const keys = { start: base64Of(this.#start), end: base64Of(this.#end), key: base64Of(key) };
+  async #requestSplit(exceededLimit: ExceededLimit, key?: string): Promise<string | undefined> {
+    const keys = { start: base64Of(this.#start), end: base64Of(this.#end), key: key && base64Of(key) };
     try {
       // Resolves when the controller's response, a `configuration` frame, arrives.
       const frame = encodePlacementRequest({ type: 'autoSplit', ...exceededLimit, ...keys });
       await this.#deps.client.request(frame, FRAME.configuration, () => undefined);
-      return '';
+      return undefined;
     } catch (error) {
       if (!EraftError.is(error)) throw error;
       // The controller rejects a split with ERAFT_BAD_REQUEST.

@@ -119,6 +119,6 @@ export class Readiness {
     // Until the first split, the meta group holds the client keys too. Afterwards it holds only system keys.
     const isUnsplit = shardMap.find(metaReplica.groupId)?.system !== true;
     if (isUnsplit && links.canReach(nodeOf(metaReplica.leader))) return true;
-    return shardMap.shards.some(({ leader }) => links.canReach(leader));
+    return shardMap.shards.some(({ leader }) => leader !== undefined && links.canReach(leader));
   }
 }

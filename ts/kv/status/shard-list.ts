@@ -35,7 +35,7 @@ export function listShards(shardMap: ShardMapView): {
     listed.push({
       ...{ id: group, start: toJsonBytes(start), end: end === undefined ? null : toJsonBytes(end) },
       nodes: [...nodes].sort((a, b) => a - b),
-      ...{ learners, leader: leader === 0 ? null : leader, bytes: shardBytes, origin },
+      ...{ learners, leader: leader ?? null, bytes: shardBytes, origin },
     });
   }
   return { shards: listed, shardCount: shards.length };

@@ -74,7 +74,7 @@ export class StatusCollector {
     const snapshot = isStopped ? null : cluster.metaReplica.latestSnapshot;
     const labels = cluster.labelsOf(nodeId);
     // The note is a warning for the operator, or the progress of an incoming snapshot.
-    const problem = statusNote === '' ? {} : { problem: statusNote };
+    const problem = statusNote === undefined ? {} : { problem: statusNote };
     return {
       id: nodeId,
       address: cluster.clientAddressOf(nodeId),
@@ -170,7 +170,7 @@ export class StatusCollector {
     const backup =
       nodes.find(({ id }) => id === leader)?.backup ?? (conf.backup && { ...conf.backup, ...unknownProgress });
     return {
-      clusterId,
+      clusterId: clusterId || null,
       leader: leader === 0 ? null : leader,
       answeredBy: cluster.nodeId,
       featureLevel: conf.level.number,

@@ -30,7 +30,7 @@ type AlwaysReported =
 export type NodeStatus = wire.NodeStatus &
   Required<Pick<wire.NodeStatus, AlwaysReported>> & {
     /** The node's address for connections from other nodes. */
-    readonly peerAddress: string;
+    readonly peerAddress: string | undefined;
     /** Zero if the node knows no leader. */
     readonly leader: ReplicaId;
     readonly lastIndex: number;
@@ -41,7 +41,6 @@ export type NodeStatus = wire.NodeStatus &
     readonly directoryId: string;
   };
 
-/** `clusterId` is empty until the cluster has been bootstrapped. */
 export interface ClusterStatus extends wire.ClusterStatus {
   readonly featureLevel: number;
   readonly nodes: readonly NodeStatus[];
@@ -54,7 +53,11 @@ export function roleOf(cluster: ClusterView): wire.NodeRole {
   return membershipState === 'member' ? cluster.metaReplica.role : membershipState;
 }
 
-export function unreachableNodeStatus(id: ReplicaId, address: string, peerAddress: string): NodeStatus {
+export function unreachableNodeStatus(
+  id: ReplicaId,
+  address: string | undefined,
+  peerAddress: string | undefined,
+): NodeStatus {
   const indexes = { term: 0, leader: 0, commitIndex: 0, appliedIndex: 0, lastIndex: 0, firstIndex: 0, revision: 0 };
   const sizes = { logBytes: 0, storeBytes: 0, snapshotBytes: 0, snapshotIndex: 0, installing: false, diskFull: false };
   const shards = { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 };

@@ -82,7 +82,7 @@ export class VitalSigns {
       elections: sample.term - oldestSample.term,
       // True while a Raft snapshot is being received. `statusNote` describes its progress, unless the node has a
       // `problem` to report instead.
-      receiving: cluster.problem === '' && cluster.statusNote !== '',
+      receiving: cluster.problem === undefined && cluster.statusNote !== undefined,
       lags: this.#followerLags(),
       ...this.resourceUsage(),
     };

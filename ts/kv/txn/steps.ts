@@ -23,7 +23,7 @@ export interface TxnStep {
 }
 
 /** The response to a prepare step that is about to time out in a lock queue that moves. Only nodes receive it. */
-export const QUEUE_MOVING = new EraftError('ERAFT_KEY_LOCKED', 'older transactions are still queued for the keys');
+export const QUEUE_MOVING = new EraftError('ERAFT_KEY_QUEUED', 'older transactions are still queued for the keys');
 
 export class StepSender {
   readonly #client: InternalClient;
@@ -111,7 +111,7 @@ export function encodeStep(group: number, { kind, key = '', ...fields }: TxnStep
 export function readStepResult(response: InternalResponse): StepResult {
   if (EraftError.is(response)) {
     if (response.outcome !== 'not-applied') return 'unknown';
-    return response.message === QUEUE_MOVING.message ? 'queueMoving' : 'refused';
+    return response.code === QUEUE_MOVING.code ? 'queueMoving' : 'refused';
   }
   try {
     const reader = new ResultReader(response);

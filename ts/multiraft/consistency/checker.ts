@@ -106,8 +106,11 @@ export class ConsistencyChecker {
     const { shardMap, metaGroupId, checkIntervalMs, unixMs } = this.#options;
     const groups = new Set([metaGroupId, ...shardMap.shards.map(({ group }) => group)]);
     const verdicts = [...groups].map((shard) => ({ shard, ...(shardMap.find(shard)?.verdict ?? NO_VERDICT) }));
-    const oldest = verdicts.reduce((min, { checkedAtMs }) => Math.min(min, checkedAtMs), Number.POSITIVE_INFINITY);
-    const isChecked = oldest > 0 && shardMap.isComplete;
+    const oldest = verdicts.reduce(
+      (min, { checkedAtMs = Number.NEGATIVE_INFINITY }) => Math.min(min, checkedAtMs),
+      Number.POSITIVE_INFINITY,
+    );
+    const isChecked = Number.isFinite(oldest) && shardMap.isComplete;
     return {
       checkedAtMs: isChecked ? oldest : null,
       ageMs: isChecked ? Math.max(0, Math.round(unixMs() - oldest)) : null,

@@ -470,7 +470,7 @@ export class InboundAppends {
     const payload = this.#slab.bytes.subarray(start + RECORD_HEADER_BYTES, start + bytes);
     const conf = decodeGroupConf(payload);
     const versionError = checkBuildNotTooOld(conf.level, this.#build);
-    if (versionError !== '') throw new EraftError('ERAFT_BAD_REQUEST', versionError);
+    if (versionError !== undefined) throw new EraftError('ERAFT_BAD_REQUEST', versionError);
     return { index, term, bytes, conf: confStateOf(conf) };
   }
 

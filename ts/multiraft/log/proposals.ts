@@ -272,8 +272,8 @@ export class Proposer {
     return true;
   }
 
-  /** Returns the reason why the group cannot split now, or an empty string if it can. */
-  splitBlocker(): string {
+  /** Returns the reason why the group cannot split now, or undefined if it can. */
+  splitBlocker(): string | undefined {
     return this.#areSplitsComplete()
       ? this.#options.confEntries.splitBlocker(this.#options.raft)
       : 'another split is in progress';
@@ -281,9 +281,9 @@ export class Proposer {
 
   /**
    * Proposes a split at `key`. `origin` describes the cause of the split.
-   * @returns An empty string if the split was appended to the log, or otherwise the reason why it was rejected.
+   * @returns Undefined if the split was appended to the log, or otherwise the reason why it was rejected.
    */
-  proposeSplit(key: Uint8Array, childGroupId: number, origin: ShardOrigin): string {
+  proposeSplit(key: Uint8Array, childGroupId: number, origin: ShardOrigin): string | undefined {
     const { raft, proposals, splits, membership, groupId } = this.#options;
     const conf = encodeGroupConf(childConf(membership.conf, groupId, origin));
     const record = proposals.internalRecord(encodeSplit({ group: childGroupId, key, conf }));
@@ -291,7 +291,7 @@ export class Proposer {
     if ('rejected' in proposed) return 'too many log entries are waiting for a quorum';
     this.#seal(proposed.index, RECORD_KINDS.split, record);
     splits.onSplitAppended(proposed.index);
-    return '';
+    return undefined;
   }
 
   /**

@@ -78,14 +78,14 @@ export class Admission {
   readonly #options: AdmissionOptions;
   readonly #repair: LogRepair;
   /** The addresses of connected nodes that joined after the latest configuration known here. */
-  readonly #recentlyJoined = new Map<ReplicaId, string>();
+  readonly #recentlyJoined = new Map<ReplicaId, readonly string[]>();
   readonly #startedAt: number;
   /** Tracks the starts (incarnations) of each data directory, to detect a rollback to an older copy. */
   readonly #incarnations: Incarnations;
   readonly #persistence: MembershipPersistence;
   readonly #warnings: MembershipWarnings;
   /** Non-empty while another process runs with a copy of this data directory. */
-  #duplicateNodeWarning = '';
+  #duplicateNodeWarning: string | undefined;
   /** True once a peer has shown that this node was a member of its cluster before the disk was wiped. */
   #hasFoundFormerCluster = false;
 
@@ -156,7 +156,7 @@ export class Admission {
    * may not vote (see `mayCampaign`).
    */
   get isParticipating(): boolean {
-    return this.isAdmitted && this.#duplicateNodeWarning === '';
+    return this.isAdmitted && this.#duplicateNodeWarning === undefined;
   }
 
   /**
@@ -189,8 +189,8 @@ export class Admission {
     return 2 * others.filter((peer) => this.#peerTable.isRejectedBy(peer)).length > others.length;
   }
 
-  /** The most important membership warning for the operator, or an empty string. */
-  get warning(): string {
+  /** The most important membership warning for the operator, or undefined. */
+  get warning(): string | undefined {
     return this.#warnings.mostImportant(this.#repair.problem, this.#duplicateNodeWarning, this.#isRejectedByPeers);
   }
 
@@ -247,8 +247,8 @@ export class Admission {
     for (const id of this.#peerTable.tooOldFor(membership.conf.level)) this.#options.network.disconnect(id);
     const peers = new Map(membership.ids.map((id) => [id, membership.addressesOf(id)]));
     peers.delete(membership.id);
-    for (const [id, address] of this.#recentlyJoined) {
-      if (id > membership.highestNodeId) peers.set(id, [address]);
+    for (const [id, addresses] of this.#recentlyJoined) {
+      if (id > membership.highestNodeId) peers.set(id, addresses);
       else this.#recentlyJoined.delete(id);
     }
     this.#options.network.setPeers(peers);
@@ -376,13 +376,13 @@ export class Admission {
       ...toBuildInfo(this.#options.build),
       ...this.metaReplica.knownMembers,
       bootstrapId: storage.identity.bootstrapId,
-      cluster: this.membership.clusterId,
+      cluster: this.membership.clusterId || undefined,
       node: nodeId,
       directoryId: this.membership.directoryId,
       to,
-      clientAddress: this.clientAddress,
+      clientAddress: this.clientAddress || undefined,
       labels,
-      peerAddress: initialCluster.get(nodeId) ?? '',
+      peerAddress: initialCluster.get(nodeId) || undefined,
       isUninitialized: this.membership.state !== 'member',
       // The next two fields are what this node has recorded about the peer. `confirmedIncarnation` echoes the latest
       // incarnation that the peer has recorded for this node, if this disk knows it too. That shows that the disk was
@@ -416,7 +416,7 @@ export class Admission {
     // level in its log, even if uncommitted, because it sends that log to peers. Other nodes require the committed one.
     const level = this.metaReplica.role === 'leader' ? this.metaReplica.level : this.membership.conf.level;
     return validateHello(
-      { bootstrapId, clusterId, nodeId, directoryId, highestNodeId, level, memberDirectoryId },
+      { bootstrapId, clusterId: clusterId || undefined, nodeId, directoryId, highestNodeId, level, memberDirectoryId },
       peerHello,
       dialled,
     );
@@ -424,15 +424,14 @@ export class Admission {
 
   /** Processes the hello of an accepted peer. */
   onHello(hello: PeerHello, shards: ShardReplicas): void {
-    const peerAddress = tryParseHostPort(hello.peerAddress) === null ? '' : hello.peerAddress;
+    const peerAddress = hello.peerAddress && tryParseHostPort(hello.peerAddress) ? hello.peerAddress : undefined;
     const peerHello = { ...hello, peerAddress };
     const { clientAddress, directoryId, levelMax, labels, isLogDamaged } = peerHello;
     if (this.membership.directoryIdOf(peerHello.node) === undefined)
-      this.#recentlyJoined.set(peerHello.node, peerAddress);
+      this.#recentlyJoined.set(peerHello.node, peerAddress === undefined ? [] : [peerAddress]);
     const { error: peerError } = this.#peerTable.infoOf(peerHello.node);
     this.#peerTable.peers.set(peerHello.node, {
       clientAddress,
-      peerAddress,
       directoryId,
       levelMax,
       labels,
@@ -442,8 +441,8 @@ export class Admission {
     if (this.membership.onHello(peerHello)) this.#persistence.saveMembers();
     const isTermNewlyKnown = this.#repair.onHello(peerHello);
     const rollbackReason = this.#incarnations.onHello(peerHello);
-    if (rollbackReason !== '') this.#suspectDataLoss(rollbackReason, shards);
-    if (isTermNewlyKnown || (rollbackReason === '' && this.#incarnations.needsNewHello(peerHello.node)))
+    if (rollbackReason !== undefined) this.#suspectDataLoss(rollbackReason, shards);
+    if (isTermNewlyKnown || (rollbackReason === undefined && this.#incarnations.needsNewHello(peerHello.node)))
       this.#options.network.announce();
     this.tryAdmit();
   }
@@ -505,7 +504,7 @@ export class Admission {
   }
 
   /** @param problem - Why the peer port is not listening, or an empty string if it is. */
-  onListenStatus(problem: string): void {
+  onListenStatus(problem: string | undefined): void {
     this.#warnings.onListenStatus(problem);
   }
 

@@ -300,9 +300,9 @@ function applyPlacement(conf: GroupConf, nodes: readonly number[], view: MemberV
   // `replicaOnNode` returns zero for a node without a replica.
   const missing = nodes.filter((node) => replicaByNode.get(node) === 0);
   if (missing.length > 0) {
-    const ordinal = ordinalOf(conf.nextId);
+    const ordinal = ordinalOf(conf.nextId ?? 0);
     const learners = missing.map(
-      (node) => [makeReplicaId(node, ordinal), { directoryId: null, role: ROLE.learner, address: '' }] as const,
+      (node) => [makeReplicaId(node, ordinal), { directoryId: null, role: ROLE.learner }] as const,
     );
     // With node id zero, `nextId` is the lowest id that has the next ordinal.
     return {
@@ -319,7 +319,7 @@ function applyPlacement(conf: GroupConf, nodes: readonly number[], view: MemberV
   // anything.
   const connectedCount = replicas.filter((id) => view.isConnected(id)).length;
   if (!ready || 2 * connectedCount <= replicas.length) return null;
-  const members = replicas.map((id) => [id, { directoryId: null, role: ROLE.voter, address: '' }] as const);
+  const members = replicas.map((id) => [id, { directoryId: null, role: ROLE.voter }] as const);
   return { ...conf, members: new Map(members), voters: replicas.length };
 }
 
@@ -347,7 +347,7 @@ function applyJoin(conf: GroupConf, joiningNode: JoinChange, view: MemberView): 
   if (isRetry) throw new EraftError('ERAFT_IDENTITY_MISMATCH', 'this node is no longer a member of the cluster');
   // The node's eraft version must support the cluster's feature level (like etcd's cluster version).
   const problem = checkBuildSupportsLevel(conf.level, joiningNode);
-  if (problem !== '') throw new EraftError('ERAFT_VERSION', problem);
+  if (problem !== undefined) throw new EraftError('ERAFT_VERSION', problem);
   const neverStarted = members.find(([, member]) => member.directoryId === null);
   if (neverStarted !== undefined) {
     const reason = `node ${neverStarted[0]} of the initial cluster has never run. Start it, or remove it (eraft node remove ${neverStarted[0]})`;
@@ -363,7 +363,7 @@ function applyJoin(conf: GroupConf, joiningNode: JoinChange, view: MemberView): 
       'ERAFT_BAD_REQUEST',
       `the cluster already has the maximum of ${kept.length} members; remove one first`,
     );
-  const id = Math.max(conf.nextId, ...members.map(([memberId]) => memberId + 1));
+  const id = Math.max(conf.nextId ?? 0, ...members.map(([memberId]) => memberId + 1));
   if (joiningNode.id !== undefined && joiningNode.id !== id) throw wrongJoinIdError(conf, joiningNode.id, id);
   const member: Member = { directoryId, role: ROLE.learner, address, isJoining: true };
   return { ...conf, members: new Map([...kept, [id, member]]), nextId: id + 1 };
@@ -418,8 +418,8 @@ function applyReplace(conf: GroupConf, id: ReplicaId, replacementId: ReplicaId, 
   }
   if (isAlreadyRemoved(conf, id)) return conf;
   const oldMember = conf.members.get(id);
-  const problem = view.isConnected(id) ? checkReplaceArguments(conf, id, replacementId, view) : '';
-  if (problem !== '') throw new EraftError('ERAFT_BAD_REQUEST', `nothing was changed, because node ${problem}`);
+  const problem = view.isConnected(id) ? checkReplaceArguments(conf, id, replacementId, view) : undefined;
+  if (problem !== undefined) throw new EraftError('ERAFT_BAD_REQUEST', `nothing was changed, because node ${problem}`);
   if (oldMember?.role !== ROLE.voter || replacement.role === ROLE.voter) return applyRemove(conf, id, view);
   if (!mayVote(view.labelsOf(replacementId))) {
     const reason = `node ${replacementId} has the label vote=never. Choose another node, or restart it without the label`;
@@ -433,27 +433,32 @@ function applyReplace(conf: GroupConf, id: ReplicaId, replacementId: ReplicaId, 
 
 /**
  * Detects likely mistakes, such as swapped arguments, in a request to replace the running node `id`. Returns the
- * explanation, or an empty string if the request is plausible. The roles do not show which node is the new one, because
+ * explanation, or undefined if the request is plausible. The roles do not show which node is the new one, because
  * a vote may have moved to it since it joined. The ids do, because they grow with each join.
  */
-function checkReplaceArguments(conf: GroupConf, id: ReplicaId, replacementId: ReplicaId, view: MemberView): string {
+function checkReplaceArguments(
+  conf: GroupConf,
+  id: ReplicaId,
+  replacementId: ReplicaId,
+  view: MemberView,
+): string | undefined {
   const isLearner = (member: ReplicaId): boolean => conf.members.get(member)?.role === ROLE.learner;
   const isReplacementNewer = replacementId > id;
   const removeAdvice = `To remove node ${id}, run: eraft node remove ${id}`;
   const advice = `If you meant to remove node ${replacementId}, name it first: eraft node replace ${replacementId} ${id}. ${removeAdvice}`;
-  if (isLearner(replacementId) && isReplacementNewer) return ''; // fine even if disconnected: it may have just joined
+  if (isLearner(replacementId) && isReplacementNewer) return undefined; // fine even if disconnected: it may have just joined
   if (!view.isConnected(replacementId)) return `${id} is running and node ${replacementId} is not. ${advice}`;
   if (isLearner(id))
-    return isReplacementNewer ? '' : `${id} is a learner that joined after node ${replacementId}. ${advice}`;
-  if (isLearner(replacementId)) return '';
+    return isReplacementNewer ? undefined : `${id} is a learner that joined after node ${replacementId}. ${advice}`;
+  if (isLearner(replacementId)) return undefined;
   // The replacement may have taken over the vote of a third node, which can now take over the vote of `id`.
   const voterCount = (of: GroupConf | null): number => membersWithRole(of ?? conf, ROLE.voter).length;
-  if (isReplacementNewer && voterCount(applyRemove(conf, id, view)) === voterCount(conf)) return '';
+  if (isReplacementNewer && voterCount(applyRemove(conf, id, view)) === voterCount(conf)) return undefined;
   return `${replacementId} is already a voter. ${removeAdvice}`;
 }
 
 /**
- * Returns `conf` with the given members, and sets `nextId`, which is zero until the first membership change.
+ * Returns `conf` with the given members, and sets `nextId`, which is absent until the first membership change.
  *
  * Throws if a remaining member has never run. Such a member could never start later: once the membership has changed, a
  * node with an empty data directory must join under a new id.
@@ -469,7 +474,7 @@ function withChangedMembers(conf: GroupConf, members: ReadonlyMap<ReplicaId, Mem
       : `node ${remainingNeverStarted} has never run: start it, or remove it first`;
     throw new EraftError('ERAFT_UNAVAILABLE', reason);
   }
-  return { ...conf, members, nextId: Math.max(conf.nextId, ...[...conf.members.keys()].map((id) => id + 1)) };
+  return { ...conf, members, nextId: Math.max(conf.nextId ?? 0, ...[...conf.members.keys()].map((id) => id + 1)) };
 }
 
 function withRoles(conf: GroupConf, roles: ReadonlyMap<ReplicaId, number>): GroupConf {

@@ -187,12 +187,14 @@ export class ConfEntries {
   }
 
   /**
-   * Returns the reason why the group cannot split now, or an empty string if it can. The new group inherits the
+   * Returns the reason why the group cannot split now, or undefined if it can. The new group inherits the
    * members, so they must not be changing.
    */
-  splitBlocker(raft: RaftNode): string {
+  splitBlocker(raft: RaftNode): string | undefined {
     if (raft.role !== 'leader') return 'this replica is not the leader';
-    return this.#mustWait(raft) || isJoint(this.#options.membership.conf) ? 'a membership change is in progress' : '';
+    return this.#mustWait(raft) || isJoint(this.#options.membership.conf)
+      ? 'a membership change is in progress'
+      : undefined;
   }
 
   /**
@@ -216,6 +218,6 @@ export class ConfEntries {
  * cleared because only the first configuration after a split names it.
  */
 function buildProposal(current: GroupConf, wanted: GroupConf, configuration: Configuration): ConfProposal {
-  const merged = { ...wanted, parent: 0, members: new Map([...current.members, ...wanted.members]) };
+  const merged = { ...wanted, parent: undefined, members: new Map([...current.members, ...wanted.members]) };
   return { configuration, payload: encodeGroupConf(withRoles(merged, configuration)) };
 }

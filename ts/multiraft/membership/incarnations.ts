@@ -125,7 +125,7 @@ export class Incarnations {
     incarnation: peerIncarnation,
     knownIncarnations,
     confirmedIncarnation,
-  }: PeerHello): string {
+  }: PeerHello): string | undefined {
     // Record the peer's incarnation if it is the first one seen, or if the peer has confirmed the previous one.
     const peer = this.#peers.get(node);
     const previous = peer?.directoryId === directoryId ? peer.incarnations : [];
@@ -139,9 +139,9 @@ export class Incarnations {
     }
     // `knownIncarnations` are the incarnations of this node that the peer has recorded.
     const latestReported = knownIncarnations.at(-1);
-    if (latestReported === undefined) return '';
+    if (latestReported === undefined) return undefined;
     this.#reportedByPeer.set(node, knownIncarnations);
-    if (this.#isOwn(latestReported)) return '';
+    if (this.#isOwn(latestReported)) return undefined;
     return `node ${node} saw an incarnation of this node (${latestReported}) that the data directory does not know, so the directory is an older copy`;
   }
 

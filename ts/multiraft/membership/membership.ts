@@ -10,6 +10,7 @@ import {
   type GroupConf,
   initialConf,
   isJoint,
+  isRemoved,
   type Member,
   ROLE,
 } from '../../proto/group-conf.js';
@@ -68,7 +69,7 @@ export interface MembershipInit {
 // A snapshot carries all directory ids that its creator recorded. The receiver uses them only to fill gaps in its own
 // records (`adoptSnapshotConf`). A peer that records A keeps A, so B gains nothing.
 //
-// After the first membership change (`nextId` is not zero), a committed configuration names each member with its
+// After the first membership change (`nextId` is set), a committed configuration names each member with its
 // directory id, and node ids are never reused. A wiped node is then refused, and must join under a new id.
 //
 // A confirmation from the leader alone is deliberately not enough. It would need a copy of the leader's log before the
@@ -128,7 +129,7 @@ export class Membership {
 
   /** The highest id that any member is known to have had. */
   get highestNodeId(): ReplicaId {
-    return Math.max(this.#conf.nextId - 1, ...this.#conf.members.keys());
+    return Math.max((this.#conf.nextId ?? 1) - 1, ...this.#conf.members.keys());
   }
 
   /** The latest committed configuration. */
@@ -150,9 +151,9 @@ export class Membership {
     return `voters ${voters}${learners === '' ? '' : `; learners ${learners}`}`;
   }
 
-  /** True until the first membership change. Until then, the configuration's next unused member id is zero. */
+  /** True until the first membership change. */
   get isInitialCluster(): boolean {
-    return this.#conf.nextId === 0;
+    return this.#conf.nextId === undefined;
   }
 
   get knownMembers(): KnownMembers {
@@ -172,9 +173,9 @@ export class Membership {
     return id === this.id && member !== undefined ? this.directoryId : member?.directoryId;
   }
 
-  /** Returns a node's most likely peer address, or an empty string if none is known. */
-  addressOf(id: ReplicaId): string {
-    return this.addressesOf(id)[0] ?? '';
+  /** Returns a node's most likely peer address, if any is known. */
+  addressOf(id: ReplicaId): string | undefined {
+    return this.addressesOf(id)[0];
   }
 
   /**
@@ -182,12 +183,12 @@ export class Membership {
    * change. After that the committed address does, and the options are a fallback in case all nodes have moved at once.
    */
   addressesOf(id: ReplicaId): readonly string[] {
-    const committedAddress = this.#conf.members.get(id)?.address ?? '';
-    const configuredAddress = this.#addresses.get(id) ?? '';
+    const committedAddress = this.#conf.members.get(id)?.address;
+    const configuredAddress = this.#addresses.get(id) || undefined;
     const known = this.isInitialCluster
-      ? [configuredAddress || committedAddress]
+      ? [configuredAddress ?? committedAddress]
       : [committedAddress, configuredAddress];
-    return [...new Set(known.filter((address) => address !== ''))];
+    return [...new Set(known.filter((address) => address !== undefined))];
   }
 
   /**
@@ -300,10 +301,10 @@ export class Membership {
   }
 
   /** Returns the address to publish for a node, preferring the one that the node itself reports. */
-  #addressToPublish(id: ReplicaId): string {
+  #addressToPublish(id: ReplicaId): string | undefined {
     return (
       this.#initializedPeers.get(id)?.peerAddress ||
-      (id === this.id ? this.#addresses.get(id) : '') ||
+      (id === this.id ? this.#addresses.get(id) : undefined) ||
       this.addressOf(id)
     );
   }
@@ -352,7 +353,7 @@ export class Membership {
 
   #mergeSnapshotConf(conf: GroupConf): GroupConf {
     // After the first membership change, a configuration has every directory id, so there is nothing to merge.
-    if (conf.nextId !== 0) return conf;
+    if (conf.nextId !== undefined) return conf;
     const members = [...this.#conf.members].map(([id, member]): readonly [ReplicaId, Member] => {
       const directoryId = member.directoryId ?? conf.members.get(id)?.directoryId ?? null;
       return [id, { ...member, directoryId }];
@@ -367,9 +368,7 @@ export class Membership {
   }
 
   #updateOwnState(): void {
-    const { members, nextId } = this.#conf;
-    // Ids are assigned in ascending order, so an id below `nextId` belonged to a member once.
-    if (!members.has(this.id) && this.id < nextId) this.#state = 'removed';
+    if (isRemoved(this.#conf, this.id)) this.#state = 'removed';
     else if (this.#conflictsWithConf) this.#state = 'identityMismatch';
   }
 

@@ -9,7 +9,7 @@ export interface KnownMembers {
    * The next unused member id, or zero if the membership has never changed. A lower id that is not in `members` was
    * removed permanently.
    */
-  readonly nextId: number;
+  readonly nextId: number | undefined;
 }
 
 type Voters = Pick<PeerHello, 'voters' | 'outgoing'>;
@@ -107,7 +107,7 @@ export class RecoveryQuorum {
   }
 
   #mergeMembers(view: KnownMembers): void {
-    if (view.nextId !== 0) this.#isInitialCluster = false;
+    if (view.nextId !== undefined) this.#isInitialCluster = false;
     for (const id of view.members) this.#members.add(id);
     for (const id of this.#members) if (isRemovedIn(view, id)) this.#removed.add(id);
   }
@@ -154,7 +154,7 @@ export class RecoveryQuorum {
 }
 
 function isRemovedIn({ members, nextId }: KnownMembers, id: ReplicaId): boolean {
-  return id < nextId && !members.includes(id);
+  return nextId !== undefined && id < nextId && !members.includes(id);
 }
 
 /**

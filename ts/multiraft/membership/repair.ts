@@ -91,9 +91,9 @@ export class LogRepair {
     return this.#phase === 'collectingTerms';
   }
 
-  /** A warning for the operator, or an empty string if the log is intact. */
-  get problem(): string {
-    if (this.#phase === 'intact') return '';
+  /** A warning for the operator, or undefined if the log is intact. */
+  get problem(): string | undefined {
+    if (this.#phase === 'intact') return undefined;
     const activity = this.isCollectingTerms
       ? this.#recoveryQuorum.describe(this.#damage?.known === false)
       : 'it is catching up from the leader';

@@ -11,10 +11,10 @@ export class MembershipWarnings {
   readonly #membership: Membership;
   readonly #peerTable: PeerTable;
   readonly #logger: Logger;
-  /** Non-empty if this node was removed, or if the cluster knows it by a different data directory. */
-  #exclusionWarning = '';
-  /** Non-empty while this node cannot listen for connections from peers. */
-  #listenWarning = '';
+  /** Set if this node was removed, or if the cluster knows it by a different data directory. */
+  #exclusionWarning: string | undefined;
+  /** Set while this node cannot listen for connections from peers. */
+  #listenWarning: string | undefined;
   #loggedMembers: string;
   #loggedLevel: number;
 
@@ -28,27 +28,31 @@ export class MembershipWarnings {
   }
 
   /**
-   * Returns the most important warning, or an empty string if there is none.
-   * @param duplicateNodeWarning - Non-empty if another process runs with a copy of this data directory.
+   * Returns the most important warning, or undefined if there is none.
+   * @param duplicateNodeWarning - Set if another process runs with a copy of this data directory.
    * @param isRejectedByPeers - True if most peers refuse this node's connections because it is not a member.
    */
-  mostImportant(repairProblem: string, duplicateNodeWarning: string, isRejectedByPeers: boolean): string {
+  mostImportant(
+    repairProblem: string | undefined,
+    duplicateNodeWarning: string | undefined,
+    isRejectedByPeers: boolean,
+  ): string | undefined {
     const localWarning = this.#exclusionWarning || this.#listenWarning || duplicateNodeWarning;
     return (
       localWarning ||
       this.#repairWarning(repairProblem) ||
-      (isRejectedByPeers ? this.rejectedByPeersWarning : '') ||
+      (isRejectedByPeers ? this.rejectedByPeersWarning : undefined) ||
       wipedQuorumWarning(this.#membership, this.#peerTable)
     );
   }
 
   /**
-   * Returns the warning that this node's log is damaged, or an empty string if it is intact. Adds advice if this node
+   * Returns the warning that this node's log is damaged, or undefined if it is intact. Adds advice if this node
    * is the only voter, so that only learners have another copy.
    */
-  #repairWarning(problem: string): string {
+  #repairWarning(problem: string | undefined): string | undefined {
     const { voters, learners } = confStateOf(this.#membership.conf);
-    if (problem === '' || learners.length === 0 || !voters.every((id) => id === this.#nodeId)) return problem;
+    if (problem === undefined || learners.length === 0 || !voters.every((id) => id === this.#nodeId)) return problem;
     const advice = `recover from the copy in the data directory of node ${learners.join(', ')} (eraft recover)`;
     return `${problem}. There is no other voter, so no leader can repair it: ${advice}`;
   }
@@ -103,23 +107,23 @@ export class MembershipWarnings {
   }
 
   /**
-   * @param problem - The reason why this node cannot listen for connections from peers, or an empty string if it now
+   * @param problem - The reason why this node cannot listen for connections from peers, or undefined if it now
    *   listens.
    */
-  onListenStatus(problem: string): void {
-    this.#listenWarning = problem === '' ? '' : `${problem}. Retrying every second; until then, peers cannot connect`;
-    if (problem === '') this.#logger.info('now listening for peers', { node: this.#nodeId });
+  onListenStatus(problem: string | undefined): void {
+    this.#listenWarning = problem && `${problem}. Retrying every second; until then, peers cannot connect`;
+    if (problem === undefined) this.#logger.info('now listening for peers', { node: this.#nodeId });
     else this.#logger.warn(problem, { node: this.#nodeId });
   }
 }
 
-/** Returns a warning if at least half of the voters have restarted with empty disks, or else an empty string. */
-function wipedQuorumWarning(membership: Membership, peerTable: PeerTable): string {
+/** Returns a warning if at least half of the voters have restarted with empty disks, or else undefined. */
+function wipedQuorumWarning(membership: Membership, peerTable: PeerTable): string | undefined {
   const { voters } = confStateOf(membership.conf);
   // `error` is the reason why the last connection with the peer failed. Its `subjectNode` names the node that came back
   // with a different data directory, if that was the reason.
   const wiped = voters.filter((id) => peerTable.infoOf(id).error?.subjectNode === id);
-  if (wiped.length * 2 < voters.length) return '';
+  if (wiped.length * 2 < voters.length) return undefined;
   const reason = `node ${wiped.join(', ')} restarted without its data, so the nodes with data no longer form a quorum`;
   return `${reason}. Restore the lost data directories, or stop those nodes and recover from this one (eraft recover)`;
 }

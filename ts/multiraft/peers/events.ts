@@ -81,8 +81,7 @@ export class PeerEvents implements NetworkHandler {
   validateHello(hello: PeerHello, dialled: number | null): Refusal | null {
     const reason = this.#options.metaReplica.checkTerm(hello.term);
     if (reason === null) return this.#options.admission.validateHello(hello, dialled);
-    // The peer's term is implausibly high. A `subjectNode` of zero means that no node's data directory is at fault.
-    return { code: 'ERAFT_BAD_REQUEST', subjectNode: 0, reason, publicReason: reason };
+    return { code: 'ERAFT_BAD_REQUEST', reason, publicReason: reason };
   }
 
   onHello(hello: PeerHello): void {
@@ -131,7 +130,7 @@ export class PeerEvents implements NetworkHandler {
   }
 
   /** `problem` is the reason why this node cannot listen for peers, or empty if it can. */
-  onListenStatus(problem: string): void {
+  onListenStatus(problem: string | undefined): void {
     this.#options.admission.onListenStatus(problem);
   }
 

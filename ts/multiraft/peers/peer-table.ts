@@ -5,18 +5,19 @@ import type { ReplicaId } from '../../raft/messages.js';
 import type { PeerError } from '../../transport/peer-error.js';
 
 const UNKNOWN_PEER: PeerInfo = {
-  ...{ clientAddress: '', labels: {}, peerAddress: '', directoryId: '', levelMax: 0 },
-  ...{ isRepairing: false, error: null },
+  labels: {},
+  levelMax: 0,
+  isRepairing: false,
+  error: null,
 };
 
 /** The details from a peer's last hello (its handshake message), and its current connection error. */
 export interface PeerInfo {
-  clientAddress: string;
+  clientAddress?: string | undefined;
   /** The peer's location, such as its machine and zone. */
   labels: Labels;
-  peerAddress: string;
   /** The random id of the peer's data directory. */
-  directoryId: string;
+  directoryId?: string;
   /**
    * The highest feature level (version of replicated behaviour) that the peer supports, or zero if it has not sent a
    * hello.
@@ -67,24 +68,25 @@ export class PeerTable {
   }
 
   /**
-   * A peer's warning that a second process is running with this node's id. Empty if no authenticated peer has sent one.
+   * A peer's warning that a second process is running with this node's id. Undefined if no authenticated peer has sent
+   * one.
    */
-  get duplicateNodeWarning(): string {
+  get duplicateNodeWarning(): string | undefined {
     const errors = [...this.peers.values()].map(({ error }) => error);
     return (
       errors.findLast(
         (peerError) =>
           peerError?.source === 'peer' && peerError.code === 'ERAFT_DUPLICATE_NODE' && peerError.isAuthenticated,
-      )?.reason ?? ''
+      )?.reason ?? undefined
     );
   }
 
   /**
    * Returns whether the peer `node` has refused the local node as not being a cluster member. A wrong directory id has
-   * the same error code, but then `subjectNode` names the directory's node instead of being zero.
+   * the same error code, but then `subjectNode` names the directory's node instead of being absent.
    */
   isRejectedBy(node: ReplicaId): boolean {
     const error = this.peers.get(node)?.error;
-    return error?.source === 'peer' && error.code === 'ERAFT_IDENTITY_MISMATCH' && error.subjectNode === 0;
+    return error?.source === 'peer' && error.code === 'ERAFT_IDENTITY_MISMATCH' && error.subjectNode === undefined;
   }
 }

@@ -166,7 +166,7 @@ export class DescriptorBroadcast {
     return {
       ...{ group: groupId, start, end, system: range.system },
       ...{ nodes, learners: [...new Set([...learners.map(nodeOf), ...outgoingNodes])], confIndex },
-      ...{ leader: term === 0 ? 0 : this.#options.nodeId, term, hasSteppedDown: false },
+      ...{ leader: term === 0 ? undefined : this.#options.nodeId, term, hasSteppedDown: false },
       ...{ bytes: range.bytes, index: appliedIndex, origin: conf.origin },
       ...(verdict && { verdict: { ...verdict, diverged: verdict.diverged.map(nodeOf) } }),
     };

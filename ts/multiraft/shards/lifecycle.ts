@@ -111,7 +111,7 @@ export class ReplicaLifecycle {
         // A child's replica inherits its id from the parent's replica, which this node must still have. The node may
         // have stopped before `onSplitsApplied` checked that, so check it here.
         this.#isUntouchedSinceSplit(recovery) &&
-        conf.parent !== 0 &&
+        conf.parent !== undefined &&
         !this.#mayInheritId(conf.parent, replicaId)
       )
         this.#deleteReplica(group, replicaId);
@@ -119,8 +119,8 @@ export class ReplicaLifecycle {
     }
   }
 
-  /** A warning about replicas that may have lost data, or an empty string if there are none. */
-  get problem(): string {
+  /** A warning about replicas that may have lost data, or undefined if there are none. */
+  get problem(): string | undefined {
     return this.#lostReplicas.warning;
   }
 
@@ -269,7 +269,7 @@ export class ReplicaLifecycle {
     const { groupId: group } = localReplica;
     const replicaId = replicaOnNode(conf, node);
     const range = this.#options.storage.stateMachine.keyRange(group);
-    const isLeaderlessChild = conf.parent !== 0 && localReplica.leader === 0;
+    const isLeaderlessChild = conf.parent !== undefined && localReplica.leader === 0;
     if ((localReplica.role !== 'leader' && !isLeaderlessChild) || replicaId === 0 || range === null) return;
     const isVoter = localReplica.latestConf.isVoter(replicaId);
     // A replica that is not a voter is a learner, and will start with an empty log. Reset the leader's progress for it.
@@ -336,7 +336,7 @@ export class ReplicaLifecycle {
     if (replicaId === 0) {
       // This node is not a member: it joined the parent after the split, or has left this group. Delete the local data,
       // and tombstone the highest id that this node can have had in the group.
-      this.#deleteReplica(group, makeReplicaId(node, Math.max(0, ordinalOf(conf.nextId) - 1)));
+      this.#deleteReplica(group, makeReplicaId(node, Math.max(0, ordinalOf(conf.nextId ?? 0) - 1)));
       return null;
     }
     const members = new ShardMembers(replicaId, build, conf, index);
@@ -404,8 +404,9 @@ export class ReplicaLifecycle {
   //
   // Tested:  test/unit/kv/replica-creation.test.ts
   /** Returns whether this node may create the replica that a split of group `parent` has assigned to it. */
-  #mayInheritId(parent: number, replicaId: ReplicaId): boolean {
+  #mayInheritId(parent: number | undefined, replicaId: ReplicaId): boolean {
     const { scheduler, metaGroupId, admission } = this.#options;
+    if (parent === undefined) return false;
     return scheduler.find(parent)?.replicaId === replicaId && !(parent === metaGroupId && admission.isRepairing);
   }
 

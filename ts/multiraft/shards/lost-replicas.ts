@@ -56,10 +56,10 @@ export class LostReplicas {
     return replicaId;
   }
 
-  /** A warning for the operator, or an empty string if no replica is lost. */
-  get warning(): string {
+  /** A warning for the operator, or undefined if no replica is lost. */
+  get warning(): string | undefined {
     const groups = [...this.#replicaIdByGroup.keys()];
-    if (groups.length === 0) return '';
+    if (groups.length === 0) return undefined;
     // List the ids only if there are few.
     const shards = groups.length > 5 ? `${groups.length} shards` : `shard ${groups.join(', ')}`;
     return `this node's replicas of ${shards} may have lost acknowledged writes; each is replaced once its shard has a quorum without it`;

@@ -28,7 +28,7 @@ export class ShardMembers implements GroupMembers {
     this.index = index;
   }
 
-  /** The member ids, and `nextId`, which is above all ids used so far, or zero if membership has never changed. */
+  /** The member ids, and `nextId`, which is above all ids used so far. */
   get knownMembers(): KnownMembers {
     return { members: [...this.conf.members.keys()], nextId: this.conf.nextId };
   }

@@ -71,14 +71,14 @@ export class SplitTracker {
  * @param origin - Records which shard was split, and why.
  */
 export function childConf(conf: GroupConf, parent: number, origin: ShardOrigin): GroupConf {
-  const members = [...conf.members].map(([id, { role }]) => [id, { directoryId: null, role, address: '' }] as const);
+  const members = [...conf.members].map(([id, { role }]) => [id, { directoryId: null, role }] as const);
   return {
     ...conf,
     backup: undefined,
     members: new Map(members),
     // `nextId` must be above the replica ids of all members. A replica id has an ordinal in its high part and the node
     // id in its low part. A group's initial members have ordinal 0, so later ones start at 1.
-    nextId: Math.max(conf.nextId, makeReplicaId(/* node */ 0, /* ordinal */ 1)),
+    nextId: Math.max(conf.nextId ?? 0, makeReplicaId(/* node */ 0, /* ordinal */ 1)),
     parent,
     origin,
     splitLimits: undefined,

@@ -141,7 +141,7 @@ export class SnapshotManager {
     return this.#sender.isBusy;
   }
 
-  get statusNote(): string {
+  get statusNote(): string | undefined {
     return this.#receiver.statusNote;
   }
 

@@ -1,8 +1,13 @@
 import type { Clock } from '../../base/clock.js';
-import type { EraftError } from '../../base/errors.js';
+import type { EraftError, ErrorCode } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import { encodeSnapshotAck, type SnapshotChunk, type SnapshotOffer } from '../../proto/snapshot-frames.js';
+import {
+  encodeSnapshotAck,
+  type SnapshotChunk,
+  type SnapshotOffer,
+  type SnapshotResponse,
+} from '../../proto/snapshot-frames.js';
 import type { SnapshotMessage } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { SnapshotPosition } from '../../raft/ready.js';
@@ -14,9 +19,6 @@ import type { SnapshotTraffic } from './traffic.js';
 const PENDING_CHUNKS_MAX = 4;
 /** The delay before a failed installation is retried. */
 const RETRY_MS = 1_000;
-/** The transfer id in a reply that does not belong to any known transfer. */
-const NO_TRANSFER = 0;
-const NO_REJECTION = '';
 
 export interface SnapshotReceiverOptions {
   readonly group: number;
@@ -36,10 +38,10 @@ interface IncomingTransfer {
   from: number;
   offer: SnapshotOffer;
   /**
-   * The index of the next chunk to accept. Earlier chunks are written or being written. -1 until `files.receive` has
-   * reported how many chunks an earlier attempt has stored.
+   * The index of the next chunk to accept. Earlier chunks are written or being written. Undefined until
+   * `files.receive` has reported how many chunks an earlier attempt has stored.
    */
-  nextChunk: number;
+  nextChunk: number | undefined;
   /** The number of chunks that are being written. */
   pendingChunks: number;
 }
@@ -73,8 +75,8 @@ export class SnapshotReceiver {
   onOffer(from: number, offer: SnapshotOffer): void {
     const { index, logTerm: term, id, chunkCount, bytes, transferId } = offer;
     const rejection = this.#checkOffer(from, offer);
-    if (rejection !== NO_REJECTION) {
-      this.#reply(from, transferId, /* nextChunk */ 0, rejection);
+    if (rejection !== undefined) {
+      this.#reply(from, { kind: 'rejected', transferId, ...rejection });
       return;
     }
     const current = this.#incoming;
@@ -82,10 +84,11 @@ export class SnapshotReceiver {
       // The same snapshot is offered again, after a reconnection or a lost frame.
       current.from = from;
       current.offer = offer;
-      if (current.nextChunk >= 0) this.#reply(from, transferId, current.nextChunk, NO_REJECTION);
+      const { nextChunk } = current;
+      if (nextChunk !== undefined) this.#reply(from, { kind: 'progress', transferId, nextChunk });
       return;
     }
-    const incoming: IncomingTransfer = { from, offer, nextChunk: -1, pendingChunks: 0 };
+    const incoming: IncomingTransfer = { from, offer, nextChunk: undefined, pendingChunks: 0 };
     this.#incoming = incoming;
     this.#options.files.receive({ index, term, id, chunks: chunkCount, bytes }, (error, nextChunk) => {
       // `nextChunk` is null after an error.
@@ -105,7 +108,7 @@ export class SnapshotReceiver {
     if (incoming === null || incoming.from !== from || incoming.offer.transferId !== transferId) return;
     // Ignore duplicate and out-of-order chunks. The sender times out, offers again, and learns where to resume.
     if (chunkIndex !== incoming.nextChunk || incoming.pendingChunks >= PENDING_CHUNKS_MAX) return;
-    incoming.nextChunk += 1;
+    incoming.nextChunk = chunkIndex + 1;
     incoming.pendingChunks += 1;
     this.#options.snapshotTraffic.receivedBytes += chunk.length;
     this.#options.files.receiveChunk(chunkIndex, chunk, (error, nextChunk) => {
@@ -136,8 +139,7 @@ export class SnapshotReceiver {
     if (isRedundant || raft.installing) return true;
     if (clock.now() < this.#retryAt) return false;
     if (this.findComplete({ index: message.index, term: message.logTerm }) !== null) return true;
-    const rejection = 'ERAFT_SNAPSHOT_LOST: the follower does not have this snapshot';
-    this.#reply(nodeOf(message.from), NO_TRANSFER, /* nextChunk */ 0, rejection);
+    this.#reply(nodeOf(message.from), { kind: 'missing' });
     return false;
   }
 
@@ -149,10 +151,10 @@ export class SnapshotReceiver {
     if (this.#incoming !== null && this.#incoming.offer.index <= commit) this.#incoming = null;
   }
 
-  /** The progress of the incoming snapshot, for the node's status. Empty if there is none. */
-  get statusNote(): string {
+  /** The progress of the incoming snapshot, for the node's status. Undefined if there is none. */
+  get statusNote(): string | undefined {
     const incoming = this.#incoming;
-    if (incoming === null || incoming.nextChunk < 0) return '';
+    if (incoming?.nextChunk === undefined) return undefined;
     const { index, bytes, chunkCount } = incoming.offer;
     const percent = Math.floor((100 * incoming.nextChunk) / chunkCount);
     return `this replica is far behind and is receiving a snapshot at index ${index}: ${percent}% of ${bytes} bytes received`;
@@ -165,22 +167,23 @@ export class SnapshotReceiver {
   }
 
   /**
-   * Returns the reason to reject the offer, or an empty string if it is accepted. The offer's `term` is the leader's
+   * Returns the reason to reject the offer, or undefined if it is accepted. The offer's `term` is the leader's
    * current term, whereas its `logTerm` is that of the snapshot's last entry.
    */
-  #checkOffer(from: number, { term, index }: SnapshotOffer): string {
+  #checkOffer(from: number, { term, index }: SnapshotOffer): { code: ErrorCode; reason: string } | undefined {
     const { raft } = this.#options;
     // `raft.leader` is a replica id, from which `nodeOf` extracts the node id.
     if (term !== raft.term || nodeOf(raft.leader) !== from)
-      return 'ERAFT_NOT_LEADER: the follower has a different term or leader';
-    if (index <= raft.commit) return `ERAFT_BAD_REQUEST: the follower has already committed index ${raft.commit}`;
-    return raft.installing ? 'ERAFT_OVERLOADED: another snapshot is being installed' : '';
+      return { code: 'ERAFT_NOT_LEADER', reason: 'the follower has a different term or leader' };
+    if (index <= raft.commit)
+      return { code: 'ERAFT_BAD_REQUEST', reason: `the follower has already committed index ${raft.commit}` };
+    return raft.installing ? { code: 'ERAFT_OVERLOADED', reason: 'another snapshot is being installed' } : undefined;
   }
 
   #acknowledge(incoming: IncomingTransfer, nextChunk: number): void {
     const { from, offer } = incoming;
     if (nextChunk === offer.chunkCount) this.#pin(offer.id);
-    this.#reply(from, offer.transferId, nextChunk, NO_REJECTION);
+    this.#reply(from, { kind: 'progress', transferId: offer.transferId, nextChunk });
   }
 
   /** Pins a completely received snapshot, so that it is not deleted if a newer one is created locally. */
@@ -206,15 +209,14 @@ export class SnapshotReceiver {
     if (this.#incoming !== incoming) return;
     this.#incoming = null;
     const { from, offer } = incoming;
-    const reason = error === null ? 'ERAFT_FAILED: the snapshot was not accepted' : `${error.code}: ${error.message}`;
-    this.#reply(from, offer.transferId, /* nextChunk */ 0, reason);
+    const [code, reason] = [error?.code ?? 'ERAFT_FAILED', error?.message ?? 'the snapshot was not accepted'];
+    this.#reply(from, { kind: 'rejected', transferId: offer.transferId, code, reason });
     const { group, logger } = this.#options;
     logger.warn('refused a snapshot', { peer: from, group, index: offer.index, error });
   }
 
-  /** Acknowledges the chunks before `nextChunk`, or refuses the transfer if `rejection` is not empty. */
-  #reply(to: number, transferId: number, nextChunk: number, rejection: string): void {
-    const frame = encodeSnapshotAck({ group: this.#options.group, transferId, nextChunk, rejection });
+  #reply(to: number, response: SnapshotResponse): void {
+    const frame = encodeSnapshotAck({ group: this.#options.group, ...response });
     if (this.#options.network.send(to, frame, /* payload */ [])) this.#options.requestNetworkFlush();
   }
 }

@@ -155,17 +155,18 @@ export class SnapshotSender {
    * Handles a follower's acknowledgement or refusal.
    * @param from - The follower's node id.
    */
-  onResponse(from: number, { transferId, nextChunk, rejection }: SnapshotAck): void {
+  onResponse(from: number, ack: SnapshotAck): void {
     const transfer = [...this.#transfers.values()].find(({ to }) => nodeOf(to) === from);
     const { snapshot, phase } = transfer ?? { snapshot: null, phase: 'queued' };
     if (transfer === undefined || snapshot === null || phase === 'queued') return;
-    // Id 0 means that the follower has lost the snapshot after delivery, and with it the transfer's id.
-    const hasLostDeliveredSnapshot = transferId === 0 && phase === 'delivered';
-    if (!hasLostDeliveredSnapshot && transferId !== transfer.id) return;
-    if (rejection !== '') {
-      this.#fail(transfer, rejection);
+    if (ack.kind === 'missing' && phase === 'delivered')
+      this.#fail(transfer, 'the follower does not have this snapshot');
+    if (ack.kind === 'missing' || ack.transferId !== transfer.id) return;
+    if (ack.kind === 'rejected') {
+      this.#fail(transfer, `${ack.code}: ${ack.reason}`);
       return;
     }
+    const { nextChunk } = ack;
     if (
       phase === 'delivered' ||
       nextChunk > snapshot.chunks ||

@@ -7,9 +7,11 @@ export function listenError(host: string, port: number, cause: Error): EraftErro
   if (reason === 'EADDRINUSE') {
     return new EraftError(
       'ERAFT_PORT_IN_USE',
-      `cannot listen on ${host}:${port}: the port is in use\n` +
-        '  why:  another process, possibly another eraft node, is already listening on it\n' +
-        `  do:   stop that process (find it with: ss -ltnp 'sport = :${port}'), or use another port; 0 picks a free one`,
+      {
+        summary: `cannot listen on ${host}:${port}: the port is in use`,
+        reason: 'another process, possibly another eraft node, is already listening on it',
+        advice: `stop that process (find it with: ss -ltnp 'sport = :${port}'), or use another port; 0 picks a free one`,
+      },
       { cause },
     );
   }
@@ -19,7 +21,9 @@ export function listenError(host: string, port: number, cause: Error): EraftErro
     : describeNetworkError(cause);
   const advice =
     reason === 'EMFILE' ? 'raise the limit on open files (ulimit -n)' : 'choose another address to listen on';
-  return new EraftError('ERAFT_IO', `cannot listen on ${host}:${port}\n  why:  ${explanation}\n  do:   ${advice}`, {
-    cause,
-  });
+  return new EraftError(
+    'ERAFT_IO',
+    { summary: `cannot listen on ${host}:${port}`, reason: explanation, advice },
+    { cause },
+  );
 }

@@ -45,9 +45,11 @@ async function openUws(options: BackendOptions, handlers: BackendHandlers, logge
 function unusableChoiceError({ message, cause }: UwsUnusableError): EraftError {
   return new EraftError(
     'ERAFT_CONFIG',
-    `cannot serve with uWebSockets.js on Node ${process.versions.node}, ${process.platform} ${process.arch}\n` +
-      `  why:  ${message}\n` +
-      '  do:   see "The web server" in docs/how-to/operate/troubleshoot.md, or use the built-in server: --server ws',
+    {
+      summary: `cannot serve with uWebSockets.js on Node ${process.versions.node}, ${process.platform} ${process.arch}`,
+      reason: message,
+      advice: 'see "The web server" in docs/how-to/operate/troubleshoot.md, or use the built-in server: --server ws',
+    },
     { cause },
   );
 }

@@ -4,6 +4,7 @@ import { type AddressInfo, createServer as createTcpServer, type Socket } from '
 import type { Duplex } from 'node:stream';
 import { type WebSocket, WebSocketServer } from 'ws';
 import type { Logger } from '../../base/logger.js';
+import { encodeTlsRejection } from '../../proto/http-error.js';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
 import { authenticatedClientName } from '../../tls/identity.js';
 import type { RequestMemory } from '../flow-control.js';
@@ -149,7 +150,7 @@ export class WsBackend implements HttpBackend {
       accepts: 'clients',
       pendingMax: pendingHandshakesMax(this.#limits),
       onAccepted: (socket) => this.#serveHttp(socket),
-      encodeRejection: (reason) => formatRejection({ status: 403, body: `ERAFT_TLS: ${reason}\n` }),
+      encodeRejection: (reason) => formatRejection({ status: 403, body: encodeTlsRejection(reason) }),
     });
     this.#listener.on('connection', (socket) => {
       if (!this.#tryAdmit(socket)) socket.destroy();

@@ -118,14 +118,22 @@ function clusterSchemas(): Fields {
       id,
       directoryId: nullable(STRING),
       role: choice('voter', 'learner', 'leaving'),
-      address: STRING,
-      peerAddress: STRING,
+      address: nullable(STRING),
+      peerAddress: nullable(STRING),
       connected: BOOLEAN,
       leader: BOOLEAN,
     }),
     NodeStatus: object(
-      { id, address: STRING, reachable: BOOLEAN, role: STRING },
-      { term: integer(), commitIndex: integer(), appliedIndex: integer(), ...sizes, version: STRING, problem: STRING },
+      { id, reachable: BOOLEAN, role: STRING },
+      {
+        address: STRING,
+        term: integer(),
+        commitIndex: integer(),
+        appliedIndex: integer(),
+        ...sizes,
+        version: STRING,
+        problem: STRING,
+      },
     ),
     Shard: object(
       { id, start: BYTES, end: nullable(BYTES), nodes: list(id), learners: list(id), leader, bytes: integer() },
@@ -146,7 +154,7 @@ function clusterSchemas(): Fields {
       { newestPointMs: NUMBER, ageMs: NUMBER, problem: STRING, blockedShard: id },
     ),
     Status: object(
-      { clusterId: STRING, leader, nodes: list(ref('NodeStatus')) },
+      { clusterId: nullable(STRING), leader, nodes: list(ref('NodeStatus')) },
       {
         answeredBy: id,
         shards: list(ref('Shard')),

@@ -2,7 +2,8 @@
 import { UINT32_MAX } from '../../base/limits.js';
 import type { Cluster } from '../../client/admin/cluster.js';
 import type { CallOptions } from '../../client/key-value.js';
-import { READ_LEASE_MS_MAX, READ_LEASE_MS_MIN, VOTERS_MAX } from '../../proto/group-conf.js';
+import { VOTERS_MAX } from '../../proto/group-conf.js';
+import { READ_LEASE_MS_MAX, READ_LEASE_MS_MIN } from '../../proto/read-lease-setting.js';
 import { type Exchange, requestTimeoutMs } from './exchange.js';
 import { badRequest, Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';

@@ -59,7 +59,7 @@ interface RedisService extends FrameService, StatusSource {
   readonly access: AccessControl;
   readonly shardCount: number;
   /** `address` is where the node serves WebSocket and HTTP clients. */
-  status(): { readonly address: string };
+  status(): { readonly address?: string | undefined };
   /** The Unix time on which the nodes agree, or undefined if it is not known yet. */
   unixMs(): number | undefined;
   /** Sets a function whose result is merged into this node's status, where other nodes can read it. */
@@ -167,7 +167,7 @@ export class RedisServer {
     const connect = (socket: Socket): RedisConnection =>
       new RedisConnection(socket, { dispatcher, timeSlicer, stats, clock, logger, openSession, onMemoryGrowth });
     this.#attached = { service, store, connect };
-    const advertisedHostPort = isWildcard(listen.host) ? tryParseHostPort(service.status().address) : null;
+    const advertisedHostPort = isWildcard(listen.host) ? tryParseHostPort(service.status().address ?? '') : null;
     const redisAddress = advertise ?? formatHostPort((advertisedHostPort ?? listen).host, this.#port);
     // Other nodes learn these fields from this node's status.
     service.setExtraStatusFields(

@@ -4,7 +4,7 @@ import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import type { AccessControl, Caller, ConnectionSlots } from '../../kv/auth/access-control.js';
-import { encodeLeader } from '../../proto/connection-frames.js';
+import { encodeLeaderHint, NO_LEADER } from '../../kv/routing/leader-hints.js';
 import { META_GROUP } from '../../proto/frame.js';
 import type { BackendSocket, UpgradeRequest } from '../backends/backend.js';
 import { parseCredentials } from '../credentials.js';
@@ -27,8 +27,8 @@ export class ConnectionHub {
   /** Both are undefined until the node has recovered its data. */
   #service: FrameHandler | undefined;
   #access: AccessControl | undefined;
-  /** The encoded announcement of the current leader and all nodes' addresses. Id 0 means that no leader is known. */
-  #leaderFrame: Uint8Array = encodeLeader({ id: 0, address: '' }, /* endpoints */ '', META_GROUP);
+  /** The encoded announcement of the current leader and all nodes' addresses. */
+  #leaderFrame: Uint8Array = encodeLeaderHint(NO_LEADER, /* endpoints */ '', META_GROUP);
   #unsubscribe: (() => void) | undefined;
   #closing = false;
 
@@ -148,7 +148,7 @@ export class ConnectionHub {
   }
 
   #onLeaderChange(leader: LeaderInfo, endpoints: string): void {
-    this.#leaderFrame = encodeLeader(leader, endpoints, META_GROUP);
+    this.#leaderFrame = encodeLeaderHint(leader, endpoints, META_GROUP);
     for (const connection of this.#connections) connection.push(this.#leaderFrame);
   }
 }

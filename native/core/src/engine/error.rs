@@ -94,6 +94,8 @@ pub struct EngineError {
     pub message: String,
     /// Machine-readable details that distinguish failures with the same code, if there are any.
     pub cause: Option<Cause>,
+    /// The parts of `message`, if the error was built with `detailed`.
+    pub(super) explanation: Option<serde_json::Value>,
 }
 
 impl EngineError {
@@ -102,6 +104,7 @@ impl EngineError {
             code,
             message: message.into(),
             cause: None,
+            explanation: None,
         }
     }
 
@@ -121,11 +124,20 @@ impl EngineError {
         remedy: &str,
         data_impact: &str,
     ) -> EngineError {
-        let message = format!(
-            "eraft: {summary}\n  why:  {reason}\n  do:   {remedy}\n  code: {}; {data_impact}",
-            code.name()
-        );
-        EngineError::new(code, message)
+        EngineError {
+            explanation: Some(serde_json::json!({
+                "summary": summary, "reason": reason, "advice": remedy, "impact": data_impact,
+            })),
+            ..EngineError::new(code, format!("{summary}: {reason}; {remedy}"))
+        }
+    }
+
+    /// Returns the parts of the message, as the JSON of an `ErrorExplanation` (ts/base/errors.ts).
+    pub fn explanation_json(self) -> String {
+        let parts = self.explanation;
+        parts
+            .unwrap_or_else(|| serde_json::json!({ "summary": self.message }))
+            .to_string()
     }
 
     pub fn closed() -> EngineError {

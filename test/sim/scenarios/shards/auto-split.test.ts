@@ -94,7 +94,7 @@ test('a store over the size limit splits between key prefixes, keeps five replic
     // Shard 2 took over all keys from Raft group 1. A shard's id is the id of its Raft group.
     { from: 1, ...SIZE_SPLIT_REASON },
     { from: 2, ...SIZE_SPLIT_REASON },
-    { from: 3, by: 'manual', limit: 0 },
+    { from: 3, by: 'manual' },
   ];
   assert.deepEqual(
     shards.map(({ origin }) => origin),

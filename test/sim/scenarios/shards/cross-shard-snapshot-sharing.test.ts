@@ -62,7 +62,7 @@ test('nodes at their limit of concurrent backups still send their shards to each
   for (let backupId = 1; backupId <= 16; backupId++)
     harness.sim
       .kvNode(1 + (backupId % 2))
-      .service.handle(encodeBackupRequest({ backupId, node: 0, chunkIndex: 0 }), connection);
+      .service.handle(encodeBackupRequest({ action: 'fetch', backupId, chunkIndex: 0 }), connection);
   await harness.runUntil(() => responseKinds.length === 16, 'the first part of each backup');
   assert.deepEqual(responseKinds, Array(16).fill(FRAME.backupChunk));
 });

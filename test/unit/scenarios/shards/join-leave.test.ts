@@ -58,7 +58,7 @@ test('a node that joins at the address of a crashed learner does not evict it wh
   // stores the cluster's metadata. It also receives replicas of shards.
   const learner = await harness.addNode();
   assert.ok((await harness.waitForStablePlacement()).shards.some(({ nodes }) => nodes.includes(learner)));
-  const { peerAddress: address = '' } = (await harness.runUntilDone(harness.cluster.nodes())).at(-1) ?? {};
+  const address = (await harness.runUntilDone(harness.cluster.nodes())).at(-1)?.peerAddress ?? '';
   await harness.crash(learner);
   await harness.runFor(2_000);
   /**

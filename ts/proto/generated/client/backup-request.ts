@@ -4,14 +4,17 @@
 
 import * as flatbuffers from 'flatbuffers';
 
+import { BackupShard } from './backup-shard.js';
+
+
 /**
- * Requests one chunk of a backup.
+ * Requests one chunk of a backup, or cancels the backup.
  *
+ * action: 0 fetches a chunk, and 1 cancels the backup. `chunk_index` and `shard` belong to action 0.
  * backup: a random id that the client chose for this backup.
- * node: the node that creates the backup. Zero in the first request, which selects the node that receives it.
- * chunk_index: counts from 0. The last index may be repeated if its response was lost. 2^32 - 1 ends the backup.
- * cross_shard_snapshot: used between nodes, to fetch one shard of the cross-shard snapshot with this id.
- * content: what to read from that shard. See docs/internals/snapshot-format.md.
+ * node: the node that creates the backup. Without it, the node that receives the request does.
+ * chunk_index: counts from 0. The last index may be repeated if its response was lost.
+ * shard: absent in a backup of the whole cluster.
  */
 export class BackupRequest {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -31,75 +34,53 @@ static getSizePrefixedRootAsBackupRequest(bb:flatbuffers.ByteBuffer, obj?:Backup
   return (obj || new BackupRequest()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
 }
 
-backup():bigint {
+action():number {
   const offset = this.bb!.__offset(this.bb_pos, 4);
+  return offset ? this.bb!.readUint8(this.bb_pos + offset) : 0;
+}
+
+backup():bigint {
+  const offset = this.bb!.__offset(this.bb_pos, 6);
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
 
-node():number {
-  const offset = this.bb!.__offset(this.bb_pos, 6);
-  return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
+node():number|null {
+  const offset = this.bb!.__offset(this.bb_pos, 8);
+  return offset ? this.bb!.readUint32(this.bb_pos + offset) : null;
 }
 
 chunkIndex():number {
-  const offset = this.bb!.__offset(this.bb_pos, 8);
+  const offset = this.bb!.__offset(this.bb_pos, 10);
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
 
-crossShardSnapshot():bigint {
-  const offset = this.bb!.__offset(this.bb_pos, 10);
-  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
-}
-
-content(index: number):number|null {
+shard(obj?:BackupShard):BackupShard|null {
   const offset = this.bb!.__offset(this.bb_pos, 12);
-  return offset ? this.bb!.readUint8(this.bb!.__vector(this.bb_pos + offset) + index) : 0;
-}
-
-contentLength():number {
-  const offset = this.bb!.__offset(this.bb_pos, 12);
-  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
-}
-
-contentArray():Uint8Array|null {
-  const offset = this.bb!.__offset(this.bb_pos, 12);
-  return offset ? new Uint8Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
+  return offset ? (obj || new BackupShard()).__init(this.bb!.__indirect(this.bb_pos + offset), this.bb!) : null;
 }
 
 static startBackupRequest(builder:flatbuffers.Builder) {
   builder.startObject(5);
 }
 
+static addAction(builder:flatbuffers.Builder, action:number) {
+  builder.addFieldInt8(0, action, 0);
+}
+
 static addBackup(builder:flatbuffers.Builder, backup:bigint) {
-  builder.addFieldInt64(0, backup, BigInt('0'));
+  builder.addFieldInt64(1, backup, BigInt('0'));
 }
 
 static addNode(builder:flatbuffers.Builder, node:number) {
-  builder.addFieldInt32(1, node, 0);
+  builder.addFieldInt32(2, node, null);
 }
 
 static addChunkIndex(builder:flatbuffers.Builder, chunkIndex:number) {
-  builder.addFieldInt32(2, chunkIndex, 0);
+  builder.addFieldInt32(3, chunkIndex, 0);
 }
 
-static addCrossShardSnapshot(builder:flatbuffers.Builder, crossShardSnapshot:bigint) {
-  builder.addFieldInt64(3, crossShardSnapshot, BigInt('0'));
-}
-
-static addContent(builder:flatbuffers.Builder, contentOffset:flatbuffers.Offset) {
-  builder.addFieldOffset(4, contentOffset, 0);
-}
-
-static createContentVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset {
-  builder.startVector(1, data.length, 1);
-  for (let i = data.length - 1; i >= 0; i--) {
-    builder.addInt8(data[i]!);
-  }
-  return builder.endVector();
-}
-
-static startContentVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(1, numElems, 1);
+static addShard(builder:flatbuffers.Builder, shardOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(4, shardOffset, 0);
 }
 
 static endBackupRequest(builder:flatbuffers.Builder):flatbuffers.Offset {
@@ -107,13 +88,4 @@ static endBackupRequest(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createBackupRequest(builder:flatbuffers.Builder, backup:bigint, node:number, chunkIndex:number, crossShardSnapshot:bigint, contentOffset:flatbuffers.Offset):flatbuffers.Offset {
-  BackupRequest.startBackupRequest(builder);
-  BackupRequest.addBackup(builder, backup);
-  BackupRequest.addNode(builder, node);
-  BackupRequest.addChunkIndex(builder, chunkIndex);
-  BackupRequest.addCrossShardSnapshot(builder, crossShardSnapshot);
-  BackupRequest.addContent(builder, contentOffset);
-  return BackupRequest.endBackupRequest(builder);
-}
 }

@@ -4,11 +4,15 @@
 
 import * as flatbuffers from 'flatbuffers';
 
+import { ExceededSize } from './exceeded-size.js';
+import { NodeAddress } from './node-address.js';
+
+
 /**
- * The response to a request that failed.
+ * The response to a request that failed. The first three fields are the same in every protocol version.
  *
  * code: the wire number of an error in docs/reference/errors.md.
- * outcome: 0 = not a write, 1 = not applied, 2 = unknown.
+ * outcome: 1 = not applied, 2 = unknown. Absent if the request is not a write.
  * shard: the shard whose keys a cross-shard batch could not lock.
  */
 export class ErrorReply {
@@ -34,9 +38,9 @@ code():number {
   return offset ? this.bb!.readUint16(this.bb_pos + offset) : 0;
 }
 
-outcome():number {
+outcome():number|null {
   const offset = this.bb!.__offset(this.bb_pos, 6);
-  return offset ? this.bb!.readUint8(this.bb_pos + offset) : 0;
+  return offset ? this.bb!.readUint8(this.bb_pos + offset) : null;
 }
 
 message():string|null
@@ -46,35 +50,23 @@ message(optionalEncoding?:any):string|Uint8Array|null {
   return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
 }
 
-leader():number {
+leader(obj?:NodeAddress):NodeAddress|null {
   const offset = this.bb!.__offset(this.bb_pos, 10);
-  return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
+  return offset ? (obj || new NodeAddress()).__init(this.bb!.__indirect(this.bb_pos + offset), this.bb!) : null;
 }
 
-leaderAddress():string|null
-leaderAddress(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-leaderAddress(optionalEncoding?:any):string|Uint8Array|null {
+size(obj?:ExceededSize):ExceededSize|null {
   const offset = this.bb!.__offset(this.bb_pos, 12);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+  return offset ? (obj || new ExceededSize()).__init(this.bb!.__indirect(this.bb_pos + offset), this.bb!) : null;
 }
 
-bytes():bigint {
+shard():number|null {
   const offset = this.bb!.__offset(this.bb_pos, 14);
-  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
-}
-
-bytesMax():bigint {
-  const offset = this.bb!.__offset(this.bb_pos, 16);
-  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
-}
-
-shard():number {
-  const offset = this.bb!.__offset(this.bb_pos, 18);
-  return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
+  return offset ? this.bb!.readUint32(this.bb_pos + offset) : null;
 }
 
 static startErrorReply(builder:flatbuffers.Builder) {
-  builder.startObject(8);
+  builder.startObject(6);
 }
 
 static addCode(builder:flatbuffers.Builder, code:number) {
@@ -82,31 +74,23 @@ static addCode(builder:flatbuffers.Builder, code:number) {
 }
 
 static addOutcome(builder:flatbuffers.Builder, outcome:number) {
-  builder.addFieldInt8(1, outcome, 0);
+  builder.addFieldInt8(1, outcome, null);
 }
 
 static addMessage(builder:flatbuffers.Builder, messageOffset:flatbuffers.Offset) {
   builder.addFieldOffset(2, messageOffset, 0);
 }
 
-static addLeader(builder:flatbuffers.Builder, leader:number) {
-  builder.addFieldInt32(3, leader, 0);
+static addLeader(builder:flatbuffers.Builder, leaderOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(3, leaderOffset, 0);
 }
 
-static addLeaderAddress(builder:flatbuffers.Builder, leaderAddressOffset:flatbuffers.Offset) {
-  builder.addFieldOffset(4, leaderAddressOffset, 0);
-}
-
-static addBytes(builder:flatbuffers.Builder, bytes:bigint) {
-  builder.addFieldInt64(5, bytes, BigInt('0'));
-}
-
-static addBytesMax(builder:flatbuffers.Builder, bytesMax:bigint) {
-  builder.addFieldInt64(6, bytesMax, BigInt('0'));
+static addSize(builder:flatbuffers.Builder, sizeOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(4, sizeOffset, 0);
 }
 
 static addShard(builder:flatbuffers.Builder, shard:number) {
-  builder.addFieldInt32(7, shard, 0);
+  builder.addFieldInt32(5, shard, null);
 }
 
 static endErrorReply(builder:flatbuffers.Builder):flatbuffers.Offset {
@@ -114,16 +98,4 @@ static endErrorReply(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createErrorReply(builder:flatbuffers.Builder, code:number, outcome:number, messageOffset:flatbuffers.Offset, leader:number, leaderAddressOffset:flatbuffers.Offset, bytes:bigint, bytesMax:bigint, shard:number):flatbuffers.Offset {
-  ErrorReply.startErrorReply(builder);
-  ErrorReply.addCode(builder, code);
-  ErrorReply.addOutcome(builder, outcome);
-  ErrorReply.addMessage(builder, messageOffset);
-  ErrorReply.addLeader(builder, leader);
-  ErrorReply.addLeaderAddress(builder, leaderAddressOffset);
-  ErrorReply.addBytes(builder, bytes);
-  ErrorReply.addBytesMax(builder, bytesMax);
-  ErrorReply.addShard(builder, shard);
-  return ErrorReply.endErrorReply(builder);
-}
 }

@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * The first frame of a connection. `cluster` is the cluster id that the client expects, or empty to accept any.
+ * The first frame of a connection. `cluster` is the cluster id that the client expects; without it, any is accepted.
  */
 export class Hello {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -4,10 +4,13 @@
 
 import * as flatbuffers from 'flatbuffers';
 
+import { NodeAddress } from './node-address.js';
+
+
 /**
- * Notifies a client of the current leader.
+ * Tells a client where to send the requests for the frame's group.
  *
- * node: the leader's node id, or zero if no leader is known.
+ * target: the best node for these requests, which is normally the leader. Absent if the sender knows none.
  * endpoints: the client addresses of all nodes, as comma-separated host:port pairs.
  * removed: the sender was removed from the cluster, so the client must connect to another node.
  */
@@ -29,48 +32,37 @@ static getSizePrefixedRootAsLeader(bb:flatbuffers.ByteBuffer, obj?:Leader):Leade
   return (obj || new Leader()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
 }
 
-node():number {
+target(obj?:NodeAddress):NodeAddress|null {
   const offset = this.bb!.__offset(this.bb_pos, 4);
-  return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
-}
-
-address():string|null
-address(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-address(optionalEncoding?:any):string|Uint8Array|null {
-  const offset = this.bb!.__offset(this.bb_pos, 6);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+  return offset ? (obj || new NodeAddress()).__init(this.bb!.__indirect(this.bb_pos + offset), this.bb!) : null;
 }
 
 endpoints():string|null
 endpoints(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
 endpoints(optionalEncoding?:any):string|Uint8Array|null {
-  const offset = this.bb!.__offset(this.bb_pos, 8);
+  const offset = this.bb!.__offset(this.bb_pos, 6);
   return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
 }
 
 removed():boolean {
-  const offset = this.bb!.__offset(this.bb_pos, 10);
+  const offset = this.bb!.__offset(this.bb_pos, 8);
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
 static startLeader(builder:flatbuffers.Builder) {
-  builder.startObject(4);
+  builder.startObject(3);
 }
 
-static addNode(builder:flatbuffers.Builder, node:number) {
-  builder.addFieldInt32(0, node, 0);
-}
-
-static addAddress(builder:flatbuffers.Builder, addressOffset:flatbuffers.Offset) {
-  builder.addFieldOffset(1, addressOffset, 0);
+static addTarget(builder:flatbuffers.Builder, targetOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(0, targetOffset, 0);
 }
 
 static addEndpoints(builder:flatbuffers.Builder, endpointsOffset:flatbuffers.Offset) {
-  builder.addFieldOffset(2, endpointsOffset, 0);
+  builder.addFieldOffset(1, endpointsOffset, 0);
 }
 
 static addRemoved(builder:flatbuffers.Builder, removed:boolean) {
-  builder.addFieldInt8(3, +removed, +false);
+  builder.addFieldInt8(2, +removed, +false);
 }
 
 static endLeader(builder:flatbuffers.Builder):flatbuffers.Offset {
@@ -78,10 +70,9 @@ static endLeader(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createLeader(builder:flatbuffers.Builder, node:number, addressOffset:flatbuffers.Offset, endpointsOffset:flatbuffers.Offset, removed:boolean):flatbuffers.Offset {
+static createLeader(builder:flatbuffers.Builder, targetOffset:flatbuffers.Offset, endpointsOffset:flatbuffers.Offset, removed:boolean):flatbuffers.Offset {
   Leader.startLeader(builder);
-  Leader.addNode(builder, node);
-  Leader.addAddress(builder, addressOffset);
+  Leader.addTarget(builder, targetOffset);
   Leader.addEndpoints(builder, endpointsOffset);
   Leader.addRemoved(builder, removed);
   return Leader.endLeader(builder);

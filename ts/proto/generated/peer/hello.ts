@@ -4,6 +4,9 @@
 
 import * as flatbuffers from 'flatbuffers';
 
+import { DurablePosition } from './durable-position.js';
+
+
 /**
  * The first frame in each direction, unless a Refusal is sent instead.
  */
@@ -78,9 +81,9 @@ uninitialized():boolean {
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
-knownDirectoryId():bigint {
+knownDirectoryId():bigint|null {
   const offset = this.bb!.__offset(this.bb_pos, 22);
-  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : null;
 }
 
 frameBytesMax():number {
@@ -117,9 +120,9 @@ knownIncarnations(optionalEncoding?:any):string|Uint8Array|null {
   return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
 }
 
-confirmedIncarnation():bigint {
+confirmedIncarnation():bigint|null {
   const offset = this.bb!.__offset(this.bb_pos, 36);
-  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : null;
 }
 
 members(index: number):number|null {
@@ -137,9 +140,9 @@ membersArray():Uint32Array|null {
   return offset ? new Uint32Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
 }
 
-nextId():number {
+nextId():number|null {
   const offset = this.bb!.__offset(this.bb_pos, 40);
-  return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
+  return offset ? this.bb!.readUint32(this.bb_pos + offset) : null;
 }
 
 labels():string|null
@@ -184,23 +187,13 @@ heardIntactQuorum():boolean {
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
-durableGroup():number {
+durablePosition(obj?:DurablePosition):DurablePosition|null {
   const offset = this.bb!.__offset(this.bb_pos, 50);
-  return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
-}
-
-durableReplica():bigint {
-  const offset = this.bb!.__offset(this.bb_pos, 52);
-  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
-}
-
-durableIndex():bigint {
-  const offset = this.bb!.__offset(this.bb_pos, 54);
-  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
+  return offset ? (obj || new DurablePosition()).__init(this.bb!.__indirect(this.bb_pos + offset), this.bb!) : null;
 }
 
 static startHello(builder:flatbuffers.Builder) {
-  builder.startObject(26);
+  builder.startObject(24);
 }
 
 static addVersion(builder:flatbuffers.Builder, versionOffset:flatbuffers.Offset) {
@@ -240,7 +233,7 @@ static addUninitialized(builder:flatbuffers.Builder, uninitialized:boolean) {
 }
 
 static addKnownDirectoryId(builder:flatbuffers.Builder, knownDirectoryId:bigint) {
-  builder.addFieldInt64(9, knownDirectoryId, BigInt('0'));
+  builder.addFieldInt64(9, knownDirectoryId, null);
 }
 
 static addFrameBytesMax(builder:flatbuffers.Builder, frameBytesMax:number) {
@@ -268,7 +261,7 @@ static addKnownIncarnations(builder:flatbuffers.Builder, knownIncarnationsOffset
 }
 
 static addConfirmedIncarnation(builder:flatbuffers.Builder, confirmedIncarnation:bigint) {
-  builder.addFieldInt64(16, confirmedIncarnation, BigInt('0'));
+  builder.addFieldInt64(16, confirmedIncarnation, null);
 }
 
 static addMembers(builder:flatbuffers.Builder, membersOffset:flatbuffers.Offset) {
@@ -293,7 +286,7 @@ static startMembersVector(builder:flatbuffers.Builder, numElems:number) {
 }
 
 static addNextId(builder:flatbuffers.Builder, nextId:number) {
-  builder.addFieldInt32(18, nextId, 0);
+  builder.addFieldInt32(18, nextId, null);
 }
 
 static addLabels(builder:flatbuffers.Builder, labelsOffset:flatbuffers.Offset) {
@@ -346,16 +339,8 @@ static addHeardIntactQuorum(builder:flatbuffers.Builder, heardIntactQuorum:boole
   builder.addFieldInt8(22, +heardIntactQuorum, +false);
 }
 
-static addDurableGroup(builder:flatbuffers.Builder, durableGroup:number) {
-  builder.addFieldInt32(23, durableGroup, 0);
-}
-
-static addDurableReplica(builder:flatbuffers.Builder, durableReplica:bigint) {
-  builder.addFieldInt64(24, durableReplica, BigInt('0'));
-}
-
-static addDurableIndex(builder:flatbuffers.Builder, durableIndex:bigint) {
-  builder.addFieldInt64(25, durableIndex, BigInt('0'));
+static addDurablePosition(builder:flatbuffers.Builder, durablePositionOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(23, durablePositionOffset, 0);
 }
 
 static endHello(builder:flatbuffers.Builder):flatbuffers.Offset {
@@ -363,34 +348,4 @@ static endHello(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createHello(builder:flatbuffers.Builder, versionOffset:flatbuffers.Offset, levelMax:number, bootstrapIdOffset:flatbuffers.Offset, node:number, directoryId:bigint, to:number, clientAddressOffset:flatbuffers.Offset, peerAddressOffset:flatbuffers.Offset, uninitialized:boolean, knownDirectoryId:bigint, frameBytesMax:number, term:bigint, logDamaged:boolean, incarnation:bigint, clusterOffset:flatbuffers.Offset, knownIncarnationsOffset:flatbuffers.Offset, confirmedIncarnation:bigint, membersOffset:flatbuffers.Offset, nextId:number, labelsOffset:flatbuffers.Offset, votersOffset:flatbuffers.Offset, outgoingOffset:flatbuffers.Offset, heardIntactQuorum:boolean, durableGroup:number, durableReplica:bigint, durableIndex:bigint):flatbuffers.Offset {
-  Hello.startHello(builder);
-  Hello.addVersion(builder, versionOffset);
-  Hello.addLevelMax(builder, levelMax);
-  Hello.addBootstrapId(builder, bootstrapIdOffset);
-  Hello.addNode(builder, node);
-  Hello.addDirectoryId(builder, directoryId);
-  Hello.addTo(builder, to);
-  Hello.addClientAddress(builder, clientAddressOffset);
-  Hello.addPeerAddress(builder, peerAddressOffset);
-  Hello.addUninitialized(builder, uninitialized);
-  Hello.addKnownDirectoryId(builder, knownDirectoryId);
-  Hello.addFrameBytesMax(builder, frameBytesMax);
-  Hello.addTerm(builder, term);
-  Hello.addLogDamaged(builder, logDamaged);
-  Hello.addIncarnation(builder, incarnation);
-  Hello.addCluster(builder, clusterOffset);
-  Hello.addKnownIncarnations(builder, knownIncarnationsOffset);
-  Hello.addConfirmedIncarnation(builder, confirmedIncarnation);
-  Hello.addMembers(builder, membersOffset);
-  Hello.addNextId(builder, nextId);
-  Hello.addLabels(builder, labelsOffset);
-  Hello.addVoters(builder, votersOffset);
-  Hello.addOutgoing(builder, outgoingOffset);
-  Hello.addHeardIntactQuorum(builder, heardIntactQuorum);
-  Hello.addDurableGroup(builder, durableGroup);
-  Hello.addDurableReplica(builder, durableReplica);
-  Hello.addDurableIndex(builder, durableIndex);
-  return Hello.endHello(builder);
-}
 }

@@ -30,9 +30,9 @@ code():number {
   return offset ? this.bb!.readUint16(this.bb_pos + offset) : 0;
 }
 
-subjectNode():number {
+subjectNode():number|null {
   const offset = this.bb!.__offset(this.bb_pos, 6);
-  return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
+  return offset ? this.bb!.readUint32(this.bb_pos + offset) : null;
 }
 
 reason():string|null
@@ -51,7 +51,7 @@ static addCode(builder:flatbuffers.Builder, code:number) {
 }
 
 static addSubjectNode(builder:flatbuffers.Builder, subjectNode:number) {
-  builder.addFieldInt32(1, subjectNode, 0);
+  builder.addFieldInt32(1, subjectNode, null);
 }
 
 static addReason(builder:flatbuffers.Builder, reasonOffset:flatbuffers.Offset) {
@@ -63,10 +63,11 @@ static endRefusal(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createRefusal(builder:flatbuffers.Builder, code:number, subjectNode:number, reasonOffset:flatbuffers.Offset):flatbuffers.Offset {
+static createRefusal(builder:flatbuffers.Builder, code:number, subjectNode:number|null, reasonOffset:flatbuffers.Offset):flatbuffers.Offset {
   Refusal.startRefusal(builder);
   Refusal.addCode(builder, code);
-  Refusal.addSubjectNode(builder, subjectNode);
+  if (subjectNode !== null)
+    Refusal.addSubjectNode(builder, subjectNode);
   Refusal.addReason(builder, reasonOffset);
   return Refusal.endRefusal(builder);
 }

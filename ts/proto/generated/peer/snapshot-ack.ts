@@ -5,7 +5,13 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * The follower's response to an offer or a chunk.
+ * The follower's response to an offer, a chunk or the Raft message `snapshot`. It is a tagged union.
+ *
+ * ```text
+ * kind: 0 progress   the transfer continues                                     transfer, next_chunk
+ *       1 rejected   the transfer ends                                          transfer, code, reason
+ *       2 missing    the follower lacks the file that the Raft message names
+ * ```
  */
 export class SnapshotAck {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -25,46 +31,64 @@ static getSizePrefixedRootAsSnapshotAck(bb:flatbuffers.ByteBuffer, obj?:Snapshot
   return (obj || new SnapshotAck()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
 }
 
-transfer():bigint {
+kind():number {
   const offset = this.bb!.__offset(this.bb_pos, 4);
-  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
+  return offset ? this.bb!.readUint8(this.bb_pos + offset) : 0;
 }
 
-next():number {
+group():number {
   const offset = this.bb!.__offset(this.bb_pos, 6);
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
 
-rejection():string|null
-rejection(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-rejection(optionalEncoding?:any):string|Uint8Array|null {
+transfer():bigint {
   const offset = this.bb!.__offset(this.bb_pos, 8);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
 
-group():number {
+nextChunk():number {
   const offset = this.bb!.__offset(this.bb_pos, 10);
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
 
+code():number {
+  const offset = this.bb!.__offset(this.bb_pos, 12);
+  return offset ? this.bb!.readUint16(this.bb_pos + offset) : 0;
+}
+
+reason():string|null
+reason(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
+reason(optionalEncoding?:any):string|Uint8Array|null {
+  const offset = this.bb!.__offset(this.bb_pos, 14);
+  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+}
+
 static startSnapshotAck(builder:flatbuffers.Builder) {
-  builder.startObject(4);
+  builder.startObject(6);
 }
 
-static addTransfer(builder:flatbuffers.Builder, transfer:bigint) {
-  builder.addFieldInt64(0, transfer, BigInt('0'));
-}
-
-static addNext(builder:flatbuffers.Builder, next:number) {
-  builder.addFieldInt32(1, next, 0);
-}
-
-static addRejection(builder:flatbuffers.Builder, rejectionOffset:flatbuffers.Offset) {
-  builder.addFieldOffset(2, rejectionOffset, 0);
+static addKind(builder:flatbuffers.Builder, kind:number) {
+  builder.addFieldInt8(0, kind, 0);
 }
 
 static addGroup(builder:flatbuffers.Builder, group:number) {
-  builder.addFieldInt32(3, group, 0);
+  builder.addFieldInt32(1, group, 0);
+}
+
+static addTransfer(builder:flatbuffers.Builder, transfer:bigint) {
+  builder.addFieldInt64(2, transfer, BigInt('0'));
+}
+
+static addNextChunk(builder:flatbuffers.Builder, nextChunk:number) {
+  builder.addFieldInt32(3, nextChunk, 0);
+}
+
+static addCode(builder:flatbuffers.Builder, code:number) {
+  builder.addFieldInt16(4, code, 0);
+}
+
+static addReason(builder:flatbuffers.Builder, reasonOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(5, reasonOffset, 0);
 }
 
 static endSnapshotAck(builder:flatbuffers.Builder):flatbuffers.Offset {
@@ -72,12 +96,14 @@ static endSnapshotAck(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createSnapshotAck(builder:flatbuffers.Builder, transfer:bigint, next:number, rejectionOffset:flatbuffers.Offset, group:number):flatbuffers.Offset {
+static createSnapshotAck(builder:flatbuffers.Builder, kind:number, group:number, transfer:bigint, nextChunk:number, code:number, reasonOffset:flatbuffers.Offset):flatbuffers.Offset {
   SnapshotAck.startSnapshotAck(builder);
-  SnapshotAck.addTransfer(builder, transfer);
-  SnapshotAck.addNext(builder, next);
-  SnapshotAck.addRejection(builder, rejectionOffset);
+  SnapshotAck.addKind(builder, kind);
   SnapshotAck.addGroup(builder, group);
+  SnapshotAck.addTransfer(builder, transfer);
+  SnapshotAck.addNextChunk(builder, nextChunk);
+  SnapshotAck.addCode(builder, code);
+  SnapshotAck.addReason(builder, reasonOffset);
   return SnapshotAck.endSnapshotAck(builder);
 }
 }

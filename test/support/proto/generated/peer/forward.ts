@@ -5,8 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * The head of a forwarded request or its reply. `request` counts up from a random start, so that different processes
- * do not use the same id. If `relay_to` is not 0, the receiver passes the request on to that node.
+ * The head of a forwarded request or its reply.
  */
 export class Forward {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -31,14 +30,14 @@ request():bigint {
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
 
-deadlineMs():number {
+deadlineMs():number|null {
   const offset = this.bb!.__offset(this.bb_pos, 6);
-  return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
+  return offset ? this.bb!.readUint32(this.bb_pos + offset) : null;
 }
 
-relayTo():number {
+relayTo():number|null {
   const offset = this.bb!.__offset(this.bb_pos, 8);
-  return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
+  return offset ? this.bb!.readUint32(this.bb_pos + offset) : null;
 }
 
 static startForward(builder:flatbuffers.Builder) {
@@ -50,11 +49,11 @@ static addRequest(builder:flatbuffers.Builder, request:bigint) {
 }
 
 static addDeadlineMs(builder:flatbuffers.Builder, deadlineMs:number) {
-  builder.addFieldInt32(1, deadlineMs, 0);
+  builder.addFieldInt32(1, deadlineMs, null);
 }
 
 static addRelayTo(builder:flatbuffers.Builder, relayTo:number) {
-  builder.addFieldInt32(2, relayTo, 0);
+  builder.addFieldInt32(2, relayTo, null);
 }
 
 static endForward(builder:flatbuffers.Builder):flatbuffers.Offset {
@@ -62,11 +61,13 @@ static endForward(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createForward(builder:flatbuffers.Builder, request:bigint, deadlineMs:number, relayTo:number):flatbuffers.Offset {
+static createForward(builder:flatbuffers.Builder, request:bigint, deadlineMs:number|null, relayTo:number|null):flatbuffers.Offset {
   Forward.startForward(builder);
   Forward.addRequest(builder, request);
-  Forward.addDeadlineMs(builder, deadlineMs);
-  Forward.addRelayTo(builder, relayTo);
+  if (deadlineMs !== null)
+    Forward.addDeadlineMs(builder, deadlineMs);
+  if (relayTo !== null)
+    Forward.addRelayTo(builder, relayTo);
   return Forward.endForward(builder);
 }
 }

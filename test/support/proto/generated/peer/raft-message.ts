@@ -5,7 +5,15 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * One Raft message, in 112 bytes. docs/internals/protocol.md lists the fields that each type uses.
+ * One Raft message, in 96 bytes. It is a tagged union: `type` selects the struct that `body` holds, padded with zeros.
+ *
+ * ```text
+ * type: 1 preVote, 2 vote             VoteRequest       7 appendAccepted   MatchReply
+ *       3 preVoteReply, 4 voteReply   VoteReply         8 heartbeatReply   MatchReply
+ *       5 append                      Append            9 snapshot         Snapshot
+ *       6 heartbeat                   LeaderState       10 timeoutNow      (nothing)
+ *                                                       11 appendRejected  AppendRejected
+ * ```
  */
 export class RaftMessage {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -18,14 +26,6 @@ export class RaftMessage {
 
 type():number {
   return this.bb!.readUint8(this.bb_pos);
-}
-
-flags():number {
-  return this.bb!.readUint8(this.bb_pos + 1);
-}
-
-reserved():number {
-  return this.bb!.readUint16(this.bb_pos + 2);
 }
 
 group():number {
@@ -44,73 +44,26 @@ term():bigint {
   return this.bb!.readUint64(this.bb_pos + 24);
 }
 
-session():bigint {
-  return this.bb!.readUint64(this.bb_pos + 32);
-}
-
-index():bigint {
-  return this.bb!.readUint64(this.bb_pos + 40);
-}
-
-logTerm():bigint {
-  return this.bb!.readUint64(this.bb_pos + 48);
-}
-
-last():bigint {
-  return this.bb!.readUint64(this.bb_pos + 56);
-}
-
-commit():bigint {
-  return this.bb!.readUint64(this.bb_pos + 64);
-}
-
-compactionLimit():bigint {
-  return this.bb!.readUint64(this.bb_pos + 72);
-}
-
-round():bigint {
-  return this.bb!.readUint64(this.bb_pos + 80);
-}
-
-hintIndex():bigint {
-  return this.bb!.readUint64(this.bb_pos + 88);
-}
-
-hintTerm():bigint {
-  return this.bb!.readUint64(this.bb_pos + 96);
-}
-
-recordBytes():number {
-  return this.bb!.readUint32(this.bb_pos + 104);
-}
-
-reserved2():number {
-  return this.bb!.readUint32(this.bb_pos + 108);
+body(index: number):bigint|null {
+    return this.bb!.readUint64(this.bb_pos + 32 + index * 8);
 }
 
 static sizeOf():number {
-  return 112;
+  return 96;
 }
 
-static createRaftMessage(builder:flatbuffers.Builder, type: number, flags: number, reserved: number, group: number, from: bigint, to: bigint, term: bigint, session: bigint, index: bigint, log_term: bigint, last: bigint, commit: bigint, compaction_limit: bigint, round: bigint, hint_index: bigint, hint_term: bigint, record_bytes: number, reserved2: number):flatbuffers.Offset {
-  builder.prep(8, 112);
-  builder.writeInt32(reserved2);
-  builder.writeInt32(record_bytes);
-  builder.writeInt64(BigInt(hint_term ?? 0));
-  builder.writeInt64(BigInt(hint_index ?? 0));
-  builder.writeInt64(BigInt(round ?? 0));
-  builder.writeInt64(BigInt(compaction_limit ?? 0));
-  builder.writeInt64(BigInt(commit ?? 0));
-  builder.writeInt64(BigInt(last ?? 0));
-  builder.writeInt64(BigInt(log_term ?? 0));
-  builder.writeInt64(BigInt(index ?? 0));
-  builder.writeInt64(BigInt(session ?? 0));
+static createRaftMessage(builder:flatbuffers.Builder, type: number, group: number, from: bigint, to: bigint, term: bigint, body: bigint[]):flatbuffers.Offset {
+  builder.prep(8, 96);
+
+  for (let i = 7; i >= 0; --i) {
+    builder.writeInt64(BigInt(body?.[i] ?? 0));
+  }
+
   builder.writeInt64(BigInt(term ?? 0));
   builder.writeInt64(BigInt(to ?? 0));
   builder.writeInt64(BigInt(from ?? 0));
   builder.writeInt32(group);
-  builder.writeInt16(reserved);
-  builder.writeInt8(flags);
+  builder.pad(3);
   builder.writeInt8(type);
   return builder.offset();
 }

@@ -4,14 +4,6 @@
 
 import * as flatbuffers from 'flatbuffers';
 
-/**
- * One member of a group.
- *
- * id: the replica id. Its lower 32 bits are the node id.
- * directory id: the id of the node's data directory, or 0 if none has been recorded yet.
- * role: a bit set of 1 = voter, 2 = voter in the outgoing half of a joint configuration, 4 = learner.
- * address: the node's peer address. If it is empty, each peer uses the address from its own options.
- */
 export class Member {
   bb: flatbuffers.ByteBuffer|null = null;
   bb_pos = 0;
@@ -35,9 +27,9 @@ id():bigint {
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
 
-directoryId():bigint {
+directoryId():bigint|null {
   const offset = this.bb!.__offset(this.bb_pos, 6);
-  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : null;
 }
 
 role():number {
@@ -52,8 +44,13 @@ address(optionalEncoding?:any):string|Uint8Array|null {
   return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
 }
 
+isJoining():boolean {
+  const offset = this.bb!.__offset(this.bb_pos, 12);
+  return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
+}
+
 static startMember(builder:flatbuffers.Builder) {
-  builder.startObject(4);
+  builder.startObject(5);
 }
 
 static addId(builder:flatbuffers.Builder, id:bigint) {
@@ -61,7 +58,7 @@ static addId(builder:flatbuffers.Builder, id:bigint) {
 }
 
 static addDirectoryId(builder:flatbuffers.Builder, directoryId:bigint) {
-  builder.addFieldInt64(1, directoryId, BigInt('0'));
+  builder.addFieldInt64(1, directoryId, null);
 }
 
 static addRole(builder:flatbuffers.Builder, role:number) {
@@ -72,17 +69,23 @@ static addAddress(builder:flatbuffers.Builder, addressOffset:flatbuffers.Offset)
   builder.addFieldOffset(3, addressOffset, 0);
 }
 
+static addIsJoining(builder:flatbuffers.Builder, isJoining:boolean) {
+  builder.addFieldInt8(4, +isJoining, +false);
+}
+
 static endMember(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createMember(builder:flatbuffers.Builder, id:bigint, directoryId:bigint, role:number, addressOffset:flatbuffers.Offset):flatbuffers.Offset {
+static createMember(builder:flatbuffers.Builder, id:bigint, directoryId:bigint|null, role:number, addressOffset:flatbuffers.Offset, isJoining:boolean):flatbuffers.Offset {
   Member.startMember(builder);
   Member.addId(builder, id);
-  Member.addDirectoryId(builder, directoryId);
+  if (directoryId !== null)
+    Member.addDirectoryId(builder, directoryId);
   Member.addRole(builder, role);
   Member.addAddress(builder, addressOffset);
+  Member.addIsJoining(builder, isJoining);
   return Member.endMember(builder);
 }
 }
