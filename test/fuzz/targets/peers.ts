@@ -215,12 +215,13 @@ export const PEERS: Target = {
   ),
   forward: peerFrameDecoder(decodeForward, (head) => encodeForward(PEER_FRAME.forwardRequest, head, EMPTY), FORWARD),
   'snapshot-offer': peerFrameDecoder(decodeSnapshotOffer, encodeSnapshotOffer, OFFER),
-  'snapshot-ack': peerFrameDecoder(decodeSnapshotAck, encodeSnapshotAck, {
-    group: 1,
-    transferId: 2,
-    nextChunk: 3,
-    rejection: 'why',
-  }),
+  'snapshot-ack': peerFrameDecoder(
+    decodeSnapshotAck,
+    encodeSnapshotAck,
+    { kind: 'progress', group: 1, transferId: 2, nextChunk: 3 },
+    { kind: 'rejected', group: 1, transferId: 2, code: 'ERAFT_IO', reason: 'why' },
+    { kind: 'missing', group: 1 },
+  ),
   'snapshot-chunk': peerFrameDecoder(decodeSnapshotChunk, (chunk) => encodeSnapshotChunk(chunk, 0), {
     group: 1,
     transferId: 2,
@@ -241,6 +242,10 @@ export const PEERS: Target = {
     members: new Map([[2 ** 32 + 1, { directoryId: DIRECTORY_ID, role: ROLE.voter, address: 'a:1' }]]),
     nextId: 2 ** 33,
     parent: 2,
+    splitLimits: { size: 2 ** 30, load: null },
+    origin: { from: 2, by: 'size', limit: 5 },
+    readLeaseMs: 0,
+    backup: { target: '/backups', fullEveryMs: 1_000, retentionMs: 2_000 },
     verdict: { checkedAtMs: 2 ** 41, diverged: [2 ** 32 + 1], isDisputed: true },
   }),
   'ipc-stream': {

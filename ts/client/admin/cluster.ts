@@ -24,7 +24,7 @@ import {
   ringOf,
 } from '../../proto/events.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
-import { READ_LEASE_MS_MAX, READ_LEASE_MS_MIN, VOTERS_MAX } from '../../proto/group-conf.js';
+import { VOTERS_MAX } from '../../proto/group-conf.js';
 import { encodeJson } from '../../proto/json-frames.js';
 import {
   decodeMembersReply,
@@ -35,6 +35,7 @@ import {
   type NodeInfo,
 } from '../../proto/members.js';
 import { decodeConfiguration, encodePlacementRequest, type PlacementRequest } from '../../proto/placement.js';
+import { READ_LEASE_MS_MAX, READ_LEASE_MS_MIN } from '../../proto/read-lease-setting.js';
 import {
   effectiveSplitLimits,
   isSplitLimit,

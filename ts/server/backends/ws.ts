@@ -5,6 +5,7 @@ import { type AddressInfo, createServer as createTcpServer, type Socket } from '
 import type { Duplex } from 'node:stream';
 import { type WebSocket, WebSocketServer } from 'ws';
 import type { Logger } from '../../base/logger.js';
+import { encodeTlsRejection } from '../../proto/http-error.js';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
 import { authenticatedClientName } from '../../tls/identity.js';
 import type { RequestMemory } from '../flow-control.js';
@@ -132,7 +133,7 @@ class WsBackend implements HttpBackend {
       // At most a quarter of the connections may be in the TLS handshake.
       pendingMax: this.#limits.socketsMax / 4,
       onAccepted: (socket) => this.#serveHttp(socket),
-      encodeRejection: (reason) => formatRejection({ status: 403, body: `ERAFT_TLS: ${reason}\n` }),
+      encodeRejection: (reason) => formatRejection({ status: 403, body: encodeTlsRejection(reason) }),
     });
     this.#listener.on('connection', (socket) => {
       if (!this.#tryAdmit(socket)) socket.destroy();

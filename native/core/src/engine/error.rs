@@ -98,6 +98,8 @@ pub struct EngineError {
     pub cause: Option<Cause>,
     /// The error of the operating system that is behind this one, if any. It selects the advice.
     pub errno: Option<i32>,
+    /// The parts of `message`, if the error was built with `detailed`.
+    pub(super) explanation: Option<serde_json::Value>,
 }
 
 impl EngineError {
@@ -107,6 +109,7 @@ impl EngineError {
             message: message.into(),
             cause: None,
             errno: None,
+            explanation: None,
         }
     }
 
@@ -130,11 +133,20 @@ impl EngineError {
         remedy: &str,
         data_impact: &str,
     ) -> EngineError {
-        let message = format!(
-            "eraft: {summary}\n  why:  {reason}\n  do:   {remedy}\n  code: {}; {data_impact}",
-            code.name()
-        );
-        EngineError::new(code, message)
+        EngineError {
+            explanation: Some(serde_json::json!({
+                "summary": summary, "reason": reason, "advice": remedy, "impact": data_impact,
+            })),
+            ..EngineError::new(code, format!("{summary}: {reason}; {remedy}"))
+        }
+    }
+
+    /// Returns the parts of the message, as the JSON of an `ErrorExplanation` (ts/base/errors.ts).
+    pub fn explanation_json(self) -> String {
+        let parts = self.explanation;
+        parts
+            .unwrap_or_else(|| serde_json::json!({ "summary": self.message }))
+            .to_string()
     }
 
     /// Builds the error for a file or directory whose format version is not the `supported` one.
