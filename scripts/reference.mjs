@@ -6,7 +6,8 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { Command } from 'commander';
 import { ERRORS } from '../build/ts/base/errors.js';
 import { formatBytes, formatDuration } from '../build/ts/base/format.js';
-import { LIMITS } from '../build/ts/base/limits.js';
+import { LIMITS, MiB } from '../build/ts/base/limits.js';
+import { MEMORY_SHARES, memoryShares } from '../build/ts/base/memory-budget.js';
 import { addClientFlags } from '../build/ts/cli/commands/client-options.js';
 import { flagName, OPTION_SECTIONS, OPTIONS } from '../build/ts/cli/config/options.js';
 import { ADVICE } from '../build/ts/cli/error-advice.js';
@@ -137,15 +138,29 @@ function limits() {
   return { limits: table(['Limit', 'Value', 'Description'], rows) };
 }
 
+function memory() {
+  const budgets = [256, 512, 2048];
+  const sizes = (name) => budgets.map((budget) => String(Math.round(memoryShares(budget * MiB)[name] / MiB)));
+  const rows = Object.entries(MEMORY_SHARES).map(([name, { percent, min, max }]) => [
+    code(name),
+    docComment('ts/base/memory-budget.ts', name),
+    `${percent} %, ${Math.round(min)} to ${max}`,
+    ...sizes(name),
+  ]);
+  rows.push([code('cache'), 'Frequently read data.', 'the rest', ...sizes('cache')]);
+  rows.push([code('overhead'), 'See above.', '', ...sizes('overhead')]);
+  return { shares: table(['Share', 'Holds', 'Size', ...budgets.map(String)], rows) };
+}
+
 // ---- Metrics
 
 /** Returns /metrics of a node with TLS, Redis, a peer and a diverged replica, so that every metric and label occurs. */
 function exposition() {
   const mismatches = [{ shard: 1, diverged: [2], isDisputed: true }];
-  const node = { tls: {}, peers: [{ id: 2 }], consistency: { mismatches } };
+  const node = { tls: {}, peers: [{ id: 2 }], consistency: { mismatches }, pools: [] };
   const connections = { rejected: [], openConnections: {}, framesInFlight: {} };
   const [http, redis, logger] = [{ inFlight: {} }, {}, {}];
-  return renderMetrics(1, node, connections, http, redis, 0, logger);
+  return renderMetrics(1, node, connections, http, redis, [{ name: 'requests' }], logger);
 }
 
 function metrics() {
@@ -185,6 +200,7 @@ const PAGES = [
   ['configuration.md', 'ts/cli/config/options.ts', configuration],
   ['errors.md', 'ts/base/errors.ts', errors],
   ['limits.md', 'ts/base/limits.ts', limits],
+  ['memory.md', 'ts/base/memory-budget.ts', memory],
   ['metrics.md', 'ts/server/metrics.ts', metrics],
   ['redis-commands.md', 'ts/server/redis', redisCommands],
 ];

@@ -10,6 +10,7 @@ export { ERRORS, EraftError, type ErrorCode, type ErrorDetails, type Outcome } f
 export type { NodeLabels } from './base/labels.js';
 export { LIMITS } from './base/limits.js';
 export type { Logger } from './base/logger.js';
+export type { PoolUsage } from './base/pool.js';
 export type { TracedCall, TracedRequest } from './base/tracing.js';
 export type {
   ChangeOptions,
@@ -44,14 +45,13 @@ export type { ServeOptions, ServerHandle } from './embed/serve.js';
 export { Store, type StoreEvents, type StoreOptions } from './embed/store.js';
 export type { SurvivingShard } from './embed/surviving-shards.js';
 export type { Survivor, SurvivorPeer } from './embed/survivor.js';
+export type { Tuning } from './embed/tuning.js';
 export type { HistogramSnapshot, MetricsSnapshot, PeerMetrics } from './kv/status/metrics.js';
-export type { NodeLimits } from './multiraft/options.js';
 export type { Compaction } from './proto/backup-frames.js';
 export type { BackupOptions, BackupStatus } from './proto/continuous-backup.js';
 export type { BlockedSplit, ExceededLimit } from './proto/splitting.js';
 export type { ConsistencyStatus, Mismatch, ShardStatus } from './proto/status.js';
 export type { FollowerLag, ShardUsage, Vitals } from './proto/vitals.js';
-export type { ServerLimits } from './server/limits.js';
 export type { BackendChoice } from './server/server.js';
 export {
   type ClusterMembership,
@@ -60,6 +60,6 @@ export {
   type ReplicatedStateMachineOptions,
 } from './state-machine/replicated-state-machine.js';
 export type { QueryOptions, StateMachine } from './state-machine/state-machine.js';
-export type { StorageStats, StorageTuning } from './storage/index.js';
+export type { StorageStats } from './storage/index.js';
 export type { Pem, TlsOptions } from './tls/options.js';
 export type { TlsStatus } from './tls/status.js';

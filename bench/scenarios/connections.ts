@@ -9,8 +9,8 @@ import type { DataSet } from '../systems/load.js';
 import { runValkeyBenchmark } from '../systems/redis-servers.js';
 import { runWrk } from '../systems/wrk.js';
 
-/** Each limit is this much higher than the largest number of connections. */
-const LIMIT_MARGINS = { '--connections-max': 1_000, '--redis-connections-max': 1_000, '--sockets-max': 2_000 };
+/** The node's limit is this much higher than the largest number of connections. */
+const LIMIT_MARGIN = 1_000;
 
 interface Target {
   readonly cluster: EraftCluster;
@@ -66,8 +66,7 @@ async function measureLoad(pid: number, otherFiles: number, run: () => Promise<O
 async function startNode(context: Context<'keys' | 'connectionsMax'>, hasRedis: boolean) {
   const { keys, connectionsMax } = context.options;
   const data = { keys, valueBytes: 256 };
-  const limits = Object.entries(LIMIT_MARGINS).map(([flag, margin]) => `${flag}=${connectionsMax + margin}`);
-  const flags = [...(hasRedis ? REDIS_FLAGS : []), ...limits];
+  const flags = [...(hasRedis ? REDIS_FLAGS : []), `--connections-max=${connectionsMax + LIMIT_MARGIN}`];
   const { cluster } = await startFilledCluster(context, data, { nodes: 1, flags });
   const possible = Math.floor((0.99 * descriptorShares().clients) / (hasRedis ? 2 : 1));
   if (possible < connectionsMax)

@@ -192,7 +192,7 @@ groups:
           summary: "The store of {{ $labels.instance }} is stalling writes."
           remedy: >-
             RocksDB compaction cannot keep up with the write load. Give the node more cores or a faster disk, or raise
-            --memtable-bytes.
+            --memory-bytes if it is below 1.5GiB.
 
       - alert: EraftWritesSlow
         expr: histogram_quantile(0.99, rate(eraft_commit_duration_seconds_bucket[5m])) > 0.5

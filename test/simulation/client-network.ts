@@ -3,6 +3,8 @@
 //
 // A `ProcessClock` stands for one process: `clock.poll(run)` runs an I/O callback in it. In the trace (the run's event
 // log), nodes have positive ids and clients negative ones.
+
+import type { Pool } from '../../ts/base/pool.js';
 import { HandshakeRejectedError } from '../../ts/client/transport/handshake.js';
 import type { Dial, MessageSocket } from '../../ts/client/transport/node-socket.js';
 import type { WebSocketEvents } from '../../ts/client/transport/web-socket.js';
@@ -11,7 +13,6 @@ import { type BatchSummary, decodeBatchSummary } from '../../ts/proto/command-ba
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { copySlice } from '../../ts/proto/table-reader.js';
 import type { BackendSocket, ConnectionEvents } from '../../ts/server/backends/backend.js';
-import type { RequestMemory } from '../../ts/server/flow-control.js';
 import { FrameInbox, INBOX_FULL } from '../../ts/server/flow-control.js';
 import type { ServerLimits } from '../../ts/server/limits.js';
 import type { Trace } from '../../ts/simulation/trace.js';
@@ -282,7 +283,7 @@ class ServerEnd implements BackendSocket {
     connection: SimulatedWebSocket,
     authorization: string,
     { pausedBytesMax, bufferedBytesMax }: ServerLimits,
-    requestMemory: RequestMemory,
+    requestMemory: Pool,
   ) {
     this.#connection = connection;
     this.authorization = authorization;

@@ -33,11 +33,9 @@ export function nodeOptions(options: RunOptions): Partial<KvNodeOptions> {
       // Large enough that the flush which eraft requests after every `flushLogBytes` of applied log always comes before
       // the memtable is full. Flushes that RocksDB starts by itself are not deterministic.
       memtableBytes: 4 * MiB,
-      directIo: false,
     },
     limits: {
       maxLogBytes: options.maxLogBytes,
-      maxLogEntries: options.maxLogEntries,
       trailingLogBytes: options.trailingLogBytes,
       snapshotBytesPerSecondMax: options.snapshotBytesPerSecondMax,
       snapshotStreamsMax: options.snapshotStreamsMax,

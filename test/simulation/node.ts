@@ -4,10 +4,11 @@
 import type { EraftError } from '../../ts/base/errors.js';
 import type { Labels } from '../../ts/base/labels.js';
 import type { Logger } from '../../ts/base/logger.js';
+import { SIMULATED_MEMORY_BYTES } from '../../ts/base/memory-budget.js';
 import { BUILD } from '../../ts/base/version.js';
 import { KvNode, type KvNodeOptions } from '../../ts/kv/kv-node.js';
 import type { MultiRaft } from '../../ts/multiraft/multi-raft.js';
-import { DEFAULT_NODE_LIMITS, type NodeLimits } from '../../ts/multiraft/options.js';
+import { type NodeLimits, resolveNodeLimits } from '../../ts/multiraft/options.js';
 import type { PeerEvents } from '../../ts/multiraft/peers/events.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
 import type { Configuration, RaftNode } from '../../ts/raft/index.js';
@@ -15,7 +16,7 @@ import { StorageDriver } from '../../ts/simulation/storage-driver.js';
 import type { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import {
   openStorage,
-  STORAGE_DEFAULTS,
+  resolveStorageTuning,
   type Storage,
   type StorageOptions,
   type StorageTuning,
@@ -124,7 +125,10 @@ export class SimulatedNode extends SimulatedDisk {
     this.#environment = nodeEnvironment;
     this.tracker = new ReplicaTracker(this, nodeEnvironment.observer);
     const { limits, storage } = nodeEnvironment.options;
-    this.limits = { ...DEFAULT_NODE_LIMITS, ...STORAGE_DEFAULTS, ...limits, ...storage };
+    this.limits = {
+      ...resolveNodeLimits(SIMULATED_MEMORY_BYTES, limits),
+      ...resolveStorageTuning(SIMULATED_MEMORY_BYTES, storage),
+    };
   }
 
   /** The node id. Zero until a joining node has been added to the cluster. */

@@ -102,12 +102,11 @@ export interface RunOptions {
    */
   readonly sessionsMax: number;
   /**
-   * The log size that triggers compaction, or -1 for no limit. Logs are compacted in whole WAL segments, so a value far
+   * The log size that triggers compaction. Logs are compacted in whole WAL segments, so a value far
    * below `segmentBytes` compacts after every segment. For this and the following node limits, see
    * ts/multiraft/options.ts.
    */
   readonly maxLogBytes: number;
-  readonly maxLogEntries: number;
   readonly trailingLogBytes: number;
   readonly snapshotBytesPerSecondMax: number;
   readonly snapshotStreamsMax: number;
@@ -291,15 +290,14 @@ function drawStorage(prng: Prng) {
   };
 }
 
-/** Draws the limits of nodes and clients. Tiny values make runs reach the limits; -1 means no limit. */
+/** Draws the limits of nodes and clients. Tiny values make runs reach the limits. */
 function drawLimits(prng: Prng) {
   const useSmallLimits = prng.chance(0.7);
   const smallOrDefault = <T>(smallValues: readonly T[], defaultValue: T): T =>
     useSmallLimits && prng.chance(0.4) ? prng.pick(smallValues) : defaultValue;
   return {
     sessionsMax: smallOrDefault([3, 6], LIMITS.sessionsMax),
-    maxLogBytes: prng.chance(0.3) ? 1 : smallOrDefault([64 * KiB, 512 * KiB, -1], 512 * MiB),
-    maxLogEntries: smallOrDefault([1, 100, 1_000], -1),
+    maxLogBytes: prng.chance(0.3) ? 1 : smallOrDefault([64 * KiB, 512 * KiB, 2 ** 40], 512 * MiB),
     trailingLogBytes: prng.chance(0.5) ? 1 : smallOrDefault([32 * KiB, 256 * KiB], 64 * MiB),
     snapshotBytesPerSecondMax: smallOrDefault([64 * KiB, 512 * KiB], 64 * MiB),
     snapshotStreamsMax: smallOrDefault([1], 2),

@@ -2,7 +2,7 @@
 import { Redis } from 'ioredis';
 import type { Logger } from '../../ts/base/logger.js';
 import { Client, type ClientOptions, type Rights } from '../../ts/client.js';
-import type { ServeOptions, Store } from '../../ts/index.js';
+import type { ServeOptions, Store, StoreOptions } from '../../ts/index.js';
 import { type HttpResponse, http } from './http.js';
 import { freePort } from './ports.js';
 import { type OpenStore, storeTest } from './stores.js';
@@ -13,7 +13,7 @@ export const FORBIDDEN = { code: 'ERAFT_FORBIDDEN' };
 export const ROOT_TOKEN = 'the-root-token-of-all-these-tests';
 export const HOUR_MS = 3_600_000;
 /** Store options with small WAL segments, which save disk space because the tests open many stores. */
-export const SMALL_STORE_OPTIONS = { storage: { segmentBytes: 16 * 1024 * 1024 } };
+export const SMALL_STORE_OPTIONS = { tuning: { segmentBytes: 16 * 1024 * 1024 } };
 
 export interface AuthNode {
   readonly store: Store;
@@ -56,7 +56,7 @@ export async function createUserWithToken(
 export function authNodeTest(
   name: string,
   body: (node: AuthNode, open: OpenStore, dir: string) => Promise<void>,
-  serveOptions: Partial<ServeOptions> = {},
+  { tuning, ...serveOptions }: Partial<ServeOptions> & Pick<StoreOptions, 'tuning'> = {},
 ): void {
   storeTest(name, async (open, dir) => {
     const [port, redisPort, peerAddress] = [await freePort(), await freePort(), `127.0.0.1:${await freePort()}`];
@@ -65,7 +65,13 @@ export function authNodeTest(
     const logger = { debug: log, info: log, warn: log, error: log };
     let now = Date.now();
     const store = await open(
-      { ...SMALL_STORE_OPTIONS, auth: true, rootToken: ROOT_TOKEN, listen: peerAddress, logger },
+      {
+        tuning: { ...SMALL_STORE_OPTIONS.tuning, ...tuning },
+        auth: true,
+        rootToken: ROOT_TOKEN,
+        listen: peerAddress,
+        logger,
+      },
       { environment: { unixMs: () => now } },
     );
     const { address } = await store.serve({

@@ -6,6 +6,7 @@ import { connect, type Socket } from 'node:net';
 import { WebSocket } from 'ws';
 import { LIMITS, MiB } from '../../ts/base/limits.js';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
+import { Pool } from '../../ts/base/pool.js';
 import type {
   BackendHandlers,
   BackendKind,
@@ -16,7 +17,6 @@ import type {
   HttpBackend,
 } from '../../ts/server/backends/backend.js';
 import { openBackend } from '../../ts/server/backends/open-backend.js';
-import { RequestMemory } from '../../ts/server/flow-control.js';
 import { DEFAULT_SERVER_LIMITS, type ServerLimits } from '../../ts/server/limits.js';
 
 /**
@@ -32,7 +32,7 @@ export const BACKEND_OPTIONS: BackendOptions = {
   webSocketPath: '/v1/ws',
   frameBytesMax: LIMITS.clientFrameBytesMax,
   limits: { ...DEFAULT_SERVER_LIMITS, bufferedBytesMax: 32 * MiB, socketsMax: 1_000 },
-  requestMemory: new RequestMemory(64 * MiB),
+  requestMemory: new Pool(64 * MiB),
 };
 
 export type BackendOverrides = Partial<BackendOptions & ServerLimits>;

@@ -3,8 +3,8 @@ import { connect } from 'node:net';
 import { buffer } from 'node:stream/consumers';
 import { Redis } from 'ioredis';
 import type { StoreEnvironment } from '../../ts/embed/store.js';
+import type { Tuning } from '../../ts/embed/tuning.js';
 import type { Store } from '../../ts/index.js';
-import type { ServerLimits } from '../../ts/server/limits.js';
 import { parseHostPort } from '../../ts/transport/address.js';
 import { storeTest } from './stores.js';
 
@@ -25,15 +25,14 @@ export interface RedisFixture {
 export function redisTest(
   name: string,
   body: (fixture: RedisFixture) => Promise<void>,
-  options: { limits?: Partial<ServerLimits>; environment?: StoreEnvironment } = {},
+  options: { tuning?: Tuning; environment?: StoreEnvironment } = {},
 ): void {
   storeTest(name, async (open) => {
-    const store = await open({}, options.environment);
+    const store = await open({ tuning: options.tuning }, options.environment);
     await store.ready();
     const { address, redisAddress = '' } = await store.serve({
       listen: `${HOST}:0`,
       redis: `${HOST}:0`,
-      limits: options.limits,
     });
     const { port } = parseHostPort(redisAddress);
     const clients: Redis[] = [];

@@ -2,7 +2,8 @@
 // library that the server uses.
 import { KvNode } from '../../ts/kv/kv-node.js';
 import type { BackendKind } from '../../ts/server/backends/backend.js';
-import { Server, type ServerLimits } from '../../ts/server/server.js';
+import type { ServerLimits } from '../../ts/server/limits.js';
+import { Server } from '../../ts/server/server.js';
 import { withTempDir } from './directories.js';
 
 export interface ServedNode {

@@ -38,7 +38,6 @@ export const SMALL_STORAGE_OPTIONS = {
   tailBytes: 1 * MiB,
   cacheBytes: 1 * MiB,
   memtableBytes: 4 * MiB,
-  readThreads: 1,
 } as const;
 
 /** Creates a temporary directory that is removed when the test ends. */

@@ -1,5 +1,6 @@
 // Rejects unknown options and suggests the likely name, because a misspelled option would otherwise go unnoticed.
 
+import { inspect } from 'node:util';
 import { closestMatch } from './closest-match.js';
 import { EraftError } from './errors.js';
 
@@ -51,4 +52,29 @@ function formatOption(name: string, section: string): string {
 /** @throws {@link EraftError} `ERAFT_CONFIG` with `message` if `condition` is false. */
 export function assertSetting(condition: boolean, message: string): asserts condition {
   if (!condition) throw new EraftError('ERAFT_CONFIG', message);
+}
+
+export type Overrides<T> = { readonly [Name in keyof T]?: T[Name] | undefined };
+
+/**
+ * Returns `defaults` with the values that `overrides` has for the same names. Other names in it are ignored.
+ *
+ * @param mayBeZero - The names whose minimum is 0 instead of 1.
+ * @throws {@link EraftError} `ERAFT_CONFIG` if a value is not such an integer.
+ */
+export function withOverrides<T extends Record<string, number>>(
+  defaults: T,
+  overrides: Overrides<NoInfer<T>> = {},
+  mayBeZero: readonly (keyof T)[] = [],
+): Readonly<T> {
+  const entries = Object.entries(defaults).map(([name, defaultValue]) => {
+    const value = overrides[name] ?? defaultValue;
+    const min = mayBeZero.includes(name) ? 0 : 1;
+    assertSetting(
+      Number.isSafeInteger(value) && value >= min,
+      `${name} is ${inspect(value)}, but must be an integer of at least ${min}`,
+    );
+    return [name, value];
+  });
+  return Object.fromEntries(entries);
 }

@@ -79,7 +79,7 @@ function poorSpreadFinding(subject: string, label: 'machine' | 'zone', locationC
     summary: `the loss of one ${label} can stop ${subject}`,
     explanation: `too many of the voting replicas have the same ${label} label.`,
     remedy: isAvoidable
-      ? 'Votes and replicas are spread automatically over healthy nodes. If this persists, check for pinned shards (`eraft shard list`), `vote=never` labels and `--autopilot-delay-ms -1`.'
+      ? 'Votes and replicas are spread automatically over healthy nodes. If this persists, check for pinned shards (`eraft shard list`) and `vote=never` labels.'
       : `To survive the loss of a ${label}, run nodes in at least three.`,
   };
 }

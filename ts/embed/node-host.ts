@@ -54,7 +54,8 @@ export class LocalHost implements NodeHost {
       : localNodeHandle(await KvNode.open(kvNodeOptions));
     const protection = { tls: options.tls, auth: options.auth, insecure: options.insecure };
     const { logger = SILENT_LOGGER } = baseOptions;
-    const host = new LocalHost(handle, { advertise: options.advertise, shared, protection, logger });
+    const { advertise, tuning } = options;
+    const host = new LocalHost(handle, { advertise, shared, protection, logger, tuning });
     // Reload the certificates when their files change, because `serve` or a takeover may need them much later.
     host.#stopWatchingTls = tls?.watch();
     return host;

@@ -4,14 +4,14 @@ import { EraftError } from '../base/errors.js';
 import { assertKnownOptions, assertSetting } from '../base/known-options.js';
 import type { NodeLabels } from '../base/labels.js';
 import type { Logger } from '../base/logger.js';
+import { checkMemoryBytes } from '../base/memory-budget.js';
 import { safeLogger } from '../base/user-callbacks.js';
 import type { JoinRequest, KvNodeOptions } from '../kv/kv-node.js';
-import { DEFAULT_NODE_LIMITS, type NodeLimits, validateLogSizes } from '../multiraft/options.js';
-import { STORAGE_DEFAULTS, type StorageTuning, validateTuning } from '../storage/index.js';
 import { type TlsOptions, validateTlsOptions } from '../tls/options.js';
 import type { TlsContext } from '../tls/tls.js';
 import { validateExposure } from '../transport/exposure.js';
 import { joinCluster } from './join.js';
+import { NODE_LIMIT_OPTIONS, resolveLimits, TUNING_NAMES, type Tuning } from './tuning.js';
 
 /**
  * Options for a node that runs in your process. With only `dir`, it is a standalone store: durable, but not replicated.
@@ -88,10 +88,39 @@ export interface NodeOptions {
    * Default: no logging.
    */
   readonly logger?: Logger | undefined;
-  /** Storage tuning: cache and memtable sizes, compression and WAL sizes. See docs/reference/configuration.md. */
-  readonly storage?: Partial<StorageTuning> | undefined;
-  /** Limits on the node's log and queues. See docs/reference/configuration.md. */
-  readonly limits?: Partial<NodeLimits> | undefined;
+  /**
+   * The node's memory budget in bytes, at least 256 MiB. Its caches and queues, and those of `Store.serve`, take their
+   * shares from it; see docs/reference/memory.md. Default: a quarter of the container's memory limit, or else a
+   * sixteenth of the machine's memory, but from 256 MiB to 1 GiB.
+   */
+  readonly memoryBytes?: number | undefined;
+  /**
+   * How long threads busy-poll before they sleep, in microseconds, up to 10,000. Trades idle CPU time for lower
+   * latency.
+   * Default: 0.
+   */
+  readonly pollMicros?: number | undefined;
+  /**
+   * The log is compacted when it exceeds this many bytes, at least 33 MiB. A follower that still needs the discarded
+   * entries receives a snapshot. Default: 512 MiB.
+   */
+  readonly maxLogBytes?: number | undefined;
+  /** The rate limit for catching up a follower that is not needed for a quorum. Default: 8 MiB per second. */
+  readonly catchUpBytesPerSecondMax?: number | undefined;
+  /** The rate limit for all outgoing snapshots combined. Default: 32 MiB per second. */
+  readonly snapshotBytesPerSecondMax?: number | undefined;
+  /**
+   * The shards and the vote of a node that has been unreachable for this many milliseconds move to other nodes. Use the
+   * same value on all nodes. Default: 600,000.
+   */
+  readonly replaceAfterMs?: number | undefined;
+  /**
+   * The replicas of each shard are compared at least once in this many milliseconds, or never with 0. Use the same
+   * value on all nodes. Default: one week.
+   */
+  readonly checkIntervalMs?: number | undefined;
+  /** Sets internal limits of the node and its server, for tests. Unsupported: any release may change or remove them. */
+  readonly tuning?: Tuning | undefined;
   /**
    * The minimum time in milliseconds without contact with a leader before an election starts. It must be at least five
    * times `heartbeatIntervalMs`. Default: 1,000.
@@ -119,18 +148,11 @@ const OPTION_NAMES = {
   usersMaxAgeMs: true,
   joinToken: true,
   logger: true,
-  storage: true,
-  limits: true,
+  memoryBytes: true,
+  tuning: true,
   electionTimeoutMs: true,
   heartbeatIntervalMs: true,
-} satisfies Record<keyof NodeOptions, true>;
-
-/** The valid option names by section. The section `''` is the top level. */
-const KNOWN_OPTIONS = {
-  '': Object.keys(OPTION_NAMES),
-  storage: Object.keys(STORAGE_DEFAULTS),
-  limits: Object.keys(DEFAULT_NODE_LIMITS),
-};
+} satisfies Record<Exclude<keyof NodeOptions, (typeof NODE_LIMIT_OPTIONS)[number]>, true>;
 
 /**
  * @param apiName - The public function that received the options, for error messages.
@@ -142,13 +164,11 @@ export function validateNodeOptions(apiName: string, options: NodeOptions, extra
     throw new TypeError(`${apiName} requires an options object with the data directory, such as { dir: "./data" }`);
   if (typeof options.dir !== 'string' || options.dir === '')
     throw new TypeError('dir must be the path of the data directory');
-  const names = [...KNOWN_OPTIONS[''], ...extraOptionNames];
+  const names = [...Object.keys(OPTION_NAMES), ...NODE_LIMIT_OPTIONS, ...extraOptionNames];
   assertOwnOptions(apiName, options, names);
-  // The third argument is the section of `KNOWN_OPTIONS` to check against.
-  assertKnownOptions(apiName, options, '', { ...KNOWN_OPTIONS, '': names });
-  assertKnownOptions(apiName, options.storage, 'storage', KNOWN_OPTIONS);
-  validateTuning(options.storage ?? {});
-  assertKnownOptions(apiName, options.limits, 'limits', KNOWN_OPTIONS);
+  assertKnownOptions(apiName, options, '', { '': names, tuning: TUNING_NAMES });
+  if (options.memoryBytes !== undefined) checkMemoryBytes(options.memoryBytes);
+  resolveLimits(apiName, options);
   if (options.join !== undefined && (options.listen === undefined || options.peers !== undefined)) {
     const problem =
       options.peers === undefined
@@ -179,11 +199,9 @@ export function isClustered({ peers, listen }: NodeOptions): boolean {
   return Object.keys(peers ?? {}).length > 0 || listen !== undefined;
 }
 
-/** Converts the public options to those of KvNode. @throws EraftError ERAFT_CONFIG if the log sizes conflict. */
+/** Converts validated public options to those of KvNode. */
 export function toKvNodeOptions(options: NodeOptions): KvNodeOptions {
-  const { segmentBytes = STORAGE_DEFAULTS.segmentBytes } = options.storage ?? {};
-  const { maxLogBytes = DEFAULT_NODE_LIMITS.maxLogBytes } = options.limits ?? {};
-  validateLogSizes(segmentBytes, maxLogBytes);
+  const limits = resolveLimits('a node', options);
   // `timeoutMs` is dropped, because it configures the caller's client and not the node.
   const { timeoutMs: _, listen, advertise, join: endpoints, joinToken = options.rootToken, ...otherOptions } = options;
   const join =
@@ -194,5 +212,14 @@ export function toKvNodeOptions(options: NodeOptions): KvNodeOptions {
   const logger = otherOptions.logger && safeLogger(otherOptions.logger);
   // An idle standalone store lets the process exit. A node that listens for peers keeps it alive.
   const keepAlive = isClustered(options);
-  return { ...otherOptions, join, logger, peerListen: listen, clientAddress: advertise, keepAlive };
+  return {
+    ...otherOptions,
+    join,
+    logger,
+    peerListen: listen,
+    clientAddress: advertise,
+    keepAlive,
+    limits,
+    storage: limits,
+  };
 }

@@ -5,7 +5,6 @@ import { EraftError } from '../base/errors.js';
 import { assertKnownOptions } from '../base/known-options.js';
 import type { Logger } from '../base/logger.js';
 import type { KvNode } from '../kv/kv-node.js';
-import { DEFAULT_SERVER_LIMITS, type ServerLimits, validateServerLimits } from '../server/limits.js';
 import type { BackendChoice, Server } from '../server/server.js';
 import { loadTls } from '../tls/load.js';
 import { type TlsOptions, validateTlsOptions } from '../tls/options.js';
@@ -13,6 +12,7 @@ import type { TlsContext } from '../tls/tls.js';
 import { isWildcard, parseHostPort } from '../transport/address.js';
 import { type Protection, validateExposure } from '../transport/exposure.js';
 import { keepAlive } from './keep-alive.js';
+import { type Limits, resolveLimits, type Tuning } from './tuning.js';
 
 /** Options for {@link Store.serve}. */
 export interface ServeOptions {
@@ -54,10 +54,10 @@ export interface ServeOptions {
    * necessary, such as for a user with a certificate. The node's status shows the backend and the reason.
    */
   readonly server?: BackendChoice | undefined;
-  /**
-   * Overrides the limits on connections, requests in flight and unread responses. See docs/reference/configuration.md.
-   */
-  readonly limits?: Partial<ServerLimits> | undefined;
+  /** The maximum number of WebSocket connections. Twice as many sockets may be open. Default: 4,096. */
+  readonly connectionsMax?: number | undefined;
+  /** The size in bytes of the table of `Idempotency-Key` results, of which one user can fill half. Default: 512 MiB. */
+  readonly idempotencyBytesMax?: number | undefined;
 }
 
 /** A running server, as returned by {@link Store.serve}. It keeps the process alive until it or its store is closed. */
@@ -67,7 +67,7 @@ export interface ServerHandle extends AsyncDisposable {
   /** The address of the Redis listener as `host:port`, or undefined if the `redis` option was not set. */
   readonly redisAddress: string | undefined;
   /**
-   * Stops listening, waits at most `limits.drainMs` (default: 5,000 ms) for requests in flight, and closes all client
+   * Stops listening, waits at most five seconds for requests in flight, and closes all client
    * connections. The store stays open and can serve again. Idempotent.
    *
    * @example
@@ -85,6 +85,7 @@ export interface ServeDefaults {
   readonly shared: boolean;
   /** The security options that decide whether an address other than loopback is allowed. */
   readonly protection: Protection;
+  readonly tuning: Tuning | undefined;
 }
 
 const RETRY_MS = 100;
@@ -99,6 +100,7 @@ export class EmbeddedServer implements ServerHandle {
   redisAddress: string | undefined;
   readonly #options: ServeOptions;
   readonly #defaults: ServeDefaults;
+  readonly #limits: Limits;
   readonly #releaseKeepAlive: () => void;
   /** Resolves when the latest `open` has finished, even if it failed. */
   #opening: Promise<unknown> | undefined;
@@ -111,6 +113,7 @@ export class EmbeddedServer implements ServerHandle {
   /** @throws TypeError or EraftError ERAFT_CONFIG if the options are invalid. */
   constructor(options: ServeOptions, defaults: ServeDefaults) {
     validateServeOptions(options, defaults);
+    this.#limits = resolveLimits('serve', { ...options, tuning: defaults.tuning });
     this.address = options.listen;
     this.redisAddress = options.redis;
     this.#options = { ...options };
@@ -164,7 +167,7 @@ export class EmbeddedServer implements ServerHandle {
   }
 
   async #listen(node: KvNode): Promise<void> {
-    const { listen, advertise = this.#defaults.advertise, server: backend = 'auto', limits = {} } = this.#options;
+    const { listen, advertise = this.#defaults.advertise, server: backend = 'auto' } = this.#options;
     const { logger } = this.#defaults;
     const { Server } = await loadServer();
     const { redis: redisListen, redisAdvertise, redisMasterName: masterName } = this.#options;
@@ -174,7 +177,8 @@ export class EmbeddedServer implements ServerHandle {
         : { listen: parseHostPort(redisListen), advertise: redisAdvertise, masterName };
     this.#tls = this.#options.tls && (await loadTls(this.#options.tls, { logger }));
     const tls = this.#tls ?? node.tls;
-    const server = await Server.listen({ ...parseHostPort(listen), redis, server: backend, limits, logger, tls });
+    const resources = { memoryBytes: node.memoryBytes, limits: this.#limits };
+    const server = await Server.listen({ ...parseHostPort(listen), ...resources, redis, server: backend, logger, tls });
     // Include the certificate in the node's status and metrics.
     if (tls !== undefined) node.certificates.add(tls);
     this.#listening = { server, node };
@@ -202,18 +206,14 @@ const OPTION_NAMES = {
   tls: true,
   insecure: true,
   server: true,
-  limits: true,
+  connectionsMax: true,
+  idempotencyBytesMax: true,
 } satisfies Record<keyof ServeOptions, true>;
-
-/** The valid option names by section. The section `''` is the top level. */
-const KNOWN_OPTIONS = { '': Object.keys(OPTION_NAMES), limits: Object.keys(DEFAULT_SERVER_LIMITS) };
 
 function validateServeOptions(options: ServeOptions, defaults: ServeDefaults): void {
   if (typeof options?.listen !== 'string')
     throw new TypeError('serve requires an options object with a listen address, such as { listen: "127.0.0.1:2460" }');
-  assertKnownOptions('serve', options, '', KNOWN_OPTIONS);
-  assertKnownOptions('serve', options.limits, 'limits', KNOWN_OPTIONS);
-  validateServerLimits({ ...DEFAULT_SERVER_LIMITS, ...options.limits });
+  assertKnownOptions('serve', options, '', { '': Object.keys(OPTION_NAMES) });
   const { listen, advertise = defaults.advertise, server = 'auto' } = options;
   if (!['auto', 'uws', 'ws'].includes(server)) throwConfigError(`server must be 'auto', 'uws' or 'ws', not ${server}`);
   if (options.tls !== undefined) validateTlsOptions('serve', options.tls, /* hasPeers */ false);

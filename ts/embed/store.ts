@@ -24,7 +24,7 @@ import { LocalHost, type NodeHost } from './node-host.js';
 import { isClustered, type NodeOptions, validateNodeOptions } from './options.js';
 import { type RecoverOptions, recover } from './recovery.js';
 import type { ServeOptions, ServerHandle } from './serve.js';
-import { SHARED_LIMIT_DEFAULTS, SHARED_STORAGE_DEFAULTS } from './shared/shared-directory.js';
+import { SHARED_TUNING } from './shared/shared-directory.js';
 import { WorkerHost } from './worker/worker-host.js';
 
 /** Options for {@link Store.open}. */
@@ -407,7 +407,5 @@ function resolveStoreOptions(options: StoreOptions): StoreOptions {
       `shared cannot be combined with join, because each process would join as a separate node. ${advice}`,
     );
   }
-  const storage = shared ? { ...SHARED_STORAGE_DEFAULTS, ...options.storage } : options.storage;
-  const limits = shared ? { ...SHARED_LIMIT_DEFAULTS, ...options.limits } : options.limits;
-  return { ...options, storage, limits };
+  return shared ? { ...options, tuning: { ...SHARED_TUNING, ...options.tuning } } : options;
 }

@@ -17,7 +17,6 @@ import { type JoinResult, openDataDir } from './data-dir.js';
 import {
   createBusyPoller,
   dataDirOptionsOf,
-  fitToProcessLimits,
   type KvNodeOptions,
   type NodeSettings,
   resolveSettings,
@@ -50,6 +49,7 @@ const KEEP_ALIVE_INTERVAL_MS = 1_000_000;
  */
 export class KvNode {
   readonly id: ReplicaId;
+  readonly memoryBytes: number;
   readonly service: KvService;
   readonly events = new EventEmitter<KvNodeEvents>();
   readonly tls: TlsContext | undefined;
@@ -81,6 +81,7 @@ export class KvNode {
     const initialCluster = settings.peers.size > 0 ? settings.peers : new Map([[nodeId, settings.listen]]);
     const busyPoller = createBusyPoller(options, clock);
     this.id = nodeId;
+    this.memoryBytes = settings.memoryBytes;
     this.tls = tls;
     this.certificates = new Set(tls && [tls]);
     this.#storage = storage;
@@ -146,8 +147,7 @@ export class KvNode {
    * @throws EraftError (rejects) ERAFT_CONFIG, ERAFT_DATA_LOCKED, ERAFT_DATA_MISMATCH, ERAFT_DATA_DAMAGED,
    *   ERAFT_DATA_VERSION, ERAFT_VERSION, ERAFT_IO, ERAFT_PORT_IN_USE
    */
-  static async open(givenOptions: KvNodeOptions): Promise<KvNode> {
-    const options = fitToProcessLimits(givenOptions);
+  static async open(options: KvNodeOptions): Promise<KvNode> {
     const settings = resolveSettings(options, options.tls && (await resolveTls(options.tls, options)));
     const { logger } = settings;
     const storageEvents: StorageEvents = new EventEmitter();

@@ -7,20 +7,22 @@ import { type Clock, type Random, systemClock } from '../base/clock.js';
 import type { CpuMonitor } from '../base/cpu-monitor.js';
 import { EraftError } from '../base/errors.js';
 import type { Build } from '../base/feature-level.js';
+import type { Overrides } from '../base/known-options.js';
 import { assertValidLabels, type Labels } from '../base/labels.js';
 import { UINT32_MAX } from '../base/limits.js';
 import { type Logger, SILENT_LOGGER } from '../base/logger.js';
-import { checkMemoryLimit, checkOpenFilesLimit, fitToMemory } from '../base/process-limits.js';
+import { checkMemoryBytes, embeddedMemoryBytes, SIMULATED_MEMORY_BYTES } from '../base/memory-budget.js';
+import { checkOpenFilesLimit } from '../base/process-limits.js';
 import { unixMs } from '../base/timers.js';
 import { ROOT_TOKEN_LENGTH_MIN, validateToken } from '../base/token.js';
 import { BUILD } from '../base/version.js';
 import { BusyPoller } from '../multiraft/busy-poll.js';
 import {
-  DEFAULT_NODE_LIMITS,
   DEFAULT_RAFT_TIMEOUTS,
   type NodeLimits,
   type RaftTimeouts,
-  validateNodeOptions,
+  resolveNodeLimits,
+  validateRaftTimeouts,
 } from '../multiraft/options.js';
 import type { ClusterKind } from '../proto/members.js';
 import { isReadLeaseSetting, READ_LEASE_RANGE } from '../proto/read-lease-setting.js';
@@ -28,7 +30,7 @@ import type { ReplicaId } from '../raft/messages.js';
 import {
   loadOsScheduler,
   openStorage,
-  STORAGE_DEFAULTS,
+  resolveStorageTuning,
   type Storage,
   type StorageOptions,
   type StorageTuning,
@@ -110,8 +112,10 @@ export interface KvNodeOptions {
   readonly logger?: Logger | undefined;
   /** If false, an idle node does not keep the process running. Default: true. */
   readonly keepAlive?: boolean | undefined;
-  readonly storage?: Partial<StorageTuning> | undefined;
-  readonly limits?: Partial<NodeLimits> | undefined;
+  /** The memory budget, from which the sizes of caches and queues derive. Default: that of an embedded store. */
+  readonly memoryBytes?: number | undefined;
+  readonly storage?: Overrides<StorageTuning> | undefined;
+  readonly limits?: Overrides<NodeLimits> | undefined;
   /** A follower campaigns after a random time between one and two election timeouts. Default: 1,000. */
   readonly electionTimeoutMs?: number | undefined;
   /** Default: 100. */
@@ -151,6 +155,7 @@ export interface NodeSettings {
   /** The node's peer address. Empty if it accepts no peer connections. */
   readonly listen: string;
   readonly tls: TlsContext | undefined;
+  readonly memoryBytes: number;
   readonly limits: NodeLimits;
   readonly times: RaftTimeouts;
   /** The option, which may differ from the cluster's setting. */
@@ -167,7 +172,7 @@ export interface NodeSettings {
   readonly openBackupTarget: (location: string) => BackupTarget;
   readonly build: Build;
   readonly logger: Logger;
-  readonly tuning: StorageTuning;
+  readonly storage: StorageTuning;
   readonly inflightBatchesMax: number;
 }
 
@@ -181,7 +186,7 @@ export function dataDirOptionsOf(
   const open = options.environment?.openStorage ?? openStorage;
   const { join, mustExist, kind } = options;
   const storageOptions = {
-    ...options.storage,
+    ...settings.storage,
     dir: options.dir,
     // A node with a peer address records a random id (an incarnation) for each start, so that its peers can detect a
     // directory that was restored from an older copy.
@@ -209,7 +214,7 @@ export function dataDirOptionsOf(
  * polling is disabled, or in virtual time, which does not advance while the event loop spins.
  */
 export function createBusyPoller({ storage, environment }: KvNodeOptions, clock: Clock): BusyPoller | undefined {
-  const micros = storage?.pollMicros ?? STORAGE_DEFAULTS.pollMicros;
+  const micros = storage?.pollMicros ?? 0;
   if (micros === 0 || environment?.clock !== undefined) return undefined;
   // `yieldCpu` is a native call that lets other threads run while the poller spins.
   return new BusyPoller({ clock, pollMsMax: micros / 1_000, yieldCpu: loadOsScheduler().yieldCpu });
@@ -229,19 +234,16 @@ export async function resolveTls(
 }
 
 /**
- * Fills in defaults that fit the memory of this process, and checks its limits. A node with an injected environment is
- * simulated, and must not depend on the machine.
- *
- * @throws EraftError ERAFT_CONFIG if a limit is too low.
+ * Returns the memory budget, and checks the limits of this process. A node with an injected environment is simulated,
+ * and must not depend on the machine.
  */
-export function fitToProcessLimits(options: KvNodeOptions): KvNodeOptions {
-  if (options.environment !== undefined) return options;
+function resolveMemoryBytes({ memoryBytes, environment, logger }: KvNodeOptions): number {
+  if (environment !== undefined) return memoryBytes ?? SIMULATED_MEMORY_BYTES;
   checkOpenFilesLimit();
-  const storage = { ...fitToMemory(STORAGE_DEFAULTS), ...withoutUndefined(options.storage ?? {}) };
-  const limits = { ...fitToMemory(DEFAULT_NODE_LIMITS), ...withoutUndefined(options.limits ?? {}) };
-  const warning = checkMemoryLimit(storage);
-  if (warning !== undefined) options.logger?.warn(warning);
-  return { ...options, storage, limits };
+  const budget = memoryBytes ?? embeddedMemoryBytes();
+  const warning = checkMemoryBytes(budget);
+  if (warning !== undefined) logger?.warn(warning);
+  return budget;
 }
 
 /** Validates the options and fills in their defaults. @throws EraftError ERAFT_CONFIG */
@@ -251,13 +253,14 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
   // Zero means no id. That is valid only for a joining node, which receives its id from the cluster.
   const id = options.join === undefined ? (options.id ?? (hasNoPeers ? 1 : 0)) : 0;
   if (options.join === undefined) validateNodeIds(id, peers);
-  const limits = { ...DEFAULT_NODE_LIMITS, ...withoutUndefined(options.limits ?? {}) };
+  const memoryBytes = resolveMemoryBytes(options);
+  const limits = resolveNodeLimits(memoryBytes, options.limits);
   const {
     electionTimeoutMs = DEFAULT_RAFT_TIMEOUTS.electionTimeoutMs,
     heartbeatIntervalMs = DEFAULT_RAFT_TIMEOUTS.heartbeatIntervalMs,
   } = options;
   const times = { electionTimeoutMs, heartbeatIntervalMs };
-  validateNodeOptions(limits, times);
+  validateRaftTimeouts(times);
   validateReadLeaseOption(options.readLeaseMs);
   const keepAlive = options.keepAlive ?? true;
   const clock = options.environment?.clock ?? systemClock({ keepAlive });
@@ -296,6 +299,7 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
     peers,
     listen,
     tls,
+    memoryBytes,
     limits,
     times,
     readLeaseMs: options.readLeaseMs,
@@ -311,7 +315,7 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
     // An application's own state machine has no interface for reading events.
     recordsEvents: options.recordsEvents ?? options.kind !== 'stateMachine',
     logger: tcpOptions.logger,
-    tuning: { ...STORAGE_DEFAULTS, ...withoutUndefined(options.storage ?? {}) },
+    storage: resolveStorageTuning(memoryBytes, options.storage),
     inflightBatchesMax: options.inflightBatchesMax ?? INFLIGHT_BATCHES_MAX,
   };
 }
@@ -356,8 +360,4 @@ function validateNodeIds(id: ReplicaId, peers: ReadonlyMap<ReplicaId, string>): 
       `node ${id} is not in the list of peers (${[...peers.keys()].join(', ')}). Correct the id or peers option`,
     );
   }
-}
-
-function withoutUndefined<T extends object>(values: T): Partial<T> {
-  return Object.fromEntries(Object.entries(values).filter(([, value]) => value !== undefined)) as Partial<T>;
 }

@@ -1,10 +1,13 @@
-// A request from its arrival to its response, and the two bounds on its wait: a budget and a deadline.
+// A request from its arrival to its response, and the two bounds on its wait: a pool and a deadline.
 import { EraftError, type ErrorCode } from '../base/errors.js';
-import { NumberMap } from '../base/number-map.js';
+import { Pool } from '../base/pool.js';
 import { encodeError } from '../proto/connection-frames.js';
 import { FRAME } from '../proto/frame.js';
 import type { FairShare } from './auth/quota.js';
 import type { Requester, ResponseSink } from './requester.js';
+
+/** The estimated memory of a pending request besides its frame: its objects, list entries and callbacks. */
+export const REQUEST_OVERHEAD_BYTES = 512;
 
 /** `withhold` discards a response, and leaves its request pending. */
 export type ResponseAction = 'send' | 'withhold';
@@ -23,7 +26,7 @@ export interface Rejector {
 
 /**
  * A request that awaits its response. It receives exactly one response, or none if the requester has disconnected.
- * While it waits, it is charged to a `RequestBudget`, which bounds the node's memory use.
+ * While it waits, it is charged to a `Pool`, which bounds the node's memory use.
  */
 export class PendingRequest {
   /** The type of the request frame, one of the `FRAME` constants. */
@@ -35,7 +38,7 @@ export class PendingRequest {
   readonly deadline: number;
   /** The sender of the request, which receives the response. */
   readonly requester: Requester;
-  /** The requesting user's share of the budgets. Undefined if the user has no such limit, or is not known here. */
+  /** The requesting user's share of the pools. Undefined if the user has no such limit, or is not known here. */
   readonly fairShare: FairShare | undefined;
   /**
    * True if the sender (a forwarding peer, or a client that routes its own requests) expects this node to be the
@@ -48,8 +51,8 @@ export class PendingRequest {
    */
   timeoutReason: string | (() => string) | null = null;
   /**
-   * True for a step of a cross-shard transaction's two-phase commit. Such steps have their own budget. Otherwise,
-   * requests that wait for the transaction's locks could fill the budget and keep it from finishing.
+   * True for a step of a cross-shard transaction's two-phase commit. Such steps have their own pool. Otherwise,
+   * requests that wait for the transaction's locks could fill the pool and keep it from finishing.
    */
   isTxnStep = false;
   /** True for a proposed write with a range deletion, which can take long to execute. */
@@ -62,8 +65,8 @@ export class PendingRequest {
   #endWait: (() => void) | undefined;
   #isDispatched = false;
   #hasReplied = false;
-  #budget: RequestBudget | null = null;
-  #chargedBytes = 0;
+  #pool: Pool | undefined;
+  #frameBytes = 0;
 
   constructor(rejector: Rejector, from: Requester, kind: number, group: number, requestId: number, deadline: number) {
     this.#rejector = rejector;
@@ -77,13 +80,13 @@ export class PendingRequest {
 
   /**
    * Returns true if the request already has a response or its requester has disconnected. In that case it also releases
-   * the request's budget, and the caller should drop the request.
+   * the request's charge, and the caller should drop the request.
    *
    * There is no disconnect event, so disconnects are detected here, at the latest when the deadline passes.
    */
   releaseIfAbandoned(): boolean {
     if (!this.#hasReplied && this.requester.alive) return false;
-    this.releaseBudget();
+    this.releaseCharge();
     return true;
   }
 
@@ -135,19 +138,23 @@ export class PendingRequest {
     return Math.max(1, (this.deadline - now) / 2);
   }
 
-  /** Counts the request in `budget` until it has a response. Releases any previous budget. */
-  charge(budget: RequestBudget, bytes: number): void {
-    this.releaseBudget();
-    this.#budget = budget;
-    this.#chargedBytes = bytes;
-    budget.adjust(this, 1, bytes);
+  fitsIn(pool: Pool, frameBytes: number): boolean {
+    return pool.admits(costIn(pool, frameBytes), this);
   }
 
-  /** Moves the request's charge, if any, to `budget`. Returns false and changes nothing if that budget is full. */
-  moveToBudget(budget: RequestBudget): boolean {
-    if (this.#budget === null || this.#budget === budget) return true;
-    if (!budget.hasCapacityFor(this, this.#chargedBytes)) return false;
-    this.charge(budget, this.#chargedBytes);
+  /** Counts the request in `pool` until it has a response. Releases any previous charge. */
+  charge(pool: Pool, frameBytes: number): void {
+    this.releaseCharge();
+    this.#pool = pool;
+    this.#frameBytes = frameBytes;
+    pool.adjust(costIn(pool, frameBytes), this, 1);
+  }
+
+  /** Moves the request's charge, if any, to `pool`. Returns false and changes nothing if that pool is full. */
+  moveToPool(pool: Pool): boolean {
+    if (this.#pool === undefined || this.#pool === pool) return true;
+    if (!this.fitsIn(pool, this.#frameBytes)) return false;
+    this.charge(pool, this.#frameBytes);
     return true;
   }
 
@@ -181,7 +188,7 @@ export class PendingRequest {
     this.#observer?.(frame, !this.#hasReplied && this.requester.alive);
     if (this.#hasReplied) return;
     this.#hasReplied = true;
-    this.releaseBudget();
+    this.releaseCharge();
     if (this.requester.alive) this.requester.reply(frame);
   }
 
@@ -217,10 +224,9 @@ export class PendingRequest {
     return this.#isDispatched ? 'ERAFT_TIMEOUT' : 'ERAFT_UNAVAILABLE';
   }
 
-  releaseBudget(): void {
-    if (this.#budget === null) return;
-    this.#budget.adjust(this, -1, -this.#chargedBytes);
-    this.#budget = null;
+  releaseCharge(): void {
+    this.#pool?.adjust(-costIn(this.#pool, this.#frameBytes), this, -1);
+    this.#pool = undefined;
   }
 }
 
@@ -237,72 +243,13 @@ export function asEraftError(error: unknown): EraftError {
   return new EraftError('ERAFT_FAILED', message, { cause: error, outcome: 'not-applied' });
 }
 
-/** The shard and the user on whose behalf a request uses a budget. */
-export interface BudgetUser {
-  readonly group: number;
-  readonly fairShare: FairShare | undefined;
+/** Returns a pool of `bytes` that also holds at most `requestsMax` requests. */
+export function requestPool(bytes: number, requestsMax = Number.POSITIVE_INFINITY): Pool {
+  return new Pool(bytes, { itemMin: Math.floor(bytes / requestsMax) });
 }
 
-interface Usage {
-  frames: number;
-  bytes: number;
-}
-
-/** The fraction of a budget that a group may use even if other groups have exhausted it. */
-const GROUP_MINIMUM = 1 / 16;
-/** Together, these minimums may raise the usage to this multiple of the limits. */
-const OVERDRAFT_MAX = 1.25;
-
-/**
- * Limits the number and the total size of some class of pending requests. All shards and users of a node share a
- * budget, but none of them can starve the others: a stalled shard can fill the budget, but the other shards keep a
- * minimum, and a user gets at most its `FairShare`.
- */
-export class RequestBudget {
-  readonly framesMax: number;
-  readonly bytesMax: number;
-  /** The number of requests that are charged to this budget. Each request arrives as one frame. */
-  frames = 0;
-  bytes = 0;
-  readonly #usageByGroup = new NumberMap<Usage>();
-  /** The map keys under which a `FairShare` counts its user's frames and bytes in this budget. */
-  readonly #pools = { frames: {}, bytes: {} };
-
-  constructor(framesMax: number, bytesMax: number) {
-    this.framesMax = framesMax;
-    this.bytesMax = bytesMax;
-  }
-
-  hasCapacityFor({ group, fairShare }: BudgetUser, bytes: number): boolean {
-    // The more a user already holds, the more of the budget it must leave free for other users: its reserve.
-    const requiredFrames = this.frames + 1 + (fairShare?.requiredReserve(this.#pools.frames) ?? 0);
-    const requiredBytes = this.bytes + bytes + (fairShare?.requiredReserve(this.#pools.bytes) ?? 0);
-    if (this.#fits(requiredFrames, requiredBytes, 1)) return true;
-    const usage = this.#usageByGroup.get(group) ?? { frames: 0, bytes: 0 };
-    return (
-      this.#fits(usage.frames + 1, usage.bytes + bytes, GROUP_MINIMUM) &&
-      this.#fits(requiredFrames, requiredBytes, OVERDRAFT_MAX)
-    );
-  }
-
-  /** Charges a request if `frames` and `bytes` are positive, and releases it if they are negative. */
-  adjust({ group, fairShare }: BudgetUser, frames: number, bytes: number): void {
-    this.frames += frames;
-    this.bytes += bytes;
-    fairShare?.adjustUsage(this.#pools.frames, frames);
-    fairShare?.adjustUsage(this.#pools.bytes, bytes);
-    const usage = this.#usageByGroup.get(group);
-    if (usage === undefined) this.#usageByGroup.add(group, { frames, bytes });
-    else if (usage.frames + frames === 0) this.#usageByGroup.remove(group);
-    else {
-      usage.frames += frames;
-      usage.bytes += bytes;
-    }
-  }
-
-  #fits(frames: number, bytes: number, fraction: number): boolean {
-    return frames <= fraction * this.framesMax && bytes <= fraction * this.bytesMax;
-  }
+function costIn(pool: Pool, frameBytes: number): number {
+  return Math.max(frameBytes + REQUEST_OVERHEAD_BYTES, pool.itemMin);
 }
 
 // The time span of one slot of `DeadlineWheel`, and the number of slots.

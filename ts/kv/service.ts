@@ -29,11 +29,12 @@ import { type Clock, withErrorHandler } from '../base/clock.js';
 import { CPU_SAMPLE_INTERVAL_MS, type CpuMonitor } from '../base/cpu-monitor.js';
 import { ERRORS, EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
+import { memoryShares } from '../base/memory-budget.js';
+import { Pool, usageOf } from '../base/pool.js';
 import { emitSafely } from '../base/user-callbacks.js';
 import type { ClusterView, NodeCommands, TurnRequests } from '../multiraft/cluster-view.js';
 import type { MultiRaftService } from '../multiraft/dependencies.js';
 import type { BufferPool } from '../multiraft/log/staging.js';
-import type { NodeLimits } from '../multiraft/options.js';
 import type { WallClocks } from '../multiraft/peers/wall-clocks.js';
 import type { LocalReplicas, ReplicaHandle, ReplicaListener } from '../multiraft/replica-handle.js';
 import type { RequestTags } from '../multiraft/request-tags.js';
@@ -78,7 +79,8 @@ import { LockQueue } from './locks/lock-queue.js';
 import { measureSpan } from './measure-span.js';
 import type { NodeSettings } from './node-options.js';
 import { PageReclaimer } from './page-reclaimer.js';
-import { type PendingRequest, RequestBudget } from './pending-request.js';
+import type { PendingRequest } from './pending-request.js';
+import { createRequestPools, type RequestPools } from './pools.js';
 import { CachedReads } from './reads/cached-reads.js';
 import { LeasedReads } from './reads/leased-reads.js';
 import { ReadExecutor } from './reads/read-executor.js';
@@ -161,7 +163,12 @@ export class KvService implements MultiRaftService {
   readonly #settings: NodeSettings;
   readonly #cluster: ClusterView;
   readonly #clock: Clock;
-  readonly #budgets: ReturnType<typeof createBudgets>;
+  readonly #pools: RequestPools;
+  /**
+   * Steps of the two-phase commit are only counted, because the client requests that cause them are already limited. In
+   * a shared pool, the writes that wait for a transaction's locks could block the steps that release them.
+   */
+  readonly #txnStepPool = new Pool(Number.POSITIVE_INFINITY);
   readonly #leaders: LeaderTracker;
   readonly #forwarder: Forwarder;
   readonly #router: Router;
@@ -192,7 +199,7 @@ export class KvService implements MultiRaftService {
     const { cluster, turns, commands, replicas, metaReplica, snapshots } = deps;
     const { tags, bufferPool, wallClocks, storage, network, counters } = deps;
     const { random, unixMs, limits, tls, inflightBatchesMax } = settings;
-    const { readSnapshotsMax, readSnapshotIdleMs, segmentBytes } = settings.tuning;
+    const { readSnapshotsMax, readSnapshotIdleMs, segmentBytes } = settings.storage;
     const { stateMachine } = storage;
     // A timer callback can run into a storage failure before `MultiRaft` has noticed it. Any exception in a timer
     // therefore stops the node in an orderly way.
@@ -202,7 +209,8 @@ export class KvService implements MultiRaftService {
     this.#settings = settings;
     this.#cluster = cluster;
     this.#clock = clock;
-    this.#budgets = createBudgets(limits);
+    const pools = createRequestPools(memoryShares(settings.memoryBytes), limits);
+    this.#pools = pools;
     const recordEvent: RecordEvent = (event) => this.eventLog.record(event);
     const logger = recordingLogger(settings.logger, recordEvent);
     const requestEvents = new RequestEvents(recordEvent);
@@ -210,11 +218,11 @@ export class KvService implements MultiRaftService {
 
     // ---- Routing
     const leaders = new LeaderTracker({ cluster, network, clock, counters });
-    const forwarder = new Forwarder({ cluster, turns, network, clock, random, limits, counters });
+    const forwarder = new Forwarder({ cluster, turns, network, clock, random, limits, pools, counters });
     const router = new Router({ cluster, clock, counters, leaders, forwarder, onRequest });
     const client = new InternalClient(router);
-    const { leaderWaitBudget, parkedBudget } = this.#budgets;
-    const dispatcher = new LeaderDispatcher({ cluster, turns, network, router, forwarder, leaders, leaderWaitBudget });
+    const { leaderWaits: leaderWaitPool, parkedReads: parkedPool } = pools;
+    const dispatcher = new LeaderDispatcher({ cluster, turns, network, router, forwarder, leaders, leaderWaitPool });
     router.registerCancel((requester, requestId) => dispatcher.recall(requester, requestId));
     this.#leaders = leaders;
     this.#forwarder = forwarder;
@@ -227,7 +235,7 @@ export class KvService implements MultiRaftService {
     // ---- Shards
     const shards = this.#shards;
     const results = new ResultDispatcher(stateMachine);
-    const readExecutor = new ReadExecutor({ cluster, turns, tags, bufferPool, stateMachine }, parkedBudget);
+    const readExecutor = new ReadExecutor({ cluster, turns, tags, bufferPool, stateMachine }, parkedPool);
     const scanDeps = { cluster, stateMachine, clock, client, forwarder, dispatcher };
     const scans = new ScanHandler(scanDeps, readSnapshotsMax, readSnapshotIdleMs);
     const participant = new SnapshotParticipant(replicas, client, stateMachine, clock, () => turns.requestTurn());
@@ -508,24 +516,26 @@ export class KvService implements MultiRaftService {
     return this.#continuousBackup.status;
   }
 
-  /** The current numbers of pending requests, for metrics. */
+  /** The current numbers of pending requests, and their memory, for metrics. */
   get gauges(): Gauges {
-    const { proposalBudget, txnStepBudget, readBudget, parkedBudget, watcherBudget } = this.#budgets;
+    const { writes, reads, parkedReads, watches, leaderWaits } = this.#pools;
     return {
-      proposalsInFlight: proposalBudget.frames,
-      txnStepsInFlight: txnStepBudget.frames,
-      readsWaiting: readBudget.frames + parkedBudget.frames,
-      watchers: watcherBudget.frames,
-      framesWaitingForLeader: this.#budgets.leaderWaitBudget.frames,
+      proposalsInFlight: writes.items,
+      txnStepsInFlight: this.#txnStepPool.items,
+      readsWaiting: reads.items + parkedReads.items,
+      watchers: watches.items,
+      framesWaitingForLeader: leaderWaits.items,
       forwardsPending: this.#forwarder.pendingCount,
+      memoryBudgetBytes: this.#settings.memoryBytes,
+      pools: usageOf(this.#pools),
     };
   }
 
   /** True while a request waits for a leader, a commit or the response of another node. */
   get hasRequestsInFlight(): boolean {
-    const { leaderWaitBudget, proposalBudget, txnStepBudget } = this.#budgets;
+    const { leaderWaits, writes } = this.#pools;
     const forwarded = this.#forwarder.pendingCount + this.#forwarder.internalPendingCount;
-    return leaderWaitBudget.frames + proposalBudget.frames + txnStepBudget.frames + forwarded > 0;
+    return leaderWaits.items + writes.items + this.#txnStepPool.items + forwarded > 0;
   }
 
   // ---- Events of the Raft layer, which `MultiRaftService` documents
@@ -662,21 +672,22 @@ export class KvService implements MultiRaftService {
     const { cluster, turns, tags, bufferPool, wallClocks, storage, network, counters } = this.#deps;
     const { log, stateMachine } = storage;
     const { random, limits } = this.#settings;
-    const { proposalBudget, txnStepBudget, lockWaitBudget, readBudget, parkedBudget, watcherBudget } = this.#budgets;
+    const { writes: proposalPool, lockWaits: lockWaitPool, reads: readPool, parkedReads, watches } = this.#pools;
+    const txnStepPool = this.#txnStepPool;
     const { activeReads } = this.#localShards;
     const clock = this.#clock;
     const client = this.#client;
     const executor = this.#readExecutor;
     const meter = new LoadMeter(random);
-    const writes = new WritePipeline({ log, clock, counters, proposalBudget, txnStepBudget }, replica, meter);
+    const writes = new WritePipeline({ log, clock, counters, proposalPool, txnStepPool }, replica, meter);
     const lockQueue = new LockQueue(replica.groupId, () => wallClocks.now().earliest);
-    const blockedRequests = new BlockedRequests(replica, lockQueue, lockWaitBudget, clock, this.#router);
+    const blockedRequests = new BlockedRequests(replica, lockQueue, lockWaitPool, clock, this.#router);
     const transactions = new Transactions({
       replica,
       writes,
       stateMachine,
       steps: new StepSender(client, cluster),
-      lockWaitBudget,
+      lockWaitPool,
       clock,
       random,
       lockQueue,
@@ -684,7 +695,7 @@ export class KvService implements MultiRaftService {
       router: this.#router,
     });
     const expiry = new KeyExpiry({ tags, stateMachine, clock, client }, replica);
-    const revisionWaits = new RevisionWaits({ cluster, stateMachine, client }, replica, parkedBudget);
+    const revisionWaits = new RevisionWaits({ cluster, stateMachine, client }, replica, parkedReads);
     const reads = new ReadQueue(
       {
         cluster,
@@ -693,7 +704,7 @@ export class KvService implements MultiRaftService {
         stateMachine,
         counters,
         executor,
-        readBudget,
+        readPool,
         activeReads,
         revisionWaits,
         leasedReads: new LeasedReads(replica, storage.leases, this.#router),
@@ -703,7 +714,7 @@ export class KvService implements MultiRaftService {
       replica,
     );
     const feedDeps = { cluster, turns, tags, bufferPool, stateMachine, network, clock, limits, client };
-    const createChangeFeed = () => new ChangeFeed(feedDeps, replica, executor, watcherBudget);
+    const createChangeFeed = () => new ChangeFeed(feedDeps, replica, executor, watches);
     const leaderHints = this.#leaders.track(replica);
     const dispatcher = this.#dispatcher;
     const results = this.#results;
@@ -781,22 +792,4 @@ export class KvService implements MultiRaftService {
       }),
     });
   }
-}
-
-/** Each budget limits the number and total size of one class of pending requests, over all shards. */
-function createBudgets(limits: NodeLimits) {
-  return {
-    leaderWaitBudget: new RequestBudget(limits.waitingFramesMax, limits.waitingBytesMax),
-    proposalBudget: new RequestBudget(limits.proposalFramesMax, limits.proposalBytesMax),
-    // Steps of the two-phase commit are only counted, because the client requests that cause them are already limited.
-    // In a shared budget, the writes that wait for a transaction's locks could block the steps that release them.
-    txnStepBudget: new RequestBudget(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY),
-    // For requests that wait on keys which a cross-shard transaction has locked.
-    lockWaitBudget: new RequestBudget(limits.proposalFramesMax, limits.proposalBytesMax),
-    readBudget: new RequestBudget(limits.readFramesMax, limits.readBytesMax),
-    // A read is *parked* while it waits for its shard to reach a requested revision, or for its client to consume
-    // earlier responses. Such reads must not crowd out others.
-    parkedBudget: new RequestBudget(limits.readFramesMax, limits.readBytesMax),
-    watcherBudget: new RequestBudget(limits.watchersMax, limits.readBytesMax),
-  };
 }

@@ -1,5 +1,6 @@
 import type { Clock } from '../base/clock.js';
 import { EraftError, errorCodeFromWire } from '../base/errors.js';
+import type { Pool } from '../base/pool.js';
 import { isOutOfDescriptors } from '../base/process-limits.js';
 import { isUnhealthy } from '../multiraft/disk-health.js';
 import type { PendingRecord } from '../multiraft/log/staging.js';
@@ -9,7 +10,7 @@ import { FRAME, FRAME_HEADER_BYTES, frameBody, writeFrameHeader } from '../proto
 import { nodeOf } from '../proto/replica-ids.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { type LogStore, ResultCursor, type StateMachine } from '../storage/index.js';
-import type { PendingRequest, RequestBudget } from './pending-request.js';
+import type { PendingRequest } from './pending-request.js';
 import type { LoadMeter } from './split/load-meter.js';
 import type { Counters } from './status/metrics.js';
 
@@ -27,8 +28,8 @@ export interface WritePipelineDeps {
   readonly log: LogStore;
   readonly clock: Clock;
   readonly counters: Counters;
-  readonly proposalBudget: RequestBudget;
-  readonly txnStepBudget: RequestBudget;
+  readonly proposalPool: Pool;
+  readonly txnStepPool: Pool;
 }
 
 /**
@@ -59,8 +60,8 @@ export class WritePipeline {
    * the call.
    */
   propose(frame: Uint8Array, pending: PendingRequest): boolean {
-    const budget = pending.isTxnStep ? this.#deps.txnStepBudget : this.#deps.proposalBudget;
-    const commandCount = this.admit(frame, pending, budget);
+    const pool = pending.isTxnStep ? this.#deps.txnStepPool : this.#deps.proposalPool;
+    const commandCount = this.admit(frame, pending, pool);
     if (commandCount === undefined) return false;
     const body = frameBody(frame);
     pending.deletesRange = hasCommandKind(body, RANGE_DELETION);
@@ -76,12 +77,12 @@ export class WritePipeline {
   }
 
   /**
-   * Validates a write, and charges it to `budget`. Returns the number of revisions that it takes, or undefined if it
+   * Validates a write, and charges it to `pool`. Returns the number of revisions that it takes, or undefined if it
    * rejected the request.
    */
-  admit(frame: Uint8Array, pending: PendingRequest, budget: RequestBudget): number | undefined {
+  admit(frame: Uint8Array, pending: PendingRequest, pool: Pool): number | undefined {
     // `blockingFullDisks` lists the voters with full disks, but only if they prevent the group from committing.
-    const error = diskFullError(this.#replica.blockingFullDisks) ?? overloadError(budget, pending, frame);
+    const error = diskFullError(this.#replica.blockingFullDisks) ?? overloadError(pool, pending, frame);
     if (error !== null) {
       pending.reject(error);
       return undefined;
@@ -93,7 +94,7 @@ export class WritePipeline {
       pending.reject(new EraftError(code, 'the leader rejected the write batch as invalid'));
       return undefined;
     }
-    pending.charge(budget, frame.length);
+    pending.charge(pool, frame.length);
     return commandCount;
   }
 
@@ -256,11 +257,10 @@ function diskFullError(replicaIds: readonly ReplicaId[]): EraftError | null {
   return new EraftError('ERAFT_DISK_FULL', `${subject} full. Writes are rejected until disk space is freed`);
 }
 
-function overloadError(budget: RequestBudget, pending: PendingRequest, frame: Uint8Array): EraftError | null {
-  if (budget.hasCapacityFor(pending, frame.length)) return null;
-  const { frames, bytes } = budget;
+function overloadError(pool: Pool, pending: PendingRequest, frame: Uint8Array): EraftError | null {
+  if (pending.fitsIn(pool, frame.length)) return null;
   return new EraftError(
     'ERAFT_OVERLOADED',
-    `too many pending writes on this node (${frames} batches, ${bytes} bytes). Retry later`,
+    `too many pending writes on this node (${pool.items} batches, ${pool.used} bytes). Retry later`,
   );
 }

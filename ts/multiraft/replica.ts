@@ -257,8 +257,8 @@ export class Replica implements ReplicaHandle, AppendSource {
       inflightBytesMax: limits.inflightBytesMax,
       appendBytesMax: limits.appendBytesMax,
       uncommittedBytesMax: limits.uncommittedBytesMax,
-      // The leader retains the log for a member that lags by at most this much. A negative `maxLogBytes` is unlimited.
-      catchUpBytesMax: limits.maxLogBytes < 0 ? Number.MAX_SAFE_INTEGER : limits.maxLogBytes,
+      // The leader retains the log for a member that lags by at most this much.
+      catchUpBytesMax: limits.maxLogBytes,
       catchUpBytesPerTick: Math.max(1, Math.floor((limits.catchUpBytesPerSecondMax * tickMs) / 1_000)),
       // The groups that have a lagging follower on the same node share that catch-up rate.
       laggingGroupCount: laggingFollowers.laggingGroupCount,

@@ -1,9 +1,11 @@
 // Flow control for WebSocket and HTTP clients: accounts for the requests that are queued or in flight, and for the
 // responses that clients have not yet read.
 import type { Clock } from '../base/clock.js';
+import { Pool } from '../base/pool.js';
 import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../base/send-capacity.js';
 import { splitBundle } from '../proto/bundle.js';
 import { copySlice } from '../proto/table-reader.js';
+import type { ServerLimits } from './limits.js';
 
 /** Counts the requests or connections that a shutdown waits for. */
 export class DrainCounter {
@@ -32,48 +34,20 @@ export class DrainCounter {
 export const ITEM_OVERHEAD_BYTES = 256;
 
 /**
- * One memory limit for the requests of all connections. A connection may hold no more than the amount that is still
- * free. Busy connections therefore cannot take all of the memory, and a new connection can still make progress.
- */
-export class RequestMemory {
-  readonly bytesMax: number;
-  usedBytes = 0;
-
-  constructor(bytesMax: number) {
-    this.bytesMax = bytesMax;
-  }
-
-  /**
-   * Reserves `bytes`. Returns false, and reserves nothing, if less than `connectionBytes` would remain free.
-   *
-   * @param connectionBytes - The bytes that the same connection has already reserved.
-   */
-  tryReserve(bytes: number, connectionBytes: number): boolean {
-    if (this.usedBytes + connectionBytes + bytes > this.bytesMax) return false;
-    this.usedBytes += bytes;
-    return true;
-  }
-
-  release(bytes: number): void {
-    this.usedBytes -= bytes;
-  }
-}
-
-/**
  * Delivers a connection's WebSocket frames in order. While paused, it queues up to `bytesMax` bytes of them, because
  * neither uWebSockets.js nor ws can stop reading at a frame boundary.
  */
 export class FrameInbox {
   readonly #bytesMax: number;
   /** The memory limit that all connections share. Queued frames count against it. */
-  readonly #requestMemory: RequestMemory;
+  readonly #requestMemory: Pool;
   readonly #deliver: (bytes: Uint8Array, isBinary: boolean) => void;
   #paused = false;
   #isClosed = false;
   #queue: { readonly bytes: Uint8Array; readonly isBinary: boolean }[] = [];
   #queuedBytes = 0;
 
-  constructor(bytesMax: number, requestMemory: RequestMemory, deliver: (bytes: Uint8Array, isBinary: boolean) => void) {
+  constructor(bytesMax: number, requestMemory: Pool, deliver: (bytes: Uint8Array, isBinary: boolean) => void) {
     this.#bytesMax = bytesMax;
     this.#requestMemory = requestMemory;
     this.#deliver = deliver;
@@ -103,10 +77,8 @@ export class FrameInbox {
     }
     // The overhead stands for the queue's own memory per frame, so that tiny frames are limited too.
     const cost = bytes.length + ITEM_OVERHEAD_BYTES;
-    // `tryReserve` fails unless as much shared memory stays free as this connection already holds, so that one
-    // connection cannot take all of it.
-    if (this.#queuedBytes + cost > this.#bytesMax || !this.#requestMemory.tryReserve(cost, this.#queuedBytes))
-      return false;
+    if (this.#queuedBytes + cost > this.#bytesMax) return false;
+    if (!this.#requestMemory.tryTake(cost, /* holder */ undefined, this.#queuedBytes)) return false;
     this.#queuedBytes += cost;
     this.#queue.push({ bytes: copySlice(bytes, 0, bytes.length), isBinary });
     return true;
@@ -137,101 +109,38 @@ export class FrameInbox {
 
   #release(bytes: number): void {
     this.#queuedBytes -= bytes;
-    this.#requestMemory.release(bytes);
+    this.#requestMemory.adjust(-bytes);
   }
 }
 
 /** The close code (policy violation, RFC 6455) and reason for a connection whose inbox overflowed. */
 export const INBOX_FULL = { code: 1008, reason: 'too many requests sent without reading the responses' } as const;
 
-/**
- * While the memory is exhausted, clients that have read nothing for this long are disconnected, longest-stalled first.
- */
+/** While `responses` is full, clients that have read nothing for this long are disconnected. */
 const EVICTION_DELAY_MS = 1_000;
 
-interface ReaderState {
-  bytes: number;
-  /** The time at which the client last read data. */
-  lastReadAt: number;
-  readonly disconnect: () => void;
+/** Creates the pools of the WebSocket and HTTP listener, named like their shares of the memory budget. */
+export function createServerPools(limits: ServerLimits, clock: Clock) {
+  return {
+    requests: new Pool(limits.bytesInFlightTotalMax),
+    responses: new Pool(limits.unreadBytesTotalMax, {
+      eviction: { kind: 'stalled', afterMs: EVICTION_DELAY_MS, clock },
+    }),
+    anonymousResponses: new Pool(limits.anonymousBytesTotalMax, { eviction: { kind: 'oldest' } }),
+  };
 }
 
+export type ServerPools = ReturnType<typeof createServerPools>;
+
 /**
- * One memory limit for the unread responses of all connections (*readers*). Each may hold as many bytes as are
- * currently free, so slow readers get large shares if they are few, and small shares if they are many (Choudhury and
- * Hahne 1998, *Dynamic queue length thresholds*).
+ * Returns the send capacity of a connection that has `unreadBytes` in `responses`.
+ *
+ * A client that has read nearly everything still gets small responses when the pool is full, so that it need not wait
+ * for stalled clients to be disconnected. Each such client can hold up to 2 × SMALL_RESPONSE_BYTES: its unread bytes
+ * and one more response. The number of these clients is limited, so that together they at most double the usage.
  */
-export class ResponseMemory {
-  readonly bytesMax: number;
-  usedBytes = 0;
-  /** Called whenever a client has read data, so that the node can resume work that it postponed for lack of memory. */
-  onRead: () => void = () => undefined;
-  /** The connections that have unread responses. Ordered by `lastReadAt`, oldest first. */
-  readonly #readers = new Map<object, ReaderState>();
-  readonly #clock: Clock;
-  #isEvictionScheduled = false;
-
-  constructor(bytesMax: number, clock: Clock) {
-    this.bytesMax = bytesMax;
-    this.#clock = clock;
-  }
-
-  /**
-   * Returns the send capacity of a connection that has `unreadBytes` outstanding: responses of `any` size, only `small`
-   * ones (up to SMALL_RESPONSE_BYTES), or `none`.
-   *
-   * A client that has read nearly everything still gets small responses when the memory is exhausted, so that it need
-   * not wait for stalled clients to be disconnected. Each such client can hold up to 2 × SMALL_RESPONSE_BYTES: its
-   * unread bytes and one more response. The number of these clients is limited, so that together they exceed the limit
-   * by at most `bytesMax`.
-   */
-  sendCapacityFor(unreadBytes: number): SendCapacity {
-    if (unreadBytes < this.bytesMax - this.usedBytes) return 'any';
-    const hasFewReaders = this.#readers.size < this.bytesMax / (2 * SMALL_RESPONSE_BYTES);
-    return hasFewReaders && unreadBytes < SMALL_RESPONSE_BYTES ? 'small' : 'none';
-  }
-
-  /** Records that `reader` now has `unreadBytes` outstanding. `disconnect` is called if it has to be evicted. */
-  setUnreadBytes(reader: object, unreadBytes: number, disconnect: () => void): void {
-    const state = this.#readers.get(reader);
-    const previousBytes = state?.bytes ?? 0;
-    if (unreadBytes === previousBytes) return;
-    this.usedBytes += unreadBytes - previousBytes;
-    if (unreadBytes === 0) this.#readers.delete(reader);
-    else if (state === undefined)
-      this.#readers.set(reader, { bytes: unreadBytes, lastReadAt: this.#clock.now(), disconnect });
-    else {
-      state.bytes = unreadBytes;
-      if (unreadBytes < previousBytes) this.#markProgress(reader, state);
-    }
-    if (unreadBytes < previousBytes) this.onRead();
-    else if (this.usedBytes >= this.bytesMax) this.#scheduleEviction();
-  }
-
-  release(reader: object): void {
-    this.setUnreadBytes(reader, 0, () => undefined);
-  }
-
-  #markProgress(reader: object, state: ReaderState): void {
-    state.lastReadAt = this.#clock.now();
-    this.#readers.delete(reader);
-    this.#readers.set(reader, state);
-  }
-
-  /** After EVICTION_DELAY_MS, disconnects stalled clients until the usage is below the limit. */
-  #scheduleEviction(): void {
-    if (this.#isEvictionScheduled) return;
-    this.#isEvictionScheduled = true;
-    this.#clock.after(EVICTION_DELAY_MS, () => {
-      this.#isEvictionScheduled = false;
-      const now = this.#clock.now();
-      let remainingBytes = this.usedBytes; // `usedBytes` itself may drop only later, once the connections have closed
-      for (const { bytes, lastReadAt, disconnect } of [...this.#readers.values()]) {
-        if (remainingBytes < this.bytesMax || now - lastReadAt < EVICTION_DELAY_MS) break;
-        remainingBytes -= bytes;
-        disconnect();
-      }
-      if (this.usedBytes >= this.bytesMax) this.#scheduleEviction();
-    });
-  }
+export function sendCapacityOf(responses: Pool, unreadBytes: number): SendCapacity {
+  if (responses.admits(1, /* holder */ undefined, unreadBytes)) return 'any';
+  const hasFewReaders = responses.items < responses.capacity / (2 * SMALL_RESPONSE_BYTES);
+  return hasFewReaders && unreadBytes < SMALL_RESPONSE_BYTES ? 'small' : 'none';
 }

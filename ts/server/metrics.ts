@@ -3,6 +3,7 @@
 import { performance } from 'node:perf_hooks';
 import type { ErrorCode } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
+import type { PoolUsage } from '../base/pool.js';
 import { memoryUsage } from '../base/process-limits.js';
 import { VERSION } from '../base/version.js';
 import type { HistogramSnapshot, MetricsSnapshot } from '../kv/status/metrics.js';
@@ -38,14 +39,14 @@ const INITIAL_REJECTIONS: Partial<Record<ErrorCode, number>> = {
   ERAFT_DISK_FULL: 0,
 };
 
-/** Renders all metrics of one server. `unreadBytes` is the size of the responses that clients have not yet read. */
+/** Renders all metrics of one server. `pools` are those of its listeners. */
 export function renderMetrics(
   nodeId: number,
   metrics: MetricsSnapshot,
   connections: ConnectionStats,
   http: HttpStats,
   redis: RedisStats | undefined,
-  unreadBytes: number,
+  pools: readonly PoolUsage[],
   logger: Logger,
 ): string {
   const out = new Exposition(nodeId);
@@ -56,7 +57,8 @@ export function renderMetrics(
   writeRequests(out, metrics);
   writeRejections(out, metrics, connections, http);
   writeStorage(out, metrics);
-  writeServer(out, connections, http, unreadBytes);
+  writeServer(out, connections, http);
+  writeMemory(out, metrics.memoryBudgetBytes, [...metrics.pools, ...pools]);
   writeLogger(out, logger);
   writeProcess(out, metrics);
   if (metrics.tls !== undefined) writeTls(out, metrics.tls);
@@ -266,6 +268,13 @@ function writeStorage(out: Exposition, metrics: MetricsSnapshot): void {
   out.gauge('eraft_store_read_snapshots', 'Open read snapshots of scans', storage?.storeReadSnapshots);
 }
 
+function writeMemory(out: Exposition, budgetBytes: number, pools: readonly PoolUsage[]): void {
+  const samples = (field: 'used' | 'capacity') => pools.map((pool): Sample => [{ pool: pool.name }, pool[field]]);
+  out.gauge('eraft_memory_budget_bytes', 'The memory budget, memoryBytes', budgetBytes);
+  out.labeled('eraft_pool_used_bytes', 'Memory that clients hold in a pool', 'gauge', samples('used'));
+  out.labeled('eraft_pool_capacity_bytes', "A pool's share of the memory budget", 'gauge', samples('capacity'));
+}
+
 function writeRedis(out: Exposition, redis: RedisStats): void {
   out.gauge('eraft_redis_connections', 'Open Redis connections', redis.connections);
   out.counter('eraft_redis_connections_opened_total', 'Redis connections opened', redis.opened);
@@ -273,10 +282,9 @@ function writeRedis(out: Exposition, redis: RedisStats): void {
   out.counter('eraft_redis_commands_total', 'Redis commands received', redis.commands);
   out.counter('eraft_redis_errors_total', 'Redis commands answered with an error', redis.errors);
   out.gauge('eraft_redis_subscriptions', 'Subscriptions to channels and patterns', redis.subscriptions);
-  out.gauge('eraft_redis_memory_bytes', 'Memory used for Redis clients', redis.memoryBytes);
 }
 
-function writeServer(out: Exposition, connections: ConnectionStats, http: HttpStats, unreadBytes: number): void {
+function writeServer(out: Exposition, connections: ConnectionStats, http: HttpStats): void {
   out.gauge('eraft_connections', 'Open WebSocket connections', connections.openConnections.value);
   out.counter('eraft_connections_opened_total', 'WebSocket connections opened', connections.opened);
   const closedSlowHelp = 'Connections closed because the client did not read its responses';
@@ -288,12 +296,6 @@ function writeServer(out: Exposition, connections: ConnectionStats, http: HttpSt
   );
   out.counter('eraft_client_frames_total', 'Frames received from clients', connections.frames);
   out.gauge('eraft_client_frames_in_flight', 'Client frames awaiting a response', connections.framesInFlight.value);
-  out.gauge('eraft_client_in_flight_bytes', 'Bytes of client frames awaiting a response', connections.bytesInFlight);
-  out.gauge(
-    'eraft_client_unread_bytes',
-    'Bytes of WebSocket and HTTP responses that clients have not yet read',
-    unreadBytes,
-  );
   out.counter('eraft_http_requests_total', 'HTTP requests received', http.requests);
   out.gauge('eraft_http_requests_in_flight', 'HTTP requests awaiting a response', http.inFlight.value);
 }

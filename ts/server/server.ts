@@ -11,9 +11,12 @@
 import { createServer, type ServerOpts, type Server as TcpServer } from 'node:net';
 import { type Clock, type Random, systemClock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
+import type { Overrides } from '../base/known-options.js';
 import { LIMITS } from '../base/limits.js';
 import { type Logger, SILENT_LOGGER } from '../base/logger.js';
-import { descriptorShares, fitToMemory, openFilesLimit } from '../base/process-limits.js';
+import { defaultMemoryBytes, SIMULATED_MEMORY_BYTES } from '../base/memory-budget.js';
+import { usageOf } from '../base/pool.js';
+import { descriptorShares, openFilesLimit } from '../base/process-limits.js';
 import type { KeyValue } from '../client/key-value.js';
 import { KeyValueClient } from '../client/key-value-client.js';
 import { LocalTransport } from '../client/local-transport.js';
@@ -24,10 +27,10 @@ import { formatHostPort, isLoopback } from '../transport/address.js';
 import type { BackendHandlers, HttpBackend } from './backends/backend.js';
 import { listenError } from './backends/listen-error.js';
 import { type BackendChoice, openBackend } from './backends/open-backend.js';
-import { RequestMemory, ResponseMemory } from './flow-control.js';
+import { createServerPools, type ServerPools, sendCapacityOf } from './flow-control.js';
 import { createHandlers, HttpApi } from './http/api.js';
 import { IdempotentWriter } from './http/idempotent-writer.js';
-import { DEFAULT_SERVER_LIMITS, type ServerLimits, validateServerLimits } from './limits.js';
+import { resolveServerLimits, type ServerLimits } from './limits.js';
 import { renderMetrics } from './metrics.js';
 import type { ServedNode, ServedService } from './node-interface.js';
 import type { RedisAddresses, RedisServer } from './redis/server.js';
@@ -35,7 +38,6 @@ import { TrendRecorder } from './trend-recorder.js';
 import { ConnectionHub } from './websocket/connection-hub.js';
 
 export type { BackendChoice } from './backends/open-backend.js';
-export { DEFAULT_SERVER_LIMITS, type ServerLimits } from './limits.js';
 export type { ServedNode } from './node-interface.js';
 
 /**
@@ -69,7 +71,9 @@ export interface ServerOptions {
   /** Applies to both the main port and the Redis port. */
   readonly tls?: TlsContext | undefined;
   readonly logger?: Logger;
-  readonly limits?: Partial<ServerLimits>;
+  /** The memory budget of the node that will be served. Default: that of `eraft serve`. */
+  readonly memoryBytes?: number;
+  readonly limits?: Overrides<ServerLimits> | undefined;
   /** Default: the real clocks and sockets. */
   readonly environment?: ServerEnvironment;
 }
@@ -78,8 +82,7 @@ export interface ServerOptions {
 export class Server implements AsyncDisposable {
   readonly host: string;
   readonly #limits: ServerLimits;
-  readonly #requestMemory: RequestMemory;
-  readonly #responseMemory: ResponseMemory;
+  readonly #pools: ServerPools;
   readonly #hub: ConnectionHub;
   readonly #http: HttpApi;
   readonly #logger: Logger;
@@ -105,10 +108,9 @@ export class Server implements AsyncDisposable {
     this.#random = environment?.random;
     const defer = environment?.defer ?? queueMicrotask;
     this.#limits = limits;
-    this.#requestMemory = new RequestMemory(limits.bytesInFlightTotalMax);
-    this.#responseMemory = new ResponseMemory(limits.unreadBytesTotalMax, this.#clock);
-    this.#hub = new ConnectionHub(limits, this.#requestMemory, this.#responseMemory, this.#clock, defer, logger);
-    this.#http = new HttpApi(limits, this.#responseMemory, logger, isLoopback(host), this.#keepAliveClock);
+    this.#pools = createServerPools(limits, this.#clock);
+    this.#hub = new ConnectionHub(limits, this.#pools, this.#clock, defer, logger);
+    this.#http = new HttpApi(limits, this.#pools, logger, isLoopback(host), this.#keepAliveClock);
   }
 
   /**
@@ -123,7 +125,7 @@ export class Server implements AsyncDisposable {
     const { environment, redis, tls } = options;
     const limits = resolveLimits(options, logger);
     const instance = new Server(host, limits, logger, environment);
-    const requestMemory = instance.#requestMemory;
+    const requestMemory = instance.#pools.requests;
     const backend = await (environment?.openBackend ?? openBackend)(
       backendChoice,
       { host, port, tls, limits, requestMemory, webSocketPath: SOCKET_PATH, frameBytesMax: LIMITS.clientFrameBytesMax },
@@ -191,12 +193,12 @@ export class Server implements AsyncDisposable {
   serve(node: ServedNode): void {
     if (this.#kv !== undefined) throw new EraftError('ERAFT_CONFIG', 'this server is already serving a node');
     const { service } = node;
-    const responseMemory = this.#responseMemory;
+    const { responses } = this.#pools;
     const openClient = (transport: LocalTransport): KeyValueClient =>
       new KeyValueClient({ transport, clock: this.#clock, keepAliveClock: this.#keepAliveClock, random: this.#random });
     // The HTTP handlers reach the node through this in-process client. The callback tells the node how large a response
     // it may produce now. Its argument 0 is the client's unread response bytes, since this client buffers nothing.
-    const kv = openClient(LocalTransport.shared(service, () => responseMemory.sendCapacityFor(0)));
+    const kv = openClient(LocalTransport.shared(service, () => sendCapacityOf(responses, 0)));
     this.#kv = kv;
     const readMetrics = (): string =>
       renderMetrics(
@@ -205,7 +207,7 @@ export class Server implements AsyncDisposable {
         this.#hub.stats,
         this.#http.stats,
         this.#redis?.stats,
-        responseMemory.usedBytes,
+        usageOf({ ...this.#pools, ...(this.#redis && { redis: this.#redis.memory }) }),
         this.#logger,
       );
     const trend = new TrendRecorder(service, this.#clock, this.#logger);
@@ -227,7 +229,7 @@ export class Server implements AsyncDisposable {
     this.#hub.attach(service, service.access);
     this.#redis?.attach(service);
     // When a client has consumed responses, resume the key-value reads that were postponed for lack of memory.
-    responseMemory.onRead = () => service.resumeReads();
+    responses.onRelease = () => service.resumeReads();
   }
 
   /** Adds the HTTP backend to the node's status, and keeps the backend informed about certificate users. */
@@ -273,11 +275,10 @@ export class Server implements AsyncDisposable {
 }
 
 /** Fills in the default limits, and validates them. The limits of a simulated server do not depend on the machine. */
-function resolveLimits({ limits: given, redis, environment }: ServerOptions, logger: Logger): ServerLimits {
-  const isSimulated = environment !== undefined;
-  const limits = { ...(isSimulated ? DEFAULT_SERVER_LIMITS : fitToMemory(DEFAULT_SERVER_LIMITS)), ...given };
-  validateServerLimits(limits);
-  return isSimulated ? limits : fitToDescriptors(limits, redis === undefined ? 1 : 2, logger);
+function resolveLimits({ limits, memoryBytes, redis, environment }: ServerOptions, logger: Logger): ServerLimits {
+  if (environment !== undefined) return resolveServerLimits(memoryBytes ?? SIMULATED_MEMORY_BYTES, limits);
+  const resolved = resolveServerLimits(memoryBytes ?? defaultMemoryBytes(), limits);
+  return fitToDescriptors(resolved, redis === undefined ? 1 : 2, logger);
 }
 
 /** Lowers the limits on connections, so that the listeners share the file descriptors that are left for clients. */

@@ -172,7 +172,7 @@ function scaledDownOptions(commandBytesMax: number): KvNodeOptions {
     electionTimeoutMs: 250,
     heartbeatIntervalMs: 50,
     // The memtable is large enough never to fill, because RocksDB would then flush at a nondeterministic time.
-    storage: { segmentBytes, flushLogBytes: 16 * KiB, cacheBytes: MiB, memtableBytes: 32 * MiB, directIo: false },
+    storage: { segmentBytes, flushLogBytes: 16 * KiB, cacheBytes: MiB, memtableBytes: 32 * MiB },
     // With limits of one byte, no log is kept for lagging followers, so they need snapshots.
     limits: { maxLogBytes: 1, trailingLogBytes: 1, proposalFramesMax: PENDING_WRITES_MAX },
   };

@@ -32,7 +32,13 @@ export {
   recoverDataDir,
   restoreDataDir,
 } from './offline-tools.js';
-export { STORAGE_DEFAULTS, type StorageOptions, type StorageTuning, validateTuning } from './options.js';
+export {
+  resolveStorageTuning,
+  SEGMENT_BYTES_MIN,
+  STORAGE_DEFAULTS,
+  type StorageOptions,
+  type StorageTuning,
+} from './options.js';
 export type { Snapshot, SnapshotAnnouncement, SnapshotStore } from './snapshot-store.js';
 export {
   BATCH_HEADER_BYTES,

@@ -1,128 +1,86 @@
 import { randomBytes } from 'node:crypto';
-import { totalmem } from 'node:os';
 import { resolve } from 'node:path';
-import { inspect } from 'node:util';
-import { EraftError } from '../base/errors.js';
-import { KiB, MiB } from '../base/limits.js';
+import { assertSetting, type Overrides, withOverrides } from '../base/known-options.js';
+import { KiB, LIMITS, MiB } from '../base/limits.js';
+import { EMBEDDED_MEMORY_BYTES_MAX, type MemoryShares, memoryShares } from '../base/memory-budget.js';
 import { descriptorShares } from '../base/process-limits.js';
 import type { EngineOptions } from './native.js';
 
-/**
- * Settings for the memory and disk use of the WAL and of the RocksDB database. Sizes are in bytes. A *record* is an
- * encoded log entry. Some defaults are smaller for a *shared directory*, in which one process runs the node and other
- * local processes connect to it. With less than 1.5 GiB of memory, the defaults that bound memory are scaled down.
- */
-export interface StorageTuning {
-  /**
-   * The size of a WAL segment file: a multiple of 4096, and at least twice the largest record. Log compaction deletes
-   * whole segments. Default: 64 MiB, or the minimum of about 8 MiB for a shared directory.
-   */
-  readonly segmentBytes: number;
-  /**
-   * The size of the in-memory cache of the log's tail (its newest records), which serves replication and apply.
-   * Default: 64 MiB.
-   */
-  readonly tailBytes: number;
-  /**
-   * The size at which a WAL write (a frame) stops taking further log entries. It bounds how long a vote waits behind
-   * other writes. Default: 1 MiB.
-   */
-  readonly frameBytesMax: number;
-  /** Whether to write the WAL with direct I/O, if the file system supports it. Default: true. */
-  readonly directIo: boolean;
-  /**
-   * How long the event loop and the WAL thread busy-poll before they sleep, in microseconds. They do so only while work
-   * usually arrives within that time. Default: 0, which disables busy polling.
-   */
-  readonly pollMicros: number;
-  /**
-   * The size of the read caches: three quarters for RocksDB's block cache, and the rest for recently read values.
-   * Default: 128 MiB.
-   */
-  readonly cacheBytes: number;
-  /** The size of a RocksDB memtable. All memtables together can use about four times as much. Default: 64 MiB. */
-  readonly memtableBytes: number;
-  /** The compression of RocksDB's table files. Default: 'lz4'. */
-  readonly compression: 'lz4' | 'zstd' | 'none';
-  /** The number of threads for reads that miss the caches, from 1 to 64. Default: 2. */
-  readonly readThreads: number;
-  /**
-   * Committed entries up to this total size are applied inline, that is, synchronously on the JavaScript thread. Larger
-   * amounts are applied on a background thread. With zero, all are applied in the background. Default: 64 KiB.
-   */
-  readonly inlineBytesMax: number;
-  /**
-   * The maximum size of the records that are queued for the WAL. Beyond it, writes fail with `ERAFT_OVERLOADED`.
-   * Default: 64 MiB.
-   */
-  readonly queueBytesMax: number;
-  /**
-   * The maximum size of the results of committed commands that the JavaScript thread has not yet collected. Beyond it,
-   * apply pauses. Default: 16 MiB.
-   */
-  readonly resultsBytesMax: number;
-  /**
-   * The maximum size of the responses to background reads that the JavaScript thread has not yet collected. Beyond it,
-   * reads fail with `ERAFT_OVERLOADED`. Default: 64 MiB.
-   */
-  readonly responsesBytesMax: number;
-  /**
-   * RocksDB is flushed after this many log bytes were applied, so that the log can be compacted. Expensive commands count
-   * as more than their size, which bounds the replay after a crash. Default: 128 MiB, or 1 MiB for a shared directory.
-   */
-  readonly flushLogBytes: number;
-  /** The maximum number of RocksDB snapshots that scans may hold at a time. Default: 64. */
-  readonly readSnapshotsMax: number;
-  /** The time in milliseconds after which a scan's unused RocksDB snapshot is released. Default: 10 minutes. */
-  readonly readSnapshotIdleMs: number;
-}
-
-export const STORAGE_DEFAULTS: StorageTuning = {
-  segmentBytes: 64 * MiB,
-  tailBytes: 64 * MiB,
-  frameBytesMax: 1 * MiB, // About 1 ms on an SSD.
-  directIo: true,
-  pollMicros: 0,
-  cacheBytes: 128 * MiB,
-  memtableBytes: 64 * MiB,
-  compression: 'lz4',
-  readThreads: 2,
-  inlineBytesMax: 64 * KiB,
-  queueBytesMax: 64 * MiB,
-  resultsBytesMax: 16 * MiB,
-  responsesBytesMax: 64 * MiB,
-  flushLogBytes: 128 * MiB,
-  readSnapshotsMax: 64,
-  readSnapshotIdleMs: 600_000, // Only for scans abandoned by a live client; a disconnect releases them earlier.
-};
-
+/** The threads for reads that miss the caches. */
+const READ_THREADS = 2;
 /** For longer waits, sleeping and waking up is much cheaper than polling. */
 const POLL_MICROS_MAX = 10_000;
+/** The minimum size of a WAL segment file. Half a segment must hold the largest log entry, plus 64 KiB for headers. */
+export const SEGMENT_BYTES_MIN = 2 * (LIMITS.entryBytesMax + 64 * KiB);
+
+/** A *record* is an encoded log entry. */
+function defaultTuning(shares: MemoryShares) {
+  return {
+    /** The size of a WAL segment file: a multiple of 4096, and at least twice the largest record. */
+    segmentBytes: 64 * MiB,
+    tailBytes: shares.logTail,
+    /**
+     * The size at which a WAL write (a frame) stops taking further log entries. It bounds how long a vote waits behind
+     * other writes, to about 1 ms on an SSD.
+     */
+    frameBytesMax: 1 * MiB,
+    /**
+     * How long the event loop and the WAL thread busy-poll before they sleep, in microseconds. They do so only while
+     * work usually arrives within that time.
+     */
+    pollMicros: 0,
+    /** RocksDB's block cache, and the cache of recently read values. */
+    cacheBytes: shares.cache,
+    /**
+     * The size of one memtable. The keys and the change logs have one each. While those two are being flushed, the next
+     * two can together grow about as large before RocksDB stalls writes.
+     */
+    memtableBytes: shares.memtables / 4,
+    /**
+     * Committed entries up to this total size are applied inline, that is, synchronously on the JavaScript thread.
+     * Larger amounts are applied on a background thread.
+     */
+    inlineBytesMax: 64 * KiB,
+    /** While more than this is queued for the WAL, it accepts no records. */
+    queueBytesMax: shares.logQueue,
+    /** While the JavaScript thread has not collected this much of the results of commands, apply pauses. */
+    resultsBytesMax: shares.applyResults,
+    /** While it has not collected this much of the responses to background reads, they fail with `ERAFT_OVERLOADED`. */
+    responsesBytesMax: shares.diskReads,
+    /**
+     * RocksDB is flushed after this many log bytes were applied, so that the log can be compacted. Expensive commands
+     * count as more than their size, which bounds the replay after a crash.
+     */
+    flushLogBytes: 128 * MiB,
+    /** The maximum number of RocksDB snapshots that scans may hold at a time. */
+    readSnapshotsMax: 64,
+    /** A scan's unused RocksDB snapshot is released after this time. A disconnect releases it earlier. */
+    readSnapshotIdleMs: 600_000,
+  };
+}
+
+/** The settings for the memory and disk use of the WAL and of the RocksDB database. */
+export type StorageTuning = Readonly<ReturnType<typeof defaultTuning>>;
 
 /**
- * Checks the type and range of each setting. The native addon checks that the sizes are consistent with each other.
+ * The native addon also checks that the sizes are consistent with each other.
  *
  * @throws {@link EraftError} `ERAFT_CONFIG` for an invalid setting.
  */
-export function validateTuning(tuning: Optional<StorageTuning>): void {
-  for (const [name, defaultValue] of Object.entries(STORAGE_DEFAULTS)) {
-    const value: unknown = Reflect.get(tuning, name) ?? defaultValue;
-    const fail = (expected: string): never => {
-      throw new EraftError('ERAFT_CONFIG', `${name} is ${inspect(value)}: it must be ${expected}`);
-    };
-    const isIntegerUpTo = (max: number): boolean =>
-      Number.isSafeInteger(value) && Number(value) >= 0 && Number(value) <= max;
-    if (name === 'pollMicros' && !isIntegerUpTo(POLL_MICROS_MAX)) fail(`an integer from 0 to ${POLL_MICROS_MAX}`);
-    if (typeof defaultValue === 'number' && !isIntegerUpTo(Number.MAX_SAFE_INTEGER)) fail('a non-negative integer');
-    if (name === 'cacheBytes' && !isIntegerUpTo(totalmem()))
-      fail(`at most this machine's memory (${totalmem()} bytes)`);
-    if (typeof value !== typeof defaultValue) fail(`a ${typeof defaultValue}`);
-  }
+export function resolveStorageTuning(memoryBytes: number, overrides?: Overrides<StorageTuning>): StorageTuning {
+  const mayBeZero = ['pollMicros', 'inlineBytesMax', 'tailBytes'] as const;
+  const tuning = withOverrides(defaultTuning(memoryShares(memoryBytes)), overrides, mayBeZero);
+  assertSetting(
+    tuning.pollMicros <= POLL_MICROS_MAX,
+    `pollMicros is ${tuning.pollMicros}, but must be from 0 to ${POLL_MICROS_MAX}`,
+  );
+  return tuning;
 }
 
-type Optional<T> = { readonly [K in keyof T]?: T[K] | undefined };
+/** The defaults of tools that open a data directory without a node. */
+export const STORAGE_DEFAULTS = resolveStorageTuning(EMBEDDED_MEMORY_BYTES_MAX);
 
-export interface StorageOptions extends Optional<StorageTuning> {
+export interface StorageOptions extends Overrides<StorageTuning> {
   /** The data directory. It is created if it does not exist. */
   readonly dir: string;
   /**
@@ -178,7 +136,7 @@ export interface StorageOptions extends Optional<StorageTuning> {
 }
 
 /**
- * Fills in the defaults, because the addon requires every option. Invalid values are passed on for the addon to reject.
+ * Fills in the defaults, because the addon requires every option.
  */
 export function toEngineOptions(options: Omit<StorageOptions, 'onProgress'>): EngineOptions {
   const memoryDisk = options.memoryDisk ?? '';
@@ -195,11 +153,9 @@ export function toEngineOptions(options: Omit<StorageOptions, 'onProgress'>): En
     repair: options.repair ?? false,
     // The simulator's in-memory disks use no descriptors, and must not depend on the machine.
     storeFilesMax: descriptorShares(memoryDisk === '' ? undefined : Number.POSITIVE_INFINITY).store,
-    ...withDefaultTuning(options),
+    directIo: memoryDisk === '', // The WAL falls back to buffered writes if the file system requires that.
+    compression: 'lz4',
+    readThreads: READ_THREADS,
+    ...resolveStorageTuning(EMBEDDED_MEMORY_BYTES_MAX, options),
   };
-}
-
-function withDefaultTuning(options: Optional<StorageTuning>): StorageTuning {
-  const entries = Object.entries(STORAGE_DEFAULTS).map(([name, value]) => [name, Reflect.get(options, name) ?? value]);
-  return Object.fromEntries(entries) as StorageTuning;
 }

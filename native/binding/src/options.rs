@@ -53,8 +53,6 @@ pub struct EngineOptions {
     /// values.
     pub cache_bytes: f64,
     pub memtable_bytes: f64,
-    #[napi(ts_type = "'lz4' | 'zstd' | 'none'")]
-    pub compression: String,
     /// The number of files that RocksDB may keep open.
     pub store_files_max: i32,
     pub read_threads: u32,
@@ -101,16 +99,6 @@ impl EngineOptions {
                 )));
             }
         };
-        let compression = match self.compression.as_str() {
-            "lz4" => Compression::Lz4,
-            "zstd" => Compression::Zstd,
-            "none" => Compression::None,
-            other => {
-                return Err(config_error(format!(
-                    "compression must be 'lz4', 'zstd' or 'none', got '{other}'"
-                )));
-            }
-        };
         Ok(Options {
             dir: PathBuf::from(self.dir),
             node_id: self.node_id,
@@ -129,7 +117,7 @@ impl EngineOptions {
             poll_micros: to_u64("pollMicros", self.poll_micros)?,
             cache_bytes: to_usize("cacheBytes", self.cache_bytes)?,
             memtable_bytes: to_usize("memtableBytes", self.memtable_bytes)?,
-            compression,
+            compression: Compression::Lz4,
             store_files_max: self.store_files_max,
             read_threads: self.read_threads as usize,
             inline_bytes_max: to_usize("inlineBytesMax", self.inline_bytes_max)?,

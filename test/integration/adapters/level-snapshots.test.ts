@@ -10,7 +10,7 @@ const FOREVER_MS = 3_600_000;
 
 function withoutFreeSnapshots(run: (db: EraftLevel, release: () => void) => Promise<void>) {
   return withTempDir(async (dir) => {
-    await using store = await Store.open({ dir, timeoutMs: FOREVER_MS, storage: { readSnapshotsMax: 2 } });
+    await using store = await Store.open({ dir, timeoutMs: FOREVER_MS, tuning: { readSnapshotsMax: 2 } });
     await using db = new EraftLevel(store);
     await db.put('m', 'old');
     const snapshot = await store.snapshot();

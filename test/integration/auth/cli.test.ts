@@ -34,8 +34,8 @@ test(
           '--auth',
           '--root-token-file',
           tokenFile,
-          '--segment-bytes',
-          '16MiB',
+          '--tuning',
+          'segmentBytes=16MiB',
         );
       // Runs a CLI command with `token`. Nothing listens on port 1, the second endpoint.
       const runAs = (token: string, line: string) =>

@@ -195,14 +195,14 @@ authNodeTest(
     await waitForClose(second);
     assert.equal(await authenticated.set('a', 'x'.repeat(1_000_000)), 'OK');
   },
-  { limits: { redisConnectionsMax: 10, handshakeMs: HOUR_MS } },
+  { tuning: { redisConnectionsMax: 10, handshakeMs: HOUR_MS } },
 );
 
 authNodeTest(
   'Redis: an idle unauthenticated client times out',
   async (node) => void (await waitForClose(await connectRaw(node.redisPort))),
   {
-    limits: { handshakeMs: 1 },
+    tuning: { handshakeMs: 1 },
   },
 );
 
@@ -217,7 +217,7 @@ authNodeTest(
     assert.equal(await TestWebSocket.rejectedUpgradeStatus(node.port, '/v1/ws', bearerHeader(token)), 503);
     await node.client(ROOT_TOKEN);
   },
-  { limits: { redisConnectionsMax: 8, connectionsMax: 9 } },
+  { tuning: { redisConnectionsMax: 8 }, connectionsMax: 9 },
 );
 
 authNodeTest('a user cannot take all HTTP request slots, so an admin can still remove that user', async (node) => {

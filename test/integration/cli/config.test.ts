@@ -1,11 +1,12 @@
 // Tests how `eraft serve` loads, validates and prints its configuration.
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir, totalmem } from 'node:os';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
 import { closestMatch } from '../../../ts/base/closest-match.js';
 import { EraftError } from '../../../ts/base/errors.js';
+import { MiB } from '../../../ts/base/limits.js';
 import {
   formatSettings,
   loadSettings,
@@ -15,9 +16,6 @@ import {
 import { environmentVariableName, flagName, OPTIONS } from '../../../ts/cli/config/options.js';
 import { buildServeConfig } from '../../../ts/cli/config/serve-config.js';
 import { EXIT, exitCodeOf, UsageError } from '../../../ts/cli/exit.js';
-import { DEFAULT_NODE_LIMITS } from '../../../ts/multiraft/options.js';
-import { DEFAULT_SERVER_LIMITS } from '../../../ts/server/limits.js';
-import { STORAGE_DEFAULTS } from '../../../ts/storage/options.js';
 import { goldenFile } from '../../support/golden.js';
 import { assertMentions } from '../../support/messages.js';
 
@@ -58,27 +56,27 @@ function configErrorMentioning(...values: (string | number)[]): (error: unknown)
 }
 
 test('flags override the environment, which overrides the file, which overrides the defaults', () => {
-  const toml = file('a.toml', 'id = 3\ndataDir = "file"\ncacheBytes = "32MiB"\nlogLevel = "warn"\n');
+  const toml = file('a.toml', 'id = 3\ndataDir = "file"\nmemoryBytes = "32MiB"\nlogLevel = "warn"\n');
   const settings = load({ dataDir: 'flag' }, { ERAFT_DATA_DIR: 'variable', ERAFT_LOG_LEVEL: 'debug' }, toml);
   const valueAndSource = (name: string) => [settings.get(name)?.value, settings.get(name)?.source];
   assert.deepEqual(valueAndSource('dataDir'), ['flag', 'flag --data-dir']);
   assert.deepEqual(valueAndSource('logLevel'), ['debug', 'environment ERAFT_LOG_LEVEL']);
-  assert.deepEqual(valueAndSource('cacheBytes'), [32 * 1024 * 1024, `file ${toml}`]);
+  assert.deepEqual(valueAndSource('memoryBytes'), [32 * 1024 * 1024, `file ${toml}`]);
   assert.deepEqual(valueAndSource('listen'), ['127.0.0.1:2460', 'default']);
 });
 
 test('equivalent JSON and TOML files produce the same settings', () => {
-  const values = { id: 2, peers: { 1: '127.0.0.1:1', 2: '127.0.0.1:2' }, directIo: false, maxLogBytes: -1 };
+  const values = { id: 2, peers: { 1: '127.0.0.1:1', 2: '127.0.0.1:2' }, auth: false, maxLogBytes: 2 ** 30 };
   const json = load({}, {}, file('same.json', JSON.stringify(values)));
   const toml = load(
     {},
     {},
-    file('same.toml', 'id = 2\ndirectIo = false\nmaxLogBytes = -1\n[peers]\n1 = "127.0.0.1:1"\n2 = "127.0.0.1:2"\n'),
+    file('same.toml', 'id = 2\nauth = false\nmaxLogBytes = "1GiB"\n[peers]\n1 = "127.0.0.1:1"\n2 = "127.0.0.1:2"\n'),
   );
   for (const name of Object.keys(values)) assert.deepEqual(json.get(name)?.value, toml.get(name)?.value, name);
   assert.deepEqual(buildServeConfig(toml).peers, values.peers);
   assert.equal(buildServeConfig(toml).peerListen, '127.0.0.1:2');
-  assert.equal(buildServeConfig(toml).limits.maxLogBytes, -1);
+  assert.equal(buildServeConfig(toml).limits.maxLogBytes, 2 ** 30);
 });
 
 test('an unknown key in the file is rejected, and the closest option is suggested', () => {
@@ -95,9 +93,9 @@ test('a missing or malformed file is rejected', () => {
   // A byte order mark does not make a file malformed.
   assert.equal(load({}, {}, file('marked.json', '\ufeff{"id": 7}')).get('id')?.value, 7);
   assert.throws(
-    // A well-formed value can be rejected too: this cache is larger than the machine's memory.
-    () => buildServeConfig(load({ cacheBytes: '1000000GiB' })),
-    configErrorMentioning('cacheBytes', totalmem()),
+    // A well-formed value can be rejected too: this budget is larger than the machine's memory.
+    () => buildServeConfig(load({ memoryBytes: '1000000GiB' })),
+    configErrorMentioning('memoryBytes'),
   );
   assertGolden('malformed JSON', usageErrorOf(() => load({}, {}, file('c.json', '{'))).message);
   assertGolden('JSON that is not an object', usageErrorOf(() => load({}, {}, file('d.json', '[1]'))).message);
@@ -112,10 +110,14 @@ test('an invalid value is rejected with the name of its flag or variable', () =>
     ['peers', '1'],
     ['peers', 'a=b:1'],
     ['peers', '1=h:1,1=h:2'],
-    ['cacheBytes', '64MB'],
-    ['cacheBytes', '-1'],
+    ['memoryBytes', '64MB'],
+    ['memoryBytes', '-1'],
     ['logLevel', 'loud'],
-    ['directIo', 'maybe'],
+    ['auth', 'maybe'],
+    ['maxLogBytes', '-1'],
+    ['tuning', 'drainMs'],
+    ['tuning', 'drainMs=soon'],
+    ['tuning', 'drainMs=1MiB'],
     ['electionTimeoutMs', '1.5'],
     ['dataDir', ''],
   ];
@@ -134,9 +136,9 @@ test('contradictory values are rejected', () => {
   assertGolden('join without peerListen', usageErrorOf(() => buildServeConfig(load({ join: '127.0.0.1:1' }))).message);
   const joinFlags = { join: '127.0.0.1:1', peerListen: '127.0.0.1:2' };
   assertGolden('join with peers', usageErrorOf(() => buildServeConfig(load({ ...joinFlags, peers }))).message);
-  // The election timeout must be at least five heartbeat intervals, and idleSeconds a multiple of 4.
+  // The election timeout must be at least five heartbeat intervals.
   assert.throws(() => buildServeConfig(load({ electionTimeoutMs: '100' })), { code: 'ERAFT_CONFIG' });
-  assert.throws(() => buildServeConfig(load({ idleSeconds: '9' })), { code: 'ERAFT_CONFIG' });
+  assert.throws(() => buildServeConfig(load({ memoryBytes: '255MiB' })), { code: 'ERAFT_CONFIG' });
 });
 
 test('an unprotected non-loopback address is rejected without --insecure', () => {
@@ -168,36 +170,29 @@ test('a misspelled ERAFT_ variable causes a warning, and unrelated variables do 
   assertMentions(warnings[0] ?? '', 'ERAFT_DATA_DRI', 'ERAFT_DATA_DIR');
 });
 
-test('every storage, node and server setting that is not internal has an option with the same default', () => {
-  const internal = [
-    'frameBytesMax',
-    'inlineBytesMax',
-    'proposalFramesMax',
-    'readFramesMax',
-    'waitingFramesMax',
-    'inflightMessagesMax',
-    'appendBytesMax',
-    'framesInFlightMax',
-    'pauseBytes',
-    'bufferedBytesMax',
-    'pausedBytesMax',
-  ];
-  const byName = new Map(OPTIONS.map((option) => [option.name, option]));
-  assert.equal(byName.size, OPTIONS.length, 'option names must be unique');
-  for (const [name, value] of Object.entries({
-    ...STORAGE_DEFAULTS,
-    ...DEFAULT_NODE_LIMITS,
-    ...DEFAULT_SERVER_LIMITS,
-  })) {
-    assert.equal(byName.has(name), !internal.includes(name), name);
-    if (internal.includes(name)) continue;
-    // The default of pollMicros depends on the machine.
-    if (name !== 'pollMicros') assert.equal(byName.get(name)?.default, value, name);
+test('there are at most 45 options, with unique names', () => {
+  assert.equal(new Set(OPTIONS.map(({ name }) => name)).size, OPTIONS.length);
+  assert.ok(OPTIONS.length <= 45);
+});
+
+test('tuning is read from a flag, a variable or a table', () => {
+  const pairs = 'segmentBytes=9MiB,drainMs=7';
+  const table = file('tuning.toml', '[tuning]\nsegmentBytes = "9MiB"\ndrainMs = 7\n');
+  for (const settings of [load({ tuning: pairs }), load({}, { ERAFT_TUNING: pairs }), load({}, {}, table)]) {
+    const { segmentBytes, drainMs } = buildServeConfig(settings).limits;
+    assert.deepEqual([segmentBytes, drainMs], [9 * MiB, 7]);
   }
-  const config = buildServeConfig(load());
-  assert.deepEqual(config.storage, STORAGE_DEFAULTS);
-  assert.deepEqual(config.limits, DEFAULT_NODE_LIMITS);
-  assert.deepEqual(config.serverLimits, DEFAULT_SERVER_LIMITS);
+});
+
+test('an unknown name, an option or an unusable value in tuning is rejected by name', () => {
+  for (const pair of ['segmentByts=1', 'maxLogBytes=1GiB', 'drainMs=0', 'segmentBytes=1MiB', 'pauseBytes=1GiB'])
+    assert.throws(() => buildServeConfig(load({ tuning: pair })), configErrorMentioning(pair.split('=')[0] ?? ''));
+});
+
+test('a small maxLogBytes gets small segments, down to a minimum', () => {
+  const segmentBytesOf = (maxLogBytes: string) => buildServeConfig(load({ maxLogBytes })).limits.segmentBytes;
+  assert.deepEqual(['4GiB', '128MiB', '33MiB'].map(segmentBytesOf), [64 * MiB, 16 * MiB, 8.125 * MiB]);
+  assert.throws(() => segmentBytesOf('32MiB'), configErrorMentioning('maxLogBytes'));
 });
 
 test('every default is unchanged after it is formatted and parsed again', () => {
@@ -210,7 +205,7 @@ test('the printed configuration shows every option with its value and source', (
   const settings = load({ id: '7' });
   const text = formatSettings(settings);
   assert.match(text, /^id +7 +flag --id$/m);
-  assert.match(text, /^memtableBytes +64MiB +default$/m);
+  assert.match(text, /^maxLogBytes +512MiB +default$/m);
   const json = JSON.parse(settingsAsJson(settings)) as Record<string, { value: unknown; source: string }>;
   assert.deepEqual(json.id, { value: 7, source: 'flag --id' });
   assert.equal(Object.keys(json).length, OPTIONS.length);

@@ -131,7 +131,7 @@ transferTest('a resumed export has each key once, and records its second snapsho
 
 storeTest('an export keeps its snapshot while the reader pauses for longer than the idle timeout', async (open) => {
   const readSnapshotIdleMs = 3_000;
-  const store = await open({ storage: { readSnapshotIdleMs } });
+  const store = await open({ tuning: { readSnapshotIdleMs } });
   await store.cluster.split('m');
   await store.putAll(entriesOf('az'));
   const pages = new Exporter(store, 'cluster', new Uint8Array()).read();

@@ -18,7 +18,7 @@ import { freePort } from '../../support/ports.js';
 
 for (const [limit, flags, mention] of [
   ['--nofile=100', [], 'ulimit -n'],
-  [`--as=${2 ** 31}`, ['--cache-bytes', '2GiB'], 'cacheBytes'],
+  [`--as=${2 ** 31}`, ['--memory-bytes', '2GiB'], 'memoryBytes'],
 ] as const) {
   test(`serve names the problem at startup under prlimit ${limit} ${flags.join(' ')}`, () =>
     withTempDir(async (dir) => {

@@ -5,7 +5,7 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { ERRORS, EraftError, type ErrorCode } from '../../../ts/base/errors.js';
-import { flagName, OPTIONS, SUPPORTED_OPTIONS } from '../../../ts/cli/config/options.js';
+import { flagName, OPTIONS } from '../../../ts/cli/config/options.js';
 import { ADVICE } from '../../../ts/cli/error-advice.js';
 import { EXIT, exitCodeOf, renderError } from '../../../ts/cli/exit.js';
 import { eraft } from '../../support/cli.js';
@@ -55,13 +55,13 @@ test('--help works at the top level and for every command', async () => {
   }
 });
 
-test('serve --help lists the supported options first, and all others as advanced', async () => {
+test('serve --help lists every option', async () => {
   const { stdout } = await eraft(['serve', '--help']);
-  const [supported = '', ...advanced] = stdout.slice(stdout.indexOf('Supported options:')).split(/^Advanced .*:$/m);
-  const flagsIn = (text: string) => new Set(text.match(/(?<=^ {2})--[a-z-]+/gm));
-  const others = OPTIONS.map(({ name }) => name).filter((name) => !SUPPORTED_OPTIONS.has(name));
-  assert.deepEqual(flagsIn(supported), new Set([...SUPPORTED_OPTIONS].map(flagName)));
-  assert.deepEqual(flagsIn(advanced.join('')), new Set(others.map(flagName)));
+  const flags = stdout.slice(stdout.indexOf('Node options:')).match(/(?<=^ {2})--[a-z-]+/gm);
+  assert.deepEqual(
+    flags,
+    OPTIONS.map(({ name }) => flagName(name)),
+  );
 });
 
 test('invalid usage exits with 2, explains the error and prints nothing on standard output', async () => {
@@ -121,9 +121,9 @@ test('a write with no reachable node exits with 1 and is reported as not applied
 });
 
 test('--print-config prints the settings without starting a node', async () => {
-  const result = await eraft(['serve', '--print-config', '--cache-bytes', '1GiB'], { env: { ERAFT_ID: '4' } });
+  const result = await eraft(['serve', '--print-config', '--memory-bytes', '1GiB'], { env: { ERAFT_ID: '4' } });
   assert.equal(result.code, 0, result.stderr);
-  assert.match(result.stdout, /^cacheBytes +1GiB +flag --cache-bytes$/m);
+  assert.match(result.stdout, /^memoryBytes +1GiB +flag --memory-bytes$/m);
   assert.match(result.stdout, /^id +4 +environment ERAFT_ID$/m);
 });
 

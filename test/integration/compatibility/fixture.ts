@@ -57,8 +57,9 @@ export interface SessionWrite {
 }
 
 export async function openServed(dir: string) {
-  const store = await Store.open({ dir, auth: true, rootToken: ROOT_TOKEN, timeoutMs });
-  const { address } = await store.serve({ listen: '127.0.0.1:0', limits: { idempotencyRetentionMs: CENTURY_MS } });
+  const tuning = { idempotencyRetentionMs: CENTURY_MS };
+  const store = await Store.open({ dir, auth: true, rootToken: ROOT_TOKEN, timeoutMs, tuning });
+  const { address } = await store.serve({ listen: '127.0.0.1:0' });
   return { store, address, [Symbol.asyncDispose]: () => store.close() };
 }
 

@@ -21,7 +21,7 @@ const UNKNOWN_KIND = 99;
 
 /** Creates a store in `dir` whose last entry is committed and has an unknown kind. Returns the index of that entry. */
 async function commitUnknownEntry(dir: string): Promise<number> {
-  const store = await Store.open({ dir, storage: SMALL_STORAGE_OPTIONS });
+  const store = await Store.open({ dir, tuning: SMALL_STORAGE_OPTIONS });
   await store.put('a', '1');
   await store.close();
   const driver = await StorageDriver.open({ dir });
@@ -58,7 +58,7 @@ test('with an entry that cannot be applied, every call fails and names the entry
   const index = await commitUnknownEntry(dir);
   // The second iteration is the restart.
   for (const _ of [1, 2]) {
-    await using store = await Store.open({ dir, storage: SMALL_STORAGE_OPTIONS });
+    await using store = await Store.open({ dir, tuning: SMALL_STORAGE_OPTIONS });
     const isCannotApplyError = (error: unknown): boolean => {
       assert.ok(EraftError.is(error) && error.code === 'ERAFT_FAILED', String(error));
       assertMentions(error.message, 'ERAFT_CANNOT_APPLY', index, UNKNOWN_KIND);

@@ -47,7 +47,7 @@ storeTest(
 for (const splits of ['', 'b']) {
   test(`an aborted snapshot scan releases its read snapshot without further iteration; splits: "${splits}"`, () =>
     withTempDir(async (dir) => {
-      await using store = await Store.open({ dir, storage: { readSnapshotsMax: 2 } });
+      await using store = await Store.open({ dir, tuning: { readSnapshotsMax: 2 } });
       for (const key of splits) await store.cluster.split(key);
       await Promise.all(['a1', 'a2', 'c'].map((key) => store.put(key, 'value')));
       // More scans than `readSnapshotsMax`, so a leaked snapshot would fail a later scan.
@@ -74,7 +74,7 @@ test('if the entries of failed conditions exceed one response, the transaction i
   }));
 
 storeTest('a client that opens its snapshots together gets only half of the limit', async (open) => {
-  const store = await open({ storage: { readSnapshotsMax: 8 } });
+  const store = await open({ tuning: { readSnapshotsMax: 8 } });
   await store.put('a', '');
   const results = await Promise.allSettled(Array.from({ length: 8 }, () => store.snapshot({ timeoutMs: 500 })));
   assert.equal(results.filter(({ status }) => status === 'fulfilled').length, 4);

@@ -12,8 +12,8 @@ const MIB = 1024 * 1024;
 
 const disk = process.argv[2] ?? assert.fail('missing argument: the mount point of the disk');
 const fillerFile = join(disk, 'filler');
-const storage = { segmentBytes: 32 * MIB, memtableBytes: 4 * MIB };
-await using store = await Store.open({ dir: join(disk, 'store'), storage });
+const tuning = { segmentBytes: 32 * MIB, memtableBytes: 4 * MIB };
+await using store = await Store.open({ dir: join(disk, 'store'), tuning });
 
 /** Uses up all free space on the disk. */
 function fillDisk(): void {

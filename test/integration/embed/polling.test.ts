@@ -13,7 +13,7 @@ describe('polling', { timeout: TEST_TIMEOUT_MS }, () => {
         for (let i = 0; i < 100; i++) await store.put('a', 'b');
         assert.equal((await store.metrics()).busyPollSeconds, 0);
       }
-      await using store = await Store.open({ dir, storage: { pollMicros: 10_000 } });
+      await using store = await Store.open({ dir, pollMicros: 10_000 });
       while ((await store.metrics()).busyPollSeconds === 0) {
         // Polling starts after several requests in quick succession. A timer between them would be late under load.
         for (let i = 0; i < 50; i++) await store.getEntry('a'); // Takes a turn of the event loop, but no disk I/O.
@@ -23,13 +23,13 @@ describe('polling', { timeout: TEST_TIMEOUT_MS }, () => {
       while (isPolling()) await new Promise((resolve) => setTimeout(resolve, 1));
     }));
 
-  test('an invalid pollMicros or other storage option fails with ERAFT_CONFIG', () =>
+  test('an invalid pollMicros or tuning value fails with ERAFT_CONFIG', () =>
     withTempDir(async (dir) => {
       for (const pollMicros of [10_001, -1, 0.5, Number.NaN, '1000' as never]) {
-        const message = /\bpollMicros\b.*\b0\b.*\b10000\b/;
-        await assert.rejects(Store.open({ dir, storage: { pollMicros } }), { code: 'ERAFT_CONFIG', message });
+        const message = /\bpollMicros\b.*\b0\b/;
+        await assert.rejects(Store.open({ dir, pollMicros }), { code: 'ERAFT_CONFIG', message });
       }
-      await assert.rejects(Store.open({ dir, storage: { cacheBytes: '1' as never } }), { code: 'ERAFT_CONFIG' });
-      await assert.rejects(Store.open({ dir, storage: { directIo: 1 as never } }), { code: 'ERAFT_CONFIG' });
+      await assert.rejects(Store.open({ dir, tuning: { cacheBytes: '1' as never } }), { code: 'ERAFT_CONFIG' });
+      await assert.rejects(Store.open({ dir, tuning: { drainMs: -1 } }), { code: 'ERAFT_CONFIG' });
     }));
 });

@@ -58,8 +58,7 @@ storeTest('serve() rejects unsafe or invalid options, and a later valid call suc
   // A public address without TLS and access control needs `insecure`. A wildcard also needs `advertise`.
   await assertConfigError({ listen: '0.0.0.0:0' }, /insecure/);
   await assertConfigError({ listen: '0.0.0.0:0', insecure: true }, /advertise/);
-  // `connectionsMax` belongs under `limits`, and the error says so.
-  await assertConfigError({ ...ANY_PORT, connectionsMax: 1 }, /limits: /);
+  await assertConfigError({ ...ANY_PORT, connectionsMax: 0 }, /connectionsMax/);
   const otherServer = await other.serve(ANY_PORT);
   await assert.rejects(store.serve({ listen: otherServer.address }), { code: 'ERAFT_PORT_IN_USE' });
   await otherServer.close();

@@ -314,8 +314,9 @@ describe('store lifecycle', { timeout: TEST_TIMEOUT_MS }, () => {
   test('open() rejects an unknown option and suggests the intended one', async () => {
     const cases: [object, string][] = [
       [{ dri: 'x' }, 'misspelled option'],
-      [{ cacheBytes: 1 }, 'option outside of storage'],
-      [{ storage: { maxLogBytes: 1 } }, 'limit inside storage'],
+      [{ cacheBytes: 1 }, 'internal limit outside of tuning'],
+      [{ tuning: { maxLogBytes: 1 } }, 'option inside tuning'],
+      [{ tuning: { segmentByts: 1 } }, 'misspelled tuning'],
     ];
     for (const [options, label] of cases) {
       await assert.rejects(Store.open({ dir: '/nowhere', ...options }), goldenError(label, 'ERAFT_CONFIG'));

@@ -88,10 +88,10 @@ redisTest(
     // PUBLISH returns the number of subscribers, so this ends when the subscriber has been disconnected.
     while ((await redis.publish('c', large)) > 0);
     // Wait until the metrics show that both clients were disconnected and their memory was released.
-    while (!/dropped_total\S* 2\n.*memory_bytes\S* 0\n/s.test(await metrics()));
+    while (!/pool_used_bytes\S*"redis"\S* 0\n.*dropped_total\S* 2\n/s.test(await metrics()));
     for (const socket of [reader, subscriber]) socket.destroy();
   },
-  { limits: { redisBytesTotalMax: 12 * MiB } },
+  { tuning: { redisBytesTotalMax: 12 * MiB } },
 );
 
 /** Permits only key ranges that start with "my". */

@@ -183,7 +183,7 @@ for (const backendKind of HTTP_BACKENDS) {
         assert.ok(error instanceof HttpProblem && error.status === 408);
         assert.match(await readUntil(socket, /late/), /^HTTP\/1.1 408 /);
         await once(socket, 'close');
-        assert.equal(backendOptions().requestMemory.usedBytes, 0);
+        assert.equal(backendOptions().requestMemory.used, 0);
       };
       await withBackend(handler, runClient, { httpRequestMs: 50 });
     });

@@ -2,10 +2,11 @@
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
 import { MiB } from '../../../ts/base/limits.js';
+import { Pool } from '../../../ts/base/pool.js';
 import { WebSocketClient } from '../../../ts/client/transport/web-socket.js';
 import { encodeBundle, splitBundle } from '../../../ts/proto/bundle.js';
 import { readRequestId } from '../../../ts/proto/frame.js';
-import { FrameInbox, RequestMemory } from '../../../ts/server/flow-control.js';
+import { FrameInbox } from '../../../ts/server/flow-control.js';
 import { authNodeTest, createUserWithToken } from '../../support/access-control.js';
 import { writeFrame } from './fake-node.js';
 
@@ -13,7 +14,7 @@ const BUNDLE = encodeBundle([1, 2, 3].map((id) => writeFrame(id)));
 
 /** Creates an inbox that is paused by every frame that it delivers. */
 function pausingInbox(bytesMax: number, afterPause?: () => void) {
-  const memory = new RequestMemory(MiB);
+  const memory = new Pool(MiB);
   const delivered: number[] = [];
   const inbox = new FrameInbox(bytesMax, memory, (frame) => {
     delivered.push(readRequestId(frame));
@@ -30,7 +31,7 @@ test('a pause takes effect in the middle of a bundle, whose other frames follow 
   message.fill(0);
   assert.deepEqual(delivered, [1]);
   while (!inbox.resume());
-  assert.deepEqual([delivered, memory.usedBytes], [[1, 2, 3], 0]);
+  assert.deepEqual([delivered, memory.used], [[1, 2, 3], 0]);
 });
 
 test('each queued frame of a bundle counts against the limit of a paused connection', () => {
@@ -40,7 +41,7 @@ test('each queued frame of a bundle counts against the limit of a paused connect
 test('a connection that closes in the middle of a bundle holds no memory', () => {
   const { inbox, memory, delivered } = pausingInbox(MiB, () => inbox.close());
   inbox.receive(BUNDLE, /* isBinary */ true);
-  assert.deepEqual([delivered, memory.usedBytes], [[1], 0]);
+  assert.deepEqual([delivered, memory.used], [[1], 0]);
 });
 
 authNodeTest("a client's requests of one turn share a message, and are authorized separately", async (node) => {

@@ -6,18 +6,20 @@ import { systemClock } from '../../../ts/base/clock.js';
 import { EraftError } from '../../../ts/base/errors.js';
 import { KiB, MiB } from '../../../ts/base/limits.js';
 import { SILENT_LOGGER } from '../../../ts/base/logger.js';
+import { Pool } from '../../../ts/base/pool.js';
 import { encodeHello } from '../../../ts/proto/connection-frames.js';
 import { readFrameHeader } from '../../../ts/proto/frame.js';
 import type { BackendSocket } from '../../../ts/server/backends/backend.js';
-import { RequestMemory, ResponseMemory } from '../../../ts/server/flow-control.js';
-import { DEFAULT_SERVER_LIMITS, Server } from '../../../ts/server/server.js';
+import { createServerPools } from '../../../ts/server/flow-control.js';
+import { DEFAULT_SERVER_LIMITS } from '../../../ts/server/limits.js';
+import { Server } from '../../../ts/server/server.js';
 import { ConnectionHub } from '../../../ts/server/websocket/connection-hub.js';
 import { FakeNode, HELLO, writeFrame } from './fake-node.js';
 
-function newHub(requestMemory: RequestMemory): ConnectionHub {
+function newHub(requestMemory: Pool): ConnectionHub {
   const clock = systemClock({ keepAlive: false });
-  const responseMemory = new ResponseMemory(MiB, clock);
-  return new ConnectionHub(DEFAULT_SERVER_LIMITS, requestMemory, responseMemory, clock, queueMicrotask, SILENT_LOGGER);
+  const pools = { ...createServerPools(DEFAULT_SERVER_LIMITS, clock), requests: requestMemory };
+  return new ConnectionHub(DEFAULT_SERVER_LIMITS, pools, clock, queueMicrotask, SILENT_LOGGER);
 }
 
 test('responses of the same turn share one socket write, and those of the next turn use another', async () => {
@@ -31,7 +33,7 @@ test('responses of the same turn share one socket write, and those of the next t
     close: () => undefined,
     terminate: () => undefined,
   };
-  const hub = newHub(new RequestMemory(MiB));
+  const hub = newHub(new Pool(MiB));
   const node = new FakeNode();
   hub.attach(node, node.access);
   const connection = hub.open(socket);
@@ -49,7 +51,7 @@ test('responses of the same turn share one socket write, and those of the next t
 });
 
 test('when some clients flood the server, a request from another client is still admitted', () => {
-  const requestMemory = new RequestMemory(100 * KiB);
+  const requestMemory = new Pool(100 * KiB);
   const hub = newHub(requestMemory);
   const node = new FakeNode();
   hub.attach(node, node.access);
@@ -66,13 +68,13 @@ test('when some clients flood the server, a request from another client is still
   lightClient.onFrame(writeFrame(1, KiB), true);
   assert.equal(node.pending.at(-1)?.requester, lightClient);
   for (const connection of [...heavyClients, lightClient]) connection.onClose(1000);
-  assert.equal(requestMemory.usedBytes, 0);
+  assert.equal(requestMemory.used, 0);
 });
 
 test('invalid or contradictory limits are rejected with an error that names the limit', async () => {
-  // In order: `pauseBytes` is not below the size at which a connection is closed, `idleSeconds` is not a multiple of 4,
-  // no connection is allowed, and `bytesInFlightMax` is smaller than a frame.
-  for (const limits of [{ pauseBytes: 64 * MiB }, { idleSeconds: 9 }, { connectionsMax: 0 }, { bytesInFlightMax: 1 }]) {
+  // In order: `pauseBytes` is not below the size at which a connection is closed, no connection is allowed, and
+  // `bytesInFlightTotalMax` is smaller than a frame.
+  for (const limits of [{ pauseBytes: 64 * MiB }, { connectionsMax: 0 }, { bytesInFlightTotalMax: 1 }]) {
     await assert.rejects(Server.listen({ limits }), (error) => {
       assert.ok(EraftError.is(error) && error.code === 'ERAFT_CONFIG');
       assert.match(error.message, new RegExp(`${Object.keys(limits)[0]}`));

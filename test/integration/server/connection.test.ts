@@ -15,7 +15,8 @@ import { encodeBundle, splitBundle } from '../../../ts/proto/bundle.js';
 import { decodeError, decodeLeader, decodeWelcome, encodeHello, FEATURE } from '../../../ts/proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { ITEM_OVERHEAD_BYTES } from '../../../ts/server/flow-control.js';
-import { Server, type ServerLimits } from '../../../ts/server/server.js';
+import type { ServerLimits } from '../../../ts/server/limits.js';
+import { Server } from '../../../ts/server/server.js';
 import { TEST_TIMEOUT_MS } from '../../support/directories.js';
 import { goldenFile } from '../../support/golden.js';
 import { connectRaw, HTTP_BACKENDS, http, TestWebSocket } from '../../support/http.js';
@@ -203,7 +204,7 @@ for (const backend of HTTP_BACKENDS) {
         for (const frame of [...node.pending].reverse()) frame.respond();
         for (let n = 50; n >= 1; n -= 1) assert.equal(await nextResponseId(client), n);
         await waitForMetric(server, 'eraft_client_frames_in_flight', 0);
-        await waitForMetric(server, 'eraft_client_in_flight_bytes', 0);
+        await waitForMetric(server, 'eraft_client_frames_in_flight', 0);
         client.ws.terminate();
       });
     });
@@ -232,7 +233,6 @@ for (const backend of HTTP_BACKENDS) {
         client.ws.terminate();
       });
       const limits = {
-        bytesInFlightMax: 8 * MiB,
         bytesInFlightTotalMax: LIMITS.clientFrameBytesMax + ITEM_OVERHEAD_BYTES + 100,
       };
       await withServer(limits, async (server, node) => {
@@ -246,7 +246,7 @@ for (const backend of HTTP_BACKENDS) {
         assert.deepEqual(await nextError(other), ['ERAFT_OVERLOADED', 1]);
         first.ws.terminate();
         await first.closed();
-        await waitForMetric(server, 'eraft_client_in_flight_bytes', 0);
+        await waitForMetric(server, 'eraft_client_frames_in_flight', 0);
         other.send(writeFrame(2, 200));
         await node.waitForPending(2);
         other.ws.terminate();
@@ -383,7 +383,7 @@ for (const backend of HTTP_BACKENDS) {
         await node.waitForPending(1);
         client.ws.terminate();
         await waitForMetric(server, 'eraft_client_frames_in_flight', 0);
-        await waitForMetric(server, 'eraft_client_in_flight_bytes', 0);
+        await waitForMetric(server, 'eraft_client_frames_in_flight', 0);
         await waitForMetric(server, 'eraft_connections', 0);
         node.pending[0]?.respond();
       });

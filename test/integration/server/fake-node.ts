@@ -145,6 +145,7 @@ export class FakeNode implements ServedNode, ServedService {
       commitSeconds: SAMPLE_HISTOGRAM,
       batchCommands: SAMPLE_HISTOGRAM,
       peers: [],
+      pools: [],
       consistency: { mismatches: [], checkedAtMs: 0, ageMs: 0, intervalMs: 0 },
       storage: undefined,
     } as MetricsSnapshot;

@@ -18,9 +18,10 @@ import { STEPS_PER_TURN } from '../../../ts/server/backends/turn-budget.js';
 import { BACKLOGGED_SOCKETS_MAX } from '../../../ts/server/backends/unauthenticated-sockets.js';
 import { PIPELINED_REQUESTS_MAX } from '../../../ts/server/backends/ws-input.js';
 import { HttpApi } from '../../../ts/server/http/api.js';
+import type { ServerLimits } from '../../../ts/server/limits.js';
 import { Dispatcher } from '../../../ts/server/redis/dispatch.js';
 import { TimeSlicer } from '../../../ts/server/redis/time-slicer.js';
-import { Server, type ServerLimits } from '../../../ts/server/server.js';
+import { Server } from '../../../ts/server/server.js';
 import { loadTls } from '../../../ts/tls/load.js';
 import { KEY_UPDATES_MAX, SMALL_RECORDS_MAX } from '../../../ts/tls/record-limits.js';
 import type { TlsContext } from '../../../ts/tls/tls.js';
@@ -213,7 +214,7 @@ const HOSTILE_CLIENTS: readonly HostileClient[] = [
     attack: (socket) =>
       trickle(socket.pause().setNoDelay(), Buffer.from('\n'.repeat(1_000)), request('GET /console.js').repeat(100)),
     closedMin: 3,
-    limits: { unreadBytesTotalMax: MiB },
+    limits: { anonymousBytesTotalMax: MiB },
     appliesTo: ({ server }) => server === 'ws', // uWebSockets.js closes such a pipeline anyway
   },
   {
@@ -388,7 +389,7 @@ async function openNode(dir: string, hasTls: boolean, auth = true): Promise<Test
   const tls = hasTls ? await loadTls(await writePemFiles(join(dir, 'tls'), pems), { hasPeers: true }) : undefined;
   const peerPort = await freePort();
   const listener = { peerListen: `${host}:${peerPort}`, tls, ...(auth && { auth, rootToken: ROOT_TOKEN }) };
-  const node = await KvNode.open({ ...SMALL_STORE_OPTIONS, dir: join(dir, 'data'), ...listener });
+  const node = await KvNode.open({ storage: SMALL_STORE_OPTIONS.tuning, dir: join(dir, 'data'), ...listener });
   await node.ready(TEST_TIMEOUT_MS);
   return { node, tls, peerPort };
 }

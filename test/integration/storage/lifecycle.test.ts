@@ -130,7 +130,7 @@ test('invalid options are rejected with the reason', async (t) => {
   await assert.rejects(openStorage({ ...options, bootstrapId: 'abc' }), errorWithCode('ERAFT_CONFIG', /\b32\b/));
   await assert.rejects(openStorage({ ...options, segmentBytes: 5000 }), errorWithCode('ERAFT_CONFIG', /4096/));
   await assert.rejects(openStorage({ ...options, entropy: 'x' }), errorWithCode('ERAFT_CONFIG', /entropy/));
-  await assert.rejects(openStorage({ ...options, tailBytes: -1 }), errorWithCode('ERAFT_BAD_REQUEST', /tailBytes/));
+  await assert.rejects(openStorage({ ...options, tailBytes: -1 }), errorWithCode('ERAFT_CONFIG', /tailBytes/));
 });
 
 // The scenarios of child.ts. It prints `open` just before it exits, the exit code of its worker thread (7), or whether

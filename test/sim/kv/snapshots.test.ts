@@ -201,8 +201,8 @@ test('while a follower stays down, the log size on the leader stays bounded by m
   waitUntilApplied(sim, lagging, leader);
 });
 
-test('with maxLogBytes: -1, the leader keeps its log for a crashed follower, which needs no snapshot', async () => {
-  const limits = { maxLogBytes: -1, trailingLogBytes: 1 * MiB };
+test('below maxLogBytes, the leader keeps its log for a crashed follower, which needs no snapshot', async () => {
+  const limits = { maxLogBytes: 2 ** 40, trailingLogBytes: 1 * MiB };
   await using sim = await Simulation.start({ seed: 232, options: { ...SMALL_LOG, limits } });
   const client = new FrameClient(sim);
   const leader = sim.waitForLeader();

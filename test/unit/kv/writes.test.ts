@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededRandom } from '../../../ts/base/random.js';
-import { PendingRequest, RequestBudget } from '../../../ts/kv/pending-request.js';
+import { PendingRequest, requestPool } from '../../../ts/kv/pending-request.js';
 import { LoadMeter } from '../../../ts/kv/split/load-meter.js';
 import { Counters } from '../../../ts/kv/status/metrics.js';
 import { ResultDispatcher, WritePipeline, type WritePipelineDeps } from '../../../ts/kv/write-pipeline.js';
@@ -51,7 +51,7 @@ function setUp(proposeBatch = (): void => undefined): {
     clock: { now: () => 0 },
     counters: new Counters(),
     log: { verifyBatch: () => 1 },
-    proposalBudget: new RequestBudget(10, 10_000),
+    proposalPool: requestPool(100_000, 10),
   } as unknown as WritePipelineDeps;
   const replica = {
     proposeBatch,

@@ -14,19 +14,17 @@ function compactionIndexFor(
   overrides: Partial<Omit<RetentionInput, 'limits' | 'raft'>> &
     Partial<RetentionInput['limits']> & { compactionLimit?: number },
 ): number {
-  const { maxLogBytes = 10_000, maxLogEntries = -1, trailingLogBytes = 300, compactionLimit = 20, ...rest } = overrides;
+  const { maxLogBytes = 10_000, trailingLogBytes = 300, compactionLimit = 20, ...rest } = overrides;
   const raft = {
     compactionLimit,
-    firstIndex: 1,
-    lastIndex: 100,
     logBytes: 1_000,
     // The index after which `bytes` bytes of log remain.
     suffixStart: (bytes: number) => 100 - Math.floor(bytes / 10),
   };
-  const limits = { maxLogBytes, maxLogEntries, trailingLogBytes };
+  const limits = { maxLogBytes, trailingLogBytes };
   return compactionIndex({
     raft,
-    total: { groupCount: 1, bytes: 1_000, entries: 100 },
+    total: { groupCount: 1, bytes: 1_000 },
     limits,
     flushedIndex: 100,
     retainAfterIndex: Number.POSITIVE_INFINITY,
@@ -41,10 +39,8 @@ test('within its limit, the log is retained for the slowest member', () => {
   assert.equal(compactionIndexFor({ maxLogBytes: 1_000 }), 20);
 });
 
-test('above the byte or entry limit, only the trailing part of the log is retained', () => {
+test('above the limit, only the trailing part of the log is retained', () => {
   assert.equal(compactionIndexFor({ maxLogBytes: 999 }), 70);
-  assert.equal(compactionIndexFor({ maxLogEntries: 99 }), 70);
-  assert.equal(compactionIndexFor({ maxLogEntries: 10 }), 95, 'a low entry limit retains less than trailingLogBytes');
   assert.equal(
     compactionIndexFor({ maxLogBytes: 998, trailingLogBytes: 5_000 }),
     51,
@@ -57,9 +53,8 @@ test('above the byte or entry limit, only the trailing part of the log is retain
   );
 });
 
-test('without a limit, the log is retained for the slowest member unless compaction is requested', () => {
-  assert.equal(compactionIndexFor({ maxLogBytes: -1 }), 20);
-  assert.equal(compactionIndexFor({ maxLogBytes: -1, isRequested: true }), 70);
+test('a requested compaction retains only the trailing part of the log', () => {
+  assert.equal(compactionIndexFor({ isRequested: true }), 70);
 });
 
 test("the log is never compacted past the store's flushed index", () => {
@@ -69,7 +64,7 @@ test("the log is never compacted past the store's flushed index", () => {
 
 test('during a snapshot transfer, the log after the snapshot is retained up to twice the limit', () => {
   assert.equal(compactionIndexFor({ maxLogBytes: 999, retainAfterIndex: 50 }), 50);
-  assert.equal(compactionIndexFor({ maxLogBytes: -1, isRequested: true, retainAfterIndex: 50 }), 50);
+  assert.equal(compactionIndexFor({ isRequested: true, retainAfterIndex: 50 }), 50);
   // The log exceeds twice the limit, so the snapshot is disregarded, and only half of the limit (24 entries) is kept.
   assert.equal(compactionIndexFor({ maxLogBytes: 499, retainAfterIndex: 50 }), 76);
   assert.equal(
@@ -78,7 +73,6 @@ test('during a snapshot transfer, the log after the snapshot is retained up to t
     50,
     'the limit is extended after a snapshot became obsolete',
   );
-  assert.equal(compactionIndexFor({ maxLogEntries: 49, retainAfterIndex: 50 }), 76);
   assert.equal(
     compactionIndexFor({ retainAfterIndex: 5 }),
     5,
@@ -87,12 +81,9 @@ test('during a snapshot transfer, the log after the snapshot is retained up to t
 });
 
 test('with several groups, the limits and the trailing bytes are shared among them', () => {
-  assert.equal(compactionIndexFor({ total: { groupCount: 10, bytes: 10_000, entries: 1_000 } }), 20);
-  assert.equal(
-    compactionIndexFor({ total: { groupCount: 10, bytes: 10_000, entries: 1_000 }, maxLogBytes: 9_999 }),
-    97,
-  );
-  const nextToBusyGroup = { total: { groupCount: 2, bytes: 1_000_000, entries: 1_000 }, trailingLogBytes: 4_000 };
+  assert.equal(compactionIndexFor({ total: { groupCount: 10, bytes: 10_000 } }), 20);
+  assert.equal(compactionIndexFor({ total: { groupCount: 10, bytes: 10_000 }, maxLogBytes: 9_999 }), 97);
+  const nextToBusyGroup = { total: { groupCount: 2, bytes: 1_000_000 }, trailingLogBytes: 4_000 };
   assert.equal(
     compactionIndexFor(nextToBusyGroup),
     20,

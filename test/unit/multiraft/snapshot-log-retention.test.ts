@@ -46,8 +46,8 @@ function snapshotsToCatchUp(
       lastIndex,
       logBytes: (lastIndex - firstIndex + 1) * MiB,
     };
-    const limits = { maxLogBytes, maxLogEntries: -1, trailingLogBytes: 9 * MiB };
-    const total = { groupCount: 1, bytes: raftState.logBytes, entries: lastIndex - firstIndex + 1 };
+    const limits = { maxLogBytes, trailingLogBytes: 9 * MiB };
+    const total = { groupCount: 1, bytes: raftState.logBytes };
     const compactTo = compactionIndex({
       raft: raftState,
       total,

@@ -7,6 +7,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
 import { LIMITS } from '../../../ts/base/limits.js';
+import { MEMORY_BYTES_MIN } from '../../../ts/base/memory-budget.js';
 import { DeadlineWheel, PendingRequest } from '../../../ts/kv/pending-request.js';
 import { CoalescingTimer } from '../../../ts/multiraft/coalescing-timer.js';
 import { Applier } from '../../../ts/multiraft/log/applier.js';
@@ -16,8 +17,8 @@ import { BufferPool, Slab } from '../../../ts/multiraft/log/staging.js';
 import {
   DEFAULT_NODE_LIMITS,
   DEFAULT_RAFT_TIMEOUTS,
-  validateLogSizes,
-  validateNodeOptions,
+  resolveNodeLimits,
+  validateRaftTimeouts,
 } from '../../../ts/multiraft/options.js';
 import { RequestTags } from '../../../ts/multiraft/request-tags.js';
 import { ProcessClock, VirtualTime } from '../../../ts/simulation/virtual-clock.js';
@@ -217,21 +218,15 @@ test('each deadline fires once, not early and at most about one tick late', () =
 });
 
 test('invalid or contradictory options are rejected with ERAFT_CONFIG', () => {
-  // The arguments of `validateLogSizes` are the WAL segment size, which must hold two entries of maximum size, and the
-  // log size limit, which must be four segments or more, or -1 for none.
   const invalid = [
-    () => validateNodeOptions({ ...DEFAULT_NODE_LIMITS, inflightMessagesMax: 0 }, DEFAULT_RAFT_TIMEOUTS),
-    () => validateNodeOptions({ ...DEFAULT_NODE_LIMITS, maxLogBytes: -2 }, DEFAULT_RAFT_TIMEOUTS),
-    () => validateNodeOptions({ ...DEFAULT_NODE_LIMITS, proposalBytesMax: 1000 }, DEFAULT_RAFT_TIMEOUTS),
-    () =>
-      validateNodeOptions({ ...DEFAULT_NODE_LIMITS, appendBytesMax: LIMITS.peerFrameBytesMax }, DEFAULT_RAFT_TIMEOUTS),
-    () => validateNodeOptions(DEFAULT_NODE_LIMITS, { electionTimeoutMs: 100, heartbeatIntervalMs: 50 }),
-    () => validateNodeOptions(DEFAULT_NODE_LIMITS, { electionTimeoutMs: 100, heartbeatIntervalMs: 0 }),
-    () => validateLogSizes(2 * LIMITS.entryBytesMax, -1),
-    () => validateLogSizes(64 * 1024 * 1024, 255 * 1024 * 1024),
+    () => resolveNodeLimits(MEMORY_BYTES_MIN, { inflightMessagesMax: 0 }),
+    () => resolveNodeLimits(MEMORY_BYTES_MIN, { maxLogBytes: -1 }),
+    () => resolveNodeLimits(MEMORY_BYTES_MIN, { appendBytesMax: LIMITS.peerFrameBytesMax }),
+    () => validateRaftTimeouts({ electionTimeoutMs: 100, heartbeatIntervalMs: 50 }),
+    () => validateRaftTimeouts({ electionTimeoutMs: 100, heartbeatIntervalMs: 0 }),
   ];
   for (const check of invalid) assert.throws(check, (e) => EraftError.is(e) && e.code === 'ERAFT_CONFIG');
-  validateNodeOptions(DEFAULT_NODE_LIMITS, DEFAULT_RAFT_TIMEOUTS);
+  validateRaftTimeouts(DEFAULT_RAFT_TIMEOUTS);
 });
 
 test('the applier reports backpressure while more than four executions are pending', () => {

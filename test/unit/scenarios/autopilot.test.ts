@@ -79,13 +79,6 @@ test('a learner that keeps restarting gets no vote until it has been healthy for
   awaitMembers(sim, '1,2,4 + 3');
 });
 
-test('no vote moves if autopilotDelayMs is -1', async () => {
-  await using sim = await start(1, undefined, { autopilotDelayMs: -1 });
-  await sim.crash(3);
-  sim.run(SETTLE_MS);
-  assert.equal(membersOf(sim), '1,2,3 + 4');
-});
-
 test('a learner with the label vote=never is not promoted for any reason', async () => {
   await using sim = await start(1, (id) => (id === 4 ? { vote: 'never' } : {}));
   const client = new FrameClient(sim);

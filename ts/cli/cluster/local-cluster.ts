@@ -3,7 +3,9 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { EraftError } from '../../base/errors.js';
-import { formatCount } from '../../base/format.js';
+import { formatBytes, formatCount } from '../../base/format.js';
+import { MiB } from '../../base/limits.js';
+import { checkMemoryBytes, defaultMemoryBytes, MEMORY_BYTES_MIN } from '../../base/memory-budget.js';
 import { Client } from '../../client/client.js';
 import { DEFAULT_ENDPOINTS, resolveToken } from '../commands/client-options.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
@@ -32,6 +34,8 @@ export interface LocalClusterOptions {
   /** Undefined disables the Redis protocol. */
   readonly redisPortBase: number | undefined;
   readonly readLeaseMs?: number | undefined;
+  /** The memory budget of all nodes together. Default: that of one server. */
+  readonly memoryBytes?: number | undefined;
   readonly logLevel: string;
 }
 
@@ -109,6 +113,7 @@ function listenForSignals(printLine: (text: string) => void, stop: (signal: stri
 async function planNodes(options: LocalClusterOptions): Promise<NodePlan[]> {
   const savedPorts = readPorts(options.dataDir);
   const nodeCount = resolveNodeCount(options, savedPorts?.client.length);
+  const memoryBytes = memoryBytesPerNode(options.memoryBytes, nodeCount);
   let clientPorts: number[];
   let peerPorts: number[];
   let redisPorts: number[] = [];
@@ -139,8 +144,22 @@ async function planNodes(options: LocalClusterOptions): Promise<NodePlan[]> {
     redisPort: redisPorts[i],
     peers,
     readLeaseMs: options.readLeaseMs,
+    memoryBytes,
     logLevel: options.logLevel,
   }));
+}
+
+function memoryBytesPerNode(totalBytes: number | undefined, nodeCount: number): number {
+  if (totalBytes === undefined) return defaultMemoryBytes(nodeCount);
+  const totalBytesMin = nodeCount * MEMORY_BYTES_MIN;
+  if (totalBytes < totalBytesMin)
+    throw new UsageError(
+      `a memory budget of ${formatBytes(totalBytes)} is too small for ${formatCount(nodeCount, 'node')}`,
+      `each node needs at least ${formatBytes(MEMORY_BYTES_MIN)}`,
+      `specify --memory-bytes ${totalBytesMin / MiB}MiB or more`,
+    );
+  checkMemoryBytes(totalBytes);
+  return Math.floor(totalBytes / nodeCount);
 }
 
 /** @throws UsageError if the count differs from that of the existing cluster, or if the port ranges would overlap. */

@@ -25,6 +25,7 @@ export interface NodePlan {
   /** The value of `--peers`: all nodes, as `id=host:port,…`. */
   readonly peers: string;
   readonly readLeaseMs?: number | undefined;
+  readonly memoryBytes: number;
   readonly logLevel: string;
 }
 
@@ -64,7 +65,7 @@ export class SupervisedNode {
   }
 
   start(): void {
-    const { id, dataDir, clientPort, peerPort, redisPort, peers, readLeaseMs, logLevel } = this.plan;
+    const { id, dataDir, clientPort, peerPort, redisPort, peers, readLeaseMs, memoryBytes, logLevel } = this.plan;
     const startedAt = performance.now();
     const child = spawn(
       process.execPath,
@@ -73,7 +74,7 @@ export class SupervisedNode {
         ...['--listen', `127.0.0.1:${clientPort}`, '--peer-listen', `127.0.0.1:${peerPort}`],
         ...(redisPort === undefined ? [] : ['--redis-listen', `127.0.0.1:${redisPort}`]),
         ...(readLeaseMs === undefined ? [] : ['--read-lease-ms', String(readLeaseMs)]),
-        ...['--log-level', logLevel, '--log-format', 'text'],
+        ...['--memory-bytes', String(memoryBytes), '--log-level', logLevel, '--log-format', 'text'],
       ],
       // The child is detached so that Ctrl-C reaches only the supervisor, which then stops the nodes gracefully. If the
       // supervisor dies, the stdin pipe closes, and that stops the node.

@@ -28,6 +28,7 @@ interface ClusterFlags {
   readonly peerPortBase: string;
   readonly redisPortBase?: string;
   readonly readLeaseMs?: string;
+  readonly memoryBytes?: string;
   readonly logLevel: string;
 }
 
@@ -43,23 +44,18 @@ async function cluster(flags: ClusterFlags, io: Io): Promise<ExitCode> {
   const nodes = flags.nodes === undefined ? undefined : integerArgument('--nodes', flags.nodes, 1, NODES_MAX);
   const shards = integerArgument('--shards', flags.shards, 1, SHARDS_MAX);
   const readLeaseMs =
-    flags.readLeaseMs === undefined ? undefined : parseReadLease('--read-lease-ms', flags.readLeaseMs);
-  let logLevel: string;
-  try {
-    logLevel = String(choice('debug', 'info', 'warn', 'error', 'silent').parse(flags.logLevel));
-  } catch (error) {
-    throw invalidValue('--log-level', flags.logLevel, `it ${(error as Error).message}`);
-  }
+    flags.readLeaseMs === undefined ? undefined : parseFlag('--read-lease-ms', readLease, flags.readLeaseMs);
+  const logLevel = parseFlag('--log-level', choice('debug', 'info', 'warn', 'error', 'silent'), flags.logLevel);
+  const memoryBytes =
+    flags.memoryBytes === undefined ? undefined : parseFlag('--memory-bytes', bytes(1), flags.memoryBytes);
+  const ports = { clientPortBase, peerPortBase, redisPortBase };
   const { runCluster } = await import('../cluster/local-cluster.js');
-  return runCluster(
-    { dataDir: flags.dataDir, nodes, shards, clientPortBase, peerPortBase, redisPortBase, readLeaseMs, logLevel },
-    io,
-  );
+  return runCluster({ dataDir: flags.dataDir, nodes, shards, ...ports, readLeaseMs, memoryBytes, logLevel }, io);
 }
 
-function parseReadLease(name: string, value: string): number {
+function parseFlag<T>(name: string, type: OptionType<T>, value: string): T {
   try {
-    return Number(readLease.parse(value));
+    return type.parse(value);
   } catch (error) {
     throw invalidValue(name, value, `it ${(error as Error).message}`);
   }
@@ -115,7 +111,7 @@ const SETTINGS = {
     'specify operations per second, such as 50000, or off',
   ),
   'read-lease-ms': (value, io) => {
-    const ms = parseReadLease('read-lease-ms', value) || null;
+    const ms = parseFlag('read-lease-ms', readLease, value) || null;
     return async ({ cluster }) => {
       await cluster.setReadLease(ms);
       if (ms !== null) await write(io.stderr, `eraft: ${CLOCK_ASSUMPTION}\n`);
@@ -138,6 +134,11 @@ export function addClusterCommand(program: Command, io: Io, run: (action: Comman
     .option(
       '--redis-port-base <port>',
       'also serve the Redis protocol, on consecutive ports from this one; 0 picks free ports',
+    )
+    .option(
+      '--memory-bytes <bytes>',
+      'memory budget of all nodes together, at least 256MiB for each (default: that of one eraft serve)',
+      io.environment.ERAFT_MEMORY_BYTES,
     )
     .option('--read-lease-ms <ms>', `initial ${READ_LEASE_HELP}`)
     .option('--log-level <debug|info|warn|error|silent>', 'the lowest level that is logged', 'warn')

@@ -14,7 +14,6 @@ interface ServeFlags extends Readonly<Record<string, unknown>> {
 }
 
 const HELP_FOOTER = `
-Most deployments need only the supported options. Advanced options may change between releases.
 Each option can also be set by an environment variable (ERAFT_DATA_DIR for --data-dir) or in the
 configuration file (dataDir). See docs/reference/configuration.md for all options.`;
 

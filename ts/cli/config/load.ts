@@ -3,8 +3,7 @@
 import { readFileSync } from 'node:fs';
 import { parse as parseToml, TomlError } from 'smol-toml';
 import { closestMatch } from '../../base/closest-match.js';
-import { formatBytes } from '../../base/format.js';
-import { fitToMemory, memoryLimitBytes } from '../../base/process-limits.js';
+import { defaultMemoryBytes } from '../../base/memory-budget.js';
 import { UsageError } from '../exit.js';
 import { formatTable } from '../io.js';
 import { type OptionValue, secret } from './option-types.js';
@@ -27,15 +26,12 @@ export interface SettingSources {
   readonly flags: Readonly<Record<string, unknown>>;
   readonly environment: Readonly<Record<string, string | undefined>>;
   readonly file?: string | undefined;
-  /** The memory that the defaults must fit. Default: the limit of this process. */
-  readonly memoryBytes?: number;
 }
 
 /** @throws UsageError for an unknown key, an invalid value or an unreadable file. */
 export function loadSettings(sources: SettingSources): Settings {
   const fileValues = sources.file === undefined ? {} : readConfigFile(sources.file);
   const settings = new Map<string, Setting>();
-  const { memoryBytes = memoryLimitBytes() } = sources;
   for (const option of OPTIONS) {
     const { name } = option;
     const fromFlag = sources.flags[name];
@@ -44,14 +40,14 @@ export function loadSettings(sources: SettingSources): Settings {
     else if (fromEnvironment !== undefined)
       settings.set(name, parseSetting(option, fromEnvironment, `environment ${environmentVariableName(name)}`));
     else if (name in fileValues) settings.set(name, parseSetting(option, fileValues[name], `file ${sources.file}`));
-    else settings.set(name, defaultSetting(option, memoryBytes));
+    else
+      settings.set(name, {
+        option,
+        value: name === 'memoryBytes' ? defaultMemoryBytes() : option.default,
+        source: 'default',
+      });
   }
   return settings;
-}
-
-function defaultSetting(option: ServeOption, memoryBytes: number): Setting {
-  const value = fitToMemory({ [option.name]: option.default }, memoryBytes)[option.name];
-  return { option, value, source: value === option.default ? 'default' : `default for ${formatBytes(memoryBytes)}` };
 }
 
 function parseSetting(option: ServeOption, rawValue: unknown, source: string): Setting {
@@ -120,7 +116,7 @@ function readConfigFile(path: string): Record<string, unknown> {
 function unknownOptionAdvice(key: string, value: unknown, names: readonly string[]): string {
   const nestedKeys = typeof value === 'object' && value !== null ? Object.keys(value) : [];
   if (nestedKeys.some((name) => names.includes(name))) {
-    return `move ${nestedKeys.join(', ')} to the top level: the only sections of the file are ${SECTIONS.map((name) => `[${name}]`).join(' and ')}`;
+    return `move ${nestedKeys.join(', ')} to the top level: the only sections of the file are ${SECTIONS.map((name) => `[${name}]`).join(', ')}`;
   }
   const suggestion = closestMatch(key, names);
   return suggestion === undefined
@@ -129,7 +125,7 @@ function unknownOptionAdvice(key: string, value: unknown, names: readonly string
 }
 
 /** The options whose values are tables. */
-const SECTIONS = ['peers', 'label'];
+const SECTIONS = ['peers', 'label', 'tuning'];
 
 /**
  * Detects top-level options that were written below a TOML header such as `[peers]`, and so became part of that
@@ -196,7 +192,7 @@ export function formatSettings(settings: Settings): string {
 export function settingsAsJson(settings: Settings): string {
   const entries = [...settings].map(
     ([name, { option, value = null, source }]) =>
-      [name, { value: option.type === secret && value !== null ? secret.format(value) : value, source }] as const,
+      [name, { value: option.type === secret && value !== null ? secret.format('') : value, source }] as const,
   );
   return `${JSON.stringify(Object.fromEntries(entries), null, 2)}\n`;
 }

@@ -5,10 +5,10 @@ import { isReadLeaseSetting, READ_LEASE_RANGE } from '../../proto/read-lease-set
 import { parseHostPort } from '../../transport/address.js';
 
 export type Peers = Readonly<Record<number, string>>;
-export type OptionValue = string | number | boolean | Peers | Labels;
+export type OptionValue = string | number | boolean | Peers | Labels | Readonly<Record<string, number>>;
 
-export interface OptionType {
-  /** The placeholder in the help text, as in `--cache-bytes <bytes>`. Empty for a boolean flag. */
+export interface OptionType<T = OptionValue> {
+  /** The placeholder in the help text, as in `--memory-bytes <bytes>`. Empty for a boolean flag. */
   readonly placeholder: string;
   /** If set, the flag may be repeated, and its values are joined with commas. */
   readonly repeatable?: true;
@@ -16,8 +16,8 @@ export interface OptionType {
    * @throws Error if the value is invalid. The message completes a sentence that starts with "it", as in "must be a
    *   path".
    */
-  parse(value: unknown): OptionValue;
-  format(value: OptionValue): string;
+  parse(value: unknown): T;
+  format(value: T): string;
 }
 
 function requireString(value: unknown, expected: string): string {
@@ -27,24 +27,24 @@ function requireString(value: unknown, expected: string): string {
 
 const formatPlain = (value: OptionValue): string => String(value);
 
-export const text: OptionType = {
+export const text: OptionType<string> = {
   placeholder: '<text>',
   parse: (value) => requireString(value, 'text'),
   format: formatPlain,
 };
-export const path: OptionType = {
+export const path: OptionType<string> = {
   placeholder: '<path>',
   parse: (value) => requireString(value, 'a path'),
   format: formatPlain,
 };
 /** A secret is never printed, not even in an error message. */
-export const secret: OptionType = {
+export const secret: OptionType<string> = {
   placeholder: '<token>',
   parse: (value) => requireString(value, 'text'),
   format: () => '(hidden)',
 };
 
-export const address: OptionType = {
+export const address: OptionType<string> = {
   placeholder: '<host:port>',
   parse(value) {
     const hostPort = requireString(value, 'host:port, as in 127.0.0.1:2460');
@@ -59,7 +59,7 @@ export const address: OptionType = {
 };
 
 /** The duration of read leases. `off` is parsed as zero. */
-export const readLease: OptionType = {
+export const readLease: OptionType<number> = {
   placeholder: '<ms>',
   parse(value) {
     if (value === 'off') return 0;
@@ -70,7 +70,7 @@ export const readLease: OptionType = {
   format: formatPlain,
 };
 
-export const flag: OptionType = {
+export const flag: OptionType<boolean> = {
   placeholder: '',
   parse(value) {
     if (typeof value === 'boolean') return value;
@@ -82,7 +82,7 @@ export const flag: OptionType = {
 };
 
 /** @param min - The smallest valid value. Constraints between options are validated by the code that uses them. */
-export function integer(min: number, placeholder = '<number>'): OptionType {
+export function integer(min: number, placeholder = '<number>'): OptionType<number> {
   const expected = `must be an integer of at least ${min}`;
   return {
     placeholder,
@@ -100,11 +100,11 @@ export const milliseconds = integer(1, '<ms>');
 const UNITS: Readonly<Record<string, number>> = { '': 1, KiB: 1024, MiB: 1024 ** 2, GiB: 1024 ** 3 };
 
 /** A size in bytes, such as `67108864` or `64MiB`. */
-export function bytes(min: number): OptionType {
+export function bytes(min: number): OptionType<number> {
   return {
     placeholder: '<bytes>',
     parse(value) {
-      const [, digits, unit = ''] = /^(-?\d+)\s*(KiB|MiB|GiB)?$/.exec(String(value)) ?? [];
+      const [, digits, unit = ''] = /^(\d+)\s*(KiB|MiB|GiB)?$/.exec(String(value)) ?? [];
       const number = digits === undefined ? Number.NaN : Number(digits) * (UNITS[unit] ?? Number.NaN);
       if (!Number.isSafeInteger(number) || number < min) {
         throw new Error(`must be a size of at least ${min} bytes, such as 67108864 or 64MiB`);
@@ -112,17 +112,18 @@ export function bytes(min: number): OptionType {
       return number;
     },
     format(value) {
-      const unit = ['GiB', 'MiB', 'KiB'].find((name) => Number(value) > 0 && Number(value) % (UNITS[name] ?? 1) === 0);
-      return unit === undefined ? String(value) : `${Number(value) / (UNITS[unit] ?? 1)}${unit}`;
+      const unit = ['GiB', 'MiB', 'KiB'].find((name) => value > 0 && value % (UNITS[name] ?? 1) === 0);
+      return unit === undefined ? String(value) : `${value / (UNITS[unit] ?? 1)}${unit}`;
     },
   };
 }
 
-export function choice(...names: readonly string[]): OptionType {
+export function choice<const Name extends string>(...names: readonly Name[]): OptionType<Name> {
   return {
     placeholder: `<${names.join('|')}>`,
     parse(value) {
-      if (typeof value === 'string' && names.includes(value)) return value;
+      const chosen = names.find((name) => name === value);
+      if (chosen !== undefined) return chosen;
       throw new Error(`must be one of ${names.join(', ')}`);
     },
     format: formatPlain,
@@ -130,7 +131,7 @@ export function choice(...names: readonly string[]): OptionType {
 }
 
 /** A peer list: `1=host:port,2=host:port`, or a table with the same pairs in a configuration file. */
-export const peers: OptionType = {
+export const peers: OptionType<Peers> = {
   placeholder: '<id=host:port,…>',
   parse(value) {
     const parsed: Record<number, string> = {};
@@ -154,7 +155,7 @@ export const peers: OptionType = {
 };
 
 /** Node labels: `zone=a,machine=m1`, or a table with the same pairs in a configuration file. */
-export const labels: OptionType = {
+export const labels: OptionType<Labels> = {
   placeholder: '<name=value>',
   repeatable: true,
   parse(value) {
@@ -162,6 +163,23 @@ export const labels: OptionType = {
     const validationError = validateLabels(parsed);
     if (validationError !== undefined) throw new Error(validationError);
     return parsed;
+  },
+  format: formatPairs,
+};
+
+/** Numbers or sizes by name: `segmentBytes=9MiB,drainMs=100`, or a table. `resolveLimits` checks the names. */
+export const tuning: OptionType<Readonly<Record<string, number>>> = {
+  placeholder: '<name=value>',
+  repeatable: true,
+  parse(value) {
+    const parsePair = ([name, item]: [string, string]): [string, number] => {
+      try {
+        return [name, (name.includes('Bytes') ? bytes(0) : integer(0)).parse(item)];
+      } catch (error) {
+        throw new Error(`sets ${name}, which ${(error as Error).message}`);
+      }
+    };
+    return Object.fromEntries(parsePairs(value, 'name=value').map(parsePair));
   },
   format: formatPairs,
 };

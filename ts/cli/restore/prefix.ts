@@ -3,6 +3,7 @@
 import { join } from 'node:path';
 import type { Bytes } from '../../base/bytes.js';
 import { formatCount } from '../../base/format.js';
+import { MEMORY_BYTES_MIN } from '../../base/memory-budget.js';
 import type { KeyValue } from '../../client/key-value.js';
 import { KeyValueClient } from '../../client/key-value-client.js';
 import { computeBootstrapId } from '../../kv/bootstrap-id.js';
@@ -34,8 +35,6 @@ export interface PrefixFlags extends ClientFlags {
 
 /** Long enough for a restore to outlast an election or a write stall. */
 export const CLUSTER_TIMEOUT_MS = 30_000;
-/** The temporary store is scanned once, so a large cache would only use memory. */
-const TEMPORARY_CACHE_BYTES = 8 * 1024 * 1024;
 const TEMPORARY_TIMEOUT_MS = 600_000;
 
 function resolveOptions({ prefix, hexKey, all, merge, replace, dryRun }: PrefixFlags): RangeRestoreOptions {
@@ -65,8 +64,14 @@ async function openBackup(backup: Backup, dir: string, { keepRemainingTtls }: Pr
   const target = { dataDir: dir, id: 1, nodeIds: [1], bootstrapId: computeBootstrapId(clusterName, [1]) };
   await createDataDir(backup, target, { keepRemainingTtls, isTemporary: true });
   const { Store } = await import('../../embed/store.js');
-  const storage = { cacheBytes: TEMPORARY_CACHE_BYTES };
-  return Store.open({ dir, clusterName, mustExist: true, storage, timeoutMs: TEMPORARY_TIMEOUT_MS });
+  // The temporary store is scanned once, so a large cache would only use memory.
+  return Store.open({
+    dir,
+    clusterName,
+    mustExist: true,
+    memoryBytes: MEMORY_BYTES_MIN,
+    timeoutMs: TEMPORARY_TIMEOUT_MS,
+  });
 }
 
 async function hasKeys(store: KeyValue, prefix: Bytes): Promise<boolean> {

@@ -20,6 +20,7 @@ import { escapeForTerminal } from '../io.js';
 import { type LogContext, openLogger } from '../logging.js';
 import { stopSignals } from '../signals.js';
 import { trimHeapPeriodically } from './heap-trimming.js';
+import { setHeapGrowth } from './v8.js';
 import { waitUntilHostResolves } from './wait-for-dns.js';
 
 /**
@@ -41,8 +42,9 @@ export async function runNode(
   warnings: readonly string[],
   supervisorPipe: Readable | undefined,
 ): Promise<ExitCode> {
+  setHeapGrowth(config.memoryBytes);
   const context: LogContext = {};
-  const logger = openLogger(config.logLevel, config.logFormat, context, config.logRepeatsMax);
+  const logger = openLogger(config.logLevel, config.logFormat, context);
   for (const warning of warnings) logger.warn(warning);
   const stopRequest = waitForStopRequest(supervisorPipe);
   const dataDir = resolve(config.dataDir);
@@ -50,8 +52,9 @@ export async function runNode(
   // indicate a wrong path or an unmounted disk.
   const isNew = !existsSync(join(dataDir, 'identity'));
   if (!(await waitUntilHostResolves(config.listen.host, logger, stopRequest))) return EXIT.ok;
-  const pollMicros = resolvePollMicros(config);
-  const { server, node } = await startNode({ ...config, storage: { ...config.storage, pollMicros } }, logger);
+  // Busy polling is off by default on a single CPU or under a CPU quota, where it would take time from requests.
+  const pollMicros = config.pollMicros ?? (loadOsScheduler().hasSpareCpus() ? SERVE_POLL_MICROS : 0);
+  const { server, node } = await startNode({ ...config, limits: { ...config.limits, pollMicros } }, logger);
   context.node = node.id;
   trimHeapPeriodically(config.electionTimeoutMs).catch((error) =>
     logger.warn('cannot return freed memory to the operating system', { error }),
@@ -68,6 +71,7 @@ export async function runNode(
     httpBackendReason: server.httpBackend?.reason,
     dataDir,
     isNew,
+    memoryBytes: config.memoryBytes,
     pollMicros,
     cluster: node.clusterId || 'unknown',
     version: VERSION,
@@ -119,38 +123,18 @@ interface RunningNode {
  * recovery.
  */
 async function startNode(config: ServeConfig, logger: Logger): Promise<RunningNode> {
-  const { host, port } = config.listen;
   const tls = config.tls && (await loadTls(config.tls, { hasPeers: config.peerListen !== undefined, logger }));
-  const server = await Server.listen({
-    tls,
-    host,
-    port,
-    server: config.server,
-    redis: config.redis,
-    logger,
-    limits: config.serverLimits,
-  });
+  const server = await Server.listen({ ...config, ...config.listen, tls, logger });
   try {
     const node = await KvNode.open({
+      ...config,
       dir: config.dataDir,
-      mustExist: config.mustExist,
-      ...(config.join === undefined
-        ? { id: config.id, peers: config.peers }
-        : { join: createJoinCallback(config.join, config.joinToken, logger) }),
-      clusterName: config.clusterName,
-      ...(config.peerListen === undefined ? {} : { peerListen: config.peerListen }),
+      join: config.join === undefined ? undefined : createJoinCallback(config.join, config.joinToken, logger),
       tls,
       clientAddress: config.advertise ?? server.address,
-      labels: config.labels,
-      auth: config.auth,
-      rootToken: config.rootToken,
-      usersMaxAgeMs: config.usersMaxAgeMs,
+      labels: config.label,
+      storage: config.limits,
       logger,
-      storage: config.storage,
-      limits: config.limits,
-      electionTimeoutMs: config.electionTimeoutMs,
-      heartbeatIntervalMs: config.heartbeatIntervalMs,
-      readLeaseMs: config.readLeaseMs,
     });
     server.serve(node);
     return { server, node };
@@ -158,11 +142,6 @@ async function startNode(config: ServeConfig, logger: Logger): Promise<RunningNo
     await server.close();
     throw error;
   }
-}
-
-/** Busy polling is off by default on a single CPU or under a CPU quota, where it would take time from requests. */
-function resolvePollMicros({ pollMicros }: ServeConfig): number {
-  return pollMicros ?? (loadOsScheduler().hasSpareCpus() ? SERVE_POLL_MICROS : 0);
 }
 
 /** Returns the function that `KvNode.open` calls to ask a running cluster to add this node. */

@@ -1,6 +1,6 @@
 // V8 tuning for `eraft serve`. It is not applied to an embedded store, because the flags affect the whole process.
 import { setFlagsFromString } from 'node:v8';
-import { isMemoryScarce } from '../../base/process-limits.js';
+import { MiB } from '../../base/limits.js';
 
 /**
  * The percentage by which the heap may grow between full garbage collections.
@@ -8,9 +8,10 @@ import { isMemoryScarce } from '../../base/process-limits.js';
  * A node retains about 15 MB of objects and allocates tens of megabytes per second, nearly all short-lived. By default
  * V8 starts a full marking phase after such a small heap has grown by a few megabytes, up to twice per second. Its
  * helper threads then take the CPUs from the node and the WAL for 4 ms, which delayed 1% of writes on a two-core
- * machine. A larger heap costs about 50 MB, so the flag is not set if memory is scarce.
+ * machine. A larger heap costs about 50 MB when idle and more under load, so a small budget gets less.
  */
-const HEAP_GROWING_PERCENT = 400;
+const HEAP_GROWING_PERCENT_MAX = 400;
+const BUDGET_BYTES_PER_PERCENT = 4 * MiB;
 
 /**
  * Must be called before the node's modules are loaded.
@@ -20,8 +21,11 @@ const HEAP_GROWING_PERCENT = 400;
  * ms to 44 ms. Compiling eagerly costs 0.1 s at startup instead.
  */
 export function setV8Flags(): void {
-  const flags = ['--no-lazy', '--no-flush-bytecode'];
-  if (!isMemoryScarce()) flags.push(`--heap-growing-percent=${HEAP_GROWING_PERCENT}`);
   // If V8 does not recognize a flag, it prints a warning to stderr and ignores the flag.
-  for (const flag of flags) setFlagsFromString(flag);
+  for (const flag of ['--no-lazy', '--no-flush-bytecode']) setFlagsFromString(flag);
+}
+
+export function setHeapGrowth(memoryBytes: number): void {
+  const percent = Math.min(HEAP_GROWING_PERCENT_MAX, Math.floor(memoryBytes / BUDGET_BYTES_PER_PERCENT));
+  setFlagsFromString(`--heap-growing-percent=${percent}`);
 }

@@ -23,8 +23,8 @@ import { CALL_DEFAULTS } from '../../client/key-value-client.js';
 import { type FrameService, LocalTransport } from '../../client/local-transport.js';
 import { KvNode, type KvNodeOptions } from '../../kv/kv-node.js';
 import type { MetricsSnapshot } from '../../kv/status/metrics.js';
-import { SEGMENT_BYTES_MIN } from '../../multiraft/options.js';
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN } from '../../proto/frame.js';
+import { SEGMENT_BYTES_MIN } from '../../storage/index.js';
 import { keepAlive } from '../keep-alive.js';
 import type { NodeHandle, NodeHandleEvents } from '../node-handle.js';
 import type { IpcMessage, OwnerStatus, SerializedError } from './ipc-channel.js';
@@ -34,15 +34,10 @@ import { connectToSocketFile } from './socket-file.js';
 import { startWarmUp } from './warm-up.js';
 
 /**
- * Smaller defaults for fast takeovers. A new owner reads the whole WAL, and reapplies the entries that RocksDB had not
- * flushed. `flushLogBytes` is the amount of log after which RocksDB is flushed.
+ * Smaller defaults for fast takeovers. A new owner reads the whole WAL, and reapplies the entries that were not yet
+ * written to RocksDB, or not yet flushed.
  */
-export const SHARED_STORAGE_DEFAULTS = { segmentBytes: SEGMENT_BYTES_MIN, flushLogBytes: 1 * MiB };
-/**
- * A smaller default for fast takeovers: it limits the committed entries that are not yet written to RocksDB, which a
- * new owner must also reapply.
- */
-export const SHARED_LIMIT_DEFAULTS = { applyLagBytesMax: 256 * KiB };
+export const SHARED_TUNING = { segmentBytes: SEGMENT_BYTES_MIN, flushLogBytes: 1 * MiB, applyLagBytesMax: 256 * KiB };
 
 /** How long `open` waits by default for an owner that is still recovering. */
 const OPEN_TIMEOUT_MS = 30_000;

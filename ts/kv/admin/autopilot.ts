@@ -49,8 +49,8 @@ export class Autopilot {
   }
 
   tick(now: number): void {
-    const { metaReplica, limits } = this.#deps;
-    if (limits.autopilotDelayMs < 0 || now - this.#checkedAt < CHECK_INTERVAL_MS) return;
+    const { metaReplica } = this.#deps;
+    if (now - this.#checkedAt < CHECK_INTERVAL_MS) return;
     this.#checkedAt = now;
     this.#observeLearners(now);
     const step = metaReplica.changes.isEmpty ? this.#plan() : undefined;

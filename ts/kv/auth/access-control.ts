@@ -10,6 +10,7 @@
 // data. For peers, see ts/multiraft/membership/admission.ts.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import type { Pool } from '../../base/pool.js';
 import type { AclScope } from '../../proto/redis-request.js';
 import { NO_RIGHTS, type Whoami } from '../../proto/users.js';
 import type { NewEvent } from '../events/event.js';
@@ -116,13 +117,8 @@ export interface ConnectionInfo {
    * Called when the caller's token or rights are no longer valid. The listener must stop sending data to the caller.
    */
   readonly onRevoked?: () => void;
-  /** The listener's connections, of which a user gets a fair share. The same object for all of them. */
-  readonly slots?: ConnectionSlots;
-}
-
-export interface ConnectionSlots {
-  readonly max: number;
-  readonly open: { readonly size: number };
+  /** The listener's authenticated connections, of which a user gets a fair share. */
+  readonly slots?: Pool;
 }
 
 /** The user of a node without access control, where everyone is an administrator. */
@@ -229,11 +225,12 @@ export class AccessControl {
   }
 }
 
-function checkConnectionLimits({ name, quota, fairShare }: Identity, slots?: ConnectionSlots): EraftError | undefined {
-  if (slots !== undefined && fairShare !== undefined && slots.max - slots.open.size < fairShare.requiredReserve(slots))
+function checkConnectionLimits(identity: Identity, slots?: Pool): EraftError | undefined {
+  const { name, quota, fairShare } = identity;
+  if (slots !== undefined && fairShare !== undefined && !slots.admits(1, identity))
     return new EraftError(
       'ERAFT_OVERLOADED',
-      `${name} has its share of the ${slots.max} connections of this listener; the others are reserved for other users`,
+      `${name} has its share of the ${slots.capacity} connections of this listener; the others are reserved for other users`,
     );
   return quota?.checkLimit('connections', 1);
 }
@@ -413,9 +410,8 @@ export class Caller {
   }
 
   #adjustConnectionCount(delta: number): void {
-    const { slots } = this.#connection;
     this.#identity.quota?.adjustCount('connections', delta);
-    if (slots !== undefined) this.#identity.fairShare?.adjustUsage(slots, delta);
+    this.#connection.slots?.adjust(delta, this.#identity);
   }
 
   get #actor(): AuditActor {

@@ -74,13 +74,8 @@ export class Quota {
   }
 }
 
-/**
- * Tracks one user's use of the resource pools that all users of a node share. A user may hold at most three times the
- * amount that remains free, so at most 75% of a pool, and capacity is always left for other users. Each pool is
- * identified by an object of the caller's choice.
- */
+/** One user's share of the state machine's time. The object also identifies the user in each `Pool`. */
 export class FairShare {
-  readonly #usedByPool = new Map<object, number>();
   readonly #clock: Clock;
   /** The time at which the user's share will have covered all work so far. */
   #workCoveredAt = 0;
@@ -97,19 +92,4 @@ export class FairShare {
   chargeWork(work: number): void {
     this.#workCoveredAt = Math.max(this.#workCoveredAt, this.#clock.now()) + work / WORK_PER_MS;
   }
-
-  /** Returns how much of `pool` must remain free, given this user's current usage. */
-  requiredReserve(pool: object): number {
-    return requiredReserveFor(this.#usedByPool.get(pool) ?? 0);
-  }
-
-  /** @param delta - Positive to acquire resources, negative to release them. */
-  adjustUsage(pool: object, delta: number): void {
-    this.#usedByPool.set(pool, (this.#usedByPool.get(pool) ?? 0) + delta);
-  }
-}
-
-/** Returns how much of a shared pool must remain free while one user holds `used` of it. */
-export function requiredReserveFor(used: number): number {
-  return used / 3;
 }

@@ -162,7 +162,7 @@ export class UserHandler {
     pending.isAdminChange = true;
     pending.markDispatched();
     // Retry until the request times out or its client disconnects. `releaseIfAbandoned` then returns true, and releases
-    // the request's share of the node's request budget.
+    // the request's share of its pool.
     while (!pending.releaseIfAbandoned()) {
       const { revision, table } = await this.#deps.userStore.readLatest();
       // `table.changes` holds the ids of recent changes. If this id is among them, the request is a retry.

@@ -4,6 +4,7 @@
 
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { leavesEnoughFree } from '../../base/pool.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import {
   type CrossShardSnapshot,
@@ -137,8 +138,9 @@ export class CrossShardSnapshotHandler {
     const sameKind = others.filter(({ isShortLived }) => isShortLived === ref.isShortLived);
     const openCount = new Set(sameKind.map(({ id }) => id)).size;
     const heldByClient = sameKind.filter(({ requester }) => holderOf(requester) === holderOf(ref.requester)).length;
-    if (heldByClient >= readSnapshotsMax - openCount || others.length >= CLIENT_REFS_MAX) {
-      const reason = `too many cross-shard snapshots: ${openCount} are open, this client holds ${heldByClient}, and the limit is ${readSnapshotsMax} (readSnapshotsMax)`;
+    const isFair = leavesEnoughFree(readSnapshotsMax - openCount - 1, heldByClient, /* heldByUser */ 0);
+    if (!isFair || others.length >= CLIENT_REFS_MAX) {
+      const reason = `too many cross-shard snapshots: ${openCount} are open, this client holds ${heldByClient}, and the limit is ${readSnapshotsMax}`;
       throw new EraftError('ERAFT_OVERLOADED', `${reason}. Finish a snapshot scan first`);
     }
   }

@@ -5,6 +5,7 @@ import { toLatin1 } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
+import type { Pool } from '../../base/pool.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { COMMAND, decodeBatchSummary, decodeCommands, isRangeKind } from '../../proto/command-batch.js';
 import { decodeError } from '../../proto/connection-frames.js';
@@ -13,7 +14,7 @@ import { decodeReadKeys } from '../../proto/read-batch.js';
 import { BATCH_STATUS, batchStatusOf } from '../../proto/result-batch.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
-import type { PendingRequest, RequestBudget, ResponseAction, ResponseInterceptor } from '../pending-request.js';
+import type { PendingRequest, ResponseAction, ResponseInterceptor } from '../pending-request.js';
 import type { Router } from '../routing/router.js';
 import { type KeyRange, type LockPriority, type LockQueue, LockRequest } from './lock-queue.js';
 
@@ -47,7 +48,7 @@ type Attempt = { readonly state: 'first'; readonly frame: Uint8Array } | { reado
 export class BlockedRequests implements ResponseInterceptor {
   readonly #replica: ReplicaHandle;
   readonly #lockQueue: LockQueue;
-  readonly #lockWaitBudget: RequestBudget;
+  readonly #lockWaitPool: Pool;
   readonly #clock: Clock;
   readonly #router: Router;
   /** Weak, because a request whose client has disconnected may never get a response. */
@@ -59,16 +60,10 @@ export class BlockedRequests implements ResponseInterceptor {
    */
   readonly #lastBySession = new KeyedMap<number, LockRequest>();
 
-  constructor(
-    replica: ReplicaHandle,
-    lockQueue: LockQueue,
-    lockWaitBudget: RequestBudget,
-    clock: Clock,
-    router: Router,
-  ) {
+  constructor(replica: ReplicaHandle, lockQueue: LockQueue, lockWaitPool: Pool, clock: Clock, router: Router) {
     this.#replica = replica;
     this.#lockQueue = lockQueue;
-    this.#lockWaitBudget = lockWaitBudget;
+    this.#lockWaitPool = lockWaitPool;
     this.#clock = clock;
     this.#router = router;
   }
@@ -115,8 +110,8 @@ export class BlockedRequests implements ResponseInterceptor {
   /** Queues the request for its keys. Returns false if it cannot wait, in which case the rejection is sent. */
   #enqueue(frame: Uint8Array, pending: PendingRequest, rejection: Uint8Array): boolean {
     // Only a leader that has applied all entries of earlier terms queues requests, and only while the limit on waiting
-    // requests (`lockWaitBudget`) has room.
-    if (!this.#replica.isEstablishedLeader || !pending.moveToBudget(this.#lockWaitBudget)) return false;
+    // requests (`lockWaitPool`) has room.
+    if (!this.#replica.isEstablishedLeader || !pending.moveToPool(this.#lockWaitPool)) return false;
     const [lockRequest, session] = [lockRequestOf(frame, this.#lockQueue.nextPriority()), sessionOf(frame)];
     const blocked = {
       lockRequest,

@@ -1,4 +1,5 @@
 import { EraftError, errorCodeFromWire } from '../../base/errors.js';
+import type { Pool } from '../../base/pool.js';
 import { SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
 import type { BufferPool } from '../../multiraft/log/staging.js';
@@ -7,7 +8,7 @@ import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../../proto/frame.j
 import { u32At } from '../../proto/integers.js';
 import { setRemainingTtls } from '../../proto/remaining-ttls.js';
 import { BATCH_HEADER_BYTES, type StateMachine } from '../../storage/index.js';
-import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { PendingRequest } from '../pending-request.js';
 import type { ResponseSink } from '../requester.js';
 import { canAccept, type ParkedRead, ParkedReads } from './parked.js';
 import { type PendingScan, paddedReadBytes, ReadRound } from './read-round.js';
@@ -74,7 +75,7 @@ interface ReadExecutorDeps {
 export class ReadExecutor {
   readonly #deps: ReadExecutorDeps;
   readonly #parked = new ParkedReads();
-  readonly #parkedBudget: RequestBudget;
+  readonly #parkedPool: Pool;
   /** Scans are served round-robin by sink, so that one client's scans cannot starve another's. */
   readonly #scansBySink = new Map<ResponseSink, ReadyScan[]>();
   #scansInFlight = 0; // the scans that are running on the read threads
@@ -98,10 +99,10 @@ export class ReadExecutor {
   #unparkedTurnBytesLeft = UNPARKED_TURN_BYTES;
   #output = new Uint8Array(OUTPUT_BUFFER_BYTES);
 
-  /** @param parkedBudget - Limits the number and total size of the requests that wait for their sink to drain. */
-  constructor(deps: ReadExecutorDeps, parkedBudget: RequestBudget) {
+  /** @param parkedPool - Limits the number and total size of the requests that wait for their sink to drain. */
+  constructor(deps: ReadExecutorDeps, parkedPool: Pool) {
     this.#deps = deps;
-    this.#parkedBudget = parkedBudget;
+    this.#parkedPool = parkedPool;
   }
 
   /** Queues a round whose reads may now be executed. */
@@ -389,9 +390,9 @@ export class ReadExecutor {
   #park(parked: ParkedRead): void {
     const { pending, tag } = parked;
     const { sink } = pending;
-    // A read that is parked only to lower its priority is not charged to `#parkedBudget`. `moveToBudget` returns false
-    // if that budget is full.
-    if (!canAccept(sink, parked.isLarge) && !pending.moveToBudget(this.#parkedBudget)) {
+    // A read that is parked only to lower its priority is not charged to `#parkedPool`. `moveToPool` returns false
+    // if that pool is full.
+    if (!canAccept(sink, parked.isLarge) && !pending.moveToPool(this.#parkedPool)) {
       this.#deps.tags.release(tag);
       const message = 'too many reads are waiting for clients that are not consuming their responses. Retry later';
       pending.reject(new EraftError('ERAFT_OVERLOADED', message));

@@ -1,5 +1,6 @@
 import { EraftError } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
+import type { Pool } from '../../base/pool.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { BufferPool } from '../../multiraft/log/staging.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
@@ -8,7 +9,7 @@ import { decodeReadKeys, type ReadSummary } from '../../proto/read-batch.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { LogStore, StateMachine } from '../../storage/index.js';
 import type { KeyExpiry } from '../expiry.js';
-import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { PendingRequest } from '../pending-request.js';
 import type { LoadMeter } from '../split/load-meter.js';
 import type { Counters } from '../status/metrics.js';
 import type { LeasedReads } from './leased-reads.js';
@@ -33,7 +34,7 @@ interface ReadQueueDeps {
   readonly stateMachine: StateMachine;
   readonly counters: Counters;
   readonly executor: ReadExecutor;
-  readonly readBudget: RequestBudget;
+  readonly readPool: Pool;
   /** The queues that the node processes in every turn, until they are idle. */
   readonly activeReads: Set<ReadQueue>;
   /** The stale reads that wait for their minimum revision to be applied. */
@@ -309,16 +310,16 @@ export class ReadQueue {
     return revision <= this.#deps.revisionWaits.appliedRevision;
   }
 
-  /** Counts the request against `readBudget` and returns true, or rejects it and returns false. */
+  /** Counts the request against `readPool` and returns true, or rejects it and returns false. */
   #admit(pending: PendingRequest, bytes: number): boolean {
-    const { cluster, readBudget } = this.#deps;
+    const { cluster, readPool } = this.#deps;
     let error = checkLocalReadsAllowed(cluster);
-    if (error === null && !readBudget.hasCapacityFor(pending, bytes))
+    if (error === null && !pending.fitsIn(readPool, bytes))
       error = new EraftError(
         'ERAFT_OVERLOADED',
-        `too many pending reads on this node (${readBudget.frames}). Retry later`,
+        `too many pending reads on this node (${readPool.items}). Retry later`,
       );
-    if (error === null) pending.charge(readBudget, bytes);
+    if (error === null) pending.charge(readPool, bytes);
     else pending.reject(error);
     return error === null;
   }

@@ -1,5 +1,6 @@
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { leavesEnoughFree } from '../../base/pool.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeScanPage, SNAPSHOT } from '../../proto/scan-frames.js';
 import type { PendingRequest } from '../pending-request.js';
@@ -49,8 +50,8 @@ export class ReadSnapshotTracker {
     if (snapshotId === SNAPSHOT.open && !this.#opening.has(pending) && !(pending.requester instanceof PeerRequester)) {
       const heldByClient = this.#countHeldBy(pending.requester);
       const totalCount = this.#open.size + this.#opening.size;
-      if (heldByClient >= this.#max - totalCount) {
-        const reason = `too many read snapshots: ${totalCount} are open, this client holds ${heldByClient}, and the limit is ${this.#max} (readSnapshotsMax)`;
+      if (!leavesEnoughFree(this.#max - totalCount - 1, heldByClient, /* heldByUser */ 0)) {
+        const reason = `too many read snapshots: ${totalCount} are open, this client holds ${heldByClient}, and the limit is ${this.#max}`;
         throw new EraftError('ERAFT_OVERLOADED', `${reason}. Finish a snapshot scan first`);
       }
       this.#opening.add(pending);
@@ -67,7 +68,7 @@ export class ReadSnapshotTracker {
   tick(): void {
     const now = this.#clock.now();
     // A request is abandoned if it already has a response, such as a timeout, or if its client has disconnected. Its
-    // share of the request budget is then released.
+    // share of the pool is then released.
     for (const pending of this.#opening) if (pending.releaseIfAbandoned()) this.#opening.delete(pending);
     this.#closeMatching(({ requester, lastUsedAt }) => !requester.alive || now - lastUsedAt > this.#idleMs);
   }

@@ -1,5 +1,6 @@
 import { compareBytes, equalBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import type { Pool } from '../../base/pool.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { FRAME } from '../../proto/frame.js';
@@ -7,7 +8,7 @@ import { decodeReadKeys } from '../../proto/read-batch.js';
 import { decodeScanPage, decodeScanRequest } from '../../proto/scan-frames.js';
 import type { GroupRange, StateMachine } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
-import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { PendingRequest } from '../pending-request.js';
 import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../revision-probe.js';
 
 /**
@@ -70,7 +71,7 @@ export class RevisionWaits {
   readonly #deps: RevisionWaitsDeps;
   readonly #replica: ReplicaHandle;
   /** Limits the number and total size of the waiting reads. */
-  readonly #budget: RequestBudget;
+  readonly #pool: Pool;
   #waits: RevisionWait[] = [];
   /** The waits for which no revision probe has been sent to the leader yet. */
   #unprobed: RevisionWait[] = [];
@@ -78,10 +79,10 @@ export class RevisionWaits {
   #lowestAwaited = Number.POSITIVE_INFINITY;
   #lastRange: GroupRange | null = null; // the group's key range at the last `#checkWaits`
 
-  constructor(deps: RevisionWaitsDeps, replica: ReplicaHandle, budget: RequestBudget) {
+  constructor(deps: RevisionWaitsDeps, replica: ReplicaHandle, pool: Pool) {
     this.#deps = deps;
     this.#replica = replica;
-    this.#budget = budget;
+    this.#pool = pool;
   }
 
   get isEmpty(): boolean {
@@ -110,7 +111,7 @@ export class RevisionWaits {
       resume(); // the keys have moved to another shard, so let the read fail now with the usual error
       return;
     }
-    if (!pending.moveToBudget(this.#budget)) {
+    if (!pending.moveToPool(this.#pool)) {
       const message = 'too many reads are waiting for revisions that this node has not applied yet. Retry later';
       pending.reject(new EraftError('ERAFT_OVERLOADED', message));
       return;

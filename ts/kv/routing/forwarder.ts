@@ -1,6 +1,7 @@
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
+import { Pool } from '../../base/pool.js';
 import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
 import type { NodeLimits } from '../../multiraft/options.js';
 import { decodeChangeRequest } from '../../proto/change-frames.js';
@@ -10,12 +11,13 @@ import { decodeForward, encodeForward, PEER_FRAME, randomInitialId } from '../..
 import { copySlice } from '../../proto/table-reader.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Network } from '../../transport/network.js';
-import { type PendingRequest, RequestBudget } from '../pending-request.js';
+import { type PendingRequest, REQUEST_OVERHEAD_BYTES } from '../pending-request.js';
+import type { RequestPools } from '../pools.js';
 import type { Counters } from '../status/metrics.js';
 
 /**
  * The limit on the node's own requests. One transaction or snapshot needs a request to each of its shards at the same
- * time, so it could never finish if it shared a small or exhausted budget with the requests of clients.
+ * time, so it could never finish if it shared a small or exhausted pool with the requests of clients.
  */
 const INTERNAL_FRAMES_MAX = 65_536;
 /** The lower limit of `#sweepThreshold`. */
@@ -43,6 +45,7 @@ export interface ForwarderDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly limits: NodeLimits;
+  readonly pools: Pick<RequestPools, 'forwardedRequests' | 'forwardedWatches'>;
   readonly counters: Counters;
 }
 
@@ -64,9 +67,7 @@ export interface ForwarderDeps {
 export class Forwarder {
   readonly #deps: ForwarderDeps;
   readonly #inFlight = new NumberMap<ForwardedRequest>();
-  readonly #requestBudget: RequestBudget;
-  readonly #longPollBudget: RequestBudget;
-  readonly #internalBudget = new RequestBudget(INTERNAL_FRAMES_MAX, Number.POSITIVE_INFINITY);
+  readonly #internalPool = new Pool(INTERNAL_FRAMES_MAX * REQUEST_OVERHEAD_BYTES);
   #nextId: number;
   // With this many requests in flight, `forward` first removes the abandoned ones.
   #sweepThreshold = SWEEP_THRESHOLD_MIN;
@@ -74,39 +75,38 @@ export class Forwarder {
   constructor(deps: ForwarderDeps) {
     this.#deps = deps;
     this.#nextId = randomInitialId(deps.random);
-    // These budgets count no bytes, because the frame of a forwarded request is not kept here.
-    this.#requestBudget = new RequestBudget(deps.limits.forwardFramesMax, Number.POSITIVE_INFINITY);
-    this.#longPollBudget = new RequestBudget(Math.ceil(deps.limits.forwardFramesMax / 2), Number.POSITIVE_INFINITY);
   }
 
   /** The number of forwarded client requests that await a response, without the long polls of watches. */
   get pendingCount(): number {
-    return this.#requestBudget.frames;
+    return this.#deps.pools.forwardedRequests.items;
   }
 
   /** The number of this node's own requests that await a response. */
   get internalPendingCount(): number {
-    return this.#internalBudget.frames;
+    return this.#internalPool.items;
   }
 
   /**
-   * Forwards a copy of `frame`, or rejects a client's request if `forwardFramesMax` are in flight. Long polls have
-   * a separate budget of half that size. Each shard keeps a minimum, and a user gets its fair share (`RequestBudget`).
+   * Forwards a copy of `frame`, or rejects a client's request if its pool is full. The frame is not kept here, so only
+   * the request's overhead is charged.
    *
    * @returns True if the request was forwarded or rejected. False if `target` is unreachable or its queue is full, in
    *   which case the caller still owns the request.
    */
   forward(frame: Uint8Array, pending: PendingRequest, target: ReplicaId): boolean {
-    const { network, cluster, clock, counters, turns } = this.#deps;
+    const { network, cluster, clock, counters, turns, limits } = this.#deps;
     if (this.#inFlight.size >= this.#sweepThreshold) this.#sweep();
-    const budget = this.#budgetOf(frame, pending);
-    if (!budget.hasCapacityFor(pending, /* bytes */ 0)) {
-      const message = `too many forwarded requests are waiting for a response (${budget.frames}). Retry later`;
+    const pool = this.#poolOf(frame, pending);
+    if (!pending.fitsIn(pool, /* bytes */ 0)) {
+      const message = `too many forwarded requests are waiting for a response (${pool.items}). Retry later`;
       pending.reject(new EraftError('ERAFT_OVERLOADED', message));
       return true;
     }
     const nextHop = network.connected(target) || pending.isLeaderOnly ? target : cluster.links.relayTo(target);
     if (nextHop === undefined || !network.connected(nextHop)) return false;
+    // Half of the send queue is reserved for Raft and for this node's own requests.
+    if (!pending.requester.isInternal && network.queuedBytes(nextHop) > limits.peerQueueBytesMax / 2) return false;
     const relayTo = nextHop === target ? undefined : target;
     const forwardId = this.#nextId;
     const deadlineMs = Math.max(1, Math.ceil(pending.deadline - clock.now()));
@@ -117,17 +117,22 @@ export class Forwarder {
     this.#inFlight.add(forwardId, { pending, nextHop });
     if (pending.isWatch) pending.waitCancellably(() => this.#cancelWatch(pending, nextHop, forwardId));
     pending.markDispatched();
-    pending.charge(budget, /* bytes */ 0);
+    pending.charge(pool, /* bytes */ 0);
     // The metrics do not count status queries.
     if (pending.kind !== FRAME.status) counters.forwarded++;
     turns.requestNetworkFlush();
     return true;
   }
 
-  #budgetOf(frame: Uint8Array, pending: PendingRequest): RequestBudget {
-    if (pending.requester.isInternal) return this.#internalBudget;
+  #isHalfFull(): boolean {
+    const { forwardedRequests, forwardedWatches } = this.#deps.pools;
+    return [forwardedRequests, forwardedWatches].some(({ used, free }) => used >= free);
+  }
+
+  #poolOf(frame: Uint8Array, pending: PendingRequest): Pool {
+    if (pending.requester.isInternal) return this.#internalPool;
     const isLongPoll = pending.isWatch && decodeChangeRequest(frameBody(frame), pending.group).longPoll;
-    return isLongPoll ? this.#longPollBudget : this.#requestBudget;
+    return isLongPoll ? this.#deps.pools.forwardedWatches : this.#deps.pools.forwardedRequests;
   }
 
   /**
@@ -154,7 +159,7 @@ export class Forwarder {
   }
 
   tick(): void {
-    if (this.#inFlight.size >= this.#deps.limits.forwardFramesMax / 2) this.#sweep();
+    if (this.#isHalfFull()) this.#sweep();
   }
 
   /** Passes a cancellation on to `target`, which then responds to the watch. */

@@ -1,11 +1,12 @@
 import { EraftError } from '../../base/errors.js';
+import type { Pool } from '../../base/pool.js';
 import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
 import type { ReplicaView } from '../../multiraft/replica-handle.js';
 import { replicaOnNode } from '../../multiraft/shards/shard-members.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { Network } from '../../transport/network.js';
-import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { PendingRequest } from '../pending-request.js';
 import type { Requester } from '../requester.js';
 import type { Forwarder } from './forwarder.js';
 import type { LeaderTracker } from './leader-tracker.js';
@@ -27,7 +28,7 @@ interface LeaderDispatcherDeps {
   readonly router: Router;
   readonly forwarder: Forwarder;
   readonly leaders: LeaderTracker;
-  readonly leaderWaitBudget: RequestBudget;
+  readonly leaderWaitPool: Pool;
 }
 
 /**
@@ -74,15 +75,15 @@ export class LeaderDispatcher {
       this.enqueue(frame, pending, route);
   }
 
-  /** Queues a copy of `frame` for the next leader, or rejects the request if the budget is exhausted. */
+  /** Queues a copy of `frame` for the next leader, or rejects the request if the pool is exhausted. */
   enqueue(frame: Uint8Array, pending: PendingRequest, route: Route): void {
-    const { leaderWaitBudget } = this.#deps;
-    if (!leaderWaitBudget.hasCapacityFor(pending, frame.length)) {
+    const { leaderWaitPool } = this.#deps;
+    if (!pending.fitsIn(leaderWaitPool, frame.length)) {
       const message = 'no leader is known, and the queue of requests waiting for one is full. Retry later';
       pending.reject(new EraftError('ERAFT_UNAVAILABLE', message));
       return;
     }
-    pending.charge(leaderWaitBudget, frame.length);
+    pending.charge(leaderWaitPool, frame.length);
     const queue = this.#queues.get(route) ?? [];
     queue.push({ frame: copySlice(frame, 0, frame.length), pending });
     // Ticks retry and expire the queued requests. An idle node resumes its ticks only after a turn.
@@ -97,8 +98,8 @@ export class LeaderDispatcher {
     this.#queues.delete(route);
     for (const [i, { frame, pending }] of queue.entries()) {
       if (pending.releaseIfAbandoned()) continue;
-      // The request could otherwise find the budget full when it is queued again.
-      pending.releaseBudget();
+      // The request could otherwise find the pool full when it is queued again.
+      pending.releaseCharge();
       this.#deps.router.route(frame, pending);
       const queuedAgain = this.#queues.get(route);
       if (queuedAgain === undefined) continue;

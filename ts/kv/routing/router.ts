@@ -166,7 +166,7 @@ export class Router implements Rejector {
   /** Routes a request again after it has waited for a lock. */
   reroute(frame: Uint8Array, pending: PendingRequest): void {
     pending.timeoutReason = null;
-    pending.releaseBudget();
+    pending.releaseCharge();
     if (!pending.releaseIfAbandoned()) this.route(frame, pending);
   }
 

@@ -1,4 +1,5 @@
 import type { ErrorCode } from '../../base/errors.js';
+import type { PoolUsage } from '../../base/pool.js';
 import type { SnapshotCounts } from '../../multiraft/snapshot/traffic.js';
 import type { BackupStatus } from '../../proto/continuous-backup.js';
 import type { ConsistencyStatus } from '../../proto/status.js';
@@ -196,6 +197,10 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   readonly framesWaitingForLeader: number;
   /** The forwarded frames that await a response. */
   readonly forwardsPending: number;
+  /** The option `memoryBytes`. */
+  readonly memoryBudgetBytes: number;
+  /** The bytes that waiting requests use of their shares of the budget. See docs/reference/memory.md. */
+  readonly pools: readonly PoolUsage[];
   /** The latency from proposal to response. */
   readonly commitSeconds: HistogramSnapshot;
   /** The number of commands per log entry, summed over the entry's batches. */
@@ -211,5 +216,12 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
 /** The gauges that count the service's pending requests. */
 export type Gauges = Pick<
   MetricsSnapshot,
-  'proposalsInFlight' | 'txnStepsInFlight' | 'readsWaiting' | 'watchers' | 'framesWaitingForLeader' | 'forwardsPending'
+  | 'proposalsInFlight'
+  | 'txnStepsInFlight'
+  | 'readsWaiting'
+  | 'watchers'
+  | 'framesWaitingForLeader'
+  | 'forwardsPending'
+  | 'memoryBudgetBytes'
+  | 'pools'
 >;

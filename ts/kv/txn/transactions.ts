@@ -9,6 +9,7 @@
 
 import { toLatin1 } from '../../base/bytes.js';
 import type { Clock, Random, Timer } from '../../base/clock.js';
+import type { Pool } from '../../base/pool.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { COMMAND, decodeCommands } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
@@ -17,7 +18,7 @@ import { DECIDE_FLAG_WOUND } from '../../proto/txn.js';
 import type { StateMachine } from '../../storage/index.js';
 import type { BlockedRequests } from '../locks/blocked-requests.js';
 import type { LockQueue } from '../locks/lock-queue.js';
-import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { PendingRequest } from '../pending-request.js';
 import type { Router } from '../routing/router.js';
 import type { WritePipeline } from '../write-pipeline.js';
 import { Coordinator } from './coordinator.js';
@@ -43,7 +44,7 @@ interface TransactionsDeps {
   readonly lockQueue: LockQueue;
   readonly blockedRequests: BlockedRequests;
   /** The node-wide limit on the number and total size of the requests that wait for locks. */
-  readonly lockWaitBudget: RequestBudget;
+  readonly lockWaitPool: Pool;
   readonly clock: Clock;
   readonly random: Random;
   readonly router: Router;
@@ -90,7 +91,7 @@ export class Transactions {
     this.#lastActiveAt = this.#deps.clock.now();
     this.#scheduleSweep();
     if (kind === 'txnStep') this.#handleStep(frame, pending);
-    else if (this.#deps.writes.admit(frame, pending, this.#deps.lockWaitBudget) !== undefined)
+    else if (this.#deps.writes.admit(frame, pending, this.#deps.lockWaitPool) !== undefined)
       this.#coordinator.enqueue(frame, pending);
   }
 

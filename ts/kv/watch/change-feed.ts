@@ -1,6 +1,7 @@
 import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError, errorCodeFromWire } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
+import type { Pool } from '../../base/pool.js';
 import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
 import type { BufferPool } from '../../multiraft/log/staging.js';
 import type { NodeLimits } from '../../multiraft/options.js';
@@ -13,7 +14,7 @@ import { nodeOf } from '../../proto/replica-ids.js';
 import type { StateMachine } from '../../storage/index.js';
 import type { Network } from '../../transport/network.js';
 import type { InternalClient } from '../internal-client.js';
-import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { PendingRequest } from '../pending-request.js';
 import { checkLocalReadsAllowed, type ReadExecutor } from '../reads/read-executor.js';
 import { ReadRound } from '../reads/read-round.js';
 import { type Watcher, WatcherSet } from './watchers.js';
@@ -78,7 +79,7 @@ export class ChangeFeed {
   readonly #deps: ChangeFeedDeps;
   readonly #replica: ReplicaHandle;
   readonly #readExecutor: ReadExecutor;
-  readonly #budget: RequestBudget;
+  readonly #pool: Pool;
   readonly #watchers = new WatcherSet();
   /** The end of the change log at the last scan. */
   #endPosition = 0;
@@ -93,12 +94,12 @@ export class ChangeFeed {
   #applyCooldown: Timer | null = null;
   #lastApplyPosition = 0;
 
-  /** @param budget - The node-wide limit on the number and total size of watch requests. */
-  constructor(deps: ChangeFeedDeps, replica: ReplicaHandle, readExecutor: ReadExecutor, budget: RequestBudget) {
+  /** @param pool - The node-wide limit on the number and total size of watch requests. */
+  constructor(deps: ChangeFeedDeps, replica: ReplicaHandle, readExecutor: ReadExecutor, pool: Pool) {
     this.#deps = deps;
     this.#replica = replica;
     this.#readExecutor = readExecutor;
-    this.#budget = budget;
+    this.#pool = pool;
   }
 
   /** True if this replica is a follower whose disk is full or stalled, so that it cannot apply its leader's entries. */
@@ -116,9 +117,9 @@ export class ChangeFeed {
     const localReadError = checkLocalReadsAllowed(this.#deps.cluster);
     if (localReadError !== null) throw localReadError;
     const bytes = request.first.length + request.end.length + request.nextUnsentKey.length;
-    if (!this.#budget.hasCapacityFor(pending, bytes))
-      throw new EraftError('ERAFT_OVERLOADED', `too many watchers on this node (${this.#budget.frames}). Retry later`);
-    pending.charge(this.#budget, bytes);
+    if (!pending.fitsIn(this.#pool, bytes))
+      throw new EraftError('ERAFT_OVERLOADED', `too many watchers on this node (${this.#pool.items}). Retry later`);
+    pending.charge(this.#pool, bytes);
     // `nextUnsentKey` is non-empty while the watch is still sending the keys' initial values, which needs no waiting.
     if (request.longPoll && request.nextUnsentKey.length === 0) {
       const watcher = this.#watchers.add(request, pending);

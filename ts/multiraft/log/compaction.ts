@@ -3,7 +3,7 @@ import type { RaftNode } from '../../raft/raft-node.js';
 import type { LogStore, StateMachine, StorageProgress } from '../../storage/index.js';
 import type { NodeLimits } from '../options.js';
 import type { Applier } from './applier.js';
-import { compactionIndex, exceedsLogLimits, type LogUsage } from './retention.js';
+import { compactionIndex, type LogUsage } from './retention.js';
 
 /** The minimum time between requests for a RocksDB flush, across all replicas on this node. */
 const FLUSH_INTERVAL_MS = 1_000;
@@ -41,7 +41,6 @@ export class LogCompactor {
   #requestedIndex = 0; // The applied index at the last call of `request`, or zero if no request is pending.
   /** The size of this replica's log, as last added to the node's totals in `logUsage`. */
   #bytes = 0;
-  #entries = 0;
   #compactionTarget = 0; // the highest index up to which the storage was asked to compact
   #lastCheckAt = Number.NEGATIVE_INFINITY;
   #lastFlushCount = -1; // the store's flush count at the last check
@@ -73,7 +72,7 @@ export class LogCompactor {
     // requests.
     const compacted = Math.min(log.compactedIndex(groupId), applier.applied);
     if (compacted >= raft.firstIndex) this.#onCompacted(compacted);
-    this.#updateUsage(raft.logBytes, raft.lastIndex - raft.firstIndex + 1);
+    this.#updateUsage(raft.logBytes);
     const flushedIndex = stateMachine.flushedIndex(groupId);
     const isRequested = this.#requestedIndex > 0;
     const { retainAfterIndex, logLimitFactor } = snapshots;
@@ -90,7 +89,7 @@ export class LogCompactor {
     if (target >= raft.firstIndex && (!isQuiescent || target > this.#compactionTarget)) log.compact(groupId, target);
     this.#compactionTarget = Math.max(this.#compactionTarget, target);
     if (flushedIndex >= this.#requestedIndex) this.#requestedIndex = 0;
-    const isTooLong = exceedsLogLimits(Math.max(logBytes, nodeUsage.bytes), nodeUsage.entries, limits);
+    const isTooLong = Math.max(logBytes, nodeUsage.bytes) > limits.maxLogBytes;
     if (!isTooLong && !isRequested) return;
     if (now - nodeUsage.lastFlushRequestAt < FLUSH_INTERVAL_MS || flushedIndex >= applier.applied) return;
     nodeUsage.lastFlushRequestAt = now;
@@ -99,7 +98,7 @@ export class LogCompactor {
 
   /** Removes this replica from the node's totals. */
   stop(): void {
-    this.#updateUsage(0, 0);
+    this.#updateUsage(0);
     this.#options.logUsage.groupCount -= 1;
   }
 
@@ -107,16 +106,13 @@ export class LogCompactor {
   #needsCheck({ logBytes, diskFull, flushCount }: DiskState): boolean {
     const { limits, logUsage: nodeUsage } = this.#options;
     const isCompactionPending = this.#requestedIndex > 0 || this.#compactionTarget >= this.#options.raft.firstIndex;
-    const isLowOnSpace = diskFull || exceedsLogLimits(Math.max(logBytes, nodeUsage.bytes), nodeUsage.entries, limits);
+    const isLowOnSpace = diskFull || Math.max(logBytes, nodeUsage.bytes) > limits.maxLogBytes;
     return isCompactionPending || isLowOnSpace || flushCount !== this.#lastFlushCount;
   }
 
-  #updateUsage(bytes: number, entries: number): void {
-    const { logUsage } = this.#options;
-    logUsage.bytes += bytes - this.#bytes;
-    logUsage.entries += entries - this.#entries;
+  #updateUsage(bytes: number): void {
+    this.#options.logUsage.bytes += bytes - this.#bytes;
     this.#bytes = bytes;
-    this.#entries = entries;
   }
 
   #onCompacted(index: number): void {

@@ -2,11 +2,10 @@
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { NodeLimits } from '../options.js';
 
-/** The combined log size of all replicas on a node. The log limits apply to this total. */
+/** The combined log size of all replicas on a node. The log limit applies to this total. */
 export class LogUsage {
   groupCount = 0;
   bytes = 0;
-  entries = 0;
   /** The time at which a replica last asked the store (RocksDB) to flush. One flush covers all groups. */
   lastFlushRequestAt = Number.NEGATIVE_INFINITY;
 }
@@ -17,22 +16,16 @@ export interface RetentionInput {
    * Discarding entries above `compactionLimit` would make a follower need a snapshot. `suffixStart(bytes)` is the
    * lowest index such that the entries after it total at most `bytes`.
    */
-  readonly raft: Pick<RaftNode, 'compactionLimit' | 'firstIndex' | 'lastIndex' | 'logBytes' | 'suffixStart'>;
+  readonly raft: Pick<RaftNode, 'compactionLimit' | 'logBytes' | 'suffixStart'>;
   /** The log size summed over all replicas on this node. */
-  readonly total: Pick<LogUsage, 'groupCount' | 'bytes' | 'entries'>;
-  /**
-   * A negative `maxLogBytes` or `maxLogEntries` means no limit. `trailingLogBytes` is how much of the newest log the
-   * node keeps when compaction is requested or a limit is exceeded.
-   */
-  readonly limits: Pick<NodeLimits, 'maxLogBytes' | 'maxLogEntries' | 'trailingLogBytes'>;
+  readonly total: Pick<LogUsage, 'groupCount' | 'bytes'>;
+  /** `trailingLogBytes` is how much of the newest log the node keeps when compaction is requested or due. */
+  readonly limits: Pick<NodeLimits, 'maxLogBytes' | 'trailingLogBytes'>;
   /** The last applied index that the store has flushed to disk. */
   readonly flushedIndex: number;
   /** Followers that are receiving a snapshot need the entries after this index. Infinity if there are none. */
   readonly retainAfterIndex: number;
-  /**
-   * The factor by which the log may exceed `maxLogBytes` and `maxLogEntries` in order to keep the entries after
-   * `retainAfterIndex`.
-   */
+  /** The factor by which the log may exceed `maxLogBytes` in order to keep the entries after `retainAfterIndex`. */
   readonly logLimitFactor: number;
   /** True if compaction was requested explicitly. */
   readonly isRequested: boolean;
@@ -61,41 +54,22 @@ export function compactionIndex({
   logLimitFactor,
   isRequested,
 }: RetentionInput): number {
-  const { compactionLimit, lastIndex, logBytes } = raft;
-  const { maxLogBytes, maxLogEntries, trailingLogBytes } = limits;
-  const entries = lastIndex - raft.firstIndex + 1;
-  let target = compactionLimit;
-  if (isRequested || exceedsLogLimits(total.bytes, total.entries, limits)) {
+  const { maxLogBytes, trailingLogBytes } = limits;
+  let target = raft.compactionLimit;
+  if (isRequested || total.bytes > maxLogBytes) {
     // Keep at most half of the limit, so that the next compaction is not due immediately.
-    const bytesToKeep = maxLogBytes < 0 ? trailingLogBytes : Math.min(trailingLogBytes, Math.floor(maxLogBytes / 2));
-    const targetByEntryLimit =
-      maxLogEntries < 0 ? 0 : lastIndex - groupShare(maxLogEntries / 2, entries, total.entries, total.groupCount);
-    target = Math.max(
-      target,
-      raft.suffixStart(groupShare(bytesToKeep, logBytes, total.bytes, total.groupCount)),
-      targetByEntryLimit,
-    );
+    const bytesToKeep = Math.min(trailingLogBytes, Math.floor(maxLogBytes / 2));
+    target = Math.max(target, raft.suffixStart(groupShare(bytesToKeep, raft.logBytes, total.bytes, total.groupCount)));
   }
-  const exceedsExtendedLimit =
-    exceeds(total.bytes, logLimitFactor * maxLogBytes) || exceeds(total.entries, logLimitFactor * maxLogEntries);
-  if (!exceedsExtendedLimit) target = Math.min(target, retainAfterIndex);
+  if (total.bytes <= logLimitFactor * maxLogBytes) target = Math.min(target, retainAfterIndex);
   return Math.min(target, flushedIndex);
 }
 
 /**
- * Returns one group's share of `budget`, the bytes or entries that the whole node may keep. Half of the budget is
+ * Returns one group's share of `budget`, the bytes that the whole node may keep. Half of the budget is
  * divided in proportion to log size, so that busy groups keep their recent entries. The other half is divided equally,
  * so that a follower of a quiet group does not need a snapshot when it is a few entries behind.
  */
 function groupShare(budget: number, groupSize: number, totalSize: number, groupCount: number): number {
   return Math.floor((budget * (groupSize / Math.max(1, totalSize) + 1 / groupCount)) / 2);
-}
-
-export function exceedsLogLimits(logBytes: number, entries: number, limits: RetentionInput['limits']): boolean {
-  return exceeds(logBytes, limits.maxLogBytes) || exceeds(entries, limits.maxLogEntries);
-}
-
-/** A negative `limit` means that there is no limit. */
-function exceeds(value: number, limit: number): boolean {
-  return limit >= 0 && value > limit;
 }

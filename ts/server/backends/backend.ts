@@ -4,8 +4,8 @@
 // test/integration/server/backend-http.test.ts runs against both. Neither depends on eraft's protocol, which server.ts
 // supplies as BackendHandlers.
 
+import type { Pool } from '../../base/pool.js';
 import type { TlsContext } from '../../tls/tls.js';
-import type { RequestMemory } from '../flow-control.js';
 import type { ServerLimits } from '../limits.js';
 
 export type BackendKind = 'uws' | 'ws';
@@ -31,7 +31,7 @@ export interface BackendOptions {
    * The server-wide memory limit for requests. Partly received bodies and the queued frames of paused connections count
    * against it.
    */
-  readonly requestMemory: RequestMemory;
+  readonly requestMemory: Pool;
 }
 
 /** An HTTP request whose headers have arrived. The backend has already rejected conflicting Content-Length headers. */

@@ -1,6 +1,6 @@
 // Reads the body of an HTTP request with limits on size and time, and accounts for its memory while it is incomplete.
 import { EraftError } from '../../base/errors.js';
-import type { RequestMemory } from '../flow-control.js';
+import type { Pool } from '../../base/pool.js';
 import { HttpProblem } from '../http/problem.js';
 
 /** Receives a body from a backend. Calls after the body has completed or failed are ignored. */
@@ -13,11 +13,11 @@ interface BodySink {
 }
 
 export class BodyCollector {
-  readonly #memory: RequestMemory;
+  readonly #memory: Pool;
   readonly #timeoutMs: number;
 
   /** @param timeoutMs - The time allowed until the last byte of a body arrives. */
-  constructor(memory: RequestMemory, timeoutMs: number) {
+  constructor(memory: Pool, timeoutMs: number) {
     this.#memory = memory;
     this.#timeoutMs = timeoutMs;
   }
@@ -31,7 +31,7 @@ export class BodyCollector {
       const settle = (error?: Error): void => {
         if (chunks === undefined) return;
         clearTimeout(timer);
-        this.#memory.release(bytes);
+        this.#memory.adjust(-bytes);
         if (error !== undefined) reject(error);
         else resolve(chunks.length === 1 ? (chunks[0] as Uint8Array) : Buffer.concat(chunks));
         chunks = undefined;
@@ -40,11 +40,11 @@ export class BodyCollector {
         if (chunks === undefined || chunk.length === 0) return;
         if (bytes + chunk.length > bytesMax) settle(bodyTooLargeError(bytes + chunk.length, bytesMax));
         // As much memory must remain free as this body already holds, so that it cannot starve other requests.
-        else if (this.#memory.tryReserve(chunk.length, /* connectionBytes */ bytes)) {
+        else if (this.#memory.tryTake(chunk.length, /* holder */ undefined, /* heldByConnection */ bytes)) {
           bytes += chunk.length;
           chunks.push(chunk);
         } else {
-          const limit = `the server's limit of ${this.#memory.bytesMax} bytes for buffered requests`;
+          const limit = `the server's limit of ${this.#memory.capacity} bytes for buffered requests`;
           settle(new EraftError('ERAFT_OVERLOADED', `${limit} is reached; retry later`));
         }
       };

@@ -14,7 +14,7 @@
 // - All pipelined requests of a read are delivered at once, so those without a token are limited by deferring responses.
 import { type AddressInfo, createServer } from 'node:net';
 import { CERTIFICATE_NOT_REQUESTED } from '../../kv/auth/access-control.js';
-import type { ServerLimits } from '../limits.js';
+import { IDLE_SECONDS, type ServerLimits } from '../limits.js';
 import type { BackendHandlers, BackendOptions, HttpBackend } from './backend.js';
 import { BodyCollector } from './body.js';
 import { listenError } from './listen-error.js';
@@ -98,7 +98,7 @@ export class UwsBackend implements HttpBackend {
       maxPayloadLength: options.frameBytesMax,
       maxBackpressure: limits.bufferedBytesMax,
       closeOnBackpressureLimit: true,
-      idleTimeout: limits.idleSeconds,
+      idleTimeout: IDLE_SECONDS,
       sendPingsAutomatically: true,
       compression: uws.DISABLED,
       upgrade: (response, request, context) => this.#upgrade(response, request, context),

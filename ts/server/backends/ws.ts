@@ -4,11 +4,11 @@ import { type AddressInfo, createServer as createTcpServer, type Socket } from '
 import type { Duplex } from 'node:stream';
 import { type WebSocket, WebSocketServer } from 'ws';
 import type { Logger } from '../../base/logger.js';
+import type { Pool } from '../../base/pool.js';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
 import { authenticatedClientName } from '../../tls/identity.js';
-import type { RequestMemory } from '../flow-control.js';
 import { FrameInbox, INBOX_FULL } from '../flow-control.js';
-import { HEADER_BYTES_MAX, type ServerLimits } from '../limits.js';
+import { HEADER_BYTES_MAX, IDLE_SECONDS, type ServerLimits } from '../limits.js';
 import type { BackendHandlers, BackendOptions, BackendSocket, ConnectionEvents, HttpBackend } from './backend.js';
 import { BodyCollector } from './body.js';
 import { listenError } from './listen-error.js';
@@ -112,7 +112,7 @@ export class WsBackend implements HttpBackend {
     });
     this.#http.on('request', (request, response) => this.#onRequest(request, response));
     this.#http.on('upgrade', (request, socket, head) => this.#upgrade(request, socket, head));
-    this.#livenessTimer = setInterval(() => this.#checkLiveness(), (limits.idleSeconds * 1_000) / 2);
+    this.#livenessTimer = setInterval(() => this.#checkLiveness(), (IDLE_SECONDS * 1_000) / 2);
     this.#livenessTimer.unref();
   }
 
@@ -288,7 +288,7 @@ class WsConnection implements BackendSocket {
   #events: ConnectionEvents | undefined;
   #receivedSinceCheck = true;
 
-  constructor(ws: WebSocket, socket: Duplex, request: WsBackendRequest, limits: ServerLimits, memory: RequestMemory) {
+  constructor(ws: WebSocket, socket: Duplex, request: WsBackendRequest, limits: ServerLimits, memory: Pool) {
     this.#ws = ws;
     this.#socket = socket;
     this.#bufferedBytesMax = limits.bufferedBytesMax;
@@ -366,7 +366,7 @@ class WsConnection implements BackendSocket {
   }
 
   /**
-   * Called every `idleSeconds / 2`. Terminates the connection if nothing was received since the previous call, and
+   * Called every `IDLE_SECONDS / 2`. Terminates the connection if nothing was received since the previous call, and
    * otherwise sends a ping. Paused connections are skipped, because their pongs are not being read.
    */
   checkLiveness(): void {

@@ -4,8 +4,9 @@
 import type { Bytes } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import { LIMITS } from '../../base/limits.js';
+import { LIMITS, MiB } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
+import { Pool } from '../../base/pool.js';
 import { HTTP_CHANNEL } from '../../base/tracing.js';
 import { KeyValueClient } from '../../client/key-value-client.js';
 import type { LocalTransport } from '../../client/local-transport.js';
@@ -14,11 +15,9 @@ import type { AccessControl, Caller } from '../../kv/auth/access-control.js';
 import { USERS_REQUEST_BYTES_MAX } from '../../proto/users.js';
 import type { BackendRequest, BackendResponse } from '../backends/backend.js';
 import { parseCredentials } from '../credentials.js';
-import type { ResponseMemory } from '../flow-control.js';
-import { DrainCounter } from '../flow-control.js';
+import { DrainCounter, type ServerPools } from '../flow-control.js';
 import type { ServerLimits } from '../limits.js';
 import type { NodeView, ServedService } from '../node-interface.js';
-import { AnonymousResponses } from './anonymous-responses.js';
 import { audited } from './audit.js';
 import { getCollection } from './collection.js';
 import { ConsoleFiles } from './console-files.js';
@@ -59,8 +58,7 @@ export interface HttpStats {
 interface ConcurrencyLimit {
   /** Follows a count in error messages, as in "256 HTTP requests are in flight". */
   readonly description: string;
-  readonly max: number;
-  active: number;
+  readonly slots: Pool;
 }
 
 type Handlers = ReturnType<typeof createHandlers>;
@@ -76,6 +74,9 @@ interface Route {
 
 const LEADERLESS =
   'a shard that this request needs has no leader, and too many requests are already waiting; retry later';
+const WATCHES_MAX = 4_096;
+/** The limit on the body of a transaction or a read of several keys. */
+const JSON_BODY_BYTES_MAX = 4 * MiB;
 const NO_BODY = new Uint8Array(0);
 /** POST requests that read or wait. Like a GET, they end when their credentials are revoked. */
 const REVOCABLE_PATHS: ReadonlySet<string> = new Set(['/v1/get', '/v1/watch', '/v1/lock/acquire']);
@@ -93,8 +94,7 @@ const REPEATABLE_HANDLERS: ReadonlySet<keyof Handlers> = new Set([
 export class HttpApi {
   readonly stats: HttpStats = { requests: 0, inFlight: new DrainCounter(), rejected: 0 };
   readonly #limits: ServerLimits;
-  readonly #responseMemory: ResponseMemory;
-  readonly #anonymousResponses: AnonymousResponses;
+  readonly #pools: ServerPools;
   readonly #logger: Logger;
   readonly #isLoopbackOnly: boolean;
   readonly #clock: Clock;
@@ -106,16 +106,9 @@ export class HttpApi {
   readonly closing: AbortSignal = this.#closing.signal;
 
   /** @param isLoopbackOnly - True if the server listens only on a loopback address. */
-  constructor(
-    limits: ServerLimits,
-    responseMemory: ResponseMemory,
-    logger: Logger,
-    isLoopbackOnly: boolean,
-    clock: Clock,
-  ) {
+  constructor(limits: ServerLimits, pools: ServerPools, logger: Logger, isLoopbackOnly: boolean, clock: Clock) {
     this.#limits = limits;
-    this.#responseMemory = responseMemory;
-    this.#anonymousResponses = new AnonymousResponses(limits.unreadBytesTotalMax);
+    this.#pools = pools;
     this.#logger = logger;
     this.#isLoopbackOnly = isLoopbackOnly;
     this.#clock = clock;
@@ -192,18 +185,15 @@ export class HttpApi {
     // A handler that streams its response returns undefined. If it fails midway, the connection is cut.
     const statusCode = result === undefined || response.started ? 200 : result.status;
     if (result !== undefined && response.started) response.destroy();
-    else if (result !== undefined && !response.aborted) {
+    const unsent = response.started || response.aborted ? undefined : result;
+    if (unsent !== undefined) {
       const closeHeader = this.closing.aborted ? { Connection: 'close' } : {};
-      response.send(result.status, { ...result.headers, ...closeHeader }, result.body);
-      // Until the client has read the body, it counts against the memory limit for responses. If that limit is reached,
-      // the callback disconnects a stalled client.
-      if (request.isAuthenticated)
-        this.#responseMemory.setUnreadBytes(response, result.body.length, () => response.destroy());
-      else this.#anonymousResponses.add(response, result.body.length);
+      response.send(unsent.status, { ...unsent.headers, ...closeHeader }, unsent.body);
     }
+    const pool = request.isAuthenticated ? this.#pools.responses : this.#pools.anonymousResponses;
+    const release = holdUnread(pool, response, unsent?.body.length ?? 0);
     await response.finished();
-    this.#responseMemory.release(response);
-    this.#anonymousResponses.delete(response);
+    release();
     return statusCode;
   }
 
@@ -235,11 +225,16 @@ export class HttpApi {
     const caller = access.authenticate({ protocol: 'http', socket: request, credentials, onRevoked });
     if (EraftError.is(caller)) throw caller;
     request.isAuthenticated = true;
+    let heldBytes = 0;
     try {
       // Read the body before taking a concurrency slot, so that a slow sender does not block other clients.
       const { bodyBytesMax, concurrency } = route;
       const body =
         bodyBytesMax > 0 && METHODS_WITH_BODY.has(request.method) ? await request.body(bodyBytesMax) : NO_BODY;
+      // The backend has counted the body only while it arrived.
+      if (body.length > 0 && !this.#pools.requests.tryTake(body.length, caller))
+        throw new EraftError('ERAFT_OVERLOADED', 'the memory for requests in flight is used up; retry later');
+      heldBytes = body.length;
       // Checks the permissions that the request requires, and charges its size to the user's quota.
       const rejection = caller.authorize(
         requiredHttpPermissions,
@@ -267,6 +262,7 @@ export class HttpApi {
       caller.recordBytesSent(result?.body.length ?? 0);
       return result;
     } finally {
+      this.#pools.requests.adjust(-heldBytes, caller);
       caller.close();
     }
   }
@@ -274,10 +270,9 @@ export class HttpApi {
   async #writeChunk(response: BackendResponse, caller: Caller, chunk: string | Uint8Array): Promise<void> {
     caller.recordBytesSent(chunk.length);
     if (response.write(chunk)) return;
-    // Count the chunk as unread until it is sent. The callback disconnects a stalled client if memory runs out.
-    this.#responseMemory.setUnreadBytes(response, chunk.length, () => response.destroy());
+    const release = holdUnread(this.#pools.responses, response, chunk.length);
     await response.drained();
-    this.#responseMemory.release(response);
+    release();
   }
 
   #findRoute(path: string): Route {
@@ -300,22 +295,16 @@ function waitsForMetaLeader(request: BackendRequest, node: NodeView): boolean {
   );
 }
 
-export function buildRoutes({
-  httpRequestsMax,
-  httpDownloadsMax,
-  httpWatchesMax,
-  httpBodyBytesMax,
-}: ServerLimits): ReadonlyMap<string, Route> {
-  const requests: ConcurrencyLimit = { description: 'HTTP requests are in flight', max: httpRequestsMax, active: 0 };
-  const downloads: ConcurrencyLimit = {
-    description: 'scans and snapshot downloads are in flight',
-    max: httpDownloadsMax,
-    active: 0,
-  };
-  const watches: ConcurrencyLimit = { description: 'watches are open', max: httpWatchesMax, active: 0 };
+export function buildRoutes({ httpRequestsMax, httpDownloadsMax }: ServerLimits): ReadonlyMap<string, Route> {
+  const limit = (max: number, description: string): ConcurrencyLimit => ({ slots: new Pool(max), description });
+  const requests = limit(httpRequestsMax, 'HTTP requests are in flight');
+  // Separate, so that an administrator can still remove a user whose requests fill all slots of `requests`.
+  const userRequests = limit(httpRequestsMax, requests.description);
+  const downloads = limit(httpDownloadsMax, 'scans and snapshot downloads are in flight');
+  const watches = limit(WATCHES_MAX, 'watches are open');
   // Waiters have their own limit, so that they leave the slots of `requests` to renewals and releases. They still count
   // towards their user's connection quota, and can block that user's renewals by filling it.
-  const lockWaiters: ConcurrencyLimit = { ...requests, description: 'requests are waiting for locks' };
+  const lockWaiters = limit(httpRequestsMax, 'requests are waiting for locks');
   const route = (handlers: Record<string, keyof Handlers>, concurrency?: ConcurrencyLimit, bodyBytesMax = 0): Route => {
     const byMethod = new Map(Object.entries(handlers));
     const get = byMethod.get('GET');
@@ -325,15 +314,13 @@ export function buildRoutes({
   const key = { GET: 'getKey', PUT: 'putKey', DELETE: 'deleteKey', POST: 'postKey' } as const;
   return new Map([
     [KEY_QUERY_PATH, route(key, requests, LIMITS.valueBytesMax)],
-    ['/v1/transact', route({ POST: 'transact' }, requests, httpBodyBytesMax)],
-    // `{ ...requests }` is a separate limit of the same size, so that an administrator can still remove a user whose
-    // requests fill all slots of `requests`.
-    ['/v1/users', route({ GET: 'listUsers', POST: 'changeUsers' }, { ...requests }, USERS_REQUEST_BYTES_MAX)],
+    ['/v1/transact', route({ POST: 'transact' }, requests, JSON_BODY_BYTES_MAX)],
+    ['/v1/users', route({ GET: 'listUsers', POST: 'changeUsers' }, userRequests, USERS_REQUEST_BYTES_MAX)],
     ['/v1/whoami', route({ GET: 'whoami' })],
     ['/v1/scan', route({ GET: 'scan' }, downloads)],
     ['/v1/scan/page', route({ GET: 'scanPage' }, downloads)],
     ['/v1/collection', route({ GET: 'getCollection' }, downloads)],
-    ['/v1/get', route({ POST: 'getMany' }, requests, httpBodyBytesMax)],
+    ['/v1/get', route({ POST: 'getMany' }, requests, JSON_BODY_BYTES_MAX)],
     ['/v1/range', route({ DELETE: 'deleteRange' }, requests)],
     ['/v1/lock', route({ GET: 'lockHolder' }, requests)],
     ['/v1/lock/acquire', route({ POST: 'acquireLock' }, lockWaiters, LOCK_VALUE_BYTES_MAX)],
@@ -412,36 +399,34 @@ export function createHandlers(
 }
 
 /**
- * Runs `handle` in a slot of `concurrency`. `isBusy` is true if over half of the slots are in use. The caller's
- * `fairShare` counts the slots that the authenticated user holds. The more slots a user holds, the more must remain
- * free for other users (`requiredReserve`).
+ * Runs `handle` in a slot of `concurrency`. `isBusy` is true if over half of the slots are in use.
  *
  * @throws ERAFT_OVERLOADED if no slot is free, or if the remaining ones are reserved for other users.
  */
 async function withConcurrencyLimit(
   concurrency: ConcurrencyLimit | undefined,
-  { fairShare }: Caller,
+  caller: Caller,
   handle: (isBusy: boolean) => ReturnType<Handler>,
 ): Promise<HttpResponse | undefined> {
   if (concurrency === undefined) return await handle(/* isBusy */ false);
-  if (concurrency.active >= concurrency.max)
-    throw new EraftError(
-      'ERAFT_OVERLOADED',
-      `${concurrency.max} ${concurrency.description}, which is the limit of this server; retry later`,
-    );
-  if (fairShare !== undefined && concurrency.active + fairShare.requiredReserve(concurrency) >= concurrency.max)
-    throw new EraftError(
-      'ERAFT_OVERLOADED',
-      `${concurrency.active} ${concurrency.description}, and the remaining capacity is reserved for other users; retry later`,
-    );
-  concurrency.active += 1;
-  fairShare?.adjustUsage(concurrency, 1);
-  try {
-    return await handle(2 * concurrency.active > concurrency.max);
-  } finally {
-    concurrency.active -= 1;
-    fairShare?.adjustUsage(concurrency, -1);
+  const { slots, description } = concurrency;
+  if (!slots.tryTake(1, caller)) {
+    const reason =
+      slots.free > 0 ? 'and the remaining capacity is reserved for other users' : 'which is the limit of this server';
+    throw new EraftError('ERAFT_OVERLOADED', `${slots.used} ${description}, ${reason}; retry later`);
   }
+  try {
+    return await handle(slots.used > slots.free);
+  } finally {
+    slots.adjust(-1, caller);
+  }
+}
+
+/** Counts bytes that the client has not read, until the returned function is called. The pool may abort the response. */
+function holdUnread(pool: Pool, response: BackendResponse, bytes: number): () => void {
+  const holding = pool.open(() => response.destroy());
+  pool.resize(holding, bytes);
+  return () => pool.close(holding);
 }
 
 /** A write must not ignore the header, because its sender relies on a retry being safe. A read may. */

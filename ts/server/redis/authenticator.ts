@@ -2,7 +2,8 @@
 import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
-import type { AccessControl, Caller, ConnectionSlots, Credentials } from '../../kv/auth/access-control.js';
+import type { Pool } from '../../base/pool.js';
+import type { AccessControl, Caller, Credentials } from '../../kv/auth/access-control.js';
 
 /**
  * The most that a connection may send before it is authenticated. One socket read delivers up to 64 KiB, which may
@@ -18,13 +19,13 @@ interface Connection {
 
 export class Authenticator {
   readonly #access: AccessControl;
-  readonly #slots: ConnectionSlots;
+  readonly #slots: Pool;
   readonly #clock: Clock;
   readonly #timeoutMs: number;
   /** Ordered from oldest to newest. `timer` closes the connection at the timeout, and `bytes` counts its input. */
   readonly #unauthenticated = new Map<Connection, { readonly timer: Timer; bytes: number }>();
 
-  constructor(access: AccessControl, slots: ConnectionSlots, clock: Clock, timeoutMs: number) {
+  constructor(access: AccessControl, slots: Pool, clock: Clock, timeoutMs: number) {
     this.#access = access;
     this.#slots = slots;
     this.#clock = clock;
@@ -51,7 +52,7 @@ export class Authenticator {
   restrict(connection: Connection): void {
     if (this.#unauthenticated.has(connection)) return;
     // At most a tenth of the connections may be unauthenticated.
-    if (this.#unauthenticated.size >= this.#slots.max / 10) this.#unauthenticated.keys().next().value?.destroy();
+    if (this.#unauthenticated.size >= this.#slots.capacity / 10) this.#unauthenticated.keys().next().value?.destroy();
     this.#unauthenticated.set(connection, {
       timer: this.#clock.after(this.#timeoutMs, () => connection.destroy()),
       bytes: 0,

@@ -6,9 +6,9 @@ import { equalBytes } from '../../base/bytes.js';
 import type { Clock, Random } from '../../base/clock.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import type { Logger } from '../../base/logger.js';
+import { leavesEnoughFree } from '../../base/pool.js';
 import type { RawChange } from '../../client/watch/change-log.js';
 import type { Caller } from '../../kv/auth/access-control.js';
-import { requiredReserveFor } from '../../kv/auth/quota.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { SMALLEST_KEY } from '../../proto/command-batch.js';
 import type { ChangeFeed } from './change-feed.js';
@@ -168,10 +168,10 @@ export class Broker {
     const free = PATTERNS_MAX - patterns.size - added;
     if (free < 0)
       throwRedisError(`ERR a node supports at most ${PATTERNS_MAX} distinct patterns; subscribe to channels instead`);
-    if (added === 0 || caller?.fairShare === undefined || free >= requiredReserveFor(PATTERNS_MAX - free)) return;
+    if (added === 0 || caller?.fairShare === undefined || leavesEnoughFree(free, 0, PATTERNS_MAX - free)) return;
     const isOwn = ([session]: [Subscriber, number]): boolean => session.caller?.name === caller.name;
     const held = [...patterns].filter(([, subscribers]) => [...subscribers].some(isOwn)).length;
-    if (free < requiredReserveFor(held + added))
+    if (!leavesEnoughFree(free, /* heldByConnection */ 0, held + added))
       throwRedisError(
         `ERR ${caller.name} has its share of the ${PATTERNS_MAX} distinct patterns of this node; subscribe to channels instead`,
       );

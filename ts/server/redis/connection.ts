@@ -10,8 +10,9 @@
 // Tested:  test/integration/redis/commands.test.ts
 import type { Socket } from 'node:net';
 import type { Clock } from '../../base/clock.js';
-import { MiB } from '../../base/limits.js';
+import { LIMITS, MiB } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
+import type { Holding, Pool } from '../../base/pool.js';
 import { authenticatedClientName } from '../../tls/identity.js';
 import { limitTlsRecords } from '../../tls/record-limits.js';
 import type { OrderingClass } from './command.js';
@@ -29,6 +30,8 @@ const PIPELINE_COMMANDS_MAX = 1_024;
 const PIPELINE_BYTES_MAX = 4 * MiB;
 /** The limit on reads in flight. It is low, because each read can return a megabyte. */
 const CONCURRENT_READS_MAX = 128;
+/** Further reads start only while the memory for Redis clients has room for that many values. */
+const CONCURRENT_READS_MIN = 16;
 /**
  * No command is started while this many reply bytes wait to be flushed to the socket. The limit is large, because some
  * clients send a whole pipeline before they read.
@@ -51,8 +54,7 @@ interface RedisConnectionDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly openSession: (connection: SessionConnection) => Session;
-  /** Called whenever `memoryBytes` increases. */
-  readonly onMemoryGrowth: () => void;
+  readonly memory: Pool;
 }
 
 interface ReplySlot {
@@ -69,15 +71,15 @@ export class RedisConnection implements SessionConnection {
   readonly address: string;
   /** The common name of the client's verified TLS certificate, if any. */
   readonly certificateName: string | undefined;
-  /** The memory that this connection's requests, replies and subscriptions use. */
-  memoryBytes = 0;
   readonly #socket: Socket;
   readonly #dispatcher: Dispatcher;
   readonly #timeSlicer: TimeSlicer;
   readonly #stats: RedisStats;
   readonly #clock: Clock;
   readonly #logger: Logger;
-  readonly #onMemoryGrowth: () => void;
+  readonly #memory: Pool;
+  /** The memory that this connection's requests, replies and subscriptions use. */
+  readonly #holding: Holding;
   readonly #reader = new RequestReader();
   readonly #queued: ParsedCommand[] = [];
   /** One slot per reply, in sending order. A slot is empty until its command completes. */
@@ -92,7 +94,7 @@ export class RedisConnection implements SessionConnection {
   #requestBytes = 0;
   /** The bytes of completed replies that the operating system has not yet accepted. */
   #unflushedBytes = 0;
-  /** The memory of `#reader` that is already included in `memoryBytes`. */
+  /** The memory of `#reader` that is already included in `#holding`. */
   #readerBytes = 0;
   /**
    * Only moves forward, and may skip states:
@@ -115,7 +117,7 @@ export class RedisConnection implements SessionConnection {
 
   constructor(
     socket: Socket,
-    { dispatcher, timeSlicer, stats, clock, logger, openSession, onMemoryGrowth }: RedisConnectionDeps,
+    { dispatcher, timeSlicer, stats, clock, logger, openSession, memory }: RedisConnectionDeps,
   ) {
     this.certificateName = authenticatedClientName(socket);
     this.address = `${socket.remoteAddress}:${socket.remotePort}`;
@@ -126,7 +128,12 @@ export class RedisConnection implements SessionConnection {
     this.#clock = clock;
     this.#mustWait = fairShareThrottle(clock, this.#pump);
     this.#logger = logger;
-    this.#onMemoryGrowth = onMemoryGrowth;
+    this.#memory = memory;
+    this.#holding = memory.open(
+      () =>
+        this.#evict('the memory for Redis clients, a share of memoryBytes, is used up, and this client uses the most'),
+      () => this.session.caller,
+    );
     this.session = openSession(this);
     limitTlsRecords(socket, clock, () => this.session.caller !== undefined);
     socket.on('data', (chunk) => {
@@ -154,24 +161,16 @@ export class RedisConnection implements SessionConnection {
     return this.#timeSlicer.isExhausted && (this.#hasRunRequest || this.session.caller !== undefined);
   }
 
-  /** Identifies whose memory this connection uses: that of its user, if the user has a fair share, or else its own. */
-  get owner(): object {
-    return this.session.caller?.fairShare ?? this;
-  }
-
   /** Sends a pub/sub message after the replies that are already pending, except that of a blocking command. */
   push(message: Reply): void {
     if (this.#isEnding) return;
-    if (this.#unflushedBytes > SUBSCRIBER_BYTES_MAX) this.evict('the subscriber is not reading its messages');
+    if (this.#unflushedBytes > SUBSCRIBER_BYTES_MAX) this.#evict('the subscriber is not reading its messages');
     else this.#reserveReplySlot(/* isBeforeLast */ this.#onHangUp !== undefined)(message);
   }
 
   /** Adds `bytes` to the memory usage of this connection and of the server. A negative value releases memory. */
   trackMemory(bytes: number): void {
-    if (this.isClosed) return;
-    this.memoryBytes += bytes;
-    this.#stats.memoryBytes += bytes;
-    if (bytes > 0) this.#onMemoryGrowth();
+    this.#memory.resize(this.#holding, this.#holding.amount + bytes);
   }
 
   pause(onClose: () => void): () => void {
@@ -199,18 +198,15 @@ export class RedisConnection implements SessionConnection {
   }
 
   /** Closes the connection immediately, because it exceeds a limit. */
-  evict(reason: string): void {
+  #evict(reason: string): void {
     this.#stats.dropped++;
-    this.#logger.warn(`closing the connection of a Redis client: ${reason}`, {
-      client: this.address,
-      bytes: this.memoryBytes,
-    });
+    this.#logger.warn(`closing the connection of a Redis client: ${reason}`, { client: this.address });
     this.destroy();
   }
 
   destroy(): void {
     if (this.isClosed) return;
-    this.trackMemory(-this.memoryBytes);
+    this.#memory.close(this.#holding);
     this.#state = 'closed';
     this.#onHangUp?.();
     this.session.close();
@@ -334,11 +330,11 @@ export class RedisConnection implements SessionConnection {
 
   #canStart(ordering: OrderingClass | undefined): boolean {
     if (this.#activeOrdering === undefined) return true;
-    if (
-      this.#activeOrdering === 'exclusive' ||
-      (this.#activeOrdering === 'read' && this.#inFlightCount >= CONCURRENT_READS_MAX)
-    )
-      return false;
+    if (this.#activeOrdering === 'exclusive') return false;
+    if (this.#activeOrdering === 'read' && this.#inFlightCount >= CONCURRENT_READS_MIN) {
+      const readsMax = Math.min(CONCURRENT_READS_MAX, this.#memory.free / LIMITS.valueBytesMax);
+      if (this.#inFlightCount >= readsMax) return false;
+    }
     // A command without an ordering class, such as UNSUBSCRIBE or PING, does not use the store, so it may start at
     // once. It waits only for a running SUBSCRIBE, because it may depend on the subscriptions.
     return ordering === undefined ? this.#activeOrdering !== 'subscribe' : ordering === this.#activeOrdering;

@@ -24,7 +24,7 @@ import type { Session } from './session.js';
 import { isValidKey, type RedisStore } from './store.js';
 
 /** The size limit of replies such as those of MGET and KEYS. */
-const REPLY_BYTES_MAX = 64 * MiB;
+export const REPLY_BYTES_MAX = 64 * MiB;
 
 /**
  * The limit on the key bytes that one DEL deletes atomically. `del` counts each key as at least 50 bytes, so this also

@@ -9,6 +9,7 @@ import type { AddressInfo, Server, ServerOpts, Socket } from 'node:net';
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
+import { Pool } from '../../base/pool.js';
 import { type FrameService, LocalTransport } from '../../client/local-transport.js';
 import type { AccessControl } from '../../kv/auth/access-control.js';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
@@ -23,7 +24,7 @@ import { RedisConnection } from './connection.js';
 import { CONNECTION_COMMANDS, serverCommands, TRANSACTION_COMMANDS } from './connection-commands.js';
 import type { RedisStatusFields, StatusSource } from './discovery.js';
 import { Dispatcher } from './dispatch.js';
-import { keyCommands } from './key-commands.js';
+import { keyCommands, REPLY_BYTES_MAX } from './key-commands.js';
 import { keyspaceCommands } from './keyspace-commands.js';
 import { pubsubCommands } from './pubsub.js';
 import { ScriptQueues } from './script-queue.js';
@@ -94,6 +95,7 @@ interface RedisServerOptions {
 
 export class RedisServer {
   readonly stats = new RedisStats();
+  readonly memory: Pool;
   readonly #addresses: RedisAddresses;
   readonly #options: RedisServerOptions;
   readonly #connections = new Set<RedisConnection>();
@@ -108,6 +110,7 @@ export class RedisServer {
       throw new EraftError('ERAFT_CONFIG', 'redisMasterName must have 1 to 128 ASCII characters, without spaces');
     this.#addresses = addresses;
     this.#options = options;
+    this.memory = new Pool(options.memoryBytesMax, { eviction: { kind: 'largest', overdraft: REPLY_BYTES_MAX } });
     this.#server = options.createTcpServer({
       noDelay: true,
       allowHalfOpen: true,
@@ -145,7 +148,7 @@ export class RedisServer {
   attach(service: RedisService): void {
     const { listen, advertise, masterName = 'mymaster' } = this.#addresses;
     const { logger, clock, keepAliveClock, random, unixMs } = this.#options;
-    const { stats } = this;
+    const { stats, memory } = this;
     const transport = LocalTransport.shared(service);
     const store = new RedisStore({ transport, clock, keepAliveClock, random }, () => service.unixMs());
     // The time slicer limits Redis work per event-loop iteration, so that it cannot delay Raft heartbeats. The broker
@@ -159,13 +162,12 @@ export class RedisServer {
     const commands = commandTable(store, service.nodeId, now, stats, broker, sentinel, timeSlicer, clock, sessions);
     const dispatcher = new Dispatcher(commands, store, () => service.shardCount);
     const scriptQueues = new ScriptQueues(clock);
-    const slots = { max: this.#options.connectionsMax, open: this.#connections };
+    const slots = new Pool(this.#options.connectionsMax);
     const authenticator = new Authenticator(service.access, slots, clock, this.#options.handshakeMs);
     const openSession = (connection: SessionConnection): Session =>
       new Session(++stats.opened, connection, store, broker, scriptQueues, authenticator);
-    const onMemoryGrowth = (): void => this.#enforceMemoryLimit();
     const connect = (socket: Socket): RedisConnection =>
-      new RedisConnection(socket, { dispatcher, timeSlicer, stats, clock, logger, openSession, onMemoryGrowth });
+      new RedisConnection(socket, { dispatcher, timeSlicer, stats, clock, logger, openSession, memory });
     this.#attached = { service, store, connect };
     const advertisedHostPort = isWildcard(listen.host) ? tryParseHostPort(service.status().address) : null;
     const redisAddress = advertise ?? formatHostPort((advertisedHostPort ?? listen).host, this.#port);
@@ -214,19 +216,6 @@ export class RedisServer {
       this.#connections.delete(connection);
       this.stats.connections--;
     });
-  }
-
-  #enforceMemoryLimit(): void {
-    while (this.stats.memoryBytes > this.#options.memoryBytesMax) {
-      const bytesByOwner = new Map<object, number>();
-      for (const { owner, memoryBytes } of this.#connections)
-        bytesByOwner.set(owner, (bytesByOwner.get(owner) ?? 0) + memoryBytes);
-      const [largestOwner] = [...bytesByOwner].reduce((a, b) => (b[1] > a[1] ? b : a));
-      const largest = [...this.#connections]
-        .filter(({ owner }) => owner === largestOwner)
-        .reduce((a, b) => (b.memoryBytes > a.memoryBytes ? b : a));
-      largest.evict('the memory limit for all Redis clients is exceeded, and this client uses the most');
-    }
   }
 }
 

@@ -9,5 +9,4 @@ export class RedisStats {
   commands = 0;
   errors = 0;
   subscriptions = 0;
-  memoryBytes = 0;
 }

@@ -3,12 +3,13 @@
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
-import type { AccessControl, Caller, ConnectionSlots } from '../../kv/auth/access-control.js';
+import { Pool } from '../../base/pool.js';
+import type { AccessControl, Caller } from '../../kv/auth/access-control.js';
 import { encodeLeader } from '../../proto/connection-frames.js';
 import { META_GROUP } from '../../proto/frame.js';
 import type { BackendSocket, UpgradeRequest } from '../backends/backend.js';
 import { parseCredentials } from '../credentials.js';
-import type { RequestMemory, ResponseMemory } from '../flow-control.js';
+import type { ServerPools } from '../flow-control.js';
 import type { ServerLimits } from '../limits.js';
 import type { FrameHandler, LeaderInfo, NodeView } from '../node-interface.js';
 import { CLOSE_CODE, ClientConnection, ConnectionBatch, ConnectionStats, ResponseWriter } from './connection.js';
@@ -16,12 +17,11 @@ import { CLOSE_CODE, ClientConnection, ConnectionBatch, ConnectionStats, Respons
 export class ConnectionHub {
   readonly stats = new ConnectionStats();
   readonly #limits: ServerLimits;
-  readonly #requestMemory: RequestMemory;
-  readonly #responseMemory: ResponseMemory;
+  readonly #pools: ServerPools;
   readonly #clock: Clock;
   readonly #logger: Logger;
   readonly #connections = new Set<ClientConnection>();
-  readonly #slots: ConnectionSlots;
+  readonly #slots: Pool;
   readonly #flushes: ConnectionBatch;
   readonly #turnEnds: ConnectionBatch;
   /** Both are undefined until the node has recovered its data. */
@@ -35,18 +35,16 @@ export class ConnectionHub {
   /** @param defer - Runs a callback before control returns to the event loop. */
   constructor(
     limits: ServerLimits,
-    requestMemory: RequestMemory,
-    responseMemory: ResponseMemory,
+    pools: ServerPools,
     clock: Clock,
     defer: (callback: () => void) => void,
     logger: Logger,
   ) {
     this.#limits = limits;
-    this.#requestMemory = requestMemory;
-    this.#responseMemory = responseMemory;
+    this.#pools = pools;
     this.#clock = clock;
     this.#logger = logger;
-    this.#slots = { max: limits.connectionsMax, open: this.#connections };
+    this.#slots = new Pool(limits.connectionsMax);
     this.#flushes = new ConnectionBatch(defer, (connection) => connection.flush());
     this.#turnEnds = new ConnectionBatch(
       (run) => clock.endOfTurn(run),
@@ -91,10 +89,10 @@ export class ConnectionHub {
   open(socket: BackendSocket): ClientConnection {
     if (this.#service === undefined) throw new Error('a WebSocket was opened before the node was attached');
     const connection = new ClientConnection(socket, {
-      writer: new ResponseWriter(socket, this.#limits, this.#responseMemory, this.stats, this.#clock, this.#logger),
+      writer: new ResponseWriter(socket, this.#limits, this.#pools.responses, this.stats, this.#clock, this.#logger),
       service: this.#service,
       limits: this.#limits,
-      requestMemory: this.#requestMemory,
+      requestMemory: this.#pools.requests,
       stats: this.stats,
       clock: this.#clock,
       flushes: this.#flushes,

@@ -10,6 +10,7 @@ import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import { NumberMap } from '../../base/number-map.js';
+import type { Holding, Pool } from '../../base/pool.js';
 import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import type { Caller } from '../../kv/auth/access-control.js';
 import { FrameAuditor } from '../../kv/auth/frame-auditor.js';
@@ -21,7 +22,7 @@ import { decodeWelcome, encodeError, FEATURE } from '../../proto/connection-fram
 import { FRAME, type FrameHeader, frameBody, META_GROUP, readFrameHeader, readRequestId } from '../../proto/frame.js';
 import { malformed } from '../../proto/table-reader.js';
 import type { BackendSocket, ConnectionEvents } from '../backends/backend.js';
-import { DrainCounter, ITEM_OVERHEAD_BYTES, type RequestMemory, type ResponseMemory } from '../flow-control.js';
+import { DrainCounter, ITEM_OVERHEAD_BYTES, sendCapacityOf } from '../flow-control.js';
 import type { ServerLimits } from '../limits.js';
 import type { FrameHandler } from '../node-interface.js';
 
@@ -32,11 +33,10 @@ export const CLOSE_CODE = { goingAway: 1001, protocol: 1002, unsupported: 1003, 
 const LARGE_FRAME_BYTES = 64 * 1024;
 const SLOW_READER_BYTES = 64 * 1024;
 
-/** Totals of all connections of a server. The first three fields are gauges. The others are cumulative counters. */
+/** Totals of all connections of a server. The first two fields are gauges. The others are cumulative counters. */
 export class ConnectionStats {
   readonly openConnections = new DrainCounter();
   readonly framesInFlight = new DrainCounter();
-  bytesInFlight = 0;
   opened = 0;
   /** The number of request frames received. */
   frames = 0;
@@ -74,7 +74,7 @@ interface ConnectionDeps {
   readonly writer: ResponseWriter;
   readonly service: FrameHandler;
   readonly limits: ServerLimits;
-  readonly requestMemory: RequestMemory;
+  readonly requestMemory: Pool;
   readonly stats: ConnectionStats;
   readonly clock: Clock;
   /** Calls `flush` before control returns to the event loop. */
@@ -92,7 +92,7 @@ interface ConnectionDeps {
 export class ClientConnection implements ConnectionEvents, Requester {
   readonly #service: FrameHandler;
   readonly #limits: ServerLimits;
-  readonly #requestMemory: RequestMemory;
+  readonly #requestMemory: Pool;
   readonly #stats: ConnectionStats;
   readonly #flushes: ConnectionBatch;
   readonly #turnEnds: ConnectionBatch;
@@ -197,7 +197,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.#state = 'closed';
     // Writes the pending administrative requests to the audit log, with the outcome `unknown`.
     this.#adminRequests.abandon();
-    this.#releaseMemory(this.#inFlight.size, this.#inFlightBytes);
+    this.#countInFlight(-this.#inFlight.size, -this.#inFlightBytes);
     this.#workMeter?.onClose();
     this.caller?.close();
     this.#stopHandshakeTimer();
@@ -344,7 +344,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     }
     const isWatch = header.kind === FRAME.watch;
     const rejection =
-      this.#checkLimits(isWatch, bytes.length) ??
+      this.#checkLimits(isWatch) ??
       caller.authorize(framePermissions, bytes, bytes.length) ??
       this.#workMeter?.checkFairShare(bytes) ??
       (isWatch ? caller.checkWatchLimit(/* additional */ 1) : undefined) ??
@@ -373,37 +373,26 @@ export class ClientConnection implements ConnectionEvents, Requester {
     } else this.#service.handle(frame, this);
   }
 
-  #checkLimits(isWatch: boolean, bytes: number): EraftError | undefined {
-    const { watchesMax, framesInFlightMax, bytesInFlightMax } = this.#limits;
-    if (isWatch && this.#watches.size >= watchesMax)
-      return overloaded(`has reached its limit of ${watchesMax} watches`);
-    if (!isWatch && this.#inFlight.size - this.#watches.size >= framesInFlightMax)
-      return overloaded(`has reached its limit of ${framesInFlightMax} frames in flight`);
-    if (this.#inFlightBytes + bytes <= bytesInFlightMax) return undefined;
-    return overloaded(`would exceed its limit of ${bytesInFlightMax} bytes in flight`);
+  #checkLimits(isWatch: boolean): EraftError | undefined {
+    const { watchesMax, framesInFlightMax } = this.#limits;
+    if (isWatch) return this.#watches.size < watchesMax ? undefined : overloaded(`${watchesMax} watches`);
+    if (this.#inFlight.size - this.#watches.size < framesInFlightMax) return undefined;
+    return overloaded(`${framesInFlightMax} frames in flight`);
   }
 
-  /** The more request memory this connection or its user already holds, the more must remain free for others. */
-  #reserveMemory({ fairShare }: Caller, bytes: number): EraftError | undefined {
-    const memory = this.#requestMemory;
-    const requiredFreeBytes = Math.max(this.#inFlightBytes, fairShare?.requiredReserve(memory) ?? 0);
-    if (!memory.tryReserve(bytes + ITEM_OVERHEAD_BYTES, requiredFreeBytes)) {
-      const usage = `${memory.usedBytes} bytes of a limit of ${memory.bytesMax}`;
+  #reserveMemory(caller: Caller, bytes: number): EraftError | undefined {
+    const { used, capacity } = this.#requestMemory;
+    if (!this.#requestMemory.admits(bytes + ITEM_OVERHEAD_BYTES, caller, this.#inFlightBytes)) {
+      const usage = `${used} bytes of a limit of ${capacity}`;
       return new EraftError('ERAFT_OVERLOADED', `requests in flight from all clients use ${usage}; retry later`);
     }
     this.#countInFlight(1, bytes);
     return undefined;
   }
 
-  #releaseMemory(frames: number, bytes: number): void {
-    this.#requestMemory.release(bytes + frames * ITEM_OVERHEAD_BYTES);
-    this.#countInFlight(-frames, -bytes);
-  }
-
   #countInFlight(frames: number, bytes: number): void {
     this.#inFlightBytes += bytes;
-    this.caller?.fairShare?.adjustUsage(this.#requestMemory, bytes);
-    this.#stats.bytesInFlight += bytes;
+    this.#requestMemory.adjust(bytes + frames * ITEM_OVERHEAD_BYTES, this.caller);
     this.#stats.framesInFlight.add(frames);
   }
 
@@ -411,7 +400,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     const bytes = this.#inFlight.remove(requestId);
     if (bytes === undefined) return;
     if (this.#watches.remove(requestId)) this.caller?.setWatchCount(this.#watches.size);
-    this.#releaseMemory(1, bytes);
+    this.#countInFlight(-1, -bytes);
   }
 
   // ---- Responses
@@ -434,8 +423,9 @@ export class ClientConnection implements ConnectionEvents, Requester {
   }
 }
 
-function overloaded(reason: string): EraftError {
-  return new EraftError('ERAFT_OVERLOADED', `this connection ${reason}; wait for responses before sending more`);
+function overloaded(limit: string): EraftError {
+  const reason = `this connection has reached its limit of ${limit}`;
+  return new EraftError('ERAFT_OVERLOADED', `${reason}; wait for responses before sending more`);
 }
 
 /**
@@ -446,7 +436,8 @@ export class ResponseWriter {
   /** True while the client's requests are not read, because it has too many unread responses. */
   isPaused = false;
   readonly #limits: ServerLimits;
-  readonly #responseMemory: ResponseMemory;
+  readonly #responseMemory: Pool;
+  readonly #unread: Holding;
   readonly #stats: ConnectionStats;
   readonly #clock: Clock;
   readonly #logger: Logger;
@@ -464,13 +455,14 @@ export class ResponseWriter {
   constructor(
     socket: BackendSocket,
     limits: ServerLimits,
-    responseMemory: ResponseMemory,
+    responseMemory: Pool,
     stats: ConnectionStats,
     clock: Clock,
     logger: Logger,
   ) {
     this.#limits = limits;
     this.#responseMemory = responseMemory;
+    this.#unread = responseMemory.open(() => this.#disconnectSlowClient());
     this.#stats = stats;
     this.#clock = clock;
     this.#logger = logger;
@@ -480,7 +472,7 @@ export class ResponseWriter {
   /** The size of response that this connection can accept now: 'any', 'small' or 'none'. */
   get sendCapacity(): SendCapacity {
     const bytes = this.#bufferedBytes + this.#pendingBytes;
-    return bytes < this.#limits.pauseBytes ? this.#responseMemory.sendCapacityFor(bytes) : 'none';
+    return bytes < this.#limits.pauseBytes ? sendCapacityOf(this.#responseMemory, bytes) : 'none';
   }
 
   /**
@@ -512,9 +504,9 @@ export class ResponseWriter {
     }
     this.#updateBufferedBytes();
     // While the frames were queued, they lowered `sendCapacity`, so the node may have postponed this client's read
-    // requests. It resumes them on `onRead`, which `#updateBufferedBytes` triggers only if the send buffer has shrunk.
-    // If the buffer stayed empty, call it here, unless the frames were small.
-    if (bytes >= SMALL_RESPONSE_BYTES && this.#bufferedBytes === 0) this.#responseMemory.onRead();
+    // requests. It resumes them on `onRelease`, which `#updateBufferedBytes` triggers only if the send buffer has
+    // shrunk. If the buffer stayed empty, call it here, unless the frames were small.
+    if (bytes >= SMALL_RESPONSE_BYTES && this.#bufferedBytes === 0) this.#responseMemory.onRelease();
     if (!this.isPaused && this.#bufferedBytes > this.#limits.pauseBytes) this.#pause();
   }
 
@@ -540,7 +532,7 @@ export class ResponseWriter {
    */
   dispose(): void {
     this.stopSlowReaderTimer();
-    this.#responseMemory.release(this);
+    this.#responseMemory.close(this.#unread);
     this.#pendingFrames = [];
   }
 
@@ -548,8 +540,7 @@ export class ResponseWriter {
     const bufferedBytes = this.#socket.bufferedBytes;
     if (bufferedBytes === this.#bufferedBytes) return;
     this.#bufferedBytes = bufferedBytes;
-    // `responseMemory` calls the callback if it must evict this client to free memory.
-    this.#responseMemory.setUnreadBytes(this, bufferedBytes, () => this.#disconnectSlowClient());
+    this.#responseMemory.resize(this.#unread, bufferedBytes);
   }
 
   #disconnectSlowClient(): void {

@@ -381,7 +381,7 @@ impl EngineHandle {
             if !records.is_empty() && progress.queued_bytes as u64 > core.options.queue_bytes_max {
                 return Err(EngineError::new(
                     ErrorCode::Overloaded,
-                    "too many log writes are waiting for the disk (queueBytesMax exceeded); retry later",
+                    "too many log writes are waiting for the disk; retry later",
                 ));
             }
             let mut last_indexes: Vec<(Arc<Group>, u64)> = Vec::new();
@@ -402,7 +402,10 @@ impl EngineHandle {
                 ..Batch::default()
             };
             // Unlike `wal.submit`, `enqueue` does not wake the WAL thread.
-            let wal_seq = core.wal.enqueue(batch).map_err(|e| submit_error(&core.health, &e))?;
+            let wal_seq = core
+                .wal
+                .enqueue(batch)
+                .map_err(|e| submit_error(&core.health, &e))?;
             core.leases.on_submitted(records);
             for (group, last) in last_indexes {
                 group.record_submission(wal_seq, last);

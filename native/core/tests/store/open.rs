@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use eraft_core::engine::ErrorCode;
 use eraft_core::record::KIND_NOOP;
-use eraft_core::store::{AppliedPosition, Compression, Store, StoreError, StoreOptions};
+use eraft_core::store::{AppliedPosition, Store, StoreError, StoreOptions};
 
 use crate::support::batches::{Batch, GROUP, LogBuilder, START_TIME, ScanRequest, parse_records};
 use crate::support::stores::{IDENTITY, StoreHelpers, WITHOUT_REPLIES};
@@ -136,29 +136,6 @@ fn a_store_with_another_identity_is_rejected() {
     assert_eq!(error, StoreError::IdentityMismatch);
     assert_eq!(error.error_code(), ErrorCode::DataMismatch as u16);
     assert_eq!(open(dir.path()).unwrap().applied(GROUP).index, 1);
-}
-
-#[test]
-fn the_compression_setting_can_change_between_restarts() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut log = LogBuilder::default();
-    for compression in [
-        Compression::None,
-        Compression::Lz4,
-        Compression::Zstd,
-        Compression::None,
-    ] {
-        let options = StoreOptions {
-            compression,
-            ..StoreOptions::default()
-        };
-        let store = Store::open(dir.path(), IDENTITY, options).unwrap();
-        let last_index = log.index;
-        assert_eq!(store.applied(GROUP).index, last_index);
-        let new_key = [last_index as u8];
-        store.apply_records(&log.record(&[Batch::new().put(&new_key, &[b'v'; 1000])]));
-        store.flush().unwrap();
-    }
 }
 
 fn files_with_suffix(dir: &Path, suffix: &str) -> Vec<PathBuf> {

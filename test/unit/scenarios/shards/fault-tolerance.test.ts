@@ -29,7 +29,7 @@ test('a change that leaves a shard with less fault tolerance is rejected unless 
 test('a removal needs force if it costs the voters or a shard a node failure or a zone, but not for a lost node', async () => {
   // The votes stay on nodes 1 to 3, so only the shards depend on node 4, the only one in zone c.
   const labelsOf = (id: number) => ({ zone: 'aabc'.charAt(id - 1) });
-  const options = { limits: { autopilotDelayMs: -1 } };
+  const options = { limits: { autopilotDelayMs: Number.MAX_SAFE_INTEGER } };
   await using harness = await ShardedHarness.open({ seed: 4202, nodes: 3, splits: '5', labelsOf, options });
   const { cluster } = harness;
   await assertNeedsForce(harness, cluster.remove(3));

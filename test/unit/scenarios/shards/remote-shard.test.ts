@@ -8,6 +8,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KeyValueClient } from '../../../../ts/client/key-value-client.js';
 import { LocalTransport } from '../../../../ts/client/local-transport.js';
+import { DEFAULT_NODE_LIMITS } from '../../../../ts/multiraft/options.js';
 import { ProcessClock } from '../../../../ts/simulation/virtual-clock.js';
 import { isRaftFrame } from '../../../../ts/transport/memory-network.js';
 import { membersFrame, putFrame } from '../../../support/simulated/frames.js';
@@ -50,16 +51,17 @@ test('when its queue to a peer is full, a node retries forwarding once per tick 
     return { delays: [isSlow ? 2_000 : 0.5], inOrder: !isSlow };
   };
   // An infinite retry loop would hang the test, so detect it by counting the rejected sends at each instant of virtual
-  // time. `transmit` returns false if the queue to the peer is full.
-  const transmit = hub.transmit.bind(hub);
+  // time. Clients may fill half of the queue to the peer.
+  const bytesInFlight = hub.bytesInFlight.bind(hub);
   let currentInstant = { at: 0, rejectedSends: 0 };
   let maxRejectedSends = 0;
-  hub.transmit = (...args: Parameters<typeof transmit>): boolean => {
-    const isAccepted = transmit(...args);
+  hub.bytesInFlight = (from, to): number => {
+    const bytes = bytesInFlight(from, to);
+    const isAccepted = bytes <= DEFAULT_NODE_LIMITS.peerQueueBytesMax / 2;
     if (currentInstant.at !== sim.time.now()) currentInstant = { at: sim.time.now(), rejectedSends: 0 };
     if (!isAccepted) maxRejectedSends = Math.max(maxRejectedSends, ++currentInstant.rejectedSends);
     if (currentInstant.rejectedSends > 1_000) throw new Error('infinite retry loop within one tick');
-    return isAccepted;
+    return bytes;
   };
   const client = new FrameClient(sim);
   const value = new Uint8Array(900_000);

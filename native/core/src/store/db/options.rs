@@ -28,12 +28,14 @@ const DELETIONS_IN_WINDOW: usize = 6 * 1024;
 /// The partition size of a table file's index and filter.
 const METADATA_BLOCK_BYTES: usize = 16 * 1024;
 
-/// The compression of table blocks.
+/// The `RowCache` initializes its whole hash table when it is first used, which pauses reads.
+const ROW_CACHE_BYTES_MAX: usize = 128 * MIB as usize;
+
+/// The compression of table blocks. Tests of disk usage turn it off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
     None,
     Lz4,
-    Zstd,
 }
 
 /// Limits for executing commands and for the snapshots of paged scans. `sessions_max` and
@@ -67,9 +69,9 @@ impl Default for StoreLimits {
 
 #[derive(Clone)]
 pub struct StoreOptions {
-    /// Three quarters go to RocksDB's block cache (blocks, indexes and filters), and one quarter to
-    /// eraft's own cache of recently read keys and values, the `RowCache`. Redis collections take up to
-    /// half of the total from the block cache, for their `PageBuffer`s.
+    /// Three quarters go to RocksDB's block cache (blocks, indexes and filters), and one quarter,
+    /// up to a limit, to eraft's own cache of recently read keys and values, the `RowCache`. Redis
+    /// collections take up to half of the total from the block cache, for their `PageBuffer`s.
     pub cache_bytes: usize,
     /// The memtable size at which eraft starts a flush. RocksDB's own limit is a fallback at twice
     /// this size, so the next memtable may grow that large during the flush.
@@ -128,7 +130,7 @@ impl StoreOptions {
         // Keeps the column families consistent without a WAL (see `change_log_family.rs`).
         options.set_atomic_flush(true);
         // RocksDB flushes when both column families together approach this size. It is not a cap:
-        // during a flush, the next memtables may reach half of it (see ts/base/process-limits.ts).
+        // during a flush, the next memtables may reach half of it (see ts/storage/options.ts).
         options.set_db_write_buffer_size(3 * self.memtable_bytes);
         options.set_paranoid_checks(true);
         if let Some(memory_disk) = &self.memory_disk {
@@ -230,12 +232,11 @@ impl StoreOptions {
         match self.compression {
             Compression::None => DBCompressionType::None,
             Compression::Lz4 => DBCompressionType::Lz4,
-            Compression::Zstd => DBCompressionType::Zstd,
         }
     }
 
     pub(in crate::store) fn row_cache_bytes(&self) -> usize {
-        self.cache_bytes / 4
+        (self.cache_bytes / 4).min(ROW_CACHE_BYTES_MAX)
     }
 
     pub(super) fn block_cache_bytes(&self) -> usize {

@@ -1,0 +1,117 @@
+// Tests how a `Pool` is shared between shards, users and connections, and whom it evicts.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { KiB, MiB } from '../../../ts/base/limits.js';
+import { type Holder, Pool } from '../../../ts/base/pool.js';
+import { sendCapacityOf } from '../../../ts/server/flow-control.js';
+import { ProcessClock, VirtualTime } from '../../../ts/simulation/virtual-clock.js';
+
+/** Takes units until the pool refuses one. Returns how many it admitted. */
+function fill(pool: Pool, holder: Holder): number {
+  let count = 0;
+  while (pool.tryTake(1, holder)) count++;
+  return count;
+}
+
+/** Returns a function that opens a holding of a given size, and the names of those that were evicted. */
+function holdingsOf(pool: Pool) {
+  const evicted: string[] = [];
+  const hold = (name: string, amount: number, holder?: Holder) => {
+    const holding = pool.open(
+      () => evicted.push(name),
+      () => holder,
+    );
+    pool.resize(holding, amount);
+    return holding;
+  };
+  return { hold, evicted };
+}
+
+test('after one shard has filled a pool, other shards keep a minimum, and the total stays bounded', () => {
+  const pool = new Pool(160);
+  assert.deepEqual(
+    [1, 2, 3, 4, 5, 6].map((group) => fill(pool, { group })),
+    [160, 10, 10, 10, 10, 0],
+  );
+  pool.adjust(-10, { group: 2 });
+  assert.equal(fill(pool, { group: 2 }), 10);
+});
+
+test('a user gets three quarters of what the others leave', () => {
+  const pool = new Pool(160);
+  assert.deepEqual([fill(pool, { group: 1, fairShare: {} }), fill(pool, { group: 1, fairShare: {} })], [120, 30]);
+});
+
+test('a connection gets half of what the others leave', () => {
+  const pool = new Pool(160);
+  const fillConnection = (): number => {
+    let held = 0;
+    while (pool.tryTake(1, undefined, held)) held++;
+    return held;
+  };
+  assert.deepEqual([fillConnection(), fillConnection(), fillConnection()], [80, 40, 20]);
+});
+
+test('a client with no unread responses keeps send capacity when other clients stop reading', () => {
+  const pool = new Pool(4 * MiB);
+  const { hold } = holdingsOf(pool);
+  assert.equal(sendCapacityOf(pool, 0), 'any');
+  hold('a', 3 * MiB);
+  assert.deepEqual([sendCapacityOf(pool, 0), sendCapacityOf(pool, MiB)], ['any', 'none']);
+  hold('b', 3 * MiB);
+  assert.deepEqual([sendCapacityOf(pool, 0), sendCapacityOf(pool, 64 * KiB)], ['small', 'none']);
+  for (let n = 0; n < 64; n += 1) hold('small', KiB);
+  assert.equal(sendCapacityOf(pool, 0), 'none', 'many connections with few unread bytes each must also be limited');
+});
+
+test('the oldest holdings make room for a new one, even if that exceeds the capacity alone', () => {
+  const pool = new Pool(100, { eviction: { kind: 'oldest' } });
+  const { hold, evicted } = holdingsOf(pool);
+  const first = hold('a', 40);
+  hold('b', 60);
+  hold('c', 30);
+  assert.deepEqual(evicted, ['a']);
+  pool.resize(first, 10);
+  assert.equal(pool.used, 90, 'an evicted holding stays empty');
+  hold('d', 200);
+  assert.deepEqual([evicted, pool.used, pool.items], [['a', 'b', 'c'], 200, 1]);
+});
+
+test('a full pool evicts only as many stalled holdings as necessary, and spares those that make progress', () => {
+  const time = new VirtualTime();
+  const pool = new Pool(100, { eviction: { kind: 'stalled', afterMs: 1_000, clock: new ProcessClock(time) } });
+  const { hold, evicted } = holdingsOf(pool);
+  const reader = hold('reader', 50);
+  hold('idle', 0);
+  hold('stalled first', 30);
+  time.runTo(10);
+  hold('stalled second', 40);
+  time.runTo(500);
+  pool.resize(reader, 49);
+  assert.deepEqual(evicted, []);
+  time.runTo(5_000);
+  assert.deepEqual(evicted, ['stalled first']);
+});
+
+test('the user that holds the most loses its largest holding', () => {
+  const pool = new Pool(100, { eviction: { kind: 'largest', overdraft: 0 } });
+  const { hold, evicted } = holdingsOf(pool);
+  const eve = { fairShare: {} };
+  hold('admin', 40);
+  hold('eve large', 30, eve);
+  hold('eve small', 20, eve);
+  hold('ada', 20, { fairShare: {} });
+  assert.deepEqual(evicted, ['eve large']);
+});
+
+test('one holding at a time may use the overdraft', () => {
+  const pool = new Pool(100, { eviction: { kind: 'largest', overdraft: 500 } });
+  const { hold, evicted } = holdingsOf(pool);
+  hold('first', 500);
+  hold('small', 90);
+  assert.equal(evicted.length, 0);
+  hold('second', 400);
+  assert.deepEqual(evicted, ['first']);
+  hold('too large', 601);
+  assert.ok(pool.used <= 600);
+});

@@ -1,0 +1,208 @@
+// The one limiter for everything that a node's clients share: memory, connections and concurrent requests.
+import type { Clock } from './clock.js';
+import { NumberMap } from './number-map.js';
+
+/** A user may hold this many times what remains free, so at most three quarters of a pool. */
+const USER_FACTOR = 3;
+/** The fraction of a pool that a Raft group may use even if other groups have exhausted it. */
+const GROUP_MINIMUM = 1 / 16;
+/** Together, these minimums may raise the usage to this multiple of the capacity. */
+const OVERDRAFT_MAX = 1.25;
+
+/**
+ * The rule of fair sharing: the more a client holds, the more it must leave free. Few clients thus get large shares,
+ * many get small ones, and a newcomer finds room (Choudhury and Hahne 1998, *Dynamic queue length thresholds*).
+ */
+export function leavesEnoughFree(free: number, heldByConnection: number, heldByUser: number): boolean {
+  return free >= heldByConnection && USER_FACTOR * free >= heldByUser;
+}
+
+/** On whose behalf a part of a pool is held. */
+export interface Holder {
+  /** Identifies the user over all its connections. Undefined for an administrator, and without access control. */
+  readonly fairShare?: object | undefined;
+  /** The Raft group for which a request waits. */
+  readonly group?: number;
+}
+
+const NOBODY: Holder = {};
+
+/** What one connection holds of a pool, if the only way to take it back is to close that connection. */
+export interface Holding {
+  amount: number;
+  /** The time at which `amount` last fell, or rose from zero. Only kept for the `stalled` policy. */
+  progressAt: number;
+  readonly evict: () => void;
+  readonly holder: () => Holder | undefined;
+}
+
+/** Which holdings a full pool evicts. */
+export type EvictionPolicy =
+  /** The oldest, at once. For clients that nothing else keeps from requesting more. */
+  | { readonly kind: 'oldest' }
+  /** Those that have made no progress for `afterMs`, longest-stalled first. */
+  | { readonly kind: 'stalled'; readonly afterMs: number; readonly clock: Clock }
+  /**
+   * The largest of the user that holds the most, at once. One holding at a time may have `overdraft` on top of the
+   * capacity, so that the largest legal reply fits any pool.
+   */
+  | { readonly kind: 'largest'; readonly overdraft: number };
+
+/** How much of a share of the memory budget is in use. */
+export interface PoolUsage {
+  /** The name of the share, as in docs/reference/memory.md. */
+  readonly name: string;
+  /** The bytes that clients hold. */
+  readonly used: number;
+  /** The size of the share in bytes. */
+  readonly capacity: number;
+}
+
+/**
+ * A limited amount of bytes or slots. What can be refused, such as a request, is checked with `admits` and counted with
+ * `adjust`. What cannot, such as a response that already exists, is counted in a `Holding`, and may be evicted.
+ */
+export class Pool {
+  readonly capacity: number;
+  /** The least that one request is charged, which limits their number. */
+  readonly itemMin: number;
+  used = 0;
+  /** The number of requests, or of holdings that are not empty. */
+  items = 0;
+  /** Called when a holding has shrunk. */
+  onRelease: () => void = () => undefined;
+  readonly #usedByUser = new WeakMap<object, number>();
+  readonly #usedByGroup = new NumberMap<{ amount: number }>();
+  readonly #eviction: EvictionPolicy | undefined;
+  /** Ordered from oldest to newest. */
+  readonly #holdings = new Set<Holding>();
+  /** The holding that has the overdraft of the `largest` policy. */
+  #overdrawn: Holding | undefined;
+  #isEvictionScheduled = false;
+
+  constructor(capacity: number, options: { readonly itemMin?: number; readonly eviction?: EvictionPolicy } = {}) {
+    this.capacity = capacity;
+    this.itemMin = options.itemMin ?? 0;
+    this.#eviction = options.eviction;
+  }
+
+  get free(): number {
+    return this.capacity - this.used;
+  }
+
+  /**
+   * Returns whether `amount` more leaves enough for other connections and users. A stalled group can fill the pool, but
+   * the other groups keep a minimum.
+   */
+  admits(amount: number, { fairShare, group }: Holder = NOBODY, heldByConnection = 0): boolean {
+    const heldByUser = fairShare === undefined ? 0 : (this.#usedByUser.get(fairShare) ?? 0);
+    if (leavesEnoughFree(this.free - amount, heldByConnection, heldByUser)) return true;
+    return (
+      group !== undefined &&
+      (this.#usedByGroup.get(group)?.amount ?? 0) + amount <= GROUP_MINIMUM * this.capacity &&
+      leavesEnoughFree(OVERDRAFT_MAX * this.capacity - this.used - amount, heldByConnection, heldByUser)
+    );
+  }
+
+  /** Takes a positive `amount`, or returns a negative one. */
+  adjust(amount: number, { fairShare, group }: Holder = NOBODY, items = 0): void {
+    this.used += amount;
+    this.items += items;
+    if (fairShare !== undefined) this.#usedByUser.set(fairShare, (this.#usedByUser.get(fairShare) ?? 0) + amount);
+    if (group === undefined) return;
+    const usage = this.#usedByGroup.get(group);
+    if (usage === undefined) this.#usedByGroup.add(group, { amount });
+    else if (usage.amount + amount === 0) this.#usedByGroup.remove(group);
+    else usage.amount += amount;
+  }
+
+  /** Takes `amount` if the pool `admits` it. */
+  tryTake(amount: number, holder: Holder | undefined, heldByConnection = 0): boolean {
+    const isAdmitted = this.admits(amount, holder, heldByConnection);
+    if (isAdmitted) this.adjust(amount, holder);
+    return isAdmitted;
+  }
+
+  /** Returns an empty holding. `evict` must close its connection. */
+  open(evict: () => void, holder: () => Holder | undefined = () => undefined): Holding {
+    const holding = { amount: 0, progressAt: 0, evict, holder };
+    this.#holdings.add(holding);
+    return holding;
+  }
+
+  /** Sets the size of a holding, which may cause evictions. Has no effect once the holding is closed or evicted. */
+  resize(holding: Holding, amount: number): void {
+    const previous = holding.amount;
+    if (amount === previous || !this.#holdings.has(holding)) return;
+    holding.amount = amount;
+    this.adjust(amount - previous, NOBODY, Math.sign(amount) - Math.sign(previous));
+    const policy = this.#eviction;
+    if (policy?.kind === 'stalled' && (amount < previous || previous === 0)) holding.progressAt = policy.clock.now();
+    if (amount < previous) this.onRelease();
+    else if (this.free > 0) return;
+    else if (policy?.kind === 'oldest') this.#evictOldest(holding);
+    else if (policy?.kind === 'stalled') this.#scheduleEviction(policy.clock, policy.afterMs);
+    else if (policy?.kind === 'largest') this.#evictLargest(policy.overdraft);
+  }
+
+  close(holding: Holding): void {
+    this.resize(holding, 0);
+    this.#holdings.delete(holding);
+  }
+
+  #evict(holding: Holding): void {
+    this.close(holding);
+    holding.evict();
+  }
+
+  #evictOldest(grown: Holding): void {
+    for (const holding of this.#holdings) {
+      if (this.free >= 0) return;
+      if (holding !== grown) this.#evict(holding);
+    }
+  }
+
+  #scheduleEviction(clock: Clock, afterMs: number): void {
+    if (this.#isEvictionScheduled) return;
+    this.#isEvictionScheduled = true;
+    clock.after(afterMs, () => {
+      this.#isEvictionScheduled = false;
+      const cutoff = clock.now() - afterMs;
+      const stalled = [...this.#holdings].filter(({ amount, progressAt }) => amount > 0 && progressAt <= cutoff);
+      for (const holding of stalled.sort((a, b) => a.progressAt - b.progressAt))
+        if (this.free <= 0) this.#evict(holding);
+      if (this.free <= 0) this.#scheduleEviction(clock, afterMs);
+    });
+  }
+
+  #evictLargest(overdraft: number): void {
+    const fitsWith = (holding: Holding | undefined): boolean =>
+      this.free + Math.min(holding?.amount ?? 0, overdraft) >= 0;
+    // `#overdrawn` is remembered, so that the holdings are not searched whenever one of them grows.
+    while (!fitsWith(this.#overdrawn)) {
+      this.#overdrawn = largestOf([...this.#holdings]);
+      if (!fitsWith(this.#overdrawn)) this.#evict(largestOf(holdingsOfLargestUser(this.#holdings)));
+    }
+  }
+}
+
+function largestOf<T extends { readonly amount: number }>(items: readonly T[]): T {
+  return items.reduce((a, b) => (b.amount > a.amount ? b : a));
+}
+
+/** A holding without a user counts as a user of its own. */
+function holdingsOfLargestUser(holdings: Iterable<Holding>): Holding[] {
+  const users = new Map<object, { amount: number; holdings: Holding[] }>();
+  for (const holding of holdings) {
+    const key = holding.holder()?.fairShare ?? holding;
+    const user = users.get(key) ?? { amount: 0, holdings: [] };
+    user.amount += holding.amount;
+    user.holdings.push(holding);
+    users.set(key, user);
+  }
+  return largestOf([...users.values()]).holdings;
+}
+
+export function usageOf(pools: Readonly<Record<string, Pool>>): PoolUsage[] {
+  return Object.entries(pools).map(([name, { used, capacity }]) => ({ name, used, capacity }));
+}
