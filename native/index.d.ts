@@ -683,7 +683,6 @@ export interface EngineOptions {
    */
   cacheBytes: number
   memtableBytes: number
-  compression: 'lz4' | 'zstd' | 'none'
   /** The number of files that RocksDB may keep open. */
   storeFilesMax: number
   readThreads: number

@@ -154,7 +154,6 @@ export function toEngineOptions(options: Omit<StorageOptions, 'onProgress'>): En
     // The simulator's in-memory disks use no descriptors, and must not depend on the machine.
     storeFilesMax: descriptorShares(memoryDisk === '' ? undefined : Number.POSITIVE_INFINITY).store,
     directIo: memoryDisk === '', // The WAL falls back to buffered writes if the file system requires that.
-    compression: 'lz4',
     readThreads: READ_THREADS,
     ...resolveStorageTuning(EMBEDDED_MEMORY_BYTES_MAX, options),
   };
