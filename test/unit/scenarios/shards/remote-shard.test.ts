@@ -65,11 +65,11 @@ test('when its queue to a peer is full, a node retries forwarding once per tick 
   };
   const client = new FrameClient(sim);
   const value = new Uint8Array(900_000);
-  // 72 MB of writes, which fill the queue.
-  const writes = Array.from({ length: 80 }, () =>
+  // 45 MB of writes, which fill that half.
+  const writes = Array.from({ length: 50 }, () =>
     client.send(nonMember, withGroup(id, putFrame([{ key: '0', value }], { deadlineMs: 60_000 }))),
   );
-  // A tick happens at one instant of virtual time. The bound of 100 below allows one attempt for each of the 80 writes.
+  // A tick happens at one instant of virtual time. The bound of 100 below allows one attempt for each of the 50 writes.
   await harness.runFor(1_000);
   assert.ok(
     maxRejectedSends > 0 && maxRejectedSends < 100,
