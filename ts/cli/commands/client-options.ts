@@ -296,7 +296,7 @@ export function addClientCommand(parent: Command, usage: string, description: st
 }
 
 /** Parses an argument as an option of `eraft serve` with this type would be parsed. @throws UsageError */
-export function typedArgument(name: string, text: string, type: Pick<OptionType, 'parse'>, advice?: string): unknown {
+export function typedArgument<T>(name: string, text: string, type: Pick<OptionType<T>, 'parse'>, advice?: string): T {
   try {
     return type.parse(text);
   } catch (error) {

@@ -1,6 +1,7 @@
 import { equalBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { contains, covers } from '../../base/key-range.js';
+import type { Pool } from '../../base/pool.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { FRAME } from '../../proto/frame.js';
@@ -8,7 +9,7 @@ import { decodeReadKeys } from '../../proto/read-batch.js';
 import { decodeScanPage, decodeScanRequest } from '../../proto/scan-frames.js';
 import type { GroupRange, KvStateMachine } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
-import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { PendingRequest } from '../pending-request.js';
 import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../revision-probe.js';
 
 /** Returns whether a shard with this key range contains all keys of a request. After a split it may no longer do so. */
@@ -64,7 +65,7 @@ export class RevisionWaits {
   readonly #deps: RevisionWaitsDeps;
   readonly #replica: ReplicaHandle;
   /** Limits the number and total size of the waiting reads. */
-  readonly #budget: RequestBudget;
+  readonly #pool: Pool;
   #waits: RevisionWait[] = [];
   /** The waits for which no revision probe has been sent to the leader yet. */
   #unprobed: RevisionWait[] = [];
@@ -72,10 +73,10 @@ export class RevisionWaits {
   #lowestAwaited = Number.POSITIVE_INFINITY;
   #lastRange: GroupRange | null = null; // the group's key range at the last `#checkWaits`
 
-  constructor(deps: RevisionWaitsDeps, replica: ReplicaHandle, budget: RequestBudget) {
+  constructor(deps: RevisionWaitsDeps, replica: ReplicaHandle, pool: Pool) {
     this.#deps = deps;
     this.#replica = replica;
-    this.#budget = budget;
+    this.#pool = pool;
   }
 
   get isEmpty(): boolean {
@@ -104,7 +105,7 @@ export class RevisionWaits {
       resume(); // the keys have moved to another shard, so let the read fail now with the usual error
       return;
     }
-    if (!pending.moveToBudget(this.#budget)) {
+    if (!pending.moveToPool(this.#pool)) {
       const message = 'too many reads are waiting for revisions that this node has not applied yet. Retry later';
       pending.reject(new EraftError('ERAFT_OVERLOADED', message));
       return;

@@ -25,6 +25,7 @@
 import { type AddressInfo, createServer } from 'node:net';
 import { systemClock } from '../../base/clock.js';
 import { type Logger, throttledWarn } from '../../base/logger.js';
+import { IDLE_SECONDS } from '../limits.js';
 import type { BackendHandlers, BackendOptions, HttpBackend } from './backend.js';
 import { BodyCollector } from './body.js';
 import { listenError } from './listen-error.js';
@@ -106,7 +107,7 @@ export class UwsBackend implements HttpBackend {
       maxPayloadLength: options.frameBytesMax,
       maxBackpressure: limits.bufferedBytesMax,
       closeOnBackpressureLimit: true,
-      idleTimeout: limits.idleSeconds,
+      idleTimeout: IDLE_SECONDS,
       sendPingsAutomatically: true,
       compression: uws.DISABLED,
       upgrade: (response, request, context) => this.#upgrade(response, request, context),

@@ -3,7 +3,7 @@ import { MiB } from '../../base/limits.js';
 import { bulk, type Reply, throwRedisError, toByteString } from './replies.js';
 import type { Session } from './session.js';
 
-const REPLY_BYTES_MAX = 64 * MiB;
+export const REPLY_BYTES_MAX = 64 * MiB;
 
 /**
  * Runs `build` for a reply that needs many reads. Until `build` ends, each value passed to `encodeValue` counts against

@@ -387,7 +387,7 @@ impl EngineHandle {
             if !records.is_empty() && progress.queued_bytes as u64 > core.options.queue_bytes_max {
                 return Err(EngineError::new(
                     ErrorCode::Overloaded,
-                    "too many log writes are waiting for the disk (queueBytesMax exceeded); retry later",
+                    "too many log writes are waiting for the disk; retry later",
                 ));
             }
             let mut last_indexes: Vec<(Arc<Group>, u64)> = Vec::new();
