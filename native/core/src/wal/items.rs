@@ -138,7 +138,7 @@ impl Item<'_> {
                 keeps_entries,
                 ..
             } => {
-                bytes[8..40].copy_from_slice(&encode_base(&base));
+                bytes[8..40].copy_from_slice(&encode_base(base));
                 put_u32(bytes, 40, u32::from(*keeps_entries));
             }
         }
