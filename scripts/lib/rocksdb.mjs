@@ -51,7 +51,8 @@ const KINDS = [
 const UNUSED_FILES =
   /^(tools\/|test_util\/transaction)|_follower\.cc|^utilities\/(agg_merge|backup|blob_db|cache_dump|debug|env_mirror|fault_injection|leveldb|memory|option_change|options|persistent_cache|secondary_index|simulator_cache|sorted_run|transactions\/(?!snapshot_checker))/;
 
-const isCompiled = (file, toolchain) => toolchain !== HOST_TOOLCHAIN || toolchain.os !== 'linux' || !UNUSED_FILES.test(file);
+const isCompiled = (file, toolchain) =>
+  toolchain !== HOST_TOOLCHAIN || toolchain.os !== 'linux' || !UNUSED_FILES.test(file);
 
 /** The flags of the crate's build script for Linux and macOS, with warnings turned off and two more defines. */
 function flags({ os, arch }, { rocksdb, lz4, zstd }) {
@@ -108,7 +109,9 @@ async function sourceDirectories() {
  */
 function planUnits(crate, toolchain) {
   const listed = readFileSync(join(crate, 'rocksdb_lib_sources.txt'), 'utf8').trim().split('\n');
-  const files = listed.map((name) => name.trim()).filter((name) => name !== 'util/build_version.cc' && isCompiled(name, toolchain));
+  const files = listed
+    .map((name) => name.trim())
+    .filter((name) => name !== 'util/build_version.cc' && isCompiled(name, toolchain));
   const units = [{ files: ['../build_version.cc'], bytes: 0, flags: [] }];
   const open = new Map(KINDS.map((kind) => [kind, null]));
   for (const file of files) {

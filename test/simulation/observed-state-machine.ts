@@ -1,4 +1,4 @@
-import type { GroupRange, Lookup, Output, KvStateMachine, TransactionLockInfo } from '../../ts/storage/index.js';
+import type { GroupRange, KvStateMachine, Lookup, Output, TransactionLockInfo } from '../../ts/storage/index.js';
 import type { StorageObserver } from './storage-observer.js';
 
 /**

@@ -6,7 +6,12 @@ import { RESPONSE_HEADER_BYTES, type Storage } from '../storage/index.js';
  * Handles a response of the storage engine: an error, or else the payload `bytes[start, end)`, which is valid only
  * during the call.
  */
-export type StorageResponseHandler = (error: EraftError | undefined, bytes: Uint8Array, start: number, end: number) => void;
+export type StorageResponseHandler = (
+  error: EraftError | undefined,
+  bytes: Uint8Array,
+  start: number,
+  end: number,
+) => void;
 
 /**
  * Assigns a numeric tag to each asynchronous storage request. The response carries the tag, which identifies its

@@ -18,7 +18,7 @@ import { crc32 } from 'node:zlib';
 import type { Builder } from 'flatbuffers';
 import type { OwnedBytes } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
-import { type LogEntry, HEALTH, type Message } from '../raft/messages.js';
+import { HEALTH, type LogEntry, type Message } from '../raft/messages.js';
 import { putU32, u16At, u32At } from './integers.js';
 import { malformed, readU64, TableReader, writeI64 } from './table-reader.js';
 

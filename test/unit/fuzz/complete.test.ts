@@ -35,7 +35,7 @@ const EXEMPT = Object.values({
     'native/core/src/store/db/write_batch.rs',
   ],
   'the input was written by eraft and is protected by a checksum': [
-        'ts/kv/events/event-log.ts',
+    'ts/kv/events/event-log.ts',
     'ts/placement/overrides.ts',
     'ts/placement/layout-history.ts',
     'ts/state-machine/journal-store.ts',

@@ -64,8 +64,8 @@ function setUp(proposeBatch = (): void => undefined): {
     takeResults: (out: Uint8Array) => {
       const next = queue.shift();
       if (next === undefined) return { kind: 'written', bytes: 0 };
-            out.set(next);
-            return { kind: 'written', bytes: next.length };
+      out.set(next);
+      return { kind: 'written', bytes: next.length };
     },
   } as unknown as KvStateMachine;
   const resultDispatcher = new ResultDispatcher(stateMachine);

@@ -3,8 +3,8 @@
 // table.
 import { DEFAULT_NODE_LIMITS, DEFAULT_RAFT_TIMEOUTS } from '../../multiraft/options.js';
 import { CLOCK_ASSUMPTION, READ_LEASE_RANGE } from '../../proto/read-lease-setting.js';
-import { CLIENT_CERTS_CHOICES } from '../../tls/options.js';
 import { DEFAULT_SERVER_LIMITS } from '../../server/limits.js';
+import { CLIENT_CERTS_CHOICES } from '../../tls/options.js';
 import {
   address,
   bytes,

@@ -45,11 +45,13 @@ async function* backupChunks(
   const backupId = requests.randomJobId();
   let node: number | undefined; // The first response names the node that produces the backup.
   const sendRequest = (request: BackupRequest): Promise<BackupReply> =>
-    requests.begin(options).send('the request for a backup chunk', FRAME.backup, FRAME.backupChunk, encodeBackupRequest(request), (body) => {
-      const reply = decodeBackupReply(body);
-      // Copy the data, because `body` is valid only during this call.
-      return { ...reply, data: reply.data.slice() };
-    });
+    requests
+      .begin(options)
+      .send('the request for a backup chunk', FRAME.backup, FRAME.backupChunk, encodeBackupRequest(request), (body) => {
+        const reply = decodeBackupReply(body);
+        // Copy the data, because `body` is valid only during this call.
+        return { ...reply, data: reply.data.slice() };
+      });
   let isComplete = false;
   try {
     for (let chunkIndex = 0; ; chunkIndex++) {

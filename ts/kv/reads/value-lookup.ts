@@ -1,7 +1,7 @@
 // The synchronous read of one key, for the node's own thread and for an application whose node runs in a worker.
 import type { Bytes, OwnedBytes } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
-import type { Lookup, KvStateMachine } from '../../storage/index.js';
+import type { KvStateMachine, Lookup } from '../../storage/index.js';
 
 /** The key's value; undefined if the key does not exist; or null on a cache miss, which requires an ordinary read. */
 export type CachedValue = OwnedBytes | undefined | null;

@@ -5,8 +5,8 @@ import { type AddressInfo, createServer as createTcpServer, type Socket } from '
 import type { Duplex } from 'node:stream';
 import { type WebSocket, WebSocketServer } from 'ws';
 import type { Logger } from '../../base/logger.js';
-import { encodeTlsRejection } from '../../proto/http-error.js';
 import type { Pool } from '../../base/pool.js';
+import { encodeTlsRejection } from '../../proto/http-error.js';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
 import { authenticatedClientName } from '../../tls/identity.js';
 import { FrameInbox, INBOX_FULL } from '../flow-control.js';

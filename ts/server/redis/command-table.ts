@@ -3,7 +3,7 @@
 import { ALL_KEYS } from '../../base/key-range.js';
 import { ADMIN, keyPermission, OBSERVE, type Permission } from '../../kv/auth/access-control.js';
 import { type NameWithHandler, PUBLIC_REDIS_COMMANDS, type RedisCommandSpec } from '../../proto/redis-commands.js';
-import type { RedisCommand, Handler, Handlers } from './command.js';
+import type { Handler, Handlers, RedisCommand } from './command.js';
 import { storedKeys } from './databases.js';
 import type { ReplicatedCommand } from './replicated-command.js';
 import type { Args } from './request-reader.js';

@@ -1,7 +1,7 @@
 // Looks up the command of a request, checks that the client may run it, and executes it.
 import { EraftError } from '../../base/errors.js';
 import { acceptsWordCount } from '../../proto/redis-commands.js';
-import { argAt, type RedisCommand, type OrderingClass } from './command.js';
+import { argAt, type OrderingClass, type RedisCommand } from './command.js';
 import { NO_AUTH } from './connection-commands.js';
 import { DATABASE_COUNT, parseDatabase, storedKeys } from './databases.js';
 import {

@@ -408,7 +408,10 @@ impl EngineHandle {
                 ..Batch::default()
             };
             // Unlike `wal.submit`, `enqueue` does not wake the WAL thread.
-            let wal_seq = core.wal.enqueue(batch).map_err(|e| submit_error(&core.health, e))?;
+            let wal_seq = core
+                .wal
+                .enqueue(batch)
+                .map_err(|e| submit_error(&core.health, e))?;
             core.leases.on_submitted(records);
             for (group, last) in last_indexes {
                 group.record_submission(wal_seq, last);
