@@ -43,7 +43,8 @@ impl LogBase {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let (conf_index, conf) = self.conf.clone().unwrap_or_default();
+        let conf = self.conf.clone().filter(|(_, conf)| !conf.is_empty());
+        let (conf_index, conf) = conf.unwrap_or_default();
         let numbers = [
             self.index,
             self.term,
@@ -59,15 +60,17 @@ impl LogBase {
         .concat()
     }
 
-    /// Returns `None` if `bytes` is too short or has an unknown version.
+    /// Returns `None` if `bytes` is malformed or has an unknown version.
     pub fn decode(bytes: &[u8]) -> Option<LogBase> {
         let (fixed, conf) = bytes.split_at_checked(FIXED_BYTES)?;
-        (fixed[0] == FORMAT_VERSION).then(|| LogBase {
+        let conf_index = u64_at(fixed, 33);
+        let is_valid = fixed[0] == FORMAT_VERSION && (conf_index == 0 || !conf.is_empty());
+        is_valid.then(|| LogBase {
             index: u64_at(fixed, 1),
             term: u64_at(fixed, 9),
             time: u64_at(fixed, 17),
             next_revision: u64_at(fixed, 25),
-            conf: (!conf.is_empty()).then(|| (u64_at(fixed, 33), conf.to_vec())),
+            conf: (!conf.is_empty()).then(|| (conf_index, conf.to_vec())),
         })
     }
 }
