@@ -1,6 +1,6 @@
-//! Parses and validates a `CommandBatch`, the write commands that one client sends to one shard
-//! together. It checks first the FlatBuffers structure, then each command (see `header.rs`), and
-//! then the rules of `proto/command.fbs` that concern several commands.
+//! Parses and validates a `CommandBatch`. It checks first the FlatBuffers structure, then each
+//! command (see `header.rs`), and then the rules of `proto/command.fbs` that concern several
+//! commands.
 
 use flatbuffers::{Follow, Verifiable, VerifierOptions};
 
@@ -42,7 +42,7 @@ pub struct BatchView<'a> {
     /// value, because they return only their revision. It also holds for the command that registers
     /// a session, because the session's id is that command's revision.
     pub has_implied_results: bool,
-    /// True if the batch addresses system keys (cluster metadata) instead of client keys.
+    /// True if the batch addresses system keys instead of client keys.
     pub system: bool,
     /// True if the batch is part of a cross-shard transaction, so that its keys may belong to other
     /// shards.

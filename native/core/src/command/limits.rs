@@ -5,7 +5,6 @@
 
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
 pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
-/// A *batch* is the write commands that one client sends to one shard together.
 pub const BATCH_COMMANDS_MAX: usize = 16_384;
 /// The most deleteRange commands in one batch.
 pub const BATCH_RANGES_MAX: usize = 16;
@@ -14,8 +13,7 @@ pub const TRANSACTION_RANGES_MAX: usize = 64;
 pub const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The largest payload of a Raft log entry.
 pub const ENTRY_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The most client sessions in one Raft group. A session numbers a client's batches, so that
-/// retries are applied once.
+/// The most client sessions in one Raft group.
 pub const SESSIONS_MAX: usize = 16_384;
 /// The most batches of one session whose results the client has not acknowledged.
 pub const SESSION_WINDOW: usize = 256;
@@ -25,7 +23,7 @@ pub const DELETE_RANGE_KEYS_MAX: usize = 100_000;
 pub const READ_KEYS_MAX: usize = 16_384;
 pub const SCAN_PAGE_ENTRIES_MAX: usize = 16_384;
 pub const SCAN_PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The size of a group's change log, the recent changes from which watches are served.
+/// The size of a group's change log.
 pub const CHANGE_LOG_BYTES_MAX: usize = 128 * 1024 * 1024;
 pub const CHANGE_LOG_RETENTION_MS: usize = 10 * 60_000;
 pub const CLIENT_FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;

@@ -32,7 +32,7 @@ pub struct ReadRequest<'a> {
     pub wants_absence_tokens: bool,
     /// The cross-shard snapshot to read from, or `None` for the current state.
     pub cross_shard_snapshot_id: Option<u64>,
-    /// True if the request addresses system keys (cluster metadata) instead of client keys.
+    /// True if the request addresses system keys instead of client keys.
     pub system: bool,
     key_lengths: &'a [[u8; 4]],
     data: &'a [u8],
@@ -90,8 +90,8 @@ pub struct ParsedScan<'a> {
     pub system: bool,
 }
 
-/// A validated request for one page of a group's change log, the stream from which watches are
-/// served. `ChangeRequest` in `proto/command.fbs` describes the fields.
+/// A validated request for one page of a group's change log. `ChangeRequest` in `proto/command.fbs`
+/// describes the fields.
 #[derive(Clone, Copy, Debug)]
 pub struct ParsedChangeRequest<'a> {
     /// The position in the change log from which to read.
@@ -112,14 +112,8 @@ pub struct ParsedChangeRequest<'a> {
 pub fn parse_changes(bytes: &[u8]) -> Result<ParsedChangeRequest<'_>, BatchError> {
     let table =
         verify_root::<fbs::ChangeRequest>(bytes, CLIENT_FRAME_BYTES_MAX, "not a ChangeRequest")?;
-    let bounds = [table.first(), table.end(), table.next_unsent_key()];
-    let [first, end, next_unsent_key] =
-        bounds.map(|key| key.map_or(&[][..], |vector| vector.bytes()));
-    let bytes = first.len().max(end.len()).max(next_unsent_key.len());
-    // A bound may be the successor of the longest key, which is one byte longer.
-    if bytes > KEY_BYTES_MAX + 1 {
-        return Err(BatchError::KeyTooLarge { bytes });
-    }
+    let (first, end) = (bound(table.first())?, bound(table.end())?);
+    let next_unsent_key = bound(table.next_unsent_key())?;
     if !next_unsent_key.is_empty()
         && (next_unsent_key < first || (!end.is_empty() && next_unsent_key > end))
     {
@@ -134,6 +128,15 @@ pub fn parse_changes(bytes: &[u8]) -> Result<ParsedChangeRequest<'_>, BatchError
         page_bytes: table.page_bytes() as usize,
         keys_only: table.keys_only(),
     })
+}
+
+/// Validates a bound of a key range. An absent one is empty.
+fn bound(vector: Option<flatbuffers::Vector<'_, u8>>) -> Result<&[u8], BatchError> {
+    match vector.map_or(&[][..], |vector| vector.bytes()) {
+        // A bound may be the successor of the longest key, which is one byte longer.
+        key if key.len() > KEY_BYTES_MAX + 1 => Err(BatchError::KeyTooLarge { bytes: key.len() }),
+        key => Ok(key),
+    }
 }
 
 fn required_revision(consistency: u8, min_revision: u64) -> Result<u64, BatchError> {
@@ -194,8 +197,8 @@ pub fn parse_scan(bytes: &[u8]) -> Result<ParsedScan<'_>, BatchError> {
     let table =
         verify_root::<fbs::ScanRequest>(bytes, CLIENT_FRAME_BYTES_MAX, "not a ScanRequest")?;
     let scan = ParsedScan {
-        first: table.first().map_or(&[][..], |vector| vector.bytes()),
-        end: table.end().map_or(&[][..], |vector| vector.bytes()),
+        first: bound(table.first())?,
+        end: bound(table.end())?,
         reverse: table.reverse(),
         skip_locks: table.skip_locks(),
         skip_collections: table.skip_collections(),
@@ -212,12 +215,6 @@ pub fn parse_scan(bytes: &[u8]) -> Result<ParsedScan<'_>, BatchError> {
         required_revision: required_revision(table.consistency(), table.min_revision())?,
         system: table.system(),
     };
-    // A bound may be the successor of the longest key, which is one byte longer.
-    for key in [scan.first, scan.end] {
-        if key.len() > KEY_BYTES_MAX + 1 {
-            return Err(BatchError::KeyTooLarge { bytes: key.len() });
-        }
-    }
     if scan.limit == 0 || scan.limit > SCAN_PAGE_ENTRIES_MAX {
         return malformed("the page limit is 0 or exceeds the maximum");
     }

@@ -12,6 +12,7 @@ use eraft_redis::ValueType;
 use crate::bytes::{put_u32, put_u64};
 use crate::command::limits::REPLY_BYTES_MAX;
 use crate::store::db::keys::NEVER;
+use crate::store::db::value::StoredValue;
 
 /// The encoded size of a `CommandResult`.
 pub(super) const RESULT_BYTES: usize = 24;
@@ -129,16 +130,12 @@ pub(super) fn write_result_batch(
         data_field,
     ];
     let start = begin_message(out, &fields, TABLE_END);
-    put_u64(
-        out,
-        start + FIRST_REVISION,
-        header.first_revision.unwrap_or(0),
-    );
-    put_u64(
-        out,
-        start + LAST_SEQUENCE,
-        header.last_sequence.unwrap_or(0),
-    );
+    for (field, number) in [
+        (FIRST_REVISION, header.first_revision),
+        (LAST_SEQUENCE, header.last_sequence),
+    ] {
+        put_u64(out, start + field, number.unwrap_or(0));
+    }
     put_u32(out, start + COUNT, header.count);
     out[start + STATUS] = header.status;
     if results.is_empty() {
@@ -203,28 +200,19 @@ impl<'o> ReadResultWriter<'o> {
 
     /// Adds an entry for a key that does not exist.
     pub(super) fn push_absent(&mut self, absence_token: Option<u64>) {
-        put_u64(
-            self.out,
-            self.next_entry_offset + 8,
-            absence_token.unwrap_or(0),
-        );
+        let operand = absence_token.unwrap_or(0);
+        put_u64(self.out, self.next_entry_offset + 8, operand);
         self.next_entry_offset += ENTRY_BYTES;
     }
 
-    /// Adds an entry for an existing key. `value` is `None` if the request does not want values.
-    pub(super) fn push_present(
-        &mut self,
-        revision: u64,
-        expires_at: u64,
-        value_type: ValueType,
-        value: Option<&[u8]>,
-    ) -> WrittenEntry {
-        let value = value.unwrap_or_default();
+    /// Adds an entry for an existing key. `stored` comes from `StoredValue::for_client`.
+    pub(super) fn push_present(&mut self, stored: StoredValue<'_>) -> WrittenEntry {
+        let (value, expires_at) = (stored.bytes, stored.expires_at);
         let fits = self.fits(value.len() + expiry_bytes(expires_at));
         let written = WrittenEntry {
-            revision,
+            revision: stored.revision,
             expires_at,
-            value_type,
+            value_type: stored.value_type,
             length: value.len(),
             value_offset: fits.then_some(self.out.len()),
         };
@@ -306,20 +294,12 @@ impl ScanPageWriter {
         entries_end + LENGTH_BYTES + self.data.len() + bytes
     }
 
-    pub(super) fn push(
-        &mut self,
-        key: &[u8],
-        revision: u64,
-        expires_at: u64,
-        value_type: ValueType,
-        value: &[u8],
-    ) {
-        let flags = PRESENT | ttl_flag(expires_at) | (value_type as u32) << TYPE_SHIFT;
-        self.entries
-            .extend_from_slice(&(value.len() as u32).to_le_bytes());
-        self.entries
-            .extend_from_slice(&(key.len() as u32 | flags).to_le_bytes());
-        self.entries.extend_from_slice(&revision.to_le_bytes());
+    pub(super) fn push(&mut self, key: &[u8], stored: StoredValue<'_>) {
+        let (value, expires_at) = (stored.bytes, stored.expires_at);
+        let flags = PRESENT | ttl_flag(expires_at) | (stored.value_type as u32) << TYPE_SHIFT;
+        append_u32(&mut self.entries, value.len());
+        append_u32(&mut self.entries, key.len() | flags as usize);
+        self.entries.extend(stored.revision.to_le_bytes());
         self.data.extend_from_slice(key);
         self.data.extend_from_slice(value);
         append_expiry(&mut self.data, expires_at);
@@ -360,6 +340,15 @@ mod tests {
     use super::*;
     use crate::generated::command::eraft::command as fbs;
 
+    fn stored(revision: u64, bytes: &[u8]) -> StoredValue<'_> {
+        StoredValue {
+            revision,
+            expires_at: NEVER,
+            value_type: ValueType::String,
+            bytes,
+        }
+    }
+
     #[test]
     fn result_batch_round_trips_through_flatbuffers() {
         for (results, data) in [(&[][..], &[][..]), (&[7; 48][..], &b"abc"[..])] {
@@ -390,9 +379,9 @@ mod tests {
     fn read_result_round_trips_through_flatbuffers() {
         let mut out = Vec::new();
         let mut writer = ReadResultWriter::new(&mut out, 5, 3);
-        writer.push_present(3, NEVER, ValueType::String, Some(b"xyz"));
+        writer.push_present(stored(3, b"xyz"));
         writer.push_absent(None);
-        writer.push_present(4, NEVER, ValueType::String, None);
+        writer.push_present(stored(4, b""));
         writer.finish();
         let read = flatbuffers::root::<fbs::ReadResult>(&out).unwrap();
         let entries: Vec<_> = read
@@ -409,10 +398,10 @@ mod tests {
     #[test]
     fn scan_page_round_trips_through_flatbuffers() {
         let mut page = ScanPageWriter::default();
-        page.push(b"key", 8, NEVER, ValueType::String, b"value");
+        page.push(b"key", stored(8, b"value"));
         let mut out = Vec::new();
         let expected_bytes = page.bytes_with_entry(6);
-        page.push(b"k", 9, NEVER, ValueType::String, b"12345");
+        page.push(b"k", stored(9, b"12345"));
         page.finish(
             &mut out,
             ScanPageHeader {

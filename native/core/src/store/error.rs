@@ -1,6 +1,6 @@
-//! Errors of the store, the key-value state machine on RocksDB. None of them is ever recorded as
-//! the result of a replicated command, because a local failure must not make replicas diverge
-//! (safety rule 6 in docs/internals/safety-rules.md).
+//! Errors of the store. None of them is ever recorded as the result of a replicated command,
+//! because a local failure must not make replicas diverge (safety rule 6 in
+//! docs/internals/safety-rules.md).
 
 use crate::command::BatchError;
 

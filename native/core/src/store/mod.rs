@@ -1,10 +1,6 @@
 //! The key-value state machine of all Raft groups on a node, on RocksDB. Start reading at
 //! `store.rs`.
 //!
-//! A *record* is an encoded Raft log entry, and a *row* is one RocksDB key with its value. Records
-//! are first *executed* in memory. Their effects form an *apply batch*, which is then *written* to
-//! RocksDB.
-//!
 //! - `store`: executes and writes records. It owns the components below, which do not refer to it.
 //! - `apply`: the commands, client sessions and apply batches.
 //! - `read`: point reads and range scans.

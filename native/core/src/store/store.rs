@@ -1,5 +1,5 @@
-//! The `Store` type: the key-value state machine of all Raft groups on a node. It applies *records*
-//! (committed log entries) in two steps, *execute* and *write*.
+//! The `Store` type: the key-value state machine of all Raft groups on a node. It applies committed
+//! records in two steps, *execute* and *write*.
 //!
 //! Execute (`Executor`) computes the results of records, and collects their effects in memory, in
 //! the group's *open apply batch*. Write (`write_all`) *closes* that apply batch and writes it to
@@ -238,8 +238,7 @@ impl Store {
         self.apply_states
             .set_open_bytes(&group_entry, state.memory_bytes());
         let cost = result?;
-        // A timer records when a key expires. Add this call's timers to the index that finds
-        // expired keys.
+        // Add this call's timers to the index that finds expired keys.
         group_entry
             .expiry_index
             .lock()
@@ -269,16 +268,17 @@ impl Store {
 
     /// Returns statistics for metrics. Takes a few microseconds.
     pub fn status(&self) -> StoreStatus {
-        let sessions = self.apply_states.session_count();
-        let snapshot_count = self.scanner.open_snapshot_count();
-        let idempotency_bytes = self.apply_states.idempotency_bytes();
-        status(&self.database, snapshot_count, sessions, idempotency_bytes)
+        StoreStatus {
+            read_snapshots: self.scanner.open_snapshot_count() as u64,
+            sessions: self.apply_states.session_count().map(|count| count as u64),
+            idempotency_bytes: self.apply_states.idempotency_bytes(),
+            ..status(&self.database)
+        }
     }
 
     // Writes and flushes.
 
-    /// Calls `write_all` for one group, and returns its new applied position (the index, term and
-    /// revision of its last applied entry).
+    /// Calls `write_all` for one group, and returns its new applied position.
     pub fn write(&self, group: u32, no_slowdown: bool) -> Result<AppliedPosition, StoreError> {
         self.write_all(&[group], no_slowdown)?;
         Ok(self.applied(group))
@@ -406,8 +406,7 @@ impl Store {
     /// Writes rows that do not come from the log, and flushes them. RocksDB's WAL is off, so only a
     /// flush makes a write durable. The caller holds the `writer` lock.
     fn write_durably(&self, mut batch: WriteBatchBuilder) -> Result<(), StoreError> {
-        self.database
-            .write(batch.finish(), /* no_slowdown */ false)?;
+        self.database.write_rows(&mut batch)?;
         self.flusher.flush_memtables()
     }
 
@@ -445,8 +444,7 @@ impl Store {
     /// Writes the memtables to disk and waits. Afterwards each group's flushed index is at least
     /// its applied index before the call.
     pub fn flush(&self) -> Result<(), StoreError> {
-        // Replicas are compared by a hash of their data, the digest. Drop the cached one, so that
-        // the next comparison checks the rows as they are on disk.
+        // Drop the cached digest, so that the next comparison checks the rows as they are on disk.
         self.digests.clear_cache();
         self.flusher.flush()
     }
@@ -593,9 +591,6 @@ impl Store {
         log_base: Option<&LogBase>,
     ) -> Result<(), StoreError> {
         let writer = &mut *self.writer.lock();
-        let staged = staged.clone();
-        let descriptor =
-            RangeDescriptor::new(staged.data_keyspace, staged.group_keyspace, key_range);
         // The new state supersedes this group's closed batch, so the queue is cleared below. Write
         // it first if that would lose the changes of another group, or a group from a split.
         let must_write_first =
@@ -604,8 +599,12 @@ impl Store {
             self.write_closed_batches(writer, /* no_slowdown */ false)?;
         }
         // The new state may contain locks of cross-shard transactions.
-        let txn_locks = TxnLocks::load(&self.database, descriptor.group_keyspace.id())?;
-        let descriptor = descriptor.with_txn_locks(txn_locks);
+        let StagedState {
+            data_keyspace,
+            group_keyspace,
+        } = staged.clone();
+        let txn_locks = TxnLocks::load(&self.database, group_keyspace.id())?;
+        let descriptor = RangeDescriptor::new(data_keyspace, group_keyspace, key_range, txn_locks);
         self.write_state(group, &descriptor, applied, log_base)?;
         let apply_state = ApplyState::load(&self.database, descriptor.clone(), applied)?;
         writer.closed_batches.clear();
@@ -704,14 +703,13 @@ impl Store {
             false => self.published.lock().keyspaces.allocate(),
         };
         let data_keyspace = match key_range.system {
-            // This group has only system keys (cluster metadata), which describe the placement of
-            // the old shards. They are obsolete after the merge, so they go into a scratch
-            // keyspace.
+            // This group has only system keys, which describe the placement of the old shards. They
+            // are obsolete after the merge, so they go into a scratch keyspace.
             true => self.published.lock().keyspaces.allocate(),
             false => merged.data_keyspace.clone(),
         };
         for (from, end) in client_row_ranges(data_keyspace.id(), key_range) {
-            if self.database.has_rows(&from, &end)? {
+            if self.database.has_rows((from.clone(), end.clone()))? {
                 self.database.delete_rows(&from, &end)?;
             }
         }
@@ -764,7 +762,6 @@ impl Store {
         };
         let mut batch = WriteBatchBuilder::started();
         batch.delete(&METADATA_PREFIX, &state_key(group));
-        // This row, if any, records where the log must begin after a Raft snapshot was installed.
         batch.delete(&METADATA_PREFIX, &log_base_key(group));
         batch.put_metadata(&tombstone_key(group), &tombstone.encode());
         self.write_durably(batch)?;

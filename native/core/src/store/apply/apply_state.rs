@@ -1,6 +1,4 @@
-//! The in-memory state that each Raft group needs to execute its records (log entries), that is, to
-//! compute their results in memory. Executed records accumulate in the group's *open apply batch*.
-//! The batch is later *closed* to further records, and written to RocksDB. Every group has its own
+//! The in-memory state that each Raft group needs to execute its records. Every group has its own
 //! mutex, so groups do not block each other.
 
 use std::sync::Arc;
@@ -14,9 +12,8 @@ use super::idempotency::IdempotencyTotals;
 use super::overlay;
 use super::overlay::Overlay;
 use super::page_buffer::PageBuffer;
-use super::results::ResultBuilder;
 use super::sessions::Sessions;
-use crate::command::{BatchView, SessionHeader, Split};
+use crate::command::Split;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{NEVER, data_prefix, group_prefix, timer_prefix};
 use crate::store::db::write_batch::WriteBatchBuilder;
@@ -36,11 +33,9 @@ pub(in crate::store) struct ApplyState {
     pub descriptor: Arc<RangeDescriptor>,
     /// The index of the last record in a closed apply batch.
     pub closed_index: u64,
-    /// The *data*: writes to client keys. An `Overlay` is an in-memory list of writes that take
-    /// precedence over RocksDB.
+    /// The *data*: writes to client keys.
     pub overlay: Overlay,
-    /// Writes to timer rows, which schedule the expiry of keys (see `ttl.rs`). Each of these writes
-    /// stores its due time in its `revision` field.
+    /// Writes to timer rows.
     pub timers: Overlay,
     pub pages: PageBuffer,
     /// The initial value of `SharedGroupState::may_have_pages`.
@@ -51,9 +46,7 @@ pub(in crate::store) struct ApplyState {
     /// All locks of cross-shard transactions in this group, not only those that this apply batch
     /// changed.
     pub txn_locks: Arc<TxnLocks>,
-    /// The recent changes from which watches are served.
     pub change_log: ChangeLog,
-    /// The client sessions, which deduplicate retried commands.
     pub sessions: Sessions,
     /// Key ranges that are known to be empty, which deleteRange need not scan.
     pub empty_ranges: EmptyRanges,
@@ -65,8 +58,6 @@ pub(in crate::store) struct ApplyState {
     pub split: Option<Split>,
     /// True if the last record had Redis requests. It is only a hint, and is not replicated.
     pub has_redis_traffic: bool,
-    /// The size of the results that client sessions store in order to answer retries.
-    session_result_bytes: usize,
 }
 
 /// The state at the start of a `Store::execute` call.
@@ -78,12 +69,10 @@ pub(in crate::store) struct Savepoint {
     txn_locks: Arc<TxnLocks>,
     change_log: ChangeLogHead,
     applied: AppliedPosition,
-    session_result_bytes: usize,
 }
 
 impl ApplyState {
-    /// Creates the state of a new group, which has no sessions yet. `change_log` records its
-    /// changes for watches.
+    /// Creates the state of a new group, which has no sessions yet.
     pub fn new(
         descriptor: Arc<RangeDescriptor>,
         applied: AppliedPosition,
@@ -105,23 +94,15 @@ impl ApplyState {
         descriptor: Arc<RangeDescriptor>,
         applied: AppliedPosition,
     ) -> Result<(ApplyState, ExpiryIndex), StoreError> {
-        let key_prefix_id = descriptor.group_keyspace.id();
-        let sessions = Sessions::load(database, key_prefix_id)?;
-        let idempotency = IdempotencyTotals::load(database, key_prefix_id)?;
-        let change_log = ChangeLog::load(database, key_prefix_id)?;
-        // The timer rows schedule the expiry of keys with a TTL.
-        let [_, _, (timers_start, timers_end), (pages_start, pages_end)] = descriptor.row_ranges();
-        let has_timers = database.has_rows(&timers_start, &timers_end)?;
-        let state = ApplyState::new(descriptor, applied, change_log);
-        Ok((
-            ApplyState {
-                sessions,
-                idempotency,
-                starts_with_pages: database.has_rows(&pages_start, &pages_end)?,
-                ..state
-            },
-            ExpiryIndex::new(has_timers),
-        ))
+        let keyspace = descriptor.group_keyspace.id();
+        let [_, _, timers, pages] = descriptor.row_ranges();
+        let state = ApplyState {
+            sessions: Sessions::load(database, keyspace)?,
+            idempotency: IdempotencyTotals::load(database, keyspace)?,
+            starts_with_pages: database.has_rows(pages)?,
+            ..ApplyState::new(descriptor, applied, ChangeLog::load(database, keyspace)?)
+        };
+        Ok((state, ExpiryIndex::new(database.has_rows(timers)?)))
     }
 
     /// Returns the approximate memory use.
@@ -131,25 +112,7 @@ impl ApplyState {
             + self.pages.memory_bytes()
             + self.group_rows.memory_bytes()
             + self.change_log.pending_bytes()
-            + self.session_result_bytes
-    }
-
-    /// Saves the results of a client's batch of commands in its session, to answer a retry.
-    /// `Sessions::admit` must have accepted the batch.
-    pub fn record_session_results(
-        &mut self,
-        client_batch: &BatchView<'_>,
-        header: &SessionHeader,
-        first_revision: u64,
-        result_builder: &ResultBuilder,
-    ) {
-        self.sessions
-            .record_applied(client_batch, header, first_revision, result_builder);
-        // The results of plain puts and deletes are implied by `first_revision`, and not stored.
-        if !client_batch.has_implied_results {
-            let returned_value_bytes = result_builder.data().len();
-            self.session_result_bytes += result_builder.results().len() + returned_value_bytes;
-        }
+            + self.sessions.result_bytes
     }
 
     /// Starts a `Store::execute` call, which executes several records and is undone if it fails.
@@ -166,7 +129,6 @@ impl ApplyState {
             txn_locks: self.txn_locks.clone(),
             change_log: self.change_log.head(),
             applied: self.applied,
-            session_result_bytes: self.session_result_bytes,
         }
     }
 
@@ -183,7 +145,6 @@ impl ApplyState {
         self.change_log.undo(savepoint.change_log);
         self.applied = savepoint.applied;
         self.split = None; // `Store::execute` never starts while a split is pending
-        self.session_result_bytes = savepoint.session_result_bytes;
     }
 
     /// Closes the open apply batch, and adds the group's own rows to `batch`. Swaps the writes to
@@ -198,8 +159,7 @@ impl ApplyState {
         let old_descriptor = self.descriptor.clone();
         // `txn_locks` is copy-on-write, so a different pointer means that the locks have changed.
         if !Arc::ptr_eq(&self.txn_locks, &old_descriptor.txn_locks) {
-            self.descriptor =
-                RangeDescriptor::clone(&old_descriptor).with_txn_locks(self.txn_locks.clone());
+            Arc::make_mut(&mut self.descriptor).txn_locks = self.txn_locks.clone();
         }
         // After a split, this group continues with the narrower descriptor of the parent.
         let split_off = self.split.take().map(|split| {
@@ -224,7 +184,6 @@ impl ApplyState {
         std::mem::swap(&mut self.overlay, overlay);
         let uses_pages = self.pages.memory_bytes() > 0;
         self.pages.close(old_descriptor.data_keyspace.id(), batch);
-        self.session_result_bytes = 0;
         self.closed_index = self.applied.index;
         ClosedBatch {
             group,
@@ -246,15 +205,12 @@ pub(in crate::store) struct ClosedBatch {
     pub applied: AppliedPosition,
     old_descriptor: Arc<RangeDescriptor>,
     pub descriptor: Arc<RangeDescriptor>,
-    /// Set if the apply batch ends with a shard split. The keys that leave this group normally form
-    /// a new group, the *child*. If this node already has or had a replica of the child, these keys
-    /// are out of date, and are deleted instead.
+    /// Set if the apply batch ends with a shard split.
     pub split_off: Option<SplitOff>,
-    /// The initial change log (the stream that serves watches) of the group that the split creates,
-    /// if any.
+    /// The initial change log of the group that the split creates, if any.
     pub child_change_log: ChangeLog,
-    /// The writes to the timer rows, which schedule key expiry. Once they are in RocksDB, they are
-    /// added to the group's in-memory `ExpiryIndex`.
+    /// The writes to the timer rows. Once they are in RocksDB, they are added to the group's
+    /// in-memory `ExpiryIndex`.
     pub timers: Overlay,
     pub uses_pages: bool,
     idempotency_bytes: u64,
@@ -270,15 +226,10 @@ impl ClosedBatch {
         }
         // Stores the transaction locks that were added or changed, and deletes those that were
         // released.
-        self.descriptor.txn_locks.write_diff(
-            &self.old_descriptor.txn_locks,
-            self.old_descriptor.group_keyspace.id(),
-            batch,
-        );
-        let prefix = data_prefix(self.old_descriptor.data_keyspace.id());
-        batch.add_overlay(&prefix, overlay);
-        let prefix = timer_prefix(self.old_descriptor.data_keyspace.id());
-        batch.add_overlay(&prefix, &self.timers);
+        let (old, txn_locks) = (&self.old_descriptor, &self.descriptor.txn_locks);
+        txn_locks.write_diff(&old.txn_locks, old.group_keyspace.id(), batch);
+        batch.add_overlay(&data_prefix(old.data_keyspace.id()), overlay);
+        batch.add_overlay(&timer_prefix(old.data_keyspace.id()), &self.timers);
     }
 
     pub fn state_after_write(&self) -> (u32, Arc<RangeDescriptor>, AppliedPosition) {
@@ -290,7 +241,7 @@ impl ClosedBatch {
 #[derive(Default)]
 pub struct ApplyStates {
     /// This lock is held only briefly. While holding it, acquire no other lock except
-    /// `Store::published`, which guards the state that readers see.
+    /// `Store::published`.
     groups: Mutex<FxHashMap<u32, Arc<SharedGroupState>>>,
     /// The total size of all open apply batches, by which the caller decides when to write them.
     open_bytes: AtomicUsize,
@@ -356,17 +307,15 @@ impl ApplyStates {
     ) {
         let shared = SharedGroupState::new(state, expiry_index);
         let replaced = self.groups.lock().insert(group, shared);
-        self.subtract_open_bytes(replaced);
+        if let Some(replaced) = replaced {
+            self.set_open_bytes(&replaced, 0);
+        }
     }
 
     pub(in crate::store) fn remove(&self, group: u32) {
         let removed = self.groups.lock().remove(&group);
-        self.subtract_open_bytes(removed);
-    }
-
-    fn subtract_open_bytes(&self, shared: Option<Arc<SharedGroupState>>) {
-        if let Some(shared) = shared {
-            self.set_open_bytes(&shared, 0);
+        if let Some(removed) = removed {
+            self.set_open_bytes(&removed, 0);
         }
     }
 

@@ -1,12 +1,4 @@
-//! Dispatches each command of a client batch, and runs the commands that contain others. Each
-//! command has its own *revision*, a number that counts the shard's commands.
-//!
-//! The apply batch collects the changes for the next write to RocksDB. Commands write to its
-//! *overlay*, an in-memory layer over RocksDB. Commands that read are charged to the *cost budget*,
-//! a deterministic limit on the work of one record (Raft log entry; see `cost.rs`), and are
-//! rejected once it is used up.
-
-use std::sync::Arc;
+//! Dispatches each command of a client batch, and runs the commands that contain others.
 
 use super::delete_range::RangeScanner;
 use super::events::append_events;
@@ -15,12 +7,11 @@ use super::idempotency::{ENTRY_VALUES_BYTES_MAX, IdempotencyTable, IdempotencyTo
 use super::locks::execute_lock;
 use super::operations::{execute_operation, journal};
 use super::outcome::{CommandError, Executed, Outcome, RedisOutcome, Rejection};
-use super::overlay::Overlay;
 use super::page_reclamation::reclaim_pages;
 use super::redis::RedisExecutor;
 use super::redis_payload::run_id;
 use super::results::{Recipient, ResultBuilder};
-use super::scripts::{DiscountedScripts, ScriptStore};
+use super::scripts::DiscountedScripts;
 use super::staged_data::StagedData;
 use super::users::replace_users;
 use crate::command::{
@@ -28,8 +19,7 @@ use crate::command::{
 };
 use crate::store::StoreError;
 use crate::store::expiry::ttl::{expire, touch};
-use crate::store::txn::cross_shard::{KeyOwnership, route_writes};
-use crate::store::txn::lock_table::TxnLocks;
+use crate::store::txn::cross_shard::KeyOwnership;
 use crate::store::txn::payload::LockId;
 use crate::store::txn::range_condition::count_holds;
 use crate::store::txn::{coordinator, participant};
@@ -40,15 +30,12 @@ pub(super) struct CommandDispatcher<'a> {
     pub data: StagedData<'a>,
     pub ranges: RangeScanner<'a>,
     pub changes: ChangeCapture<'a>,
-    pub txn_locks: &'a mut Arc<TxnLocks>,
-    pub group_rows: &'a mut Overlay,
+    pub ownership: KeyOwnership<'a>,
     pub idempotency: &'a mut IdempotencyTotals,
     pub results: &'a mut ResultBuilder,
     pub scripts: &'a mut DiscountedScripts,
     pub has_redis_traffic: &'a mut bool,
     pub group: u32,
-    pub group_keyspace: u32,
-    pub term: u64,
     pub unix_time: u64,
     /// True once a Redis request of the batch was postponed because its reply had no room.
     pub has_refused_reply: bool,
@@ -58,9 +45,7 @@ impl<'a> CommandDispatcher<'a> {
     pub fn into_idempotency_table(self) -> IdempotencyTable<'a> {
         IdempotencyTable {
             data: self.data,
-            rows: self.group_rows,
             totals: self.idempotency,
-            group_keyspace: self.group_keyspace,
         }
     }
 
@@ -82,9 +67,7 @@ impl<'a> CommandDispatcher<'a> {
             self.results.limit_values(ENTRY_VALUES_BYTES_MAX);
         }
         // Without a session, only some replicas know which requests were postponed.
-        let mut halted_runs = batch
-            .session
-            .map(|session| HaltedRuns::new(self.group_keyspace, session));
+        let mut halted_runs = batch.session.map(HaltedRuns::new);
         for (revision, (command, sub_commands)) in
             (first_revision..).zip(batch.top_level_commands())
         {
@@ -93,7 +76,7 @@ impl<'a> CommandDispatcher<'a> {
             let first_page_edit = self.data.pages.savepoint();
             let execute = |this: &mut Self| match batch.cross_shard {
                 true => this.execute_cross_shard(&command, sub_commands, revision),
-                false => this.execute_and_report(&command, sub_commands, revision, None),
+                false => this.execute_and_report(&command, sub_commands, revision),
             };
             match &command.action {
                 Action::Redis(request) => {
@@ -101,14 +84,14 @@ impl<'a> CommandDispatcher<'a> {
                 }
                 _ => execute(self)?,
             }
-            // Copy the command's writes to the change log, from which watches are served.
+            // Copy the command's writes to the change log.
             self.changes
                 .capture_writes(self.data.overlay, first_write_index)?;
             self.changes
                 .capture_page_edits(self.data.pages, first_page_edit)?;
         }
         if let Some(halted_runs) = halted_runs {
-            halted_runs.save(self.group_rows);
+            halted_runs.save(self.data.group_rows);
         }
         Ok(())
     }
@@ -125,13 +108,13 @@ impl<'a> CommandDispatcher<'a> {
         let Some((halted_runs, run)) = halted_runs.zip(run_id(request)) else {
             return execute(self);
         };
-        if request.has_predecessor && halted_runs.contains(&mut self.data, self.group_rows, run)? {
+        if request.has_predecessor && halted_runs.contains(&mut self.data, run)? {
             self.results.push(&Outcome::Rejected(Rejection::RetryLater));
         } else {
             execute(self)?;
         }
         if self.results.is_last_postponed() {
-            halted_runs.insert(&mut self.data, self.group_rows, run)?;
+            halted_runs.insert(&mut self.data, run)?;
         }
         Ok(())
     }
@@ -144,36 +127,29 @@ impl<'a> CommandDispatcher<'a> {
         revision: u64,
     ) -> Result<(), StoreError> {
         let savepoint = self.data.savepoint();
-        let first_imported_write = Some(self.data.overlay.writes().len());
-        let ownership = KeyOwnership {
-            txn_locks: self.txn_locks,
-            term: self.term,
-            first_imported_write,
-        };
+        let ownership = &mut self.ownership;
+        ownership.first_imported_write = Some(self.data.overlay.writes().len());
         let rejection = ownership.stage_read_set(&mut self.data, command, sub_commands);
         let first_write = self.data.overlay.writes().len();
         match rejection {
-            None => {
-                self.execute_and_report(command, sub_commands, revision, first_imported_write)?
-            }
+            None => self.execute_and_report(command, sub_commands, revision)?,
             Some(rejection) => self.results.push(&Outcome::Rejected(rejection)),
         }
-        let (data, term) = (&mut self.data, self.term);
-        route_writes(data, self.txn_locks, term, savepoint, first_write);
+        self.ownership
+            .route_writes(&mut self.data, savepoint, first_write);
         self.data.budget.check_call_limit()
     }
 
-    /// Executes one command, and adds its result. `KeyOwnership` describes `first_imported_write`.
+    /// Executes one command, and adds its result.
     #[inline(always)]
     fn execute_and_report(
         &mut self,
         command: &Command<'_>,
         sub_commands: Commands<'_>,
         revision: u64,
-        first_imported_write: Option<usize>,
     ) -> Result<(), StoreError> {
         let (data, changes, key) = (&mut self.data, &mut self.changes, command.key);
-        let (rows, group_keyspace) = (&mut *self.group_rows, self.group_keyspace);
+        let txn_locks = &*self.ownership.txn_locks;
         let executed = match command.action {
             Action::Operation(operation, Returns::Previous) => {
                 match self.write_returning_previous(key, operation, revision) {
@@ -185,34 +161,23 @@ impl<'a> CommandDispatcher<'a> {
             Action::DeleteRange(deletion) => {
                 self.ranges.delete_range(data, key, deletion, revision)
             }
-            Action::Transact { .. } => self.transact(sub_commands, revision, first_imported_write),
+            Action::Transact { .. } => self.transact(sub_commands, revision),
             Action::Touch { ttl_ms } => touch(data, key, data.expiry_time(ttl_ms)),
-            Action::Expire => expire(data, changes, self.txn_locks, key, revision),
+            Action::Expire => expire(data, changes, txn_locks, key, revision),
             Action::RetainChanges => Ok(changes.start_watch()),
             Action::Lock(request_id, step) => {
                 execute_lock(data, changes, key, request_id, step, revision)
             }
-            Action::Redis(request) => {
-                self.execute_redis((key, request), sub_commands, revision, first_imported_write)
-            }
+            Action::Redis(request) => self.execute_redis((key, request), sub_commands, revision),
             Action::Users {
                 accounts,
                 expected_revision,
-            } => replace_users(
-                data,
-                rows,
-                group_keyspace,
-                accounts,
-                expected_revision,
-                revision,
-            ),
+            } => replace_users(data, accounts, expected_revision, revision),
             Action::Journal { item } => journal(data, key, item, revision),
             Action::TxnStep(step) => self.execute_txn_step(key, step, revision),
-            Action::Events { batch_id, lines } => {
-                append_events(data, rows, group_keyspace, batch_id, lines)
-            }
+            Action::Events { batch_id, lines } => append_events(data, batch_id, lines),
             Action::ReclaimPages { page_numbers } => {
-                reclaim_pages(data, self.txn_locks, key, page_numbers)
+                reclaim_pages(data, txn_locks, key, page_numbers)
             }
             Action::Register
             | Action::Condition(_)
@@ -253,56 +218,29 @@ impl<'a> CommandDispatcher<'a> {
     #[inline(never)]
     fn execute_redis(
         &mut self,
-        keyed_request: (&[u8], RedisRequest<'_>),
+        request: (&[u8], RedisRequest<'_>),
         sub_commands: Commands<'_>,
         revision: u64,
-        first_imported_write: Option<usize>,
     ) -> Executed {
         self.data.budget.begin_redis_request(self.has_refused_reply);
         self.data.budget.check()?;
-        let ownership = KeyOwnership {
-            txn_locks: self.txn_locks,
-            term: self.term,
-            first_imported_write,
-        };
-        let scripts = ScriptStore {
-            rows: self.group_rows,
-            group_keyspace: self.group_keyspace,
-            discounted: self.scripts,
-        };
-        let (data, ranges) = (&mut self.data, &self.ranges);
-        let mut redis = RedisExecutor::new(
-            data,
-            ranges,
-            ownership,
-            keyed_request,
-            sub_commands,
-            revision,
-        );
-        let (mut outcome, cost) = redis.run(scripts, self.unix_time)?;
+        let (data, ranges, ownership) = (&mut self.data, &self.ranges, &mut self.ownership);
+        let mut redis =
+            RedisExecutor::new(data, ranges, ownership, request, sub_commands, revision);
+        let (mut outcome, cost) = redis.run(self.scripts, self.unix_time)?;
         // Without a stored report, a lost response would leave the outcome unknown.
         let is_essential = match outcome {
             RedisOutcome::Replies { .. } => redis.has_written(),
             _ => matches!(outcome, RedisOutcome::Incomplete { .. }),
         };
-        let has_value = !matches!(
-            outcome,
-            RedisOutcome::Postponed | RedisOutcome::ScriptMissing
-        );
-        if has_value
-            && !self
-                .results
-                .has_room_for_reply(outcome.value().len(), is_essential)
-        {
+        let has_room = |value: &[u8]| self.results.has_room_for_reply(value.len(), is_essential);
+        if !outcome.value().is_none_or(has_room) {
             (outcome, self.has_refused_reply) = (RedisOutcome::Postponed, true);
         } else if is_essential {
             self.results.mark_essential();
         }
         match outcome {
-            RedisOutcome::Replies { .. } => {
-                let pages = redis.commit(&mut self.changes);
-                pages.commit(self.txn_locks, self.term, self.data.clock.ttl_time());
-            }
+            RedisOutcome::Replies { .. } => redis.commit(&mut self.changes),
             _ => redis.roll_back(),
         }
         Ok(Outcome::Redis { outcome, cost })
@@ -310,12 +248,7 @@ impl<'a> CommandDispatcher<'a> {
 
     /// Executes a list of conditions followed by a list of operations, like an etcd `Txn` without
     /// an else branch. It takes effect only if all conditions hold and all operations succeed.
-    fn transact(
-        &mut self,
-        sub_commands: Commands<'_>,
-        revision: u64,
-        first_imported_write: Option<usize>,
-    ) -> Executed {
+    fn transact(&mut self, sub_commands: Commands<'_>, revision: u64) -> Executed {
         let results_before = self.results.savepoint();
         let failure = self.check_conditions(sub_commands)?;
         if let Some(Outcome::Rejected(_) | Outcome::ConditionRejected(_)) = failure {
@@ -333,9 +266,7 @@ impl<'a> CommandDispatcher<'a> {
         });
         for (index, (key, operation, returns)) in operations.enumerate() {
             let executed = match (operation, returns) {
-                (Operation::Delete, Returns::Result) => {
-                    self.delete_and_count(key, revision, first_imported_write)
-                }
+                (Operation::Delete, Returns::Result) => self.delete_and_count(key, revision),
                 _ => execute_operation(&mut self.data, key, operation, revision),
             };
             match split_rejection(executed)? {
@@ -383,7 +314,7 @@ impl<'a> CommandDispatcher<'a> {
         condition: Condition<'_>,
         index: u16,
     ) -> Executed<bool> {
-        let (data, term) = (&mut self.data, self.term);
+        let data = &mut self.data;
         let located = match condition {
             Condition::CountIs { .. } => None,
             _ => Some(data.read_and_charge(key)?),
@@ -400,7 +331,7 @@ impl<'a> CommandDispatcher<'a> {
             Condition::Exists => stored.is_some(),
             Condition::Absent => stored.is_none(),
             Condition::CountIs { end, count } => {
-                count_holds(data, &self.ranges, self.txn_locks, term, (key, end), count)?
+                count_holds(data, &self.ranges, &self.ownership, (key, end), count)?
             }
         };
         if !holds {
@@ -412,19 +343,9 @@ impl<'a> CommandDispatcher<'a> {
     }
 
     /// Deletes a key. The result says whether it existed, unless that was too costly to check.
-    fn delete_and_count(
-        &mut self,
-        key: &[u8],
-        revision: u64,
-        first_imported_write: Option<usize>,
-    ) -> Executed {
+    fn delete_and_count(&mut self, key: &[u8], revision: u64) -> Executed {
         self.data.budget.check()?;
-        let ownership = KeyOwnership {
-            txn_locks: self.txn_locks,
-            term: self.term,
-            first_imported_write,
-        };
-        let existed = ownership.exists(&mut self.data, key)?;
+        let existed = self.ownership.exists(&mut self.data, key)?;
         self.data.overlay.delete(key, revision);
         Ok(existed.map_or(Outcome::Done, |existed| Outcome::Deleted {
             key_count: existed.into(),
@@ -433,7 +354,8 @@ impl<'a> CommandDispatcher<'a> {
 
     fn execute_txn_step(&mut self, key: &[u8], step: TxnStep<'_>, revision: u64) -> Executed {
         self.data.budget.check_call_limit()?;
-        let (data, locks, group) = (&mut self.data, &mut *self.txn_locks, self.group);
+        let (data, ownership, group) = (&mut self.data, &mut self.ownership, self.group);
+        let locks = &mut *ownership.txn_locks;
         match step {
             TxnStep::Prepare {
                 coordinator,
@@ -448,25 +370,13 @@ impl<'a> CommandDispatcher<'a> {
             TxnStep::Import {
                 read_set,
                 requested_in_term,
-            } => coordinator::import(
-                locks,
-                group,
-                self.term,
-                read_set,
-                requested_in_term,
-                revision,
-            ),
+            } => coordinator::import(ownership, group, read_set, requested_in_term, revision),
             TxnStep::Decide {
                 lock_id,
                 chunk_index,
-            } => Ok(coordinator::decide(
-                locks,
-                data.budget,
-                LockId(lock_id),
-                chunk_index,
-            )),
+            } => coordinator::decide(data, locks, LockId(lock_id), chunk_index),
             TxnStep::Resolve { chunk } => participant::resolve(data, locks, chunk, revision),
-            TxnStep::Forget { lock_id } => Ok(coordinator::forget(locks, LockId(lock_id))),
+            TxnStep::Forget { lock_id } => coordinator::forget(locks, LockId(lock_id)),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The cost budget: a deterministic limit on the work that one record (Raft log entry) may cause.
+//! The cost budget: a deterministic limit on the work that one record may cause.
 //!
 //! A small command can be expensive. Appending one byte copies a whole value, a transaction's
 //! condition reads a value, and a deleteRange of thirty bytes can delete 100,000 keys. Such
@@ -49,7 +49,7 @@ const UNLIMITED_DELETION_START_MAX: usize = 8 * 1024 * 1024;
 
 /// Limits on the work of one `Store::execute` call, so that a thread that others wait for is not
 /// busy for long. They reject no command, so they may differ between replicas.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub struct CallLimits {
     /// The call ends at the next record boundary once it has cost this much.
     end_at: usize,
@@ -89,6 +89,7 @@ impl CallLimits {
 }
 
 /// The costs so far, in bytes, of the current `Store::execute` call, record and command.
+#[derive(Default)]
 pub(in crate::store) struct CostBudget {
     call_limits: CallLimits,
     call_cost: usize,
@@ -111,15 +112,8 @@ impl CostBudget {
     pub fn new(call_limits: CallLimits) -> CostBudget {
         CostBudget {
             call_limits,
-            call_cost: 0,
-            record_cost: 0,
-            large_requests_cost: 0,
-            command_cost: 0,
-            existence_cost: 0,
-            retained_cost: 0,
             command_cost_max: COST_BYTES_MAX,
-            range_scan_count: 0,
-            is_record_exhausted: false,
+            ..CostBudget::default()
         }
     }
 
@@ -128,11 +122,8 @@ impl CostBudget {
     }
 
     pub fn begin_record(&mut self) {
-        (
-            self.record_cost,
-            self.large_requests_cost,
-            self.range_scan_count,
-        ) = (0, 0, 0);
+        (self.record_cost, self.large_requests_cost) = (0, 0);
+        self.range_scan_count = 0;
     }
 
     #[inline]
@@ -208,11 +199,11 @@ impl CostBudget {
     }
 
     /// Counts one range scan, and returns a rejection if the scan must not run.
-    pub fn begin_range_scan(&mut self) -> Option<Rejection> {
+    pub fn begin_range_scan(&mut self) -> Result<(), Rejection> {
         self.range_scan_count += 1;
-        let too_many = self.range_scan_count > RANGE_SCANS_MAX;
-        self.rejection()
-            .or(too_many.then_some(Rejection::RetryLater))
+        self.check()?;
+        let is_allowed = self.range_scan_count <= RANGE_SCANS_MAX;
+        is_allowed.then_some(()).ok_or(Rejection::RetryLater)
     }
 
     pub fn allows_unlimited_deletion(&self) -> bool {

@@ -1,5 +1,5 @@
-//! The deleteRange command, which adds one deletion to the overlay for each key. It finds the
-//! keys by merging RocksDB with the *overlay*, the in-memory writes that are not in RocksDB yet.
+//! The deleteRange command, which adds one deletion to the overlay for each key. It finds the keys
+//! by merging RocksDB with the overlay.
 //!
 //! Only a large deletion reaches RocksDB as a range tombstone, because many of those slow down
 //! every read (facebook/rocksdb#3959). Reads wait until a deletion is written, and inserting a
@@ -7,24 +7,22 @@
 //! The `EmptyRanges` cache remembers deleted ranges, so that later scans skip their tombstones.
 
 use std::cmp::Ordering;
-use std::iter::Peekable;
 use std::ops::Bound;
 
-use rocksdb::{DBRawIterator, ReadOptions};
+use rocksdb::ReadOptions;
 
-use super::cost::CostBudget;
 use super::empty_ranges::EmptyRanges;
 use super::outcome::{Executed, Outcome, Rejection};
 use super::overlay::Overlay;
 use super::staged_data::StagedData;
 use crate::command::RangeDeletion;
-use crate::store::db::database::Database;
-use crate::store::db::keys::{PREFIX_BYTES, data_prefix};
+use crate::store::db::keys::{PREFIX_BYTES, data_row_range_between};
+use crate::store::db::rows::Rows;
 use crate::store::db::value::StoredValue;
-use crate::store::expiry::clock::ExpiryClock;
 use crate::store::{StoreError, StoreLimits};
 
 /// The result of a range scan.
+#[derive(Default)]
 pub(in crate::store) struct Listing {
     /// The live keys, in the order of the scan.
     pub keys: Vec<Vec<u8>>,
@@ -35,7 +33,7 @@ pub(in crate::store) struct Listing {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum ScanMode {
+pub(in crate::store) enum ScanMode {
     Ascending,
     Descending,
     /// Ascending, and charges for the values too. RocksDB reads them along with the keys, and
@@ -57,22 +55,19 @@ impl RangeScanner<'_> {
         deletion: RangeDeletion<'_>,
         revision: u64,
     ) -> Executed {
-        let RangeDeletion {
-            end,
-            limit,
-            from_end,
-        } = deletion;
+        let (end, limit) = (deletion.end, deletion.limit);
         if limit == Some(0) || (!end.is_empty() && first >= end) {
             return Ok(Outcome::Deleted { key_count: 0 });
         }
-        // The cost budget (`cost.rs`) limits the work of a log entry, including its range scans.
-        if let Some(rejection) = data.budget.begin_range_scan() {
-            return Err(rejection.into());
-        }
+        data.budget.begin_range_scan()?;
         if limit.is_none() && !data.budget.allows_unlimited_deletion() {
             return Err(Rejection::RetryLater.into());
         }
-        let listing = self.list_keys(data, first, end, limit, from_end)?;
+        let mode = match deletion.from_end {
+            true => ScanMode::Descending,
+            false => ScanMode::Ascending,
+        };
+        let listing = self.list_keys(data, first, end, limit, mode)?;
         let listing = listing.ok_or(Rejection::OverLimit)?;
         for key in &listing.keys {
             data.overlay.delete(key, revision);
@@ -107,8 +102,7 @@ impl RangeScanner<'_> {
             return;
         }
         // The scan left out the cached empty ranges, which may contain expired rows.
-        let empty_ranges = &self.empty_ranges;
-        let (scan_first, scan_end) = empty_ranges.trim(first, end);
+        let (scan_first, scan_end) = self.empty_ranges.trim(first, end);
         let after_highest = [&a.max(b)[..], &[0]].concat();
         let first = scan_first.max(&a.min(b)[..]);
         let end = scan_end.min(&after_highest[..]);
@@ -117,8 +111,8 @@ impl RangeScanner<'_> {
         }
     }
 
-    /// Adds the range to `EmptyRanges`, the cache of ranges that are known to have no keys. If the
-    /// command stopped at its limit, only the part up to the last deleted key is added.
+    /// Adds the range to `EmptyRanges`. If the command stopped at its limit, only the part up to
+    /// the last deleted key is added.
     fn record_empty_range(&mut self, first: &[u8], deletion: RangeDeletion<'_>, keys: &[Vec<u8>]) {
         let end = deletion.end;
         let empty_ranges = &mut self.empty_ranges;
@@ -144,15 +138,10 @@ impl RangeScanner<'_> {
         first: &[u8],
         end: &[u8],
         limit: Option<usize>,
-        from_end: bool,
+        mode: ScanMode,
     ) -> Result<Option<Listing>, StoreError> {
         let keys_max_without_limit = self.limits.delete_range_keys_max;
         let scan_limit = limit.unwrap_or(keys_max_without_limit + 1); // one extra key detects an overflow
-        let mode = if from_end {
-            ScanMode::Descending
-        } else {
-            ScanMode::Ascending
-        };
         let found = self.scan(data, first, end, scan_limit, mode)?;
         let is_within_limit = limit.is_some() || found.keys.len() <= keys_max_without_limit;
         Ok((is_within_limit && !found.is_over_budget).then_some(found))
@@ -185,185 +174,79 @@ impl RangeScanner<'_> {
         limit: usize,
         mode: ScanMode,
     ) -> Result<Listing, StoreError> {
-        let from_end = mode == ScanMode::Descending;
         let database = data.stored.for_scan()?;
         // Skip the known-empty parts at both ends of the range. The resulting end is never empty.
-        let range_to_scan = self.empty_ranges.trim(first, end);
-        let stored = StoredKeyIterator::new(database, data.keyspace, range_to_scan, from_end);
-        let bounds = (
-            Bound::Included(first),
-            if end.is_empty() {
-                Bound::Unbounded
-            } else {
-                Bound::Excluded(end)
-            },
-        );
-        let (overlay_keys, lookup) = data.overlay.keys_within(bounds);
-        let mut merger = KeyMerger {
-            lookup,
-            stored,
-            earlier_to_later: if from_end {
-                Ordering::Greater
-            } else {
-                Ordering::Less
-            },
-            limit,
-            charges_values: mode == ScanMode::Counting,
-            first_write_of_record: data.first_write_of_record,
-            clock: data.clock,
-            budget: data.budget,
-        };
-        if from_end {
-            merger.keys(overlay_keys.rev())
-        } else {
-            merger.keys(overlay_keys)
-        }
-    }
-}
-
-/// Merges the keys of the overlay with those in RocksDB.
-struct KeyMerger<'m, 'o> {
-    /// Finds a key's last write in the overlay.
-    lookup: &'o Overlay,
-    stored: StoredKeyIterator<'m>,
-    /// How an earlier key of the scan compares with a later one: `Less` for an ascending scan, and
-    /// `Greater` for a descending one.
-    earlier_to_later: Ordering,
-    limit: usize,
-    charges_values: bool,
-    /// The overlay numbers its writes in order. This is the position of the first write of the
-    /// current record (Raft log entry).
-    first_write_of_record: usize,
-    /// The current time. Keys that have expired by then are skipped.
-    clock: ExpiryClock,
-    budget: &'m mut CostBudget,
-}
-
-impl<'o> KeyMerger<'_, 'o> {
-    /// Returns the first `limit` live keys, or fewer if the command exceeds its cost budget.
-    fn keys(
-        &mut self,
-        overlay_keys: impl Iterator<Item = &'o [u8]>,
-    ) -> Result<Listing, StoreError> {
-        let mut overlay_keys: Peekable<_> = overlay_keys.peekable();
-        let (mut keys, mut skipped_expired_row) = (Vec::new(), false);
-        let mut is_over_budget = false;
-        while keys.len() < self.limit {
-            // Compare the next key of each side. A side that has no more keys comes last.
-            let overlay_first = self.earlier_to_later;
-            let stored_first = overlay_first.reverse();
-            let ordering = match (overlay_keys.peek(), self.stored.key()) {
-                (None, None) => break,
-                (Some(_), None) => overlay_first,
-                (None, Some(_)) => stored_first,
-                (Some(overlay_key), Some(stored_key)) => (*overlay_key).cmp(stored_key),
-            };
-            // If both sides have the same key, both advance.
-            let advance_stored = ordering != overlay_first;
-            let advance_overlay = ordering != stored_first;
-            let found = if advance_overlay {
-                let key = overlay_keys.next().expect("peeked");
-                // A write in the overlay takes precedence over the row in RocksDB.
-                let (position, is_live) = self.lookup.last_write_of(key, self.clock);
-                // Charge for skipping a deleted key only if this record deleted it. All replicas
-                // must charge the same, and on some of them older deletions have already left the
-                // overlay.
-                if !is_live && position >= self.first_write_of_record {
-                    self.budget.charge_skipped_key(key);
-                }
-                let value = self
-                    .lookup
-                    .value_bytes(self.lookup.writes()[position].value);
-                is_live.then_some(key).zip(value)
-            } else {
-                let entry = self.stored.live_entry(self.clock)?;
-                skipped_expired_row |= entry.is_none();
-                entry
-            };
-            if let Some((key, value)) = found {
-                if self.charges_values {
-                    self.budget.charge(value.len());
-                }
-                if !self.budget.charge_range_key(key) {
-                    is_over_budget = true;
-                    break;
-                }
-                // A long scan moves to the thread for expensive entries.
-                self.budget.check_call_limit()?;
-                keys.push(key.to_vec());
-            }
-            if advance_stored {
-                self.stored.advance();
-            }
-        }
-        self.stored.check_status()?;
-        Ok(Listing {
-            keys,
-            skipped_expired_row,
-            is_over_budget,
-        })
-    }
-}
-
-type KeyAndValue<'r> = (&'r [u8], &'r [u8]);
-
-/// Iterates over a range of keys in RocksDB. It strips their prefix, which is the `keyspace` number
-/// under which the group's data is stored.
-struct StoredKeyIterator<'d> {
-    /// `None` if the range is empty.
-    iterator: Option<DBRawIterator<'d>>,
-    from_end: bool,
-}
-
-impl<'d> StoredKeyIterator<'d> {
-    fn new(
-        database: &'d Database,
-        keyspace: u32,
-        (first, end): (&[u8], &[u8]),
-        from_end: bool,
-    ) -> StoredKeyIterator<'d> {
-        let iterator = (first < end).then(|| {
-            let mut options = ReadOptions::default();
-            options.set_iterate_lower_bound([&data_prefix(keyspace)[..], first].concat());
-            options.set_iterate_upper_bound([&data_prefix(keyspace)[..], end].concat());
-            let mut iterator = database.db.raw_iterator_opt(options);
-            if from_end {
-                iterator.seek_to_last()
-            } else {
-                iterator.seek_to_first()
-            }
-            iterator
+        let (from, to) = self.empty_ranges.trim(first, end);
+        let stored = (from < to).then(|| {
+            let range = data_row_range_between(data.keyspace, from, to);
+            let reverse = mode == ScanMode::Descending;
+            Rows::stored(&database.db, range, ReadOptions::default(), reverse)
         });
-        StoredKeyIterator { iterator, from_end }
-    }
-
-    fn key(&self) -> Option<&[u8]> {
-        let key = self.iterator.as_ref()?.key()?;
-        Some(&key[PREFIX_BYTES..])
-    }
-
-    /// Returns the current key and value, unless it has expired by `clock`.
-    fn live_entry(&self, clock: ExpiryClock) -> Result<Option<KeyAndValue<'_>>, StoreError> {
-        let Some(row) = self.iterator.as_ref().and_then(|rows| rows.value()) else {
-            return Ok(None);
+        let end = match end {
+            [] => Bound::Unbounded,
+            end => Bound::Excluded(end),
         };
-        let value = StoredValue::parse_if_live(row, clock)?;
-        Ok(self.key().zip(value.map(|value| value.bytes)))
+        merge_keys(data, stored, (Bound::Included(first), end), limit, mode)
     }
+}
 
-    fn advance(&mut self) {
-        match &mut self.iterator {
-            Some(iterator) if self.from_end => iterator.prev(),
-            Some(iterator) => iterator.next(),
-            None => {}
+/// Merges the overlay's keys within `bounds` with the `stored` rows, if there can be any. Returns
+/// the first `limit` live keys, or fewer if the command exceeds its cost budget.
+fn merge_keys(
+    data: &mut StagedData<'_>,
+    mut stored: Option<Rows<'_>>,
+    bounds: (Bound<&[u8]>, Bound<&[u8]>),
+    limit: usize,
+    mode: ScanMode,
+) -> Result<Listing, StoreError> {
+    let (mut overlay_keys, overlay) = data.overlay.keys_within(bounds);
+    let mut next_overlay_key = || match mode {
+        ScanMode::Descending => overlay_keys.next_back(),
+        _ => overlay_keys.next(),
+    };
+    let mut overlay_key = next_overlay_key();
+    let mut row = stored.as_mut().map_or(Ok(None), Rows::next_row)?;
+    let mut listing = Listing::default();
+    while listing.keys.len() < limit {
+        // The order in which the scan reaches the overlay's next key and the next stored key.
+        let (key, order) = match (overlay_key, row.map(|(key, _)| &key[PREFIX_BYTES..])) {
+            (None, None) => break,
+            (Some(key), None) => (key, Ordering::Less),
+            (None, Some(key)) => (key, Ordering::Greater),
+            (Some(a), Some(b)) if mode == ScanMode::Descending => (a.max(b), b.cmp(a)),
+            (Some(a), Some(b)) => (a.min(b), a.cmp(b)),
+        };
+        let live = if let (Ordering::Greater, Some((_, row))) = (order, row) {
+            let live = StoredValue::parse_if_live(row, data.clock)?;
+            listing.skipped_expired_row |= live.is_none();
+            live
+        } else {
+            // A write in the overlay takes precedence over the row in RocksDB.
+            let (position, live) = overlay.last_write_of(key, data.clock);
+            // Charge for skipping a deleted key only if this record deleted it. All replicas must
+            // charge the same, and on some of them older deletions have already left the overlay.
+            if live.is_none() && position >= data.first_write_of_record {
+                data.budget.charge_skipped_key(key);
+            }
+            overlay_key = next_overlay_key();
+            live
+        };
+        if let Some(value) = live {
+            if mode == ScanMode::Counting {
+                data.budget.charge(value.bytes.len());
+            }
+            if !data.budget.charge_range_key(key) {
+                listing.is_over_budget = true;
+                break;
+            }
+            // A long scan moves to the thread for expensive entries.
+            data.budget.check_call_limit()?;
+            listing.keys.push(key.to_vec());
+        }
+        // If both sides have the same key, both advance.
+        if order != Ordering::Less {
+            row = stored.as_mut().map_or(Ok(None), Rows::next_row)?;
         }
     }
-
-    /// Fails if the iterator stopped because of an error.
-    fn check_status(&self) -> Result<(), StoreError> {
-        match &self.iterator {
-            Some(iterator) => Ok(iterator.status()?),
-            None => Ok(()),
-        }
-    }
+    Ok(listing)
 }

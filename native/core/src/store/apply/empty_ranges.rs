@@ -4,9 +4,6 @@
 //! to skip these tombstones. Without this cache, repeatedly popping the head of a queue or clearing
 //! a prefix would get slower each time.
 //!
-//! The *open apply batch* holds the writes that are executed but not yet in RocksDB. It is *closed*
-//! just before it is written.
-//!
 //! SAFETY: skipping the cached ranges never hides a key from deleteRange.
 //! Claim:   it finds the same keys as it would without the cache.
 //! Why:     deleteRange uses the cache only for its scan of RocksDB, and always scans the open

@@ -11,7 +11,6 @@
 //! ```
 
 use super::outcome::{Executed, Outcome};
-use super::overlay::Overlay;
 use super::staged_data::StagedData;
 use crate::command::limits::EVENT_BATCH_ID_BYTES;
 use crate::store::StoreError;
@@ -35,19 +34,8 @@ const BATCH_EVENTS_MAX: usize = 512;
 ///          sequence number. A batch that is not newer than its sender's last one is ignored.
 /// Assumes: fewer than `SENDERS_MAX` other processes append between a batch and its retry.
 /// Tested:  test/unit/scenarios/events.test.ts
-pub(super) fn append_events(
-    data: &mut StagedData<'_>,
-    rows: &mut Overlay,
-    group_keyspace: u32,
-    batch_id: &[u8],
-    lines: &[u8],
-) -> Executed {
-    let mut read = |rows: &mut Overlay, key: &[u8]| -> Result<(u64, Vec<u8>), StoreError> {
-        let row = data.group_row(rows, group_keyspace, key)?;
-        let (number, bytes) = row.as_deref().and_then(split_u64).unwrap_or_default();
-        Ok((number, bytes.to_vec()))
-    };
-    let (mut last_id, senders) = read(rows, SENDERS_KEY)?;
+pub(super) fn append_events(data: &mut StagedData<'_>, batch_id: &[u8], lines: &[u8]) -> Executed {
+    let (mut last_id, senders) = read_row(data, SENDERS_KEY)?;
     let Some(senders) = admit_batch(&senders, batch_id) else {
         return Ok(Outcome::Done);
     };
@@ -57,15 +45,24 @@ pub(super) fn append_events(
             continue;
         }
         let count_key = [b'e', b'c', *ring];
-        let (count, _) = read(rows, &count_key)?;
+        let (count, _) = read_row(data, &count_key)?;
         let slot = (count % RING_SLOTS) as u8;
         last_id = last_id.saturating_add(1);
         let event_key = [EVENTS_KEY, &[*ring, slot]].concat();
+        let rows = &mut *data.group_rows;
         rows.put_row(&event_key, [&last_id.to_le_bytes(), event]);
         rows.put_row(&count_key, [&count.saturating_add(1).to_le_bytes()]);
     }
-    rows.put_row(SENDERS_KEY, [&last_id.to_le_bytes(), &senders]);
+    data.group_rows
+        .put_row(SENDERS_KEY, [&last_id.to_le_bytes(), &senders]);
     Ok(Outcome::Done)
+}
+
+/// Returns the number at the start of a row, and the bytes after it.
+fn read_row(data: &mut StagedData<'_>, key: &[u8]) -> Result<(u64, Vec<u8>), StoreError> {
+    let row = data.group_row(key)?;
+    let (number, bytes) = row.as_deref().and_then(split_u64).unwrap_or_default();
+    Ok((number, bytes.to_vec()))
 }
 
 /// Returns the senders' last batch ids with `batch_id` in front, or `None` if the batch is a retry.

@@ -1,6 +1,5 @@
-//! Executes consecutive records (Raft log entries) of one group, in log order. A record of kind
-//! `KIND_COMMANDS` holds several *client batches*, each with one client's commands. A client
-//! *session* numbers its batches, so that a retried batch is executed only once.
+//! Executes consecutive records of one group, in log order. A record of kind `KIND_COMMANDS` holds
+//! several *client batches*, each with one client's commands.
 //!
 //! Execution changes nothing in RocksDB: its effects are collected in memory, in the group's *open
 //! apply batch*, which is later *closed* and written (see `store.rs`). The commands themselves are
@@ -23,7 +22,7 @@ use super::sessions::{
 };
 use super::staged_data::StagedData;
 use super::stored_rows::StoredRows;
-use crate::bytes::nonzero;
+use crate::bytes::{nonzero, put_u32};
 use crate::command::{BatchView, Idempotency, SessionHeader, batches, parse_batch};
 use crate::panics::catch_panic;
 use crate::record::{Header, KIND_COMMANDS, KIND_CONF, KIND_NOOP, KIND_SPLIT, RecordView};
@@ -31,6 +30,7 @@ use crate::store::db::keys::{group_prefix, session_result_key};
 use crate::store::encode::{ResultBatchHeader, write_result_batch};
 use crate::store::expiry::clock::{ExpiryClock, time_at};
 use crate::store::shard::split::execute_split;
+use crate::store::txn::cross_shard::KeyOwnership;
 use crate::store::watch::change_log::ChangeCapture;
 use crate::store::{AppliedPosition, RealTime, StoreError, StoreLimits};
 
@@ -42,9 +42,9 @@ const BATCH_HEADER_BYTES: usize = 8;
 /// An apply batch that reaches this size ends after the current record.
 const APPLY_BATCH_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Commands are numbered consecutively by *revision*, and each record states its first revision.
-/// This is the largest accepted gap between records. A cluster that is restored from a backup skips
-/// 2^32 revisions, so that it does not reuse any. ts/multiraft/log/log-tail.ts has the same limit.
+/// Each record states its first revision. This is the largest accepted gap between records. A
+/// cluster that is restored from a backup skips 2^32 revisions, so that it does not reuse any.
+/// ts/multiraft/log/log-tail.ts has the same limit.
 const REVISIONS_SKIPPED_MAX: u64 = 1 << 33;
 
 // The statuses of a client batch. `proto/command.fbs` describes them.
@@ -76,6 +76,18 @@ pub struct ApplyMode {
     pub no_slowdown: bool,
 }
 
+/// How a client batch is answered.
+enum Response {
+    /// The results are in `Executor::result_builder`, unless they are implied.
+    Executed,
+    /// No command was executed, for the reason that this status gives.
+    Rejected(u8),
+    /// A retry of a session's batch, which gets the results of the original.
+    Duplicate(SessionHeader, AppliedBatch),
+    /// A repeat of an idempotent transaction, with the stored results of its first execution.
+    Repeat { revision: u64, results: Vec<u8> },
+}
+
 /// What all commands of one record share.
 #[derive(Default)]
 struct CurrentRecord {
@@ -95,7 +107,6 @@ pub(in crate::store) struct Executor<'a> {
     stored: StoredRows<'a>,
     mode: ApplyMode,
     limits: &'a StoreLimits,
-    /// The deterministic limit on the work that a record, and the whole call, may cause.
     budget: CostBudget,
     record: CurrentRecord,
     result_builder: ResultBuilder,
@@ -178,12 +189,8 @@ impl<'a> Executor<'a> {
         }
         let cost: usize = batches(record.payload())
             .map_while(|bytes| parse_batch(bytes.ok()?).ok())
-            .map(|batch| {
-                batch
-                    .commands()
-                    .map(|command| estimate_redis_cost(&command))
-                    .sum::<usize>()
-            })
+            .flat_map(|batch| batch.commands())
+            .map(|command| estimate_redis_cost(&command))
             .sum();
         self.state.has_redis_traffic = cost > 0;
         cost == 0 || self.budget.is_likely_to_fit(cost)
@@ -237,16 +244,14 @@ impl<'a> Executor<'a> {
                 self.execute_payload(record.payload(), revisions, out)?
             }
             kind => {
-                return Err(StoreError::invalid_entry(
-                    header.index,
-                    format!("entry kind {kind} is unknown to this version of eraft"),
-                ));
+                let reason = format!("entry kind {kind} is unknown to this version of eraft");
+                return Err(StoreError::invalid_entry(header.index, reason));
             }
         };
         if self.mode.wants_results {
             let remaining_bytes = (out.len() - start - RECORD_HEADER_BYTES) as u32;
-            out[start + 16..start + 20].copy_from_slice(&batch_count.to_le_bytes());
-            out[start + 20..start + 24].copy_from_slice(&remaining_bytes.to_le_bytes());
+            put_u32(out, start + 16, batch_count);
+            put_u32(out, start + 20, remaining_bytes);
         }
         self.state.applied = AppliedPosition {
             index: header.index,
@@ -283,18 +288,11 @@ impl<'a> Executor<'a> {
     /// Checks that the record belongs to this group and directly follows the last executed one.
     fn check_log_position(&self, header: &Header) -> Result<(), StoreError> {
         let previous = &self.state.applied;
-        if header.group != self.group
-            || header.index != previous.index + 1
-            || header.term < previous.term
-        {
-            let found = format!(
-                "group {}, index {}, term {}",
-                header.group, header.index, header.term
-            );
-            return Err(StoreError::invalid_entry(
-                previous.index + 1,
-                format!("the record is out of sequence: it has {found}"),
-            ));
+        let (group, index, term) = (header.group, header.index, header.term);
+        if group != self.group || index != previous.index + 1 || term < previous.term {
+            let found = format!("group {group}, index {index}, term {term}");
+            let reason = format!("the record is out of sequence: it has {found}");
+            return Err(StoreError::invalid_entry(previous.index + 1, reason));
         }
         Ok(())
     }
@@ -327,16 +325,14 @@ impl<'a> Executor<'a> {
             let Some(batch) = batch.filter(fits_revisions) else {
                 break;
             };
-            let start = out.len();
+            let (response, last_sequence) = self.execute_batch(&batch, revision)?;
             if self.mode.wants_results {
-                out.extend_from_slice(&[0; BATCH_HEADER_BYTES]); // filled in below
-            }
-            self.execute_batch(&batch, revision, out)?;
-            if self.mode.wants_results {
-                let length = (out.len() - start - BATCH_HEADER_BYTES) as u32;
-                out[start..start + 4].copy_from_slice(&length.to_le_bytes());
-                let padded_length = (length as usize).next_multiple_of(8);
-                out.resize(start + BATCH_HEADER_BYTES + padded_length, 0);
+                let start = out.len() + BATCH_HEADER_BYTES;
+                out.resize(start, 0);
+                self.write_response(&batch, revision, response, last_sequence, out)?;
+                let length = out.len() - start;
+                put_u32(out, start - BATCH_HEADER_BYTES, length as u32);
+                out.resize(start + length.next_multiple_of(8), 0);
             }
             revision += u64::from(batch.count);
             batch_count += 1;
@@ -345,13 +341,13 @@ impl<'a> Executor<'a> {
     }
 
     /// Executes or rejects one client batch, whose first command has `revision`. A batch
-    /// without a session is deduplicated only if it has an idempotency key.
+    /// without a session is deduplicated only if it has an idempotency key. Also returns the
+    /// sequence number of the session's last applied batch.
     fn execute_batch(
         &mut self,
         batch: &BatchView<'_>,
         revision: u64,
-        out: &mut Vec<u8>,
-    ) -> Result<(), StoreError> {
+    ) -> Result<(Response, Option<u64>), StoreError> {
         let descriptor = &self.state.descriptor;
         let txn_locks = &self.state.txn_locks;
         // `None` unless the batch has a key that is in another shard or is locked by a transaction.
@@ -363,12 +359,12 @@ impl<'a> Executor<'a> {
         };
         if let Some(request) = batch.idempotency {
             let rejection_status = rejection_status();
-            return self.execute_idempotent(batch, &request, rejection_status, revision, out);
+            let response = self.execute_idempotent(batch, &request, rejection_status, revision)?;
+            return Ok((response, None));
         }
         let Some(session) = &batch.session else {
             if let Some(status) = rejection_status() {
-                self.reject(out, batch, status, None);
-                return Ok(());
+                return Ok((Response::Rejected(status), None));
             }
             // A `register` batch creates a session, whose id is `revision`. The session's batches
             // must present the same `secret`.
@@ -382,39 +378,28 @@ impl<'a> Executor<'a> {
                 let wants_results = self.mode.wants_results;
                 self.dispatcher().execute(batch, revision, wants_results)?;
             }
-            self.reply(out, batch, revision, None);
-            return Ok(());
+            return Ok((Response::Executed, None));
         };
         // Check the batch against its session: is it the next one, a retry, or out of order?
-        let (admission, last_sequence) =
-            self.state
-                .sessions
-                .admit(session, revision, rejection_status);
-        let last_sequence = Some(last_sequence);
-        match admission {
-            Admission::UnknownSession => self.reject(out, batch, STATUS_UNKNOWN_SESSION, None),
-            Admission::WrongSecret => self.reject(out, batch, STATUS_WRONG_SECRET, None),
-            Admission::Rejected(status) => self.reject(out, batch, status, last_sequence),
-            Admission::SequenceGap => self.reject(out, batch, STATUS_SEQUENCE_GAP, last_sequence),
-            // A duplicate of a batch whose response the client has confirmed. Its results are gone.
-            Admission::Acknowledged => {
-                self.reject(out, batch, STATUS_RESULTS_DISCARDED, last_sequence)
-            }
+        let sessions = &mut self.state.sessions;
+        let (admission, last_sequence) = sessions.admit(session, revision, rejection_status);
+        let response = match admission {
+            Admission::UnknownSession => Response::Rejected(STATUS_UNKNOWN_SESSION),
+            Admission::WrongSecret => Response::Rejected(STATUS_WRONG_SECRET),
+            Admission::Rejected(status) => Response::Rejected(status),
+            Admission::SequenceGap => Response::Rejected(STATUS_SEQUENCE_GAP),
+            Admission::Acknowledged => Response::Rejected(STATUS_RESULTS_DISCARDED),
+            Admission::Duplicate(original) => Response::Duplicate(*session, original),
             Admission::Apply => {
                 // Every replica needs the results, because the session stores them for retries.
                 self.dispatcher()
                     .execute(batch, revision, /* wants_results */ true)?;
-                self.state
-                    .record_session_results(batch, session, revision, &self.result_builder);
-                self.reply(out, batch, revision, last_sequence);
+                let sessions = &mut self.state.sessions;
+                sessions.record_applied(batch, session, revision, &self.result_builder);
+                Response::Executed
             }
-            // A retry of an applied batch. Repeat the stored results.
-            Admission::Duplicate(original) if self.mode.wants_results => {
-                self.reply_to_duplicate(session, original, last_sequence, out)?;
-            }
-            Admission::Duplicate(_) => {}
-        }
-        Ok(())
+        };
+        Ok((response, last_sequence))
     }
 
     /// Executes a transaction that has an idempotency key, or repeats its first results. A repeat
@@ -426,30 +411,19 @@ impl<'a> Executor<'a> {
         request: &Idempotency<'_>,
         rejection_status: Option<u8>,
         revision: u64,
-        out: &mut Vec<u8>,
-    ) -> Result<(), StoreError> {
+    ) -> Result<Response, StoreError> {
         let mut table = self.dispatcher().into_idempotency_table();
-        match (table.look_up(request)?, rejection_status) {
-            (Lookup::Repeat { revision, results }, _) if self.mode.wants_results => {
-                let header = ResultBatchHeader {
-                    status: STATUS_APPLIED,
-                    first_revision: Some(revision),
-                    count: batch.count,
-                    last_sequence: None,
-                };
-                let (results, data) = decode_stored_results(&results)?;
-                write_result_batch(out, header, results, data);
-            }
-            (Lookup::Repeat { .. }, _) => {}
-            (Lookup::Reused, _) => self.reject(out, batch, STATUS_IDEMPOTENCY_KEY_REUSED, None),
-            (Lookup::Full, _) => self.reject(out, batch, STATUS_IDEMPOTENCY_TABLE_FULL, None),
+        Ok(match (table.look_up(request)?, rejection_status) {
+            (Lookup::Repeat { revision, results }, _) => Response::Repeat { revision, results },
+            (Lookup::Reused, _) => Response::Rejected(STATUS_IDEMPOTENCY_KEY_REUSED),
+            (Lookup::Full, _) => Response::Rejected(STATUS_IDEMPOTENCY_TABLE_FULL),
             (Lookup::RetryLater, _) => {
                 let results = &mut self.result_builder;
                 results.begin_batch(Recipient::Client, 1);
                 results.push(&Outcome::Rejected(Rejection::RetryLater));
-                self.reply(out, batch, revision, None);
+                Response::Executed
             }
-            (Lookup::New, Some(status)) => self.reject(out, batch, status, None),
+            (Lookup::New, Some(status)) => Response::Rejected(status),
             (Lookup::New, None) => {
                 self.dispatcher()
                     .execute(batch, revision, /* wants_results */ true)?;
@@ -459,10 +433,9 @@ impl<'a> Executor<'a> {
                     let mut table = self.dispatcher().into_idempotency_table();
                     table.insert(request, revision, &results)?;
                 }
-                self.reply(out, batch, revision, None);
+                Response::Executed
             }
-        }
-        Ok(())
+        })
     }
 
     /// Divides the apply batch among the components that execute commands.
@@ -474,10 +447,12 @@ impl<'a> Executor<'a> {
                 overlay: &mut state.overlay,
                 timers: &mut state.timers,
                 pages: &mut state.pages,
+                group_rows: &mut state.group_rows,
                 stored: self.stored,
                 budget: &mut self.budget,
                 key_range,
                 keyspace: state.descriptor.data_keyspace.id(),
+                group_keyspace: state.descriptor.group_keyspace.id(),
                 clock: self.record.clock,
                 first_write_of_record: self.record.first_write,
                 key_buffer: &mut self.key_buffer,
@@ -495,111 +470,85 @@ impl<'a> Executor<'a> {
                 group: self.group,
                 key_range,
             },
-            txn_locks: &mut state.txn_locks,
-            group_rows: &mut state.group_rows,
+            ownership: KeyOwnership {
+                txn_locks: &mut state.txn_locks,
+                term: self.record.term,
+                first_imported_write: None,
+            },
             idempotency: &mut state.idempotency,
             results: &mut self.result_builder,
             scripts: &mut self.record.scripts,
             has_redis_traffic: &mut state.has_redis_traffic,
             group: self.group,
-            group_keyspace: state.descriptor.group_keyspace.id(),
-            term: self.record.term,
             unix_time: self.record.unix_time,
             has_refused_reply: false,
         }
     }
 
-    fn reject(
+    /// Appends the `ResultBatch` of a client batch whose first command has `revision`.
+    fn write_response(
         &self,
-        out: &mut Vec<u8>,
         batch: &BatchView<'_>,
-        status: u8,
-        last_sequence: Option<u64>,
-    ) {
-        if self.mode.wants_results {
-            // Mark the commands that are blocked by a lock, so that the client can resend the
-            // others at once.
-            let blocked_commands = (status == STATUS_BLOCKED)
-                .then(|| self.state.txn_locks.blocked_command_results(batch));
-            write_result_batch(
-                out,
-                ResultBatchHeader {
-                    status,
-                    first_revision: None,
-                    count: batch.count,
-                    last_sequence,
-                },
-                blocked_commands.unwrap_or_default().results(),
-                /* data */ &[],
-            );
-        }
-    }
-
-    /// Encodes the results in `result_builder`. `first_revision` is the revision (a per-group
-    /// command counter) of the batch's first command.
-    fn reply(
-        &self,
-        out: &mut Vec<u8>,
-        batch: &BatchView<'_>,
-        first_revision: u64,
-        last_sequence: Option<u64>,
-    ) {
-        if self.mode.wants_results {
-            let header = ResultBatchHeader {
-                status: STATUS_APPLIED,
-                first_revision: Some(first_revision),
-                count: batch.count,
-                last_sequence,
-            };
-            // For a batch of plain puts and deletes, the client derives the results from
-            // `first_revision`, so none are sent. Otherwise, `results` has a fixed-size header per
-            // command, and `data` has the values that the commands returned.
-            let (results, data) = if batch.has_implied_results {
-                (&[][..], &[][..])
-            } else {
-                (self.result_builder.results(), self.result_builder.data())
-            };
-            write_result_batch(out, header, results, data);
-        }
-    }
-
-    /// Replies to a retried batch with the results of the original. `Stored` results are in the
-    /// session, either in memory or in RocksDB. Otherwise only a header is sent: the client can
-    /// derive the results from it, or they were discarded.
-    fn reply_to_duplicate(
-        &self,
-        session: &SessionHeader,
-        original: AppliedBatch,
+        revision: u64,
+        response: Response,
         last_sequence: Option<u64>,
         out: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
-        let header = ResultBatchHeader {
-            status: match original.location {
-                ResultLocation::Discarded => STATUS_RESULTS_DISCARDED,
-                _ => STATUS_APPLIED,
-            },
-            first_revision: Some(original.first_revision),
-            count: original.count,
+        const NO_RESULTS: (&[u8], &[u8]) = (&[], &[]);
+        let mut header = ResultBatchHeader {
+            status: STATUS_APPLIED,
+            first_revision: Some(revision),
+            count: batch.count,
             last_sequence,
         };
-        if original.location != ResultLocation::Stored {
-            write_result_batch(out, header, /* results */ &[], /* data */ &[]);
-            return Ok(());
-        }
-        // The results of a recent batch are still in the open apply batch.
-        if let Some(stored) = self.state.sessions.staged_results(session) {
-            let (results, data) = decode_stored_results(stored)?;
-            write_result_batch(out, header, results, data);
-            return Ok(());
+        let (blocked, stored);
+        let (results, data) = match &response {
+            Response::Executed if batch.has_implied_results => NO_RESULTS,
+            Response::Executed => (self.result_builder.results(), self.result_builder.data()),
+            Response::Rejected(status) => {
+                (header.status, header.first_revision) = (*status, None);
+                // Mark the commands that are blocked by a lock, so that the client can resend the
+                // others at once.
+                blocked = (*status == STATUS_BLOCKED)
+                    .then(|| self.state.txn_locks.blocked_command_results(batch));
+                blocked
+                    .as_ref()
+                    .map_or(NO_RESULTS, |blocked| (blocked.results(), &[]))
+            }
+            Response::Duplicate(session, original) => {
+                header.first_revision = Some(original.first_revision);
+                header.count = original.count;
+                match original.location {
+                    ResultLocation::Implied => NO_RESULTS,
+                    ResultLocation::Discarded => {
+                        header.status = STATUS_RESULTS_DISCARDED;
+                        NO_RESULTS
+                    }
+                    ResultLocation::Stored => {
+                        stored = self.stored_results(session)?;
+                        decode_stored_results(&stored)?
+                    }
+                }
+            }
+            Response::Repeat { revision, results } => {
+                header.first_revision = Some(*revision);
+                decode_stored_results(results)?
+            }
+        };
+        write_result_batch(out, header, results, data);
+        Ok(())
+    }
+
+    /// Returns the stored results of a session's batch, from the open apply batch or from RocksDB.
+    fn stored_results(&self, session: &SessionHeader) -> Result<Vec<u8>, StoreError> {
+        if let Some(staged) = self.state.sessions.staged_results(session) {
+            return Ok(staged.to_vec());
         }
         let prefix = group_prefix(self.state.descriptor.group_keyspace.id());
         let key = session_result_key(session.id, session.sequence);
-        let stored = self.stored.get(&[&prefix[..], &key].concat())?;
-        let stored = stored.ok_or_else(|| {
-            StoreError::corrupted("the stored results of a session's batch are missing")
-        })?;
-        let (results, data) = decode_stored_results(&stored)?;
-        write_result_batch(out, header, results, data);
-        Ok(())
+        let row = self.stored.get(&[&prefix[..], &key].concat())?;
+        let missing =
+            || StoreError::corrupted("the stored results of a session's batch are missing");
+        Ok(row.ok_or_else(missing)?.to_vec())
     }
 }

@@ -25,7 +25,7 @@ use super::staged_data::StagedData;
 use crate::bytes::u64_at;
 use crate::command::SessionHeader;
 use crate::store::StoreError;
-use crate::store::db::keys::HALTED_RUNS_TAG;
+use crate::store::db::keys::{HALTED_RUNS_TAG, numbered_key};
 
 /// The limit on the runs that a row lists individually.
 const RUNS_MAX: usize = 256;
@@ -40,7 +40,6 @@ enum Halted {
 /// A session's halted runs, cached while one client batch is applied, so that the row is read and
 /// written at most once per batch.
 pub(super) struct HaltedRuns {
-    group_keyspace: u32,
     session: SessionHeader,
     /// `None` until the row is needed.
     entries: Option<BTreeMap<Halted, u64>>,
@@ -48,36 +47,25 @@ pub(super) struct HaltedRuns {
 }
 
 impl HaltedRuns {
-    pub fn new(group_keyspace: u32, session: SessionHeader) -> HaltedRuns {
+    pub fn new(session: SessionHeader) -> HaltedRuns {
         HaltedRuns {
-            group_keyspace,
             session,
             entries: None,
             has_changed: false,
         }
     }
 
-    pub fn contains(
-        &mut self,
-        data: &mut StagedData<'_>,
-        rows: &mut Overlay,
-        run: RunId,
-    ) -> Result<bool, StoreError> {
-        let entries = self.load(data, rows)?;
+    pub fn contains(&mut self, data: &mut StagedData<'_>, run: RunId) -> Result<bool, StoreError> {
+        let entries = self.load(data)?;
         Ok(entries.contains_key(&Halted::Run(run)) || entries.contains_key(&Halted::AllRuns))
     }
 
     /// Marks `run` as halted until the client acknowledges the current batch. Called for every
     /// postponed request, because the client may have given up on an earlier batch, and
     /// acknowledged it without learning that the run is halted.
-    pub fn insert(
-        &mut self,
-        data: &mut StagedData<'_>,
-        rows: &mut Overlay,
-        run: RunId,
-    ) -> Result<(), StoreError> {
+    pub fn insert(&mut self, data: &mut StagedData<'_>, run: RunId) -> Result<(), StoreError> {
         let (run, sequence) = (Halted::Run(run), self.session.sequence);
-        let entries = self.load(data, rows)?;
+        let entries = self.load(data)?;
         let fits = entries.len() < RUNS_MAX || entries.contains_key(&run);
         entries.insert(if fits { run } else { Halted::AllRuns }, sequence);
         self.has_changed = true;
@@ -105,10 +93,9 @@ impl HaltedRuns {
     fn load(
         &mut self,
         data: &mut StagedData<'_>,
-        rows: &mut Overlay,
     ) -> Result<&mut BTreeMap<Halted, u64>, StoreError> {
         if self.entries.is_none() {
-            let row = data.group_row(rows, self.group_keyspace, &row_key(self.session.id))?;
+            let row = data.group_row(&row_key(self.session.id))?;
             let bytes = row.unwrap_or_default();
             data.budget.charge_call(2 * bytes.len());
             let (runs, rest) = bytes.as_chunks::<ENTRY_BYTES>();
@@ -133,9 +120,7 @@ pub(super) fn remove_halted_runs(rows: &mut Overlay, session: u64) {
 }
 
 fn row_key(session: u64) -> [u8; 9] {
-    let mut key = [HALTED_RUNS_TAG; 9];
-    key[1..].copy_from_slice(&session.to_be_bytes());
-    key
+    numbered_key(HALTED_RUNS_TAG, session)
 }
 
 pub(in crate::store) fn is_valid_halted_runs_row(suffix: &[u8], bytes: &[u8]) -> bool {

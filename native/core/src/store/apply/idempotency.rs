@@ -25,7 +25,6 @@
 //!          reads and builds the same results, whether or not a client waits for them.
 //! Tested:  test/sim/scenarios/shards/idempotency.test.ts
 
-use super::overlay::Overlay;
 use super::sessions::decode_stored_results;
 use super::staged_data::StagedData;
 use crate::bytes::u64_at;
@@ -60,8 +59,8 @@ pub(in crate::store) struct IdempotencyTotals {
 
 impl IdempotencyTotals {
     pub fn load(database: &Database, keyspace: u32) -> Result<IdempotencyTotals, StoreError> {
-        let key = [&group_prefix(keyspace), IDEMPOTENCY_TOTALS_KEY].concat();
-        IdempotencyTotals::from_row(database.get(&key, &database.disk_options)?.as_deref())
+        let row = database.row(&group_prefix(keyspace), IDEMPOTENCY_TOTALS_KEY)?;
+        IdempotencyTotals::from_row(row.as_deref())
     }
 
     pub fn from_row(row: Option<&[u8]>) -> Result<IdempotencyTotals, StoreError> {
@@ -97,12 +96,8 @@ impl<'r> QueuedEntry<'r> {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        [
-            &self.expires_at.to_le_bytes(),
-            &self.size.to_le_bytes(),
-            self.id,
-        ]
-        .concat()
+        let numbers = [self.expires_at, self.size].map(u64::to_le_bytes);
+        [numbers.as_flattened(), self.id].concat()
     }
 }
 
@@ -122,9 +117,7 @@ pub(super) enum Lookup {
 
 pub(super) struct IdempotencyTable<'a> {
     pub data: StagedData<'a>,
-    pub rows: &'a mut Overlay,
     pub totals: &'a mut IdempotencyTotals,
-    pub group_keyspace: u32,
 }
 
 impl IdempotencyTable<'_> {
@@ -163,14 +156,14 @@ impl IdempotencyTable<'_> {
         let size = ENTRY_OVERHEAD_BYTES + results.len() as u64;
         self.data.budget.charge(HASH_BYTES + results.len());
         let entry = [&revision.to_le_bytes()[..], request.request_hash, results];
-        self.rows.put_row(&entry_key(request.id), entry);
         let queued = QueuedEntry {
             expires_at: self.data.expiry_time(Some(request.retention_ms)),
             size,
             id: request.id,
         };
-        self.rows
-            .put_row(&queue_key(self.totals.next_position), [&queued.encode()]);
+        let rows = &mut *self.data.group_rows;
+        rows.put_row(&entry_key(request.id), entry);
+        rows.put_row(&queue_key(self.totals.next_position), [&queued.encode()]);
         self.totals.next_position += 1;
         self.adjust_usage(request.id, |bytes| bytes.saturating_add(size))
     }
@@ -185,8 +178,8 @@ impl IdempotencyTable<'_> {
         if !self.data.clock.has_passed(queued.expires_at) {
             return Ok(false);
         }
-        self.rows.delete_row(&key);
-        self.rows.delete_row(&entry_key(queued.id));
+        self.data.group_rows.delete_row(&key);
+        self.data.group_rows.delete_row(&entry_key(queued.id));
         self.totals.first_position += 1;
         self.adjust_usage(queued.id, |bytes| bytes.saturating_sub(queued.size))?;
         Ok(true)
@@ -194,15 +187,16 @@ impl IdempotencyTable<'_> {
 
     /// Applies `adjust` to the bytes of the user and of the table, and stores the totals.
     fn adjust_usage(&mut self, id: &[u8], adjust: impl Fn(u64) -> u64) -> Result<(), StoreError> {
-        match adjust(self.user_bytes(id)?) {
-            0 => self.rows.delete_row(&user_key(id)),
-            bytes => self.rows.put_row(&user_key(id), [&bytes.to_le_bytes()]),
+        let user_bytes = adjust(self.user_bytes(id)?);
+        let rows = &mut *self.data.group_rows;
+        match user_bytes {
+            0 => rows.delete_row(&user_key(id)),
+            bytes => rows.put_row(&user_key(id), [&bytes.to_le_bytes()]),
         }
         let totals = &mut *self.totals;
         totals.bytes = adjust(totals.bytes);
         let row = [totals.bytes, totals.first_position, totals.next_position].map(u64::to_le_bytes);
-        self.rows
-            .put_row(IDEMPOTENCY_TOTALS_KEY, [row.as_flattened()]);
+        rows.put_row(IDEMPOTENCY_TOTALS_KEY, [row.as_flattened()]);
         Ok(())
     }
 
@@ -211,7 +205,7 @@ impl IdempotencyTable<'_> {
     }
 
     fn read(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let row = self.data.group_row(self.rows, self.group_keyspace, key)?;
+        let row = self.data.group_row(key)?;
         self.data
             .budget
             .charge(ROW_COST + row.as_ref().map_or(0, Vec::len));

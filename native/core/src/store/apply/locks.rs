@@ -1,10 +1,10 @@
 //! The distributed locks that clients use; the locks of cross-shard transactions are in `txn`. A
-//! held lock is a key with a TTL, and the holder chooses its value. The key's *revision*, a version
-//! number that grows with each command, is the fencing token. Locks and waiters expire by log
-//! time, which no wall clock affects (see `expiry/clock.rs`).
+//! held lock is a key with a TTL, and the holder chooses its value. The key's revision is the
+//! fencing token. Locks and waiters expire by log time, which no wall clock affects (see
+//! `expiry/clock.rs`).
 //!
-//! Every key with a TTL has a *timer row* that schedules its expiry. A lock's holder and wait queue
-//! are stored in that row, so a shard split keeps them with the key:
+//! A lock's holder and wait queue are stored in its key's timer row, so a shard split keeps them
+//! with the key:
 //!
 //! ```text
 //! | holder's request id, 16 bytes | token u64 | then for each waiter: request id, 16 bytes |

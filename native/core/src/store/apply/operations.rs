@@ -62,11 +62,7 @@ fn append(data: &mut StagedData<'_>, key: &[u8], suffix: &[u8], revision: u64) -
     data.budget.check()?;
     // `current` only locates the value, which may be in the overlay or in RocksDB.
     let current = data.current(key)?;
-    // `entry` returns the key's revision and value, or `None` if it is absent.
-    let length = current
-        .entry(data.overlay)
-        .map_or(0, |(_, value)| value.len())
-        + suffix.len();
+    let length = current.length(data.overlay) + suffix.len();
     // The first append in a record copies the whole value. Later ones extend that copy in
     // place.
     let copied_bytes = if data.is_appended_by_this_record(&current) {
@@ -111,8 +107,8 @@ fn increment(
         return Err(Rejection::WrongType.into());
     }
     let old = current
-        .entry(data.overlay)
-        .map_or(Some(0), |(_, value)| parse_number(value))
+        .stored(data.overlay)
+        .map_or(Some(0), |stored| parse_number(stored.bytes))
         .ok_or(Rejection::NotANumber)?;
     match old.checked_add(by) {
         Some(sum) if (-NUMBER_MAX..=NUMBER_MAX).contains(&sum) => {

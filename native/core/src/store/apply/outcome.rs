@@ -84,22 +84,19 @@ pub(in crate::store) enum RedisOutcome {
 }
 
 impl RedisOutcome {
-    pub fn value(&self) -> &[u8] {
-        match self {
-            RedisOutcome::Replies { replies, .. } => replies,
-            RedisOutcome::RolledBack { error } => error.as_bytes(),
-            RedisOutcome::Postponed | RedisOutcome::ScriptMissing => &[],
-            RedisOutcome::Incomplete { report } => report,
-        }
+    /// Returns the bytes that accompany the result, unless this kind of outcome has none.
+    pub fn value(&self) -> Option<&[u8]> {
+        self.fields().1
     }
 
-    fn tag(&self) -> u8 {
+    /// Returns the tag and the value.
+    fn fields(&self) -> (u8, Option<&[u8]>) {
         match self {
-            RedisOutcome::Replies { .. } => 14,
-            RedisOutcome::RolledBack { .. } => 15,
-            RedisOutcome::Postponed => 16,
-            RedisOutcome::ScriptMissing => 17,
-            RedisOutcome::Incomplete { .. } => 18,
+            RedisOutcome::Replies { replies, .. } => (14, Some(replies)),
+            RedisOutcome::RolledBack { error } => (15, Some(error.as_bytes())),
+            RedisOutcome::Postponed => (16, None),
+            RedisOutcome::ScriptMissing => (17, None),
+            RedisOutcome::Incomplete { report } => (18, Some(report)),
         }
     }
 
@@ -234,7 +231,10 @@ impl Outcome<'_> {
             Rejected(reason) => (11, [*reason as u64, 0], &[]),
             ConditionRejected(reason) => (12, [*reason as u64, 0], &[]),
             OperationRejected { reason, index } => (13, [*reason as u64, *index as u64], &[]),
-            Redis { outcome, cost } => (outcome.tag(), [*cost as u64, 0], outcome.value()),
+            Redis { outcome, cost } => {
+                let (tag, value) = outcome.fields();
+                (tag, [*cost as u64, 0], value.unwrap_or_default())
+            }
             ReadSet {
                 bytes,
                 key_count,

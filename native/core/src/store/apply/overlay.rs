@@ -1,5 +1,5 @@
-//! An in-memory layer of writes over the contents of RocksDB. It holds the writes of an *apply
-//! batch*: the log entries that have been executed, but not yet written to RocksDB.
+//! An in-memory layer of writes over the contents of RocksDB. It holds the writes of an apply
+//! batch.
 //!
 //! Writes are kept in a list in log order, and a *position* is an index into that list. The last
 //! write of a key wins, and undo truncates the list. The key index is built lazily on lookup, so a
@@ -55,7 +55,7 @@ pub(in crate::store) enum Value {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct Write {
     key: Span,
-    /// The revision of the command that made this write. As in etcd, it grows with each command.
+    /// The revision of the command that made this write.
     pub revision: u64,
     pub value: Value,
     pub value_type: ValueType,
@@ -343,11 +343,9 @@ impl Overlay {
 
     /// Discards all writes since `savepoint`.
     pub fn undo(&mut self, savepoint: Savepoint) {
-        while self.writes.len() > savepoint.writes {
-            let write = self
-                .writes
-                .pop()
-                .expect("the loop condition implies a write");
+        while self.writes.len() > savepoint.writes
+            && let Some(write) = self.writes.pop()
+        {
             if self.writes.len() < self.indexed_count {
                 self.unindex(&write);
             }
@@ -391,13 +389,17 @@ impl Overlay {
         (self.indexed_count, self.sorted_count, self.buffer_bytes) = (0, 0, 0);
     }
 
-    /// Returns `(position, is_live)` for the last write of `key`. The key is live if it is neither
-    /// deleted nor expired by `clock`. `key` must come from `keys_within`, which indexes it.
-    pub fn last_write_of(&self, key: &[u8], clock: ExpiryClock) -> (usize, bool) {
+    /// Returns the position of the last write of `key`, and its value unless the key is deleted or
+    /// has expired by `clock`. `key` must come from `keys_within`, which indexes it.
+    pub fn last_write_of(
+        &self,
+        key: &[u8],
+        clock: ExpiryClock,
+    ) -> (usize, Option<StoredValue<'_>>) {
         let position = self.find_indexed(key).expect("the key is indexed");
         let stored = self.stored_value(&self.writes[position]);
-        let is_live = stored.is_some_and(|stored| !clock.has_passed(stored.expires_at));
-        (position, is_live)
+        let live = stored.filter(|stored| !clock.has_passed(stored.expires_at));
+        (position, live)
     }
 }
 

@@ -11,7 +11,6 @@
 //! Tested:  test/sim/scenarios/collection-pages.test.ts
 
 use eraft_redis::ValueType;
-use rocksdb::ReadOptions;
 
 use super::outcome::{Executed, Outcome};
 use super::staged_data::StagedData;
@@ -20,6 +19,7 @@ use crate::store::batch_writer::CommandBatchWriter;
 use crate::store::db::keys::{
     PREFIX_BYTES, data_prefix, page_key, page_prefix, page_row_range_between, split_page_key,
 };
+use crate::store::db::rows::uncached;
 use crate::store::db::value::StoredValue;
 use crate::store::txn::lock_table::TxnLocks;
 use crate::store::{ReadSnapshot, StoreError};
@@ -52,8 +52,7 @@ pub(super) fn reclaim_pages(
         .charge(numbers.len().saturating_mul(PAGE_COST + 2 * key.len()));
     let current = data.current_including_expired(key)?;
     let stored = current.stored(data.overlay);
-    data.budget
-        .charge(stored.map_or(0, |stored| stored.bytes.len()));
+    data.budget.charge(current.length(data.overlay));
     data.budget.check()?;
     let first = first_unreferenced_page(stored);
     let numbers = numbers.iter().copied().map(u64::from_le_bytes);
@@ -91,10 +90,8 @@ pub fn find_unreferenced_pages(
     {
         let (key, number) = split_page_key(&row[PREFIX_BYTES..])
             .ok_or_else(|| StoreError::corrupted("a collection's page has a malformed key"))?;
-        let header = database.get(
-            &[&data_prefix(keyspace), &key[..]].concat(),
-            &header_options,
-        )?;
+        let header_key = [&data_prefix(keyspace), &key[..]].concat();
+        let header = database.get(&header_key, &header_options)?;
         let first = match descriptor.txn_locks.is_locked(&key) {
             true => u64::MAX,
             false => {
@@ -129,11 +126,4 @@ pub fn find_unreferenced_pages(
     out.extend_from_slice(cursor);
     batch.finish(out);
     Ok(())
-}
-
-/// Returns options for reads that do not evict frequently read blocks.
-fn uncached() -> ReadOptions {
-    let mut options = ReadOptions::default();
-    options.fill_cache(false);
-    options
 }

@@ -16,26 +16,29 @@ use eraft_redis::{
     Abort, BUDGET_EXCEEDED, Entry, Event, KeyAccess, RedisError, RedisResult, Request, ValueType,
 };
 
-use super::delete_range::RangeScanner;
+use super::delete_range::{RangeScanner, ScanMode};
 use super::outcome::{Executed, RedisOutcome, Rejection};
 use super::page_buffer::PageSlot;
 use super::redis_payload::{called_script, is_eval, list_items, redis_commands};
-use super::scripts::{CalledScripts, ScriptStore};
+use super::scripts::{CalledScripts, DiscountedScripts};
 use super::staged_data::{DataSavepoint, StagedData};
+use crate::bytes::put_u32;
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::command::{Action, Command, Commands, RedisRequest};
 use crate::store::StoreError;
 use crate::store::db::keys::NEVER;
+use crate::store::shard::key_range::prefix_end;
 use crate::store::txn::cross_shard::KeyOwnership;
 use crate::store::txn::discovery::Discovery;
 use crate::store::txn::imported_pages::ImportedPages;
+use crate::store::txn::lock_table::AFTER_ALL_LOCKS;
 use crate::store::watch::change_log::{ChangeCapture, ChangeKind};
 
 const TOO_MANY_KEYS: RedisError = RedisError::Abort(
     "ERR in a script or MULTI, FLUSHDB, FLUSHALL, KEYS, SCAN and DBSIZE have a limit of 100,000 keys; nothing was changed. Run the command on its own",
 );
 
-/// The fixed cost of reading or writing a key. The cost budget counts work in bytes.
+/// The fixed cost of reading or writing a key.
 const KEY_COST: usize = 256;
 /// The fixed cost of reading or writing a page of a collection.
 const PAGE_COST: usize = 128;
@@ -78,7 +81,7 @@ impl AclScope<'_> {
 pub(super) struct RedisExecutor<'b, 'a> {
     data: &'b mut StagedData<'a>,
     ranges: &'b RangeScanner<'a>,
-    ownership: KeyOwnership<'b>,
+    ownership: &'b mut KeyOwnership<'a>,
     readable: AclScope<'b>,
     writable: AclScope<'b>,
     revision: u64,
@@ -111,7 +114,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
     pub fn new(
         data: &'b mut StagedData<'a>,
         ranges: &'b RangeScanner<'a>,
-        ownership: KeyOwnership<'b>,
+        ownership: &'b mut KeyOwnership<'a>,
         (routing_key, request): (&'b [u8], RedisRequest<'b>),
         sub_commands: Commands<'b>,
         revision: u64,
@@ -150,14 +153,12 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
     /// `roll_back`. `unix_time` is an upper bound of the Unix time at the record.
     pub fn run(
         &mut self,
-        mut scripts: ScriptStore<'_>,
+        scripts: &mut DiscountedScripts,
         unix_time: u64,
     ) -> Executed<(RedisOutcome, usize)> {
         let Some(scripts) = scripts.prepare(self.data, &self.request)? else {
-            return Ok((
-                RedisOutcome::ScriptMissing,
-                self.data.budget.end_redis_request(),
-            ));
+            let cost = self.data.budget.end_redis_request();
+            return Ok((RedisOutcome::ScriptMissing, cost));
         };
         let result = self.run_commands(&scripts, unix_time);
         self.store_error.take().map_or(Ok(()), Err)?;
@@ -187,9 +188,8 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         self.data.undo(self.savepoint);
     }
 
-    /// Publishes the request's messages. Returns its pages of other shards, which the caller must
-    /// commit.
-    pub fn commit(self, changes: &mut ChangeCapture<'_>) -> ImportedPages {
+    /// Publishes the request's messages, and adds its pages of other shards to their write sets.
+    pub fn commit(self, changes: &mut ChangeCapture<'_>) {
         // Pub/sub messages reach subscribers through the change log, where each needs some key in
         // this shard's range.
         const LOWEST_VALID_KEY: &[u8] = &[0];
@@ -201,7 +201,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         for message in self.messages {
             changes.emit_event(ChangeKind::Message { revision }, key, &message);
         }
-        self.imported_pages
+        self.imported_pages.commit(self.ownership, self.data.clock);
     }
 
     /// Returns `RedisOutcome::Replies`, or the error with which the request was aborted.
@@ -329,7 +329,7 @@ fn collect_replies(
             return Err(REPLIES_TOO_LARGE);
         }
         let length = (replies.len() - length_offset - 4) as u32;
-        replies[length_offset..length_offset + 4].copy_from_slice(&length.to_le_bytes());
+        put_u32(&mut replies, length_offset, length);
     }
     Ok(replies)
 }
@@ -350,14 +350,10 @@ impl KeyAccess for RedisExecutor<'_, '_> {
         self.has_flushed = true;
     }
 
-    /// The TTL time: the replicated clock by which keys expire.
     fn now(&self) -> u64 {
         self.data.clock.ttl_time()
     }
 
-    /// Each shard has its own TTL time. Converts `time` from this shard's clock to that of the
-    /// shard that owns `key`. The two differ only if the owner is a participant in a cross-shard
-    /// transaction.
     fn to_shard_time(&self, key: &[u8], time: u64) -> u64 {
         self.ownership
             .to_participant_time(self.data.clock, key, time)
@@ -378,22 +374,15 @@ impl KeyAccess for RedisExecutor<'_, '_> {
             expires: (stored.expires_at != NEVER)
                 .then(|| self.data.clock.deadline(stored.expires_at)),
         });
-        self.data
-            .budget
-            .charge(entry.as_ref().map_or(0, |entry| entry.value.len()));
+        self.data.budget.charge(current.length(self.data.overlay));
         Ok(entry)
     }
 
     fn list(&mut self, prefix: &[u8]) -> RedisResult<Vec<Vec<u8>>> {
         self.readable.check(prefix)?;
-        // `end` is the first key after all keys with this prefix, or empty if there is none.
-        let last_incrementable = prefix.iter().rposition(|&byte| byte < u8::MAX);
-        let end = last_incrementable.map_or(Vec::new(), |index| {
-            [&prefix[..index], &[prefix[index] + 1]].concat()
-        });
+        let end = prefix_end(prefix);
         let key_range = self.data.key_range;
-        // Abort unless this shard has all keys with the prefix. A `system` range has only cluster
-        // metadata.
+        // Abort unless this shard has all keys with the prefix.
         if key_range.system || !key_range.covers(prefix, &end) {
             let is_in_other_shard = (1..=KEY_BYTES_MAX).contains(&prefix.len())
                 && !key_range.contains_client_key(prefix);
@@ -405,28 +394,32 @@ impl KeyAccess for RedisExecutor<'_, '_> {
             return Err(CROSS_SHARD_LISTING);
         }
         // A cross-shard transaction that has locked keys in the range may still create or delete
-        // them. `u64::MAX` considers all such locks, however recent.
-        let txn_locks = self.ownership.txn_locks;
-        if txn_locks.blocks_range(prefix, &end, /* revision */ u64::MAX) {
+        // them.
+        let txn_locks = &self.ownership.txn_locks;
+        if txn_locks.blocks_range(prefix, &end, AFTER_ALL_LOCKS) {
             return Err(RedisError::Abort(
                 "TRYAGAIN another transaction holds some of the keys to be listed; nothing was changed",
             ));
         }
         // Abort if the budget rejects the scan: this log entry has done too many scans or too much
         // work.
-        if self.data.budget.begin_range_scan().is_some() {
+        if self.data.budget.begin_range_scan().is_err() {
             return Err(RedisError::Abort(
                 "TRYAGAIN keys were listed too often at once; nothing was changed",
             ));
         }
         let ranges = self.ranges;
-        self.with_data(|data| {
+        let listing = self.with_data(|data| {
             ranges.list_keys(
-                data, prefix, &end, /* limit */ None, /* from_end */ false,
+                data,
+                prefix,
+                &end,
+                /* limit */ None,
+                ScanMode::Ascending,
             )
-        })?
-        .map(|listing| listing.keys)
-        .ok_or_else(|| match self.data.budget.rejection() {
+        })?;
+        let keys = listing.map(|listing| listing.keys);
+        keys.ok_or_else(|| match self.data.budget.rejection() {
             Some(_) => BUDGET_EXCEEDED,
             None => TOO_MANY_KEYS,
         })
@@ -497,10 +490,8 @@ impl KeyAccess for RedisExecutor<'_, '_> {
                 .ok_or(eraft_redis::MALFORMED);
         };
         // Only a tree with a cycle can ask for an invalid range.
-        self.data
-            .pages
-            .bytes(slot)
-            .and_then(|page| page.get(range.clone()))
+        let page = self.data.pages.bytes(slot);
+        page.and_then(|page| page.get(range.clone()))
             .ok_or(eraft_redis::MALFORMED)?;
         self.data.pages.splice(slot, range, bytes);
         Ok(())
@@ -548,9 +539,6 @@ impl KeyAccess for RedisExecutor<'_, '_> {
     fn charge(&mut self, bytes: usize) -> RedisResult<()> {
         self.data.budget.charge_until_exceeded(bytes);
         self.with_data(|data| data.budget.check_redis_call_limit())?;
-        self.data
-            .budget
-            .rejection()
-            .map_or(Ok(()), |_| Err(BUDGET_EXCEEDED))
+        self.data.budget.check().map_err(|_| BUDGET_EXCEEDED)
     }
 }

@@ -21,12 +21,12 @@ use std::rc::Rc;
 
 use eraft_redis::{BUDGET_EXCEEDED, SCRIPT_BYTES_MAX, ScriptDigest, StoredScript};
 
-use super::overlay::Overlay;
 use super::redis_payload::{called_script, redis_commands, script_sources};
 use super::staged_data::StagedData;
 use crate::bytes::u32_at;
 use crate::command::RedisRequest;
 use crate::store::StoreError;
+use crate::store::db::keys::split_u32;
 
 const DIRECTORY_KEY: &[u8] = b"sd";
 const SOURCE_TAG: &[u8] = b"ss";
@@ -58,14 +58,7 @@ pub(super) struct CalledScripts {
     pub uncached_cost: usize,
 }
 
-pub(super) struct ScriptStore<'s> {
-    pub rows: &'s mut Overlay,
-    pub group_keyspace: u32,
-    /// Shared by the requests of one record (Raft log entry).
-    pub discounted: &'s mut DiscountedScripts,
-}
-
-impl ScriptStore<'_> {
+impl DiscountedScripts {
     /// Stores the sources that a request carries, and loads and charges the scripts that it calls.
     /// Returns `None` if one is missing. Stops early if the request's budget is used up.
     pub fn prepare(
@@ -81,7 +74,7 @@ impl ScriptStore<'_> {
             if data.budget.rejection().is_some() {
                 break;
             }
-            let (script, cost) = self.store(data, source)?;
+            let (script, cost) = store(data, source)?;
             paid.insert(script.digest, (cost, true));
             called.by_digest.insert(script.digest, Rc::new(script));
         }
@@ -100,9 +93,7 @@ impl ScriptStore<'_> {
             let Some((script, cost)) = known else {
                 return Ok(None);
             };
-            let cost = self
-                .discounted
-                .call_cost(&script, cost, &mut called.uncached_cost);
+            let cost = self.call_cost(&script, cost, &mut called.uncached_cost);
             data.budget.charge_until_exceeded(cost);
             called.by_digest.insert(*digest, script);
         }
@@ -114,78 +105,18 @@ impl ScriptStore<'_> {
         data: &mut StagedData<'_>,
         digest: &ScriptDigest,
     ) -> Result<Option<(Rc<StoredScript>, usize)>, StoreError> {
-        if let Some(known) = self.discounted.scripts.get(digest) {
+        if let Some(known) = self.scripts.get(digest) {
             return Ok(Some(known.clone()));
         }
         data.budget.charge(ROW_COST);
-        let row = data.group_row(self.rows, self.group_keyspace, &source_key(digest))?;
-        Ok(row
-            .as_deref()
-            .and_then(parse_source_row)
-            .map(|(cost, source)| {
-                (
-                    Rc::new(StoredScript::restore(*digest, source.to_vec())),
-                    cost,
-                )
-            }))
+        let row = data.group_row(&source_key(digest))?;
+        let Some((cost, source)) = row.as_deref().and_then(split_u32) else {
+            return Ok(None);
+        };
+        let script = StoredScript::restore(*digest, source.to_vec());
+        Ok(Some((Rc::new(script), cost as usize)))
     }
 
-    /// Compiles a script, and stores it unless that fails. Also returns the cost of loading it.
-    fn store(
-        &mut self,
-        data: &mut StagedData<'_>,
-        source: &[u8],
-    ) -> Result<(StoredScript, usize), StoreError> {
-        let mut cost = 0;
-        let script = StoredScript::compile(source, &mut |bytes| {
-            cost += bytes;
-            data.budget.charge_until_exceeded(bytes);
-            let may_continue =
-                data.budget.rejection().is_none() && data.budget.check_redis_call_limit().is_ok();
-            may_continue.then_some(()).ok_or(BUDGET_EXCEEDED)
-        });
-        data.budget.check_redis_call_limit()?;
-        if script.is_valid && self.add_to_directory(data, &script.digest, source.len())? {
-            let row = [&(cost as u32).to_le_bytes(), source];
-            self.rows.put_row(&source_key(&script.digest), row);
-        }
-        Ok((script, cost))
-    }
-
-    /// Adds a script to the *directory* (the row "sd"), and evicts the oldest scripts to make room.
-    /// Returns false if the directory already had it.
-    fn add_to_directory(
-        &mut self,
-        data: &mut StagedData<'_>,
-        digest: &ScriptDigest,
-        bytes: usize,
-    ) -> Result<bool, StoreError> {
-        let directory = data.group_row(self.rows, self.group_keyspace, DIRECTORY_KEY)?;
-        let directory = directory.unwrap_or_default();
-        data.budget.charge(ROW_COST + 2 * directory.len());
-        let entries = directory.chunks_exact(DIRECTORY_ENTRY_BYTES);
-        if entries.clone().any(|entry| entry.starts_with(digest)) {
-            return Ok(false);
-        }
-        let size = |entry| u32_at(entry, DIGEST_BYTES) as usize;
-        let mut total_bytes = bytes + entries.clone().map(size).sum::<usize>();
-        let mut kept = &directory[..];
-        for oldest in entries {
-            if kept.len() < SCRIPTS_MAX * DIRECTORY_ENTRY_BYTES && total_bytes <= SOURCES_BYTES_MAX
-            {
-                break;
-            }
-            self.rows.delete_row(&source_key(&oldest[..DIGEST_BYTES]));
-            total_bytes -= size(oldest);
-            kept = &kept[DIRECTORY_ENTRY_BYTES..];
-        }
-        let directory = [kept, digest, &(bytes as u32).to_le_bytes()];
-        self.rows.put_row(DIRECTORY_KEY, directory);
-        Ok(true)
-    }
-}
-
-impl DiscountedScripts {
     /// Returns the charge for one call of a script whose loading costs `cost`.
     fn call_cost(
         &mut self,
@@ -207,19 +138,62 @@ impl DiscountedScripts {
     }
 }
 
+/// Compiles a script, and stores it unless that fails. Also returns the cost of loading it.
+fn store(data: &mut StagedData<'_>, source: &[u8]) -> Result<(StoredScript, usize), StoreError> {
+    let mut cost = 0;
+    let script = StoredScript::compile(source, &mut |bytes| {
+        cost += bytes;
+        data.budget.charge_until_exceeded(bytes);
+        let may_continue =
+            data.budget.rejection().is_none() && data.budget.check_redis_call_limit().is_ok();
+        may_continue.then_some(()).ok_or(BUDGET_EXCEEDED)
+    });
+    data.budget.check_redis_call_limit()?;
+    if script.is_valid && add_to_directory(data, &script.digest, source.len())? {
+        let row = [&(cost as u32).to_le_bytes(), source];
+        data.group_rows.put_row(&source_key(&script.digest), row);
+    }
+    Ok((script, cost))
+}
+
+/// Adds a script to the *directory* (the row "sd"), and evicts the oldest scripts to make room.
+/// Returns false if the directory already had it.
+fn add_to_directory(
+    data: &mut StagedData<'_>,
+    digest: &ScriptDigest,
+    bytes: usize,
+) -> Result<bool, StoreError> {
+    let directory = data.group_row(DIRECTORY_KEY)?;
+    let directory = directory.unwrap_or_default();
+    data.budget.charge(ROW_COST + 2 * directory.len());
+    let entries = directory.chunks_exact(DIRECTORY_ENTRY_BYTES);
+    if entries.clone().any(|entry| entry.starts_with(digest)) {
+        return Ok(false);
+    }
+    let size = |entry| u32_at(entry, DIGEST_BYTES) as usize;
+    let mut total_bytes = bytes + entries.clone().map(size).sum::<usize>();
+    let mut kept = &directory[..];
+    for oldest in entries {
+        if kept.len() < SCRIPTS_MAX * DIRECTORY_ENTRY_BYTES && total_bytes <= SOURCES_BYTES_MAX {
+            break;
+        }
+        data.group_rows
+            .delete_row(&source_key(&oldest[..DIGEST_BYTES]));
+        total_bytes -= size(oldest);
+        kept = &kept[DIRECTORY_ENTRY_BYTES..];
+    }
+    let directory = [kept, digest, &(bytes as u32).to_le_bytes()];
+    data.group_rows.put_row(DIRECTORY_KEY, directory);
+    Ok(true)
+}
+
 fn source_key(digest: &[u8]) -> Vec<u8> {
     [SOURCE_TAG, digest].concat()
 }
 
-/// Returns the cost of loading the script, and its source.
-fn parse_source_row(row: &[u8]) -> Option<(usize, &[u8])> {
-    let (cost, source) = row.split_first_chunk()?;
-    Some((u32::from_le_bytes(*cost) as usize, source))
-}
-
 pub(in crate::store) fn is_valid_script_row(suffix: &[u8], bytes: &[u8]) -> bool {
     match suffix.strip_prefix(SOURCE_TAG) {
-        Some(digest) => parse_source_row(bytes).is_some_and(|(_, source)| {
+        Some(digest) => split_u32(bytes).is_some_and(|(_, source)| {
             source.len() <= SCRIPT_BYTES_MAX && digest == eraft_redis::script_digest(source)
         }),
         None => suffix == DIRECTORY_KEY && bytes.len() <= SCRIPTS_MAX * DIRECTORY_ENTRY_BYTES,

@@ -2,9 +2,8 @@
 //! (Raft thesis, §6.3). The table is held in memory, and written to RocksDB atomically with the
 //! keys that the commands wrote.
 //!
-//! Every command has a *revision*, a number that grows with each command of the group. A session's
-//! id is the revision of the command that registered it. Ids can be guessed, so each batch must
-//! also carry the secret that was registered.
+//! A session's id is the revision of the command that registered it. Ids can be guessed, so each
+//! batch must also carry the secret that was registered.
 //!
 //! For each batch whose response the client has not acknowledged, the table holds the revision of
 //! its first command. That is enough to answer a retry of plain puts and deletes, which return only
@@ -22,8 +21,8 @@ use crate::command::{BatchView, SessionHeader};
 use crate::store::StoreError;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
-    PREFIX_BYTES, Prefix, SESSION_ROW_TAG, group_prefix, session_result_key, session_row_key,
-    tagged_row_range,
+    PREFIX_BYTES, Prefix, SESSION_ROW_TAG, group_prefix, numbered_key, session_result_key,
+    split_u32, split_u64, tagged_row_range,
 };
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::keyed_hash::KeyedHashMap;
@@ -59,8 +58,7 @@ pub(in crate::store) struct AppliedBatch {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Session {
     secret_hash: u64,
-    /// The sequence number of the last applied batch. The client numbers a session's batches
-    /// consecutively.
+    /// The sequence number of the last applied batch.
     sequence: u64,
     /// The client has received the results of all batches up to this sequence number.
     acknowledged: u64,
@@ -154,8 +152,8 @@ fn decode_session(value: &[u8]) -> Option<Session> {
 }
 
 fn decode_applied_batch(entry: &[u8]) -> Option<AppliedBatch> {
-    let (first_revision, rest) = entry.split_first_chunk::<8>()?;
-    let (count, rest) = rest.split_first_chunk::<4>()?;
+    let (first_revision, rest) = split_u64(entry)?;
+    let (count, rest) = split_u32(rest)?;
     let location = match rest {
         [0] => ResultLocation::Implied,
         [1] => ResultLocation::Stored,
@@ -163,8 +161,8 @@ fn decode_applied_batch(entry: &[u8]) -> Option<AppliedBatch> {
         _ => return None,
     };
     Some(AppliedBatch {
-        first_revision: u64::from_le_bytes(*first_revision),
-        count: u32::from_le_bytes(*count),
+        first_revision,
+        count,
         location,
     })
 }
@@ -180,8 +178,7 @@ struct StagedSession {
     sequence: u64,
     /// The client has received the results of all batches up to this sequence number.
     acknowledged: u64,
-    /// The LRU timestamp: the revision at which the client's latest batch began. Revisions count
-    /// the commands of a group.
+    /// The LRU timestamp (see `Session::last_used`).
     last_used: u64,
     /// The batches applied after those that the table has for this session.
     added: Vec<AppliedBatch>,
@@ -221,6 +218,8 @@ pub(in crate::store) struct Sessions {
     /// Maps a session id to its index in `staged`.
     by_id: KeyedHashMap<u64, u32>,
     live_count: usize,
+    /// The size of the results of the batches in `staged`.
+    pub result_bytes: usize,
     /// Where `evict` resumes its search of `by_last_used`. The table's sessions with
     /// a lower `last_used` are already in `staged`.
     eviction_cursor: u64,
@@ -234,6 +233,7 @@ struct UndoLog {
     call_number: u64,
     staged_count: usize,
     live_count: usize,
+    result_bytes: usize,
     eviction_cursor: u64,
     /// For each previously staged session that this call changed: its index in `staged`, and its
     /// state at the start of the call.
@@ -254,7 +254,7 @@ impl Sessions {
     pub fn load(database: &Database, keyspace: u32) -> Result<Sessions, StoreError> {
         let mut rows = database.rows(tagged_row_range(keyspace, SESSION_ROW_TAG));
         let mut table = Sessions::default();
-        while let Some((key, value)) = rows.item() {
+        while let Some((key, value)) = rows.next_row()? {
             // The key consists of the prefix, one tag byte and the 8-byte session id.
             let Some((&id, [])) = key[PREFIX_BYTES + 1..].split_first_chunk::<8>() else {
                 return Err(StoreError::corrupted("a session row has a malformed key"));
@@ -264,9 +264,7 @@ impl Sessions {
                 .ok_or_else(|| StoreError::corrupted("a session row has a malformed value"))?;
             table.by_last_used.insert(session.last_used, id);
             table.committed.insert(id, session);
-            rows.next();
         }
-        rows.status()?;
         if table.by_last_used.len() != table.committed.len() {
             return Err(StoreError::corrupted(
                 "two sessions have the same last-used revision",
@@ -287,6 +285,7 @@ impl Sessions {
         self.undo_log.call_number += 1;
         self.undo_log.staged_count = self.staged.len();
         self.undo_log.live_count = self.live_count;
+        self.undo_log.result_bytes = self.result_bytes;
         self.undo_log.eviction_cursor = self.eviction_cursor;
         self.undo_log.saved.clear();
     }
@@ -306,6 +305,7 @@ impl Sessions {
             session.results.truncate(saved.results_count);
         }
         self.live_count = self.undo_log.live_count;
+        self.result_bytes = self.undo_log.result_bytes;
         self.eviction_cursor = self.undo_log.eviction_cursor;
     }
 
@@ -420,7 +420,7 @@ impl Sessions {
     //          only their hashes (`hash_secret`).
     // Tested:  tests/store/sessions.rs.
     /// Decides whether to execute a batch, and marks its session as used. Also returns the
-    /// session's last applied sequence number after this batch, or zero if the session is unknown
+    /// session's last applied sequence number after this batch, or `None` if the session is unknown
     /// or the secret is wrong.
     ///
     /// `rejection_status` returns a status if the batch's keys are locked or in another shard. It
@@ -431,16 +431,16 @@ impl Sessions {
         batch: &SessionHeader,
         first_revision: u64,
         rejection_status: impl FnOnce() -> Option<u8>,
-    ) -> (Admission, u64) {
+    ) -> (Admission, Option<u64>) {
         let session = match self.stage_session(batch) {
             Ok(session) => session,
-            Err(admission) => return (admission, 0),
+            Err(admission) => return (admission, None),
         };
         session.last_used = first_revision;
         let admission = if batch.sequence <= session.acknowledged {
             Admission::Acknowledged
         } else if batch.sequence <= session.sequence {
-            let last_sequence = session.sequence;
+            let last_sequence = Some(session.sequence);
             return (Admission::Duplicate(self.original(batch)), last_sequence);
         } else if batch.sequence > session.sequence + 1 {
             Admission::SequenceGap
@@ -453,7 +453,7 @@ impl Sessions {
             session.acknowledged = session.acknowledged.max(batch.acknowledged);
             Admission::Apply
         };
-        (admission, session.sequence)
+        (admission, Some(session.sequence))
     }
 
     /// Returns the applied, unacknowledged batch that `retry` repeats. Its session must be staged.
@@ -474,6 +474,9 @@ impl Sessions {
         first_revision: u64,
         result_builder: &ResultBuilder,
     ) {
+        if !batch.has_implied_results {
+            self.result_bytes += result_builder.results().len() + result_builder.data().len();
+        }
         let index = self.by_id[&header.id];
         let session = self.save_and_get_mut(index);
         // Plain puts and deletes return only their revisions, which `first_revision` implies.
@@ -512,14 +515,14 @@ impl Sessions {
         let mut staged = std::mem::take(&mut self.staged);
         self.by_id = KeyedHashMap::default();
         self.undo_log = UndoLog::default();
-        self.eviction_cursor = 0;
+        (self.eviction_cursor, self.result_bytes) = (0, 0);
         staged.sort_unstable_by_key(|session| session.id);
         for session in &staged {
             self.write_results(session, &prefix, write_batch);
         }
         let mut row = Vec::new();
         for staged in staged {
-            let key = session_row_key(staged.id);
+            let key = numbered_key(SESSION_ROW_TAG, staged.id);
             if let Some(old) = self.committed.get(&staged.id) {
                 self.by_last_used.remove(&old.last_used);
             }
@@ -558,21 +561,15 @@ impl Sessions {
 /// Encodes `| length of results u32 LE | results … | data … |`. `results` holds the fixed-size
 /// `CommandResult`s. `data` holds the values that they return.
 pub(super) fn encode_stored_results(result_builder: &ResultBuilder) -> Vec<u8> {
-    let length = result_builder.results().len() as u32;
-    [
-        &length.to_le_bytes()[..],
-        result_builder.results(),
-        result_builder.data(),
-    ]
-    .concat()
+    let (results, data) = (result_builder.results(), result_builder.data());
+    [&(results.len() as u32).to_le_bytes(), results, data].concat()
 }
 
 /// Splits the output of `encode_stored_results` into results and data.
 pub fn decode_stored_results(stored: &[u8]) -> Result<(&[u8], &[u8]), StoreError> {
-    let (length, rest) = stored
-        .split_first_chunk::<4>()
+    let (length, rest) = split_u32(stored)
         .ok_or_else(|| StoreError::corrupted("stored session results have no length prefix"))?;
-    rest.split_at_checked(u32::from_le_bytes(*length) as usize)
+    rest.split_at_checked(length as usize)
         .ok_or_else(|| StoreError::corrupted("stored session results are truncated"))
 }
 

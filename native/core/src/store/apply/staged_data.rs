@@ -1,15 +1,14 @@
-//! Key access during command execution. A key's value is its latest write in the *overlay*, or else
-//! its row in RocksDB. The overlay is the in-memory list of writes that executed *records* (Raft
-//! log entries) have made, and that are not in RocksDB yet.
+//! Key access during command execution. A key's value is its latest write in the overlay, or else
+//! its row in RocksDB.
 //!
-//! Reads are charged to the *cost budget*, a limit on the work of one record (see `cost.rs`). All
-//! replicas must charge the same amounts, because the budget decides which commands are rejected.
+//! Reads are charged to the cost budget. All replicas must charge the same amounts, because the
+//! budget decides which commands are rejected.
 
 use rocksdb::DBPinnableSlice;
 
 use super::cost::CostBudget;
 use super::outcome::Entry;
-use super::overlay::{self, Overlay, Value};
+use super::overlay::{self, Overlay, Value, Write};
 use super::page_buffer::PageBuffer;
 use super::stored_rows::StoredRows;
 use crate::store::db::keys::{NEVER, Prefix, data_prefix, group_prefix, timer_prefix};
@@ -29,8 +28,8 @@ pub(in crate::store) enum CurrentValue<'d> {
 }
 
 impl CurrentValue<'_> {
-    /// Returns the value with its revision (version number) and expiry time, whether it is in
-    /// `overlay` or in RocksDB.
+    /// Returns the value with its revision and expiry time, whether it is in `overlay` or in
+    /// RocksDB.
     pub fn stored<'s>(&'s self, overlay: &'s Overlay) -> Option<StoredValue<'s>> {
         match self {
             CurrentValue::Absent => None,
@@ -40,10 +39,9 @@ impl CurrentValue<'_> {
         }
     }
 
-    /// Like `stored`, but returns only the revision and the value.
-    pub fn entry<'s>(&'s self, overlay: &'s Overlay) -> Option<(u64, &'s [u8])> {
-        let stored = self.stored(overlay)?;
-        Some((stored.revision, stored.bytes))
+    /// Returns the length of the value, which is zero if it is absent.
+    pub fn length(&self, overlay: &Overlay) -> usize {
+        self.stored(overlay).map_or(0, |stored| stored.bytes.len())
     }
 
     /// Returns the bytes of a row that `Overlay::put_row` wrote.
@@ -80,11 +78,14 @@ pub(in crate::store) struct StagedData<'a> {
     pub overlay: &'a mut Overlay,
     pub timers: &'a mut Overlay,
     pub pages: &'a mut PageBuffer,
+    /// Writes to the group's own rows. `undo` does not revert them.
+    pub group_rows: &'a mut Overlay,
     pub stored: StoredRows<'a>,
     pub budget: &'a mut CostBudget,
     pub key_range: &'a KeyRange,
     /// The numeric prefix of the shard's data, timer and page rows in RocksDB.
     pub keyspace: u32,
+    pub group_keyspace: u32,
     /// The time at the record, which decides expiry.
     pub clock: ExpiryClock,
     /// The position of the record's first write in `overlay`.
@@ -129,15 +130,11 @@ impl<'a> StagedData<'a> {
         timer.encode(|parts| self.timers.put_row(key, parts));
     }
 
-    /// Reads one of a group's internal rows, whose staged writes are in `rows`.
-    pub fn group_row(
-        &mut self,
-        rows: &mut Overlay,
-        group_keyspace: u32,
-        key: &[u8],
-    ) -> Result<Option<Vec<u8>>, StoreError> {
-        let current = self.locate(rows.find(key), group_prefix(group_keyspace), key)?;
-        Ok(current.row(rows).map(<[u8]>::to_vec))
+    /// Reads one of the group's own rows.
+    pub fn group_row(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        let overlay_position = self.group_rows.find(key);
+        let current = self.locate(overlay_position, group_prefix(self.group_keyspace), key)?;
+        Ok(current.row(self.group_rows).map(<[u8]>::to_vec))
     }
 
     /// Like `locate`, for a row that holds a `StoredValue`.
@@ -179,14 +176,8 @@ impl<'a> StagedData<'a> {
     /// another replica may have to read them from RocksDB.
     pub fn read_and_charge(&mut self, key: &[u8]) -> Result<CurrentValue<'a>, StoreError> {
         let current = self.current(key)?;
-        let is_written_by_this_record = match &current {
-            CurrentValue::InOverlay(position) => *position >= self.first_write_of_record,
-            _ => false,
-        };
-        if !is_written_by_this_record {
-            let entry = current.entry(self.overlay);
-            self.budget
-                .charge(entry.map_or(0, |(_, value)| value.len()));
+        if self.write_of_this_record(&current).is_none() {
+            self.budget.charge(current.length(self.overlay));
         }
         Ok(current)
     }
@@ -216,12 +207,16 @@ impl<'a> StagedData<'a> {
     /// Returns true if an append in the current record produced the value. Appends produce a
     /// `Value::Buffer`, which a further append extends without copying.
     pub fn is_appended_by_this_record(&self, current: &CurrentValue<'a>) -> bool {
-        match current {
-            CurrentValue::InOverlay(position) => {
-                *position >= self.first_write_of_record
-                    && matches!(self.overlay.writes()[*position].value, Value::Buffer { .. })
+        let write = self.write_of_this_record(current);
+        write.is_some_and(|write| matches!(write.value, Value::Buffer { .. }))
+    }
+
+    fn write_of_this_record(&self, current: &CurrentValue<'a>) -> Option<&Write> {
+        match *current {
+            CurrentValue::InOverlay(position) if position >= self.first_write_of_record => {
+                Some(&self.overlay.writes()[position])
             }
-            _ => false,
+            _ => None,
         }
     }
 
@@ -290,16 +285,9 @@ impl<'a> StagedData<'a> {
         }
     }
 
-    pub fn undo(
-        &mut self,
-        DataSavepoint {
-            data,
-            timers,
-            pages,
-        }: DataSavepoint,
-    ) {
-        self.pages.undo(pages);
-        self.overlay.undo(data);
-        self.timers.undo(timers);
+    pub fn undo(&mut self, savepoint: DataSavepoint) {
+        self.pages.undo(savepoint.pages);
+        self.overlay.undo(savepoint.data);
+        self.timers.undo(savepoint.timers);
     }
 }

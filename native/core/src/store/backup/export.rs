@@ -3,23 +3,21 @@
 
 use std::collections::VecDeque;
 
-use rocksdb::ReadOptions;
-
 use super::rows::{BackupPosition, Predecessor, row_key, row_type};
 use crate::store::apply::idempotency::{
     IdempotencyTotals, queue_row_range_from, queued_row_keys, user_row_range,
 };
 use crate::store::db::keys::{
-    CHANGE_LOG_HEAD_TAG, IDEMPOTENCY_TOTALS_KEY, KEYSPACE_ID_BYTES, KIND_GROUP, Prefix, RowRange,
-    USERS_KEY, change_log_page_key, group_prefix,
+    IDEMPOTENCY_TOTALS_KEY, KEYSPACE_ID_BYTES, KIND_GROUP, RowRange, USERS_KEY,
+    change_log_page_key, group_prefix,
 };
 use crate::store::watch::change_log::{ChangeLogHead, STORED_PAGE_BYTES, parse_page};
 use crate::store::{ReadSnapshot, StoreError};
 
 /// Returns the group's position, and whether an incremental backup can continue from it.
 pub fn backup_position(snapshot: &ReadSnapshot) -> Result<(BackupPosition, bool), StoreError> {
-    let head = change_log_head(snapshot)?;
-    let totals = snapshot.get(&prefix_of(snapshot), IDEMPOTENCY_TOTALS_KEY)?;
+    let head = ChangeLogHead::read(snapshot)?;
+    let totals = snapshot.group_row(IDEMPOTENCY_TOTALS_KEY)?;
     let position = BackupPosition {
         index: snapshot.applied().index,
         change_log: head.end,
@@ -29,18 +27,6 @@ pub fn backup_position(snapshot: &ReadSnapshot) -> Result<(BackupPosition, bool)
         position,
         head.is_recording() || snapshot.descriptor().key_range.system,
     ))
-}
-
-fn prefix_of(snapshot: &ReadSnapshot) -> Prefix {
-    group_prefix(snapshot.descriptor().group_keyspace.id())
-}
-
-fn change_log_head(snapshot: &ReadSnapshot) -> Result<ChangeLogHead, StoreError> {
-    ChangeLogHead::decode(
-        snapshot
-            .get(&prefix_of(snapshot), &[CHANGE_LOG_HEAD_TAG])?
-            .as_deref(),
-    )
 }
 
 /// Rows that remain to be exported.
@@ -70,7 +56,7 @@ pub struct IncrementExport {
 impl IncrementExport {
     /// Fails with `HistoryLost` if the change log does not reach back to `since`.
     pub fn new(snapshot: ReadSnapshot, since: Predecessor) -> Result<IncrementExport, StoreError> {
-        let ChangeLogHead { floor, end, .. } = change_log_head(&snapshot)?;
+        let ChangeLogHead { floor, end, .. } = ChangeLogHead::read(&snapshot)?;
         let from = since.position.change_log;
         if from < floor || from > end || since.position.index > snapshot.applied().index {
             return Err(StoreError::HistoryLost);
@@ -139,22 +125,19 @@ fn export_source(
             })
             .map(|(key, _)| Source::PendingRows(successor(key))),
         Source::GroupRows(range) => {
-            let rest = scan(snapshot, range, |key, row| {
+            let rest = snapshot.visit_rows(range, |key, row| {
                 Ok(emit(row_type::PUT, &key[KEYSPACE_ID_BYTES..], row))
             })?;
             rest.map(Source::GroupRows)
         }
         Source::QueuedEntries(range) => {
-            let rest = scan(snapshot, range, |_, item| {
+            let rest = snapshot.visit_rows(range, |_, item| {
                 let [key, _] = queued_row_keys(item)?;
-                let entry = snapshot.get(&prefix_of(snapshot), &key)?;
+                let entry = snapshot.group_row(&key)?;
                 let entry = entry
                     .ok_or_else(|| StoreError::corrupted("an idempotency entry is missing"))?;
-                Ok(emit(
-                    row_type::PUT,
-                    &[&[KIND_GROUP], &key[..]].concat(),
-                    &entry,
-                ))
+                let store_key = [&[KIND_GROUP], &key[..]].concat();
+                Ok(emit(row_type::PUT, &store_key, &entry))
             })?;
             rest.map(Source::QueuedEntries)
         }
@@ -170,12 +153,13 @@ fn export_change_log(
     if from == end {
         return Ok(None);
     }
-    let page_key = |number| [&prefix_of(snapshot)[..], &change_log_page_key(number)].concat();
+    let prefix = group_prefix(snapshot.descriptor().group_keyspace.id());
+    let page_key = |number| [&prefix[..], &change_log_page_key(number)].concat();
     let pages = (
         page_key(from / STORED_PAGE_BYTES),
         page_key(end.div_ceil(STORED_PAGE_BYTES)),
     );
-    let rest = scan(snapshot, pages, |key, row| {
+    let rest = snapshot.visit_rows(pages, |key, row| {
         let number = from / STORED_PAGE_BYTES;
         let row = key.ends_with(&change_log_page_key(number)).then_some(row);
         let bytes = &parse_page(number, row, end)?.1[(from % STORED_PAGE_BYTES) as usize..];
@@ -188,25 +172,6 @@ fn export_change_log(
         ));
     }
     Ok(Some(Source::ChangeLog { from, end }))
-}
-
-/// Visits rows until `visit` returns true, and then returns the rest of the range.
-fn scan(
-    snapshot: &ReadSnapshot,
-    (from, end): RowRange,
-    mut visit: impl FnMut(&[u8], &[u8]) -> Result<bool, StoreError>,
-) -> Result<Option<RowRange>, StoreError> {
-    let mut options = ReadOptions::default();
-    options.fill_cache(false); // do not evict frequently read blocks
-    let mut rows = snapshot.rows((from, end.clone()), options, /* reverse */ false);
-    while let Some((key, row)) = rows.item() {
-        if visit(key, row)? {
-            return Ok(Some((successor(key), end)));
-        }
-        rows.advance();
-    }
-    rows.status()?;
-    Ok(None)
 }
 
 fn successor(key: &[u8]) -> Vec<u8> {

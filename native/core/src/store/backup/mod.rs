@@ -1,5 +1,5 @@
-//! Incremental backups: what one group has changed between two *restore points*, which are pinned
-//! states of the whole cluster. docs/internals/snapshot-format.md specifies the rows.
+//! Incremental backups: what one group has changed between two restore points.
+//! docs/internals/snapshot-format.md specifies the rows.
 //!
 //! SAFETY: replaying an incremental backup yields the data rows of its restore point.
 //! Claim:   if the rows equal those of the previous point before the replay, they equal those of

@@ -16,8 +16,6 @@ use crate::store::expiry::timer::Timer;
 use crate::store::watch::change_log::{Change, ChangeKind};
 use crate::store::{AppliedPosition, StagedState, StoreError};
 
-const BATCH_BYTES: usize = 1024 * 1024;
-
 pub struct BackupReplay<'s> {
     database: &'s Database,
     data_keyspace: u32,
@@ -45,7 +43,7 @@ impl<'s> BackupReplay<'s> {
         if is_tracked(key) && (!system || key[0] == KIND_GROUP) {
             self.set_row(key, Some(value));
         }
-        self.write_if_full()
+        self.database.write_rows_if_full(&mut self.batch)
     }
 
     /// Replays the next row of `reader`'s part of an incremental backup, which ends at `applied`.
@@ -68,14 +66,12 @@ impl<'s> BackupReplay<'s> {
     /// Deletes the keys of distributed locks, and empties their wait queues.
     pub fn drop_locks(&mut self) -> Result<(), StoreError> {
         self.write()?;
-        let (data, timers) = (
-            data_prefix(self.data_keyspace),
-            timer_prefix(self.data_keyspace),
-        );
+        let data = data_prefix(self.data_keyspace);
+        let timers = timer_prefix(self.data_keyspace);
         let mut rows = self
             .database
             .rows(timer_row_range_between(self.data_keyspace, &[], &[]));
-        while let Some((key, timer)) = rows.item() {
+        while let Some((key, timer)) = rows.next_row()? {
             let (key, timer) = (&key[PREFIX_BYTES..], Timer::parse(timer)?);
             if let Some(row) = self.read(&data, key)?
                 && is_lock_expiry(StoredValue::parse(&row)?.expires_at)
@@ -86,35 +82,18 @@ impl<'s> BackupReplay<'s> {
                 self.batch
                     .put_timer(self.data_keyspace, key, Timer::at(timer.due));
             }
-            rows.next();
         }
-        rows.status()?;
         self.write()
     }
 
     /// Writes the buffered rows. Must be called after the last row.
     pub fn write(&mut self) -> Result<(), StoreError> {
-        if self.batch.count() > 0 {
-            self.database
-                .write(self.batch.finish(), /* no_slowdown */ false)?;
-            self.batch.start();
-        }
-        Ok(())
-    }
-
-    fn write_if_full(&mut self) -> Result<(), StoreError> {
-        match self.batch.bytes() < BATCH_BYTES {
-            true => Ok(()),
-            false => self.write(),
-        }
+        self.database.write_rows(&mut self.batch)
     }
 
     fn read(&mut self, prefix: &Prefix, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         self.write()?;
-        let row = self
-            .database
-            .get(&[prefix, key].concat(), &self.database.disk_options)?;
-        Ok(row.map(|row| row.to_vec()))
+        self.database.row(prefix, key)
     }
 
     fn apply(&mut self, operation: Operation<'_>, clock: ExpiryClock) -> Result<(), StoreError> {
@@ -128,7 +107,7 @@ impl<'s> BackupReplay<'s> {
                 self.set_row(key, row);
             }
         }
-        self.write_if_full()
+        self.database.write_rows_if_full(&mut self.batch)
     }
 
     fn apply_page_edit(&mut self, edit: PageEdit<'_>) -> Result<(), StoreError> {
@@ -162,39 +141,24 @@ impl<'s> BackupReplay<'s> {
     }
 
     fn apply_change(&mut self, next: Change<'_>, clock: ExpiryClock) -> Result<(), StoreError> {
-        let (data, timers) = (
-            data_prefix(self.data_keyspace),
-            timer_prefix(self.data_keyspace),
-        );
-        let Change {
-            key,
-            expires_at,
-            value_type,
-            value: bytes,
-            ..
-        } = next;
+        let data = data_prefix(self.data_keyspace);
+        let timers = timer_prefix(self.data_keyspace);
+        let (key, expires_at) = (next.key, next.expires_at);
         match next.kind {
-            ChangeKind::Put { revision } => self.batch.put_value(
-                &data,
-                key,
-                StoredValue {
+            ChangeKind::Put { revision } => {
+                let stored = StoredValue {
                     revision,
                     expires_at,
-                    value_type,
-                    bytes,
-                },
-            ),
+                    value_type: next.value_type,
+                    bytes: next.value,
+                };
+                self.batch.put_value(&data, key, stored);
+            }
             ChangeKind::Touch { .. } => {
                 // The key is absent if the previous backup had its deletion as a pending row.
                 if let Some(row) = self.read(&data, key)? {
-                    self.batch.put_value(
-                        &data,
-                        key,
-                        StoredValue {
-                            expires_at,
-                            ..StoredValue::parse(&row)?
-                        },
-                    );
+                    let stored = StoredValue::parse(&row)?.with_expiry(expires_at);
+                    self.batch.put_value(&data, key, stored);
                 }
             }
             _ => self.batch.delete(&data, key),
@@ -221,14 +185,13 @@ impl<'s> BackupReplay<'s> {
         let [from, end] =
             bounds.map(|position| queue_row_range_from(self.group_keyspace, position).0);
         let mut queue = self.database.rows((from, end));
-        while let Some((key, item)) = queue.item() {
+        while let Some((key, item)) = queue.next_row()? {
             self.batch.delete(&prefix, &key[PREFIX_BYTES..]);
             for key in queued_row_keys(item)? {
                 self.batch.delete(&prefix, &key);
             }
-            self.write_if_full()?;
-            queue.next();
+            self.database.write_rows_if_full(&mut self.batch)?;
         }
-        Ok(queue.status()?)
+        Ok(())
     }
 }

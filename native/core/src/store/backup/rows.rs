@@ -2,12 +2,12 @@
 //! `| 5 | sequence u64 BE | type u8 | store key … |`, so rows sort in the order of their replay.
 
 use crate::bytes::u64_at;
-use crate::command::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::command::limits::{REPLY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::store::apply::page_buffer::PageEdit;
 use crate::store::db::keys::{
     KIND_DATA, KIND_GROUP, KIND_PAGE, KIND_TIMER, USERS_KEY, split_page_key,
 };
-use crate::store::is_valid_row;
+use crate::store::shard::replace::{is_valid_key, is_valid_row};
 use crate::store::watch::change_log::{CHANGE_HEADER_BYTES, Change, ChangeKind};
 
 /// The first byte of each key in an incremental backup. No row of the store has this kind.
@@ -21,13 +21,8 @@ pub(super) mod row_type {
 }
 
 pub(super) fn row_key(sequence: u64, row_type: u8, store_key: &[u8]) -> Vec<u8> {
-    [
-        &[KIND_INCREMENT][..],
-        &sequence.to_be_bytes(),
-        &[row_type],
-        store_key,
-    ]
-    .concat()
+    let sequence = sequence.to_be_bytes();
+    [&[KIND_INCREMENT][..], &sequence, &[row_type], store_key].concat()
 }
 
 /// Where a group was at a restore point. A group that a split has created since then is read from
@@ -160,10 +155,6 @@ impl IncrementReader {
         self.partial_change.drain(..consumed_bytes);
         Some(())
     }
-}
-
-fn is_valid_key(key: &[u8]) -> bool {
-    (1..=KEY_BYTES_MAX).contains(&key.len())
 }
 
 /// Returns true for the rows that incremental backups keep up to date: data, timers, pages, users

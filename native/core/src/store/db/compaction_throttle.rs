@@ -4,8 +4,8 @@
 //! An unthrottled compaction occupies a CPU for 20 ms at a time and fills the disk's queue. A
 //! throttled one works in *steps* of `STEP_BYTES`, and sleeps after each step for three times as
 //! long as the step took. Throttling stops when level-0 files accumulate, because RocksDB would
-//! eventually stall writes. The sleep is in a compaction filter, which RocksDB calls for each
-//! key-value pair (row) that it keeps.
+//! eventually stall writes. The sleep is in a compaction filter, which RocksDB calls for each row
+//! that it keeps.
 
 use std::ffi::CStr;
 use std::sync::Arc;

@@ -1,23 +1,24 @@
-//! A wrapper around RocksDB. A *row* is one RocksDB key with its value; `keys.rs` describes their
-//! layout. All rows are in the default column family, except for those of `change_log_family.rs`.
-//! RocksDB's own write-ahead log is disabled, because the Raft log restores unflushed writes after
-//! a crash.
+//! A wrapper around RocksDB. `keys.rs` describes the layout of its rows. All rows are in the
+//! default column family, except for those of `change_log_family.rs`. RocksDB's own write-ahead log
+//! is disabled, because the Raft log restores unflushed writes after a crash.
 
 use std::path::Path;
 
 use rocksdb::{
-    Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, DBRawIterator,
-    DEFAULT_COLUMN_FAMILY_NAME, ErrorKind, FlushOptions, InfoLogger, LogLevel, Options,
-    PrefixRange, Range, ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions, properties,
+    Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, DEFAULT_COLUMN_FAMILY_NAME,
+    ErrorKind, FlushOptions, InfoLogger, LogLevel, Options, Range, ReadOptions, ReadTier, Snapshot,
+    WriteBatch, WriteOptions, properties,
 };
 
 use super::change_log_family::{self, BlobGcSwitch, CHANGE_LOG_FAMILY};
 use super::compaction_throttle::{CompactionUrgency, level0_file_count};
 use super::keys::{
-    IDENTITY_KEY, METADATA_PREFIX, PREFIX_BYTES, RowRange, change_log_page_key,
+    IDENTITY_KEY, METADATA_PREFIX, PREFIX_BYTES, Prefix, RowRange, change_log_page_key,
     change_log_page_range, group_prefix, is_change_log_page, keyspace_begin, keyspace_end,
+    metadata_row_range,
 };
 use super::options::{DELETIONS_WINDOW, TABLE_FILE_BYTES};
+use super::rows::Rows;
 use super::write_batch::WriteBatchBuilder;
 use crate::store::{MemoryDisk, StoreError, StoreOptions};
 use crate::sys;
@@ -38,6 +39,7 @@ const COMPACTION_BYTES_MAX: u64 = 25 * TABLE_FILE_BYTES;
 const MEMORY_L0_FILES_MAX: i32 = 4;
 /// The number of point tombstones that accompany the range tombstone of a whole change log.
 const DUMMY_PAGE_DELETIONS: u64 = 64;
+const FULL_BATCH_BYTES: usize = 1024 * 1024;
 
 pub(in crate::store) struct Database {
     pub db: DB,
@@ -110,7 +112,7 @@ impl Database {
             .set_capacity(self.block_cache_bytes.saturating_sub(bytes));
     }
 
-    fn default_family(&self) -> &ColumnFamily {
+    pub fn default_family(&self) -> &ColumnFamily {
         self.db
             .cf_handle(DEFAULT_COLUMN_FAMILY_NAME)
             .expect("the store is opened with this column family")
@@ -146,12 +148,27 @@ impl Database {
         if check_identity(&self.db, identity)? {
             return Ok(());
         }
-        let mut batch = WriteBatch::default();
-        batch.put(
-            identity_row_key(),
-            [&FORMAT_VERSION.to_le_bytes(), identity].concat(),
-        );
-        self.write(batch, /* no_slowdown */ false)
+        let mut batch = WriteBatchBuilder::started();
+        let row = [&FORMAT_VERSION.to_le_bytes(), identity].concat();
+        batch.put_metadata(IDENTITY_KEY, &row);
+        self.write_rows(&mut batch)
+    }
+
+    /// Writes and empties `batch`, unless it is empty. Waits during a write stall.
+    pub fn write_rows(&self, batch: &mut WriteBatchBuilder) -> Result<(), StoreError> {
+        if batch.count() > 0 {
+            self.write(batch.finish(), /* no_slowdown */ false)?;
+            batch.start();
+        }
+        Ok(())
+    }
+
+    /// Calls `write_rows` once `batch` is large, which bounds the memory of an offline rewrite.
+    pub fn write_rows_if_full(&self, batch: &mut WriteBatchBuilder) -> Result<(), StoreError> {
+        match batch.bytes() < FULL_BATCH_BYTES {
+            true => Ok(()),
+            false => self.write_rows(batch),
+        }
     }
 
     /// Writes a batch. With `no_slowdown`, fails with `Busy` and writes nothing if RocksDB would
@@ -186,22 +203,23 @@ impl Database {
         }
     }
 
-    /// Returns an iterator over the current rows of a range, positioned at the first one. The
-    /// start of the range determines the column family.
-    pub fn rows(&self, (from, end): RowRange) -> DBRawIterator<'_> {
-        let family = self.family_of(&from);
-        let mut options = ReadOptions::default();
-        options.set_iterate_lower_bound(from);
-        options.set_iterate_upper_bound(end);
-        let mut rows = self.db.raw_iterator_cf_opt(family, options);
-        rows.seek_to_first();
-        rows
+    /// Reads the row whose key is `prefix` followed by `key`. May access the disk.
+    pub fn row(&self, prefix: &Prefix, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        let row = self.get(&[prefix, key].concat(), &self.disk_options)?;
+        Ok(row.map(|row| row.to_vec()))
     }
 
-    pub fn has_rows(&self, from: &[u8], end: &[u8]) -> Result<bool, StoreError> {
-        let rows = self.rows((from.to_vec(), end.to_vec()));
-        rows.status()?;
-        Ok(rows.valid())
+    /// Iterates over the current rows of a range, whose start determines the column family.
+    pub fn rows(&self, (from, end): RowRange) -> Rows<'_> {
+        let family = self.family_of(&from);
+        let mut options = ReadOptions::default();
+        options.set_iterate_range(from..end);
+        let stored = self.db.raw_iterator_cf_opt(family, options);
+        Rows::new(stored, Default::default(), /* reverse */ false)
+    }
+
+    pub fn has_rows(&self, range: RowRange) -> Result<bool, StoreError> {
+        Ok(self.rows(range).next_row()?.is_some())
     }
 
     /// Flushes the memtables and waits. `written_bytes` is an upper bound on the bytes written
@@ -223,13 +241,8 @@ impl Database {
     }
 
     fn compact_memory_disk(&self) {
-        let file_counts = self
-            .families()
-            .map(|family| level0_file_count(&self.db, family));
-        if file_counts
-            .iter()
-            .any(|count| *count >= Some(MEMORY_L0_FILES_MAX))
-        {
+        let is_due = |family| level0_file_count(&self.db, family) >= Some(MEMORY_L0_FILES_MAX);
+        if self.families().into_iter().any(is_due) {
             for family in self.families() {
                 self.db.compact_range_cf::<&[u8], &[u8]>(family, None, None);
             }
@@ -243,9 +256,12 @@ impl Database {
         self.blob_gc
             .update(&self.db, RECLAIM_BYTES_MIN, |live_bytes| {
                 let needed = live_bytes + self.unflushed_bytes() + TABLE_FILE_BYTES;
-                self.memory_disk.is_some()
-                    || sys::free_bytes(self.db.path()).is_none_or(|free| free >= needed)
+                self.memory_disk.is_some() || self.has_free_bytes(needed)
             });
+    }
+
+    fn has_free_bytes(&self, needed: u64) -> bool {
+        sys::free_bytes(self.db.path()).is_none_or(|free| free >= needed)
     }
 
     /// Returns the size of the table files and blob files.
@@ -260,7 +276,7 @@ impl Database {
     fn has_disk_space_for(&self, written_bytes: u64) -> bool {
         // Both sizes overestimate the data to flush, so use the smaller one.
         let needed = written_bytes.min(self.unflushed_bytes()) + FLUSH_OVERHEAD_BYTES;
-        sys::free_bytes(self.db.path()).is_none_or(|free| free >= needed)
+        self.has_free_bytes(needed)
     }
 
     /// Returns true if the disk has room for a flush, and for compacting a range with `live_bytes`
@@ -270,8 +286,7 @@ impl Database {
         let output_bytes = live_bytes.min(COMPACTION_BYTES_MAX) + 2 * TABLE_FILE_BYTES;
         let store_bytes = self.int_property(properties::LIVE_SST_FILES_SIZE);
         let needed = output_bytes.min(store_bytes) + self.unflushed_bytes();
-        self.memory_disk.is_none()
-            && sys::free_bytes(self.db.path()).is_none_or(|free| free >= needed)
+        self.memory_disk.is_none() && self.has_free_bytes(needed)
     }
 
     /// Returns the uncompressed size of a row in the table files, ignoring the memtables. Returns
@@ -321,9 +336,9 @@ impl Database {
         value.ok().flatten().unwrap_or(0)
     }
 
-    /// Deletes all rows of a keyspace (a numeric key prefix), and removes its SST files
-    /// immediately. The keyspace must have no readers. Returns true if the caller should flush to
-    /// reclaim disk space (see `delete_rows`).
+    /// Deletes all rows of a keyspace, and removes its SST files immediately. The keyspace must
+    /// have no readers. Returns true if the caller should flush to reclaim disk space (see
+    /// `delete_rows`).
     pub fn delete_keyspace(&self, keyspace: u32) -> Result<bool, StoreError> {
         let (begin, end) = (keyspace_begin(keyspace), keyspace_end(keyspace));
         self.db.delete_file_in_range(&begin[..], &end[..])?;
@@ -364,7 +379,7 @@ impl Database {
         let (pages_begin, pages_end) = change_log_page_range(keyspace);
         let overlaps = begin < &pages_end[..] && &pages_begin[..] < end;
         // A page that cannot be read must be deleted too.
-        if !overlaps || matches!(self.has_rows(&pages_begin, &pages_end), Ok(false)) {
+        if !overlaps || matches!(self.has_rows(change_log_page_range(keyspace)), Ok(false)) {
             return false;
         }
         batch.delete_page_range(&pages_begin, &pages_end);
@@ -427,18 +442,14 @@ pub(in crate::store) fn read_group_rows<T>(
     parse_key: fn(&[u8]) -> Option<u32>,
     decode: fn(&[u8]) -> Result<T, StoreError>,
 ) -> Result<Vec<(u32, T)>, StoreError> {
-    let mut options = ReadOptions::default();
-    options.set_iterate_range(PrefixRange(&METADATA_PREFIX[..]));
     let mut found = Vec::new();
-    let mut rows = db.raw_iterator_opt(options);
-    rows.seek_to_first();
-    while let Some((key, value)) = rows.item() {
+    let options = ReadOptions::default();
+    let mut rows = Rows::stored(db, metadata_row_range(), options, /* reverse */ false);
+    while let Some((key, value)) = rows.next_row()? {
         if let Some(group) = parse_key(key) {
             found.push((group, decode(value)?));
         }
-        rows.next();
     }
-    rows.status()?;
     Ok(found)
 }
 

@@ -67,8 +67,7 @@ impl Flusher {
         Ok(())
     }
 
-    /// Reads the flushed indexes from the table files, and copies them into `published`, the
-    /// in-memory group state that readers see.
+    /// Reads the flushed indexes from the table files, and copies them into `published`.
     pub(in crate::store) fn reload_flushed_indexes(&self) -> Result<(), StoreError> {
         let groups = self.published.lock().unflushed_groups.clone();
         for group in groups {

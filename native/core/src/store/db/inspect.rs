@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use rocksdb::{DB, ReadOptions};
+use rocksdb::DB;
 
 use super::compaction_throttle::CompactionUrgency;
 use super::database::{decode_identity_row, identity_row_key, open_read_only};
@@ -11,6 +11,7 @@ use super::keys::{
     group_row_range,
 };
 use super::options::StoreOptions;
+use super::rows::{Rows, uncached};
 use crate::store::shard::group_state::{GroupState, read_group_states};
 use crate::store::{AppliedPosition, KeyRange, StoreError};
 
@@ -19,11 +20,10 @@ use crate::store::{AppliedPosition, KeyRange, StoreError};
 pub struct StoredGroup {
     pub group: u32,
     pub key_range: KeyRange,
-    /// The last applied log entry: its Raft index and term, its timestamp, and the key-value
-    /// revision (as in etcd) that it reached.
+    /// The last applied log entry.
     pub applied: AppliedPosition,
     pub keys: u64,
-    /// The number of client sessions, which deduplicate retried writes.
+    /// The number of client sessions.
     pub sessions: u64,
     /// The uncompressed size of keys and values, without the change log.
     pub bytes: u64,
@@ -50,27 +50,18 @@ fn count_rows(db: &DB, group: u32, state: GroupState) -> Result<StoredGroup, Sto
         applied: state.applied,
         ..StoredGroup::default()
     };
-    // A group's rows are under two key prefixes (keyspaces): one for the clients' keys, and one for
-    // bookkeeping such as sessions.
     let bookkeeping_rows = group_row_range(state.group_keyspace);
     let [data_rows, _, page_rows] = client_row_ranges(state.data_keyspace, &state.key_range);
-    for (from, end) in [bookkeeping_rows, data_rows, page_rows] {
-        let kind = from[KEYSPACE_ID_BYTES];
-        let mut options = ReadOptions::default();
-        options.fill_cache(false);
-        options.set_iterate_lower_bound(from);
-        options.set_iterate_upper_bound(end);
-        let mut rows = db.raw_iterator_opt(options);
-        rows.seek_to_first();
-        while let Some((key, value)) = rows.item() {
+    for range in [bookkeeping_rows, data_rows, page_rows] {
+        let kind = range.0[KEYSPACE_ID_BYTES];
+        let mut rows = Rows::stored(db, range, uncached(), /* reverse */ false);
+        while let Some((key, value)) = rows.next_row()? {
             summary.bytes += (key.len() + value.len()) as u64;
             // Each session has exactly one row with this tag.
             let is_session = kind == KIND_GROUP && key.get(PREFIX_BYTES) == Some(&SESSION_ROW_TAG);
             summary.keys += u64::from(kind == KIND_DATA);
             summary.sessions += u64::from(is_session);
-            rows.next();
         }
-        rows.status()?;
     }
     summary.key_range = state.key_range;
     Ok(summary)

@@ -1,9 +1,8 @@
 //! The layout of RocksDB keys and values. The format is frozen: see docs/internals/log-format.md,
 //! "State machine".
 //!
-//! A *row* is one RocksDB key with its value. Each key begins with a *keyspace* id. Keyspaces
-//! separate the states of different Raft groups, and also a group's old state from the snapshot
-//! that replaces it.
+//! Each key begins with a *keyspace* id. Keyspaces separate the states of different Raft groups,
+//! and also a group's old state from the snapshot that replaces it.
 //!
 //! The *kind* byte that follows says what the row holds: metadata of the store, the bookkeeping of
 //! one group, a client's data, or a *timer* that schedules the expiry of a client's key. Times are
@@ -107,17 +106,13 @@ pub(in crate::store) const METADATA_PREFIX: Prefix = prefix(0, KIND_METADATA);
 /// A range of RocksDB keys: the inclusive start and the exclusive end.
 pub(in crate::store) type RowRange = (Vec<u8>, Vec<u8>);
 
-/// Returns the range of a group's sessions, change log, transaction locks and users row.
-pub(in crate::store) fn group_row_range(group_keyspace: u32) -> RowRange {
-    (
-        group_prefix(group_keyspace).to_vec(),
-        // The data kind directly follows the group kind, so its prefix is the exclusive end.
-        data_prefix(group_keyspace).to_vec(),
-    )
+pub(in crate::store) fn metadata_row_range() -> RowRange {
+    row_range(0, KIND_METADATA, &[], &[])
 }
 
-pub(in crate::store) fn data_row_range(data_keyspace: u32, key_range: &KeyRange) -> RowRange {
-    data_row_range_between(data_keyspace, &key_range.start, &key_range.end)
+/// Returns the range of a group's sessions, change log, transaction locks and users row.
+pub(in crate::store) fn group_row_range(group_keyspace: u32) -> RowRange {
+    row_range(group_keyspace, KIND_GROUP, &[], &[])
 }
 
 /// Returns the range of the data rows for the client keys in `[first, end)`. An empty `end` is
@@ -196,7 +191,7 @@ pub(in crate::store) fn client_row_ranges(
     key_range: &KeyRange,
 ) -> [RowRange; 3] {
     [
-        data_row_range(data_keyspace, key_range),
+        data_row_range_between(data_keyspace, &key_range.start, &key_range.end),
         timer_row_range_between(data_keyspace, &key_range.start, &key_range.end),
         page_row_range_between(data_keyspace, &key_range.start, &key_range.end),
     ]
@@ -268,19 +263,14 @@ pub(in crate::store) fn tagged_row_range(group_keyspace: u32, tag: u8) -> RowRan
 }
 
 pub(in crate::store) fn event_row_range(group_keyspace: u32) -> RowRange {
-    row_range(
-        group_keyspace,
-        KIND_GROUP,
-        EVENTS_KEY,
-        &[EVENTS_KEY, &[u8::MAX]].concat(),
-    )
+    let end = [EVENTS_KEY, &[u8::MAX]].concat();
+    row_range(group_keyspace, KIND_GROUP, EVENTS_KEY, &end)
 }
 
-/// Returns the key suffix, after `group_prefix`, of a session.
-pub(in crate::store) fn session_row_key(id: u64) -> [u8; 9] {
-    let mut key = [0; 9];
-    key[0] = SESSION_ROW_TAG;
-    key[1..].copy_from_slice(&id.to_be_bytes());
+/// Returns the key suffix, after `group_prefix`, of a row that has a tag and a number.
+pub(in crate::store) fn numbered_key(tag: u8, number: u64) -> [u8; 9] {
+    let mut key = [tag; 9];
+    key[1..].copy_from_slice(&number.to_be_bytes());
     key
 }
 
@@ -295,10 +285,7 @@ pub(in crate::store) fn session_result_key(id: u64, sequence: u64) -> [u8; 17] {
 
 /// Returns the key suffix, after `group_prefix`, of a change log page.
 pub(in crate::store) fn change_log_page_key(number: u64) -> [u8; 9] {
-    let mut key = [0; 9];
-    key[0] = CHANGE_LOG_PAGE_TAG;
-    key[1..].copy_from_slice(&number.to_be_bytes());
-    key
+    numbered_key(CHANGE_LOG_PAGE_TAG, number)
 }
 
 /// Returns true if a row belongs in the change log's column family.
@@ -310,6 +297,12 @@ pub(super) fn is_change_log_page(prefix: &Prefix, suffix: &[u8]) -> bool {
 /// Returns the range of a group's change log pages. They are the last rows of `group_row_range`.
 pub(in crate::store) fn change_log_page_range(group_keyspace: u32) -> RowRange {
     tagged_row_range(group_keyspace, CHANGE_LOG_PAGE_TAG)
+}
+
+/// Splits a little-endian u32 off the front of `bytes`.
+pub(in crate::store) fn split_u32(bytes: &[u8]) -> Option<(u32, &[u8])> {
+    let (number, rest) = bytes.split_first_chunk()?;
+    Some((u32::from_le_bytes(*number), rest))
 }
 
 /// Splits a little-endian u64 off the front of `bytes`.

@@ -1,6 +1,6 @@
 //! Keyspaces: the numeric prefixes of RocksDB keys. When a Raft snapshot replaces the state of a
-//! Raft group, the new state is written into a new keyspace, next to the old one. Rows (RocksDB
-//! key-value pairs) that no group owns any more are deleted in the background.
+//! Raft group, the new state is written into a new keyspace, next to the old one. Rows that no
+//! group owns any more are deleted in the background.
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
-//! An in-memory file system with fault injection. Tests and the simulator run the store (the
-//! RocksDB state machine) on it.
+//! An in-memory file system with fault injection. Tests and the simulator run the store on it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -13,6 +13,7 @@ pub(super) mod memory_disk;
 pub(super) mod options;
 pub(super) mod orphans;
 pub(super) mod reclaim;
+pub(super) mod rows;
 pub(super) mod status;
 pub(super) mod value;
 pub(super) mod write_batch;

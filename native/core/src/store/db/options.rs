@@ -1,5 +1,4 @@
-//! The options of a store (the key-value state machine on RocksDB), and the RocksDB configuration
-//! derived from them.
+//! The options of a store, and the RocksDB configuration derived from them.
 
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DataBlockIndexType, LogLevel,

@@ -1,7 +1,6 @@
-//! Finds rows (RocksDB entries) that no Raft group owns, when the store is opened. They remain if
-//! the node crashes before it has deleted obsolete data, such as that of a removed replica or the
-//! data that a snapshot has replaced. Rows are grouped by *keyspace*, the numeric prefix of their
-//! keys.
+//! Finds rows that no Raft group owns, when the store is opened. They remain if the node crashes
+//! before it has deleted obsolete data, such as that of a removed replica or the data that a
+//! snapshot has replaced.
 
 use rocksdb::DBRawIterator;
 use rustc_hash::FxHashSet;

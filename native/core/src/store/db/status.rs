@@ -19,19 +19,15 @@ pub struct StoreStatus {
     pub stalled: bool,
     /// The number of RocksDB snapshots held open for paged scans and for reads across shards.
     pub read_snapshots: u64,
-    /// The number of client sessions, which deduplicate retried writes. `None` if they could not be
-    /// counted without waiting for a Raft group that was executing log entries.
+    /// The number of client sessions. `None` if they could not be counted without waiting for a
+    /// Raft group that was executing log entries.
     pub sessions: Option<u64>,
     /// The size of the idempotency table.
     pub idempotency_bytes: u64,
 }
 
-pub(in crate::store) fn status(
-    database: &Database,
-    read_snapshots: usize,
-    sessions: Option<usize>,
-    idempotency_bytes: u64,
-) -> StoreStatus {
+/// Returns the statistics that come from RocksDB.
+pub(in crate::store) fn status(database: &Database) -> StoreStatus {
     let read_property = |name: &rocksdb::properties::PropName| database.int_property(name);
     StoreStatus {
         bytes: database.file_bytes(),
@@ -42,8 +38,6 @@ pub(in crate::store) fn status(
         compaction_pending_bytes: read_property(properties::ESTIMATE_PENDING_COMPACTION_BYTES),
         stalled: read_property(properties::IS_WRITE_STOPPED) != 0
             || read_property(properties::ACTUAL_DELAYED_WRITE_RATE) != 0,
-        read_snapshots: read_snapshots as u64,
-        sessions: sessions.map(|sessions| sessions as u64),
-        idempotency_bytes,
+        ..StoreStatus::default()
     }
 }

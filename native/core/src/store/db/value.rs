@@ -70,6 +70,19 @@ impl<'v> StoredValue<'v> {
         }
     }
 
+    #[inline]
+    pub(in crate::store) fn with_expiry(self, expires_at: u64) -> StoredValue<'v> {
+        StoredValue { expires_at, ..self }
+    }
+
+    /// Returns the value as a read reports it: with its expiry in log time, and with its visible
+    /// bytes unless `keys_only` is set.
+    #[inline]
+    pub(in crate::store) fn for_client(self, clock: ExpiryClock, keys_only: bool) -> Self {
+        let bytes = if keys_only { &[] } else { self.visible_bytes() };
+        StoredValue { bytes, ..self }.with_expiry(clock.to_log_time(self.expires_at))
+    }
+
     /// Returns a buffer with the encoded header, and the header's length.
     #[inline]
     pub fn header(&self) -> ([u8; HEADER_BYTES_WITH_TTL], usize) {

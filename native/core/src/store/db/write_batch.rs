@@ -11,9 +11,6 @@
 //!
 //! The layout comes from RocksDB's `db/write_batch.cc`. It is stable because RocksDB stores it in
 //! its own write-ahead log.
-//!
-//! Most writes come from an `Overlay`: the list of writes that were executed in memory, but are not
-//! in RocksDB yet.
 
 use std::ops::Range;
 
@@ -126,18 +123,19 @@ impl WriteBatchBuilder {
 
     /// Stores a page of a collection, or deletes it if `bytes` is empty.
     pub fn set_page(&mut self, keyspace: u32, page_key: &[u8], bytes: &[u8]) {
+        let prefix = page_prefix(keyspace);
         match bytes {
-            [] => self.add_overlay_deletion(
-                &page_prefix(keyspace),
-                page_key,
-                /* is_covered */ false,
-            ),
-            _ => self.put(
-                &page_prefix(keyspace),
-                page_key,
-                /* header */ &[],
-                bytes,
-            ),
+            [] => self.add_overlay_deletion(&prefix, page_key, /* is_covered */ false),
+            _ => self.put(&prefix, page_key, /* header */ &[], bytes),
+        }
+    }
+
+    /// Stores or deletes the row with the full RocksDB key `key`.
+    pub fn set_row(&mut self, key: &[u8], row: Option<&[u8]>) {
+        let (prefix, key) = key.split_first_chunk().expect("every row key has a prefix");
+        match row {
+            Some(row) => self.put(prefix, key, /* header */ &[], row),
+            None => self.delete(prefix, key),
         }
     }
 

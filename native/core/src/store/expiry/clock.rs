@@ -1,10 +1,10 @@
 //! The replicated clocks of a group, by which keys and locks expire.
 //!
-//! *Log time* is in the header of each record (Raft log entry). Leaders advance it with monotonic
-//! clocks, so it misses the time in which no replica was running. That *downtime* is measured with
-//! wall clocks: a no-op record states the earliest and the latest Unix time that the clocks of a
-//! quorum allow (ts/multiraft/peers/wall-clocks.ts). Keys expire by *TTL time*, which is log time
-//! plus downtime. Locks and their queues expire by log time alone.
+//! *Log time* is in the header of each record. Leaders advance it with monotonic clocks, so it
+//! misses the time in which no replica was running. That *downtime* is measured with wall clocks: a
+//! no-op record states the earliest and the latest Unix time that the clocks of a quorum allow
+//! (ts/multiraft/peers/wall-clocks.ts). Keys expire by *TTL time*, which is log time plus downtime.
+//! Locks and their queues expire by log time alone.
 //!
 //! SAFETY: downtime is credited once, and only if a quorum's clocks agree that it has passed.
 //! Claim:   while the wall clocks of a quorum are right, TTL time does not outrun real time.

@@ -1,10 +1,9 @@
 //! An in-memory index of which parts of a Raft group's key range have keys that expire soon.
 //!
-//! Each key with a TTL has a *timer row* in RocksDB, with the time at which it is due. Timer rows
-//! are stored in key order rather than time order, so a shard split divides them without copying.
-//! This index partitions the key range into *spans*, and holds a lower bound on the due times in
-//! each span. A search for expired keys (`expiry_search.rs`) *checks out* a span that is due, scans
-//! it, and *checks it in* again with the exact due times that it found.
+//! Timer rows are stored in key order rather than time order, so a shard split divides them without
+//! copying. This index partitions the key range into *spans*, and holds a lower bound on the due
+//! times in each span. A search for expired keys (`expiry_search.rs`) *checks out* a span that is
+//! due, scans it, and *checks it in* again with the exact due times that it found.
 //!
 //! A *sweep* is a series of searches that visits the due spans once, in key order. Its searches
 //! find different keys, so none has to wait until the previous deletions are written.
@@ -13,9 +12,6 @@
 //! Claim:   a key whose deletion was found but never committed is found again.
 //! Why:     a sweep only orders the spans. A span stays due until a scan finds no due timer in it.
 //! Tested:  tests/store/expiry.rs, the_next_sweep_finds_keys_whose_deletion_was_lost.
-//!
-//! New timers reach RocksDB in batches. They collect in memory in the *open apply batch*. That
-//! batch is then *closed* and written, while later timers collect in a new one.
 //!
 //! The index only guides the search and is not replicated state, so it may differ between replicas.
 //! After a restart, all timers form one span that is due immediately.
@@ -87,7 +83,7 @@ impl ExpiryIndex {
         index
     }
 
-    /// Returns a TTL time (the replicated clock) before which no timer is due.
+    /// Returns a TTL time before which no timer is due.
     pub fn earliest_due(&self) -> u64 {
         let stored = self.by_due_time.first().map_or(NEVER, |(due, _)| *due);
         stored

@@ -1,7 +1,5 @@
 //! Finds expired keys, a bounded number at a time, so that the leader can propose their deletion.
-//! Each key with a TTL has a *timer row*, a RocksDB row with the time at which the key is due.
-//! `ExpiryIndex` divides the timers into *spans* of adjacent keys, and the search scans only the
-//! spans that may be due. Timers are in TTL time, the replicated clock of `clock.rs`.
+//! The search scans only the spans of the `ExpiryIndex` that may be due.
 
 use super::expiry_index::{Key, SpanUpdate, TimerSpan};
 use crate::command::kind;
@@ -96,7 +94,6 @@ impl ExpirySearch {
         span: &TimerSpan,
     ) -> Result<SpanUpdate, StoreError> {
         let key_range = &snapshot.descriptor().key_range;
-        // The numeric prefix of the group's rows in RocksDB.
         let keyspace = snapshot.descriptor().data_keyspace.id();
         let (group_start, group_end) =
             timer_row_range_between(keyspace, &key_range.start, &key_range.end);
@@ -110,7 +107,7 @@ impl ExpirySearch {
         self.timers_scanned += TIMERS_PER_SPAN;
         let mut new_spans: Vec<(Key, u64)> = vec![(span.first.clone(), NEVER)];
         let mut count = 0;
-        while let Some((key, row)) = timers.item() {
+        while let Some((key, row)) = timers.next_row()? {
             let (key, due) = (&key[PREFIX_BYTES..], Timer::parse(row)?.due);
             if count > 0 && count % TIMERS_PER_SPAN == 0 {
                 if self.is_at_limit() {
@@ -127,9 +124,7 @@ impl ExpirySearch {
                 self.commands.push(kind::EXPIRE, key, &[]);
             }
             (count, self.timers_scanned) = (count + 1, self.timers_scanned + 1);
-            timers.advance();
         }
-        timers.status()?;
         // Merge a span with few timers, none of them due. Such a span was not subdivided above.
         let (_, due) = new_spans[0];
         Ok(if count < TIMERS_PER_SPAN / 4 && due > self.time {

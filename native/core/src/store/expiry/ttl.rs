@@ -1,14 +1,9 @@
-//! Keys with a time to live. All times are *TTL time*, a replicated clock that advances with each
-//! record (Raft log entry; see `clock.rs`).
+//! Keys with a time to live. All times are TTL time.
 //!
 //! A value's header holds its expiry time. A separate small *timer row* lets the leader find the
 //! key when it is due (`Store::find_expired_keys`) and propose an expire command. Plain puts and
 //! deletes read nothing, so they may leave a stale timer, which is removed when it becomes due. If
 //! the key is a client's distributed lock, its timer row also holds the lock's holder and waiters.
-//!
-//! Writes wait in two buffers until they go to RocksDB: `overlay` for values, and `timers` for
-//! timer rows. A lookup may find its row in the buffer, so `stored(buffer)` reads its result.
-//! The `budget` limits the work of one record, and rejects commands once it is spent.
 //!
 //! SAFETY: an expired key is invisible, however late it is deleted.
 //! Claim:   from the first record whose time reaches the expiry time, every command and read

@@ -1,7 +1,6 @@
-//! A cross-shard snapshot is a point-in-time view of several shards. This module holds its parts on
-//! this node, under a common id. Each part is a `ReadSnapshot`, a RocksDB snapshot of one shard
-//! (Raft group). The caller (`ts/kv/cross-shard-snapshot`) ensures that the parts show the same
-//! point in time, limits their number, and closes them.
+//! The parts of cross-shard snapshots on this node, under a common id. Each part is the
+//! `ReadSnapshot` of one shard. The caller (`ts/kv/cross-shard-snapshot`) ensures that the parts
+//! show the same point in time, limits their number, and closes them.
 //!
 //! A part may have keys that a cross-shard transaction has locked. Before such a part is read, the
 //! caller must pass it each lock's write set from the part of the lock's coordinator.
@@ -93,8 +92,7 @@ impl CrossShardSnapshots {
             .cloned()
     }
 
-    /// Returns the cross-shard snapshot (a pinned view of several shards) that the request
-    /// specifies, or else `current`.
+    /// Returns the cross-shard snapshot that the request specifies, or else `current`.
     pub(super) fn select<'v>(
         &self,
         request: &ReadRequest<'_>,

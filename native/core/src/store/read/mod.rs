@@ -6,6 +6,5 @@ pub(super) mod point;
 mod query;
 pub(super) mod read_snapshot;
 pub(super) mod row_cache;
-pub(super) mod rows;
 pub(super) mod scan;
 pub(super) mod scan_snapshots;

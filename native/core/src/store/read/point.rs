@@ -1,15 +1,13 @@
-//! Point reads (gets) from one read snapshot, which is a RocksDB snapshot of one Raft group. A
-//! caller on a latency-sensitive thread can restrict a read to memory, and repeat it on another
-//! thread if it misses.
+//! Point reads (gets) from one read snapshot. A caller on a latency-sensitive thread can restrict a
+//! read to memory, and repeat it on another thread if it misses.
 //!
-//! A *stored key* is a client's key with its RocksDB prefix, and a *row* is the stored value with
-//! its header. The *row cache* keeps recently read rows in front of RocksDB.
+//! In this file, `stored_key` is a client's key with its RocksDB prefix.
 //!
 //! TTLs are checked against the time of the last applied log entry.
 
 use std::sync::Arc;
 
-use rocksdb::{DBPinnableSlice, DEFAULT_COLUMN_FAMILY_NAME, Error, ErrorKind};
+use rocksdb::{DBPinnableSlice, Error, ErrorKind};
 
 use super::cross_shard_snapshots::CrossShardSnapshots;
 use super::row_cache::RowCache;
@@ -144,11 +142,8 @@ impl PointReader {
             return Ok(found);
         }
         // The row cache missed, so take a new snapshot and try RocksDB's memtables and block cache.
-        let Some(snapshot) = self
-            .published
-            .snapshot(group)
-            .ok()
-            .filter(|snapshot| is_readable(snapshot.descriptor(), key))
+        let snapshot = self.published.snapshot(group).ok();
+        let Some(snapshot) = snapshot.filter(|snapshot| is_readable(snapshot.descriptor(), key))
         else {
             return Ok(CachedRead::NotInMemory);
         };
@@ -322,9 +317,7 @@ fn read_from_disk(
     snapshot.check_read(request)?;
     let db = &snapshot.database().db;
     let options = snapshot.disk_options();
-    let family = db
-        .cf_handle(DEFAULT_COLUMN_FAMILY_NAME)
-        .ok_or_else(|| StoreError::corrupted("the default column family is missing"))?;
+    let family = snapshot.database().default_family();
     let prefix = data_prefix(snapshot.descriptor().data_keyspace.id());
     let mut response = ReadResponse::new(snapshot, row_cache, request, out);
     // Where each large value was written in the response, so that a repeated key can copy it.
@@ -430,12 +423,8 @@ impl<'o> ReadResponse<'o> {
             self.writer.push_absent(self.absence_token(key));
             return Ok(None);
         };
-        let value = (!self.no_values).then_some(stored.visible_bytes());
-        let expires_at = self.clock.to_log_time(stored.expires_at);
-        let written =
-            self.writer
-                .push_present(stored.revision, expires_at, stored.value_type, value);
-        Ok(Some(written))
+        let stored = stored.for_client(self.clock, self.no_values);
+        Ok(Some(self.writer.push_present(stored)))
     }
 }
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use rocksdb::{DBPinnableSlice, ReadOptions, Snapshot};
 
-use super::rows::{PendingRows, Rows};
 use crate::command::ReadRequest;
 use crate::store::db::database::{Database, snapshot_options};
-use crate::store::db::keys::{Prefix, RowRange, data_prefix};
+use crate::store::db::keys::{Prefix, RowRange, data_prefix, group_prefix};
+use crate::store::db::rows::{PendingRows, Rows, uncached};
 use crate::store::shard::descriptor::RangeDescriptor;
 use crate::store::txn::pinned::add_pending_rows;
 use crate::store::{AppliedPosition, StoreError};
@@ -18,7 +18,7 @@ use crate::store::{AppliedPosition, StoreError};
 #[derive(Clone)]
 pub struct ReadSnapshot {
     inner: Arc<ReadSnapshotInner>,
-    /// Set only in a part of a cross-shard snapshot. See `rows.rs`.
+    /// Set only in a part of a cross-shard snapshot. See `db/rows.rs`.
     pending_rows: Option<Arc<PendingRows>>,
 }
 
@@ -121,8 +121,8 @@ impl ReadSnapshot {
         pending.map_or(stored, |row| row.as_deref())
     }
 
-    /// Returns the snapshot's revision, a per-group command counter. The snapshot contains all
-    /// commands up to this revision, and no later ones.
+    /// Returns the snapshot's revision. The snapshot contains all commands up to this revision, and
+    /// no later ones.
     pub fn revision(&self) -> u64 {
         self.inner.applied.revision
     }
@@ -150,9 +150,8 @@ impl ReadSnapshot {
         // on another shard first, and updates its locked keys here later. A lock from before that
         // revision may therefore hide a committed write, and blocks the read.
         let is_blocked = |key| txn_locks.blocks_key(key, request.required_revision);
-        let reads_cluster_metadata = request.system;
         let descriptor = self.descriptor();
-        if !descriptor.accepts_read(reads_cluster_metadata, request.keys()) {
+        if !descriptor.accepts_read(request.system, request.keys()) {
             return Err(StoreError::WrongShard);
         }
         // A cross-shard snapshot has the committed writes to its locked keys. A read that asks for
@@ -190,6 +189,31 @@ impl ReadSnapshot {
             .get(&[&prefix[..], key].concat(), self.disk_options())
     }
 
+    /// Reads one of the group's own rows.
+    pub(in crate::store) fn group_row(
+        &self,
+        key: &[u8],
+    ) -> Result<Option<DBPinnableSlice<'_>>, StoreError> {
+        self.get(&group_prefix(self.descriptor().group_keyspace.id()), key)
+    }
+
+    /// Passes the rows of a range to `visit` until it returns true, and then returns the rest of
+    /// the range. Does not fill the block cache.
+    pub(in crate::store) fn visit_rows(
+        &self,
+        (from, end): RowRange,
+        mut visit: impl FnMut(&[u8], &[u8]) -> Result<bool, StoreError>,
+    ) -> Result<Option<RowRange>, StoreError> {
+        let mut rows = self.rows((from, end.clone()), uncached(), /* reverse */ false);
+        while let Some((key, row)) = rows.next_row()? {
+            if visit(key, row)? {
+                // Appending a zero byte gives the smallest key after `key`.
+                return Ok(Some(([key, &[0]].concat(), end)));
+            }
+        }
+        Ok(None)
+    }
+
     /// Like `rows`, in ascending order and with the default options.
     pub(in crate::store) fn iterator(&self, range: RowRange) -> Rows<'_> {
         self.rows(range, ReadOptions::default(), /* reverse */ false)
@@ -207,8 +231,7 @@ impl ReadSnapshot {
         let pending = pending.map(|rows| rows.range(from.clone()..end.clone()));
         options.set_snapshot(&self.inner.snapshot.snapshot);
         let family = self.database().family_of(&from);
-        options.set_iterate_lower_bound(from);
-        options.set_iterate_upper_bound(end);
+        options.set_iterate_range(from..end);
         let stored = self.database().db.raw_iterator_cf_opt(family, options);
         Rows::new(stored, pending.unwrap_or_default(), reverse)
     }

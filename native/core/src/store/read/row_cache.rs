@@ -1,6 +1,6 @@
-//! A cache of recently read rows (RocksDB keys and values). A hit costs one hash table lookup
-//! instead of a search through RocksDB's memtables and files. In this file, "snapshot" and
-//! "sequence number" refer to those of RocksDB.
+//! A cache of recently read rows. A hit costs one hash table lookup instead of a search through
+//! RocksDB's memtables and files. In this file, "snapshot" and "sequence number" refer to those of
+//! RocksDB.
 //!
 //! Writes do not remove cache entries. Instead, a write records its sequence number in the array
 //! `write_stamps`, at the hash of its key. A lookup checks this *stamp* to detect a stale entry.

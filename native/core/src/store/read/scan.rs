@@ -1,7 +1,6 @@
 //! Paged range scans of one shard (one Raft `group`), in ascending or descending order. A scan
 //! either reads the current state for each page, or *pins* (keeps open) a `ReadSnapshot`, so that
-//! all its pages show the same point in time. A `ReadSnapshot` is a RocksDB snapshot together with
-//! the shard's metadata at that time.
+//! all its pages show the same point in time.
 
 use std::sync::Arc;
 
@@ -17,16 +16,15 @@ use crate::command::{ParsedScan, ScanSource, parse_changes, parse_scan};
 use crate::store::StoreError;
 use crate::store::db::keys::{
     EVENTS_KEY, IDEMPOTENCY_TOTALS_KEY, NEVER, PREFIX_BYTES, USERS_KEY, data_row_range_between,
-    event_row_range, group_prefix,
+    event_row_range,
 };
+use crate::store::db::rows::uncached;
 use crate::store::db::value::StoredValue;
 use crate::store::encode::{ScanPageHeader, ScanPageWriter, expiry_bytes};
 use crate::store::expiry::clock::is_lock_expiry;
 use crate::store::shard::published::PublishedGroups;
+use crate::store::txn::lock_table::AFTER_ALL_LOCKS;
 use crate::store::watch::pages::read_change_page;
-
-/// Makes `blocks_range` consider every lock, whenever it was taken.
-const ANY_REVISION: u64 = u64::MAX;
 
 /// The limits of one `measure_live_bytes` call, which keep it to a few milliseconds.
 const ROWS_MAX: usize = 16 * 1024;
@@ -55,29 +53,27 @@ impl Scanner {
         now_ms: u64,
         out: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
-        let scan_request = parse_scan(request)?;
-        let (snapshot, id) = match scan_request.source {
+        let request = parse_scan(request)?;
+        let (snapshot, id) = match request.source {
             ScanSource::Current => (self.published.snapshot(group)?, None),
             ScanSource::NewSnapshot => {
                 let snapshot = self.published.snapshot(group)?;
                 let id = self.pinned.lock().pin(snapshot.clone(), now_ms)?;
                 (snapshot, Some(id))
             }
-            ScanSource::Snapshot { id } => {
-                match self.cross_shard.part_for_key(id, scan_request.first) {
-                    Some(snapshot) => (snapshot, Some(id)),
-                    None => (self.pinned.lock().get(id, group, now_ms)?, Some(id)),
-                }
-            }
+            ScanSource::Snapshot { id } => match self.cross_shard.part_for_key(id, request.first) {
+                Some(snapshot) => (snapshot, Some(id)),
+                None => (self.pinned.lock().get(id, group, now_ms)?, Some(id)),
+            },
         };
-        let page = read_page(&snapshot, &scan_request);
+        let page = read_page(&snapshot, &request);
         let has_more = page.as_ref().is_ok_and(|(_, has_more)| *has_more);
         // Release the snapshot after its last page. Also release it if its first page failed,
         // because the client never learns the id. A view of several shards stays open, because
         // `release` does not know its id.
         if let Some(id) = id
             && !has_more
-            && (page.is_ok() || scan_request.source == ScanSource::NewSnapshot)
+            && (page.is_ok() || request.source == ScanSource::NewSnapshot)
         {
             self.pinned.lock().release(id);
         }
@@ -134,30 +130,26 @@ impl Scanner {
         out: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
         let snapshot = self.published.snapshot(group)?;
-        // The descriptor has the shard's key range, and the keyspace (RocksDB key prefix) of its
-        // data.
         let descriptor = snapshot.descriptor();
         if !descriptor.key_range.contains(first) {
             return Ok(());
         }
         let keyspace = descriptor.data_keyspace.id();
         let range = data_row_range_between(keyspace, first, &descriptor.key_range.end);
-        let mut options = ReadOptions::default();
-        options.fill_cache(false);
-        let mut rows = snapshot.rows(range, options, /* reverse */ false);
+        let mut rows = snapshot.rows(range, uncached(), /* reverse */ false);
         let (mut scanned_bytes, mut live_bytes, mut last_key) = (0, 0, Vec::new());
         let mut live_keys = 0u32;
         // Expiry is judged by the timestamp of the last applied log entry.
         let now = snapshot.applied().clock();
         for _ in 0..ROWS_MAX {
-            let Some((key, raw_value)) = rows.item() else {
+            let Some((key, raw_value)) = rows.next_row()? else {
                 break;
             };
             // Without its prefix, the RocksDB key is the client's key.
             key[PREFIX_BYTES..].clone_into(&mut last_key);
             if let Some(stored) = StoredValue::parse_if_live(raw_value, now)? {
                 live_bytes += last_key.len() + stored.bytes.len();
-                if stored.value_type != eraft_redis::ValueType::String {
+                if stored.is_collection() {
                     live_bytes =
                         live_bytes.saturating_add(eraft_redis::page_bytes(stored.bytes) as usize);
                 }
@@ -167,9 +159,7 @@ impl Scanner {
             if live_bytes >= target_bytes || scanned_bytes >= BYTES_MAX {
                 break;
             }
-            rows.advance();
         }
-        rows.status()?;
         if scanned_bytes > 0 {
             out.extend_from_slice(&(live_bytes as u64).to_le_bytes());
             out.extend_from_slice(&live_keys.to_le_bytes());
@@ -183,113 +173,103 @@ impl Scanner {
 fn event_page(snapshot: &ReadSnapshot) -> Result<ScanPageWriter, StoreError> {
     let mut page = ScanPageWriter::default();
     let mut rows = snapshot.iterator(event_row_range(snapshot.descriptor().group_keyspace.id()));
-    while let Some((key, row)) = rows.item() {
+    while let Some((key, row)) = rows.next_row()? {
         push_internal_row(&mut page, &key[PREFIX_BYTES..], row);
-        rows.advance();
     }
-    rows.status()?;
     Ok(page)
 }
 
 /// Adds a row that is not a `StoredValue`. The entry's value is the whole row, and it has no
 /// revision.
 fn push_internal_row(page: &mut ScanPageWriter, key: &[u8], row: &[u8]) {
-    page.push(key, 0, NEVER, eraft_redis::ValueType::String, row);
+    let stored = StoredValue {
+        revision: 0,
+        expires_at: NEVER,
+        value_type: eraft_redis::ValueType::String,
+        bytes: row,
+    };
+    page.push(key, stored);
 }
 
 /// Reads one page of the keys in `[first, end)`. `first` is the lower bound even in a reverse scan,
 /// and an empty `end` is unbounded. Also returns whether more keys follow.
 fn read_page(
     snapshot: &ReadSnapshot,
-    scan_request: &ParsedScan<'_>,
+    request: &ParsedScan<'_>,
 ) -> Result<(ScanPageWriter, bool), StoreError> {
     // A `system` scan reads cluster metadata instead of client keys. The user accounts and the
     // totals of the idempotency table are special cases: each is one separate row.
-    if scan_request.system && [USERS_KEY, IDEMPOTENCY_TOTALS_KEY].contains(&scan_request.first) {
-        let page = group_row_page(snapshot, scan_request.first, scan_request.keys_only)?;
+    if request.system && [USERS_KEY, IDEMPOTENCY_TOTALS_KEY].contains(&request.first) {
+        let page = group_row_page(snapshot, request.first, request.keys_only)?;
         return Ok((page, false));
     }
-    if scan_request.system && scan_request.first == EVENTS_KEY {
+    if request.system && request.first == EVENTS_KEY {
         return Ok((event_page(snapshot)?, false));
     }
-    // The descriptor holds the shard's key range, transaction locks and RocksDB key prefix.
     let descriptor = snapshot.descriptor();
-    if scan_request.system != descriptor.key_range.system
-        || !descriptor
-            .key_range
-            .covers(scan_request.first, scan_request.end)
+    if request.system != descriptor.key_range.system
+        || !descriptor.key_range.covers(request.first, request.end)
     {
         return Err(StoreError::WrongShard);
     }
     let mut page = ScanPageWriter::default();
-    if !scan_request.end.is_empty() && scan_request.first >= scan_request.end {
+    if !request.end.is_empty() && request.first >= request.end {
         return Ok((page, false));
     }
     // A cross-shard transaction may have committed a write that has not reached its locked key yet.
     // A scan that could miss such a write fails with `KeyLocked`.
     let txn_locks = &descriptor.txn_locks;
     let check_unlocked = |first: &[u8], end: &[u8]| {
-        let is_blocked = match scan_request.source {
+        let is_blocked = match request.source {
             // Check only this page's keys, and only locks that could hide a write up to the
             // revision that the client must see.
-            ScanSource::Current => {
-                txn_locks.blocks_range(first, end, scan_request.required_revision)
-            }
+            ScanSource::Current => txn_locks.blocks_range(first, end, request.required_revision),
             // All pages must show one point in time, so any lock in the whole range blocks the
             // first page.
             ScanSource::NewSnapshot => {
-                txn_locks.blocks_range(scan_request.first, scan_request.end, ANY_REVISION)
+                txn_locks.blocks_range(request.first, request.end, AFTER_ALL_LOCKS)
             }
             // A snapshot that is already open needs no further check.
             ScanSource::Snapshot { .. } => false,
         };
-        if is_blocked {
-            Err(StoreError::KeyLocked)
-        } else {
-            Ok(())
-        }
+        (!is_blocked).then_some(()).ok_or(StoreError::KeyLocked)
     };
-    let page_bytes = scan_request
+    let page_bytes = request
         .page_bytes
         .min(SCAN_PAGE_BYTES_MAX)
         .min(REPLY_BYTES_MAX);
     let keyspace = descriptor.data_keyspace.id();
-    let range = data_row_range_between(keyspace, scan_request.first, scan_request.end);
-    let mut entries = snapshot.rows(range, ReadOptions::default(), scan_request.reverse);
-    while let Some((key, row)) = entries.item() {
+    let range = data_row_range_between(keyspace, request.first, request.end);
+    let mut entries = snapshot.rows(range, ReadOptions::default(), request.reverse);
+    while let Some((key, row)) = entries.next_row()? {
         // Skip the keys that have expired by the time of the last applied log entry.
         let stored = StoredValue::parse_if_live(row, snapshot.applied().clock())?
-            .filter(|stored| !(scan_request.skip_locks && is_lock_expiry(stored.expires_at)))
-            .filter(|stored| !(scan_request.skip_collections && stored.is_collection()));
+            .filter(|stored| !(request.skip_locks && is_lock_expiry(stored.expires_at)))
+            .filter(|stored| !(request.skip_collections && stored.is_collection()));
         if let Some(stored) = stored {
             let key = &key[PREFIX_BYTES..];
             let reply;
-            let value = match scan_request.query {
-                _ if scan_request.keys_only => &[][..],
-                Some(query) if stored.is_collection() && page.count() == 0 => {
-                    reply = run_query(snapshot, key, stored, query)?;
-                    &reply[..]
-                }
-                _ => stored.visible_bytes(),
-            };
-            let expires_at = snapshot.applied().clock().to_log_time(stored.expires_at);
-            let bytes = key.len() + value.len() + expiry_bytes(expires_at);
+            let mut entry = stored.for_client(snapshot.applied().clock(), request.keys_only);
+            let runs_query = stored.is_collection() && page.count() == 0 && !request.keys_only;
+            if let Some(query) = request.query.filter(|_| runs_query) {
+                reply = run_query(snapshot, key, stored, query)?;
+                entry.bytes = &reply;
+            }
+            let bytes = key.len() + entry.bytes.len() + expiry_bytes(entry.expires_at);
             // The first entry is always accepted, so that the scan makes progress.
             let fits = page.bytes_with_entry(bytes) <= page_bytes || page.count() == 0;
-            if page.count() == scan_request.limit || !fits {
+            if page.count() == request.limit || !fits {
                 // This page covers the part of the range that was scanned before `key`.
-                match scan_request.reverse {
-                    true => check_unlocked(key, scan_request.end)?,
-                    false => check_unlocked(scan_request.first, key)?,
+                match request.reverse {
+                    true => check_unlocked(key, request.end)?,
+                    false => check_unlocked(request.first, key)?,
                 }
                 return Ok((page, true));
             }
-            page.push(key, stored.revision, expires_at, stored.value_type, value);
+            page.push(key, entry);
         }
-        entries.advance();
     }
-    entries.status()?;
-    check_unlocked(scan_request.first, scan_request.end)?;
+    check_unlocked(request.first, request.end)?;
     Ok((page, false))
 }
 
@@ -300,23 +280,13 @@ fn group_row_page(
     keys_only: bool,
 ) -> Result<ScanPageWriter, StoreError> {
     let mut page = ScanPageWriter::default();
-    if let Some(row) = snapshot.get(
-        &group_prefix(snapshot.descriptor().group_keyspace.id()),
-        key,
-    )? {
-        if key != USERS_KEY {
-            push_internal_row(&mut page, key, if keys_only { &[] } else { &row });
-            return Ok(page);
+    match snapshot.group_row(key)? {
+        Some(row) if key == USERS_KEY => {
+            let clock = snapshot.applied().clock();
+            page.push(key, StoredValue::parse(&row)?.for_client(clock, keys_only));
         }
-        let stored = StoredValue::parse(&row)?;
-        let value = if keys_only { &[] } else { stored.bytes };
-        page.push(
-            key,
-            stored.revision,
-            stored.expires_at,
-            stored.value_type,
-            value,
-        );
+        Some(row) => push_internal_row(&mut page, key, if keys_only { &[] } else { &row }),
+        None => {}
     }
     Ok(page)
 }

@@ -11,8 +11,6 @@ use crate::store::db::options::StoreLimits;
 
 /// The width of a snapshot id. With 53 bits, a JavaScript number represents it exactly.
 const ID_BITS: u32 = 53;
-/// The lowest id. In a scan request, 0 means "no snapshot" and 1 means "pin a new one".
-const ID_FIRST: u64 = 2;
 
 pub(in crate::store) struct ScanSnapshots {
     pinned: FxHashMap<u64, PinnedSnapshot>,
@@ -69,7 +67,8 @@ impl ScanSnapshots {
             hasher.write_u64(self.seed);
             hasher.write_u64(self.id_counter);
             let id = hasher.finish() >> (u64::BITS - ID_BITS);
-            if id >= ID_FIRST && !self.pinned.contains_key(&id) {
+            // In a scan request, 0 stands for no snapshot.
+            if id != 0 && !self.pinned.contains_key(&id) {
                 return id;
             }
         }

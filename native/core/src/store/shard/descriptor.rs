@@ -1,5 +1,5 @@
 //! The range descriptor of a Raft group: the keys that it serves, and the keyspaces that hold its
-//! rows (RocksDB keys and values). A *keyspace* is a numeric prefix of RocksDB keys.
+//! rows.
 //!
 //! A group has two keyspace ids. The data keyspace may be shared with other groups, because a split
 //! leaves both halves in place and only their key ranges separate them. The group keyspace, which
@@ -25,8 +25,6 @@ pub(in crate::store) struct RangeDescriptor {
     /// The locks of cross-shard transactions: those on this group's keys, and those that it holds
     /// on other groups' keys for the transactions that it coordinates.
     pub txn_locks: Arc<TxnLocks>,
-    /// Caches `key_range.has_all_keys()`.
-    has_all_keys: bool,
 }
 
 impl RangeDescriptor {
@@ -34,20 +32,13 @@ impl RangeDescriptor {
         data_keyspace: Keyspace,
         group_keyspace: Keyspace,
         key_range: KeyRange,
-    ) -> RangeDescriptor {
-        RangeDescriptor {
-            has_all_keys: key_range.has_all_keys(),
+        txn_locks: TxnLocks,
+    ) -> Arc<RangeDescriptor> {
+        Arc::new(RangeDescriptor {
             data_keyspace,
             group_keyspace,
             key_range,
-            txn_locks: Arc::default(),
-        }
-    }
-
-    pub fn with_txn_locks(self, txn_locks: impl Into<Arc<TxnLocks>>) -> Arc<RangeDescriptor> {
-        Arc::new(RangeDescriptor {
-            txn_locks: txn_locks.into(),
-            ..self
+            txn_locks: Arc::new(txn_locks),
         })
     }
 
@@ -71,7 +62,7 @@ impl RangeDescriptor {
             return true;
         }
         batch.system == self.key_range.system
-            && (self.has_all_keys
+            && (self.key_range.has_all_keys()
                 || batch
                     .commands()
                     .all(|command| self.key_range.contains_keys_of(&command)))
@@ -81,7 +72,7 @@ impl RangeDescriptor {
     /// system keys.
     pub fn accepts_read<'k>(&self, system: bool, mut keys: impl Iterator<Item = &'k [u8]>) -> bool {
         system == self.key_range.system
-            && (self.has_all_keys || keys.all(|key| self.key_range.contains(key)))
+            && (self.key_range.has_all_keys() || keys.all(|key| self.key_range.contains(key)))
     }
 
     pub fn uses_keyspace(&self, keyspace: &Keyspace) -> bool {

@@ -77,7 +77,6 @@ impl IncrementalDigest {
         let KeyRange { start, end, system } = export.key_range();
         hasher.add_field(start);
         hasher.add_field(end);
-        // `system` is true if the group holds cluster metadata instead of client keys.
         hasher.add(&[u8::from(*system)]);
         IncrementalDigest(Arc::new(Mutex::new((export, hasher))))
     }

@@ -1,7 +1,5 @@
-//! Exports all rows (RocksDB keys and values) of a group, in key order, as the contents of a Raft
-//! snapshot. `replace.rs` installs them on the receiver.
-
-use rocksdb::ReadOptions;
+//! Exports all rows of a group, in key order, as the contents of a Raft snapshot. `replace.rs`
+//! installs them on the receiver.
 
 use crate::store::db::keys::{
     CHANGE_LOG_HEAD_TAG, KEYSPACE_ID_BYTES, RowRange, change_log_page_range, tagged_row_range,
@@ -62,20 +60,12 @@ impl Export {
         &mut self,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<bool, StoreError> {
-        while let Some((from, end)) = self.remaining_ranges.pop() {
-            let mut options = ReadOptions::default();
-            options.fill_cache(false); // do not evict frequently read blocks
-            let range = (from, end.clone());
-            let mut rows = self.snapshot.rows(range, options, /* reverse */ false);
-            while let Some((key, value)) = rows.item() {
-                if visit(&key[KEYSPACE_ID_BYTES..], value) {
-                    // Appending a zero byte gives the smallest key after `key`.
-                    self.remaining_ranges.push(([key, &[0]].concat(), end));
-                    return Ok(false);
-                }
-                rows.advance();
+        while let Some(range) = self.remaining_ranges.pop() {
+            let visit = |key: &[u8], value: &[u8]| Ok(visit(&key[KEYSPACE_ID_BYTES..], value));
+            if let Some(rest) = self.snapshot.visit_rows(range, visit)? {
+                self.remaining_ranges.push(rest);
+                return Ok(false);
             }
-            rows.status()?;
         }
         Ok(true)
     }

@@ -4,9 +4,9 @@
 use rocksdb::DB;
 
 use super::descriptor::RangeDescriptor;
-use crate::bytes::{nonzero, u32_at, u64_at};
+use crate::bytes::{nonzero, put_u64, u32_at, u64_at};
 use crate::store::db::database::read_group_rows;
-use crate::store::db::keys::{parse_state_key, parse_tombstone_key, state_key};
+use crate::store::db::keys::{parse_state_key, parse_tombstone_key, split_u64, state_key};
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::{AppliedPosition, KeyRange, RealTime, StoreError};
 
@@ -14,8 +14,7 @@ const FORMAT_VERSION: u8 = 2;
 /// The size of an encoded `GroupState` without its start and end keys.
 const FIXED_BYTES: usize = 78;
 
-/// Where a group's rows are stored, and how far it has applied its log. A keyspace is a numeric
-/// prefix of RocksDB keys.
+/// Where a group's rows are stored, and how far it has applied its log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupState {
     /// The keyspace of the key-value data, and of the timers that expire keys. A split copies no
@@ -24,8 +23,7 @@ pub struct GroupState {
     /// The keyspace of all rows that belong to this group alone, such as its client sessions,
     /// transaction locks, and the recent changes that it keeps for watchers.
     pub(in crate::store) group_keyspace: u32,
-    /// The keys that the group serves. Its `system` flag marks a range of cluster metadata instead
-    /// of client keys.
+    /// The keys that the group serves.
     pub(in crate::store) key_range: KeyRange,
     pub(in crate::store) applied: AppliedPosition,
 }
@@ -81,8 +79,7 @@ impl GroupState {
     }
 }
 
-/// Encodes the fields below. Numbers are little-endian. The revision counts the group's commands,
-/// as in etcd, and `expiry/clock.rs` describes the times.
+/// Encodes the fields below. Numbers are little-endian.
 ///
 /// ```text
 /// | index u64 | term u64 | log time u64 | revision u64 | cluster id, 16 bytes | downtime u64 |
@@ -91,17 +88,11 @@ pub(in crate::store) fn encode_applied(applied: AppliedPosition) -> [u8; 64] {
     let mut value = [0; 64];
     let numbers = [applied.index, applied.term, applied.time, applied.revision];
     for (index, number) in numbers.into_iter().enumerate() {
-        value[index * 8..index * 8 + 8].copy_from_slice(&number.to_le_bytes());
+        put_u64(&mut value, index * 8, number);
     }
     value[32..48].copy_from_slice(&applied.cluster_id.unwrap_or_default());
-    value[48..56].copy_from_slice(&applied.real_time.downtime.to_le_bytes());
-    value[56..].copy_from_slice(
-        &applied
-            .real_time
-            .unix_time
-            .unwrap_or_default()
-            .to_le_bytes(),
-    );
+    put_u64(&mut value, 48, applied.real_time.downtime);
+    put_u64(&mut value, 56, applied.real_time.unix_time.unwrap_or(0));
     value
 }
 
@@ -143,12 +134,11 @@ impl Tombstone {
     }
 
     pub fn decode(value: &[u8]) -> Result<Tombstone, StoreError> {
-        let (replica_id, rest) = value
-            .split_first_chunk::<8>()
+        let (replica_id, rest) = split_u64(value)
             .filter(|(_, rest)| rest.len() == 1)
             .ok_or_else(|| StoreError::corrupted("a tombstone row is malformed"))?;
         Ok(Tombstone {
-            replica_id: u64::from_le_bytes(*replica_id),
+            replica_id,
             is_removal_in_progress: rest[0] != 0,
         })
     }

@@ -10,7 +10,7 @@ pub struct KeyRange {
     pub start: Vec<u8>,
     /// The exclusive end. Empty means unbounded.
     pub end: Vec<u8>,
-    /// True if the group holds system keys (cluster metadata) instead of client keys.
+    /// True if the group holds system keys instead of client keys.
     pub system: bool,
 }
 
@@ -99,6 +99,11 @@ pub(in crate::store) fn key_after(key: &[u8]) -> Vec<u8> {
     if key.len() < KEY_BYTES_MAX {
         return [key, &[0]].concat();
     }
+    prefix_end(key)
+}
+
+/// Returns the end of the range of all keys that start with `key`.
+pub(in crate::store) fn prefix_end(key: &[u8]) -> Vec<u8> {
     match key.iter().rposition(|&byte| byte != u8::MAX) {
         Some(last) => [&key[..last], &[key[last] + 1]].concat(),
         None => Vec::new(),

@@ -1,7 +1,7 @@
 //! A *log base* is the point at which a group's Raft log must begin, when the group's state came
-//! from a snapshot or a shard split rather than from that log. The store (the RocksDB state
-//! machine) saves the log base atomically with the state. The Raft logs are in a separate WAL, so
-//! the store keeps the log base until the WAL has durably recorded it too.
+//! from a snapshot or a shard split rather than from that log. The store saves the log base
+//! atomically with the state. The Raft logs are in a separate WAL, so the store keeps the log base
+//! until the WAL has durably recorded it too.
 //!
 //! ```text
 //! 0             1       9      17     25              33           41
@@ -24,7 +24,7 @@ pub struct LogBase {
     pub term: u64,
     /// The timestamp that the leader gave that entry, in ms.
     pub time: u64,
-    /// The revision of the first command after that entry. Revisions number a group's commands.
+    /// The revision of the first command after that entry.
     pub next_revision: u64,
     /// The log index and the encoding of the group's Raft configuration, if it has one.
     pub conf: Option<(u64, Vec<u8>)>,
@@ -51,12 +51,8 @@ impl LogBase {
             self.next_revision,
             conf_index,
         ];
-        [
-            vec![FORMAT_VERSION],
-            numbers.map(u64::to_le_bytes).concat(),
-            conf,
-        ]
-        .concat()
+        let numbers = numbers.map(u64::to_le_bytes);
+        [&[FORMAT_VERSION], numbers.as_flattened(), &conf].concat()
     }
 
     /// Returns `None` if `bytes` is too short or has an unknown version.

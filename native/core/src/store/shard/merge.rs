@@ -1,28 +1,26 @@
 //! Merges all shards into one Raft group. This runs offline, during a restore from backup or an
-//! unsafe recovery (rebuilding a cluster that has lost its quorum).
+//! unsafe recovery.
 //!
 //! Each shard is first loaded as a separate group, but the client keys of all shards are written
-//! into one keyspace (RocksDB key prefix), so the final step copies nothing.
+//! into one keyspace, so the final step copies nothing.
 //!
-//! Client sessions deduplicate retried writes. They are kept only if the store had a single group.
-//! A client that retries a write from a dropped session receives a "session expired" error, so the
-//! write is never applied as a new one. The idempotency table is always kept, because a missing
-//! entry would let its request run again.
+//! Client sessions are kept only if the store had a single group. A client that retries a write
+//! from a dropped session receives a "session expired" error, so the write is never applied as a
+//! new one. The idempotency table is always kept, because a missing entry would let its request run
+//! again.
 
 use super::published::PublishedGroups;
 use crate::store::apply::idempotency::{QueuedEntry, queue_row_range_from};
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
     HALTED_RUNS_TAG, METADATA_PREFIX, PREFIX_BYTES, SESSION_RESULT_TAG, SESSION_ROW_TAG,
-    data_prefix, group_prefix, log_base_key, state_key, tagged_row_range,
+    data_prefix, log_base_key, state_key, tagged_row_range,
 };
 use crate::store::db::value::StoredValue;
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::expiry::clock::is_lock_expiry;
 use crate::store::txn::participant::resolve_txn_locks_offline;
 use crate::store::{AppliedPosition, KeyRange, ReadSnapshot, StagedState, StoreError};
-
-const BATCH_BYTES: usize = 1024 * 1024;
 
 /// What a merge preserves of each key's TTL. Locks always keep their remaining time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,42 +41,30 @@ fn rebase_expiry_times(
     lock_shift_ms: u64,
     owns_key: impl Fn(&[u8]) -> bool,
 ) -> Result<(), StoreError> {
-    let keyspace = snapshot.descriptor().data_keyspace.id();
-    // Find the keys with a TTL through their timer rows, which schedule their expiry.
+    let prefix = data_prefix(snapshot.descriptor().data_keyspace.id());
+    // Find the keys with a TTL through their timer rows.
     let [_, _, timer_rows, _] = snapshot.descriptor().row_ranges();
     let mut timers = snapshot.iterator(timer_rows);
-    let mut batch = WriteBatchBuilder::default();
-    while ttl_shift_ms.max(lock_shift_ms) > 0 && timers.item().is_some() {
-        batch.start();
-        while let Some((key, _)) = timers.item().filter(|_| batch.bytes() < BATCH_BYTES) {
-            let key = &key[PREFIX_BYTES..];
-            // Only the value's expiry time is shifted. The timer row is left unchanged, because
-            // a timer that fires early is rescheduled.
-            if let Some(row) = snapshot
-                .get(&data_prefix(keyspace), key)?
-                .filter(|_| owns_key(key))
-            {
-                let stored = StoredValue::parse(&row)?;
-                let shift_ms = match is_lock_expiry(stored.expires_at) {
-                    _ if snapshot.applied().clock().has_passed(stored.expires_at) => 0,
-                    true => lock_shift_ms,
-                    false => ttl_shift_ms,
-                };
-                let expires_at = stored.expires_at.saturating_add(shift_ms);
-                batch.put_value(
-                    &data_prefix(keyspace),
-                    key,
-                    StoredValue {
-                        expires_at,
-                        ..stored
-                    },
-                );
-            }
-            timers.advance();
+    let mut batch = WriteBatchBuilder::started();
+    while ttl_shift_ms.max(lock_shift_ms) > 0
+        && let Some((key, _)) = timers.next_row()?
+    {
+        let key = &key[PREFIX_BYTES..];
+        // Only the value's expiry time is shifted. The timer row is left unchanged, because a timer
+        // that fires early is rescheduled.
+        if let Some(row) = snapshot.get(&prefix, key)?.filter(|_| owns_key(key)) {
+            let stored = StoredValue::parse(&row)?;
+            let shift_ms = match is_lock_expiry(stored.expires_at) {
+                _ if snapshot.applied().clock().has_passed(stored.expires_at) => 0,
+                true => lock_shift_ms,
+                false => ttl_shift_ms,
+            };
+            let expires_at = stored.expires_at.saturating_add(shift_ms);
+            batch.put_value(&prefix, key, stored.with_expiry(expires_at));
+            database.write_rows_if_full(&mut batch)?;
         }
-        database.write(batch.finish(), /* no_slowdown */ false)?;
     }
-    Ok(timers.status()?)
+    database.write_rows(&mut batch)
 }
 
 /// Moves the expiry times of a group's idempotency keys to the merged clock. If that clock is
@@ -90,23 +76,16 @@ fn rebase_idempotency_keys(
 ) -> Result<(), StoreError> {
     let keyspace = snapshot.descriptor().group_keyspace.id();
     let mut rows = snapshot.iterator(queue_row_range_from(keyspace, 0));
-    let mut batch = WriteBatchBuilder::default();
-    while ttl_shift_ms > 0 && rows.item().is_some() {
-        batch.start();
-        while let Some((key, row)) = rows.item().filter(|_| batch.bytes() < BATCH_BYTES) {
-            let mut queued = QueuedEntry::parse(row)?;
-            queued.expires_at = queued.expires_at.saturating_add(ttl_shift_ms);
-            batch.put(
-                &group_prefix(keyspace),
-                &key[PREFIX_BYTES..],
-                /* header */ &[],
-                &queued.encode(),
-            );
-            rows.advance();
-        }
-        database.write(batch.finish(), /* no_slowdown */ false)?;
+    let mut batch = WriteBatchBuilder::started();
+    while ttl_shift_ms > 0
+        && let Some((key, row)) = rows.next_row()?
+    {
+        let mut queued = QueuedEntry::parse(row)?;
+        queued.expires_at = queued.expires_at.saturating_add(ttl_shift_ms);
+        batch.set_row(key, Some(&queued.encode()));
+        database.write_rows_if_full(&mut batch)?;
     }
-    Ok(rows.status()?)
+    database.write_rows(&mut batch)
 }
 
 /// Returns the shards ordered by start key, and then by group id. A split gives the upper keys
@@ -198,7 +177,6 @@ pub(in crate::store) fn merge_rows(
     let mut batch = WriteBatchBuilder::started();
     for other in groups.into_iter().filter(|other| *other != group) {
         batch.delete(&METADATA_PREFIX, &state_key(other));
-        // The log base is the stored position after which a group's Raft log starts.
         batch.delete(&METADATA_PREFIX, &log_base_key(other));
     }
     database.write(batch.finish(), /* no_slowdown */ false)?;

@@ -8,10 +8,9 @@ use crate::store::expiry::clock::ExpiryClock;
 pub struct AppliedPosition {
     pub index: u64,
     pub term: u64,
-    /// Log time: a replicated clock in ms, which the leader stores in each record.
+    /// Log time, in ms.
     pub time: u64,
     pub real_time: RealTime,
-    /// Counts the group's commands, as in etcd.
     pub revision: u64,
     /// `None` until the log's first no-op entry, which carries the id, is applied.
     pub cluster_id: Option<[u8; 16]>,

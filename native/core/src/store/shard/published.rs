@@ -73,9 +73,10 @@ impl PublishedGroups {
         // state after that write.
         let pending = published.pending_write.as_ref();
         let visible_write = pending.filter(|pending| sequence_number >= pending.visible_from);
-        let (descriptor, applied) = match visible_write.and_then(|pending| pending.state_of(group))
-        {
-            Some(written) => written,
+        let written =
+            visible_write.and_then(|write| write.groups.iter().find(|(id, ..)| *id == group));
+        let (descriptor, applied) = match written {
+            Some((_, descriptor, applied)) => (descriptor.clone(), *applied),
             None => {
                 let state = published.group_with_state(group);
                 let state = state.ok_or(StoreError::WrongShard)?;
@@ -98,8 +99,7 @@ pub(in crate::store) struct PublishedState {
     /// The groups that may have writes which a crash would lose. RocksDB's WAL is off, so a write
     /// is durable only after a memtable flush.
     pub unflushed_groups: FxHashSet<u32>,
-    /// Allocates keyspaces (numeric prefixes of RocksDB keys). Also queues the deletion of rows
-    /// (RocksDB keys with their values) that no group owns any more.
+    /// Allocates keyspaces. Also queues the deletion of rows that no group owns any more.
     pub keyspaces: Keyspaces,
     pub pending_write: Option<PendingWrite>,
 }
@@ -111,14 +111,6 @@ pub(in crate::store) struct PendingWrite {
     pub visible_from: u64,
     /// The id of each affected group, with its state after the write.
     pub groups: Vec<(u32, Arc<RangeDescriptor>, AppliedPosition)>,
-}
-
-impl PendingWrite {
-    pub fn state_of(&self, group: u32) -> Option<(Arc<RangeDescriptor>, AppliedPosition)> {
-        let mut groups = self.groups.iter();
-        let found = groups.find(|(id, ..)| *id == group);
-        found.map(|(_, descriptor, applied)| (descriptor.clone(), *applied))
-    }
 }
 
 #[derive(Clone, Default)]
@@ -135,12 +127,10 @@ impl PublishedState {
     pub fn load(database: &Database) -> Result<PublishedState, StoreError> {
         let groups = read_group_states(&database.db)?;
         let mut published = PublishedState {
-            // These tombstones mark the groups whose replica was removed from this node.
             tombstones: read_tombstones(&database.db)?.into_iter().collect(),
             ..PublishedState::default()
         };
-        // Queue the rows that no group owns for deletion. A keyspace is a numeric prefix of RocksDB
-        // keys. Each group has one for its data, and one for its client sessions and other state.
+        // Queue the rows that no group owns for deletion.
         let mut orphans = Vec::new();
         for family in database.families() {
             orphans.extend(find_orphans(database.db.raw_iterator_cf(family), &groups)?);
@@ -165,10 +155,10 @@ impl PublishedState {
                         .or_insert_with(register)
                         .clone()
                 });
-            // The keys that cross-shard transactions have locked.
             let txn_locks = TxnLocks::load(database, state.group_keyspace)?;
-            let descriptor = RangeDescriptor::new(data_keyspace, group_keyspace, state.key_range);
-            published.install(group, descriptor.with_txn_locks(txn_locks), state.applied);
+            let descriptor =
+                RangeDescriptor::new(data_keyspace, group_keyspace, state.key_range, txn_locks);
+            published.install(group, descriptor, state.applied);
         }
         Ok(published)
     }
@@ -213,11 +203,12 @@ impl PublishedState {
         let keyspace = self.keyspaces.allocate();
         // A group has one keyspace for its key-value data, and one for its own rows, such as client
         // sessions. They differ only once a split makes groups share their data keyspace.
-        let descriptor = Arc::new(RangeDescriptor::new(
+        let descriptor = RangeDescriptor::new(
             keyspace.clone(),
             keyspace,
             KeyRange::default(),
-        ));
+            TxnLocks::default(),
+        );
         let published_group = PublishedGroup {
             descriptor: descriptor.clone(),
             ..PublishedGroup::default()
@@ -283,14 +274,11 @@ impl PublishedState {
     /// Schedules the deletion of all rows of a group that was removed, or replaced by a snapshot.
     /// The removal or replacement must already be flushed to disk.
     fn discard_group_rows(&mut self, descriptor: &RangeDescriptor) {
-        let [group_rows, data_rows, expiry_timer_rows, page_rows] = descriptor.row_ranges();
-        for (keyspace, rows) in [
-            (&descriptor.group_keyspace, group_rows),
-            (&descriptor.data_keyspace, data_rows),
-            (&descriptor.data_keyspace, expiry_timer_rows),
-            (&descriptor.data_keyspace, page_rows),
-        ] {
-            self.discard_rows(keyspace, rows, /* is_durably_orphaned */ true);
+        let [group_rows, client_rows @ ..] = descriptor.row_ranges();
+        let is_durably_orphaned = true;
+        self.discard_rows(&descriptor.group_keyspace, group_rows, is_durably_orphaned);
+        for rows in client_rows {
+            self.discard_rows(&descriptor.data_keyspace, rows, is_durably_orphaned);
         }
     }
 }

@@ -1,7 +1,6 @@
-//! The rows that replace the whole state of a group when a Raft snapshot is installed. A *row* is
-//! one RocksDB key with its value, and a *keyspace* is a numeric prefix of RocksDB keys.
-//! RocksDB's own WAL is off, so a write is durable only after a memtable flush.
-//! `Store::install_state` switches to the new state.
+//! The rows that replace the whole state of a group when a Raft snapshot is installed. RocksDB's
+//! own WAL is off, so a write is durable only after a memtable flush. `Store::install_state`
+//! switches to the new state.
 
 use crate::command::limits;
 use crate::store::apply::events::is_valid_event_row;
@@ -31,7 +30,6 @@ pub struct StagedState {
 /// Returns true if a row from an untrusted source, such as a received snapshot, is well-formed.
 /// `key` excludes the keyspace id.
 pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
-    let is_valid_key = |key: &[u8]| (1..=limits::KEY_BYTES_MAX).contains(&key.len());
     match key {
         [KIND_GROUP, SESSION_ROW_TAG, id @ ..] => id.len() == 8 && is_valid_session(value),
         [KIND_GROUP, SESSION_RESULT_TAG, session_and_sequence @ ..] => {
@@ -66,6 +64,10 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
         }
         _ => false,
     }
+}
+
+pub(in crate::store) fn is_valid_key(key: &[u8]) -> bool {
+    (1..=limits::KEY_BYTES_MAX).contains(&key.len())
 }
 
 fn is_valid_value(row: &[u8]) -> bool {

@@ -1,7 +1,5 @@
 //! Shard splits. The parent group hands the keys from the split key on to a new child group. The
-//! rows stay under the same RocksDB key prefix (keyspace), so nothing is copied. A *record* is a
-//! Raft log entry. An *apply batch* holds the effects of the records that a group has executed in
-//! memory but not yet written to RocksDB. A split passes through three steps:
+//! rows stay under the same keyspace, so nothing is copied. A split passes through three steps:
 //!
 //! ```text
 //! execute   the split record is validated, and becomes the last record of its apply batch
@@ -99,9 +97,9 @@ pub(in crate::store) fn plan_split(
         .expect("the split was validated during execution");
     let (parent_locks, child_locks) = descriptor.txn_locks.split(&parent_range, &child_side);
     let parent_data_keyspace = match parent_range.has_all_keys() {
-        // Only the cluster's first split leaves the parent with an unbounded range. The child
-        // takes all client keys, with their keyspace. The parent then serves all system keys
-        // (cluster metadata) instead, in a new keyspace.
+        // Only the cluster's first split leaves the parent with an unbounded range. The child takes
+        // all client keys, with their keyspace. The parent then serves all system keys instead, in
+        // a new keyspace.
         true => keyspaces.allocate(),
         false => descriptor.data_keyspace.clone(),
     };
@@ -117,15 +115,19 @@ pub(in crate::store) fn plan_split(
             applied,
             conf: split.conf,
         };
-        SplitOff::NewGroup(
-            RangeDescriptor::new(descriptor.data_keyspace.clone(), group_keyspace, child_side)
-                .with_txn_locks(child_locks),
-            child,
-        )
+        let data_keyspace = descriptor.data_keyspace.clone();
+        let descriptor =
+            RangeDescriptor::new(data_keyspace, group_keyspace, child_side, child_locks);
+        SplitOff::NewGroup(descriptor, child)
     };
     let group_keyspace = descriptor.group_keyspace.clone();
-    let parent = RangeDescriptor::new(parent_data_keyspace, group_keyspace, parent_range);
-    (parent.with_txn_locks(parent_locks), split_off)
+    let parent = RangeDescriptor::new(
+        parent_data_keyspace,
+        group_keyspace,
+        parent_range,
+        parent_locks,
+    );
+    (parent, split_off)
 }
 
 /// Adds a split child's group state, transaction locks and log base to `batch`.

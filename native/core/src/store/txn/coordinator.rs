@@ -3,21 +3,22 @@
 
 use std::sync::Arc;
 
+use super::cross_shard::KeyOwnership;
 use super::lock_table::{LockState, TXN_LOCKS_MAX, TxnLock, TxnLocks};
 use super::payload::{LockId, ReadSet, TxnItem, decode_items};
-use crate::store::apply::cost::CostBudget;
 use crate::store::apply::outcome::{Executed, Outcome, Rejection};
+use crate::store::apply::staged_data::StagedData;
 
-/// Copies a participant's lock and its read set into this group, so that commands of this `term`
+/// Copies a participant's lock and its read set into this group, so that commands of this term
 /// can use the keys. A read set without keys adds its pages to a lock that is already imported.
 pub(in crate::store) fn import(
-    txn_locks: &mut Arc<TxnLocks>,
+    ownership: &mut KeyOwnership<'_>,
     group: u32,
-    term: u64,
     read_set: &[u8],
     requested_in_term: u64,
     revision: u64,
 ) -> Executed {
+    let term = ownership.term;
     let read_set = ReadSet::decode(read_set).ok_or(Rejection::MalformedPayload)?;
     // The transaction of a lock that an earlier leader requested may have been aborted since.
     if requested_in_term != term {
@@ -26,7 +27,7 @@ pub(in crate::store) fn import(
     let (pages, keys): (Vec<_>, Vec<_>) =
         decode_items(read_set.items).partition(TxnItem::is_read_page);
     let (lock_id, participant_time) = (read_set.lock_id, read_set.participant_time);
-    let imported = &mut Arc::make_mut(txn_locks).imported;
+    let imported = &mut Arc::make_mut(ownership.txn_locks).imported;
     if !keys.is_empty() {
         if lock_id.coordinator() != group || imported.contains_key(&lock_id) {
             return Err(Rejection::WrongLock.into());
@@ -56,11 +57,11 @@ pub(in crate::store) fn import(
 /// Ends the use of the lock's keys, and returns one chunk of the writes made to them. There is no
 /// vote: a lock that was never imported has an empty write set, which aborts its transaction.
 pub(in crate::store) fn decide(
+    data: &mut StagedData<'_>,
     txn_locks: &mut Arc<TxnLocks>,
-    budget: &mut CostBudget,
     lock_id: LockId,
     chunk_index: u32,
-) -> Outcome<'static> {
+) -> Executed {
     let undecided = txn_locks
         .imported
         .get(&lock_id)
@@ -71,15 +72,15 @@ pub(in crate::store) fn decide(
             .insert(lock_id, Arc::new(decided));
     }
     let chunk = txn_locks.write_set_chunk(lock_id, chunk_index);
-    budget.charge(chunk.items.len());
-    Outcome::WriteSetChunk {
+    data.budget.charge(chunk.items.len());
+    Ok(Outcome::WriteSetChunk {
         bytes: chunk.encode(),
         highest_revision: chunk.highest_revision(),
-    }
+    })
 }
 
 /// Deletes the coordinator's copy of a lock, after the participants have applied the write set.
-pub(in crate::store) fn forget(txn_locks: &mut Arc<TxnLocks>, lock_id: LockId) -> Outcome<'static> {
+pub(in crate::store) fn forget(txn_locks: &mut Arc<TxnLocks>, lock_id: LockId) -> Executed {
     Arc::make_mut(txn_locks).imported.remove(&lock_id);
-    Outcome::Done
+    Ok(Outcome::Done)
 }

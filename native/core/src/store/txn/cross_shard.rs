@@ -1,15 +1,9 @@
-//! Executes cross-shard batches of client commands on the coordinator, the shard that runs a
-//! transaction in its own log.
-//!
-//! A key is *imported* if another shard, a *participant*, has locked it for this coordinator and
-//! sent its value (see `mod.rs`). The imported values are the *read set*, and the writes to them
-//! are the *write set*. An *item* is one key of either set, with its value.
+//! Executes cross-shard batches of client commands on the coordinator.
 //!
 //! A cross-shard command runs through the same code as any other command. First its imported values
-//! are *staged*: put into the overlay, the in-memory layer of writes over RocksDB. After the
-//! command has run, the overlay is rolled back, and each of the command's writes is routed. A write
-//! to a local key goes into the overlay again, and a write to an imported key goes into the write
-//! set of that key's lock.
+//! are *staged*: put into the overlay. After the command has run, the overlay is rolled back, and
+//! each of the command's writes is routed. A write to a local key goes into the overlay again, and
+//! a write to an imported key goes into the write set of that key's lock.
 
 use std::sync::Arc;
 
@@ -33,10 +27,9 @@ const WRITE_SET_COMPACT_BYTES: usize = 8 * 1024 * 1024;
 /// could not succeed.
 const READ_SET_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Tells which keys a command may use.
-#[derive(Clone, Copy)]
+/// Tells which keys a command may use, and routes its writes to their owners.
 pub(in crate::store) struct KeyOwnership<'t> {
-    pub txn_locks: &'t TxnLocks,
+    pub txn_locks: &'t mut Arc<TxnLocks>,
     /// The Raft term of the command. An import is valid only in one term.
     pub term: u64,
     /// The position in the overlay of the first staged value. `None` outside a cross-shard command.
@@ -46,7 +39,7 @@ pub(in crate::store) struct KeyOwnership<'t> {
 impl KeyOwnership<'_> {
     /// Stages the imported values that a command reads. Returns a rejection if it must not run.
     pub fn stage_read_set(
-        self,
+        &self,
         data: &mut StagedData<'_>,
         command: &Command<'_>,
         sub_commands: Commands<'_>,
@@ -66,7 +59,7 @@ impl KeyOwnership<'_> {
 
     /// Returns true if the current command may use `key`: it is either local and unlocked, or
     /// imported and staged.
-    pub fn can_access(self, data: &mut StagedData<'_>, key: &[u8]) -> bool {
+    pub fn can_access(&self, data: &mut StagedData<'_>, key: &[u8]) -> bool {
         match data.key_range.contains_client_key(key) {
             true => !self.txn_locks.is_locked(key),
             false => data
@@ -78,7 +71,11 @@ impl KeyOwnership<'_> {
     }
 
     /// Like `StagedData::exists`, but also for an imported key whose value is not staged.
-    pub fn exists(self, data: &mut StagedData<'_>, key: &[u8]) -> Result<Option<bool>, StoreError> {
+    pub fn exists(
+        &self,
+        data: &mut StagedData<'_>,
+        key: &[u8],
+    ) -> Result<Option<bool>, StoreError> {
         if self.first_imported_write.is_none() || self.can_access(data, key) {
             return data.exists(key);
         }
@@ -86,9 +83,9 @@ impl KeyOwnership<'_> {
         Ok(imported.and_then(|imported| imported.item.exists()))
     }
 
-    /// Converts `time` from this group's TTL time (the replicated clock for expiry) to the TTL
-    /// time of the participant that owns `key`. Returns it unchanged for a local key.
-    pub fn to_participant_time(self, clock: ExpiryClock, key: &[u8], time: u64) -> u64 {
+    /// Converts `time` from this group's TTL time to the TTL time of the participant that owns
+    /// `key`. Returns it unchanged for a local key.
+    pub fn to_participant_time(&self, clock: ExpiryClock, key: &[u8], time: u64) -> u64 {
         let imported = self.txn_locks.find_imported(key, self.term);
         imported.map_or(time, |imported| {
             time.saturating_sub(clock.ttl_time())
@@ -97,10 +94,9 @@ impl KeyOwnership<'_> {
     }
 
     /// Stages the key's imported value in the overlay, if the command needs to read it. Returns a
-    /// rejection if the value is missing, or if the log entry has used up its limit on work
-    /// (`budget`).
+    /// rejection if the value is missing, or if the log entry has used up its cost budget.
     fn stage_imported_value(
-        self,
+        &self,
         data: &mut StagedData<'_>,
         command: &Command<'_>,
     ) -> Option<Rejection> {
@@ -122,33 +118,40 @@ impl KeyOwnership<'_> {
             // set had reached its size limit.
             return Some(Rejection::RetryLater);
         };
-        let (item, participant_time) = (imported.item, imported.participant_time);
+        let item = imported.item;
         if let Some(rejected) = data.budget.rejection() {
             return Some(rejected);
         }
         data.budget.charge(item.data().len());
         // Convert the expiry time from the participant's clock to this group's.
-        write_item(
-            data,
-            item.rebase_expiry(participant_time, data.clock.ttl_time()),
-        );
+        let item = item.rebase_expiry(imported.participant_time, data.clock.ttl_time());
+        write_item(data, item);
         None
     }
-}
 
-/// Rolls `data` back to `savepoint`, and routes the writes that it had from `first_write` on.
-pub(in crate::store) fn route_writes(
-    data: &mut StagedData<'_>,
-    txn_locks: &mut Arc<TxnLocks>,
-    term: u64,
-    mut savepoint: DataSavepoint,
-    first_write: usize,
-) {
-    let writes = encode_writes_since(data.overlay, first_write);
-    savepoint.pages = data.pages.savepoint();
-    data.undo(savepoint);
-    data.budget.charge(writes.len());
-    decode_items(&writes).for_each(|item| route_write(data, txn_locks, term, item));
+    /// Rolls `data` back to `savepoint`, and routes the writes that it had from `first_write` on.
+    pub fn route_writes(
+        &mut self,
+        data: &mut StagedData<'_>,
+        mut savepoint: DataSavepoint,
+        first_write: usize,
+    ) {
+        let writes = encode_writes_since(data.overlay, first_write);
+        savepoint.pages = data.pages.savepoint();
+        data.undo(savepoint);
+        data.budget.charge(writes.len());
+        for item in decode_items(&writes) {
+            match data.key_range.contains_client_key(item.key) {
+                true => write_item(data, item),
+                false => self.push_write(item, data.clock),
+            }
+        }
+    }
+
+    /// Adds a write to an imported key to the write set of its lock.
+    pub(super) fn push_write(&mut self, item: TxnItem<'_>, clock: ExpiryClock) {
+        Arc::make_mut(self.txn_locks).push_write(item, self.term, clock.ttl_time());
+    }
 }
 
 /// Encodes the overlay's writes from `first_write` on as items.
@@ -163,11 +166,10 @@ fn encode_writes_since(overlay: &Overlay, first_write: usize) -> Vec<u8> {
                 Some(stored) if write.is_ttl_only => Content::Touched(stored),
                 Some(stored) => Content::Present(stored),
             };
-            let (key, cause) = (overlay.key(write), write.cause);
             TxnItem {
-                key,
+                key: overlay.key(write),
                 content,
-                cause,
+                cause: write.cause,
             }
         })
         .collect();
@@ -192,17 +194,4 @@ fn encode_writes_since(overlay: &Overlay, first_write: usize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(writes.iter().map(TxnItem::encoded_len).sum());
     writes.iter().for_each(|item| item.encode_into(&mut bytes));
     bytes
-}
-
-/// Writes `item` to the overlay if its key is local, and otherwise to its lock's write set.
-fn route_write(
-    data: &mut StagedData<'_>,
-    txn_locks: &mut Arc<TxnLocks>,
-    term: u64,
-    item: TxnItem<'_>,
-) {
-    if data.key_range.contains_client_key(item.key) {
-        return write_item(data, item);
-    }
-    Arc::make_mut(txn_locks).push_write(item, term, data.clock.ttl_time());
 }

@@ -12,19 +12,19 @@
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::ops::Range;
-use std::sync::Arc;
 
 use eraft_redis::{PAGE_BYTES_MAX, child_pages};
 
 use super::cross_shard::KeyOwnership;
-use super::lock_table::TxnLocks;
 use super::page_hint::{HINT_WALKS_MAX, Walk, decode_walks, general_walks, walk};
 use super::payload::{Content, TxnItem};
 use crate::store::apply::page_buffer::splice;
+use crate::store::expiry::clock::ExpiryClock;
 
 /// The limit on the leaves that one hint requests around its missing pages.
 const SURROUNDING_BYTES_MAX: usize = 8 * 1024 * 1024;
 
+#[derive(Default)]
 struct Page {
     is_written: bool,
     bytes: Vec<u8>,
@@ -42,7 +42,7 @@ pub(in crate::store) struct KeyPages {
 
 impl KeyPages {
     /// Returns `None`, and records the page as missing, if the participant did not send it.
-    pub fn get(&mut self, ownership: KeyOwnership<'_>, key: &[u8], number: u64) -> Option<&[u8]> {
+    pub fn get(&mut self, ownership: &KeyOwnership<'_>, key: &[u8], number: u64) -> Option<&[u8]> {
         let page = match self.pages.entry(number) {
             btree_map::Entry::Occupied(entry) => entry.into_mut(),
             btree_map::Entry::Vacant(entry) => {
@@ -65,13 +65,8 @@ impl KeyPages {
 
     /// Replaces a page, or deletes it if `bytes` is empty.
     pub fn replace(&mut self, number: u64, bytes: &[u8]) {
-        self.pages.insert(
-            number,
-            Page {
-                is_written: true,
-                bytes: bytes.to_vec(),
-            },
-        );
+        let page = self.pages.entry(number).or_default();
+        (page.is_written, page.bytes) = (true, bytes.to_vec());
     }
 
     /// Edits a page that was read or replaced. Returns `None` if the range or the size is invalid.
@@ -134,7 +129,7 @@ impl ImportedPages {
 
     /// Adds the changed pages to the write sets. They are sent whole, because a backup may apply a
     /// write set twice (see `pinned.rs`).
-    pub fn commit(self, txn_locks: &mut Arc<TxnLocks>, term: u64, ttl_time: u64) {
+    pub fn commit(self, ownership: &mut KeyOwnership<'_>, clock: ExpiryClock) {
         for (key, KeyPages { pages, .. }) in &self.by_key {
             for (&number, page) in pages.iter().filter(|(_, page)| page.is_written) {
                 let content = Content::Page {
@@ -142,7 +137,7 @@ impl ImportedPages {
                     bytes: &page.bytes,
                     is_written: true,
                 };
-                Arc::make_mut(txn_locks).push_write(TxnItem::new(key, content), term, ttl_time);
+                ownership.push_write(TxnItem::new(key, content), clock);
             }
         }
     }

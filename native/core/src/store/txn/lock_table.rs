@@ -1,6 +1,4 @@
-//! The cross-shard transaction locks of a group (see `mod.rs` for the protocol). One group, the
-//! *coordinator*, executes a transaction. The other groups that have some of its keys are
-//! *participants*.
+//! The cross-shard transaction locks of a group (see `mod.rs` for the protocol).
 //!
 //! - A *prepared* lock is held by a participant, on its own keys.
 //! - An *imported* lock is the coordinator's copy of a prepared lock. It also has the keys' values,
@@ -34,7 +32,7 @@ use crate::command::{Action, BatchView, Command, Condition};
 use crate::store::apply::outcome::{Outcome, Rejection};
 use crate::store::apply::results::{Recipient, ResultBuilder};
 use crate::store::db::database::Database;
-use crate::store::db::keys::{PREFIX_BYTES, group_prefix, split_u64, tagged_row_range};
+use crate::store::db::keys::{PREFIX_BYTES, group_prefix, split_u32, split_u64, tagged_row_range};
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::shard::key_range::{ends_within, is_before_end};
 use crate::store::{KeyRange, StoreError};
@@ -46,7 +44,7 @@ pub(in crate::store) const PREPARED_LOCK_TAG: u8 = b'l';
 /// needed because a key lookup searches every lock.
 pub(super) const TXN_LOCKS_MAX: usize = 4_096;
 /// A revision after every lock. `blocks_range` considers the locks taken before a given revision.
-const AFTER_ALL_LOCKS: u64 = u64::MAX;
+pub(in crate::store) const AFTER_ALL_LOCKS: u64 = u64::MAX;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LockState {
@@ -81,8 +79,7 @@ impl LockState {
     fn split_from(bytes: &[u8]) -> Option<(LockState, &[u8])> {
         match bytes.split_first()? {
             (0, rest) => {
-                let (&next_chunk, rest) = rest.split_first_chunk()?;
-                let next_chunk = u32::from_le_bytes(next_chunk);
+                let (next_chunk, rest) = split_u32(rest)?;
                 Some((LockState::Prepared { next_chunk }, rest))
             }
             (1, rest) => {
@@ -295,7 +292,7 @@ impl TxnLocks {
     }
 
     /// Returns true if a read of `key` must wait for a lock. The read needs all writes up to
-    /// `revision`, a number that grows with each command of the group.
+    /// `revision`.
     ///
     /// A transaction's writes have higher revisions than its lock, so only a lock taken before
     /// `revision` can hold back such a write. A lock whose write set is partly applied blocks too,
@@ -398,23 +395,9 @@ impl TxnLocks {
                 })
                 .collect()
         };
-        (
-            TxnLocks {
-                prepared: locks_for(parent_range),
-                imported: self.imported.clone(),
-            },
-            TxnLocks {
-                prepared: locks_for(child_range),
-                imported: LockMap::new(),
-            },
-        )
-    }
-
-    fn maps_with_tags(&self) -> [(u8, &LockMap); 2] {
-        [
-            (IMPORTED_LOCK_TAG, &self.imported),
-            (PREPARED_LOCK_TAG, &self.prepared),
-        ]
+        let (mut parent, mut child) = (self.clone(), TxnLocks::default());
+        (parent.prepared, child.prepared) = (locks_for(parent_range), locks_for(child_range));
+        (parent, child)
     }
 
     /// Adds the writes that turn the stored rows of `previous` into those of `self`.
@@ -425,11 +408,10 @@ impl TxnLocks {
         batch: &mut WriteBatchBuilder,
     ) {
         let prefix = group_prefix(group_keyspace);
-        for ((tag, current), (_, previous)) in self
-            .maps_with_tags()
-            .into_iter()
-            .zip(previous.maps_with_tags())
-        {
+        for (tag, current, previous) in [
+            (IMPORTED_LOCK_TAG, &self.imported, &previous.imported),
+            (PREPARED_LOCK_TAG, &self.prepared, &previous.prepared),
+        ] {
             let key = |lock_id: &LockId, chunk: usize| {
                 [&[tag][..], &lock_id.0, &(chunk as u32).to_be_bytes()].concat()
             };
@@ -439,25 +421,18 @@ impl TxnLocks {
                     .for_each(|chunk| batch.delete(&prefix, &key(lock_id, chunk)));
             }
             for (lock_id, lock) in current {
-                if previous
-                    .get(lock_id)
-                    .is_some_and(|old| Arc::ptr_eq(old, lock))
-                {
+                let old = previous.get(lock_id);
+                if old.is_some_and(|old| Arc::ptr_eq(old, lock)) {
                     continue;
                 }
-                let header = lock.state.encode();
+                let state = lock.state.encode();
                 for (chunk, bytes) in lock.chunks.iter().enumerate() {
-                    let old = previous.get(lock_id).and_then(|old| old.chunks.get(chunk));
+                    let old = old.and_then(|old| old.chunks.get(chunk));
                     if chunk > 0 && old.is_some_and(|old| Arc::ptr_eq(old, bytes)) {
                         continue;
                     }
-                    // The row's value is the concatenation of the last two arguments.
-                    batch.put(
-                        &prefix,
-                        &key(lock_id, chunk),
-                        if chunk == 0 { &header } else { &[] },
-                        bytes,
-                    );
+                    let header = if chunk == 0 { &state[..] } else { &[] };
+                    batch.put(&prefix, &key(lock_id, chunk), header, bytes);
                 }
             }
         }
@@ -467,12 +442,10 @@ impl TxnLocks {
         let locks = |tag: u8| -> Result<LockMap, StoreError> {
             let mut rows = database.rows(tagged_row_range(group_keyspace, tag));
             let mut locks = LockMap::new();
-            while let Some((key, value)) = rows.item() {
+            while let Some((key, value)) = rows.next_row()? {
                 decode_row(&mut locks, &key[PREFIX_BYTES + 1..], value)
                     .ok_or_else(|| StoreError::corrupted("a transaction lock row is malformed"))?;
-                rows.next();
             }
-            rows.status()?;
             Ok(locks)
         };
         Ok(TxnLocks {
@@ -487,8 +460,8 @@ impl TxnLocks {
         locks.map(|(lock_id, lock)| lock.info(*lock_id)).collect()
     }
 
-    /// On the coordinator, returns one chunk of a lock's write set: the transaction's writes to
-    /// one participant's keys. The chunk is empty if this group has no copy of the lock.
+    /// On the coordinator, returns one chunk of a lock's write set. The chunk is empty if this
+    /// group has no copy of the lock.
     pub fn write_set_chunk(&self, lock_id: LockId, index: u32) -> WriteSetChunk<'_> {
         let lock = self.imported.get(&lock_id);
         let (items, remaining) = match lock.and_then(|lock| lock.write_set().get(index as usize..))
@@ -543,13 +516,9 @@ impl TxnLocks {
             Action::Journal { .. } => {
                 self.blocks_range(key, &[key, &[u8::MAX]].concat(), AFTER_ALL_LOCKS)
             }
-            // Deletes an expired key, but leaves a locked one for later.
-            Action::Expire => false,
-            // Skips a locked key too.
-            Action::ReclaimPages { .. } => false,
-            // Starts a watch, and accesses no key.
-            Action::RetainChanges => false,
-            // The steps of two-phase commit, which manage the locks.
+            // These skip a locked key, or access no key.
+            Action::Expire | Action::ReclaimPages { .. } | Action::RetainChanges => false,
+            // The steps of two-phase commit manage the locks.
             Action::TxnStep(_) => false,
             _ => self.is_locked(key),
         }

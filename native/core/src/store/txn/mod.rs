@@ -1,6 +1,5 @@
-//! Cross-shard transactions, by two-phase commit. One shard, the *coordinator*, executes the
-//! transaction in its own Raft log. The other shards that have some of its keys are *participants*.
-//! Each step is a command in the log of one of these groups:
+//! Cross-shard transactions, by two-phase commit. Each step is a command in the log of the
+//! coordinator or of a participant:
 //!
 //! ```text
 //! participant   prepare ─┐                                          ┌─ resolve ─┐

@@ -9,16 +9,17 @@ use super::payload::{
     Content, ITEMS_BYTES_MAX, LockId, ReadSet, TxnItem, Wanted, WriteSetChunk, decode_items,
     decode_lock_requests,
 };
+use super::pinned::add_written_rows;
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::store::StoreError;
 use crate::store::apply::delete_range::RangeScanner;
 use crate::store::apply::outcome::{Executed, Outcome, Rejection};
 use crate::store::apply::staged_data::StagedData;
 use crate::store::db::database::Database;
-use crate::store::db::keys::{NEVER, data_prefix, page_key};
+use crate::store::db::keys::NEVER;
+use crate::store::db::rows::PendingRows;
 use crate::store::db::value::StoredValue;
 use crate::store::db::write_batch::WriteBatchBuilder;
-use crate::store::expiry::timer::Timer;
 use crate::store::shard::published::PublishedGroups;
 
 #[derive(Default)]
@@ -129,11 +130,7 @@ fn read_requested(
                 current
                     .stored(data.overlay)
                     .map_or(Content::Absent, |stored| {
-                        let expires_at = data.clock.deadline(stored.expires_at);
-                        Content::Present(StoredValue {
-                            expires_at,
-                            ..stored
-                        })
+                        Content::Present(stored.with_expiry(data.clock.deadline(stored.expires_at)))
                     })
             }
             Wanted::Count { end, count_max } => {
@@ -264,8 +261,7 @@ pub(in crate::store) fn resolve_txn_locks_offline(
     owns_key: impl Fn(&[u8]) -> bool,
 ) -> Result<(), StoreError> {
     let descriptor = published.descriptor(group).ok_or(StoreError::WrongShard)?;
-    let keyspace = descriptor.data_keyspace.id();
-    let mut batch = WriteBatchBuilder::started();
+    let mut rows = PendingRows::new();
     for (lock_id, prepared_lock) in &descriptor.txn_locks.prepared {
         let coordinator_locks = published.txn_locks(lock_id.coordinator());
         let write_set = coordinator_locks
@@ -276,25 +272,14 @@ pub(in crate::store) fn resolve_txn_locks_offline(
         for item in
             write_set.filter(|item| prepared_lock.find(item.key).is_some() && owns_key(item.key))
         {
-            let key = item.key;
-            match (item.content, item.stored()) {
-                (Content::Page { number, bytes, .. }, _) => {
-                    batch.set_page(keyspace, &page_key(key, number), bytes)
-                }
-                (_, None) => batch.delete(&data_prefix(keyspace), key),
-                (_, Some(entry)) => {
-                    batch.put_value(&data_prefix(keyspace), key, entry);
-                    if entry.expires_at != NEVER {
-                        batch.put_timer(keyspace, key, Timer::at(entry.expires_at));
-                    }
-                }
-            }
+            add_written_rows(item, descriptor.data_keyspace.id(), &mut rows);
         }
     }
-    TxnLocks::default().write_diff(
-        &descriptor.txn_locks,
-        descriptor.group_keyspace.id(),
-        &mut batch,
-    );
+    let mut batch = WriteBatchBuilder::started();
+    for (key, row) in rows {
+        batch.set_row(&key, row.as_deref());
+    }
+    let group_keyspace = descriptor.group_keyspace.id();
+    TxnLocks::default().write_diff(&descriptor.txn_locks, group_keyspace, &mut batch);
     database.write(batch.finish(), /* no_slowdown */ false)
 }

@@ -25,7 +25,7 @@ use eraft_redis::{PAGE_BYTES_MAX, ValueType};
 
 use crate::bytes::{u32_at, u64_at};
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::store::db::keys::{NEVER, split_u64};
+use crate::store::db::keys::{NEVER, split_u32, split_u64};
 use crate::store::db::value::StoredValue;
 use crate::store::shard::key_range::{is_before_end, key_after, key_before};
 
@@ -49,9 +49,8 @@ impl LockId {
         (u128::from_le_bytes(self.0) >> 32) as u32
     }
 
-    /// Returns the revision of the prepare command. A revision is a number that grows with each
-    /// command of a group. The locked keys have lower revisions than the prepare, and the
-    /// transaction's writes get higher ones.
+    /// Returns the revision of the prepare command. The locked keys have lower revisions than the
+    /// prepare, and the transaction's writes get higher ones.
     pub(super) fn revision(self) -> u64 {
         (u128::from_le_bytes(self.0) >> 64) as u64
     }
@@ -96,25 +95,21 @@ pub(super) struct TxnItem<'p> {
 
 impl<'p> TxnItem<'p> {
     pub(super) fn new(key: &'p [u8], content: Content<'p>) -> TxnItem<'p> {
-        let cause = 0;
         TxnItem {
             key,
             content,
-            cause,
+            cause: 0,
         }
     }
 
     /// Returns a gap that has not been counted.
     pub(super) fn gap(first: &'p [u8], end: &'p [u8]) -> TxnItem<'p> {
-        let (count, is_exact) = (0, false);
-        TxnItem::new(
-            first,
-            Content::Gap {
-                end,
-                count,
-                is_exact,
-            },
-        )
+        let content = Content::Gap {
+            end,
+            count: 0,
+            is_exact: false,
+        };
+        TxnItem::new(first, content)
     }
 
     pub(super) fn is_page(&self) -> bool {
@@ -383,19 +378,15 @@ pub(super) fn decode_lock_requests(
             1 | 3 => (unread, Wanted::Value, rest),
             2 => (unread, Wanted::Existence, rest),
             9 | 11 => {
-                let (&length, rest) = rest.split_first_chunk()?;
-                let (hint, rest) = rest.split_at_checked(u32::from_le_bytes(length) as usize)?;
+                let (length, rest) = split_u32(rest)?;
+                let (hint, rest) = rest.split_at_checked(length as usize)?;
                 (unread, Wanted::ValueAndPages { hint }, rest)
             }
             4 => {
                 let (end, rest) = split_key(rest)?;
-                let (&count_max, rest) = rest.split_first_chunk()?;
-                let count_max = u32::from_le_bytes(count_max);
-                (
-                    TxnItem::gap(key, end),
-                    Wanted::Count { end, count_max },
-                    rest,
-                )
+                let (count_max, rest) = split_u32(rest)?;
+                let gap = TxnItem::gap(key, end);
+                (gap, Wanted::Count { end, count_max }, rest)
             }
             _ => return None,
         };

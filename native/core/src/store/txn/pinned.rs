@@ -5,11 +5,11 @@
 //! describes the steps prepare, import and resolve, and `lock_table.rs` the locks.
 
 use super::lock_table::TxnLocks;
-use super::payload::{Content, WriteSetChunk, decode_items};
+use super::payload::{Content, TxnItem, WriteSetChunk, decode_items};
 use crate::store::db::keys::{NEVER, Prefix, data_prefix, page_key, page_prefix, timer_prefix};
+use crate::store::db::rows::PendingRows;
 use crate::store::db::value::StoredValue;
 use crate::store::expiry::timer::Timer;
-use crate::store::read::rows::PendingRows;
 
 /// On a participant, adds to `rows` the rows that applying this chunk of a write set would
 /// write to the data keyspace `keyspace`. Returns `None` if the chunk is malformed, or this
@@ -24,25 +24,25 @@ pub(in crate::store) fn add_pending_rows(
     let lock = txn_locks.prepared.get(&payload.lock_id)?;
     // A split may have moved some of the lock's keys to another group.
     for item in decode_items(payload.items).filter(|item| lock.find(item.key).is_some()) {
-        if let Content::Page {
-            number,
-            bytes: page,
-            ..
-        } = item.content
-        {
-            let row_key = [&page_prefix(keyspace)[..], &page_key(item.key, number)].concat();
-            rows.insert(row_key, (!page.is_empty()).then(|| page.to_vec()));
-            continue;
-        }
-        let row_key = |prefix: Prefix| [&prefix[..], item.key].concat();
-        let row = item.stored().map(encode_row);
-        rows.insert(row_key(data_prefix(keyspace)), row);
-        if let Some(stored) = item.stored().filter(|stored| stored.expires_at != NEVER) {
-            let timer = Timer::at(stored.expires_at).encode(|parts| parts.concat());
-            rows.insert(row_key(timer_prefix(keyspace)), Some(timer));
-        }
+        add_written_rows(item, keyspace, rows);
     }
     Some(())
+}
+
+/// Adds the rows that one item of a write set writes.
+pub(super) fn add_written_rows(item: TxnItem<'_>, keyspace: u32, rows: &mut PendingRows) {
+    if let Content::Page { number, bytes, .. } = item.content {
+        let row_key = [&page_prefix(keyspace)[..], &page_key(item.key, number)].concat();
+        rows.insert(row_key, (!bytes.is_empty()).then(|| bytes.to_vec()));
+        return;
+    }
+    let row_key = |prefix: Prefix| [&prefix[..], item.key].concat();
+    let row = item.stored().map(encode_row);
+    rows.insert(row_key(data_prefix(keyspace)), row);
+    if let Some(stored) = item.stored().filter(|stored| stored.expires_at != NEVER) {
+        let timer = Timer::at(stored.expires_at).encode(|parts| parts.concat());
+        rows.insert(row_key(timer_prefix(keyspace)), Some(timer));
+    }
 }
 
 fn encode_row(value: StoredValue<'_>) -> Vec<u8> {

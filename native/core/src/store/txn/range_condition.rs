@@ -15,7 +15,7 @@
 //! Assumes: a split inside a gap leaves both halves locked (`TxnLocks::split`).
 //! Tested:  test/sim/scenarios/shards/range-conditions.test.ts
 
-use super::lock_table::TxnLocks;
+use super::cross_shard::KeyOwnership;
 use super::payload::Content;
 use crate::store::apply::delete_range::RangeScanner;
 use crate::store::apply::outcome::{Executed, Rejection};
@@ -25,12 +25,11 @@ use crate::store::apply::staged_data::StagedData;
 pub(in crate::store) fn count_holds(
     data: &mut StagedData<'_>,
     ranges: &RangeScanner<'_>,
-    txn_locks: &TxnLocks,
-    term: u64,
+    ownership: &KeyOwnership<'_>,
     range: (&[u8], &[u8]),
     expected: u64,
 ) -> Executed<bool> {
-    let (mut count, mut rejection) = count_imported(data, txn_locks, term, range);
+    let (mut count, mut rejection) = count_imported(data, ownership, range);
     if count <= expected
         && !data.key_range.system
         && let Some((first, end)) = data.key_range.clip(range.0, range.1)
@@ -48,11 +47,11 @@ pub(in crate::store) fn count_holds(
 /// Counts the range's keys in other shards. With a rejection, the count is only a lower bound.
 fn count_imported(
     data: &mut StagedData<'_>,
-    txn_locks: &TxnLocks,
-    term: u64,
+    ownership: &KeyOwnership<'_>,
     range: (&[u8], &[u8]),
 ) -> (u64, Option<Rejection>) {
     let (mut total, mut rejection) = (0u64, None);
+    let (txn_locks, term) = (&ownership.txn_locks, ownership.term);
     txn_locks.visit_imported_range(range, data.key_range, term, |item, participant_time| {
         data.budget.charge_range_key(item.key);
         let item = item.rebase_expiry(participant_time, data.clock.ttl_time());

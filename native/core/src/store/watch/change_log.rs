@@ -1,9 +1,8 @@
 //! The change log of a Raft group, from which watches are served. It is one byte stream, stored in
 //! fixed-size pages among the group's RocksDB rows, so it is identical on all replicas, survives
 //! restarts and is included in snapshots. A *position* is a byte offset in the stream, and a
-//! separate header row, the *head*, holds the stream's bounds. All times are log time, the
-//! replicated clock that each Raft entry carries. The pages have their own column family (see
-//! `db/change_log_family.rs`).
+//! separate header row, the *head*, holds the stream's bounds. All times are log time. The pages
+//! have their own column family (see `db/change_log_family.rs`).
 //!
 //! Changes are recorded only while watchers or a continuous backup keep calling `extend_recording`,
 //! so any other group pays nothing. The *retention period* is `CHANGE_LOG_RETENTION_MS`.
@@ -30,7 +29,7 @@ use crate::store::db::keys::{
 };
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::encode::{append_expiry, expiry_bytes};
-use crate::store::{KeyRange, StoreError};
+use crate::store::{KeyRange, ReadSnapshot, StoreError};
 
 /// The page size as a `u64`, for arithmetic on positions.
 pub(in crate::store) const STORED_PAGE_BYTES: u64 = CHANGE_LOG_PAGE_BYTES as u64;
@@ -209,17 +208,17 @@ impl<'c> Change<'c> {
     pub fn encode(&self, position: u64, out: &mut Vec<u8>) {
         let (key_length, value_length) = (self.key.len() as u16, self.value.len() as u32);
         let (tag, operand) = self.kind.tag_and_operand();
+        let ttl_flag = if self.expires_at == NEVER { 0 } else { HAS_TTL };
+        let bits = tag | (self.value_type as u8) << TYPE_SHIFT | ttl_flag;
         let header = ChangeHeader::new(
-            tag | (self.value_type as u8) << TYPE_SHIFT
-                | if self.expires_at == NEVER { 0 } else { HAS_TTL },
+            bits,
             self.cause,
             key_length,
             value_length,
             operand,
             position,
         );
-        let header_bytes = &header.0;
-        out.extend_from_slice(header_bytes);
+        out.extend_from_slice(&header.0);
         out.extend_from_slice(self.key);
         out.extend_from_slice(self.value);
         append_expiry(out, self.expires_at);
@@ -264,6 +263,10 @@ impl ChangeLogHead {
         }
     }
 
+    pub(in crate::store) fn read(snapshot: &ReadSnapshot) -> Result<ChangeLogHead, StoreError> {
+        ChangeLogHead::decode(snapshot.group_row(&[CHANGE_LOG_HEAD_TAG])?.as_deref())
+    }
+
     #[inline]
     pub fn is_recording(&self) -> bool {
         self.record_until != 0
@@ -296,12 +299,9 @@ pub fn parse_page(
         Some((&first_change_offset, bytes))
             if bytes.len() as u64 == STORED_PAGE_BYTES.min(end - page_start) =>
         {
-            let first_change_offset = u64::from(u16::from_le_bytes(first_change_offset));
-            Ok((
-                (first_change_offset < STORED_PAGE_BYTES)
-                    .then_some(page_start + first_change_offset),
-                bytes,
-            ))
+            let offset = u64::from(u16::from_le_bytes(first_change_offset));
+            let first_change = (offset < STORED_PAGE_BYTES).then_some(page_start + offset);
+            Ok((first_change, bytes))
         }
         _ => Err(StoreError::corrupted(
             "a page of the change log is missing or has the wrong length",
@@ -324,15 +324,9 @@ pub(in crate::store) struct ChangeLog {
 }
 
 impl ChangeLog {
-    /// Reads the head and the last page. `group_keyspace` identifies the RocksDB key prefix under
-    /// which the group stores its change log.
+    /// Reads the head and the last page.
     pub fn load(database: &Database, group_keyspace: u32) -> Result<ChangeLog, StoreError> {
-        let get = |key: &[u8]| {
-            database.get(
-                &[&group_prefix(group_keyspace)[..], key].concat(),
-                &database.disk_options,
-            )
-        };
+        let get = |key: &[u8]| database.row(&group_prefix(group_keyspace), key);
         let head = ChangeLogHead::decode(get(&[CHANGE_LOG_HEAD_TAG])?.as_deref())?;
         let page_number = head.end / STORED_PAGE_BYTES;
         let row = get(&change_log_page_key(page_number))?;
@@ -437,7 +431,7 @@ impl ChangeLog {
 
     /// Adds the changed head and pages to `write_batch`, and deletes obsolete pages. Afterwards
     /// exactly the pages from `floor` to `end` are stored, so the rows do not depend on how a
-    /// replica batches its writes. `group_keyspace` is as for `load`.
+    /// replica batches its writes.
     pub fn add_to_write_batch(&mut self, group_keyspace: u32, write_batch: &mut WriteBatchBuilder) {
         let (head, old_head) = (self.head, self.last_batched_head);
         if head == old_head {
@@ -479,9 +473,9 @@ impl ChangeLog {
     }
 }
 
-/// If the changes of one record (Raft log entry) exceed this size, the change log stops recording,
-/// so that every current watch fails instead of silently missing changes. Even a small record can
-/// reach this size, because a command that appends to a value logs the whole new value.
+/// If the changes of one record exceed this size, the change log stops recording, so that every
+/// current watch fails instead of silently missing changes. Even a small record can reach this
+/// size, because a command that appends to a value logs the whole new value.
 const RECORD_BYTES_MAX: usize = CHANGE_LOG_BYTES_MAX;
 /// The most bytes per record that are copied into the change log while executing on a thread that
 /// must not block (`ApplyMode::no_slowdown`). Beyond that, execution fails with `Busy` and is
@@ -574,8 +568,8 @@ impl ChangeCapture<'_> {
     }
 
     /// Executes the command that starts a watch. It keeps the change log recording for another
-    /// `CHANGE_LOG_RETENTION_MS`, and tells the client the position (byte offset) in the change log
-    /// from which to read.
+    /// `CHANGE_LOG_RETENTION_MS`, and tells the client the position in the change log from which to
+    /// read.
     pub fn start_watch(&mut self) -> Outcome<'static> {
         Outcome::ChangeLogEnd {
             position: self.change_log.extend_recording(self.log_time),

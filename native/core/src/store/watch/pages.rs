@@ -1,8 +1,7 @@
 //! Serves watches. A watcher polls for *pages* of changes, which come from the Raft group's change
-//! log: a stored byte stream in which a *position* is a byte offset (see `change_log.rs`). A
-//! watcher may also ask for the *initial keys*, the keys that already exist. They are sent in key
-//! order, interleaved with the changes. `next_unsent_key` marks how far they have been sent, and is
-//! empty when none remain.
+//! log (see `change_log.rs`). A watcher may also ask for the *initial keys*, the keys that already
+//! exist. They are sent in key order, interleaved with the changes. `next_unsent_key` marks how far
+//! they have been sent, and is empty when none remain.
 //!
 //! SAFETY: there is no gap between the initial keys and the stream of changes.
 //! Claim:   a watcher that applies all pages in order knows the value, as of the last page's
@@ -23,10 +22,7 @@ use super::change_log::{
 use crate::command::ParsedChangeRequest;
 use crate::command::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::generated::command::eraft::command as fbs;
-use crate::store::db::keys::{
-    CHANGE_LOG_HEAD_TAG, NEVER, PREFIX_BYTES, change_log_page_key, data_row_range_between,
-    group_prefix,
-};
+use crate::store::db::keys::{NEVER, PREFIX_BYTES, change_log_page_key, data_row_range_between};
 use crate::store::db::value::StoredValue;
 use crate::store::expiry::clock::ExpiryClock;
 use crate::store::{ReadSnapshot, StoreError};
@@ -43,11 +39,7 @@ pub(in crate::store) fn read_change_page(
     parsed: ParsedChangeRequest<'_>,
     out: &mut Vec<u8>,
 ) -> Result<(), StoreError> {
-    // The RocksDB key prefix of the group's own rows, which include its change log.
-    let prefix = group_prefix(snapshot.descriptor().group_keyspace.id());
-    // The head row holds the bounds of the change log: `floor` is its oldest readable position,
-    // and `end` follows its newest change.
-    let head = ChangeLogHead::decode(snapshot.get(&prefix, &[CHANGE_LOG_HEAD_TAG])?.as_deref())?;
+    let head = ChangeLogHead::read(snapshot)?;
     if parsed.position < head.floor {
         return Err(StoreError::HistoryLost);
     }
@@ -111,13 +103,7 @@ impl ChangePageBuilder<'_> {
     }
 
     fn matches_filter(&self, next_change: &Change<'_>) -> bool {
-        let ParsedChangeRequest {
-            first,
-            end,
-            next_unsent_key,
-            kinds,
-            ..
-        } = self.request;
+        let request = &self.request;
         let is_below = |bound: &[u8]| bound.is_empty() || next_change.key < bound;
         // Every watcher must learn of a split, to follow the keys that moved.
         if matches!(next_change.kind, ChangeKind::Split { .. }) {
@@ -125,30 +111,26 @@ impl ChangePageBuilder<'_> {
         }
         // Bit n of `kinds` selects changes of kind n.
         let (tag, _) = next_change.kind.tag_and_operand();
-        let is_wanted_kind =
-            kinds.unbounded_shr(tag.into()) & 1 == 1 && next_change.to_page_edit().is_none();
-        is_wanted_kind && next_change.key >= first && is_below(end) && is_below(next_unsent_key)
+        let is_wanted_kind = request.kinds.unbounded_shr(tag.into()) & 1 == 1
+            && next_change.to_page_edit().is_none();
+        is_wanted_kind
+            && next_change.key >= request.first
+            && is_below(request.end)
+            && is_below(request.next_unsent_key)
     }
 
     fn add_initial_keys(&mut self, snapshot: &ReadSnapshot) -> Result<(), StoreError> {
         let descriptor = snapshot.descriptor();
-        let ParsedChangeRequest {
-            next_unsent_key,
-            end,
-            ..
-        } = self.request;
-        // Fail if the group no longer serves these keys. A `system` range holds only cluster
-        // metadata. The watcher must then start over, as after lost history.
+        let (next_unsent_key, end) = (self.request.next_unsent_key, self.request.end);
+        // Fail if the group no longer serves these keys. The watcher must then start over, as after
+        // lost history.
         if descriptor.key_range.system || !descriptor.key_range.covers(next_unsent_key, end) {
             return Err(StoreError::HistoryLost);
         }
-        let mut rows = snapshot.iterator(data_row_range_between(
-            descriptor.data_keyspace.id(),
-            next_unsent_key,
-            end,
-        ));
+        let range = data_row_range_between(descriptor.data_keyspace.id(), next_unsent_key, end);
+        let mut rows = snapshot.iterator(range);
         let mut scanned_bytes = self.changes.len();
-        while let Some((key, row)) = rows.item() {
+        while let Some((key, row)) = rows.next_row()? {
             let key = &key[PREFIX_BYTES..];
             if scanned_bytes >= SCAN_BYTES_MAX || self.is_full() {
                 self.next_unsent_key = key.to_vec();
@@ -163,30 +145,22 @@ impl ChangePageBuilder<'_> {
                     ..Change::new(ChangeKind::Put { revision }, key, stored.bytes)
                 });
             }
-            rows.advance();
         }
         self.next_unsent_key.clear();
-        Ok(rows.status()?)
+        Ok(())
     }
 
     fn is_full(&self) -> bool {
         self.changes.len() > self.request.page_bytes
     }
 
-    fn add(&mut self, change: Change<'_>) {
-        let value = if self.request.keys_only || change.value_type != ValueType::String {
-            &[]
-        } else {
-            change.value
-        };
-        let expires_at = match change.kind {
+    fn add(&mut self, mut change: Change<'_>) {
+        if self.request.keys_only || change.value_type != ValueType::String {
+            change.value = &[];
+        }
+        change.expires_at = match change.kind {
             ChangeKind::Touch { .. } => NEVER, // stored only for incremental backups
             _ => self.clock.to_log_time(change.expires_at),
-        };
-        let change = Change {
-            value,
-            expires_at,
-            ..change
         };
         change.encode(self.position, &mut self.changes);
     }
@@ -274,11 +248,8 @@ impl<'v> ChangeLogReader<'v> {
     /// Appends the next stored page to the buffer. Returns the position of the first change that
     /// begins in it, if any.
     fn load_next_stored_page(&mut self) -> Result<Option<u64>, StoreError> {
-        let prefix = group_prefix(self.snapshot.descriptor().group_keyspace.id());
         let page_number = (self.buffer_start + self.bytes.len() as u64) / STORED_PAGE_BYTES;
-        let row = self
-            .snapshot
-            .get(&prefix, &change_log_page_key(page_number))?;
+        let row = self.snapshot.group_row(&change_log_page_key(page_number))?;
         let (start, bytes) = parse_page(page_number, row.as_deref(), self.end)?;
         self.bytes.extend_from_slice(bytes);
         Ok(start)

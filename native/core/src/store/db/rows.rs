@@ -1,15 +1,26 @@
-//! Iterates over the rows of a read snapshot. In a cross-shard snapshot, the rows in RocksDB are
-//! merged with *pending rows*: the writes of transactions that were committed when the snapshot was
-//! pinned, but had not reached this shard yet.
+//! Iterates over a range of rows. In a cross-shard snapshot, the rows in RocksDB are merged with
+//! the pending rows.
 
 use std::collections::{BTreeMap, btree_map};
 
-use rocksdb::{DBRawIterator, Error};
+use rocksdb::{DB, DBRawIterator, ReadOptions};
+
+use super::keys::RowRange;
+use crate::store::StoreError;
 
 /// Maps RocksDB keys to their values. `None` deletes the row.
 pub(in crate::store) type PendingRows = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 type PendingRange<'s> = btree_map::Range<'s, Vec<u8>, Option<Vec<u8>>>;
+
+type KeyAndValue<'r> = (&'r [u8], &'r [u8]);
+
+/// Returns options for reads that do not evict frequently read blocks.
+pub(in crate::store) fn uncached() -> ReadOptions {
+    let mut options = ReadOptions::default();
+    options.fill_cache(false);
+    options
+}
 
 pub(in crate::store) struct Rows<'s> {
     stored: DBRawIterator<'s>,
@@ -17,16 +28,13 @@ pub(in crate::store) struct Rows<'s> {
     pending: Option<(&'s Vec<u8>, &'s Option<Vec<u8>>)>,
     later_pending: PendingRange<'s>,
     reverse: bool,
+    has_started: bool,
 }
 
 impl<'s> Rows<'s> {
     /// Starts at the first row, or at the last one if `reverse` is set. `stored` and `pending` must
     /// have the same bounds.
-    pub(super) fn new(
-        mut stored: DBRawIterator<'s>,
-        pending: PendingRange<'s>,
-        reverse: bool,
-    ) -> Self {
+    pub fn new(mut stored: DBRawIterator<'s>, pending: PendingRange<'s>, reverse: bool) -> Self {
         match reverse {
             true => stored.seek_to_last(),
             false => stored.seek_to_first(),
@@ -36,29 +44,41 @@ impl<'s> Rows<'s> {
             pending: None,
             later_pending: pending,
             reverse,
+            has_started: false,
         };
         rows.advance_pending();
-        rows.skip_deleted();
         rows
     }
 
-    /// Returns the current key and value. After `None`, the caller must check `status`.
+    /// Iterates over a range of the default column family, without pending rows.
+    pub fn stored(
+        db: &'s DB,
+        (from, end): RowRange,
+        mut options: ReadOptions,
+        reverse: bool,
+    ) -> Self {
+        options.set_iterate_range(from..end);
+        let stored = db.raw_iterator_opt(options);
+        Rows::new(stored, PendingRange::default(), reverse)
+    }
+
+    /// Returns the next key and value. Must not be called again after the end or an error.
     #[inline]
-    pub fn item(&self) -> Option<(&[u8], &[u8])> {
-        match self.current_pending() {
-            Some((key, row)) => Some((key, row?)),
-            None => self.stored.item(),
+    pub fn next_row(&mut self) -> Result<Option<KeyAndValue<'_>>, StoreError> {
+        if std::mem::replace(&mut self.has_started, true) {
+            self.step();
         }
-    }
-
-    #[inline]
-    pub fn advance(&mut self) {
-        self.step();
-        self.skip_deleted();
-    }
-
-    pub fn status(&self) -> Result<(), Error> {
-        self.stored.status()
+        while let Some((key, row)) = self.current_pending() {
+            match row {
+                Some(row) => return Ok(Some((key, row))),
+                None => self.step(),
+            }
+        }
+        let row = self.stored.item();
+        if row.is_none() {
+            self.stored.status()?;
+        }
+        Ok(row)
     }
 
     /// Returns the next pending row, unless a stored row comes before it or RocksDB has failed.
@@ -94,12 +114,5 @@ impl<'s> Rows<'s> {
             true => self.later_pending.next_back(),
             false => self.later_pending.next(),
         };
-    }
-
-    #[inline]
-    fn skip_deleted(&mut self) {
-        while let Some((_, None)) = self.current_pending() {
-            self.step();
-        }
     }
 }
