@@ -1,6 +1,5 @@
 // The life of API calls, from their start until a response, a timeout, an abort signal or the closing of the client
-// settles their promise. A *turn* is one iteration of the event loop. The `Outcome` of a failed write says whether it
-// is known to be not applied, or may have been applied.
+// settles their promise.
 import type { Clock, Timer } from '../base/clock.js';
 import { ERRORS, EraftError, type Outcome } from '../base/errors.js';
 import type { Channel, ChannelListener } from './channel.js';

@@ -1,6 +1,4 @@
-// Sends requests over a transport and matches responses to them by request id. Each frame (message) names a Raft group.
-// That is either a shard's group or the *meta group*, which stores the cluster's metadata. The transport prefers to
-// connect to the meta group's leader.
+// Sends requests over a transport and matches responses to them by request id.
 import { EraftError } from '../base/errors.js';
 import { NumberMap } from '../base/number-map.js';
 import { decodeError, decodeLeader } from '../proto/connection-frames.js';

@@ -1,8 +1,7 @@
 // The interface between the client and its connection to the cluster. This is the place to start reading ts/client.
 //
 // ts/client implements the KeyValue API over a transport that can disconnect and reconnect at any time. The calls of
-// one turn (one iteration of the event loop) are batched into frames at the end of that turn, and responses settle
-// their promises:
+// one turn are batched into frames at the end of that turn, and responses settle their promises:
 //
 // 1. typed-handle.ts validates each call.
 // 2. writes/router.ts and reads/router.ts find the shard that has its keys, using the shard map in shard-map.ts.
@@ -10,8 +9,8 @@
 // 3. A pipeline of that shard (pipeline.ts here and in both directories) batches, sends and retries the requests.
 // 4. channel.ts matches responses to requests.
 //
-// key-value-client.ts wires these together. client.ts and transport/ provide the WebSocket transport, watch/ implements
-// watches, and admin/ implements cluster and user administration.
+// key-value-client.ts wires these together, and gives them what they share as `ClientDeps`. client.ts and transport/
+// provide the WebSocket transport, watch/ implements watches, and admin/ implements cluster and user administration.
 //
 // This module must not import consensus, storage or native code, so that `eraft/client` loads on any platform. Clocks
 // and random sources are injected, so that tests can run in virtual time.
@@ -86,10 +85,7 @@ export interface ClientTransport {
    *   with every other node since its own start.
    */
   updateEndpoints?(endpoints: string, isComplete: boolean): void;
-  /**
-   * Reports the leader of the meta group, the Raft group that stores the cluster's metadata. The transport may
-   * reconnect to it, which causes `onDown` and then `onUp`.
-   */
+  /** Reports the meta group's leader. The transport may reconnect to it, which causes `onDown` and then `onUp`. */
   followLeader?(leader: Leader): void;
   /**
    * Reports the leader of the shard with Raft group id `group`. The transport may send that shard's requests directly

@@ -112,7 +112,6 @@ export class Client extends KeyValueClient {
   ) {
     super({
       transport,
-      // The class name that is reported in trace events.
       traceSource: 'Client',
       waitsInQueue: true,
       timeoutMs: options.timeoutMs,
@@ -277,14 +276,12 @@ class ConnectionTracker {
   lastLeader: { readonly id: number; readonly address: string } | undefined;
   /** The last connection error for each address. */
   readonly #connectErrors = new Map<string, EraftError>();
-  #resolveWait: (() => void) | undefined;
-  #rejectWait: ((reason: EraftError) => void) | undefined;
+  #wait: { resolve(): void; reject(reason: EraftError): void } | undefined;
 
-  /** `welcome` is the node's response to the handshake. */
   onConnected(welcome: { readonly cluster: string }): void {
     this.cluster = welcome.cluster;
     this.setState('connected');
-    this.#resolveWait?.();
+    this.#wait?.resolve();
   }
 
   onDisconnected(): void {
@@ -307,7 +304,7 @@ class ConnectionTracker {
 
   /** Called on an error that retrying cannot fix, such as a rejected token. */
   onPermanentFailure(reason: EraftError): void {
-    this.#rejectWait?.(reason);
+    this.#wait?.reject(reason);
   }
 
   setState(state: ClientState): void {
@@ -319,26 +316,15 @@ class ConnectionTracker {
   /** Resolves on the first successful handshake. Keeps the process alive while it waits. */
   async waitUntilConnected(clock: Clock, timeoutMs: number): Promise<void> {
     if (this.state === 'connected') return;
-    await new Promise<void>((resolve, reject) => {
-      const timer = clock.after(timeoutMs, () => {
-        const errors = [...this.#connectErrors.values()];
-        const details = errors.map(({ message }) => message).join('; ') || 'no node has responded yet';
-        const cause = errors.at(-1);
-        reject(
-          new EraftError('ERAFT_UNAVAILABLE', `cannot connect to any node within ${timeoutMs} ms: ${details}`, {
-            cause,
-          }),
-        );
-      });
-      this.#resolveWait = () => {
-        timer.cancel();
-        resolve();
-      };
-      this.#rejectWait = (reason) => {
-        timer.cancel();
-        reject(reason);
-      };
+    const timer = clock.after(timeoutMs, () => {
+      const errors = [...this.#connectErrors.values()];
+      const details = errors.map(({ message }) => message).join('; ') || 'no node has responded yet';
+      const message = `cannot connect to any node within ${timeoutMs} ms: ${details}`;
+      this.#wait?.reject(new EraftError('ERAFT_UNAVAILABLE', message, { cause: errors.at(-1) }));
     });
+    await new Promise<void>((resolve, reject) => {
+      this.#wait = { resolve, reject };
+    }).finally(() => timer.cancel());
   }
 }
 
@@ -357,7 +343,6 @@ const OPTION_NAMES = {
 
 function validateClientOptions(options: ClientOptions): void {
   assertOptionsObject(options);
-  // These options have no nested sections. The section name '' stands for the top level.
   assertKnownOptions('Client.connect', options, '', { '': Object.keys(OPTION_NAMES) });
   for (const name of ['cluster', 'name'] as const) {
     if (options[name] !== undefined && typeof options[name] !== 'string')

@@ -1,5 +1,5 @@
-// Converts between the keys, values and ranges of a handle and those that are stored. A *stored key* is the handle's
-// namespace followed by the encoded key. Everything below the handle works with stored keys.
+// Converts between the keys, values and ranges of a handle and those that are stored. Everything below the handle works
+// with stored keys.
 import { inspect } from 'node:util';
 import { assertBytes, type Bytes, byteLength, copyBytes, type OwnedBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';

@@ -1,7 +1,6 @@
 // The implementation of KeyValue on top of a transport. `Client` (over the network) and `Store` (an embedded node) both
 // extend it.
 import type { ReadableStream } from 'node:stream/web';
-import { Backoff } from '../base/backoff.js';
 import { type Clock, type Random, systemClock } from '../base/clock.js';
 import { LIMITS } from '../base/limits.js';
 import type { TraceSource } from '../base/tracing.js';
@@ -17,7 +16,6 @@ import type { CallOptions, Encoding, RedisOptions, RedisReply, RedisWord } from 
 import { LockClient } from './lock.js';
 import { InflightLimiter, type Lane, PipelinePool } from './pipeline.js';
 import { CachedReadBudget, type ReadCached } from './reads/cached-read-budget.js';
-import { CrossShardReads } from './reads/cross-shard-reads.js';
 import { ReadBacklog, ReadPipeline } from './reads/pipeline.js';
 import { ReadRouter } from './reads/router.js';
 import { Scanner } from './reads/scan.js';
@@ -182,12 +180,11 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
 
 /** Creates the client's components, each after those that it uses, and opens the channel. */
 function createComponents(options: KeyValueClientOptions) {
-  const { traceSource, timeoutMs = CALL_DEFAULTS.timeoutMs, random = Math.random } = options;
-  const { waitsInQueue = false } = options;
+  const { traceSource, timeoutMs = CALL_DEFAULTS.timeoutMs, random = Math.random, waitsInQueue = false } = options;
   const defaults = waitsInQueue ? UNLIMITED_QUEUES : CALL_DEFAULTS;
   const { queueCommandsMax = defaults.queueCommandsMax, queueBytesMax = defaults.queueBytesMax } = options;
   const { keepAliveClock = systemClock({ keepAlive: true }), clock = systemClock({ keepAlive: false }) } = options;
-  // Secrets and lock ids must not come from `Math.random`. Undefined selects the operating system's secure generator.
+  // Secrets and lock ids must not come from `Math.random`.
   const secretRandom = options.random;
 
   // These limits apply until the node has reported its own.
@@ -195,52 +192,37 @@ function createComponents(options: KeyValueClientOptions) {
   const turn = new Turn(clock);
   const pending = new PendingCalls(keepAliveClock, () => turn.scheduleEnd());
   const lifecycle = new ClientLifecycle(channel, pending, keepAliveClock);
-  const shardMap = new ClientShardMap(channel, pending, timeoutMs, clock, random);
-  const singleRequests = new SingleRequests(channel, pending, clock, random);
+  const settings = { clock, keepAliveClock, random, secretRandom, timeoutMs, waitsInQueue, traceSource };
+  const core = { ...settings, channel, pending, turn, lifecycle };
+  const shardMap = new ClientShardMap(core);
+  const singleRequests = new SingleRequests(core);
+  const deps = { ...core, shardMap, singleRequests };
 
   const backlog = new WriteBacklog(queueCommandsMax, queueBytesMax);
   const framesMax = (): number => Math.min(channel.limits.inflightBatchesMax, LIMITS.sessionWindow);
   const hasSeveralGroups = (): boolean => shardMap.onlyShard === undefined;
   const inflight = new InflightLimiter(framesMax, hasSeveralGroups);
   const dependencies = new DependencyQueue(channel, backlog, inflight.progress);
-  const createWritePipeline = (shard: Shard, lane: Lane): WritePipeline => {
-    const backoff = new Backoff(clock, random, { initialMs: 10, maxMs: 1_000 });
-    return new WritePipeline(shard, lane, {
-      channel,
-      pending,
-      turn,
-      backlog,
-      inflight,
-      shardMap,
-      dependencies,
-      backoff,
-      secretRandom,
-      timeoutMs,
-    });
-  };
+  const writeDeps = { ...deps, backlog, inflight, dependencies };
+  const createWritePipeline = (shard: Shard, lane: Lane) => new WritePipeline(writeDeps, shard, lane);
   const writePipelines = new PipelinePool(turn, createWritePipeline, () => channel.isUp && !inflight.isFull);
-  const writes = new WriteRouter(writePipelines, dependencies, backlog, shardMap, pending, turn);
+  const writes = new WriteRouter(writeDeps, writePipelines);
 
   const readBacklog = new ReadBacklog(queueCommandsMax, queueBytesMax);
   const readInflight = new InflightLimiter(() => channel.limits.inflightBatchesMax, hasSeveralGroups);
-  const createReadPipeline = ({ group }: Shard): ReadPipeline => {
-    const backoff = new Backoff(clock, random, { initialMs: 10, maxMs: 500 });
-    return new ReadPipeline(group, channel, turn, readInflight, backoff, pending, shardMap, readBacklog);
-  };
+  const createReadPipeline = ({ group }: Shard) => new ReadPipeline(deps, group, readInflight, readBacklog);
   const readPipelines = new PipelinePool(turn, createReadPipeline, () => channel.isUp);
-  const crossShard = new CrossShardReads(channel, pending, turn, shardMap, singleRequests, readPipelines, readBacklog);
-  const reads = new ReadRouter(readPipelines, crossShard, readBacklog, shardMap, pending, turn);
+  const reads = new ReadRouter(deps, readPipelines, readBacklog);
   const cachedReads = options.readCached && new CachedReadBudget(options.readCached);
-  const scanner = new Scanner(channel, singleRequests, shardMap, lifecycle, clock, timeoutMs, traceSource);
-  const backend = new TransactionBackend(reads, writes, scanner, lifecycle, turn);
-  const transactions = new TransactionRunner(backend, lifecycle, keepAliveClock, random, timeoutMs);
+  const scanner = new Scanner(deps);
+  const transactions = new TransactionRunner(deps, new TransactionBackend(deps, reads, writes, scanner));
 
-  const changeLog = new ChangeLogClient(writes, singleRequests, lifecycle, keepAliveClock, random, waitsInQueue);
-  const poller = new ChangePoller(changeLog, shardMap, clock, random);
-  const watcher = new Watcher(poller, lifecycle, clock, timeoutMs);
-  const locks = new LockClient({ changeLog, lifecycle, clock: keepAliveClock, timeoutMs, secretRandom });
-  const admin = new AdminRequests(channel, singleRequests, lifecycle, keepAliveClock, random, timeoutMs);
-  const redis = new RedisRequests({ writes, shardMap, lifecycle, pending, turn, timeoutMs }, clock, secretRandom);
+  const changeLog = new ChangeLogClient(deps, writes);
+  const poller = new ChangePoller(deps, changeLog);
+  const watcher = new Watcher(deps, poller);
+  const locks = new LockClient(core, changeLog);
+  const admin = new AdminRequests(deps);
+  const redis = new RedisRequests(deps, writes);
 
   const flush = (): void => {
     writes.flush();
@@ -254,24 +236,8 @@ function createComponents(options: KeyValueClientOptions) {
   });
   channel.open([shardMap, writePipelines, readPipelines, singleRequests, lifecycle]);
   return {
-    services: {
-      reads,
-      cachedReads,
-      writes,
-      backlog,
-      transactions,
-      scanner,
-      watcher,
-      locks,
-      singleRequests,
-      lifecycle,
-      turn,
-      keepAliveClock,
-      timeoutMs,
-      waitsInQueue,
-      traceSource,
-    },
+    services: { ...deps, reads, cachedReads, writes, backlog, transactions, scanner, watcher, locks },
     admin,
-    extension: { redis, writes, shardMap, poller, locks, lifecycle, turn, clock, timeoutMs },
+    extension: { ...deps, redis, poller, locks },
   };
 }

@@ -1,7 +1,4 @@
 // The public key-value API. `Store` (embedded) and `Client` (over the network) both implement it.
-//
-// Keys are divided into *shards*: contiguous key ranges, each replicated by its own Raft group. A *revision* is a
-// number that grows with each write to a shard.
 import type { Bytes, OwnedBytes } from '../base/bytes.js';
 import type { CollectionType } from '../proto/collection-type.js';
 import type { ClusterStatus } from '../proto/status.js';

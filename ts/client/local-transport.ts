@@ -25,9 +25,8 @@ export interface FrameService {
  * The transport of an embedded `Store`. It needs no handshake and never reconnects to the leader, because the local
  * node forwards requests.
  *
- * It goes down only after a malformed response, or while its service is detached. Detaching is used when several
- * processes share a data directory. One process runs the node, and if another process takes over, the transport gets a
- * new service.
+ * It goes down only after a malformed response, or while its service is detached. In a shared directory, the
+ * transport gets a new service when another process becomes the owner.
  */
 export class LocalTransport implements ClientTransport {
   #service: FrameService | undefined;

@@ -1,6 +1,5 @@
 // The client side of a distributed lock: waits in the queue, renews the lock while it is held, and releases it. A
-// waiter learns that it is next from the shard's change log, the list of recent changes that also serves watches. Locks
-// expire by *log time*, a clock that the leader advances and records in Raft entries. No wall clock affects it.
+// waiter learns that it is next from the shard's change log. Locks expire by log time, so no wall clock affects them.
 //
 // SAFETY: a running holder learns that it has lost the lock before another client can acquire it.
 // Claim:   `Lock.lost` aborts less than `ttlMs` after the last confirmed renewal was sent.
@@ -10,14 +9,15 @@
 //          process; only the fencing token protects against that.
 // Tested:  test/unit/scenarios/locks.test.ts
 import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';
-import type { Clock, Random, Timer } from '../base/clock.js';
+import type { Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { formatKey } from '../base/format-key.js';
 import { CHANGE, type ChangeLogPosition } from '../proto/change-frames.js';
 import { COMMAND, createCommand, generateSessionSecret } from '../proto/command-batch.js';
 import type { CommandResult } from '../proto/result-batch.js';
 import { onAbort } from './abort.js';
-import { abortError, type ClientLifecycle } from './call.js';
+import { abortError } from './call.js';
+import type { ClientCore } from './core.js';
 import type { Lock, LockOptions } from './key-value.js';
 import {
   TIMEOUT_MS_MAX,
@@ -67,21 +67,16 @@ export interface LockGrant {
   readonly validMs: number;
 }
 
-interface LockDeps {
+interface LockDeps extends ClientCore {
   readonly changeLog: ChangeLogClient;
-  readonly lifecycle: ClientLifecycle;
-  /** Its timers keep the process alive. */
-  readonly clock: Clock;
-  readonly timeoutMs: number;
-  /** Generates lock ids in simulations. By default, they come from a secure source. */
-  readonly secretRandom: Random | undefined;
 }
 
 export class LockClient {
   readonly #deps: LockDeps;
 
-  constructor(deps: LockDeps) {
-    this.#deps = deps;
+  constructor(core: ClientCore, changeLog: ChangeLogClient) {
+    // All timers of a lock keep the process alive.
+    this.#deps = { ...core, clock: core.keepAliveClock, changeLog };
   }
 
   /** Validates the arguments and acquires the lock. Implements `KeyValue.lock`. */
@@ -197,8 +192,8 @@ class LockAcquisition {
   }
 
   /**
-   * Repeats the lock command until the lock is granted, and returns the fencing token, a number that grows with each
-   * grant. Each repetition renews this request's place in the queue.
+   * Repeats the lock command until the lock is granted, and returns the fencing token. Each repetition renews this
+   * request's place in the queue.
    *
    * If another client has the lock, the command's result is the current end of the change log, from which to wait.
    * A result without a fencing token counts as a late grant.
@@ -208,11 +203,8 @@ class LockAcquisition {
     let lateGrants = 0;
     let lastError: EraftError | undefined;
     for (let sentAt = this.#deps.clock.now(); sentAt < deadline; sentAt = this.#deps.clock.now()) {
-      const result = await this.#trySubmit(
-        COMMAND.lock,
-        idAndValue,
-        Math.min(deadline, sentAt + Math.max(this.#ttlMs, this.#deps.timeoutMs)),
-      );
+      const requestDeadline = Math.min(deadline, sentAt + Math.max(this.#ttlMs, this.#deps.timeoutMs));
+      const result = await this.#trySubmit(COMMAND.lock, idAndValue, requestDeadline);
       if (EraftError.is(result)) lastError = result;
       else if (result.type === 'changeLogEnd') {
         isTaken = true;
@@ -284,19 +276,14 @@ class LockAcquisition {
     value: Uint8Array,
     deadline: number,
   ): Promise<CommandResult | EraftError> {
-    const { signal } = this.#ended;
+    const { changeLog, clock } = this.#deps;
+    const command = createCommand(kind, this.#name, value, { ttlMs: this.#ttlMs });
     try {
-      return await this.#deps.changeLog.submitCommand(
-        createCommand(kind, this.#name, value, { ttlMs: this.#ttlMs }),
-        deadline,
-        signal,
-      );
+      return await changeLog.submitCommand(command, deadline, this.#ended.signal);
     } catch (error) {
       if (!isTransientError(error)) throw error;
       // Sleep for at most a quarter of the remaining time, so that there is time to retry.
-      await this.#deps.changeLog.sleepWithJitter(
-        Math.max(1, Math.min(RETRY_DELAY_MS, (deadline - this.#deps.clock.now()) / 4)),
-      );
+      await changeLog.sleepWithJitter(Math.max(1, Math.min(RETRY_DELAY_MS, (deadline - clock.now()) / 4)));
       return error;
     }
   }

@@ -105,10 +105,7 @@ export function validateFlag(value: unknown, name: string): boolean {
   return value === true;
 }
 
-/**
- * Validated read options. `consistency` is a value of `CONSISTENCY`. `minRevision` is the revision (a per-shard command
- * counter) that the read must at least see, or zero for no minimum.
- */
+/** Validated read options. `consistency` is a value of `CONSISTENCY`. A `minRevision` of zero sets no minimum. */
 export interface ReadMode {
   readonly consistency: number;
   readonly minRevision: number;
@@ -135,12 +132,6 @@ export function incrementCommand(key: Bytes, by: number, { ttlMs }: Ttl = NO_OPE
 /** Creates the header command that precedes a transaction's conditions and operations. */
 export function transactCommand(partCount: number): Command {
   // The count has 16 bits. Clamping is safe, because a larger transaction is rejected for having too many commands.
-  return {
-    kind: COMMAND.transact,
-    flags: 0,
-    parts: Math.min(partCount, 0xffff),
-    key: EMPTY,
-    value: EMPTY,
-    operands: NO_OPERANDS,
-  };
+  const parts = Math.min(partCount, 0xffff);
+  return { kind: COMMAND.transact, flags: 0, parts, key: EMPTY, value: EMPTY, operands: NO_OPERANDS };
 }

@@ -1,11 +1,12 @@
 // What the read and write pipelines have in common. A *pipeline* batches, sends and retries requests for one Raft
 // group. All pipelines share the client's queue and the connection, so their flow control keeps a group that does not
 // respond from using up either.
-import type { Backoff } from '../base/backoff.js';
+import { Backoff, type BackoffOptions } from '../base/backoff.js';
 import { EraftError } from '../base/errors.js';
 import { KiB, MiB } from '../base/limits.js';
 import type { Call, Turn } from './call.js';
 import { type Channel, type ChannelListener, isNodeFailure } from './channel.js';
+import type { ClientCore } from './core.js';
 import { QueueProgress } from './queue-progress.js';
 import type { Shard } from './shard-map.js';
 
@@ -25,7 +26,7 @@ const STALL_MS = 500;
 
 /**
  * The number of idle pipelines to keep, over all lanes. Each costs about 1 KB. Keeping one saves a round trip, because
- * a new write pipeline must first open a session with its shard, which uses sessions to detect retried writes.
+ * a new write pipeline must first open a session with its shard.
  */
 const IDLE_PIPELINES_MAX = 3 * 1_024;
 
@@ -36,7 +37,7 @@ const IDLE_PIPELINES_MAX = 3 * 1_024;
 export const LANE = {
   /** Reads and single-shard writes. */
   plain: 0,
-  /** Cross-shard writes whose two-phase commit this shard *coordinates*. They need other shards to be available. */
+  /** Cross-shard writes whose two-phase commit this shard coordinates. They need other shards to be available. */
   crossShard: 1,
   /** Writes that ran into a long-held transaction lock. They wait on the node, which alone knows when the lock ends. */
   blocked: 2,
@@ -46,10 +47,7 @@ export const LANE = {
 export type Lane = (typeof LANE)[keyof typeof LANE];
 const LANE_COUNT = Object.keys(LANE).length;
 
-/**
- * Counts the request frames (protocol messages) and their bytes that are in flight for all groups. Reads and writes
- * each have one limiter.
- */
+/** Counts the frames and their bytes that are in flight for all groups. Reads and writes each have one limiter. */
 export class InflightLimiter {
   frames = 0;
   bytes = 0;
@@ -99,13 +97,13 @@ export abstract class Pipeline {
   #unansweredSince = Number.POSITIVE_INFINITY;
   #lastError: EraftError | undefined;
 
-  constructor(group: number, lane: Lane, channel: Channel, turn: Turn, limiter: InflightLimiter, backoff: Backoff) {
+  constructor(core: ClientCore, group: number, lane: Lane, limiter: InflightLimiter, backoff: BackoffOptions) {
     this.group = group;
     this.lane = lane;
-    this.channel = channel;
-    this.turn = turn;
+    this.channel = core.channel;
+    this.turn = core.turn;
     this.#limiter = limiter;
-    this.#backoff = backoff;
+    this.#backoff = new Backoff(core.clock, core.random, backoff);
   }
 
   /** True if nothing is queued or in flight, including batches whose callers have stopped waiting. */

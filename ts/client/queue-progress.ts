@@ -30,8 +30,4 @@ export class QueueProgress {
   advancedAt(turn: number): number {
     return this.#history.findLast((response) => response.turn <= turn)?.at ?? NEVER;
   }
-
-  clear(): void {
-    this.#history.length = 0;
-  }
 }

@@ -1,12 +1,11 @@
-// The client's cache of the shard map: which Raft group serves which keys.
+// The client's shard map.
 //
-// The client starts with a single shard, and fetches the map when a group rejects a request because of a *stale route*,
-// which means that a split has moved the keys to another group. Shards only split and never merge, so maps from
-// different nodes can be combined, and a known boundary never has to be discarded.
+// The client starts with a single shard, and fetches the map when a group rejects a request because of a stale route.
+// Shards only split and never merge, so maps from different nodes can be combined, and a known boundary never has to be
+// discarded.
 
 import { Backoff } from '../base/backoff.js';
 import { type Bytes, equalBytes } from '../base/bytes.js';
-import type { Clock, Random } from '../base/clock.js';
 import type { EraftError } from '../base/errors.js';
 import { ALL_KEYS, EMPTY_RANGE, type KeyRange, rangeAfterShard } from '../base/key-range.js';
 import { FRAME, META_GROUP } from '../proto/frame.js';
@@ -19,12 +18,13 @@ import {
   shardIndexOf,
   shardIndexOfText,
 } from '../proto/shard-map.js';
-import { abortError, type Call, type PendingCalls } from './call.js';
-import type { Channel, ChannelListener, ResponseHandler } from './channel.js';
+import { abortError, type Call } from './call.js';
+import type { ChannelListener, ResponseHandler } from './channel.js';
+import type { ClientCore } from './core.js';
 import { readTimeoutError } from './reads/call.js';
 import { WaitingCall } from './waiting-call.js';
 
-/** A shard descriptor: a key range, from `first` up to but excluding `end`, and the Raft group that serves it. */
+/** The part of a shard descriptor that routing needs. */
 export interface Shard extends KeyRange {
   readonly group: number;
   /**
@@ -42,15 +42,9 @@ export interface Shard extends KeyRange {
  */
 const ISOLATION_MS = 10_000;
 
-/**
- * The `on...` methods other than `onChange` are called by the channel, the client's connection to a node. They report
- * the channel's state and the outcome of a fetch.
- */
 export class ClientShardMap implements ChannelListener, ResponseHandler {
   readonly responseKind = FRAME.shardMap;
-  readonly #channel: Channel;
-  readonly #pending: PendingCalls;
-  readonly #timeoutMs: number;
+  readonly #core: ClientCore;
   readonly #backoff: Backoff;
   readonly #listeners: (() => void)[] = [];
   #map = INITIAL_SHARD_MAP;
@@ -63,13 +57,11 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
   #isFetching = false;
   #lastError: EraftError | undefined;
 
-  constructor(channel: Channel, pending: PendingCalls, timeoutMs: number, clock: Clock, random: Random) {
-    this.#channel = channel;
-    this.#pending = pending;
-    this.#timeoutMs = timeoutMs;
+  constructor(core: ClientCore) {
+    this.#core = core;
     // Retry quickly: writes are blocked in the meantime, and a node has the new map almost immediately after it rejects
     // a stale route.
-    this.#backoff = new Backoff(clock, random, { initialMs: 2, maxMs: 500 });
+    this.#backoff = new Backoff(core.clock, core.random, { initialMs: 2, maxMs: 500 });
   }
 
   /** The only shard, or undefined if the map has several. */
@@ -153,11 +145,11 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
         resolve();
         return;
       }
-      const timeoutError = (): EraftError => readTimeoutError(description, this.#channel.causeOfDelay(this.#lastError));
+      const timeoutError = () => readTimeoutError(description, this.#core.channel.causeOfDelay(this.#lastError));
       const withdraw = (): undefined => void this.#waiters.delete(waiter);
       const waiter = new WaitingCall(deadline, reject, withdraw, timeoutError, resolve);
       this.#waiters.set(waiter, shard);
-      this.#pending.add(waiter, signal);
+      this.#core.pending.add(waiter, signal);
       // `markStale` started a fetch, which an in-process transport may have answered synchronously with an old map. A
       // fetch is retried only while calls are pending, and `waiter` was not pending yet, so fetch again.
       this.refreshIfStale();
@@ -171,16 +163,10 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
 
   /** Fetches the map once, even if no shard is known to be stale. */
   refresh(): void {
-    if (this.#isFetching || this.#backoff.isWaiting || !this.#channel.isUp) return;
+    const { channel, timeoutMs } = this.#core;
+    if (this.#isFetching || this.#backoff.isWaiting || !channel.isUp) return;
     this.#isFetching = true;
-    // The meta group stores the cluster's metadata. `send` fills in the request id and the timeout.
-    this.#channel.send(
-      encodeShardsRequest(/* requestId */ 0, /* deadlineMs */ 0),
-      FRAME.shards,
-      META_GROUP,
-      this.#timeoutMs,
-      this,
-    );
+    channel.send(encodeShardsRequest(/* requestId */ 0, /* deadlineMs */ 0), FRAME.shards, META_GROUP, timeoutMs, this);
   }
 
   onResponse(body: Uint8Array): void {
@@ -195,7 +181,6 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
     this.#retryIfStale();
   }
 
-  /** Called if the connection was lost before the response arrived. */
   onLost(): void {
     this.#isFetching = false;
   }
@@ -209,21 +194,20 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
     for (const [waiter, shard] of this.#waiters) {
       if (this.isStale(shard)) continue;
       this.#waiters.delete(waiter);
-      this.#pending.resolve(waiter, undefined);
+      this.#core.pending.resolve(waiter, undefined);
     }
   }
 
   /** Schedules another fetch if a shard is still stale. The responding node may not have learned of the split yet. */
   #retryIfStale(): void {
     this.#isFetching = false;
-    if (this.#staleShards.length > 0 && this.#pending.count > 0) this.#backoff.wait(() => this.refreshIfStale());
+    if (this.#staleShards.length > 0 && this.#core.pending.count > 0) this.#backoff.wait(() => this.refreshIfStale());
     else this.#backoff.reset();
   }
 
-  /** Called when the channel can send requests again. */
   onUp(): void {
     this.#backoff.reset();
-    if (this.#pending.count > 0) this.refreshIfStale();
+    if (this.#core.pending.count > 0) this.refreshIfStale();
   }
 
   onEnded(): void {

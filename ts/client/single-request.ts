@@ -2,11 +2,11 @@
 // repeat, so they are retried until they get a response or time out.
 
 import { Backoff } from '../base/backoff.js';
-import type { Clock, Random } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { FRAME, META_GROUP } from '../proto/frame.js';
-import { abortError, Call, type PendingCalls } from './call.js';
-import { type Channel, type ChannelListener, isNodeFailure, type ResponseHandler } from './channel.js';
+import { abortError, Call } from './call.js';
+import { type ChannelListener, isNodeFailure, type ResponseHandler } from './channel.js';
+import type { ClientCore } from './core.js';
 import { isRetryableRead, readTimeoutError } from './reads/call.js';
 
 export interface SingleRequestOptions<T> {
@@ -14,7 +14,7 @@ export interface SingleRequestOptions<T> {
   /** The `FRAME` kinds of the request and of the expected response. */
   readonly kind: number;
   readonly responseKind: number;
-  /** The Raft group of the target shard. Default: the meta group, which stores the cluster's metadata. */
+  /** The Raft group of the target shard. Default: the meta group. */
   readonly group?: number;
   /** See `Shard.neighbor`. */
   readonly neighbor?: number;
@@ -36,16 +36,11 @@ export interface SingleRequestOptions<T> {
   discard?(value: T): void;
 }
 
-/**
- * One unbatched request, with its retry state. `Call` provides the deadline and `isSettled`. `pending` tracks the
- * client's unsettled calls, and rejects them when they time out or are aborted.
- */
+/** One unbatched request, with its retry state. */
 class SingleRequest<T> extends Call implements ResponseHandler {
   readonly responseKind: number;
   readonly options: SingleRequestOptions<T>;
-  readonly #channel: Channel;
-  readonly #pending: PendingCalls;
-  readonly #clock: Clock;
+  readonly #core: ClientCore;
   readonly #backoff: Backoff;
   #lastError: EraftError | undefined;
   /** The id of the last attempt. */
@@ -53,31 +48,27 @@ class SingleRequest<T> extends Call implements ResponseHandler {
   isInFlight = false;
 
   constructor(
-    channel: Channel,
-    pending: PendingCalls,
-    clock: Clock,
-    backoff: Backoff,
+    core: ClientCore,
     options: SingleRequestOptions<T>,
     resolve: (value: T) => void,
     reject: (error: unknown) => void,
   ) {
     super(options.deadline, reject, resolve);
-    this.#channel = channel;
-    this.#pending = pending;
-    this.#clock = clock;
+    this.#core = core;
     this.options = options;
     this.responseKind = options.responseKind;
-    this.#backoff = backoff;
+    this.#backoff = new Backoff(core.clock, core.random, { initialMs: 10, maxMs: 500 });
   }
 
   send(): void {
-    if (this.isSettled || this.isInFlight || !this.#channel.isUp || this.#backoff.isWaiting) return;
+    const { channel, pending, clock } = this.#core;
+    if (this.isSettled || this.isInFlight || !channel.isUp || this.#backoff.isWaiting) return;
     const { generation, frame, kind, group = META_GROUP, neighbor, deadline } = this.options;
-    if (generation !== undefined && generation !== this.#channel.generation) {
-      this.#pending.reject(this, snapshotLost());
+    if (generation !== undefined && generation !== channel.generation) {
+      pending.reject(this, snapshotLost());
     } else {
       this.isInFlight = true;
-      this.#requestId = this.#channel.send(frame, kind, group, deadline - this.#clock.now(), this, neighbor);
+      this.#requestId = channel.send(frame, kind, group, deadline - clock.now(), this, neighbor);
     }
   }
 
@@ -91,56 +82,46 @@ class SingleRequest<T> extends Call implements ResponseHandler {
     const value = this.options.decode(body);
     this.isInFlight = false;
     if (this.isSettled) this.options.discard?.(value);
-    else this.#pending.resolve(this, value);
+    else this.#core.pending.resolve(this, value);
   }
 
   onRejected(error: EraftError): void {
     this.isInFlight = false;
     this.#lastError = error;
     if (!isRetryableRead(error) || error.code === this.options.noRetryCode) {
-      this.#pending.reject(this, error);
+      this.#core.pending.reject(this, error);
       return;
     }
     // Disconnect from a failed node, so that the retry can go to another one.
-    if (isNodeFailure(error)) this.#channel.fail(error);
+    if (isNodeFailure(error)) this.#core.channel.fail(error);
     this.#backoff.wait(() => this.send());
   }
 
-  /** Called if the connection was lost before the response arrived. `resume` resends the request later. */
+  /** `resume` resends the request later. */
   onLost(): void {
     this.isInFlight = false;
-    if (this.options.generation !== undefined) this.#pending.reject(this, snapshotLost());
+    if (this.options.generation !== undefined) this.#core.pending.reject(this, snapshotLost());
   }
 
-  /**
-   * Called when the request times out or is cancelled. A write would return whether it may have been applied; this
-   * request has no such outcome.
-   */
   withdraw(): undefined {
     this.#backoff.cancel();
     const { kind, group = META_GROUP } = this.options;
-    if (kind === FRAME.watch && this.isInFlight) this.#channel.cancelWatch(group, this.#requestId);
+    if (kind === FRAME.watch && this.isInFlight) this.#core.channel.cancelWatch(group, this.#requestId);
     return undefined;
   }
 
   timeoutError(): EraftError {
-    return readTimeoutError(this.options.description, this.#channel.causeOfDelay(this.#lastError));
+    return readTimeoutError(this.options.description, this.#core.channel.causeOfDelay(this.#lastError));
   }
 }
 
 /** Sends unbatched requests, and resends the pending ones after a reconnect. */
 export class SingleRequests implements ChannelListener {
-  readonly #channel: Channel;
-  readonly #pending: PendingCalls;
-  readonly #clock: Clock;
-  readonly #random: Random;
+  readonly #core: ClientCore;
   readonly #requests = new Set<SingleRequest<unknown>>();
 
-  constructor(channel: Channel, pending: PendingCalls, clock: Clock, random: Random) {
-    this.#channel = channel;
-    this.#pending = pending;
-    this.#clock = clock;
-    this.#random = random;
+  constructor(core: ClientCore) {
+    this.#core = core;
   }
 
   /** Sends a request immediately rather than at the end of the event-loop turn, because there is nothing to batch. */
@@ -148,16 +129,14 @@ export class SingleRequests implements ChannelListener {
     let request: SingleRequest<T> | undefined;
     const response = new Promise<T>((resolve, reject) => {
       if (options.signal?.aborted) throw abortError(options.signal, /* write outcome */ undefined);
-      const backoff = new Backoff(this.#clock, this.#random, { initialMs: 10, maxMs: 500 });
-      request = new SingleRequest(this.#channel, this.#pending, this.#clock, backoff, options, resolve, reject);
+      request = new SingleRequest(this.#core, options, resolve, reject);
       this.#requests.add(request as SingleRequest<unknown>);
-      this.#pending.add(request, options.signal);
+      this.#core.pending.add(request, options.signal);
       request.send();
     });
     return response.finally(() => this.#requests.delete(request as SingleRequest<unknown>));
   }
 
-  /** Called when the channel can send again, such as after a reconnect. */
   onUp(): void {
     for (const request of [...this.#requests]) request.resume();
   }
@@ -168,7 +147,7 @@ export class SingleRequests implements ChannelListener {
    */
   onForeignCluster(reason: EraftError): void {
     for (const request of this.#requests) {
-      if (request.options.kind === FRAME.watch) this.#pending.reject(request, reason);
+      if (request.options.kind === FRAME.watch) this.#core.pending.reject(request, reason);
     }
   }
 }

@@ -2,15 +2,15 @@
 // which sends it to the right shard. See key-value.ts for the documentation of the methods.
 
 import type { Bytes } from '../base/bytes.js';
-import type { Clock } from '../base/clock.js';
-import { type TraceSource, traced } from '../base/tracing.js';
+import { traced } from '../base/tracing.js';
 import { COMMAND, COMMAND_FLAG, type Command, createCommand, NO_OPERANDS } from '../proto/command-batch.js';
 import { decodeStatusReply } from '../proto/connection-frames.js';
 import { FRAME, FRAME_HEADER_BYTES } from '../proto/frame.js';
 import { CONSISTENCY, READ_FLAG } from '../proto/read-batch.js';
 import { parseClusterStatus } from '../proto/status.js';
-import { abortError, type ClientLifecycle, type Turn } from './call.js';
+import { abortError } from './call.js';
 import { resolveCodec } from './codecs.js';
+import type { ClientDeps } from './deps.js';
 import { EntryCodec, type RetainedBytes, retain } from './entry-codec.js';
 import type {
   CallOptions,
@@ -67,7 +67,6 @@ import type { CachedReadBudget } from './reads/cached-read-budget.js';
 import { ReadCall, type ReadResultKind } from './reads/call.js';
 import type { ReadRouter } from './reads/router.js';
 import type { Scanner } from './reads/scan.js';
-import type { SingleRequests } from './single-request.js';
 import type { TransactionRunner } from './transaction/runner.js';
 import { type CodecLookup, TypedTransaction } from './transaction/typed-transaction.js';
 import type { Watcher } from './watch/watch.js';
@@ -90,7 +89,7 @@ import type { WriteRouter } from './writes/router.js';
 import { conditionCommand, keyConditionCommand, operationCommand } from './writes/transact-commands.js';
 
 /** What the methods of a handle delegate to. A store shares these with the handles that its `as()` method returns. */
-export interface KeyValueServices {
+export interface KeyValueServices extends ClientDeps {
   readonly reads: ReadRouter;
   /** Serves `get` synchronously from the memory of a node in this process. Undefined for a network client. */
   readonly cachedReads: CachedReadBudget | undefined;
@@ -100,17 +99,9 @@ export interface KeyValueServices {
   readonly transactions: TransactionRunner;
   readonly scanner: Scanner;
   readonly watcher: Watcher;
-  readonly singleRequests: SingleRequests;
-  readonly lifecycle: ClientLifecycle;
-  readonly turn: Turn;
-  readonly keepAliveClock: Clock;
-  readonly timeoutMs: number;
-  /** See `KeyValueClientOptions.waitsInQueue`. */
-  readonly waitsInQueue: boolean;
-  readonly traceSource: TraceSource;
 }
 
-/** Passed as `resultKeys` for calls whose result contains no `Entry` (key, value and revision). */
+/** Passed as `resultKeys` for calls whose result contains no `Entry`. */
 const NO_RESULT_KEYS: readonly RetainedBytes[] = [];
 const NO_BYTES = new Uint8Array(0);
 
@@ -146,15 +137,15 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   // Reads.
 
   get(key: Input<K>, options?: ReadOptions): Promise<V | undefined> {
-    return this.#runTraced('get', key, (resolve, reject) => this.#read(resolve, reject, 'value', key, options));
+    return this.#readKey('get', 'value', key, options);
   }
 
   getEntry(key: Input<K>, options?: ReadOptions): Promise<Entry<K, V> | undefined> {
-    return this.#runTraced('getEntry', key, (resolve, reject) => this.#read(resolve, reject, 'entry', key, options));
+    return this.#readKey('getEntry', 'entry', key, options);
   }
 
   has(key: Input<K>, options?: ReadOptions): Promise<boolean> {
-    return this.#runTraced('has', key, (resolve, reject) => this.#read(resolve, reject, 'existence', key, options));
+    return this.#readKey('has', 'existence', key, options);
   }
 
   getMany(keys: readonly Input<K>[], options?: ReadOptions): Promise<(Entry<K, V> | undefined)[]> {
@@ -169,13 +160,8 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
         resolve([]);
         return;
       }
-      this.#readKeys(
-        resolve,
-        reject,
-        'entries',
-        Array.from(keys, (key) => this.#codec.encodeKey(key)),
-        options,
-      );
+      const storedKeys = Array.from(keys, (key) => this.#codec.encodeKey(key));
+      this.#readKeys(resolve, reject, 'entries', storedKeys, options);
     });
   }
 
@@ -191,14 +177,10 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     return this.#services.watcher.watch(this.#codec, options);
   }
 
-  #read(
-    resolve: Resolve,
-    reject: Reject,
-    resultKind: ReadResultKind,
-    key: Input<K>,
-    options: ReadOptions | undefined,
-  ): void {
-    this.#readKeys(resolve, reject, resultKind, [this.#codec.encodeKey(key)], options);
+  #readKey<T>(operation: string, kind: ReadResultKind, key: Input<K>, options: ReadOptions | undefined): Promise<T> {
+    return this.#runTraced(operation, key, (resolve, reject) =>
+      this.#readKeys(resolve, reject, kind, [this.#codec.encodeKey(key)], options),
+    );
   }
 
   /** Submits a read of stored keys. */
@@ -219,7 +201,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     const resultKeys =
       resultKind === 'entry' || resultKind === 'entries' ? keys.map(retain) : (keys as RetainedBytes[]);
     const call = new ReadCall(deadline, resolve, reject, resultKind, this.#codec, resultKeys, keys.length);
-    // Even a stale read (one that any replica may serve) must see all of its keys at one point in time.
+    // Even a stale read must see all of its keys at one point in time.
     const pointInTimeFlag = keys.length > 1 && consistency === CONSISTENCY.stale ? READ_FLAG.pointInTime : 0;
     const flags = resultKind === 'existence' ? READ_FLAG.noValues : pointInTimeFlag;
     call.queueTimeoutMs = this.#queueTimeoutMs(options);
@@ -302,11 +284,8 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
         return Buffer.byteLength(key) + Buffer.byteLength(value);
       };
       const { backlog, keepAliveClock: clock } = this.#services;
-      return await putAll(entries, submit, backlog, {
-        signal: this.#getSignalOrThrowIfAborted(options),
-        deadline,
-        clock,
-      });
+      const signal = this.#getSignalOrThrowIfAborted(options);
+      return await putAll(entries, submit, backlog, { signal, deadline, clock });
     });
   }
 
@@ -404,7 +383,6 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     const returnsPrevious = validateFlag(options?.previous, 'previous');
     const flags = ttlFlags(options) | (returnsPrevious ? COMMAND_FLAG.previous : 0);
     const command = createCommand(kind, key, value, ttl, flags);
-    // The decoder converts the node's response into the call's result.
     if (returnsPrevious) this.#write(resolve, reject, PREVIOUS_DECODER, [retain(key)], [command], options);
     else if (options?.keepTtl) this.#write(resolve, reject, KEEP_TTL_DECODER, NO_RESULT_KEYS, [command], options);
     else this.#write(resolve, reject, REVISION_ONLY_DECODER, NO_RESULT_KEYS, [command], options);
@@ -453,10 +431,8 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     return traced(this.#services.traceSource, 'lock', name, async () => {
       assertOptionsObject(options);
       const storedKey = this.#codec.encodeKey(name, 'name');
-      return await this.#services.locks.acquire(storedKey, {
-        ...options,
-        value: this.#codec.encodeLockValue(options?.value),
-      });
+      const value = this.#codec.encodeLockValue(options?.value);
+      return await this.#services.locks.acquire(storedKey, { ...options, value });
     });
   }
 

@@ -42,7 +42,6 @@ export class Nemesis {
       trace.recordEvent(`${fault}, at node ${victim.id}`);
       this.counts[fault] = (this.counts[fault] ?? 0) + 1;
       const healed = this.#injectors[fault](victim);
-      // `spawn` watches the promise, and fails the simulation at once if it rejects.
       this.#world.spawn(healed);
       faults.push(healed);
     }
@@ -84,7 +83,6 @@ export class Nemesis {
       await Promise.all(this.#runningNodes.map(this.#injectors.crash));
     },
     partition: async ({ id }) => {
-      // `hub` is the simulated network.
       const { hub, prng } = this.#world;
       const others = [...this.#nodes].map((other) => other.id).filter((other) => other !== id);
       const allLinks = others.flatMap((other) => [[id, other] as const, [other, id] as const]);
@@ -110,8 +108,7 @@ export class Nemesis {
       await this.#sleepForFaultDuration();
       victim.isStalled = false;
     },
-    // Transfers leadership to the victim. `journalStore` is the key-value store underneath the replicated state
-    // machine, and offers the cluster API.
+    // Transfers leadership to the victim.
     lead: async ({ id, process }) => {
       await Promise.race([
         process?.runtime.journalStore.cluster.lead(id).catch(ignoreEraftError),

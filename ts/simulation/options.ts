@@ -123,8 +123,6 @@ export function resolveSettings(options: SimulationOptions): SimulationSettings 
   } = options;
   const values = { seed, nodes, durationMs, faults, commandBytesMax };
   const names = ['stateMachine', 'command', 'query', 'invariant', 'state', 'log', ...Object.keys(values)];
-  // Rejects unknown option names. The last argument lists the valid names for each nested section, and '' is the top
-  // level.
   assertKnownOptions('simulate', options, '', { '': names });
   validateInteger(seed, 'seed', 0, UINT32_MAX);
   validateInteger(nodes, 'nodes', 1, 7);

@@ -35,9 +35,7 @@ interface BatchOutcome {
  */
 export class Oracle {
   readonly #world: World;
-  readonly #newMachine: () => StateMachine;
-  readonly #invariant: SimulationSettings['invariant'];
-  readonly #state: SimulationSettings['state'];
+  readonly #settings: SimulationSettings;
   readonly #reference: TrackedMachine;
   /** Keyed by the number of commands applied before the batch. */
   readonly #batchOutcomes = new Map<number, BatchOutcome>();
@@ -45,16 +43,9 @@ export class Oracle {
   readonly #states = new Map<number, string>();
   readonly #commandOutcomes = new Map<number, 'applied' | 'refused'>();
 
-  constructor(
-    world: World,
-    newMachine: () => StateMachine,
-    invariant: SimulationSettings['invariant'],
-    state: SimulationSettings['state'],
-  ) {
+  constructor(world: World, settings: SimulationSettings) {
     this.#world = world;
-    this.#newMachine = newMachine;
-    this.#invariant = invariant;
-    this.#state = state;
+    this.#settings = settings;
     this.#reference = this.createMachine(/* name in failure messages */ 'a machine');
   }
 
@@ -64,7 +55,7 @@ export class Oracle {
   }
 
   createMachine(name: string): TrackedMachine {
-    const machine = this.#newMachine();
+    const machine = this.#settings.stateMachine();
     assertStateMachine(machine);
     if (machine === this.#reference?.machine)
       throw new TypeError('stateMachine must return a new instance on every call');
@@ -116,7 +107,7 @@ export class Oracle {
    * data to compare, checks that the data equals the reference's after the same number of commands.
    */
   checkState(tracked: TrackedMachine): void {
-    const [invariant, state] = [this.#invariant, this.#state];
+    const { invariant, state } = this.#settings;
     const { name, machine, appliedCount } = tracked;
     try {
       const verdict: unknown = invariant?.(machine);
@@ -183,7 +174,7 @@ export class Oracle {
   }
 
   async #stateOf(tracked: TrackedMachine): Promise<string> {
-    const state = this.#state;
+    const { state } = this.#settings;
     if (state !== undefined) return formatValue(state(tracked.machine));
     const bytes = Buffer.concat(await this.#snapshotPieces(tracked));
     return `a snapshot of ${bytes.length} bytes, ${digestOf(bytes)}: ${previewBytes(bytes)}`;
@@ -202,12 +193,8 @@ export class Oracle {
   #applyTo(tracked: TrackedMachine, commands: readonly Uint8Array[]): string[] {
     tracked.appliedCount += commands.length;
     const call = `apply([${commands.map(previewBytes).join(', ')}])`;
-    return this.#callOrFail(tracked, call, () =>
-      applyChecked(
-        tracked.machine,
-        commands.map((command) => copyWithPadding(tracked.name, command)),
-      ),
-    ).map(formatValue);
+    const padded = commands.map((command) => copyWithPadding(tracked.name, command));
+    return this.#callOrFail(tracked, call, () => applyChecked(tracked.machine, padded)).map(formatValue);
   }
 
   #callOrFail<T>({ isRestored }: TrackedMachine, call: string, run: () => T): T {

@@ -10,7 +10,6 @@ import type { StateMachine } from '../state-machine/state-machine.js';
 import { Nemesis } from './nemesis.js';
 import { resolveSettings, type SimulationOptions, type SimulationReport } from './options.js';
 import { Oracle } from './oracle.js';
-import { Prng } from './prng.js';
 import { type BootstrapOptions, SimulatedNode, TIMEOUT_MS } from './simulated-node.js';
 import { Workload } from './workload.js';
 import { World } from './world.js';
@@ -45,11 +44,8 @@ export async function simulate<M extends StateMachine>(options: SimulationOption
   const settings = resolveSettings(options);
   const { seed, nodes: nodeCount, durationMs, commandBytesMax } = settings;
   const world: World = new World(seed, settings.log);
-  const oracle = new Oracle(world, () => settings.stateMachine(), settings.invariant, settings.state);
-  // The application's `command` and `query` functions have a separate random stream.
-  const userPrng = new Prng(seed, 'user');
-  const nextQuery = settings.query?.bind(settings, userPrng);
-  const workload = new Workload(world, oracle, () => settings.command(userPrng), nextQuery, commandBytesMax);
+  const oracle = new Oracle(world, settings);
+  const workload = new Workload(world, oracle, settings);
   const allNodes: SimulatedNode[] = []; // Unlike `nodes`, this keeps the nodes that were replaced.
   const nodes = new Set<SimulatedNode>();
   const addNode = (bootstrap: BootstrapOptions): SimulatedNode => {
@@ -99,6 +95,5 @@ export async function simulate<M extends StateMachine>(options: SimulationOption
     counts.snapshots += snapshots;
     counts.restores += restores;
   }
-  // `trace` is a hash of all events, and so is equal for identical runs.
   return { seed, trace: world.trace.hash, applied: oracle.appliedCount, ...counts, faults: nemesis.counts };
 }

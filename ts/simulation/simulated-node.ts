@@ -26,7 +26,7 @@ interface Process {
   readonly clock: ProcessClock;
   readonly node: KvNode;
   readonly runtime: StateMachineRuntime;
-  /** The application's state machine, with the history that the oracle (the simulation's checker) keeps for it. */
+  /** The application's state machine, with the history that the oracle keeps for it. */
   readonly trackedMachine: TrackedMachine;
 }
 
@@ -80,10 +80,9 @@ export class SimulatedNode {
         openStorage: (storageOptions) => this.#openStorage(storageOptions, clock),
       },
     });
-    // Wraps the application's state machine, so that the oracle compares every call with a reference instance.
     const stateMachine = new ObservedMachine(world, this.#oracle, `node ${this.id}`);
     this.machineCounts.push(stateMachine.counts);
-    const runtime = new StateMachineRuntime(node.service, node.events, (onApplied) => node.applyEagerly(onApplied), {
+    const runtime = new StateMachineRuntime(node, {
       // In production, `keepAliveClock` is for timers that keep the process from exiting. That does not matter here.
       ...{ stateMachine, clock, keepAliveClock: clock, random },
       ...{ timeoutMs: TIMEOUT_MS, snapshotAfterBytes: 2 * KiB, chunkBytes: SNAPSHOT_CHUNK_BYTES },
@@ -127,7 +126,6 @@ export class SimulatedNode {
 
   async #openStorage(options: StorageOptions, clock: ProcessClock): Promise<Storage> {
     const { prng, time } = this.#world;
-    // In stepped mode, storage has no threads and works only when the driver steps it.
     const steppedOptions = {
       ...options,
       mode: 'stepped',
@@ -151,7 +149,7 @@ export class SimulatedNode {
   async #onFailed({ message, cause }: EraftError, clock: ProcessClock): Promise<void> {
     if (clock.ended) return;
     // An exception from the state machine's `apply` would already have ended the run, so ERAFT_CANNOT_APPLY can only
-    // come from its `restore`. The first argument of `fail` names the violated check.
+    // come from its `restore`.
     const isRestore = EraftError.is(cause) && cause.code === 'ERAFT_CANNOT_APPLY';
     this.#world.fail(isRestore ? 'snapshot' : 'liveness', `node ${this.id}: ${message}`, cause);
   }
@@ -159,7 +157,7 @@ export class SimulatedNode {
 
 /**
  * Returns node options with short timeouts and small files, so that elections and log compaction happen within seconds.
- * A WAL segment (one file of the log) is large enough for two log entries of maximum size.
+ * A WAL segment is large enough for two log entries of maximum size.
  */
 function scaledDownOptions(commandBytesMax: number): KvNodeOptions {
   // An upper bound for one write request: all commands and snapshot chunks in flight, and 1 KiB of overhead.

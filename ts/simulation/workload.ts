@@ -1,9 +1,10 @@
-import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';
+import { assertBytes, copyBytes } from '../base/bytes.js';
 import { sleep } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { StateMachineRuntime } from '../state-machine/runtime.js';
-import { COMMAND_ID_BYTES } from './options.js';
+import { COMMAND_ID_BYTES, type SimulationSettings } from './options.js';
 import type { Oracle } from './oracle.js';
+import { Prng } from './prng.js';
 import type { ProcessClock } from './virtual-clock.js';
 import type { World } from './world.js';
 
@@ -20,23 +21,16 @@ export class Workload {
   readonly counts = { acknowledged: 0, completedQueries: 0 };
   readonly #world: World;
   readonly #oracle: Oracle;
-  readonly #nextCommand: () => Bytes;
-  readonly #nextQuery: (() => unknown) | undefined;
-  readonly #commandBytesMax: number;
+  readonly #settings: SimulationSettings;
+  /** The application's `command` and `query` functions have a separate random stream. */
+  readonly #userPrng: Prng;
   #lastCommandId = 0;
 
-  constructor(
-    world: World,
-    oracle: Oracle,
-    nextCommand: () => Bytes,
-    nextQuery: (() => unknown) | undefined,
-    commandBytesMax: number,
-  ) {
+  constructor(world: World, oracle: Oracle, settings: SimulationSettings) {
     this.#world = world;
     this.#oracle = oracle;
-    this.#nextCommand = nextCommand;
-    this.#nextQuery = nextQuery;
-    this.#commandBytesMax = commandBytesMax;
+    this.#settings = settings;
+    this.#userPrng = new Prng(settings.seed, 'user');
   }
 
   /** Starts the callers of one process. They stop when the process ends. */
@@ -49,7 +43,8 @@ export class Workload {
     for (;;) {
       await sleep(clock, prng.exponential(THINK_TIME_MS));
       if (this.isStopped) return;
-      if (this.#nextQuery !== undefined && prng.chance(0.3)) await this.#query(runtime, this.#nextQuery());
+      if (this.#settings.query !== undefined && prng.chance(0.3))
+        await this.#query(runtime, this.#settings.query(this.#userPrng));
       else
         await Promise.all(
           Array.from({ length: 1 + prng.below(CONCURRENT_PROPOSALS_MAX) }, () => this.#propose(runtime)),
@@ -58,13 +53,14 @@ export class Workload {
   }
 
   async #propose(runtime: StateMachineRuntime): Promise<void> {
-    const command = this.#nextCommand();
+    const { commandBytesMax } = this.#settings;
+    const command = this.#settings.command(this.#userPrng);
     assertBytes(command, 'command');
     const commandWithId = Buffer.concat([Buffer.alloc(COMMAND_ID_BYTES), copyBytes(command)]);
     const bytes = commandWithId.length - COMMAND_ID_BYTES;
-    if (bytes > this.#commandBytesMax)
+    if (bytes > commandBytesMax)
       throw new RangeError(
-        `a command has ${bytes} bytes, more than commandBytesMax (${this.#commandBytesMax}). Raise commandBytesMax`,
+        `a command has ${bytes} bytes, more than commandBytesMax (${commandBytesMax}). Raise commandBytesMax`,
       );
     const id = ++this.#lastCommandId;
     commandWithId.writeUInt32LE(id);

@@ -29,11 +29,7 @@ interface ApplierEvents {
 //          start of a restore until a restore succeeds, and is never used again after `apply` has thrown.
 // Assumes: the newest batch is never deleted, so a gap is always detected (snapshotter.ts).
 // Tested:  test/sim/state-machine/simulation.test.ts; test/unit/state-machine/snapshots.test.ts.
-/**
- * Applies the journal to the application's state machine. The journal is the sequence of committed command batches,
- * stored in this node's replicated key-value store (journal-store.ts). A batch's *position* is its number in that
- * sequence. No other class modifies the state machine.
- */
+/** Applies the journal (journal-store.ts) to the application's state machine, which no other class modifies. */
 export class JournalApplier {
   readonly events = new EventEmitter<ApplierEvents>();
   readonly #machine: StateMachine;
@@ -134,7 +130,6 @@ export class JournalApplier {
 
   async #restore(): Promise<void> {
     await this.#activeSnapshot;
-    // A 'stale' read uses this node's copy, and so needs no quorum.
     const snapshot = await this.#journalStore.readCurrentSnapshot('stale');
     if (snapshot.id !== NO_SNAPSHOT.id) await this.#loadSnapshot(snapshot);
     this.#applied = { position: snapshot.position, journalBytes: snapshot.journalBytes };

@@ -12,10 +12,7 @@ export interface WaitOptions {
   readonly outcome: Outcome | undefined;
 }
 
-/**
- * Tracks the calls that wait until the local state machine has applied a given position, which is the number of a
- * command batch in the journal (journal-store.ts).
- */
+/** Tracks the calls that wait until the local state machine has applied a given position of the journal. */
 export class ApplyWaiters {
   readonly #hasApplied: (position: number) => boolean;
   /** Enforces the waiters' deadlines and abort signals. */

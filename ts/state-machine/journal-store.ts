@@ -6,8 +6,7 @@
 // j <position>    one batch (batch.ts)
 // h               the current snapshot's metadata (JournalSnapshot), as JSON
 // c <id> <n>      chunk n of snapshot <id> (snapshot-framing.ts)
-// w               a fencing key: its revision (a number that grows with each write) is the id of the only snapshot
-//                 that may be written
+// w               a fencing key: its revision is the id of the only snapshot that may be written
 // ```
 import { EraftError } from '../base/errors.js';
 import { MiB } from '../base/limits.js';
@@ -43,7 +42,6 @@ export class JournalStore extends KeyValueClient {
 
   /** Appends a batch to the journal exactly once, and resolves with its position. `batch` is copied synchronously. */
   async add(batch: Uint8Array, options: CallOptions): Promise<number> {
-    // `journal` atomically increments the counter at 'j', stores the batch under the new count, and returns that count.
     return (await this.journal('j', batch, options)).value;
   }
 

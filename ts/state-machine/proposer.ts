@@ -20,9 +20,9 @@ interface PendingBatch {
 }
 
 /**
- * Collects the commands of one turn (iteration of the event loop) into a batch, and appends it to the *journal*, the
- * replicated sequence of batches. Resolves the commands' promises when the local state machine has applied the batch.
- * `JournalStore` is an ordinary key-value client, so it orders, retries and deduplicates these writes.
+ * Collects the commands of one turn into a batch, and appends it to the journal. Resolves the commands' promises when
+ * the local state machine has applied the batch. `JournalStore` is an ordinary key-value client, so it orders, retries
+ * and deduplicates these writes.
  */
 export class JournalProposer {
   readonly #journalStore: JournalStore;

@@ -91,7 +91,7 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
     const logger = safeLogger(options.logger ?? SILENT_LOGGER);
     this.#node = node;
     this.#timeoutMs = timeoutMs;
-    this.#runtime = new StateMachineRuntime(node.service, node.events, (onApplied) => node.applyEagerly(onApplied), {
+    this.#runtime = new StateMachineRuntime(node, {
       stateMachine: options.stateMachine,
       snapshotAfterBytes: options.snapshotAfterBytes ?? SNAPSHOT_AFTER_BYTES,
       chunkBytes: CHUNK_BYTES,

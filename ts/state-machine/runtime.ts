@@ -1,9 +1,8 @@
 // Connects the parts that replicate an application's own state machine on one node.
 //
-// Commands and snapshots are stored as keys of a private replicated key-value store (journal-store.ts). The commands
-// form the *journal*, a sequence of batches that are numbered by position. proposer.ts appends batches to it,
-// applier.ts applies them on every node, and snapshotter.ts compacts it. The store provides consensus, sessions,
-// membership, persistence and catch-up.
+// Commands and snapshots are stored as keys of a private replicated key-value store (journal-store.ts). proposer.ts
+// appends batches to the journal, applier.ts applies them on every node, and snapshotter.ts compacts it. The store
+// provides consensus, sessions, membership, persistence and catch-up.
 //
 // The public API is in replicated-state-machine.ts. This module may import ts/embed, ts/kv, ts/client and the layers
 // below them.
@@ -13,22 +12,20 @@ import type { Clock, Random } from '../base/clock.js';
 import { EraftError, type Outcome } from '../base/errors.js';
 import { UnsettledPromises } from '../base/unsettled-promises.js';
 import type { CallOptions } from '../client/key-value.js';
-import { type FrameService, LocalTransport } from '../client/local-transport.js';
+import { LocalTransport } from '../client/local-transport.js';
 import { assertOptionsObject, resolveReadMode, validateSignal, validateTimeout } from '../client/options.js';
+import type { KvNode } from '../kv/kv-node.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
 import { JournalApplier } from './applier.js';
 import { ApplyWaiters } from './apply-waiters.js';
 import { JournalStore } from './journal-store.js';
 import { JournalProposer } from './proposer.js';
-import { Snapshotter } from './snapshotter.js';
+import { Snapshotter, type SnapshotterOptions } from './snapshotter.js';
 import { errorMessage, type QueryOptions, type StateMachine } from './state-machine.js';
 
 const CALLS_MAX = 131_072;
 
-export interface RuntimeOptions {
-  readonly snapshotAfterBytes: number;
-  readonly chunkBytes: number;
-  readonly clock: Clock;
+export interface RuntimeOptions extends SnapshotterOptions {
   readonly stateMachine: StateMachine;
   /** A clock with the same time as `clock`, whose timers keep the process alive. */
   readonly keepAliveClock: Clock;
@@ -61,13 +58,9 @@ export class StateMachineRuntime {
   #createRejection: ((outcome: Outcome | undefined) => EraftError) | null = null;
   #hasFailed = false;
 
-  constructor(
-    service: FrameService & { readonly role: string },
-    nodeEvents: { on(event: 'failed', listener: (error: unknown) => void): void },
-    applyEagerly: (onApplied: () => void) => void,
-    options: RuntimeOptions,
-  ) {
-    const { stateMachine, clock, keepAliveClock, random, timeoutMs, snapshotAfterBytes, chunkBytes } = options;
+  constructor(node: KvNode, options: RuntimeOptions) {
+    const { service } = node;
+    const { stateMachine, clock, keepAliveClock, random, timeoutMs } = options;
     this.#options = options;
     this.rebuilt = new Promise((resolve, reject) => {
       this.#rebuilding = { resolve, reject };
@@ -76,14 +69,9 @@ export class StateMachineRuntime {
     this.journalStore = new JournalStore({ transport: this.#transport, clock, keepAliveClock, random, timeoutMs });
     this.#applier = new JournalApplier(stateMachine, this.journalStore, clock);
     this.#waiters = new ApplyWaiters(keepAliveClock, (position) => this.#applier.hasApplied(position));
-    this.#proposer = new JournalProposer(
-      this.journalStore,
-      this.#waiters,
-      clock,
-      /* proposerId */ random(),
-      (settled) => void this.#calls.track(settled),
-    );
-    this.#snapshotter = new Snapshotter(this.journalStore, this.#applier, clock, snapshotAfterBytes, chunkBytes);
+    const onSent = (settled: Promise<void>): void => void this.#calls.track(settled);
+    this.#proposer = new JournalProposer(this.journalStore, this.#waiters, clock, /* proposerId */ random(), onSent);
+    this.#snapshotter = new Snapshotter(this.journalStore, this.#applier, options);
     const { events } = this.#applier;
     events.on('results', (batch, results) => this.#proposer.onResults(batch, results));
     events.on('progress', () => {
@@ -92,9 +80,9 @@ export class StateMachineRuntime {
     });
     events.on('caughtUp', () => this.#rebuilding?.resolve());
     events.on('failed', (error) => this.#fail(error));
-    nodeEvents.on('failed', (error) => this.#fail(error));
+    node.events.on('failed', (error) => this.#fail(error));
     // Make the store apply committed entries without delay, and wake the applier each time that it has.
-    applyEagerly(() => this.#applier.wake());
+    node.applyEagerly(() => this.#applier.wake());
     this.#applier.wake();
   }
 
@@ -103,12 +91,8 @@ export class StateMachineRuntime {
       if (!(command instanceof Uint8Array)) assertBytes(command, 'command');
       assertOptionsObject(options);
       if (this.#createRejection !== null) throw this.#createRejection('not-applied');
-      this.#proposer.add(
-        command,
-        validateTimeout(options?.timeoutMs, this.#options.timeoutMs),
-        validateSignal(options),
-        resolve,
-      );
+      const timeoutMs = validateTimeout(options?.timeoutMs, this.#options.timeoutMs);
+      this.#proposer.add(command, timeoutMs, validateSignal(options), resolve);
     });
   }
 

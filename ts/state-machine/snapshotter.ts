@@ -1,6 +1,3 @@
-// A snapshot is stored in the replicated key-value store as *chunks*. One more key holds the metadata of the *current*
-// snapshot. A snapshot replaces a prefix of the *journal*, the sequence of command batches; a batch's *position* is its
-// number in that sequence. See journal-store.ts.
 import type { Bytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
@@ -19,6 +16,12 @@ const RETRY_MS = 2_000;
 /** How long the state machine may take to produce the pieces for one chunk. `apply` is blocked during that time. */
 const STALL_TIMEOUT_MS = 60_000;
 
+export interface SnapshotterOptions {
+  readonly snapshotAfterBytes: number;
+  readonly chunkBytes: number;
+  readonly clock: Clock;
+}
+
 // SAFETY: deletions are replicated, so no node keeps a copy of deleted data.
 // Claim:   at every log index, the current snapshot is complete, and all batches after it exist.
 // Why:     a snapshot becomes current only after all its chunks are written, and only if no newer one was started. So
@@ -35,9 +38,7 @@ const STALL_TIMEOUT_MS = 60_000;
 export class Snapshotter {
   readonly #journalStore: JournalStore;
   readonly #applier: JournalApplier;
-  readonly #clock: Clock;
-  readonly #afterBytes: number;
-  readonly #chunkBytes: number;
+  readonly #options: SnapshotterOptions;
   /**
    * The current snapshot's metadata as it was last read or written. Another node may have written a newer one since.
    */
@@ -45,18 +46,10 @@ export class Snapshotter {
   #inProgress: Promise<void> | null = null;
   #retryAt = Number.NEGATIVE_INFINITY;
 
-  constructor(
-    journalStore: JournalStore,
-    applier: JournalApplier,
-    clock: Clock,
-    afterBytes: number,
-    chunkBytes: number,
-  ) {
+  constructor(journalStore: JournalStore, applier: JournalApplier, options: SnapshotterOptions) {
     this.#journalStore = journalStore;
     this.#applier = applier;
-    this.#clock = clock;
-    this.#afterBytes = afterBytes;
-    this.#chunkBytes = chunkBytes;
+    this.#options = options;
   }
 
   /**
@@ -65,14 +58,14 @@ export class Snapshotter {
    */
   get #isDue(): boolean {
     const bytesSinceSnapshot = this.#applier.applied.journalBytes - this.#currentSnapshot.journalBytes;
-    return bytesSinceSnapshot >= Math.max(this.#afterBytes, this.#currentSnapshot.bytes);
+    return bytesSinceSnapshot >= Math.max(this.#options.snapshotAfterBytes, this.#currentSnapshot.bytes);
   }
 
   /** Starts a snapshot if one is due and none is in progress. */
   startIfDue(onFailed: (error: unknown) => void): void {
-    if (this.#inProgress !== null || !this.#isDue || this.#clock.now() < this.#retryAt) return;
+    if (this.#inProgress !== null || !this.#isDue || this.#options.clock.now() < this.#retryAt) return;
     this.#start(() => this.#isDue).catch((error: unknown) => {
-      this.#retryAt = this.#clock.now() + RETRY_MS;
+      this.#retryAt = this.#options.clock.now() + RETRY_MS;
       onFailed(error);
     });
   }
@@ -92,7 +85,7 @@ export class Snapshotter {
   }
 
   async #takeSnapshot(isNeeded: () => boolean): Promise<void> {
-    const [journalStore, applier, chunkBytes] = [this.#journalStore, this.#applier, this.#chunkBytes];
+    const [journalStore, applier, chunkBytes] = [this.#journalStore, this.#applier, this.#options.chunkBytes];
     this.#currentSnapshot = await journalStore.readCurrentSnapshot('linearizable');
     if (!isNeeded()) return;
     const id = await journalStore.beginSnapshot();
@@ -118,11 +111,8 @@ export class Snapshotter {
     try {
       for (;;) {
         const next = await new Promise<IteratorResult<Uint8Array>>((resolve, reject) => {
-          const timer = this.#clock.after(STALL_TIMEOUT_MS, () =>
-            reject(
-              new Error(`the state machine did not produce the next snapshot chunk within ${STALL_TIMEOUT_MS} ms`),
-            ),
-          );
+          const message = `the state machine did not produce the next snapshot chunk within ${STALL_TIMEOUT_MS} ms`;
+          const timer = this.#options.clock.after(STALL_TIMEOUT_MS, () => reject(new Error(message)));
           chunks
             .next()
             .finally(() => timer.cancel())
@@ -147,7 +137,7 @@ export class Snapshotter {
     const writes: Promise<void>[] = [];
     let failedWrite: Promise<void> | undefined;
     let [count, bytes] = [0, 0];
-    for await (const chunk of this.#withStallTimeout(packChunks(pieces, this.#chunkBytes))) {
+    for await (const chunk of this.#withStallTimeout(packChunks(pieces, this.#options.chunkBytes))) {
       // Awaiting a failed write throws its error.
       if (failedWrite !== undefined) await failedWrite;
       const chunkIndex = count++;
@@ -162,7 +152,7 @@ export class Snapshotter {
       writes.push(write);
       if (writes.length > CHUNKS_BUFFERED_MAX) await writes.shift();
       // yield, so that heartbeats are sent.
-      await new Promise<void>((resolve) => this.#clock.endOfTurn(resolve));
+      await new Promise<void>((resolve) => this.#options.clock.endOfTurn(resolve));
     }
     return { bytes, writes };
   }

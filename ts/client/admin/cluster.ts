@@ -1,7 +1,6 @@
-// The `Cluster` API: lists and changes the nodes of a cluster and the placement of its shards. A shard is a key range
-// that one Raft group serves. In this API, a `Configuration` is the list of shards with their nodes, not a Raft
-// configuration. A node's role (voter or learner) is its role in the meta group, the Raft group that stores the
-// cluster's metadata.
+// The `Cluster` API: lists and changes the nodes of a cluster and the placement of its shards. In this API, a
+// `Configuration` is the list of shards with their nodes, not a Raft configuration. A node's role (voter or learner) is
+// its role in the meta group.
 
 import { type Bytes, copyBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';

@@ -1,7 +1,7 @@
 // Backups and log compaction, and the class through which all administrative requests are sent.
 
 import { ReadableStream } from 'node:stream/web';
-import { type Clock, type Random, sleep } from '../../base/clock.js';
+import { sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import {
   type BackupReply,
@@ -13,11 +13,9 @@ import {
   encodeCompactRequest,
 } from '../../proto/backup-frames.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
-import type { ClientLifecycle } from '../call.js';
-import type { Channel } from '../channel.js';
+import type { ClientDeps } from '../deps.js';
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
-import type { SingleRequests } from '../single-request.js';
 
 /** Bounds of the interval at which the progress of a compaction is polled. */
 const POLL_MS_MIN = 20;
@@ -120,27 +118,10 @@ export interface AdminCall {
 }
 
 export class AdminRequests {
-  readonly #channel: Channel;
-  readonly #singleRequests: SingleRequests;
-  readonly #lifecycle: ClientLifecycle;
-  readonly #keepAliveClock: Clock;
-  readonly #random: Random;
-  readonly #timeoutMs: number;
+  readonly #deps: ClientDeps;
 
-  constructor(
-    channel: Channel,
-    singleRequests: SingleRequests,
-    lifecycle: ClientLifecycle,
-    keepAliveClock: Clock,
-    random: Random,
-    timeoutMs: number,
-  ) {
-    this.#channel = channel;
-    this.#singleRequests = singleRequests;
-    this.#lifecycle = lifecycle;
-    this.#keepAliveClock = keepAliveClock;
-    this.#random = random;
-    this.#timeoutMs = timeoutMs;
+  constructor(deps: ClientDeps) {
+    this.#deps = deps;
   }
 
   /**
@@ -150,18 +131,18 @@ export class AdminRequests {
   begin(options: CallOptions | undefined): AdminCall {
     validateOptionNames('this call', options, CALL_OPTION_NAMES);
     const signal = validateSignal(options);
-    const clock = this.#keepAliveClock;
+    const { channel, lifecycle, singleRequests, keepAliveClock: clock } = this.#deps;
     const timeoutMs = validateTimeout(options?.timeoutMs, undefined);
     const callDeadline = timeoutMs === undefined ? undefined : clock.now() + timeoutMs;
     const remainingMs = (): number => (callDeadline ?? Number.POSITIVE_INFINITY) - clock.now();
     return {
       send: async (description, kind, responseKind, frame, decode, group = META_GROUP) => {
-        this.#lifecycle.assertOpen();
-        const deadline = callDeadline ?? clock.now() + this.#timeoutMs;
+        lifecycle.assertOpen();
+        const deadline = callDeadline ?? clock.now() + this.#deps.timeoutMs;
         // Keep the client from switching to the leader's connection during the request, because it would resend the
         // request there and start the work twice. It is still retried after a reconnect.
-        const unpin = this.#channel.pinConnection();
-        return await this.#singleRequests
+        const unpin = channel.pinConnection();
+        return await singleRequests
           .send({ frame, kind, responseKind, group, description, deadline, signal, decode })
           .finally(unpin);
       },
@@ -180,6 +161,6 @@ export class AdminRequests {
 
   /** Returns a random nonzero integer below 2^53. */
   randomJobId(): number {
-    return 1 + Math.floor(this.#random() * (Number.MAX_SAFE_INTEGER - 1));
+    return 1 + Math.floor(this.#deps.random() * (Number.MAX_SAFE_INTEGER - 1));
   }
 }

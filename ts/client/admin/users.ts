@@ -195,17 +195,12 @@ export class UserAdmin implements Users {
     // The `change` field is a random id, which lets the cluster recognize a retry of this request.
     const change = secretBytes(8, this.#secretRandom).toString('hex');
     const response = this.#request<ChangeResponse>({ ...request, change }, options);
-    // If the wait is interrupted, `awaitAdminChange` rejects with the outcome `unknown`.
     return awaitAdminChange(response, options);
   }
 
   #request<T>(request: UsersRequest, options: CallOptions | undefined): Promise<T> {
-    // Users are stored in the meta group, the Raft group for the cluster's metadata. The request id is filled in when
-    // the frame is sent.
     const frame = encodeJson(request, FRAME.users, META_GROUP, /* request id */ 0);
     const decode = (body: Uint8Array): T => decodeJson(body, LIMITS.clientFrameBytesMax) as T;
-    // The arguments are a description for error messages, the frame kinds of the request and of its response, the
-    // request, and the decoder of the response.
     return this.#requests
       .begin(options)
       .send('the user management request', FRAME.users, FRAME.usersReply, frame, decode);

@@ -1,6 +1,5 @@
-// The fast path for `get` in an embedded store: a synchronous read from the local node's memory. Other reads take the
-// *batched path*: they are collected and sent together at the end of the *turn*, which is one iteration of the event
-// loop.
+// The fast path for `get` in an embedded store: a cached read. Other reads take the *batched path*: they are collected
+// and sent together at the end of the turn.
 import type { Bytes, OwnedBytes } from '../../base/bytes.js';
 import { KiB } from '../../base/limits.js';
 import { CONSISTENCY } from '../../proto/read-batch.js';
@@ -40,8 +39,7 @@ export class CachedReadBudget {
 
   get(key: Bytes, { consistency, minRevision }: ReadMode): ReturnType<ReadCached> {
     const isLinearizable = consistency === CONSISTENCY.linearizable;
-    // `minRevision` is the oldest version of the data that the caller accepts, or zero for any. A cached read cannot
-    // check it. A linearizable read needs no check, because it sees the latest data.
+    // A cached read cannot check `minRevision`. A linearizable read needs no check, because it sees the latest data.
     if (this.#budget <= 0 || (minRevision > 0 && !isLinearizable)) {
       this.#bypassed++;
       return null;

@@ -6,10 +6,7 @@ import { isNodeFailure } from '../channel.js';
 import { assertNoCollection, createEntry } from '../entry.js';
 import type { EntryCodec, RetainedBytes } from '../entry-codec.js';
 
-/**
- * What a read returns: 'value' for get, 'entry' for getEntry, 'entries' for getMany, and 'existence' for has. An
- * *entry* is a key with its value and revision.
- */
+/** What a read returns: 'value' for get, 'entry' for getEntry, 'entries' for getMany, and 'existence' for has. */
 export type ReadResultKind = 'value' | 'entry' | 'entries' | 'existence';
 
 /** One get, getEntry, has or getMany call. Its keys are consecutive in one read batch. */
@@ -37,10 +34,6 @@ export class ReadCall extends Call {
     this.keyCount = keyCount;
   }
 
-  /**
-   * Called when the read times out or is aborted. A write would return whether it may have been applied; a read has
-   * nothing to report.
-   */
   withdraw(): undefined {
     return undefined; // The keys stay in the batch, and their results are discarded.
   }

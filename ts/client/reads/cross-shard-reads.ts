@@ -2,23 +2,21 @@
 // consecutive rounds return the same versions. A key's *version* is its revision or, if the key is missing, an *absence
 // token*: a number that changes whenever the key may have been written.
 //
-// If the keys change too often or stay locked, they are read from a cross-shard snapshot instead: a point-in-time view
-// of several shards, which briefly pauses their writes while it is taken. Neither a round nor a snapshot waits for
-// transaction locks, so a call takes a bounded number of round trips.
+// If the keys change too often or stay locked, they are read from a cross-shard snapshot instead. Neither a round
+// nor a snapshot waits for transaction locks, so a call takes a bounded number of round trips.
 import { type Bytes, copyBytes, type OwnedBytes, toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { type KeyRange, singleKeyRange } from '../../base/key-range.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import type { EntryReader } from '../../proto/entry-reader.js';
 import { CONSISTENCY, READ_FLAG } from '../../proto/read-batch.js';
-import type { CallLocation, PendingCalls, Turn } from '../call.js';
-import type { Channel } from '../channel.js';
+import type { CallLocation } from '../call.js';
+import type { ClientDeps } from '../deps.js';
 import { createEntry } from '../entry.js';
 import type { CollectionType } from '../key-value.js';
 import type { PipelinePool } from '../pipeline.js';
 import { NEVER } from '../queue-progress.js';
-import type { ClientShardMap, Shard } from '../shard-map.js';
-import type { SingleRequests } from '../single-request.js';
+import type { Shard } from '../shard-map.js';
 import { batchTooLarge } from '../size-errors.js';
 import { isRetryableRead, ReadCall } from './call.js';
 import { CrossShardSnapshotHandle } from './cross-shard-snapshot.js';
@@ -152,14 +150,10 @@ interface SnapshotWaiter {
 }
 
 export class CrossShardReads {
-  readonly #channel: Channel;
-  readonly #pending: PendingCalls;
-  readonly #turn: Turn;
+  readonly #deps: ClientDeps;
   readonly #pipelines: PipelinePool<ReadPipeline>;
   /** Counts the keys of the calls that wait for a snapshot. */
   readonly #backlog: ReadBacklog;
-  readonly #shardMap: ClientShardMap;
-  readonly #singleRequests: SingleRequests;
   readonly #versionCache = new VersionCache();
   /**
    * The calls that wait for the next snapshot. A call cannot use a snapshot that was requested before the call started,
@@ -170,27 +164,15 @@ export class CrossShardReads {
   readonly #openingSnapshots = new Set<string>();
   #separateSnapshotsUntil = Number.NEGATIVE_INFINITY;
 
-  constructor(
-    channel: Channel,
-    pending: PendingCalls,
-    turn: Turn,
-    shardMap: ClientShardMap,
-    singleRequests: SingleRequests,
-    pipelines: PipelinePool<ReadPipeline>,
-    backlog: ReadBacklog,
-  ) {
-    this.#channel = channel;
-    this.#pending = pending;
-    this.#turn = turn;
+  constructor(deps: ClientDeps, pipelines: PipelinePool<ReadPipeline>, backlog: ReadBacklog) {
+    this.#deps = deps;
     this.#pipelines = pipelines;
     this.#backlog = backlog;
-    this.#shardMap = shardMap;
-    this.#singleRequests = singleRequests;
   }
 
   /** Runs a getMany call, and resolves or rejects it. The caller has already added it to `pending`. */
   submit(call: ReadCall, keys: readonly Bytes[]): void {
-    this.#read(call, keys).catch((error) => this.#pending.reject(call, error));
+    this.#read(call, keys).catch((error) => this.#deps.pending.reject(call, error));
   }
 
   // SAFETY: two rounds with equal versions show the store at one point in time between them.
@@ -202,25 +184,21 @@ export class CrossShardReads {
   // Tested:  test/unit/scenarios/shards/get-many.test.ts
   async #read(call: ReadCall, keys: readonly Bytes[]): Promise<void> {
     if (keys.length > LIMITS.readKeysMax) throw batchTooLarge(keys.length, LIMITS.readKeysMax, 'keys');
-    const startedAt = this.#turn.now();
+    const { shardMap, turn } = this.#deps;
+    const startedAt = turn.now();
     const read = new CrossShardRead(call, keys);
     // Versions cached by earlier calls can replace the first round. `readRound` returns undefined if it must be
     // repeated.
     let previousVersions =
-      this.#versionCache.getAll(read.keys) ??
-      (await this.#readRound(read, this.#shardMap, FIRST_ROUND_PARAMS))?.versions;
+      this.#versionCache.getAll(read.keys) ?? (await this.#readRound(read, shardMap, FIRST_ROUND_PARAMS))?.versions;
     for (let rounds = 1; !call.isSettled; rounds++) {
-      const current = await this.#readRound(read, this.#shardMap, LATER_ROUND_PARAMS);
-      if (
-        current !== undefined &&
-        previousVersions !== undefined &&
-        versionsMatch(previousVersions, current.versions)
-      ) {
+      const current = await this.#readRound(read, shardMap, LATER_ROUND_PARAMS);
+      if (current && previousVersions && versionsMatch(previousVersions, current.versions)) {
         this.#versionCache.setAll(read.keys, current.versions);
         return this.#complete(call, current);
       }
       previousVersions = current?.versions;
-      const shouldUseSnapshot = rounds % COMPARISONS_MAX === 0 || this.#turn.now() - startedAt > COMPARING_MS_MAX;
+      const shouldUseSnapshot = rounds % COMPARISONS_MAX === 0 || turn.now() - startedAt > COMPARING_MS_MAX;
       const hasLockedKey = current?.versions.includes(undefined) === true;
       const snapshotResult = shouldUseSnapshot ? await this.#readFromSnapshot(read, hasLockedKey) : undefined;
       if (snapshotResult !== undefined) return this.#complete(call, snapshotResult);
@@ -261,13 +239,13 @@ export class CrossShardReads {
       let remaining = keysByGroup.size;
       const fail = (error: unknown): void => {
         // Abandon the other reads, without resolving or rejecting them.
-        for (const shardCall of shardCalls) this.#pending.settle(shardCall);
+        for (const shardCall of shardCalls) this.#deps.pending.settle(shardCall);
         if (EraftError.is(error) && RESTART_ROUND_CODES.includes(error.code)) resolve(undefined);
         else reject(error);
       };
       const onShardDone = (): void => {
         // The limit on the total size of the values is the same as for a single shard.
-        const { frameBytesMax } = this.#channel.limits;
+        const { frameBytesMax } = this.#deps.channel.limits;
         if (result.bytes > frameBytesMax) fail(responseTooLarge(result.bytes, frameBytesMax));
         else if (--remaining === 0) resolve(result);
       };
@@ -290,15 +268,15 @@ export class CrossShardReads {
       const value = values[i];
       return value && call.codec.decodeEntry(createEntry(key, value, versions[i] as number, ttls[i], collections[i]));
     });
-    this.#pending.resolve(call, entries);
+    this.#deps.pending.resolve(call, entries);
   }
 
   /** Queues a read for the next snapshot. Resolves with undefined if the snapshot could not be opened or was lost. */
   #readFromSnapshot(read: CrossShardRead, hasLockedKey: boolean): Promise<RoundResult | undefined> {
     this.#backlog.keys += read.keys.length;
     // Make sure that `flush` runs at the end of this event-loop turn.
-    this.#turn.scheduleEnd();
-    const groups = new Set(read.keys.map((key) => this.#shardMap.shardForKey(key).group));
+    this.#deps.turn.scheduleEnd();
+    const groups = new Set(read.keys.map((key) => this.#deps.shardMap.shardForKey(key).group));
     const shardSet = [...groups].sort().join() + (hasLockedKey ? ' locked' : '');
     return new Promise((resolve, reject) => this.#waiters.push({ read, shardSet, resolve, reject }));
   }
@@ -309,7 +287,7 @@ export class CrossShardReads {
    */
   flush(): void {
     if (this.#waiters.length === 0 || this.#openingSnapshots.has(ALL_SHARDS)) return;
-    const useSeparateSnapshots = this.#turn.now() < this.#separateSnapshotsUntil;
+    const useSeparateSnapshots = this.#deps.turn.now() < this.#separateSnapshotsUntil;
     const waitersByShardSet = new Map<string, SnapshotWaiter[]>();
     for (const waiter of this.#waiters.splice(0)) {
       const shardSet = useSeparateSnapshots ? waiter.shardSet : ALL_SHARDS;
@@ -329,15 +307,12 @@ export class CrossShardReads {
     let snapshot: CrossShardSnapshotHandle;
     this.#openingSnapshots.add(shardSet);
     try {
-      const options = {
-        ...this.#snapshotScope(waiters),
-        isShortLived: true,
-        deadline: this.#turn.now() + (shardSet === ALL_SHARDS ? SHARED_SNAPSHOT_TIMEOUT_MS : SEPARATE_SNAPSHOTS_MS),
-        signal: undefined,
-      };
-      snapshot = await CrossShardSnapshotHandle.open(this.#channel, this.#singleRequests, options);
+      const timeoutMs = shardSet === ALL_SHARDS ? SHARED_SNAPSHOT_TIMEOUT_MS : SEPARATE_SNAPSHOTS_MS;
+      const deadline = this.#deps.turn.now() + timeoutMs;
+      const options = { ...this.#snapshotScope(waiters), isShortLived: true, deadline, signal: undefined };
+      snapshot = await CrossShardSnapshotHandle.open(this.#deps, options);
     } catch (error) {
-      this.#separateSnapshotsUntil = this.#turn.now() + SEPARATE_SNAPSHOTS_MS;
+      this.#separateSnapshotsUntil = this.#deps.turn.now() + SEPARATE_SNAPSHOTS_MS;
       for (const { read, resolve, reject } of waiters) {
         if (EraftError.is(error) && isRetryableRead(error)) {
           read.snapshotError = error;
@@ -347,7 +322,7 @@ export class CrossShardReads {
       return;
     } finally {
       this.#openingSnapshots.delete(shardSet);
-      this.#turn.scheduleEnd();
+      this.#deps.turn.scheduleEnd();
     }
     const params = { consistency: CONSISTENCY.stale, minRevision: 0, snapshotId: snapshot.id, flags: 0 };
     const serve = ({ read, resolve, reject }: SnapshotWaiter) =>
@@ -364,7 +339,8 @@ export class CrossShardReads {
     const keys = waiters.flatMap(({ read }) => read.keys);
     const coversWholeShards =
       keys.length > NAMED_KEYS_MAX || keys.reduce((bytes, key) => bytes + key.length, 0) > NAMED_KEY_BYTES_MAX;
-    const identify = (key: Uint8Array) => (coversWholeShards ? this.#shardMap.shardForKey(key).group : toLatin1(key));
+    const { shardMap } = this.#deps;
+    const identify = (key: Uint8Array) => (coversWholeShards ? shardMap.shardForKey(key).group : toLatin1(key));
     const namedKeys = [...new Map(keys.map((key) => [identify(key), key])).values()];
     return { ranges: namedKeys.map(singleKeyRange), coversWholeShards };
   }

@@ -1,5 +1,5 @@
-// The client's handle on a cross-shard snapshot: a point-in-time view of several shards, which serves scans and getMany
-// calls. The connected node creates the snapshot and keeps it for this connection.
+// The client's handle on a cross-shard snapshot, which serves scans and getMany calls. The connected node creates the
+// snapshot and keeps it for this connection.
 
 import { type Bytes, copyBytes } from '../../base/bytes.js';
 import {
@@ -17,8 +17,8 @@ import {
 } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import type { Channel } from '../channel.js';
+import type { ClientDeps } from '../deps.js';
 import type { Shard } from '../shard-map.js';
-import type { SingleRequests } from '../single-request.js';
 
 export interface CrossShardSnapshotOptions {
   /** The key ranges to include. They must not overlap. */
@@ -51,34 +51,26 @@ export class CrossShardSnapshotHandle {
     this.id = id;
     this.generation = channel.generation;
     this.#channel = channel;
-    // `neighbor` is normally the group of the next shard in key order. A split changes it, so a node can detect that
-    // the client's shard map is stale. 0 disables that check, because a snapshot keeps its ranges after a split.
+    // A snapshot keeps its ranges after a split, so the check of `Shard.neighbor` is disabled.
     this.#shards = shards.map((shard) => ({ ...fromLatin1Range(shard), group: shard.group, neighbor: 0 }));
     // Keep the client from switching to another node while the snapshot is open.
     this.#unpinConnection = channel.pinConnection();
   }
 
   /** Opens a snapshot, which the caller must close. Rejects with the same errors as a read. */
-  static async open(
-    channel: Channel,
-    singleRequests: SingleRequests,
-    options: CrossShardSnapshotOptions,
-  ): Promise<CrossShardSnapshotHandle> {
+  static async open(deps: ClientDeps, options: CrossShardSnapshotOptions): Promise<CrossShardSnapshotHandle> {
+    const { channel, singleRequests } = deps;
+    const { isShortLived, coversWholeShards = false } = options;
     const ranges = options.ranges.map(toLatin1Range).sort(compareByFirstKey);
-    const readsOnlyRanges = options.coversWholeShards !== true;
+    const request = { type: 'open', ranges, isShortLived, readsOnlyRanges: !coversWholeShards } as const;
     return await singleRequests.send({
-      frame: encodeCrossShardSnapshotRequest({
-        type: 'open',
-        ranges,
-        isShortLived: options.isShortLived,
-        readsOnlyRanges,
-      }),
+      frame: encodeCrossShardSnapshotRequest(request),
       kind: FRAME.crossShardSnapshot,
       responseKind: FRAME.crossShardSnapshotReply,
       description: 'the request for a cross-shard snapshot',
       deadline: options.deadline,
       signal: options.signal,
-      decode: (body) => new CrossShardSnapshotHandle(channel, decodeCrossShardSnapshot(body), options.isShortLived),
+      decode: (body) => new CrossShardSnapshotHandle(channel, decodeCrossShardSnapshot(body), isShortLived),
       // Called if the response arrives after a timeout or abort.
       discard: (snapshot) => snapshot.close(),
     });

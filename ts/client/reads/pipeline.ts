@@ -4,7 +4,6 @@
 // Reads can be retried freely. The group serves each batch from one snapshot, and a call is never split across batches,
 // so all keys of a call are read at the same point in time.
 
-import type { Backoff } from '../../base/backoff.js';
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
@@ -13,10 +12,11 @@ import { FRAME, frameBody } from '../../proto/frame.js';
 import { ScratchPool } from '../../proto/growable-buffers.js';
 import { CONSISTENCY, decodeReadKeys, decodeReadResult, READ_FLAG, ReadKeyBuffer } from '../../proto/read-batch.js';
 import { malformed } from '../../proto/table-reader.js';
-import { type CallLocation, isAwaited, latestDeadline, type PendingCalls, type Turn } from '../call.js';
-import type { Channel, ResponseHandler } from '../channel.js';
+import { type CallLocation, isAwaited, latestDeadline } from '../call.js';
+import type { ResponseHandler } from '../channel.js';
+import type { ClientDeps } from '../deps.js';
 import { type InflightLimiter, LANE, Pipeline } from '../pipeline.js';
-import type { ClientShardMap, Shard } from '../shard-map.js';
+import type { Shard } from '../shard-map.js';
 import { batchTooLarge, keyEmpty, keyTooLarge } from '../size-errors.js';
 import { isRetryableRead, type ReadCall } from './call.js';
 
@@ -102,17 +102,17 @@ class ReadBatch implements ResponseHandler {
     this.#pipeline.onBatchRejected(this, error);
   }
 
-  /** Called if the connection failed before the response arrived. The next `flush` resends the batch. */
+  /** The next `flush` resends the batch. */
   onLost(): void {
     this.isInFlight = false;
   }
 }
 
 const FRAME_BYTES_MAX = LIMITS.clientFrameBytesMax;
+const BACKOFF = { initialMs: 10, maxMs: 500 };
 
 export class ReadPipeline extends Pipeline implements CallLocation {
-  readonly #pending: PendingCalls;
-  readonly #shardMap: ClientShardMap;
+  readonly #deps: ClientDeps;
   readonly #backlog: ReadBacklog;
   /** The unsent batches. New reads go to the last one with matching parameters. */
   #openBatches: OpenBatch[] = [];
@@ -122,19 +122,9 @@ export class ReadPipeline extends Pipeline implements CallLocation {
    */
   readonly #sentBatches: ReadBatch[] = [];
 
-  constructor(
-    group: number,
-    channel: Channel,
-    turn: Turn,
-    inflight: InflightLimiter,
-    backoff: Backoff,
-    pending: PendingCalls,
-    shardMap: ClientShardMap,
-    backlog: ReadBacklog,
-  ) {
-    super(group, LANE.plain, channel, turn, inflight, backoff);
-    this.#pending = pending;
-    this.#shardMap = shardMap;
+  constructor(deps: ClientDeps, group: number, inflight: InflightLimiter, backlog: ReadBacklog) {
+    super(deps, group, LANE.plain, inflight, BACKOFF);
+    this.#deps = deps;
     this.#backlog = backlog;
   }
 
@@ -144,9 +134,9 @@ export class ReadPipeline extends Pipeline implements CallLocation {
 
   /** Accepts a new read, and sends it at the end of the turn. If this throws, the read was not accepted. */
   submit(shard: Shard, call: ReadCall, keys: readonly Bytes[], params: ReadParams, signal?: AbortSignal): void {
-    if (this.#shardMap.onlyShard === undefined) this.admit(this.#backlog.isHalfFull);
+    if (this.#deps.shardMap.onlyShard === undefined) this.admit(this.#backlog.isHalfFull);
     this.enqueue(shard, call, keys, params);
-    this.#pending.add(call, signal);
+    this.#deps.pending.add(call, signal);
     this.turn.scheduleEnd();
   }
 
@@ -243,11 +233,8 @@ export class ReadPipeline extends Pipeline implements CallLocation {
     this.#backlog.bytes -= scratch.dataBytes;
     let batch: ReadBatch | undefined;
     if (isAwaited(calls)) {
-      batch = new ReadBatch(
-        this,
-        openBatch,
-        scratch.encodeFrame(params.consistency, params.flags, params.minRevision, params.snapshotId),
-      );
+      const frame = scratch.encodeFrame(params.consistency, params.flags, params.minRevision, params.snapshotId);
+      batch = new ReadBatch(this, openBatch, frame);
       this.#sentBatches.push(batch);
       this.countInflight(1, batch.frame.length);
     }
@@ -291,10 +278,10 @@ export class ReadPipeline extends Pipeline implements CallLocation {
     }
     const end = entries.position + call.keyCount;
     try {
-      this.#pending.resolve(call, call.decodeResult(entries));
+      this.#deps.pending.resolve(call, call.decodeResult(entries));
     } catch (error) {
       entries.skip(end - entries.position);
-      this.#pending.reject(call, error);
+      this.#deps.pending.reject(call, error);
     }
   }
 
@@ -313,7 +300,7 @@ export class ReadPipeline extends Pipeline implements CallLocation {
       }
       entries.skip(call.keyCount);
       if (batch.calls.length === 1) {
-        this.#pending.reject(call, responseTooLarge(valueBytes, this.channel.limits.frameBytesMax));
+        this.#deps.pending.reject(call, responseTooLarge(valueBytes, this.channel.limits.frameBytesMax));
         continue;
       }
       // A key that was not read has no known size, but must still start a new batch.
@@ -336,7 +323,7 @@ export class ReadPipeline extends Pipeline implements CallLocation {
       this.#removeBatch(batch);
       this.recordAnswer(this.turn.now());
       this.#backlog.misrouted.add({ shard: batch.shard, reads: unbatchReads(batch) });
-      if (this.#shardMap.isCurrent(batch.shard)) this.#shardMap.markStale(batch.shard);
+      if (this.#deps.shardMap.isCurrent(batch.shard)) this.#deps.shardMap.markStale(batch.shard);
       this.turn.scheduleEnd();
       return;
     }
@@ -351,7 +338,7 @@ export class ReadPipeline extends Pipeline implements CallLocation {
     }
     this.#removeBatch(batch);
     this.recordAnswer(this.turn.now());
-    for (const call of batch.calls) this.#pending.reject(call, error);
+    for (const call of batch.calls) this.#deps.pending.reject(call, error);
     this.turn.scheduleEnd();
   }
 

@@ -1,36 +1,26 @@
-// Routes each point read to the pipeline (send queue) of the Raft group that has its keys. A pipeline sends its reads
-// at the end of the *turn*, the current iteration of the event loop. Reads are unordered and can be retried freely. A
-// route is *stale* if the shard has split since the client fetched its shard map.
+// Routes each point read to the pipeline of the Raft group that has its keys. Reads are unordered and can be retried
+// freely.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import type { PendingCalls, Turn } from '../call.js';
+import type { ClientDeps } from '../deps.js';
 import type { PipelinePool } from '../pipeline.js';
-import type { ClientShardMap, Shard } from '../shard-map.js';
+import type { Shard } from '../shard-map.js';
 import type { ReadCall } from './call.js';
-import { type CrossShardReads, ShardReadCall } from './cross-shard-reads.js';
+import { CrossShardReads, ShardReadCall } from './cross-shard-reads.js';
 import type { ReadBacklog, ReadParams, ReadPipeline, UnbatchedRead } from './pipeline.js';
 
 export class ReadRouter {
   readonly #pipelines: PipelinePool<ReadPipeline>;
   readonly #crossShard: CrossShardReads;
   readonly #backlog: ReadBacklog;
-  readonly #shardMap: ClientShardMap;
-  readonly #pending: PendingCalls;
+  readonly #deps: ClientDeps;
 
-  constructor(
-    pipelines: PipelinePool<ReadPipeline>,
-    crossShard: CrossShardReads,
-    backlog: ReadBacklog,
-    shardMap: ClientShardMap,
-    pending: PendingCalls,
-    turn: Turn,
-  ) {
+  constructor(deps: ClientDeps, pipelines: PipelinePool<ReadPipeline>, backlog: ReadBacklog) {
     this.#pipelines = pipelines;
-    this.#crossShard = crossShard;
+    this.#crossShard = new CrossShardReads(deps, pipelines, backlog);
     this.#backlog = backlog;
-    this.#shardMap = shardMap;
-    this.#pending = pending;
-    shardMap.onChange(() => turn.scheduleEnd());
+    this.#deps = deps;
+    deps.shardMap.onChange(() => deps.turn.scheduleEnd());
   }
 
   /** Accepts a read, whose result will settle `call`. If this throws an EraftError, the read was not accepted. */
@@ -40,14 +30,14 @@ export class ReadRouter {
     const shard = this.#commonShard(keys);
     if (shard !== undefined) this.#pipelines.getOrCreate(shard).submit(shard, call, keys, params, signal);
     else {
-      this.#pending.add(call, signal);
+      this.#deps.pending.add(call, signal);
       this.#crossShard.submit(call, keys);
     }
   }
 
   /** Reroutes the reads whose stale route has been replaced, and sends the queued ones. Called at the end of a turn. */
   flush(): void {
-    if (this.#backlog.misrouted.size > 0) this.#pending.excludeRerouteTime(() => this.#rerouteMisrouted());
+    if (this.#backlog.misrouted.size > 0) this.#deps.pending.excludeRerouteTime(() => this.#rerouteMisrouted());
     this.#crossShard.flush();
     this.#pipelines.flush();
   }
@@ -57,7 +47,7 @@ export class ReadRouter {
     const { misrouted } = this.#backlog;
     const countBefore = misrouted.size;
     for (const batch of misrouted) {
-      if (this.#shardMap.isCurrent(batch.shard) && batch.reads.some(({ call }) => !call.isSettled)) continue;
+      if (this.#deps.shardMap.isCurrent(batch.shard) && batch.reads.some(({ call }) => !call.isSettled)) continue;
       misrouted.delete(batch);
       for (const read of batch.reads) this.#reroute(read);
     }
@@ -66,8 +56,7 @@ export class ReadRouter {
 
   /** Returns the shard that has all of the keys, or undefined if they span several shards. */
   #commonShard(keys: readonly Bytes[]): Shard | undefined {
-    const shardMap = this.#shardMap;
-    // `onlyShard` is set if the store has a single shard.
+    const { shardMap } = this.#deps;
     if (shardMap.onlyShard !== undefined) return shardMap.onlyShard;
     const shard = shardMap.shardForKey(keys[0] ?? '');
     for (let i = 1; i < keys.length; i++)
@@ -78,8 +67,7 @@ export class ReadRouter {
   #reroute({ call, keys, params }: UnbatchedRead): void {
     if (call.isSettled) return;
     try {
-      // A `ShardReadCall` is one shard's part of a cross-shard read. The error makes the whole read start again with
-      // the new map.
+      // The error makes the whole cross-shard read start again with the new map.
       if (call instanceof ShardReadCall) throw new EraftError('ERAFT_WRONG_SHARD', 'a shard has split');
       const shard = this.#commonShard(keys);
       if (shard === undefined) this.#crossShard.submit(call, keys);
@@ -89,7 +77,7 @@ export class ReadRouter {
         pipeline.enqueue(shard, call, keys, params);
       }
     } catch (error) {
-      this.#pending.reject(call, error);
+      this.#deps.pending.reject(call, error);
     }
   }
 }

@@ -1,19 +1,18 @@
 // Range scans. A scan fetches pages one at a time, shard by shard, and requests a page only after the previous one was
-// consumed. With the `snapshot` option, all pages come from one point in time: from a *read snapshot* (a pinned RocksDB
-// snapshot) if the range lies in one shard, and otherwise from a cross-shard snapshot.
+// consumed. With the `snapshot` option, all pages come from one point in time: from a read snapshot if the range
+// lies in one shard, and otherwise from a cross-shard snapshot.
 import type { Bytes, OwnedBytes } from '../../base/bytes.js';
-import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { EMPTY_RANGE, intersect, type KeyRange, rangeAfterKey, rangeAfterShard } from '../../base/key-range.js';
 import { LIMITS } from '../../base/limits.js';
-import { type TraceSource, traced } from '../../base/tracing.js';
+import { traced } from '../../base/tracing.js';
 import { encodeCloseReadSnapshot } from '../../proto/connection-frames.js';
 import { FRAME } from '../../proto/frame.js';
 import { CONSISTENCY } from '../../proto/read-batch.js';
 import { decodeScanPage, encodeScanRequest, type ScanSnapshot, SNAPSHOT } from '../../proto/scan-frames.js';
 import { malformed } from '../../proto/table-reader.js';
-import type { ClientLifecycle } from '../call.js';
 import type { Channel } from '../channel.js';
+import type { ClientDeps } from '../deps.js';
 import { createEntry } from '../entry.js';
 import type { EntryCodec } from '../entry-codec.js';
 import type { Entry, Page, Scan, ScanOptions, Snapshot, SnapshotOptions } from '../key-value.js';
@@ -28,8 +27,8 @@ import {
   validateTimeout,
 } from '../options.js';
 import { BOUNDS } from '../range.js';
-import type { ClientShardMap, Shard } from '../shard-map.js';
-import { type SingleRequests, snapshotLost } from '../single-request.js';
+import type { Shard } from '../shard-map.js';
+import { snapshotLost } from '../single-request.js';
 import { CrossShardSnapshotHandle } from './cross-shard-snapshot.js';
 import { encodeScanCursor, rangeAfterCursor } from './scan-cursor.js';
 
@@ -120,18 +119,8 @@ interface ExplicitSnapshot {
 }
 
 /**
- * The group and revision of the previous page. Later pages from that group must be at least as new, whichever replica
- * serves them.
- */
-interface LastPage {
-  readonly group: number;
-  readonly revision: number;
-}
-
-/**
  * A read snapshot on a node, or one shard's part of a cross-shard snapshot. It is valid only for the key range that
- * `shard` had when the snapshot was opened, and only on one connection. `generation` identifies that connection: it is
- * the client's reconnect count.
+ * `shard` had when the snapshot was opened, and only on the connection `generation`.
  */
 interface ReadSnapshot {
   readonly id: number;
@@ -146,7 +135,8 @@ interface ReadSnapshot {
 interface ScanState {
   range: KeyRange;
   limitLeft: number;
-  lastPage: LastPage;
+  /** Later pages from the same group must be at least as new as this one, whichever replica serves them. */
+  lastPage?: { readonly group: number; readonly revision: number };
   readSnapshot?: ReadSnapshot | undefined;
   crossShardSnapshot?: CrossShardSnapshotHandle | undefined;
 }
@@ -177,15 +167,13 @@ function copyPage(body: Uint8Array, limit: number, snapshot: ScanSnapshot): RawP
   if (snapshot.type !== 'none' && page.more && page.snapshotId === undefined)
     throw malformed('snapshot page without a snapshot id');
   const entries: RawEntry[] = [];
-  let lastKey: Uint8Array | undefined;
   while (page.entries.next()) {
     const key = page.entries.copyKey();
     const { revision, ttlMs, collection } = page.entries;
     entries.push(createEntry(key, page.entries.copyValue(), revision, ttlMs, collection));
-    lastKey = key;
   }
   // Copy the key, because the caller owns the returned keys and may modify them.
-  if (lastKey !== undefined) lastKey = new Uint8Array(lastKey);
+  const lastKey = entries.at(-1)?.key.slice();
   return { entries, revision: page.revision, hasMore: page.more, snapshotId: page.snapshotId, lastKey };
 }
 
@@ -197,30 +185,10 @@ function releaseReadSnapshot(channel: Channel, { id, shard, generation }: ReadSn
 
 /** Implements `KeyValue.scan` and `KeyValue.snapshot`. */
 export class Scanner {
-  readonly #channel: Channel;
-  readonly #singleRequests: SingleRequests;
-  readonly #shardMap: ClientShardMap;
-  readonly #lifecycle: ClientLifecycle;
-  readonly #clock: Clock;
-  readonly #timeoutMs: number;
-  readonly #traceSource: TraceSource;
+  readonly #deps: ClientDeps;
 
-  constructor(
-    channel: Channel,
-    singleRequests: SingleRequests,
-    shardMap: ClientShardMap,
-    lifecycle: ClientLifecycle,
-    clock: Clock,
-    timeoutMs: number,
-    traceSource: TraceSource,
-  ) {
-    this.#channel = channel;
-    this.#singleRequests = singleRequests;
-    this.#shardMap = shardMap;
-    this.#lifecycle = lifecycle;
-    this.#clock = clock;
-    this.#timeoutMs = timeoutMs;
-    this.#traceSource = traceSource;
+  constructor(deps: ClientDeps) {
+    this.#deps = deps;
   }
 
   /** Creates the iterable that `KeyValue.scan` returns. */
@@ -230,7 +198,7 @@ export class Scanner {
     explicit?: ExplicitSnapshot,
   ): Scan<Entry<K, V>> {
     // The options are parsed now, so that the caller can reuse its buffers.
-    const getPlan = deferException(() => parseScanOptions(codec, options, this.#timeoutMs));
+    const getPlan = deferException(() => parseScanOptions(codec, options, this.#deps.timeoutMs));
     const rawPages = () => this.#scanPages(getPlan(), explicit);
     const decode = (entry: RawEntry) => codec.decodeEntry(entry, getPlan().keysOnly);
     async function* pages() {
@@ -271,13 +239,10 @@ export class Scanner {
     options: SnapshotOptions<unknown> | undefined,
   ): Promise<Snapshot<Entry<K, V>, K>> {
     validateOptionNames('snapshot', options, [...BOUNDS, ...CALL_OPTION_NAMES]);
-    const { range, timeoutMs, signal } = parseScanOptions(codec, options, this.#timeoutMs);
-    this.#lifecycle.assertOpen();
-    const request = { ranges: [range], isShortLived: false, deadline: this.#clock.now() + timeoutMs, signal };
-    const handle =
-      range === EMPTY_RANGE
-        ? undefined
-        : await CrossShardSnapshotHandle.open(this.#channel, this.#singleRequests, request);
+    const { range, timeoutMs, signal } = parseScanOptions(codec, options, this.#deps.timeoutMs);
+    this.#deps.lifecycle.assertOpen();
+    const request = { ranges: [range], isShortLived: false, deadline: this.#deps.clock.now() + timeoutMs, signal };
+    const handle = range === EMPTY_RANGE ? undefined : await CrossShardSnapshotHandle.open(this.#deps, request);
     const snapshot: ExplicitSnapshot = { range, handle, isClosed: false };
     return {
       scan: (scanOptions) => this.scan(codec, scanOptions, snapshot),
@@ -291,15 +256,14 @@ export class Scanner {
   /** Yields the non-empty pages of a scan. */
   async *#scanPages(plan: ScanPlan, explicit: ExplicitSnapshot | undefined): AsyncGenerator<readonly RawEntry[], void> {
     const { reverse } = plan;
-    // No Raft group has id 0, so this `lastPage` does not constrain the first page.
-    const state: ScanState = { range: plan.range, limitLeft: plan.limit, lastPage: { group: 0, revision: 0 } };
+    const state: ScanState = { range: plan.range, limitLeft: plan.limit };
     if (explicit !== undefined) {
       state.range = intersect(plan.range, explicit.range);
       state.crossShardSnapshot = explicit.handle;
     }
     let unpinConnection: (() => void) | undefined;
     const release = (): void => {
-      if (state.readSnapshot !== undefined) releaseReadSnapshot(this.#channel, state.readSnapshot);
+      if (state.readSnapshot !== undefined) releaseReadSnapshot(this.#deps.channel, state.readSnapshot);
       if (explicit === undefined) state.crossShardSnapshot?.close();
       unpinConnection?.();
       [state.readSnapshot, state.crossShardSnapshot, unpinConnection] = [undefined, undefined, undefined];
@@ -312,14 +276,14 @@ export class Scanner {
       while (state.limitLeft > 0 && state.range !== EMPTY_RANGE) {
         if (explicit?.isClosed) throw new EraftError('ERAFT_SNAPSHOT_LOST', 'the snapshot is closed');
         const fetchNext = (): Promise<FetchedPage> => this.#fetchPage(plan, state);
-        const { page, shard, generation } = await traced(this.#traceSource, 'scan', /* key */ undefined, fetchNext);
+        const { page, shard, generation } = await traced(this.#deps.traceSource, 'scan', undefined, fetchNext);
         const { entries, lastKey, hasMore, snapshotId } = page;
         const { range, crossShardSnapshot } = state;
         // The node itself releases a read snapshot after the last page.
         const holdsReadSnapshot = plan.snapshot && crossShardSnapshot === undefined && snapshotId !== undefined;
         state.readSnapshot = holdsReadSnapshot ? { id: snapshotId, shard, generation } : undefined;
         // Keep the client from switching to another node while the snapshot is open.
-        if (holdsReadSnapshot) unpinConnection ??= this.#channel.pinConnection();
+        if (holdsReadSnapshot) unpinConnection ??= this.#deps.channel.pinConnection();
         state.limitLeft -= entries.length;
         state.lastPage = { group: shard.group, revision: page.revision };
         if (entries.length > 0) yield entries;
@@ -339,23 +303,23 @@ export class Scanner {
    * needed. If the shard has split, retries with a newer shard map.
    */
   async #fetchPage(plan: ScanPlan, state: ScanState): Promise<FetchedPage> {
-    this.#lifecycle.assertOpen();
-    const deadline = this.#clock.now() + plan.timeoutMs;
+    this.#deps.lifecycle.assertOpen();
+    const deadline = this.#deps.clock.now() + plan.timeoutMs;
     let { linearizable } = plan;
     for (;;) {
       const readSnapshot =
         state.crossShardSnapshot === undefined
           ? state.readSnapshot
           : nextShardOfSnapshot(state.crossShardSnapshot, state.range, plan.reverse);
-      const shard = readSnapshot?.shard ?? this.#shardMap.firstShardOf(state.range, plan.reverse);
+      const shard = readSnapshot?.shard ?? this.#deps.shardMap.firstShardOf(state.range, plan.reverse);
       if (
         plan.snapshot &&
         readSnapshot === undefined &&
         rangeAfterShard(state.range, shard, plan.reverse) !== EMPTY_RANGE
       ) {
         const options = { ranges: [state.range], isShortLived: false, deadline, signal: plan.signal };
-        state.crossShardSnapshot = await CrossShardSnapshotHandle.open(this.#channel, this.#singleRequests, options);
-        this.#lifecycle.assertOpen();
+        state.crossShardSnapshot = await CrossShardSnapshotHandle.open(this.#deps, options);
+        this.#deps.lifecycle.assertOpen();
         continue;
       }
       try {
@@ -370,35 +334,22 @@ export class Scanner {
         if (error.code !== 'ERAFT_WRONG_SHARD') throw error;
         // A snapshot cannot be continued in another shard.
         if (readSnapshot !== undefined) throw snapshotLost();
-        await this.#shardMap.waitForRefresh(shard, PAGE_REQUEST, deadline, plan.signal);
+        await this.#deps.shardMap.waitForRefresh(shard, PAGE_REQUEST, deadline, plan.signal);
       }
     }
   }
 
   async #fetchPageFromShard(plan: ScanPlan, state: ScanState, shard: Shard, deadline: number): Promise<FetchedPage> {
     const limit = Math.min(state.limitLeft, LIMITS.scanPageEntriesMax);
-    const { linearizable, reverse, keysOnly, skipLocks, skipCollections, query, pageBytes = PAGE_BYTES_DEFAULT } = plan;
+    const { linearizable, pageBytes = PAGE_BYTES_DEFAULT } = plan;
     const unnamed = plan.snapshot ? SNAPSHOT.open : SNAPSHOT.none;
     const snapshot: ScanSnapshot = state.readSnapshot ? { type: 'existing', id: state.readSnapshot.id } : unnamed;
-    const lastPageRevision = state.lastPage.group === shard.group ? state.lastPage.revision : 0;
+    const lastPageRevision = state.lastPage?.group === shard.group ? state.lastPage.revision : 0;
     const minRevision = Math.max(plan.minRevision, lastPageRevision);
     const { first, end } = intersect(state.range, shard);
     let generation = 0;
-    const page = await this.#singleRequests.send({
-      frame: encodeScanRequest({
-        linearizable,
-        minRevision,
-        first,
-        end,
-        reverse,
-        keysOnly,
-        skipLocks,
-        skipCollections,
-        query,
-        limit,
-        pageBytes,
-        snapshot,
-      }),
+    const page = await this.#deps.singleRequests.send({
+      frame: encodeScanRequest({ ...plan, minRevision, first, end, limit, pageBytes, snapshot }),
       kind: FRAME.scan,
       responseKind: FRAME.scanPage,
       group: shard.group,
@@ -412,7 +363,7 @@ export class Scanner {
       signal: plan.signal,
       generation: state.readSnapshot?.generation,
       decode: (body) => {
-        generation = this.#channel.generation;
+        generation = this.#deps.channel.generation;
         return copyPage(body, limit, snapshot);
       },
     });

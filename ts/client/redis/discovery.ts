@@ -1,8 +1,5 @@
 // What the rolled-back executions of one request have revealed about the keys and pages that it needs, and which shard
 // should execute it next. native/core/src/store/txn/discovery.rs writes the reports.
-//
-// A shard rolls back a request that needs an undeclared key of another shard, or a page of a collection that the other
-// shard has not sent. It then returns a *report*, which lists the keys that the request used or lacked.
 import { fromLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { KiB } from '../../base/limits.js';

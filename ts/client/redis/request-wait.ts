@@ -3,6 +3,7 @@
 // same script. Once it is submitted, the write enforces the timeout and the signal.
 import { EraftError } from '../../base/errors.js';
 import { abortError, type CallLocation, type PendingCalls } from '../call.js';
+import type { ClientCore } from '../core.js';
 import { WaitingCall } from '../waiting-call.js';
 import type { WriteCall } from '../writes/call.js';
 import type { RequestObserver } from './request.js';
@@ -27,11 +28,11 @@ export class RequestWait implements RequestObserver {
    */
   #error: unknown;
 
-  constructor(pending: PendingCalls, now: number, defaultTimeoutMs: number, options: RequestWaitOptions) {
+  constructor({ pending, turn, clock, timeoutMs }: ClientCore, options: RequestWaitOptions) {
     this.#pending = pending;
     this.#options = options;
-    this.#queueTimeoutMs = options.timeoutMs === undefined ? defaultTimeoutMs : undefined;
-    this.#deadline = now + (options.timeoutMs ?? defaultTimeoutMs);
+    this.#queueTimeoutMs = options.timeoutMs === undefined ? timeoutMs : undefined;
+    this.#deadline = options.timeoutMs === undefined ? turn.now() + timeoutMs : clock.now() + options.timeoutMs;
   }
 
   onWait(): void {

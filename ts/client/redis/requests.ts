@@ -5,7 +5,8 @@
 // undeclared keys. If some are in another shard, the request changes nothing, reports them, and is retried with
 // them declared (discovery.ts).
 import { createHash } from 'node:crypto';
-import type { Clock, Random } from '../../base/clock.js';
+import type { ClientDeps } from '../deps.js';
+import type { WriteRouter } from '../writes/router.js';
 import type { Discovery } from './discovery.js';
 import { DECLARED_KEYS_MAX, distinctKeysDescending, isValidKey, type RedisRequest } from './request.js';
 import { RequestWait, type RequestWaitOptions } from './request-wait.js';
@@ -29,31 +30,17 @@ export class RedisRequests {
   /** The most recent pending retry of each script, by the SHA-1 of its source. */
   readonly #retriesByScript = new Map<string, Promise<RedisResult>>();
   readonly #path: WritePath;
-  readonly #clock: Clock;
-  readonly #random: Random | undefined;
 
-  constructor(path: Omit<WritePath, 'digests'>, clock: Clock, random: Random | undefined) {
-    this.#path = { ...path, digests: new ScriptDigests() };
-    this.#clock = clock;
-    this.#random = random;
+  constructor(deps: ClientDeps, writes: WriteRouter) {
+    this.#path = { ...deps, writes, digests: new ScriptDigests() };
   }
 
   createSequence(): RequestSequence {
-    return new RequestSequence({
-      now: () => this.#path.turn.now(),
-      timeoutMs: this.#path.timeoutMs,
-      random: this.#random,
-    });
+    return new RequestSequence(this.#path);
   }
 
   createWait(options: RequestWaitOptions): RequestWait {
-    const { pending, turn, timeoutMs } = this.#path;
-    return new RequestWait(
-      pending,
-      options.timeoutMs === undefined ? turn.now() : this.#clock.now(),
-      timeoutMs,
-      options,
-    );
+    return new RequestWait(this.#path, options);
   }
 
   createWithdrawal(): Withdrawal {
@@ -99,10 +86,10 @@ export class RedisRequests {
    * concurrent runs would keep changing the keys that it needs.
    */
   async #retryAlone({ request, timeMs }: Submission, discovery: Discovery): Promise<RedisResult> {
-    const deadline = this.#clock.now() + (request.timeoutMs ?? this.#path.timeoutMs);
+    const deadline = this.#path.clock.now() + (request.timeoutMs ?? this.#path.timeoutMs);
     const run = () =>
       new Promise<RedisResult>((resolve, reject) => {
-        if (this.#clock.now() > deadline)
+        if (this.#path.clock.now() > deadline)
           throwRedisError(
             'TRYAGAIN timed out discovering the keys that the script uses in other shards; nothing was changed. Pass all keys in KEYS',
           );

@@ -71,8 +71,6 @@ const NOT_EXECUTED: RedisOutcome = { type: 'redisPostponed', cost: 0 };
 export const POSTPONED = new RedisResult(/* revision */ 0, NOT_EXECUTED);
 
 export const RESULT_DECODER: ResultDecoder = {
-  // The commands' replies are needed too.
-  returnsOnlyRevision: false,
   decode(_call, result, revision) {
     if ('cost' in result) return new RedisResult(revision, result);
     if (rejectionOf(result) === 'retryLater') return new RedisResult(revision, NOT_EXECUTED);

@@ -1,9 +1,5 @@
-// A *request sequence* keeps the Redis requests of one connection in order although shards may *postpone* them. A shard
-// postpones a request, and changes nothing, if the log entry's cost budget is used up, if the reply does not fit into
-// the response, or if the shard lacks a script, or keys or pages of another shard.
-//
-// Requests are submitted in *runs*, each with a random id. The first postponed request *halts* its run. Once all
-// requests of that run have returned, the postponed ones are submitted again in a new run.
+// Keeps the Redis requests of one connection in order although shards may postpone them. Each run has a random id. Once
+// all requests of a halted run have returned, the postponed ones are submitted again in a new run.
 //
 // SAFETY: no request overtakes a postponed one in its shard.
 // Claim:   once a shard has postponed a request, it executes no later request of the same run.
@@ -11,10 +7,10 @@
 //          (store/apply/halted_runs.rs). A request that takes another session or route, for example after a split,
 //          first waits for the earlier responses. No request leaves a queue once its run is known to be halted.
 // Tested:  test/integration/redis/requests.test.ts
-import type { Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { generateSessionSecret } from '../../proto/command-batch.js';
 import type { CallLocation } from '../call.js';
+import type { ClientCore } from '../core.js';
 
 /** The most requests of one sequence that are in flight. */
 const WINDOW_MAX = 1_024;
@@ -39,16 +35,9 @@ export interface SequencedRequest {
   reject(error: unknown): void;
 }
 
-interface RequestSequenceOptions {
-  readonly now: () => number;
-  readonly timeoutMs: number;
-  /** If undefined, the operating system's secure generator is used. */
-  readonly random: Random | undefined;
-}
-
 export class RequestSequence implements CallLocation {
   readonly lastError = undefined;
-  readonly #options: RequestSequenceOptions;
+  readonly #core: ClientCore;
   #run: Run | undefined;
   /** A stack whose last element starts next. All of its requests precede those in `#arrived`. */
   #nextToStart: SequencedRequest[] = [];
@@ -67,8 +56,8 @@ export class RequestSequence implements CallLocation {
   /** Shared with the sequence's children. */
   #lifetime = { isClosed: false };
 
-  constructor(options: RequestSequenceOptions) {
-    this.#options = options;
+  constructor(core: ClientCore) {
+    this.#core = core;
   }
 
   /** True if all requests have finished, so that a write outside the sequence cannot overtake one. */
@@ -91,7 +80,7 @@ export class RequestSequence implements CallLocation {
   /** Returns an independent sequence that closes with this one. @throws EraftError if this one is closed. */
   createChild(): RequestSequence {
     if (this.#lifetime.isClosed) throw notExecutedError();
-    const child = new RequestSequence(this.#options);
+    const child = new RequestSequence(this.#core);
     child.#lifetime = this.#lifetime;
     return child;
   }
@@ -117,7 +106,7 @@ export class RequestSequence implements CallLocation {
     this.#inFlight--;
     if (wasExecuted && this.#window < WINDOW_MAX) this.#window++;
     if (!this.#hasWaiting && this.#run?.isHalted !== true) return;
-    if (wasExecuted) this.#progressedAt = this.#options.now();
+    if (wasExecuted) this.#progressedAt = this.#core.turn.now();
     this.#scheduleStart();
   }
 
@@ -134,7 +123,7 @@ export class RequestSequence implements CallLocation {
   }
 
   #start(request: SequencedRequest, hasWaited: boolean): void {
-    this.#run ??= { id: generateSessionSecret(this.#options.random), isHalted: false };
+    this.#run ??= { id: generateSessionSecret(this.#core.secretRandom), isHalted: false };
     request.start(this.#run, this.#inFlight++ > 0, hasWaited);
   }
 
@@ -146,8 +135,8 @@ export class RequestSequence implements CallLocation {
   }
 
   #startWaiting(): void {
-    const now = this.#options.now();
-    const isStalled = now > this.#progressedAt + this.#options.timeoutMs;
+    const now = this.#core.turn.now();
+    const isStalled = now > this.#progressedAt + this.#core.timeoutMs;
     for (let request = this.#takeNext(); request !== undefined; request = this.#takeNext()) {
       if (this.#lifetime.isClosed || (isStalled && now > request.deadline)) request.reject(notExecutedError());
       else this.#start(request, /* hasWaited */ true);

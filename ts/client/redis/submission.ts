@@ -2,9 +2,9 @@
 // postponed it.
 import { EraftError } from '../../base/errors.js';
 import type { Command } from '../../proto/command-batch.js';
-import { abortError, type ClientLifecycle, type PendingCalls, type Turn } from '../call.js';
+import { abortError } from '../call.js';
+import type { ClientDeps } from '../deps.js';
 import { RAW_ENTRIES } from '../entry-codec.js';
-import type { ClientShardMap } from '../shard-map.js';
 import { WriteCall } from '../writes/call.js';
 import type { WriteRouter } from '../writes/router.js';
 import { commandsBytes, Discovery } from './discovery.js';
@@ -14,13 +14,8 @@ import type { ScriptDigests } from './scripts.js';
 import type { RequestSequence, Run, SequencedRequest } from './sequence.js';
 
 /** The parts of a client that are needed to submit a request. */
-export interface WritePath {
+export interface WritePath extends ClientDeps {
   readonly writes: WriteRouter;
-  readonly shardMap: ClientShardMap;
-  readonly lifecycle: ClientLifecycle;
-  readonly pending: PendingCalls;
-  readonly turn: Turn;
-  readonly timeoutMs: number;
   readonly digests: ScriptDigests;
 }
 

@@ -2,8 +2,9 @@
 import type { OwnedBytes } from '../../base/bytes.js';
 import type { Command } from '../../proto/command-batch.js';
 import { CONSISTENCY } from '../../proto/read-batch.js';
-import { abortError, type ClientLifecycle, type Turn } from '../call.js';
+import { abortError } from '../call.js';
 import { BYTES_CODEC } from '../codecs.js';
+import type { ClientDeps } from '../deps.js';
 import { EntryCodec, RAW_ENTRIES, type RetainedBytes } from '../entry-codec.js';
 import type { Entry, ScanOptions } from '../key-value.js';
 import { transactCommand } from '../options.js';
@@ -39,15 +40,13 @@ export class TransactionBackend {
   readonly #reads: ReadRouter;
   readonly #writes: WriteRouter;
   readonly #scanner: Scanner;
-  readonly #lifecycle: ClientLifecycle;
-  readonly #turn: Turn;
+  readonly #deps: ClientDeps;
 
-  constructor(reads: ReadRouter, writes: WriteRouter, scanner: Scanner, lifecycle: ClientLifecycle, turn: Turn) {
+  constructor(deps: ClientDeps, reads: ReadRouter, writes: WriteRouter, scanner: Scanner) {
     this.#reads = reads;
     this.#writes = writes;
     this.#scanner = scanner;
-    this.#lifecycle = lifecycle;
-    this.#turn = turn;
+    this.#deps = deps;
   }
 
   /** Reads at least one key, atomically. It either throws, or later calls `resolve` or `reject`. */
@@ -79,7 +78,7 @@ export class TransactionBackend {
 
   #assertOpenAndGetDeadline({ signal, timeoutMs, deadline }: RequestOptions): number {
     if (signal?.aborted) throw abortError(signal, 'not-applied');
-    this.#lifecycle.assertOpen();
-    return deadline ?? this.#turn.now() + timeoutMs;
+    this.#deps.lifecycle.assertOpen();
+    return deadline ?? this.#deps.turn.now() + timeoutMs;
   }
 }

@@ -7,11 +7,11 @@
 //          nothing.
 // Tested:  test/unit/scenarios/callback-transactions.test.ts, and the simulator's history checker.
 import { Backoff } from '../../base/backoff.js';
-import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
 import { unlessAborted } from '../abort.js';
-import { abortError, type ClientLifecycle } from '../call.js';
+import { abortError } from '../call.js';
+import type { ClientDeps } from '../deps.js';
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
 import { Attempt } from './attempt.js';
@@ -26,35 +26,23 @@ type Completion<R> = { readonly value: R } | { readonly error: unknown };
 
 export class TransactionRunner {
   readonly #backend: TransactionBackend;
-  readonly #lifecycle: ClientLifecycle;
-  readonly #clock: Clock;
-  readonly #random: Random;
-  readonly #timeoutMs: number;
+  readonly #deps: ClientDeps;
 
-  constructor(
-    backend: TransactionBackend,
-    lifecycle: ClientLifecycle,
-    keepAliveClock: Clock,
-    random: Random,
-    timeoutMs: number,
-  ) {
+  constructor(deps: ClientDeps, backend: TransactionBackend) {
     this.#backend = backend;
-    this.#lifecycle = lifecycle;
-    this.#clock = keepAliveClock;
-    this.#random = random;
-    this.#timeoutMs = timeoutMs;
+    this.#deps = deps;
   }
 
   async run<R>(callback: (attempt: Attempt) => R | PromiseLike<R>, options: CallOptions | undefined): Promise<R> {
     validateOptionNames('transaction', options, CALL_OPTION_NAMES);
     const signal = validateSignal(options);
-    const timeoutMs = validateTimeout(options?.timeoutMs, this.#timeoutMs);
+    const timeoutMs = validateTimeout(options?.timeoutMs, this.#deps.timeoutMs);
     if (options?.timeoutMs === undefined)
       return await this.#retry(callback, { signal, timeoutMs, deadline: undefined });
-    const deadline = this.#clock.now() + timeoutMs;
+    const deadline = this.#deps.keepAliveClock.now() + timeoutMs;
     const expiry = new AbortController();
     // A pending read times out first, because its error explains the delay.
-    const timer = this.#clock.after(timeoutMs + 1, () => expiry.abort());
+    const timer = this.#deps.keepAliveClock.after(timeoutMs + 1, () => expiry.abort());
     try {
       return await this.#retry(callback, { signal, timeoutMs, deadline }, expiry.signal);
     } finally {
@@ -68,19 +56,20 @@ export class TransactionRunner {
     options: RequestOptions,
     expiry?: AbortSignal,
   ): Promise<R> {
+    const { lifecycle, keepAliveClock: clock, random } = this.#deps;
     const { signal, timeoutMs, deadline } = options;
     // Without a deadline, a request that starts just before this time still has a whole timeout.
-    const lastStart = deadline === undefined ? this.#clock.now() + timeoutMs : deadline - COMMIT_RESERVE * timeoutMs;
+    const lastStart = deadline === undefined ? clock.now() + timeoutMs : deadline - COMMIT_RESERVE * timeoutMs;
     const interruptible = <T>(result: T | PromiseLike<T>) => untilAborted(untilAborted(result, signal), expiry);
     let conflictCount = 0;
     /** Why the latest attempt failed, unless it had a conflict. */
     let lastError: EraftError | undefined;
     let backoff: Backoff | undefined;
     const assertInTime = (): void => {
-      if (this.#clock.now() >= lastStart) throw lastError ?? deadlineError(timeoutMs, conflictCount);
+      if (clock.now() >= lastStart) throw lastError ?? deadlineError(timeoutMs, conflictCount);
     };
     for (;;) {
-      this.#lifecycle.assertOpen();
+      lifecycle.assertOpen();
       if (signal?.aborted) throw abortError(signal, 'not-applied');
       const attempt = new Attempt(this.#backend, options, assertInTime);
       let completion: Completion<R>;
@@ -103,7 +92,7 @@ export class TransactionRunner {
       if (isValid && 'error' in completion) throw completion.error;
       if (isValid && 'value' in completion) return completion.value;
       assertInTime();
-      backoff ??= new Backoff(this.#clock, this.#random, { ...BACKOFF, maxMs: Math.min(BACKOFF.maxMs, timeoutMs / 4) });
+      backoff ??= new Backoff(clock, random, { ...BACKOFF, maxMs: Math.min(BACKOFF.maxMs, timeoutMs / 4) });
       await waitForBackoff(backoff, interruptible);
       assertInTime();
     }

@@ -1,5 +1,5 @@
-// Direct connections to the leaders of the shards in use, in addition to the client's main connection. The main
-// connection (network-transport.ts) goes to the leader of the meta group, the Raft group that stores cluster metadata.
+// Direct connections to the leaders of the shards in use, in addition to the client's main connection
+// (network-transport.ts).
 //
 // Direct connections are only an optimization. Every node forwards requests, so a request without a leader connection
 // uses the main one.
@@ -59,8 +59,8 @@ export class LeaderConnections {
   }
 
   /**
-   * Sends a write, watch or point read directly to its shard's leader. Reads from a cross-shard snapshot (a
-   * point-in-time view of several shards) must use the main connection, whose node holds that snapshot.
+   * Sends a write, watch or point read directly to its shard's leader. Reads from a cross-shard snapshot must use the
+   * main connection, whose node holds that snapshot.
    *
    * @param mainNodeId - The id of the node at the other end of the main connection.
    * @returns False if the caller must send the frame over the main connection.
@@ -161,7 +161,6 @@ class LeaderConnection {
     this.#wasUsed = true;
     if (this.#backoff.isWaiting) return false;
     if (this.#socket === undefined) this.#backoff.wait(() => this.#dial());
-    // `welcome` is the node's handshake response.
     if (this.#socket?.welcome === undefined) return false;
     this.#unanswered.add(requestId, true);
     this.#socket.send(frame);

@@ -1,7 +1,6 @@
 // The network transport. It keeps one main WebSocket: to the leader if that is known, and otherwise to any node. Here,
-// "the leader" is that of the meta group, the Raft group that stores the cluster's metadata. Additional connections go
-// directly to shard leaders (leader-connections.ts). Every node forwards requests, so a leader that the client cannot
-// reach costs only an extra hop.
+// "the leader" is that of the meta group. Additional connections go directly to shard leaders (leader-connections.ts).
+// Every node forwards requests, so a leader that the client cannot reach costs only an extra hop.
 //
 // A *round* is one attempt to connect to each known endpoint.
 //

@@ -255,19 +255,11 @@ export class WebSocketClient implements MessageSink {
   #flush(): void {
     if (this.#sendBufferBytes === 0) return;
     const socket = this.#socket;
-    if (socket.writableLength > 0 || this.#isEncrypted) {
-      socket.write(this.#takeSendBufferCopy());
-      return;
-    }
-    socket.write(this.#sendBuffer.subarray(0, this.#sendBufferBytes));
+    const bytes = this.#sendBuffer.subarray(0, this.#sendBufferBytes);
     this.#sendBufferBytes = 0;
-    if (socket.writableLength > 0) this.#sendBuffer = Buffer.allocUnsafeSlow(SEND_BUFFER_BYTES);
-  }
-
-  #takeSendBufferCopy(): Buffer {
-    const copy = Buffer.from(this.#sendBuffer.subarray(0, this.#sendBufferBytes));
-    this.#sendBufferBytes = 0;
-    return copy;
+    const needsCopy = socket.writableLength > 0 || this.#isEncrypted;
+    socket.write(needsCopy ? Buffer.from(bytes) : bytes);
+    if (!needsCopy && socket.writableLength > 0) this.#sendBuffer = Buffer.allocUnsafeSlow(SEND_BUFFER_BYTES);
   }
 
   // Closing.

@@ -1,15 +1,15 @@
-// Requests to a shard's change log, the list of its recent changes that every replica keeps. Watches read their events
-// from it, and clients that wait for a distributed lock learn from it that the lock is available.
-import { type Clock, type Random, sleep } from '../../base/clock.js';
+// Requests to a shard's change log. Watches read their events from it, and clients that wait for a distributed lock
+// learn from it that the lock is available.
+import { sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { type Change, ChangeReader, type ChangeRequest, encodeChangeRequest } from '../../proto/change-frames.js';
 import type { Command } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import { type CommandResult, rejectionOf } from '../../proto/result-batch.js';
 import { SliceCopier } from '../../proto/slice-copier.js';
-import { abortError, type ClientLifecycle } from '../call.js';
+import { abortError } from '../call.js';
+import type { ClientDeps } from '../deps.js';
 import { RAW_ENTRIES } from '../entry-codec.js';
-import type { SingleRequests } from '../single-request.js';
 import { errorOf, type ResultDecoder, WriteCall } from '../writes/call.js';
 import type { WriteRouter } from '../writes/router.js';
 
@@ -23,7 +23,6 @@ export interface ChangePage extends Pick<ChangeReader, 'nextPosition' | 'nextUns
 }
 
 const COMMAND_RESULT_DECODER: ResultDecoder = {
-  returnsOnlyRevision: false,
   decode(_call, result): CommandResult {
     if (rejectionOf(result) !== undefined) throw errorOf(result, 'the request');
     return result;
@@ -33,48 +32,30 @@ const COMMAND_RESULT_DECODER: ResultDecoder = {
 /** Sends the requests that watches and locks have in common. */
 export class ChangeLogClient {
   readonly #writes: WriteRouter;
-  readonly #singleRequests: SingleRequests;
-  readonly #lifecycle: ClientLifecycle;
-  readonly #keepAliveClock: Clock;
-  readonly #random: Random;
-  readonly #waitsInQueue: boolean;
+  readonly #deps: ClientDeps;
 
-  constructor(
-    writes: WriteRouter,
-    singleRequests: SingleRequests,
-    lifecycle: ClientLifecycle,
-    keepAliveClock: Clock,
-    random: Random,
-    waitsInQueue: boolean,
-  ) {
+  constructor(deps: ClientDeps, writes: WriteRouter) {
     this.#writes = writes;
-    this.#singleRequests = singleRequests;
-    this.#lifecycle = lifecycle;
-    this.#keepAliveClock = keepAliveClock;
-    this.#random = random;
-    this.#waitsInQueue = waitsInQueue;
+    this.#deps = deps;
   }
 
   /** Submits a lock or watch command as an ordinary write, so that it is ordered with the other writes to its key. */
   submitCommand(command: Command, deadline: number, signal?: AbortSignal): Promise<CommandResult> {
     return new Promise((resolve, reject) => {
       if (signal?.aborted) throw abortError(signal, 'not-applied');
-      this.#lifecycle.assertOpen();
-      this.#writes.submit(
-        new WriteCall(deadline, resolve, reject, COMMAND_RESULT_DECODER, RAW_ENTRIES, /* keys */ []),
-        [command],
-        signal,
-      );
+      this.#deps.lifecycle.assertOpen();
+      const call = new WriteCall(deadline, resolve, reject, COMMAND_RESULT_DECODER, RAW_ENTRIES, /* keys */ []);
+      this.#writes.submit(call, [command], signal);
     });
   }
 
   /** Like `submitCommand`, but the timeout restarts while the queue advances, if it does so for ordinary writes. */
   queueCommand(command: Command, timeoutMs: number): Promise<CommandResult> {
     return new Promise((resolve, reject) => {
-      this.#lifecycle.assertOpen();
-      const deadline = this.#keepAliveClock.now() + timeoutMs;
+      this.#deps.lifecycle.assertOpen();
+      const deadline = this.#deps.keepAliveClock.now() + timeoutMs;
       const call = new WriteCall(deadline, resolve, reject, COMMAND_RESULT_DECODER, RAW_ENTRIES, /* keys */ []);
-      if (this.#waitsInQueue) call.queueTimeoutMs = timeoutMs;
+      if (this.#deps.waitsInQueue) call.queueTimeoutMs = timeoutMs;
       this.#writes.submit(call, [command], /* signal */ undefined);
     });
   }
@@ -85,8 +66,8 @@ export class ChangeLogClient {
     signal: AbortSignal,
     noRetryCode?: EraftError['code'],
   ): Promise<ChangePage> {
-    this.#lifecycle.assertOpen();
-    return await this.#singleRequests.send({
+    this.#deps.lifecycle.assertOpen();
+    return await this.#deps.singleRequests.send({
       frame: encodeChangeRequest(request),
       kind: FRAME.watch,
       responseKind: FRAME.changes,
@@ -101,7 +82,7 @@ export class ChangeLogClient {
 
   /** Waits for a random time between `ms` and twice that. */
   sleepWithJitter(ms: number): Promise<void> {
-    return sleep(this.#keepAliveClock, ms * (1 + this.#random()));
+    return sleep(this.#deps.keepAliveClock, ms * (1 + this.#deps.random()));
   }
 }
 

@@ -1,5 +1,4 @@
-// Watch cursors. A cursor holds one position in the change log (the list of recent changes) of each shard that the
-// watch covers.
+// Watch cursors. A cursor holds one position in the change log of each shard that the watch covers.
 //
 // The text form starts with the cluster id and the end key of the watched range. One `ShardCursor` follows for each
 // shard. Keys are in base64url:

@@ -1,6 +1,4 @@
-// Long-polls the change logs of all shards that overlap a watched range. A change log lists the recent changes of one
-// shard, and a *shard cursor* is the watch's position in it. A watch may begin with an *initial scan* of the existing
-// keys. The cursor's `nextUnsentKey` is where that scan continues, or empty if none is in progress.
+// Long-polls the change logs of all shards that overlap a watched range.
 //
 // SAFETY: every change is delivered once, and the changes of one key are delivered in order.
 // Claim:   this holds whichever replicas respond, and whichever messages are lost.
@@ -11,13 +9,12 @@
 //          (native/core/src/store/watch/change_log.rs).
 // Tested:  test/sim/scenarios/watch.test.ts
 
-import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { EMPTY_RANGE, intersect, type KeyRange, rangeAfterShard } from '../../base/key-range.js';
 import { KiB } from '../../base/limits.js';
 import { CHANGE, type ChangeRequest, type RawChange } from '../../proto/change-frames.js';
 import { COMMAND, createCommand } from '../../proto/command-batch.js';
-import type { ClientShardMap } from '../shard-map.js';
+import type { ClientDeps } from '../deps.js';
 import { type ChangeLogClient, type ChangePage, isTransientError } from './change-log.js';
 import { firstKeyOf, type ShardCursor, splitShardCursor } from './cursor.js';
 
@@ -39,15 +36,11 @@ export interface WatchStep {
 
 export class ChangePoller {
   readonly #changeLog: ChangeLogClient;
-  readonly #shardMap: ClientShardMap;
-  readonly #clock: Clock;
-  readonly #random: Random;
+  readonly #deps: ClientDeps;
 
-  constructor(changeLog: ChangeLogClient, shardMap: ClientShardMap, clock: Clock, random: Random) {
+  constructor(deps: ClientDeps, changeLog: ChangeLogClient) {
     this.#changeLog = changeLog;
-    this.#shardMap = shardMap;
-    this.#clock = clock;
-    this.#random = random;
+    this.#deps = deps;
   }
 
   /**
@@ -55,13 +48,8 @@ export class ChangePoller {
    * after this call, unless the write goes to a shard that is not yet in the client's shard map.
    */
   async startCursors(range: KeyRange, deadline: number, signal?: AbortSignal): Promise<ShardCursor[]> {
-    const started: Promise<ShardCursor[]>[] = [];
-    let remaining = range;
-    do {
-      const shard = this.#shardMap.firstShardOf(remaining, /* reverse */ false);
-      started.push(this.#startCursorsInShard(intersect(remaining, shard), deadline, signal));
-      remaining = rangeAfterShard(remaining, shard, /* reverse */ false);
-    } while (remaining !== EMPTY_RANGE);
+    const shards = this.#deps.shardMap.shardsOf(range);
+    const started = shards.map((shard) => this.#startCursorsInShard(intersect(range, shard), deadline, signal));
     return (await Promise.all(started)).flat();
   }
 
@@ -77,8 +65,7 @@ export class ChangePoller {
         .catch((error) => {
           if (!isTransientError(error)) throw error;
           // Retry if there is time for the delay, which jitter can double.
-          if (this.#clock.now() + 2 * RETRY_DELAY_MS < deadline) return undefined;
-          // An unknown outcome means that the command may have been applied.
+          if (this.#deps.clock.now() + 2 * RETRY_DELAY_MS < deadline) return undefined;
           const reason = error.outcome === 'unknown' ? 'the request timed out' : error.message;
           throw new EraftError('ERAFT_UNAVAILABLE', `cannot start the watch, which requires a write: ${reason}`, {
             cause: error,
@@ -175,29 +162,21 @@ export class ChangePoller {
   ): Promise<ChangePage> {
     const request = { ...shardCursor, ...content, longPoll };
     try {
-      const deadline = this.#clock.now() + POLL_TIMEOUT_MS * (1 + this.#random());
-      const page = await this.#changeLog.fetchChanges(
-        request,
-        deadline,
-        signal,
-        longPoll ? 'ERAFT_OVERLOADED' : undefined,
-      );
+      const deadline = this.#deps.clock.now() + POLL_TIMEOUT_MS * (1 + this.#deps.random());
+      const noRetryCode = longPoll ? 'ERAFT_OVERLOADED' : undefined;
+      const page = await this.#changeLog.fetchChanges(request, deadline, signal, noRetryCode);
       if (page.endPosition >= shardCursor.position) return page;
     } catch (error) {
       if (!isTransientError(error)) throw error;
       // Other watches may hold all of a node's slots for forwarding long polls. A poll that does not wait needs none.
-      if (longPoll && EraftError.is(error) && error.code === 'ERAFT_OVERLOADED') {
+      if (longPoll && error.code === 'ERAFT_OVERLOADED') {
         await this.#changeLog.sleepWithJitter(OVERLOADED_POLL_MS);
         return await this.#fetchPage(shardCursor, /* longPoll */ false, content, signal);
       }
     }
     await this.#changeLog.sleepWithJitter(RETRY_DELAY_MS);
-    return {
-      changes: [],
-      nextPosition: shardCursor.position,
-      nextUnsentKey: shardCursor.nextUnsentKey,
-      endPosition: 0,
-    };
+    const { position, nextUnsentKey } = shardCursor;
+    return { changes: [], nextPosition: position, nextUnsentKey, endPosition: 0 };
   }
 }
 

@@ -1,10 +1,10 @@
 // Implements `KeyValue.watch`: validates options, decodes changes, restarts after missed changes and handles
 // cancellation. poller.ts fetches the changes, starting from one cursor per shard (cursor.ts).
-import type { Clock } from '../../base/clock.js';
 import type { KeyRange } from '../../base/key-range.js';
 import { CHANGE, type RawChange } from '../../proto/change-frames.js';
 import { onAbort } from '../abort.js';
-import { abortError, type ClientLifecycle } from '../call.js';
+import { abortError } from '../call.js';
+import type { ClientDeps } from '../deps.js';
 import { createEntry } from '../entry.js';
 import type { EntryCodec } from '../entry-codec.js';
 import type { Change, ChangeBatch, Watch, WatchOptions } from '../key-value.js';
@@ -35,15 +35,11 @@ type StartedWatch = readonly [plan: WatchPlan, shardCursors: readonly ShardCurso
 
 export class Watcher {
   readonly #poller: ChangePoller;
-  readonly #lifecycle: ClientLifecycle;
-  readonly #clock: Clock;
-  readonly #timeoutMs: number;
+  readonly #deps: ClientDeps;
 
-  constructor(poller: ChangePoller, lifecycle: ClientLifecycle, clock: Clock, timeoutMs: number) {
+  constructor(deps: ClientDeps, poller: ChangePoller) {
     this.#poller = poller;
-    this.#lifecycle = lifecycle;
-    this.#clock = clock;
-    this.#timeoutMs = timeoutMs;
+    this.#deps = deps;
   }
 
   /**
@@ -69,7 +65,7 @@ export class Watcher {
 
   async #startWatch(codec: EntryCodec<unknown, unknown>, options: WatchOptions<unknown> = {}): Promise<StartedWatch> {
     validateOptionNames('watch', options, OPTION_NAMES);
-    const timeoutMs = validateTimeout(options.timeoutMs, this.#timeoutMs);
+    const timeoutMs = validateTimeout(options.timeoutMs, this.#deps.timeoutMs);
     const plan = {
       range: parseWatchRange(codec, options),
       initial: validateFlag(options.initial, 'initial'),
@@ -77,20 +73,16 @@ export class Watcher {
       timeoutMs,
       signal: validateSignal(options),
     };
-    this.#lifecycle.assertOpen();
+    this.#deps.lifecycle.assertOpen();
     return [
       plan,
       options.cursor === undefined ? await this.#cursorsFromNow(plan) : decodeCursor(options.cursor, plan.range),
     ];
   }
 
-  /**
-   * Returns cursors at the current end of each shard's change log, the history from which watches are served. With
-   * `initial`, each cursor's `nextUnsentKey`, the key at which its initial scan continues, is the first key of its
-   * range. It is empty if there is nothing to scan.
-   */
+  /** Returns cursors at the current end of each shard's change log. With `initial`, they start an initial scan. */
   async #cursorsFromNow({ range, initial, timeoutMs, signal }: WatchPlan): Promise<ShardCursor[]> {
-    const shardCursors = await this.#poller.startCursors(range, this.#clock.now() + timeoutMs, signal);
+    const shardCursors = await this.#poller.startCursors(range, this.#deps.clock.now() + timeoutMs, signal);
     return initial
       ? shardCursors.map((shardCursor) => ({ ...shardCursor, nextUnsentKey: firstKeyOf(shardCursor) }))
       : shardCursors;
@@ -105,7 +97,7 @@ export class Watcher {
     let callerSignal: AbortSignal | undefined;
     let removeAbortListener: (() => void) | undefined;
     // Closing the client cancels the watch.
-    this.#lifecycle.addCloseHook(cancel);
+    this.#deps.lifecycle.addCloseHook(cancel);
     try {
       const [plan, shardCursors] = await started;
       callerSignal = plan.signal;
@@ -117,7 +109,7 @@ export class Watcher {
       if (callerSignal?.aborted) throw abortError(callerSignal, /* outcome */ undefined);
       if (!controller.signal.aborted) throw error;
     } finally {
-      this.#lifecycle.removeCloseHook(cancel);
+      this.#deps.lifecycle.removeCloseHook(cancel);
       removeAbortListener?.();
       cancel();
     }
@@ -130,7 +122,7 @@ export class Watcher {
   ): AsyncGenerator<ChangeBatch<K, V>, never> {
     let cursors = startingCursors;
     const checkCursors = () =>
-      this.#poller.assertCursorsResumable(cursors, this.#clock.now() + plan.timeoutMs, plan.signal);
+      this.#poller.assertCursorsResumable(cursors, this.#deps.clock.now() + plan.timeoutMs, plan.signal);
     // Without `initial`, an unusable cursor fails the watch before its first batch. With it, it causes a `reset` below.
     if (plan.isResumed && !plan.initial) await checkCursors();
     // An empty first batch gives the caller a cursor before any change arrives.

@@ -1,8 +1,7 @@
 // Batches of writes that have not been sent yet, and the queue in which they wait while too many bytes are in flight or
-// the transport is down. Each write pipeline (pipeline.ts), which sends to one Raft group, has one queue. Each API call
-// is encoded as one or more commands, and is *pending* until its promise is settled. *Sealing* a batch builds its
-// *frame*, the message that is sent: the fixed-size headers of all commands, followed by their keys and values (the
-// *data*). A plain write is one command. A transaction is a `transact` command followed by its sub-commands.
+// the transport is down. Each write pipeline (pipeline.ts) has one queue. *Sealing* a batch builds its frame: the
+// fixed-size headers of all commands, followed by their keys and values (the *data*). A plain write is one command. A
+// transaction is a `transact` command followed by its sub-commands.
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import {

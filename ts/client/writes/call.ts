@@ -1,6 +1,4 @@
 // The state of one write call, and how the results of a batch become the return values of its calls.
-//
-// An *entry* here is a key with its value and revision, not a Raft log entry.
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { COMMAND, type Command } from '../../proto/command-batch.js';
 import { type CommandResult, type OperationOutcome, type ResultEntry, rejectionOf } from '../../proto/result-batch.js';
@@ -23,7 +21,7 @@ export interface WriteLocation extends CallLocation {
 /** Decodes the result of one kind of write. */
 export interface ResultDecoder {
   /** True for a put or delete that returns only its revision, and so needs no result in the response. */
-  readonly returnsOnlyRevision: boolean;
+  readonly returnsOnlyRevision?: boolean;
   /** The progress of the call, if it is a deleteRange. */
   readonly deletion?: RangeDeletion;
   /** @throws EraftError if the command failed. */
@@ -191,7 +189,6 @@ export const KEEP_TTL_DECODER: ResultDecoder = { ...REVISION_ONLY_DECODER, retur
 
 /** For a put or delete that also returns the key's previous entry. */
 export const PREVIOUS_DECODER: ResultDecoder = {
-  returnsOnlyRevision: false,
   decode(call, result, revision): WriteResult<unknown> {
     if (result.type !== 'previous') throw errorOf(result, 'write');
     return { revision, previous: result.entry && decodePreviousEntry(call, result.entry, revision) };
@@ -199,7 +196,6 @@ export const PREVIOUS_DECODER: ResultDecoder = {
 };
 
 export const APPEND_DECODER: ResultDecoder = {
-  returnsOnlyRevision: false,
   decode(_call, result, revision) {
     if (result.type !== 'length') throw errorOf(result, 'append');
     return { revision, length: result.length };
@@ -207,7 +203,6 @@ export const APPEND_DECODER: ResultDecoder = {
 };
 
 export const INCREMENT_DECODER: ResultDecoder = {
-  returnsOnlyRevision: false,
   decode(_call, result, revision) {
     if (result.type !== 'counter') throw errorOf(result, 'increment');
     return { revision, value: result.value };
@@ -216,7 +211,6 @@ export const INCREMENT_DECODER: ResultDecoder = {
 
 /** For `touch`, which changes a key's TTL. Returns whether the key exists. */
 export const TOUCH_DECODER: ResultDecoder = {
-  returnsOnlyRevision: false,
   decode(_call, result) {
     if (result.type !== 'done' && result.type !== 'noMatch') throw errorOf(result, 'touch');
     return result.type === 'done';
@@ -225,7 +219,6 @@ export const TOUCH_DECODER: ResultDecoder = {
 
 /** For the commit of a callback transaction, which needs to know only whether all conditions held. */
 export const COMMIT_DECODER: ResultDecoder = {
-  returnsOnlyRevision: false,
   decode(_call, result): boolean {
     if (result.type !== 'committed' && result.type !== 'conditionsFailed') throw errorOf(result, 'transaction');
     return result.type === 'committed';
@@ -234,7 +227,6 @@ export const COMMIT_DECODER: ResultDecoder = {
 
 export function deleteRangeDecoderFor(deletion: RangeDeletion): ResultDecoder {
   return {
-    returnsOnlyRevision: false,
     deletion,
     decode(_call, result, revision) {
       if (result.type === 'deleted') deletion.finishStep(result.keyCount);
@@ -245,7 +237,6 @@ export function deleteRangeDecoderFor(deletion: RangeDeletion): ResultDecoder {
 }
 
 export const SWAP_DECODER = {
-  returnsOnlyRevision: false,
   decode(call, result, revision): SwapResult<unknown> {
     if (result.type === 'committed') return { ok: true, revision };
     if (result.type !== 'conditionsFailed') throw errorOf(result, 'transaction');
@@ -274,7 +265,6 @@ export function decodeOperationResults(
 export function transactDecoderFor(operations: readonly Command[]): ResultDecoder {
   const kinds = operations.map(({ kind }) => kind);
   return {
-    returnsOnlyRevision: false,
     decode(call, result, revision) {
       if (result.type !== 'committed') return SWAP_DECODER.decode(call, result, revision);
       const results = decodeOperationResults(kinds, result.operations);
@@ -302,22 +292,16 @@ export function settleApplied(
     if (call === undefined) break;
     const revision = firstRevision + i;
     const result = results.length === 0 ? undefined : results[i];
-    if (result === undefined) settleWithoutResult(call, revision, pending);
+    if (result === undefined) settleWithoutResult(call, revision, 'the node sent no result', pending);
     else if (!call.isSettled && !settleOne(call, result, revision, calls.length === 1, pending)) toResubmit.push(call);
   }
   return toResubmit;
 }
 
-/**
- * Settles a call when the response carries only the first revision and no per-call results. This is expected only for
- * writes that return just their revision.
- */
-function settleWithoutResult(call: WriteCall, revision: number, pending: PendingCalls): void {
-  if (call.decoder.returnsOnlyRevision) {
-    pending.resolve(call, { revision });
-  } else {
-    pending.reject(call, appliedWithoutResult(revision, 'the node sent no result'));
-  }
+/** Settles an applied write that has no result. Only a write that returns just its revision succeeds. */
+function settleWithoutResult(call: WriteCall, revision: number | undefined, why: string, pending: PendingCalls): void {
+  if (call.decoder.returnsOnlyRevision && revision !== undefined) pending.resolve(call, { revision });
+  else pending.reject(call, appliedWithoutResult(revision, why));
 }
 
 /** Settles one call with its result. Returns false if the call must be submitted again instead. */
@@ -337,7 +321,6 @@ function settleOne(
     pending.reject(call, toCallError(error));
     return true;
   }
-  // `deletion` is the progress of a `deleteRange` call, and is undefined for other calls.
   if (call.decoder.deletion?.isComplete === false) return false;
   pending.resolve(call, value);
   return true;
@@ -361,19 +344,9 @@ export function settleWithoutStoredResults(
   firstRevision: number | undefined,
   pending: PendingCalls,
 ): void {
-  for (let i = 0; i < calls.length; i++) {
-    const call = calls[i];
-    if (call === undefined || call.isSettled) continue;
-    const revision = firstRevision === undefined ? undefined : firstRevision + i;
-    if (call.decoder.returnsOnlyRevision && revision !== undefined) {
-      pending.resolve(call, { revision });
-    } else {
-      pending.reject(
-        call,
-        appliedWithoutResult(revision, 'the first response was lost and its result is no longer stored'),
-      );
-    }
-  }
+  const reason = 'the first response was lost and its result is no longer stored';
+  for (const [i, call] of calls.entries())
+    settleWithoutResult(call, firstRevision === undefined ? undefined : firstRevision + i, reason, pending);
 }
 
 /**

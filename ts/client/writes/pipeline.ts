@@ -1,6 +1,5 @@
-// Batches the writes for one Raft group, sends them within a session, retries them and distributes the results.
-//
-// A *session* numbers its batches, so that a retried batch is applied once (Raft thesis, §6.3).
+// Batches the writes for one Raft group, sends them within a session (Raft thesis, §6.3), retries them and distributes
+// the results.
 //
 // A *copy* is one transmission of a batch. A batch is *in doubt* if a copy may have reached the log without a response
 // arriving. A session is *retired* when it receives no new batches.
@@ -23,8 +22,6 @@
 // because later batches of the session depend on it. Starting a new session at every timeout would instead leave all of
 // those later writes in doubt.
 
-import type { Backoff } from '../../base/backoff.js';
-import type { Random } from '../../base/clock.js';
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import {
@@ -37,10 +34,11 @@ import {
 import { FRAME } from '../../proto/frame.js';
 import { BATCH_STATUS, decodeResultBatch, type ResultBatch } from '../../proto/result-batch.js';
 import { malformed } from '../../proto/table-reader.js';
-import { isAwaited, latestDeadline, type PendingCalls, type Turn } from '../call.js';
-import { type Channel, isNodeFailure, type ResponseHandler } from '../channel.js';
+import { isAwaited, latestDeadline } from '../call.js';
+import { isNodeFailure, type ResponseHandler } from '../channel.js';
+import type { ClientDeps } from '../deps.js';
 import { type InflightLimiter, LANE, type Lane, Pipeline, SendWindow } from '../pipeline.js';
-import type { ClientShardMap, Shard } from '../shard-map.js';
+import type { Shard } from '../shard-map.js';
 import { type QueuedBatch, type UnbatchedWrite, unbatchWrites, type WriteBacklog, WriteQueue } from './batch-queue.js';
 import {
   markBlockedCalls,
@@ -52,23 +50,14 @@ import {
 import { type DependencyQueue, locateWrite } from './dependency-queue.js';
 
 const REGISTRATION_TIMEOUT_MS_MIN = 1_000;
+const BACKOFF = { initialMs: 10, maxMs: 1_000 };
 
-interface WritePipelineOptions {
-  readonly channel: Channel;
-  readonly pending: PendingCalls;
-  readonly turn: Turn;
-  /** The size of the unsent writes of all groups. */
+/** What the write pipelines of all groups share. */
+export interface WriteDeps extends ClientDeps {
   readonly backlog: WriteBacklog;
-  /** The limit on frames and bytes in flight, which all groups share. */
   readonly inflight: InflightLimiter;
-  readonly shardMap: ClientShardMap;
-  /** Takes the writes that this pipeline cannot apply. */
+  /** Takes the writes that a pipeline cannot apply. */
   readonly dependencies: DependencyQueue;
-  readonly backoff: Backoff;
-  /** The random source for session secrets. If undefined, the operating system's secure generator is used. */
-  readonly secretRandom: Random | undefined;
-  /** The timeout of a request for which no caller is waiting. */
-  readonly timeoutMs: number;
 }
 
 export class WritePipeline extends Pipeline {
@@ -76,11 +65,7 @@ export class WritePipeline extends Pipeline {
   shard: Shard;
   /** True if the pipeline waits for a transaction lock. Later writes to its keys wait; others use a new pipeline. */
   isDetached: boolean;
-  readonly #pending: PendingCalls;
-  readonly #shardMap: ClientShardMap;
-  readonly #dependencies: DependencyQueue;
-  readonly #secretRandom: Random | undefined;
-  readonly #timeoutMs: number;
+  readonly #deps: WriteDeps;
   readonly #queue: WriteQueue;
   /** Limits the bytes of all copies in flight, even those of a batch that has left its session. */
   readonly #sendWindow = new SendWindow();
@@ -92,18 +77,14 @@ export class WritePipeline extends Pipeline {
    */
   #mayOvertake = false;
 
-  constructor(shard: Shard, lane: Lane, options: WritePipelineOptions) {
-    super(shard.group, lane, options.channel, options.turn, options.inflight, options.backoff);
+  constructor(deps: WriteDeps, shard: Shard, lane: Lane) {
+    super(deps, shard.group, lane, deps.inflight, BACKOFF);
     // A coordinator stays valid after a split, so the check of `Shard.neighbor` is disabled for it.
     this.shard = lane === LANE.crossShard || lane === LANE.blocked ? { ...shard, neighbor: 0 } : shard;
     this.isDetached = lane === LANE.detached;
     this.acceptsCalls = !this.isDetached;
-    this.#pending = options.pending;
-    this.#shardMap = options.shardMap;
-    this.#dependencies = options.dependencies;
-    this.#secretRandom = options.secretRandom;
-    this.#timeoutMs = options.timeoutMs;
-    this.#queue = new WriteQueue(options.channel, options.backlog, this);
+    this.#deps = deps;
+    this.#queue = new WriteQueue(deps.channel, deps.backlog, this);
   }
 
   /**
@@ -115,17 +96,14 @@ export class WritePipeline extends Pipeline {
     // A detached pipeline needs no barrier, because its writes are tracked by key.
     const isDrained = hasNoWaitingCallers || this.isDetached;
     // A stale shard is known to have split, but the new map has not arrived yet.
-    if (!isDrained || this.#shardMap.isStale(this.shard)) return false;
-    const shard = this.#shardMap.shardForKey(this.shard.first);
+    if (!isDrained || this.#deps.shardMap.isStale(this.shard)) return false;
+    const shard = this.#deps.shardMap.shardForKey(this.shard.first);
     if (shard.group === this.group) this.shard = shard;
     else if (this.lane === LANE.plain) this.acceptsCalls = false;
     return true;
   }
 
-  /**
-   * The lowest `WriteCall.order` (a number that grows with each write call) among the writes that may still be applied,
-   * or Infinity if there are none.
-   */
+  /** The lowest `WriteCall.order` among the writes that may still be applied, or Infinity if there are none. */
   get earliestUnfinishedOrder(): number {
     let earliest = Number.POSITIVE_INFINITY;
     for (const { calls } of [...this.#sessions.batches.map(({ contents }) => contents), ...this.#queue.batches])
@@ -177,7 +155,7 @@ export class WritePipeline extends Pipeline {
       const result = call.resultIfObsolete();
       if (result === undefined || call.isSettled) continue;
       call.withdraw();
-      this.#pending.resolve(call, result);
+      this.#deps.pending.resolve(call, result);
       hasSettled = true;
     }
     return hasSettled;
@@ -213,7 +191,7 @@ export class WritePipeline extends Pipeline {
     this.countInflight(1, batch.frame.length);
     const deadline = latestDeadline(batch.contents.calls, batch.sentAt);
     // The deadline is 0 if no caller is waiting any more.
-    const timeoutMs = deadline === 0 ? this.#timeoutMs : deadline - batch.sentAt;
+    const timeoutMs = deadline === 0 ? this.#deps.timeoutMs : deadline - batch.sentAt;
     // A batch in doubt disables the check of `Shard.neighbor`, because only the log can decide its outcome.
     const neighbor = batch.maybeProposed ? 0 : batch.shard.neighbor;
     batch.requestId = this.channel.send(batch.frame, FRAME.write, this.group, timeoutMs, batch, neighbor);
@@ -257,8 +235,8 @@ export class WritePipeline extends Pipeline {
     this.#sessions.removeBatch(batch);
     const { calls } = batch.contents;
     if (result.status === BATCH_STATUS.applied)
-      this.#resubmit(batch, settleApplied(calls, result.firstRevision, result.results, this.#pending));
-    else settleWithoutStoredResults(calls, result.firstRevision, this.#pending);
+      this.#resubmit(batch, settleApplied(calls, result.firstRevision, result.results, this.#deps.pending));
+    else settleWithoutStoredResults(calls, result.firstRevision, this.#deps.pending);
     this.#onProgress();
   }
 
@@ -277,7 +255,7 @@ export class WritePipeline extends Pipeline {
     if (calls.length === 0) return;
     for (const write of unbatchWrites(batch.frame, calls)) {
       if (write.call.decoder.deletion === undefined) this.#queue.requeueAlone(write, batch.contents);
-      else this.#dependencies.continueDeletion(write.call, this.turn.now());
+      else this.#deps.dependencies.continueDeletion(write.call, this.turn.now());
     }
   }
 
@@ -294,20 +272,20 @@ export class WritePipeline extends Pipeline {
   /** Gives up writes because `shard` has split. None of them was or will be applied in this group. */
   #returnMisrouted(shard: Shard, takeWrites: () => readonly UnbatchedWrite[]): void {
     this.recordAnswer(this.turn.now());
-    this.#dependencies.addSplitBarrier(this);
-    this.#pending.excludeRerouteTime(() => {
+    this.#deps.dependencies.addSplitBarrier(this);
+    this.#deps.pending.excludeRerouteTime(() => {
       const writes = takeWrites();
-      this.#dependencies.addReturned(writes);
+      this.#deps.dependencies.addReturned(writes);
       return writes.length > 0;
     });
-    this.#shardMap.markStale(shard);
+    this.#deps.shardMap.markStale(shard);
     this.turn.scheduleEnd();
   }
 
   /** Gives up writes that must wait for a transaction lock or for earlier writes. None was or will be applied. */
   #returnBlocked(writes: readonly UnbatchedWrite[]): void {
-    this.#dependencies.addReturned(writes);
-    this.#shardMap.refresh(); // The cause may be a split that this client has not seen yet.
+    this.#deps.dependencies.addReturned(writes);
+    this.#deps.shardMap.refresh(); // The cause may be a split that this client has not seen yet.
     this.turn.scheduleEnd();
   }
 
@@ -369,8 +347,8 @@ export class WritePipeline extends Pipeline {
   }
 
   #detach(): void {
-    if (this.#shardMap.onlyShard !== undefined) {
-      this.#shardMap.refresh(); // A transaction lock implies several shards, so the map is out of date.
+    if (this.#deps.shardMap.onlyShard !== undefined) {
+      this.#deps.shardMap.refresh(); // A transaction lock implies several shards, so the map is out of date.
       return;
     }
     this.isDetached = true;
@@ -378,7 +356,7 @@ export class WritePipeline extends Pipeline {
     // The writes of the other lanes are tracked already.
     for (const { frame, contents } of this.lane === LANE.plain ? this.#sessions.batches : [])
       for (const { call, commands } of unbatchWrites(frame, contents.calls))
-        this.#dependencies.track(locateWrite(this.#shardMap, call, commands), this);
+        this.#deps.dependencies.track(locateWrite(this.#deps.shardMap, call, commands), this);
     this.#returnBlocked(this.#queue.drain());
   }
 
@@ -386,7 +364,7 @@ export class WritePipeline extends Pipeline {
   #onBlocked(batch: SessionBatch, blockingGroup?: number): void {
     this.#retire(batch.session);
     this.retryLater();
-    if (blockingGroup !== undefined) this.#shardMap.isolate(blockingGroup, this.turn.now());
+    if (blockingGroup !== undefined) this.#deps.shardMap.isolate(blockingGroup, this.turn.now());
     this.#returnBlocked(batch.certainlyNotProposed ? this.#takeWritesFrom(batch) : []);
   }
 
@@ -411,7 +389,7 @@ export class WritePipeline extends Pipeline {
   /** Rejects the calls of a batch that failed permanently. The gap that it leaves in the sequence ends the session. */
   #rejectBatch(batch: SessionBatch, error: EraftError): void {
     this.recordAnswer(this.turn.now());
-    for (const call of batch.contents.calls) this.#pending.reject(call, error);
+    for (const call of batch.contents.calls) this.#deps.pending.reject(call, error);
     this.#requeueFrom(batch);
     this.turn.scheduleEnd();
   }
@@ -434,7 +412,7 @@ export class WritePipeline extends Pipeline {
     for (const other of [...session.batches]) {
       if (other.isInFlight) continue; // Its own response will decide it.
       this.#sessions.removeBatch(other);
-      for (const call of other.contents.calls) this.#pending.reject(call, expiredError);
+      for (const call of other.contents.calls) this.#deps.pending.reject(call, expiredError);
     }
     this.turn.scheduleEnd();
   }
@@ -480,12 +458,11 @@ export class WritePipeline extends Pipeline {
     this.countInflight(1, 0);
     const { shard } = this;
     // Every batch of the session carries this secret, so that no other client can use the session.
-    const secret = generateSessionSecret(this.#secretRandom);
+    const secret = generateSessionSecret(this.#deps.secretRandom);
     const handler: ResponseHandler = {
       responseKind: FRAME.writeReply,
       onResponse: (body) => {
-        // Registration is a command in the Raft log. Its revision (the command's sequence number) becomes the session
-        // id.
+        // Registration is a command in the Raft log. Its revision becomes the session id.
         const { status, firstRevision } = decodeResultBatch(body);
         if (status === BATCH_STATUS.wrongShard) this.#onRegistered(shard, 'wrong-shard');
         else if (status !== BATCH_STATUS.applied) throw malformed('registration response without a session id');
@@ -500,8 +477,8 @@ export class WritePipeline extends Pipeline {
     // Time out no later than the earliest pending call, so that the error of a waiting write can name the cause. But
     // allow a minimum, or a nearly expired write would register a session and abandon it at once.
     const requestTimeoutMs = Math.min(
-      this.#timeoutMs,
-      Math.max(REGISTRATION_TIMEOUT_MS_MIN, this.#pending.earliestDeadline - this.turn.now()),
+      this.#deps.timeoutMs,
+      Math.max(REGISTRATION_TIMEOUT_MS_MIN, this.#deps.pending.earliestDeadline - this.turn.now()),
     );
     this.channel.send(encodeRegisterFrame(secret), FRAME.write, shard.group, requestTimeoutMs, handler, shard.neighbor);
   }
@@ -665,10 +642,7 @@ class SessionBatch implements ResponseHandler, WriteLocation {
 
 /** A registered session. Its batches are applied in sequence without gaps, so a missing batch blocks all later ones. */
 class WriteSession implements SessionCredentials {
-  /**
-   * The session id. It is the revision (the shard's sequence number for commands) of the command that registered the
-   * session.
-   */
+  /** The revision of the command that registered the session. */
   readonly id: number;
   /** Sent with every batch, so that no other client can use the session. */
   readonly secret: Uint8Array;

@@ -1,5 +1,4 @@
-// Routes each write of a client to a *pipeline* (pipeline.ts), which sends writes in order to one Raft group.
-// `WriteRouter.submit` shows the steps of a write.
+// Routes each write of a client to a pipeline (pipeline.ts). `WriteRouter.submit` shows the steps of a write.
 //
 // Ordering needs two queues. On the *fast path*, a write goes straight into the *plain* pipeline of its shard. A write
 // that could overtake an earlier one first waits in the *dependency queue* (dependency-queue.ts).
@@ -27,82 +26,53 @@
 // Tested:  test/unit/scenarios/shards/transaction-order.test.ts
 
 import { COMMAND, type Command } from '../../proto/command-batch.js';
-import type { PendingCalls, Turn } from '../call.js';
 import { LANE, type Lane, type PipelinePool } from '../pipeline.js';
-import type { ClientShardMap, Shard } from '../shard-map.js';
-import type { WriteBacklog } from './batch-queue.js';
+import type { Shard } from '../shard-map.js';
 import type { WriteCall } from './call.js';
-import {
-  type DependencyQueue,
-  type LocatedWrite,
-  locateWrite,
-  type Route,
-  withCrossShardFlag,
-} from './dependency-queue.js';
-import type { WritePipeline } from './pipeline.js';
+import { type LocatedWrite, locateWrite, type Route, withCrossShardFlag } from './dependency-queue.js';
+import type { WriteDeps, WritePipeline } from './pipeline.js';
 
-const { put, append, increment, transact, touch, redis } = COMMAND;
+const { put, append, delete: remove, increment, transact, touch, redis } = COMMAND;
 /** The kinds of commands that a coordinator can execute on keys of other shards. */
-const CROSS_SHARD_KINDS: ReadonlySet<number> = new Set([
-  put,
-  append,
-  COMMAND.delete,
-  increment,
-  transact,
-  touch,
-  redis,
-]);
+const CROSS_SHARD_KINDS: ReadonlySet<number> = new Set([put, append, remove, increment, transact, touch, redis]);
 
 export class WriteRouter {
   readonly #pipelines: PipelinePool<WritePipeline>;
-  readonly #dependencies: DependencyQueue;
-  readonly #backlog: WriteBacklog;
-  readonly #shardMap: ClientShardMap;
-  readonly #pending: PendingCalls;
-  readonly #turn: Turn;
+  readonly #deps: WriteDeps;
   /** Caches the `earliestUnfinishedOrder` of each group's plain pipeline until the next flush. */
   readonly #earliestPlainOrder = new Map<number, number>();
   /** The `WriteCall.order` of the latest write. Writes are numbered in call order. */
   #lastOrder = 0;
 
-  constructor(
-    pipelines: PipelinePool<WritePipeline>,
-    dependencies: DependencyQueue,
-    backlog: WriteBacklog,
-    shardMap: ClientShardMap,
-    pending: PendingCalls,
-    turn: Turn,
-  ) {
+  constructor(deps: WriteDeps, pipelines: PipelinePool<WritePipeline>) {
     this.#pipelines = pipelines;
-    this.#dependencies = dependencies;
-    this.#backlog = backlog;
-    this.#shardMap = shardMap;
-    this.#pending = pending;
-    this.#turn = turn;
-    shardMap.onChange(() => this.#onShardMapChanged());
+    this.#deps = deps;
+    deps.shardMap.onChange(() => this.#onShardMapChanged());
   }
 
   /** Accepts a write, and starts its steps in order. If this throws, the write was not accepted. */
   submit(call: WriteCall, commands: readonly Command[], signal: AbortSignal | undefined): void {
+    const { backlog, dependencies, shardMap, pending, turn } = this.#deps;
+
     // 1. Give the write its place in the call order, behind the writes that pipelines have returned.
     //    The queue's limits do not apply to an application's unlock, because nothing would retry it.
     const isLimited = call.queueTimeoutMs === undefined || commands[0]?.kind !== COMMAND.unlock;
-    if (isLimited) this.#backlog.assertNotFull();
-    if (this.#dependencies.isOutdated) this.#releaseWaiting();
+    if (isLimited) backlog.assertNotFull();
+    if (dependencies.isOutdated) this.#releaseWaiting();
     call.order = ++this.#lastOrder;
     // 2. Encode it into the open batch of a pipeline, or leave it in the dependency queue until `flush` can do so.
-    const isQueueHalfFull = isLimited && this.#shardMap.onlyShard === undefined && this.#backlog.isHalfFull;
+    const isQueueHalfFull = isLimited && shardMap.onlyShard === undefined && backlog.isHalfFull;
     const shard = this.#fastPathShard(call, commands);
     if (shard !== undefined) this.#enqueuePlain(shard, call, commands, isQueueHalfFull);
     else if (!this.#tryRoute(this.#locate(call, commands), isQueueHalfFull)) {
-      this.#dependencies.add(call, commands);
-      this.#shardMap.refreshIfStale();
+      dependencies.add(call, commands);
+      shardMap.refreshIfStale();
     }
     // 3. Enforce its timeout and abort signal.
-    this.#pending.add(call, signal);
+    pending.add(call, signal);
     // 4. Have `flush` send the batch at the end of the turn. `WritePipeline.onBatchResponse` then settles the call,
     //    resends the batch, or returns the write to the dependency queue.
-    this.#turn.scheduleEnd();
+    turn.scheduleEnd();
   }
 
   /** Sends the queued writes. Called at the end of an event-loop turn. */
@@ -113,37 +83,33 @@ export class WriteRouter {
   }
 
   #releaseWaiting(): void {
-    const { waitingCount, isOutdated } = this.#dependencies;
-    if (waitingCount === 0) this.#dependencies.release(this.#tryRouteWaiting);
+    const { waitingCount, isOutdated } = this.#deps.dependencies;
+    if (waitingCount === 0) this.#deps.dependencies.release(this.#tryRouteWaiting);
     else
-      this.#pending.excludeRerouteTime(() => {
-        this.#dependencies.release(this.#tryRouteWaiting);
+      this.#deps.pending.excludeRerouteTime(() => {
+        this.#deps.dependencies.release(this.#tryRouteWaiting);
         // If a pipeline has returned writes or the shard map has changed, this `release` counts as rerouting time, even
         // if all writes must keep waiting.
-        return isOutdated || this.#dependencies.waitingCount < waitingCount;
+        return isOutdated || this.#deps.dependencies.waitingCount < waitingCount;
       });
   }
 
   /** Returns the shard of a write that can depend only on writes in that shard's plain pipeline. */
   #fastPathShard(call: WriteCall, commands: readonly Command[]): Shard | undefined {
-    if (!this.#dependencies.isClear || call.decoder.deletion !== undefined) return undefined;
-    return commands.length === 1 ? this.#shardMap.shardForKey(commands[0]?.key ?? '') : this.#shardMap.onlyShard;
+    const { dependencies, shardMap } = this.#deps;
+    if (!dependencies.isClear || call.decoder.deletion !== undefined) return undefined;
+    return commands.length === 1 ? shardMap.shardForKey(commands[0]?.key ?? '') : shardMap.onlyShard;
   }
 
   /** Finds the shards of a write. A deleteRange runs one step at a time, so this starts its next step. */
   #locate(call: WriteCall, commands: readonly Command[]): LocatedWrite {
+    const { shardMap } = this.#deps;
     const { deletion } = call.decoder;
-    if (deletion === undefined) return locateWrite(this.#shardMap, call, commands);
-    const shard = this.#shardMap.onlyShard ?? this.#shardMap.firstShardOf(deletion.remaining, deletion.reverse);
+    if (deletion === undefined) return locateWrite(shardMap, call, commands);
+    const shard = shardMap.onlyShard ?? shardMap.firstShardOf(deletion.remaining, deletion.reverse);
     deletion.startShard(shard);
-    return {
-      call,
-      commands: [deletion.commandFor(shard)],
-      hashes: [],
-      ranges: [],
-      shards: [shard],
-      coordinator: shard,
-    };
+    const step = [deletion.commandFor(shard)];
+    return { call, commands: step, hashes: [], ranges: [], shards: [shard], coordinator: shard };
   }
 
   /**
@@ -153,24 +119,24 @@ export class WriteRouter {
    */
   #tryRoute(write: LocatedWrite, isQueueHalfFull: boolean): boolean {
     const { call, commands, shards } = write;
-    const obstacle = this.#dependencies.findObstacle(write);
+    const obstacle = this.#deps.dependencies.findObstacle(write);
     const route = obstacle === undefined ? this.#chooseRoute(write) : undefined;
     if (route?.lane === LANE.plain) {
       this.#enqueuePlain(route.shard, call, commands, isQueueHalfFull);
-      this.#dependencies.trackPlain(call);
+      this.#deps.dependencies.trackPlain(call);
       return true;
     }
     if (route === undefined || shards.some((shard) => this.#hasEarlierPlainWrite(shard, call.order))) {
       // Whatever its route will be, the write cannot finish before the earlier plain writes to its shards. `admit`
       // enqueues nothing, but throws if their pipeline is stalled while the client's queue is half full.
       for (const { group } of shards) this.#pipelines.find(group, LANE.plain)?.admit(isQueueHalfFull);
-      this.#dependencies.recordWaiting(write, obstacle ?? 'responses');
+      this.#deps.dependencies.recordWaiting(write, obstacle ?? 'responses');
       return false;
     }
     const pipeline = this.#pipelines.getOrCreate(route.shard, route.lane);
     pipeline.admit(isQueueHalfFull);
     pipeline.enqueue(call, withCrossShardFlag(commands, /* isCrossShard */ route.lane !== LANE.detached));
-    this.#dependencies.track(write, pipeline);
+    this.#deps.dependencies.track(write, pipeline);
     return true;
   }
 
@@ -180,13 +146,11 @@ export class WriteRouter {
     const kind = commands[0]?.kind ?? 0;
     // `retainChanges` starts a watch, and its key only selects the shard. If it waited, later writes could overtake it,
     // and the watch would miss them.
-    if (this.#shardMap.onlyShard !== undefined || (kind === COMMAND.retainChanges && !call.isBlocked))
+    if (this.#deps.shardMap.onlyShard !== undefined || (kind === COMMAND.retainChanges && !call.isBlocked))
       return { lane: LANE.plain, shard: coordinator };
-    const earlier = this.#dependencies.pipelineOfEarlierWrites(write);
+    const earlier = this.#deps.dependencies.pipelineOfEarlierWrites(write);
     if (earlier === 'wait') return undefined;
-    // A shard whose keys recently could not be locked is *isolated*: it coordinates the writes that involve it, so that
-    // they delay only each other.
-    const isolatedShard = this.#shardMap.findIsolated(shards, this.#turn.now());
+    const isolatedShard = this.#deps.shardMap.findIsolated(shards, this.#deps.turn.now());
     const shard = isolatedShard ?? coordinator;
     const lane = preferredLane(write);
     if (earlier === undefined) return { lane, shard };
@@ -205,12 +169,12 @@ export class WriteRouter {
    * would be copied to the coordinator.
    */
   #canFollowCrossShardWrite(hashes: readonly number[], kind: number): boolean {
-    return CROSS_SHARD_KINDS.has(kind) && kind !== append && this.#dependencies.hasCrossShardWriteTo(hashes);
+    return CROSS_SHARD_KINDS.has(kind) && kind !== append && this.#deps.dependencies.hasCrossShardWriteTo(hashes);
   }
 
   #enqueuePlain(shard: Shard, call: WriteCall, commands: readonly Command[], isQueueHalfFull: boolean): void {
     const pipeline = this.#pipelines.getOrCreate(shard);
-    if (this.#shardMap.onlyShard === undefined) pipeline.admit(isQueueHalfFull);
+    if (this.#deps.shardMap.onlyShard === undefined) pipeline.admit(isQueueHalfFull);
     pipeline.enqueue(call, commands);
     // A rerouted write may be older than the cached minimum. If the group has no cached minimum, `?? 0` skips the
     // update.
@@ -231,29 +195,28 @@ export class WriteRouter {
   readonly #tryRouteWaiting = (call: WriteCall, commands: readonly Command[]): boolean => {
     const result = call.resultIfObsolete();
     if (result !== undefined) {
-      this.#pending.resolve(call, result);
+      this.#deps.pending.resolve(call, result);
       return true;
     }
     call.extendDeadline(); // The pipeline does not know how the dependency queue has advanced.
     try {
       return this.#tryRoute(this.#locate(call, commands), /* isQueueHalfFull */ false);
     } catch (error) {
-      this.#pending.reject(call, error);
+      this.#deps.pending.reject(call, error);
       return true;
     }
   };
 
   #onShardMapChanged(): void {
     for (const pipeline of this.#pipelines.all())
-      if (pipeline.lane === LANE.plain && pipeline.acceptsCalls && !this.#shardMap.isCurrent(pipeline.shard))
-        this.#dependencies.addSplitBarrier(pipeline);
-    this.#dependencies.markOutdated();
-    this.#turn.scheduleEnd();
+      if (pipeline.lane === LANE.plain && pipeline.acceptsCalls && !this.#deps.shardMap.isCurrent(pipeline.shard))
+        this.#deps.dependencies.addSplitBarrier(pipeline);
+    this.#deps.dependencies.markOutdated();
+    this.#deps.turn.scheduleEnd();
   }
 }
 
 function preferredLane({ call, commands, shards }: LocatedWrite): Lane {
-  // A write is *blocked* if a node has refused it because a transaction has long held a lock on one of its keys.
   if (call.isBlocked) return CROSS_SHARD_KINDS.has(commands[0]?.kind ?? 0) ? LANE.blocked : LANE.detached;
   return shards.length > 1 ? LANE.crossShard : LANE.plain;
 }
