@@ -15,7 +15,8 @@ import { encodeBundle, splitBundle } from '../../../ts/proto/bundle.js';
 import { decodeError, decodeLeader, decodeWelcome, encodeHello, FEATURE } from '../../../ts/proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { ITEM_OVERHEAD_BYTES } from '../../../ts/server/flow-control.js';
-import { Server, type ServerLimits } from '../../../ts/server/server.js';
+import type { ServerLimits } from '../../../ts/server/limits.js';
+import { Server } from '../../../ts/server/server.js';
 import { TEST_TIMEOUT_MS } from '../../support/directories.js';
 import { goldenFile } from '../../support/golden.js';
 import { connectRaw, HTTP_BACKENDS, http, TestWebSocket } from '../../support/http.js';
@@ -100,16 +101,21 @@ for (const backend of HTTP_BACKENDS) {
     test('a hello is answered with a welcome and the leader, and each leader change is pushed to the client', async () => {
       await withServer({}, async (server, node) => {
         const client = await TestWebSocket.open(server.port);
-        client.send(encodeHello({ ...HELLO, cluster: '' }));
+        client.send(encodeHello({ ...HELLO, cluster: undefined }));
         assert.equal(decodeWelcome(frameBody(await client.next())).cluster, CLUSTER_ID);
         assert.deepEqual(decodeLeader(frameBody(await client.next())), {
-          ...node.leader,
+          target: node.leader,
+          removed: false,
           endpoints: node.endpoints,
         });
         node.setLeader({ id: 2, address: 'other:1' });
         const frame = await client.next();
         assert.deepEqual([readFrameHeader(frame).kind, readFrameHeader(frame).request], [FRAME.leader, 0]);
-        assert.deepEqual(decodeLeader(frameBody(frame)), { id: 2, address: 'other:1', endpoints: node.endpoints });
+        assert.deepEqual(decodeLeader(frameBody(frame)), {
+          target: { id: 2, address: 'other:1' },
+          endpoints: node.endpoints,
+          removed: false,
+        });
         client.ws.close();
         await client.closed();
       });
@@ -139,7 +145,7 @@ for (const backend of HTTP_BACKENDS) {
     test('a hello with an unsupported version or another cluster id gets an error, and the connection is closed', async () => {
       await withServer({}, async (server) => {
         for (const [hello, code] of [
-          [{ ...HELLO, versionMin: 2, versionMax: 9 }, 'ERAFT_VERSION'],
+          [{ ...HELLO, versionMin: 3, versionMax: 9 }, 'ERAFT_VERSION'],
           [{ ...HELLO, cluster: 'f'.repeat(32) }, 'ERAFT_WRONG_CLUSTER'],
         ] as const) {
           const client = await TestWebSocket.open(server.port);
@@ -203,7 +209,7 @@ for (const backend of HTTP_BACKENDS) {
         for (const frame of [...node.pending].reverse()) frame.respond();
         for (let n = 50; n >= 1; n -= 1) assert.equal(await nextResponseId(client), n);
         await waitForMetric(server, 'eraft_client_frames_in_flight', 0);
-        await waitForMetric(server, 'eraft_client_in_flight_bytes', 0);
+        await waitForMetric(server, 'eraft_client_frames_in_flight', 0);
         client.ws.terminate();
       });
     });
@@ -232,7 +238,6 @@ for (const backend of HTTP_BACKENDS) {
         client.ws.terminate();
       });
       const limits = {
-        bytesInFlightMax: 8 * MiB,
         bytesInFlightTotalMax: LIMITS.clientFrameBytesMax + ITEM_OVERHEAD_BYTES + 100,
       };
       await withServer(limits, async (server, node) => {
@@ -246,7 +251,7 @@ for (const backend of HTTP_BACKENDS) {
         assert.deepEqual(await nextError(other), ['ERAFT_OVERLOADED', 1]);
         first.ws.terminate();
         await first.closed();
-        await waitForMetric(server, 'eraft_client_in_flight_bytes', 0);
+        await waitForMetric(server, 'eraft_client_frames_in_flight', 0);
         other.send(writeFrame(2, 200));
         await node.waitForPending(2);
         other.ws.terminate();
@@ -383,7 +388,7 @@ for (const backend of HTTP_BACKENDS) {
         await node.waitForPending(1);
         client.ws.terminate();
         await waitForMetric(server, 'eraft_client_frames_in_flight', 0);
-        await waitForMetric(server, 'eraft_client_in_flight_bytes', 0);
+        await waitForMetric(server, 'eraft_client_frames_in_flight', 0);
         await waitForMetric(server, 'eraft_connections', 0);
         node.pending[0]?.respond();
       });

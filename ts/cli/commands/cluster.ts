@@ -30,6 +30,7 @@ interface ClusterFlags {
   readonly peerPortBase: string;
   readonly redisPortBase?: string;
   readonly readLeaseMs?: string;
+  readonly memoryBytes?: string;
   readonly logLevel: string;
 }
 
@@ -45,19 +46,13 @@ async function cluster(flags: ClusterFlags, io: Io): Promise<ExitCode> {
   const nodes = flags.nodes === undefined ? undefined : integerArgument('--nodes', flags.nodes, 1, NODES_MAX);
   const shards = integerArgument('--shards', flags.shards, 1, SHARDS_MAX);
   const readLeaseMs =
-    flags.readLeaseMs === undefined ? undefined : parseReadLease('--read-lease-ms', flags.readLeaseMs);
-  const logLevel = String(
-    typedArgument('--log-level', flags.logLevel, choice('debug', 'info', 'warn', 'error', 'silent')),
-  );
+    flags.readLeaseMs === undefined ? undefined : typedArgument('--read-lease-ms', flags.readLeaseMs, readLease);
+  const logLevel = typedArgument('--log-level', flags.logLevel, choice('debug', 'info', 'warn', 'error', 'silent'));
+  const memoryBytes =
+    flags.memoryBytes === undefined ? undefined : typedArgument('--memory-bytes', flags.memoryBytes, bytes(1));
+  const ports = { clientPortBase, peerPortBase, redisPortBase };
   const { runCluster } = await import('../cluster/local-cluster.js');
-  return runCluster(
-    { dataDir: flags.dataDir, nodes, shards, clientPortBase, peerPortBase, redisPortBase, readLeaseMs, logLevel },
-    io,
-  );
-}
-
-function parseReadLease(name: string, value: string): number {
-  return Number(typedArgument(name, value, readLease));
+  return runCluster({ dataDir: flags.dataDir, nodes, shards, ...ports, readLeaseMs, memoryBytes, logLevel }, io);
 }
 
 function parsePortBase(name: string, value: string): number {
@@ -106,7 +101,7 @@ const SETTINGS = {
     'specify operations per second, such as 50000, or off',
   ),
   'read-lease-ms': (value, io) => {
-    const ms = parseReadLease('read-lease-ms', value) || null;
+    const ms = typedArgument('read-lease-ms', value, readLease) || null;
     return async ({ cluster }) => {
       await cluster.setReadLease(ms);
       if (ms !== null) await write(io.stderr, `eraft: ${CLOCK_ASSUMPTION}\n`);
@@ -137,6 +132,11 @@ export function addClusterCommand(program: Command, run: RunCommand, environment
     .option(
       '--redis-port-base <port>',
       'also serve the Redis protocol, on consecutive ports from this one; 0 picks free ports',
+    )
+    .option(
+      '--memory-bytes <bytes>',
+      'memory budget of all nodes together, at least 256MiB for each (default: that of one eraft serve)',
+      environment.ERAFT_MEMORY_BYTES,
     )
     .option('--read-lease-ms <ms>', `initial ${READ_LEASE_HELP}`)
     .option('--log-level <debug|info|warn|error|silent>', 'the lowest level that is logged', 'warn')

@@ -159,6 +159,6 @@ export class FileSource implements ImportSource {
   }
 }
 
-function invalidInput(message: string, advice: string): EraftError {
-  return new EraftError('ERAFT_BAD_REQUEST', `${message}\n  do:   ${advice}`);
+function invalidInput(summary: string, advice: string): EraftError {
+  return new EraftError('ERAFT_BAD_REQUEST', { summary, advice });
 }

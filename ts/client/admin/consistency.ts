@@ -53,7 +53,7 @@ async function checkShard(call: AdminCall, shard: number, id: number): Promise<S
   } catch (error) {
     if (call.isPastDeadline() || !EraftError.is(error)) throw error;
     if (error.code !== 'ERAFT_UNAVAILABLE' && error.code !== 'ERAFT_READ_TIMEOUT') throw error;
-    return { shard, outcome: 'incomplete', index: 0, diverged: [], replicas: [], problem: error.message };
+    return { shard, outcome: 'incomplete', diverged: [], replicas: [], problem: error.message };
   }
 }
 

@@ -52,7 +52,7 @@ export class CrossShardSnapshotHandle {
     this.generation = channel.generation;
     this.#channel = channel;
     // A snapshot keeps its ranges after a split, so the check of `Shard.neighbor` is disabled.
-    this.#shards = shards.map((shard) => ({ ...fromLatin1Range(shard), group: shard.group, neighbor: 0 }));
+    this.#shards = shards.map((shard) => ({ ...fromLatin1Range(shard), group: shard.group, neighbor: undefined }));
     // Keep the client from switching to another node while the snapshot is open.
     this.#unpinConnection = channel.pinConnection();
   }

@@ -160,9 +160,13 @@ export class ReadPipeline extends Pipeline implements CallLocation {
   #currentBatch(shard: Shard, params: ReadParams): OpenBatch {
     for (let i = this.#openBatches.length - 1; i >= 0; i--) {
       const openBatch = this.#openBatches[i];
-      // `neighbor` identifies the next shard in key order, and changes with each split. It is sent with the batch so
-      // that the node can detect outdated routing. Reads from before and after a split therefore cannot share a batch.
-      if (openBatch?.shard.neighbor === shard.neighbor && sameParams(openBatch.params, params)) return openBatch;
+      // A batch is sent with one `Shard.neighbor`, so reads from before and after a split cannot share it.
+      if (
+        openBatch !== undefined &&
+        openBatch.shard.neighbor === shard.neighbor &&
+        sameParams(openBatch.params, params)
+      )
+        return openBatch;
     }
     return this.#startBatch(shard, params);
   }

@@ -4,11 +4,11 @@
 
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { leavesEnoughFree } from '../../base/pool.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import {
   type CrossShardSnapshot,
   type CrossShardSnapshotRequest,
-  EMPTY_SNAPSHOT,
   encodeCrossShardSnapshot,
   type StepReply,
 } from '../../proto/cross-shard-snapshot.js';
@@ -84,14 +84,14 @@ export class CrossShardSnapshotHandler {
     request: CrossShardSnapshotRequest,
     pending: PendingRequest,
     node: number,
-  ): Promise<CrossShardSnapshot | StepReply> {
+  ): Promise<CrossShardSnapshot | StepReply | undefined> {
     if (request.type === 'open') return await this.#open(request, request.isShortLived, pending);
     if (request.type === 'probe') return await this.#deps.participant.probe(pending.group);
     if (request.type === 'close') {
       this.#release(
         this.#refsOf(pending.requester, request.id).find(({ isShortLived }) => isShortLived === request.isShortLived),
       );
-      return EMPTY_SNAPSHOT;
+      return undefined;
     }
     return await this.#deps.participant.runStep(request, node);
   }
@@ -137,8 +137,9 @@ export class CrossShardSnapshotHandler {
     const sameKind = others.filter(({ isShortLived }) => isShortLived === ref.isShortLived);
     const openCount = new Set(sameKind.map(({ id }) => id)).size;
     const heldByClient = sameKind.filter(({ requester }) => holderOf(requester) === holderOf(ref.requester)).length;
-    if (heldByClient >= readSnapshotsMax - openCount || others.length >= CLIENT_REFS_MAX) {
-      const reason = `too many cross-shard snapshots: ${openCount} are open, this client holds ${heldByClient}, and the limit is ${readSnapshotsMax} (readSnapshotsMax)`;
+    const isFair = leavesEnoughFree(readSnapshotsMax - openCount - 1, heldByClient, /* heldByUser */ 0);
+    if (!isFair || others.length >= CLIENT_REFS_MAX) {
+      const reason = `too many cross-shard snapshots: ${openCount} are open, this client holds ${heldByClient}, and the limit is ${readSnapshotsMax}`;
       throw new EraftError('ERAFT_OVERLOADED', `${reason}. Finish a snapshot scan first`);
     }
   }
@@ -169,8 +170,8 @@ export class CrossShardSnapshotHandler {
         `node ${node}, which holds part of this cross-shard snapshot, is unreachable. Start the read again`,
       );
     }
-    // After a failover, a client resends its reads to a node that may hold only other parts of the snapshot. The storage
-    // engine would report ERAFT_WRONG_SHARD, although no shard has split.
+    // After a failover, a client resends its reads to a node that may hold only other parts of the snapshot. The
+    // storage engine would report ERAFT_WRONG_SHARD, although no shard has split.
     if (!this.#deps.participant.canRead(id, pending.group))
       throw new EraftError(
         'ERAFT_SNAPSHOT_LOST',

@@ -11,7 +11,7 @@ import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
  */
 export function checkLocalReadsAllowed(cluster: ClusterView): EraftError | null {
   return cluster.membership.state === 'identityMismatch'
-    ? new EraftError('ERAFT_IDENTITY_MISMATCH', cluster.problem)
+    ? new EraftError('ERAFT_IDENTITY_MISMATCH', cluster.problem ?? 'this node is not a member of the cluster')
     : null;
 }
 

@@ -13,7 +13,7 @@ import type { LeaderWritePipeline } from '../write-pipeline.js';
 import { advanceResolution, type Resolution, type StepResult, type TxnLock } from './protocol.js';
 
 /** The response to a prepare step that is about to time out in a lock queue that moves. Only nodes receive it. */
-export const QUEUE_MOVING = new EraftError('ERAFT_KEY_LOCKED', 'older transactions are still queued for the keys');
+export const QUEUE_MOVING = new EraftError('ERAFT_KEY_QUEUED', 'older transactions are still queued for the keys');
 
 export class StepSender {
   readonly #client: InternalClient;
@@ -97,7 +97,7 @@ export function decideStep({ name }: TxnLock, chunkIndex: number): Command {
 export function readStepResult(response: InternalResponse): StepResult {
   if (EraftError.is(response)) {
     if (response.outcome !== 'not-applied') return 'unknown';
-    return response.message === QUEUE_MOVING.message ? 'queueMoving' : 'refused';
+    return response.code === QUEUE_MOVING.code ? 'queueMoving' : 'refused';
   }
   try {
     const { status, results } = decodeResultBatch(response);

@@ -9,6 +9,7 @@ import type { AddressInfo, Server, ServerOpts, Socket } from 'node:net';
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
+import { Pool } from '../../base/pool.js';
 import { type FrameService, LocalTransport } from '../../client/local-transport.js';
 import type { AccessControl } from '../../kv/auth/access-control.js';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
@@ -18,7 +19,8 @@ import { formatHostPort, type HostPort, isWildcard, tryParseHostPort } from '../
 import { Authenticator } from './authenticator.js';
 import { blockingCommands } from './blocking-commands.js';
 import { Broker } from './broker.js';
-import type { Commands } from './command.js';
+import type { RedisCommand } from './command.js';
+import { defineCommands } from './command-table.js';
 import { RedisConnection } from './connection.js';
 import { CONNECTION_COMMANDS, serverCommands, TRANSACTION_COMMANDS } from './connection-commands.js';
 import { Dispatcher } from './dispatch.js';
@@ -26,6 +28,7 @@ import { keyCommands } from './key-commands.js';
 import { keyspaceCommands } from './keyspace-commands.js';
 import type { RedisStatusFields, StatusSource } from './listeners.js';
 import { pubsubCommands } from './pubsub.js';
+import { REPLY_BYTES_MAX } from './reply-accounting.js';
 import { ScriptQueues } from './script-queue.js';
 import { scriptCommands } from './scripts.js';
 import { Sentinel, sentinelCommands } from './sentinel.js';
@@ -59,7 +62,7 @@ interface RedisService extends FrameService, StatusSource {
   readonly access: AccessControl;
   readonly shardCount: number;
   /** `address` is where the node serves WebSocket and HTTP clients. */
-  status(): { readonly address: string };
+  status(): { readonly address?: string | undefined };
   /** The Unix time on which the nodes agree, or undefined if it is not known yet. */
   unixMs(): number | undefined;
   /** Sets a function whose result is merged into this node's status, where other nodes can read it. */
@@ -94,6 +97,7 @@ interface RedisServerOptions {
 
 export class RedisServer {
   readonly stats = new RedisStats();
+  readonly memory: Pool;
   readonly #addresses: RedisAddresses;
   readonly #options: RedisServerOptions;
   readonly #connections = new Set<RedisConnection>();
@@ -108,6 +112,7 @@ export class RedisServer {
       throw new EraftError('ERAFT_CONFIG', 'redisMasterName must have 1 to 128 ASCII characters, without spaces');
     this.#addresses = addresses;
     this.#options = options;
+    this.memory = new Pool(options.memoryBytesMax, { eviction: { kind: 'largest', overdraft: REPLY_BYTES_MAX } });
     this.#server = options.createTcpServer({
       noDelay: true,
       allowHalfOpen: true,
@@ -145,7 +150,7 @@ export class RedisServer {
   attach(service: RedisService): void {
     const { listen, advertise, masterName = 'mymaster' } = this.#addresses;
     const { logger, clock, keepAliveClock, random, unixMs } = this.#options;
-    const { stats } = this;
+    const { stats, memory } = this;
     const transport = LocalTransport.shared(service);
     const store = new RedisStore({ transport, clock, keepAliveClock, random }, () => service.unixMs());
     // The time slicer limits Redis work per event-loop iteration, so that it cannot delay Raft heartbeats. The broker
@@ -159,15 +164,14 @@ export class RedisServer {
     const commands = commandTable(store, service.nodeId, now, stats, broker, sentinel, timeSlicer, clock, sessions);
     const dispatcher = new Dispatcher(commands, store, () => service.shardCount);
     const scriptQueues = new ScriptQueues(clock);
-    const slots = { max: this.#options.connectionsMax, open: this.#connections };
+    const slots = new Pool(this.#options.connectionsMax);
     const authenticator = new Authenticator(service.access, slots, clock, this.#options.handshakeMs);
     const openSession = (connection: SessionConnection): Session =>
       new Session(++stats.opened, connection, store, broker, scriptQueues, authenticator);
-    const onMemoryGrowth = (): void => this.#enforceMemoryLimit();
     const connect = (socket: Socket): RedisConnection =>
-      new RedisConnection(socket, { dispatcher, timeSlicer, stats, clock, logger, openSession, onMemoryGrowth });
+      new RedisConnection(socket, { dispatcher, timeSlicer, stats, clock, logger, openSession, memory });
     this.#attached = { service, store, connect };
-    const advertisedHostPort = isWildcard(listen.host) ? tryParseHostPort(service.status().address) : null;
+    const advertisedHostPort = isWildcard(listen.host) ? tryParseHostPort(service.status().address ?? '') : null;
     const redisAddress = advertise ?? formatHostPort((advertisedHostPort ?? listen).host, this.#port);
     // Other nodes learn these fields from this node's status.
     service.setExtraStatusFields(
@@ -215,19 +219,6 @@ export class RedisServer {
       this.stats.connections--;
     });
   }
-
-  #enforceMemoryLimit(): void {
-    while (this.stats.memoryBytes > this.#options.memoryBytesMax) {
-      const bytesByOwner = new Map<object, number>();
-      for (const { owner, memoryBytes } of this.#connections)
-        bytesByOwner.set(owner, (bytesByOwner.get(owner) ?? 0) + memoryBytes);
-      const [largestOwner] = [...bytesByOwner].reduce((a, b) => (b[1] > a[1] ? b : a));
-      const largest = [...this.#connections]
-        .filter(({ owner }) => owner === largestOwner)
-        .reduce((a, b) => (b.memoryBytes > a.memoryBytes ? b : a));
-      largest.evict('the memory limit for all Redis clients is exceeded, and this client uses the most');
-    }
-  }
 }
 
 /** Returns all commands of one server. Each family of commands receives the services that it uses. */
@@ -241,8 +232,8 @@ export function commandTable(
   timeSlicer: TimeSlicer,
   clock: Clock,
   sessions: () => Session[],
-): Commands {
-  return {
+): RedisCommand[] {
+  return defineCommands({
     ...keyCommands(store),
     ...blockingCommands((key, signal) => store.watchKey(key, signal), clock),
     ...keyspaceCommands(store, timeSlicer),
@@ -252,5 +243,5 @@ export function commandTable(
     ...CONNECTION_COMMANDS,
     ...serverCommands(nodeId, unixMs, stats, broker.keyspaceEvents, sessions),
     ...sentinelCommands(sentinel),
-  };
+  });
 }
