@@ -51,7 +51,7 @@ export interface RawChange {
   readonly value: OwnedBytes;
 }
 
-export type Change =
+export type DecodedChange =
   | RawChange
   | { readonly kind: typeof CHANGE.split; readonly key: OwnedBytes; readonly childGroup: number }
   /** Without a holder, the lock is free. */
@@ -182,7 +182,7 @@ export class ChangeReader {
   }
 
   /** Returns the current change. `copier` is a `SliceCopier` of the same body. */
-  copy(copier: { copy(offset: number, length: number): OwnedBytes }): Change {
+  copy(copier: { copy(offset: number, length: number): OwnedBytes }): DecodedChange {
     const { kind, ttlMs, keyStart, valueStart, valueEnd } = this;
     const operand = readU64(this.#body, this.#headerStart + 8);
     if (kind === CHANGE.lockAvailable) return { kind, holderToken: operand || undefined };

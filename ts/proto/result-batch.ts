@@ -6,7 +6,7 @@ import { type CollectionType, collectionTypeOf } from './collection-type.js';
 import { FRAME, frameBody } from './frame.js';
 import { u16At, u32At } from './integers.js';
 import { copySlice, malformed, readI64, readU64, TableReader } from './table-reader.js';
-import { decodeReadSet, decodeWriteSetChunk, type ReadSet, type WriteSetChunk } from './txn.js';
+import { decodeReadSet, decodeWriteSetChunk, type PreparedReadSet, type WriteSetChunk } from './txn.js';
 
 /** The status of a whole batch. proto/command.fbs describes each value. */
 export const BATCH_STATUS = {
@@ -107,7 +107,7 @@ export type CommandResult =
   | { readonly type: 'conditionsFailed'; readonly failed: readonly FailedCondition[] }
   | { readonly type: 'rejected' | 'conditionRejected'; readonly reason: Rejection }
   | { readonly type: 'operationRejected'; readonly reason: Rejection; readonly index: number }
-  | { readonly type: 'readSet'; readonly readSet: ReadSet }
+  | { readonly type: 'readSet'; readonly readSet: PreparedReadSet }
   | { readonly type: 'writeSetChunk'; readonly chunk: WriteSetChunk; readonly highestRevision: number | undefined }
   /** `shardEnd` is empty if the shard is unbounded. */
   | { readonly type: 'resolved'; readonly shardEnd: string }

@@ -134,7 +134,7 @@ export function decodeLockRequests(value: Uint8Array): { keys: string[]; gaps: K
   return { keys, gaps };
 }
 
-export interface ReadSet {
+export interface PreparedReadSet {
   /** The name of the participant's lock, a 16-byte id that covers all of its locked keys. */
   readonly name: string;
   /** The participant's revision when it locked the keys. */
@@ -147,7 +147,7 @@ export interface ReadSet {
 }
 
 export interface WriteSetChunk {
-  /** As in `ReadSet`. */
+  /** As in `PreparedReadSet`. */
   readonly name: string;
   readonly isLast: boolean;
   readonly isEmpty: boolean;
@@ -155,7 +155,7 @@ export interface WriteSetChunk {
 }
 
 /** Decodes the result of a prepare or fetch step. @throws ERAFT_BAD_REQUEST */
-export function decodeReadSet(value: Uint8Array, keyCount: number, fetchLength: number): ReadSet {
+export function decodeReadSet(value: Uint8Array, keyCount: number, fetchLength: number): PreparedReadSet {
   const end = value.length - fetchLength;
   if (end < HEADER_BYTES) throw malformed('truncated read set');
   const fetch = fetchLength === 0 ? undefined : value.subarray(end);

@@ -2,7 +2,7 @@
 // learn from it that the lock is available.
 import { sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import { type Change, ChangeReader, type ChangeRequest, encodeChangeRequest } from '../../proto/change-frames.js';
+import { type DecodedChange, ChangeReader, type ChangeRequest, encodeChangeRequest } from '../../proto/change-frames.js';
 import type { Command } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import { type CommandResult, rejectionOf } from '../../proto/result-batch.js';
@@ -19,7 +19,7 @@ import type { WriteRouter } from '../writes/router.js';
  * empty if none is in progress.
  */
 export interface ChangePage extends Pick<ChangeReader, 'nextPosition' | 'nextUnsentKey' | 'endPosition'> {
-  readonly changes: readonly Change[];
+  readonly changes: readonly DecodedChange[];
 }
 
 const COMMAND_RESULT_DECODER: ResultDecoder = {
@@ -90,7 +90,7 @@ export class ChangeLogClient {
 function copyPage(body: Uint8Array): ChangePage {
   const page = new ChangeReader(body);
   const copier = new SliceCopier(body, body.length);
-  const changes: Change[] = [];
+  const changes: DecodedChange[] = [];
   while (page.next()) changes.push(page.copy(copier));
   return { changes, nextPosition: page.nextPosition, nextUnsentKey: page.nextUnsentKey, endPosition: page.endPosition };
 }

@@ -17,7 +17,7 @@
 import { isBeforeEnd } from '../../base/key-range.js';
 import { MiB } from '../../base/limits.js';
 import type { CommandResult } from '../../proto/result-batch.js';
-import { emptyWriteSet, type ReadSet, type WriteSetChunk } from '../../proto/txn.js';
+import { emptyWriteSet, type PreparedReadSet, type WriteSetChunk } from '../../proto/txn.js';
 import { type LockPlan, lastKeyOf } from './lock-plan.js';
 
 /**
@@ -35,7 +35,7 @@ const PAGES_BYTES_MAX = 24 * MiB;
 export type StepResult = CommandResult | 'refused' | 'unknown' | 'queueMoving';
 
 /** Returns the result of a prepare or fetch step, or undefined if the step failed. */
-export function readSetOf(result: StepResult): ReadSet | undefined {
+export function readSetOf(result: StepResult): PreparedReadSet | undefined {
   return typeof result !== 'string' && result.type === 'readSet' ? result.readSet : undefined;
 }
 
@@ -53,7 +53,7 @@ export interface TxnLock {
  * A lock that a participant has granted, with its read set. If the pages of Redis collections do not fit into that,
  * fetch steps read them under the same lock. `pages` has their payloads.
  */
-export type PreparedLock = TxnLock & ReadSet & { readonly pages: Uint8Array[] };
+export type PreparedLock = TxnLock & PreparedReadSet & { readonly pages: Uint8Array[] };
 
 /** `group` is the shard whose keys the event concerns. */
 export type AttemptEvent =

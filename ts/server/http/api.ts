@@ -24,7 +24,7 @@ import { ConsoleFiles } from './console-files.js';
 import { backupStatus, changeBackup } from './continuous-backup.js';
 import { deleteRange } from './delete-range.js';
 import { listEvents } from './events.js';
-import type { Handler } from './exchange.js';
+import type { RouteHandler } from './exchange.js';
 import { getMany } from './get-many.js';
 import { type IdempotentWriter, parseIdempotencyKey } from './idempotent-writer.js';
 import { deleteKey, getKey, KEY_PATH, KEY_QUERY_PATH, postKey, putKey } from './key.js';
@@ -395,7 +395,7 @@ export function createHandlers(
     health: () => health(service),
     ready: () => ready(service),
     metrics: () => metricsResponse(readMetrics()),
-  } satisfies Record<string, Handler>;
+  } satisfies Record<string, RouteHandler>;
 }
 
 /**
@@ -406,7 +406,7 @@ export function createHandlers(
 async function withConcurrencyLimit(
   concurrency: ConcurrencyLimit | undefined,
   caller: Caller,
-  handle: (isBusy: boolean) => ReturnType<Handler>,
+  handle: (isBusy: boolean) => ReturnType<RouteHandler>,
 ): Promise<HttpResponse | undefined> {
   if (concurrency === undefined) return await handle(/* isBusy */ false);
   const { slots, description } = concurrency;

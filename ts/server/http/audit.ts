@@ -2,7 +2,7 @@
 // HTTP or over the binary protocol (ts/kv/auth/frame-auditor.ts).
 import { EraftError } from '../../base/errors.js';
 import type { AuditAction } from '../../kv/auth/audit.js';
-import type { Exchange, Handler } from './exchange.js';
+import type { Exchange, RouteHandler } from './exchange.js';
 import { parseRights } from './users.js';
 
 /**
@@ -37,7 +37,7 @@ const VALUE_LENGTH_MAX = 256;
  * @param actionName - The name in the log. If the request selects an operation with the `op` query parameter, the name
  *   becomes `<actionName>.<op>`.
  */
-export function audited(actionName: string, handler: Handler): Handler {
+export function audited(actionName: string, handler: RouteHandler): RouteHandler {
   return async (exchange) => {
     const logOutcome = exchange.caller.beginAudit(auditActionOf(actionName, exchange));
     try {

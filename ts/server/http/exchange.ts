@@ -30,7 +30,7 @@ export interface Exchange {
 }
 
 /** Returns the response to send, or undefined if the handler has sent it itself. */
-export type Handler = (exchange: Exchange) => Promise<HttpResponse | undefined> | HttpResponse;
+export type RouteHandler = (exchange: Exchange) => Promise<HttpResponse | undefined> | HttpResponse;
 
 /** Returns the `timeout` query parameter of a request with several steps, each of which otherwise has the default. */
 export function explicitTimeoutMs(query: Query): number | undefined {

@@ -27,7 +27,7 @@ import type { ServerLimits } from '../limits.js';
 import type { NodeFrameHandler } from '../node-interface.js';
 import { badRequest } from './parse.js';
 import { HttpProblem } from './problem.js';
-import type { FailedCondition, HttpWrite, HttpWriteResult } from './writes.js';
+import type { HttpFailedCondition, HttpWrite, HttpWriteResult } from './writes.js';
 
 const HASH_BYTES = 16;
 const EMPTY = new Uint8Array(0);
@@ -152,7 +152,7 @@ function hashOf(fields: readonly Bytes[]): Buffer {
 
 function decodeWriteResult({ result, revision }: Applied, write: HttpWrite): HttpWriteResult {
   if (result.type === 'conditionsFailed') {
-    const failed = result.failed.map(({ index, current }): FailedCondition => {
+    const failed = result.failed.map(({ index, current }): HttpFailedCondition => {
       if (current === undefined) return { index, current };
       const { value, revision, ttlMs, collection } = current;
       return { index, current: { key: keyOf(write.when[index]), value, revision, ttlMs, collection } };

@@ -46,7 +46,7 @@ export interface CurrentEntry {
   readonly collection?: CollectionType | undefined;
 }
 
-export interface FailedCondition {
+export interface HttpFailedCondition {
   /** The condition's position in `HttpWrite.when`. */
   readonly index: number;
   /** Undefined if the key does not exist. */
@@ -55,7 +55,7 @@ export interface FailedCondition {
 
 export type HttpWriteResult =
   | ({ readonly ok: true } & WriteSuccess)
-  | { readonly ok: false; readonly failed: readonly FailedCondition[] };
+  | { readonly ok: false; readonly failed: readonly HttpFailedCondition[] };
 
 export type Writer = (write: HttpWrite, options: CallOptions & { timeoutMs: number }) => Promise<HttpWriteResult>;
 
@@ -111,7 +111,7 @@ export function jsonEntry({ key, value, revision, ttlMs, collection }: CurrentEn
  *
  * @param status - 412 for conditions in headers (If-Match, If-None-Match), and 409 for those of a transaction.
  */
-export function conditionFailed(status: 409 | 412, failed: readonly FailedCondition[]): HttpProblem {
+export function conditionFailed(status: 409 | 412, failed: readonly HttpFailedCondition[]): HttpProblem {
   const current = failed.map(({ index, current }) => ({ index, current: current ? jsonEntry(current) : null }));
   const currentRevision = failed[0]?.current?.revision;
   const headers = status === 412 && currentRevision !== undefined ? { ETag: `"${currentRevision}"` } : {};
