@@ -26,8 +26,8 @@ impl From<Exception> for JsError<ErrorCode> {
     }
 }
 
-pub fn bad_request(message: String) -> Exception {
-    Exception(ErrorCode::BadRequest, message)
+pub fn bad_request(message: impl Into<String>) -> Exception {
+    Exception(ErrorCode::BadRequest, message.into())
 }
 
 /// Converts a JavaScript number, which must be an integer from 0 to 2^53 - 1. `name` identifies the
@@ -111,9 +111,7 @@ pub fn check_disjoint(input: &Uint8ArraySlice<'_>, output: &Uint8ArraySlice<'_>)
         output.as_ref().as_ptr_range(),
     );
     if a.start < b.end && b.start < a.end {
-        Err(bad_request(
-            "the input and output buffers overlap".to_owned(),
-        ))
+        Err(bad_request("the input and output buffers overlap"))
     } else {
         Ok(())
     }

@@ -29,9 +29,8 @@ use crate::objects::{
 use crate::options::EngineOptions;
 use crate::tasks::{Blocking, to_notify};
 
-/// One JavaScript thread's handle on a storage engine, which owns a data directory: the WAL with
-/// the Raft logs of all groups, and the RocksDB store. In *stepped mode*, which the simulator uses,
-/// the engine has no threads and `step` drives all work.
+/// One JavaScript thread's handle on a storage engine. In stepped mode, the engine has no threads
+/// and `step` drives all work.
 ///
 /// Indexes, terms, revisions and WAL sequence numbers are integers below 2^53. Buffers are borrowed
 /// only for the duration of a call; data that is needed later is copied. Only `open`, `close`,
@@ -118,9 +117,8 @@ impl Engine {
         Ok(engine::copy_memory_disk(&from, &to)?)
     }
 
-    /// Returns the *membership record* that was last written to the named in-memory disk. It holds
-    /// what the node knows about the other nodes (see `setMembershipRecord`). Throws
-    /// ERAFT_DATA_MISSING if the disk has no data directory.
+    /// Returns the membership record that was last written to the named in-memory disk. See
+    /// `setMembershipRecord`. Throws ERAFT_DATA_MISSING if the disk has no data directory.
     #[napi(catch_unwind)]
     pub fn read_memory_disk_membership(name: String) -> Result<Uint8Array> {
         Ok(Uint8Array::new(engine::memory_membership_record(&name)?))
@@ -143,16 +141,16 @@ impl Engine {
         Ok(())
     }
 
-    /// Limits the number of client sessions (which deduplicate retried writes) per group, for
-    /// stores that are later opened on an in-memory disk. All nodes of a cluster must use the same
-    /// limit.
+    /// Limits the number of client sessions per group, for stores that are later opened on an
+    /// in-memory disk. All nodes of a cluster must use the same limit.
     #[napi(catch_unwind)]
     pub fn set_memory_disk_session_limit(name: String, sessions: u32) -> Result<()> {
-        Ok(engine::limit_memory_sessions(&name, sessions as usize)?)
+        engine::memory_store(&name)?.set_sessions_max(sessions as usize);
+        Ok(())
     }
 
-    /// Flips a few bits in one durable WAL frame (a checksummed unit of writing), chosen by `seed`,
-    /// on an in-memory disk. Returns a one-line description, or null if there is no such frame.
+    /// Flips a few bits in one durable WAL frame, chosen by `seed`, on an in-memory disk. Returns a
+    /// one-line description, or null if there is no such frame.
     ///
     /// Throws ERAFT_DATA_LOCKED if the disk is open.
     #[napi(catch_unwind)]
@@ -183,16 +181,14 @@ impl Engine {
         groups.iter().map(EngineGroup::from).collect()
     }
 
-    /// Durably clears the `uninitialized` flag, which marks a node that has never voted or
-    /// acknowledged an entry. Blocks. Called once, before the node's first vote or acknowledgement.
+    /// Durably clears the `uninitialized` flag. Blocks. Called once, before the node's first vote
+    /// or acknowledgement.
     #[napi(catch_unwind)]
     pub fn mark_initialized(&self) -> Result<()> {
         Ok(self.handle.mark_initialized()?)
     }
 
-    /// Returns the current incarnation as 16 hexadecimal digits. An incarnation is a random id that
-    /// the data directory gets each time it is opened. Peers use it to detect a *rollback*: the
-    /// replacement of the directory by an older copy.
+    /// Returns the current incarnation as 16 hexadecimal digits.
     #[napi(catch_unwind)]
     pub fn incarnation(&self) -> Result<String> {
         let incarnation = self.handle.incarnation()?;
@@ -261,8 +257,7 @@ impl Engine {
         ];
         // SAFETY: see `convert::output_slice`. This call takes no other buffer.
         let target = unsafe { out.as_mut() }.first_chunk_mut();
-        *target.ok_or_else(|| bad_request("the output array of poll is too short".to_owned()))? =
-            numbers;
+        *target.ok_or_else(|| bad_request("the output array of poll is too short"))? = numbers;
         Ok(())
     }
 
@@ -336,8 +331,7 @@ impl Engine {
     }
 }
 
-// The `Engine` methods for key ranges, transaction locks, splits and replica removal. Each Raft
-// group serves one key range; a split moves its upper keys to a new *child* group. "Allocates"
+// The `Engine` methods for key ranges, transaction locks, splits and replica removal. "Allocates"
 // marks methods that create JavaScript objects, and so should stay off hot paths.
 
 #[napi]
@@ -397,17 +391,15 @@ impl Engine {
     }
 }
 
-// The `Engine` methods for the Raft logs. A *record* is one encoded log entry, with a header and a
-// checksum. All groups share one WAL, which numbers its submissions with *WAL sequence numbers*.
+// The `Engine` methods for the Raft logs.
 
 /// How many numbers `inspectRecords` (the JavaScript name of `inspect_records`) writes per record.
 const FIELDS_PER_RECORD: usize = 8;
 
 #[napi]
 impl Engine {
-    /// Validates the CommandBatch (a client's encoded commands) in bytes[start..end). Returns its
-    /// number of commands, not counting sub-commands such as those of a transaction. Throws if the
-    /// batch is invalid.
+    /// Validates the CommandBatch in bytes[start..end). Returns its number of commands, not
+    /// counting sub-commands such as those of a transaction. Throws if the batch is invalid.
     #[napi(catch_unwind)]
     pub fn verify_batch(bytes: Uint8ArraySlice<'_>, start: u32, end: u32) -> Result<u32> {
         let batch = eraft_core::command::parse_batch(input_slice(&bytes, start, end)?);
@@ -420,9 +412,8 @@ impl Engine {
     /// `payloadEnd`. Writes the header and checksum into the 56 bytes at `start`, and pads the
     /// payload with zeros to a multiple of 8. Returns the end offset of the record.
     ///
-    /// `kind` is the entry's type, which is never 0. `time` is the leader's timestamp for the
-    /// entry, in milliseconds. The entry's `count` commands get consecutive revisions (as in etcd)
-    /// from `firstRevision` on.
+    /// `kind` is the entry's type, which is never 0. `time` is its log time, in milliseconds. The
+    /// entry's `count` commands get consecutive revisions from `firstRevision` on.
     #[napi(catch_unwind)]
     #[allow(clippy::too_many_arguments)] // passing an object would be slower
     pub fn seal_record(
@@ -521,9 +512,7 @@ impl Engine {
     ) -> Result<f64> {
         let states = hard_states
             .get(..hard_state_count as usize * 4)
-            .ok_or_else(|| {
-                bad_request("hardStates is shorter than hardStateCount requires".to_owned())
-            })?;
+            .ok_or_else(|| bad_request("hardStates is shorter than hardStateCount requires"))?;
         let states = states
             .chunks_exact(4)
             .map(parse_hard_state)
@@ -678,9 +667,9 @@ impl Engine {
     }
 
     /// Opens a stream that reads the group's data for a backup. It reads from `crossShardId`, a
-    /// cross-shard snapshot (a point-in-time view of several shards), or from the applied state if
-    /// it is absent. Nothing is written to disk. The response with `tag` is the stream's id as a
-    /// u32. `content` selects what is read (ts/proto/backup-content.ts).
+    /// cross-shard snapshot, or from the applied state if it is absent. Nothing is written to disk.
+    /// The response with `tag` is the stream's id as a u32. `content` selects what is read
+    /// (ts/proto/backup-content.ts).
     #[napi(catch_unwind)]
     pub fn open_stream(
         &self,
@@ -864,11 +853,10 @@ impl Engine {
         })
     }
 
-    /// Unsafe recovery, for a cluster that has lost its quorum permanently: builds the data
-    /// directory of a new cluster, with the Raft configuration `conf`, from all data of a surviving
-    /// node, committed or not. `token` is the `Engine.token` of that node's open engine. The new
-    /// directory replaces the old one at the next start. Resolves with the path at which the old
-    /// one will be kept.
+    /// Unsafe recovery: builds the data directory of a new cluster, with the Raft configuration
+    /// `conf`, from all data of a surviving node, committed or not. `token` is the `Engine.token`
+    /// of that node's open engine. The new directory replaces the old one at the next start.
+    /// Resolves with the path at which the old one will be kept.
     ///
     /// `snapshots` lists the ids of the engine's snapshots that are ahead of their group's log, and
     /// so hold newer data. The fields of `options` that name a directory or identify a node and its
@@ -907,11 +895,8 @@ impl Engine {
 
 // The `Engine` methods for the state machine.
 //
-// Entries are first *executed* in memory, which produces their *results*, and later *applied*:
-// written to RocksDB, where reads see them. A client's write is *acknowledged* after execution, so
-// possibly before reads see it. Work is *inline* if it runs on the calling thread. An asynchronous
-// request takes a `tag`, which its *response* repeats. A *read snapshot* is a pinned RocksDB
-// snapshot. ReadBatch, ResultBatch, ScanPage and the like are FlatBuffers messages.
+// A client's write is acknowledged after execution, so possibly before reads see it. An
+// asynchronous request takes a `tag`, which its response repeats.
 
 #[napi]
 impl Engine {
@@ -994,8 +979,8 @@ impl Engine {
         Ok(self.handle.submit_read(request, tag)?)
     }
 
-    /// Requests one page of the group's change log, the recent writes from which watches are
-    /// served. The ChangePage arrives through `takeResponses` with `tag`.
+    /// Requests one page of the group's change log. The ChangePage arrives through `takeResponses`
+    /// with `tag`.
     #[napi(catch_unwind)]
     pub fn read_changes(&self, group: u32, tag: u32, request: Uint8ArraySlice<'_>) -> Result<()> {
         let request = request.to_vec();
@@ -1053,7 +1038,7 @@ impl Engine {
     }
 
     /// Returns a time before which no key of the group expires, or Infinity if no key has a TTL.
-    /// The time is in log time, the replicated clock that log entries carry.
+    /// The time is in log time.
     #[napi(catch_unwind)]
     pub fn next_expiry(&self, group: u32) -> Result<f64> {
         let expiry = self
@@ -1063,8 +1048,7 @@ impl Engine {
     }
 
     /// Pins a read snapshot of the group's applied state, as part of the cross-shard snapshot
-    /// `snapshot_id`: a point-in-time view of several shards. Returns the transaction locks on the
-    /// group's keys.
+    /// `snapshot_id`. Returns the transaction locks on the group's keys.
     #[napi(catch_unwind)]
     pub fn pin_cross_shard_snapshot(
         &self,
@@ -1161,7 +1145,7 @@ impl Engine {
         Ok(to_js_number(self.handle.group_progress(group)?.applied))
     }
 
-    /// Returns the revision (a per-group command counter, as in etcd) of the last applied command.
+    /// Returns the revision of the last applied command.
     #[napi(catch_unwind)]
     pub fn revision(&self, group: u32) -> Result<f64> {
         Ok(to_js_number(self.handle.group_progress(group)?.revision))
@@ -1231,9 +1215,7 @@ impl Engine {
     #[napi(catch_unwind)]
     pub fn start_lease(&self, group: u32, expires_at_ms: f64, log_time_horizon: f64) -> Result<()> {
         if expires_at_ms.is_nan() || log_time_horizon.is_nan() {
-            return Err(bad_request(
-                "the times of a lease must not be NaN".to_owned(),
-            ));
+            return Err(bad_request("the times of a lease must not be NaN"));
         }
         let horizon = log_time_horizon.ceil() as u64; // saturates
         Ok(self.handle.start_lease(group, expires_at_ms, horizon)?)

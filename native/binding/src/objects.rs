@@ -16,13 +16,11 @@ fn vote_to_js(vote: Vote) -> f64 {
 /// The identity of a data directory.
 #[napi(object)]
 pub struct EngineIdentity {
-    /// A hash of the cluster's name and initial members, as 32 hexadecimal digits. Equal on all
-    /// nodes that may bootstrap a cluster together.
+    /// 32 hexadecimal digits.
     pub bootstrap_id: String,
     pub node_id: u32,
-    /// A random id that the directory received when it was created, as 16 hexadecimal digits.
+    /// 16 hexadecimal digits.
     pub directory_id: String,
-    /// True if the node has never voted or acknowledged an entry.
     pub uninitialized: bool,
     /// 32 random hexadecimal digits, new at each start. They become the cluster id if this node
     /// bootstraps the cluster.
@@ -32,7 +30,7 @@ pub struct EngineIdentity {
 impl EngineIdentity {
     pub fn new(identity: Identity, candidate_cluster_id: [u8; 16]) -> EngineIdentity {
         EngineIdentity {
-            bootstrap_id: identity.bootstrap_id_hex(),
+            bootstrap_id: Hex(&identity.bootstrap_id).to_string(),
             node_id: identity.node_id,
             directory_id: identity.directory_id_hex(),
             uninitialized: identity.uninitialized,
@@ -41,7 +39,7 @@ impl EngineIdentity {
     }
 }
 
-/// The state of one Raft group in the WAL and the store (RocksDB) at startup.
+/// The state of one Raft group in the WAL and the store at startup.
 #[napi(object)]
 pub struct EngineGroup {
     pub group: u32,
@@ -57,10 +55,9 @@ pub struct EngineGroup {
     pub term_runs: Float64Array,
     /// The encoded size in bytes of each entry from compactedIndex + 1 to lastIndex.
     pub sizes: Uint32Array,
-    /// The log time at the last entry, in milliseconds. Log time is a clock that the leader stores
-    /// in each entry.
+    /// The log time at the last entry, in milliseconds.
     pub last_time: f64,
-    /// The lowest revision (a per-group command counter, as in etcd) that the next entry may use.
+    /// The lowest revision that the next entry may use.
     pub next_revision: f64,
     /// The log index up to which `conf`, the encoded Raft configuration that was saved last,
     /// accounts for the configuration entries.
@@ -254,10 +251,9 @@ pub struct EngineSplitChild {
     /// The log index of the parent's entry that made the split. The child's log starts after it.
     pub index: f64,
     pub term: f64,
-    /// The log time at the split entry, in milliseconds. Log time is a clock that the leader stores
-    /// in each entry.
+    /// The log time at the split entry, in milliseconds.
     pub time: f64,
-    /// The last revision (a per-group command counter, as in etcd) assigned before the split.
+    /// The last revision assigned before the split.
     pub revision: f64,
     /// The child's initial Raft configuration, encoded.
     pub conf: Uint8Array,
@@ -284,7 +280,7 @@ pub struct EngineDescriptor {
     pub start: Uint8Array,
     /// The exclusive upper bound. Empty means unbounded.
     pub end: Uint8Array,
-    /// True if the group holds system keys (cluster metadata) rather than client data.
+    /// True if the group holds system keys rather than client data.
     pub system: bool,
     /// The approximate size of the keys and values on disk.
     pub bytes: f64,
@@ -301,8 +297,7 @@ impl From<(KeyRange, u64)> for EngineDescriptor {
     }
 }
 
-/// A lock of a cross-shard transaction (two-phase commit), in which this group is a participant or
-/// the coordinator.
+/// A lock of a cross-shard transaction, in which this group is a participant or the coordinator.
 #[napi(object)]
 pub struct EngineTxnLock {
     /// The lock's unique 16-byte id, which the TypeScript code calls its name.
@@ -327,8 +322,7 @@ impl From<TxnLockInfo> for EngineTxnLock {
     }
 }
 
-/// The tombstone of a replica: a durable mark that it was removed from this node, which keeps it
-/// from being created again.
+/// The tombstone of a replica that was removed from this node.
 #[napi(object)]
 pub struct EngineTombstone {
     pub group: u32,
@@ -349,17 +343,16 @@ pub struct EngineSnapshot {
     pub chunks: u32,
     /// The size of the whole file.
     pub bytes: f64,
-    /// The log time at the last entry included, in milliseconds. Log time is a clock that the
-    /// leader stores in each entry.
+    /// The log time at the last entry included, in milliseconds.
     pub time: f64,
-    /// The lowest revision (a per-group command counter, as in etcd) that the next entry may use.
+    /// The lowest revision that the next entry may use.
     pub next_revision: f64,
     /// The encoded Raft configuration, if one was saved.
     pub conf: Option<Uint8Array>,
     /// The key range is `start..end`. An empty bound is unbounded.
     pub start: Uint8Array,
     pub end: Uint8Array,
-    /// True if the range holds cluster metadata instead of client keys.
+    /// True if the range holds system keys instead of client keys.
     pub system: bool,
 }
 

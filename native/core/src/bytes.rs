@@ -21,6 +21,11 @@ pub fn put_u64(bytes: &mut [u8], offset: usize, number: u64) {
     bytes[offset..offset + 8].copy_from_slice(&number.to_le_bytes());
 }
 
+#[inline]
+pub fn is_zero(bytes: &[u8]) -> bool {
+    bytes.iter().all(|&byte| byte == 0)
+}
+
 /// Decodes an optional id or time, which is stored as zeros if it is absent. `unwrap_or_default`
 /// encodes it.
 pub fn nonzero<T: Default + PartialEq>(value: T) -> Option<T> {

@@ -1,5 +1,5 @@
-//! A *record* is the encoding of one Raft log entry. The same bytes are stored on the leader's
-//! disk, sent over the network, stored on the follower's disk and applied to the state machine.
+//! The encoding of records. The same bytes are stored on the leader's disk, sent over the network,
+//! stored on the follower's disk and applied to the state machine.
 //!
 //! `seal_payload` fills in the header and checksum of a record. `parse` and `records` verify bytes
 //! from a disk or a peer, and return views without copying. The leader computes the checksum once,
@@ -9,9 +9,7 @@
 //!
 //! May import: `bytes`.
 
-use std::iter::FusedIterator;
-
-use crate::bytes::{u32_at, u64_at};
+use crate::bytes::{is_zero, u32_at, u64_at};
 
 pub const RECORD_HEADER_BYTES: usize = 56;
 /// Records start and end at multiples of this.
@@ -31,8 +29,7 @@ pub const KIND_COMMANDS: u8 = 2;
 /// A new Raft configuration: the payload is a `ConfState`, the FlatBuffers table that lists the
 /// group's members.
 pub const KIND_CONF: u8 = 3;
-/// A shard split, in which the Raft group hands some or all of its keys to a new group. See
-/// `command::Split`.
+/// A shard split. See `command::Split`.
 pub const KIND_SPLIT: u8 = 4;
 /// The maximum size of an encoded `ConfState`.
 pub const CONF_BYTES_MAX: usize = 64 * 1024;
@@ -49,11 +46,9 @@ pub struct Header {
     pub group: u32,
     pub index: u64,
     pub term: u64,
-    /// Log time in milliseconds: a clock that the leader advances through the log, and that decides
-    /// key expiry.
+    /// Log time in milliseconds.
     pub time: u64,
-    /// The revision of the entry's first command. Revisions number a group's commands
-    /// consecutively, and serve as the versions of keys.
+    /// The revision of the entry's first command.
     pub first_revision: u64,
     /// The number of commands.
     pub count: u32,
@@ -94,9 +89,10 @@ pub const fn padded_size(payload_bytes: usize) -> usize {
 /// `RECORD_HEADER_BYTES`.
 ///
 /// ```text
-/// 0        4        8         9      10      12      16      24     32     40               48    
-///  52     56 | crc32c | length | version | kind | flags | group | index | term | time | first
-///  revision | count | zero | payload … | zero … |
+/// 0        4        8         9      10      12      16      24     32     40
+/// | crc32c | length | version | kind | flags | group | index | term | time | …
+/// 40               48      52     56
+/// | first revision | count | zero | payload … | zero … |
 /// ```
 /// Integers are little-endian. `length` is the size of the payload only. `crc32c` covers all
 /// following bytes, including the padding. `kind` is never 0, so the zeros of a preallocated file
@@ -175,9 +171,12 @@ impl<'a> RecordView<'a> {
     }
 }
 
+/// A record, or the reason why the bytes are not one.
+pub type Parsed<'a> = Result<RecordView<'a>, RecordError>;
+
 /// Parses the record at the start of `bytes` and verifies its checksum. Ignores any bytes after the
 /// record.
-pub fn parse(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
+pub fn parse(bytes: &[u8]) -> Parsed<'_> {
     let view = split_first_record(bytes)?;
     let computed = crc32c::crc32c(&view.bytes[4..]);
     if computed != view.checksum() {
@@ -191,53 +190,31 @@ pub fn parse(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
 
 /// Like `parse`, but skips the checksum. Use it only for bytes that this process has already sealed
 /// or verified.
-pub fn parse_trusted(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
+pub fn parse_trusted(bytes: &[u8]) -> Parsed<'_> {
     check_version_and_reserved(split_first_record(bytes)?)
 }
 
 /// Iterates over the records in `bytes`, verifying each with `parse`. Stops after the first error.
-pub fn records(bytes: &[u8]) -> Records<'_> {
-    Records {
-        remaining: bytes,
-        parse,
-    }
+pub fn records(bytes: &[u8]) -> impl Iterator<Item = Parsed<'_>> {
+    parse_all(bytes, parse)
 }
 
 /// Like `records`, but skips the checksums. Use it only for bytes that this process has already
 /// sealed or verified.
-pub fn records_without_checksum_check(bytes: &[u8]) -> Records<'_> {
-    Records {
-        remaining: bytes,
-        parse: parse_trusted,
-    }
+pub fn records_without_checksum_check(bytes: &[u8]) -> impl Iterator<Item = Parsed<'_>> {
+    parse_all(bytes, parse_trusted)
 }
 
-/// The iterator returned by `records` and `records_without_checksum_check`.
-pub struct Records<'a> {
-    remaining: &'a [u8],
-    parse: fn(&[u8]) -> Result<RecordView<'_>, RecordError>,
-}
-
-impl<'a> Iterator for Records<'a> {
-    type Item = Result<RecordView<'a>, RecordError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.remaining.is_empty() {
-            return None;
-        }
-        let parsed = (self.parse)(self.remaining);
-        self.remaining = match parsed {
-            Ok(view) => &self.remaining[view.bytes.len()..],
-            Err(_) => &[],
-        };
+fn parse_all(mut bytes: &[u8], parse: fn(&[u8]) -> Parsed<'_>) -> impl Iterator<Item = Parsed<'_>> {
+    std::iter::from_fn(move || {
+        let parsed = (!bytes.is_empty()).then(|| parse(bytes))?;
+        bytes = parsed.map_or(&[], |view| &bytes[view.bytes.len()..]);
         Some(parsed)
-    }
+    })
 }
-
-impl FusedIterator for Records<'_> {}
 
 /// Finds the end of the first record. Validates only its length.
-fn split_first_record(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
+fn split_first_record(bytes: &[u8]) -> Parsed<'_> {
     if bytes.len() < RECORD_HEADER_BYTES {
         return Err(RecordError::Truncated { bytes: bytes.len() });
     }
@@ -258,18 +235,14 @@ fn split_first_record(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
 
 /// Checks the version, the kind and the reserved bytes. `parse` calls it after verifying the
 /// checksum, so that a flipped bit is reported as corruption and not as a newer format.
-fn check_version_and_reserved(view: RecordView<'_>) -> Result<RecordView<'_>, RecordError> {
+fn check_version_and_reserved(view: RecordView<'_>) -> Parsed<'_> {
     let bytes = view.bytes;
     if bytes[8] != RECORD_VERSION {
         return Err(RecordError::Version { found: bytes[8] });
     }
     let padding = &bytes[RECORD_HEADER_BYTES + view.payload_bytes..];
     let reserved_fields = [&bytes[10..12], &bytes[52..56], padding];
-    if bytes[9] == 0
-        || reserved_fields
-            .iter()
-            .any(|part| part.iter().any(|&byte| byte != 0))
-    {
+    if bytes[9] == 0 || !reserved_fields.into_iter().all(is_zero) {
         return Err(RecordError::Reserved);
     }
     Ok(view)

@@ -15,9 +15,9 @@ use std::path::Path;
 use eraft_core::record::{KIND_CONF, KIND_NOOP};
 use eraft_core::sys::{FileSystem, MemoryFileSystem, write_file_durably};
 use eraft_core::wal::internals::{
-    CheckpointedGroup, FrameScanner, GroupRepairState, IntactRange, Item, RepairState, Replayer,
-    SalvageScan, Stage, items, parse_submission, recover_or_repair, segment_numbers, segment_path,
-    u32_at,
+    CheckpointedGroup, FrameScanner, GroupRepairState, IntactRange, Item, Rebase, RepairState,
+    Replayer, SalvageScan, Stage, items, parse_submission, recover_or_repair, segment_numbers,
+    segment_path, u32_at,
 };
 use eraft_core::wal::layout::*;
 use eraft_core::wal::{Base, Batch, Damage, HardState, WalError};
@@ -65,13 +65,15 @@ fn fuzz_segment(bytes: &mut [u8]) -> bool {
         return false;
     };
     let (mut scanner, mut replayer) = (FrameScanner::new(bytes, header), Replayer::default());
-    replayer.begin_segment(/* segment */ 1, Path::new(""));
+    let first_header = SegmentHeader {
+        segment: 1,
+        ..header
+    };
+    replayer
+        .begin_segment(Path::new(""), &first_header)
+        .expect("any segment can be the first");
     while let Some(frame) = scanner.next_frame() {
-        if frame.header.kind == FrameKind::Seal
-            || replayer
-                .apply_frame(Path::new(""), /* offset */ 0, &frame)
-                .is_err()
-        {
+        if frame.header.kind == FrameKind::Seal || replayer.apply_frame(&frame).is_err() {
             break;
         }
         assert!(
@@ -172,7 +174,7 @@ fn sample_items() -> [Item<'static>; 6] {
             index: 1,
             conf: b"members",
         },
-        Item::Base {
+        Item::Base(Rebase {
             group,
             base: Base {
                 index: 1,
@@ -180,7 +182,7 @@ fn sample_items() -> [Item<'static>; 6] {
                 ..Base::default()
             },
             keeps_entries: false,
-        },
+        }),
         Item::RemoveGroup { group: 2 },
     ]
 }

@@ -1,6 +1,5 @@
-//! Applies committed log entries to the store in two steps. Entries are first *executed* in memory,
-//! in log order, which produces their results. The accumulated apply batch is *written* to RocksDB
-//! later.
+//! Applies committed log entries to the store in two steps. Entries are first executed, in log
+//! order, and the accumulated apply batch is written later.
 //!
 //! `ts/multiraft/log/applier.ts` decides *when* a replica asks for each step, and up to which
 //! index, because it knows what is committed and whether a client waits. This file decides *on
@@ -11,7 +10,7 @@
 //! otherwise. `store/store.rs` explains why results may be returned before the write.
 //!
 //! All groups share the apply thread, so it gives up on an entry that takes more than a few
-//! milliseconds, such as a long script. The *expensive-entry thread* then executes that entry. It
+//! milliseconds, such as a long script. The expensive-entry thread then executes that entry. It
 //! serves the waiting groups in turn, one entry each, and delays no group with only cheap entries.
 //!
 //! `apply_queue.rs` holds the pending work, and the permits to execute and to write.
@@ -51,9 +50,9 @@ use super::os_error;
 use super::reserve::DiskSpace;
 use super::split::SplitChildren;
 use crate::panics::catch_panic;
-use crate::record::{self, RecordView};
+use crate::record;
 use crate::store::{AppliedPosition, ApplyMode, CallLimits, Store, StoreError};
-use crate::wal::{Wal, WalError};
+use crate::wal::{Chunk, Wal, WalError};
 
 /// Limit on the total size of all groups' unwritten apply batches. At the limit, execution waits
 /// until the largest batch is written. Groups that cannot be written now do not count, because they
@@ -254,7 +253,6 @@ impl Applier {
         }
         let from = job.group.executed.load(Ordering::Acquire) + 1;
         let bytes_max = self.inline_bytes_max * EXECUTE_INLINE_FACTOR;
-        // The WAL's tail is its in-memory copy of the newest entries.
         let Some((chunks, last)) = self.wal.tail_chunks(group, from, job.to, bytes_max) else {
             return false;
         };
@@ -266,7 +264,6 @@ impl Applier {
     /// `UNWRITTEN_BYTES_MAX`. That batch must be written before execution continues.
     fn group_to_write_first(&self) -> Option<u32> {
         let unwritable = self.apply_queue.unwritable_groups();
-        // *Open batch* is the store's name for an unwritten apply batch.
         let is_full =
             self.store.apply_states.open_bytes_excluding(&unwritable) >= UNWRITTEN_BYTES_MAX;
         is_full
@@ -444,20 +441,15 @@ impl Applier {
     /// indexes. With `non_blocking` it fails with `Busy` if RocksDB would stall the write.
     fn write_all(&self, groups: &[Arc<Group>], non_blocking: bool) -> Result<(), ApplyError> {
         let ids: Vec<u32> = groups.iter().map(|group| group.id).collect();
+        let failed = |cause| write_failed(&ids, cause);
         catch_panic(|| self.store.write_all(&ids, non_blocking))
-            .map_err(|panic| {
-                ApplyError::Fatal(write_failed(
-                    &ids,
-                    EngineError::new(ErrorCode::Failed, panic),
-                ))
-            })?
-            .map_err(|error| classify_store_error(error, |cause| write_failed(&ids, cause)))?;
+            .map_err(|panic| ApplyError::Fatal(failed(EngineError::new(ErrorCode::Failed, panic))))?
+            .map_err(|error| classify_store_error(error, failed))?;
         // Scans slow down while many deletions are in the memtables.
         if self.store.flusher.has_many_deletions() {
             self.maintenance.request_flush();
         }
         self.disk_space.set_store_full(false);
-        // Requests a flush if the memtables are large, and checks the free disk space.
         self.maintenance.on_store_write();
         // If this write split a group, create the new (child) group's log in the WAL and notify the
         // JavaScript threads. This comes first, so that a thread that sees the parent's new applied
@@ -467,7 +459,6 @@ impl Applier {
             .map_err(ApplyError::Fatal)?;
         for group in groups {
             let applied = self.store.applied(group.id);
-            // A revision is the sequence number of a command, as in etcd.
             group.revision.store(applied.revision, Ordering::Release);
             group.applied.store(applied.index, Ordering::Release);
         }
@@ -489,9 +480,21 @@ impl Applier {
         Ok(())
     }
 
-    /// Executes entries starting at index `from`. Reads them from the WAL's in-memory tail without
-    /// copying if possible, and otherwise from disk. Returns the position of the last executed
-    /// entry.
+    /// Returns the job's next records, starting at index `from`. Takes them from the WAL's tail
+    /// without copying if possible, and otherwise reads them from disk.
+    fn read(&self, job: &ExecuteJob, from: u64, runner: Runner) -> Result<Vec<Chunk>, ApplyError> {
+        let group = job.group.id;
+        match self.wal.tail_chunks(group, from, job.to, EXECUTE_BYTES_MAX) {
+            Some((chunks, _)) => Ok(chunks),
+            None if runner == Runner::Inline => Err(ApplyError::Busy),
+            None => match self.wal.read(group, from, job.to, EXECUTE_BYTES_MAX) {
+                Ok(records) => Ok(vec![Chunk::from(records)]),
+                Err(error) => Err(classify_wal_error(group, from, &error)),
+            },
+        }
+    }
+
+    /// Executes entries starting at index `from`. Returns the position of the last executed entry.
     fn read_and_execute(
         &self,
         job: &ExecuteJob,
@@ -500,41 +503,17 @@ impl Applier {
         results: &mut Vec<u8>,
     ) -> Result<AppliedPosition, ApplyError> {
         let group = job.group.id;
-        if let Some((chunks, _)) = self.wal.tail_chunks(group, from, job.to, EXECUTE_BYTES_MAX) {
-            // A record is one encoded log entry. `records_without_checksum_check` does not verify
-            // their checksums again.
-            let mut records = chunks
-                .iter()
-                .flat_map(|chunk| record::records_without_checksum_check(chunk))
-                .map_while(Result::ok);
-            return self.execute_records(job, from, &mut records, runner, results);
-        }
-        if runner == Runner::Inline {
-            return Err(ApplyError::Busy);
-        }
-        let chunk = self
-            .wal
-            .read(group, from, job.to, EXECUTE_BYTES_MAX)
-            .map_err(|error| classify_wal_error(group, from, &error))?;
-        let mut records = record::records_without_checksum_check(&chunk).map_while(Result::ok);
-        self.execute_records(job, from, &mut records, runner, results)
-    }
-
-    fn execute_records<'r>(
-        &self,
-        job: &ExecuteJob,
-        from: u64,
-        records: &mut dyn Iterator<Item = RecordView<'r>>,
-        runner: Runner,
-        results: &mut Vec<u8>,
-    ) -> Result<AppliedPosition, ApplyError> {
-        let group = job.group.id;
+        let chunks = self.read(job, from, runner)?;
         let mode = ApplyMode {
             wants_results: job.want_results,
             no_slowdown: runner == Runner::Inline,
         };
         let mut log_bytes = 0;
-        let mut records = records.inspect(|record| log_bytes += record.bytes().len());
+        let mut records = chunks
+            .iter()
+            .flat_map(|chunk| record::records_without_checksum_check(chunk))
+            .map_while(Result::ok)
+            .inspect(|record| log_bytes += record.bytes().len());
         let (executed, cost) = self
             .store
             .execute_within(runner.call_limits(), group, &mut records, mode, results)
@@ -546,11 +525,8 @@ impl Applier {
         }
         // Success without progress would make the caller loop forever.
         if executed.index < from {
-            return Err(ApplyError::Fatal(apply_failed(
-                group,
-                from,
-                "the log has no entry at that index",
-            )));
+            let error = apply_failed(group, from, "the log has no entry at that index");
+            return Err(ApplyError::Fatal(error));
         }
         self.maintenance.on_executed(log_bytes, cost);
         Ok(executed)

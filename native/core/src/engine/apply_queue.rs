@@ -1,10 +1,8 @@
 //! The apply thread's work queue, and the permits that serialize execution and writing.
 //!
-//! Applying a Raft group's log entries has two steps: they are *executed* in memory, and their
-//! accumulated effects (an *apply batch*) are later *written* to RocksDB. A caller may also run
-//! either step *inline*, on its own thread, if it obtains the permit. The callers are JavaScript
-//! threads. Each has its own `CompletionQueues`, through which it receives results and
-//! notifications.
+//! A caller may also execute or write *inline*, on its own thread, if it obtains the permit. The
+//! callers are JavaScript threads. Each has its own `CompletionQueues`, through which it receives
+//! results and notifications.
 //!
 //! While a group's batch is being written, or after that write has failed, RocksDB is *stale*: it
 //! lacks that batch. The store then executes only those entries of the group that need no read from

@@ -1,5 +1,5 @@
-//! Verifies and loads a *chain*: a full backup and the incremental backups after it. One file is
-//! open at a time, so the length of a chain affects neither memory nor file descriptors.
+//! Verifies and loads a chain of backups. One file is open at a time, so the length of a chain
+//! affects neither memory nor file descriptors.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -62,10 +62,8 @@ impl BackupChain<'_> {
         }
         for file in self.increments {
             for shard in Reader::open_all(fs, file)? {
-                let (applied, mut rows) = (
-                    applied_position_of(shard.header()),
-                    IncrementReader::default(),
-                );
+                let applied = applied_position_of(shard.header());
+                let mut rows = IncrementReader::default();
                 for_each_row(
                     shard,
                     |_, _| true,

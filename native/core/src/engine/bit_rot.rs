@@ -1,10 +1,9 @@
-//! Fault injection: flips bits in durable WAL frames on an in-memory disk. A frame is the WAL's
-//! checksummed unit of writing.
+//! Fault injection: flips bits in durable WAL frames on an in-memory disk.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::error::{EngineError, ErrorCode};
+use super::error::EngineError;
 use super::memory_disk;
 use crate::sys::{MemoryFileSystem, Prng};
 use crate::wal::layout::IndexRange;
@@ -19,13 +18,7 @@ const FLIPPED_BITS_MAX: u64 = 3;
 ///
 /// @throws ERAFT_DATA_LOCKED if an engine has the disk open
 pub fn inject_bit_rot(name: &str, seed: u64) -> Result<Option<String>, EngineError> {
-    let disk = memory_disk::disk(name)?.files;
-    if disk.is_locked() {
-        return Err(EngineError::new(
-            ErrorCode::DataLocked,
-            format!("cannot inject bit rot into the disk '{name}' while it is open"),
-        ));
-    }
+    let disk = memory_disk::closed_disk(name, "inject bit rot into")?.files;
     let frames = corruptible_frames(&disk)?;
     if frames.is_empty() {
         return Ok(None);

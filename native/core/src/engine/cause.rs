@@ -1,5 +1,4 @@
-//! Machine-readable causes of storage engine errors. The *log* is the WAL that all Raft groups of a
-//! node share, and the *store* is the RocksDB state machine.
+//! Machine-readable causes of storage engine errors.
 
 use std::io;
 use std::path::PathBuf;
@@ -15,8 +14,7 @@ pub enum Cause {
     WrongNode { found: u32, expected: u32 },
     /// The data directory belongs to another cluster.
     WrongCluster,
-    /// `subdirectory` has files, but the identity file, which names the directory's node and
-    /// cluster, is missing.
+    /// `subdirectory` has files, but the identity file is missing.
     IdentityMissing { subdirectory: &'static str },
     /// The node has taken part in a cluster, but has no log files.
     LogMissing,

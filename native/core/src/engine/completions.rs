@@ -14,6 +14,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::{Condvar, Mutex, RwLock};
 
 use super::error::{EngineError, ErrorCode};
+use crate::bytes::u32_at;
 
 /// Tells the JavaScript thread to poll the engine. Called from any thread, and must neither block
 /// nor panic.
@@ -28,7 +29,7 @@ pub type Notify = Box<dyn Fn() + Send + Sync>;
 /// `batches` is the number of client command batches in the entry, and `bytes` is the length after
 /// the header. The store writes the first 24 bytes, and `take_results` adds the group.
 pub const RESULT_HEADER_BYTES: usize = 32;
-/// The part of the result header that the store (the key-value state machine) writes.
+/// The part of the result header that the store writes.
 const STORE_HEADER_BYTES: usize = 24;
 
 /// The size of a response header: `length u32, tag u32, status u32, zero u32`. `length` bytes
@@ -60,8 +61,9 @@ struct ResponseQueue {
     in_flight_bytes: usize,
 }
 
-/// The completion queues of one `EngineHandle`, which is one JavaScript thread's access to the
-/// engine. Their size is bounded; see `has_results_capacity` and `admit`.
+/// The completion queues of one `EngineHandle`. Their size is bounded; see `has_results_capacity`
+/// and `admit`.
+#[derive(Default)]
 pub struct CompletionQueues {
     notify: Option<Notify>,
     /// True if the next `wake` calls `notify`.
@@ -89,15 +91,9 @@ impl CompletionQueues {
         CompletionQueues {
             notify,
             armed: AtomicBool::new(true),
-            results: Mutex::default(),
-            results_bytes: AtomicUsize::new(0),
             results_bytes_max,
-            results_taken: Condvar::new(),
-            detached: AtomicBool::new(false),
-            responses: Mutex::default(),
-            responses_taken: Condvar::new(),
-            responses_bytes: AtomicUsize::new(0),
             responses_bytes_max,
+            ..CompletionQueues::default()
         }
     }
 
@@ -314,8 +310,7 @@ fn copy_entry_results(group_results: &mut GroupResults, out: &mut [u8]) -> (usiz
 /// Returns the length, including the header, of the first entry's results in the store's output.
 /// Reads the header's `bytes` field, at offset 20.
 fn entry_results_length(entry_results: &[u8]) -> usize {
-    let bytes = entry_results[20..24].try_into().expect("four bytes");
-    STORE_HEADER_BYTES + u32::from_le_bytes(bytes) as usize
+    STORE_HEADER_BYTES + u32_at(entry_results, 20) as usize
 }
 
 /// Sends the response to one admitted request.

@@ -266,7 +266,8 @@ impl Core {
     /// Closes the components once the threads have ended. See `Engine::close`.
     pub fn close(&self, flush: bool) {
         self.maintainer.on_close();
-        self.reads.clear();
+        // Queued reads hold RocksDB snapshots, which keep the store open.
+        self.reads.jobs.clear();
         self.apply_queue.clear();
         self.snapshot_worker.lock().clear();
         if flush && self.health.failure().is_none() {

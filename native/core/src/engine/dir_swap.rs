@@ -1,5 +1,5 @@
-//! The directory swap that ends an unsafe recovery (making a new cluster from one surviving node).
-//! A new data directory is built inside the old one, and then replaces the old contents.
+//! The directory swap that ends an unsafe recovery. A new data directory is built inside the old
+//! one, and then replaces the old contents.
 //!
 //! ```text
 //! recovering/        being built; deleted and rebuilt after an interruption

@@ -8,8 +8,8 @@ use crate::wal::{Wal, WalError};
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Blocks until a write that was submitted to the WAL is durable. `submitted` is the result of the
-/// submitting call: the write's WAL sequence number, or an error. If `stepped` (the simulator's
-/// mode), the WAL has no thread of its own and is driven on the calling thread.
+/// submitting call: the write's WAL sequence number, or an error. In stepped mode, the WAL is
+/// driven on the calling thread.
 ///
 /// @throws ERAFT_IO, ERAFT_DISK_FULL
 pub(super) fn await_durable(

@@ -110,11 +110,9 @@ impl EngineError {
         }
     }
 
-    pub(super) fn with_cause(self, cause: Cause) -> EngineError {
-        EngineError {
-            cause: Some(cause),
-            ..self
-        }
+    pub(super) fn with_cause(mut self, cause: Cause) -> EngineError {
+        self.cause = Some(cause);
+        self
     }
 
     pub(super) fn with_errno(self, errno: Option<i32>) -> EngineError {

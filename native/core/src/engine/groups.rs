@@ -8,12 +8,9 @@ use rustc_hash::FxHashMap;
 
 use crate::store::AppliedPosition;
 
-/// The id of the meta group: the Raft group that holds the cluster's metadata, and all keys until
-/// the first split.
 pub const META_GROUP: u32 = 1;
 
-/// The engine's view of one Raft group: how far its log is durable, executed (in memory) and
-/// applied (written to RocksDB).
+/// The engine's view of one Raft group: how far its log is durable, executed and applied.
 pub(crate) struct Group {
     pub id: u32,
     /// The last index executed, whether or not it has been written to RocksDB.
@@ -22,7 +19,7 @@ pub(crate) struct Group {
     pub results_queued: AtomicU64,
     /// The last index written to RocksDB, and so visible to reads.
     pub applied: AtomicU64,
-    /// The key-value revision, a counter of the group's commands, as of the `applied` index.
+    /// The revision as of the `applied` index.
     pub revision: AtomicU64,
     /// The index up to which the Raft layer allows log compaction. Compaction also stops at the
     /// last index that RocksDB has flushed to disk.
@@ -37,9 +34,8 @@ pub(crate) struct Group {
 /// waits for the previous one.
 const CONFS_MAX: usize = 16;
 
-/// Derives a group's durable `index` from WAL sequence numbers, which number the submissions (write
-/// requests) of all groups to the shared WAL. `in_flight` holds (WAL sequence number, last index)
-/// for each of this group's submissions that is not yet known to be durable.
+/// Derives a group's durable `index` from WAL sequence numbers. `in_flight` holds (WAL sequence
+/// number, last index) for each of this group's submissions that is not yet known to be durable.
 #[derive(Default)]
 struct DurableTracker {
     index: u64,

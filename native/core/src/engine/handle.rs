@@ -1,5 +1,5 @@
 //! The entry points of the storage engine: `Engine` is an open data directory, and `EngineHandle`
-//! is one JavaScript thread's access to it. The *store* is the key-value state machine on RocksDB.
+//! is one JavaScript thread's access to it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
@@ -21,7 +21,7 @@ use super::options::{Options, validate_options};
 use super::os_error::write_error;
 use super::reads::ReadRequest;
 use super::snapshots::catalog::SnapshotInfo;
-use super::snapshots::manager::SnapshotRequest;
+use super::snapshots::manager::{Job, SnapshotRequest};
 use crate::command::parse_read;
 use crate::record;
 use crate::snapshot::{PART_BYTES_MAX, SnapshotId};
@@ -84,14 +84,10 @@ impl Engine {
     /// Runs `work` on the open engine. A panic in it fails the engine.
     ///
     /// @throws ERAFT_CLOSED after `close`, ERAFT_FAILED if `work` panics
-    pub(super) fn with_core<R>(
-        &self,
-        work: impl FnOnce(&Core) -> Result<R, EngineError>,
-    ) -> Result<R, EngineError> {
+    pub(super) fn with_core<R>(&self, work: impl FnOnce(&Core) -> R) -> Result<R, EngineError> {
         let core = self.core.read();
         let core = core.as_ref().ok_or_else(EngineError::closed)?;
-        core.health
-            .catch_panic("the storage engine", || work(core))?
+        core.health.catch_panic("the storage engine", || work(core))
     }
 
     /// Stops the threads, writes a clean-shutdown marker to the WAL, closes all files and unlocks
@@ -130,7 +126,7 @@ impl Engine {
 
     /// Returns the name of the engine's in-memory disk, for fault injection.
     pub fn memory_disk(&self) -> Result<String, EngineError> {
-        let name = self.with_core(|core| Ok(core.options.memory_disk.clone()))?;
+        let name = self.with_core(|core| core.options.memory_disk.clone())?;
         name.ok_or_else(|| EngineError::bad_request("fault injection requires an in-memory disk"))
     }
 }
@@ -165,8 +161,7 @@ pub enum Lookup {
 /// The result of `poll`. Mirrors `StorageProgress` in ts/storage/storage.ts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Each write submitted to the WAL gets a sequence number. All writes up to this number are
-    /// durable.
+    /// All submissions up to this WAL sequence number are durable.
     pub durable_seq: u64,
     /// The terms and votes of all writes up to this sequence number are durable. It can exceed
     /// `durable_seq`, because they are written ahead of queued log entries.
@@ -201,13 +196,11 @@ impl EngineHandle {
         let completions = engine.with_core(|core| {
             // In stepped mode (see `step`) the simulator polls, and needs no notifications.
             let notify = notify.filter(|_| !core.options.stepped);
-            let (results_max, responses_max) = (
-                core.options.results_bytes_max,
-                core.options.responses_bytes_max,
-            );
+            let results_max = core.options.results_bytes_max;
+            let responses_max = core.options.responses_bytes_max;
             let completions = Arc::new(CompletionQueues::new(notify, results_max, responses_max));
             core.subscribers.add(&completions);
-            Ok(completions)
+            completions
         })?;
         engine.handle_count.fetch_add(1, Ordering::SeqCst);
         Ok(EngineHandle {
@@ -232,31 +225,26 @@ impl EngineHandle {
                 self.engine.close(/* flush */ false);
                 return;
             }
-            let result = self.engine.with_core(|core| {
+            // Fails only if the engine is closed, which ends all leases and streams.
+            let _ = self.engine.with_core(|core| {
                 if self.has_started_lease.load(Ordering::SeqCst) {
                     core.leases.end_all();
                 }
-                // Close the backup streams that this handle was reading.
-                core.snapshots.close_abandoned_streams();
-                Ok(())
+                core.snapshots.jobs.push(Job::CloseAbandonedStreams);
             });
-            let _ = result; // fails only if the engine is closed, which ends all streams
         }
     }
 
     /// Runs `work` on the engine's shared state. Fails if this handle is detached or the engine is
     /// closed.
-    fn with_core<R>(
-        &self,
-        work: impl FnOnce(&Core) -> Result<R, EngineError>,
-    ) -> Result<R, EngineError> {
+    fn with_core<R>(&self, work: impl FnOnce(&Core) -> R) -> Result<R, EngineError> {
         if !self.attached.load(Ordering::SeqCst) {
             return Err(EngineError::closed());
         }
         self.engine.with_core(work)
     }
 
-    /// Like `with_core`, but returns an error once the engine has failed.
+    /// Like `with_core`, for work that can fail. Refused once the engine has failed.
     fn with_healthy_core<R>(
         &self,
         work: impl FnOnce(&Core) -> Result<R, EngineError>,
@@ -264,22 +252,22 @@ impl EngineHandle {
         self.with_core(|core| {
             core.health.check_healthy()?;
             work(core)
-        })
+        })?
     }
 
     /// Returns the record that identifies the data directory and its node.
     pub fn identity(&self) -> Result<Identity, EngineError> {
-        self.with_core(|core| Ok(*core.identity.lock()))
+        self.with_core(|core| *core.identity.lock())
     }
 
     /// Returns the random id that becomes the cluster id if this node bootstraps the cluster. It
     /// stays the same until the next start.
     pub fn candidate_cluster_id(&self) -> Result<[u8; 16], EngineError> {
-        self.with_core(|core| Ok(core.options.random_id()))
+        self.with_core(|core| core.options.random_id())
     }
 
-    /// Durably clears the `uninitialized` flag, which marks a node that has never voted or
-    /// acknowledged an entry. Call it before the node first does so.
+    /// Durably clears the `uninitialized` flag. Call it before the node first votes or acknowledges
+    /// an entry.
     ///
     /// Errors: ERAFT_IO, ERAFT_DISK_FULL. The flag then stays set.
     pub fn mark_initialized(&self) -> Result<(), EngineError> {
@@ -304,7 +292,7 @@ impl EngineHandle {
         self.completions.arm();
         let progress = self.with_core(|core| {
             let wal_progress = core.wal.progress();
-            Ok(Progress {
+            Progress {
                 durable_seq: wal_progress.durable_seq,
                 durable_hard_state_seq: wal_progress.durable_votes_seq,
                 has_failed: core.health.failure().is_some(),
@@ -318,7 +306,7 @@ impl EngineHandle {
                 apply_count: core.groups.apply_count.load(Ordering::Acquire),
                 flush_count: core.maintenance.flush_count.load(Ordering::Relaxed),
                 split_count: core.split_children.count.load(Ordering::Acquire),
-            })
+            }
         });
         progress.unwrap_or(Progress {
             has_failed: true,
@@ -327,17 +315,16 @@ impl EngineHandle {
     }
 
     pub fn failure(&self) -> Option<EngineError> {
-        self.with_core(|core| Ok(core.health.failure().cloned()))
+        self.with_core(|core| core.health.failure().cloned())
             .unwrap_or_else(Some)
     }
 
     pub fn stats(&self) -> Result<(WalStatus, StoreStatus), EngineError> {
-        self.with_core(|core| Ok((core.wal.status(), core.store.status())))
+        self.with_core(|core| (core.wal.status(), core.store.status()))
     }
 
-    /// Runs one unit of work in stepped mode, in which the engine has no threads and the simulator
-    /// drives it. Tries the WAL, apply, reads, snapshots and maintenance, in that order. Returns
-    /// false if all are idle.
+    /// Runs one unit of work in stepped mode. Tries the WAL, apply, reads, snapshots and
+    /// maintenance, in that order. Returns false if all are idle.
     pub fn step(&self) -> Result<bool, EngineError> {
         self.with_core(|core| {
             if !core.options.stepped {
@@ -346,16 +333,13 @@ impl EngineHandle {
                 ));
             }
             Ok(core.health.failure().is_none() && core.step())
-        })
+        })?
     }
 
     /// Sets the simulated clock in stepped mode. The clock measures sync latency, and expires the
     /// RocksDB snapshots that scans have pinned.
     pub fn set_now(&self, ms: u64) -> Result<(), EngineError> {
-        self.with_core(|core| {
-            core.clock.set_ms(ms);
-            Ok(())
-        })
+        self.with_core(|core| core.clock.set_ms(ms))
     }
 }
 
@@ -366,11 +350,6 @@ impl Drop for EngineHandle {
 }
 
 /// The WAL methods of `EngineHandle` (append, read, compact), and access to the incarnations file.
-///
-/// A *record* is one encoded log entry. A *submission* is one batch of records and hard states; it
-/// is durable once the WAL's `durable_seq` reaches its *WAL sequence number*. An *incarnation* is
-/// one start of this data directory; peers remember incarnations to detect that an older copy was
-/// put back (a *rollback*).
 impl EngineHandle {
     /// Queues hard states (each with its group id) followed by records as one WAL submission, and
     /// returns its WAL sequence number. Call `start_wal_write` afterwards.
@@ -391,8 +370,7 @@ impl EngineHandle {
                 ));
             }
             let mut last_indexes: Vec<(Arc<Group>, u64)> = Vec::new();
-            // `records_without_checksum_check` does not check checksums. They were computed or
-            // verified earlier.
+            // The checksums were computed or verified earlier.
             for record_view in record::records_without_checksum_check(records) {
                 let header = record_view
                     .map_err(|e| EngineError::bad_request(e.to_string()))?
@@ -422,10 +400,7 @@ impl EngineHandle {
 
     /// Wakes the WAL thread to write the queued submissions.
     pub fn start_wal_write(&self) -> Result<(), EngineError> {
-        self.with_core(|core| {
-            core.wal.wake_writer();
-            Ok(())
-        })
+        self.with_core(|core| core.wal.wake_writer())
     }
 
     /// Queues a WAL write of the group's Raft configuration as of `index`, and wakes the WAL
@@ -459,12 +434,10 @@ impl EngineHandle {
         out: &mut [u8],
     ) -> Result<Option<Output>, EngineError> {
         self.with_core(|core| {
-            let Some((chunks, _)) = core.wal.tail_chunks(group, from, to, bytes_max) else {
-                return Ok(None);
-            };
+            let (chunks, _) = core.wal.tail_chunks(group, from, to, bytes_max)?;
             let bytes: usize = chunks.iter().map(|chunk| chunk.len()).sum();
             if bytes > out.len() {
-                return Ok(Some(Output::NeedsBytes(bytes)));
+                return Some(Output::NeedsBytes(bytes));
             }
             let mut remaining = out;
             for chunk in &chunks {
@@ -472,7 +445,7 @@ impl EngineHandle {
                 front.copy_from_slice(chunk);
                 remaining = tail;
             }
-            Ok(Some(Output::Written(bytes)))
+            Some(Output::Written(bytes))
         })
     }
 
@@ -497,7 +470,7 @@ impl EngineHandle {
                 first_index: 1,
                 ..DurableGroup::default()
             };
-            Ok(core.wal.durable_group(group).unwrap_or(empty_log))
+            core.wal.durable_group(group).unwrap_or(empty_log)
         })
     }
 
@@ -516,17 +489,17 @@ impl EngineHandle {
 
     /// Returns the id of the current incarnation.
     pub fn incarnation(&self) -> Result<u64, EngineError> {
-        self.with_core(|core| Ok(core.incarnations.lock().current()))
+        self.with_core(|core| core.incarnations.lock().current())
     }
 
     /// Returns true if `incarnation` is a past or current incarnation of this data directory.
     pub fn has_incarnation(&self, incarnation: u64) -> Result<bool, EngineError> {
-        self.with_core(|core| Ok(core.incarnations.lock().contains(incarnation)))
+        self.with_core(|core| core.incarnations.lock().contains(incarnation))
     }
 
     /// Returns the bytes last passed to `set_membership_record`, in this or an earlier incarnation.
     pub fn membership_record(&self) -> Result<Vec<u8>, EngineError> {
-        self.with_core(|core| Ok(core.incarnations.lock().membership_record.clone()))
+        self.with_core(|core| core.incarnations.lock().membership_record.clone())
     }
 
     /// Stores this node's information about the other nodes, which is opaque to the engine. It is
@@ -552,10 +525,7 @@ impl EngineHandle {
 
     /// Returns the index just before the first entry that the log still holds.
     pub fn compacted_index(&self, group: u32) -> Result<u64, EngineError> {
-        self.with_core(|core| {
-            let found = core.wal.group(group);
-            Ok(found.map_or(0, |log| log.first_index.saturating_sub(1)))
-        })
+        self.with_core(|core| core.wal.compacted_index(group))
     }
 }
 
@@ -570,15 +540,13 @@ fn submit_error(health: &Health, error: WalError) -> EngineError {
 /// The state machine methods of `EngineHandle`, through which a JavaScript thread applies log
 /// entries and reads the key-value store of a Raft group.
 ///
-/// Entries are first *executed* in memory, which produces their *results*, and later *applied*:
-/// written to RocksDB, where reads see them. A client's write is *acknowledged* after execution, so
-/// possibly before reads see it. Reads therefore first call `expose_acknowledged_writes`, which
-/// applies such writes or queues that work. If it only queues the work, `get_cached` gives up,
-/// while `read` and scans go ahead and may miss those writes.
+/// A client's write is acknowledged after execution, so possibly before reads see it. Reads
+/// therefore first call `expose_acknowledged_writes`, which applies such writes or queues that
+/// work. If it only queues the work, `get_cached` gives up, while `read` and scans go ahead and may
+/// miss those writes.
 ///
 /// An asynchronous request takes a `tag`, a caller-chosen id that its *response* repeats. Results
-/// and responses wait in `self.completions` until they are taken. A *read snapshot* is a RocksDB
-/// snapshot that is kept open.
+/// and responses wait in `self.completions` until they are taken.
 impl EngineHandle {
     /// Executes entries up to index `to` and queues their results. Returns true if that is done,
     /// and false if the work was queued for the apply thread.
@@ -602,10 +570,7 @@ impl EngineHandle {
 
     /// Wakes the apply thread to start the non-urgent work that `apply` has queued.
     pub fn start_deferred_apply(&self) -> Result<(), EngineError> {
-        self.with_core(|core| {
-            core.apply_queue.wake_thread();
-            Ok(())
-        })
+        self.with_core(|core| core.apply_queue.wake_thread())
     }
 
     /// Moves queued results into `out`.
@@ -618,9 +583,9 @@ impl EngineHandle {
         self.completions.take_responses(out)
     }
 
-    /// Runs the `ReadBatch`es (lists of point reads) in `frames` in order, on one read snapshot of
-    /// the group, until `out` is full. A batch that fails or cannot be served from memory gets an
-    /// empty frame in `out`, and its response arrives later through `take_responses`.
+    /// Runs the `ReadBatch`es in `frames` in order, on one read snapshot of the group, until `out`
+    /// is full. A batch that fails or cannot be served from memory gets an empty frame in `out`,
+    /// and its response arrives later through `take_responses`.
     ///
     /// Both `frames` and `out` are sequences of `{ length u32, tag u32, bytes, padding to 8 }`.
     pub fn read(&self, group: u32, frames: &[u8], out: &mut [u8]) -> Result<Output, EngineError> {
@@ -702,39 +667,38 @@ impl EngineHandle {
         let mut scratch = self.scratch.lock();
         scratch.clear();
         let reader = &core.store.reader;
-        Ok(
-            match reader.get_cached_if(group, key, condition, &mut scratch)? {
-                CachedRead::Absent => Lookup::Absent,
-                CachedRead::NotInMemory => Lookup::Miss,
-                CachedRead::Found if scratch.len() > out.len() => {
-                    Lookup::Found(Output::NeedsBytes(scratch.len()))
-                }
-                CachedRead::Found => {
-                    out[..scratch.len()].copy_from_slice(&scratch);
-                    Lookup::Found(Output::Written(scratch.len()))
-                }
-            },
-        )
+        let found = reader.get_cached_if(group, key, condition, &mut scratch)?;
+        Ok(match found {
+            CachedRead::Absent => Lookup::Absent,
+            CachedRead::NotInMemory => Lookup::Miss,
+            CachedRead::Found if scratch.len() > out.len() => {
+                Lookup::Found(Output::NeedsBytes(scratch.len()))
+            }
+            CachedRead::Found => {
+                out[..scratch.len()].copy_from_slice(&scratch);
+                Lookup::Found(Output::Written(scratch.len()))
+            }
+        })
     }
 
     pub fn group_progress(&self, group: u32) -> Result<GroupProgress, EngineError> {
-        self.with_core(|core| Ok(core.groups.get_or_create(group).progress()))
+        self.with_core(|core| core.groups.get_or_create(group).progress())
     }
 
     /// Returns the groups that shard splits have created since the previous call.
     pub fn take_split_children(&self) -> Result<Vec<SplitChild>, EngineError> {
-        self.with_core(|core| Ok(core.split_children.take()))
+        self.with_core(|core| core.split_children.take())
     }
 
     /// Returns true if a split has created a group that `take_split_children` has not returned yet.
     pub fn has_unreported_split_child(&self) -> Result<bool, EngineError> {
-        self.with_core(|core| Ok(core.split_children.has_unreported_child()))
+        self.with_core(|core| core.split_children.has_unreported_child())
     }
 
     /// Runs a call that concerns only the store and cannot fail, also after the engine has failed.
     /// It must not execute or write log entries, which requires a permit of the apply queue.
     pub fn with_store<R>(&self, call: impl FnOnce(&Store) -> R) -> Result<R, EngineError> {
-        self.with_core(|core| Ok(call(&core.store)))
+        self.with_core(|core| call(&core.store))
     }
 
     /// Like `with_store`, for a call that can fail. Refused once the engine has failed.
@@ -758,7 +722,7 @@ impl EngineHandle {
 /// them.
 impl EngineHandle {
     pub fn lease_now(&self) -> Result<f64, EngineError> {
-        self.with_core(|core| Ok(core.clock.lease_ms()))
+        self.with_core(|core| core.clock.lease_ms())
     }
 
     pub fn start_lease(
@@ -769,10 +733,9 @@ impl EngineHandle {
     ) -> Result<(), EngineError> {
         self.has_started_lease.store(true, Ordering::SeqCst);
         self.with_core(|core| {
-            let last_index = core.wal.group(group).map_or(0, |log| log.last_index);
+            let last_index = core.wal.last_index(group);
             core.leases
                 .start(group, expires_at_ms, log_time_horizon, last_index);
-            Ok(())
         })
     }
 
@@ -818,42 +781,36 @@ impl EngineHandle {
 
     /// Returns the default value if the engine is closed, and so has no leases.
     fn with_leases<R: Default>(&self, call: impl FnOnce(&Leases) -> R) -> R {
-        self.with_core(|core| Ok(call(&core.leases)))
+        self.with_core(|core| call(&core.leases))
             .unwrap_or_default()
     }
 }
 
-/// The snapshot methods of `EngineHandle`. A snapshot is a file with the state of one Raft group.
+/// The snapshot methods of `EngineHandle`.
 impl EngineHandle {
     /// Closes the stream and releases the RocksDB view from which it reads.
     pub fn close_stream(&self, stream_id: u32) -> Result<(), EngineError> {
-        self.with_core(|core| {
-            core.snapshots.close_stream(stream_id);
-            Ok(())
-        })
+        self.with_core(|core| core.snapshots.jobs.push(Job::CloseStream(stream_id)))
     }
 
     /// Returns true if the last process that opened the data directory did not close it.
     pub fn follows_crash(&self) -> Result<bool, EngineError> {
-        self.with_core(|core| Ok(core.lock.was_abandoned()))
+        self.with_core(|core| core.lock.was_abandoned())
     }
 
     /// Returns the group's most recently completed snapshot.
     pub fn latest_snapshot(&self, group: u32) -> Result<Option<SnapshotInfo>, EngineError> {
-        self.with_core(|core| Ok(core.snapshots.latest_info(group)))
+        self.with_core(|core| core.snapshots.latest_info(group))
     }
 
     /// Protects a snapshot from deletion until a matching `release_snapshot`. Holds are counted.
     /// Returns false if the snapshot no longer exists.
     pub fn hold_snapshot(&self, id: &SnapshotId) -> Result<bool, EngineError> {
-        self.with_core(|core| Ok(core.snapshots.hold(id)))
+        self.with_core(|core| core.snapshots.hold(id))
     }
 
     pub fn release_snapshot(&self, id: &SnapshotId) -> Result<(), EngineError> {
-        self.with_core(|core| {
-            core.snapshots.update_catalog(|catalog| catalog.release(id));
-            Ok(())
-        })
+        self.with_core(|core| core.snapshots.update_catalog(|catalog| catalog.release(id)))
     }
 
     /// Queues a request for the snapshot thread. Its response arrives with `tag`, once any change

@@ -2,20 +2,15 @@
 //! when the directory is formatted and validated at every start.
 //!
 //! ```text
-//! 0       8         12        16             32             40              41     44          60
-//! | magic | version | node id | bootstrap id | directory id | uninitialized | zero | origin id |
-//! crc32c | ```
+//! 0       8         12        16             32             40
+//! | magic | version | node id | bootstrap id | directory id | …
+//! 40              41     44          60
+//! | uninitialized | zero | origin id | crc32c |
+//! ```
 //! 64 bytes, little-endian. `crc32c` covers all preceding bytes.
 //!
-//! - The directory id is random, so peers can detect a directory that was emptied and formatted
-//!   again.
-//! - `uninitialized` is set until the node is about to vote or acknowledge an entry for the first
-//!   time.
-//! - The bootstrap id is a hash of the cluster name and the initial cluster's node ids. Only nodes
-//!   with the same bootstrap id can form a cluster. It differs from the cluster id, which is random
-//!   and part of the replicated state (`store::AppliedPosition`).
-//! - The origin id identifies the backup, or the unsafe recovery (a rebuild from one surviving
-//!   node), that created the directory. It is stored as zeros if there is none.
+//! The *origin id* identifies the backup or the unsafe recovery that created the directory. It is
+//! stored as zeros if there is none.
 //!
 //! SAFETY: a cluster restored from a backup never starts empty.
 //! Claim:   nodes restored from one backup form a cluster only with each other, never with a node
@@ -37,7 +32,7 @@ use super::cause::Cause;
 use super::data_dir::IDENTITY_FILE;
 use super::error::{EngineError, ErrorCode};
 use super::os_error::unless_missing;
-use crate::bytes::{nonzero, u32_at};
+use crate::bytes::{nonzero, u32_at, u64_at};
 use crate::sys::{self, FileSystem};
 
 pub const IDENTITY_BYTES: usize = 64;
@@ -48,13 +43,11 @@ const VERSION: u32 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// Equal on all nodes that may bootstrap a cluster together.
     pub bootstrap_id: [u8; 16],
     pub node_id: u32,
     pub directory_id: u64,
     pub uninitialized: bool,
-    /// The id of the backup snapshot or unsafe recovery that created the directory. `None` if the
-    /// directory started empty.
+    /// `None` if the directory started empty.
     pub origin_id: Option<[u8; 16]>,
 }
 
@@ -86,10 +79,6 @@ impl Identity {
         self.origin_id
             .into_iter()
             .fold(self.bootstrap_id, xor_with_origin_id)
-    }
-
-    pub fn bootstrap_id_hex(&self) -> String {
-        Hex(&self.bootstrap_id).to_string()
     }
 
     pub fn directory_id_hex(&self) -> String {
@@ -140,7 +129,7 @@ impl Identity {
         Ok(Identity {
             bootstrap_id: bytes[16..32].try_into().expect("16 bytes"),
             node_id: u32_at(bytes, 12),
-            directory_id: u64::from_le_bytes(bytes[32..40].try_into().expect("8 bytes")),
+            directory_id: u64_at(bytes, 32),
             uninitialized: bytes[40] != 0,
             origin_id: nonzero(bytes[44..60].try_into().expect("16 bytes")),
         })

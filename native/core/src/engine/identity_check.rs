@@ -1,5 +1,4 @@
-//! Startup checks of a data directory's identity file, which names the node and cluster that own
-//! the directory. An empty directory receives a new identity.
+//! Startup checks of a data directory's identity file. An empty directory receives a new identity.
 
 use std::path::Path;
 
@@ -51,8 +50,7 @@ pub(super) fn load_or_create_identity(
             // and only its marker file remains.
             remove_restore_marker(fs, dir)?;
         }
-        // Only an uninitialized node, which has never voted or acknowledged an entry, may lack a
-        // log.
+        // Only an uninitialized node may lack a log.
         if !identity.uninitialized && list_dir(fs, &dir.join(LOG_DIR))?.is_empty() {
             return Err(incomplete_dir_error(
                 dir,
@@ -79,10 +77,8 @@ pub(super) fn load_or_create_identity(
         }
     }
     let identity = Identity {
-        // Identifies the cluster.
         bootstrap_id: options.bootstrap_id.unwrap_or_else(|| options.random_id()),
         node_id: options.node_id.ok_or_else(|| no_store_error(dir))?,
-        // Lets peers tell this directory from another one with the same node id.
         directory_id: options.new_directory_id(),
         uninitialized: true,
         origin_id: None,
@@ -95,8 +91,8 @@ fn has_file(fs: &dyn FileSystem, dir: &Path, name: &str) -> Result<bool, EngineE
     Ok(list_dir(fs, dir)?.iter().any(|entry| entry == name))
 }
 
-/// Builds the error for a data directory in which the log, the store (RocksDB) or the identity file
-/// is missing or does not match the others.
+/// Builds the error for a data directory in which the log, the store or the identity file is
+/// missing or does not match the others.
 pub(super) fn incomplete_dir_error(dir: &Path, cause: Cause, reason: &str) -> EngineError {
     EngineError::detailed(
         ErrorCode::DataDamaged,

@@ -1,15 +1,13 @@
 //! The incarnations file: this data directory's recent starts, and the node's record of its peers.
 //!
-//! An *incarnation* is one start of a node on this directory. Its id is made of a counter and 40
-//! random bits. Nodes exchange these ids and remember the latest one of each peer. If a directory
-//! is replaced by an older copy of itself (a *rollback*), the peers remember an incarnation that
-//! the copy does not contain. The node then knows that it may have lost votes and entries.
-//! ts/multiraft/membership/incarnations.ts handles that case.
+//! An incarnation's id is made of a counter and 40 random bits.
+//! ts/multiraft/membership/incarnations.ts uses these ids for rollback detection.
 //!
 //! ```text
 //! 0       8         12      16              20              24
-//! | magic | version | count | record length | reason length | ids u64 …, membership record …,
-//! rollback reason … | crc32c | ```
+//! | magic | version | count | record length | reason length | …
+//! | ids u64 … | membership record … | rollback reason … | crc32c |
+//! ```
 //! Little-endian; `count` is the number of ids, and lengths are in bytes. A corrupt or missing file
 //! counts as empty, so peers treat the node as rolled back.
 

@@ -1,7 +1,7 @@
 //! Describes a snapshot, a backup, a WAL or a data directory as JSON. Inspection is read-only and
 //! takes no lock, so in a directory that is in use, writes in progress may appear torn.
 
-use std::fmt::{Display, Write};
+use std::fmt::{self, Display};
 use std::path::Path;
 
 use super::data_dir::{IDENTITY_FILE, LOG_DIR, SNAPSHOT_DIR, STORE_DIR};
@@ -22,37 +22,33 @@ pub fn inspect_files(path: &Path) -> Result<String, EngineError> {
     let fs = RealFileSystem;
     let metadata = std::fs::metadata(path).map_err(|e| io_error(path, &e))?;
     if metadata.is_file() {
-        return inspect_backup(&fs, path).map(JsonObject::finish);
+        return Ok(inspect_backup(&fs, path)?.to_string());
     }
     let names = fs.list(path).map_err(|e| io_error(path, &e))?;
     if names.iter().any(|name| name == IDENTITY_FILE) {
-        return inspect_data_dir(&fs, path).map(JsonObject::finish);
+        return Ok(inspect_data_dir(&fs, path)?.to_string());
     }
     if names.iter().any(|name| name.ends_with(".log")) {
-        return inspect_wal(&fs, path).map(JsonObject::finish);
+        return Ok(inspect_wal(&fs, path)?.to_string());
     }
-    Err(EngineError::new(
-        ErrorCode::Config,
-        format!(
-            "{} is not an eraft snapshot, log or data directory",
-            path.display()
-        ),
-    ))
+    let path = path.display();
+    let message = format!("{path} is not an eraft snapshot, log or data directory");
+    Err(EngineError::new(ErrorCode::Config, message))
 }
 
 /// Keeps its fields in order, unlike `serde_json::Map`. Field names are not escaped.
-struct JsonObject(String);
+#[derive(Default)]
+struct JsonObject(Vec<String>);
 
 impl JsonObject {
     fn with_kind(kind: &str) -> JsonObject {
-        let mut object = JsonObject("{".to_owned());
+        let mut object = JsonObject::default();
         object.string_field("kind", kind);
         object
     }
 
     fn raw_field(&mut self, name: &str, value: impl Display) -> &mut JsonObject {
-        let comma = if self.0.len() > 1 { "," } else { "" };
-        write!(self.0, "{comma}\"{name}\":{value}").expect("writing to a String cannot fail");
+        self.0.push(format!("\"{name}\":{value}"));
         self
     }
 
@@ -76,15 +72,17 @@ impl JsonObject {
             None => self,
         }
     }
+}
 
-    fn finish(mut self) -> String {
-        self.0.push('}');
-        self.0
+impl Display for JsonObject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{{{}}}", self.0.join(","))
     }
 }
 
-fn json_array(items: impl Iterator<Item = String>) -> String {
-    format!("[{}]", items.collect::<Vec<_>>().join(","))
+fn json_array(items: impl IntoIterator<Item = JsonObject>) -> String {
+    let items: Vec<_> = items.into_iter().map(|item| item.to_string()).collect();
+    format!("[{}]", items.join(","))
 }
 
 /// Describes a file that holds one snapshot, or the snapshots of several shards.
@@ -100,10 +98,7 @@ fn inspect_backup(fs: &dyn FileSystem, path: &Path) -> Result<JsonObject, Engine
         shards => {
             let mut object = JsonObject::with_kind("backup");
             let snapshots: Result<Vec<_>, _> = shards.iter_mut().map(inspect_snapshot).collect();
-            object.raw_field(
-                "snapshots",
-                json_array(snapshots?.into_iter().map(JsonObject::finish)),
-            );
+            object.raw_field("snapshots", json_array(snapshots?));
             object
         }
     };
@@ -120,7 +115,7 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
         .header()
         .is_incremental()
         .then(IncrementReader::default);
-    let verified = reader.verify_all(&mut |(key, value)| {
+    reader.verify_all(&mut |(key, value)| {
         if let Some(increment) = &mut increment {
             return increment.accept(key, value);
         }
@@ -134,26 +129,22 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
         }
         largest_value_bytes = largest_value_bytes.max(value.len());
         is_valid
-    });
-    verified?;
+    })?;
     let (header, summary) = (reader.header(), reader.summary());
     let mut object = JsonObject::with_kind("snapshot");
     object
         .raw_field("version", crate::snapshot::VERSION)
         .string_field("id", &Hex(&header.id).to_string())
-        // A hash of the cluster's name and initial members. `cluster` is the cluster's random id.
         .string_field("bootstrapId", &Hex(&header.bootstrap_id).to_string())
         .hex_field("cluster", header.cluster_id)
         .raw_field("group", header.group)
         .raw_field("index", header.index)
         .raw_field("term", header.term)
-        // The replicated clock that decides key expiry, as of the last entry.
         .raw_field("time", header.time)
         .raw_field("revision", header.revision)
         .raw_field("nextRevision", header.next_revision)
         .string_field("start", &Hex(&header.start).to_string())
         .string_field("end", &Hex(&header.end).to_string())
-        // True if the rows are cluster metadata rather than client data.
         .raw_field("system", header.system)
         .conf_fields(&header.conf)
         .raw_field("bytes", reader.bytes())
@@ -180,8 +171,10 @@ fn inspect_wal(fs: &dyn FileSystem, path: &Path) -> Result<JsonObject, EngineErr
     Ok(object)
 }
 
-fn log_group_json(state: &GroupState) -> String {
-    let mut object = JsonObject("{".to_owned());
+fn log_group_json(state: &GroupState) -> JsonObject {
+    let last_run = state.term_runs.last();
+    let last_term = last_run.map_or(state.compacted_term, |&(_, term)| term);
+    let mut object = JsonObject::default();
     let bytes: u64 = state.sizes.iter().map(|&bytes| u64::from(bytes)).sum();
     object
         .raw_field("group", state.group)
@@ -190,13 +183,7 @@ fn log_group_json(state: &GroupState) -> String {
         .raw_field("compactedIndex", state.compacted_index)
         .raw_field("compactedTerm", state.compacted_term)
         .raw_field("lastIndex", state.last_index)
-        .raw_field(
-            "lastTerm",
-            state
-                .term_runs
-                .last()
-                .map_or(state.compacted_term, |&(_, term)| term),
-        )
+        .raw_field("lastTerm", last_term)
         .raw_field("lastTime", state.last_time)
         .raw_field("nextRevision", state.next_revision)
         .raw_field("recordBytes", bytes)
@@ -204,34 +191,29 @@ fn log_group_json(state: &GroupState) -> String {
     if let Some(vote) = state.hard_state.vote {
         object.raw_field("vote", vote);
     }
-    object.finish()
+    object
 }
 
 fn inspect_data_dir(fs: &dyn FileSystem, dir: &Path) -> Result<JsonObject, EngineError> {
     let mut object = JsonObject::with_kind("data");
     if let Some(identity) = Identity::read(fs, dir)? {
         object
-            .string_field("bootstrapId", &identity.bootstrap_id_hex())
+            .hex_field("bootstrapId", Some(identity.bootstrap_id))
             .raw_field("nodeId", identity.node_id)
             .string_field("directoryId", &identity.directory_id_hex())
-            // True if the node has never voted or acknowledged an entry.
             .raw_field("uninitialized", identity.uninitialized)
             .hex_field("backup", identity.origin_id);
     }
     let log_dir = dir.join(LOG_DIR);
     if exists(fs, &log_dir)? {
-        object.raw_field("log", inspect_wal(fs, &log_dir)?.finish());
+        object.raw_field("log", inspect_wal(fs, &log_dir)?);
     }
     object.raw_field("store", store_json(&dir.join(STORE_DIR))?);
-    object.raw_field(
-        "snapshots",
-        json_array(snapshots_json(fs, &dir.join(SNAPSHOT_DIR))?.into_iter()),
-    );
+    object.raw_field("snapshots", snapshots_json(fs, &dir.join(SNAPSHOT_DIR))?);
     Ok(object)
 }
 
-/// Describes the state that the store (RocksDB) has flushed to disk. More recent entries are only
-/// in the log.
+/// Describes the state that the store has flushed to disk. More recent entries are only in the log.
 fn store_json(path: &Path) -> Result<String, EngineError> {
     // Every RocksDB database has a CURRENT file.
     if !exists(&RealFileSystem, &path.join("CURRENT"))? {
@@ -239,7 +221,7 @@ fn store_json(path: &Path) -> Result<String, EngineError> {
     }
     let groups = inspect_store(path).map_err(|e| store_open_error(path, e))?;
     Ok(json_array(groups.into_iter().map(|group_info| {
-        let mut object = JsonObject("{".to_owned());
+        let mut object = JsonObject::default();
         object
             .raw_field("group", group_info.group)
             .raw_field("index", group_info.applied.index)
@@ -252,19 +234,17 @@ fn store_json(path: &Path) -> Result<String, EngineError> {
             .raw_field("keys", group_info.keys)
             .raw_field("sessions", group_info.sessions)
             .raw_field("bytes", group_info.bytes);
-        object.finish()
+        object
     })))
 }
 
-fn snapshots_json(fs: &dyn FileSystem, path: &Path) -> Result<Vec<String>, EngineError> {
-    let names = list_dir(fs, path)?;
-    let snapshot_names = names
-        .iter()
-        .filter(|name| snapshot_key_from_name(name).is_some());
-    snapshot_names
-        .map(|name| {
+fn snapshots_json(fs: &dyn FileSystem, path: &Path) -> Result<String, EngineError> {
+    let mut snapshots = Vec::new();
+    for name in list_dir(fs, path)? {
+        if snapshot_key_from_name(&name).is_some() {
             let mut reader = Reader::open_single(fs, &path.join(name))?;
-            inspect_snapshot(&mut reader).map(JsonObject::finish)
-        })
-        .collect()
+            snapshots.push(inspect_snapshot(&mut reader)?);
+        }
+    }
+    Ok(json_array(snapshots))
 }

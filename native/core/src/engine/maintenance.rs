@@ -1,6 +1,5 @@
-//! Background maintenance. It flushes the store (RocksDB) and compacts the Raft logs. It also
-//! maintains two files: the *incarnations file*, which lists this data directory's starts, and the
-//! *reserve file*, ballast that is deleted when the disk is nearly full.
+//! Background maintenance. It flushes the store and compacts the Raft logs. It also maintains the
+//! incarnations file and the reserve file.
 //!
 //! SAFETY: the log is never compacted past the store's flushed index (safety rule 5 in
 //! docs/internals/safety-rules.md).
@@ -161,9 +160,9 @@ impl MaintenanceScheduler {
         max - hasher.finish() % (max / 2).max(1)
     }
 
-    /// Counts the log entries that the store has executed (applied in memory), and requests a flush
-    /// when they reach the threshold. All entries since the last flush are replayed after a crash,
-    /// and a small entry can be expensive, so their cost counts as well as their size.
+    /// Counts the log entries that the store has executed, and requests a flush when they reach the
+    /// threshold. All entries since the last flush are replayed after a crash, and a small entry
+    /// can be expensive, so their cost counts as well as their size.
     pub fn on_executed(&self, log_bytes: usize, cost: usize) {
         let bytes = log_bytes + cost / COST_PER_LOG_BYTE;
         let unflushed = self
@@ -274,8 +273,7 @@ impl Maintainer {
         }
     }
 
-    /// Runs the requested maintenance in stepped mode (the simulator's mode, without threads).
-    /// Returns false if none was requested.
+    /// Runs the requested maintenance in stepped mode. Returns false if none was requested.
     pub fn step(&self) -> bool {
         let requests = self.take_due_work();
         if requests.write_incarnations {
@@ -366,16 +364,13 @@ impl Maintainer {
         let applied = |group| self.store.applied(group).index;
         self.snapshots.cancel_obsolete_receives(&applied);
         // Deletes unused snapshots that are older than the start of their group's log.
-        let first_index = |group| self.wal.group(group).map_or(0, |log| log.first_index);
-        self.snapshots
-            .drop_compacted(&|group| first_index(group).saturating_sub(1));
+        let compacted = |group| self.wal.compacted_index(group);
+        self.snapshots.drop_compacted(&compacted);
     }
 
-    /// Writes the incarnations file. Besides the random ids of this directory's starts, it holds
-    /// the ids that peers have reported for their starts. It also holds any suspicion of a
-    /// rollback, which a restart must not forget: the peer that reported the rollback may be down
-    /// by then. A failed write is therefore retried until it succeeds. Stopping the node instead
-    /// would lose the suspicion.
+    /// Writes the incarnations file. It holds any suspicion of a rollback, which a restart must not
+    /// forget: the peer that reported the rollback may be down by then. A failed write is therefore
+    /// retried until it succeeds. Stopping the node instead would lose the suspicion.
     fn write_incarnations(&self) {
         match self.incarnations.write() {
             Ok(()) => _ = self.incarnations_retry.cancel(),

@@ -39,6 +39,16 @@ pub(crate) fn disk(name: &str) -> Result<NamedDisk, EngineError> {
     Ok(disk)
 }
 
+/// Like `disk`, for an `action` that requires that no engine has the disk open.
+pub(super) fn closed_disk(name: &str, action: &str) -> Result<NamedDisk, EngineError> {
+    let disk = disk(name)?;
+    if disk.files.is_locked() {
+        let message = format!("cannot {action} the disk '{name}' while it is open");
+        return Err(EngineError::new(ErrorCode::DataLocked, message));
+    }
+    Ok(disk)
+}
+
 /// Returns the file system of the named disk, or the real one if there is no name.
 pub(crate) fn file_system(name: Option<&str>) -> Result<Arc<dyn FileSystem>, EngineError> {
     Ok(match name {
@@ -65,13 +75,6 @@ pub fn limit_memory_disk(name: &str, bytes: Option<u64>) -> Result<(), EngineErr
     Ok(())
 }
 
-/// Sets the number of client sessions (which deduplicate retried writes) that each Raft group
-/// keeps. Affects the stores that are opened on the disk later.
-pub fn limit_memory_sessions(name: &str, sessions: usize) -> Result<(), EngineError> {
-    disk(name)?.store.set_sessions_max(sessions);
-    Ok(())
-}
-
 /// Simulates a power loss on a disk that no engine has open, such as after a failed `open`. `seed`
 /// determines which unsynced writes survive.
 pub fn crash_memory_disk(name: &str, seed: u64) -> Result<(), EngineError> {
@@ -86,15 +89,8 @@ pub fn crash_memory_disk(name: &str, seed: u64) -> Result<(), EngineError> {
 ///
 /// @throws ERAFT_DATA_LOCKED if the disk is open, ERAFT_DATA_MISSING if it has no data directory
 pub fn copy_memory_disk(from: &str, to: &str) -> Result<(), EngineError> {
-    let NamedDisk { files, store } = disk(from)?;
-    let dir = find_data_dir(from, &files)?;
-    if files.is_locked() {
-        return Err(EngineError::new(
-            ErrorCode::DataLocked,
-            format!("cannot copy the disk '{from}' while it is open"),
-        ));
-    }
-    let store = store.copy(&dir.join(STORE_DIR));
+    let NamedDisk { files, store } = closed_disk(from, "copy")?;
+    let store = store.copy(&find_data_dir(from, &files)?.join(STORE_DIR));
     let copy = NamedDisk {
         // `clean_copy` treats all writes as synced, as after a clean shutdown.
         files: Arc::new(files.clean_copy()),
@@ -104,9 +100,7 @@ pub fn copy_memory_disk(from: &str, to: &str) -> Result<(), EngineError> {
     Ok(())
 }
 
-/// Returns the bytes in which the node has saved what it knows about its peers. Despite the name,
-/// this is not a Raft configuration. It is kept in the incarnations file; an incarnation is the
-/// random id that a node draws each time it starts.
+/// Returns the membership record in the disk's incarnations file.
 ///
 /// @throws ERAFT_DATA_MISSING if the disk has no data directory
 pub fn memory_membership_record(name: &str) -> Result<Vec<u8>, EngineError> {
@@ -119,12 +113,9 @@ fn find_data_dir(name: &str, files: &MemoryFileSystem) -> Result<PathBuf, Engine
     let paths = files.paths();
     let identity = paths.iter().find(|path| path.ends_with(IDENTITY_FILE));
     let dir = identity.and_then(|path| path.parent());
-    dir.map(Path::to_path_buf).ok_or_else(|| {
-        EngineError::new(
-            ErrorCode::DataMissing,
-            format!("the disk '{name}' has no data directory"),
-        )
-    })
+    let message = format!("the disk '{name}' has no data directory");
+    dir.map(Path::to_path_buf)
+        .ok_or_else(|| EngineError::new(ErrorCode::DataMissing, message))
 }
 
 /// Deletes the disk and its contents.

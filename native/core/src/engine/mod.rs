@@ -1,6 +1,5 @@
-//! The storage engine of one data directory. It owns the WAL, which holds the Raft logs of all
-//! groups, and the store, which is the RocksDB state machine. It also runs their background
-//! threads. Each JavaScript thread accesses the engine through its own `EngineHandle`.
+//! The storage engine of one data directory. It owns the WAL and the store, and runs their
+//! background threads. Each JavaScript thread accesses the engine through its own `EngineHandle`.
 //!
 //! Input: `Options`, then WAL writes, apply requests and reads from any number of handles.
 //! Output: sequence numbers that show which WAL writes are durable, the results of applied
@@ -12,9 +11,8 @@
 //!
 //! There is one thread each for the WAL, apply, expensive log entries, maintenance, snapshots and
 //! reclaiming the space of deleted files, plus a pool of read threads. A panic in any of them does
-//! not end the process. It *fails* the engine, whose calls then return errors. In *stepped mode*,
-//! which the simulator uses, there are no threads and the caller drives all work through
-//! `EngineHandle::step`.
+//! not end the process. It *fails* the engine, whose calls then return errors. In stepped mode, the
+//! caller drives all work through `EngineHandle::step`.
 //!
 //! Start reading at `EngineHandle`, which `native/binding` calls. `core.rs` shows the components
 //! behind it, and which of them each one uses.
@@ -71,8 +69,8 @@ pub use self::incarnations::{INCARNATIONS_FILE, Incarnations};
 pub use self::inspect::inspect_files;
 pub use self::leases::LeaseCheck;
 pub use self::memory_disk::{
-    copy_memory_disk, crash_memory_disk, delete_memory_disk, limit_memory_disk,
-    limit_memory_sessions, memory_files, memory_membership_record, memory_store,
+    copy_memory_disk, crash_memory_disk, delete_memory_disk, limit_memory_disk, memory_files,
+    memory_membership_record, memory_store,
 };
 pub use self::open::GroupRecovery;
 pub use self::options::{Compression, Options};

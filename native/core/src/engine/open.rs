@@ -1,5 +1,5 @@
-//! Opens a data directory: validates its identity file (which names its node and cluster), opens
-//! the WAL and the store (RocksDB), and checks that they match.
+//! Opens a data directory: validates its identity file, opens the WAL and the store, and checks
+//! that they match.
 //!
 //! Formatting is crash-safe because the identity file is made durable before the WAL and the store
 //! are created. A directory with data but no identity file was therefore damaged externally.
@@ -74,16 +74,15 @@ pub(crate) fn open(
     let dir = options.dir.clone();
     let fs = memory_disk::file_system(options.memory_disk.as_deref())?;
     // `require_store` looks for the identity file, which may be missing if a crash interrupted a
-    // directory swap. A swap installs the directory that was rebuilt after a quorum loss, and is
-    // completed below.
+    // directory swap. The swap is completed below.
     if options.must_exist && !dir_swap::has_pending_swap(&*fs, &dir)? {
         require_store(&*fs, &dir)?;
     }
     data_dir::create_dir_durably(&*fs, &dir)?;
     let lock = DirLock::acquire(&*fs, &dir, options.memory_disk.as_deref())?;
     dir_swap::complete_dir_swap(&*fs, &dir)?;
-    // The reserve file is ballast: deleting it frees the space that opening needs on a full disk.
-    // Delete it only in a formatted directory. Elsewhere, a file with that name is not ours.
+    // Deleting the reserve file frees the space that opening needs on a full disk. Delete it only
+    // in a formatted directory. Elsewhere, a file with that name is not ours.
     let is_formatted = has_identity_file(&*fs, &dir)?;
     if is_formatted {
         reserve::release(&*fs, &dir);
@@ -129,7 +128,6 @@ fn open_locked(
             });
         }
     }
-    // The catalog lists the Raft snapshot files.
     let catalog = Catalog::load(&*fs, &dir, &|group| store.applied(group).index)?;
     let opened = OpenedDir {
         dir_watch: DirWatch::capture(fs.clone(), &dir),
@@ -147,11 +145,8 @@ fn open_locked(
 }
 
 fn group_from_recovery(recovered: &GroupRecovery) -> Group {
-    let AppliedPosition {
-        index, revision, ..
-    } = recovered.applied;
-    let log = &recovered.log;
-    let group = Group::new(log.group, index, revision, log.last_index);
+    let GroupRecovery { log, applied, .. } = recovered;
+    let group = Group::new(log.group, applied.index, applied.revision, log.last_index);
     if let Some((index, conf)) = &log.conf {
         group.record_conf(*index, conf.clone());
     }
@@ -181,7 +176,6 @@ fn open_log(
         threads: !options.stepped,
         direct_io: options.direct_io,
         busy_poll: Duration::from_micros(options.poll_micros),
-        // Marks the frames of this start, to tell them from stale bytes in a reused file.
         salt: options.entropy_seed(),
         repair_groups: match options.repair {
             true => groups_to_repair(store),

@@ -97,11 +97,9 @@ pub fn io_error(path: &Path, error: &io::Error) -> EngineError {
 /// descriptors or memory may be temporary, and becomes ERAFT_DISK_FULL, on which the caller
 /// retries.
 pub fn write_error(path: &Path, error: &io::Error) -> EngineError {
-    let is_transient = sys::is_resource_exhaustion(error);
-    let code = if is_transient {
-        ErrorCode::DiskFull
-    } else {
-        ErrorCode::Io
+    let code = match sys::is_resource_exhaustion(error) {
+        true => ErrorCode::DiskFull,
+        false => ErrorCode::Io,
     };
     describe_io_error(code, path, error)
 }

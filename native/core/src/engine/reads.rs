@@ -12,6 +12,7 @@ use super::error::EngineError;
 use super::health::Health;
 use super::job_queue::JobQueue;
 use super::snapshots::manager::SnapshotManager;
+use crate::bytes::u32_at;
 use crate::snapshot::SnapshotId;
 use crate::store::{ReadSnapshot, Store, StoreError, find_unreferenced_pages};
 use crate::wal::Wal;
@@ -45,7 +46,7 @@ pub enum ReadRequest {
         to: u64,
         bytes_max: usize,
     },
-    /// One part (the header, a chunk of rows, or the trailer) of a Raft snapshot file.
+    /// One part of a Raft snapshot file.
     SnapshotPart { id: SnapshotId, part_number: u32 },
 }
 
@@ -87,17 +88,12 @@ impl ReadPool {
         }
     }
 
-    /// Drops the queued reads. They hold RocksDB snapshots, which keep the store open.
-    pub fn clear(&self) {
-        self.jobs.clear();
-    }
-
     /// Serves point reads from memory on the caller's thread, and queues those that need the disk.
     /// See `EngineHandle::read`. `scratch` is a reusable buffer.
     pub fn read_frames(
         &self,
         group: u32,
-        frames: &[u8],
+        mut frames: &[u8],
         out: &mut [u8],
         scratch: &mut Vec<u8>,
         completions: &Arc<CompletionQueues>,
@@ -108,7 +104,7 @@ impl ReadPool {
         let mut later_responses = Vec::new();
         let mut largest_response = FRAME_HEADER_BYTES;
         let mut read_budget = INLINE_READ_BYTES_MAX;
-        for frame in Frames(frames) {
+        while !frames.is_empty() {
             let start = scratch.len();
             // Stop early if the next response probably does not fit, judging by the largest so
             // far, or if half of `read_budget` is spent. A batch that is started and then does
@@ -118,7 +114,9 @@ impl ReadPool {
             {
                 break;
             }
-            let (tag, batch) = frame?;
+            let (tag, batch) = take_frame(&mut frames).ok_or_else(|| {
+                EngineError::bad_request("read: a frame extends past the end of the buffer")
+            })?;
             scratch.resize(start + FRAME_HEADER_BYTES, 0);
             // `Ok(None)`: served from memory. `Ok(Some(snapshot))`: left to a read thread.
             let outcome = match &snapshot {
@@ -239,30 +237,11 @@ fn finish_frame(bytes: &mut Vec<u8>, start: usize, tag: u32) {
     bytes[start + 4..start + 8].copy_from_slice(&tag.to_le_bytes());
 }
 
-/// Iterates over `{ length u32, tag u32, bytes, padding to 8 }` frames, yielding `(tag, bytes)`.
-struct Frames<'a>(&'a [u8]);
-
-impl<'a> Iterator for Frames<'a> {
-    type Item = Result<(u32, &'a [u8]), EngineError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.0.is_empty() {
-            return None;
-        }
-        let remaining = std::mem::take(&mut self.0);
-        let truncated =
-            || EngineError::bad_request("read: a frame extends past the end of the buffer");
-        let Some(header) = remaining.get(..FRAME_HEADER_BYTES) else {
-            return Some(Err(truncated()));
-        };
-        let length = u32::from_le_bytes([header[0], header[1], header[2], header[3]]) as usize;
-        let tag = u32::from_le_bytes([header[4], header[5], header[6], header[7]]);
-        let Some(bytes) = remaining.get(FRAME_HEADER_BYTES..FRAME_HEADER_BYTES + length) else {
-            return Some(Err(truncated()));
-        };
-        self.0 = remaining
-            .get((FRAME_HEADER_BYTES + length).next_multiple_of(8)..)
-            .unwrap_or_default();
-        Some(Ok((tag, bytes)))
-    }
+/// Removes the first frame from `frames`, and returns its tag and payload. Returns `None` if the
+/// frame is truncated.
+fn take_frame<'a>(frames: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
+    let (header, rest) = frames.split_at_checked(FRAME_HEADER_BYTES)?;
+    let payload = rest.get(..u32_at(header, 0) as usize)?;
+    *frames = rest.get(payload.len().next_multiple_of(8)..).unwrap_or(&[]);
+    Some((u32_at(header, 4), payload))
 }

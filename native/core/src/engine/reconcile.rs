@@ -1,6 +1,5 @@
-//! Startup reconciliation of the WAL and the store (RocksDB). Completes the snapshot installs,
-//! splits and replica removals that a crash interrupted, before any group is reported to the
-//! caller. A split moves the upper keys of a *parent* group to a new *child* group.
+//! Startup reconciliation of the WAL and the store. Completes the snapshot installs, splits and
+//! replica removals that a crash interrupted, before any group is reported to the caller.
 //!
 //! SAFETY: a group created by a split is never lost.
 //! Claim:   after opening, the store has state for every group whose log starts after a split.
@@ -36,8 +35,7 @@ pub(super) type OpenedWal = (Wal, Vec<GroupState>);
 /// write is durable.
 type AwaitDurable<'a> = dyn Fn(Result<u64, WalError>) -> Result<(), EngineError> + 'a;
 
-/// Opens the WAL with `open_wal` and completes all interrupted operations. Blocks. If `stepped` (in
-/// the simulator), the WAL has no thread and is driven by this call.
+/// Opens the WAL with `open_wal` and completes all interrupted operations. Blocks.
 pub(super) fn open_and_reconcile(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -147,16 +145,9 @@ fn contains_split(wal: &Wal, parent: &GroupState, child: &GroupState) -> bool {
     let Ok(bytes) = wal.read(parent.group, index, index, 0) else {
         return false;
     };
-    // A record is one encoded entry. `records_without_checksum_check` skips the checksums, which
-    // the WAL has verified.
-    record::records_without_checksum_check(&bytes)
-        .flatten()
-        .any(|record| {
-            let header = record.header();
-            let split = (header.kind == KIND_SPLIT).then(|| Split::decode(record.payload()));
-            header.term == child.compacted_term
-                && split
-                    .flatten()
-                    .is_some_and(|split| split.group == child.group)
-        })
+    record::parse_trusted(&bytes).is_ok_and(|record| {
+        let header = record.header();
+        (header.kind, header.term) == (KIND_SPLIT, child.compacted_term)
+            && Split::decode(record.payload()).is_some_and(|split| split.group == child.group)
+    })
 }

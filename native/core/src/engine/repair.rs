@@ -1,6 +1,5 @@
-//! Makes a corrupt log consistent with the store (RocksDB) again, when a data directory is opened
-//! for log repair: the replica keeps the entries before the corruption, and gets the rest from its
-//! peers.
+//! Makes a corrupt log consistent with the store again, when a data directory is opened for log
+//! repair.
 //!
 //! SAFETY: applied entries are never requested again, and never replaced by entries from the
 //! recovered log.
@@ -26,12 +25,11 @@ use super::durable::await_durable;
 use super::error::EngineError;
 use super::os_error::startup_error;
 use crate::store::Store;
-use crate::wal::{Batch, GroupState, Wal, WalError};
+use crate::wal::{Base, GroupState, Wal, WalError};
 
 /// Empties each damaged log and restarts it after the store's flushed index, unless the recovered
 /// log matches the store at that index. Updates `logs` accordingly. Returns the groups in cases (1)
-/// and (2) above, whose log lacked the flushed entry. Blocks. If `stepped`, the WAL has no thread
-/// and is driven by this call.
+/// and (2) above, whose log lacked the flushed entry. Blocks.
 pub(super) fn rebase_damaged_logs(
     dir: &Path,
     wal: &Wal,
@@ -56,19 +54,20 @@ pub(super) fn rebase_damaged_logs(
         };
         if log.hard_state.term < applied.term {
             (log.hard_state.term, log.hard_state.vote) = (applied.term, None);
-            let hard_states = vec![(log.group, log.hard_state)];
-            wait_durable(wal.submit(Batch {
-                hard_states,
-                ..Batch::default()
-            }))?;
+            wait_durable(wal.submit_hard_state(log.group, log.hard_state))?;
         }
         // Keep the log if it agrees with the store, or if there is nothing to compare: the store is
         // empty, or is behind the start of the log.
         if flushed == 0 || flushed < log.compacted_index || term_matches && counters_match {
             continue;
         }
-        // `None`: no new membership configuration is recorded.
-        wait_durable(wal.rebase(log.group, flushed, applied.term, time, next_revision, None))?;
+        let base = Base {
+            index: flushed,
+            term: applied.term,
+            time,
+            next_revision,
+        };
+        wait_durable(wal.rebase(log.group, base, /* conf */ None))?;
         (log.compacted_index, log.compacted_term) = (flushed, applied.term);
         (log.last_index, log.last_time) = (flushed, time);
         log.next_revision = next_revision;
@@ -89,11 +88,6 @@ fn term_at(log: &GroupState, index: u64) -> Option<u64> {
     if index == log.compacted_index {
         return Some(log.compacted_term);
     }
-    // A run is a sequence of entries with the same term.
-    let runs = log.term_runs.iter().rev();
-    let run = runs
-        .into_iter()
-        .find(|(first_index, _)| *first_index <= index);
-    run.filter(|_| index <= log.last_index)
-        .map(|(_, term)| *term)
+    let &(_, term) = log.term_runs.iter().rfind(|(first, _)| *first <= index)?;
+    (index <= log.last_index).then_some(term)
 }

@@ -1,5 +1,4 @@
-//! Synchronously replays a Raft group's log into a store (the RocksDB state machine) that no other
-//! thread is using.
+//! Synchronously replays a Raft group's log into a store that no other thread is using.
 
 use super::error::{EngineError, ErrorCode};
 use crate::record;
@@ -31,7 +30,7 @@ pub(super) fn replay(
             WalError::Io { .. } => error.into(),
             _ => replay_error(next_index, ErrorCode::DataDamaged, &error.to_string()),
         })?;
-        // A record is one encoded entry. "Trusted" skips the checksums, which the WAL has verified.
+        // The WAL has verified the checksums.
         let mut records = record::records_without_checksum_check(&entries).map_while(Result::ok);
         let applied = store
             .apply(

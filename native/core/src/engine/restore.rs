@@ -69,13 +69,8 @@ pub fn restore_data_dir(
     let headers = chain.verify(&*fs)?;
     // The merged state gets the highest index, term and revision of any shard.
     let applied = headers.iter().map(applied_position_of);
-    check_restorable(
-        applied
-            .reduce(AppliedPosition::max_with)
-            .unwrap_or_default(),
-        &conf,
-        chain.full,
-    )?;
+    let applied = applied.reduce(AppliedPosition::max_with);
+    check_restorable(applied.unwrap_or_default(), &conf, chain.full)?;
     // The id of the last file's first snapshot identifies the backup. Nodes that were restored with
     // different options have different data, so they get different ids and cannot form one cluster.
     let mut origin_id = headers[0].id;
@@ -88,9 +83,8 @@ pub fn restore_data_dir(
     origin_id[15] ^=
         u8::from(deadlines == Deadlines::Remaining) | (u8::from(locks == Locks::Drop) << 1);
     create_cluster_dir(options, (node_id, bootstrap_id), origin_id, |store| {
-        // Staged state is a set of rows that no group uses yet. Each shard is loaded as a temporary
-        // group. These groups all store their client keys in the keyspace (RocksDB key prefix) of
-        // `merged`, which the meta group finally takes over.
+        // Each shard is loaded as a temporary group. These groups all store their client keys in
+        // the keyspace of `merged`, which the meta group finally takes over.
         let merged = store.create_staged_state();
         match chain.increments {
             [] => load_full_backup(store, &merged, Reader::open_all(&*fs, chain.full)?)?,
@@ -159,7 +153,6 @@ pub(super) fn create_cluster_dir(
         bootstrap_id: xor_with_origin_id(bootstrap_id, origin_id),
         node_id,
         directory_id: options.new_directory_id(),
-        // The node has not voted or acknowledged an entry yet.
         uninitialized: true,
         origin_id: Some(origin_id),
     };
@@ -175,8 +168,7 @@ pub(super) fn create_cluster_dir(
     Ok(())
 }
 
-/// Verifies a whole snapshot, loads it into `staged` (rows that no group uses yet), and makes that
-/// the state of `group`.
+/// Verifies a whole snapshot, loads it into `staged`, and makes that the state of `group`.
 pub(super) fn load_snapshot(
     store: &Store,
     group: u32,
@@ -185,14 +177,11 @@ pub(super) fn load_snapshot(
 ) -> Result<(), EngineError> {
     let mut is_last = false;
     while !is_last {
-        let checked = reader.verify_next(&mut |(key, value)| is_valid_row(key, value));
-        is_last = checked?;
+        is_last = reader.verify_next(&mut |(key, value)| is_valid_row(key, value))?;
         store.add_rows(staged, &mut reader.rows().flatten())?;
     }
-    let (key_range, applied) = (
-        key_range_of(reader.header()),
-        applied_position_of(reader.header()),
-    );
+    let header = reader.header();
+    let (key_range, applied) = (key_range_of(header), applied_position_of(header));
     Ok(store.install_state(group, staged, key_range, applied, None)?)
 }
 

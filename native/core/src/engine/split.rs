@@ -1,6 +1,5 @@
-//! Finishes the shard splits that the store (the RocksDB state machine) has applied. A split moves
-//! the upper keys of a *parent* Raft group to a new *child* group. This module starts the child's
-//! log after the split entry, and reports the child to the TypeScript code that runs the replicas.
+//! Finishes the shard splits that the store has applied. This module starts the child's log after
+//! the split entry, and reports the child to the TypeScript code that runs the replicas.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +12,7 @@ use super::groups::Groups;
 use super::os_error;
 use super::snapshots::log_base::submit_log_base;
 use crate::store::{SplitChild, Store};
-use crate::wal::{Batch, HardState, Wal, WalError};
+use crate::wal::{HardState, Wal, WalError};
 
 /// The groups that splits have created. `count` is their total since the engine was opened.
 pub(crate) struct SplitChildren {
@@ -62,9 +61,9 @@ impl SplitChildren {
     /// TypeScript code. Call it after each store write and before advancing the parent's applied
     /// index, so that a thread that sees that index also finds the child.
     ///
-    /// It does not wait until the child's log base (the position after which its log starts) is
-    /// durable. This is safe because the WAL orders the child's later writes after the base, and
-    /// the store keeps a copy of the base for crash recovery.
+    /// It does not wait until the child's log base is durable. This is safe because the WAL orders
+    /// the child's later writes after the base, and the store keeps a copy of the base for crash
+    /// recovery.
     pub(super) fn start_and_report(&self) -> Result<(), EngineError> {
         // Hold the lock throughout, so that `has_unreported_child` always finds a child either in
         // the store or in this list.
@@ -81,8 +80,7 @@ impl SplitChildren {
                 Err(error) => return Err(start_log_error(&child, error)),
                 Ok(()) => {}
             }
-            let log = self.wal.group(child.group);
-            let last_index = log.map_or(0, |log| log.last_index);
+            let last_index = self.wal.last_index(child.group);
             // The state that the split gave the child acts as its initial snapshot.
             self.groups.get_or_create(child.group).reset_to_snapshot(
                 &child.applied,
@@ -110,11 +108,7 @@ impl SplitChildren {
                 vote: None,
                 commit: applied.index,
             };
-            let submitted = self.wal.submit(Batch {
-                hard_states: vec![(*group, state)],
-                ..Batch::default()
-            });
-            match submitted {
+            match self.wal.submit_hard_state(*group, state) {
                 Err(WalError::InvalidBatch { .. }) => {} // a newer hard state is already queued
                 submitted => drop(submitted?),
             }

@@ -57,7 +57,7 @@ pub fn recover_data_dir(
             ));
         }
         core.recover(snapshots, conf, options)
-    })
+    })?
 }
 
 /// The survivor's data for one shard.
@@ -147,19 +147,17 @@ impl Core {
 
     /// Copies the shard into the new directory's `store` under the same group id, and replays the
     /// rest of its log. Splits in the log may create further groups in `store`. The keys of all
-    /// these groups go into `merged`, a state that is still under construction (*staged*).
+    /// these groups go into `merged`.
     fn recover_shard(
         &self,
         store: &Store,
         merged: &StagedState,
         shard: &mut SurvivingShard,
     ) -> Result<(), EngineError> {
-        // `staged` shares the keyspace (RocksDB key prefix) of `merged`, so client keys that are
-        // written to it also belong to `merged`. Only the meta group's own rows, such as the user
-        // accounts, are kept.
+        // `staged` shares the keyspace of `merged`, so client keys that are written to it also
+        // belong to `merged`. Only the meta group's own rows, such as the user accounts, are kept.
         let staged =
-            store.stage_shard_for_merge(merged, &shard.key_range, shard.group == META_GROUP);
-        let staged = staged?;
+            store.stage_shard_for_merge(merged, &shard.key_range, shard.group == META_GROUP)?;
         if let Some(reader) = &mut shard.received_snapshot {
             return restore::load_snapshot(store, shard.group, &staged, reader);
         }
@@ -186,16 +184,14 @@ impl Core {
         while !is_done {
             let (mut rows, mut bytes) = (Vec::new(), 0);
             // The visit pauses when the closure returns true, and the next call resumes it.
-            let exported = export.visit_rows(&mut |key, value| {
+            is_done = export.visit_rows(&mut |key, value| {
                 bytes += key.len() + value.len();
                 rows.push((key.to_vec(), value.to_vec()));
                 bytes >= COPY_BATCH_BYTES
-            });
-            is_done = exported?;
+            })?;
             let mut rows = rows.iter().map(|(key, value)| (&key[..], &value[..]));
             store.add_rows(staged, &mut rows)?;
         }
-        let (key_range, applied) = (export.key_range().clone(), export.applied());
-        activate(key_range, applied)
+        activate(export.key_range().clone(), export.applied())
     }
 }

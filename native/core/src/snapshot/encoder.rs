@@ -1,5 +1,4 @@
-//! Encodes rows (key-value pairs) into the *parts* of a snapshot, for a file or a backup stream.
-//! The parts are a header, compressed chunks of rows, and a trailer.
+//! Encodes rows into the parts of a snapshot, for a file or a backup stream.
 
 use super::SnapshotError;
 use super::compress::compress;

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::format::FormatError;
+
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     /// The file is corrupt.
@@ -69,6 +71,15 @@ impl SnapshotError {
             *offset += bytes;
         }
         self
+    }
+
+    /// Converts an error in the part that starts at the offset `start` of `file`.
+    pub(super) fn damaged(file: &Path, start: u64, (offset, reason): FormatError) -> SnapshotError {
+        SnapshotError::Damaged {
+            file: file.to_path_buf(),
+            offset: start + offset as u64,
+            reason,
+        }
     }
 
     pub(super) fn rejected(reason: impl Into<String>) -> SnapshotError {

@@ -12,19 +12,18 @@
 //! The trailer's checksum covers all preceding trailer bytes. The combined checksum is the CRC32C
 //! of the checksums of the header and of every chunk, in order.
 
-use crate::bytes::{put_u32, put_u64, u32_at, u64_at};
+use crate::bytes::{is_zero, put_u32, put_u64, u32_at, u64_at};
 
 /// A chunk ends once it has this many uncompressed bytes. The size is small because the snapshot
 /// thread yields the CPU only between chunks, and processing a 1 MiB chunk took up to 10 ms.
 pub const CHUNK_TARGET_BYTES: usize = 256 * 1024;
 /// An upper bound on the uncompressed chunks that this version writes. It covers a chunk just below
-/// the target size plus one more row (a key and its value) of maximum size.
+/// the target size plus one more row of maximum size.
 pub const CHUNK_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The snapshot header declares the file's largest chunk size. This is the highest value that a
 /// reader accepts there, which bounds its allocations.
 pub(super) const CHUNK_BYTES_READ_MAX: usize = 8 * 1024 * 1024;
-/// The largest *part* that is accepted. A part is the unit of transfer: the snapshot header, one
-/// chunk, or the trailer.
+/// The largest part that is accepted.
 pub const PART_BYTES_MAX: usize = CHUNK_HEADER_BYTES + CHUNK_BYTES_READ_MAX;
 
 pub const CHUNK_HEADER_BYTES: usize = 32;
@@ -69,17 +68,12 @@ impl ChunkHeader {
             "the buffer must have the exact size of the chunk"
         );
         part[0..4].copy_from_slice(&CHUNK_MAGIC);
-        let numbers = [
-            self.sequence,
-            self.compression,
-            self.rows,
-            self.raw_length,
-            self.stored_length,
-            0, // the `zero` field
-        ];
-        for (position, number) in numbers.into_iter().enumerate() {
-            put_u32(part, 4 + position * 4, number);
-        }
+        put_u32(part, 4, self.sequence);
+        put_u32(part, 8, self.compression);
+        put_u32(part, 12, self.rows);
+        put_u32(part, 16, self.raw_length);
+        put_u32(part, 20, self.stored_length);
+        put_u32(part, 24, 0);
         let checksum = chunk_checksum(part);
         put_u32(part, 28, checksum);
         checksum
@@ -231,8 +225,4 @@ pub fn snapshot_key_from_name(name: &str) -> Option<SnapshotKey> {
         next_hex_number(16)?,
     );
     hex_fields.next().is_none().then_some(key)
-}
-
-pub(super) fn is_zero(bytes: &[u8]) -> bool {
-    bytes.iter().all(|&byte| byte == 0)
 }

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use super::SnapshotError;
 use super::format::{
-    CHUNK_BYTES_MAX, CHUNK_BYTES_READ_MAX, ChunkHeader, FormatError, PART_BYTES_MAX, TRAILER_BYTES,
-    is_trailer, is_zero,
+    CHUNK_BYTES_MAX, CHUNK_BYTES_READ_MAX, ChunkHeader, FormatError, PART_BYTES_MAX, SnapshotKey,
+    TRAILER_BYTES, is_trailer,
 };
-use crate::bytes::{nonzero, put_u32, put_u64, u32_at, u64_at};
+use crate::bytes::{is_zero, nonzero, put_u32, put_u64, u32_at, u64_at};
 use crate::command::limits::KEY_BYTES_MAX;
 
 pub use crate::record::CONF_BYTES_MAX;
@@ -47,26 +47,24 @@ pub enum SnapshotKind {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Header {
     pub kind: SnapshotKind,
-    /// The bootstrap id (a hash of the cluster's name and initial members) of the node that created
-    /// the snapshot.
+    /// The bootstrap id of the node that created the snapshot.
     pub bootstrap_id: [u8; 16],
     /// The cluster's random id. `None` if it has none yet.
     pub cluster_id: Option<[u8; 16]>,
-    /// The Raft group that the snapshot was taken from. The snapshot's rows (RocksDB keys and
-    /// values) do not contain the group id.
+    /// The Raft group that the snapshot was taken from. The snapshot's rows do not contain the
+    /// group id.
     pub group: u32,
     pub id: SnapshotId,
     /// The index of the last entry included.
     pub index: u64,
     pub term: u64,
-    /// The log time at that entry, in milliseconds. Log time is a clock that the leader stores in
-    /// each entry.
+    /// The log time at that entry, in milliseconds.
     pub time: u64,
-    /// The real time that log time had missed by then, in milliseconds.
+    /// The downtime by then, in milliseconds.
     pub downtime: u64,
     /// An upper bound of the Unix time at that entry, in milliseconds, if one is known.
     pub unix_time: Option<u64>,
-    /// The last revision (a per-group command counter, as in etcd) assigned up to that entry.
+    /// The last revision assigned up to that entry.
     pub revision: u64,
     /// The lowest revision that the next entry may use. It can exceed `revision + 1`, because
     /// revisions may have gaps.
@@ -76,11 +74,15 @@ pub struct Header {
     /// The key range `start..end`. An empty bound is unbounded.
     pub start: Vec<u8>,
     pub end: Vec<u8>,
-    /// True if the rows are system keys (cluster metadata) rather than client data.
+    /// True if the rows are system keys rather than client data.
     pub system: bool,
 }
 
 impl Header {
+    pub fn key(&self) -> SnapshotKey {
+        (self.group, self.index, self.term)
+    }
+
     /// Returns the Unix time at which a backup was made, or `None` for a Raft snapshot.
     pub fn created_at_ms(&self) -> Option<u64> {
         match self.kind {
@@ -138,11 +140,7 @@ impl Header {
     /// Decodes and verifies a whole header. Also returns the maximum uncompressed chunk size and
     /// the header's checksum.
     pub fn decode(bytes: &[u8], file: &Path) -> Result<(Header, usize, u32), SnapshotError> {
-        let damaged = |(offset, reason): FormatError| SnapshotError::Damaged {
-            file: file.to_path_buf(),
-            offset: offset as u64,
-            reason,
-        };
+        let damaged = |error| SnapshotError::damaged(file, 0, error);
         let length = header_length(bytes).map_err(damaged)?;
         if length != bytes.len() {
             return Err(damaged((12, "the header length does not match")));

@@ -9,8 +9,7 @@
 //! snapshot (`engine`).
 //! May import: `bytes`, `command` (its limits), `record`, `sys`.
 //!
-//! A file is a sequence of *parts*: the header (part 0), the chunks of rows, and the trailer. A
-//! transfer sends one part at a time, and can resume at any part.
+//! The header is part 0. A transfer sends one part at a time, and can resume at any part.
 //! `docs/internals/snapshot-format.md` specifies the bytes. Start reading at `header.rs`.
 
 mod compress;
@@ -18,6 +17,7 @@ mod encoder;
 mod error;
 mod format;
 mod header;
+mod partial_file;
 mod reader;
 mod receiver;
 mod rows;

@@ -1,5 +1,4 @@
-//! Reads a snapshot file one *part* at a time. The parts are the header (part 0), each chunk of
-//! rows, and the trailer.
+//! Reads a snapshot file one part at a time.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,11 +36,8 @@ impl Reader {
         let (file, length) = open_file_with_length(fs, path)?;
         let reader = Reader::open_at(&file, path, /* from */ 0, length)?;
         if reader.end() < length {
-            return Err(SnapshotError::Damaged {
-                file: path.to_path_buf(),
-                offset: reader.end(),
-                reason: "extra data after the trailer",
-            });
+            let error = (0, "extra data after the trailer");
+            return Err(SnapshotError::damaged(path, reader.end(), error));
         }
         Ok(reader)
     }
@@ -146,11 +142,8 @@ impl Reader {
                 last if last == self.offsets.len() - 2 => Trailer::decode(part).map(drop),
                 _ => ChunkHeader::decode_verified(part, self.raw_bytes_max).map(drop),
             };
-            // `at` is the offset of the bad field within the part.
-            verified.map_err(|(at, reason)| SnapshotError::Damaged {
-                file: self.path.clone(),
-                offset: self.offsets[part_number] + at as u64,
-                reason,
+            verified.map_err(|error| {
+                SnapshotError::damaged(&self.path, self.offsets[part_number], error)
             })
         });
         if read.is_err() {
@@ -249,14 +242,6 @@ enum ScannedPart {
 }
 
 impl PartScanner<'_> {
-    fn damaged(&self, offset: u64, reason: &'static str) -> SnapshotError {
-        SnapshotError::Damaged {
-            file: self.path.to_path_buf(),
-            offset,
-            reason,
-        }
-    }
-
     /// Reads up to `bytes` bytes at `offset`.
     fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, SnapshotError> {
         let remaining = self.file_length.saturating_sub(offset);
@@ -268,11 +253,11 @@ impl PartScanner<'_> {
 
     fn read_header(&self, from: u64) -> Result<Vec<u8>, SnapshotError> {
         let prefix = self.read(from, HEADER_BYTES_MIN)?;
-        let length = header_length(&prefix)
-            .map_err(|(at, reason)| self.damaged(from + at as u64, reason))?;
+        let damaged = |error| SnapshotError::damaged(self.path, from, error);
+        let length = header_length(&prefix).map_err(damaged)?;
         let header = self.read(from, length)?;
         if header.len() < length {
-            return Err(self.damaged(self.file_length, "the header is truncated"));
+            return Err(damaged((header.len(), "the header is truncated")));
         }
         Ok(header)
     }
@@ -286,26 +271,20 @@ impl PartScanner<'_> {
         sequence: u32,
         raw_bytes_max: usize,
     ) -> Result<ScannedPart, SnapshotError> {
-        let damaged =
-            |(at, reason): (usize, &'static str)| self.damaged(offset + at as u64, reason);
+        let damaged = |error| SnapshotError::damaged(self.path, offset, error);
         let prefix = self.read(offset, TRAILER_BYTES)?;
         if is_trailer(&prefix) {
             let trailer = Trailer::decode(&prefix).map_err(damaged)?;
             if trailer.summary.chunks != sequence {
-                return Err(damaged((
-                    /* field offset */ 8,
-                    "the trailer's chunk count does not match the file",
-                )));
+                let reason = "the trailer's chunk count does not match the file";
+                return Err(damaged((8, reason)));
             }
             return Ok(ScannedPart::Trailer(trailer));
         }
         let chunk = ChunkHeader::decode(&prefix, raw_bytes_max).map_err(damaged)?;
         let bytes = chunk.part_bytes() as u64;
         if chunk.sequence != sequence {
-            return Err(damaged((
-                /* field offset */ 4,
-                "a chunk is out of sequence",
-            )));
+            return Err(damaged((4, "a chunk is out of sequence")));
         }
         if offset + bytes > self.file_length {
             return Err(damaged((CHUNK_HEADER_BYTES, "a chunk is truncated")));

@@ -1,28 +1,21 @@
-//! Receives a Raft snapshot file one *part* at a time: the header, each chunk of rows (RocksDB keys
-//! with their values), and the trailer. Each part is verified before it is written, and an
-//! interrupted transfer can be resumed.
+//! Receives a Raft snapshot file one part at a time. Each part is verified before it is written,
+//! and an interrupted transfer can be resumed.
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 
 use super::SnapshotError;
 use super::format::{CHUNK_HEADER_BYTES, PART_BYTES_MAX, TRAILER_BYTES, is_trailer};
 use super::header::{Header, SnapshotId, part_bytes};
+use super::partial_file::PartialFile;
 use super::rows::Row;
 use super::verify::Verifier;
-use super::writer::{append, sync_and_rename};
-use crate::sys::{self, File, FileSystem, OpenMode};
-
-/// The file is synced each time this many bytes have been written. One large sync at the end would
-/// delay WAL syncs on the same device.
-const SYNC_BYTES: u64 = 8 * 1024 * 1024;
+use crate::sys::{self, FileSystem, OpenMode};
 
 /// The sender's description of the snapshot that it is about to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Announcement {
     pub index: u64,
     pub term: u64,
-    /// A random id that distinguishes snapshot files, even those with the same index and term.
     pub id: SnapshotId,
     /// The number of parts, including the header and the trailer.
     pub part_count: u32,
@@ -34,10 +27,7 @@ pub struct Announcement {
 /// Dropping the receiver keeps the file, so that the transfer can be resumed.
 pub struct Receiver {
     announcement: Announcement,
-    file: Arc<dyn File>,
-    partial_path: PathBuf,
-    path: PathBuf,
-    synced_bytes: u64,
+    partial: PartialFile,
     next_part: u32,
     /// Checks each part against the earlier ones. Its `offset` is the end of the last accepted
     /// part.
@@ -71,10 +61,7 @@ impl Receiver {
             .map_err(SnapshotError::io("open", partial_path))?;
         let mut receiver = Receiver {
             announcement,
-            file,
-            partial_path: partial_path.to_path_buf(),
-            path: path.to_path_buf(),
-            synced_bytes: 0,
+            partial: PartialFile::new(file, partial_path, path),
             next_part: 0,
             verifier: Verifier::new(partial_path, /* offset */ 0),
             is_done: false,
@@ -121,11 +108,11 @@ impl Receiver {
         }
         let offset = self.verifier.offset();
         self.verify_part(part, is_valid_row)?;
-        append(&*self.file, &self.partial_path, offset, part)?;
+        self.partial.write_at(offset, part)?;
         if self.verifier.is_complete() {
             return self.finish(fs);
         }
-        self.sync_if_due()
+        self.partial.sync_if_due(self.verifier.offset())
     }
 
     /// Verifies the next part against the earlier parts and the announcement, and advances
@@ -150,11 +137,11 @@ impl Receiver {
             ));
         }
         if self.next_part == 0 {
-            let (header, ..) = Header::decode(part, &self.partial_path)?;
-            let Announcement {
-                index, term, id, ..
-            } = self.announcement;
-            if (header.index, header.term, header.id) != (index, term, id) {
+            let (header, ..) = Header::decode(part, &self.partial.path)?;
+            let expected = self.announcement;
+            if (header.index, header.term, header.id)
+                != (expected.index, expected.term, expected.id)
+            {
                 return Err(SnapshotError::rejected(
                     "the snapshot header does not match the announcement",
                 ));
@@ -188,10 +175,8 @@ impl Receiver {
         &mut self,
         is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
     ) -> Result<(), SnapshotError> {
-        let file_length = self
-            .file
-            .len()
-            .map_err(SnapshotError::io("stat", &self.partial_path))?;
+        let length = self.partial.file.len();
+        let file_length = length.map_err(SnapshotError::io("stat", &self.partial.path))?;
         // After a failed sync, the file's length may exist only in memory, like its pages. Change
         // the length and change it back, so that the next sync persists it.
         for bytes in [file_length + 1, file_length] {
@@ -206,8 +191,8 @@ impl Receiver {
                 break;
             }
             // Write the part again at the same offset; see above.
-            append(&*self.file, &self.partial_path, offset, &part)?;
-            self.sync_if_due()?;
+            self.partial.write_at(offset, &part)?;
+            self.partial.sync_if_due(self.verifier.offset())?;
         }
         let end = self.verifier.offset();
         match file_length > end {
@@ -217,8 +202,8 @@ impl Receiver {
     }
 
     fn set_len(&self, bytes: u64) -> Result<(), SnapshotError> {
-        let result = self.file.set_len(bytes);
-        result.map_err(SnapshotError::io("truncate", &self.partial_path))
+        let result = self.partial.file.set_len(bytes);
+        result.map_err(SnapshotError::io("truncate", &self.partial.path))
     }
 
     /// Reads the part at `offset` into `part`. Returns false if no complete part starts there.
@@ -232,8 +217,8 @@ impl Receiver {
         let read = |bytes: usize, part: &mut Vec<u8>| {
             part.clear();
             part.resize(bytes, 0);
-            sys::read_exact_at(&*self.file, offset, part)
-                .map_err(SnapshotError::io("read", &self.partial_path))
+            sys::read_exact_at(&*self.partial.file, offset, part)
+                .map_err(SnapshotError::io("read", &self.partial.path))
         };
         let remaining = file_length - offset;
         // Read just enough for `part_bytes` to determine the part's length, and then the whole
@@ -245,19 +230,8 @@ impl Receiver {
         }
     }
 
-    fn sync_if_due(&mut self) -> Result<(), SnapshotError> {
-        let end = self.verifier.offset();
-        if end - self.synced_bytes >= SYNC_BYTES {
-            self.file
-                .sync()
-                .map_err(SnapshotError::io("sync", &self.partial_path))?;
-            self.synced_bytes = end;
-        }
-        Ok(())
-    }
-
     fn finish(&mut self, fs: &dyn FileSystem) -> Result<(), SnapshotError> {
-        sync_and_rename(fs, &*self.file, &self.partial_path, &self.path)?;
+        self.partial.finish(fs)?;
         self.is_done = true;
         Ok(())
     }

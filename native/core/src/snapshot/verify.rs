@@ -1,4 +1,4 @@
-//! Verifies the *parts* of a snapshot in order: the header, each chunk of rows, and the trailer.
+//! Verifies the parts of a snapshot in order.
 //!
 //! SAFETY: an installed snapshot is exactly the snapshot that was created.
 //! Claim:   a sequence of parts for which `is_complete` returns true is identical to the output of
@@ -57,9 +57,8 @@ impl Verifier {
         self.offset
     }
 
-    /// Verifies the next part. A row (a key with its value) for which `is_valid_row` returns false
-    /// counts as corruption. After an error the verifier still expects the same part, so a correct
-    /// copy can follow.
+    /// Verifies the next part. A row for which `is_valid_row` returns false counts as corruption.
+    /// After an error the verifier still expects the same part, so a correct copy can follow.
     pub fn verify_part(
         &mut self,
         part: &[u8],
@@ -81,7 +80,7 @@ impl Verifier {
         } else {
             self.verify_chunk(part, raw_bytes_max, is_valid_row)
         };
-        result.map_err(|error| self.damaged(error))?;
+        result.map_err(|error| SnapshotError::damaged(&self.file, self.offset, error))?;
         self.offset += part.len() as u64;
         Ok(())
     }
@@ -94,32 +93,17 @@ impl Verifier {
     ) -> Result<(), FormatError> {
         let (chunk_header, checksum) = ChunkHeader::decode_verified(part, raw_bytes_max)?;
         if chunk_header.sequence != self.expected_trailer.summary.chunks {
-            return Err((
-                /* offset of `sequence` */ 4,
-                "a chunk is out of sequence",
-            ));
+            return Err((4, "a chunk is out of sequence"));
         }
+        let ChunkHeader {
+            compression, rows, ..
+        } = chunk_header;
         let stored = &part[CHUNK_HEADER_BYTES..][..chunk_header.stored_length as usize];
         let raw_length = chunk_header.raw_length as usize;
-        if chunk_header.rows == 0
-            || !decompress(
-                chunk_header.compression,
-                stored,
-                raw_length,
-                &mut self.raw_rows,
-            )
-        {
-            return Err((
-                /* offset of `compression` */ 8,
-                "a chunk cannot be decompressed",
-            ));
+        if rows == 0 || !decompress(compression, stored, raw_length, &mut self.raw_rows) {
+            return Err((8, "a chunk cannot be decompressed"));
         }
-        let last_key = check_rows(
-            &self.raw_rows,
-            chunk_header.rows,
-            &self.last_key,
-            is_valid_row,
-        )?;
+        let last_key = check_rows(&self.raw_rows, rows, &self.last_key, is_valid_row)?;
         self.last_key.clear();
         self.last_key.extend_from_slice(last_key);
         self.expected_trailer.add_chunk(&chunk_header, checksum);
@@ -128,10 +112,7 @@ impl Verifier {
 
     fn verify_trailer(&mut self, part: &[u8]) -> Result<(), FormatError> {
         if Trailer::decode(part)? != self.expected_trailer {
-            return Err((
-                /* offset of the totals */ 8,
-                "the trailer does not match the chunks",
-            ));
+            return Err((8, "the trailer does not match the chunks"));
         }
         self.complete = true;
         Ok(())
@@ -141,16 +122,6 @@ impl Verifier {
     /// meaningless after a rejected part.
     pub fn rows(&self) -> Rows<'_> {
         Rows::of(&self.raw_rows)
-    }
-
-    /// Converts a `FormatError` (a byte offset within the current part, and a description) into a
-    /// `SnapshotError` with the offset in the file.
-    pub fn damaged(&self, (offset, reason): FormatError) -> SnapshotError {
-        SnapshotError::Damaged {
-            file: self.file.clone(),
-            offset: self.offset + offset as u64,
-            reason,
-        }
     }
 }
 

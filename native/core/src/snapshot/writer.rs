@@ -1,27 +1,18 @@
-//! Writes a snapshot file row by row. A row is a key with its value. Rows are grouped into
-//! compressed, checksummed *chunks*.
+//! Writes a snapshot file row by row.
 
-use std::io::IoSlice;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 
 use super::SnapshotError;
 use super::encoder::Encoder;
 use super::format::Summary;
 use super::header::Header;
-use crate::sys::{self, File, FileSystem, OpenMode};
-
-/// The file is synced whenever this many bytes are unsynced. One large sync at the end would delay
-/// WAL syncs on the same device.
-const SYNC_BYTES: u64 = 8 * 1024 * 1024;
+use super::partial_file::PartialFile;
+use crate::sys::{self, FileSystem, OpenMode};
 
 /// A snapshot file that is being written. It has a temporary name until `finish`.
 pub struct Writer {
-    file: Arc<dyn File>,
-    temp_path: PathBuf,
-    path: PathBuf,
+    file: PartialFile,
     written_bytes: u64,
-    synced_bytes: u64,
     /// Buffers the rows of the current chunk, and produces the bytes of the header, the chunks and
     /// the trailer.
     encoder: Encoder,
@@ -46,11 +37,8 @@ impl Writer {
             .open(temp_path, OpenMode::Create)
             .map_err(SnapshotError::io("create", temp_path))?;
         let mut writer = Writer {
-            file,
-            temp_path: temp_path.to_path_buf(),
-            path: path.to_path_buf(),
+            file: PartialFile::new(file, temp_path, path),
             written_bytes: 0,
-            synced_bytes: 0,
             encoder,
             chunk_buffer: Vec::new(),
         };
@@ -97,48 +85,19 @@ impl Writer {
         // `tail` receives the last chunk, if rows are still buffered, and the trailer.
         let mut tail = Vec::new();
         let summary = self.encoder.finish(&mut tail);
-        append(&*self.file, &self.temp_path, self.written_bytes, &tail)?;
-        sync_and_rename(fs, &*self.file, &self.temp_path, &self.path)?;
+        self.file.write_at(self.written_bytes, &tail)?;
+        self.file.finish(fs)?;
         Ok(summary)
     }
 
     /// Deletes the temporary file. If that fails, it is deleted when the node next starts.
     pub fn abandon(self, fs: &dyn FileSystem) {
-        let _ = fs.remove(&self.temp_path);
+        let _ = fs.remove(&self.file.path);
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
-        append(&*self.file, &self.temp_path, self.written_bytes, bytes)?;
+        self.file.write_at(self.written_bytes, bytes)?;
         self.written_bytes += bytes.len() as u64;
-        if self.written_bytes - self.synced_bytes >= SYNC_BYTES {
-            self.file
-                .sync()
-                .map_err(SnapshotError::io("sync", &self.temp_path))?;
-            self.synced_bytes = self.written_bytes;
-        }
-        Ok(())
+        self.file.sync_if_due(self.written_bytes)
     }
-}
-
-pub(super) fn append(
-    file: &dyn File,
-    path: &Path,
-    offset: u64,
-    bytes: &[u8],
-) -> Result<(), SnapshotError> {
-    sys::write_all_at(file, offset, &mut [IoSlice::new(bytes)])
-        .map_err(SnapshotError::io("write", path))
-}
-
-pub(super) fn sync_and_rename(
-    fs: &dyn FileSystem,
-    file: &dyn File,
-    from: &Path,
-    to: &Path,
-) -> Result<(), SnapshotError> {
-    file.sync().map_err(SnapshotError::io("sync", from))?;
-    fs.rename(from, to)
-        .map_err(SnapshotError::io("rename", from))?;
-    let dir = to.parent().expect("a snapshot path has a parent directory");
-    fs.sync_dir(dir).map_err(SnapshotError::io("sync", dir))
 }

@@ -129,12 +129,7 @@ impl FileSystem for MemoryFileSystem {
                 if !path.parent().is_some_and(|dir| disk.dirs.contains(dir)) {
                     return Err(io::ErrorKind::NotFound.into());
                 }
-                let inode = disk.new_inode();
-                disk.change_name(NameChange::Create {
-                    path: path.to_path_buf(),
-                    inode,
-                });
-                inode
+                disk.create_file(path)
             }
             (_, Some(inode)) => *inode,
             (_, None) => return Err(io::ErrorKind::NotFound.into()),
@@ -199,14 +194,7 @@ impl FileSystem for MemoryFileSystem {
         }
         let inode = match disk.names.get(path) {
             Some(inode) => *inode,
-            None => {
-                let inode = disk.new_inode();
-                disk.change_name(NameChange::Create {
-                    path: path.to_path_buf(),
-                    inode,
-                });
-                inode
-            }
+            None => disk.create_file(path),
         };
         disk.set_len(inode, 0)?;
         disk.write(inode, 0, text.as_bytes())?;
@@ -265,11 +253,8 @@ impl File for MemoryFile {
 
     fn write_at(&self, offset: u64, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         self.check_writable()?;
-        let mut bytes = slices
-            .iter()
-            .map(|slice| &**slice)
-            .collect::<Vec<_>>()
-            .concat();
+        let mut bytes = Vec::new();
+        slices.iter().for_each(|s| bytes.extend_from_slice(s));
         let half = bytes.len().div_ceil(2);
         let mut disk = self.disk.lock();
         match disk.next_fault()? {
@@ -279,11 +264,9 @@ impl File for MemoryFile {
             Some(fault) => {
                 // On power loss the whole write reaches the cache, and `crash` decides how much of
                 // it survives.
-                bytes.truncate(if fault == Fault::PowerLoss {
-                    bytes.len()
-                } else {
-                    half
-                });
+                if fault != Fault::PowerLoss {
+                    bytes.truncate(half);
+                }
                 disk.write(self.inode, offset, &bytes)?;
                 return Err(Disk::device_error());
             }

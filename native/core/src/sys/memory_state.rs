@@ -120,9 +120,12 @@ impl Disk {
         }
     }
 
-    pub(super) fn new_inode(&mut self) -> usize {
+    /// Creates an empty file, and returns its inode.
+    pub(super) fn create_file(&mut self, path: &Path) -> usize {
+        let (path, inode) = (path.to_path_buf(), self.inodes.len());
         self.inodes.push(Inode::default());
-        self.inodes.len() - 1
+        self.change_name(NameChange::Create { path, inode });
+        inode
     }
 
     /// Returns the total size of the files that still have a name.
@@ -210,18 +213,9 @@ impl Disk {
     /// changes that `seed` chooses.
     pub(super) fn after_crash(&self, seed: u64) -> Self {
         let mut prng = Prng::new(seed);
-        // Choose the surviving directory changes: all (mode 0), none (1), a prefix (2), or each one
-        // with probability 1/2 (3).
         let mut names = self.durable_names.clone();
-        let crash_mode = prng.below(4);
-        let prefix_len = prng.below(self.pending_names.len() as u64 + 1) as usize;
-        for (position, change) in self.pending_names.iter().enumerate() {
-            let survives = match crash_mode {
-                0 => true,
-                1 => false,
-                2 => position < prefix_len,
-                _ => prng.below(2) == 0,
-            };
+        let survivors = choose_survivors(&mut prng, self.pending_names.len());
+        for (change, survives) in self.pending_names.iter().zip(survivors) {
             if survives {
                 change.apply(&mut names);
             }
@@ -286,29 +280,20 @@ impl Inode {
         }
     }
 
-    /// Returns the durable contents with a random subset of the pending changes applied. The crash
-    /// mode selects all changes (0), none (1), a prefix (2), or each change with probability 1/2
-    /// (3).
+    /// Returns the durable contents with a random subset of the pending changes applied.
     fn surviving_content(&self, prng: &mut Prng) -> Vec<u8> {
         let mut bytes = self.durable.clone();
         if self.pending.is_empty() {
             return bytes;
         }
-        let crash_mode = prng.below(4);
-        let prefix_len = prng.below(self.pending.len() as u64 + 1) as usize;
+        let survivors = choose_survivors(prng, self.pending.len());
         // Once a sector loses a change, it also loses all later changes.
         let mut frozen_sectors: BTreeSet<usize> = BTreeSet::new();
-        for (position, change) in self.pending.iter().enumerate() {
+        for (change, survives) in self.pending.iter().zip(survivors) {
             let sector = match change {
                 Change::Write { offset, .. } => offset / SECTOR_BYTES,
                 // Length changes use an imaginary sector, so that losing one loses all later ones.
                 Change::Length(_) => usize::MAX,
-            };
-            let survives = match crash_mode {
-                0 => true,
-                1 => false,
-                2 => position < prefix_len,
-                _ => prng.below(2) == 0,
             };
             if !survives {
                 frozen_sectors.insert(sector);
@@ -319,6 +304,19 @@ impl Inode {
         }
         bytes
     }
+}
+
+/// Decides which of `count` unsynced changes survive a crash: all, none, a prefix, or each one with
+/// probability 1/2.
+fn choose_survivors(prng: &mut Prng, count: usize) -> impl Iterator<Item = bool> {
+    let crash_mode = prng.below(4);
+    let prefix_len = prng.below(count as u64 + 1) as usize;
+    (0..count).map(move |position| match crash_mode {
+        0 => true,
+        1 => false,
+        2 => position < prefix_len,
+        _ => prng.below(2) == 0,
+    })
 }
 
 impl Change {

@@ -1,6 +1,6 @@
-//! Adaptive busy polling: a thread briefly spins for new work before it sleeps. A *wait* lasts from
-//! when the thread runs out of work until new work arrives. `ts/multiraft/busy-poll.ts` does the
-//! same for the event loop, and explains the rationale.
+//! Adaptive busy polling. A *wait* lasts from when the thread runs out of work until new work
+//! arrives. `ts/multiraft/busy-poll.ts` does the same for the event loop, and explains the
+//! rationale.
 
 use std::thread;
 use std::time::{Duration, Instant};

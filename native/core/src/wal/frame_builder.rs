@@ -1,11 +1,7 @@
 //! Builds the next frame from queued submissions, and updates the in-memory state once the frame is
 //! durable.
 //!
-//! A frame is the unit that the WAL writes and syncs to a *segment* file. It holds *records*
-//! (encoded log entries) and *items* (metadata): hard states, configurations, group removals, and
-//! *bases*, which make a group's log start after a snapshot's last entry. A *submission* is the
-//! records and items of one call to the WAL. To *publish* a frame is to note in `State` that it is
-//! durable.
+//! To *publish* a frame is to note in `State` that it is durable.
 //!
 //! SAFETY: the term and vote are written ahead of queued records, but the commit index is not.
 //! Claim:   after a crash, the commit index covers only entries that the caller had committed.
@@ -22,13 +18,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::group::Location;
-use super::items::{BASE_BYTES, HARD_STATE_BYTES, Item, REMOVE_GROUP_BYTES, conf_bytes};
+use super::items::{BASE_BYTES, HARD_STATE_BYTES, Item, REMOVE_GROUP_BYTES, Rebase};
 use super::layout::{FRAME_OVERHEAD_BYTES, IndexRange};
-use super::queue::{QueuedBase, QueuedRecord, Submission};
+use super::queue::{QueuedConf, Submission};
 use super::remove_group;
 use super::state::State;
 use super::types::HardState;
-use crate::record;
+use crate::record::Header;
 
 /// The contents of one frame. The record bytes are shared with the queue, not copied.
 #[derive(Default)]
@@ -43,9 +39,8 @@ pub struct Frame {
     pub index_range: Option<IndexRange>,
     has_several_groups: bool,
     hard_states: Vec<(u32, HardState)>,
-    /// (group, entry index, encoded configuration).
-    confs: Vec<(u32, u64, Arc<[u8]>)>,
-    bases: Vec<QueuedBase>,
+    confs: Vec<QueuedConf>,
+    bases: Vec<Rebase>,
     removed_groups: Vec<u32>,
     /// Number of submissions at the front of the queue that this frame completes.
     complete_submissions: usize,
@@ -145,7 +140,7 @@ impl Frame {
                 break;
             }
             self.body_bytes += record.length as usize;
-            self.extend_index_range(record);
+            self.extend_index_range(&record.header);
             count += 1;
         }
         if count > 0 {
@@ -164,21 +159,14 @@ impl Frame {
         submission: &Submission,
         hard_limit_bytes: usize,
     ) -> bool {
-        // An upper bound: the frame may already contain some of these hard states.
-        let hard_states_bytes = submission.commits.len() * HARD_STATE_BYTES;
-        let confs_bytes: usize = submission
-            .confs
-            .iter()
-            .map(|(.., conf)| conf_bytes(conf.len()))
-            .sum();
-        let base_and_removal_bytes = submission.base.map_or(0, |_| BASE_BYTES)
+        let items_bytes = submission.commit_and_conf_bytes()
+            + submission.base.map_or(0, |_| BASE_BYTES)
             + submission.removed_group.map_or(0, |_| REMOVE_GROUP_BYTES);
-        if self.body_bytes + hard_states_bytes + confs_bytes + base_and_removal_bytes
-            > hard_limit_bytes
-        {
+        if self.body_bytes + items_bytes > hard_limit_bytes {
             return false;
         }
-        self.body_bytes += confs_bytes + base_and_removal_bytes;
+        // `set_hard_state` counts the hard states, because the frame may already contain some.
+        self.body_bytes += items_bytes - submission.commits.len() * HARD_STATE_BYTES;
         self.bases.extend(submission.base);
         self.removed_groups.extend(submission.removed_group);
         self.confs.extend(submission.confs.iter().cloned());
@@ -193,11 +181,7 @@ impl Frame {
     fn set_hard_state(&mut self, state: &State, group: u32, commit: u64) {
         let HardState { term, vote, .. } = state.groups[&group].submitted_hard_state;
         let hard_state = HardState { term, vote, commit };
-        match self
-            .hard_states
-            .iter_mut()
-            .find(|(group_id, _)| *group_id == group)
-        {
+        match self.hard_states.iter_mut().find(|(id, _)| *id == group) {
             Some(entry) => entry.1 = hard_state,
             None => {
                 self.hard_states.push((group, hard_state));
@@ -206,7 +190,7 @@ impl Frame {
         }
     }
 
-    fn extend_index_range(&mut self, &QueuedRecord { group, index, .. }: &QueuedRecord) {
+    fn extend_index_range(&mut self, &Header { group, index, .. }: &Header) {
         let (first, last) = (index, index);
         self.index_range = match self.index_range {
             None if !self.has_several_groups => Some(IndexRange { group, first, last }),
@@ -225,26 +209,11 @@ impl Frame {
         for &(group, state) in &self.hard_states {
             Item::HardState { group, state }.encode(&mut self.items);
         }
-        for (group, index, conf) in &self.confs {
-            Item::Conf {
-                group: *group,
-                index: *index,
-                conf,
-            }
-            .encode(&mut self.items);
+        for &(group, index, ref conf) in &self.confs {
+            Item::Conf { group, index, conf }.encode(&mut self.items);
         }
-        for &QueuedBase {
-            group,
-            base,
-            keeps_entries,
-        } in &self.bases
-        {
-            Item::Base {
-                group,
-                base,
-                keeps_entries,
-            }
-            .encode(&mut self.items);
+        for &rebase in &self.bases {
+            Item::Base(rebase).encode(&mut self.items);
         }
         for &group in &self.removed_groups {
             Item::RemoveGroup { group }.encode(&mut self.items);
@@ -273,7 +242,7 @@ pub fn publish(state: &mut State, frame: Frame, segment: u64, mut offset: u32) {
     for (group, index, conf) in frame.confs {
         state.group_mut(group).persisted.conf = Some((index, conf));
     }
-    for QueuedBase { group, base, .. } in frame.bases {
+    for Rebase { group, base, .. } in frame.bases {
         let commit = &mut state.group_mut(group).persisted.hard_state.commit;
         *commit = base.index.max(*commit);
     }
@@ -290,7 +259,7 @@ pub fn publish(state: &mut State, frame: Frame, segment: u64, mut offset: u32) {
     });
 }
 
-fn publish_base(state: &mut State, queued: QueuedBase) {
+fn publish_base(state: &mut State, queued: Rebase) {
     let group_log = state.group_mut(queued.group);
     // A group tracks its submitted log and its durable log separately. Queuing the base updated the
     // first. This updates the second.
@@ -313,29 +282,20 @@ fn publish_records(state: &mut State, count: usize, segment: u64, offset: &mut u
         .expect("the active segment must be registered");
     for position in submission.durable_records - count..submission.durable_records {
         let record = &submission.records[position];
+        let (header, length) = (&record.header, record.length);
         tracked_segment
             .contents
-            .add(record.group, record.index, record.length);
+            .add(header.group, header.index, length);
         let group = state
             .groups
-            .get_mut(&record.group)
+            .get_mut(&header.group)
             .expect("the group of a record must exist");
-        // The serial number, which counts all submitted records, distinguishes this record from a
-        // later one that overwrote the same index.
+        // The serial number distinguishes this record from a later one that overwrote the same
+        // index.
         let serial = submission.first_serial + position as u64;
-        group.set_location(
-            record.index,
-            serial,
-            Location::new(segment, *offset, record.length),
-        );
-        *offset += record.length;
-        let bytes = &submission.bytes[record.offset as usize..];
-        let header = record::parse_trusted(bytes)
-            .expect("submit has validated the record")
-            .header();
-        group.persisted.last_index = header.index;
-        group.persisted.last_term = header.term;
-        group.persisted.last_time = header.time;
-        group.persisted.next_revision = header.next_revision();
+        let location = Location::new(segment, *offset, length);
+        group.set_location(header.index, serial, location);
+        group.persisted.set_last_entry(header);
+        *offset += length;
     }
 }

@@ -1,5 +1,4 @@
-//! Lists the locations of the frames in a closed WAL, for tools and tests. Read-only. A frame is
-//! the checksummed unit that the WAL appends to a segment file; see `layout.rs`.
+//! Lists the locations of the frames in a closed WAL, for tools and tests. Read-only.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -42,11 +41,9 @@ pub fn durable_frames(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<FrameLocati
         let mut scanner = FrameScanner::new(&bytes, header);
         let mut start = scanner.offset;
         while let Some(frame) = scanner.next_frame() {
-            // A seal frame marks the end of a segment.
             if frame.header.kind == FrameKind::Seal {
                 break;
             }
-            // A checkpoint frame names the oldest segment that recovery still reads.
             if frame.header.kind == FrameKind::Checkpoint {
                 oldest_segment = oldest_segment_in(frame.items).unwrap_or(oldest_segment);
             }

@@ -1,9 +1,6 @@
-//! The in-memory index of one group's log: the location and term of each entry, and the most recent
-//! records (the *tail*).
+//! The in-memory index of one group's log: the location and term of each entry, and the tail.
 //!
-//! A *record* is an encoded entry, and its *serial number* counts the records submitted since the
-//! WAL was opened. A *base* is a snapshot's last entry, after which the log starts (see
-//! `rebase.rs`). A *checkpoint* stores the state of all groups in the WAL.
+//! A record's *serial number* counts the records submitted since the WAL was opened.
 //!
 //! A group has two states. The *submitted* state includes everything that was accepted; reads and
 //! replication use it. The *persisted* state includes only durable changes; checkpoints are built
@@ -14,7 +11,9 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use super::items::CheckpointedGroup;
+use super::queue::QueuedRecord;
 use super::types::{Base, Chunk, Damage, DurableGroup, GroupState, GroupStatus, HardState};
+use crate::record::Header;
 
 /// The position of a record on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,13 +83,18 @@ pub struct DurableState {
     pub compacted: (u64, u64),
     pub last_index: u64,
     pub last_term: u64,
-    /// Log time of the last entry. Log time is the replicated clock that decides key expiry.
+    /// Log time of the last entry.
     pub last_time: u64,
-    /// The first revision (a per-group command counter, as in etcd) that the next entry may use.
+    /// The first revision that the next entry may use.
     pub next_revision: u64,
 }
 
 impl DurableState {
+    pub fn set_last_entry(&mut self, header: &Header) {
+        (self.last_index, self.last_term) = (header.index, header.term);
+        (self.last_time, self.next_revision) = (header.time, header.next_revision());
+    }
+
     /// Makes the log start after `base`. Later entries remain if `keeps_entries` is set. If no
     /// entry remains, the base becomes the last entry.
     pub fn apply_base(&mut self, base: &Base, keeps_entries: bool) {
@@ -214,23 +218,17 @@ impl GroupLog {
         }
     }
 
-    /// Like `push`, for a record that is not durable yet. The record, which is `length` bytes at
-    /// `offset` in `bytes`, is also added to the tail.
-    pub fn push_pending(
-        &mut self,
-        (index, term): (u64, u64),
-        bytes: &Arc<Vec<u8>>,
-        (offset, length): (u32, u32),
-        serial: u64,
-    ) {
+    /// Like `push`, for a record that is not durable yet. The record, which lies in `bytes`, is
+    /// also added to the tail.
+    pub fn push_pending(&mut self, record: &QueuedRecord, bytes: &Arc<Vec<u8>>, serial: u64) {
         let slot = Slot::Queued {
             serial: serial as u32,
-            length,
+            length: record.length,
         };
-        self.push(index, term, slot);
+        self.push(record.header.index, record.header.term, slot);
         self.tail.push_back(TailEntry {
             bytes: bytes.clone(),
-            offset,
+            offset: record.offset,
             serial,
         });
     }
@@ -285,10 +283,8 @@ impl GroupLog {
         if rewritten.range(missing.clone()).count() as u64 != end - index {
             return false;
         }
-        let (existing_slots, term_runs) = (
-            std::mem::take(&mut self.slots),
-            std::mem::take(&mut self.term_runs),
-        );
+        let existing_slots = std::mem::take(&mut self.slots);
+        let term_runs = std::mem::take(&mut self.term_runs);
         self.reset_to(index, term);
         for (index, (term, location)) in rewritten.range(missing) {
             self.push(*index, *term, Slot::Durable(*location));
@@ -350,12 +346,13 @@ impl GroupLog {
     /// `discarded_index` are discarded. Returns `persisted.compacted` if `discarded_index` is
     /// `None` or is already compacted.
     pub fn compaction_point(&self, discarded_index: Option<u64>) -> (u64, u64) {
-        let index =
-            discarded_index.filter(|discarded_index| *discarded_index > self.persisted.compacted.0);
-        let index_and_term = index.map(|index| (index, self.term_at(index)));
-        index_and_term.map_or(self.persisted.compacted, |(index, term)| {
-            (index, term.expect("the compacted entry must exist"))
-        })
+        match discarded_index {
+            Some(index) if index > self.persisted.compacted.0 => {
+                let term = self.term_at(index).expect("the compacted entry must exist");
+                (index, term)
+            }
+            _ => self.persisted.compacted,
+        }
     }
 
     /// Discards all entries and makes the log start after (`index`, `term`).
@@ -415,9 +412,8 @@ impl GroupLog {
         Some((chunks, index - 1))
     }
 
-    /// Returns the group's part of a checkpoint, a WAL write that stores the durable state of all
-    /// groups. The caller supplies the last compacted entry, because a checkpoint may compact the
-    /// log further than `self` records.
+    /// Returns the group's part of a checkpoint. The caller supplies the last compacted entry,
+    /// because a checkpoint may compact the log further than `self` records.
     pub fn checkpoint_item(
         &self,
         (compacted_index, compacted_term): (u64, u64),
@@ -428,8 +424,6 @@ impl GroupLog {
             compacted_term,
             last_index: self.persisted.last_index,
             last_term: self.persisted.last_term,
-            // Two values that the next entry continues from: the replicated clock for key expiry,
-            // and the counter that numbers key-value commands.
             last_time: self.persisted.last_time,
             next_revision: self.persisted.next_revision,
         }
@@ -447,7 +441,6 @@ impl GroupLog {
     pub fn durable_summary(&self) -> DurableGroup {
         DurableGroup {
             hard_state: self.persisted.hard_state,
-            // `compacted` is the (index, term) of the last compacted entry.
             first_index: self.persisted.compacted.0 + 1,
             last_index: self.persisted.last_index,
             last_term: self.persisted.last_term,
@@ -456,27 +449,19 @@ impl GroupLog {
 
     /// Returns the state that `Wal::open` reports for the group.
     pub fn recovered_state(&self, group_id: u32) -> GroupState {
+        let conf = self.persisted.conf.as_ref();
         GroupState {
             group: group_id,
             hard_state: self.persisted.hard_state,
             compacted_index: self.compacted_index,
             compacted_term: self.compacted_term,
             last_index: self.last_index(),
-            // (first index, term) for each run of entries with the same term.
             term_runs: self.term_runs.iter().copied().collect(),
-            // The size of each entry in bytes.
             sizes: self.slots.iter().map(|slot| slot.length()).collect(),
             last_time: self.persisted.last_time,
             next_revision: self.persisted.next_revision,
-            conf: self
-                .persisted
-                .conf
-                .as_ref()
-                .map(|(index, conf)| (*index, conf.to_vec())),
-            // The configuration changes that are still in the log and are newer than the saved
-            // `conf`.
+            conf: conf.map(|(index, conf)| (*index, conf.to_vec())),
             conf_records: self.conf_records.clone(),
-            // Set if corruption may have cost the group entries.
             damage: self.damage.clone(),
         }
     }

@@ -12,7 +12,6 @@ use crate::sys::{FileSystem, OpenMode};
 /// The state that opening the WAL would recover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogSummary {
-    /// Number of segments, the files of the WAL.
     pub segments: usize,
     /// Total size of the segments.
     pub bytes: u64,

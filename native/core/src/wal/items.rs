@@ -1,12 +1,7 @@
-//! Items: the metadata that precedes the records in a frame, such as hard states, configurations
-//! and checkpointed groups.
-//!
-//! A frame is the unit that the WAL writes and syncs, and a record is an encoded log entry. A
-//! *checkpoint* is a frame with the state of every Raft group. A *base* is an installed snapshot's
-//! last entry. The group's log starts after it.
+//! The encoding of items, which precede the records in a frame.
 //!
 //! In the table, the number before each field is its byte offset, and fields are u64 unless stated
-//! otherwise. `CheckpointedGroup` explains "time" and "next revision".
+//! otherwise.
 //!
 //! ```text
 //! every item        0 kind u8 | 1 zero | 4 group u32 | …
@@ -54,10 +49,19 @@ pub struct CheckpointedGroup {
     pub compacted_term: u64,
     pub last_index: u64,
     pub last_term: u64,
-    /// The timestamp of the last entry, on the replicated clock that decides key expiry.
+    /// The log time of the last entry.
     pub last_time: u64,
-    /// The first revision (write sequence number, as in etcd) that the next entry may use.
+    /// The first revision that the next entry may use.
     pub next_revision: u64,
+}
+
+/// Makes the group's log start after `base`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rebase {
+    pub group: u32,
+    pub base: Base,
+    /// True if the entries after the base are kept.
+    pub keeps_entries: bool,
 }
 
 /// One decoded item. `group` is the id of the Raft group to which the item applies.
@@ -82,13 +86,7 @@ pub enum Item<'a> {
     OldestSegment {
         segment: u64,
     },
-    /// Makes the group's log start after `base`, the last entry of an installed snapshot. Later
-    /// entries remain only if `keeps_entries` is set.
-    Base {
-        group: u32,
-        base: Base,
-        keeps_entries: bool,
-    },
+    Base(Rebase),
     /// Discards everything that the WAL has stored for the group so far.
     RemoveGroup {
         group: u32,
@@ -103,7 +101,7 @@ impl Item<'_> {
             Item::Conf { group, conf, .. } => (CONF, *group, conf_bytes(conf.len())),
             Item::Group { group, .. } => (GROUP, *group, GROUP_BYTES),
             Item::OldestSegment { .. } => (OLDEST_SEGMENT, 0, OLDEST_SEGMENT_BYTES),
-            Item::Base { group, .. } => (BASE, *group, BASE_BYTES),
+            Item::Base(rebase) => (BASE, rebase.group, BASE_BYTES),
             Item::RemoveGroup { group } => (REMOVE_GROUP, *group, REMOVE_GROUP_BYTES),
         }
     }
@@ -133,13 +131,9 @@ impl Item<'_> {
             }
             Item::OldestSegment { segment } => put_u64(bytes, 8, *segment),
             Item::RemoveGroup { .. } => {}
-            Item::Base {
-                base,
-                keeps_entries,
-                ..
-            } => {
-                bytes[8..40].copy_from_slice(&base.encode());
-                put_u32(bytes, 40, u32::from(*keeps_entries));
+            Item::Base(rebase) => {
+                bytes[8..40].copy_from_slice(&rebase.base.encode());
+                put_u32(bytes, 40, u32::from(rebase.keeps_entries));
             }
         }
     }
@@ -175,11 +169,11 @@ impl Item<'_> {
                 segment: u64_at(bytes, 8),
             },
             REMOVE_GROUP => Item::RemoveGroup { group },
-            BASE => Item::Base {
+            BASE => Item::Base(Rebase {
                 group,
                 base: Base::decode(&bytes.get(..BASE_BYTES)?[8..])?,
                 keeps_entries: u32_at(bytes, 40) != 0,
-            },
+            }),
             _ => return None,
         })
     }

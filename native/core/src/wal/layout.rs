@@ -1,11 +1,9 @@
 //! The binary layout of segments and frames. `docs/internals/log-format.md` documents it, and a
 //! test checks that the sizes agree.
 //!
-//! A *segment* is one file of the WAL. It holds *frames*, each written with one fsync. A frame
-//! holds *items* (metadata, see `items.rs`) and *records* (encoded log entries). Its *commit
-//! checksum*, in the trailer, shows that it was written completely, and is unrelated to Raft's
-//! commit index. The *salt* is a random value that tells current frames from stale ones in a
-//! recycled file.
+//! A frame is written with one fsync, and holds items and records. Its *commit checksum*, in the
+//! trailer, shows that it was written completely, and is unrelated to Raft's commit index. The
+//! *salt* is a random value that tells current frames from stale ones in a recycled file.
 //!
 //! All integers are little-endian. Every structure starts and ends at a multiple of 8 bytes.
 
@@ -37,9 +35,11 @@ const _: () =
 /// The first bytes of a segment file.
 ///
 /// ```text
-/// 0        4       8         12     16        24     32              40               48        
-/// 52     56     64 | crc32c | magic | version | zero | segment | salt | segment bytes | first
-/// sequence | previous | zero | zero | ```
+/// 0        4       8         12     16        24     32              40
+/// | crc32c | magic | version | zero | segment | salt | segment bytes | …
+/// 40               48         52     64
+/// | first sequence | previous | zero |
+/// ```
 /// - `crc32c` covers bytes 4 to 64.
 /// - `segment` is the segment's number, which is also its file name.
 /// - `first sequence` is the sequence number of the first frame, which is always a checkpoint.
@@ -124,11 +124,11 @@ pub struct IndexRange {
 /// The first bytes of a frame.
 ///
 /// ```text
-/// 0        4       8      16        24         32       40            48           56      60     
-///  64 | crc32c | magic | salt | segment | sequence | synced | first index | last index | group |
-///  length | …
-/// 64      68         72     73        74     80
-/// | items | previous | kind | version | zero | items … | records … | commit u32 | magic u32 |
+/// 0        4       8      16        24         32       40            48           56      60
+/// | crc32c | magic | salt | segment | sequence | synced | first index | last index | group | …
+/// 60       64      68         72     73        74     80
+/// | length | items | previous | kind | version | zero | …
+/// | items … | records … | commit u32 | magic u32 |
 /// ```
 /// - `crc32c` covers bytes 4 to 80, so the length can be trusted before the body is read.
 /// - `synced`: all frames up to this sequence number were durable before this frame was written. It

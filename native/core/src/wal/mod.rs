@@ -1,9 +1,5 @@
 //! The write-ahead log (WAL), which stores the Raft logs of all groups of a node.
 //!
-//! A *record* is one encoded log entry. Records and metadata are written in checksummed *frames*,
-//! one per fsync, to *segment* files. A *checkpoint* is a frame with the state of all groups, which
-//! allows older segments to be deleted.
-//!
 //! The caller submits batches of records, hard states and configurations, and receives a WAL
 //! sequence number for each batch. The WAL reports which sequence numbers are durable, and serves
 //! reads by group and index from memory or disk. Opening it returns the state of every group, or
@@ -72,7 +68,7 @@ use crate::panics::catch_panic;
 use crate::sys::FileSystem;
 use prealloc::Preallocator;
 use repair_state::RepairFile;
-use state::{SharedState, ShutdownMode};
+use state::{SharedState, ShutdownMode, State};
 use writer::{StepOutcome, Writer};
 
 /// An open WAL. It can be shared between threads. Dropping it without `close` discards queued
@@ -151,6 +147,14 @@ impl Wal {
         Ok(wal_seq)
     }
 
+    /// Like `submit`, for a batch with only one hard state.
+    pub fn submit_hard_state(&self, group: u32, state: HardState) -> Result<u64, WalError> {
+        self.submit(Batch {
+            hard_states: vec![(group, state)],
+            ..Batch::default()
+        })
+    }
+
     /// Queues a batch and returns its WAL sequence number. The records are readable immediately,
     /// and are durable once `durable_seq` reaches that number.
     ///
@@ -187,9 +191,9 @@ impl Wal {
             .flatten()
     }
 
-    /// Returns records `from..=to` of a group from the *tail*, the in-memory cache of recent
-    /// records, without copying them: at least one, and further ones up to `bytes_max`. Also
-    /// returns the index of the last one. Returns `None` if `from` is not in memory.
+    /// Returns records `from..=to` of a group from the tail, without copying them: at least one,
+    /// and further ones up to `bytes_max`. Also returns the index of the last one. Returns `None`
+    /// if `from` is not in memory.
     pub fn tail_chunks(
         &self,
         group_id: u32,
@@ -227,12 +231,10 @@ impl Wal {
         }
     }
 
-    /// Makes a group's log start after entry (`index`, `term`), the last entry of a snapshot.
-    /// `time` is that entry's value of the replicated clock that decides key expiry, and
-    /// `next_revision` is the first key-value revision after it.
+    /// Makes a group's log start after `base`.
     ///
     /// If the log contains that entry, the later entries are kept; otherwise all entries are
-    /// dropped. The term and vote are unchanged. The commit index is raised to at least `index`,
+    /// dropped. The term and vote are unchanged. The commit index is raised to at least its index,
     /// and so is any lower commit index that is submitted later. `conf` is the snapshot's
     /// configuration with its index, and is stored unless the kept entries have a newer one.
     ///
@@ -240,41 +242,34 @@ impl Wal {
     /// immediately. Wakes the writer and returns a WAL sequence number. Older segments can be
     /// deleted once that number is durable.
     ///
-    /// Errors: the same as `enqueue`. Returns `InvalidBatch` and changes nothing if `index` is
+    /// Errors: the same as `enqueue`. Returns `InvalidBatch` and changes nothing if the base is
     /// below the compacted index or the entry conflicts with a committed entry.
     pub fn rebase(
         &self,
         group_id: u32,
-        index: u64,
-        term: u64,
-        time: u64,
-        next_revision: u64,
+        base: Base,
         conf: Option<(u64, Vec<u8>)>,
     ) -> Result<u64, WalError> {
-        let base = Base {
-            index,
-            term,
-            time,
-            next_revision,
-        };
-        let wal_seq = {
-            let mut state = self.shared.state.lock();
-            state.check_open()?;
-            rebase::enqueue(&mut state, group_id, base, conf, self.options.segment_bytes)?
-        };
-        self.wake_writer();
-        Ok(wal_seq)
+        let segment_bytes = self.options.segment_bytes;
+        self.submit_with(|state| rebase::enqueue(state, group_id, base, conf, segment_bytes))
     }
 
     /// Removes all data of a group and returns a WAL sequence number. Submissions for the group are
     /// rejected until that number is durable. After that, the same id starts a new, empty group.
     /// Errors: the same as `enqueue`.
     pub fn remove_group(&self, group_id: u32) -> Result<u64, WalError> {
-        let wal_seq = {
-            let mut state = self.shared.state.lock();
-            state.check_open()?;
-            remove_group::enqueue(&mut state, group_id)
-        };
+        self.submit_with(|state| Ok(remove_group::enqueue(state, group_id)))
+    }
+
+    /// Runs `enqueue` unless the WAL has failed or is closing, and then wakes the writer.
+    fn submit_with(
+        &self,
+        enqueue: impl FnOnce(&mut State) -> Result<u64, WalError>,
+    ) -> Result<u64, WalError> {
+        let mut state = self.shared.state.lock();
+        state.check_open()?;
+        let wal_seq = enqueue(&mut state)?;
+        drop(state);
         self.wake_writer();
         Ok(wal_seq)
     }
@@ -364,6 +359,16 @@ impl Wal {
         state.groups.get(&group).map(|group_log| group_log.status())
     }
 
+    /// Returns the index just before the group's first readable entry.
+    pub fn compacted_index(&self, group: u32) -> u64 {
+        self.group(group).map_or(0, |log| log.first_index - 1)
+    }
+
+    /// Returns the index of the group's last submitted entry.
+    pub fn last_index(&self, group: u32) -> u64 {
+        self.group(group).map_or(0, |log| log.last_index)
+    }
+
     /// Returns sizes and fsync statistics.
     pub fn status(&self) -> WalStatus {
         self.shared.status()
@@ -421,7 +426,7 @@ impl Drop for Wal {
 /// The private decoders that `native/fuzz` tests.
 #[doc(hidden)]
 pub mod internals {
-    pub use super::items::{CheckpointedGroup, Item, items};
+    pub use super::items::{CheckpointedGroup, Item, Rebase, items};
     pub use super::layout::{segment_numbers, segment_path};
     pub use super::rebuild::Replayer;
     pub use super::repair::recover_or_repair;

@@ -1,7 +1,4 @@
 //! Opens a WAL: runs recovery, deletes obsolete files, and starts a new segment.
-//!
-//! A segment is one file of the WAL, and starts with a *checkpoint*: the state of all Raft groups.
-//! It is created from a *spare*, a preallocated file (see `prealloc.rs`).
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -32,7 +29,6 @@ pub fn open(
     fs.create_dir(dir).map_err(WalError::io("create", dir))?;
     let list_files = || fs.list(dir).map_err(WalError::io("list", dir));
     let list_segments = || Ok(segment_numbers(&list_files()?));
-    // A non-empty `repair_groups` enables repair, and lists the groups known to exist on this node.
     // The random `salt` makes the names of quarantined files unique.
     let repair_options = (&options.repair_groups[..], options.salt);
     let (recovered, repair_state) =

@@ -1,5 +1,5 @@
-//! Writes to a *segment*, one file of the WAL. It pads each write to a page boundary, and uses
-//! either buffered or direct I/O.
+//! Writes to a segment. It pads each write to a page boundary, and uses either buffered or direct
+//! I/O.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;

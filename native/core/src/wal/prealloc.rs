@@ -1,16 +1,14 @@
 //! Preallocates *spare* files that become the WAL's next segments, and recycles or deletes
 //! *retired* segments, those that are no longer needed.
 //!
-//! A new file is filled with zeros and synced before it holds frames, the units that the WAL
-//! writes. A frame's fsync then has no metadata to commit, and an append cannot run out of disk
-//! space. A recycled file keeps its old bytes. They are never mistaken for valid frames, because
-//! each frame carries the segment's number and a *salt*, a random value that changes each time the
-//! WAL is opened.
+//! A new file is filled with zeros and synced before it holds frames. A frame's fsync then has no
+//! metadata to commit, and an append cannot run out of disk space. A recycled file keeps its old
+//! bytes. They are never mistaken for valid frames, because each frame carries the segment's number
+//! and salt.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::WalError;
@@ -154,9 +152,9 @@ impl Preallocator {
         }
     }
 
-    /// Called while the key-value store (RocksDB) is out of disk space. Deletes all files that hold
-    /// no live records, but keeps one small spare so that votes can still be persisted. Returns
-    /// false if there was nothing to delete.
+    /// Called while the store is out of disk space. Deletes all files that hold no live records,
+    /// but keeps one small spare so that votes can still be persisted. Returns false if there was
+    /// nothing to delete.
     ///
     /// The store has priority for disk space, because the log can only be compacted up to the index
     /// that the store has flushed.
@@ -198,7 +196,7 @@ impl Preallocator {
         segment: &Arc<Segment>,
         needs_spare: bool,
     ) -> Result<(), WalError> {
-        let bytes = segment.bytes.load(Ordering::Relaxed);
+        let bytes = segment.bytes();
         let min_bytes = shared.state.lock().next_segment_bytes(&self.options);
         let has_suitable_size = (min_bytes..=self.options.segment_bytes).contains(&bytes);
         // A file must not be reused while a reader still holds it. No new reader can appear,

@@ -3,25 +3,18 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::types::Base;
+use super::items::{HARD_STATE_BYTES, Rebase, conf_bytes};
+use crate::record::Header;
 
-/// The identity of a queued record, and its position in `Submission::bytes`.
+/// The header of a queued record, and its position in `Submission::bytes`.
 pub struct QueuedRecord {
-    pub group: u32,
-    pub index: u64,
+    pub header: Header,
     pub offset: u32,
     pub length: u32,
 }
 
-/// A base that is not durable yet. A base is a snapshot's last entry, after which the group's log
-/// starts; see `rebase.rs`.
-#[derive(Clone, Copy)]
-pub struct QueuedBase {
-    pub group: u32,
-    pub base: Base,
-    /// True if the entries after the base are kept.
-    pub keeps_entries: bool,
-}
+/// (group, entry index, encoded Raft configuration).
+pub type QueuedConf = (u32, u64, Arc<[u8]>);
 
 /// A queued write that is not fully durable yet: a batch of records, a base, or a group removal.
 #[derive(Default)]
@@ -29,7 +22,7 @@ pub struct Submission {
     /// The encoded records.
     pub bytes: Arc<Vec<u8>>,
     /// Applied before the records.
-    pub base: Option<QueuedBase>,
+    pub base: Option<Rebase>,
     /// Set if this submission removes a group. See `Wal::remove_group`.
     pub removed_group: Option<u32>,
     pub records: Vec<QueuedRecord>,
@@ -40,12 +33,19 @@ pub struct Submission {
     pub durable_records: usize,
     /// (group, commit index) pairs. They are written in the same frame as the last record.
     pub commits: Vec<(u32, u64)>,
-    /// (group, entry index, encoded Raft configuration).
-    pub confs: Vec<(u32, u64, Arc<[u8]>)>,
+    pub confs: Vec<QueuedConf>,
 }
 
-/// Submissions are numbered consecutively by their *WAL sequence number*, and become durable in
-/// that order. The first one in the queue has the number `durable_seq + 1`.
+impl Submission {
+    /// Returns the size of the items that hold the commit indexes and configurations.
+    pub fn commit_and_conf_bytes(&self) -> usize {
+        let confs = self.confs.iter().map(|(.., conf)| conf_bytes(conf.len()));
+        self.commits.len() * HARD_STATE_BYTES + confs.sum::<usize>()
+    }
+}
+
+/// Submissions are numbered consecutively by their WAL sequence number, and become durable in that
+/// order. The first one in the queue has the number `durable_seq + 1`.
 #[derive(Default)]
 pub struct SubmissionQueue {
     submissions: VecDeque<Submission>,

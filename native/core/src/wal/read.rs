@@ -1,6 +1,4 @@
-//! Reads records (encoded Raft log entries), either from the *tail*, the in-memory cache of recent
-//! records, or from a *segment*, one of the WAL's files, with checksum verification. A `Chunk` is a
-//! shared buffer with consecutive records of the tail.
+//! Reads records, either from the tail or, with checksum verification, from a segment.
 //!
 //! Each read of `from..=to` returns at least one record, and further ones up to `bytes_max`.
 

@@ -1,7 +1,4 @@
-//! Makes a group's log start after the last entry of a snapshot. That entry is called the *base*.
-//!
-//! The base is stored as an *item*, a piece of metadata in one of the WAL's frames (see
-//! `items.rs`). A *checkpoint* is a frame with the state of all groups.
+//! Makes a group's log start after a base.
 //!
 //! SAFETY: a base drops exactly the entries that Raft allows a snapshot to replace, both before and
 //! after a crash.
@@ -19,18 +16,16 @@
 //! Tested:  tests/wal/rebase.rs (against a model, with a crash at every operation, and with every
 //!          bit flipped).
 
-use std::sync::Arc;
-
 use super::WalError;
-use super::queue::{QueuedBase, Submission};
+use super::items::Rebase;
+use super::queue::Submission;
 use super::state::State;
-use super::submit::{LastEntries, check_checkpoint_size, reject_if_removing};
+use super::submit::{LastEntries, check_checkpoint_size, reject_if_removing, reserve_confs};
 use super::types::{Base, Batch};
 
-/// Validates and queues a base, and returns the sequence number by which the WAL reports it as
-/// durable. `conf` is the snapshot's encoded Raft configuration with its index, and is stored
-/// unless the kept entries have a newer one. A checkpoint must fit in `segment_bytes`, the size of
-/// one WAL file.
+/// Validates and queues a base, and returns its WAL sequence number. `conf` is the snapshot's
+/// encoded Raft configuration with its index, and is stored unless the kept entries have a newer
+/// one. A checkpoint must fit in `segment_bytes`.
 pub fn enqueue(
     state: &mut State,
     group_id: u32,
@@ -44,25 +39,18 @@ pub fn enqueue(
         .filter(|(index, _)| !keeps_entries || latest_conf_index(state, group_id) <= Some(*index));
     // The base may add a group or a configuration, and so enlarge checkpoints. Describe it as a
     // batch to reuse the size check of ordinary submissions.
+    let confs = Vec::from_iter(conf.map(|(index, conf)| (group_id, index, conf)));
     let batch = Batch {
-        confs: conf
-            .into_iter()
-            .map(|(index, conf)| (group_id, index, conf))
-            .collect(),
+        confs,
         ..Batch::default()
     };
     let last_entries = LastEntries::from([(group_id, (base.index, base.term))]);
     check_checkpoint_size(state, &batch, &last_entries, segment_bytes)?;
     let group = state.groups.entry(group_id).or_default();
     group.apply_base(&base, keeps_entries);
-    let mut confs = Vec::new();
-    for (group_id, index, conf) in batch.confs {
-        // Account for the configuration in the size of future checkpoints.
-        state.reserve_conf_bytes(group_id, conf.len());
-        confs.push((group_id, index, Arc::from(conf)));
-    }
+    let confs = reserve_confs(state, batch.confs);
     Ok(state.queue.push(Submission {
-        base: Some(QueuedBase {
+        base: Some(Rebase {
             group: group_id,
             base,
             keeps_entries,

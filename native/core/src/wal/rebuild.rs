@@ -1,18 +1,14 @@
 //! Replays the frames of a WAL, in order, to rebuild the state of its Raft groups. `recovery.rs`
 //! supplies the frames.
 //!
-//! The WAL's files are *segments*, which consist of numbered, checksummed *frames*. A frame holds
-//! records (log entries) and items (metadata). A *checkpoint* frame has the state of all groups. A
-//! *base* is the last entry that a snapshot covers, and a `Base` item makes a group's log start
-//! after it. *Rewritten* entries are copies that were made so that an old segment could be deleted,
-//! so they can appear after entries with higher indexes.
+//! Rewritten entries can appear after entries with higher indexes.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::WalError;
 use super::group::{GroupLog, Location, RewrittenEntries, Slot};
-use super::items::{self, CheckpointedGroup, Item, items};
+use super::items::{self, CheckpointedGroup, Item, Rebase, items};
 use super::layout::{FrameHeader, FrameKind, SegmentHeader};
 use super::repair_state::{GroupRepairState, RepairState};
 use super::scan::{FrameScanner, ScannedFrame};
@@ -23,9 +19,7 @@ use crate::record;
 /// The state of a replay in progress.
 #[derive(Default)]
 pub struct Replayer {
-    /// Each group's log. Its `persisted` field is the group's durable state: hard state,
-    /// configuration and end of the log. The end includes the last entry's timestamp and the next
-    /// key revision.
+    /// Each group's log.
     groups: BTreeMap<u32, GroupLog>,
     /// Each group's *compaction point*: the (index, term) of its last compacted entry, from the
     /// latest checkpoint or base. Only `finish` applies it to the group. Until then,
@@ -56,25 +50,19 @@ pub fn oldest_segment_in(checkpoint: &[u8]) -> Option<u64> {
 }
 
 impl Replayer {
-    pub fn begin_segment(&mut self, segment: u64, path: &Path) {
-        self.segment_number = segment;
+    /// Continues with the next segment, which must start where the previous one ended.
+    pub fn begin_segment(&mut self, path: &Path, header: &SegmentHeader) -> Result<(), WalError> {
+        self.segment_number = header.segment;
         self.path = path.to_path_buf();
-    }
-
-    /// Checks that a segment starts where the previous one ended.
-    pub fn check_start(&self, path: &Path, header: &SegmentHeader) -> Result<(), WalError> {
-        match self.expected_start {
-            Some(expected_start)
-                if expected_start != (header.first_sequence, header.previous_checksum) =>
-            {
-                Err(self.corruption_error(
-                    path,
-                    0,
-                    "the segment does not continue the previous segment",
-                ))
-            }
-            _ => Ok(()),
+        let start = (header.first_sequence, header.previous_checksum);
+        if self
+            .expected_start
+            .is_some_and(|expected| expected != start)
+        {
+            let reason = "the segment does not continue the previous segment";
+            return Err(self.corruption_error(path, 0, reason));
         }
+        Ok(())
     }
 
     pub fn end_segment(&mut self, scanner: &FrameScanner<'_>) {
@@ -85,26 +73,14 @@ impl Replayer {
         self.contents.remove(&segment).unwrap_or_default()
     }
 
-    /// Applies a frame's items and then its records. `path` and `offset` locate the frame in
-    /// errors.
-    pub fn apply_frame(
-        &mut self,
-        path: &Path,
-        offset: u64,
-        frame: &ScannedFrame<'_>,
-    ) -> Result<(), WalError> {
-        let malformed =
-            |this: &Self| this.corruption_error(path, offset, "a frame's body is malformed");
-        let is_checkpoint = frame.header.kind == FrameKind::Checkpoint;
-        if !is_checkpoint && !self.has_checkpoint {
-            return Err(self.corruption_error(
-                path,
-                offset,
-                "the segment's first checkpoint is invalid",
-            ));
+    /// Applies a frame's items and then its records. An error describes the corruption.
+    pub fn apply_frame(&mut self, frame: &ScannedFrame<'_>) -> Result<(), &'static str> {
+        const MALFORMED: &str = "a frame's body is malformed";
+        if frame.header.kind != FrameKind::Checkpoint && !self.has_checkpoint {
+            return Err("the segment's first checkpoint is invalid");
         }
         for item in items(frame.items) {
-            match item.ok_or_else(|| malformed(self))? {
+            match item.ok_or(MALFORMED)? {
                 Item::HardState { group, state } => {
                     self.groups.entry(group).or_default().persisted.hard_state = state;
                 }
@@ -121,18 +97,10 @@ impl Replayer {
                 }
                 Item::Group { group, item } => {
                     if !self.apply_checkpointed_group(group, &item) {
-                        return Err(self.corruption_error(
-                            path,
-                            offset,
-                            "a checkpoint contradicts the preceding frames",
-                        ));
+                        return Err("a checkpoint contradicts the preceding frames");
                     }
                 }
-                Item::Base {
-                    group,
-                    base,
-                    keeps_entries,
-                } => self.apply_base(group, &base, keeps_entries),
+                Item::Base(rebase) => self.apply_base(&rebase),
                 Item::RemoveGroup { group } => self.remove_group(group),
                 Item::OldestSegment { .. } => {}
             }
@@ -142,25 +110,18 @@ impl Replayer {
         // The frame was already verified, so `records_without_checksum_check` skips the records'
         // checksums.
         for view in record::records_without_checksum_check(frame.records) {
-            let view = view.map_err(|_| malformed(self))?;
+            let view = view.map_err(|_| MALFORMED)?;
             let header = view.header();
-            let location = Location::new(
-                self.segment_number,
-                record_offset,
-                view.bytes().len() as u32,
-            );
+            let length = view.bytes().len() as u32;
+            let location = Location::new(self.segment_number, record_offset, length);
             if frame.header.kind == FrameKind::Rewrite {
                 if !self.apply_rewritten(&header, location, view.payload()) {
-                    return Err(malformed(self));
+                    return Err(MALFORMED);
                 }
             } else if self.apply_record(&header, location) {
                 self.track_conf_record(&header, view.payload());
             } else {
-                return Err(self.corruption_error(
-                    path,
-                    offset,
-                    "entries are missing before this frame",
-                ));
+                return Err("entries are missing before this frame");
             }
             let contents = self.contents.entry(self.segment_number).or_default();
             contents.add(header.group, header.index, location.length);
@@ -201,15 +162,15 @@ impl Replayer {
         true
     }
 
-    /// Applies a `Base` item (see `rebase.rs`). The entries after the base remain only if
-    /// `keeps_entries` is true.
-    fn apply_base(&mut self, group_id: u32, base: &Base, keeps_entries: bool) {
+    /// Applies a `Base` item (see `rebase.rs`).
+    fn apply_base(&mut self, rebase: &Rebase) {
+        let (group_id, base) = (rebase.group, &rebase.base);
         let group = self.groups.entry(group_id).or_default();
-        group.persisted.apply_base(base, keeps_entries);
+        group.persisted.apply_base(base, rebase.keeps_entries);
         let commit = &mut group.persisted.hard_state.commit;
         *commit = base.index.max(*commit);
         self.compacted.insert(group_id, (base.index, base.term));
-        if !keeps_entries {
+        if !rebase.keeps_entries {
             self.rewritten.remove(&group_id);
             group.conf_records.clear();
             group.reset_to(base.index, base.term);
@@ -235,9 +196,7 @@ impl Replayer {
             }
         }
         group.push(header.index, header.term, Slot::Durable(location));
-        let persisted = &mut group.persisted;
-        (persisted.last_index, persisted.last_term) = (header.index, header.term);
-        (persisted.last_time, persisted.next_revision) = (header.time, header.next_revision());
+        group.persisted.set_last_entry(header);
         true
     }
 
@@ -266,11 +225,8 @@ impl Replayer {
         rewritten.insert(header.index, (header.term, location));
         let conf_records = &mut group.conf_records;
         let position = conf_records.partition_point(|(index, _)| *index < header.index);
-        let is_conf_superseded = group
-            .persisted
-            .conf
-            .as_ref()
-            .is_some_and(|(index, _)| *index >= header.index);
+        let saved_conf = group.persisted.conf.as_ref();
+        let is_conf_superseded = saved_conf.is_some_and(|(index, _)| *index >= header.index);
         let existing = conf_records
             .get(position)
             .is_some_and(|(index, _)| *index == header.index);
@@ -350,15 +306,13 @@ impl Replayer {
             // in the log, the entries after the gap must be dropped too.
             let is_contiguous = self.has_entries_after(*group, base.index);
             if is_newer || !is_contiguous {
-                let keeps_entries = is_contiguous && self.contains_base(*group, &base);
-                self.apply_base(*group, &base, keeps_entries);
-                let group = *group;
-                Item::Base {
-                    group,
+                let rebase = Rebase {
+                    group: *group,
                     base,
-                    keeps_entries,
-                }
-                .encode(&mut items);
+                    keeps_entries: is_contiguous && self.contains_base(*group, &base),
+                };
+                self.apply_base(&rebase);
+                Item::Base(rebase).encode(&mut items);
             }
         }
         items
@@ -390,8 +344,6 @@ impl Replayer {
             let hard_state = &mut group.persisted.hard_state;
             hard_state.commit = hard_state.commit.min(last_index);
             group.submitted_hard_state = *hard_state;
-            // Raft no longer needs *released* entries, but they stay readable until their segment
-            // is deleted.
             group.released_index = index;
         }
         Ok(groups)

@@ -1,37 +1,26 @@
 //! Recovers the state of every Raft group when the WAL is opened, or reports the exact location of
 //! a corruption. Its only write is to overwrite the last frame with identical bytes.
 //!
-//! The WAL's files (*segments*) hold checksummed *frames* with consecutive sequence numbers. A
-//! *checkpoint* frame holds the state of all groups, and names the oldest segment that is still
-//! needed. Each segment starts with one, may contain more, and is renamed into place once the first
-//! is durable. A *seal* frame ends a segment that has a successor.
+//! Each segment starts with a checkpoint, may contain more, and is renamed into place once the
+//! first is durable.
 //!
-//! | State of the newest segment                    | Conclusion                                   
-//!               |
-//!               |------------------------------------------------|-------------------------------------------------------------|
-//! | invalid header or first checkpoint             | corrupted: both were durable before the file
-//! was renamed    | | shorter than its header states                 | corrupted: its length was
-//! durable before the rename         | | a seal follows the last valid frame            |
-//! corrupted: the next segment was durable, and is missing     | | invalid frame, with no frame
-//! header after it   | end of the WAL: the rest is a torn tail or recycled bytes   | | invalid
-//! frame, with a frame header after it    | corrupted: the frame was durable before the later write
-//!     |
+//! The newest segment is corrupted if:
+//! - its header or first checkpoint is invalid, or it is shorter than its header states, because
+//!   all three were durable before the file was renamed;
+//! - a seal follows its last valid frame, because the next segment was durable and is missing;
+//! - a frame header follows an invalid frame, because it was durable before the later write.
 //!
-//! | State of an older segment                      | Conclusion                                   
-//!               |
-//!               |------------------------------------------------|-------------------------------------------------------------|
-//! | before the oldest needed segment               | obsolete: not read                           
-//!               | | missing, or invalid header                     | corrupted                    
-//!                                             |
-//! | valid up to the next segment's first frame     | intact: any further bytes are ignored        
-//!               | | an invalid frame before that point             | corrupted                    
-//!                                             |
+//! Otherwise its first invalid frame is the end of the WAL, and the rest is a torn tail or recycled
+//! bytes.
+//!
+//! Segments before the oldest needed one are not read. Any other older segment is corrupted if it
+//! is missing, or if its header or any frame before the next segment's first one is invalid. Bytes
+//! after that point are ignored.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 use super::WalError;
 use super::layout::{
@@ -41,7 +30,7 @@ use super::output::SegmentOutput;
 use super::rebuild::Replayer;
 use super::repair_state::RepairState;
 use super::scan::FrameScanner;
-use super::state::{Segment, SegmentContents, State, TrackedSegment};
+use super::state::{Segment, State, TrackedSegment};
 use super::writer::{ActiveSegment, Position};
 use crate::sys::{self, File, FileSystem, OpenMode};
 
@@ -125,13 +114,11 @@ pub fn recover(
             Some(_) => read_segment(segment_file)?,
             None => std::mem::take(&mut newest_contents),
         };
-        replayer.begin_segment(segment_file.number, &segment_file.path);
-        let scan_end = match (next_header, intact) {
-            (Some(next_header), _) => ScanEnd::BeforeSequence(next_header.first_sequence),
-            (None, Some(intact)) => ScanEnd::BeforeSequence(intact.next_sequence),
-            (None, None) => ScanEnd::LastFrame,
+        let end_sequence = match next_header {
+            Some(next_header) => Some(next_header.first_sequence),
+            None => intact.map(|intact| intact.next_sequence),
         };
-        let scanner = read_frames(segment_file, &bytes, scan_end, &mut replayer)?;
+        let scanner = read_frames(segment_file, &bytes, end_sequence, &mut replayer)?;
         if next_header.is_none() {
             end_position = Some((scanner.offset, scanner.sequence, scanner.previous_checksum));
             if is_writable {
@@ -139,22 +126,11 @@ pub fn recover(
                 resync_last_frame(segment_file, &bytes, last_frame)?;
             }
         }
-        let segment = Arc::new(Segment {
-            number: segment_file.number,
-            path: segment_file.path.clone(),
-            file: segment_file.file.clone(),
-            bytes: AtomicU64::new(segment_file.bytes),
-        });
-        segments.insert(
-            segment_file.number,
-            TrackedSegment {
-                segment,
-                contents: SegmentContents::default(),
-            },
-        );
+        let (number, path) = (segment_file.number, segment_file.path.clone());
+        let segment = Segment::new(number, path, &segment_file.file, segment_file.bytes);
+        segments.insert(number, TrackedSegment::new(segment));
     }
-    // A group's *base* is the point up to which its log is compacted. A repair may have salvaged
-    // (read from beyond the corruption) newer bases than the intact frames contain. Apply them.
+    // A repair may have salvaged newer bases than the intact frames contain. Apply them.
     // `repair_items` is the encoding of these changes, to be written with the next checkpoint.
     let repair_items = repair_state.map_or(Vec::new(), |repair_state| {
         replayer.apply_salvaged_bases(repair_state)
@@ -166,7 +142,6 @@ pub fn recover(
         end_position.expect("at least one segment was read");
     let groups = replayer.finish()?;
     let newest = segment_files.pop().expect("at least one segment was read");
-    let newest_file_size = newest.bytes;
     let active = ActiveSegment {
         segment: segments[&last_segment].segment.clone(),
         output: SegmentOutput::buffered(newest.file),
@@ -185,7 +160,7 @@ pub fn recover(
             groups,
             segments,
             // The space after the last frame. It is truncated when the next segment starts.
-            recovered_unused_bytes: newest_file_size - offset as u64,
+            recovered_unused_bytes: newest.bytes - offset as u64,
             repair_items,
             ..State::default()
         },
@@ -286,54 +261,38 @@ fn oldest_needed_segment(
     }
 }
 
-/// Where to stop reading a segment.
-#[derive(Clone, Copy)]
-enum ScanEnd {
-    /// Before the frame with this sequence number, which is either the next segment's first frame
-    /// or the first corrupted one.
-    BeforeSequence(u64),
-    /// After the last valid frame.
-    LastFrame,
-}
-
-/// Replays the frames of one segment into `replayer`.
+/// Replays the frames of one segment into `replayer`. `end_sequence` is the number of the frame
+/// before which to stop: the next segment's first frame, or the first corrupted one. Without it,
+/// all valid frames are read.
 fn read_frames<'a>(
     segment_file: &SegmentFile,
     bytes: &'a [u8],
-    scan_end: ScanEnd,
+    end_sequence: Option<u64>,
     replayer: &mut Replayer,
 ) -> Result<FrameScanner<'a>, WalError> {
     let path = &segment_file.path;
-    replayer.check_start(path, &segment_file.header)?;
+    replayer.begin_segment(path, &segment_file.header)?;
     let mut scanner = FrameScanner::new(bytes, segment_file.header);
-    loop {
-        if let ScanEnd::BeforeSequence(end) = scan_end
-            && scanner.sequence >= end
-        {
-            break;
-        }
-        let offset = scanner.offset;
+    while end_sequence.is_none_or(|end| scanner.sequence < end) {
+        let offset = scanner.offset as u64;
         let Some(frame) = scanner.next_frame() else {
             let later_header = scanner.find_later_header();
-            if matches!(scan_end, ScanEnd::BeforeSequence(_)) || later_header.is_some() {
+            if end_sequence.is_some() || later_header.is_some() {
                 return Err(replayer.lost_frame_error(
                     path,
-                    offset as u64,
+                    offset,
                     scanner.header(),
                     later_header,
                 ));
             }
             break;
         };
-        // If the next segment existed, the loop would have stopped before the seal.
-        if frame.header.kind == FrameKind::Seal {
-            return Err(replayer.corruption_error(
-                path,
-                offset as u64,
-                "the next segment is missing",
-            ));
-        }
-        replayer.apply_frame(path, offset as u64, &frame)?;
+        let applied = match frame.header.kind {
+            // If the next segment existed, the loop would have stopped before the seal.
+            FrameKind::Seal => Err("the next segment is missing"),
+            _ => replayer.apply_frame(&frame),
+        };
+        applied.map_err(|reason| replayer.corruption_error(path, offset, reason))?;
     }
     replayer.end_segment(&scanner);
     Ok(scanner)

@@ -1,9 +1,5 @@
 //! Permanently removes a Raft group's log after its replica was removed from this node.
 //!
-//! The WAL appends *frames* to its *segment* files. The removal is stored as a `RemoveGroup`
-//! *item*, a piece of metadata in a frame. A *checkpoint* is a frame with the state of all groups.
-//! A *submission* is one write request to the WAL.
-//!
 //! SAFETY: a removed log never reappears, and a later group with the same id starts empty.
 //! Claim:   once the removal is durable, recovery finds only what was submitted for the group after
 //!          the removal.
@@ -17,9 +13,8 @@
 use super::queue::Submission;
 use super::state::State;
 
-/// Queues the removal and returns its WAL sequence number, by which the caller learns when it is
-/// durable. If the group does not exist, queues nothing and returns the previous submission's
-/// number.
+/// Queues the removal and returns its WAL sequence number. If the group does not exist, queues
+/// nothing and returns the previous submission's number.
 pub fn enqueue(state: &mut State, group_id: u32) -> u64 {
     let Some(group) = state.groups.get_mut(&group_id) else {
         return state.queue.last_seq();

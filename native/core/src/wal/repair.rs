@@ -1,12 +1,9 @@
 //! Opens a corrupted WAL with the frames that precede the corruption, and reports what each Raft
 //! group may have lost.
 //!
-//! A frame is the unit that the WAL writes to its segment files. It holds log entries and *items*
-//! (metadata, such as a hard state). A *checkpoint* is a frame with the state of all groups. The
-//! *intact range* is the chain of valid frames before the corruption. The *salvage scan*
+//! The *intact range* is the chain of valid frames before the corruption. The salvage scan
 //! (`salvage.rs`) reads the bytes after it for terms, votes and indexes. The affected segment files
-//! are *quarantined*: set aside under another name. The *repair state* (`repair_state.rs`) is the
-//! file that records these results.
+//! are *quarantined*: set aside under another name. `repair_state.rs` records these results.
 //!
 //! SAFETY: a replica with a corrupted WAL honors every vote that is still readable, and knows that
 //! it may have lost other votes and entries.
@@ -78,8 +75,6 @@ impl SegmentInfo {
         sys::read_file(fs, &self.path).map_err(WalError::io("read", &self.path))
     }
 
-    /// Returns the segment's salt, a random value in each of its frames that distinguishes them
-    /// from stale bytes in a recycled file.
     fn salt(&self) -> Option<u64> {
         let header_salt = self.header.map(|header| header.salt);
         header_salt.or(self.first_frame.map(|first_frame| first_frame.salt))
@@ -142,25 +137,13 @@ pub fn plan(
     }
     damaged_scan.finish(next_sequence, is_newest_complete);
     let previous = previous_state.map_or(&[][..], |previous_state| &previous_state.groups);
-    let listed_groups = previous
-        .iter()
-        .map(|group| &group.group)
-        .chain(known_groups);
-    let groups: BTreeSet<u32> = full_scan
-        .groups
-        .keys()
-        .chain(listed_groups)
-        .copied()
-        .collect();
+    let mut groups: BTreeSet<u32> = full_scan.groups.keys().copied().collect();
+    groups.extend(previous.iter().map(|group| group.group));
+    groups.extend(known_groups);
     let group_repair_state = |group: u32| {
         let previous = previous.iter().find(|previous| previous.group == group);
-        salvaged_repair_state(
-            group,
-            previous,
-            (&full_scan, &damaged_scan),
-            &checkpoint,
-            error,
-        )
+        let scans = (&full_scan, &damaged_scan);
+        salvaged_repair_state(group, previous, scans, &checkpoint, error)
     };
     Ok(RepairState {
         stage: Stage::Planned,
@@ -190,16 +173,13 @@ fn intact_range(
         if segment.number != expected_number || !continues_chain {
             break;
         }
-        let next_header = remaining_segments
-            .clone()
-            .next()
-            .and_then(|next_header| next_header.header);
-        let next_header =
-            next_header.filter(|next_header| next_header.segment == expected_number + 1);
+        let next_segment = remaining_segments.clone().next();
+        let next_header = next_segment
+            .and_then(|next| next.header)
+            .filter(|next| next.segment == expected_number + 1);
         let bytes = segment.bytes(fs)?;
         let mut scanner = FrameScanner::new(&bytes, header);
-        // Advance over valid frames, up to a seal (the frame that ends a segment) or the next
-        // segment's first sequence number.
+        // Advance over valid frames, up to a seal or the next segment's first sequence number.
         while next_header.is_none_or(|next_header| scanner.sequence < next_header.first_sequence)
             && scanner
                 .next_frame()
@@ -275,37 +255,19 @@ pub fn recover_or_repair(
     if let Some(repair_state) = &mut repair_state {
         quarantine(fs, dir, repair_state)?;
     }
-    let result = match recover(
-        fs,
-        dir,
-        &list_segments()?,
-        repair_state.as_ref(),
-        OpenMode::Write,
-    ) {
+    let recover_with =
+        |state: Option<&RepairState>| recover(fs, dir, &list_segments()?, state, OpenMode::Write);
+    let mut recovered = match recover_with(repair_state.as_ref()) {
         Err(error @ WalError::Corrupted { .. }) if !known_groups.is_empty() => {
-            let previous_state = repair_state.as_ref();
-            let mut planned = plan(
-                fs,
-                dir,
-                &list_segments()?,
-                previous_state,
-                &error,
-                (known_groups, repair_id),
-            )?;
+            let (segments, previous) = (list_segments()?, repair_state.as_ref());
+            let options = (known_groups, repair_id);
+            let mut planned = plan(fs, dir, &segments, previous, &error, options)?;
             planned.write(fs, dir)?;
             quarantine(fs, dir, &mut planned)?;
-            repair_state = Some(planned);
-            recover(
-                fs,
-                dir,
-                &list_segments()?,
-                repair_state.as_ref(),
-                OpenMode::Write,
-            )
+            recover_with(Some(repair_state.insert(planned)))?
         }
-        result => result,
+        result => result?,
     };
-    let mut recovered = result?;
     if let Some(repair_state) = &repair_state {
         apply_repair_state(&mut recovered, repair_state);
     }
@@ -330,11 +292,7 @@ fn apply_repair_state(recovered: &mut Recovered, repair_state: &RepairState) {
             .encode(&mut state.repair_items);
         }
         group.submitted_hard_state = group.persisted.hard_state;
-        if let Some((index, conf)) = group_state
-            .conf
-            .as_ref()
-            .filter(|_| group.persisted.conf.is_none())
-        {
+        if let (None, Some((index, conf))) = (&group.persisted.conf, &group_state.conf) {
             group.conf_item_bytes = items::conf_bytes(conf.len());
             group.persisted.conf = Some((*index, conf.as_slice().into()));
         }

@@ -1,6 +1,6 @@
 //! The repair state of a corrupted WAL, stored in the file `damage`. It records which part of the
-//! WAL is intact, which segments (WAL files) are quarantined (set aside under another name), and
-//! which votes and entries each group may have acknowledged.
+//! WAL is intact, which segments are quarantined, and which votes and entries each group may have
+//! acknowledged.
 //!
 //! The file is made durable before repair changes any segment, and is kept until every group is
 //! repaired. A healthy WAL does not have this file. docs/internals/log-format.md specifies its
@@ -31,8 +31,7 @@ pub enum Stage {
     Quarantined = 2,
 }
 
-/// The prefix of the WAL that precedes the first corruption: a chain of frames, the numbered and
-/// checksummed units that the WAL writes.
+/// The prefix of the WAL that precedes the first corruption.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IntactRange {
     pub first_segment: u64,
@@ -53,8 +52,7 @@ pub struct GroupRepairState {
     /// that term. `is_exact` is true if the group cannot have acknowledged anything beyond them.
     /// The recovered term and vote are never lower than these, even after the group is repaired.
     pub damage: Damage,
-    /// The last compacted entry: its index, term and log time (the replicated clock for key
-    /// expiry), and the next key revision after it. The recovered log must not start before it.
+    /// The last compacted entry. The recovered log must not start before it.
     pub base: Base,
     /// The index and bytes of a Raft configuration, used if the intact range has none for the
     /// group.

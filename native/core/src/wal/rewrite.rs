@@ -1,16 +1,14 @@
 //! Copies live records from the oldest segment to the end of the WAL, so that the segment can be
 //! deleted.
 //!
-//! A segment is one file of the WAL, and a record is an encoded log entry. A record is *live* until
-//! the caller *releases* it with `Wal::compact`; all other records are *garbage*. *Rotation* is the
-//! switch to a new segment.
+//! A record is *live* until the caller releases it with `Wal::compact`; all other records are
+//! *garbage*.
 //!
 //! All groups share the WAL. A group that is idle, or that retains entries for an unreachable
 //! follower, could pin old segments with only a few records. So when most of the WAL is garbage,
 //! the live records of the oldest segment are rewritten. Rewriting starts after each rotation, and
-//! its frames (synced writes) alternate with those of the caller's queued writes. On a full disk no
-//! rotation can happen before a segment is freed, so rewriting starts as soon as it would free
-//! space.
+//! its frames alternate with those of the caller's queued writes. On a full disk no rotation can
+//! happen before a segment is freed, so rewriting starts as soon as it would free space.
 //!
 //! SAFETY: every live record is on disk at all times, and recovery finds it at the right index.
 //! Claim:   rewriting does not change which entries a group has after a crash.
@@ -25,7 +23,6 @@
 //!          bit flipped); tests/wal/rewrite_disk_full.rs.
 
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 
 use super::WalError;
 use super::group::{Location, Slot};
@@ -126,8 +123,7 @@ fn has_enough_garbage(state: &State, segments: Range<u64>) -> bool {
     for (_, tracked_segment) in state.segments.range(segments) {
         // `contents.bytes` is the size of the records, and `segment.bytes` that of the file.
         total_bytes += tracked_segment.contents.bytes;
-        largest_segment_bytes =
-            largest_segment_bytes.max(tracked_segment.segment.bytes.load(Ordering::Relaxed));
+        largest_segment_bytes = largest_segment_bytes.max(tracked_segment.segment.bytes());
     }
     let groups = state.groups.values();
     let live_bytes: u64 = groups.map(|group| group.live_bytes()).sum();
@@ -178,37 +174,21 @@ impl RewriteBatch {
 /// Points the in-memory index at the copies, which start at byte `offset` of `target_segment`.
 /// Called once the copies are durable.
 pub fn publish(state: &mut State, batch: RewriteBatch, target_segment: u64, mut offset: u32) {
-    let RewriteBatch {
-        source_segment: segment,
-        records,
-        finished_groups,
-        ..
-    } = batch;
-    for RewriteRecord {
-        group,
-        index,
-        old_location,
-    } in records
-    {
-        let group_log = state.group_mut(group);
-        let new_location = Location::new(target_segment, offset, old_location.length);
-        group_log.relocate(index, Slot::Durable(old_location), new_location);
-        offset += old_location.length;
-        let tracked_segment = state
-            .segments
-            .get_mut(&target_segment)
-            .expect("the active segment must be registered");
-        tracked_segment
-            .contents
-            .add(group, index, old_location.length);
+    for record in batch.records {
+        let (group, index, length) = (record.group, record.index, record.old_location.length);
+        let old_slot = Slot::Durable(record.old_location);
+        let new_location = Location::new(target_segment, offset, length);
+        state
+            .group_mut(group)
+            .relocate(index, old_slot, new_location);
+        offset += length;
+        let target = state.segments.get_mut(&target_segment);
+        let target = target.expect("the active segment must be registered");
+        target.contents.add(group, index, length);
     }
-    let tracked_segment = state.segments.get_mut(&segment);
-    let tracked_segment =
-        tracked_segment.expect("a segment with live records must not be released");
+    let source = state.segments.get_mut(&batch.source_segment);
+    let source = source.expect("a segment with live records must not be released");
     // Lower each finished group's last index in the source segment to its released index, so that
     // the group no longer keeps the segment from being deleted.
-    tracked_segment
-        .contents
-        .last_indexes
-        .extend(finished_groups);
+    source.contents.last_indexes.extend(batch.finished_groups);
 }

@@ -1,9 +1,8 @@
 //! The salvage scan. It reads the bytes after a corruption to find the highest index, term and vote
 //! that each group once stored. Salvaged entries never become part of the log.
 //!
-//! The WAL consists of numbered *frames*, which hold *records* (log entries) and *items* (metadata
-//! such as hard states); see `layout.rs`. A group's result is *exact* if the scan cannot have
-//! missed anything that the group acknowledged. Otherwise it is only a lower bound.
+//! A group's result is *exact* if the scan cannot have missed anything that the group acknowledged.
+//! Otherwise it is only a lower bound.
 //!
 //! SAFETY: `Damage::is_exact` is set only if the result covers every vote and entry that the group
 //! has acknowledged.
@@ -21,7 +20,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::items::{CheckpointedGroup, Item, items};
+use super::items::{CheckpointedGroup, Item, Rebase, items};
 use super::layout::{
     END_MAGIC, FRAME_HEADER_BYTES, FRAME_TRAILER_BYTES, FrameHeader, FrameKind, SegmentHeader,
     commit_checksum, verify_frame,
@@ -36,7 +35,6 @@ pub struct SalvagedGroup {
     pub term: u64,
     pub vote: Vote,
     pub last_index: u64,
-    /// Log time: the replicated clock, stored in each entry, that decides key expiry.
     pub last_time: u64,
     /// The first key-value revision that the next entry may use.
     pub next_revision: u64,
@@ -60,8 +58,7 @@ impl GroupSet {
     }
 }
 
-/// The contents of a checkpoint, a frame with the state of all groups and the oldest needed
-/// segment.
+/// The contents of a checkpoint.
 #[derive(Default)]
 pub struct Checkpoint {
     pub oldest_segment: u64,
@@ -79,11 +76,10 @@ pub struct SalvageScan {
     exact_indexes: GroupSet,
     /// Sequence number of the next expected frame.
     sequence: u64,
-    /// True if the last frame found was a seal: a marker frame that ends a segment, and means that
-    /// another segment must follow.
+    /// True if the last frame found was a seal, which means that another segment must follow.
     ends_with_seal: bool,
-    /// The salts of the WAL's segments. A salt is a random value that a segment repeats in each of
-    /// its frames. A frame with any other salt is left over from before the file was recycled.
+    /// The salts of the WAL's segments. A frame with any other salt is left over from before the
+    /// file was recycled.
     salts: BTreeSet<u64>,
 }
 
@@ -178,13 +174,11 @@ impl SalvageScan {
 
     /// Scans a frame that has a valid header. Returns the number of bytes to advance by.
     fn scan_frame(&mut self, bytes: &[u8], header: &FrameHeader) -> usize {
-        if header.kind == FrameKind::Seal {
-            self.advance_to(header.sequence);
-            self.ends_with_seal = true;
+        self.advance_to(header.sequence);
+        self.ends_with_seal = header.kind == FrameKind::Seal;
+        if self.ends_with_seal {
             return FRAME_HEADER_BYTES + FRAME_TRAILER_BYTES;
         }
-        self.advance_to(header.sequence);
-        self.ends_with_seal = false;
         self.sequence = self.sequence.max(header.sequence + 1);
         if let Some(range) = header.index_range {
             let salvaged = self.groups.entry(range.group).or_default();
@@ -229,19 +223,12 @@ impl SalvageScan {
                 // One group's part of a checkpoint.
                 Item::Group { group, item } => {
                     self.observe_hard_state(group, item.hard_state);
-                    let salvaged = self.groups.entry(group).or_default();
-                    salvaged.last_index = salvaged.last_index.max(item.last_index);
-                    salvaged.last_time = salvaged.last_time.max(item.last_time);
-                    salvaged.next_revision = salvaged.next_revision.max(item.next_revision);
+                    self.observe_entry(group, item.last_index, item.last_time, item.next_revision);
                     self.exact_indexes.groups.insert(group);
                     checkpoint.groups.insert(group, item);
                 }
-                // A base is the last entry of a snapshot, after which the group's log starts.
-                Item::Base { group, base, .. } => {
-                    let salvaged = self.groups.entry(group).or_default();
-                    salvaged.last_index = salvaged.last_index.max(base.index);
-                    salvaged.last_time = salvaged.last_time.max(base.time);
-                    salvaged.next_revision = salvaged.next_revision.max(base.next_revision);
+                Item::Base(Rebase { group, base, .. }) => {
+                    self.observe_entry(group, base.index, base.time, base.next_revision);
                 }
                 Item::OldestSegment { segment } => checkpoint.oldest_segment = segment,
                 Item::RemoveGroup { group } => {
@@ -267,11 +254,20 @@ impl SalvageScan {
         self.exact_votes.groups.insert(group);
     }
 
+    fn observe_entry(&mut self, group: u32, index: u64, time: u64, next_revision: u64) {
+        let salvaged = self.groups.entry(group).or_default();
+        salvaged.last_index = salvaged.last_index.max(index);
+        salvaged.last_time = salvaged.last_time.max(time);
+        salvaged.next_revision = salvaged.next_revision.max(next_revision);
+    }
+
     fn observe_record(&mut self, header: &record::Header) {
-        let salvaged = self.groups.entry(header.group).or_default();
-        salvaged.last_index = salvaged.last_index.max(header.index);
-        salvaged.last_time = salvaged.last_time.max(header.time);
-        salvaged.next_revision = salvaged.next_revision.max(header.next_revision());
+        self.observe_entry(
+            header.group,
+            header.index,
+            header.time,
+            header.next_revision(),
+        );
         self.exact_indexes.groups.insert(header.group);
     }
 

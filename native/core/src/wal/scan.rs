@@ -1,18 +1,15 @@
-//! Iterates over the frames of one WAL segment (file) and verifies each of them. A frame is the
-//! unit that the WAL writes and syncs. Frames form a chain: each has the next sequence number and
-//! stores the checksum of its predecessor. A *seal* is the frame that ends a segment. See
-//! `layout.rs` for the format.
+//! Iterates over the frames of one WAL segment and verifies each of them. Frames form a chain: each
+//! has the next sequence number and stores the checksum of its predecessor. See `layout.rs` for the
+//! format.
 
 use super::layout::{
-    FrameHeader, FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, VerifiedFrame, verify_frame,
+    FRAME_HEADER_BYTES, FrameHeader, FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, verify_frame,
 };
 
 /// A frame with valid checksums that continues the chain of frames.
 pub struct ScannedFrame<'a> {
     pub header: FrameHeader,
-    /// Encoded metadata, such as Raft hard states and configurations.
     pub items: &'a [u8],
-    /// Encoded log entries.
     pub records: &'a [u8],
     /// Offset of `records` from the start of the segment.
     pub records_offset: usize,
@@ -33,23 +30,17 @@ pub struct FrameScanner<'a> {
 
 impl<'a> FrameScanner<'a> {
     pub fn new(bytes: &'a [u8], segment_header: SegmentHeader) -> Self {
-        let SegmentHeader {
-            first_sequence,
-            previous_checksum,
-            ..
-        } = segment_header;
         Self {
             bytes,
             segment_header,
             offset: SEGMENT_HEADER_BYTES,
             last_frame_offset: SEGMENT_HEADER_BYTES,
-            sequence: first_sequence,
-            previous_checksum,
+            sequence: segment_header.first_sequence,
+            previous_checksum: segment_header.previous_checksum,
         }
     }
 
-    /// Returns false for a stale frame from an earlier use of a recycled file. The salt is a random
-    /// value that changes each time the WAL is opened, and `segment` is the segment's number.
+    /// Returns false for a stale frame from an earlier use of a recycled file.
     fn belongs_to_segment(&self, header: &FrameHeader) -> bool {
         header.salt == self.segment_header.salt && header.segment == self.segment_header.segment
     }
@@ -71,22 +62,18 @@ impl<'a> FrameScanner<'a> {
     /// advance past a seal.
     pub fn next_frame(&mut self) -> Option<ScannedFrame<'a>> {
         let header = self.header()?;
-        let VerifiedFrame {
-            checksum,
-            items,
-            records,
-        } = verify_frame(&self.bytes[self.offset..], &header)?;
-        let records_offset = self.offset + super::layout::FRAME_HEADER_BYTES + items.len();
+        let verified = verify_frame(&self.bytes[self.offset..], &header)?;
+        let records_offset = self.offset + FRAME_HEADER_BYTES + verified.items.len();
         if header.kind != FrameKind::Seal {
             self.last_frame_offset = self.offset;
             self.offset += header.frame_bytes();
             self.sequence += 1;
-            self.previous_checksum = checksum;
+            self.previous_checksum = verified.checksum;
         }
         Some(ScannedFrame {
             header,
-            items,
-            records,
+            items: verified.items,
+            records: verified.records,
             records_offset,
         })
     }

@@ -2,10 +2,8 @@
 //! queue, segments and errors. The *writer* thread writes the queued submissions, and the
 //! *preallocator* thread prepares files for new segments.
 //!
-//! Segments are the WAL's files. They hold frames, which contain records (log entries) and items
-//! (metadata). A *checkpoint* is a frame with the state of all groups. Entries are *released* when
-//! `Wal::compact` declares them no longer needed. Once all entries of a segment are released and a
-//! checkpoint has recorded that, the segment is *retired*: queued for recycling or deletion.
+//! Once all entries of a segment are released and a checkpoint has recorded that, the segment is
+//! *retired*: queued for recycling or deletion.
 //!
 //! The lock is held only for bookkeeping, never during a system call or while records are copied.
 
@@ -37,10 +35,32 @@ pub struct Segment {
     pub bytes: AtomicU64,
 }
 
+impl Segment {
+    pub fn new(number: u64, path: PathBuf, file: &Arc<dyn File>, bytes: u64) -> Arc<Segment> {
+        Arc::new(Segment {
+            number,
+            path,
+            file: file.clone(),
+            bytes: AtomicU64::new(bytes),
+        })
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+}
+
 /// A segment with a summary of its records.
 pub struct TrackedSegment {
     pub segment: Arc<Segment>,
     pub contents: SegmentContents,
+}
+
+impl TrackedSegment {
+    pub fn new(segment: Arc<Segment>) -> Self {
+        let contents = SegmentContents::default();
+        Self { segment, contents }
+    }
 }
 
 /// A summary of all records that were written to a segment, including those that a later append has
@@ -70,7 +90,15 @@ pub struct Spare {
 }
 
 /// The (index, term) of each group's last compacted entry.
-pub type CompactionPoints = BTreeMap<u32, (u64, u64)>;
+type CompactionPoints = BTreeMap<u32, (u64, u64)>;
+
+/// A checkpoint that is about to be written.
+pub struct PlannedCheckpoint {
+    /// The oldest segment that is still needed.
+    oldest: u64,
+    compaction_points: CompactionPoints,
+    pub items: Vec<u8>,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ShutdownMode {
@@ -97,8 +125,8 @@ pub struct State {
     pub spares: Vec<Spare>,
     /// True while the writer thread waits for a spare.
     pub writer_needs_spare: bool,
-    /// True while the key-value store (RocksDB) is out of disk space. The WAL then frees space for
-    /// it by deleting all spares except a small one.
+    /// True while the store is out of disk space. The WAL then frees space for it by deleting all
+    /// spares except a small one.
     pub store_disk_full: bool,
     /// True if no spare can be prepared because the disk is full.
     pub disk_full: bool,
@@ -145,14 +173,11 @@ impl State {
     /// group with a queued base. Recovery needs that group's old log until the base is durable.
     pub fn oldest_needed(&self, active_segment: u64) -> u64 {
         let is_needed = |tracked: &TrackedSegment| {
-            tracked
-                .contents
-                .last_indexes
-                .iter()
-                .any(|(group, last_index)| {
-                    let group = &self.groups[group];
-                    group.pending_bases > 0 || *last_index > group.released_index
-                })
+            let mut last_indexes = tracked.contents.last_indexes.iter();
+            last_indexes.any(|(group, last_index)| {
+                let group = &self.groups[group];
+                group.pending_bases > 0 || *last_index > group.released_index
+            })
         };
         let mut older = self.segments.range(..active_segment);
         older
@@ -184,23 +209,22 @@ impl State {
 
     /// Returns the last compacted entry that each group will have once the segments before `oldest`
     /// are deleted.
-    pub fn compaction_points(&self, oldest: u64) -> CompactionPoints {
+    fn compaction_points(&self, oldest: u64) -> CompactionPoints {
         let obsolete: Vec<_> = self.segments.range(..oldest).collect();
         let compacted = self.groups.iter().map(|(group_id, group)| {
             let last_indexes = obsolete
                 .iter()
                 .filter_map(|(_, tracked)| tracked.contents.last_indexes.get(group_id));
-            (
-                *group_id,
-                group.compaction_point(last_indexes.max().copied()),
-            )
+            let discarded_index = last_indexes.max().copied();
+            (*group_id, group.compaction_point(discarded_index))
         });
         compacted.collect()
     }
 
-    /// Encodes the items of a checkpoint, which hold the durable state of every group. `oldest` is
-    /// the oldest segment that is still needed.
-    pub fn encode_checkpoint(&self, oldest: u64, compaction_points: &CompactionPoints) -> Vec<u8> {
+    /// Encodes the durable state of every group, for a checkpoint in `active_segment`.
+    pub fn plan_checkpoint(&self, active_segment: u64) -> PlannedCheckpoint {
+        let oldest = self.oldest_needed(active_segment);
+        let compaction_points = self.compaction_points(oldest);
         assert_eq!(
             self.total_conf_item_bytes,
             self.sum_conf_item_bytes(),
@@ -210,21 +234,17 @@ impl State {
         bytes.extend_from_slice(&self.repair_items);
         Item::OldestSegment { segment: oldest }.encode(&mut bytes);
         for (&group, group_log) in &self.groups {
-            Item::Group {
-                group,
-                item: group_log.checkpoint_item(compaction_points[&group]),
-            }
-            .encode(&mut bytes);
-            if let Some((index, conf)) = &group_log.persisted.conf {
-                Item::Conf {
-                    group,
-                    index: *index,
-                    conf,
-                }
-                .encode(&mut bytes);
+            let item = group_log.checkpoint_item(compaction_points[&group]);
+            Item::Group { group, item }.encode(&mut bytes);
+            if let Some((index, ref conf)) = group_log.persisted.conf {
+                Item::Conf { group, index, conf }.encode(&mut bytes);
             }
         }
-        bytes
+        PlannedCheckpoint {
+            oldest,
+            compaction_points,
+            items: bytes,
+        }
     }
 
     /// Returns an upper bound for the size of a checkpoint frame.
@@ -249,15 +269,15 @@ impl State {
         self.total_conf_item_bytes += extra_bytes;
     }
 
-    /// Compacts the groups and retires the segments before `oldest`. Called once the corresponding
-    /// checkpoint is durable.
-    pub fn retire_segments(&mut self, oldest: u64, compaction_points: &CompactionPoints) {
-        for (group_id, compacted) in compaction_points {
+    /// Compacts the groups and retires the segments that `checkpoint` makes obsolete. Called once
+    /// it is durable.
+    pub fn retire_segments(&mut self, checkpoint: &PlannedCheckpoint) {
+        for (group_id, compacted) in &checkpoint.compaction_points {
             let group = self.group_mut(*group_id);
             group.compact(compacted.0);
             group.persisted.compacted = *compacted;
         }
-        let kept = self.segments.split_off(&oldest);
+        let kept = self.segments.split_off(&checkpoint.oldest);
         let obsolete = std::mem::replace(&mut self.segments, kept);
         self.retired
             .extend(obsolete.into_values().map(|tracked| tracked.segment));
@@ -286,11 +306,8 @@ impl State {
         let Some(first_segment_bytes) = options.segment_bytes_first else {
             return options.segment_bytes;
         };
-        let segments = self.segments.values().map(|tracked| &tracked.segment);
-        let wal_bytes: u64 = segments
-            .map(|segment| segment.bytes.load(Ordering::Relaxed))
-            .sum();
-        let preferred_bytes = wal_bytes
+        let preferred_bytes = self
+            .segments_bytes()
             .saturating_sub(self.recovered_unused_bytes + options.growth_threshold_bytes)
             .max(first_segment_bytes)
             .max(self.min_segment_bytes());
@@ -304,12 +321,8 @@ impl State {
     pub fn min_segment_bytes(&self) -> u64 {
         let next_write_bytes = self.queue.submissions().front().map_or(0, |submission| {
             let record = submission.records.get(submission.durable_records);
-            let confs = submission.confs.iter();
             record.map_or(0, |record| record.length as usize)
-                + confs
-                    .map(|(.., conf)| items::conf_bytes(conf.len()))
-                    .sum::<usize>()
-                + submission.commits.len() * items::HARD_STATE_BYTES
+                + submission.commit_and_conf_bytes()
                 + items::BASE_BYTES
                 + items::REMOVE_GROUP_BYTES
         });
@@ -327,15 +340,14 @@ impl State {
 
     /// Returns the total size of all segment files, including retired and spare ones.
     pub fn bytes(&self) -> u64 {
-        let segments = self
-            .segments
-            .values()
-            .map(|tracked| &tracked.segment)
-            .chain(&self.retired);
-        segments
-            .map(|segment| segment.bytes.load(Ordering::Relaxed))
-            .sum::<u64>()
-            + self.spares.iter().map(|spare| spare.bytes).sum::<u64>()
+        let retired = self.retired.iter().map(|segment| segment.bytes());
+        let spares = self.spares.iter().map(|spare| spare.bytes);
+        self.segments_bytes() + retired.chain(spares).sum::<u64>()
+    }
+
+    fn segments_bytes(&self) -> u64 {
+        let segments = self.segments.values();
+        segments.map(|tracked| tracked.segment.bytes()).sum()
     }
 }
 
@@ -390,12 +402,8 @@ impl SharedState {
             }
             // `retired`, the deletion queue, holds segments. A spare has no segment number, so it
             // gets zero.
-            state.retired.push_back(Arc::new(Segment {
-                number: 0,
-                path: spare.path,
-                file: spare.file,
-                bytes: AtomicU64::new(spare.bytes),
-            }));
+            let segment = Segment::new(0, spare.path, &spare.file, spare.bytes);
+            state.retired.push_back(segment);
         }
         None
     }
@@ -424,16 +432,12 @@ impl SharedState {
     /// Runs `sync` and records its duration. The stored start time is at least 1, because zero
     /// means that no fsync is in progress.
     pub fn measure_sync<T>(&self, sync: impl FnOnce() -> T) -> T {
-        let start = (self.clock_micros)();
-        self.sync_stats
-            .pending_since_micros
-            .store(start.max(1), Ordering::Relaxed);
+        let (stats, start) = (&self.sync_stats, (self.clock_micros)());
+        let pending_since = &stats.pending_since_micros;
+        pending_since.store(start.max(1), Ordering::Relaxed);
         let result = sync();
-        self.sync_stats
-            .pending_since_micros
-            .store(0, Ordering::Relaxed);
-        self.sync_stats
-            .record((self.clock_micros)().saturating_sub(start));
+        pending_since.store(0, Ordering::Relaxed);
+        stats.record((self.clock_micros)().saturating_sub(start));
         result
     }
 
@@ -464,19 +468,15 @@ impl SharedState {
 
     pub fn status(&self) -> WalStatus {
         let state = self.state.lock();
+        let load = |number: &AtomicU64| number.load(Ordering::Relaxed);
         WalStatus {
             bytes: state.bytes(),
             segments: state.segments.len(),
-            // The "tail" is the in-memory cache of recent log entries.
             tail_bytes: state.cache.bytes(),
-            polled_micros: self.polled_micros.load(Ordering::Relaxed),
-            sync_count: self.sync_stats.count.load(Ordering::Relaxed),
-            sync_micros: self.sync_stats.total_micros.load(Ordering::Relaxed),
-            sync_buckets: self
-                .sync_stats
-                .buckets
-                .each_ref()
-                .map(|bucket| bucket.load(Ordering::Relaxed)),
+            polled_micros: load(&self.polled_micros),
+            sync_count: load(&self.sync_stats.count),
+            sync_micros: load(&self.sync_stats.total_micros),
+            sync_buckets: self.sync_stats.buckets.each_ref().map(load),
         }
     }
 }

@@ -1,6 +1,5 @@
-//! Validates and queues the batches that are submitted to the WAL. A batch holds records (encoded
-//! log entries), hard states and configurations of any number of Raft groups, and is accepted or
-//! rejected as a whole.
+//! Validates and queues the batches that are submitted to the WAL. A batch holds records, hard
+//! states and configurations of any number of Raft groups, and is accepted or rejected as a whole.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +7,7 @@ use std::sync::Arc;
 use super::WalError;
 use super::group::CachedBatch;
 use super::items;
-use super::queue::{QueuedRecord, Submission};
+use super::queue::{QueuedConf, QueuedRecord, Submission};
 use super::state::State;
 use super::types::{Batch, HardState};
 use crate::record;
@@ -20,8 +19,6 @@ pub type LastEntries = BTreeMap<u32, (u64, u64)>;
 /// A batch with its record boundaries. Parsing is done before the state lock is taken.
 pub struct ParsedBatch {
     records: Vec<QueuedRecord>,
-    /// The term of each of `records`.
-    terms: Vec<u64>,
     batch: Batch,
 }
 
@@ -29,66 +26,43 @@ pub struct ParsedBatch {
 /// or verified them.
 pub fn parse(batch: Batch) -> Result<ParsedBatch, WalError> {
     let mut records = Vec::new();
-    let mut terms = Vec::new();
     let mut offset = 0;
     for parsed in record::records_without_checksum_check(&batch.records) {
         let view = parsed.map_err(|_| WalError::invalid_batch("the records are malformed"))?;
-        let header = view.header();
-        let length = view.bytes().len() as u32;
+        let (header, length) = (view.header(), view.bytes().len() as u32);
         records.push(QueuedRecord {
-            group: header.group,
-            index: header.index,
+            header,
             offset,
             length,
         });
-        terms.push(header.term);
         offset += length;
     }
-    Ok(ParsedBatch {
-        records,
-        terms,
-        batch: keep_last_per_group(batch),
-    })
+    let batch = keep_last_per_group(batch);
+    Ok(ParsedBatch { records, batch })
 }
 
 /// Keeps only the last hard state and the last configuration of each group.
 fn keep_last_per_group(batch: Batch) -> Batch {
     let hard_states: BTreeMap<u32, HardState> = batch.hard_states.into_iter().collect();
-    let confs = batch
-        .confs
-        .into_iter()
-        .map(|(group, index, conf)| (group, (index, conf)));
-    let confs: BTreeMap<u32, (u64, Vec<u8>)> = confs.collect();
+    let confs: BTreeMap<u32, _> = batch.confs.into_iter().map(|conf| (conf.0, conf)).collect();
     Batch {
         hard_states: hard_states.into_iter().collect(),
-        confs: confs
-            .into_iter()
-            .map(|(group, (index, conf))| (group, index, conf))
-            .collect(),
+        confs: confs.into_values().collect(),
         records: batch.records,
     }
 }
 
-/// Validates and queues a batch. Returns its WAL sequence number, by which the caller learns when
-/// it is durable. For an empty batch, returns the previous submission's number. `segment_bytes` is
-/// the maximum size of a segment (one WAL file).
+/// Validates and queues a batch. Returns its WAL sequence number. For an empty batch, returns the
+/// previous submission's number. `segment_bytes` is the maximum size of a segment.
 pub fn enqueue(
     state: &mut State,
     parsed: ParsedBatch,
     segment_bytes: u64,
 ) -> Result<u64, WalError> {
-    let ParsedBatch {
-        records,
-        terms,
-        batch,
-    } = parsed;
-    let group_ids = records.iter().map(|record| record.group);
-    let group_ids = group_ids.chain(batch.hard_states.iter().map(|(group, _)| *group));
-    reject_if_removing(
-        state,
-        group_ids.chain(batch.confs.iter().map(|(group, ..)| *group)),
-    )?;
-    let last_entries = check_records(state, &records, &terms, segment_bytes)?;
+    let ParsedBatch { records, batch } = parsed;
+    let record_groups = records.iter().map(|record| record.header.group);
+    reject_if_removing(state, record_groups.chain(item_groups(&batch)))?;
+    let last_entries = check_records(state, &records, segment_bytes)?;
     check_hard_states(state, &batch.hard_states, &last_entries)?;
     check_checkpoint_size(state, &batch, &last_entries, segment_bytes)?;
     if records.is_empty() && batch.hard_states.is_empty() && batch.confs.is_empty() {
@@ -96,17 +70,15 @@ pub fn enqueue(
     }
     let wal_seq = state.queue.last_seq() + 1;
     let bytes = Arc::new(batch.records);
-    // Every submitted record gets a serial number, which tells it apart from a record that later
-    // overwrites the same index.
+    // The serial number tells a record apart from one that later overwrites the same index.
     let mut last_serial = state.queue.last_serial();
-    for (record, &term) in records.iter().zip(&terms) {
+    for record in &records {
         last_serial += 1;
-        let group = state.groups.entry(record.group).or_default();
-        if record.index <= group.last_index() {
+        let group = state.groups.entry(record.header.group).or_default();
+        if record.header.index <= group.last_index() {
             group.last_overwrite_seq = wal_seq;
         }
-        let byte_range = (record.offset, record.length);
-        group.push_pending((record.index, term), &bytes, byte_range, last_serial);
+        group.push_pending(record, &bytes, last_serial);
     }
     let mut commits = Vec::with_capacity(batch.hard_states.len());
     for (group, mut hard_state) in batch.hard_states {
@@ -123,12 +95,7 @@ pub fn enqueue(
         *submitted = hard_state;
         commits.push((group, hard_state.commit));
     }
-    let mut confs = Vec::with_capacity(batch.confs.len());
-    for (group, index, conf) in batch.confs {
-        // Reserve space for the configuration in future checkpoints (see `check_checkpoint_size`).
-        state.reserve_conf_bytes(group, conf.len());
-        confs.push((group, index, conf.into()));
-    }
+    let confs = reserve_confs(state, batch.confs);
     if !records.is_empty() {
         let groups = last_entries.into_keys().collect();
         // Cache the records, so that replication and apply need not read them from disk.
@@ -148,16 +115,31 @@ pub fn enqueue(
     }))
 }
 
+/// Returns the groups of the batch's hard states and configurations.
+fn item_groups(batch: &Batch) -> impl Iterator<Item = u32> {
+    let groups = batch.hard_states.iter().map(|(group, _)| *group);
+    groups.chain(batch.confs.iter().map(|(group, ..)| *group))
+}
+
+/// Reserves space for the configurations in future checkpoints, and returns them in the form in
+/// which they are queued.
+pub fn reserve_confs(state: &mut State, confs: Vec<(u32, u64, Vec<u8>)>) -> Vec<QueuedConf> {
+    let reserve = |(group, index, conf): (u32, u64, Vec<u8>)| {
+        state.reserve_conf_bytes(group, conf.len());
+        (group, index, conf.into())
+    };
+    confs.into_iter().map(reserve).collect()
+}
+
 /// Checks that each record continues its group's log, or validly overwrites a suffix of it.
 fn check_records(
     state: &State,
     records: &[QueuedRecord],
-    terms: &[u64],
     segment_bytes: u64,
 ) -> Result<LastEntries, WalError> {
     let mut last_entries = LastEntries::new();
-    for (record, &term) in records.iter().zip(terms) {
-        let QueuedRecord { group, index, .. } = *record;
+    for record in records {
+        let (group, index, term) = (record.header.group, record.header.index, record.header.term);
         let reject = |reason| Err(WalError::invalid_at(group, index, reason));
         if u64::from(record.length) > segment_bytes / 2 {
             return reject("a record is larger than half a segment");
@@ -218,20 +200,17 @@ fn check_hard_states(
     Ok(())
 }
 
-/// Rejects a batch that would make a checkpoint (the WAL write that holds the state of all groups)
-/// larger than an eighth of a segment file. The limit ensures that a segment fits a record and two
-/// checkpoints: the one that starts it, and one that allows older segments to be deleted.
+/// Rejects a batch that would make a checkpoint larger than an eighth of a segment file. The limit
+/// ensures that a segment fits a record and two checkpoints: the one that starts it, and one that
+/// allows older segments to be deleted.
 pub fn check_checkpoint_size(
     state: &State,
     batch: &Batch,
     last_entries: &LastEntries,
     segment_bytes: u64,
 ) -> Result<(), WalError> {
-    let group_ids = batch.hard_states.iter().map(|(group, _)| *group);
-    let group_ids = group_ids
-        .chain(batch.confs.iter().map(|(group, ..)| *group))
-        .chain(last_entries.keys().copied());
-    let mut new_groups: Vec<u32> = group_ids
+    let mut new_groups: Vec<u32> = item_groups(batch)
+        .chain(last_entries.keys().copied())
         .filter(|group| !state.groups.contains_key(group))
         .collect();
     if new_groups.is_empty() && batch.confs.is_empty() {
@@ -260,12 +239,7 @@ pub fn reject_if_removing(
     state: &State,
     mut groups: impl Iterator<Item = u32>,
 ) -> Result<(), WalError> {
-    let is_removing = |group: &u32| {
-        state
-            .groups
-            .get(group)
-            .is_some_and(|group| group.is_removing)
-    };
+    let is_removing = |id: &u32| state.groups.get(id).is_some_and(|group| group.is_removing);
     match groups.find(is_removing) {
         None => Ok(()),
         Some(group) => Err(WalError::invalid_batch(format!(

@@ -1,10 +1,5 @@
 //! The WAL's public types: options, batches, recovered state and status.
-//!
-//! The WAL stores the logs of all Raft groups of a node. A *record* is one encoded log entry.
-//! Records are written in checksummed *frames* to *segment* files. A `ConfState` is a group's Raft
-//! configuration.
 
-use std::fmt;
 use std::num::NonZeroU64;
 use std::ops::{Deref, Range};
 use std::sync::Arc;
@@ -30,8 +25,8 @@ pub struct WalOptions {
     /// small WAL opens quickly. Only the bytes above it count toward the size of a new segment.
     /// Ignored without `segment_bytes_first`.
     pub growth_threshold_bytes: u64,
-    /// Size of the *tail*, the in-memory cache of recent records, which serves replication and
-    /// apply. Records that are not durable yet are kept even above this limit.
+    /// Size of the tail, which serves replication and apply. Records that are not durable yet are
+    /// kept even above this limit.
     pub tail_bytes: usize,
     /// Once a frame has this size, no further record is added to it. This bounds the time that a
     /// vote waits for the write in progress.
@@ -103,14 +98,14 @@ pub struct Batch {
     pub records: Vec<u8>,
 }
 
-/// The last entry that a snapshot covers. The group's log starts after it.
+/// A log base.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Base {
     pub index: u64,
     pub term: u64,
-    /// The entry's log time: the replicated clock that decides key expiry.
+    /// The entry's log time.
     pub time: u64,
-    /// The first revision (a per-group command counter, as in etcd) that the next entry may use.
+    /// The first revision that the next entry may use.
     pub next_revision: u64,
 }
 
@@ -145,7 +140,7 @@ pub struct GroupState {
     pub term_runs: Vec<(u64, u64)>,
     /// The size of each retained record, from `compacted_index + 1` to `last_index`.
     pub sizes: Vec<u32>,
-    /// Log time (see `Base::time`) of the last record. Zero if the group never had a record.
+    /// Log time of the last record. Zero if the group never had a record.
     pub last_time: u64,
     /// The first revision that the next record may use. Zero if the group never had a record.
     pub next_revision: u64,
@@ -185,9 +180,10 @@ impl Deref for Chunk {
     }
 }
 
-impl fmt::Debug for Chunk {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Chunk({} bytes)", self.range.len())
+impl From<Vec<u8>> for Chunk {
+    fn from(records: Vec<u8>) -> Chunk {
+        let (range, bytes) = (0..records.len(), Arc::new(records));
+        Chunk { bytes, range }
     }
 }
 

@@ -1,10 +1,8 @@
 //! The WAL's single writer, which appends frames to the active segment. When that is full, it
-//! *rotates* to a new segment, which is made from a *spare* (a preallocated file).
+//! *rotates* to a new segment, which is made from a spare.
 //!
-//! A *frame* is the unit of writing and syncing, and a *segment* is one file of the WAL. A frame
-//! holds *items* (metadata) and *records* (log entries). Besides submitted batches, the writer
-//! writes *checkpoints* (the state of all groups), *rewrites* (copies of old records), *marks*
-//! (empty frames) and *seals* (the last frame of a segment).
+//! Besides submitted batches, the writer writes checkpoints, rewrites, marks and seals (see
+//! `FrameKind`).
 //!
 //! SAFETY: at most one frame is written but not yet synced.
 //! Claim:   an invalid frame is a torn tail if no later frame exists, and is corruption otherwise.
@@ -20,7 +18,7 @@
 use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::busy_poll::BusyPoller;
@@ -31,8 +29,7 @@ use super::layout::{
 };
 use super::output::SegmentOutput;
 use super::state::{
-    CompactionPoints, Segment, SegmentContents, SharedState, ShutdownMode, Spare, State,
-    TrackedSegment,
+    PlannedCheckpoint, Segment, SharedState, ShutdownMode, Spare, State, TrackedSegment,
 };
 use super::types::{DISK_FULL_RETRY, PAGE_BYTES, WalOptions};
 use super::{WalError, rewrite};
@@ -45,8 +42,7 @@ use crate::sys::FileSystem;
 /// yet.
 const VOTE_RESERVE_BYTES: usize = 32 * 1024;
 
-/// After this much idle time, the writer appends an empty *mark frame* (`FrameKind::Mark`). It
-/// proves to crash recovery that the previous frame was durable.
+/// After this much idle time, the writer appends a mark frame.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The result of one `Writer::step`.
@@ -56,7 +52,7 @@ pub enum StepOutcome {
     Progress,
     /// There is no work.
     Idle,
-    /// A queued write is waiting for a spare (a preallocated segment file) or for disk space.
+    /// A queued write is waiting for a spare or for disk space.
     Blocked,
 }
 
@@ -64,20 +60,17 @@ pub enum StepOutcome {
 pub struct ActiveSegment {
     pub segment: Arc<Segment>,
     pub output: SegmentOutput,
-    /// The random value that marks this segment's frames, as opposed to stale ones in a recycled
-    /// file.
     pub salt: u64,
     /// Offset of the next frame.
     pub offset: usize,
     /// Size of the file.
     pub bytes: usize,
     /// True if this segment was the last one before the restart. It receives no more frames. The
-    /// next rotation (switch to a new segment) seals it and truncates it at `offset`.
+    /// next rotation seals it and truncates it at `offset`.
     pub recovered: bool,
 }
 
-/// Controls when the writer rewrites (copies forward) the still needed records of old segments. See
-/// `rewrite.rs`.
+/// Controls when the writer rewrites the still needed records of old segments. See `rewrite.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RewriteState {
     /// No rewrite is attempted until the next rotation, or until a full disk requires one.
@@ -99,14 +92,31 @@ pub struct Position {
     pub previous_checksum: u32,
 }
 
+impl Position {
+    /// Returns the header of a frame without a body at this position.
+    fn empty_frame(&self, kind: FrameKind, salt: u64) -> FrameHeader {
+        FrameHeader {
+            salt,
+            segment: self.segment,
+            sequence: self.sequence,
+            synced_sequence: self.sequence - 1,
+            index_range: None,
+            body_bytes: 0,
+            items_bytes: 0,
+            previous_checksum: self.previous_checksum,
+            kind,
+        }
+    }
+}
+
 pub struct Writer {
     fs: Arc<dyn FileSystem>,
     dir: PathBuf,
     options: WalOptions,
     active: Option<ActiveSegment>,
     position: Position,
-    /// True if no later frame proves that the last frame is durable. An empty *mark* frame is then
-    /// written when the WAL is idle.
+    /// True if no later frame proves that the last frame is durable. A mark frame is then written
+    /// when the WAL is idle.
     needs_mark: bool,
     /// True if the last step failed from resource exhaustion, such as a full disk.
     is_resource_exhausted: bool,
@@ -203,8 +213,8 @@ impl Writer {
     }
 
     /// Performs one step. In order of priority, it rewrites old records if that is due, writes
-    /// queued submissions (submitted batches), retires obsolete segments (see `retire_segments`),
-    /// or writes a mark frame if `idle_timeout_elapsed` is set.
+    /// queued submissions, retires obsolete segments (see `retire_segments`), or writes a mark
+    /// frame if `idle_timeout_elapsed` is set.
     ///
     /// Does nothing after a fatal error. Resource exhaustion is not fatal: the step returns
     /// `Blocked`, and the next step retries.
@@ -341,35 +351,24 @@ impl Writer {
         }
     }
 
+    fn active_mut(&mut self) -> &mut ActiveSegment {
+        self.active.as_mut().expect("a segment must be active")
+    }
+
     fn write_batch(&mut self, shared: &SharedState, frame: Frame) -> Result<StepOutcome, WalError> {
-        let start = self
-            .active
-            .as_ref()
-            .expect("a frame was built, so a segment must be active")
-            .offset;
+        let (items, index_range) = (&frame.items, frame.index_range);
+        let records_offset = (self.active_mut().offset + FRAME_HEADER_BYTES + items.len()) as u32;
         let slices: Vec<&[u8]> = frame
             .record_slices
             .iter()
             .map(|(bytes, byte_range)| &bytes[byte_range.clone()])
             .collect();
-        self.write_frame(
-            shared,
-            FrameKind::Batch,
-            &frame.items,
-            &slices,
-            frame.index_range,
-        )?;
-        let records_offset = start + FRAME_HEADER_BYTES + frame.items.len();
+        self.write_frame(shared, FrameKind::Batch, items, &slices, index_range)?;
         let evicted = {
             let mut state = shared.state.lock();
             // Remove the now durable submissions from the queue, and record where they are stored.
             // Then shrink the record cache to its limit, `tail_bytes`.
-            frame_builder::publish(
-                &mut state,
-                frame,
-                self.position.segment,
-                records_offset as u32,
-            );
+            frame_builder::publish(&mut state, frame, self.position.segment, records_offset);
             state.evict(self.options.tail_bytes)
         };
         (shared.notify)();
@@ -403,20 +402,12 @@ impl Writer {
             let Ok(records) = batch.read() else {
                 return Ok(false); // a later read of these entries reports the error
             };
-            let active = self
-                .active
-                .as_ref()
-                .expect("a rewrite was planned, so a segment must be active");
-            records_offset = active.offset + FRAME_HEADER_BYTES;
+            records_offset = (self.active_mut().offset + FRAME_HEADER_BYTES) as u32;
             self.write_frame(shared, FrameKind::Rewrite, &[], &[&records], None)?;
         }
         // From now on, read these records from their copies.
-        rewrite::publish(
-            &mut shared.state.lock(),
-            batch,
-            self.position.segment,
-            records_offset as u32,
-        );
+        let mut state = shared.state.lock();
+        rewrite::publish(&mut state, batch, self.position.segment, records_offset);
         Ok(true)
     }
 
@@ -429,7 +420,14 @@ impl Writer {
         records: &[&[u8]],
         index_range: Option<IndexRange>,
     ) -> Result<(), WalError> {
-        let header = self.encode_header(kind, (items, records), index_range);
+        let records_bytes: usize = records.iter().map(|slice| slice.len()).sum();
+        let header = FrameHeader {
+            index_range,
+            body_bytes: (items.len() + records_bytes) as u32,
+            items_bytes: items.len() as u32,
+            ..self.position.empty_frame(kind, self.options.salt)
+        };
+        let header = header.encode();
         let active = self.active.as_mut().expect("a segment must be active");
         let views = records
             .iter()
@@ -457,48 +455,20 @@ impl Writer {
         Ok(())
     }
 
-    fn encode_header(
-        &self,
-        kind: FrameKind,
-        (items, records): (&[u8], &[&[u8]]),
-        index_range: Option<IndexRange>,
-    ) -> [u8; FRAME_HEADER_BYTES] {
-        let records: usize = records.iter().map(|slice| slice.len()).sum();
-        let header = FrameHeader {
-            salt: self.options.salt,
-            segment: self.position.segment,
-            sequence: self.position.sequence,
-            synced_sequence: self.position.sequence - 1,
-            index_range,
-            body_bytes: (items.len() + records) as u32,
-            items_bytes: items.len() as u32,
-            previous_checksum: self.position.previous_checksum,
-            kind,
-        };
-        header.encode()
-    }
-
     /// Writes a checkpoint that makes old segments obsolete, and queues those for recycling or
     /// deletion. Returns false if there are none, or if the checkpoint does not fit.
     fn retire_segments(&mut self, shared: &SharedState) -> Result<bool, WalError> {
-        let (oldest_segment, compaction_points, items) = {
+        let checkpoint = {
             let state = shared.state.lock();
             if !state.can_retire_segment(self.position.segment)
                 || self.remaining_bytes() < state.checkpoint_bytes()
             {
                 return Ok(false);
             }
-            let oldest_segment = state.oldest_needed(self.position.segment);
-            // For each group, how far its log is compacted once the older segments are gone.
-            let compaction_points = state.compaction_points(oldest_segment);
-            let items = state.encode_checkpoint(oldest_segment, &compaction_points);
-            (oldest_segment, compaction_points, items)
+            state.plan_checkpoint(self.position.segment)
         };
-        self.write_frame(shared, FrameKind::Checkpoint, &items, &[], None)?;
-        shared
-            .state
-            .lock()
-            .retire_segments(oldest_segment, &compaction_points);
+        self.write_frame(shared, FrameKind::Checkpoint, &checkpoint.items, &[], None)?;
+        shared.state.lock().retire_segments(&checkpoint);
         shared.wake_preallocator.notify_all();
         (shared.notify)();
         Ok(true)
@@ -524,20 +494,11 @@ impl Writer {
             number <= u64::from(u32::MAX),
             "segment numbers must fit in the 32 bits of Location::segment"
         );
-        // The segments before `oldest_segment` will be deleted. The checkpoint records that number,
-        // and each group's last entry that is discarded with them (its compaction point).
-        // A frame's *items* are its metadata, and its *records* are its log entries.
-        let (oldest_segment, compaction_points, checkpoint_items) = {
-            let state = shared.state.lock();
-            let oldest_segment = state.oldest_needed(number);
-            let compaction_points = state.compaction_points(oldest_segment);
-            let checkpoint_items = state.encode_checkpoint(oldest_segment, &compaction_points);
-            (oldest_segment, compaction_points, checkpoint_items)
-        };
+        let checkpoint = shared.state.lock().plan_checkpoint(number);
         let old_position = self.position;
         let needed_mark = self.needs_mark;
         let old_segment = self.active.take();
-        let path = match self.create_segment(shared, &spare, number, &checkpoint_items) {
+        let path = match self.create_segment(shared, &spare, number, &checkpoint.items) {
             Ok(path) => path,
             Err(error) => {
                 self.position = old_position;
@@ -547,14 +508,13 @@ impl Writer {
                 return Err(error);
             }
         };
-        self.publish_segment(shared, path, &spare, (oldest_segment, &compaction_points));
+        let segment = Segment::new(number, path, &spare.file, spare.bytes);
+        self.active_mut().segment = segment.clone();
+        publish_segment(shared, segment, &checkpoint);
         // After each rotation, check whether the oldest segment can be freed by copying its live
         // records to the end of the WAL.
         self.rewrite = RewriteState::Due;
-        // A *mark* is an empty frame that the writer normally adds after its last frame. It proves
-        // that this frame was completely written, so recovery treats damage to it as corruption,
-        // not as a torn write. This checkpoint needs no mark, because it was durable before the
-        // file was renamed.
+        // The checkpoint needs no mark, because it was durable before the file was renamed.
         self.needs_mark = false;
         if let Some(old_segment) = old_segment {
             match seal(old_segment, old_position) {
@@ -562,8 +522,7 @@ impl Writer {
                 Err(error) if error.is_resource_exhausted() => {}
                 result => result?,
             }
-            // `recovered_unused_bytes` is the unused end of the segment that was active before the
-            // last restart. `seal` truncates that end.
+            // `seal` has truncated the unused end of a recovered segment.
             shared.state.lock().recovered_unused_bytes = 0;
         }
         Ok(StepOutcome::Progress)
@@ -578,8 +537,6 @@ impl Writer {
         number: u64,
         checkpoint_items: &[u8],
     ) -> Result<PathBuf, WalError> {
-        // `salt` is a random value that frames carry, so that stale bytes in a reused file are
-        // never taken for frames.
         let segment_header = SegmentHeader {
             segment: number,
             salt: self.options.salt,
@@ -594,12 +551,7 @@ impl Writer {
         result.map_err(WalError::io("write", &spare.path))?;
         self.position.segment = number;
         self.active = Some(ActiveSegment {
-            segment: Arc::new(Segment {
-                number,
-                path: spare.path.clone(),
-                file: spare.file.clone(),
-                bytes: AtomicU64::new(spare.bytes),
-            }),
+            segment: Segment::new(number, spare.path.clone(), &spare.file, spare.bytes),
             output,
             salt: self.options.salt,
             offset: SEGMENT_HEADER_BYTES,
@@ -616,79 +568,43 @@ impl Writer {
             .map_err(WalError::sync(&self.dir))?;
         Ok(path)
     }
+}
 
-    /// Registers the new, durable segment, and queues the segments before `oldest_segment` for
-    /// recycling or deletion.
-    fn publish_segment(
-        &mut self,
-        shared: &SharedState,
-        path: PathBuf,
-        spare: &Spare,
-        (oldest_segment, compaction_points): (u64, &CompactionPoints),
-    ) {
-        let segment = Arc::new(Segment {
-            number: self.position.segment,
-            path,
-            file: spare.file.clone(),
-            bytes: AtomicU64::new(spare.bytes),
-        });
-        self.active
-            .as_mut()
-            .expect("create_segment has set the active segment")
-            .segment = segment.clone();
-        {
-            let mut state = shared.state.lock();
-            state.segments.insert(
-                self.position.segment,
-                TrackedSegment {
-                    segment,
-                    contents: SegmentContents::default(),
-                },
-            );
-            state.retire_segments(oldest_segment, compaction_points);
-            // `repair_items` holds state changes from repairing a corrupted WAL. The checkpoint has
-            // now made them durable.
-            state.repair_items.clear();
-        }
-        shared.wake_preallocator.notify_all();
-        (shared.notify)();
-    }
+/// Registers a new, durable segment that starts with `checkpoint`, and retires the segments that
+/// are now obsolete.
+fn publish_segment(shared: &SharedState, segment: Arc<Segment>, checkpoint: &PlannedCheckpoint) {
+    let mut state = shared.state.lock();
+    state
+        .segments
+        .insert(segment.number, TrackedSegment::new(segment));
+    state.retire_segments(checkpoint);
+    state.repair_items.clear(); // the checkpoint has made them durable
+    drop(state);
+    shared.wake_preallocator.notify_all();
+    (shared.notify)();
 }
 
 /// Appends a seal frame to the previous segment, so that recovery can detect the loss of its
 /// successor. A segment that was written before the last restart (`recovered`) is also truncated
 /// after the seal. `position` is the end of that segment.
 fn seal(mut old_segment: ActiveSegment, position: Position) -> Result<(), WalError> {
-    let header = FrameHeader {
-        salt: old_segment.salt,
-        segment: position.segment,
-        sequence: position.sequence,
-        synced_sequence: position.sequence - 1,
-        index_range: None,
-        body_bytes: 0,
-        items_bytes: 0,
-        previous_checksum: position.previous_checksum,
-        kind: FrameKind::Seal,
-    };
-    let header = header.encode();
+    let header = position
+        .empty_frame(FrameKind::Seal, old_segment.salt)
+        .encode();
     let checksum = commit_checksum(&header, &[], std::iter::empty());
     let trailer = encode_trailer(checksum);
-    let path = old_segment.segment.path.clone();
-    let end = old_segment.offset + FRAME_OVERHEAD_BYTES;
+    let (segment, output) = (&old_segment.segment, &mut old_segment.output);
+    let path = &segment.path;
     let slices = vec![IoSlice::new(&header), IoSlice::new(&trailer)];
-    old_segment
-        .output
-        .write(old_segment.offset, slices)
-        .map_err(WalError::io("write", &path))?;
+    let written = output.write(old_segment.offset, slices);
+    written.map_err(WalError::io("write", path))?;
     if old_segment.recovered {
+        let end = old_segment.offset + FRAME_OVERHEAD_BYTES;
         let bytes = end.next_multiple_of(PAGE_BYTES) as u64;
-        old_segment
-            .segment
-            .file
-            .set_len(bytes)
-            .map_err(WalError::io("shorten", &path))?;
-        old_segment.segment.bytes.store(bytes, Ordering::Relaxed);
-        old_segment.output.sync().map_err(WalError::sync(&path))?;
+        let shortened = segment.file.set_len(bytes);
+        shortened.map_err(WalError::io("shorten", path))?;
+        segment.bytes.store(bytes, Ordering::Relaxed);
+        output.sync().map_err(WalError::sync(path))?;
     }
     Ok(())
 }

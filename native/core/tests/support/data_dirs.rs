@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use eraft_core::engine::{self, Engine, EngineError, Options};
 use eraft_core::sys::{Fault, MemoryFileSystem};
-use eraft_core::wal::{Wal, WalOptions};
+use eraft_core::wal::{Base, Wal, WalOptions};
 use tempfile::TempDir;
 
 use super::engines::{MIB, default_options};
@@ -252,11 +252,15 @@ impl DataDir {
         let on_progress = Arc::new(|| ());
         let (wal, _) =
             Wal::open(self.file_system(), &self.join("log"), options, on_progress).unwrap();
-        // These values do not matter to the tests.
-        let (term, timestamp, next_revision, raft_conf) = (1, 0, 1, None);
+        // Only the index matters to the tests.
+        let base = Base {
+            index,
+            term: 1,
+            time: 0,
+            next_revision: 1,
+        };
         // `rebase` replaces the group's log with an empty one.
-        wal.rebase(group, index, term, timestamp, next_revision, raft_conf)
-            .unwrap();
+        wal.rebase(group, base, None).unwrap();
         wal.close().unwrap();
     }
 

@@ -175,14 +175,7 @@ impl<Disk: FileSystem + Clone + 'static> TestWal<Disk> {
         conf: Option<&Configuration>,
     ) -> Result<u64, WalError> {
         let conf = conf.map(Configuration::index_and_bytes);
-        self.wal.rebase(
-            group,
-            base.index,
-            base.term,
-            base.time,
-            base.next_revision,
-            conf,
-        )
+        self.wal.rebase(group, base, conf)
     }
 
     /// Allows the WAL to discard the entries up to `index`. It does so later, by whole segments.

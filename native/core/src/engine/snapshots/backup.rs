@@ -1,6 +1,5 @@
 //! Validates a backup, which is the concatenated snapshots of all shards in key order. They may be
-//! preceded by a snapshot of the meta group, the Raft group that holds *system keys* (cluster
-//! metadata such as users). A header's `system` flag marks a snapshot of such keys.
+//! preceded by a snapshot of the meta group.
 
 use std::fmt;
 

@@ -9,9 +9,7 @@ use super::files::{CREATING_SUFFIX, RECEIVING_SUFFIX, snapshot_dir_path};
 use super::log_base::key_range_of;
 use crate::engine::error::EngineError;
 use crate::engine::os_error::{io_error, list_dir};
-use crate::snapshot::{
-    Header, Reader, SnapshotError, SnapshotId, SnapshotKey, snapshot_key_from_name,
-};
+use crate::snapshot::{Reader, SnapshotError, SnapshotId, SnapshotKey, snapshot_key_from_name};
 use crate::store::KeyRange;
 use crate::sys::FileSystem;
 
@@ -25,15 +23,12 @@ pub struct SnapshotInfo {
     pub index: u64,
     pub term: u64,
     pub id: SnapshotId,
-    /// The number of parts in which the file is transferred: the header, each chunk and the
-    /// trailer.
     pub part_count: u32,
     /// The size of the file.
     pub bytes: u64,
-    /// The log time at the last entry included, in milliseconds. Log time is a clock that the
-    /// leader stores in each entry.
+    /// The log time at the last entry included, in milliseconds.
     pub time: u64,
-    /// The lowest revision (a per-group command counter, as in etcd) that the next entry may use.
+    /// The lowest revision that the next entry may use.
     pub next_revision: u64,
     /// The log index and the encoding of the group's Raft configuration, if one was saved.
     pub conf: Option<(u64, Vec<u8>)>,
@@ -85,7 +80,7 @@ impl Catalog {
                 continue;
             };
             match Reader::open_single(fs, &path) {
-                Ok(reader) if key_of(reader.header()) == key => {
+                Ok(reader) if reader.header().key() == key => {
                     catalog.add(reader);
                 }
                 Ok(_) | Err(SnapshotError::Damaged { .. } | SnapshotError::Version { .. }) => {
@@ -143,15 +138,13 @@ impl Catalog {
 
     /// Drops a corrupt snapshot, even if it is held.
     pub fn drop_damaged(&mut self, id: &SnapshotId) {
-        if let Some(position) = self.entries.iter().position(|entry| entry.has_id(id)) {
-            self.drop_entry(position);
-        }
+        self.drop_if(|entry| entry.has_id(id));
     }
 
     /// Like `drop_damaged`, but finds the snapshot by group, index and term.
     pub fn drop_damaged_by_key(&mut self, key: SnapshotKey) {
         let mut entries = self.entries.iter();
-        if let Some(position) = entries.position(|entry| key_of(entry.reader.header()) == key) {
+        if let Some(position) = entries.position(|entry| entry.reader.header().key() == key) {
             self.drop_entry(position);
         }
     }
@@ -219,10 +212,6 @@ impl Catalog {
         let entry = self.entries.remove(position);
         self.pending_deletes.push(entry.reader.path().to_path_buf());
     }
-}
-
-fn key_of(header: &Header) -> SnapshotKey {
-    (header.group, header.index, header.term)
 }
 
 impl CatalogedSnapshot {

@@ -26,7 +26,7 @@ use crate::store::{Export, KeyRange, Store};
 pub(super) struct CreateTask {
     export: Export,
     writer: Writer,
-    header: Header,
+    pub(super) header: Header,
     purpose: Purpose,
 }
 
@@ -36,12 +36,6 @@ pub(super) enum Purpose {
     Replication,
     /// The snapshot is moved to `ARCHIVE_DIR` when it is complete.
     Archive,
-}
-
-impl CreateTask {
-    pub(super) fn group(&self) -> u32 {
-        self.header.group
-    }
 }
 
 /// Creates snapshots of the store.
@@ -122,8 +116,8 @@ impl Creator {
         })))
     }
 
-    /// Starts an export of the group's state in a cross-shard snapshot (a point-in-time view of
-    /// several shards), or of its applied state without `cross_shard_snapshot_id`.
+    /// Starts an export of the group's state in a cross-shard snapshot, or of its applied state
+    /// without `cross_shard_snapshot_id`.
     ///
     /// @throws ERAFT_BAD_REQUEST if the group has no state on this node
     pub(super) fn export(
@@ -132,11 +126,8 @@ impl Creator {
         cross_shard_snapshot_id: Option<u64>,
     ) -> Result<Export, EngineError> {
         if let Some(id) = cross_shard_snapshot_id {
-            return self
-                .store
-                .cross_shard
-                .export(id, group)
-                .ok_or_else(backup_aborted);
+            let export = self.store.cross_shard.export(id, group);
+            return export.ok_or_else(backup_aborted);
         }
         let message = "cannot create a snapshot: the group has not applied any entries";
         let export = self.store.export(group);
@@ -145,14 +136,10 @@ impl Creator {
 
     /// Builds the header for `export`. `sequence` is the number of snapshots started earlier.
     pub(super) fn build_header(&self, group: u32, export: &Export, sequence: u64) -> Header {
-        // The position of the last applied entry: its index and term, its replicated timestamp, and
-        // the revision, a per-group command counter.
         let applied = export.applied();
-        // `system` is true if the range holds cluster metadata instead of client keys.
         let KeyRange { start, end, system } = export.key_range().clone();
         Header {
             kind: SnapshotKind::Raft,
-            // A hash of the cluster's name and initial members.
             bootstrap_id: self.bootstrap_id,
             cluster_id: applied.cluster_id,
             group,
@@ -186,7 +173,7 @@ impl Creator {
     fn finish_archive(&self, task: CreateTask) -> Result<String, EngineError> {
         let CreateTask { writer, header, .. } = task;
         writer.finish(self.dir.fs()).map_err(|error| {
-            let path = snapshot_path(self.dir.path(), (header.group, header.index, header.term));
+            let path = snapshot_path(self.dir.path(), header.key());
             let _ = self.dir.fs().remove(&with_suffix(&path, CREATING_SUFFIX));
             EngineError::from(error)
         })?;
@@ -194,16 +181,11 @@ impl Creator {
     }
 
     fn finish(&self, task: CreateTask) -> Result<(), EngineError> {
-        let CreateTask {
-            writer,
-            header,
-            export,
-            ..
-        } = task;
-        drop(export); // lets RocksDB discard overwritten data
+        drop(task.export); // lets RocksDB discard overwritten data
         let fs = self.dir.fs();
-        let path = snapshot_path(self.dir.path(), (header.group, header.index, header.term));
-        let finished = writer
+        let path = snapshot_path(self.dir.path(), task.header.key());
+        let finished = task
+            .writer
             .finish(fs)
             .and_then(|_| Reader::open_single(fs, &path));
         match finished {
@@ -238,6 +220,5 @@ fn write_next_chunk(task: &mut CreateTask) -> Result<bool, EngineError> {
 
 /// Returns the path of an archive, relative to the data directory.
 fn archive_path(header: &Header) -> String {
-    let name = snapshot_name((header.group, header.index, header.term));
-    format!("{ARCHIVE_DIR}/{name}")
+    format!("{ARCHIVE_DIR}/{}", snapshot_name(header.key()))
 }

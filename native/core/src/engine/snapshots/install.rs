@@ -1,9 +1,5 @@
 //! Installs a received snapshot, replacing a group's state and log atomically.
 //!
-//! A *keyspace* is the RocksDB key prefix under which a group's rows are stored. The *log base* is
-//! the entry after which a group's log starts; *rebasing* restarts the log there. A *part* of a
-//! snapshot is its header, one chunk of rows, or its trailer.
-//!
 //! SAFETY: an install is all or nothing, even on power loss.
 //! Claim:   after opening, the group has either its old state and old log, or the snapshot's state
 //!          and a log that starts after it.
@@ -40,7 +36,7 @@ use crate::snapshot::{CONF_BYTES_MAX, Header, Reader, SnapshotError, SnapshotKey
 use crate::store::{LogBase, StagedState, is_valid_row};
 
 pub(super) struct InstallTask {
-    group: u32,
+    pub(super) group: u32,
     /// The snapshot's last entry and configuration, from which the log will restart.
     base: LogBase,
     reader: Reader,
@@ -51,10 +47,10 @@ pub(super) struct InstallTask {
 
 /// The next step of an install, in order.
 enum Stage {
-    /// Reads, verifies and writes one part at a time. `has_pending_part` is true if a part has been
-    /// read but its rows are not yet written, and `is_last` if that part is the trailer.
-    LoadRows {
-        has_pending_part: bool,
+    /// Reads and verifies the next part, and continues with `WriteRows` in the same step.
+    ReadPart,
+    /// Writes the rows of the part that was read. `is_last` is true if that is the trailer.
+    WriteRows {
         is_last: bool,
     },
     /// Waits for the group's running and queued apply work to finish, then suspends apply.
@@ -64,12 +60,6 @@ enum Stage {
     RebaseLog,
     /// Waits until this WAL sequence number is durable.
     AwaitLogDurable(u64),
-}
-
-impl InstallTask {
-    pub(super) fn group(&self) -> u32 {
-        self.group
-    }
 }
 
 impl ReplicaLifecycle {
@@ -102,10 +92,7 @@ impl ReplicaLifecycle {
             },
             reader,
             staged: self.store.create_staged_state(),
-            stage: Stage::LoadRows {
-                has_pending_part: false,
-                is_last: false,
-            },
+            stage: Stage::ReadPart,
         })
     }
 
@@ -122,11 +109,7 @@ impl ReplicaLifecycle {
     fn reject_if_stale(&self, group: u32, index: u64) -> Result<(), EngineError> {
         // Entries are executed in memory before they are applied to RocksDB, so this is the higher
         // index.
-        let executed = self
-            .groups
-            .get_or_create(group)
-            .executed
-            .load(Ordering::Acquire);
+        let executed = self.groups.get_or_create(group).progress().executed;
         if index > executed {
             return Ok(());
         }
@@ -150,33 +133,27 @@ impl ReplicaLifecycle {
         } = task;
         let group = *group;
         let next = match stage {
-            Stage::LoadRows {
-                has_pending_part,
-                is_last,
-            } => {
-                if !*has_pending_part {
-                    *is_last = reader
-                        .verify_next(&mut |(key, value)| is_valid_row(key, value))
-                        .map_err(|error| {
-                            self.handle_read_error((group, base.index, base.term), error)
-                        })?;
-                    *has_pending_part = true;
-                }
+            Stage::ReadPart => {
+                let is_last = reader
+                    .verify_next(&mut |(key, value)| is_valid_row(key, value))
+                    .map_err(|error| {
+                        self.handle_read_error((group, base.index, base.term), error)
+                    })?;
+                *stage = Stage::WriteRows { is_last };
+                return self.advance_install(task);
+            }
+            Stage::WriteRows { is_last } => {
                 // `flatten` would skip a truncated row, but verification has ruled that out.
                 let added = self.store.add_rows(staged, &mut reader.rows().flatten());
                 if let Err(error) = added {
                     return retry_if_disk_full(&self.disk_space, error);
                 }
-                // Flushes the memtables if they are large, and checks the free disk space.
                 self.maintenance.on_store_write();
                 let rows = reader.rows().flatten();
                 let bytes = rows.map(|(key, value)| key.len() + value.len()).sum();
                 *stage = match is_last {
                     true => Stage::SuspendApply,
-                    false => Stage::LoadRows {
-                        has_pending_part: false,
-                        is_last: false,
-                    },
+                    false => Stage::ReadPart,
                 };
                 return Ok(Some(StepOutcome::Wrote(bytes)));
             }
@@ -221,19 +198,16 @@ impl ReplicaLifecycle {
 
     /// Updates the group's in-memory indexes to the snapshot's, and resumes apply.
     fn complete(&self, group: u32, base: &LogBase, header: &Header) {
-        let log = self.wal.group(group);
         self.groups.get_or_create(group).reset_to_snapshot(
             &applied_position_of(header),
             base.conf.clone(),
-            log.map_or(0, |log| log.last_index),
+            self.wal.last_index(group),
         );
         // The writes have succeeded, so clear any disk-full state.
         self.disk_space.set_store_full(false);
         self.apply_queue.resume(group);
-        // Compacts the Raft log, and deletes obsolete snapshots.
         self.maintenance.request_compaction(group);
-        // Tells `poll`, which JavaScript calls to learn of progress, that an applied index has
-        // changed.
+        // Tells `poll` that an applied index has changed.
         self.groups.apply_count.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -241,7 +215,7 @@ impl ReplicaLifecycle {
     pub(super) fn abort_install(&self, task: InstallTask, error: EngineError) {
         self.apply_queue.resume(task.group);
         match task.stage {
-            Stage::LoadRows { .. } | Stage::SuspendApply => {
+            Stage::ReadPart | Stage::WriteRows { .. } | Stage::SuspendApply => {
                 self.store.discard_staged_state(task.staged)
             }
             // The new state may already be current, so stop the engine.
@@ -257,22 +231,14 @@ fn check_header(
     bootstrap_id: [u8; 16],
     path: &Path,
 ) -> Result<(), EngineError> {
-    if (header.group, header.index, header.term) != expected {
-        return Err(EngineError::new(
-            ErrorCode::DataDamaged,
-            format!(
-                "the header of {} does not match its file name",
-                path.display()
-            ),
-        ));
+    let path = path.display();
+    if header.key() != expected {
+        let message = format!("the header of {path} does not match its file name");
+        return Err(EngineError::new(ErrorCode::DataDamaged, message));
     }
-    // The bootstrap id, a hash of the cluster's name and initial members, is equal on all its
-    // nodes.
     if header.bootstrap_id != bootstrap_id {
-        return Err(EngineError::new(
-            ErrorCode::DataMismatch,
-            format!("{} is a snapshot of another cluster", path.display()),
-        ));
+        let message = format!("{path} is a snapshot of another cluster");
+        return Err(EngineError::new(ErrorCode::DataMismatch, message));
     }
     Ok(())
 }

@@ -1,30 +1,25 @@
-//! Makes a group's log start after a given entry, the *log base*. This *rebasing* follows a
-//! snapshot install or a shard split. The store (RocksDB) saves the base together with the group's
-//! new state, so that a rebase which a crash has interrupted can be completed at startup.
+//! Rebases a group's log after a snapshot install or a shard split. The store saves the base
+//! together with the group's new state, so that a rebase which a crash has interrupted can be
+//! completed at startup.
 
 use crate::engine::error::EngineError;
 use crate::snapshot::Header;
 use crate::store::{AppliedPosition, KeyRange, LogBase, RealTime, Store};
-use crate::wal::{Batch, GroupState, HardState, Wal, WalError};
+use crate::wal::{Base, GroupState, HardState, Wal, WalError};
 
-/// Submits the rebase to the WAL. Returns the sequence number of that write, which the WAL reports
-/// once the write is durable.
+/// Submits the rebase to the WAL. Returns its WAL sequence number.
 pub(in crate::engine) fn submit_log_base(
     wal: &Wal,
     group: u32,
     base: &LogBase,
 ) -> Result<u64, WalError> {
-    let conf = base.conf.clone();
-    // `time` and `next_revision` are the starting values of the log's replicated clock and revision
-    // counter.
-    wal.rebase(
-        group,
-        base.index,
-        base.term,
-        base.time,
-        base.next_revision,
-        conf,
-    )
+    let last_entry = Base {
+        index: base.index,
+        term: base.term,
+        time: base.time,
+        next_revision: base.next_revision,
+    };
+    wal.rebase(group, last_entry, base.conf.clone())
 }
 
 /// Completes the rebases that a crash has interrupted. `logs` is each group's state as read from
@@ -55,10 +50,7 @@ pub(in crate::engine) fn apply_pending_log_bases(
                     vote: None,
                     commit: base.index,
                 };
-                wait_durable(wal.submit(Batch {
-                    hard_states: vec![(group, state)],
-                    ..Batch::default()
-                }))?;
+                wait_durable(wal.submit_hard_state(group, state))?;
             }
             changed = true;
         }
@@ -82,8 +74,7 @@ pub(in crate::engine) fn applied_position_of(header: &Header) -> AppliedPosition
     }
 }
 
-/// Returns the snapshot's key range. `system` marks a range of cluster metadata instead of client
-/// keys.
+/// Returns the snapshot's key range.
 pub(in crate::engine) fn key_range_of(header: &Header) -> KeyRange {
     KeyRange {
         start: header.start.clone(),

@@ -24,8 +24,7 @@ pub enum SnapshotRequest {
     /// Performs one step of a digest. The response is the digest, or empty if more steps remain.
     AdvanceDigest(IncrementalDigest),
     /// Opens a stream of the group's state for a backup. The state is read from the given
-    /// cross-shard snapshot (a point-in-time view of several shards), or is the current applied
-    /// state without `cross_shard_snapshot_id`.
+    /// cross-shard snapshot, or is the current applied state without `cross_shard_snapshot_id`.
     OpenStream {
         group: u32,
         cross_shard_snapshot_id: Option<u64>,
@@ -38,7 +37,7 @@ pub enum SnapshotRequest {
         group: u32,
         announcement: Announcement,
     },
-    /// Delivers one part (header, chunk or trailer) of the snapshot that is being received.
+    /// Delivers one part of the snapshot that is being received.
     ReceivePart {
         group: u32,
         part_number: u32,
@@ -53,9 +52,8 @@ pub enum SnapshotRequest {
         term: u64,
         conf: Option<(u64, Vec<u8>)>,
     },
-    /// Permanently removes the group's replica. Records a tombstone, which keeps replicas with ids
-    /// up to `replica_id` from being created on this node again. The caller must not use the group
-    /// until the response arrives.
+    /// Permanently removes the group's replica. Records a tombstone for the replica ids up to
+    /// `replica_id`. The caller must not use the group until the response arrives.
     RemoveReplica { group: u32, replica_id: u64 },
 }
 
@@ -76,7 +74,7 @@ pub(crate) enum Job {
 /// The snapshot state that the snapshot thread shares with other threads.
 pub(crate) struct SnapshotManager {
     dir: DataDir,
-    pub(super) jobs: Arc<JobQueue<Job>>,
+    pub jobs: Arc<JobQueue<Job>>,
     catalog: Mutex<Catalog>,
     /// For each group that is receiving a snapshot: the snapshot's last log index, and the path of
     /// its partial file.
@@ -177,16 +175,6 @@ impl SnapshotManager {
         if self.catalog.lock().drop_idle(now_ms, flushed) {
             self.jobs.push(Job::DeleteFiles);
         }
-    }
-
-    /// Schedules closing a stream, which releases its RocksDB snapshot.
-    pub fn close_stream(&self, stream_id: u32) {
-        self.jobs.push(Job::CloseStream(stream_id));
-    }
-
-    /// Schedules `Job::CloseAbandonedStreams`.
-    pub fn close_abandoned_streams(&self) {
-        self.jobs.push(Job::CloseAbandonedStreams);
     }
 
     /// Cancels the receipt of each snapshot whose index is at most `applied(group)`, its group's

@@ -1,6 +1,6 @@
 //! Receives snapshots from peers, one at a time per group. The sender first describes the snapshot
-//! in an `Announcement`, and then sends its *parts* in order: the header, each chunk and the
-//! trailer. A partly received snapshot survives a restart.
+//! in an `Announcement`, and then sends its parts in order. A partly received snapshot survives a
+//! restart.
 //!
 //! A transfer is recorded twice. `Receivers` holds its `Receiver`, for the snapshot thread
 //! only. `SnapshotManager` holds its index and file, so that other threads can see when it
@@ -49,23 +49,11 @@ impl Receivers {
         group: u32,
         announcement: Announcement,
     ) -> Result<NextPartNumber, EngineError> {
-        // The catalog lists the complete snapshots on disk.
-        let existing = self.snapshots.find(&announcement.id);
-        if let Some(existing) = existing {
-            let header = existing.header();
-            let is_same = (
-                header.group,
-                header.index,
-                header.term,
-                existing.part_count(),
-                existing.bytes(),
-            ) == (
-                group,
-                announcement.index,
-                announcement.term,
-                announcement.part_count,
-                announcement.bytes,
-            );
+        let key = (group, announcement.index, announcement.term);
+        if let Some(existing) = self.snapshots.find(&announcement.id) {
+            let is_same = existing.header().key() == key
+                && existing.part_count() == announcement.part_count
+                && existing.bytes() == announcement.bytes;
             return match is_same {
                 true => Ok(announcement.part_count.to_le_bytes()),
                 false => Err(EngineError::bad_request(
@@ -83,10 +71,7 @@ impl Receivers {
         self.by_group.remove(&group);
         self.snapshots.receiving.lock().remove(&group);
         create_snapshot_dir(&self.dir)?;
-        let path = snapshot_path(
-            self.dir.path(),
-            (group, announcement.index, announcement.term),
-        );
+        let path = snapshot_path(self.dir.path(), key);
         let partial_path = with_suffix(&path, RECEIVING_SUFFIX);
         self.remove_other_partial_files(group, &partial_path)?;
         let receiver = Receiver::begin(
@@ -95,13 +80,9 @@ impl Receivers {
             &partial_path,
             announcement,
             &mut |(key, value)| is_valid_row(key, value),
-        );
-        let receiver = receiver?;
-        let index_and_path = (receiver.announcement().index, partial_path);
-        self.snapshots
-            .receiving
-            .lock()
-            .insert(group, index_and_path);
+        )?;
+        let transfer = (announcement.index, partial_path);
+        self.snapshots.receiving.lock().insert(group, transfer);
         self.finish_or_keep(group, receiver)
     }
 
@@ -119,10 +100,8 @@ impl Receivers {
         group: u32,
         partial_path: &Path,
     ) -> Result<(), EngineError> {
-        let snapshot_dir = snapshot_dir_path(self.dir.path());
-        let names = self
-            .dir
-            .fs()
+        let (fs, snapshot_dir) = (self.dir.fs(), snapshot_dir_path(self.dir.path()));
+        let names = fs
             .list(&snapshot_dir)
             .map_err(|e| io_error(&snapshot_dir, &e))?;
         for name in &names {
@@ -133,10 +112,7 @@ impl Receivers {
             if group_index_term.is_some_and(|(file_group, ..)| file_group == group)
                 && path != partial_path
             {
-                self.dir
-                    .fs()
-                    .remove(&path)
-                    .map_err(|e| io_error(&path, &e))?;
+                fs.remove(&path).map_err(|e| io_error(&path, &e))?;
             }
         }
         Ok(())
@@ -181,10 +157,8 @@ impl Receivers {
         let next = receiver.next_part();
         if receiver.is_done() {
             let Announcement { index, term, .. } = *receiver.announcement();
-            let reader = Reader::open_single(
-                self.dir.fs(),
-                &snapshot_path(self.dir.path(), (group, index, term)),
-            )?;
+            let path = snapshot_path(self.dir.path(), (group, index, term));
+            let reader = Reader::open_single(self.dir.fs(), &path)?;
             self.snapshots.receiving.lock().remove(&group);
             // Adding the snapshot drops the group's older, unused ones from the catalog. Their
             // files are then deleted.

@@ -10,8 +10,7 @@ use crate::engine::os_error::node_stopped;
 
 pub(super) struct RemoveTask {
     pub(super) group: u32,
-    /// The id of the removed replica. The store keeps a tombstone for this id and all lower ones,
-    /// so that no such replica of the group is created on this node again.
+    /// The id of the removed replica. The store keeps a tombstone for this id and all lower ones.
     replica_id: u64,
     stage: Stage,
 }

@@ -10,6 +10,7 @@
 //! Assumes: the rows and the applied index come from the same RocksDB snapshot (see `create.rs`).
 //! Tested:  tests/engine/snapshot.rs, `a_stream_contains_the_state_at_the_time_it_was_opened`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::bytes::u64_at;
@@ -88,11 +89,8 @@ fn begin(
         StreamContent::Position => {
             let (at, is_recording) = backup_position(&export.into_snapshot())?;
             out.extend(header.cluster_id.unwrap_or_default());
-            out.extend(
-                [at.index, at.change_log, at.idempotency_queue]
-                    .map(u64::to_le_bytes)
-                    .concat(),
-            );
+            let position = [at.index, at.change_log, at.idempotency_queue];
+            out.extend(position.map(u64::to_le_bytes).concat());
             out.push(is_recording.into());
             return Ok(None);
         }
@@ -102,7 +100,6 @@ fn begin(
 }
 
 struct Stream {
-    id: u32,
     /// The response queues of the JavaScript thread that reads the stream. They are kept only to
     /// notice when that thread detaches from the engine.
     completions: Arc<CompletionQueues>,
@@ -115,7 +112,7 @@ struct Stream {
 
 /// The snapshots that are being streamed to backup readers.
 #[derive(Default)]
-pub(super) struct Streams(Vec<Stream>);
+pub(super) struct Streams(BTreeMap<u32, Stream>);
 
 impl Streams {
     pub(super) fn is_full(&self) -> bool {
@@ -132,21 +129,18 @@ impl Streams {
     ) -> Result<(), EngineError> {
         let mut bytes = Vec::new();
         let remaining = begin(content, header, export, &mut bytes)?;
-        self.0.push(Stream {
-            id,
+        let stream = Stream {
             completions,
             header: Some(bytes),
             remaining,
-        });
+        };
+        self.0.insert(id, stream);
         Ok(())
     }
 
     /// Returns the stream's next bytes. An empty result marks the end.
     pub(super) fn read_next(&mut self, id: u32) -> Result<Vec<u8>, EngineError> {
-        let found = self.0.iter_mut().find(|stream| stream.id == id);
-        let Some(stream) = found else {
-            return Err(backup_aborted());
-        };
+        let stream = self.0.get_mut(&id).ok_or_else(backup_aborted)?;
         if let Some(header) = stream.header.take() {
             return Ok(header);
         }
@@ -171,12 +165,12 @@ impl Streams {
     }
 
     pub(super) fn close(&mut self, id: u32) {
-        self.0.retain(|stream| stream.id != id);
+        self.0.remove(&id);
     }
 
     /// Closes the streams whose JavaScript thread has detached from the engine.
     pub(super) fn close_abandoned(&mut self) {
-        self.0.retain(|stream| !stream.completions.is_detached());
+        self.0.retain(|_, stream| !stream.completions.is_detached());
     }
 }
 

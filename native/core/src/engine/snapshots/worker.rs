@@ -43,8 +43,8 @@ enum Task {
 impl Task {
     fn group(&self) -> u32 {
         match self {
-            Task::Create(task) => task.group(),
-            Task::Install(task) => task.group(),
+            Task::Create(task) => task.header.group,
+            Task::Install(task) => task.group,
             Task::Remove(task) => task.group,
         }
     }
@@ -124,8 +124,8 @@ impl SnapshotWorker {
         }
     }
 
-    /// Handles one job or advances one task in stepped mode (the simulator's mode, without
-    /// threads). Returns false if nothing can make progress.
+    /// Handles one job or advances one task in stepped mode. Returns false if nothing can make
+    /// progress.
     pub fn step(&mut self) -> bool {
         matches!(
             self.step_once(),
@@ -155,9 +155,7 @@ impl SnapshotWorker {
     fn step_next_task(&mut self) -> StepOutcome {
         let mut outcome = StepOutcome::Idle;
         for _ in 0..self.tasks.len() {
-            let Some((task, responder)) = self.tasks.pop_front() else {
-                break;
-            };
+            let (task, responder) = self.tasks.pop_front().expect("a task is queued");
             outcome = self.step_task(task, responder);
             if !matches!(outcome, StepOutcome::RetryLater) {
                 break;
@@ -168,6 +166,7 @@ impl SnapshotWorker {
 
     /// Runs one step of the task, then requeues it or responds.
     fn step_task(&mut self, task: Task, responder: Responder) -> StepOutcome {
+        let lifecycle = &self.lifecycle;
         let unfinished = match task {
             Task::Create(task) => {
                 if let Some((task, responder)) = self.creator.step(task, responder) {
@@ -175,23 +174,22 @@ impl SnapshotWorker {
                 }
                 return StepOutcome::Progress;
             }
-            Task::Install(mut task) => match self.lifecycle.advance_install(&mut task) {
+            Task::Install(mut task) => match lifecycle.advance_install(&mut task) {
                 Ok(outcome) => Ok(outcome.zip(Some(Task::Install(task)))),
                 Err(error) => {
-                    self.lifecycle.abort_install(*task, error.clone());
+                    lifecycle.abort_install(*task, error.clone());
                     Err(error)
                 }
             },
-            Task::Remove(mut task) => match self
-                .lifecycle
-                .advance_removal(&mut self.receivers, &mut task)
-            {
-                Ok(outcome) => Ok(outcome.zip(Some(Task::Remove(task)))),
-                Err(error) => {
-                    self.lifecycle.abort_removal(task, error.clone());
-                    Err(error)
+            Task::Remove(mut task) => {
+                match lifecycle.advance_removal(&mut self.receivers, &mut task) {
+                    Ok(outcome) => Ok(outcome.zip(Some(Task::Remove(task)))),
+                    Err(error) => {
+                        lifecycle.abort_removal(task, error.clone());
+                        Err(error)
+                    }
                 }
-            },
+            }
         };
         match unfinished {
             Ok(Some((outcome, task))) => {
@@ -238,12 +236,8 @@ impl SnapshotWorker {
                 cross_shard_snapshot_id,
                 content,
             } => {
-                let id = self.open_stream(
-                    group,
-                    cross_shard_snapshot_id,
-                    content,
-                    &responder.completions,
-                );
+                let completions = responder.completions.clone();
+                let id = self.open_stream(group, cross_shard_snapshot_id, content, completions);
                 return responder.respond(id.map(u32::to_le_bytes));
             }
             SnapshotRequest::ReadStream { stream_id } => {
@@ -307,7 +301,7 @@ impl SnapshotWorker {
         group: u32,
         cross_shard_snapshot_id: Option<u64>,
         content: StreamContent,
-        completions: &Arc<CompletionQueues>,
+        completions: Arc<CompletionQueues>,
     ) -> Result<u32, EngineError> {
         if cross_shard_snapshot_id.is_none()
             && matches!(self.task_of(group), Some(Task::Install(_)))
@@ -324,7 +318,7 @@ impl SnapshotWorker {
         self.started_count += 1;
         let id = self.started_count as u32;
         self.streams
-            .open(id, content, header, export, completions.clone())?;
+            .open(id, content, header, export, completions)?;
         Ok(id)
     }
 
