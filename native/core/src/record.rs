@@ -196,16 +196,16 @@ pub fn parse_trusted(bytes: &[u8]) -> Parsed<'_> {
 
 /// Iterates over the records in `bytes`, verifying each with `parse`. Stops after the first error.
 pub fn records(bytes: &[u8]) -> impl Iterator<Item = Parsed<'_>> {
-    parse_all(bytes, parse)
+    iterate(bytes, parse)
 }
 
 /// Like `records`, but skips the checksums. Use it only for bytes that this process has already
 /// sealed or verified.
 pub fn records_without_checksum_check(bytes: &[u8]) -> impl Iterator<Item = Parsed<'_>> {
-    parse_all(bytes, parse_trusted)
+    iterate(bytes, parse_trusted)
 }
 
-fn parse_all(mut bytes: &[u8], parse: fn(&[u8]) -> Parsed<'_>) -> impl Iterator<Item = Parsed<'_>> {
+fn iterate(mut bytes: &[u8], parse: fn(&[u8]) -> Parsed<'_>) -> impl Iterator<Item = Parsed<'_>> {
     std::iter::from_fn(move || {
         let parsed = (!bytes.is_empty()).then(|| parse(bytes))?;
         bytes = parsed.map_or(&[], |view| &bytes[view.bytes.len()..]);
