@@ -5,7 +5,8 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { ERRORS } from '../build/ts/base/errors.js';
 import { formatBytes, formatDuration } from '../build/ts/base/format.js';
-import { LIMITS } from '../build/ts/base/limits.js';
+import { LIMITS, MiB } from '../build/ts/base/limits.js';
+import { MEMORY_SHARES, memoryShares } from '../build/ts/base/memory-budget.js';
 import { addClientFlags } from '../build/ts/cli/commands/client-options.js';
 import { flagName, OPTION_SECTIONS, OPTIONS } from '../build/ts/cli/config/options.js';
 import { ADVICE } from '../build/ts/cli/error-advice.js';
@@ -13,9 +14,8 @@ import { EXIT } from '../build/ts/cli/exit.js';
 import { PROCESS_IO } from '../build/ts/cli/io.js';
 import { Command } from '../build/ts/cli/libraries/commander.js';
 import { buildProgram } from '../build/ts/cli/program.js';
-import { REDIS_COMMANDS } from '../build/ts/proto/redis-commands.js';
+import { PUBLIC_REDIS_COMMANDS } from '../build/ts/proto/redis-commands.js';
 import { renderMetrics } from '../build/ts/server/metrics.js';
-import { commandTable } from '../build/ts/server/redis/server.js';
 
 const ROOT = new URL('..', import.meta.url);
 const read = (path) => readFileSync(new URL(path, ROOT), 'utf8');
@@ -137,15 +137,29 @@ function limits() {
   return { limits: table(['Limit', 'Value', 'Description'], rows) };
 }
 
+function memory() {
+  const budgets = [256, 512, 2048];
+  const sizes = (name) => budgets.map((budget) => String(Math.round(memoryShares(budget * MiB)[name] / MiB)));
+  const rows = Object.entries(MEMORY_SHARES).map(([name, { percent, min, max }]) => [
+    code(name),
+    docComment('ts/base/memory-budget.ts', name),
+    `${percent} %, ${Math.round(min)} to ${max}`,
+    ...sizes(name),
+  ]);
+  rows.push([code('cache'), 'Frequently read data.', 'the rest', ...sizes('cache')]);
+  rows.push([code('overhead'), 'See above.', '', ...sizes('overhead')]);
+  return { shares: table(['Share', 'Holds', 'Size', ...budgets.map(String)], rows) };
+}
+
 // ---- Metrics
 
 /** Returns /metrics of a node with TLS, Redis, a peer and a diverged replica, so that every metric and label occurs. */
 function exposition() {
   const mismatches = [{ shard: 1, diverged: [2], isDisputed: true }];
-  const node = { tls: {}, peers: [{ id: 2 }], consistency: { mismatches } };
+  const node = { tls: {}, peers: [{ id: 2 }], consistency: { mismatches }, pools: [] };
   const connections = { rejected: [], openConnections: {}, framesInFlight: {} };
   const [http, redis, logger] = [{ inFlight: {} }, {}, {}];
-  return renderMetrics(1, node, connections, http, redis, 0, logger);
+  return renderMetrics(1, node, connections, http, redis, [{ name: 'requests' }], logger);
 }
 
 function metrics() {
@@ -160,19 +174,14 @@ function metrics() {
 // ---- Redis
 
 function redisCommands() {
-  // The commands use the server's services only when they run, so empty objects can stand in for those.
-  const commands = commandTable(...Array.from({ length: commandTable.length }, () => ({})));
-  const lists = read('native/redis/src/commands.rs').matchAll(/const (?:READ|WRITE)_COMMANDS: &str =\s*"([^"]+)"/g);
-  const inScripts = [...Object.keys(REDIS_COMMANDS), ...[...lists].flatMap(([, list]) => list.match(/\w+/g))];
-  const names = Object.keys(commands).sort();
-  const rows = names.map((name) => {
-    const { arity, inMulti } = commands[name];
+  const commands = PUBLIC_REDIS_COMMANDS.toSorted((a, b) => (a.name < b.name ? -1 : 1));
+  const rows = commands.map(({ name, arity, inMulti, isAllowedInScripts }) => {
     const words = name.toUpperCase().split('|');
     return [
       code(words.join(' ')),
       `${Math.abs(arity) - words.length}${arity < 0 ? ' or more' : ''}`,
       { runs: 'not queued', refused: 'rejected' }[inMulti] ?? 'queued',
-      yesNo(inScripts.includes(name)),
+      yesNo(isAllowedInScripts),
     ];
   });
   return { commands: table(['Command', 'Arguments', 'After MULTI', 'In scripts'], rows) };
@@ -185,8 +194,9 @@ const PAGES = [
   ['configuration.md', 'ts/cli/config/options.ts', configuration],
   ['errors.md', 'ts/base/errors.ts', errors],
   ['limits.md', 'ts/base/limits.ts', limits],
+  ['memory.md', 'ts/base/memory-budget.ts', memory],
   ['metrics.md', 'ts/server/metrics.ts', metrics],
-  ['redis-commands.md', 'ts/server/redis', redisCommands],
+  ['redis-commands.md', 'proto/redis-commands.txt', redisCommands],
 ];
 
 for (const [name, source, generate] of PAGES) {

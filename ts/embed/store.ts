@@ -6,7 +6,7 @@
 // (several processes on one directory).
 import { EventEmitter } from 'node:events';
 import type { Bytes, OwnedBytes } from '../base/bytes.js';
-import { EraftError } from '../base/errors.js';
+import { EraftError, type NodeAddress } from '../base/errors.js';
 import { keepAliveUntil } from '../base/keep-alive.js';
 import { safeLogger } from '../base/user-callbacks.js';
 import { closedError } from '../client/call.js';
@@ -22,7 +22,7 @@ import { LocalHost, type NodeHost } from './node-host.js';
 import { isClustered, type NodeOptions, validateNodeOptions } from './options.js';
 import { type RecoverOptions, recover } from './recovery.js';
 import type { ServeOptions, ServerHandle } from './serve.js';
-import { SHARED_LIMIT_DEFAULTS, SHARED_STORAGE_DEFAULTS } from './shared/shared-directory.js';
+import { SHARED_TUNING } from './shared/shared-directory.js';
 import { WorkerHost } from './worker/worker-host.js';
 
 /** Options for {@link Store.open}. */
@@ -44,9 +44,9 @@ export interface StoreOptions extends NodeOptions {
   readonly shared?: boolean | undefined;
   /**
    * Where the node and its server run. With `'worker'` they have their own thread, so your code cannot delay other
-   * nodes, and their requests do not use your event loop. `'caller'` saves that thread's memory, and two thread switches
-   * per request. Default: `'worker'` with `peers`, `join`, `listen` or `shared`, if a worker can be started; otherwise
-   * `'caller'`.
+   * nodes, and their requests do not use your event loop. `'caller'` saves that thread's memory, and two thread
+   * switches per request. Default: `'worker'` with `peers`, `join`, `listen` or `shared`, if a worker can be started;
+   * otherwise `'caller'`.
    */
   readonly thread?: 'worker' | 'caller' | undefined;
 }
@@ -60,7 +60,7 @@ export interface StoreEvents {
    * The known leader has changed. `id` is its node id, or 0 if no leader is known, and `address` is where it serves
    * clients.
    */
-  leader: [leader: { readonly id: number; readonly address: string }];
+  leader: [leader: NodeAddress];
   /** This node's role or Raft term has changed. */
   state: [role: NodeRole, term: number];
   /**
@@ -212,12 +212,12 @@ export class Store extends KeyValueClient {
 
   /**
    * The leader that this node currently knows. `id` is its node id, or 0 if no leader is known. `address` is where it
-   * serves clients, or an empty string if that is unknown.
+   * serves clients, or undefined if that is unknown.
    *
    * @example
    * if (store.leader.id === 0) console.log('no leader is known');
    */
-  get leader(): { readonly id: number; readonly address: string } {
+  get leader(): NodeAddress {
     return this.#host.state.leader;
   }
 
@@ -402,7 +402,5 @@ function resolveStoreOptions(options: StoreOptions): StoreOptions {
       `shared cannot be combined with join, because each process would join as a separate node. ${advice}`,
     );
   }
-  const storage = shared ? { ...SHARED_STORAGE_DEFAULTS, ...options.storage } : options.storage;
-  const limits = shared ? { ...SHARED_LIMIT_DEFAULTS, ...options.limits } : options.limits;
-  return { ...options, storage, limits };
+  return shared ? { ...options, tuning: { ...SHARED_TUNING, ...options.tuning } } : options;
 }

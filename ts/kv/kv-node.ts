@@ -17,7 +17,6 @@ import { type JoinResult, openDataDir } from './data-dir.js';
 import {
   createBusyPoller,
   dataDirOptionsOf,
-  fitToProcessLimits,
   type KvNodeOptions,
   type NodeSettings,
   resolveSettings,
@@ -48,6 +47,7 @@ const ELECTION_TIMEOUTS_MAX = 2;
  */
 export class KvNode {
   readonly id: ReplicaId;
+  readonly memoryBytes: number;
   readonly service: KvService;
   readonly events = new EventEmitter<KvNodeEvents>();
   readonly tls: TlsContext | undefined;
@@ -79,6 +79,7 @@ export class KvNode {
     const initialCluster = settings.peers.size > 0 ? settings.peers : new Map([[nodeId, settings.listen]]);
     const busyPoller = createBusyPoller(options, clock);
     this.id = nodeId;
+    this.memoryBytes = settings.memoryBytes;
     this.tls = tls;
     this.certificates = new Set(tls && [tls]);
     this.#storage = storage;
@@ -143,8 +144,7 @@ export class KvNode {
    * @throws EraftError (rejects) ERAFT_CONFIG, ERAFT_DATA_LOCKED, ERAFT_DATA_MISMATCH, ERAFT_DATA_DAMAGED,
    *   ERAFT_DATA_VERSION, ERAFT_VERSION, ERAFT_IO, ERAFT_PORT_IN_USE
    */
-  static async open(givenOptions: KvNodeOptions): Promise<KvNode> {
-    const options = fitToProcessLimits(givenOptions);
+  static async open(options: KvNodeOptions): Promise<KvNode> {
     const settings = resolveSettings(options, options.tls && (await resolveTls(options.tls, options)));
     const { logger } = settings;
     const storageEvents: StorageEvents = new EventEmitter();

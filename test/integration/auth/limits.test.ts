@@ -84,7 +84,7 @@ authNodeTest('a batch that is repeated with other commands cannot refund the req
   using _ = { [Symbol.dispose]: () => charges.mock.restore() };
   const token = await createUserWithToken(node.store, 'eve', { write: [''], limits: { requestsPerSecond: 10 } });
   const socket = await TestWebSocket.open(node.port, '/v1/ws', bearerHeader(token));
-  socket.send(encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: '', client: '' }));
+  socket.send(encodeHello({ versionMin: 2, versionMax: 2, features: 0n, client: '' }));
   await socket.next();
   const write = async (command: Command, options: WriteOptions): Promise<number> => {
     const commands = new CommandBuffer();
@@ -195,14 +195,14 @@ authNodeTest(
     await waitForClose(second);
     assert.equal(await authenticated.set('a', 'x'.repeat(1_000_000)), 'OK');
   },
-  { limits: { redisConnectionsMax: 10, handshakeMs: HOUR_MS } },
+  { tuning: { redisConnectionsMax: 10, handshakeMs: HOUR_MS } },
 );
 
 authNodeTest(
   'Redis: an idle unauthenticated client times out',
   async (node) => void (await waitForClose(await connectRaw(node.redisPort))),
   {
-    limits: { handshakeMs: 1 },
+    tuning: { handshakeMs: 1 },
   },
 );
 
@@ -217,7 +217,7 @@ authNodeTest(
     assert.equal(await TestWebSocket.rejectedUpgradeStatus(node.port, '/v1/ws', bearerHeader(token)), 503);
     await node.client(ROOT_TOKEN);
   },
-  { limits: { redisConnectionsMax: 8, connectionsMax: 9 } },
+  { tuning: { redisConnectionsMax: 8 }, connectionsMax: 9 },
 );
 
 authNodeTest('a user cannot take all HTTP request slots, so an admin can still remove that user', async (node) => {

@@ -24,6 +24,8 @@ const EXEMPT = Object.values({
     'ts/storage/state-machine.ts',
     'ts/transport/memory-network.ts',
     'ts/simulation/',
+    'ts/storage/native.ts',
+    'ts/storage/native-storage.ts',
     'ts/storage/offline-tools.ts',
     'native/core/src/engine/reads.rs',
     'native/core/src/engine/options.rs',
@@ -33,6 +35,7 @@ const EXEMPT = Object.values({
     'native/core/src/store/db/write_batch.rs',
   ],
   'the input was written by eraft and is protected by a checksum': [
+    'ts/kv/events/event-log.ts',
     'ts/placement/overrides.ts',
     'ts/placement/layout-history.ts',
     'ts/state-machine/journal-store.ts',

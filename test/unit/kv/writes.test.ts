@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededRandom } from '../../../ts/base/random.js';
-import { PendingRequest, RequestBudget } from '../../../ts/kv/pending-request.js';
+import { PendingRequest, requestPool } from '../../../ts/kv/pending-request.js';
 import { LoadMeter } from '../../../ts/kv/split/load-meter.js';
 import { Counters } from '../../../ts/kv/status/metrics.js';
 import { LeaderWritePipeline, ResultDispatcher, type WritePipelineDeps } from '../../../ts/kv/write-pipeline.js';
@@ -51,7 +51,7 @@ function setUp(proposeBatch = (): void => undefined): {
     clock: { now: () => 0 },
     counters: new Counters(),
     log: { verifyBatch: () => 1 },
-    proposalBudget: new RequestBudget(10, 10_000),
+    proposalPool: requestPool(100_000, 10),
   } as unknown as WritePipelineDeps;
   const replica = {
     proposeBatch,
@@ -63,9 +63,9 @@ function setUp(proposeBatch = (): void => undefined): {
   const stateMachine = {
     takeResults: (out: Uint8Array) => {
       const next = queue.shift();
-      if (next === undefined) return 0;
+      if (next === undefined) return { kind: 'written', bytes: 0 };
       out.set(next);
-      return next.length;
+      return { kind: 'written', bytes: next.length };
     },
   } as unknown as KvStateMachine;
   const resultDispatcher = new ResultDispatcher(stateMachine);

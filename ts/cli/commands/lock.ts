@@ -15,7 +15,7 @@ import type { Client } from '../../client/client.js';
 import type { Bytes, Lock, LockOptions } from '../../client/key-value.js';
 import type { RunCommand } from '../action.js';
 import { writeError } from '../colour.js';
-import { EXIT, invalidValue } from '../exit.js';
+import { EXIT, invalidValue, renderExplanation } from '../exit.js';
 import type { Io } from '../io.js';
 import { ProcessGroup } from '../process-group.js';
 import { exitStatusOfSignal, stopSignals } from '../signals.js';
@@ -117,19 +117,17 @@ class LockedCommand {
     } finally {
       await this.#group?.stop(Math.min(GRACE_FRACTION * this.#options.ttlMs, GRACE_MS_MAX));
     }
-    const lines = [
-      'the lock was lost, so the command was stopped',
-      `  why:  ${lock.lost.reason.message}`,
-      '  do:   check how far the command got before you run it again. A longer --ttl-ms survives longer outages',
-      '  code: ERAFT_LOCK_LOST',
-    ];
-    throw new EraftError('ERAFT_LOCK_LOST', lines.join('\n'));
+    throw new EraftError('ERAFT_LOCK_LOST', {
+      summary: 'the lock was lost, so the command was stopped',
+      reason: lock.lost.reason.message,
+      advice: 'check how far the command got before you run it again. A longer --ttl-ms survives longer outages',
+    });
   }
 
   #reportStartFailure(program: string, { code }: NodeJS.ErrnoException): number {
     const reason = code === 'ENOENT' ? 'there is no such program' : `starting it failed with ${code}`;
     const advice = "name an executable program. For shell syntax, use sh -c 'COMMAND'";
-    writeError(this.#io, `eraft: cannot run ${JSON.stringify(program)}\n  why:  ${reason}\n  do:   ${advice}\n`);
+    writeError(this.#io, renderExplanation({ summary: `cannot run ${JSON.stringify(program)}`, reason, advice }));
     return code === 'ENOENT' ? SHELL_STATUS.notFound : SHELL_STATUS.notExecutable;
   }
 }

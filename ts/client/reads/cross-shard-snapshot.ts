@@ -53,7 +53,7 @@ export class CrossShardSnapshotHandle {
     this.#channel = channel;
     // `neighbor` is normally the group of the next shard in key order. A split changes it, so a node can detect that
     // the client's shard map is stale. 0 disables that check, because a snapshot keeps its ranges after a split.
-    this.#shards = shards.map((shard) => ({ ...fromLatin1Range(shard), group: shard.group, neighbor: 0 }));
+    this.#shards = shards.map((shard) => ({ ...fromLatin1Range(shard), group: shard.group, neighbor: undefined }));
     // Keep the client from switching to another node while the snapshot is open.
     this.#unpinConnection = channel.pinConnection();
   }

@@ -9,10 +9,9 @@ import type { RangeOptions } from '../../client/key-value.js';
 import { resolveRange } from '../../client/range.js';
 import { KEY_WORK } from '../../kv/auth/quota.js';
 import { flushEvent } from '../../kv/events/event.js';
-import type { Commands, RedisCommand } from './command.js';
+import type { Handler, Handlers } from './command.js';
 import { databasePrefix, databaseRanges, storedKey } from './databases.js';
 import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
-import { withReplyAccounting } from './key-commands.js';
 import { LruCache } from './lru-cache.js';
 import {
   array,
@@ -26,6 +25,7 @@ import {
   throwRedisError,
   toByteString,
 } from './replies.js';
+import { withReplyAccounting } from './reply-accounting.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 import type { RedisStore } from './store.js';
@@ -173,9 +173,7 @@ async function flush(store: RedisStore, args: Args, ranges: RangeOptions<string>
  * permission. Inside MULTI, the command goes through the Raft log (`replicated`), and the prefix also selects the
  * shard.
  */
-function patternCommand(
-  patternOf: (args: Args) => string,
-): Pick<RedisCommand, 'ordering' | 'permissions' | 'replicated'> {
+function patternCommand(patternOf: (args: Args) => string): Handler {
   const prefix = (args: Args, database: number): Buffer => storedPrefix(database, patternOf(args));
   return {
     ordering: 'exclusive',
@@ -186,13 +184,11 @@ function patternCommand(
 
 const ALL_KEYS_COMMAND = patternCommand(() => '*');
 
-function flushCommand(store: RedisStore, scope: 'database' | 'all'): RedisCommand {
+function flushCommand(store: RedisStore, scope: 'database' | 'all'): Handler {
   const prefix = (database: number): Buffer => storedPrefix(scope === 'all' ? 0 : database, '*');
   return {
     ...ALL_KEYS_COMMAND,
-    arity: -1,
     permissions: (_, database) => [{ right: 'write', keys: resolveRange({ prefix: prefix(database) }) }],
-    isAudited: true,
     async run({ caller, database }, args) {
       const ranges = scope === 'all' ? [{ gte: '' }] : databaseRanges(database);
       const reply = await flush(store, args, ranges).catch((error: unknown) => {
@@ -206,23 +202,20 @@ function flushCommand(store: RedisStore, scope: 'database' | 'all'): RedisComman
   };
 }
 
-/** As in Redis, `arity` includes the command name, and a negative arity is a minimum. */
-export function keyspaceCommands(store: RedisStore, timeSlicer: TimeSlicer): Commands {
+export function keyspaceCommands(store: RedisStore, timeSlicer: TimeSlicer) {
   // Maps SCAN cursors to the last key that was returned.
   const cursors = new LruCache(CURSOR_CACHE_BYTES_MAX);
   return {
     keys: {
       ...patternCommand((args) => toByteString(args[1])),
-      arity: 2,
       run: (session, args) => keys(store, session, args, timeSlicer),
     },
     scan: {
       ...patternCommand((args) => parseScanOptions(args).pattern),
-      arity: -2,
       run: (session, args) => scan(store, session, args, timeSlicer, cursors),
     },
-    dbsize: { ...ALL_KEYS_COMMAND, arity: 1, run: (session) => dbSize(store, session) },
+    dbsize: { ...ALL_KEYS_COMMAND, run: (session) => dbSize(store, session) },
     flushdb: flushCommand(store, 'database'),
     flushall: flushCommand(store, 'all'),
-  };
+  } satisfies Handlers;
 }
