@@ -27,7 +27,7 @@ impl From<Exception> for JsError<ErrorCode> {
     }
 }
 
-pub fn bad_request(message: String) -> Exception {
+pub fn bad_request(message: impl Into<String>) -> Exception {
     EngineError::bad_request(message).into()
 }
 
@@ -112,9 +112,7 @@ pub fn check_disjoint(input: &Uint8ArraySlice<'_>, output: &Uint8ArraySlice<'_>)
         output.as_ref().as_ptr_range(),
     );
     if a.start < b.end && b.start < a.end {
-        Err(bad_request(
-            "the input and output buffers overlap".to_owned(),
-        ))
+        Err(bad_request("the input and output buffers overlap"))
     } else {
         Ok(())
     }
