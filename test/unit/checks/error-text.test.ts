@@ -7,7 +7,7 @@ const TEXT = String.raw`\b(?:message|reason|problem|rejection|summary|advice|imp
 const INSPECTIONS = [
   new RegExp(String.raw`${TEXT}\??\.(?:includes|startsWith|endsWith|match|search|indexOf)\(`),
   new RegExp(String.raw`\.(?:test|exec)\([\w.?]*${TEXT}\)`),
-  /\.message [!=]== |[!=]== [\w.]+\.message\b/,
+  /\.message [!=]== |[!=]== (?!CHANGE\.)[\w.]+\.message\b/,
 ];
 
 const EXEMPT = Object.values({

@@ -7,8 +7,10 @@
 //! with the key:
 //!
 //! ```text
-//! | holder's request id, 16 bytes | token u64 | then for each waiter: request id, 16 bytes |
-//! expiry time u64 | ```
+//! holder:       | request id, 16 bytes | token u64 |
+//! each waiter:  | request id, 16 bytes | expiry time u64 |
+//! ```
+//!
 //! SAFETY: a lock has at most one holder, and each later holder has a higher token.
 //! Claim:   a lock is granted only while its key is absent. Only the request that acquired it can
 //!          renew or release it.

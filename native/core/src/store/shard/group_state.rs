@@ -82,8 +82,9 @@ impl GroupState {
 /// Encodes the fields below. Numbers are little-endian.
 ///
 /// ```text
-/// | index u64 | term u64 | log time u64 | revision u64 | cluster id, 16 bytes | downtime u64 |
-/// Unix time u64 | ```
+/// | index u64 | term u64 | log time u64 | revision u64 | cluster id, 16 bytes |
+/// | downtime u64 | Unix time u64 |
+/// ```
 pub(in crate::store) fn encode_applied(applied: AppliedPosition) -> [u8; 64] {
     let mut value = [0; 64];
     let numbers = [applied.index, applied.term, applied.time, applied.revision];
