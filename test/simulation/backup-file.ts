@@ -3,6 +3,7 @@
 // A backup is a sequence of Raft snapshot files, one per shard. A snapshot file has a header with its key range, chunks
 // of rows (RocksDB key-value pairs), and a trailer.
 import assert from 'node:assert/strict';
+import { holdsSystemKeys } from '../../ts/proto/snapshot-header.js';
 
 export interface BackupEntry {
   readonly value: string;
@@ -35,6 +36,7 @@ export function readBackupEntries(file: Buffer): Map<string, BackupEntry> {
   let nextStartKey = '';
   // If there are users, the meta group's snapshot comes first. It holds no client keys.
   const hasSystemKeys = file[SYSTEM_OFFSET] === 1;
+  assert.equal(holdsSystemKeys(file), hasSystemKeys, "the product's own reader of the header agrees");
   const firstOffset = hasSystemKeys ? readSnapshotFile(file, 0, () => undefined) : 0;
   // `nextStartKey` is empty both before the first snapshot and after the last one.
   for (let offset = firstOffset; offset === firstOffset || nextStartKey !== ''; ) {

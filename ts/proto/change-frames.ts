@@ -9,6 +9,7 @@ import { encodeFrame, FRAME } from './frame.js';
 import { ChangePage as WirePage } from './generated/command/change-page.js';
 import { ChangeRequest as Wire } from './generated/command/change-request.js';
 import { u16At, u32At } from './integers.js';
+import { optionalString } from './optional-fields.js';
 import { malformed, readU64, TableReader } from './table-reader.js';
 
 /**
@@ -28,8 +29,8 @@ const CLUSTER_ID_DIGITS = 32;
 
 /** A position in the change log of one group. */
 export interface ChangeLogPosition {
-  /** The id of the cluster to which the position belongs. Empty to accept any cluster. */
-  readonly cluster: string;
+  /** The id of the cluster to which the position belongs. Without it, any cluster is accepted. */
+  readonly cluster?: string | undefined;
   readonly group: number;
   readonly position: number;
 }
@@ -79,7 +80,7 @@ export function encodeChangeRequest(request: ChangeRequest): Uint8Array {
   const first = Wire.createFirstVector(builder, request.first);
   const end = Wire.createEndVector(builder, request.end);
   const nextUnsentKey = Wire.createNextUnsentKeyVector(builder, request.nextUnsentKey);
-  const cluster = builder.createString(request.cluster);
+  const cluster = optionalString(builder, request.cluster);
   builder.finish(
     Wire.createChangeRequest(
       builder,
@@ -114,7 +115,7 @@ export function decodeChangeRequest(body: Uint8Array, group: number): ChangeRequ
     pageBytes: table.u32(5),
     keysOnly: table.bool(6),
     longPoll: table.bool(7),
-    cluster: table.string(8, CLUSTER_ID_DIGITS),
+    cluster: table.optionalString(8, CLUSTER_ID_DIGITS),
   };
 }
 

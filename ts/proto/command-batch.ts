@@ -54,6 +54,8 @@ export const COMMAND = {
   fetch: 38,
   /** Asks a coordinator to release a lock and queue for it again, unless it has already proposed the transaction. */
   wound: 39,
+  /** Asks a participant's leader to queue for locks with a priority, and then to propose `prepare`. */
+  requestPrepare: 40,
   /** Appends to the event log. It has no revision, and only nodes may send it. */
   events: 45,
   /** Deletes pages that no Redis collection refers to. */
@@ -91,6 +93,7 @@ const OPERAND_NAMES = {
   [COMMAND.uses]: 'seed',
   [COMMAND.countIs]: 'count',
   [COMMAND.prepare]: 'coordinator',
+  [COMMAND.requestPrepare]: 'coordinator',
   [COMMAND.import]: 'term',
   [COMMAND.decide]: 'chunkIndex',
   [COMMAND.resolve]: 'highestRevision',
@@ -383,7 +386,7 @@ export function decodeBatchKind(body: Uint8Array): 'singleShard' | 'crossShard' 
   const { start, count } = new TableReader(body).vector(4, COMMAND_HEADER_BYTES);
   if (count === 0) return 'singleShard';
   const kind = body[start] ?? 0;
-  if (kind >= COMMAND.prepare && kind <= COMMAND.wound) return 'txnStep';
+  if (kind >= COMMAND.prepare && kind <= COMMAND.requestPrepare) return 'txnStep';
   return (u32At(body, start + FLAGS_OFFSET) & COMMAND_FLAG.crossShard) === 0 ? 'singleShard' : 'crossShard';
 }
 

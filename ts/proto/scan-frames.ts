@@ -73,6 +73,7 @@ export function decodeScanRequest(body: Uint8Array): ScanRequest {
   if (consistency > CONSISTENCY.stale) throw malformed(`invalid consistency level ${consistency}`);
   const limit = table.u32(6);
   if (limit === 0) throw malformed('the scan limit must be at least 1');
+  const query = readBytes(table, 12);
   return {
     linearizable: consistency === CONSISTENCY.linearizable,
     minRevision: table.u64(1),
@@ -85,6 +86,7 @@ export function decodeScanRequest(body: Uint8Array): ScanRequest {
     snapshot: readSnapshot(table),
     ...(table.bool(10) && { skipLocks: true }),
     ...(table.bool(11) && { skipCollections: true }),
+    ...(query.length > 0 && { query }),
   };
 }
 

@@ -24,8 +24,7 @@ const PAGE_HINT_BYTES_MAX = 256 * 1024;
 const LOCK_REQUESTS_BYTES_MAX = 1024 * 1024;
 
 /**
- * The size of the `LockPriority` (kv/locks/lock-queue.ts) that precedes the lock requests in a prepare step. The
- * participant's leader removes it before it proposes the step.
+ * The size of the `LockPriority` (kv/locks/lock-queue.ts) that precedes the lock requests in `requestPrepare`.
  */
 export const LOCK_PRIORITY_BYTES = 14;
 

@@ -267,7 +267,6 @@ authNodeTest(
     };
     const watch = {
       ...allowedRange,
-      cluster: '',
       group: 1,
       position: 0,
       nextUnsentKey: Buffer.alloc(0),

@@ -107,7 +107,6 @@ test('a diverged follower is reported, serves nothing even after a restart, and 
   const frames = new FrameClient(sim);
   const watchRequest = {
     group: 1,
-    cluster: '',
     position: 0,
     kinds: 0xff,
     pageBytes: 1024,

@@ -29,7 +29,7 @@ function watchFrame(): Buffer {
     kinds: 0xff, // All kinds of changes.
     keysOnly: false,
   };
-  const request = { ...keys, cluster: '', group: 1, position: 0, pageBytes: 1_024, longPoll: true };
+  const request = { ...keys, group: 1, position: 0, pageBytes: 1_024, longPoll: true };
   const frame = Buffer.from(encodeChangeRequest(request));
   writeFrameHeader(frame, /* offset */ 0, FRAME.watch, /* group */ 1, /* requestId */ 1, deadlineMs);
   return frame;

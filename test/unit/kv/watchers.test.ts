@@ -17,7 +17,6 @@ import { REJECTOR } from '../../support/rejector.js';
 const CHANGE_COUNT = 12;
 /** The fields that all watch requests share. `kinds` is a bit set, so they watch only puts. */
 const BASE_WATCH_REQUEST = {
-  cluster: '',
   group: 1,
   // Empty, because no initial scan of current values is in progress.
   nextUnsentKey: new Uint8Array(0),

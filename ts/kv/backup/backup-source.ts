@@ -184,14 +184,14 @@ export class BackupSource {
   }
 
   #streamApplied(group: number): ByteStream {
-    return this.streamLocalShard(/* snapshotId */ 0, group, encodeFullContent(this.#timeAfterNow()));
+    return this.streamLocalShard(/* snapshotId */ undefined, group, encodeFullContent(this.#timeAfterNow()));
   }
 
   /**
    * Streams one shard from the RocksDB read snapshot that this node has pinned for the cross-shard snapshot
    * `snapshotId`.
    */
-  streamLocalShard(snapshotId: number, group: number, content: Uint8Array = EMPTY_BYTES): ByteStream {
+  streamLocalShard(snapshotId: number | undefined, group: number, content: Uint8Array = EMPTY_BYTES): ByteStream {
     return this.#raftSnapshots.streamSnapshot(group, snapshotId, content);
   }
 

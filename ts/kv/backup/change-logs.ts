@@ -15,7 +15,6 @@ const REQUEST_TIMEOUT_MS = 1_000;
 const NO_KEY = new Uint8Array(0);
 /** A request that selects no kind of change returns only the end of the change log. */
 const END_REQUEST = {
-  cluster: '',
   first: NO_KEY,
   end: NO_KEY,
   nextUnsentKey: NO_KEY,

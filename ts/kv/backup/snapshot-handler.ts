@@ -32,7 +32,7 @@ export class SnapshotHandler {
    * buffered, so the first one arrives quickly for a store of any size. A caller that stops early must call the
    * generator's `return`, as `for await` does.
    *
-   * @param snapshotId - If nonzero, the cross-shard snapshot (a pinned point-in-time view of several shards) to read
+   * @param snapshotId - If given, the cross-shard snapshot (a pinned point-in-time view of several shards) to read
    *   from. It is opened through the meta group, the metadata group that every node has, so this works even after
    *   `group` has left this node.
    * @param content - What to read; see proto/backup-content.ts.
@@ -41,13 +41,13 @@ export class SnapshotHandler {
    */
   async *streamSnapshot(
     group: number,
-    snapshotId: number,
+    snapshotId: number | undefined,
     content: Uint8Array,
   ): AsyncGenerator<Uint8Array, void, undefined> {
-    const files = this.#provider.snapshotsOf(snapshotId === 0 ? group : META_GROUP)?.files;
+    const files = this.#provider.snapshotsOf(snapshotId === undefined ? group : META_GROUP)?.files;
     if (files === undefined) throw new EraftError('ERAFT_NOT_LEADER', `group ${group} has no replica on this node`);
     const streamId = await fromCallback<number>((done) =>
-      files.openStream(done, { snapshotId: snapshotId || undefined, group, content }),
+      files.openStream(done, { snapshotId, group, content }),
     );
     try {
       for (;;) {

@@ -67,7 +67,7 @@ export class Participant implements ResponseInterceptor {
   }
 
   /** Handles a prepare step, which locks keys and returns their values (the read set). */
-  prepare(pending: PendingRequest, { key, value, operands }: DecodedCommand<typeof COMMAND.prepare>): void {
+  prepare(pending: PendingRequest, { key, value, operands }: DecodedCommand<typeof COMMAND.requestPrepare>): void {
     const [priority, keys] = [toLatin1(value.subarray(0, LOCK_PRIORITY_BYTES)), value.subarray(LOCK_PRIORITY_BYTES)];
     const frame = encodeSingleCommand(this.#replica.groupId, COMMAND.prepare, key, keys, operands);
     const requested = decodeLockRequests(keys);

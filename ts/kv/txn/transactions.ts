@@ -98,7 +98,7 @@ export class Transactions {
   #handleStep(frame: Uint8Array, pending: PendingRequest): void {
     const [step] = decodeCommands(frameBody(frame));
     pending.isTxnStep = true;
-    if (step?.kind === COMMAND.prepare) this.#participant.prepare(pending, step);
+    if (step?.kind === COMMAND.requestPrepare) this.#participant.prepare(pending, step);
     else if (step?.kind === COMMAND.resolve) this.#participant.resolve(frame, pending, step);
     else if (step?.kind === COMMAND.fetch) this.#participant.fetch(frame, pending);
     else if (step?.kind === COMMAND.wound) {

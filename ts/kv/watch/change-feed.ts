@@ -48,7 +48,6 @@ const UNBOUNDED = new Uint8Array(0);
  * `cluster` skips the cluster id check. An empty `nextUnsentKey` requests no initial values.
  */
 const ALL_CHANGES_REQUEST = {
-  cluster: '',
   first: UNBOUNDED,
   end: UNBOUNDED,
   nextUnsentKey: UNBOUNDED,

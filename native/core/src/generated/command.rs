@@ -55,6 +55,7 @@ extern crate alloc;
 /// 37 forget                                      lock id
 /// 38 fetch          key                          lock id, walks
 /// 39 wound                                       lock id (never enters a log)
+/// 40 requestPrepare key    coordinator           priority, lock requests (never enters a log)
 ///
 /// flag bit
 ///  0 previous        return the previous entry. Only outside transactions.
@@ -2352,7 +2353,7 @@ pub enum ChangeRequestOffset {}
 /// kinds: bit n selects changes of kind n. Splits are always returned.
 /// page_bytes: the page ends after the command that exceeds this size.
 /// long_poll: delay the response until there is a change, or until shortly before the deadline.
-/// cluster: the id of the cluster to which `position` belongs, or empty to accept any.
+/// cluster: the id of the cluster to which `position` belongs. Without it, any cluster is accepted.
 pub struct ChangeRequest<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }

@@ -30,7 +30,7 @@ export async function openDisjointShards(seed: number): Promise<ShardedHarness> 
 
 type FrameMatcher = (from: number, frame: Uint8Array) => boolean;
 
-/** Matches a write frame whose first command is of the given `kind`, such as `COMMAND.prepare`. */
+/** Matches a write frame whose first command is of the given `kind`, such as `COMMAND.requestPrepare`. */
 export const isTxnStep =
   (kind: number): FrameMatcher =>
   (_, frame) =>

@@ -36,7 +36,7 @@ test('a coordinator leader that cannot commit does not respond, and the next lea
 test('an aborted transaction call does not overwrite a later write from the same client', async () => {
   await using harness = await openDisjointShards(5302);
   // Delays the prepare by 300 ms, so that the call is aborted before it arrives.
-  delayMessages(harness, [isTxnStep(COMMAND.prepare)], [300]);
+  delayMessages(harness, [isTxnStep(COMMAND.requestPrepare)], [300]);
   const puts = [...'17'].map((put) => ({ put, value: 'old' }));
   await harness.runUntilDone(
     assert.rejects(harness.textKv.transact(puts, { signal: abortedAfter(harness, 50) }), { outcome: 'unknown' }),

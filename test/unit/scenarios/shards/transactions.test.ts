@@ -112,7 +112,7 @@ test('a participant stays locked while the coordinator waits for another partici
   await using harness = await openDisjointShards(5204);
   await harness.runUntilDone(harness.cluster.split('2'));
   await moveShard(harness, '3', PARTICIPANT.nodes);
-  delayMessages(harness, [isTxnStep(COMMAND.prepare)], [800]);
+  delayMessages(harness, [isTxnStep(COMMAND.requestPrepare)], [800]);
   // The keys 1 and 3 are now in two participants. The client picks the shard with the highest id as the coordinator.
   // The split's child has a higher id, but the client does not know of it, and so picks the shard of key 7.
   await harness.runUntilDone(incrementAll(harness.textKv, '137'));
@@ -121,7 +121,7 @@ test('a participant stays locked while the coordinator waits for another partici
 
 test('delayed duplicates of the prepare and resolve steps do not restore an old value', async () => {
   await using harness = await openDisjointShards(5205);
-  delayMessages(harness, [isTxnStep(COMMAND.prepare), isTxnStep(COMMAND.resolve)], [0.3, 300], 2);
+  delayMessages(harness, [isTxnStep(COMMAND.requestPrepare), isTxnStep(COMMAND.resolve)], [0.3, 300], 2);
   await harness.runUntilDone(incrementAll(harness.textKv, '17'));
   await harness.runUntilDone(harness.textKv.put('1', 'later'));
   await harness.runFor(400);
@@ -149,7 +149,7 @@ test('a transaction is applied once and unlocks its keys when either leader cras
   await using harness = await openDisjointShards(5207);
   let done = 0;
   for (const { key } of [COORDINATOR, PARTICIPANT]) {
-    for (const message of [isTxnStep(COMMAND.prepare), isParticipantResponse, isTxnStep(COMMAND.resolve)]) {
+    for (const message of [isTxnStep(COMMAND.requestPrepare), isParticipantResponse, isTxnStep(COMMAND.resolve)]) {
       const { leader } = await shardOf(harness, key);
       const delayedCount = delayMessages(harness, [message], [50]);
       const call = incrementAll(harness.textKv, '17');
@@ -223,7 +223,7 @@ test('a prepare step sent by a client is rejected', async () => {
   // A prepare command's `value` lists the keys to lock. The callback tells whether a key's value is needed too.
   const prepareFrame = encodeSingleCommand(
     FIRST_SHARD,
-    COMMAND.prepare,
+    COMMAND.requestPrepare,
     '1',
     encodeLockRequests(['1'], () => WANTS.value),
     { coordinator: 99 },

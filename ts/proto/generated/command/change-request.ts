@@ -12,7 +12,7 @@ import * as flatbuffers from 'flatbuffers';
  * kinds: bit n selects changes of kind n. Splits are always returned.
  * page_bytes: the page ends after the command that exceeds this size.
  * long_poll: delay the response until there is a change, or until shortly before the deadline.
- * cluster: the id of the cluster to which `position` belongs, or empty to accept any.
+ * cluster: the id of the cluster to which `position` belongs. Without it, any cluster is accepted.
  */
 export class ChangeRequest {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -48,6 +48,7 @@ import * as flatbuffers from 'flatbuffers';
  * 37 forget                                      lock id
  * 38 fetch          key                          lock id, walks
  * 39 wound                                       lock id (never enters a log)
+ * 40 requestPrepare key    coordinator           priority, lock requests (never enters a log)
  *
  * flag bit
  *  0 previous        return the previous entry. Only outside transactions.
