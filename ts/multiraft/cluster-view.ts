@@ -6,7 +6,7 @@ import type { ControlMessage, LoadReport } from '../proto/control-messages.js';
 import type { ConsistencyStatus } from '../proto/status.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { StorageProgress } from '../storage/index.js';
-import type { Admission } from './membership/admission.js';
+import type { Components } from './components.js';
 import type { Membership, MembershipState } from './membership/membership.js';
 import type { LinkMonitor } from './peers/link-monitor.js';
 import type { PeerInfo, PeerTable } from './peers/peer-table.js';
@@ -32,34 +32,6 @@ export interface RunState {
   failure: EraftError | null;
 }
 
-interface ClusterViewSources {
-  readonly nodeId: number;
-  readonly runState: Readonly<RunState>;
-  readonly labels: Labels;
-  readonly electionTimeoutMs: number;
-  readonly shardMap: ShardMapView;
-  readonly links: LinkView;
-  readonly admission: Readonly<
-    Pick<
-      Admission,
-      | 'membership'
-      | 'metaReplica'
-      | 'membershipState'
-      | 'clientAddress'
-      | 'warning'
-      | 'isRepairing'
-      | 'isCollectingTerms'
-    >
-  >;
-  readonly peerTable: Pick<PeerTable, 'peers' | 'infoOf' | 'disconnectedFor'>;
-  readonly scheduler: Readonly<Pick<Scheduler, 'all' | 'find' | 'progress' | 'entryCounts'>>;
-  readonly quiescence: { readonly activeReplicas: Iterable<ReplicaView> };
-  readonly lifecycle: { readonly problem: string | undefined };
-  readonly checker: { readonly status: ConsistencyStatus };
-  readonly snapshotTraffic: Pick<SnapshotTraffic, 'counts'>;
-  readonly hasBrokenLink: (node: number) => boolean;
-}
-
 /** What this node currently knows about the cluster and about itself. Reading it has no effects. */
 export class ClusterView {
   readonly nodeId: number;
@@ -78,18 +50,20 @@ export class ClusterView {
   /** The local replica of the meta group. That group's members are the nodes of the cluster. */
   readonly metaReplica: ReplicaView;
   readonly electionTimeoutMs: number;
-  readonly #sources: ClusterViewSources;
+  readonly #sources: Components;
+  readonly #runState: Readonly<RunState>;
 
-  constructor(sources: ClusterViewSources) {
+  constructor(sources: Components, runState: Readonly<RunState>) {
     this.#sources = sources;
+    this.#runState = runState;
     this.nodeId = sources.nodeId;
     this.membership = sources.admission.membership;
     this.metaReplica = sources.admission.metaReplica;
     this.shardMap = sources.shardMap;
     this.links = sources.links;
     this.peers = sources.peerTable.peers;
-    this.hasBrokenLink = sources.hasBrokenLink;
-    this.electionTimeoutMs = sources.electionTimeoutMs;
+    this.hasBrokenLink = (node) => sources.partitionDetector.hasBrokenLink(node);
+    this.electionTimeoutMs = sources.times.electionTimeoutMs;
   }
 
   /**
@@ -112,9 +86,8 @@ export class ClusterView {
 
   /** Returns the address at which a node serves clients, if it is known. */
   clientAddressOf(node: number): string | undefined {
-    return (
-      (node === this.nodeId ? this.#sources.admission : this.#sources.peerTable.infoOf(node)).clientAddress || undefined
-    );
+    const { admission, peerTable } = this.#sources;
+    return (node === this.nodeId ? admission : peerTable.infoOf(node)).clientAddress || undefined;
   }
 
   /** All replicas on this node. */
@@ -150,7 +123,7 @@ export class ClusterView {
   }
 
   get consistency(): ConsistencyStatus {
-    return this.#sources.checker.status;
+    return this.#sources.consistencyChecker.status;
   }
 
   /** The numbers of entries that all replicas have committed and applied since the process started. */
@@ -174,7 +147,7 @@ export class ClusterView {
 
   /** True after `stop` or `fail`. */
   get isStopped(): boolean {
-    return this.#sources.runState.isStopped;
+    return this.#runState.isStopped;
   }
 
   /** The storage engine's progress counters, as of the start of the last turn. */
@@ -184,7 +157,7 @@ export class ClusterView {
 
   /** The fatal error that stopped this node, or null. */
   get failure(): EraftError | null {
-    return this.#sources.runState.failure;
+    return this.#runState.failure;
   }
 }
 

@@ -1,61 +1,32 @@
-import type { Logger } from '../base/logger.js';
-import type { SplitChild, Storage } from '../storage/index.js';
-import type { Network } from '../transport/network.js';
-import type { BusyPoller } from './busy-poll.js';
+import type { SplitChild } from '../storage/index.js';
+import type { Components } from './components.js';
 import type { MultiRaftService } from './dependencies.js';
-import type { WalBatch } from './log/wal-batch.js';
-import type { Admission } from './membership/admission.js';
-import type { LaggingFollowers } from './peers/catch-up.js';
-import type { ControlMessageSender } from './peers/control-messages.js';
-import type { Outbox } from './peers/outbox.js';
 import type { Replica } from './replica.js';
-import type { StorageResponses } from './request-tags.js';
-import type { Scheduler } from './scheduler.js';
-import type { DescriptorBroadcast } from './shards/descriptor-broadcast.js';
-import type { ReplicaLifecycle } from './shards/lifecycle.js';
-import type { Quiescence } from './shards/quiescence.js';
+import { StorageResponses } from './request-tags.js';
 import type { Tick } from './tick-pacer.js';
-
-interface EventLoopOptions {
-  readonly nodeId: number;
-  readonly storage: Storage;
-  readonly network: Network;
-  readonly logger: Logger;
-  readonly busyPoller: BusyPoller | undefined;
-  readonly service: MultiRaftService;
-  readonly scheduler: Scheduler;
-  readonly metaReplica: Replica;
-  readonly admission: Admission;
-  readonly lifecycle: ReplicaLifecycle;
-  readonly quiescence: Quiescence;
-  readonly laggingFollowers: LaggingFollowers;
-  readonly descriptorBroadcast: DescriptorBroadcast;
-  readonly storageResponses: StorageResponses;
-  readonly outbox: Outbox;
-  readonly walBatch: WalBatch;
-  readonly controlMessages: ControlMessageSender;
-  readonly periodicTasks: readonly { tick(now: number): void }[];
-  readonly fail: (error: unknown) => void;
-}
 
 /** The main loop of a node: the order of the steps in a turn, which `Scheduler` starts, and in a tick. */
 export class EventLoop {
-  readonly #options: EventLoopOptions;
+  readonly #components: Components;
+  readonly #service: MultiRaftService;
+  readonly #storageResponses: StorageResponses;
   /** The number of groups that splits have created, as of the last turn. */
   #splitCount = 0;
 
-  constructor(options: EventLoopOptions) {
-    this.#options = options;
+  constructor(components: Components, service: MultiRaftService) {
+    this.#components = components;
+    this.#service = service;
+    this.#storageResponses = new StorageResponses(components.storage, components.tags);
   }
 
   turn(): void {
-    const { scheduler, service, fail } = this.#options;
+    const { scheduler, fail } = this.#components;
     try {
       this.#pollStorage();
       const { scheduled } = scheduler;
       scheduler.resumeDelayedProposals();
       for (const replica of scheduled) replica.advanceSnapshots();
-      service.beforeTurn();
+      this.#service.beforeTurn();
       for (const replica of scheduled) replica.propose();
       this.#processScheduled();
       scheduler.endTurn();
@@ -66,19 +37,19 @@ export class EventLoop {
 
   /** Processes what the storage engine has completed since the last turn. */
   #pollStorage(): void {
-    const { storage, scheduler, admission, storageResponses } = this.#options;
+    const { storage, scheduler, admission } = this.#components;
     const progress = storage.poll();
     if (progress.hasFailed) throw storage.failure() ?? new Error('the storage engine has failed');
     scheduler.onProgress(progress);
     if (progress.splitCount !== this.#splitCount) this.#onSplitsApplied(storage.takeSplitChildren());
     this.#splitCount = progress.splitCount;
     admission.onDurable(progress.durableSeq);
-    if (progress.responsesBytes > 0) storageResponses.drain();
+    if (progress.responsesBytes > 0) this.#storageResponses.drain();
   }
 
   /** Handles each `Ready`, applies entries and lets the service respond, and repeats while that creates more work. */
   #processScheduled(): void {
-    const { scheduler, admission, service, metaReplica, lifecycle, descriptorBroadcast } = this.#options;
+    const { scheduler, admission, metaReplica, lifecycle, descriptorBroadcast } = this.#components;
     const { scheduled } = scheduler;
     for (;;) {
       if (scheduled.size > 1) this.#submitEntriesTogether();
@@ -87,7 +58,7 @@ export class EventLoop {
       for (const replica of scheduled) replica.apply();
       // The cluster id becomes known when the meta group's first entry is applied.
       admission.loadClusterId();
-      const submittedWork = service.afterApply();
+      const submittedWork = this.#service.afterApply();
       if (!this.#hasMoreWork(submittedWork)) break;
     }
     // A node whose meta log was damaged fetches it again (membership/repair.ts). Replaying that log could recreate a
@@ -96,14 +67,14 @@ export class EventLoop {
     const canFinishRepair =
       metaReplica.isPersisted && (!admission.isPersistingRepair || lifecycle.tombstoneFirstShardIfLost());
     if (admission.advanceRepair(canFinishRepair)) scheduler.schedule(metaReplica);
-    for (const replica of scheduled) if (replica.detectRoleChange()) service.onRoleChange(replica);
+    for (const replica of scheduled) if (replica.detectRoleChange()) this.#service.onRoleChange(replica);
     // If the shard map has changed, run another turn, because a request may be waiting for the change.
     if (descriptorBroadcast.broadcastChanges(scheduled)) scheduler.requestTurn();
     this.#flush();
   }
 
   #submitEntriesTogether(): void {
-    const { scheduler, walBatch } = this.#options;
+    const { scheduler, walBatch } = this.#components;
     for (const replica of scheduler.scheduled) replica.batchReady();
     walBatch.flush();
   }
@@ -114,7 +85,7 @@ export class EventLoop {
    *   pass to flush it, unless every replica is blocked by a full WAL queue.
    */
   #hasMoreWork(submittedWork: boolean): boolean {
-    const { scheduler } = this.#options;
+    const { scheduler } = this.#components;
     for (const replica of scheduler.scheduled)
       if (replica.hasReady || (submittedWork && !replica.isBlocked)) return true;
     return false;
@@ -125,7 +96,7 @@ export class EventLoop {
    * WAL's writer thread may preempt this thread. Finally starts the applies that were queued as non-urgent.
    */
   #flush(): void {
-    const { controlMessages, outbox, scheduler, network, storage } = this.#options;
+    const { controlMessages, outbox, scheduler, network, storage } = this.#components;
     const sentControlMessages = controlMessages.flush();
     // `controlMessages.flush` and `outbox.flush` only queue frames on the network, and return whether there were any.
     if (outbox.flush() || sentControlMessages || scheduler.needsNetworkFlush) network.flush();
@@ -135,8 +106,9 @@ export class EventLoop {
   }
 
   tick({ now, afterPause, skippedTicks, nextDelayMs }: Tick): void {
-    const { logger, nodeId, busyPoller, scheduler, admission, quiescence, metaReplica } = this.#options;
-    const { laggingFollowers, lifecycle, descriptorBroadcast, periodicTasks, service, fail } = this.#options;
+    const { logger, nodeId, busyPoller, scheduler, admission, quiescence, metaReplica } = this.#components;
+    const { laggingFollowers, lifecycle, descriptorBroadcast, fail } = this.#components;
+    const { partitionDetector, consistencyChecker, links, slowLeaderDetector, wallClocks } = this.#components;
     if (afterPause)
       logger.warn('this process was paused: a tick came late by more than two heartbeat intervals', {
         node: nodeId,
@@ -154,8 +126,10 @@ export class EventLoop {
       scheduler.tick(now, afterPause, admission.isAdmitted);
       lifecycle.tick(activeReplicas);
       descriptorBroadcast.measureSizes(now, activeReplicas);
-      for (const task of periodicTasks) task.tick(now);
-      service.onTick(now);
+      for (const task of [descriptorBroadcast, partitionDetector, consistencyChecker, links, slowLeaderDetector])
+        task.tick(now);
+      wallClocks.tick();
+      this.#service.onTick(now);
     } catch (error) {
       fail(error);
     }
@@ -163,7 +137,7 @@ export class EventLoop {
   }
 
   #onSplitsApplied(children: readonly SplitChild[]): void {
-    const { lifecycle, scheduler, descriptorBroadcast } = this.#options;
+    const { lifecycle, scheduler, descriptorBroadcast } = this.#components;
     lifecycle.onSplitsApplied(children);
     const changed = new Set(children.flatMap(({ group, parent }) => [group, parent]));
     const present = [...changed].map((groupId) => scheduler.find(groupId));

@@ -1,13 +1,11 @@
 import type { Clock, Random } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { type FeatureLevel, toBuildInfo } from '../base/feature-level.js';
-import type { Logger } from '../base/logger.js';
 import type { LeaseMessage } from '../proto/control-messages.js';
 import { META_GROUP } from '../proto/frame.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
 import type { IncomingMessage } from '../proto/peer-frames.js';
 import { nodeOf } from '../proto/replica-ids.js';
-import type { SnapshotFrame } from '../proto/snapshot-frames.js';
 import type { ShardOrigin } from '../proto/splitting.js';
 import { malformed } from '../proto/table-reader.js';
 import type { RaftConfig } from '../raft/config.js';
@@ -16,23 +14,22 @@ import type { Append, Health, Message, ReplicaId } from '../raft/messages.js';
 import type { ProgressStatus } from '../raft/progress.js';
 import { RaftNode } from '../raft/raft-node.js';
 import type { Ready, Role } from '../raft/ready.js';
-import type { GroupRecovery, Storage, StorageProgress } from '../storage/index.js';
+import type { GroupRecovery, StorageProgress } from '../storage/index.js';
 import type { CoalescingTimer } from './coalescing-timer.js';
 import { type DiskHealthLog, DiskHealthMonitor, isUnhealthy } from './disk-health.js';
 import type { LeaseHolder } from './leases/holder.js';
 import { type NodeLeaseOptions, ReadLeases } from './leases/read-leases.js';
 import { Applier } from './log/applier.js';
-import { LogCompactor } from './log/compaction.js';
+import { LogCompactor, type LogCompactorOptions } from './log/compaction.js';
 import { LogTail, PendingWrites } from './log/log-tail.js';
 import { NOOP_ENTRY_BYTES, Proposals, Proposer } from './log/proposals.js';
-import type { LogUsage } from './log/retention.js';
 import type { BufferPool } from './log/staging.js';
 import type { WalBatch } from './log/wal-batch.js';
 import { MembershipChanges } from './membership/changes.js';
 import { ConfEntries, type PeerView } from './membership/conf-entries.js';
 import type { GroupMembers } from './membership/group-members.js';
 import type { KnownMembers } from './membership/recovery-quorum.js';
-import { type NodeLimits, type RaftTimeouts, TICKS_PER_HEARTBEAT } from './options.js';
+import { type RaftTimeouts, TICKS_PER_HEARTBEAT } from './options.js';
 import type { LaggingFollowers } from './peers/catch-up.js';
 import { CommitPiggyback } from './peers/commit-piggyback.js';
 import type { AppendSource, Outbox } from './peers/outbox.js';
@@ -61,12 +58,9 @@ export interface ReplicaTimers {
   readonly commitNotice: CoalescingTimer;
 }
 
-export interface ReplicaOptions {
-  readonly storage: Pick<Storage, 'log' | 'stateMachine'>;
+export interface ReplicaOptions extends LogCompactorOptions {
   readonly clock: Clock;
   readonly random: Random;
-  readonly logger: Logger;
-  readonly limits: NodeLimits;
   readonly times: RaftTimeouts;
   readonly scheduler: ReplicaScheduler;
   readonly timers: ReplicaTimers;
@@ -77,10 +71,10 @@ export interface ReplicaOptions {
   readonly wallClocks: WallClocks;
   readonly bufferPool: BufferPool;
   readonly laggingFollowers: LaggingFollowers;
-  readonly logUsage: LogUsage;
   readonly diskHealthLog: DiskHealthLog;
-  readonly createSnapshotManager: (target: SnapshotTarget) => SnapshotManager;
 }
+
+type SnapshotManagerFactory = (target: SnapshotTarget) => SnapshotManager;
 
 /** The initial state of a replica, and the hooks that persist its membership. */
 export interface ReplicaInit {
@@ -162,10 +156,9 @@ export class Replica implements ReplicaHandle, AppendSource {
   #blockedReady: Ready | null = null;
   #lastRoleState = { role: '', term: 0, leader: 0 };
 
-  constructor(options: ReplicaOptions, init: ReplicaInit) {
+  constructor(options: ReplicaOptions, init: ReplicaInit, createSnapshotManager: SnapshotManagerFactory) {
     const { groupId, recovery, membership, onConfCommitted } = init;
-    const { storage, limits, times, clock, logger, bufferPool, scheduler, timers, peers } = options;
-    const { wallClocks, logUsage, diskHealthLog } = options;
+    const { storage, limits, times, clock, bufferPool, scheduler, timers, peers, wallClocks, diskHealthLog } = options;
     const { changes } = this;
     const splits = this.#splits;
     const pendingWrites = this.#pendingWrites;
@@ -204,18 +197,8 @@ export class Replica implements ReplicaHandle, AppendSource {
       membership,
       wallClocks,
     });
-    this.#createSnapshotManager = this.#snapshotManagerFactory(init);
-    this.#compactor = new LogCompactor({
-      nodeId: this.#nodeId,
-      groupId,
-      raft,
-      applier,
-      log: storage.log,
-      stateMachine: storage.stateMachine,
-      logger,
-      limits,
-      logUsage,
-    });
+    this.#createSnapshotManager = this.#bindSnapshotTarget(init, createSnapshotManager);
+    this.#compactor = new LogCompactor(options, groupId, raft, applier);
     this.#initialCounts = { committed: this.#raft.commit, applied: recovery.appliedIndex };
     const stallMs = times.electionTimeoutMs;
     this.#diskHealth = new DiskHealthMonitor({ groupId, raft, pendingWrites, clock, diskHealthLog, stallMs });
@@ -928,9 +911,9 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   /** Copies the two hooks out of `init`, so that the returned function does not keep the recovered log in memory. */
-  #snapshotManagerFactory({ confForSnapshot, onSnapshotConfSaved }: ReplicaInit): () => SnapshotManager {
+  #bindSnapshotTarget({ confForSnapshot, onSnapshotConfSaved }: ReplicaInit, create: SnapshotManagerFactory) {
     return () =>
-      this.#options.createSnapshotManager({
+      create({
         group: this.groupId,
         raft: this.#raft,
         applier: this.#applier,
@@ -945,10 +928,6 @@ export class Replica implements ReplicaHandle, AppendSource {
       });
   }
 
-  onSnapshotFrame(from: number, frame: SnapshotFrame, tail: Uint8Array): void {
-    this.snapshots.onFrame(from, frame, tail);
-  }
-
   /** Advances snapshot transfers and installation. Called once per turn. */
   advanceSnapshots(): void {
     this.#snapshots?.advance();
@@ -959,7 +938,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   get snapshotProgress(): string | undefined {
-    return this.#snapshots?.statusNote ?? undefined;
+    return this.#snapshots?.statusNote;
   }
 
   get latestSnapshot(): SnapshotInfo | null {

@@ -2,29 +2,8 @@
 // one replica, and a "move" gives one shard's unit to another node. A `CandidateNode` is a node that the plan may use. A
 // `TargetPlacement` is the planned nodes of one shard; only that plan is changed here.
 import type { CandidateNode, CandidateNodes } from './candidate-nodes.js';
-import type { MoveCandidates } from './move-candidates.js';
+import type { ReplicaBalance } from './replica-balance.js';
 import type { TargetPlacement } from './target-placement.js';
-
-/** A resource that the planner spreads evenly over nodes. */
-export interface BalancedResource {
-  countOn(node: CandidateNode): number;
-  /** Returns the shards whose unit may be moved off this node. */
-  movableOn(node: CandidateNode): MoveCandidates;
-  canMove(placement: TargetPlacement, from: CandidateNode, to: CandidateNode): boolean;
-  move(placement: TargetPlacement, from: CandidateNode, to: CandidateNode): void;
-  /**
-   * Starts a breadth-first search for a chain of moves. Within one search, each destination node needs to be visited
-   * only once.
-   */
-  startSearch(): MoveSearch;
-}
-
-/**
- * Calls `visit` for each possible move from a node, and stops as soon as `visit` returns true. Returns whether it was
- * stopped.
- */
-export type MoveSearch = (from: CandidateNode, visit: MoveVisitor) => boolean;
-export type MoveVisitor = (placement: TargetPlacement, to: CandidateNode) => boolean;
 
 /** One move in a chain of moves. */
 interface Hop {
@@ -39,7 +18,7 @@ interface Hop {
  */
 type HopsByNode = (Hop | null | undefined)[];
 
-// Balancing uses chains of moves (augmenting paths), in which each node gives one unit to the next.
+// Balancing uses chains of moves (augmenting paths), in which each node gives one replica to the next.
 // Claim:   the counts become as even as possible, given that replicas must stay spread over machines and zones, and on
 //          the nodes to which an operator has pinned them.
 // Why:     any valid node set of a shard can be turned into any other by replacing one node at a time, with every
@@ -49,11 +28,11 @@ type HopsByNode = (Hop | null | undefined)[];
 // Assumes: each chain is a shortest one. A longer chain could contain two moves of one shard that are invalid together.
 //          Reusing a chain is safe, because it makes no other chain shorter.
 // Tested:  plan.test.ts, against all layouts of small clusters.
-/** Balances the resource over the healthy nodes with few moves. */
-export function balance({ all: allNodes, healthy }: CandidateNodes, resource: BalancedResource): void {
+/** Balances the replicas over the healthy nodes with few moves. */
+export function balance({ all: allNodes, healthy }: CandidateNodes, replicas: ReplicaBalance): void {
   const subsets = [healthy];
   for (let subset = subsets.pop(); subset !== undefined; subset = subsets.pop()) {
-    const overloaded = balanceSubset(subset, resource, allNodes.length);
+    const overloaded = balanceSubset(subset, replicas, allNodes.length);
     if (overloaded.size === 0) continue;
     const isOverloaded = (node: CandidateNode): boolean => overloaded.has(node);
     subsets.push(
@@ -69,18 +48,18 @@ export function balance({ all: allNodes, healthy }: CandidateNodes, resource: Ba
  */
 function balanceSubset(
   subset: readonly CandidateNode[],
-  resource: BalancedResource,
+  replicas: ReplicaBalance,
   nodeCount: number,
 ): ReadonlySet<CandidateNode> {
   let sum = 0;
-  for (const node of subset) sum += resource.countOn(node);
+  for (const node of subset) sum += node.replicaCount;
   const mean = Math.floor(sum / subset.length);
-  const overloaded = fillToLevel(subset, mean, resource, nodeCount);
-  return overloaded.size > 0 ? overloaded : fillToLevel(subset, mean + 1, resource, nodeCount);
+  const overloaded = fillToLevel(subset, mean, replicas, nodeCount);
+  return overloaded.size > 0 ? overloaded : fillToLevel(subset, mean + 1, replicas, nodeCount);
 }
 
 /**
- * Moves units from nodes above `level` to nodes below it, until no node is below or no move is possible. The first pass
+ * Moves replicas from nodes above `level` to nodes below it, until no node is below or no move is possible. The first pass
  * takes only from nodes above `level + 1`. The second pass, if a deficit remains, also takes from nodes at `level + 1`.
  *
  * @returns An empty set if no node remains below `level`. Otherwise the nodes whose surplus cannot be moved, together
@@ -90,24 +69,24 @@ function balanceSubset(
 function fillToLevel(
   subset: readonly CandidateNode[],
   level: number,
-  resource: BalancedResource,
+  replicas: ReplicaBalance,
   nodeCount: number,
 ): ReadonlySet<CandidateNode> {
   let deficit = 0;
   const hops: HopsByNode = new Array(nodeCount).fill(null);
   for (const node of subset) {
-    deficit += Math.max(0, level - resource.countOn(node));
+    deficit += Math.max(0, level - node.replicaCount);
     hops[node.index] = undefined;
   }
   const stuck = new Set<CandidateNode>();
   for (const threshold of [level + 1, level]) {
     for (const node of subset) {
-      while (deficit > 0 && resource.countOn(node) > threshold && !stuck.has(node)) {
-        const reached = findReachable(node, level, resource, hops);
+      while (deficit > 0 && node.replicaCount > threshold && !stuck.has(node)) {
+        const reached = findReachable(node, level, replicas, hops);
         const last = reached.at(-1) ?? node;
-        const moveCount = Math.min(deficit, resource.countOn(node) - threshold, level - resource.countOn(last));
-        if (moveCount > 0) deficit -= moveAlongChain(chainTo(last, hops), moveCount, resource);
-        // If units were moved, later searches may visit the reached nodes again. If not, those nodes are a dead end,
+        const moveCount = Math.min(deficit, node.replicaCount - threshold, level - last.replicaCount);
+        if (moveCount > 0) deficit -= moveAlongChain(chainTo(last, hops), moveCount, replicas);
+        // If replicas were moved, later searches may visit the reached nodes again. If not, those nodes are a dead end,
         // and are excluded.
         for (const reachedNode of reached) {
           hops[reachedNode.index] = moveCount > 0 ? undefined : null;
@@ -126,18 +105,18 @@ function fillToLevel(
 function findReachable(
   start: CandidateNode,
   level: number,
-  resource: BalancedResource,
+  replicas: ReplicaBalance,
   hops: HopsByNode,
 ): readonly CandidateNode[] {
   const reached = [start];
-  const searchFrom = resource.startSearch();
+  const searchFrom = replicas.startSearch();
   hops[start.index] = null;
   for (const from of reached) {
     const found = searchFrom(from, (placement, to) => {
       if (hops[to.index] !== undefined) return false;
       hops[to.index] = { placement, from, to };
       reached.push(to);
-      return resource.countOn(to) < level;
+      return to.replicaCount < level;
     });
     if (found) break;
   }
@@ -152,13 +131,13 @@ function chainTo(last: CandidateNode, hops: HopsByNode): Hop[] {
 }
 
 /** Applies the chain up to `moveCount` times, while every hop has a shard to move. Returns the number of times. */
-function moveAlongChain(initialChain: readonly Hop[], moveCount: number, resource: BalancedResource): number {
+function moveAlongChain(initialChain: readonly Hop[], moveCount: number, replicas: ReplicaBalance): number {
   let chain = initialChain;
   for (let moved = 1; ; moved++) {
-    for (const { placement, from, to } of chain) resource.move(placement, from, to);
+    for (const { placement, from, to } of chain) replicas.move(placement, from, to);
     if (moved === moveCount) return moved;
     const next = chain.flatMap(({ from, to }) => {
-      const placement = resource.movableOn(from).find((movable) => resource.canMove(movable, from, to));
+      const placement = replicas.movableOn(from).find((movable) => replicas.canMove(movable, from, to));
       return placement === undefined ? [] : [{ placement, from, to }];
     });
     if (next.length < chain.length) return moved;

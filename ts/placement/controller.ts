@@ -7,15 +7,12 @@ import { LeaderLoadBalancer } from './leader-load.js';
 import { MoveScheduler } from './move-scheduler.js';
 import { PlacementOverrides } from './overrides.js';
 import { PlacementRequests, type RequestCallback } from './requests.js';
-import type { ShardMapCache } from './shard-map-cache.js';
 import { base64ToLatin1Key } from './split-rules.js';
 import type { SystemKeys } from './system-keys.js';
 import { assertRemovalKeepsTolerance } from './tolerance-check.js';
 import { type ClusterFacts, PlacementView } from './view.js';
 
 export interface PlacementControllerDeps extends ClusterFacts {
-  /** This node's cache of shard descriptors: each shard's key range, members and leader. */
-  readonly shardMap: ShardMapCache;
   /** Access to the cluster metadata that the meta group stores. */
   readonly systemKeys: SystemKeys;
   /** Returns whether this node leads the meta group and has all entries that earlier leaders committed. */
@@ -66,21 +63,14 @@ export class PlacementController {
 
   constructor(deps: PlacementControllerDeps) {
     this.#deps = deps;
-    const { shardMap, systemKeys, sendCommand, metaGroupConf, shardsPerNodeMax, isSharded, nodes } = deps;
-    const cluster = { metaGroupConf, shardsPerNodeMax, isSharded, nodes };
-    this.#history = new LayoutHistory(systemKeys, deps.logger);
-    this.#overrides = new PlacementOverrides(systemKeys);
-    this.#moves = new MoveScheduler(this.#overrides);
-    this.#leaderLoad = new LeaderLoadBalancer(this.#overrides, deps.loadReportIntervalMs);
-    this.#view = new PlacementView(cluster, shardMap, this.#overrides, this.#history);
-    this.#requests = new PlacementRequests(cluster, this.#view, {
-      shardMap,
-      systemKeys,
-      sendCommand,
-      overrides: this.#overrides,
-      history: this.#history,
-      moves: this.#moves,
-    });
+    const history = new LayoutHistory(deps.systemKeys, deps.logger);
+    const overrides = new PlacementOverrides(deps.systemKeys);
+    this.#history = history;
+    this.#overrides = overrides;
+    this.#moves = new MoveScheduler(overrides);
+    this.#leaderLoad = new LeaderLoadBalancer(overrides, deps.loadReportIntervalMs);
+    this.#view = new PlacementView({ ...deps, overrides, history });
+    this.#requests = new PlacementRequests({ ...deps, overrides, history, moves: this.#moves }, this.#view);
   }
 
   get replicationFactor(): number {
@@ -236,13 +226,9 @@ export class PlacementController {
 
   /** Sends the commands that move the actual placement toward the plan. Returns true if none were needed. */
   #sendPlacementCommands(now: number): boolean {
-    const commands = this.#moves.nextCommands(
-      this.#deps.nodes(),
-      this.#deps.shardMap.shards,
-      this.#view.replicationFactor,
-      now,
-    );
-    for (const command of commands) this.#deps.sendCommand(command);
+    const { nodes, shardMap, sendCommand } = this.#deps;
+    const commands = this.#moves.nextCommands(nodes(), shardMap.shards, this.#view.replicationFactor, now);
+    for (const command of commands) sendCommand(command);
     return commands.length === 0;
   }
 }

@@ -1,4 +1,3 @@
-import type { CandidateNode } from './candidate-nodes.js';
 import type { TargetPlacement } from './target-placement.js';
 
 /**
@@ -35,17 +34,5 @@ export class MoveCandidates implements Iterable<TargetPlacement> {
     const index = this.#placements[this.#cursor] === placement ? this.#cursor : this.#placements.indexOf(placement);
     const last = this.#placements.pop();
     if (last !== undefined && last !== placement) this.#placements[index] = last;
-  }
-}
-
-export class MoveCandidatesByNode {
-  readonly #byNode = new Map<CandidateNode, MoveCandidates>();
-
-  forNode(node: CandidateNode): MoveCandidates {
-    const existing = this.#byNode.get(node);
-    if (existing !== undefined) return existing;
-    const candidates = new MoveCandidates();
-    this.#byNode.set(node, candidates);
-    return candidates;
   }
 }

@@ -1,16 +1,18 @@
-import type { BalancedResource, MoveSearch, MoveVisitor } from './balance.js';
 import { type CandidateNode, type CandidateNodes, colocationPenalty } from './candidate-nodes.js';
-import { type MoveCandidates, MoveCandidatesByNode } from './move-candidates.js';
+import { MoveCandidates } from './move-candidates.js';
 import type { TargetPlacement } from './target-placement.js';
+
+/** Receives a possible move. Returns true to stop the search. */
+type MoveVisitor = (placement: TargetPlacement, to: CandidateNode) => boolean;
 
 /**
  * Replicas as a resource for `balance` (balance.ts), which evens out the count on each node. A `TargetPlacement` has
  * one shard's planned `nodes` and its `currentNodes`. A replica may move to any healthy node on which its colocation
  * penalty, the cost of sharing a machine or zone with the shard's other replicas, is no higher.
  */
-export class ReplicaBalance implements BalancedResource {
+export class ReplicaBalance {
   /** For each node, the shards whose planned replica may be moved off it. */
-  readonly #movable = new MoveCandidatesByNode();
+  readonly #movable = new Map<CandidateNode, MoveCandidates>();
   /** Healthy nodes only. */
   readonly #nodesByZone = new Map<number, CandidateNode[]>();
   readonly #noExtraCopies: boolean;
@@ -36,24 +38,22 @@ export class ReplicaBalance implements BalancedResource {
       for (const placement of included) {
         for (const node of placement.nodes) {
           const belongsToPass = (node.id === placement.shard.leader) === leaderPass;
-          if (belongsToPass && !placement.requiredNodes.includes(node)) this.#movable.forNode(node).add(placement);
+          if (belongsToPass && !placement.requiredNodes.includes(node)) this.movableOn(node).add(placement);
         }
       }
     }
   }
 
-  countOn(node: CandidateNode): number {
-    return node.replicaCount;
-  }
-
   movableOn(node: CandidateNode): MoveCandidates {
-    return this.#movable.forNode(node);
+    const candidates = this.#movable.get(node) ?? new MoveCandidates();
+    this.#movable.set(node, candidates);
+    return candidates;
   }
 
   move(placement: TargetPlacement, from: CandidateNode, to: CandidateNode): void {
     placement.replaceNode(from, to);
-    this.#movable.forNode(from).remove(placement);
-    this.#movable.forNode(to).add(placement);
+    this.movableOn(from).remove(placement);
+    this.movableOn(to).add(placement);
   }
 
   canMove(placement: TargetPlacement, from: CandidateNode, to: CandidateNode): boolean {
@@ -65,13 +65,14 @@ export class ReplicaBalance implements BalancedResource {
   }
 
   /**
-   * Returns a function that calls `visit` for each possible replica move off the node `from`. The function stops and
-   * returns true as soon as `visit` returns true, which means that a destination was found.
+   * Starts a breadth-first search, in which each destination needs to be visited only once. Returns a function that
+   * calls `visit` for each possible replica move off the node `from`. The function stops and returns true as soon as
+   * `visit` returns true, which means that a destination was found.
    */
-  startSearch(): MoveSearch {
+  startSearch(): (from: CandidateNode, visit: MoveVisitor) => boolean {
     const unvisited = [...this.#nodesByZone.values()];
     return (from, visit) => {
-      for (const placement of this.#movable.forNode(from)) {
+      for (const placement of this.movableOn(from)) {
         if (unvisited.length === 0) return false;
         const found =
           this.#noExtraCopies && placement.currentNodes.includes(from)

@@ -10,14 +10,12 @@ import {
 } from '../proto/placement.js';
 import { effectiveSplitLimits } from '../proto/splitting.js';
 import { GROUP_COUNTER_KEY } from '../proto/system-frames.js';
-import type { LayoutHistory } from './layout-history.js';
 import type { MoveScheduler } from './move-scheduler.js';
-import type { PlacementOverrides } from './overrides.js';
-import { FIRST_SHARD, type ShardMapCache } from './shard-map-cache.js';
+import { FIRST_SHARD } from './shard-map-cache.js';
 import { base64ToLatin1Key, checkAutoSplit, checkShardLimit } from './split-rules.js';
 import type { SystemKeys } from './system-keys.js';
 import { assertMoveKeepsTolerance, assertToleranceKept, assertUnpinningKeepsTolerance } from './tolerance-check.js';
-import { type ClusterFacts, DEFAULT_REPLICATION_FACTOR, type PlacementView } from './view.js';
+import { DEFAULT_REPLICATION_FACTOR, type PlacementView, type PlacementViewDeps } from './view.js';
 
 export type RequestCallback = (outcome: EraftError | WireConfiguration) => void;
 
@@ -27,17 +25,14 @@ interface PendingRequest {
   readonly request: PlacementRequest;
   readonly isCallerWaiting: () => boolean;
   readonly done: RequestCallback;
-  /** For a split, the group id that was allocated for the new shard. Zero until then. */
-  childGroupId: number;
+  /** For a split, the group id that was allocated for the new shard. */
+  childGroupId?: number;
   /** True once the request has passed the check for a loss of fault tolerance, which runs before its first effect. */
   isChecked: boolean;
 }
 
-export interface PlacementRequestsDeps {
-  readonly shardMap: ShardMapCache;
+export interface PlacementRequestsDeps extends PlacementViewDeps {
   readonly systemKeys: SystemKeys;
-  readonly overrides: PlacementOverrides;
-  readonly history: LayoutHistory;
   readonly moves: MoveScheduler;
   readonly sendCommand: (command: ControlMessage) => void;
 }
@@ -47,13 +42,11 @@ export interface PlacementRequestsDeps {
  * request's next step (`#advanceRequest`), until the shard map shows that the request has taken effect.
  */
 export class PlacementRequests {
-  readonly #cluster: ClusterFacts;
   readonly #view: PlacementView;
   readonly #deps: PlacementRequestsDeps;
   readonly #queue = new Set<PendingRequest>();
 
-  constructor(cluster: ClusterFacts, view: PlacementView, deps: PlacementRequestsDeps) {
-    this.#cluster = cluster;
+  constructor(deps: PlacementRequestsDeps, view: PlacementView) {
     this.#view = view;
     this.#deps = deps;
   }
@@ -74,13 +67,7 @@ export class PlacementRequests {
       );
       return false;
     }
-    this.#queue.add({
-      request,
-      isCallerWaiting,
-      done,
-      childGroupId: 0,
-      isChecked: 'force' in request && request.force === true,
-    });
+    this.#queue.add({ request, isCallerWaiting, done, isChecked: 'force' in request && request.force === true });
     return true;
   }
 
@@ -138,11 +125,11 @@ export class PlacementRequests {
     if (request.type !== 'shards' || request.at === undefined) {
       if (!(await this.#advanceRequest(pending))) return null;
       // Record the layout first, so that the response carries its number.
-      if (request.type !== 'shards' && this.#cluster.isSharded())
+      if (request.type !== 'shards' && this.#deps.isSharded())
         await this.#deps.history.record(this.#view.currentLayout.shards);
       return this.#view.currentLayout;
     }
-    const found = this.#cluster.isSharded() ? await this.#deps.history.read(request.at) : null;
+    const found = this.#deps.isSharded() ? await this.#deps.history.read(request.at) : null;
     if (found !== null) return found;
     throw new EraftError('ERAFT_BAD_REQUEST', `configuration ${request.at} does not exist or is no longer retained`);
   }
@@ -189,9 +176,8 @@ export class PlacementRequests {
 
   /** A new shard does not inherit a pin. The first split leaves the meta group's voters for the default replica count. */
   #assertSplitKeepsTolerance(key: string): void {
-    const { shardMap } = this.#deps;
-    const { metaGroupConf } = this.#cluster;
-    if (this.#cluster.isSharded()) {
+    const { shardMap, metaGroupConf } = this.#deps;
+    if (this.#deps.isSharded()) {
       const shard = shardMap.shardOf(key);
       if (shard !== undefined && shard.start !== key) assertUnpinningKeepsTolerance(this.#view.planInput([shard]));
       return;
@@ -209,7 +195,7 @@ export class PlacementRequests {
     { group, nodes }: ShardDescriptor,
   ): void {
     const targets = request.type === 'move' ? request.nodes : [request.node];
-    const unknownNodes = targets.filter((id) => !this.#cluster.nodes().some((node) => node.id === id));
+    const unknownNodes = targets.filter((id) => !this.#deps.nodes().some((node) => node.id === id));
     if (unknownNodes.length > 0) throw new EraftError('ERAFT_BAD_REQUEST', `unknown node ${unknownNodes.join(', ')}`);
     this.#assertSharded();
     if (request.type === 'move' || nodes.includes(request.node)) return;
@@ -219,7 +205,7 @@ export class PlacementRequests {
 
   /** @throws {@link EraftError} if the key space has never been split. */
   #assertSharded(): void {
-    if (this.#cluster.isSharded()) return;
+    if (this.#deps.isSharded()) return;
     const advice = 'Its replicas are on the voting nodes; use eraft node voters or eraft node lead instead';
     throw new EraftError(
       'ERAFT_BAD_REQUEST',
@@ -234,8 +220,7 @@ export class PlacementRequests {
    * @throws {@link EraftError} if the shard must not be split automatically.
    */
   async #autoSplit(pending: PendingRequest, request: AutoSplitRequest): Promise<boolean> {
-    const { shardMap } = this.#deps;
-    const { metaGroupConf, nodes, shardsPerNodeMax } = this.#cluster;
+    const { shardMap, metaGroupConf, nodes, shardsPerNodeMax } = this.#deps;
     const key = request.key === undefined ? undefined : base64ToLatin1Key(request.key);
     if (key === '') throw new EraftError('ERAFT_BAD_REQUEST', 'the split key is empty');
     const shard = shardMap.shardOf(key ?? base64ToLatin1Key(request.start));
@@ -265,26 +250,24 @@ export class PlacementRequests {
    * @param autoSplit - The request that triggered an automatic split. Omitted for a manual split.
    */
   async #split(pending: PendingRequest, key: string, autoSplit?: AutoSplitRequest): Promise<boolean> {
-    const { shardMap, sendCommand, systemKeys } = this.#deps;
-    const { shardsPerNodeMax } = this.#cluster;
+    const { shardMap, sendCommand, systemKeys, shardsPerNodeMax } = this.#deps;
     // An automatic split also carries the end key that the shard had at the request, and the limit that it exceeded.
     const splitOrigin = (from: number) =>
       autoSplit && {
         end: base64ToLatin1Key(autoSplit.end),
         origin: { from, by: autoSplit.by, limit: autoSplit.limit },
       };
-    if (!this.#cluster.isSharded()) {
+    if (!this.#deps.isSharded()) {
       // Splitting at the empty key gives all user keys to the first shard.
       sendCommand({ type: 'split', group: META_GROUP, id: FIRST_SHARD, key: '', ...splitOrigin(META_GROUP) });
       return false;
     }
     const shard = shardMap.shardOf(key);
-    if (shard === undefined || shard.start === key) return shard !== undefined && shard.leader !== undefined;
+    if (shard === undefined || shard.start === key) return shard?.leader !== undefined;
     const capacityError = checkShardLimit(shard, shardMap.shards, shardsPerNodeMax);
     if (capacityError !== undefined)
       throw new EraftError('ERAFT_BAD_REQUEST', `cannot split the shard: ${capacityError}`);
-    if (pending.childGroupId === 0)
-      pending.childGroupId = FIRST_SHARD + (await systemKeys.incrementCounter(GROUP_COUNTER_KEY));
+    pending.childGroupId ??= FIRST_SHARD + (await systemKeys.incrementCounter(GROUP_COUNTER_KEY));
     sendCommand({ type: 'split', group: shard.group, id: pending.childGroupId, key, ...splitOrigin(shard.group) });
     return false;
   }

@@ -11,6 +11,7 @@ export const DEFAULT_REPLICATION_FACTOR = 3;
 
 /** The facts about the cluster on which placement depends. */
 export interface ClusterFacts {
+  readonly shardMap: ShardMapCache;
   /** Returns the configuration of the meta group. */
   readonly metaGroupConf: () => GroupConf;
   /** A split is rejected if it would give a node more shards than this. */
@@ -20,18 +21,17 @@ export interface ClusterFacts {
   readonly nodes: () => readonly PlanNode[];
 }
 
+export interface PlacementViewDeps extends ClusterFacts {
+  readonly overrides: PlacementOverrides;
+  readonly history: LayoutHistory;
+}
+
 /** A read-only view that combines the actual placement, from the shard map, with the operator's overrides. */
 export class PlacementView {
-  readonly #cluster: ClusterFacts;
-  readonly #shardMap: ShardMapCache;
-  readonly #overrides: PlacementOverrides;
-  readonly #history: LayoutHistory;
+  readonly #deps: PlacementViewDeps;
 
-  constructor(cluster: ClusterFacts, shardMap: ShardMapCache, overrides: PlacementOverrides, history: LayoutHistory) {
-    this.#cluster = cluster;
-    this.#shardMap = shardMap;
-    this.#overrides = overrides;
-    this.#history = history;
+  constructor(deps: PlacementViewDeps) {
+    this.#deps = deps;
   }
 
   /**
@@ -40,14 +40,10 @@ export class PlacementView {
    * so that the split does not reduce redundancy.
    */
   get replicationFactor(): number {
-    const wasSplitManually = this.#shardMap.find(FIRST_SHARD)?.origin?.by === 'manual';
-    return (
-      this.#overrides.replicationFactor ??
-      Math.max(
-        DEFAULT_REPLICATION_FACTOR,
-        wasSplitManually ? 0 : confStateOf(this.#cluster.metaGroupConf()).voters.length,
-      )
-    );
+    const { shardMap, overrides, metaGroupConf } = this.#deps;
+    if (overrides.replicationFactor !== undefined) return overrides.replicationFactor;
+    if (shardMap.find(FIRST_SHARD)?.origin?.by === 'manual') return DEFAULT_REPLICATION_FACTOR;
+    return Math.max(DEFAULT_REPLICATION_FACTOR, confStateOf(metaGroupConf()).voters.length);
   }
 
   /**
@@ -55,21 +51,21 @@ export class PlacementView {
    * `WireConfiguration`.
    */
   get currentLayout(): WireConfiguration {
-    const { shards } = this.#shardMap;
+    const { shards } = this.#deps.shardMap;
     const infos = shards.map((descriptor, i) => this.#toShardInfo(descriptor, shards[i + 1]?.start ?? ''));
-    return { number: this.#history.latestNumber, shards: infos };
+    return { number: this.#deps.history.latestNumber, shards: infos };
   }
 
   planInput(descriptors: readonly Pick<ShardDescriptor, 'group' | 'nodes' | 'leader' | 'verdict'>[]): PlanInput {
     const shards = descriptors.map(({ group, nodes, leader, verdict }) => {
-      const pinned = this.#overrides.pinnedNodes.get(group) ?? null;
+      const pinned = this.#deps.overrides.pinnedNodes.get(group) ?? null;
       return { group, nodes, leader, pinned, diverged: verdict?.diverged };
     });
-    return { nodes: this.#cluster.nodes(), shards, replicationFactor: this.replicationFactor };
+    return { nodes: this.#deps.nodes(), shards, replicationFactor: this.replicationFactor };
   }
 
   #toShardInfo({ group, start, nodes, learners, leader, bytes, origin }: ShardDescriptor, end: string): WireShardInfo {
-    const pinnedNodes = this.#overrides.pinnedNodes.get(group);
+    const pinnedNodes = this.#deps.overrides.pinnedNodes.get(group);
     return {
       shard: group,
       start: Buffer.from(start, 'latin1').toString('base64'),
@@ -81,7 +77,7 @@ export class PlacementView {
       origin,
       pinned: pinnedNodes !== undefined,
       wanted: pinnedNodes ?? [],
-      wantedLeader: this.#overrides.preferredLeaders.get(group),
+      wantedLeader: this.#deps.overrides.preferredLeaders.get(group),
     };
   }
 }

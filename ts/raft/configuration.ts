@@ -102,7 +102,7 @@ export class Majority {
   readonly #sortBuffer: Float64Array; // Reused by `quorumValue`, so that acknowledgements allocate nothing.
 
   constructor(voters: readonly ReplicaId[]) {
-    this.voters = [...voters].sort((a, b) => a - b);
+    this.voters = [...voters];
     this.#sortBuffer = new Float64Array(voters.length);
     invariant(this.voters.length > 0, 'the set of voters must not be empty');
   }
@@ -110,10 +110,6 @@ export class Majority {
   /** The smallest number of voters that is a majority. */
   get quorumSize(): number {
     return (this.voters.length >>> 1) + 1;
-  }
-
-  includes(id: ReplicaId): boolean {
-    return this.voters.includes(id);
   }
 
   /** Returns the highest value that a majority has reached. Uses insertion sort, because there are few voters. */

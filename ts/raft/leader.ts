@@ -444,7 +444,7 @@ export class LeaderState {
       this.#mayHaveMessages = true;
       if (this.#confUncommitted && log.confs.index <= index) this.#onConfCommitted();
     }
-    this.#advanceCompactionLimit();
+    this.#compactionLimit = Math.max(this.#compactionLimit, this.#followers.minRetainedMatch());
   }
 
   #limitCommit(quorumIndex: number): number {
@@ -454,10 +454,6 @@ export class LeaderState {
   #onConfCommitted(): void {
     this.#confUncommitted = false;
     this.#followers.syncWithConfiguration();
-  }
-
-  #advanceCompactionLimit(): void {
-    this.#compactionLimit = Math.max(this.#compactionLimit, this.#followers.minRetainedMatch());
   }
 
   readonly #matchOf = (id: ReplicaId): number =>

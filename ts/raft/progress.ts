@@ -268,19 +268,10 @@ export class Progress {
   }
 
   status(beyondRetention: boolean): ProgressStatus {
-    const { id, match, next, reachable: active, inflights } = this;
+    const { id, state, match, next, reachable: active } = this;
     const snapshotIndex = this.#offeredSnapshot?.index ?? 0;
-    const inflight = { inflightMessages: inflights.count, inflightBytes: inflights.bytes };
-    return {
-      id,
-      state: this.#state,
-      match,
-      next,
-      active,
-      beyondRetention,
-      snapshotIndex,
-      ...inflight,
-    };
+    const { count: inflightMessages, bytes: inflightBytes } = this.inflights;
+    return { id, state, match, next, active, beyondRetention, snapshotIndex, inflightMessages, inflightBytes };
   }
 
   get offeredSnapshot(): SnapshotPosition | null {
@@ -463,10 +454,6 @@ export class ProgressTracker {
     for (const id of [...confs.current.allVoters, ...committed.allVoters, ...committed.learners]) {
       if (id !== this.#config.id && !this.#byId.has(id)) this.resetProgress(id);
     }
-    this.#onFollowersChanged();
-  }
-
-  #onFollowersChanged(): void {
     this.#all = [...this.#byId.values()];
   }
 
@@ -476,7 +463,7 @@ export class ProgressTracker {
     const { inflightMessagesMax, inflightBytesMax } = this.#config;
     const inflights = new Inflights(inflightMessagesMax, inflightBytesMax);
     this.#byId.set(id, new Progress(id, this.#lastSession, this.#log.last + 1, inflights));
-    this.#onFollowersChanged();
+    this.#all = [...this.#byId.values()];
   }
 
   updateHealth(follower: Progress, health: Health): void {

@@ -1,9 +1,7 @@
 import type { InitialState } from './config.js';
 import { ConfigurationHistory } from './configuration.js';
 import { invariant } from './invariant.js';
-import type { ConfState, LogEntry } from './messages.js';
-
-const NO_ENTRIES: readonly LogEntry[] = Object.freeze([]);
+import { type ConfState, EMPTY, type LogEntry } from './messages.js';
 
 /**
  * A replica's log as the index, term and size of each entry, with the indexes that track the entries' progress. The
@@ -201,7 +199,7 @@ export class RaftLog {
 
   /** Returns the entries that have not been in a Ready yet, and marks them as emitted. */
   takeUnemitted(): readonly LogEntry[] {
-    if (this.#emitted === this.#last) return NO_ENTRIES;
+    if (this.#emitted === this.#last) return EMPTY;
     const entries: LogEntry[] = [];
     const lastConfIndex = this.confs.index;
     for (let index = this.#emitted + 1; index <= this.#last; index++) {

@@ -515,9 +515,7 @@ export class RaftNode {
    * eligible.
    */
   transferLeadership(): boolean {
-    return (
-      this.#leaderState?.transferLeadership('full', this.#candidateState.health, /* ignoreBackoff */ true) ?? false
-    );
+    return this.#leaderState?.transferLeadership('full', this.health, /* ignoreBackoff */ true) ?? false;
   }
 
   /**
@@ -525,9 +523,7 @@ export class RaftNode {
    * the follower is not eligible, or the backoff after a failed transfer has not elapsed.
    */
   transferLeadershipTo(id: ReplicaId): boolean {
-    return (
-      this.#leaderState?.transferLeadership('full', this.#candidateState.health, /* ignoreBackoff */ false, id) ?? false
-    );
+    return this.#leaderState?.transferLeadership('full', this.health, /* ignoreBackoff */ false, id) ?? false;
   }
 
   /**

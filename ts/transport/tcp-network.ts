@@ -64,17 +64,16 @@ export class TcpNetwork implements Network {
   async start(handler: NetworkHandler): Promise<void> {
     const state = this.#state;
     if (state.name !== 'starting') return;
-    const { listen, clock, logger, keepAlive, tls } = this.#options;
     const events = this.#acceptedEvents(handler);
     const onListenStatus = (problem: string | undefined): void => handler.onListenStatus(problem);
-    this.#listener = new PeerListener({ listen, clock, logger, keepAlive, tls, events, onListenStatus });
+    this.#listener = new PeerListener({ ...this.#options, events, onListenStatus });
     await this.#listener.open();
     if (this.#state.name === 'closed') return;
     this.#state = { name: 'running', handler };
     for (const [id, addresses] of state.addresses) this.#ensurePeer(id, handler).setAddresses(addresses);
     this.#scheduleWatchdog();
     // When a certificate authority is no longer trusted, all peers must repeat the TLS handshake.
-    this.#stopWatchingTls = tls?.watch((caRemoved) => {
+    this.#stopWatchingTls = this.#options.tls?.watch((caRemoved) => {
       if (caRemoved) for (const id of this.#peers.keys()) this.disconnect(id);
     });
   }
@@ -105,10 +104,8 @@ export class TcpNetwork implements Network {
   }
 
   #ensurePeer(id: NodeId, handler: NetworkHandler): TcpPeer {
-    const { clock, random, logger, tls, keepAlive } = this.#options;
-    const onInvalidFrame = this.#onInvalidFrame;
     const onAdopted = (connection: TcpConnection): void => this.#listener?.untrack(connection);
-    const deps = { clock, random, logger, tls, keepAlive, onInvalidFrame, onAdopted };
+    const deps = { ...this.#options, onInvalidFrame: this.#onInvalidFrame, onAdopted };
     const peer = this.#peers.get(id) ?? new TcpPeer(id, handler, deps);
     this.#peers.set(id, peer);
     return peer;

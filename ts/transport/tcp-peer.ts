@@ -62,7 +62,7 @@ export interface TcpPeerDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
-  readonly tls: TlsContext | undefined;
+  readonly tls?: TlsContext | undefined;
   /** If false, connections do not keep the process running. */
   readonly keepAlive: boolean;
   readonly onInvalidFrame: TcpConnectionEvents['onInvalidFrame'];
@@ -108,11 +108,7 @@ export class TcpPeer {
   #errorAt = Number.NEGATIVE_INFINITY;
   /** The number of ticks of `TcpNetwork`'s watchdog timer since the peer connected. */
   #connectedTicks = 0;
-  /** Frames dropped because there was no connection or the send queue was full. */
-  #dropped = 0;
-  #invalidFrames = 0;
-  /** Connections that this node refused during the handshake. */
-  #refused = 0;
+  readonly #errorCounts = { dropped: 0, invalidFrames: 0, refused: 0 };
   readonly #closedTotals = { sentFrames: 0, sentBytes: 0, receivedFrames: 0, receivedBytes: 0 };
 
   constructor(id: NodeId, handler: NetworkHandler, deps: TcpPeerDeps) {
@@ -143,7 +139,7 @@ export class TcpPeer {
   admitFrame(queueBytesMax: number): TcpConnection | undefined {
     const connection = this.#sendConnection;
     if (connection?.isOpen === true && connection.queuedBytes <= queueBytesMax) return connection;
-    this.#dropped++;
+    this.#errorCounts.dropped++;
     return undefined;
   }
 
@@ -191,9 +187,7 @@ export class TcpPeer {
       sentBytes: this.#closedTotals.sentBytes + (this.#sendConnection?.sentBytes ?? 0),
       receivedFrames: this.#closedTotals.receivedFrames + (this.#receiveConnection?.receivedFrames ?? 0),
       receivedBytes: this.#closedTotals.receivedBytes + (this.#receiveConnection?.receivedBytes ?? 0),
-      dropped: this.#dropped,
-      invalidFrames: this.#invalidFrames,
-      refused: this.#refused,
+      ...this.#errorCounts,
     };
   }
 
@@ -265,7 +259,7 @@ export class TcpPeer {
   #onDialledHello(connection: TcpConnection, hello: PeerHello): void {
     const refusal = this.#handler.validateHello(hello, this.id);
     if (refusal !== null) {
-      this.#refused++;
+      this.#errorCounts.refused++;
       this.#reportError(refusedLocally(refusal, /* isAuthenticated */ true));
       connection.refuse({ ...refusal, reason: refusal.publicReason });
       return;
@@ -361,7 +355,7 @@ export class TcpPeer {
     this.#duplicate = undefined;
     if (!duplicate.connection.isOpen || this.#sendConnection === undefined || this.#hello === undefined) return;
     const refusal = duplicateNodeRefusal(this.#hello, this.#sendConnection, duplicate.hello, duplicate.connection);
-    this.#refused++;
+    this.#errorCounts.refused++;
     duplicate.connection.sendHello(this.#handler.hello(this.id));
     duplicate.connection.refuse(refusal);
     this.#reportError(refusedLocally(refusal, /* isAuthenticated */ true));
@@ -401,7 +395,7 @@ export class TcpPeer {
   // ---- Errors
 
   countInvalidFrame(): void {
-    this.#invalidFrames++;
+    this.#errorCounts.invalidFrames++;
   }
 
   onRefusedByPeer(refusal: PeerRefusal, isAuthenticated: boolean): void {
@@ -410,7 +404,7 @@ export class TcpPeer {
 
   /** Records that this node has refused an unauthenticated connection that claimed the peer's id. */
   onRefusedLocally(refusal: PeerRefusal): void {
-    this.#refused++;
+    this.#errorCounts.refused++;
     if (this.#error?.source !== 'local' || this.#deps.clock.now() - this.#errorAt > UNAUTHENTICATED_UPDATE_INTERVAL_MS)
       this.#reportError(refusedLocally(refusal, /* isAuthenticated */ false));
   }

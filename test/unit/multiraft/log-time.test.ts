@@ -75,7 +75,8 @@ function electLeader(recovery: GroupRecovery): { replica: Replica; time: number 
     ...{ initialNodeIds: [1], addresses: new Map(), build: BUILD },
   });
   const init = { groupId: 1, recovery, membership };
-  const replica = new Replica(options as unknown as ReplicaOptions, init as unknown as ReplicaInit);
+  const noSnapshots = () => assert.fail('the test needs no snapshot');
+  const replica = new Replica(options as unknown as ReplicaOptions, init as unknown as ReplicaInit, noSnapshots);
   for (let tick = 0; tick < 100 && times.length === 0; tick++) {
     replica.inspect().raft.tick();
     replica.processReady();

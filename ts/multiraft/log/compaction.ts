@@ -1,6 +1,6 @@
 import type { Logger } from '../../base/logger.js';
 import type { RaftNode } from '../../raft/raft-node.js';
-import type { KvStateMachine, LogStore, StorageProgress } from '../../storage/index.js';
+import type { Storage, StorageProgress } from '../../storage/index.js';
 import type { NodeLimits } from '../options.js';
 import type { Applier } from './applier.js';
 import { compactionIndex, type LogUsage } from './retention.js';
@@ -21,11 +21,7 @@ const NO_SNAPSHOT_RETENTION = { retainAfterIndex: Number.POSITIVE_INFINITY, logL
 
 export interface LogCompactorOptions {
   readonly nodeId: number;
-  readonly groupId: number;
-  readonly raft: RaftNode;
-  readonly applier: Applier;
-  readonly log: LogStore;
-  readonly stateMachine: KvStateMachine;
+  readonly storage: Pick<Storage, 'log' | 'stateMachine'>;
   readonly logger: Logger;
   readonly limits: NodeLimits;
   /** The combined log size of all replicas on this node, to which the log limits apply. */
@@ -38,6 +34,9 @@ export interface LogCompactorOptions {
  */
 export class LogCompactor {
   readonly #options: LogCompactorOptions;
+  readonly #groupId: number;
+  readonly #raft: RaftNode;
+  readonly #applier: Applier;
   #requestedIndex = 0; // The applied index at the last call of `request`, or zero if no request is pending.
   /** The size of this replica's log, as last added to the node's totals in `logUsage`. */
   #bytes = 0;
@@ -45,14 +44,17 @@ export class LogCompactor {
   #lastCheckAt = Number.NEGATIVE_INFINITY;
   #lastFlushCount = -1; // the store's flush count at the last check
 
-  constructor(options: LogCompactorOptions) {
+  constructor(options: LogCompactorOptions, groupId: number, raft: RaftNode, applier: Applier) {
     this.#options = options;
+    this.#groupId = groupId;
+    this.#raft = raft;
+    this.#applier = applier;
     options.logUsage.groupCount += 1;
   }
 
   /** Compacts the log as if it had exceeded its limits, as soon as the store has flushed the current applied index. */
   request(): void {
-    this.#requestedIndex = this.#options.applier.applied;
+    this.#requestedIndex = this.#applier.applied;
   }
 
   /**
@@ -62,7 +64,9 @@ export class LogCompactor {
    */
   maybeCompact(now: number, disk: DiskState, isQuiescent: boolean, snapshots = NO_SNAPSHOT_RETENTION): void {
     const { logBytes, diskFull } = disk;
-    const { groupId, raft, applier, log, stateMachine, limits, logUsage: nodeUsage } = this.#options;
+    const { storage, limits, logUsage: nodeUsage } = this.#options;
+    const { log, stateMachine } = storage;
+    const raft = this.#raft;
     // `installing` is true while a snapshot is replacing the log.
     if (raft.installing || (!diskFull && now - this.#lastCheckAt < CHECK_INTERVAL_MS)) return;
     if (isQuiescent && !this.#needsCheck(disk)) return;
@@ -70,10 +74,10 @@ export class LogCompactor {
     this.#lastFlushCount = disk.flushCount;
     // The storage engine compacts in the background. Tell the Raft core how far the engine has got with earlier
     // requests.
-    const compacted = Math.min(log.compactedIndex(groupId), applier.applied);
+    const compacted = Math.min(log.compactedIndex(this.#groupId), this.#applier.applied);
     if (compacted >= raft.firstIndex) this.#onCompacted(compacted);
     this.#updateUsage(raft.logBytes);
-    const flushedIndex = stateMachine.flushedIndex(groupId);
+    const flushedIndex = stateMachine.flushedIndex(this.#groupId);
     const isRequested = this.#requestedIndex > 0;
     const { retainAfterIndex, logLimitFactor } = snapshots;
     const target = compactionIndex({
@@ -86,12 +90,12 @@ export class LogCompactor {
       isRequested,
     });
     // `compact` wakes a background thread, so a quiescent replica calls it only if the target has advanced.
-    if (target >= raft.firstIndex && (!isQuiescent || target > this.#compactionTarget)) log.compact(groupId, target);
+    if (target >= raft.firstIndex && (!isQuiescent || target > this.#compactionTarget)) log.compact(this.#groupId, target);
     this.#compactionTarget = Math.max(this.#compactionTarget, target);
     if (flushedIndex >= this.#requestedIndex) this.#requestedIndex = 0;
     const isTooLong = Math.max(logBytes, nodeUsage.bytes) > limits.maxLogBytes;
     if (!isTooLong && !isRequested) return;
-    if (now - nodeUsage.lastFlushRequestAt < FLUSH_INTERVAL_MS || flushedIndex >= applier.applied) return;
+    if (now - nodeUsage.lastFlushRequestAt < FLUSH_INTERVAL_MS || flushedIndex >= this.#applier.applied) return;
     nodeUsage.lastFlushRequestAt = now;
     stateMachine.flush();
   }
@@ -105,7 +109,7 @@ export class LogCompactor {
   /** Returns whether a quiescent replica may have more to compact than at the last check. Does not call the storage. */
   #needsCheck({ logBytes, diskFull, flushCount }: DiskState): boolean {
     const { limits, logUsage: nodeUsage } = this.#options;
-    const isCompactionPending = this.#requestedIndex > 0 || this.#compactionTarget >= this.#options.raft.firstIndex;
+    const isCompactionPending = this.#requestedIndex > 0 || this.#compactionTarget >= this.#raft.firstIndex;
     const isLowOnSpace = diskFull || Math.max(logBytes, nodeUsage.bytes) > limits.maxLogBytes;
     return isCompactionPending || isLowOnSpace || flushCount !== this.#lastFlushCount;
   }
@@ -116,8 +120,7 @@ export class LogCompactor {
   }
 
   #onCompacted(index: number): void {
-    const { raft } = this.#options;
-    raft.onCompacted(index);
+    this.#raft.onCompacted(index);
     this.#options.logger.debug('compacted the log', { node: this.#options.nodeId, firstIndex: index + 1 });
   }
 }

@@ -112,11 +112,7 @@ export class Admission {
       index: joinResult?.index ?? recovered.confIndex,
     });
     this.membership.clusterId = storage.stateMachine.clusterId(META_GROUP) ?? '';
-    this.#persistence = new MembershipPersistence({
-      log: storage.log,
-      clock,
-      membership: this.membership,
-    });
+    this.#persistence = new MembershipPersistence({ log: storage.log, clock, membership: this.membership });
     this.#warnings = new MembershipWarnings(this.membership, options.peerTable, options.logger);
     if (recovered.damaged !== undefined)
       options.logger.error("this node's log is corrupt; it does not vote until the log is repaired", {

@@ -1,7 +1,4 @@
-import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import type { Logger } from '../../base/logger.js';
-import type { ShardMapCache } from '../../placement/shard-map-cache.js';
 import { type ControlMessage, decodeControlMessages } from '../../proto/control-messages.js';
 import { decodeRaftFrame, PEER_FRAME } from '../../proto/peer-frames.js';
 import type { PeerHello } from '../../proto/peer-hello.js';
@@ -10,22 +7,11 @@ import { decodeSnapshotFrame } from '../../proto/snapshot-frames.js';
 import { malformed } from '../../proto/table-reader.js';
 import type { JoinConnection, NetworkHandler } from '../../transport/network.js';
 import type { PeerError, Refusal } from '../../transport/peer-error.js';
-import type { ConsistencyChecker } from '../consistency/checker.js';
+import type { Components } from '../components.js';
 import type { MultiRaftService } from '../dependencies.js';
-import type { Admission } from '../membership/admission.js';
 import { hasLostPosition } from '../membership/durable-position.js';
-import type { Replica } from '../replica.js';
-import type { Scheduler } from '../scheduler.js';
-import type { DescriptorBroadcast } from '../shards/descriptor-broadcast.js';
-import type { ReplicaLifecycle } from '../shards/lifecycle.js';
-import type { PlacementCommandHandler } from '../shards/placement-commands.js';
-import type { QuiesceMessage, Quiescence } from '../shards/quiescence.js';
+import type { QuiesceMessage } from '../shards/quiescence.js';
 import type { TickPacer } from '../tick-pacer.js';
-import type { LaggingFollowers } from './catch-up.js';
-import type { LinkMonitor } from './link-monitor.js';
-import type { PartitionDetector } from './partial-partition.js';
-import type { PeerTable } from './peer-table.js';
-import type { WallClocks } from './wall-clocks.js';
 
 export interface LocalNode {
   readonly isStopped: boolean;
@@ -33,27 +19,8 @@ export interface LocalNode {
   fail(error: unknown): void;
 }
 
-/** The components to which network events are routed. */
-export interface PeerEventsOptions {
-  readonly nodeId: number;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  readonly admission: Admission;
-  readonly peerTable: PeerTable;
-  readonly metaReplica: Replica;
-  readonly scheduler: Scheduler;
+interface PeerEventsOptions extends Components {
   readonly tickPacer: TickPacer;
-  readonly lifecycle: ReplicaLifecycle;
-  readonly quiescence: Quiescence;
-  readonly shardMap: ShardMapCache;
-  readonly descriptorBroadcast: DescriptorBroadcast;
-  readonly placementCommands: PlacementCommandHandler;
-  readonly consistencyChecker: ConsistencyChecker;
-  readonly partitionDetector: PartitionDetector;
-  readonly links: LinkMonitor;
-  readonly wallClocks: WallClocks;
-  readonly laggingFollowers: LaggingFollowers;
-  /** The layer above Raft, which handles forwarded client requests and join requests. */
   readonly service: MultiRaftService;
 }
 
@@ -258,7 +225,7 @@ export class PeerEvents implements NetworkHandler {
     const { scheduler, quiescence } = this.#options;
     const replica = scheduler.find(frame.group);
     if (replica === undefined || !this.#options.admission.isParticipating) return;
-    replica.onSnapshotFrame(from, frame, tail);
+    replica.snapshots.onFrame(from, frame, tail);
     quiescence.unquiesce(replica);
     // Process the replica in the turn that `onFrame` requests.
     scheduler.enqueue(replica);

@@ -73,12 +73,9 @@ export class PeerTable {
    */
   get duplicateNodeWarning(): string | undefined {
     const errors = [...this.peers.values()].map(({ error }) => error);
-    return (
-      errors.findLast(
-        (peerError) =>
-          peerError?.source === 'peer' && peerError.code === 'ERAFT_DUPLICATE_NODE' && peerError.isAuthenticated,
-      )?.reason ?? undefined
-    );
+    return errors.findLast(
+      (error) => error?.source === 'peer' && error.code === 'ERAFT_DUPLICATE_NODE' && error.isAuthenticated,
+    )?.reason;
   }
 
   /**

@@ -51,9 +51,9 @@ export class EarlyMessages {
     return buffered.filter(({ receivedAt }) => now - receivedAt <= VOTE_TTL_MS).map(({ vote }) => vote);
   }
 
-  /** Removes and returns the id of the node whose leader messages were dropped, or zero if there is none. */
-  takeLeader(groupId: number): number {
-    const node = this.#leaderNodeByGroup.get(groupId) ?? 0;
+  /** Removes and returns the id of the node whose leader messages were dropped, if any. */
+  takeLeader(groupId: number): number | undefined {
+    const node = this.#leaderNodeByGroup.get(groupId);
     this.#leaderNodeByGroup.delete(groupId);
     return node;
   }

@@ -224,7 +224,7 @@ export class ReplicaLifecycle {
   #onRemovalNotice(group: number, replicaId: ReplicaId, shard: LocalShard | undefined): void {
     if (shard !== undefined && shard.members.id <= replicaId) this.#stopAndDelete(shard);
     const lostReplicaId = this.#lostReplicas.removeUpTo(group, replicaId);
-    if (lostReplicaId !== 0) this.#deleteReplica(group, lostReplicaId);
+    if (lostReplicaId !== undefined) this.#deleteReplica(group, lostReplicaId);
   }
 
   /**
@@ -354,7 +354,7 @@ export class ReplicaLifecycle {
     this.#options.onReplicaAdded(localReplica);
     // If a leader's messages were dropped before the replica existed, ask that leader to resend.
     const leader = this.#earlyMessages.takeLeader(group);
-    if (leader !== 0) this.#options.controlMessages.send(leader, { type: 'replicaCreated', group });
+    if (leader !== undefined) this.#options.controlMessages.send(leader, { type: 'replicaCreated', group });
     return localReplica;
   }
 

@@ -47,11 +47,11 @@ export class LostReplicas {
 
   /**
    * Handles the notice that the group has removed all of this node's replicas with ids up to `upTo` (later replicas
-   * have higher ids). If that includes the lost replica, stops tracking it and returns its id. Otherwise returns zero.
+   * have higher ids). If that includes the lost replica, stops tracking it and returns its id.
    */
-  removeUpTo(group: number, upTo: ReplicaId): ReplicaId {
-    const replicaId = this.#replicaIdByGroup.get(group) ?? 0;
-    if (replicaId > upTo) return 0;
+  removeUpTo(group: number, upTo: ReplicaId): ReplicaId | undefined {
+    const replicaId = this.#replicaIdByGroup.get(group);
+    if (replicaId === undefined || replicaId > upTo) return undefined;
     this.#replicaIdByGroup.delete(group);
     return replicaId;
   }

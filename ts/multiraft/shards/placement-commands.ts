@@ -1,4 +1,5 @@
 import { toLatin1 } from '../../base/bytes.js';
+import type { ShardMapView } from '../../placement/shard-map-cache.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
 import type { ReplicaId } from '../../raft/messages.js';
@@ -7,36 +8,33 @@ import type { PlacementChange } from '../membership/changes.js';
 import type { Replica } from '../replica.js';
 import { replicaOnNode } from './shard-members.js';
 
+interface PlacementCommandOptions {
+  readonly find: (groupId: number) => Replica | undefined;
+  readonly shardMap: ShardMapView;
+  readonly stateMachine: KvStateMachine;
+}
+
 /**
  * Executes placement commands on a shard's leader: split the shard, transfer its leadership, move its replicas, or
  * remove a replica that has lost data. The sending node repeats each command until it has taken effect.
  */
 export class PlacementCommandHandler {
-  readonly #findReplica: (groupId: number) => Replica | undefined;
+  readonly #options: PlacementCommandOptions;
   /** The newest change per key. The key is `group` for moving replicas, and `group/replica` for removing one. */
   readonly #latestRequests = new Map<string, PlacementChange>();
-  readonly #groupExists: (groupId: number) => boolean;
-  readonly #stateMachine: KvStateMachine;
 
-  /**
-   */
-  constructor(
-    findReplica: (groupId: number) => Replica | undefined,
-    groupExists: (groupId: number) => boolean,
-    stateMachine: KvStateMachine,
-  ) {
-    this.#stateMachine = stateMachine;
-    this.#groupExists = groupExists;
-    this.#findReplica = findReplica;
+  constructor(options: PlacementCommandOptions) {
+    this.#options = options;
   }
 
   /** Returns false if the command was based on outdated information about the shard, such as its leader. */
   handle(command: ControlMessage): boolean {
-    const replica = this.#findReplica(command.group);
+    const { find, shardMap } = this.#options;
+    const replica = find(command.group);
     if (replica?.role !== 'leader') return false;
     let isUpToDate = true;
     // A split moves the keys from `key` upwards to a new group with the id `id`. `origin` records the reason for it.
-    if (command.type === 'split') isUpToDate = !this.#groupExists(command.id) && this.#hasExpectedEnd(command);
+    if (command.type === 'split') isUpToDate = !shardMap.find(command.id) && this.#hasExpectedEnd(command);
     if (command.type === 'split' && isUpToDate)
       replica.split(Buffer.from(command.key, 'latin1'), command.id, command.origin);
     else if (command.type === 'transferLeadership')
@@ -64,7 +62,8 @@ export class PlacementCommandHandler {
    * that the shard has split since the command's split key was chosen.
    */
   #hasExpectedEnd({ group: groupId, end }: ControlMessage & { type: 'split' }): boolean {
-    return end === undefined || end === toLatin1(this.#stateMachine.keyRange(groupId)?.end ?? new Uint8Array(0));
+    const { stateMachine } = this.#options;
+    return end === undefined || end === toLatin1(stateMachine.keyRange(groupId)?.end ?? new Uint8Array(0));
   }
 
   #removeLostReplica(replica: Replica, replicaId: ReplicaId): void {

@@ -87,36 +87,11 @@ export class SnapshotManager {
   #stopped = false;
 
   constructor(target: SnapshotTarget, options: SnapshotManagerOptions) {
-    const { group, raft, confIndex, isDiverged } = target;
-    const { files, network, clock, random, logger, limits, snapshotTraffic, requestNetworkFlush } = options;
     this.#target = target;
     this.#options = options;
-    this.files = files;
-    this.#sender = new SnapshotSender({
-      group,
-      raft,
-      files,
-      network,
-      clock,
-      random,
-      logger,
-      limits,
-      snapshotTraffic,
-      confIndex,
-      isDiverged,
-      requestNetworkFlush,
-      requestSnapshot: () => this.#createForFollower(),
-    });
-    this.#receiver = new SnapshotReceiver({
-      group,
-      raft,
-      files,
-      snapshotTraffic,
-      network,
-      clock,
-      logger,
-      requestNetworkFlush,
-    });
+    this.files = options.files;
+    this.#sender = new SnapshotSender({ ...options, ...target, requestSnapshot: () => this.#createForFollower() });
+    this.#receiver = new SnapshotReceiver({ ...options, ...target });
   }
 
   /** The most recently created or received snapshot, or null if there is none. */

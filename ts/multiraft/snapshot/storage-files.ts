@@ -1,3 +1,4 @@
+import { u32At } from '../../proto/integers.js';
 import type { SnapshotPosition } from '../../raft/ready.js';
 import type { SnapshotStore } from '../../storage/index.js';
 import type { RequestTags } from '../request-tags.js';
@@ -96,7 +97,7 @@ export class StorageSnapshotFiles implements SnapshotFiles {
 }
 
 function readU32(bytes: Uint8Array): number {
-  return new DataView(bytes.buffer, bytes.byteOffset).getUint32(0, /* littleEndian */ true);
+  return u32At(bytes, 0);
 }
 
 function copy(bytes: Uint8Array): Uint8Array {

@@ -1,0 +1,139 @@
+// Builds the components of the multi-Raft layer from the bottom up, so that each one receives only components that are
+// complete. A component's options type names the members of these objects that it uses.
+import { ShardMapCache } from '../placement/shard-map-cache.js';
+import { nodeOf } from '../proto/replica-ids.js';
+import { CoalescingTimer } from './coalescing-timer.js';
+import { ConsistencyChecker } from './consistency/checker.js';
+import type { MultiRaftOptions } from './dependencies.js';
+import { DiskHealthLog } from './disk-health.js';
+import type { NodeLeaseOptions } from './leases/read-leases.js';
+import { LogUsage } from './log/retention.js';
+import { BufferPool } from './log/staging.js';
+import { WalBatch } from './log/wal-batch.js';
+import { Admission } from './membership/admission.js';
+import type { PeerView } from './membership/conf-entries.js';
+import { LaggingFollowers } from './peers/catch-up.js';
+import { ControlMessageSender } from './peers/control-messages.js';
+import { LinkMonitor } from './peers/link-monitor.js';
+import { Outbox } from './peers/outbox.js';
+import { PartitionDetector } from './peers/partial-partition.js';
+import { PeerTable } from './peers/peer-table.js';
+import { SlowLeaderDetector } from './peers/slow-leader.js';
+import { WallClocks } from './peers/wall-clocks.js';
+import { raiseCommitToSnapshot } from './raft-recovery.js';
+import { Replica, type ReplicaInit } from './replica.js';
+import { RequestTags } from './request-tags.js';
+import { Scheduler } from './scheduler.js';
+import { DescriptorBroadcast } from './shards/descriptor-broadcast.js';
+import { ReplicaLifecycle } from './shards/lifecycle.js';
+import { PlacementCommandHandler } from './shards/placement-commands.js';
+import { Quiescence } from './shards/quiescence.js';
+import { SnapshotManager, type SnapshotTarget } from './snapshot/manager.js';
+import { SnapshotTraffic } from './snapshot/traffic.js';
+
+interface ComponentOptions extends MultiRaftOptions {
+  /** Stops the node after a fatal error. */
+  readonly fail: (error: unknown) => void;
+  readonly onMembershipStateChange: (admission: Admission) => void;
+  readonly onReplicaAdded: (replica: Replica) => void;
+  readonly onReplicaRemoved: (replica: Replica) => void;
+}
+
+/** The options of the layer, together with all its components. */
+export type Components = Readonly<ReturnType<typeof createComponents>>;
+
+export function createComponents(options: ComponentOptions) {
+  const shared = createSharedComponents(options);
+  const { storage, limits, scheduler, shardMap, isConnected } = shared;
+  const createReplica = replicaFactory(shared, () => admission);
+  const admission: Admission = new Admission({ ...shared, createReplica });
+  const { metaReplica, membership } = admission;
+  scheduler.add(metaReplica);
+  const deps = {
+    ...shared,
+    admission,
+    metaReplica,
+    createReplica,
+    nodes: () => membership.ids,
+    connectedPeers: () => membership.ids.filter(isConnected),
+    find: (group: number) => scheduler.find(group),
+    replicas: () => [...scheduler.all],
+  };
+  const partitionDetector = new PartitionDetector(deps);
+  const hasBrokenLink = (node: number) => partitionDetector.hasBrokenLink(node);
+  const links = new LinkMonitor({
+    ...deps,
+    onRelayChange: (node, hasRelay) => (hasRelay ? shardMap.onNodeReachable(node) : shardMap.onNodeUnreachable(node)),
+    durablePosition: () => scheduler.durablePosition,
+  });
+  const { checkIntervalMs } = limits;
+  return {
+    ...deps,
+    partitionDetector,
+    links,
+    placementCommands: new PlacementCommandHandler(deps),
+    descriptorBroadcast: new DescriptorBroadcast(deps),
+    consistencyChecker: new ConsistencyChecker({ ...deps, checkIntervalMs, snapshots: storage.snapshots }),
+    slowLeaderDetector: new SlowLeaderDetector({ ...deps, links, hasBrokenLink }),
+    lifecycle: new ReplicaLifecycle(deps),
+  };
+}
+
+/** Builds the components that all replicas share. */
+function createSharedComponents(options: ComponentOptions) {
+  const { nodeId, storage, network, clock, logger, limits, times, busyPoller } = options;
+  const tags = new RequestTags();
+  const controlMessages = new ControlMessageSender(network, clock);
+  const isConnected = (node: number) => network.connected(node);
+  const quiescence = new Quiescence({ ...times, clock, controlMessages, isConnected });
+  return {
+    ...options,
+    stateMachine: storage.stateMachine,
+    tags,
+    controlMessages,
+    isConnected,
+    quiescence,
+    scheduler: new Scheduler(quiescence, clock, busyPoller, storage.poll()),
+    timers: { apply: new CoalescingTimer(clock), commitNotice: new CoalescingTimer(clock) },
+    outbox: new Outbox(network, storage.log, tags),
+    walBatch: new WalBatch(storage.log),
+    bufferPool: new BufferPool(),
+    logUsage: new LogUsage(),
+    diskHealthLog: new DiskHealthLog(nodeId, logger),
+    peerTable: new PeerTable(clock),
+    laggingFollowers: new LaggingFollowers(limits.appendBytesMax),
+    wallClocks: new WallClocks({ ...options, controlMessages }),
+    shardMap: new ShardMapCache(nodeId),
+    snapshotTraffic: new SnapshotTraffic(limits.snapshotBytesPerSecondMax, clock.now()),
+  };
+}
+
+/** @param admission - A function, because `Admission` itself creates the first replica. */
+function replicaFactory(shared: ReturnType<typeof createSharedComponents>, admission: () => Admission) {
+  const { nodeId, storage, snapshotFiles, tags, scheduler, controlMessages, peerTable, isConnected } = shared;
+  const { requestNetworkFlush } = scheduler;
+  const peers: PeerView = {
+    isConnected: (member) => isConnected(nodeOf(member)),
+    levelMaxOf: (member) => (isConnected(nodeOf(member)) ? peerTable.infoOf(nodeOf(member)).levelMax : 0),
+    labelsOf: (member) => (nodeOf(member) === nodeId ? shared : peerTable.infoOf(nodeOf(member))).labels,
+  };
+  const leases: NodeLeaseOptions = {
+    store: storage.leases,
+    leasesSoleVoter: shared.leasesSoleVoter === true,
+    clusterLeaseMs: () => admission().metaReplica.conf.readLeaseMs,
+    isParticipating: () => admission().isParticipating,
+    send: (node, message) => {
+      controlMessages.send(node, message);
+      scheduler.requestTurn();
+    },
+  };
+  const options = { ...shared, peers, leases };
+  return (init: ReplicaInit): Replica => {
+    const files = snapshotFiles(init.groupId, tags);
+    const createSnapshotManager = (target: SnapshotTarget) =>
+      new SnapshotManager(target, { ...shared, files, requestNetworkFlush });
+    // Everything in the latest snapshot is committed, even if the commit index on disk is lower.
+    const recovery = raiseCommitToSnapshot(init.recovery, files.latest());
+    return new Replica(options, { ...init, recovery }, createSnapshotManager);
+  };
+}
