@@ -37,7 +37,6 @@ const ENVELOPE = { from: 1, to: 2, term: 3 } as const;
 function peerCases(): BenchCase[] {
   const leaderFields = { ...ENVELOPE, session: 4, commit: 1_000, compactionLimit: 900, round: 50 };
   const append: Message = { type: 'append', ...leaderFields, index: 1_000, logTerm: 3, entries: [], last: 1_001 };
-  const hint = { hintIndex: 0, hintTerm: 0 };
   const reply: Message = {
     type: 'appendReply',
     health: 'healthy',
@@ -45,7 +44,6 @@ function peerCases(): BenchCase[] {
     session: 4,
     granted: true,
     index: 1_001,
-    ...hint,
     round: 50,
   };
   return [

@@ -63,8 +63,6 @@ function appendReplyFor(message: Append): AppendReply {
     session: message.session,
     granted: true,
     index: message.last,
-    hintIndex: 0,
-    hintTerm: 0,
     round: message.round,
   };
 }

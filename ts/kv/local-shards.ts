@@ -96,7 +96,7 @@ export class LocalShards {
     const { cluster, dispatcher } = this.#deps;
     const request = decodeChangeRequest(frameBody(frame), pending.group);
     const clusterId = cluster.membership.clusterId;
-    if (clusterId === '') throw new EraftError('ERAFT_UNAVAILABLE', 'the cluster has not formed yet');
+    if (clusterId === undefined) throw new EraftError('ERAFT_UNAVAILABLE', 'the cluster has not formed yet');
     if (request.cluster !== '' && request.cluster !== clusterId) {
       const message = 'the cursor belongs to another cluster, or predates a restore. Start a new watch';
       throw new EraftError('ERAFT_HISTORY_LOST', message);

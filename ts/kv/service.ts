@@ -394,7 +394,7 @@ export class KvService implements MultiRaftService {
    * Empty until the cluster has formed, which means that the log entry that carries the cluster id has been applied.
    */
   get clusterId(): string {
-    return this.#cluster.membership.clusterId;
+    return this.#cluster.membership.clusterId ?? '';
   }
 
   /** The leader of the meta group. */

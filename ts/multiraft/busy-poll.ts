@@ -1,10 +1,9 @@
 import type { Clock } from '../base/clock.js';
 
 /**
- * A *turn* is an event-loop iteration in which the node processes its Raft groups, and a *wait* is the time between two
- * turns. Each wait updates a score, and the event loop polls only while the score is above `SCORE_MAX / 2`. A wait
- * shorter than `pollMsMax` adds 1. A longer one is a *miss*, and subtracts `MISS_PENALTY`. Polling thus continues while
- * four out of five waits are short.
+ * A *wait* is the time between two turns. Each wait updates a score, and the event loop polls only while the score is
+ * above `SCORE_MAX / 2`. A wait shorter than `pollMsMax` adds 1. A longer one is a *miss*, and subtracts
+ * `MISS_PENALTY`. Polling thus continues while four out of five waits are short.
  */
 const SCORE_MAX = 16;
 const MISS_PENALTY = 4;
@@ -81,7 +80,6 @@ export class BusyPoller {
     this.#preemptionsLeft = PREEMPTIONS_MAX;
     if (this.#isPolling) return;
     this.#isPolling = true;
-    // `endOfTurn` runs the callback at the end of this event-loop iteration, after pending I/O events.
     this.#options.clock.endOfTurn(this.#poll);
   }
 

@@ -36,18 +36,12 @@ export interface RunState {
 export class ClusterView {
   readonly nodeId: number;
   readonly membership: MembershipView;
-  /** This node's cache of each shard's key range, members and leader. */
   readonly shardMap: ShardMapView;
   /** The state and the round-trip times of the links between nodes. */
   readonly links: LinkView;
   readonly peers: ReadonlyMap<ReplicaId, Readonly<PeerInfo>>;
-  /**
-   * Returns whether `node` is connected to fewer peers than some other node is, which indicates a partial network
-   * partition.
-   */
   readonly hasBrokenLink: (node: number) => boolean;
 
-  /** The local replica of the meta group. That group's members are the nodes of the cluster. */
   readonly metaReplica: ReplicaView;
   readonly electionTimeoutMs: number;
   readonly #sources: Components;

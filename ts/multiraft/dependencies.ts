@@ -1,5 +1,4 @@
 // The inputs of `MultiRaft`, which runs all Raft groups of a node: its options, and the service that it calls back.
-// `MultiRaft` works in turns. A turn is one event-loop iteration in which it processes all replicas that have work.
 import type { Clock, Random } from '../base/clock.js';
 import type { EraftError } from '../base/errors.js';
 import type { Build } from '../base/feature-level.js';
@@ -39,8 +38,7 @@ export interface MultiRaftService {
   readonly needsTicks: boolean;
   /**
    * Called with a network message from a peer that is meant for the service, such as a request forwarded to the leader.
-   * `from` is the peer's node id, `kind` is the message type (a `PEER_FRAME` value), `head` is the encoded message, and
-   * `tail` is the payload that follows it.
+   * `from` is its node id, and `kind` a `PEER_FRAME` value.
    */
   onForward(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void;
   /**
@@ -66,7 +64,7 @@ export interface MultiRaftOptions {
    */
   readonly joined?: { readonly conf: GroupConf; readonly index: number } | undefined;
   readonly storage: Storage;
-  /** Returns access to a group's snapshot files. `tags` matches asynchronous storage responses to their requests. */
+  /** Returns access to a group's snapshot files. */
   readonly snapshotFiles: (groupId: number, tags: RequestTags) => SnapshotFiles;
   readonly network: Network;
   readonly clock: Clock;
@@ -82,8 +80,7 @@ export interface MultiRaftOptions {
   readonly times: RaftTimeouts;
   /** The address at which this node serves clients. */
   readonly clientAddress: string;
-  /** The labels of this node, such as its zone. */
   readonly labels: Labels;
-  /** The version of this software, and the feature levels (versions of replicated behaviour) that it supports. */
+  /** The version of this software, and the feature levels that it supports. */
   readonly build: Build;
 }

@@ -5,10 +5,7 @@ import type { Health } from '../raft/messages.js';
 import type { RaftNode } from '../raft/raft-node.js';
 import type { PendingWrites } from './log/log-tail.js';
 
-/**
- * How long a replica stays `degraded` after its disk was full or stalled. A degraded replica waits longer before it
- * starts an election, so that healthy ones are preferred as leader.
- */
+/** How long a replica stays `degraded` after its disk was full or stalled. */
 const DEGRADED_MS = 600_000;
 
 export interface DiskHealthOptions {
@@ -28,8 +25,8 @@ const WARNINGS: Readonly<Record<'full' | 'stalled' | 'descriptors', string>> = {
 };
 
 /**
- * Returns whether the disk is full or stalled. An idle group normally stops ticking, but must not do so in these
- * states: recovery is detected only by ticks, and reported to the leader only in heartbeat responses.
+ * Returns whether the disk is full or stalled. A group must not quiesce in these states: recovery is detected only by
+ * ticks, and reported to the leader only in heartbeat responses.
  */
 export function isUnhealthy(health: Health): health is 'full' | 'stalled' {
   return health === 'full' || health === 'stalled';

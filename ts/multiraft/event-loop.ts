@@ -61,9 +61,8 @@ export class EventLoop {
       const submittedWork = this.#service.afterApply();
       if (!this.#hasMoreWork(submittedWork)) break;
     }
-    // A node whose meta log was damaged fetches it again (membership/repair.ts). Replaying that log could recreate a
-    // lost replica of the first shard under its old id, so the repair ends only once that replica's tombstone is
-    // durable.
+    // Replaying a repaired meta log could recreate a lost replica of the first shard under its old id, so the repair
+    // ends only once that replica's tombstone is durable.
     const canFinishRepair =
       metaReplica.isPersisted && (!admission.isPersistingRepair || lifecycle.tombstoneFirstShardIfLost());
     if (admission.advanceRepair(canFinishRepair)) scheduler.schedule(metaReplica);
@@ -98,7 +97,6 @@ export class EventLoop {
   #flush(): void {
     const { controlMessages, outbox, scheduler, network, storage } = this.#components;
     const sentControlMessages = controlMessages.flush();
-    // `controlMessages.flush` and `outbox.flush` only queue frames on the network, and return whether there were any.
     if (outbox.flush() || sentControlMessages || scheduler.needsNetworkFlush) network.flush();
     scheduler.needsNetworkFlush = false;
     storage.log.startWrite();

@@ -2,10 +2,6 @@
 // network and timers. It does not interpret commands or know about clients and sessions (ts/kv), and it leaves all
 // protocol decisions to the Raft core (ts/raft).
 //
-// Each shard (key range) has its own Raft group. The *meta group* stores the cluster's metadata, and every node is a
-// member of it. Work is done in *turns*: a turn is one event-loop iteration that processes all replicas with pending
-// work. An idle group is *quiescent*: it stops ticking.
-//
 // Input: frames from peers, storage progress, and proposals and reads from the service above (`MultiRaftService`).
 // Output: records to the WAL, frames to peers, committed entries to the state machine, and callbacks to the service.
 // May import: ts/placement, ts/raft, ts/base, ts/proto, ts/storage, ts/transport.

@@ -3,7 +3,6 @@ import { KiB, LIMITS, MiB } from '../base/limits.js';
 import { type MemoryShares, memoryShares, SIMULATED_MEMORY_BYTES } from '../base/memory-budget.js';
 import { RECORD_HEADER_BYTES } from '../storage/index.js';
 
-/** An append is a Raft AppendEntries message. */
 function defaultLimits(shares: MemoryShares) {
   return {
     // The numbers of request frames that wait for their commit, for a read, for a leader, and for another node.
@@ -78,8 +77,8 @@ export interface RaftTimeouts {
 export const DEFAULT_RAFT_TIMEOUTS: RaftTimeouts = { electionTimeoutMs: 1_000, heartbeatIntervalMs: 100 };
 
 /**
- * A tick, one step of Raft's logical clock, is shorter than the heartbeat interval. That gives randomized election
- * timeouts more distinct values, so that replicas rarely time out in the same tick.
+ * A tick is shorter than the heartbeat interval. That gives randomized election timeouts more distinct values, so that
+ * replicas rarely time out in the same tick.
  */
 export const TICKS_PER_HEARTBEAT = 2;
 

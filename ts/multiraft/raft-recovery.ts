@@ -4,7 +4,7 @@ import type { GroupRecovery } from '../storage/index.js';
 
 /**
  * Returns the state with which a replica's Raft core starts.
- * @param recovery - The state that was read from disk at startup. Its `sizes` are the byte sizes of the log entries.
+ * @param recovery - The state that was read from disk at startup.
  * @param confs - The membership configurations in the log, with their indexes.
  */
 export function initialRaftState(recovery: GroupRecovery, confs: InitialState['confs']): InitialState {
@@ -54,8 +54,6 @@ function toTermRunPairs(flat: Float64Array): [number, number][] {
 export function emptyRecovery(group: number): GroupRecovery {
   const zeros = { term: 0, vote: 0, commit: 0, compactedIndex: 0, compactedTerm: 0, lastIndex: 0, lastTime: 0 };
   const applied = { appliedIndex: 0, appliedTerm: 0, appliedRevision: 0, flushedIndex: 0 };
-  // `termRuns` and `sizes` describe the terms and sizes of the log's entries, and `confRecords` its configuration
-  // entries.
   const emptyLog = { termRuns: new Float64Array(0), sizes: new Uint32Array(0), confIndex: 0, confRecords: [] };
   return { group, ...zeros, ...applied, ...emptyLog, nextRevision: 0 };
 }

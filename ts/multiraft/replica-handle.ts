@@ -1,5 +1,4 @@
-// The interface between one replica and the service above it. A *turn* is one event-loop iteration in which the node
-// processes all replicas that have work. A *batch* is the commands of one request, and a *record* an encoded log entry.
+// The interface between one replica and the service above it.
 import type { EraftError } from '../base/errors.js';
 import type { FeatureLevel } from '../base/feature-level.js';
 import type { GroupConf } from '../proto/group-conf.js';
@@ -49,21 +48,20 @@ export interface ReplicaView {
   /** True if the disk is full or stalled. */
   readonly isDiskUnhealthy: boolean;
   /**
-   * True if a consistency check has found that this replica's data differs from that of a quorum. The replica still
-   * votes and replicates, because its log is intact, but nothing from its state machine may leave the node.
+   * A diverged replica still votes and replicates, because its log is intact, but nothing from its state machine may
+   * leave the node.
    */
   readonly isDiverged: boolean;
   /** The error for a request that only this replica's data could serve, while `isDiverged` is true. */
   divergedError(): EraftError;
-  /** The revision (sequence number) of the last command in the log, committed or not. */
+  /** The revision of the last command in the log, committed or not. */
   readonly lastRevision: number;
-  /** The clock that is stored in the log and decides expiry. See `LogClock`. */
   readonly logTime: { readonly last: number; readonly now: number };
   /** The latest committed configuration. */
   readonly conf: GroupConf;
   /** The log index of the latest committed configuration. */
   readonly confIndex: number;
-  /** The feature level (version of replicated behaviour) at the end of the log, committed or not. */
+  /** The feature level at the end of the log, committed or not. */
   readonly level: FeatureLevel;
   termAt(index: number): number;
   /** Returns a copy of the rarely needed parts of the state. */

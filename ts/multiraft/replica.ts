@@ -83,8 +83,8 @@ export interface ReplicaInit {
   readonly recovery: GroupRecovery;
   readonly membership: GroupMembers;
   /**
-   * Called when a configuration commits. A configuration lists the random id of each member's data directory, and
-   * `corrected` names the members for which this node had recorded a different id.
+   * Called when a configuration commits. `corrected` names the members for which this node had recorded a different
+   * directory id.
    */
   readonly onConfCommitted: (corrected: readonly ReplicaId[]) => void;
   /**
@@ -108,10 +108,8 @@ const GROUP_COMMIT_BYTES_MAX = 64 * 1024;
  * One Raft group's replica on this node. It owns the Raft core (`RaftNode`, which does no I/O) and turns each `Ready`
  * into WAL writes, outgoing messages and applied entries. It also manages the group's snapshots and log compaction.
  *
- * `EventLoop` runs replicas in *turns*, one per event-loop iteration. In a turn it calls `onProgress`,
- * `advanceSnapshots`, `propose`, `batchReady`, `processReady`, `apply` and `endTurn`. The Raft core sees only the
- * index, term and size of an entry; the encoded bytes, called a *record*, are buffered here. An idle group is
- * *quiescent* and does not tick. The *meta group* stores the cluster's metadata, and every other group serves a shard.
+ * In a turn, `EventLoop` calls `onProgress`, `advanceSnapshots`, `propose`, `batchReady`, `processReady`, `apply` and
+ * `endTurn`. The Raft core sees only the index, term and size of an entry; its record is buffered here.
  */
 export class Replica implements ReplicaHandle, AppendSource {
   readonly groupId: number;
@@ -121,7 +119,6 @@ export class Replica implements ReplicaHandle, AppendSource {
   #logConflict: string | undefined;
   /** The WAL writes that are not durable yet, each with the messages that wait for it. */
   readonly #pendingWrites = new PendingWrites();
-  /** Tracks unfinished splits, each of which moves the upper part of the key range to a new group. */
   readonly #splits = new SplitTracker();
   /** The queue of requested membership changes. */
   readonly changes = new MembershipChanges();
@@ -132,17 +129,13 @@ export class Replica implements ReplicaHandle, AppendSource {
   readonly #createSnapshotManager: () => SnapshotManager;
   /** Created on first use, because most replicas never handle a snapshot. */
   #snapshots: SnapshotManager | undefined;
-  /** Tracks the end of the log, and holds the records that this turn appends. */
   readonly #logTail: LogTail;
-  /** Creates the leader's entries: commands, no-ops, configuration changes and splits. */
   readonly #proposer: Proposer;
   readonly #confEntries: ConfEntries;
-  /** Delays a new commit index briefly, so that the next append can carry it to the followers. */
   readonly #commitPiggyback: CommitPiggyback;
   readonly #leases: ReadLeases;
   readonly #compactor: LogCompactor;
   readonly #diskHealth: DiskHealthMonitor;
-  /** Detects implausibly high terms in peers' messages. */
   readonly #termGuard: TermGuard;
   readonly #initialCounts: EntryCounts;
   #listener: ReplicaListener | null = null;
@@ -239,7 +232,6 @@ export class Replica implements ReplicaHandle, AppendSource {
       // The leader retains the log for a member that lags by at most this much.
       catchUpBytesMax: limits.maxLogBytes,
       catchUpBytesPerTick: Math.max(1, Math.floor((limits.catchUpBytesPerSecondMax * tickMs) / 1_000)),
-      // The groups that have a lagging follower on the same node share that catch-up rate.
       laggingGroupCount: laggingFollowers.laggingGroupCount,
       commitLimit: (quorumIndex) => this.#leases.commitLimit(quorumIndex),
       mayBeTransferee: (member) => !confEntries.isDiverged(member),
@@ -380,7 +372,6 @@ export class Replica implements ReplicaHandle, AppendSource {
     );
   }
 
-  /** A local counter that increases whenever entries in the log are replaced. It is not the Raft term. */
   get epoch(): number {
     return this.#raft.epoch;
   }
@@ -859,7 +850,6 @@ export class Replica implements ReplicaHandle, AppendSource {
   /** Passes committed entries to the state machine. */
   apply(): void {
     if (this.isDiverged || this.#wasDiverged) this.#handleDivergence();
-    // `run` returns true if the applied index has advanced.
     if (this.#applier.run(this.#wantsResults)) this.#raft.onApplied(this.#applier.applied);
     this.#listener?.onApplied();
     this.#appliedObserver?.(this.#applier.applied);

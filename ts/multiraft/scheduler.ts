@@ -6,13 +6,11 @@ import { durablePositionOf } from './membership/durable-position.js';
 import type { EntryCounts, Replica, ReplicaScheduler } from './replica.js';
 import type { Quiescence } from './shards/quiescence.js';
 
-/**
- * The number of replicas that one tick visits, to compact the logs of those that are quiescent (idle and not ticking).
- */
+/** The number of replicas that one tick visits, to compact the logs of those that are quiescent. */
 const COMPACTION_CHECKS_PER_TICK = 16;
 
 /**
- * Holds all replicas of a node and decides which of them run in a *turn*, one iteration of `EventLoop`.
+ * Holds all replicas of a node and decides which of them run in a turn.
  *
  * It also implements *group commit* across Raft groups. All groups share one WAL, and the entries that are proposed in
  * one turn form a batch. An entry proposed right after the batch would only queue behind it, and would cost each peer

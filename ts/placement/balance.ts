@@ -1,6 +1,4 @@
-// The balancing algorithm of the placement planner (plan.ts). It evens out how many replicas each node has. A "unit" is
-// one replica, and a "move" gives one shard's unit to another node. A `CandidateNode` is a node that the plan may use. A
-// `TargetPlacement` is the planned nodes of one shard; only that plan is changed here.
+// The balancing algorithm of the placement planner (plan.ts). It evens out how many replicas each node has.
 import type { CandidateNode, CandidateNodes } from './candidate-nodes.js';
 import type { ReplicaBalance } from './replica-balance.js';
 import type { TargetPlacement } from './target-placement.js';

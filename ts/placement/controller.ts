@@ -13,7 +13,6 @@ import { assertRemovalKeepsTolerance } from './tolerance-check.js';
 import { type ClusterFacts, PlacementView } from './view.js';
 
 export interface PlacementControllerDeps extends ClusterFacts {
-  /** Access to the cluster metadata that the meta group stores. */
   readonly systemKeys: SystemKeys;
   /** Returns whether this node leads the meta group and has all entries that earlier leaders committed. */
   readonly isLeader: () => boolean;
@@ -32,9 +31,7 @@ const RESEND_INTERVAL_MS = 1_000;
 /**
  * Decides which nodes hold and lead each shard, like TiKV's PD, and serves requests to split and move shards.
  *
- * It runs on the leader of the meta group: the Raft group that has all nodes as members, and that stores cluster
- * metadata in system keys. Until the first split, the meta group also holds all user keys. Operators can set overrides
- * that pin a shard to certain nodes or choose its leader.
+ * It runs on the leader of the meta group.
  *
  * SAFETY: a controller can be replaced at any moment.
  * Claim:   any operation that a controller starts is either completed by the next controller or has no effect.

@@ -1,5 +1,5 @@
-// A *copyset* is a set of nodes that holds all replicas of a shard (Cidon et al., USENIX ATC 2013). With few distinct
-// copysets, a node exchanges large batches with few peers, and more shards can share a leader (leader-colocation.ts).
+// With few distinct copysets, a node exchanges large batches with few peers, and more shards can share a leader
+// (leader-colocation.ts).
 import {
   type CandidateNode,
   type CandidateNodes,

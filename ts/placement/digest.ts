@@ -7,9 +7,8 @@ const HASH_BYTES = 6;
 const MODULUS = 2 ** (8 * HASH_BYTES);
 
 /**
- * Checksums over all shard descriptors (a shard's key range, members and leader). Nodes compare them periodically to
- * find descriptors that one of them has missed (anti-entropy). Each checksum is a sum of hashes, so it is updated
- * incrementally when a descriptor changes.
+ * Checksums over all shard descriptors. Nodes compare them periodically to find descriptors that one of them has missed
+ * (anti-entropy). Each checksum is a sum of hashes, so it is updated incrementally when a descriptor changes.
  */
 export class DescriptorDigest {
   /** The sum over all shards. */
@@ -27,7 +26,7 @@ export class DescriptorDigest {
    * and covers the members through `confIndex`, the log index of their configuration.
    */
   update({ group, end, system, term, leader, hasSteppedDown, confIndex }: ShardDescriptor): boolean {
-    // `system` means that the group has only cluster metadata. The start key never changes.
+    // The start key never changes.
     const text = JSON.stringify([group, end, system, term, leader, hasSteppedDown, confIndex]);
     const hash = createHash('sha256').update(text).digest().readUIntBE(0, HASH_BYTES);
     // Adding MODULUS keeps the difference positive.

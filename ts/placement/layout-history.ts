@@ -26,8 +26,8 @@ interface ShardVersions {
  * The numbered history of the cluster's shard layouts. A layout lists the range and nodes of every shard; the API calls
  * it a `WireConfiguration`.
  *
- * The history is stored in the cluster's metadata (system keys). Each layout has one empty key under `LAYOUT_PREFIX`
- * that claims its number, and one key under `SHARD_PREFIX` for each shard that changed in it.
+ * The history is stored in system keys. Each layout has one empty key under `LAYOUT_PREFIX` that claims its number, and
+ * one key under `SHARD_PREFIX` for each shard that changed in it.
  */
 export class LayoutHistory {
   readonly #systemKeys: SystemKeys;

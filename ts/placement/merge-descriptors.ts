@@ -1,8 +1,7 @@
 import type { ShardDescriptor } from '../proto/control-messages.js';
 
 /**
- * Merges two descriptors of the same shard, such as a cached one and a received one. A descriptor lists a shard's key
- * range, members, leader and size.
+ * Merges two descriptors of the same shard, such as a cached one and a received one.
  *
  * The leader and members come from the descriptor with the higher term or, in the same term, with the higher
  * `confIndex` (the log index of the configuration). The size comes from the one with the higher `index`, at which the
@@ -14,8 +13,7 @@ export function mergeDescriptors(a: ShardDescriptor, b: ShardDescriptor): ShardD
   // configuration indexes are comparable only within one leader's term.
   const { nodes, learners, confIndex, term, leader, hasSteppedDown, verdict } = isNewer(b, a) ? b : a;
   const { index, bytes } = b.index > a.index ? b : a;
-  // Once set, these never change: `origin`, the split that created the shard, and `system`, which means that the group
-  // has only cluster metadata.
+  // Once set, `origin` and `system` never change.
   const origin = a.origin ?? b.origin;
   return {
     ...{ group: a.group, start: a.start, end: minEndKey(a.end, b.end), system: a.system || b.system },

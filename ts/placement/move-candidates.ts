@@ -1,9 +1,6 @@
 import type { TargetPlacement } from './target-placement.js';
 
-/**
- * The shards whose replica the placement planner (balance.ts) can move off one node. Each shard is
- * represented by its `TargetPlacement`, its planned nodes.
- */
+/** The shards whose replica the placement planner (balance.ts) can move off one node. */
 export class MoveCandidates implements Iterable<TargetPlacement> {
   readonly #placements: TargetPlacement[] = [];
   #cursor = 0;

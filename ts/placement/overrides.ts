@@ -1,6 +1,5 @@
-// Placement overrides are an operator's choices for shards: their nodes, their leader and the replication factor. The
-// placement controller, which runs on one elected node, stores them in the cluster's metadata (system keys).
-// It stores its own choices of leaders by load in the same way.
+// The placement controller stores the placement overrides and the replication factor in system keys. It stores its own
+// choices of leaders by load in the same way.
 import { EraftError } from '../base/errors.js';
 import type { SystemCommand } from '../proto/system-frames.js';
 import { type SystemKeys, zeroPad } from './system-keys.js';

@@ -25,7 +25,7 @@ export interface PlanShard {
   readonly group: number;
   /** The nodes that currently have a replica. */
   readonly nodes: readonly number[];
-  /** The current leader's node, or zero if there is no leader. */
+  /** The current leader's node, if there is a leader. */
   readonly leader?: number | undefined;
   /**
    * The nodes that must hold the shard, or null if the planner may choose. The planner substitutes other nodes for

@@ -6,9 +6,8 @@ import type { TargetPlacement } from './target-placement.js';
 type MoveVisitor = (placement: TargetPlacement, to: CandidateNode) => boolean;
 
 /**
- * Replicas as a resource for `balance` (balance.ts), which evens out the count on each node. A `TargetPlacement` has
- * one shard's planned `nodes` and its `currentNodes`. A replica may move to any healthy node on which its colocation
- * penalty, the cost of sharing a machine or zone with the shard's other replicas, is no higher.
+ * The moves from which `balance` (balance.ts) may choose. A replica may move to any healthy node on which its
+ * colocation penalty is no higher.
  */
 export class ReplicaBalance {
   /** For each node, the shards whose planned replica may be moved off it. */

@@ -6,17 +6,11 @@ import type { ShardMap } from '../proto/shard-map.js';
 import { DescriptorDigest } from './digest.js';
 import { mergeDescriptors } from './merge-descriptors.js';
 
-/**
- * The group id of the first shard. The meta group (group 1) holds cluster metadata, and also all user keys until the
- * first split, which moves them all to this shard.
- */
+/** The group id of the first shard. It receives all user keys from the meta group in the first split. */
 export const FIRST_SHARD = 2;
 
 /**
- * A node's cache of shard descriptors, each of which lists a shard's key range, members and leader. Shard leaders
- * broadcast changed descriptors, and nodes repair missed updates by comparing digests (anti-entropy). Keys are latin1
- * strings, and an end key of '' means unbounded. A descriptor's `system` flag means that the group has only cluster
- * metadata.
+ * A node's cache of shard descriptors. Keys are latin1 strings, and an end key of '' means unbounded.
  *
  * Splits only shrink key ranges, so a shard ends where the next one starts, even if its cached end is stale. Each split
  * adds a group, so the number of known groups serves as the version of the `ShardMap` that clients receive.
@@ -25,7 +19,7 @@ export class ShardMapCache {
   readonly digest = new DescriptorDigest();
   /** The descriptors by group, in the form to which all nodes converge. */
   readonly #descriptors = new Map<number, ShardDescriptor>();
-  /** The same descriptors, with `leader` set to zero if that node is unreachable or has stepped down. */
+  /** The same descriptors, without `leader` if that node is unreachable or has stepped down. */
   readonly #localView = new Map<number, ShardDescriptor>();
   readonly #reachableNodes: Set<number>;
   /** This and the next two fields cache the getters of the same names. Null if the value must be recomputed. */
@@ -58,7 +52,7 @@ export class ShardMapCache {
     return this.#localView.size;
   }
 
-  /** Returns a group's descriptor. Its `leader` is zero unless a reachable leader is known. */
+  /** Returns a group's descriptor. Its `leader` is undefined unless a reachable leader is known. */
   find(group: number): ShardDescriptor | undefined {
     return this.#localView.get(group);
   }

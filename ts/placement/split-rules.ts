@@ -15,10 +15,7 @@ const LOAD_SPLITS_PER_NODE_MAX = 4;
 export interface SplitContext {
   readonly shards: readonly ShardDescriptor[];
   readonly nodes: readonly PlanNode[];
-  /**
-   * The members of the meta group, the Raft group that includes all nodes and that holds all keys until the first
-   * split.
-   */
+  /** The members of the meta group. */
   readonly members: { readonly voters: readonly number[]; readonly learners: readonly number[] };
   readonly replicationFactor: number;
   readonly limits: SplitLimits;
@@ -51,7 +48,6 @@ export function checkAutoSplit(
   ).length;
   if (healthyNodeCount <= context.replicationFactor)
     return 'every node would still have a replica of both halves. Add nodes';
-  // `origin` is the split that created a shard.
   const loadSplitCount = context.shards.filter(({ origin }) => origin?.by === 'load').length;
   return loadSplitCount < LOAD_SPLITS_PER_NODE_MAX * healthyNodeCount
     ? undefined

@@ -1,9 +1,6 @@
 import type { SystemCommand } from '../proto/system-frames.js';
 
-/**
- * Access to the system keys: cluster metadata with text values, which clients cannot address. They are stored in the
- * meta group, the Raft group that all nodes belong to, and exist only after the cluster's first shard split.
- */
+/** Access to the system keys. They have text values, and exist only after the cluster's first shard split. */
 export interface SystemKeys {
   /** Returns the keys that start with `prefix` and their values, in ascending order unless `reverse` is set. */
   scan(prefix: string, limit?: number, reverse?: boolean): Promise<ReadonlyMap<string, string>>;

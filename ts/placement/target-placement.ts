@@ -12,7 +12,7 @@ const NO_NODES: readonly CandidateNode[] = [];
  * The planned nodes and eligible leaders of one shard. The placement planner (plan.ts) refines it step by step.
  *
  * An operator may pin a shard to certain nodes, or set its preferred leader. Otherwise nodes are chosen for a low
- * colocation penalty, the cost of replicas sharing a machine or zone.
+ * colocation penalty.
  */
 export class TargetPlacement {
   readonly shard: PlanShard;

@@ -46,10 +46,6 @@ export class PlacementView {
     return Math.max(DEFAULT_REPLICATION_FACTOR, confStateOf(metaGroupConf()).voters.length);
   }
 
-  /**
-   * The current shard layout (the range and nodes of every shard), as known to this node. The API calls a layout a
-   * `WireConfiguration`.
-   */
   get currentLayout(): WireConfiguration {
     const { shards } = this.#deps.shardMap;
     const infos = shards.map((descriptor, i) => this.#toShardInfo(descriptor, shards[i + 1]?.start ?? ''));

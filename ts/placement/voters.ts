@@ -1,6 +1,5 @@
-// The planner for the members of the meta group, the Raft group that has a replica on every node. It spreads the votes
-// by the same rules as the replicas of a shard (plan.ts), and is a pure function too. ts/kv/admin/autopilot.ts carries
-// its steps out.
+// The planner for the members of the meta group. It spreads the votes by the same rules as the replicas of a shard
+// (plan.ts), and is a pure function too. ts/kv/admin/autopilot.ts carries its steps out.
 import type { Labels } from '../base/labels.js';
 import type { MembershipChange } from '../proto/members.js';
 import { type CandidateNode, CandidateNodes, colocationPenalty } from './candidate-nodes.js';

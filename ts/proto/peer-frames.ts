@@ -332,8 +332,10 @@ function writeMessage(view: DataView, offset: number, { group, message: m, recor
     case 'appendReply':
     case 'heartbeatReply':
       writePair(view, body, m.session, m.round);
-      writePair(view, body + 16, HEALTH.indexOf(m.health), m.index);
-      if (m.type === 'appendReply' && !m.granted) writePair(view, body + 32, m.hintIndex, m.hintTerm);
+      if (m.type === 'appendReply' && !m.granted) {
+        writePair(view, body + 16, HEALTH.indexOf(m.health), m.prevIndex);
+        writePair(view, body + 32, m.hintIndex, m.hintTerm);
+      } else writePair(view, body + 16, HEALTH.indexOf(m.health), m.index);
       break;
     case 'preVote':
     case 'vote':
@@ -423,10 +425,10 @@ function readMessageFields(head: Uint8Array, offset: number, entries: LogEntry[]
       if (health === undefined) throw malformed('a Raft message has an unknown disk health');
       const index = readU64(head, body + 24);
       if (tag === TYPE.heartbeatReply) return { type: 'heartbeatReply', from, to, term, session, index, round, health };
-      const granted = tag === TYPE.appendAccepted;
-      const hintIndex = granted ? 0 : readU64(head, body + 32);
-      const hintTerm = granted ? 0 : readU64(head, body + 40);
-      return { type: 'appendReply', from, to, term, session, granted, index, hintIndex, hintTerm, round, health };
+      if (tag === TYPE.appendAccepted)
+        return { type: 'appendReply', from, to, term, session, granted: true, index, round, health };
+      const conflict = { prevIndex: index, hintIndex: readU64(head, body + 32), hintTerm: readU64(head, body + 40) };
+      return { type: 'appendReply', from, to, term, session, granted: false, ...conflict, round, health };
     }
     case TYPE.preVote:
     case TYPE.vote: {

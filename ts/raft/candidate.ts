@@ -191,13 +191,12 @@ export function replyToStaleTerm(m: Message, term: number): Message | null {
         from: m.to,
         to: m.from,
         term,
-        // The session is a number that a leader sends to each follower, and it ignores replies that do not echo it.
         // Zero matches no session, so the receiver uses only the reply's term, not the fields below. Echoing
         // `m.session` would be unsafe: the sender of `m` may lead the current term too, and session numbers restart in
         // each term.
         session: 0,
         granted: false,
-        index: 0,
+        prevIndex: 0,
         hintIndex: 0,
         hintTerm: 0,
         round: 0,

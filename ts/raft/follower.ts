@@ -18,9 +18,6 @@ import type { SnapshotPosition } from './ready.js';
  *
  * Replies are built together with the Ready, so all appends of one event-loop turn share one acknowledgement. Entries
  * that are still being written are acknowledged once they are durable.
- *
- * Every reply echoes two numbers from the leader's messages. The session lets the leader discard replies from before it
- * reset this follower's progress. The read round confirms the leader for a batch of ReadIndex reads.
  */
 export class FollowerState {
   readonly #log: RaftLog;
@@ -173,8 +170,7 @@ export class FollowerState {
     if (!isAck) return { type: 'heartbeatReply', from, to, term, session, index, round, health };
     this.#ackPending = this.#log.durable < this.#matchIndex;
     this.#lastAcked = index;
-    const granted = true; // A successful reply has no conflict hint.
-    return { type: 'appendReply', from, to, term, session, granted, index, hintIndex: 0, hintTerm: 0, round, health };
+    return { type: 'appendReply', from, to, term, session, granted: true, index, round, health };
   }
 
   #dispatch(m: LeaderMessage, health: Health): AppendReply | null {
@@ -319,7 +315,7 @@ export class FollowerState {
       term: this.#term,
       session: m.session,
       granted: false,
-      index: m.index,
+      prevIndex: m.index,
       hintIndex,
       hintTerm: this.#log.termAt(hintIndex),
       round: Math.max(this.#readRound, m.round),

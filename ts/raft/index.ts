@@ -27,6 +27,7 @@ export { InvariantError } from './invariant.js';
 export type { ConfChangeRejection } from './leader.js';
 export type {
   Append,
+  AppendAccepted,
   AppendReply,
   HardState,
   Health,

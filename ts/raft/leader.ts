@@ -33,11 +33,7 @@ export type ConfChangeRejection = 'pending' | 'behind' | 'no-quorum';
  * The state of a leader for one term: follower progress, commit, reads and leadership transfer.
  *
  * Handling an input only updates state. Messages are built by `sendMessages`, which runs once per Ready. All proposals
- * of one event-loop turn therefore share an append, and every message carries the latest commit index and read round
- * (the number of a batch of ReadIndex reads).
- *
- * Messages also carry a session number, which changes when the follower's progress is reset. Replies echo it, so that
- * those from before a reset can be ignored. "Health" is the state of a replica's disk (see `Health`).
+ * of one event-loop turn therefore share an append, and every message carries the latest commit index and read round.
  */
 export class LeaderState {
   readonly term: number;
@@ -247,12 +243,14 @@ export class LeaderState {
   }
 
   /** Returns a description of how the reply violates the protocol, or undefined if it does not. */
-  validateReply({ session, index, round, from }: AppendReply | HeartbeatReply): string | undefined {
+  validateReply(m: AppendReply | HeartbeatReply): string | undefined {
+    const { session, round, from } = m;
     const { lastSession } = this.#followers;
     if (session > lastSession) return `the reply has session ${session}, but the latest session is ${lastSession}`;
     if (this.#followers.get(from)?.session !== session) return undefined; // `onReply` ignores a reply from a stale session.
     if (round > this.#reads.round)
       return `the reply has read round ${round}, but the latest round is ${this.#reads.round}`;
+    const index = m.type === 'appendReply' && !m.granted ? m.prevIndex : m.index;
     return index > this.#log.last ? `the reply has index ${index}, but the log ends at ${this.#log.last}` : undefined;
   }
 
@@ -273,7 +271,7 @@ export class LeaderState {
       this.#onAcknowledged(follower, m.index);
       follower.onAppendAccepted();
     } else {
-      follower.onAppendRejected(m.index, this.#log.findConflictByTerm(m.hintIndex, m.hintTerm));
+      follower.onAppendRejected(m.prevIndex, this.#log.findConflictByTerm(m.hintIndex, m.hintTerm));
     }
   }
 
@@ -421,7 +419,7 @@ export class LeaderState {
   //          have committed anything before the round started, because a quorum was still in this term when it echoed
   //          the round.
   // Assumes: round numbers are never reused. A reply counts only within its term and session. A follower replies in its
-  //          current term, and only once that term is durable (`Outbox.sendWhenDurable`).
+  //          current term, and only once that term is durable (`ReadyMessages.sendWhenDurable`).
   // Tested:  transcripts/read-new-leader.txt, read-without-quorum.txt, read-reordered.txt; reads.test.ts.
   #confirmReads(): void {
     const round = this.#log.confs.current.quorumValue(this.#ackedRoundOf);

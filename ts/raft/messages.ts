@@ -117,31 +117,38 @@ export interface TimeoutNow extends Envelope {
   readonly type: 'timeoutNow';
 }
 
-/**
- * The reply to an append or a snapshot, or a rejection of any leader message from an earlier term.
- *
- * If `granted`, all entries up to `index` match the leader's log and are durable on the follower. Otherwise the
- * follower lacks the append's preceding entry at `index`, and (`hintIndex`, `hintTerm`) is the last entry that may
- * match.
- */
-export interface AppendReply extends Envelope {
-  readonly type: 'appendReply';
+/** The fields that every reply to a leader's message carries. `session` and `round` echo the leader's values. */
+interface FollowerEnvelope extends Envelope {
   readonly session: number;
-  readonly granted: boolean;
-  readonly index: number;
-  readonly hintIndex: number;
-  readonly hintTerm: number;
   readonly round: number;
   readonly health: Health;
 }
 
-/** The reply to a heartbeat. As in a granted `AppendReply`, the entries up to `index` are durable and match. */
-export interface HeartbeatReply extends Envelope {
-  readonly type: 'heartbeatReply';
-  readonly session: number;
+/** Acknowledges an append or a snapshot: the entries up to `index` match the leader's log, and are durable. */
+export interface AppendAccepted extends FollowerEnvelope {
+  readonly type: 'appendReply';
+  readonly granted: true;
   readonly index: number;
-  readonly round: number;
-  readonly health: Health;
+}
+
+/**
+ * The follower lacks the entry at `prevIndex`, which precedes the append, and (`hintIndex`, `hintTerm`) is the last
+ * entry that may match. Also rejects any leader message from an earlier term.
+ */
+export interface AppendRejected extends FollowerEnvelope {
+  readonly type: 'appendReply';
+  readonly granted: false;
+  readonly prevIndex: number;
+  readonly hintIndex: number;
+  readonly hintTerm: number;
+}
+
+export type AppendReply = AppendAccepted | AppendRejected;
+
+/** The reply to a heartbeat. As in `AppendAccepted`, the entries up to `index` are durable and match. */
+export interface HeartbeatReply extends FollowerEnvelope {
+  readonly type: 'heartbeatReply';
+  readonly index: number;
 }
 
 export type Message = VoteRequest | VoteReply | LeaderMessage | TimeoutNow | AppendReply | HeartbeatReply;

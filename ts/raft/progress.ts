@@ -46,10 +46,10 @@ function leaderProgressStatus(id: ReplicaId, { durable, last }: RaftLog): Progre
  */
 export class Progress {
   readonly id: ReplicaId;
-  /** The replication session. It is unique within the term, so replies from before a progress reset can be ignored. */
+  /** The replication session. */
   readonly session: number;
   readonly inflights: Inflights;
-  /** The latest read round (the number of a batch of ReadIndex reads) that was sent to the follower. */
+  /** The latest read round that was sent to the follower. */
   sentRound = 0;
   /** The latest read round that the follower has echoed. */
   ackedRound = 0;
@@ -428,10 +428,7 @@ export class ProgressTracker {
     return this.#all.values();
   }
 
-  /**
-   * The highest session number that was assigned in this term. Each new `Progress` gets the next number, and the
-   * follower's replies echo it, so that replies from before a reset can be ignored.
-   */
+  /** The highest session number that was assigned in this term. */
   get lastSession(): number {
     return this.#lastSession;
   }

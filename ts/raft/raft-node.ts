@@ -129,10 +129,7 @@ export class RaftNode {
     return this.#log.durable;
   }
 
-  /**
-   * The log epoch, which increases whenever entries are replaced. An index and term that were read in an earlier epoch
-   * must be checked again.
-   */
+  /** An index and term that were read in an earlier epoch must be checked again. */
   get epoch(): number {
     return this.#log.epoch;
   }

@@ -3,8 +3,8 @@ import type { HardState, LogEntry, Message, ReplicaId } from './messages.js';
 /**
  * Identifies the writes of a Ready. The caller passes it to `RaftNode.onDurable` once they are on disk.
  *
- * `epoch` counts how often entries of the log have been replaced. It lets the core ignore a notification for entries
- * that were overwritten while their write was in progress (the ABA problem).
+ * `epoch` lets the core ignore a notification for entries that were overwritten while their write was in progress (the
+ * ABA problem).
  */
 export interface PersistMarker {
   readonly epoch: number;

@@ -1,6 +1,5 @@
-// Decides whether to accept a connection from another node. Each side first sends a hello message that identifies its
-// cluster, its node id and its directory id (`directoryId`), the random id that its data directory received when it was
-// created. A known node id with a new directory id means that the node has lost its data.
+// Decides whether to accept a connection from another node. Each side first sends a hello. A known node id with a new
+// directory id means that the node has lost its data.
 import type { ErrorCode } from '../base/errors.js';
 import { checkBuildNotTooOld, type FeatureLevel } from '../base/feature-level.js';
 import type { DirectoryId, PeerHello } from '../proto/peer-hello.js';
@@ -9,7 +8,6 @@ import type { Refusal } from './peer-error.js';
 
 /** The local state against which a peer's hello is validated. */
 export interface LocalIdentity {
-  /** A hash of the cluster's name and initial nodes, like etcd's initial cluster token. */
   readonly bootstrapId: string;
   /** The random id that the cluster commits after its first election. Undefined until this node knows it. */
   readonly clusterId: string | undefined;
@@ -18,8 +16,8 @@ export interface LocalIdentity {
   /** The highest node id that any member is known to have had. */
   readonly highestNodeId: NodeId;
   /**
-   * The feature level (the version of replicated behavior) that a peer must support. A leader uses the latest level in
-   * its log, even if uncommitted. Other nodes use the committed level.
+   * The feature level that a peer must support. A leader uses the latest level in its log, even if uncommitted. Other
+   * nodes use the committed level.
    */
   readonly level: FeatureLevel;
   /** Returns a member's directory id, null if that is not known yet, or undefined if `id` is not a member. */
@@ -84,9 +82,8 @@ function checkCluster(local: LocalIdentity, { node, bootstrapId, cluster }: Peer
 function checkDirectoryIds(local: LocalIdentity, { node, directoryId, knownDirectoryId }: PeerHello): Refusal | null {
   const recordedDirectoryId = local.memberDirectoryId(node);
   const code = 'ERAFT_IDENTITY_MISMATCH';
-  // `knownDirectoryId` is the directory id that the peer has recorded for this node, or null if it has none. Check it
-  // first: if this node was wiped, it knows no members, so the next check would wrongly tell its peers that they were
-  // removed.
+  // Check `knownDirectoryId` first: if this node was wiped, it knows no members, so the next check would wrongly tell
+  // its peers that they were removed.
   if (knownDirectoryId !== null && knownDirectoryId !== local.directoryId) {
     const reason = `node ${local.nodeId} has directory id ${local.directoryId}, but node ${node} expects ${knownDirectoryId}: ${DIRECTORY_REPLACED}`;
     const publicReason = `node ${local.nodeId} has a different data directory than node ${node} expects`;

@@ -45,7 +45,6 @@ export function sendJoinRequest(
     });
     socket.on('data', (chunk) => connection.push(chunk));
     socket.once(tls === undefined ? 'connect' : 'secureConnect', () => {
-      // The second argument is bulk data to send after the message. A join request has none.
       connection.send(encodePeerFrame(PEER_FRAME.joinRequest, request), /* tail */ []);
       connection.flush();
     });

@@ -1,8 +1,7 @@
 // An in-memory `Network` that runs in virtual time, for tests and the simulator. Frames arrive after a seeded random
 // delay, or are lost. They are copied when sent and decoded on arrival, as on a real connection.
 //
-// As over TCP, two nodes are connected once each has accepted the other's hello, the handshake message that identifies
-// a node. A node sends a new hello whenever its contents change.
+// As over TCP, two nodes are connected once each has accepted the other's hello.
 import type { Clock, Random } from '../base/clock.js';
 import { LIMITS } from '../base/limits.js';
 import { FrameReader, PEER_FRAME, PEER_PREFIX_BYTES, stampPeerFrameSequence } from '../proto/peer-frames.js';
@@ -39,10 +38,7 @@ export interface ReceiverLoop {
   poll(run: () => void): void;
 }
 
-/**
- * The offsets of two fields in a frame's fixed-size prefix. The prefix is followed by a head (the encoded message) and
- * a tail (bulk data); see ts/proto/peer-frames.ts.
- */
+/** The offsets of two fields in a frame's fixed-size prefix. */
 const HEAD_LENGTH_OFFSET = 4;
 const KIND_OFFSET = 12;
 
@@ -240,7 +236,7 @@ export class MemoryHub {
     if (a.eventLoop.paused || b.eventLoop.paused) return;
     const helloOfA = a.handler.hello(b.id);
     const helloOfB = b.handler.hello(a.id);
-    // `a` plays the dialling side. `validateHello` returns null to accept the peer.
+    // `a` plays the dialling side.
     const refusalByB = b.handler.validateHello(helloOfA, /* dialledId */ null);
     const refusalByA = a.handler.validateHello(helloOfB, /* dialledId */ b.id);
     if (refusalByB !== null || refusalByA !== null) {

@@ -58,7 +58,7 @@ const NETWORK_ERRORS: Readonly<Record<string, string>> = {
 
 /**
  * Returns the refusal for a second process that runs with a copy of a connected peer's data directory. The message
- * identifies both processes by address and incarnation (a random id for each start of a node).
+ * identifies both processes by address and incarnation.
  */
 export function duplicateNodeRefusal(
   firstHello: PeerHello,

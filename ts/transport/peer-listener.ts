@@ -42,7 +42,7 @@ const TRANSIENT_ERRORS: ReadonlySet<string> = new Set(['ENOTFOUND', 'EAI_AGAIN',
 
 /**
  * Accepts connections on the port for node-to-node traffic. A connection is unauthenticated until it has sent a valid
- * hello, the handshake message that identifies a node.
+ * hello.
  *
  * Anyone can connect, so the number of unauthenticated connections is limited. At the limit, the oldest one from the
  * address with the most connections is closed. A real peer sends its hello at once, so it is unlikely to be evicted.

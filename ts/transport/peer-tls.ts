@@ -1,5 +1,4 @@
-// The TLS checks of the handshake between nodes, in which each side identifies itself with a hello message. The safety
-// argument is in ts/tls/identity.ts.
+// The TLS checks of the handshake between nodes. The safety argument is in ts/tls/identity.ts.
 import { stampPeerFrameSequence } from '../proto/peer-frames.js';
 import { encodePeerRefusal, type PeerHello } from '../proto/peer-hello.js';
 import { authenticatedNodeId, checkNodeIdentity, isEncrypted } from '../tls/identity.js';

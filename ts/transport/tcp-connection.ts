@@ -45,16 +45,13 @@ const FRAME_TICKS_MAX = 20;
 const BYTES_PER_TICK_MIN = 16 * KiB;
 
 /**
- * One TCP connection between nodes. It sends and receives frames, and decodes only those of the handshake: a hello,
- * which identifies the sender, or a refusal, which rejects the connection. Timeouts are counted in ticks of
- * `TcpNetwork`'s watchdog timer.
+ * One TCP connection between nodes. It sends and receives frames, and decodes only those of the handshake: hellos and
+ * refusals. Timeouts are counted in ticks of `TcpNetwork`'s watchdog timer.
  */
 export class TcpConnection {
   /** The peer's node id. On an accepted connection, it is zero until the handshake completes. */
   peerId: NodeId;
-  /**
-   * The random id of the peer's current process, which changes when it restarts. Empty until the handshake completes.
-   */
+  /** Empty until the handshake completes. */
   incarnation = '';
   /** True if either side has sent a refusal. */
   refused = false;

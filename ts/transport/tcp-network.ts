@@ -2,8 +2,7 @@
 // that it dialled, and sends on the one that it accepted. The reason is that node:net can read into a caller-supplied
 // buffer only on a dialled socket, so this way receiving allocates nothing.
 //
-// Each side starts with a hello message. It carries the node id and the incarnation, a random id that changes whenever
-// the node restarts. Invalid input can close its connection, but never fails the node.
+// Invalid input can close its connection, but never fails the node.
 //
 // `PeerListener` accepts connections, and this file passes each to the `TcpPeer` that its hello names. A `TcpPeer` owns
 // both `TcpConnection`s to one node.

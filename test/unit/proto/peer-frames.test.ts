@@ -59,19 +59,26 @@ const message: fc.Arbitrary<Message> = fc.oneof(
     .map(({ count, ...m }): Message => ({ type: 'append', ...m, entries: [], last: m.index + count })),
   fc.record({ type: fc.constant('heartbeat' as const), ...leaderFields }),
   fc.record({ type: fc.constant('snapshot' as const), ...leaderFields, index: number, logTerm: number }),
-  ...[true, false].map((granted) =>
-    fc.record({
-      type: fc.constant('appendReply' as const),
-      ...envelope,
-      session: number,
-      granted: fc.constant(granted),
-      index: number,
-      hintIndex: granted ? fc.constant(0) : number,
-      hintTerm: granted ? fc.constant(0) : number,
-      round: number,
-      health: fc.constantFrom(...HEALTH),
-    }),
-  ),
+  fc.record({
+    type: fc.constant('appendReply' as const),
+    ...envelope,
+    session: number,
+    granted: fc.constant(true as const),
+    index: number,
+    round: number,
+    health: fc.constantFrom(...HEALTH),
+  }),
+  fc.record({
+    type: fc.constant('appendReply' as const),
+    ...envelope,
+    session: number,
+    granted: fc.constant(false as const),
+    prevIndex: number,
+    hintIndex: number,
+    hintTerm: number,
+    round: number,
+    health: fc.constantFrom(...HEALTH),
+  }),
   fc.record({
     type: fc.constant('heartbeatReply' as const),
     ...envelope,
@@ -147,7 +154,7 @@ function bodyFields(m: Message, recordBytes: number, offset: number, bytes: Byte
     const body = new AppendRejected().__init(offset, bytes);
     return pair(
       [body.follower()?.diskHealth(), body.prevIndex(), body.hintIndex(), body.hintTerm()],
-      [HEALTH.indexOf(m.health), m.index, m.hintIndex, m.hintTerm],
+      [HEALTH.indexOf(m.health), m.prevIndex, m.hintIndex, m.hintTerm],
     );
   }
   if (m.type !== 'vote') return [[], []];

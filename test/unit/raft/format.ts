@@ -38,7 +38,7 @@ function formatMessageBody(message: WireMessage): string {
       return `heartbeat term=${message.term} commit=${message.commit}${round}`;
     case 'appendReply':
       if (message.granted) return `ack term=${message.term} durable=${message.index}${round}`;
-      return `reject term=${message.term} prev=${message.index} hint=${message.hintTerm}/${message.hintIndex}${round}`;
+      return `reject term=${message.term} prev=${message.prevIndex} hint=${message.hintTerm}/${message.hintIndex}${round}`;
     case 'timeoutNow':
       return `timeoutNow term=${message.term}`;
     case 'heartbeatReply':

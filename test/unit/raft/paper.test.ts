@@ -7,7 +7,7 @@
 //
 // In a message, `index` and `logTerm` identify the entry before an append, or a candidate's last entry. An append ends
 // at index `last`. The message fields that the paper lacks (`session`, `compactionLimit`, `round`, `health`,
-// `hintIndex`, `hintTerm`, `isTransfer`) do not matter here; ts/raft/messages.ts describes them.
+// `isTransfer`) do not matter here; ts/raft/messages.ts describes them.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -72,10 +72,8 @@ describe('§5.1 basics', () => {
     const cluster = clusterWithRole('leader');
     const { term, lastIndex } = cluster.raft(1);
     cluster.replica(1).propose('x');
-    const staleReply = { from: 2, to: 1, term: term - 1, session: 1, granted: true, index: lastIndex + 1 };
-    cluster
-      .replica(1)
-      .step({ type: 'appendReply', health: 'healthy', ...staleReply, hintIndex: 0, hintTerm: 0, round: 0 });
+    const staleReply = { from: 2, to: 1, term: term - 1, session: 1, granted: true, index: lastIndex + 1 } as const;
+    cluster.replica(1).step({ type: 'appendReply', health: 'healthy', ...staleReply, round: 0 });
     assert.equal(cluster.raft(1).commit, lastIndex);
   });
 });
@@ -365,8 +363,6 @@ describe('§5.4 safety', () => {
       term: 3,
       session: 1,
       granted: true,
-      hintIndex: 0,
-      hintTerm: 0,
       round: 0,
     } as const;
     cluster.replica(1).step({ ...ack, index: 1 });

@@ -73,7 +73,7 @@ describe('replication', () => {
       granted: true,
       index: 1,
     } as const;
-    cluster.replica(1).step({ ...m, hintIndex: 0, hintTerm: 0, round: 0 });
+    cluster.replica(1).step({ ...m, round: 0 });
     cluster.turn(1);
     assert.deepEqual(
       cluster.takeMessages(1, 2).map((a) => a.type === 'append' && a.last),
@@ -141,7 +141,7 @@ describe('replication', () => {
       granted: true,
       index: 2,
     } as const;
-    cluster.replica(1).step({ ...staleReply, hintIndex: 0, hintTerm: 0, round: 0 });
+    cluster.replica(1).step({ ...staleReply, round: 0 });
     assert.equal(cluster.raft(1).progress()[1]?.match, 1);
   });
 
@@ -156,8 +156,6 @@ describe('replication', () => {
       term: 1,
       granted: true,
       index: 2,
-      hintIndex: 0,
-      hintTerm: 0,
       round: 0,
     } as const;
     for (const session of [0, 1, 2, 3]) cluster.replica(1).step({ ...ack, from: 9, session });
@@ -179,7 +177,7 @@ describe('replication', () => {
     cluster.replica(2).step(oldAppend);
     cluster.turn(2);
     assert.deepEqual(
-      cluster.takeMessages(2, 1).map((m) => m.type === 'appendReply' && [m.granted, m.index]),
+      cluster.takeMessages(2, 1).map((m) => m.type === 'appendReply' && [m.granted, m.granted ? m.index : m.prevIndex]),
       [[true, 4]],
     );
     // `epoch` counts truncations, so the log was never truncated. `termAt(1)` returns 0 because entry 1 is still

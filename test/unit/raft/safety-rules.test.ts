@@ -11,7 +11,7 @@
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { type AppendReply, InvariantError, RaftNode } from '../../../ts/raft/index.js';
+import { type AppendAccepted, InvariantError, RaftNode } from '../../../ts/raft/index.js';
 import { DEFAULT_CONFIG, diskWith, initialStateOf, TestCluster } from './harness.js';
 import { confWithVoters } from './test-replica.js';
 
@@ -45,7 +45,7 @@ function append(fields: {
 
 /** Removes replica 1's queued messages to `to`, and returns the successful append replies among them. */
 const takeAcks = (cluster: TestCluster, to: number) =>
-  cluster.takeMessages(1, to).filter((m): m is AppendReply => m.type === 'appendReply' && m.granted);
+  cluster.takeMessages(1, to).filter((m): m is AppendAccepted => m.type === 'appendReply' && m.granted);
 
 // A replica asserts a term when it requests, grants or counts votes in it, or sends as its leader. `cluster.links`
 // holds the undelivered messages.

@@ -136,7 +136,7 @@ describe('a leader that has compacted entries that a follower needs', () => {
       granted: true,
       index: 4,
     } as const;
-    cluster.replica(1).step({ ...reply, hintIndex: 0, hintTerm: 0, round: 0 });
+    cluster.replica(1).step({ ...reply, round: 0 });
     assert.equal(progressState(cluster, 3), 'snapshot');
   });
 

@@ -166,8 +166,6 @@ function parseHeader(text: string): EntryHeader {
 const APPEND_REPLY = {
   session: 1,
   round: 0,
-  hintIndex: 0,
-  hintTerm: 0,
   granted: true,
   type: 'appendReply',
   health: 'healthy',

@@ -90,11 +90,11 @@ export class MembershipHandler {
   /** Proposes the setting only after this node has written to the target. */
   #enableBackup(request: MembershipChange, target: string, pending: PendingRequest): void {
     const { cluster, continuousBackup } = this.#deps;
-    if (cluster.membership.clusterId === '')
-      throw new EraftError('ERAFT_UNAVAILABLE', 'the cluster has not formed yet. Retry');
+    const { clusterId } = cluster.membership;
+    if (clusterId === undefined) throw new EraftError('ERAFT_UNAVAILABLE', 'the cluster has not formed yet. Retry');
     pending.timeoutReason = `the backup target has not responded to node ${cluster.nodeId}. Check its address`;
     continuousBackup
-      .claim(target)
+      .claim(target, clusterId)
       .then(() => {
         if (pending.releaseIfAbandoned()) return;
         if (cluster.metaReplica.role === 'leader') this.#change(request, pending);
@@ -240,7 +240,7 @@ export class MembershipHandler {
 
   #reply(pending: PendingRequest, conf: GroupConf): void {
     // `index` is the log index of the configuration.
-    const { clusterId, index } = this.#deps.cluster.membership;
+    const { clusterId = '', index } = this.#deps.cluster.membership;
     const nodes = [...conf.members.keys()].sort((a, b) => a - b).map((id) => this.#nodeInfo(conf, id));
     // `nextId` is the next unused node id, and `voters` is the target number of voters. `level` is the feature level,
     // like etcd's cluster version.

@@ -27,6 +27,7 @@ interface ContinuousBackupDeps extends Pick<BackupScheduleDeps, 'source' | 'cloc
 
 /** What this node does for as long as the setting and its leadership stay the same. */
 interface BackupTask {
+  readonly clusterId: string;
   readonly setting: BackupSetting;
   /** Undefined on a follower. */
   readonly leaderTerm: number | undefined;
@@ -66,9 +67,8 @@ export class ContinuousBackup {
    *
    * @throws EraftError (rejects) ERAFT_BAD_REQUEST
    */
-  async claim(location: string): Promise<void> {
+  async claim(location: string, clusterId: string): Promise<void> {
     const { cluster, random } = this.#deps;
-    const { clusterId } = cluster.membership;
     const controller = new AbortController();
     const { signal } = controller;
     this.#claims.add(controller);
@@ -92,12 +92,12 @@ export class ContinuousBackup {
 
   tick(now: number): void {
     const { membership, metaReplica, membershipState, isStopped } = this.#deps.cluster;
-    const setting =
-      membershipState === 'member' && membership.clusterId !== '' && !isStopped ? membership.conf.backup : undefined;
+    const { clusterId, conf } = membership;
+    const setting = membershipState === 'member' && !isStopped ? conf.backup : undefined;
     const leaderTerm = metaReplica.role === 'leader' ? metaReplica.term : undefined;
     if (this.#task?.leaderTerm !== leaderTerm || !isDeepStrictEqual(this.#task?.setting, setting)) this.#endTask();
-    if (setting === undefined) return;
-    this.#task ??= { setting, leaderTerm, controller: new AbortController(), nextCheckAt: now };
+    if (setting === undefined || clusterId === undefined) return;
+    this.#task ??= { clusterId, setting, leaderTerm, controller: new AbortController(), nextCheckAt: now };
     if (now >= this.#task.nextCheckAt) void this.#work(this.#task);
   }
 
@@ -113,12 +113,12 @@ export class ContinuousBackup {
   }
 
   async #work(task: BackupTask): Promise<void> {
-    const { cluster, clock } = this.#deps;
+    const { clock } = this.#deps;
     task.nextCheckAt = Number.POSITIVE_INFINITY;
     try {
       const target = this.#targetAt(task.setting.target);
       if (task.leaderTerm !== undefined) await this.#runSchedule(task, target);
-      else if (!(await hasOwnerMarker(target, cluster.membership.clusterId, task.controller.signal)))
+      else if (!(await hasOwnerMarker(target, task.clusterId, task.controller.signal)))
         throw missingMarkerError(target);
       task.problem = undefined;
     } catch (error) {
@@ -137,7 +137,7 @@ export class ContinuousBackup {
       unixMs,
       random,
       signal,
-      clusterId: cluster.membership.clusterId,
+      clusterId: task.clusterId,
       setting: task.setting,
       shards: () => cluster.shardMap.shards,
       report: (type, message) => {

@@ -47,9 +47,9 @@ export class HandshakeHandler {
   handle(body: Uint8Array, pending: PendingRequest): void {
     const { clock, cluster } = this.#deps;
     const hello = decodeHello(body);
-    if (cluster.membership.clusterId === '')
-      this.#waitingHellos.push({ hello, pending, deadline: clock.now() + FORMATION_WAIT_MS });
-    else this.#sendWelcome(hello, pending);
+    const { clusterId } = cluster.membership;
+    if (clusterId === undefined) this.#waitingHellos.push({ hello, pending, deadline: clock.now() + FORMATION_WAIT_MS });
+    else this.#sendWelcome(hello, pending, clusterId);
   }
 
   /**
@@ -59,7 +59,7 @@ export class HandshakeHandler {
    */
   applyNowIfNotFormed(): boolean {
     const { cluster, metaReplica } = this.#deps;
-    if (cluster.membership.clusterId !== '' || !metaReplica.hasEntriesToApply) return false;
+    if (cluster.membership.clusterId !== undefined || !metaReplica.hasEntriesToApply) return false;
     metaReplica.applyNow();
     return true;
   }
@@ -76,7 +76,8 @@ export class HandshakeHandler {
   tick(): void {
     if (this.#waitingHellos.length + this.#formedCallbacks.length === 0) return;
     const { clock, cluster } = this.#deps;
-    const isFormed = cluster.membership.clusterId !== '';
+    const { clusterId } = cluster.membership;
+    const isFormed = clusterId !== undefined;
     if (isFormed) for (const callback of this.#formedCallbacks.splice(0)) callback();
     const now = clock.now();
     const hellos = this.#waitingHellos;
@@ -84,7 +85,7 @@ export class HandshakeHandler {
     for (const waiting of hellos) {
       const { hello, pending, deadline } = waiting;
       if (!pending.requester.alive) continue;
-      if (isFormed) this.#sendWelcomeOrReject(hello, pending);
+      if (isFormed) this.#sendWelcomeOrReject(hello, pending, clusterId);
       else if (now < deadline) this.#waitingHellos.push(waiting);
       else
         pending.reject(
@@ -93,18 +94,17 @@ export class HandshakeHandler {
     }
   }
 
-  #sendWelcome(hello: Hello, pending: PendingRequest): void {
-    const { clusterId } = this.#deps.cluster.membership;
+  #sendWelcome(hello: Hello, pending: PendingRequest, clusterId: string): void {
     validateHello(hello, clusterId);
-    pending.reply(welcomeFrame(this.#deps.cluster, hello, this.#deps.inflightBatchesMax));
+    pending.reply(welcomeFrame(this.#deps.cluster, clusterId, hello, this.#deps.inflightBatchesMax));
     // A direct client routes its own requests. Any other client is sent the leader's address.
     if ((hello.features & FEATURE.direct) === 0n) this.#deps.leaders.metaGroupHints.sendHintOnce(pending.requester);
     else this.#deps.router.markDirect(pending.requester);
   }
 
-  #sendWelcomeOrReject(hello: Hello, pending: PendingRequest): void {
+  #sendWelcomeOrReject(hello: Hello, pending: PendingRequest, clusterId: string): void {
     try {
-      this.#sendWelcome(hello, pending);
+      this.#sendWelcome(hello, pending, clusterId);
     } catch (error) {
       if (!EraftError.is(error)) throw error;
       pending.reject(error);
@@ -130,11 +130,12 @@ function validateHello({ versionMin, versionMax, cluster: clientClusterId }: Hel
   }
 }
 
-function welcomeFrame({ nodeId, membership }: ClusterView, hello: Hello, inflightBatchesMax: number): Uint8Array {
+function welcomeFrame(view: ClusterView, clusterId: string, hello: Hello, inflightBatchesMax: number): Uint8Array {
+  const { nodeId, membership } = view;
   return encodeWelcome({
     version: Math.min(hello.versionMax, PROTOCOL_VERSION_MAX),
     features: hello.features & (FEATURE.direct | FEATURE.bundles),
-    cluster: membership.clusterId,
+    cluster: clusterId,
     node: nodeId,
     server: `eraft ${membership.build.version}`,
     keyBytesMax: LIMITS.keyBytesMax,

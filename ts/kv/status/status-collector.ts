@@ -181,7 +181,7 @@ export class StatusCollector {
     const backup =
       nodes.find(({ id }) => id === leader)?.backup ?? (conf.backup && { ...conf.backup, ...unknownProgress });
     return {
-      clusterId: clusterId || null,
+      clusterId: clusterId ?? null,
       leader: leader === 0 ? null : leader,
       answeredBy: cluster.nodeId,
       featureLevel: conf.level.number,

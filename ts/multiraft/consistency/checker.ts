@@ -1,5 +1,4 @@
-// Consistency checks compare the replicas of a group, to find one whose state machine has *diverged* from the others
-// although its log is the same. docs/internals/consistency-checks.md describes the protocol.
+// docs/internals/consistency-checks.md describes the protocol of consistency checks.
 //
 // - checker.ts: decides when this node checks the groups that it leads
 // - procedure.ts: the leader's steps of a check, and of rebuilding a replica

@@ -13,9 +13,8 @@ const GROUPS_PER_DELAY = 8;
 const DELAY_FACTOR_MAX = 4;
 
 /**
- * Decides when a replica's committed entries reach the state machine. That takes two steps: *executing* an entry
- * computes its results in memory, and *applying* writes the executed entries to the store (RocksDB) as one *apply
- * batch*. The storage engine performs each step either synchronously or on its background apply thread.
+ * Decides when a replica's committed entries reach the state machine. The storage engine executes and applies them
+ * either synchronously or on its background apply thread.
  *
  * Execution is cheap, so it happens at once if a client waits for the results. Applying is most of the cost of a write,
  * so it is deferred to form large batches, which halve that cost. If no client waits, as on a follower, execution is

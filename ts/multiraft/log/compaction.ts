@@ -13,7 +13,6 @@ const FLUSH_INTERVAL_MS = 1_000;
  */
 const CHECK_INTERVAL_MS = 250;
 
-/** `logBytes` is the size of the WAL on disk, and `flushCount` is the number of RocksDB flushes so far. */
 type DiskState = Pick<StorageProgress, 'logBytes' | 'diskFull' | 'flushCount'>;
 
 /** Used while there is no `SnapshotManager`: no snapshot needs log entries kept, or the log's size limit raised. */
@@ -30,7 +29,7 @@ export interface LogCompactorOptions {
 
 /**
  * Compacts the log of one replica as far as the retention policy (retention.ts) allows. An entry can be discarded only
- * after the store (RocksDB) has flushed its effects to disk.
+ * after the store has flushed its effects to disk.
  */
 export class LogCompactor {
   readonly #options: LogCompactorOptions;
@@ -59,7 +58,6 @@ export class LogCompactor {
 
   /**
    * Discards the prefix that `compactionIndex` allows, and asks the store to flush if that would allow more.
-   * @param isQuiescent - True if the group is idle and has stopped ticking.
    * @param snapshots - How much log to keep for followers that are receiving a snapshot. See `RetentionInput`.
    */
   maybeCompact(now: number, disk: DiskState, isQuiescent: boolean, snapshots = NO_SNAPSHOT_RETENTION): void {
@@ -67,7 +65,6 @@ export class LogCompactor {
     const { storage, limits, logUsage: nodeUsage } = this.#options;
     const { log, stateMachine } = storage;
     const raft = this.#raft;
-    // `installing` is true while a snapshot is replacing the log.
     if (raft.installing || (!diskFull && now - this.#lastCheckAt < CHECK_INTERVAL_MS)) return;
     if (isQuiescent && !this.#needsCheck(disk)) return;
     this.#lastCheckAt = now;

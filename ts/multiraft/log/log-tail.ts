@@ -1,5 +1,5 @@
-// The way of a *record* (an encoded log entry) into the WAL. The leader seals it, or a follower receives and validates
-// it. It is then staged until a `Ready` names its entry, submitted, and pending until the WAL reports it durable.
+// The way of a record into the WAL. The leader seals it, or a follower receives and validates it. It is then staged
+// until a `Ready` names its entry, submitted, and pending until the WAL reports it durable.
 
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
@@ -30,9 +30,8 @@ interface StagedWrite extends WalWrite {
 }
 
 /**
- * The end of a replica's log. Holds the records (encoded entries) that were created or received in this turn (one
- * iteration of the event loop). Also tracks two values that never decrease from one record to the next: the log time, a
- * clock that the leader stores in each record, and the revision, a number that increases with each command.
+ * The end of a replica's log. Holds the records that were created or received in this turn. Also tracks the log time
+ * and the revision, which never decrease from one record to the next.
  */
 export class LogTail {
   /** The number that the WAL assigned to this group's last submission. The WAL reports durability in these numbers. */
@@ -40,9 +39,7 @@ export class LogTail {
   /** This turn's records, which wait here to be submitted to the WAL. */
   readonly #stagingArea = new StagingArea();
   readonly #inboundAppends: InboundAppends;
-  /** Tracks the log's membership configuration entries. */
   readonly #confEntries: ConfEntries;
-  /** Tracks the log's shard split entries. */
   readonly #splits: SplitTracker;
   /** The write that `addToBatch` has prepared for the next `submit`. */
   #batchedWrite: StagedWrite | undefined;
@@ -137,7 +134,6 @@ export class LogTail {
       commandCount,
     );
     const nextRevision = firstRevision + commandCount;
-    // `from` is the replica that sent the record. Zero means that it was created here.
     this.#stagingArea.add({ entry, slab, start, end: sealedEnd, kind, time, nextRevision, from: 0 });
     this.#end = { index, term, time, nextRevision };
   }
@@ -159,7 +155,6 @@ export class LogTail {
    * @throws EraftError if the storage engine has failed.
    */
   submit(ready: Ready, wal: WalBatch): boolean {
-    // `persist` is null if the `Ready` has nothing to write.
     if (ready.persist === null) return true;
     const write = this.#batchedWrite ?? this.#writeOf(ready);
     this.#batchedWrite = undefined;
@@ -211,10 +206,9 @@ export class LogTail {
 }
 
 /**
- * Computes log time, a clock that is stored in every log record so that all replicas agree on it. A record's time is
- * the previous record's time plus the monotonic time since this replica created or received that record, capped at one
- * minute. So log time continues through an election, never decreases, and never runs faster than the replicas'
- * monotonic clocks. No wall clock affects it.
+ * Computes log time. A record's time is the previous record's time plus the monotonic time since this replica created
+ * or received that record, capped at one minute. So log time continues through an election, never decreases, and never
+ * runs faster than the replicas' monotonic clocks. No wall clock affects it.
  */
 export class LogClock {
   readonly #clock: Clock;
@@ -256,11 +250,9 @@ export interface StagedRecord {
   readonly end: number;
   /** The type of the entry, such as a no-op or a configuration. One of `RECORD_KINDS`. */
   readonly kind: number;
-  /** The log time: a clock that the leader stores in each record, in milliseconds. */
   readonly time: number;
   /**
-   * One more than the revision (sequence number) of the record's last command. The commands of later records have at
-   * least this revision.
+   * One more than the revision of the record's last command. The commands of later records have at least this revision.
    */
   readonly nextRevision: number;
   /** The replica that sent the record, or zero if it was created here. */
@@ -271,7 +263,7 @@ export interface StagedRecord {
 
 /**
  * The records received or created in this turn, by index and term. The entries that the Raft core outputs for the WAL
- * (in a `Ready`, as in etcd) carry no bytes, so their records are looked up here.
+ * carry no bytes, so their records are looked up here.
  *
  * Two records with the same index and term have the same bytes (the Log Matching property), so either may be returned.
  * Records that the Raft core rejected are never looked up, and are dropped at the end of the turn.
@@ -320,15 +312,12 @@ export const LOG_TIME_STEP_MS_MAX = 60_000;
 const EMPTY = new Float64Array(0);
 const KINDS: ReadonlySet<number> = new Set(Object.values(RECORD_KINDS));
 /**
- * The largest allowed gap between the revisions (command sequence numbers) of consecutive entries. Gaps have two
- * causes. Restoring a cluster from a backup skips 2^32 revisions. A transaction across several shards makes each of
- * them skip past the revisions of the others.
+ * The largest allowed gap between the revisions of consecutive entries. Gaps have two causes. Restoring a cluster from
+ * a backup skips 2^32 revisions. A transaction across several shards makes each of them skip past the revisions of the
+ * others.
  */
 export const REVISIONS_SKIPPED_MAX = 2 ** 33;
-/**
- * The end of a log. `time` is the log time, a clock that the leader stores in each record. `nextRevision` is the
- * revision (sequence number) that the next command receives. The next record must not have lower values.
- */
+/** The end of a log. The next record must not have a lower log time or revision. */
 export interface LogEnd {
   readonly index: number;
   readonly term: number;
@@ -337,9 +326,9 @@ export interface LogEnd {
 }
 
 /**
- * Handles the records of incoming appends. A record is the encoded form of a log entry, with a header and a checksum.
- * This class copies the records into a buffer that lasts until the end of the event-loop turn, has the storage engine
- * verify each one, and extracts the indexes, terms and sizes that the Raft core needs.
+ * Handles the records of incoming appends. This class copies the records into a buffer that lasts until the end of the
+ * event-loop turn, has the storage engine verify each one, and extracts the indexes, terms and sizes that the Raft core
+ * needs.
  */
 export class InboundAppends {
   /** The buffer that holds the records received in this turn. */
@@ -485,8 +474,8 @@ export class InboundAppends {
 }
 
 /**
- * A write to the write-ahead log (WAL) that is not durable yet. An item without `persist` is *message-only*: it writes
- * nothing, and only holds its messages back until the earlier writes are durable.
+ * A WAL write that is not durable yet. An item without `persist` is *message-only*: it writes nothing, and only holds
+ * its messages back until the earlier writes are durable.
  */
 export interface PendingWrite {
   /**

@@ -1,4 +1,5 @@
 import { LIMITS } from '../../base/limits.js';
+import { META_GROUP } from '../../proto/frame.js';
 import { encodeGroupConf } from '../../proto/group-conf.js';
 import { putU32, u32At } from '../../proto/integers.js';
 import { encodeSplit } from '../../proto/split-record.js';
@@ -24,7 +25,7 @@ const BATCH_PREFIX_BYTES = 8; // u32 length, u32 zero
  * A record's payload is a sequence of `u32 length | u32 zero | batch | zero padding to a multiple of 8 bytes`.
  */
 export class Proposals {
-  /** Holds the records that `internalRecord` returned in this turn (iteration of the event loop). */
+  /** Holds the records that `internalRecord` returned in this turn. */
   readonly #internalSlab: Slab;
   /** Holds the records that are being accumulated. */
   #activeSlab: Slab;
@@ -157,16 +158,12 @@ interface ProposerOptions {
   readonly proposals: Proposals;
   readonly splits: SplitTracker;
   readonly logTail: LogTail;
-  /** Decides which configuration change to propose next. */
   readonly confEntries: ConfEntries;
   readonly membership: GroupMembers;
   readonly wallClocks: WallClocks;
 }
 
-/**
- * Creates all entries that a leader appends: client commands, no-op entries, configuration changes, and splits, which
- * move the upper part of the group's key range to a new child group.
- */
+/** Creates all entries that a leader appends: client commands, no-op entries, configuration changes, and splits. */
 export class Proposer {
   readonly #options: ProposerOptions;
   #noopEntry: LogEntry = { index: 0, term: 0, bytes: 0 };
@@ -243,11 +240,12 @@ export class Proposer {
    * for each node and must give all of them the same state.
    */
   #skipRevisionsAfterRestore(noopEntry: LogEntry): void {
-    const { applier, logTail, membership } = this.#options;
+    const { groupId, applier, logTail, membership } = this.#options;
+    if (groupId !== META_GROUP) return;
     const lastRevision = logTail.end.nextRevision - 1;
     const { clusterId, clusterIdCandidate } = membership;
     // Only a restored state has revisions but no cluster id.
-    if (clusterId !== '' || lastRevision === 0 || noopEntry.index !== applier.applied + 1) return;
+    if (clusterId !== undefined || lastRevision === 0 || noopEntry.index !== applier.applied + 1) return;
     logTail.raiseRevision(lastRevision + u32At(clusterIdCandidate, 0));
   }
 

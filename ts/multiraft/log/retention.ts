@@ -6,20 +6,15 @@ import type { NodeLimits } from '../options.js';
 export class LogUsage {
   groupCount = 0;
   bytes = 0;
-  /** The time at which a replica last asked the store (RocksDB) to flush. One flush covers all groups. */
+  /** The time at which a replica last asked the store to flush. One flush covers all groups. */
   lastFlushRequestAt = Number.NEGATIVE_INFINITY;
 }
 
 /** The inputs of the log retention policy for one replica. */
 export interface RetentionInput {
-  /**
-   * Discarding entries above `compactionLimit` would make a follower need a snapshot. `suffixStart(bytes)` is the
-   * lowest index such that the entries after it total at most `bytes`.
-   */
   readonly raft: Pick<RaftNode, 'compactionLimit' | 'logBytes' | 'suffixStart'>;
   /** The log size summed over all replicas on this node. */
   readonly total: Pick<LogUsage, 'groupCount' | 'bytes'>;
-  /** `trailingLogBytes` is how much of the newest log the node keeps when compaction is requested or due. */
   readonly limits: Pick<NodeLimits, 'maxLogBytes' | 'trailingLogBytes'>;
   /** The last applied index that the store has flushed to disk. */
   readonly flushedIndex: number;

@@ -1,5 +1,5 @@
-// Buffers for records, the encoded form of log entries. The Raft core handles only indexes, terms and sizes, so the
-// bytes are kept here until they are submitted to the WAL, normally in the same turn (iteration of the event loop).
+// Buffers for records. The Raft core handles only indexes, terms and sizes, so the bytes are kept here until they are
+// submitted to the WAL, normally in the same turn.
 import { RECORD_HEADER_BYTES } from '../../storage/index.js';
 
 const RECORD_ALIGN = 8;
@@ -65,8 +65,8 @@ export class Slab {
 }
 
 /**
- * A record (an encoded log entry) under construction, at `[start, end)` of the growable buffer `slab`. It has space for
- * the header, followed by batches. A batch is the commands of one client request.
+ * A record under construction, at `[start, end)` of the growable buffer `slab`. It has space for the header, followed
+ * by batches.
  */
 export interface PendingRecord {
   readonly slab: Slab;

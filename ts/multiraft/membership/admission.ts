@@ -60,13 +60,11 @@ export interface AdmissionOptions {
 /**
  * Decides whether this node may participate in the cluster, and which peers it accepts.
  *
- * Each connection starts with a *hello*, in which a node states its node id and its *directory id*, the random id of
- * its data directory. `Network.announce` sends all peers an updated hello. This class compares hellos with the
- * directory ids stored on this disk and with the membership of the *meta group*, the Raft group of which every node is
- * a member. It thus detects a disk that was wiped, copied or rolled back.
+ * It compares the peers' hellos with the directory ids on this disk and with the meta group's membership, and thus
+ * detects a disk that was wiped, copied or rolled back.
  *
- * A node with a new data directory is *uninitialized*, and is *admitted* once the cluster has recorded its directory
- * id. A node that may have lost data goes through log repair (repair.ts) before it votes again.
+ * An uninitialized node is *admitted* once the cluster has recorded its directory id. A node that may have lost data
+ * goes through log repair (repair.ts) before it votes again.
  */
 export class Admission {
   readonly membership: Membership;
@@ -80,11 +78,10 @@ export class Admission {
   /** The addresses of connected nodes that joined after the latest configuration known here. */
   readonly #recentlyJoined = new Map<ReplicaId, readonly string[]>();
   readonly #startedAt: number;
-  /** Tracks the starts (incarnations) of each data directory, to detect a rollback to an older copy. */
   readonly #incarnations: Incarnations;
   readonly #persistence: MembershipPersistence;
   readonly #warnings: MembershipWarnings;
-  /** Non-empty while another process runs with a copy of this data directory. */
+  /** Set while another process runs with a copy of this data directory. */
   #duplicateNodeWarning: string | undefined;
   /** True once a peer has shown that this node was a member of its cluster before the disk was wiped. */
   #hasFoundFormerCluster = false;
@@ -111,7 +108,7 @@ export class Admission {
       joined: joinResult?.conf,
       index: joinResult?.index ?? recovered.confIndex,
     });
-    this.membership.clusterId = storage.stateMachine.clusterId(META_GROUP) ?? '';
+    this.membership.clusterId = storage.stateMachine.clusterId(META_GROUP);
     this.#persistence = new MembershipPersistence({ log: storage.log, clock, membership: this.membership });
     this.#warnings = new MembershipWarnings(this.membership, options.peerTable, options.logger);
     if (recovered.damaged !== undefined)
@@ -206,9 +203,9 @@ export class Admission {
   /** Reads the cluster id from the state machine, unless it is already known. */
   loadClusterId(): void {
     const { membership } = this;
-    if (membership.clusterId !== '') return;
-    membership.clusterId = this.#options.storage.stateMachine.clusterId(META_GROUP) ?? '';
-    if (membership.clusterId === '') return;
+    if (membership.clusterId !== undefined) return;
+    membership.clusterId = this.#options.storage.stateMachine.clusterId(META_GROUP);
+    if (membership.clusterId === undefined) return;
     this.#options.logger.info('learned the cluster id', { node: this.#options.nodeId, cluster: membership.clusterId });
     this.#options.network.announce();
   }
@@ -310,7 +307,6 @@ export class Admission {
     );
   }
 
-  /** `knownDirectoryId` is the directory id that the peer has recorded for this node. */
   #checkForFormerCluster({ node, knownDirectoryId }: PeerHello): void {
     if (knownDirectoryId === null || knownDirectoryId === this.membership.directoryId) return;
     this.#hasFoundFormerCluster = true;
@@ -372,7 +368,7 @@ export class Admission {
       ...toBuildInfo(this.#options.build),
       ...this.metaReplica.knownMembers,
       bootstrapId: storage.identity.bootstrapId,
-      cluster: this.membership.clusterId || undefined,
+      cluster: this.membership.clusterId,
       node: nodeId,
       directoryId: this.membership.directoryId,
       to,
@@ -380,9 +376,6 @@ export class Admission {
       labels,
       peerAddress: initialCluster.get(nodeId) || undefined,
       isUninitialized: this.membership.state !== 'member',
-      // The next two fields are what this node has recorded about the peer. `confirmedIncarnation` echoes the latest
-      // incarnation that the peer has recorded for this node, if this disk knows it too. That shows that the disk was
-      // not rolled back.
       knownDirectoryId: this.membership.durableDirectoryIdOf(to),
       knownIncarnations: this.#incarnations.incarnationsOf(to, this.membership.durableDirectoryIdOf(to)),
       confirmedIncarnation: this.#incarnations.confirmFor(to),
@@ -401,18 +394,17 @@ export class Admission {
   validateHello(peerHello: PeerHello, dialled: ReplicaId | null): Refusal | null {
     const { nodeId, storage } = this.#options;
     const { directoryId, clusterId, highestNodeId } = this.membership;
-    // An equal bootstrap id (a hash of the cluster's name and initial nodes) means that the peer may be from this
-    // node's former cluster. This check comes before the validation of node ids, because a wiped node may also have
-    // lost the id under which it had joined.
+    // An equal bootstrap id means that the peer may be from this node's former cluster. This check comes before the
+    // validation of node ids, because a wiped node may also have lost the id under which it had joined.
     if (this.#mayHaveFormerCluster && peerHello.bootstrapId === storage.identity.bootstrapId)
       this.#checkForFormerCluster(peerHello);
     const memberDirectoryId = (other: ReplicaId) => this.membership.directoryIdOf(other);
     const { bootstrapId } = storage.identity;
-    // The feature level is the version of replicated behaviour that a peer must support. A leader requires the latest
-    // level in its log, even if uncommitted, because it sends that log to peers. Other nodes require the committed one.
+    // A leader requires the latest level in its log, even if uncommitted, because it sends that log to peers. Other
+    // nodes require the committed one.
     const level = this.metaReplica.role === 'leader' ? this.metaReplica.level : this.membership.conf.level;
     return validateHello(
-      { bootstrapId, clusterId: clusterId || undefined, nodeId, directoryId, highestNodeId, level, memberDirectoryId },
+      { bootstrapId, clusterId, nodeId, directoryId, highestNodeId, level, memberDirectoryId },
       peerHello,
       dialled,
     );
@@ -499,7 +491,7 @@ export class Admission {
     this.#onIdentityMismatch(reason);
   }
 
-  /** @param problem - Why the peer port is not listening, or an empty string if it is. */
+  /** @param problem - Why the peer port is not listening, or undefined if it is. */
   onListenStatus(problem: string | undefined): void {
     this.#warnings.onListenStatus(problem);
   }

@@ -1,11 +1,8 @@
 // Turns requested membership changes into configurations for the leader to propose. `place` and `drop` move the
-// replicas of a shard. All other changes apply to the meta group, the Raft group whose members are the nodes of the
-// cluster. The `apply…` functions only compute a configuration, and change nothing.
+// replicas of a shard. All other changes apply to the meta group. The `apply…` functions only compute a configuration,
+// and change nothing.
 //
-// A member's `directoryId` is the random id of its data directory. It is null for a node that has never run, and for
-// all members of a shard. `conf.voters` is the desired number of voters, and `conf.nextId` is the next unused member
-// id. In the meta group, member ids are node ids. In a shard, an id combines a node id with an *ordinal* that grows
-// with each addition, so that a node which returns to the shard gets a new id.
+// A member's `directoryId` is null for a node that has never run, and for all members of a shard.
 import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
 import { describeToleranceLoss, faultToleranceOf } from '../../base/fault-tolerance.js';
@@ -297,7 +294,6 @@ function applyVoteMove(conf: GroupConf, from: ReplicaId, to: ReplicaId, view: Me
  */
 function applyPlacement(conf: GroupConf, nodes: readonly number[], view: MemberView): GroupConf | null {
   const replicaByNode = new Map(nodes.map((node) => [node, replicaOnNode(conf, node)]));
-  // `replicaOnNode` returns zero for a node without a replica.
   const missing = nodes.filter((node) => replicaByNode.get(node) === 0);
   if (missing.length > 0) {
     const ordinal = ordinalOf(conf.nextId ?? 0);
@@ -345,7 +341,6 @@ function applyJoin(conf: GroupConf, joiningNode: JoinChange, view: MemberView): 
   if (members.some(([id, member]) => member.directoryId === directoryId && id === (joiningNode.id ?? id))) return conf;
   // `isRetry` means that the node was given an id earlier. It is not a member now, so it has been removed since.
   if (isRetry) throw new EraftError('ERAFT_IDENTITY_MISMATCH', 'this node is no longer a member of the cluster');
-  // The node's eraft version must support the cluster's feature level (like etcd's cluster version).
   const problem = checkBuildSupportsLevel(conf.level, joiningNode);
   if (problem !== undefined) throw new EraftError('ERAFT_VERSION', problem);
   const neverStarted = members.find(([, member]) => member.directoryId === null);

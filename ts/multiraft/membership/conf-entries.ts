@@ -20,10 +20,7 @@ import type { KnownMembers } from './recovery-quorum.js';
 export interface PeerView {
   readonly isConnected: (id: ReplicaId) => boolean;
   readonly labelsOf: MemberView['labelsOf'];
-  /**
-   * Returns the maximum feature level that a member supports, or zero if the member is disconnected. A feature level is
-   * a version of replicated behaviour.
-   */
+  /** Returns the maximum feature level that a member supports, or zero if the member is disconnected. */
   readonly levelMaxOf: (id: ReplicaId) => number;
 }
 
@@ -36,8 +33,7 @@ export interface ConfEntriesOptions {
   /** Returns the cluster's `GroupConf.readLeaseMs`, which a shard's leader copies. */
   readonly clusterLeaseMs: () => number | undefined;
   /**
-   * Called when a configuration commits. A configuration records a random id for each member's data directory.
-   * `corrected` lists the members for which this node had recorded a different id.
+   * Called when a configuration commits. `corrected` lists the members for which this node had recorded a different id.
    */
   readonly onConfCommitted: (corrected: readonly ReplicaId[]) => void;
 }
@@ -66,9 +62,7 @@ export class ConfEntries {
 
   constructor(options: ConfEntriesOptions, confRecords: GroupRecovery['confRecords']) {
     this.#options = options;
-    // `confRecords` are the configuration entries that were found in the log at startup.
     const recovered = confRecords.map(({ index, conf }) => ({ index, conf: decodeGroupConf(conf) }));
-    // `membership.index` is the log index of the configuration that is already adopted.
     this.#pending = recovered.filter(({ index }) => index > options.membership.index);
   }
 
@@ -164,8 +158,6 @@ export class ConfEntries {
   nextProposal(raft: RaftNode, mayChange: boolean): ConfProposal | null {
     if (!mayChange || this.#mustWait(raft)) return null;
     const { membership, changes, peers } = this.#options;
-    // `planLeaveJoint` returns null unless the configuration is joint. `planConfChange` returns a string, the reason,
-    // if the change cannot start yet.
     const leaveJoint = raft.planLeaveJoint();
     if (leaveJoint !== null) return buildProposal(membership.conf, membership.conf, leaveJoint);
     const mayBegin = (conf: GroupConf) => typeof raft.planConfChange(confStateOf(conf)) !== 'string';

@@ -1,5 +1,5 @@
-// A feature level is a version of the cluster's replicated behaviour, like etcd's cluster version. It is stored in the
-// Raft configuration, and rises once every node runs software that supports the higher level.
+// The feature level is stored in the Raft configuration, and rises once every node runs software that supports the
+// higher level.
 import { type Build, type FeatureLevel, highestLevel } from '../../base/feature-level.js';
 import type { GroupConf } from '../../proto/group-conf.js';
 import type { ReplicaId } from '../../raft/messages.js';

@@ -4,18 +4,18 @@ import type { ReplicaId } from '../../raft/messages.js';
 import type { KnownMembers } from './recovery-quorum.js';
 
 /**
- * A replica's view of its group's members. `Membership` implements it for the meta group, whose members are the nodes
- * of the cluster. `ShardMembers` implements it for all other groups.
+ * A replica's view of its group's members. `Membership` implements it for the meta group. `ShardMembers` implements it
+ * for all other groups.
  */
 export interface GroupMembers {
   /** The id of the local replica. */
   readonly id: ReplicaId;
-  /** The version of this software, and the feature levels (versions of replicated behaviour) that it supports. */
+  /** The version of this software, and the feature levels that it supports. */
   readonly build: Build;
   /** The random cluster id that this replica puts into its no-op entries. Empty outside the meta group. */
   readonly clusterIdCandidate: Uint8Array;
-  /** Set only in the meta group, where it is empty until the entry that defines the cluster id is applied. */
-  readonly clusterId?: string;
+  /** Set only in the meta group, once the entry that defines the cluster id is applied. */
+  readonly clusterId?: string | undefined;
   /** The latest committed configuration. */
   readonly conf: GroupConf;
   /** The log index of `conf`. */

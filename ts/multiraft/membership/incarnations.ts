@@ -1,6 +1,4 @@
-// Detects that a node's data directory was replaced by an older copy. An *incarnation* is one start of a data
-// directory, identified by a random id. Nodes exchange these ids in the *hello*, the handshake message of a connection.
-// A *directory id* is the permanent random id of a data directory.
+// Detects that a node's data directory was replaced by an older copy.
 import { type DirectoryId, KNOWN_INCARNATIONS_MAX, type PeerHello } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { IncarnationStore } from '../../storage/index.js';
@@ -115,10 +113,7 @@ export class Incarnations {
     );
   }
 
-  /**
-   * Processes a peer's hello. Returns a message if it shows that this directory was rolled back, and otherwise an empty
-   * string.
-   */
+  /** Processes a peer's hello. Returns a message if it shows that this directory was rolled back. */
   onHello({
     node,
     directoryId,
@@ -137,7 +132,6 @@ export class Incarnations {
       });
       this.#save();
     }
-    // `knownIncarnations` are the incarnations of this node that the peer has recorded.
     const latestReported = knownIncarnations.at(-1);
     if (latestReported === undefined) return undefined;
     this.#reportedByPeer.set(node, knownIncarnations);

@@ -1,6 +1,4 @@
-// The nodes of the cluster, as this node knows them. They are the members of the meta group, the Raft group that stores
-// the cluster's metadata. Each member is identified by its node id and its *directory id*, the random id of its data
-// directory. Nodes learn each other's directory ids from the *hello*, the handshake message of a connection. A leader
+// The nodes of the cluster, as this node knows them. Nodes learn each other's directory ids from their hellos. A leader
 // *publishes* them by proposing a configuration entry that contains them.
 
 import type { Build } from '../../base/feature-level.js';
@@ -45,7 +43,7 @@ export interface MembershipInit {
   readonly index: number;
   /** 32 random hexadecimal digits, which become the cluster id if this node is the cluster's first leader. */
   readonly clusterIdCandidate: string;
-  /** This program's version, and the feature levels (versions of replicated behaviour) that it supports. */
+  /** This program's version, and the feature levels that it supports. */
   readonly build: Build;
 }
 
@@ -86,8 +84,8 @@ export class Membership {
   readonly #addresses: ReadonlyMap<ReplicaId, string>;
   /** The id in this node's no-op entries. That of the very first entry in the log becomes the cluster id. */
   readonly clusterIdCandidate: Uint8Array;
-  /** The cluster id, or an empty string until the entry that defines it is applied here. */
-  clusterId = '';
+  /** Undefined until the entry that defines it is applied here. */
+  clusterId: string | undefined;
   /** The log index of `conf`. */
   index: number;
   // The committed configuration, with missing directory ids filled in from the hellos that this node has received.
@@ -101,8 +99,7 @@ export class Membership {
   readonly #confirmations = new Set<ReplicaId>();
   /**
    * Peers that are repairing a damaged log. They may have lost configuration entries, so the leader proposes the
-   * current configuration again, once per start of such a peer. The value is the random id of that start (its
-   * incarnation).
+   * current configuration again, once per start of such a peer. The value is its incarnation.
    */
   readonly #repairingPeers = new Map<ReplicaId, string>();
   #mustRepublishConf = false;
@@ -115,7 +112,7 @@ export class Membership {
     this.#addresses = init.addresses;
     this.clusterIdCandidate = Buffer.from(init.clusterIdCandidate, 'hex');
     this.index = init.index;
-    // A new cluster starts at the lowest feature level (version of replicated behaviour) that this software supports.
+    // A new cluster starts at the lowest feature level that this software supports.
     const startingConf = init.joined ?? initialConf(init.initialNodeIds, init.build.levels[0]);
     this.#conf = init.savedConf === undefined ? startingConf : decodeGroupConf(init.savedConf);
     this.#durableDirectoryIds = new Map(init.savedConf === undefined ? [] : directoryIdsOf(this.#conf));
@@ -204,7 +201,6 @@ export class Membership {
     const { node, directoryId } = hello;
     const member = this.#conf.members.get(node);
     if (member === undefined) return false;
-    // `knownDirectoryId` is the directory id that the peer has durably recorded for this node.
     if (hello.knownDirectoryId === this.directoryId) this.#confirmations.add(node);
     if (!hello.isUninitialized) this.#initializedPeers.set(node, hello);
     if (!hello.isLogDamaged) this.#repairingPeers.delete(node);

@@ -14,8 +14,7 @@ export interface MembershipPersistenceOptions {
 }
 
 /**
- * Persists the cluster's membership, which is the configuration of the meta group. Every node is a member of that Raft
- * group.
+ * Persists the cluster's membership.
  *
  * `tryWrite` runs small durable writes that are not part of the membership. It limits how often they are retried on a
  * full disk.
@@ -44,9 +43,8 @@ export class MembershipPersistence {
   }
 
   /**
-   * Called when the WAL is durable up to `walSeq`. Returns true if the random id of a member's data directory has just
-   * become durable. The caller must then tell its peers, because that member may be waiting to hear that its id is
-   * stored.
+   * Called when the WAL is durable up to `walSeq`. Returns true if a member's directory id has just become durable. The
+   * caller must then tell its peers, because that member may be waiting to hear that its id is stored.
    */
   onDurable(walSeq: number): boolean {
     let hasNewDirectoryId = false;

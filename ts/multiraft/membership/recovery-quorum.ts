@@ -6,8 +6,8 @@ export interface KnownMembers {
   /** The members of the replica's committed configuration, and of any later configurations in its log. */
   readonly members: readonly ReplicaId[];
   /**
-   * The next unused member id, or zero if the membership has never changed. A lower id that is not in `members` was
-   * removed permanently.
+   * The next unused member id, or undefined if the membership has never changed. A lower id that is not in `members`
+   * was removed permanently.
    */
   readonly nextId: number | undefined;
 }
@@ -60,7 +60,7 @@ type Voters = Pick<PeerHello, 'voters' | 'outgoing'>;
 // Tested:  test/unit/multiraft/repair.test.ts, test/unit/kv/log-repair.test.ts
 /**
  * Collects the current terms of the peers for a node that has lost part of its log (see repair.ts), and tracks which
- * peers have yet to respond. A peer responds with its hello, the handshake message of a connection.
+ * peers have yet to respond. A peer responds with its hello.
  */
 export class RecoveryQuorum {
   readonly #nodeId: ReplicaId;
@@ -87,7 +87,7 @@ export class RecoveryQuorum {
 
   /**
    * Records a peer's hello. Its term counts if the peer's own log is intact, or if the peer has heard from an intact
-   * quorum. It never counts if the peer is uninitialized (still waiting to be admitted with a new data directory).
+   * quorum. It never counts if the peer is uninitialized.
    */
   onHello(hello: PeerHello): void {
     const { node, term, isLogDamaged, voters, outgoing } = hello;

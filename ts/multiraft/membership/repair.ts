@@ -1,7 +1,5 @@
-// Log repair: a node whose log was corrupted, or replaced by an older copy, receives the log again from the leader, and
-// does not vote until then. This applies to the meta group, the Raft group of which every node is a member. A damaged
-// shard replica is replaced instead (ts/multiraft/shards/lost-replicas.ts). Peers report their terms in the *hello*,
-// their handshake message.
+// Log repair applies to the meta group. A damaged shard replica is replaced instead
+// (ts/multiraft/shards/lost-replicas.ts).
 
 import type { PeerHello } from '../../proto/peer-hello.js';
 import type { Message } from '../../raft/messages.js';
@@ -50,11 +48,6 @@ export type RepairPhase = 'intact' | 'collectingTerms' | 'catchingUp' | 'persist
 export class LogRepair {
   /** Collects the peers' terms, and decides when enough peers have responded. */
   readonly #recoveryQuorum: RecoveryQuorum;
-  /**
-   * `highestIndex` and `highestTerm` are the highest values of which the disk still has evidence, and `highestTermVote`
-   * is the vote in that term. `known` is false if later entries or votes may have been lost without a trace.
-   * `storeAhead` is true if the state machine had applied entries beyond the end of the log.
-   */
   #damage: LogDamage | undefined;
   #phase: RepairPhase;
   #leaderCommit = { term: 0, commit: 0 }; // the latest values received from a leader

@@ -120,8 +120,6 @@ export class MembershipWarnings {
 /** Returns a warning if at least half of the voters have restarted with empty disks, or else undefined. */
 function wipedQuorumWarning(membership: Membership, peerTable: PeerTable): string | undefined {
   const { voters } = confStateOf(membership.conf);
-  // `error` is the reason why the last connection with the peer failed. Its `subjectNode` names the node that came back
-  // with a different data directory, if that was the reason.
   const wiped = voters.filter((id) => peerTable.infoOf(id).error?.subjectNode === id);
   if (wiped.length * 2 < voters.length) return undefined;
   const reason = `node ${wiped.join(', ')} restarted without its data, so the nodes with data no longer form a quorum`;

@@ -9,10 +9,7 @@ const DELAY_PER_GROUP_MS = 5;
 const NO_MESSAGES: readonly Message[] = [];
 
 interface FollowerState {
-  /**
-   * The term and ReadIndex round of the last message sent to this follower. The round is a number that the leader
-   * increments to confirm its leadership for a new batch of reads.
-   */
+  /** The term and ReadIndex round of the last message sent to this follower. */
   term: number;
   round: number;
   /** The heartbeat that is being held back. A newer one replaces it. */

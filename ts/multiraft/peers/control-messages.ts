@@ -5,10 +5,7 @@ import type { Network } from '../../transport/network.js';
 /** `sendThrottled` sends the same message at most once per interval. */
 const REPEAT_INTERVAL_MS = 100;
 
-/**
- * Queues outgoing control messages: node-to-node messages that concern a Raft group but are not part of the Raft
- * protocol. All messages that are queued in one turn (iteration of the event loop) are sent in one batch per node.
- */
+/** Queues outgoing control messages. All messages that are queued in one turn are sent in one batch per node. */
 export class ControlMessageSender {
   readonly #network: Network;
   readonly #clock: Clock;

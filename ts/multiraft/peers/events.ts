@@ -25,8 +25,8 @@ interface PeerEventsOptions extends Components {
 }
 
 /**
- * Implements the network's callbacks for `MultiRaft`: routes handshake messages (hellos), connection changes and frames
- * to the components that handle them.
+ * Implements the network's callbacks for `MultiRaft`: routes hellos, connection changes and frames to the components
+ * that handle them.
  */
 export class PeerEvents implements NetworkHandler {
   readonly localNode: LocalNode;
@@ -42,9 +42,6 @@ export class PeerEvents implements NetworkHandler {
     return { ...admission.hello(to), knownDurablePosition: links.durablePositionOf(to) };
   }
 
-  /**
-   * Returns null to accept a peer. `dialled` is the id of the node that this node dialled, or null if the peer dialled.
-   */
   validateHello(hello: PeerHello, dialled: number | null): Refusal | null {
     const reason = this.#options.metaReplica.checkTerm(hello.term);
     if (reason === null) return this.#options.admission.validateHello(hello, dialled);
@@ -62,8 +59,6 @@ export class PeerEvents implements NetworkHandler {
     } catch (error) {
       this.localNode.fail(error);
     }
-    // The flap detector finds links that keep reconnecting. The incarnation, an id that changes with each process
-    // start, lets it tell such a link from a restart.
     partitionDetector.onHello(hello.node, hello.incarnation, this.#options.clock.now());
     scheduler.scheduleAll();
   }
@@ -76,7 +71,6 @@ export class PeerEvents implements NetworkHandler {
     // `replica.onDisconnected` below clears the leader.
     quiescence.onConnectionChange(node);
     if (connected) {
-      // Count again, per peer, the groups in which that peer's replica lags behind.
       this.#options.laggingFollowers.recount(quiescence.activeReplicas);
       shardMap.onNodeReachable(node);
       // Compare shard maps with the peer, to receive missed updates.
@@ -96,7 +90,6 @@ export class PeerEvents implements NetworkHandler {
     this.#options.admission.onPeerError(node, peerError);
   }
 
-  /** `problem` is the reason why this node cannot listen for peers, or empty if it can. */
   onListenStatus(problem: string | undefined): void {
     this.#options.admission.onListenStatus(problem);
   }
@@ -106,7 +99,6 @@ export class PeerEvents implements NetworkHandler {
     this.#options.scheduler.requestTurn();
   }
 
-  /** `from` is the sender's node id, `head` is the encoded message, and `tail` is the payload that follows it. */
   onFrame(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void {
     const { service, quiescence } = this.#options;
     if (this.localNode.isStopped) return;
@@ -137,7 +129,6 @@ export class PeerEvents implements NetworkHandler {
     let hasMetaLeaderMessage = false;
     for (const incoming of decodeRaftFrame(head, tail.length)) {
       const { message } = incoming;
-      // Messages are addressed by replica id. `nodeOf` returns the id of the replica's node.
       if (nodeOf(message.from) !== from || nodeOf(message.to) !== nodeId)
         throw malformed(
           `message from replica ${message.from} to replica ${message.to} arrived on the wrong connection`,
@@ -152,8 +143,6 @@ export class PeerEvents implements NetworkHandler {
       if (termError !== null) throw malformed(termError);
       if (!admission.isParticipating || !lifecycle.acceptsSender(replica, message)) continue;
       try {
-        // `receive` validates the message and buffers its entries. It returns null if the replica cannot accept entries
-        // now, in which case the leader sends them again later.
         const validated = replica.receive(incoming, tail);
         if (validated === null) continue;
         // A node that is repairing its log tracks the leader's commit index, to learn when it has caught up.
@@ -171,15 +160,12 @@ export class PeerEvents implements NetworkHandler {
     if (hasMetaLeaderMessage) this.#options.tickPacer.onLeaderMessage();
   }
 
-  /** Dispatches control messages, which concern a group but are not Raft messages (ts/proto/control-messages.ts). */
   #onControlMessages(from: number, head: Uint8Array): void {
     const { isParticipating } = this.#options.admission;
     const { lifecycle, descriptorBroadcast, partitionDetector, links } = this.#options;
     for (const message of decodeControlMessages(head)) {
       // The cases before the `isParticipating` check also apply while this node does not participate in Raft, for
-      // example during log repair. The node still routes client requests then, and so needs the shard descriptors (key
-      // ranges, members and leaders). A digest is a summary of the sender's descriptors, from which missed updates are
-      // detected.
+      // example during log repair. The node still routes client requests then, and so needs the shard descriptors.
       if (message.type === 'descriptor') descriptorBroadcast.onDescriptor(message);
       else if (message.type === 'digest') descriptorBroadcast.onDigest(from, message.sums);
       else if (message.type === 'readClock' || message.type === 'clock')

@@ -13,13 +13,12 @@ interface Link {
 }
 
 /**
- * Detects links that break repeatedly. The count starts over when the peer's incarnation (the random id of its current
- * process start) changes, because a restart is not a link failure.
+ * Detects links that break repeatedly. The count starts over when the peer's incarnation changes, because a restart is
+ * not a link failure.
  */
 export class FlapDetector {
   readonly #links = new Map<number, Link>();
 
-  /** Called with each handshake message (hello) from a peer. */
   onHello(node: number, incarnation: string, now: number): void {
     if (this.#links.get(node)?.incarnation !== incarnation)
       this.#links.set(node, { incarnation, firstSeenAt: now, disconnectTimes: [] });

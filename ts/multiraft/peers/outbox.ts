@@ -12,28 +12,23 @@ import type { Network } from '../../transport/network.js';
 import type { RequestTags } from '../request-tags.js';
 
 const ARENA_BYTES = 1024 * 1024;
-// Records (encoded log entries) that are read from disk for a lagging follower are copied into pooled buffers.
-// Allocating new ones would trigger several garbage collections per second, and delay clients. An append that does not
-// fit gets its own buffer.
+// Records that are read from disk for a lagging follower are copied into pooled buffers. Allocating new ones would
+// trigger several garbage collections per second, and delay clients. An append that does not fit gets its own buffer.
 const POOLED_BUFFER_BYTES = 256 * 1024;
 const POOLED_BUFFERS_MAX = 8;
-/**
- * A frame is one network message to a peer. This is the size of its fixed prefix, plus an allowance for the encoding
- * around its list of Raft messages.
- */
+/** The size of a frame's fixed prefix, plus an allowance for the encoding around its list of Raft messages. */
 const FRAME_OVERHEAD_BYTES = PEER_PREFIX_BYTES + 64;
 
 /** The replica whose messages the outbox sends. */
 export interface AppendSource {
   readonly groupId: number;
   /**
-   * Returns whether an append (AppendEntries message) that waited for a disk read is still valid: the replica must
-   * still lead in the append's term, and `epoch`, taken when the append was queued, must still be current.
+   * Returns whether an append that waited for a disk read is still valid: the replica must still lead in the append's
+   * term, and `epoch`, taken when the append was queued, must still be current.
    */
   mayStillSend(append: Append, epoch: number): boolean;
   /** Returns whether the follower has already acknowledged all entries of the append. */
   isAcknowledged(append: Append): boolean;
-  /** The log epoch, which increases whenever entries in the replica's log are replaced. */
   readonly epoch: number;
   /** Returns the records in this range if they were just written, which saves a native call. The bytes are borrowed. */
   submittedRecords(firstIndex: number, lastIndex: number): Uint8Array | undefined;
@@ -62,7 +57,7 @@ interface PeerQueue {
 }
 
 /**
- * Combines the messages that all groups produce in one turn (iteration of the event loop) into one frame per node.
+ * Combines the messages that all groups produce in one turn into one frame per node.
  *
  * The records of an append come from the WAL's cache of recent entries or, for a lagging follower, from disk. During a
  * disk read, the group's later appends to that follower wait, because it would reject them out of order. Heartbeats and
@@ -71,7 +66,6 @@ interface PeerQueue {
 export class Outbox {
   readonly #network: Network;
   readonly #log: LogStore;
-  /** Gives each asynchronous storage request an id (tag), and routes the response to a callback. */
   readonly #tags: RequestTags;
   /** Keyed by node id. */
   readonly #queues = new Map<number, PeerQueue>();

@@ -31,7 +31,6 @@ export type ConnectivityMessage = ControlMessage & { type: 'unreachableCount' | 
 
 export interface PartitionDetectorOptions {
   readonly nodeId: number;
-  /** This node's replica of the meta group, the Raft group whose configuration lists all nodes of the cluster. */
   readonly metaReplica: Replica;
   readonly controlMessages: ControlMessageSender;
   readonly logger: Logger;
@@ -61,7 +60,7 @@ export class PartitionDetector {
   readonly #brokenAt = new Map<number, number>();
   /** The peers that were disconnected at the last check. */
   #disconnectedPeers: readonly number[] = [];
-  /** The log index of the meta group's configuration (the list of nodes) to which the counts refer. */
+  /** The log index of the meta group's configuration to which the counts refer. */
   #confIndex = 0;
   #lastCheckAt = 0;
 
@@ -163,8 +162,7 @@ export class PartitionDetector {
     const betterVoters = replica.latestConf.voters.filter(
       (replicaId) => countOf(replicaId) < ownCount && !isUnhealthy(replica.healthOf(replicaId)),
     );
-    // `some` stops at the first voter to which a transfer can start. `schedule` then has the event loop process the
-    // replica.
+    // `some` stops at the first voter to which a transfer can start.
     if (
       betterVoters.sort((a, b) => countOf(a) - countOf(b)).some((transferee) => replica.transferLeadership(transferee))
     )

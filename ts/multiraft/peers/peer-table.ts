@@ -11,17 +11,13 @@ const UNKNOWN_PEER: PeerInfo = {
   error: null,
 };
 
-/** The details from a peer's last hello (its handshake message), and its current connection error. */
+/** The details from a peer's last hello, and its current connection error. */
 export interface PeerInfo {
   clientAddress?: string | undefined;
   /** The peer's location, such as its machine and zone. */
   labels: Labels;
-  /** The random id of the peer's data directory. */
   directoryId?: string;
-  /**
-   * The highest feature level (version of replicated behaviour) that the peer supports, or zero if it has not sent a
-   * hello.
-   */
+  /** The highest feature level that the peer supports, or zero if it has not sent a hello. */
   levelMax: number;
   /** True while the peer is repairing a damaged log, and does not vote. */
   isRepairing: boolean;
@@ -31,8 +27,7 @@ export interface PeerInfo {
 
 /**
  * Tracks what each peer has reported about itself, and how long it has been disconnected. The keys are node ids. They
- * have the type `ReplicaId` because a node's id is also its replica id in the meta group, the Raft group that has a
- * replica on every node.
+ * have the type `ReplicaId` because a node's id is also its replica id in the meta group.
  */
 export class PeerTable {
   readonly peers = new Map<ReplicaId, PeerInfo>();

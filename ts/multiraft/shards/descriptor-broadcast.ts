@@ -37,9 +37,9 @@ interface BroadcastState {
 }
 
 /**
- * Keeps the shard maps of all nodes current. A shard map is a node's cache of *descriptors*, each with one shard's key
- * range, members and leader. A leader broadcasts its shard's descriptor whenever it changes. *Anti-entropy* repairs
- * lost broadcasts: the descriptors are divided into buckets, and nodes compare the digests (hashes) of those.
+ * Keeps the shard maps of all nodes current. A leader broadcasts its shard's descriptor whenever it changes.
+ * Anti-entropy repairs lost broadcasts: the descriptors are divided into buckets, and nodes compare the digests
+ * (hashes) of those.
  */
 export class DescriptorBroadcast {
   readonly #options: DescriptorBroadcastOptions;
@@ -56,7 +56,7 @@ export class DescriptorBroadcast {
 
   /**
    * Updates the size classes of the shards that this node leads, at most once per `MEASURE_INTERVAL_MS`. Called on each
-   * tick. An *established* leader is one that has applied its no-op entry.
+   * tick.
    */
   measureSizes(now: number, activeReplicas: Iterable<Replica>): void {
     if (now - this.#measuredAt < MEASURE_INTERVAL_MS) return;
@@ -148,10 +148,7 @@ export class DescriptorBroadcast {
     for (const peer of connectedPeers()) controlMessages.send(peer, { type: 'descriptor', ...merged });
   }
 
-  /**
-   * Returns null if the replica has no state yet. The result's `system` marks the group that holds cluster metadata
-   * instead of user keys, and `origin` describes the split that created the shard.
-   */
+  /** Returns null if the replica has no state yet. */
   #buildDescriptor({ groupId, conf, confIndex, appliedIndex }: Replica, term: number): ShardDescriptor | null {
     const range = this.#options.stateMachine.keyRange(groupId);
     if (range === null) return null;

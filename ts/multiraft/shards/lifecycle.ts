@@ -56,16 +56,11 @@ const MEMBERSHIP_CHECK_INTERVAL_MS = 1_000;
 const NO_KEY = new Uint8Array(0);
 
 /**
- * Creates and destroys the shard replicas on this node. The replica of the *meta group*, which stores the cluster's
- * metadata, always exists and is not managed here.
+ * Creates and destroys the shard replicas on this node. The meta group's replica always exists and is not managed here.
  *
- * A replica is created on request of its group's leader, or when a local *parent* group splits off part of its key
- * range into a *child* group. It is destroyed after a membership change has removed it, and its id is never used again.
- * A *tombstone* is the durable record of such an id.
- * A *lost* replica may have lost data, and stays stopped until its group has removed it.
- *
- * A replica id combines the node id with an *ordinal*, which is zero for a group's original members and grows with each
- * addition. A later replica on the same node thus has a higher id. Zero stands for no replica.
+ * A replica is created on request of its group's leader, or by a local split. It is destroyed after a membership change
+ * has removed it, and its id is never used again. A *lost* replica may have lost data, and stays stopped until its
+ * group has removed it.
  *
  * SAFETY: a replica was removed, but some node does not know that yet.
  * Claim:   no replica ever votes or acknowledges under that id again.
@@ -374,7 +369,6 @@ export class ReplicaLifecycle {
   #deleteReplica(group: number, replicaId: ReplicaId): void {
     const { storage, tags } = this.#options;
     this.#deleting.add(group);
-    // `tag` identifies the callback that receives the storage engine's response.
     const tag = tags.register((error) => {
       // Deletion fails while a snapshot of the group is being installed, or if the disk is full.
       if (error !== undefined) {
@@ -426,8 +420,7 @@ export class ReplicaLifecycle {
     const { storage, nodeId, scheduler } = this.#options;
     const metaReplica = scheduler.find(META_GROUP);
     if (metaReplica === undefined || metaReplica.appliedIndex < metaReplica.commitIndex) return null;
-    // A replica id combines a node id with an ordinal. The first shard inherits the meta group's ids, whose ordinal is
-    // zero.
+    // The first shard inherits the meta group's ids, whose ordinal is zero.
     return storage.stateMachine.keyRange(META_GROUP)?.system === true ? makeReplicaId(nodeId, 0) : 0;
   }
 

@@ -23,8 +23,8 @@ const REPORT_INTERVAL_MS = 1_000;
 //          too, the operator must run `eraft recover`.
 // Tested:  test/integration/embed/data-dir.test.ts
 /**
- * The *lost* replicas of this node: those that may have lost data. Reports each to its Raft group (one group per shard)
- * until the group has removed it.
+ * The *lost* replicas of this node: those that may have lost data. Reports each to its Raft group until the group has
+ * removed it.
  */
 export class LostReplicas {
   readonly #options: LostReplicasOptions;

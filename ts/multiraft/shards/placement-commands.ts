@@ -33,7 +33,6 @@ export class PlacementCommandHandler {
     const replica = find(command.group);
     if (replica?.role !== 'leader') return false;
     let isUpToDate = true;
-    // A split moves the keys from `key` upwards to a new group with the id `id`. `origin` records the reason for it.
     if (command.type === 'split') isUpToDate = !shardMap.find(command.id) && this.#hasExpectedEnd(command);
     if (command.type === 'split' && isUpToDate)
       replica.split(Buffer.from(command.key, 'latin1'), command.id, command.origin);

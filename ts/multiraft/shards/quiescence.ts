@@ -1,9 +1,5 @@
-// An idle Raft group *quiesces*, as in CockroachDB: its replicas stop ticking and exchanging heartbeats, so that a node
-// can host many groups. New work *unquiesces* it. The leader sends `quiesce`, and each follower agrees with `quiesced`.
-// These are *control messages*, which nodes exchange outside the Raft protocol.
-//
-// `replica.leader` and the members of a configuration are replica ids, which `nodeOf` maps to node ids. A leader of 0
-// means that none is known.
+// Idle groups quiesce, as in CockroachDB, so that a node can host many groups. The leader sends `quiesce`, and each
+// follower agrees with `quiesced`.
 import type { Clock } from '../../base/clock.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
 import { nodeOf } from '../../proto/replica-ids.js';
@@ -146,13 +142,12 @@ export class Quiescence {
   /**
    * Quiesces idle groups, sends keep-alives and checks the liveness of leaders. Runs before the replicas tick.
    * @param nextDelayMs - How much later than usual the next tick may come. A check that is due by then runs now.
-   * @param mayQuiesce - Returns false for the cluster's metadata group, which always stays active.
+   * @param mayQuiesce - Returns false for the meta group, which always stays active.
    */
   tick(now: number, nextDelayMs: number, mayQuiesce: (replica: Replica) => boolean): void {
     for (const replica of this.activeReplicas) {
       const { lastIndex: index } = replica;
       const idle = this.#idlePeriods.get(replica);
-      // `canQuiesce` is true only for an idle leader whose connected followers have the whole log.
       if (!mayQuiesce(replica) || !replica.canQuiesce) this.#idlePeriods.delete(replica);
       else if (idle?.index !== index) this.#idlePeriods.set(replica, { since: now, index });
       else if (now - idle.since >= IDLE_MS) this.#requestQuiesce(replica, now);
@@ -207,7 +202,6 @@ export class Quiescence {
     this.#idlePeriods.set(replica, { since: now, index });
     const peers = [...conf.members.keys()].filter((id) => id !== replica.replicaId).map(nodeOf);
     const pendingNodes = new Set(peers.filter((peer) => this.#options.isConnected(peer)));
-    // `voteResult` serves as a quorum test below: it returns 'won' if the predicate holds for a quorum.
     const isReachable = (id: number): boolean => id === replica.replicaId || pendingNodes.has(nodeOf(id));
     // Without a reachable quorum, stay active so that check-quorum makes the leader step down.
     if (replica.latestConf.voteResult(isReachable) !== 'won') return;

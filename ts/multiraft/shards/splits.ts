@@ -1,5 +1,4 @@
-// A split divides a shard at a key. It is an entry in the log of the *parent* group, which keeps the lower keys. A new
-// *child* group, with replicas on the same nodes, receives the others.
+// A split is an entry in the parent's log. The child's replicas are on the same nodes as the parent's.
 import type { GroupConf } from '../../proto/group-conf.js';
 import { makeReplicaId } from '../../proto/replica-ids.js';
 import type { ShardOrigin } from '../../proto/splitting.js';
@@ -64,8 +63,8 @@ export class SplitTracker {
 /**
  * Returns the first configuration of a split child. Its members have the same ids and roles as in `conf`, the parent's
  * configuration. Node details (data directory ids and addresses) and the thresholds for automatic splits are cleared,
- * because only the meta group, which holds the cluster's metadata, stores them. The verdict of the
- * consistency checks is kept, because each replica of the child starts with the data of the parent's replica.
+ * because only the meta group stores them. The verdict of the consistency checks is kept, because each replica of the
+ * child starts with the data of the parent's replica.
  *
  * @param parent - The parent's group id.
  * @param origin - Records which shard was split, and why.
@@ -76,8 +75,8 @@ export function childConf(conf: GroupConf, parent: number, origin: ShardOrigin):
     ...conf,
     backup: undefined,
     members: new Map(members),
-    // `nextId` must be above the replica ids of all members. A replica id has an ordinal in its high part and the node
-    // id in its low part. A group's initial members have ordinal 0, so later ones start at 1.
+    // `nextId` must be above the replica ids of all members. A group's initial members have ordinal 0, so later ones
+    // start at 1.
     nextId: Math.max(conf.nextId ?? 0, makeReplicaId(/* node */ 0, /* ordinal */ 1)),
     parent,
     origin,

@@ -12,12 +12,9 @@ export interface OfferedSnapshot extends SnapshotPosition {
 
 /** A snapshot that is complete, durable and verified. */
 export interface SnapshotInfo extends OfferedSnapshot {
-  /**
-   * The log time of the last entry that it covers, in milliseconds. Log time is a clock that the leader stores in each
-   * entry.
-   */
+  /** The log time of the last entry that it covers, in milliseconds. */
   readonly time: number;
-  /** The lowest revision (command sequence number) that a command after the snapshot can have. */
+  /** The lowest revision that a command after the snapshot can have. */
   readonly nextRevision: number;
   /** The group's encoded membership configuration, as the snapshot's creator knew it, if it had one. */
   readonly conf?: Uint8Array;
@@ -45,8 +42,8 @@ export interface SnapshotFiles {
   create(done: Callback<SnapshotInfo>): void;
   /**
    * Opens a snapshot as a stream for a backup, without storing a file, and passes the stream id to `done`.
-   * @param source - The stream contains the state of shard `group` in the cross-shard snapshot `snapshotId`, a
-   *   point-in-time view of several shards. Without that id, it contains the applied state.
+   * @param source - The stream contains the state of shard `group` in the cross-shard snapshot `snapshotId`. Without
+   *   that id, it contains the applied state.
    */
   openStream(
     done: Callback<number>,

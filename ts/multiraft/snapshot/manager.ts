@@ -51,7 +51,6 @@ export interface SnapshotTarget {
   /** The id of the replica's Raft group. */
   readonly group: number;
   readonly raft: RaftNode;
-  /** Applies committed entries to the state machine, in batches that may run on a background thread. */
   readonly applier: Applier;
   /** Returns the log index of the current configuration. */
   readonly confIndex: () => number;

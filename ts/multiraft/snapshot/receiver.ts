@@ -91,7 +91,6 @@ export class SnapshotReceiver {
     const incoming: IncomingTransfer = { from, offer, nextChunk: undefined, pendingChunks: 0 };
     this.#incoming = incoming;
     this.#options.files.receive({ index, term, id, chunks: chunkCount, bytes }, (error, nextChunk) => {
-      // `nextChunk` is null after an error.
       if (nextChunk === null || this.#incoming !== incoming) {
         this.#abandon(incoming, error);
         return;
@@ -172,7 +171,6 @@ export class SnapshotReceiver {
    */
   #checkOffer(from: number, { term, index }: SnapshotOffer): { code: ErrorCode; reason: string } | undefined {
     const { raft } = this.#options;
-    // `raft.leader` is a replica id, from which `nodeOf` extracts the node id.
     if (term !== raft.term || nodeOf(raft.leader) !== from)
       return { code: 'ERAFT_NOT_LEADER', reason: 'the follower has a different term or leader' };
     if (index <= raft.commit)

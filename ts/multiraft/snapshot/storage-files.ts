@@ -4,10 +4,7 @@ import type { SnapshotStore } from '../../storage/index.js';
 import type { RequestTags } from '../request-tags.js';
 import type { Callback, OfferedSnapshot, SnapshotFiles, SnapshotInfo } from './files.js';
 
-/**
- * Implements `SnapshotFiles` on the native storage engine; files.ts documents the methods. Each asynchronous request
- * carries a numeric tag, by which `RequestTags` finds the callback for its response.
- */
+/** Implements `SnapshotFiles` on the native storage engine; files.ts documents the methods. */
 export class StorageSnapshotFiles implements SnapshotFiles {
   readonly #store: SnapshotStore;
   readonly #groupId: number;
@@ -38,10 +35,6 @@ export class StorageSnapshotFiles implements SnapshotFiles {
     );
   }
 
-  /**
-   * Opens a stream of `group`'s state for a backup, and passes the stream id to `done`. `snapshotId` selects a
-   * point-in-time view of several shards (not a Raft snapshot), or the current applied state if it is undefined.
-   */
   openStream(
     done: Callback<number>,
     { snapshotId, group, content }: { snapshotId: number | undefined; group: number; content: Uint8Array },
@@ -61,9 +54,6 @@ export class StorageSnapshotFiles implements SnapshotFiles {
     this.#store.readChunk(id, chunk, this.#tagFor(done, copy));
   }
 
-  /**
-   * Starts or resumes receiving a snapshot. Like `receiveChunk`, it passes the next missing chunk's number to `done`.
-   */
   receive(offered: OfferedSnapshot, done: Callback<number>): void {
     this.#store.beginReceive(this.#groupId, offered, this.#tagFor(done, readU32));
   }
@@ -72,7 +62,6 @@ export class StorageSnapshotFiles implements SnapshotFiles {
     this.#store.receiveChunk(this.#groupId, chunk, bytes, /* start */ 0, bytes.length, this.#tagFor(done, readU32));
   }
 
-  /** `conf` is the encoded Raft configuration to save with the snapshot. */
   install({ index, term }: SnapshotPosition, conf: Uint8Array, done: Callback<true>): void {
     const tag = this.#tagFor(done, () => true as const);
     this.#store.install(this.#groupId, index, term, tag, conf);

@@ -2,10 +2,7 @@ import type { SnapshotInfo } from './files.js';
 
 /** Snapshot metrics. The cumulative ones are totals of all replicas on this node since the process started. */
 export interface SnapshotCounts {
-  /**
-   * The log index of the latest snapshot of the meta group (the Raft group with the cluster's metadata), or 0 if there
-   * is none.
-   */
+  /** The log index of the latest snapshot of the meta group, or 0 if there is none. */
   readonly snapshotIndex: number;
   /** The size of the meta group's latest snapshot, or 0 if there is none. */
   readonly snapshotBytes: number;
