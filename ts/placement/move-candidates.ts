@@ -1,10 +1,6 @@
-import type { CandidateNode } from './candidate-nodes.js';
 import type { TargetPlacement } from './target-placement.js';
 
-/**
- * The shards whose replica the placement planner (balance.ts) can move off one node. Each shard is
- * represented by its `TargetPlacement`, its planned nodes.
- */
+/** The shards whose replica the placement planner (balance.ts) can move off one node. */
 export class MoveCandidates implements Iterable<TargetPlacement> {
   readonly #placements: TargetPlacement[] = [];
   #cursor = 0;
@@ -35,17 +31,5 @@ export class MoveCandidates implements Iterable<TargetPlacement> {
     const index = this.#placements[this.#cursor] === placement ? this.#cursor : this.#placements.indexOf(placement);
     const last = this.#placements.pop();
     if (last !== undefined && last !== placement) this.#placements[index] = last;
-  }
-}
-
-export class MoveCandidatesByNode {
-  readonly #byNode = new Map<CandidateNode, MoveCandidates>();
-
-  forNode(node: CandidateNode): MoveCandidates {
-    const existing = this.#byNode.get(node);
-    if (existing !== undefined) return existing;
-    const candidates = new MoveCandidates();
-    this.#byNode.set(node, candidates);
-    return candidates;
   }
 }

@@ -46,10 +46,10 @@ function leaderProgressStatus(id: ReplicaId, { durable, last }: RaftLog): Progre
  */
 export class Progress {
   readonly id: ReplicaId;
-  /** The replication session. It is unique within the term, so replies from before a progress reset can be ignored. */
+  /** The replication session. */
   readonly session: number;
   readonly inflights: Inflights;
-  /** The latest read round (the number of a batch of ReadIndex reads) that was sent to the follower. */
+  /** The latest read round that was sent to the follower. */
   sentRound = 0;
   /** The latest read round that the follower has echoed. */
   ackedRound = 0;
@@ -268,19 +268,10 @@ export class Progress {
   }
 
   status(beyondRetention: boolean): ProgressStatus {
-    const { id, match, next, reachable: active, inflights } = this;
+    const { id, state, match, next, reachable: active } = this;
     const snapshotIndex = this.#offeredSnapshot?.index ?? 0;
-    const inflight = { inflightMessages: inflights.count, inflightBytes: inflights.bytes };
-    return {
-      id,
-      state: this.#state,
-      match,
-      next,
-      active,
-      beyondRetention,
-      snapshotIndex,
-      ...inflight,
-    };
+    const { count: inflightMessages, bytes: inflightBytes } = this.inflights;
+    return { id, state, match, next, active, beyondRetention, snapshotIndex, inflightMessages, inflightBytes };
   }
 
   get offeredSnapshot(): SnapshotPosition | null {
@@ -437,10 +428,7 @@ export class ProgressTracker {
     return this.#all.values();
   }
 
-  /**
-   * The highest session number that was assigned in this term. Each new `Progress` gets the next number, and the
-   * follower's replies echo it, so that replies from before a reset can be ignored.
-   */
+  /** The highest session number that was assigned in this term. */
   get lastSession(): number {
     return this.#lastSession;
   }
@@ -463,10 +451,6 @@ export class ProgressTracker {
     for (const id of [...confs.current.allVoters, ...committed.allVoters, ...committed.learners]) {
       if (id !== this.#config.id && !this.#byId.has(id)) this.resetProgress(id);
     }
-    this.#onFollowersChanged();
-  }
-
-  #onFollowersChanged(): void {
     this.#all = [...this.#byId.values()];
   }
 
@@ -476,7 +460,7 @@ export class ProgressTracker {
     const { inflightMessagesMax, inflightBytesMax } = this.#config;
     const inflights = new Inflights(inflightMessagesMax, inflightBytesMax);
     this.#byId.set(id, new Progress(id, this.#lastSession, this.#log.last + 1, inflights));
-    this.#onFollowersChanged();
+    this.#all = [...this.#byId.values()];
   }
 
   updateHealth(follower: Progress, health: Health): void {

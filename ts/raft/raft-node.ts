@@ -129,10 +129,7 @@ export class RaftNode {
     return this.#log.durable;
   }
 
-  /**
-   * The log epoch, which increases whenever entries are replaced. An index and term that were read in an earlier epoch
-   * must be checked again.
-   */
+  /** An index and term that were read in an earlier epoch must be checked again. */
   get epoch(): number {
     return this.#log.epoch;
   }
@@ -515,9 +512,7 @@ export class RaftNode {
    * eligible.
    */
   transferLeadership(): boolean {
-    return (
-      this.#leaderState?.transferLeadership('full', this.#candidateState.health, /* ignoreBackoff */ true) ?? false
-    );
+    return this.#leaderState?.transferLeadership('full', this.health, /* ignoreBackoff */ true) ?? false;
   }
 
   /**
@@ -525,9 +520,7 @@ export class RaftNode {
    * the follower is not eligible, or the backoff after a failed transfer has not elapsed.
    */
   transferLeadershipTo(id: ReplicaId): boolean {
-    return (
-      this.#leaderState?.transferLeadership('full', this.#candidateState.health, /* ignoreBackoff */ false, id) ?? false
-    );
+    return this.#leaderState?.transferLeadership('full', this.health, /* ignoreBackoff */ false, id) ?? false;
   }
 
   /**

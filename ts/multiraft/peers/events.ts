@@ -1,7 +1,4 @@
-import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import type { Logger } from '../../base/logger.js';
-import type { ShardMapCache } from '../../placement/shard-map-cache.js';
 import { type ControlMessage, decodeControlMessages } from '../../proto/control-messages.js';
 import { decodeRaftFrame, PEER_FRAME } from '../../proto/peer-frames.js';
 import type { PeerHello } from '../../proto/peer-hello.js';
@@ -10,22 +7,11 @@ import { decodeSnapshotFrame } from '../../proto/snapshot-frames.js';
 import { malformed } from '../../proto/table-reader.js';
 import type { JoinConnection, NetworkHandler } from '../../transport/network.js';
 import type { PeerError, Refusal } from '../../transport/peer-error.js';
-import type { ConsistencyChecker } from '../consistency/checker.js';
+import type { Components } from '../components.js';
 import type { MultiRaftService } from '../dependencies.js';
-import type { Admission } from '../membership/admission.js';
 import { hasLostPosition } from '../membership/durable-position.js';
-import type { Replica } from '../replica.js';
-import type { Scheduler } from '../scheduler.js';
-import type { DescriptorBroadcast } from '../shards/descriptor-broadcast.js';
-import type { ReplicaLifecycle } from '../shards/lifecycle.js';
-import type { PlacementCommandHandler } from '../shards/placement-commands.js';
-import type { QuiesceMessage, Quiescence } from '../shards/quiescence.js';
+import type { QuiesceMessage } from '../shards/quiescence.js';
 import type { TickPacer } from '../tick-pacer.js';
-import type { LaggingFollowers } from './catch-up.js';
-import type { LinkMonitor } from './link-monitor.js';
-import type { PartitionDetector } from './partial-partition.js';
-import type { PeerTable } from './peer-table.js';
-import type { WallClocks } from './wall-clocks.js';
 
 export interface LocalNode {
   readonly isStopped: boolean;
@@ -33,33 +19,14 @@ export interface LocalNode {
   fail(error: unknown): void;
 }
 
-/** The components to which network events are routed. */
-export interface PeerEventsOptions {
-  readonly nodeId: number;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  readonly admission: Admission;
-  readonly peerTable: PeerTable;
-  readonly metaReplica: Replica;
-  readonly scheduler: Scheduler;
+interface PeerEventsOptions extends Components {
   readonly tickPacer: TickPacer;
-  readonly lifecycle: ReplicaLifecycle;
-  readonly quiescence: Quiescence;
-  readonly shardMap: ShardMapCache;
-  readonly descriptorBroadcast: DescriptorBroadcast;
-  readonly placementCommands: PlacementCommandHandler;
-  readonly consistencyChecker: ConsistencyChecker;
-  readonly partitionDetector: PartitionDetector;
-  readonly links: LinkMonitor;
-  readonly wallClocks: WallClocks;
-  readonly laggingFollowers: LaggingFollowers;
-  /** The layer above Raft, which handles forwarded client requests and join requests. */
   readonly service: MultiRaftService;
 }
 
 /**
- * Implements the network's callbacks for `MultiRaft`: routes handshake messages (hellos), connection changes and frames
- * to the components that handle them.
+ * Implements the network's callbacks for `MultiRaft`: routes hellos, connection changes and frames to the components
+ * that handle them.
  */
 export class PeerEvents implements NetworkHandler {
   readonly localNode: LocalNode;
@@ -75,9 +42,6 @@ export class PeerEvents implements NetworkHandler {
     return { ...admission.hello(to), knownDurablePosition: links.durablePositionOf(to) };
   }
 
-  /**
-   * Returns null to accept a peer. `dialled` is the id of the node that this node dialled, or null if the peer dialled.
-   */
   validateHello(hello: PeerHello, dialled: number | null): Refusal | null {
     const reason = this.#options.metaReplica.checkTerm(hello.term);
     if (reason === null) return this.#options.admission.validateHello(hello, dialled);
@@ -95,8 +59,6 @@ export class PeerEvents implements NetworkHandler {
     } catch (error) {
       this.localNode.fail(error);
     }
-    // The flap detector finds links that keep reconnecting. The incarnation, an id that changes with each process
-    // start, lets it tell such a link from a restart.
     partitionDetector.onHello(hello.node, hello.incarnation, this.#options.clock.now());
     scheduler.scheduleAll();
   }
@@ -109,7 +71,6 @@ export class PeerEvents implements NetworkHandler {
     // `replica.onDisconnected` below clears the leader.
     quiescence.onConnectionChange(node);
     if (connected) {
-      // Count again, per peer, the groups in which that peer's replica lags behind.
       this.#options.laggingFollowers.recount(quiescence.activeReplicas);
       shardMap.onNodeReachable(node);
       // Compare shard maps with the peer, to receive missed updates.
@@ -129,7 +90,6 @@ export class PeerEvents implements NetworkHandler {
     this.#options.admission.onPeerError(node, peerError);
   }
 
-  /** `problem` is the reason why this node cannot listen for peers, or empty if it can. */
   onListenStatus(problem: string | undefined): void {
     this.#options.admission.onListenStatus(problem);
   }
@@ -139,7 +99,6 @@ export class PeerEvents implements NetworkHandler {
     this.#options.scheduler.requestTurn();
   }
 
-  /** `from` is the sender's node id, `head` is the encoded message, and `tail` is the payload that follows it. */
   onFrame(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void {
     const { service, quiescence } = this.#options;
     if (this.localNode.isStopped) return;
@@ -170,7 +129,6 @@ export class PeerEvents implements NetworkHandler {
     let hasMetaLeaderMessage = false;
     for (const incoming of decodeRaftFrame(head, tail.length)) {
       const { message } = incoming;
-      // Messages are addressed by replica id. `nodeOf` returns the id of the replica's node.
       if (nodeOf(message.from) !== from || nodeOf(message.to) !== nodeId)
         throw malformed(
           `message from replica ${message.from} to replica ${message.to} arrived on the wrong connection`,
@@ -185,8 +143,6 @@ export class PeerEvents implements NetworkHandler {
       if (termError !== null) throw malformed(termError);
       if (!admission.isParticipating || !lifecycle.acceptsSender(replica, message)) continue;
       try {
-        // `receive` validates the message and buffers its entries. It returns null if the replica cannot accept entries
-        // now, in which case the leader sends them again later.
         const validated = replica.receive(incoming, tail);
         if (validated === null) continue;
         // A node that is repairing its log tracks the leader's commit index, to learn when it has caught up.
@@ -204,15 +160,12 @@ export class PeerEvents implements NetworkHandler {
     if (hasMetaLeaderMessage) this.#options.tickPacer.onLeaderMessage();
   }
 
-  /** Dispatches control messages, which concern a group but are not Raft messages (ts/proto/control-messages.ts). */
   #onControlMessages(from: number, head: Uint8Array): void {
     const { isParticipating } = this.#options.admission;
     const { lifecycle, descriptorBroadcast, partitionDetector, links } = this.#options;
     for (const message of decodeControlMessages(head)) {
       // The cases before the `isParticipating` check also apply while this node does not participate in Raft, for
-      // example during log repair. The node still routes client requests then, and so needs the shard descriptors (key
-      // ranges, members and leaders). A digest is a summary of the sender's descriptors, from which missed updates are
-      // detected.
+      // example during log repair. The node still routes client requests then, and so needs the shard descriptors.
       if (message.type === 'descriptor') descriptorBroadcast.onDescriptor(message);
       else if (message.type === 'digest') descriptorBroadcast.onDigest(from, message.sums);
       else if (message.type === 'readClock' || message.type === 'clock')
@@ -258,7 +211,7 @@ export class PeerEvents implements NetworkHandler {
     const { scheduler, quiescence } = this.#options;
     const replica = scheduler.find(frame.group);
     if (replica === undefined || !this.#options.admission.isParticipating) return;
-    replica.onSnapshotFrame(from, frame, tail);
+    replica.snapshots.onFrame(from, frame, tail);
     quiescence.unquiesce(replica);
     // Process the replica in the turn that `onFrame` requests.
     scheduler.enqueue(replica);

@@ -51,7 +51,6 @@ export interface SnapshotTarget {
   /** The id of the replica's Raft group. */
   readonly group: number;
   readonly raft: RaftNode;
-  /** Applies committed entries to the state machine, in batches that may run on a background thread. */
   readonly applier: Applier;
   /** Returns the log index of the current configuration. */
   readonly confIndex: () => number;
@@ -87,36 +86,11 @@ export class SnapshotManager {
   #stopped = false;
 
   constructor(target: SnapshotTarget, options: SnapshotManagerOptions) {
-    const { group, raft, confIndex, isDiverged } = target;
-    const { files, network, clock, random, logger, limits, snapshotTraffic, requestNetworkFlush } = options;
     this.#target = target;
     this.#options = options;
-    this.files = files;
-    this.#sender = new SnapshotSender({
-      group,
-      raft,
-      files,
-      network,
-      clock,
-      random,
-      logger,
-      limits,
-      snapshotTraffic,
-      confIndex,
-      isDiverged,
-      requestNetworkFlush,
-      requestSnapshot: () => this.#createForFollower(),
-    });
-    this.#receiver = new SnapshotReceiver({
-      group,
-      raft,
-      files,
-      snapshotTraffic,
-      network,
-      clock,
-      logger,
-      requestNetworkFlush,
-    });
+    this.files = options.files;
+    this.#sender = new SnapshotSender({ ...options, ...target, requestSnapshot: () => this.#createForFollower() });
+    this.#receiver = new SnapshotReceiver({ ...options, ...target });
   }
 
   /** The most recently created or received snapshot, or null if there is none. */
