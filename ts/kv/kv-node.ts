@@ -12,7 +12,6 @@ import type { Storage } from '../storage/index.js';
 import { mergeTlsStatus } from '../tls/status.js';
 import type { TlsContext } from '../tls/tls.js';
 import type { Network } from '../transport/network.js';
-import { SnapshotHandler } from './backup/snapshot-handler.js';
 import { type JoinResult, openDataDir } from './data-dir.js';
 import {
   createBusyPoller,
@@ -121,7 +120,7 @@ export class KvNode {
         replicas: multiRaft,
         metaReplica,
         shardMap,
-        snapshots: new SnapshotHandler(multiRaft),
+        snapshots: multiRaft,
         tags,
         bufferPool,
         wallClocks,

@@ -46,7 +46,7 @@ import { FRAME, frameBody, META_GROUP } from '../proto/frame.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
 import { encodeShardMap, type ShardMap } from '../proto/shard-map.js';
 import type { ReplicaId } from '../raft/messages.js';
-import type { GroupRange, Storage } from '../storage/index.js';
+import type { Storage } from '../storage/index.js';
 import { clientCertsOf } from '../tls/status.js';
 import type { TlsContext } from '../tls/tls.js';
 import type { JoinConnection, Network } from '../transport/network.js';
@@ -63,7 +63,7 @@ import { BackupHandler } from './backup/backup-handler.js';
 import { BackupSource } from './backup/backup-source.js';
 import { CompactionHandler } from './backup/compaction-handler.js';
 import { ContinuousBackup } from './backup/continuous-backup.js';
-import type { SnapshotHandler } from './backup/snapshot-handler.js';
+import type { SnapshotProvider } from './backup/snapshot-stream.js';
 import { clusterKindOf } from './bootstrap-id.js';
 import { SnapshotCoordinator } from './cross-shard-snapshot/coordinator.js';
 import { CrossShardSnapshotHandler } from './cross-shard-snapshot/handler.js';
@@ -77,7 +77,6 @@ import { InternalClient } from './internal-client.js';
 import { LocalShards } from './local-shards.js';
 import { BlockedRequests } from './locks/blocked-requests.js';
 import { LockQueue } from './locks/lock-queue.js';
-import { measureSpan } from './measure-span.js';
 import type { NodeSettings } from './node-options.js';
 import { PageReclaimer } from './page-reclaimer.js';
 import type { PendingRequest } from './pending-request.js';
@@ -100,11 +99,9 @@ import { LeaderTracker } from './routing/leader-tracker.js';
 import { PeerRequesters } from './routing/peer-requesters.js';
 import { Router } from './routing/router.js';
 import { LocalShard } from './shard.js';
-import { SizeSplitCheck } from './split/by-size.js';
 import { LoadMeter } from './split/load-meter.js';
-import { ShardSplitMonitor } from './split/shard-monitor.js';
 import { AutoSplitter } from './split/splitter.js';
-import type { Counters, Gauges } from './status/metrics.js';
+import type { Counters } from './status/metrics.js';
 import { Readiness } from './status/readiness.js';
 import { ShardUsageMonitor } from './status/shard-usage.js';
 import { type FullClusterStatus, type FullNodeStatus, type NodeRole, roleOf } from './status/status.js';
@@ -132,7 +129,7 @@ interface KvServiceDeps {
   readonly metaReplica: ReplicaHandle;
   /** For the placement controller, which merges descriptors into it. All other parts read `cluster.shardMap`. */
   readonly shardMap: ShardMapCache;
-  readonly snapshots: SnapshotHandler;
+  readonly snapshots: SnapshotProvider;
   readonly tags: RequestTags;
   readonly bufferPool: BufferPool;
   readonly wallClocks: WallClocks;
@@ -156,14 +153,13 @@ export class KvService implements MultiRaftService {
   /** Listeners must authorize each request with this object, because `handle` does not check access. */
   readonly access: AccessControl;
   /** Creates Raft snapshots on request. */
-  readonly snapshots: SnapshotHandler;
+  readonly snapshots: SnapshotProvider;
   readonly eventLog: EventLog;
   readonly backupSource: BackupSource;
   readonly cachedReads: CachedReads;
   readonly readRoutes: ReadRoutePublisher;
   readonly #deps: KvServiceDeps;
   readonly #settings: NodeSettings;
-  readonly #cluster: ClusterView;
   readonly #clock: Clock;
   readonly #pools: RequestPools;
   /**
@@ -208,7 +204,6 @@ export class KvService implements MultiRaftService {
     this.nodeId = cluster.nodeId;
     this.#deps = deps;
     this.#settings = settings;
-    this.#cluster = cluster;
     this.#clock = clock;
     const pools = createRequestPools(memoryShares(settings.memoryBytes), limits);
     this.#pools = pools;
@@ -220,11 +215,11 @@ export class KvService implements MultiRaftService {
     // ---- Routing
     const leaders = new LeaderTracker({ cluster, network, clock, counters });
     const forwarder = new Forwarder({ cluster, turns, network, clock, random, limits, pools, counters });
-    const router = new Router({ cluster, clock, counters, leaders, forwarder, onRequest });
+    const onCancel = (requester: Requester, requestId: number): void => this.#dispatcher.recall(requester, requestId);
+    const router = new Router({ cluster, clock, counters, leaders, forwarder, onRequest, onCancel });
     const client = new InternalClient(router);
     const { leaderWaits: leaderWaitPool, parkedReads: parkedPool } = pools;
     const dispatcher = new LeaderDispatcher({ cluster, turns, network, router, forwarder, leaders, leaderWaitPool });
-    router.registerCancel((requester, requestId) => dispatcher.recall(requester, requestId));
     this.#leaders = leaders;
     this.#forwarder = forwarder;
     this.#router = router;
@@ -239,8 +234,8 @@ export class KvService implements MultiRaftService {
     const readExecutor = new ReadExecutor({ cluster, turns, tags, bufferPool, stateMachine }, parkedPool);
     const scanDeps = { cluster, stateMachine, clock, client, forwarder, dispatcher };
     const scans = new ScanHandler(scanDeps, readSnapshotsMax, readSnapshotIdleMs);
-    const participant = new SnapshotParticipant(replicas, client, stateMachine, clock, () => turns.requestTurn());
-    const coordinator = new SnapshotCoordinator(cluster, client, participant, clock, random);
+    const participant = new SnapshotParticipant({ replicas, client, stateMachine, clock, turns });
+    const coordinator = new SnapshotCoordinator({ cluster, client, participant, clock, random });
     const crossShardSnapshots = new CrossShardSnapshotHandler({
       cluster,
       coordinator,
@@ -268,7 +263,10 @@ export class KvService implements MultiRaftService {
     this.#peerRequesters = new PeerRequesters({ network, turns, onCapacity: () => readExecutor.resume() });
     this.cachedReads = new CachedReads({ cluster, stateMachine, counters }, shards);
     this.readRoutes = new ReadRoutePublisher(cluster, counters);
-    const splitter = this.#createSplitter();
+    // A cluster that runs an application's own state machine is never split, because each node needs all commands.
+    const { bootstrapId } = storage.identity;
+    const toSplit = clusterKindOf(bootstrapId) === 'stateMachine' ? new Map() : shards;
+    const splitter = new AutoSplitter({ cluster, turns, tags, stateMachine, clock, logger, limits, client }, toSplit);
 
     // ---- Administration
     this.eventLog = new EventLog({ cluster, client, clock, random, unixMs }, settings.recordsEvents);
@@ -281,28 +279,28 @@ export class KvService implements MultiRaftService {
     );
     this.access = users.access;
     this.snapshots = snapshots;
-    const backupDeps = { cluster, stateMachine, clock, wallClocks, random, client, userStore };
-    this.backupSource = new BackupSource(backupDeps, snapshots, coordinator);
+    const backupDeps = { cluster, stateMachine, clock, wallClocks, random, client, userStore, snapshots, coordinator };
+    this.backupSource = new BackupSource(backupDeps);
     const backups = new BackupHandler({ cluster, clock, forwarder }, this.backupSource);
     const continuousBackup = this.#createContinuousBackup(logger);
     this.#continuousBackup = continuousBackup;
     const compactions = new CompactionHandler({ cluster, clock, client, snapshots });
     const loadReportIntervalMs = deps.cpu?.intervalMs ?? CPU_SAMPLE_INTERVAL_MS;
-    const loadReporter = new LoadReporter(deps.cpu, this.#shards, (report) => commands.sendLoadReport(report));
+    const loadReporter = new LoadReporter({ cpu: deps.cpu, shards, send: (report) => commands.sendLoadReport(report) });
     this.#placement = new PlacementHandler(
       { cluster, turns, stateMachine, network, clock, logger, limits, client, dispatcher, loadReportIntervalMs },
       deps.shardMap,
       segmentBytes,
       (command) => commands.sendPlacementCommand(command),
     );
-    const { bootstrapId } = storage.identity;
     const members = new MembershipHandler(
       { cluster, metaReplica, network, tls, clock, dispatcher, continuousBackup },
       this.#placement,
       bootstrapId,
     );
     const autopilot = new Autopilot({ cluster, metaReplica, network, clock, logger, limits }, this.#placement);
-    this.#statusCollector = this.#createStatusCollector(splitter, users);
+    const usage = new ShardUsageMonitor({ shards, cluster, turns, tags, stateMachine, clock, logger });
+    this.#statusCollector = this.#createStatusCollector(splitter, users, usage);
     this.#readiness = new Readiness({ cluster, clock, canServeUsers: () => users.canServeUsers });
 
     this.#tickers = [
@@ -390,11 +388,9 @@ export class KvService implements MultiRaftService {
     return this.#router.isClosed;
   }
 
-  /**
-   * Empty until the cluster has formed, which means that the log entry that carries the cluster id has been applied.
-   */
+  /** Empty until the cluster has formed. */
   get clusterId(): string {
-    return this.#cluster.membership.clusterId;
+    return this.#deps.cluster.membership.clusterId;
   }
 
   /** The leader of the meta group. */
@@ -414,11 +410,11 @@ export class KvService implements MultiRaftService {
 
   /** This node's copy, which may lack the latest splits. */
   get shardMap(): ShardMap {
-    return this.#cluster.shardMap.map;
+    return this.#deps.cluster.shardMap.map;
   }
 
   get shardCount(): number {
-    return this.#cluster.shardMap.shards.length;
+    return this.#deps.cluster.shardMap.shards.length;
   }
 
   /**
@@ -432,7 +428,7 @@ export class KvService implements MultiRaftService {
 
   /** Returns whether the shard of `key` has no known leader. Always false before the first split. */
   isShardLeaderless(key: Bytes): boolean {
-    const { shardMap } = this.#cluster;
+    const { shardMap } = this.#deps.cluster;
     const shard = shardMap.shards.length > 1 ? shardMap.shardOf(keyText(key)) : undefined;
     return shard !== undefined && shard.leader === undefined;
   }
@@ -486,7 +482,7 @@ export class KvService implements MultiRaftService {
 
   /** This node's Raft role in the meta group, or a state such as 'removed' if it does not participate. */
   get role(): NodeRole {
-    return roleOf(this.#cluster);
+    return roleOf(this.#deps.cluster);
   }
 
   status(): FullNodeStatus {
@@ -514,7 +510,7 @@ export class KvService implements MultiRaftService {
   }
 
   /** The current numbers of pending requests, and their memory, for metrics. */
-  get gauges(): Gauges {
+  get gauges() {
     const { writes, reads, parkedReads, watches, leaderWaits } = this.#pools;
     return {
       proposalsInFlight: writes.items,
@@ -634,7 +630,7 @@ export class KvService implements MultiRaftService {
     backups: BackupHandler,
     compactions: CompactionHandler,
   ): void {
-    const { shardMap } = this.#cluster;
+    const { shardMap } = this.#deps.cluster;
     const router = this.#router;
     const shards = this.#localShards;
     router.register(FRAME.write, (frame, pending) => shards.write(frame, pending));
@@ -749,31 +745,10 @@ export class KvService implements MultiRaftService {
     });
   }
 
-  #createSplitter(): AutoSplitter {
-    const { cluster, turns, tags, storage } = this.#deps;
-    const { stateMachine, identity } = storage;
-    const { logger, limits } = this.#settings;
-    const clock = this.#clock;
-    const createSizeCheck = (group: number, meter: LoadMeter, limitBytes: number) =>
-      new SizeSplitCheck({ turns, tags, stateMachine, clock }, group, meter, limitBytes);
-    const createMonitor = (shard: LocalShard, range: GroupRange) =>
-      new ShardSplitMonitor({ cluster, clock, limits, client: this.#client, createSizeCheck }, shard, range);
-    // A cluster that runs an application's own state machine is never split, because each node needs all commands.
-    const splittableShards = clusterKindOf(identity.bootstrapId) === 'stateMachine' ? new Map() : this.#shards;
-    return new AutoSplitter({ stateMachine, clock, logger, limits, createMonitor }, splittableShards);
-  }
-
-  #createStatusCollector(splitter: AutoSplitter, users: UserHandler): StatusCollector {
-    const { storage, network, certificates, vitals, turns, tags } = this.#deps;
-    const usage = new ShardUsageMonitor({
-      shards: this.#shards,
-      shardMap: this.#cluster.shardMap,
-      clock: this.#clock,
-      logger: this.#settings.logger,
-      measureSpan: (group, first) => measureSpan({ turns, tags, stateMachine: storage.stateMachine }, group, first),
-    });
+  #createStatusCollector(splitter: AutoSplitter, users: UserHandler, usage: ShardUsageMonitor): StatusCollector {
+    const { storage, network, certificates, vitals } = this.#deps;
     return new StatusCollector({
-      cluster: this.#cluster,
+      cluster: this.#deps.cluster,
       stateMachine: storage.stateMachine,
       network,
       clock: this.#clock,

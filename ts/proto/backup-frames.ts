@@ -86,11 +86,30 @@ export function encodeBackupReply(reply: BackupReply, group: number, requestId: 
   return encodeFrame(FRAME.backupChunk, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
-/** Decodes a reply. `data` shares memory with `body`. */
 export function decodeBackupReply(body: Uint8Array): BackupReply {
   const table = new TableReader(body);
   const { start, count } = table.vector(1, 1);
-  return { node: table.u32(0), data: table.bytes.subarray(start, start + count) };
+  return { node: table.u32(0), data: new Uint8Array(table.bytes.subarray(start, start + count)) };
+}
+
+/** Fetches the chunks of a backup with `send`, and cancels the backup if the caller stops early or a request fails. */
+export async function* downloadBackup(
+  { backupId, node, shard }: Omit<FetchChunk, 'action' | 'chunkIndex'>,
+  send: (request: BackupRequest) => Promise<BackupReply>,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  let isComplete = false;
+  try {
+    for (let chunkIndex = 0; ; chunkIndex++) {
+      const reply = await send({ action: 'fetch', backupId, node, chunkIndex, shard });
+      node ??= reply.node;
+      isComplete = reply.data.length === 0;
+      if (isComplete) return;
+      yield reply.data;
+    }
+  } finally {
+    // If this request is lost, the node releases the backup after a timeout.
+    if (!isComplete && node !== undefined) send({ action: 'cancel', backupId, node }).catch(() => undefined);
+  }
 }
 
 /** One node's progress in taking a snapshot and compacting its log on request. */

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../../ts/base/limits.js';
 import { BUILD } from '../../../ts/base/version.js';
-import type { ByteStream } from '../../../ts/kv/backup/backup-source.js';
+import type { ByteStream } from '../../../ts/kv/backup/capture.js';
 import { computeBootstrapId } from '../../../ts/kv/bootstrap-id.js';
 import { KvNode } from '../../../ts/kv/kv-node.js';
 import { encodeGroupConf, initialConf } from '../../../ts/proto/group-conf.js';

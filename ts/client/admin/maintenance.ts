@@ -4,11 +4,10 @@ import { ReadableStream } from 'node:stream/web';
 import { type Clock, type Random, sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import {
-  type BackupReply,
-  type BackupRequest,
   type Compaction,
   decodeBackupReply,
   decodeCompactReply,
+  downloadBackup,
   encodeBackupRequest,
   encodeCompactRequest,
 } from '../../proto/backup-frames.js';
@@ -25,7 +24,10 @@ const POLL_MS_MAX = 1_000;
 
 /** Returns a backup as a stream of bytes. The stream reads one chunk ahead. */
 export function backupStream(requests: AdminRequests, options: CallOptions | undefined): ReadableStream<Uint8Array> {
-  const chunks = backupChunks(requests, options);
+  const chunks = downloadBackup({ backupId: requests.randomJobId() }, (request) => {
+    const [call, frame] = [requests.begin(options), encodeBackupRequest(request)];
+    return call.send('the request for a backup chunk', FRAME.backup, FRAME.backupChunk, frame, decodeBackupReply);
+  });
   return new ReadableStream<Uint8Array>({
     async pull(controller) {
       const { value, done } = await chunks.next();
@@ -36,36 +38,6 @@ export function backupStream(requests: AdminRequests, options: CallOptions | und
       await chunks.return();
     },
   });
-}
-
-async function* backupChunks(
-  requests: AdminRequests,
-  options: CallOptions | undefined,
-): AsyncGenerator<Uint8Array, void, undefined> {
-  const backupId = requests.randomJobId();
-  let node: number | undefined; // The first response names the node that produces the backup.
-  const sendRequest = (request: BackupRequest): Promise<BackupReply> =>
-    requests
-      .begin(options)
-      .send('the request for a backup chunk', FRAME.backup, FRAME.backupChunk, encodeBackupRequest(request), (body) => {
-        const reply = decodeBackupReply(body);
-        // Copy the data, because `body` is valid only during this call.
-        return { ...reply, data: reply.data.slice() };
-      });
-  let isComplete = false;
-  try {
-    for (let chunkIndex = 0; ; chunkIndex++) {
-      const reply = await sendRequest({ action: 'fetch', backupId, node, chunkIndex });
-      node = reply.node;
-      // An empty chunk ends the backup.
-      isComplete = reply.data.length === 0;
-      if (isComplete) return;
-      yield reply.data;
-    }
-  } finally {
-    // If this request is lost, the node releases the backup after a timeout.
-    if (!isComplete && node !== undefined) sendRequest({ action: 'cancel', backupId, node }).catch(() => undefined);
-  }
 }
 
 /**

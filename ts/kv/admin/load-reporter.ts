@@ -3,39 +3,38 @@ import { LOAD_REPORT_LEADERS_MAX, type LoadReport } from '../../proto/control-me
 import { META_GROUP } from '../../proto/frame.js';
 import type { LocalShard } from '../shard.js';
 
+interface LoadReporterDeps {
+  readonly cpu: CpuMonitor | undefined;
+  readonly shards: ReadonlyMap<number, LocalShard>;
+  readonly send: (report: LoadReport) => void;
+}
+
 /** Reports this node's utilization and busiest leaders to the placement controller (ts/placement/leader-load.ts). */
 export class LoadReporter {
-  readonly #cpu: CpuMonitor | undefined;
-  readonly #shards: ReadonlyMap<number, LocalShard>;
-  readonly #send: (report: LoadReport) => void;
+  readonly #deps: LoadReporterDeps;
   /** Each shard's operation count at the last sample. */
   readonly #operations = new WeakMap<LocalShard, number>();
   #sampledAt = Number.NEGATIVE_INFINITY;
 
-  constructor(
-    cpu: CpuMonitor | undefined,
-    shards: ReadonlyMap<number, LocalShard>,
-    send: (report: LoadReport) => void,
-  ) {
-    this.#cpu = cpu;
-    this.#shards = shards;
-    this.#send = send;
+  constructor(deps: LoadReporterDeps) {
+    this.#deps = deps;
   }
 
   tick(now: number): void {
+    const { cpu, shards, send } = this.#deps;
     const elapsedMs = now - this.#sampledAt;
     // A node that has only the meta group can neither give nor take a leader.
-    if (this.#cpu === undefined || this.#shards.size < 2 || elapsedMs < this.#cpu.intervalMs) return;
+    if (cpu === undefined || shards.size < 2 || elapsedMs < cpu.intervalMs) return;
     this.#sampledAt = now;
     const leaders = this.#sampleLeaders(elapsedMs);
-    const utilization = this.#cpu.sample();
+    const utilization = cpu.sample();
     if (utilization !== undefined)
-      this.#send({ type: 'load', group: META_GROUP, utilizationPercent: Math.round(100 * utilization), leaders });
+      send({ type: 'load', group: META_GROUP, utilizationPercent: Math.round(100 * utilization), leaders });
   }
 
   #sampleLeaders(elapsedMs: number): LoadReport['leaders'] {
     const leaders = [];
-    for (const [group, shard] of this.#shards) {
+    for (const [group, shard] of this.#deps.shards) {
       const operations = shard.meter.operations + shard.meter.txnSteps;
       const opsPerSecond = Math.floor((1_000 * (operations - (this.#operations.get(shard) ?? 0))) / elapsedMs);
       this.#operations.set(shard, operations);

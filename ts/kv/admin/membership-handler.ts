@@ -121,7 +121,7 @@ export class MembershipHandler {
     // optional.
     if (request.type === 'join' && request.id === undefined && this.#deps.tls?.isOptional === false)
       throw new EraftError('ERAFT_TLS', 'cannot join without a node certificate. Create one with `eraft cert node`');
-    pending.timeoutReason = this.#changeTimeoutReason(this.#removesNode(request) ? request.id : 0);
+    pending.timeoutReason = this.#changeTimeoutReason(this.#removesNode(request) ? request.id : undefined);
     // From here on, a timeout must report that the change may have been applied.
     pending.markDispatched();
     if (this.#removesNode(request)) this.#startRemoval(request, pending);
@@ -207,8 +207,8 @@ export class MembershipHandler {
     return `${reason}. Start those nodes. If they are permanently lost, use eraft recover; data that only they held is lost`;
   }
 
-  /** @param leavingNode - The node being removed, which does not have to be reachable. Zero if there is none. */
-  #changeTimeoutReason(leavingNode: number): string {
+  /** @param leavingNode - The node being removed, which does not have to be reachable. */
+  #changeTimeoutReason(leavingNode: number | undefined): string {
     const { cluster, network } = this.#deps;
     const unreachable = cluster.membership.ids.filter(
       (id) => id !== cluster.nodeId && id !== leavingNode && !network.connected(id),
@@ -219,7 +219,7 @@ export class MembershipHandler {
   }
 
   #transferLeadershipTo(id: ReplicaId): void {
-    const { cluster } = this.#deps;
+    const { cluster, metaReplica } = this.#deps;
     if (cluster.membership.conf.members.get(id)?.role !== ROLE.voter)
       throw new EraftError(
         'ERAFT_BAD_REQUEST',
@@ -230,12 +230,12 @@ export class MembershipHandler {
         'ERAFT_BAD_REQUEST',
         `cannot transfer leadership to node ${id}: its data has diverged. Rebuild it first: eraft shard rebuild 1 ${id}`,
       );
-    if (!this.#deps.metaReplica.transferLeadership(id))
+    if (!metaReplica.transferLeadership(id))
       throw new EraftError(
         'ERAFT_UNAVAILABLE',
         `cannot transfer leadership to node ${id}: it is unreachable or lagging`,
       );
-    this.#deps.metaReplica.schedule();
+    metaReplica.schedule();
   }
 
   #reply(pending: PendingRequest, conf: GroupConf): void {

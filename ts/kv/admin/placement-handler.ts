@@ -146,15 +146,15 @@ export class PlacementHandler {
     // `move` chooses the nodes of a shard, and `lead` its leader.
     if (request.type !== 'move' && request.type !== 'lead') return `${TIMEOUT_PREFIX}. Retry`;
     const { shard } = request;
-    const descriptor = this.#deps.cluster.shardMap.find(shard);
+    const { cluster } = this.#deps;
+    const descriptor = cluster.shardMap.find(shard);
     if (descriptor !== undefined && descriptor.leader === undefined)
       return `${TIMEOUT_PREFIX}: shard ${shard} has no leader and cannot move while most of its nodes are unreachable. Start those nodes`;
-    if (request.type === 'lead' && this.#deps.cluster.shardMap.find(shard)?.verdict?.diverged.includes(request.node))
+    if (request.type === 'lead' && descriptor?.verdict?.diverged.includes(request.node))
       return `${TIMEOUT_PREFIX}: shard ${shard} has diverged on node ${request.node}. Run eraft shard rebuild ${shard} ${request.node}`;
-    if (request.type === 'lead' && this.#deps.cluster.hasBrokenLink(request.node))
+    if (request.type === 'lead' && cluster.hasBrokenLink(request.node))
       return `${TIMEOUT_PREFIX}: node ${request.node} has, or recently had, a broken link to a peer. Run eraft doctor to find the link`;
-    const { links, shardMap } = this.#deps.cluster;
-    if (request.type === 'lead' && links.fasterLeaders(request.node, shardMap.find(shard)?.nodes ?? []).length > 0)
+    if (request.type === 'lead' && cluster.links.fasterLeaders(request.node, descriptor?.nodes ?? []).length > 0)
       return `${TIMEOUT_PREFIX}: the network of node ${request.node} is, or recently was, too slow for a leader. Run eraft doctor`;
     const nodes = request.type === 'move' ? request.nodes : [request.node];
     const obstacle = nodes.map((id) => this.#ineligibilityReason(id)).find((reason) => reason !== undefined);

@@ -10,7 +10,7 @@
 // data. For peers, see ts/multiraft/membership/admission.ts.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import { type KeyRange, singleKeyRange } from '../../base/key-range.js';
+import { EMPTY_RANGE, type KeyRange, singleKeyRange } from '../../base/key-range.js';
 import type { Pool } from '../../base/pool.js';
 import type { AclScope } from '../../proto/redis-request.js';
 import { NO_RIGHTS, type Whoami } from '../../proto/users.js';
@@ -126,10 +126,7 @@ export const ADMIN: Permission = { right: 'admin' };
  * Read permission for an empty range, required by scripts that declare no keys. Any caller with at least one readable
  * prefix has it.
  */
-export const READ_EMPTY_RANGE: Permission = {
-  right: 'read',
-  keys: { first: new Uint8Array(1), end: new Uint8Array(1) },
-};
+export const READ_EMPTY_RANGE: Permission = { right: 'read', keys: EMPTY_RANGE };
 
 /** Returns the permission for one key. The result may share memory with `key`. */
 export function keyPermission(right: 'read' | 'write', key: Bytes): Permission {

@@ -1,21 +1,16 @@
-import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import type { Logger } from '../../base/logger.js';
-import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
 import type { WallClocks } from '../../multiraft/peers/wall-clocks.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { isDiverged } from '../../proto/group-conf.js';
 import { encodeJson } from '../../proto/json-frames.js';
 import { decodeUsersRequest, type UserChange, type UsersRequest } from '../../proto/users.js';
-import type { KvStateMachine } from '../../storage/index.js';
 import type { RecordEvent } from '../events/event.js';
 import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
 import { AccessControl, type AccessPolicy, ALLOW_ALL_POLICY, ANONYMOUS_USER } from './access-control.js';
 import { Accounts } from './accounts.js';
 import { AuditLog } from './audit.js';
-import { LOAD_DELAY_MS_MAX, UserRefresher } from './user-refresher.js';
-import type { UserStore } from './user-store.js';
+import { LOAD_DELAY_MS_MAX, UserRefresher, type UserRefresherDeps } from './user-refresher.js';
 import { applyUserChange, grantsCertificate, mayRevokeAccess, toUser, type UserTable } from './user-table.js';
 
 export interface UserOptions {
@@ -47,15 +42,9 @@ const CONFIRM_TIMEOUT_MS = 3_000;
 const REFRESH_TIMEOUT_MS = LOAD_DELAY_MS_MAX + 500;
 const ENABLE_CERTIFICATES_ADVICE = 'Restart every node with --tls-client-certs optional (tls.clientCerts)';
 
-interface UserHandlerDeps {
-  readonly cluster: ClusterView;
-  readonly turns: TurnRequests;
+interface UserHandlerDeps extends UserRefresherDeps {
   readonly wallClocks: WallClocks;
-  readonly stateMachine: KvStateMachine;
-  readonly clock: Clock;
-  readonly logger: Logger;
   readonly client: InternalClient;
-  readonly userStore: UserStore;
   readonly recordEvent: RecordEvent;
   /** Returns whether this node asks its clients for certificates. */
   readonly acceptsCertificates: () => boolean;
@@ -84,7 +73,7 @@ export class UserHandler {
 
   constructor(deps: UserHandlerDeps, options: UserOptions) {
     const { auth, rootToken, policy, maxAgeMs } = options;
-    const { cluster, turns, stateMachine, clock, logger, userStore } = deps;
+    const { clock, logger } = deps;
     const unixMs = (): number => deps.wallClocks.now().earliest;
     const accounts = auth ? new Accounts(rootToken, clock, unixMs, maxAgeMs) : undefined;
     this.access = new AccessControl(
@@ -92,8 +81,7 @@ export class UserHandler {
       new AuditLog(logger, clock, deps.recordEvent),
     );
     this.#deps = deps;
-    this.#refresher =
-      accounts && new UserRefresher({ cluster, turns, stateMachine, clock, logger, userStore }, accounts, this.access);
+    this.#refresher = accounts && new UserRefresher(deps, accounts, this.access);
     this.#accounts = accounts;
   }
 

@@ -14,7 +14,7 @@ const LEADER_POLL_MS = 2_000;
 export const LOAD_DELAY_MS_MAX = 1_000;
 const ignore = (): void => undefined;
 
-interface UserRefresherDeps {
+export interface UserRefresherDeps {
   readonly cluster: ClusterView;
   readonly turns: TurnRequests;
   readonly stateMachine: KvStateMachine;

@@ -11,7 +11,8 @@ import { frameBody, META_GROUP } from '../../proto/frame.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { Requester } from '../requester.js';
 import type { Forwarder } from '../routing/forwarder.js';
-import type { BackupSource, ByteStream } from './backup-source.js';
+import type { BackupSource } from './backup-source.js';
+import type { ByteStream } from './capture.js';
 
 /** The maximum number of concurrent backups. Each one pins a read snapshot of the store. */
 const BACKUPS_MAX = 8;
@@ -162,10 +163,8 @@ export class BackupHandler {
     }
     // The source retries an unavailable shard only while the session is still open.
     const isStillOpen = (): boolean => this.#sessions.get(id) === session;
-    // Names the awaited shard in timeout errors. The default message is used for zero (no shard) and for the meta
-    // group, which holds the cluster's metadata.
-    const onWaitingFor = (awaited: number): void =>
-      session.setTimeoutReason(awaited === 0 || awaited === META_GROUP ? null : shardTimeoutReason(awaited));
+    const onWaitingFor = (awaited: number | undefined): void =>
+      session.setTimeoutReason(awaited === undefined || awaited === META_GROUP ? null : shardTimeoutReason(awaited));
     const session: BackupSession = new BackupSession(
       shard === undefined
         ? this.#source.streamAll(isStillOpen, onWaitingFor)

@@ -8,6 +8,7 @@ import {
   type BackupReply,
   type BackupShard,
   decodeBackupReply,
+  downloadBackup,
   encodeBackupRequest,
 } from '../../proto/backup-frames.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
@@ -15,12 +16,12 @@ import { decodeScanPage } from '../../proto/scan-frames.js';
 import { holdsSystemKeys } from '../../proto/snapshot-header.js';
 import type { KvStateMachine } from '../../storage/index.js';
 import type { UserStore } from '../auth/user-store.js';
-import type { SnapshotCoordinator } from '../cross-shard-snapshot/coordinator.js';
+import type { OnWaitingFor, SnapshotCoordinator } from '../cross-shard-snapshot/coordinator.js';
 import type { InternalClient } from '../internal-client.js';
-import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../revision-probe.js';
+import { LINEARIZABLE_PROBE, type ProbeMode, revisionProbeFrame } from '../revision-probe.js';
 import { type ByteStream, type Capture, createCapture, type PinnedGroups, readPositions } from './capture.js';
 import { ChangeLogs } from './change-logs.js';
-import type { SnapshotHandler } from './snapshot-handler.js';
+import { type SnapshotProvider, streamSnapshot } from './snapshot-stream.js';
 
 /** The delay before a failed request is retried. */
 const RETRY_MS = 200;
@@ -37,8 +38,6 @@ const PEER_RETRY_TIMEOUT_MS = 4_000;
 const EMPTY_BYTES = new Uint8Array(0);
 const WHOLE_STORE = { ranges: [{ first: '', end: '' }] };
 
-export type { ByteStream };
-
 interface BackupSourceDeps {
   readonly cluster: ClusterView;
   readonly stateMachine: KvStateMachine;
@@ -47,6 +46,8 @@ interface BackupSourceDeps {
   readonly random: Random;
   readonly client: InternalClient;
   readonly userStore: UserStore;
+  readonly snapshots: SnapshotProvider;
+  readonly coordinator: SnapshotCoordinator;
 }
 
 /**
@@ -67,14 +68,10 @@ interface BackupSourceDeps {
 export class BackupSource {
   readonly #deps: BackupSourceDeps;
   readonly #changeLogs: ChangeLogs;
-  readonly #raftSnapshots: SnapshotHandler;
-  readonly #snapshotCoordinator: SnapshotCoordinator;
 
-  constructor(deps: BackupSourceDeps, snapshots: SnapshotHandler, snapshotCoordinator: SnapshotCoordinator) {
-    this.#snapshotCoordinator = snapshotCoordinator;
+  constructor(deps: BackupSourceDeps) {
     this.#deps = deps;
     this.#changeLogs = new ChangeLogs(deps.cluster, deps.client, deps.clock);
-    this.#raftSnapshots = snapshots;
   }
 
   /**
@@ -84,7 +81,7 @@ export class BackupSource {
    * @param onShard - Called with the shard that the backup is currently waiting for or reading.
    * @throws EraftError (rejects) ERAFT_SNAPSHOT_LOST if a node becomes unreachable before its shards have been read.
    */
-  async *streamAll(shouldRetry: () => boolean, onShard: (group: number) => void = () => undefined): ByteStream {
+  async *streamAll(shouldRetry: () => boolean, onShard: OnWaitingFor = () => undefined): ByteStream {
     if (this.#deps.cluster.metaReplica.isDiverged) {
       yield* this.#streamWithRetry(() => this.#streamFromLeader(), shouldRetry);
       return;
@@ -96,7 +93,7 @@ export class BackupSource {
     // The shards can be backed up while the meta group has no leader (0).
     const metaGroupIfAvailable = (): number[] => (metaReplica.leader === 0 ? [] : [META_GROUP]);
     // Take a cross-shard snapshot: a point-in-time view, for which each group's leader pins a RocksDB snapshot.
-    const snapshot = await this.#snapshotCoordinator.acquire(WHOLE_STORE, shouldRetry, onShard, metaGroupIfAvailable);
+    const snapshot = await this.#deps.coordinator.acquire(WHOLE_STORE, shouldRetry, onShard, metaGroupIfAvailable);
     const { id } = snapshot;
     const content = encodeFullContent(this.#timeAfterNow());
     const streamPinned = (group: number, node: number): ByteStream => this.#streamPinned(id, group, node, content);
@@ -112,7 +109,7 @@ export class BackupSource {
         yield* this.#streamWithRetry(() => streamPinned(group, node), mayRetryShard);
       }
     } finally {
-      this.#snapshotCoordinator.release(id);
+      this.#deps.coordinator.release(id);
     }
   }
 
@@ -120,7 +117,7 @@ export class BackupSource {
    * Pins a restore point, and keeps the change logs recording for at least nine more minutes. It needs a leader in the
    * meta group and in every shard. The parameters are those of `streamAll`.
    */
-  async capture(shouldRetry: () => boolean, onShard: (group: number) => void = () => undefined): Promise<Capture> {
+  async capture(shouldRetry: () => boolean, onShard: OnWaitingFor = () => undefined): Promise<Capture> {
     for (;;) {
       await this.#changeLogs.keepRecording();
       const pinned = await this.#pinAllGroups(shouldRetry, onShard);
@@ -145,13 +142,13 @@ export class BackupSource {
     return await this.#changeLogs.bytesSince(readPositions(sincePositions).groups);
   }
 
-  async #pinAllGroups(shouldRetry: () => boolean, onShard: (group: number) => void): Promise<PinnedGroups> {
+  async #pinAllGroups(shouldRetry: () => boolean, onShard: OnWaitingFor): Promise<PinnedGroups> {
     let startedAtMs = 0;
     const beforeAttempt = (): number[] => {
       startedAtMs = Math.floor(this.#deps.wallClocks.now().earliest);
       return [META_GROUP];
     };
-    const coordinator = this.#snapshotCoordinator;
+    const { coordinator } = this.#deps;
     const { id, shards, nodeByGroup } = await coordinator.acquire(WHOLE_STORE, shouldRetry, onShard, beforeAttempt);
     let isReleased = false;
     const mayRetry = (error: EraftError): boolean => error.code === 'ERAFT_OVERLOADED' && !isReleased && shouldRetry();
@@ -184,7 +181,7 @@ export class BackupSource {
   }
 
   #streamApplied(group: number): ByteStream {
-    return this.streamLocalShard(/* snapshotId */ 0, group, encodeFullContent(this.#timeAfterNow()));
+    return streamSnapshot(this.#deps.snapshots, group, undefined, encodeFullContent(this.#timeAfterNow()));
   }
 
   /**
@@ -192,7 +189,7 @@ export class BackupSource {
    * `snapshotId`.
    */
   streamLocalShard(snapshotId: number, group: number, content: Uint8Array = EMPTY_BYTES): ByteStream {
-    return this.#raftSnapshots.streamSnapshot(group, snapshotId, content);
+    return streamSnapshot(this.#deps.snapshots, group, snapshotId, content);
   }
 
   /** Relays a whole backup from the leader of the meta group, because the local replica of that group has diverged. */
@@ -205,17 +202,17 @@ export class BackupSource {
 
   /** Streams the meta group's snapshot if it holds all keys, and nothing if the store has been split. */
   async *#streamUnsplitStore(): ByteStream {
-    const { cluster, stateMachine } = this.#deps;
+    const { cluster, stateMachine, client } = this.#deps;
     const group = META_GROUP;
     if (stateMachine.keyRange(group)?.system === true || cluster.shardMap.shards.some((shard) => shard.group !== group))
       return;
+    const probeRevision = (mode: ProbeMode): Promise<number> => {
+      const frame = revisionProbeFrame(group, ALL_KEYS, mode, PROBE_TIMEOUT_MS);
+      return client.request(frame, FRAME.scanPage, (body) => decodeScanPage(body).revision);
+    };
     // Learn the leader's revision, and then wait until the local replica has applied it.
-    const minRevision = await this.#probeRevision(
-      revisionProbeFrame(group, ALL_KEYS, LINEARIZABLE_PROBE, PROBE_TIMEOUT_MS),
-    );
-    await this.#probeRevision(
-      revisionProbeFrame(group, ALL_KEYS, { linearizable: false, minRevision }, PROBE_TIMEOUT_MS),
-    );
+    const minRevision = await probeRevision(LINEARIZABLE_PROBE);
+    await probeRevision({ linearizable: false, minRevision });
     let isHeader = true;
     for await (const bytes of this.#streamApplied(group)) {
       // If the header shows cluster metadata (system keys) instead of client keys, the store has just been split.
@@ -259,25 +256,13 @@ export class BackupSource {
   }
 
   /** Streams one shard, chunk by chunk, from the node that holds its read snapshot. */
-  async *#streamRemoteShard(group: number, node: number, shard?: BackupShard): ByteStream {
-    // A random non-zero id, by which the other node recognizes the requests of this transfer.
+  #streamRemoteShard(group: number, node: number, shard?: BackupShard): ByteStream {
     const backupId = 1 + Math.floor(this.#deps.random() * (Number.MAX_SAFE_INTEGER - 1));
-    let isComplete = false;
-    try {
-      for (let chunkIndex = 0; ; chunkIndex++) {
-        const reply = await this.#fetchChunk(
-          encodeBackupRequest({ action: 'fetch', backupId, node, chunkIndex, shard }, group),
-          chunkIndex,
-        );
-        isComplete = reply.data.length === 0;
-        if (isComplete) return;
-        yield reply.data;
-      }
-    } finally {
-      const closeRequest = encodeBackupRequest({ action: 'cancel', backupId, node }, group);
-      // End an unfinished transfer. The second argument is a requester that stays connected and ignores the response.
-      if (!isComplete) this.#deps.client.notify(closeRequest);
-    }
+    return downloadBackup({ backupId, node, shard }, (request) => {
+      const frame = encodeBackupRequest(request, group);
+      if (request.action === 'fetch') return this.#fetchChunk(frame, request.chunkIndex);
+      return this.#deps.client.request(frame, FRAME.backupChunk, decodeBackupReply);
+    });
   }
 
   /** Fetches one chunk. Retries the same node for a while, because no other node has the read snapshot. */
@@ -286,31 +271,16 @@ export class BackupSource {
     const deadline = clock.now() + PEER_RETRY_TIMEOUT_MS;
     for (;;) {
       try {
-        return await this.#deps.client.request(frame, FRAME.backupChunk, (body) => {
-          const reply = decodeBackupReply(body);
-          return { ...reply, data: reply.data.slice() };
-        });
+        return await this.#deps.client.request(frame, FRAME.backupChunk, decodeBackupReply);
       } catch (error) {
         if (!EraftError.is(error) || !error.retryable) throw error;
         // An overload before the first chunk is retried by `streamAll`, without this deadline.
         if (error.code === 'ERAFT_SNAPSHOT_LOST' || (chunkIndex === 0 && error.code === 'ERAFT_OVERLOADED'))
           throw error;
-        if (clock.now() > deadline) {
-          throw new EraftError(
-            'ERAFT_SNAPSHOT_LOST',
-            `the backup lost contact with a node that was sending a shard: ${error.message}`,
-            {
-              cause: error,
-            },
-          );
-        }
+        const message = `the backup lost contact with a node that was sending a shard: ${error.message}`;
+        if (clock.now() > deadline) throw new EraftError('ERAFT_SNAPSHOT_LOST', message, { cause: error });
       }
       await sleep(clock, RETRY_MS);
     }
-  }
-
-  /** Sends a revision probe, and returns the revision in its response. */
-  #probeRevision(frame: Uint8Array): Promise<number> {
-    return this.#deps.client.request(frame, FRAME.scanPage, (body) => decodeScanPage(body).revision);
   }
 }

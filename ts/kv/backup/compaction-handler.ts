@@ -11,7 +11,7 @@ import { FRAME, frameBody } from '../../proto/frame.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
-import type { SnapshotHandler } from './snapshot-handler.js';
+import type { SnapshotProvider } from './snapshot-stream.js';
 
 /** How long a job's result is kept after it was last polled. */
 const JOB_RETENTION_MS = 60_000;
@@ -25,7 +25,7 @@ interface CompactionHandlerDeps {
   readonly cluster: ClusterView;
   readonly clock: Clock;
   readonly client: InternalClient;
-  readonly snapshots: SnapshotHandler;
+  readonly snapshots: SnapshotProvider;
 }
 
 /**

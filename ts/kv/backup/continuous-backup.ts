@@ -9,12 +9,7 @@ import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { BackupSetting, BackupStatus } from '../../proto/continuous-backup.js';
-import {
-  type BackupEventType,
-  BackupSchedule,
-  type BackupScheduleDeps,
-  describeFailure,
-} from './continuous-schedule.js';
+import { BackupSchedule, type BackupScheduleDeps, describeFailure } from './continuous-schedule.js';
 import { GuardedTarget } from './guarded-target.js';
 
 const FOLLOWER_CHECK_INTERVAL_MS = 60_000;
@@ -128,7 +123,7 @@ export class ContinuousBackup {
   }
 
   #runSchedule(task: BackupTask, target: BackupTarget): Promise<void> {
-    const { cluster, source, clock, unixMs, random } = this.#deps;
+    const { cluster, source, clock, unixMs, random, logger } = this.#deps;
     const { signal } = task.controller;
     task.schedule = new BackupSchedule({
       source,
@@ -141,15 +136,11 @@ export class ContinuousBackup {
       setting: task.setting,
       shards: () => cluster.shardMap.shards,
       report: (type, message) => {
-        if (!signal.aborted) this.#report(type, message);
+        const level = type === 'backup-failed' || type === 'backup-gap' ? 'warn' : 'info';
+        if (!signal.aborted) logger[level](message, { event: type });
       },
     });
     return task.schedule.run();
-  }
-
-  #report(type: BackupEventType, message: string): void {
-    const level = type === 'backup-failed' || type === 'backup-gap' ? 'warn' : 'info';
-    this.#deps.logger[level](message, { event: type });
   }
 
   #targetAt(location: string): BackupTarget {

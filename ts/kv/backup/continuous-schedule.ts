@@ -7,8 +7,8 @@ import { EraftError } from '../../base/errors.js';
 import { formatBytes } from '../../base/format.js';
 import { KiB, MiB } from '../../base/limits.js';
 import type { BackupSetting, BackupStatus } from '../../proto/continuous-backup.js';
-import type { BackupSource, ByteStream } from './backup-source.js';
-import type { Capture } from './capture.js';
+import type { BackupSource } from './backup-source.js';
+import type { ByteStream, Capture } from './capture.js';
 
 /**
  * The time between restore points. It leaves time for the upload, so that the newest point stays younger than 10 s with
@@ -37,7 +37,7 @@ const PRUNE_INTERVAL_MS = 3_600_000;
 const PRUNE_RETRY_MS = 30_000;
 const RANGES_LISTED_MAX = 100;
 
-export type BackupEventType = 'backup-full' | 'backup-failed' | 'backup-resumed' | 'backup-gap';
+type BackupEventType = 'backup-full' | 'backup-failed' | 'backup-resumed' | 'backup-gap';
 /** The activities that run concurrently, and fail independently. */
 type Activity = 'point' | 'full' | 'prune';
 
@@ -171,7 +171,7 @@ export class BackupSchedule {
       const capture = await source.capture(
         () => !signal.aborted && clock.now() < deadline,
         (group) => {
-          awaitedShard = group || undefined;
+          awaitedShard = group;
         },
       );
       // The capture's streams may retry until their upload stalls.

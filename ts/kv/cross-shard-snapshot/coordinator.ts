@@ -40,10 +40,13 @@ const COOLDOWN_MS_MAX = BARRIER_TIMEOUT_MS;
 /** The smallest snapshot id. In a scan request, 0 means "no snapshot" and 1 means "open a new one". */
 const ID_MIN = 2;
 
+/** Called with a shard that has not responded to its probe yet, and with undefined once all have. */
+export type OnWaitingFor = (group: number | undefined) => void;
+
 interface Attempt {
   readonly id: number;
   readonly startedAt: number;
-  readonly onWaitingFor?: (group: number) => void;
+  readonly onWaitingFor?: OnWaitingFor;
 }
 
 /** A caller that is waiting for the next snapshot. */
@@ -61,12 +64,16 @@ interface OpenSnapshot {
   renewedAt: number;
 }
 
+interface SnapshotCoordinatorDeps {
+  readonly cluster: ClusterView;
+  readonly client: InternalClient;
+  readonly participant: SnapshotParticipant;
+  readonly clock: Clock;
+  readonly random: Random;
+}
+
 export class SnapshotCoordinator {
-  readonly #cluster: ClusterView;
-  readonly #client: InternalClient;
-  readonly #participant: SnapshotParticipant;
-  readonly #clock: Clock;
-  readonly #random: Random;
+  readonly #deps: SnapshotCoordinatorDeps;
   readonly #openSnapshots = new Map<number, OpenSnapshot>();
   #queue: SnapshotRequest[] = [];
   /**
@@ -79,18 +86,8 @@ export class SnapshotCoordinator {
   #isRunning = false;
   #closeError: EraftError | null = null;
 
-  constructor(
-    cluster: ClusterView,
-    client: InternalClient,
-    participant: SnapshotParticipant,
-    clock: Clock,
-    random: Random,
-  ) {
-    this.#cluster = cluster;
-    this.#client = client;
-    this.#participant = participant;
-    this.#clock = clock;
-    this.#random = random;
+  constructor(deps: SnapshotCoordinatorDeps) {
+    this.#deps = deps;
   }
 
   /**
@@ -98,18 +95,17 @@ export class SnapshotCoordinator {
    * it.
    *
    * @param isWanted - Called before each retry. Returns false to give up.
-   * @param onWaitingFor - Called with a shard that has not responded to its probe yet, and with zero once all have.
    * @param otherGroups - Called before each attempt. Returns further groups to pin at the same instant.
    */
   async acquire(
     scope: SnapshotScope,
     isWanted: () => boolean,
-    onWaitingFor: (group: number) => void,
+    onWaitingFor: OnWaitingFor,
     otherGroups: () => readonly number[] = () => [],
   ): Promise<CrossShardSnapshot & SnapshotPlan> {
     for (let waitMs = RETRY_MS_MIN; ; waitMs = Math.min(2 * waitMs, RETRY_MS_MAX)) {
       try {
-        const groups = new Set([...groupsCovering(this.#cluster.shardMap.map, scope.ranges), ...otherGroups()]);
+        const groups = new Set([...groupsCovering(this.#deps.cluster.shardMap.map, scope.ranges), ...otherGroups()]);
         const attempt = { ...this.#newAttempt(), onWaitingFor };
         const { phase, plan } = await this.#run(attempt, startProbing(scope, [...groups]));
         const id = phase === 'open' ? this.#retain(attempt.id, plan, 1) : await this.#enqueue(plan, isWanted);
@@ -119,7 +115,7 @@ export class SnapshotCoordinator {
         // ERAFT_FRAME_TOO_LARGE means that the list of shards does not fit in a message, so a retry cannot help.
         if (!EraftError.is(error) || error.code === 'ERAFT_FRAME_TOO_LARGE' || !isWanted()) throw error;
       }
-      await sleep(this.#clock, waitMs);
+      await sleep(this.#deps.clock, waitMs);
     }
   }
 
@@ -180,14 +176,14 @@ export class SnapshotCoordinator {
         // probes.
         for (const { reject } of [...requests, ...this.#queue.splice(0)]) reject(error);
       }
-      await sleep(this.#clock, Math.max(0, Math.ceil(this.#nextSnapshotAt - this.#clock.now())));
+      await sleep(this.#deps.clock, Math.max(0, Math.ceil(this.#nextSnapshotAt - this.#deps.clock.now())));
     }
     this.#isRunning = false;
   }
 
   /** Records an open snapshot that `refCount` callers share, and returns its id. */
   #retain(id: number, { nodeByGroup }: SnapshotPlan, refCount: number): number {
-    if (refCount > 0) this.#openSnapshots.set(id, { nodeByGroup, refCount, renewedAt: this.#clock.now() });
+    if (refCount > 0) this.#openSnapshots.set(id, { nodeByGroup, refCount, renewedAt: this.#deps.clock.now() });
     return id;
   }
 
@@ -221,8 +217,8 @@ export class SnapshotCoordinator {
         this.#coordinatorCount = effect.count;
         break;
       case 'startCooldown': {
-        const cooldownMs = (this.#clock.now() - startedAt) * COOLDOWN_FACTOR * this.#coordinatorCount;
-        this.#nextSnapshotAt = this.#clock.now() + Math.min(cooldownMs, COOLDOWN_MS_MAX);
+        const cooldownMs = (this.#deps.clock.now() - startedAt) * COOLDOWN_FACTOR * this.#coordinatorCount;
+        this.#nextSnapshotAt = this.#deps.clock.now() + Math.min(cooldownMs, COOLDOWN_MS_MAX);
         break;
       }
       case 'drop':
@@ -234,12 +230,12 @@ export class SnapshotCoordinator {
   /** Sends a probe to the leader of each group. Progress is no longer reported once a probe has failed. */
   #probe(groups: readonly number[], onWaitingFor: Attempt['onWaitingFor']): Promise<StepReply[]> {
     const pending = new Set(groups);
-    const reportProgress = (): void => onWaitingFor?.(pending.values().next().value ?? 0);
+    const reportProgress = (): void => onWaitingFor?.(pending.values().next().value);
     const probe = async (group: number): Promise<StepReply> => {
       const frame = encodeCrossShardSnapshotRequest({ type: 'probe' });
       // A shard that is slower than the longest pause of writes would make the snapshot fail anyway.
       writeFrameHeader(frame, /* offset */ 0, FRAME.crossShardSnapshot, group, /* requestId */ 0, BARRIER_TIMEOUT_MS);
-      const reply = await this.#client.request(frame, FRAME.crossShardSnapshotReply, decodeStepReply);
+      const reply = await this.#deps.client.request(frame, FRAME.crossShardSnapshotReply, decodeStepReply);
       if (pending.delete(group)) reportProgress();
       return reply;
     };
@@ -259,16 +255,16 @@ export class SnapshotCoordinator {
   }
 
   #newAttempt(): Attempt {
-    const id = ID_MIN + Math.floor(this.#random() * (Number.MAX_SAFE_INTEGER - ID_MIN));
-    return { id, startedAt: this.#clock.now() };
+    const id = ID_MIN + Math.floor(this.#deps.random() * (Number.MAX_SAFE_INTEGER - ID_MIN));
+    return { id, startedAt: this.#deps.clock.now() };
   }
 
   async #runStep(node: number, step: SnapshotStep): Promise<StepReply> {
     if (this.#closeError !== null) throw this.#closeError;
-    if (node === this.#cluster.nodeId) return await this.#participant.runStep(step, node);
+    if (node === this.#deps.cluster.nodeId) return await this.#deps.participant.runStep(step, node);
     const frame = encodeCrossShardSnapshotRequest(step);
     const kind = FRAME.crossShardSnapshotReply;
-    return await this.#client.requestFromPeer(node, frame, kind, decodeStepReply, BARRIER_TIMEOUT_MS);
+    return await this.#deps.client.requestFromPeer(node, frame, kind, decodeStepReply, BARRIER_TIMEOUT_MS);
   }
 
   /**

@@ -66,24 +66,19 @@ export class CrossShardSnapshotHandler {
   /**
    * Handles a client's request to open or close a snapshot, or a step of the snapshot protocol from the node that
    * coordinates it. A `probe` step checks that a shard is ready to take part.
-   *
-   * @throws ERAFT_BAD_REQUEST
    */
   handle(request: CrossShardSnapshotRequest, pending: PendingRequest): void {
-    const node = pending.requester instanceof PeerRequester ? pending.requester.sink.node : 0;
-    // `node` is 0 if the sender is not a peer: it is a client, or this node's own coordinator sending a probe.
-    if (node === 0 && !['open', 'probe', 'close'].includes(request.type))
-      throw malformed('a cross-shard snapshot step, which only nodes may send');
+    const node = pending.requester instanceof PeerRequester ? pending.requester.sink.node : undefined;
     this.#execute(request, pending, node)
       .then((snapshot) => pending.reply(encodeCrossShardSnapshot(snapshot, pending.group, pending.requestId)))
       .catch((error) => pending.reject(asEraftError(error)));
   }
 
-  /** @param node - The requesting node. Zero if the request comes from a client. */
+  /** @param node - The requesting peer. Undefined for a client, and for this node's own probes. */
   async #execute(
     request: CrossShardSnapshotRequest,
     pending: PendingRequest,
-    node: number,
+    node: number | undefined,
   ): Promise<CrossShardSnapshot | StepReply | undefined> {
     if (request.type === 'open') return await this.#open(request, request.isShortLived, pending);
     if (request.type === 'probe') return await this.#deps.participant.probe(pending.group);
@@ -93,6 +88,7 @@ export class CrossShardSnapshotHandler {
       );
       return undefined;
     }
+    if (node === undefined) throw malformed('a cross-shard snapshot step, which only nodes may send');
     return await this.#deps.participant.runStep(request, node);
   }
 
@@ -101,10 +97,9 @@ export class CrossShardSnapshotHandler {
     const ref = { requester: pending.requester, isShortLived, id: 0, expiresAt: 0 };
     this.#assertCapacity(ref, [...this.#clientRefs]);
     this.#clientRefs.add(ref);
-    // `group` is a shard that has not answered its probe yet, or 0 once all have.
-    const onWaitingFor = (group: number): void => {
+    const onWaitingFor = (group: number | undefined): void => {
       pending.timeoutReason =
-        group === 0
+        group === undefined
           ? 'timed out while pausing the shards for a cross-shard snapshot'
           : `shard ${group} is unavailable or is waiting for an unavailable shard. Run eraft status to find unreachable nodes`;
     };
@@ -152,17 +147,17 @@ export class CrossShardSnapshotHandler {
    */
   tryHandleRead(frame: Uint8Array, pending: PendingRequest): boolean {
     if (this.#clientRefs.size === 0 && this.#deps.participant.isEmpty) return false;
-    const { nodeId } = this.#deps.cluster;
+    const { cluster, coordinator, participant } = this.#deps;
     const body = frameBody(frame);
     const readSummary = pending.kind === FRAME.read ? decodeReadSummary(body) : null;
     const id = pending.kind === FRAME.scan ? snapshotIdOfScan(body) : readSummary?.snapshotId;
     if (id === undefined) return false;
-    const node = this.#deps.coordinator.nodeOf(id, pending.group) ?? (this.#deps.participant.has(id) ? nodeId : 0);
-    if (node === 0) return false;
+    const node = coordinator.nodeOf(id, pending.group) ?? (participant.has(id) ? cluster.nodeId : undefined);
+    if (node === undefined) return false;
     for (const ref of this.#refsOf(pending.requester, id))
       ref.expiresAt =
         this.#deps.clock.now() + (ref.isShortLived ? SHORT_IDLE_TIMEOUT_MS : this.#deps.readSnapshotIdleMs);
-    if (node !== nodeId) {
+    if (node !== cluster.nodeId) {
       // With `isLeaderOnly`, the sender chose this node itself, and wants a rejection instead of forwarding.
       if (!pending.isLeaderOnly && this.#deps.forwarder.forward(frame, pending, node)) return true;
       throw new EraftError(

@@ -5,6 +5,7 @@ import { fromLatin1, toLatin1 } from '../../base/bytes.js';
 import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { type KeyRange, prefixRange, singleKeyRange, toLatin1Range } from '../../base/key-range.js';
+import type { TurnRequests } from '../../multiraft/cluster-view.js';
 import type { LocalReplicas, ReplicaHandle } from '../../multiraft/replica-handle.js';
 import type { PinnedShard, ShardLock, SnapshotStep, StepReply } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, writeFrameHeader } from '../../proto/frame.js';
@@ -64,30 +65,24 @@ interface ApplyWait {
   readonly reject: (error: EraftError) => void;
 }
 
+interface SnapshotParticipantDeps {
+  readonly replicas: LocalReplicas;
+  readonly client: InternalClient;
+  readonly stateMachine: KvStateMachine;
+  readonly clock: Clock;
+  readonly turns: TurnRequests;
+}
+
 export class SnapshotParticipant {
-  readonly #replicas: LocalReplicas;
-  readonly #client: InternalClient;
-  readonly #stateMachine: KvStateMachine;
-  readonly #clock: Clock;
-  readonly #requestTurn: () => void;
+  readonly #deps: SnapshotParticipantDeps;
   /** The snapshots in the phases `paused` and `pinned`, by id. */
   readonly #snapshots = new Map<number, LocalSnapshot>();
   readonly #waits = new Set<ApplyWait>();
   /** The time at which each coordinator last started a snapshot on this node. */
   readonly #coordinatorSeenAt = new Map<number, number>();
 
-  constructor(
-    replicas: LocalReplicas,
-    client: InternalClient,
-    stateMachine: KvStateMachine,
-    clock: Clock,
-    requestTurn: () => void,
-  ) {
-    this.#replicas = replicas;
-    this.#client = client;
-    this.#stateMachine = stateMachine;
-    this.#clock = clock;
-    this.#requestTurn = requestTurn;
+  constructor(deps: SnapshotParticipantDeps) {
+    this.#deps = deps;
   }
 
   /** True if no snapshot is pinned on this node. */
@@ -114,11 +109,12 @@ export class SnapshotParticipant {
     const { replica } = leadership;
     const { lastIndex } = replica;
     await this.#confirmLeadership(leadership);
-    await this.#waitUntil(leadership, this.#clock.now() + BARRIER_TIMEOUT_MS, () => replica.appliedIndex >= lastIndex);
+    const deadline = this.#deps.clock.now() + BARRIER_TIMEOUT_MS;
+    await this.#waitUntil(leadership, deadline, () => replica.appliedIndex >= lastIndex);
     const range = this.#rangeOf(group);
     return this.#reply({
-      shards: range === undefined ? [] : [{ group, node: this.#replicas.nodeId, ...range }],
-      locks: locksOnKeysOf(group, this.#stateMachine.transactionLocks(group)),
+      shards: range === undefined ? [] : [{ group, node: this.#deps.replicas.nodeId, ...range }],
+      locks: locksOnKeysOf(group, this.#deps.stateMachine.transactionLocks(group)),
     });
   }
 
@@ -130,10 +126,10 @@ export class SnapshotParticipant {
    */
   async runStep(step: SnapshotStep, coordinator: number): Promise<StepReply> {
     const { id } = step;
-    const snapshot = this.#snapshots.get(id) ?? newSnapshot(id, this.#clock.now());
+    const snapshot = this.#snapshots.get(id) ?? newSnapshot(id, this.#deps.clock.now());
     switch (step.type) {
       case 'pin':
-        this.#coordinatorSeenAt.set(coordinator, this.#clock.now());
+        this.#coordinatorSeenAt.set(coordinator, this.#deps.clock.now());
         for (const group of step.groups) this.#requireLeadership(group);
         this.#assertCapacity(id);
         break;
@@ -141,7 +137,7 @@ export class SnapshotParticipant {
         this.#assertCapacity(id);
         // An established leader has applied everything that it had applied at the probe, even after a restart.
         for (const { group } of step.shards)
-          if (this.#replicas.find(group)?.isEstablishedLeader !== true) throw leaderChangedError(group);
+          if (this.#deps.replicas.find(group)?.isEstablishedLeader !== true) throw leaderChangedError(group);
         break;
       case 'validate':
         await this.#dispatch(snapshot, { ...step, grownGroup: findGrownGroup(snapshot) });
@@ -149,18 +145,18 @@ export class SnapshotParticipant {
       // These two steps only use the read snapshots, and do not change the phase.
       case 'fetch': {
         const { coordinator: group, name } = step.lock;
-        const chunk = this.#stateMachine.pinnedWriteSet(id, group, fromLatin1(name), step.chunkIndex);
+        const chunk = this.#deps.stateMachine.pinnedWriteSet(id, group, fromLatin1(name), step.chunkIndex);
         return this.#reply({ chunk: Buffer.from(chunk).toString('base64') });
       }
       case 'resolve':
-        this.#stateMachine.resolvePinnedLock(id, step.group, Buffer.from(step.chunk, 'base64'));
+        this.#deps.stateMachine.resolvePinnedLock(id, step.group, Buffer.from(step.chunk, 'base64'));
         return this.#reply({});
     }
     return this.#reply({ locks: await this.#dispatch(snapshot, step) });
   }
 
   #reply(fields: Partial<StepReply>): StepReply {
-    const node = this.#replicas.nodeId;
+    const node = this.#deps.replicas.nodeId;
     return { node, activeCoordinators: this.#coordinatorSeenAt.size, shards: [], locks: [], ...fields };
   }
 
@@ -178,7 +174,7 @@ export class SnapshotParticipant {
   #perform(snapshot: LocalSnapshot, effect: ParticipantEffect): ShardLock[] | Promise<ShardLock[]> {
     switch (effect.type) {
       case 'startBarrierTimer':
-        snapshot.barrierTimer = this.#clock.after(BARRIER_TIMEOUT_MS, () => this.#onTimeout(snapshot));
+        snapshot.barrierTimer = this.#deps.clock.after(BARRIER_TIMEOUT_MS, () => this.#onTimeout(snapshot));
         break;
       case 'pause':
         return this.#pause(snapshot, effect.groups, effect.shards);
@@ -191,11 +187,11 @@ export class SnapshotParticipant {
       case 'confirmLeadership':
         return Promise.all(snapshot.targets.splice(0).map((target) => this.#confirmLeadership(target))).then(() => []);
       case 'renew':
-        snapshot.renewedAt = this.#clock.now();
+        snapshot.renewedAt = this.#deps.clock.now();
         break;
       case 'unpin':
         this.#snapshots.delete(snapshot.id);
-        this.#stateMachine.closeCrossShardSnapshot(snapshot.id);
+        this.#deps.stateMachine.closeCrossShardSnapshot(snapshot.id);
         break;
       case 'reject':
         throw new EraftError('ERAFT_UNAVAILABLE', effect.reason);
@@ -227,7 +223,7 @@ export class SnapshotParticipant {
 
   /** Pins the group's applied state. If its keys will be read as `shard`, returns the locks on them. */
   #pin({ id, readableGroups }: LocalSnapshot, group: number, shard: PinnedShard | undefined): ShardLock[] {
-    const locks = this.#stateMachine.pinCrossShardSnapshot(id, group);
+    const locks = this.#deps.stateMachine.pinCrossShardSnapshot(id, group);
     if (shard === undefined) return [];
     this.#assertNotSplit(shard);
     readableGroups.add(group);
@@ -253,7 +249,7 @@ export class SnapshotParticipant {
    */
   afterApply(): boolean {
     if (this.#waits.size === 0) return false;
-    const now = this.#clock.now();
+    const now = this.#deps.clock.now();
     let applyRequested = false;
     for (const wait of this.#waits) {
       const { replica } = wait.leadership;
@@ -278,7 +274,7 @@ export class SnapshotParticipant {
       if (now - snapshot.renewedAt > PIN_TIMEOUT_MS) this.#onTimeout(snapshot);
     for (const [node, seenAt] of this.#coordinatorSeenAt)
       if (now - seenAt > COORDINATOR_ACTIVE_MS) this.#coordinatorSeenAt.delete(node);
-    if (this.#waits.size > 0) this.#requestTurn();
+    if (this.#waits.size > 0) this.#deps.turns.requestTurn();
   }
 
   close(error: EraftError): void {
@@ -289,7 +285,7 @@ export class SnapshotParticipant {
 
   async #waitUntil(leadership: Leadership, deadline: number, isSatisfied: () => boolean): Promise<void> {
     if (isSatisfied()) return;
-    this.#requestTurn();
+    this.#deps.turns.requestTurn();
     await new Promise<void>((resolve, reject) =>
       this.#waits.add({ leadership, deadline, isSatisfied, resolve, reject }),
     );
@@ -304,19 +300,19 @@ export class SnapshotParticipant {
         ? [encodeUsersScan(/* keysOnly */ true), FRAME.scan, FRAME.scanPage]
         : [new Uint8Array(EMPTY_READ_FRAME), FRAME.read, FRAME.readReply];
     writeFrameHeader(frame, /* offset */ 0, kind, groupId, /* requestId */ 0, BARRIER_TIMEOUT_MS);
-    await this.#client.request(frame, responseKind, () => undefined);
+    await this.#deps.client.request(frame, responseKind, () => undefined);
     if (!isStillLeader(leadership)) throw leaderChangedError(groupId);
   }
 
   #requireLeadership(group: number): Leadership {
-    const replica = this.#replicas.find(group);
+    const replica = this.#deps.replicas.find(group);
     if (replica?.role !== 'leader') throw leaderChangedError(group);
     return { replica, term: replica.term };
   }
 
   /** Returns undefined if the first split has left the group with only cluster metadata. */
   #rangeOf(group: number): KeyRange<string> | undefined {
-    const range = clientKeysOf(this.#stateMachine.keyRange(group));
+    const range = clientKeysOf(this.#deps.stateMachine.keyRange(group));
     return range && toLatin1Range(range);
   }
 }

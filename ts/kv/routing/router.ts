@@ -25,8 +25,6 @@ import type { LeaderTracker } from './leader-tracker.js';
 /** Serves or passes on a request. `frame` is valid only during the call. An exception becomes the error response. */
 export type FrameHandler = (frame: Uint8Array, pending: PendingRequest) => void;
 
-type CancelHandler = (requester: Requester, requestId: number) => void;
-
 /** The frame kinds that concern the whole cluster, whatever group their header names. */
 const CLUSTER_FRAME_KINDS: ReadonlySet<number> = new Set([
   ...[FRAME.hello, FRAME.status, FRAME.members, FRAME.shards, FRAME.placement, FRAME.compact, FRAME.users],
@@ -45,6 +43,8 @@ interface RouterDeps {
   readonly forwarder: Forwarder;
   /** Sees each request that no peer has forwarded, once, before it is routed. */
   readonly onRequest: FrameHandler;
+  /** Receives the `cancelWatch` frames of this node's listeners, which also cancel writes that wait for a leader. */
+  readonly onCancel: (requester: Requester, requestId: number) => void;
 }
 
 /**
@@ -58,7 +58,6 @@ export class Router implements Rejector {
   readonly #deadlines: DeadlineWheel;
   readonly #directRequesters = new WeakSet<Requester>();
   readonly #watches = new CancellableWatches();
-  #onCancel: CancelHandler | undefined;
   #makeClosedError: ((inDoubt: boolean) => EraftError) | null = null;
 
   constructor(deps: RouterDeps) {
@@ -68,14 +67,6 @@ export class Router implements Rejector {
 
   register(kind: number, handler: FrameHandler): void {
     this.#handlers[kind] = handler;
-  }
-
-  /**
-   * Sets the handler for `cancelWatch` frames from this node's own listeners, which also use that frame to cancel a
-   * write that is waiting for a leader.
-   */
-  registerCancel(handler: CancelHandler): void {
-    this.#onCancel = handler;
   }
 
   /** Handles a frame from a client or from this node. Only nodes may send transaction steps. */
@@ -212,7 +203,7 @@ export class Router implements Rejector {
   ): void {
     if (header.kind === FRAME.cancelWatch) {
       this.#watches.cancel(from, header.request);
-      if (from.isShared) this.#onCancel?.(from, header.request);
+      if (from.isShared) this.#deps.onCancel(from, header.request);
       return;
     }
     const pending = this.#createPending(from, header, deadlineMs);

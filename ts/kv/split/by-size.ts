@@ -35,7 +35,7 @@ interface SizeIndicators {
   readonly written: number;
 }
 
-interface SizeSplitCheckDeps extends MeasureSpanDeps {
+export interface SizeSplitCheckDeps extends MeasureSpanDeps {
   readonly clock: Clock;
 }
 

@@ -1,4 +1,3 @@
-import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { contains, type KeyRange, toLatin1Range } from '../../base/key-range.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
@@ -15,8 +14,7 @@ import type { GroupRange } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
 import type { LocalShard } from '../shard.js';
 import { LOAD_PERIODS, LoadSplitCheck } from './by-load.js';
-import type { SizeSplitCheck } from './by-size.js';
-import type { LoadMeter } from './load-meter.js';
+import { SizeSplitCheck, type SizeSplitCheckDeps } from './by-size.js';
 import { findQueuePrefix, type QueuePrefixLookup } from './queue-prefix.js';
 import type { SplitDecision } from './split-key.js';
 
@@ -26,12 +24,10 @@ import type { SplitDecision } from './split-key.js';
  */
 const RETRIES_PER_RESCAN = 100;
 
-interface ShardSplitMonitorDeps {
+export interface ShardSplitMonitorDeps extends SizeSplitCheckDeps {
   readonly cluster: ClusterView;
-  readonly clock: Clock;
   readonly limits: NodeLimits;
   readonly client: InternalClient;
-  readonly createSizeCheck: (group: number, meter: LoadMeter, limitBytes: number) => SizeSplitCheck;
 }
 
 /**
@@ -66,7 +62,7 @@ export class ShardSplitMonitor {
     this.#queuePrefixOf = (key) => findQueuePrefix(deps.client, range, key);
     this.#loadCheck = new LoadSplitCheck(meter, (key) => contains(range, key), deps.clock.now());
     this.#sizeCheck =
-      this.#limits.size === null ? null : deps.createSizeCheck(replica.groupId, meter, this.#limits.size);
+      this.#limits.size === null ? null : new SizeSplitCheck(deps, replica.groupId, meter, this.#limits.size);
   }
 
   get isValid(): boolean {

@@ -7,13 +7,10 @@
 // - split-key.ts: chooses the split key.
 // - queue-prefix.ts: finds the job queues that a split must not divide.
 
-import type { Clock } from '../../base/clock.js';
 import type { Logger } from '../../base/logger.js';
-import type { NodeLimits } from '../../multiraft/options.js';
 import type { BlockedSplit } from '../../proto/splitting.js';
-import type { GroupRange, KvStateMachine } from '../../storage/index.js';
 import type { LocalShard } from '../shard.js';
-import type { ShardSplitMonitor } from './shard-monitor.js';
+import { ShardSplitMonitor, type ShardSplitMonitorDeps } from './shard-monitor.js';
 
 /**
  * How many times each shard is checked within `splitAfterMs`, which is how long a shard must be overloaded before it
@@ -23,12 +20,8 @@ const CHECKS_PER_SPLIT_DELAY = 30;
 const CHECKS_PER_TICK_MAX = 16;
 const BLOCKED_SPLITS_LISTED_MAX = 32;
 
-interface AutoSplitterDeps {
-  readonly stateMachine: KvStateMachine;
-  readonly clock: Clock;
+interface AutoSplitterDeps extends ShardSplitMonitorDeps {
   readonly logger: Logger;
-  readonly limits: NodeLimits;
-  readonly createMonitor: (shard: LocalShard, range: GroupRange) => ShardSplitMonitor;
 }
 
 /** Checks the shards that this node leads, round-robin. */
@@ -75,7 +68,7 @@ export class AutoSplitter {
     if (range === null || range.system) return;
     // A monitor is valid while this node leads the shard, and the term, key range and split limits are unchanged.
     const existing = this.#monitors.get(shard);
-    const monitor = existing?.isValid ? existing : this.#deps.createMonitor(shard, range);
+    const monitor = existing?.isValid ? existing : new ShardSplitMonitor(this.#deps, shard, range);
     this.#monitors.set(shard, monitor);
     if (!monitor.isValid) return;
     void this.#catchAndLog(monitor, monitor.checkLoad(now));

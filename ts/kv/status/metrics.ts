@@ -212,16 +212,3 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   /** The storage engine's statistics. Undefined if the node is closing or has failed. */
   readonly storage: StorageStats | undefined;
 }
-
-/** The gauges that count the service's pending requests. */
-export type Gauges = Pick<
-  MetricsSnapshot,
-  | 'proposalsInFlight'
-  | 'txnStepsInFlight'
-  | 'readsWaiting'
-  | 'watchers'
-  | 'framesWaitingForLeader'
-  | 'forwardsPending'
-  | 'memoryBudgetBytes'
-  | 'pools'
->;

@@ -5,6 +5,7 @@ import type { ShardMapView } from '../../placement/shard-map-cache.js';
 import { META_GROUP } from '../../proto/frame.js';
 import type { ShardStatus } from '../../proto/status.js';
 import type { KvStateMachine } from '../../storage/index.js';
+import type { MetricsSnapshot } from './metrics.js';
 
 /** Limits the shard list, so that the node's status response fits in one message. */
 const LIST_BYTES_MAX = 2 * MiB;
@@ -42,13 +43,7 @@ export function listShards(shardMap: ShardMapView): {
   return { shards: listed, shardCount: shards.length };
 }
 
-export interface LocalShardCounts {
-  /** The shards whose local replica has applied at least one entry. */
-  readonly shardReplicas: number;
-  readonly shardsLed: number;
-  /** The local replicas that have no leader, are installing a snapshot, have no data yet, or exceed `APPLY_LAG_MAX`. */
-  readonly shardsBehind: number;
-}
+type LocalShardCounts = Pick<MetricsSnapshot, 'shardReplicas' | 'shardsLed' | 'shardsBehind'>;
 
 /** The number of committed but unapplied entries that a replica may have without counting as behind. */
 const APPLY_LAG_MAX = 100;

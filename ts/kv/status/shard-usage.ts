@@ -4,9 +4,9 @@
 import { type Clock, sleep } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
-import type { ShardMapView } from '../../placement/shard-map-cache.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ShardUsage } from '../../proto/vitals.js';
-import type { MeasuredSpan } from '../measure-span.js';
+import { type MeasureSpanDeps, measureSpan } from '../measure-span.js';
 import type { LocalShard } from '../shard.js';
 
 /** Counting pauses this long after the last report. */
@@ -48,12 +48,11 @@ interface KeyCount {
   recountAt: number;
 }
 
-interface ShardUsageDeps {
+interface ShardUsageDeps extends MeasureSpanDeps {
   readonly shards: ReadonlyMap<number, LocalShard>;
-  readonly shardMap: ShardMapView;
+  readonly cluster: ClusterView;
   readonly clock: Clock;
   readonly logger: Logger;
-  readonly measureSpan: (group: number, first: string) => Promise<MeasuredSpan | undefined>;
 }
 
 export class ShardUsageMonitor {
@@ -90,7 +89,7 @@ export class ShardUsageMonitor {
   /** Returns undefined unless this node leads the shard and the shard holds client keys. */
   #countOf(shard: LocalShard): KeyCount | undefined {
     const { groupId, isEstablishedLeader, isStopped } = shard.replica;
-    const range = this.#deps.shardMap.find(groupId);
+    const range = this.#deps.cluster.shardMap.find(groupId);
     if (isStopped || !isEstablishedLeader || range === undefined || range.system) return undefined;
     if (this.#counts.get(shard)?.end !== range.end)
       this.#counts.set(shard, { shard, start: range.start, end: range.end, recountAt: 0 });
@@ -123,7 +122,7 @@ export class ShardUsageMonitor {
     const { groupId, appliedIndex } = count.shard.replica;
     count.running ??= { appliedIndex, nextKey: count.start, fullSpans: 0, shortSpans: 0, keys: 0, bytes: 0 };
     const pass = count.running;
-    const span = await this.#deps.measureSpan(groupId, pass.nextKey);
+    const span = await measureSpan(this.#deps, groupId, pass.nextKey);
     if (span !== undefined) {
       pass.keys += span.keys;
       pass.bytes += span.bytes;

@@ -83,8 +83,6 @@ export class StatusCollector {
     const { logBytes, storeBytes, diskFull } = cluster.progress;
     const snapshot = isStopped ? null : cluster.metaReplica.latestSnapshot;
     const labels = cluster.labelsOf(nodeId);
-    // The note is a warning for the operator, or the progress of an incoming snapshot.
-    const problem = statusNote === undefined ? {} : { problem: statusNote };
     return {
       id: nodeId,
       address: cluster.clientAddressOf(nodeId),
@@ -110,7 +108,7 @@ export class StatusCollector {
       // A feature level is a version of the replicated behaviour, like etcd's cluster version.
       featureLevelMax: highestLevel(cluster.membership.build.levels).number,
       ...(Object.keys(labels).length > 0 && { labels }),
-      ...problem,
+      ...(statusNote !== undefined && { problem: statusNote }),
       ...mergeTlsStatus(this.#deps.certificates),
       ...(this.#deps.hasAuth && { auth: true }),
       ...(this.#deps.hasCertificateUsers() && { hasCertificateUsers: true }),
@@ -211,14 +209,11 @@ export class StatusCollector {
           directoryId: cluster.membership.directoryIdOf(id) ?? null,
           ...(slowRoundTripMs === undefined ? {} : { slowRoundTripMs }),
           ...(peerError === null ? {} : peerErrorFields(peerError)),
-          ...(peerProgress === undefined
-            ? {}
-            : {
-                match: peerProgress.match,
-                replicationState: peerProgress.state,
-                // True if the peer lags so far that the leader no longer keeps log entries for it.
-                beyondRetention: peerProgress.beyondRetention,
-              }),
+          ...(peerProgress && {
+            match: peerProgress.match,
+            replicationState: peerProgress.state,
+            beyondRetention: peerProgress.beyondRetention,
+          }),
         };
       });
   }

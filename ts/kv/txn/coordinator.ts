@@ -85,7 +85,7 @@ interface RunningAttempt extends LockPlan {
   pageHints?: KeyedMap<string, string>;
 }
 
-interface CoordinatorDeps {
+export interface CoordinatorDeps {
   readonly replica: ReplicaHandle;
   readonly writes: LeaderWritePipeline;
   readonly lockQueue: LockQueue;

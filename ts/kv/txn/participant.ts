@@ -2,18 +2,16 @@
 // later applies the transaction's writes and releases the locks. Each step arrives as a write request from the
 // coordinator, and goes through the participant's Raft log.
 import { fromLatin1, toLatin1 } from '../../base/bytes.js';
-import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { COMMAND, createCommand, type DecodedCommand, encodeSingleCommand } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import { decodeLockRequests, decodeWriteSetChunk, LOCK_PRIORITY_BYTES } from '../../proto/txn.js';
 import { readResponse } from '../internal-client.js';
-import { type LockQueue, LockRequest } from '../locks/lock-queue.js';
+import { LockRequest } from '../locks/lock-queue.js';
 import type { PendingRequest, ResponseAction, ResponseInterceptor } from '../pending-request.js';
-import type { LeaderWritePipeline } from '../write-pipeline.js';
+import type { CoordinatorDeps } from './coordinator.js';
 import { readSetOf } from './protocol.js';
-import { canPropose, QUEUE_MOVING, readStepResult, type StepSender } from './steps.js';
+import { canPropose, QUEUE_MOVING, readStepResult } from './steps.js';
 
 interface GrantedLock {
   readonly lockRequest: LockRequest;
@@ -28,12 +26,10 @@ type AwaitedStep =
   | { readonly type: 'prepare'; readonly lockRequest: LockRequest; readonly coordinator: number }
   | { readonly type: 'lastResolve'; readonly name: string };
 
+type ParticipantDeps = Pick<CoordinatorDeps, 'replica' | 'writes' | 'lockQueue' | 'steps' | 'clock'>;
+
 export class Participant implements ResponseInterceptor {
-  readonly #replica: ReplicaHandle;
-  readonly #writes: LeaderWritePipeline;
-  readonly #lockQueue: LockQueue;
-  readonly #steps: StepSender;
-  readonly #clock: Clock;
+  readonly #deps: ParticipantDeps;
   readonly #awaitedSteps = new Map<PendingRequest, AwaitedStep>();
   /** The prepare steps that may still be granted. Unlike `#awaitedSteps`, it is cleared on loss of leadership. */
   readonly #pendingPrepares = new Map<PendingRequest, LockRequest>();
@@ -44,18 +40,8 @@ export class Participant implements ResponseInterceptor {
   /** An index at or after the log entry of the most recent prepare step. */
   #lastPrepareIndex = 0;
 
-  constructor(
-    replica: ReplicaHandle,
-    writes: LeaderWritePipeline,
-    lockQueue: LockQueue,
-    steps: StepSender,
-    clock: Clock,
-  ) {
-    this.#replica = replica;
-    this.#writes = writes;
-    this.#lockQueue = lockQueue;
-    this.#steps = steps;
-    this.#clock = clock;
+  constructor(deps: ParticipantDeps) {
+    this.#deps = deps;
   }
 
   get isIdle(): boolean {
@@ -63,25 +49,20 @@ export class Participant implements ResponseInterceptor {
   }
 
   get #arePreparesApplied(): boolean {
-    return this.#unproposedPrepare === null && this.#replica.appliedIndex >= this.#lastPrepareIndex;
+    return this.#unproposedPrepare === null && this.#deps.replica.appliedIndex >= this.#lastPrepareIndex;
   }
 
   /** Handles a prepare step, which locks keys and returns their values (the read set). */
   prepare(pending: PendingRequest, { key, value, operands }: DecodedCommand<typeof COMMAND.prepare>): void {
     const [priority, keys] = [toLatin1(value.subarray(0, LOCK_PRIORITY_BYTES)), value.subarray(LOCK_PRIORITY_BYTES)];
-    const frame = encodeSingleCommand(this.#replica.groupId, COMMAND.prepare, key, keys, operands);
+    const frame = encodeSingleCommand(this.#deps.replica.groupId, COMMAND.prepare, key, keys, operands);
     const requested = decodeLockRequests(keys);
     const lockRequest = new LockRequest('lock', priority, requested.keys, requested.gaps);
     this.#pendingPrepares.set(pending, lockRequest);
     this.#awaitedSteps.set(pending, { type: 'prepare', lockRequest, coordinator: operands.coordinator });
     pending.interceptWith(this);
-    lockRequest.onGranted = () => this.#propose(frame, pending);
-    if (this.#lockQueue.enqueue(lockRequest)) lockRequest.onGranted();
-  }
-
-  /** Handles a fetch step. It does not queue, because its key is already locked. */
-  fetch(frame: Uint8Array, pending: PendingRequest): void {
-    this.#propose(frame, pending);
+    lockRequest.onGranted = () => this.proposeRead(frame, pending);
+    if (this.#deps.lockQueue.enqueue(lockRequest)) lockRequest.onGranted();
   }
 
   onResponse(pending: PendingRequest, response: Uint8Array): ResponseAction {
@@ -94,16 +75,16 @@ export class Participant implements ResponseInterceptor {
       const readSet = readSetOf(result);
       if (this.#pendingPrepares.delete(pending) && readSet !== undefined)
         this.#grantLock(readSet.name, step.lockRequest, step.coordinator);
-      else this.#lockQueue.remove(step.lockRequest);
+      else this.#deps.lockQueue.remove(step.lockRequest);
     } else if (typeof result !== 'string') this.#releaseLock(step.name);
     return 'send';
   }
 
   #grantLock(name: string, lockRequest: LockRequest, coordinator: number): void {
     // `applyTarget` is the highest index that may be applied, so it is at or after the prepare step's entry.
-    this.#grantedLocks.set(name, { lockRequest, coordinator, index: this.#replica.applyTarget });
+    this.#grantedLocks.set(name, { lockRequest, coordinator, index: this.#deps.replica.applyTarget });
     // The delay lets the coordinator receive the read set, and so the lock's name, before the wound request.
-    lockRequest.onWounded = () => this.#clock.endOfTurn(() => this.#sendWoundIfNeeded(name));
+    lockRequest.onWounded = () => this.#deps.clock.endOfTurn(() => this.#sendWoundIfNeeded(name));
     if (lockRequest.isWounded) lockRequest.onWounded();
   }
 
@@ -111,16 +92,16 @@ export class Participant implements ResponseInterceptor {
   #sendWoundIfNeeded(name: string): void {
     const lock = this.#grantedLocks.get(name);
     if (lock === undefined || !lock.lockRequest.isWounded) return;
-    this.#steps.send(lock.coordinator, createCommand(COMMAND.wound, '', fromLatin1(name)));
+    this.#deps.steps.send(lock.coordinator, createCommand(COMMAND.wound, '', fromLatin1(name)));
   }
 
   /**
-   * Proposes a prepare step. Rejects it if this replica cannot append to its log, or the request has timed out or lost
-   * its requester.
+   * Proposes a prepare step that has been granted, or a fetch step, whose key is already locked. Rejects it if this
+   * replica cannot append to its log, or the request is abandoned.
    */
-  #propose(frame: Uint8Array, pending: PendingRequest): void {
-    if (!canPropose(this.#replica) || pending.releaseIfAbandoned()) rejectLockConflict(pending);
-    else if (this.#writes.propose(frame, pending)) this.#unproposedPrepare = pending;
+  proposeRead(frame: Uint8Array, pending: PendingRequest): void {
+    if (!canPropose(this.#deps.replica) || pending.releaseIfAbandoned()) rejectLockConflict(pending);
+    else if (this.#deps.writes.propose(frame, pending)) this.#unproposedPrepare = pending;
   }
 
   /** Handles a resolve step, which applies one chunk of a transaction's writes. Later revisions exceed theirs. */
@@ -132,17 +113,17 @@ export class Participant implements ResponseInterceptor {
     const { name, isLast } = decodeWriteSetChunk(value);
     if (isLast) this.#awaitedSteps.set(pending, { type: 'lastResolve', name });
     pending.interceptWith(this);
-    if (operands.highestRevision !== undefined) this.#replica.raiseRevision(operands.highestRevision);
-    if (!this.#writes.propose(frame, pending) || !isLast) return;
+    if (operands.highestRevision !== undefined) this.#deps.replica.raiseRevision(operands.highestRevision);
+    if (!this.#deps.writes.propose(frame, pending) || !isLast) return;
     // If this step fails after all, the state machine still has the lock, and rejects the requests that follow.
     const lock = this.#grantedLocks.get(name);
-    if (lock !== undefined) this.#lockQueue.unblockProposals(lock.lockRequest);
+    if (lock !== undefined) this.#deps.lockQueue.unblockProposals(lock.lockRequest);
   }
 
   #releaseLock(name: string): void {
     const lock = this.#grantedLocks.get(name);
     this.#grantedLocks.delete(name);
-    if (lock !== undefined) this.#lockQueue.remove(lock.lockRequest);
+    if (lock !== undefined) this.#deps.lockQueue.remove(lock.lockRequest);
   }
 
   /**
@@ -161,10 +142,10 @@ export class Participant implements ResponseInterceptor {
    */
   sweep(openLocks: ReadonlyMap<string, unknown>): void {
     for (const [name, { index }] of this.#grantedLocks)
-      if (index <= this.#replica.appliedIndex && !openLocks.has(name)) this.#releaseLock(name);
+      if (index <= this.#deps.replica.appliedIndex && !openLocks.has(name)) this.#releaseLock(name);
       else this.#sendWoundIfNeeded(name);
     // A timeout would not tell the coordinator that the queue moves, so respond early enough to arrive before it.
-    const expiresSoon = this.#clock.now() + this.#steps.timeoutMs / 2;
+    const expiresSoon = this.#deps.clock.now() + this.#deps.steps.timeoutMs / 2;
     for (const [pending, { hasAdvanced, blockers }] of this.#pendingPrepares)
       if (pending.releaseIfAbandoned()) rejectLockConflict(pending);
       else if (hasAdvanced && blockers.size > 0 && pending.deadline < expiresSoon) pending.fail(QUEUE_MOVING);
@@ -175,7 +156,7 @@ export class Participant implements ResponseInterceptor {
     const prepares = [...this.#pendingPrepares];
     this.#pendingPrepares.clear();
     for (const [pending] of prepares) if (!pending.isDispatched) rejectLockConflict(pending);
-    for (const [, lockRequest] of prepares) this.#lockQueue.remove(lockRequest);
+    for (const [, lockRequest] of prepares) this.#deps.lockQueue.remove(lockRequest);
     for (const name of this.#grantedLocks.keys()) this.#releaseLock(name);
     this.#lastPrepareIndex = 0;
   }

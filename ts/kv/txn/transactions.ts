@@ -8,22 +8,17 @@
 // Tested:  test/unit/scenarios/shards/transactions.test.ts
 
 import { toLatin1 } from '../../base/bytes.js';
-import type { Clock, Random, Timer } from '../../base/clock.js';
+import type { Timer } from '../../base/clock.js';
 import type { Pool } from '../../base/pool.js';
-import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { COMMAND, decodeCommands } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { malformed } from '../../proto/table-reader.js';
 import type { KvStateMachine } from '../../storage/index.js';
 import type { BlockedRequests } from '../locks/blocked-requests.js';
-import type { LockQueue } from '../locks/lock-queue.js';
 import type { PendingRequest } from '../pending-request.js';
-import type { Router } from '../routing/router.js';
-import type { LeaderWritePipeline } from '../write-pipeline.js';
-import { Coordinator } from './coordinator.js';
+import { Coordinator, type CoordinatorDeps } from './coordinator.js';
 import { Participant, rejectLockConflict } from './participant.js';
 import { RESOLUTION_START, type TxnLock } from './protocol.js';
-import type { StepSender } from './steps.js';
 
 /** The interval between checks for old locks. */
 const SWEEP_MS = 100;
@@ -35,18 +30,11 @@ const ORPHAN_AGE_MS = 400;
 /** A lock older than this is reported in the node's status, and makes blocked requests leave the queue early. */
 const STUCK_AGE_MS = 2_000;
 
-interface TransactionsDeps {
-  readonly replica: ReplicaHandle;
-  readonly writes: LeaderWritePipeline;
+interface TransactionsDeps extends CoordinatorDeps {
   readonly stateMachine: KvStateMachine;
-  readonly steps: StepSender;
-  readonly lockQueue: LockQueue;
   readonly blockedRequests: BlockedRequests;
   /** The node-wide limit on the number and total size of the requests that wait for locks. */
   readonly lockWaitPool: Pool;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly router: Router;
 }
 
 export class Transactions {
@@ -66,10 +54,9 @@ export class Transactions {
   #openLocks = new Map<string, { readonly lock: TxnLock; readonly firstSeenAt: number; resolveAt: number }>();
 
   constructor(deps: TransactionsDeps) {
-    const { replica, writes, steps, lockQueue, clock, random, router } = deps;
     this.#deps = deps;
-    this.#coordinator = new Coordinator({ replica, writes, lockQueue, steps, clock, random, router });
-    this.#participant = new Participant(replica, writes, lockQueue, steps, clock);
+    this.#coordinator = new Coordinator(deps);
+    this.#participant = new Participant(deps);
   }
 
   /** The ids of the other shards that coordinate a lock which has been held in this shard for over `STUCK_AGE_MS`. */
@@ -100,7 +87,7 @@ export class Transactions {
     pending.isTxnStep = true;
     if (step?.kind === COMMAND.prepare) this.#participant.prepare(pending, step);
     else if (step?.kind === COMMAND.resolve) this.#participant.resolve(frame, pending, step);
-    else if (step?.kind === COMMAND.fetch) this.#participant.fetch(frame, pending);
+    else if (step?.kind === COMMAND.fetch) this.#participant.proposeRead(frame, pending);
     else if (step?.kind === COMMAND.wound) {
       this.#coordinator.wound(toLatin1(step.value));
       rejectLockConflict(pending); // The participant ignores the response.

@@ -1,0 +1,57 @@
+import { EraftError } from '../../base/errors.js';
+import type { Callback, SnapshotFiles, SnapshotInfo } from '../../multiraft/snapshot/files.js';
+import { META_GROUP } from '../../proto/frame.js';
+
+/** The part of `MultiRaft` that backups and compaction requests use. */
+export interface SnapshotProvider {
+  /** Returns undefined if the group has no replica on this node. */
+  snapshotsOf(group: number): { readonly files: SnapshotFiles } | undefined;
+  find(group: number): { readonly isDiverged: boolean } | undefined;
+  /**
+   * Takes a snapshot of each replica on this node, and compacts its log except for the most recent entries. Returns the
+   * snapshot info of the meta group, with `bytes` set to the total size of all snapshots.
+   */
+  compact(): Promise<SnapshotInfo>;
+}
+
+/**
+ * Streams a snapshot of the group's locally applied state. Chunks are read from the store on demand and are not
+ * buffered, so the first one arrives quickly for a store of any size. A caller that stops early must call the
+ * generator's `return`, as `for await` does.
+ *
+ * @param snapshotId - The cross-shard snapshot to read from instead. It is opened through the meta group, so this works
+ *   even after `group` has left this node.
+ * @param content - What to read; see proto/backup-content.ts.
+ * @throws EraftError ERAFT_NOT_LEADER if the group has no local replica, ERAFT_OVERLOADED if too many snapshots are
+ *   being read, ERAFT_BAD_REQUEST if no entry has been applied, ERAFT_IO, ERAFT_CLOSED
+ */
+export async function* streamSnapshot(
+  provider: SnapshotProvider,
+  group: number,
+  snapshotId: number | undefined,
+  content: Uint8Array,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  const files = provider.snapshotsOf(snapshotId === undefined ? group : META_GROUP)?.files;
+  if (files === undefined) throw new EraftError('ERAFT_NOT_LEADER', `group ${group} has no replica on this node`);
+  const streamId = await fromCallback<number>((done) => files.openStream(done, { snapshotId, group, content }));
+  try {
+    for (;;) {
+      const bytes = await fromCallback<Uint8Array>((done) => files.readStream(streamId, done));
+      if (provider.find(group)?.isDiverged)
+        throw new EraftError(
+          'ERAFT_SNAPSHOT_LOST',
+          `the replica of shard ${group} that this backup was reading has diverged. Start a new backup`,
+        );
+      if (bytes.length === 0) return;
+      yield bytes;
+    }
+  } finally {
+    files.closeStream(streamId);
+  }
+}
+
+function fromCallback<T>(start: (done: Callback<T>) => void): Promise<T> {
+  return new Promise((resolve, reject) => {
+    start((error, value) => (value === null ? reject(error) : resolve(value)));
+  });
+}
