@@ -1,5 +1,4 @@
-// The catalog of a backup location. A *restore point* is one consistent state of the cluster. It is restored from a
-// *chain*: a full backup, and the incremental backups that lead from there to the point.
+// The catalog of a backup location.
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Random } from '../base/clock.js';

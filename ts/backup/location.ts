@@ -1,4 +1,4 @@
-// A *location* is the text that names a backup target. It is replicated and displayed, so it must not hold a secret.
+// Parses backup locations. A location is replicated and displayed, so it must not hold a secret.
 import { resolve } from 'node:path';
 import { EraftError } from '../base/errors.js';
 import { DirectoryTarget } from './directory-target.js';

@@ -3,7 +3,7 @@ import { crc32 } from 'node:zlib';
 import { EraftError } from '../base/errors.js';
 import { NAME_PREFIX, type StoredObject } from './target.js';
 
-/** One consistent state of the cluster. Times are Unix milliseconds. */
+/** The identity and time of a restore point. Times are Unix milliseconds. */
 export interface RestorePoint {
   /** Random, so that two writers never choose the same name. */
   readonly id: string;

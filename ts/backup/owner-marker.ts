@@ -1,5 +1,5 @@
-// The *owner marker* is the object that reserves a backup location for one cluster. A node that cannot find it is not
-// looking at the same storage, for example because a shared directory is not mounted.
+// The owner marker of a backup location. A node that cannot find it is not looking at the same storage, for example
+// because a shared directory is not mounted.
 import { EraftError } from '../base/errors.js';
 import { type BackupTarget, NAME_PREFIX } from './target.js';
 

@@ -21,7 +21,7 @@ export function clusterKindOf(bootstrapId: string): ClusterKind {
 
 /**
  * Returns the bootstrap id: 32 hex digits of a hash of the cluster name and the node ids of the initial cluster. Only
- * nodes with the same bootstrap id can form a cluster, as with etcd's initial cluster token.
+ * nodes with the same bootstrap id can form a cluster.
  *
  * Addresses are not hashed, because they may change. Two clusters with the same name and node ids are distinguished
  * later, by the random ids of their data directories.

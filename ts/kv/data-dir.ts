@@ -34,10 +34,7 @@ export interface JoinResult {
   readonly index: number;
 }
 
-/**
- * Describes a data directory, and how its node becomes a member of a cluster. The bootstrap id is a hash that
- * identifies the initial cluster, like etcd's initial cluster token.
- */
+/** Describes a data directory, and how its node becomes a member of a cluster. */
 export interface DataDirOptions {
   readonly id: ReplicaId;
   readonly bootstrapId: string;
@@ -50,7 +47,7 @@ export interface DataDirOptions {
   /** The number of other nodes in the configured peer list. */
   readonly peerCount: number;
   readonly random: Random;
-  /** This program's version, and the feature levels (cluster versions) that it supports. */
+  /** This program's version, and the feature levels that it supports. */
   readonly build: Build;
   /** Opens the storage engine. Fails with ERAFT_DATA_MISMATCH if the directory has a different identity. */
   readonly open: (
@@ -67,8 +64,8 @@ interface OpenedDataDir {
 /**
  * Opens a data directory. If `join` is set and the directory does not belong to a cluster yet, the node joins first.
  *
- * @throws EraftError (rejects) ERAFT_VERSION if this build does not support the feature level (the cluster version, in
- *   etcd's terms) of the directory or the cluster. Errors from `open` and `join` are passed on.
+ * @throws EraftError (rejects) ERAFT_VERSION if this build does not support the feature level of the directory or the
+ *   cluster. Errors from `open` and `join` are passed on.
  */
 export async function openDataDir(options: DataDirOptions): Promise<OpenedDataDir> {
   const opened = await openOrJoin(options);
@@ -83,8 +80,8 @@ function validateDataDir(storage: Storage, { build, join, peerCount, address }: 
   const versionProblem = featureLevelProblem(groups, toBuildInfo(build));
   if (versionProblem !== undefined) return new EraftError('ERAFT_VERSION', versionProblem);
   const { nodeId } = storage.identity;
-  // The first group is the meta group, which stores the cluster's metadata and has all nodes as members. `conf` is its
-  // last saved configuration, and `confRecords` are the later ones in its log.
+  // The first group is the meta group. `conf` is its last saved configuration, and `confRecords` are the later ones in
+  // its log.
   const [metaGroup] = groups;
   const encodedConf = metaGroup?.confRecords.at(-1)?.conf ?? metaGroup?.conf;
   const conf = encodedConf === undefined ? null : decodeGroupConf(encodedConf);
@@ -154,9 +151,9 @@ async function openOrJoin({ join, ...options }: DataDirOptions): Promise<OpenedD
 }
 
 /**
- * Opens a directory whose stored node id or bootstrap id differs from the options. The bootstrap id is a hash that
- * covers the configured node ids, so it changes when an operator updates the peer list. That is allowed after a
- * membership change, and the stored identity is then used.
+ * Opens a directory whose stored node id or bootstrap id differs from the options. The bootstrap id covers the
+ * configured node ids, so it changes when an operator updates the peer list. That is allowed after a membership change,
+ * and the stored identity is then used.
  *
  * @param mismatch - The error from opening with the configured identity. It is rethrown if this case does not apply.
  */

@@ -43,9 +43,9 @@ interface KeyExpiryDeps {
 }
 
 /**
- * Expires keys with a TTL, on a group's leader. Keys expire by log time, a clock that the leader stamps on each log
- * entry so that all replicas agree on it. The leader must therefore append entries to advance it even when there are no
- * writes. The state machine adds downtime to this clock, and reports the next expiry with that amount subtracted.
+ * Expires keys with a TTL, on a group's leader. Keys expire by log time, so the leader must append entries to advance
+ * it even when there are no writes. The state machine adds downtime to this clock, and reports the next expiry with
+ * that amount subtracted.
  *
  * An expiry pass starts when a key is due. It first writes log time, which makes all due keys invisible at once. It
  * then finds those keys on a read thread and deletes them, one entry at a time. After a full batch, the next search
@@ -83,11 +83,8 @@ export class KeyExpiry {
     this.#replica = replica;
   }
 
-  /**
-   * Called in each event-loop turn in which the replica is active. Continues the current pass, or schedules the next.
-   */
+  /** Called in each turn in which the replica is active. Continues the current pass, or schedules the next. */
   onApplied(): void {
-    // An *established* leader has applied all entries of earlier terms.
     const { groupId, isEstablishedLeader, appliedIndex: applied, executedIndex: executed } = this.#replica;
     if (applied >= this.#resumePassAtIndex) this.#deleteNextBatch();
     const isUnchanged = executed !== undefined && executed === this.#readAtExecuted && applied === this.#readAtApplied;
@@ -167,7 +164,6 @@ export class KeyExpiry {
     const { isEstablishedLeader, isStopped, logTime } = this.#replica;
     if (!isEstablishedLeader || isStopped || this.#nextExpiryAt === NEVER) return;
     const { clock } = this.#deps;
-    // `logTime.last` is the time in the last entry, and `logTime.now` is the current log time.
     const dueAt = Math.min(this.#nextExpiryAt, logTime.last + TIME_WRITE_INTERVAL_MS);
     const delayMs = Math.max(dueAt - logTime.now, this.#pauseUntil - clock.now());
     if (delayMs > 0 && this.#timerAt <= dueAt) return;
@@ -233,8 +229,7 @@ export class KeyExpiry {
     }
     const { stateMachine, tags } = this.#deps;
     const { groupId } = this.#replica;
-    // `tag` identifies this callback to the storage engine. The response is a command batch that deletes expired keys,
-    // or is empty if none was found. A non-zero status is an error.
+    // The response is a command batch that deletes expired keys, or is empty if none was found.
     const tag = tags.register((error, bytes, start, end) => {
       if (error !== undefined) this.#endPass(RETRY_DELAY_MS);
       else if (this.#isPassDone()) this.#endPass(PASS_DELAY_MS);

@@ -41,8 +41,7 @@ const ELECTION_TIMEOUTS_MAX = 2;
  * A key-value node. Owns the storage engine, the peer network, the Raft groups (`MultiRaft`) and the request handling
  * (`KvService`), from recovery to shutdown.
  *
- * Every node has a replica of the meta group, the Raft group that stores the cluster's metadata. The node's role, term
- * and leader in events and metrics are those of that group.
+ * The node's role, term and leader in events and metrics are those of the meta group.
  */
 export class KvNode {
   readonly id: ReplicaId;
@@ -270,7 +269,6 @@ export class KvNode {
       batchCommands: batchCommands.snapshot(),
       peers: this.#network
         .counters()
-        // `queuedBytes: _` leaves that field out of the metrics.
         .map(({ dropped, queuedBytes: _, ...peer }) => ({ ...peer, droppedMessages: dropped })),
       ...cluster.snapshotCounts(isDown ? null : meta.latestSnapshot),
       snapshotInstalling: replicas.some((replica) => replica.isInstallingSnapshot) ? 1 : 0,
@@ -288,7 +286,6 @@ export class KvNode {
   transferLeadership(): Promise<boolean> {
     const { cluster } = this.#multiRaft;
     const leading = this.#multiRaft.replicas.filter((replica) => replica.role === 'leader');
-    // `transferLeadership` chooses a follower, and returns whether it started a transfer.
     const transferring = cluster.failure === null ? leading.filter((replica) => replica.transferLeadership()) : [];
     if (transferring.length === 0) return Promise.resolve(false);
     const deadline = this.#clock.now() + ELECTION_TIMEOUTS_MAX * cluster.electionTimeoutMs;

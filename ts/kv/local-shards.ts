@@ -30,7 +30,7 @@ interface LocalShardsDeps {
 
 /**
  * Serves the requests that are addressed to one shard. Each `FrameHandler` decides whether the local replica serves the
- * request, or whether it goes to the leader. Idle shards cost nothing in a turn (one iteration of the event loop).
+ * request, or whether it goes to the leader. Idle shards cost nothing in a turn.
  */
 export class LocalShards {
   /** The read queues (one per shard) that have work to do in this turn. */
@@ -109,9 +109,8 @@ export class LocalShards {
   }
 
   /**
-   * A `probe`, which checks that a shard is ready to take part in a snapshot, goes to the shard's leader. The other
-   * request types are never forwarded: all but `open` and `close` are reserved for nodes, and forwarding would make a
-   * client's request appear to come from a node.
+   * A `probe` goes to the shard's leader. The other request types are never forwarded: all but `open` and `close` are
+   * reserved for nodes, and forwarding would make a client's request appear to come from a node.
    */
   crossShardSnapshot(frame: Uint8Array, pending: PendingRequest): void {
     const request = decodeCrossShardSnapshotRequest(frameBody(frame));
@@ -141,7 +140,6 @@ export class LocalShards {
    * waiting for. The turn then processes its replicas once more.
    */
   afterApply(): boolean {
-    // `resultsBytes` is the size of the write results that the storage engine has ready.
     this.#deps.results.drain(this.#deps.cluster.progress.resultsBytes);
     let applyRequested = false;
     for (const reads of this.activeReads) {
@@ -170,7 +168,7 @@ export class LocalShards {
   #readableOrForward(frame: Uint8Array, pending: PendingRequest): LocalShard | undefined {
     const shard = this.#localOrForward(frame, pending);
     if (shard === undefined || !shard.replica.isDiverged) return shard;
-    // A consistency check found that this replica's data differs from a quorum's, so this call never lets it serve.
+    // This call never lets a diverged replica serve.
     this.#deps.dispatcher.serveOrForward(frame, pending, shard.replica);
     return undefined;
   }

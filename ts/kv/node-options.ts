@@ -148,7 +148,6 @@ export type StorageEvents = EventEmitter<{ progress: [] }>;
 export interface NodeSettings {
   /** Zero for a joining node, whose id comes from the cluster or the data directory. */
   readonly id: ReplicaId;
-  /** A hash of the cluster name and the initial node ids, like etcd's initial cluster token. */
   readonly bootstrapId: string;
   /** The initial cluster. Empty for a standalone store or a joining node. */
   readonly peers: ReadonlyMap<ReplicaId, string>;
@@ -188,8 +187,8 @@ export function dataDirOptionsOf(
   const storageOptions = {
     ...settings.storage,
     dir: options.dir,
-    // A node with a peer address records a random id (an incarnation) for each start, so that its peers can detect a
-    // directory that was restored from an older copy.
+    // A node with a peer address records an incarnation for each start, so that its peers can detect a directory that
+    // was restored from an older copy.
     trackIncarnations: address !== '',
     repair: address !== '', // accept a corrupt log, because peers can resend the lost entries
     onProgress: () => void events.emit('progress'),
@@ -203,8 +202,6 @@ export function dataDirOptionsOf(
     peerCount: Math.max(0, peers.size - 1),
     random,
     build,
-    // `identity` holds the node id, bootstrap id and directory id that the directory must have, or receives if it is
-    // new.
     open: (identity) => open({ ...storageOptions, ...identity }),
   };
 }
@@ -216,7 +213,6 @@ export function dataDirOptionsOf(
 export function createBusyPoller({ storage, environment }: KvNodeOptions, clock: Clock): BusyPoller | undefined {
   const micros = storage?.pollMicros ?? 0;
   if (micros === 0 || environment?.clock !== undefined) return undefined;
-  // `yieldCpu` is a native call that lets other threads run while the poller spins.
   return new BusyPoller({ clock, pollMsMax: micros / 1_000, yieldCpu: loadOsScheduler().yieldCpu });
 }
 

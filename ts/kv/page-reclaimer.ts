@@ -51,7 +51,7 @@ export class PageReclaimer {
     this.#deps = deps;
   }
 
-  /** Called in each event-loop turn in which the replica is active. */
+  /** Called in each turn in which the replica is active. */
   onApplied(replica: ReplicaHandle): void {
     if (!isLeading(replica) || this.#sweptIndexes.get(replica) === replica.appliedIndex) return;
     if (this.#sweeps.has(replica)) return;

@@ -1,5 +1,4 @@
-// A revision probe is a minimal scan that is sent only to learn a shard's current revision, the counter that grows with
-// each of its commands.
+// A revision probe is a minimal scan that is sent only to learn a shard's current revision.
 
 import type { KeyRange } from '../base/key-range.js';
 import { FRAME, writeFrameHeader } from '../proto/frame.js';

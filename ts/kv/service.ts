@@ -1,9 +1,6 @@
 // The key-value service of a node. It receives request frames from client connections, forwarding peers and in-process
 // clients, and produces response frames.
 //
-// The key space is divided into shards, and one Raft group serves each shard. The meta group (group 1) stores the
-// cluster's metadata, and all keys until the first split. Every node has a replica of it.
-//
 // Commands are opaque bytes here: the storage engine validates and executes them. Sockets belong to ts/server, and
 // elections to ts/multiraft. This module may import ts/multiraft and the layers below it.
 //
@@ -145,8 +142,8 @@ interface KvServiceDeps {
 }
 
 /**
- * Creates and owns the parts that handle requests, and gives each of them only what it uses. *Listeners* (the
- * WebSocket, HTTP, Redis and IPC servers) and in-process clients call it from above, and the Raft layer from below.
+ * Creates and owns the parts that handle requests, and gives each of them only what it uses. Listeners and in-process
+ * clients call it from above, and the Raft layer from below.
  */
 export class KvService implements MultiRaftService {
   readonly nodeId: ReplicaId;

@@ -33,9 +33,8 @@ export interface WritePipelineDeps {
 }
 
 /**
- * The write path on a group's leader. Each write frame holds a batch of commands from one client. All batches that
- * arrive in one event-loop turn are validated and proposed as one log entry. Responses are sent once the state machine
- * has executed the entry.
+ * The write path on a group's leader. All batches that arrive in one turn are validated and proposed as one log entry.
+ * Responses are sent once the state machine has executed the entry.
  *
  * Results are matched by index and term, never by index alone. A leader that loses and regains leadership may find
  * another leader's entry at an index where it had proposed its own.
@@ -81,7 +80,6 @@ export class LeaderWritePipeline {
    * rejected the request.
    */
   admit(frame: Uint8Array, pending: PendingRequest, pool: Pool): number | undefined {
-    // `blockingFullDisks` lists the voters with full disks, but only if they prevent the group from committing.
     const error = diskFullError(this.#replica.blockingFullDisks) ?? overloadError(pool, pending, frame);
     if (error !== null) {
       pending.reject(error);

@@ -46,8 +46,8 @@ interface MembershipHandlerDeps {
 }
 
 /**
- * Handles requests to list or change the cluster's members. Runs on the leader of the meta group, the Raft group whose
- * members are the nodes of the cluster. A node is drained before it is removed: all its shards move to other nodes.
+ * Handles requests to list or change the cluster's members. Runs on the leader of the meta group. A node is drained
+ * before it is removed: all its shards move to other nodes.
  */
 export class MembershipHandler {
   readonly #deps: MembershipHandlerDeps;
@@ -55,10 +55,7 @@ export class MembershipHandler {
   readonly #bootstrapId: string;
   readonly #removals = new Map<RunningRemoval, RemovalStep>();
 
-  /**
-   * @param bootstrapId - Identifies the initial cluster (like etcd's initial cluster token), and shows whether it runs
-   *   a key-value store or a custom state machine.
-   */
+  /** @param bootstrapId - Shows whether the cluster runs a key-value store or a custom state machine. */
   constructor(deps: MembershipHandlerDeps, placement: PlacementHandler, bootstrapId: string) {
     this.#deps = deps;
     this.#placement = placement;
@@ -239,11 +236,8 @@ export class MembershipHandler {
   }
 
   #reply(pending: PendingRequest, conf: GroupConf): void {
-    // `index` is the log index of the configuration.
     const { clusterId, index } = this.#deps.cluster.membership;
     const nodes = [...conf.members.keys()].sort((a, b) => a - b).map((id) => this.#nodeInfo(conf, id));
-    // `nextId` is the next unused node id, and `voters` is the target number of voters. `level` is the feature level,
-    // like etcd's cluster version.
     const { nextId, voters, level, splitLimits, readLeaseMs } = conf;
     const reply: MembersReply = {
       cluster: clusterId,

@@ -23,9 +23,8 @@ import { SystemKeyClient } from './system-keys.js';
 
 const SHARDS_PER_NODE_MAX = 5_000;
 /**
- * The bytes budgeted for one group's Raft state in the write-ahead log. Each of its files (segments) starts with the
- * states of all groups on the node. These states may fill at most one eighth of the segment, which limits the number of
- * shards.
+ * The bytes budgeted for one group's Raft state in the write-ahead log. Each segment starts with the states of all
+ * groups on the node. These states may fill at most one eighth of the segment, which limits the number of shards.
  */
 const GROUP_STATE_BYTES = 512;
 const TIMEOUT_PREFIX = 'the placement request timed out, but may still complete';
@@ -58,9 +57,8 @@ interface PlacementHandlerDeps {
 }
 
 /**
- * Handles requests to list, split or move shards by passing them to the placement controller, which chooses the nodes
- * for each shard's replicas and leader. Runs on the leader of the meta group, the Raft group that stores the cluster's
- * metadata.
+ * Handles requests to list, split or move shards by passing them to the placement controller. Runs on the meta group's
+ * leader.
  */
 export class PlacementHandler {
   readonly #deps: PlacementHandlerDeps;
@@ -80,8 +78,6 @@ export class PlacementHandler {
       systemKeys: new SystemKeyClient(client),
       metaGroupConf: () => cluster.membership.conf,
       shardsPerNodeMax: Math.min(SHARDS_PER_NODE_MAX, Math.floor(segmentBytes / 8 / GROUP_STATE_BYTES)),
-      // The meta group holds all keys until the first split. From then on its range is marked `system`: it holds only
-      // cluster metadata.
       isSharded: () => stateMachine.keyRange(META_GROUP)?.system === true,
       isLeader: () => cluster.metaReplica.isEstablishedLeader,
       nodes: () => this.#describeNodes(),
@@ -95,7 +91,6 @@ export class PlacementHandler {
   /** @throws EraftError ERAFT_BAD_REQUEST */
   handle(frame: Uint8Array, pending: PendingRequest): void {
     const request = decodePlacementRequest(frameBody(frame));
-    // A 'shards' request only lists the shards.
     pending.isAdminChange = request.type !== 'shards';
     if (!this.#deps.dispatcher.serveOrForward(frame, pending, this.#deps.cluster.metaReplica)) return;
     const splitKey = request.type === 'split' && !request.force ? base64ToLatin1Key(request.key) : '';
@@ -143,7 +138,6 @@ export class PlacementHandler {
   }
 
   #timeoutReason(request: PlacementRequest): string {
-    // `move` chooses the nodes of a shard, and `lead` its leader.
     if (request.type !== 'move' && request.type !== 'lead') return `${TIMEOUT_PREFIX}. Retry`;
     const { shard } = request;
     const { cluster } = this.#deps;
@@ -181,7 +175,7 @@ export class PlacementHandler {
     return health === 'healthy' ? undefined : `the disk of node ${id} ${DISK_ADVICE[health]}`;
   }
 
-  /** Returns whether `id` is this node (`membership.id`) or a connected peer. */
+  /** Returns whether `id` is this node or a connected peer. */
   #isReachable(id: number): boolean {
     return id === this.#deps.cluster.nodeId || this.#deps.network.connected(id);
   }

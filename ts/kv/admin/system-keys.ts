@@ -9,9 +9,8 @@ import { copyBody, type InternalClient } from '../internal-client.js';
 const PAGE_KEYS_MAX = 1_000;
 
 /**
- * Reads and writes system keys through the ordinary request path. System keys hold cluster metadata, such as shard
- * placement, and clients cannot address them. They exist only after the store has first been split into shards. Keys
- * and values are strings.
+ * Reads and writes system keys through the ordinary request path. They exist only after the store has first been split
+ * into shards. Keys and values are strings.
  */
 export class SystemKeyClient implements SystemKeys {
   readonly #client: InternalClient;

@@ -1,5 +1,4 @@
-// Authentication and authorization. All listeners of a node (its WebSocket, HTTP, Redis, peer and IPC servers) delegate
-// their access decisions to this module.
+// Authentication and authorization. All listeners of a node delegate their access decisions to this module.
 //
 // A listener calls `AccessControl.authenticate` once per connection (once per request for HTTP), `Caller.authorize` for
 // each request, and `Caller.close` at the end. The permissions that a request requires are computed only for restricted

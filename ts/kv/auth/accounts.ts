@@ -79,7 +79,6 @@ export class Accounts {
     // A process that can reach the IPC socket can also read the data directory.
     if (protocol === 'ipc') return UNRESTRICTED;
     if (credentials === undefined) return undefined;
-    // `secret` is a token, and `certificate` is the name in the client's TLS certificate.
     const { user, secret, certificate = '' } = credentials;
     const identity =
       secret === '' ? this.#identityForCertificate(certificate) : this.#identityForTokenHash(hashToken(secret));
@@ -169,7 +168,6 @@ function createAccount(name: string, rights: Rights, clock: Clock): Account {
     permits: admin ? 'everything' : permits,
     aclScope,
     quota,
-    // Limits the user's share of the node's resources, so that some are left for other users.
     fairShare: admin ? undefined : new FairShare(clock),
   };
 }

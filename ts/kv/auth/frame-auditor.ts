@@ -118,7 +118,7 @@ export class FrameAuditor {
         return previous === this.#lastConsistencyRequest ? undefined : action;
       }
       case FRAME.write: {
-        // Only an administrator can write system keys (cluster metadata), so other writes are not decoded.
+        // Only an administrator can write system keys, so other writes are not decoded.
         const { authenticated, admin } = caller.whoami;
         return authenticated && admin && isSystemRequest(FRAME.write, frameBody(frame))
           ? { action: 'systemKeys.write' }

@@ -41,7 +41,6 @@ const KEY_CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete) | (1 << CHANGE
 export function framePermissions(frame: Uint8Array): readonly Permission[] {
   const { kind, group } = readFrameHeader(frame);
   const body = frameBody(frame);
-  // Requests for system keys, which hold cluster metadata.
   if (isSystemRequest(kind, body)) return [ADMIN];
   switch (kind) {
     case FRAME.hello:
@@ -70,14 +69,12 @@ export function framePermissions(frame: Uint8Array): readonly Permission[] {
     }
     case FRAME.watch:
       return watchPermissions(decodeChangeRequest(body, group));
-    // `OBSERVE` is the right to view the cluster's status and layout.
     case FRAME.events:
     case FRAME.status:
       return [OBSERVE];
     case FRAME.members:
       return [decodeMembersRequest(body).type === 'list' ? OBSERVE : ADMIN];
     case FRAME.placement:
-      // A `shards` request only lists the shards.
       return [decodePlacementRequest(body).type === 'shards' ? OBSERVE : ADMIN];
     case FRAME.users:
       return decodeUsersRequest(body).type === 'whoami' ? [] : [ADMIN];

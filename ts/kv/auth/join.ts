@@ -1,4 +1,4 @@
-// Handles join requests, which arrive on the peer (node-to-node) port from nodes that are not members yet.
+// Handles join requests, which arrive on the peer port from nodes that are not members yet.
 import { EraftError } from '../../base/errors.js';
 import { encodeError } from '../../proto/connection-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
@@ -33,7 +33,6 @@ export function handleJoinRequest(
 }
 
 function dispatchAudited(router: Router, frame: Uint8Array, connection: JoinConnection, caller: Caller): void {
-  // Writes the request and its outcome to the audit log.
   const auditor = new FrameAuditor();
   auditor.onRequest(caller, frame);
   router.handle(frame, {
@@ -74,7 +73,6 @@ function authenticateByToken(access: AccessControl, frame: Uint8Array): Caller |
     credentials: secret ? { user: '', secret } : undefined,
   });
   if (EraftError.is(caller)) return caller;
-  // Checks that the caller has the permissions that `framePermissions` requires for this frame.
   const error = caller.authorize(framePermissions, frame);
   // `authenticate` counted a connection against the user's quota, and `close` releases it. The closed caller is still
   // used, but only to name the user in the audit log.

@@ -166,8 +166,7 @@ export class UserHandler {
     // These two fields make a later timeout report that the change may have been applied.
     pending.isAdminChange = true;
     pending.markDispatched();
-    // Retry until the request times out or its client disconnects. `releaseIfAbandoned` then returns true, and releases
-    // the request's share of its pool.
+    // Retry until the request times out or its client disconnects.
     while (!pending.releaseIfAbandoned()) {
       const { revision, table } = await this.#deps.userStore.readLatest();
       // `table.changes` holds the ids of recent changes. If this id is among them, the request is a retry.

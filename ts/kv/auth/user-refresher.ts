@@ -24,8 +24,7 @@ export interface UserRefresherDeps {
 }
 
 /**
- * Keeps a node's in-memory accounts in sync with the replicated user table. Used only if access control is enabled. The
- * table's revision is a version number that grows with each change.
+ * Keeps a node's in-memory accounts in sync with the replicated user table. Used only if access control is enabled.
  *
  * The refresher polls the local store, which works without a quorum. It also queries the leader every few seconds and
  * when a peer reports a change, so that a node with a long apply backlog does not use outdated users. The table with
@@ -107,7 +106,6 @@ export class UserRefresher {
   }
 
   async #pollLocal(): Promise<void> {
-    // The user table is stored in the meta group, the Raft group that holds cluster metadata.
     const { metaReplica, membership } = this.#deps.cluster;
     const applied = metaReplica.appliedIndex;
     // The store lags behind the log after a crash or a join. It may then hold a table that was replaced long ago.

@@ -1,5 +1,5 @@
-// Reads and writes the user table. It is one JSON value in the meta group (the Raft group that stores the cluster's
-// metadata), under a key that clients cannot address. See native/core/src/store/apply/users.rs.
+// Reads and writes the user table. It is one JSON value in the meta group, under a key that clients cannot address. See
+// native/core/src/store/apply/users.rs.
 import type { Logger } from '../../base/logger.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { FRAME, FRAME_HEADER_BYTES, META_GROUP } from '../../proto/frame.js';
@@ -12,7 +12,7 @@ import { readFromStorage, type StorageReadDeps } from '../storage-read.js';
 import { decodeUserTable, NO_USERS, type UserTable } from './user-table.js';
 
 export interface VersionedUserTable {
-  /** The table's version, which grows with each write. Zero if the table has never been written. */
+  /** Zero if the table has never been written. */
   readonly revision: number;
   readonly table: UserTable;
 }

@@ -26,10 +26,7 @@ import { type SnapshotProvider, streamSnapshot } from './snapshot-stream.js';
 /** The delay before a failed request is retried. */
 const RETRY_MS = 200;
 
-/**
- * How long a revision probe may wait for a leader, or for the local replica to catch up. A probe is a minimal scan that
- * returns the shard's revision, its write sequence number.
- */
+/** How long a revision probe may wait for a leader, or for the local replica to catch up. */
 const PROBE_TIMEOUT_MS = 60_000;
 
 /** How long to retry a peer that is sending a shard. Long enough to re-establish a broken connection. */
@@ -52,8 +49,8 @@ interface BackupSourceDeps {
 
 /**
  * Produces the bytes of a backup: the concatenated Raft snapshots of all shards. Until the store is first split, the
- * meta group (group 1) holds all keys, and its snapshot is the whole backup. After that it holds only metadata, and its
- * snapshot is included, at the start, only if there are users or idempotency keys.
+ * meta group holds all keys, and its snapshot is the whole backup. After that it holds only metadata, and its snapshot
+ * is included, at the start, only if there are users or idempotency keys.
  *
  * SAFETY: a backup contains each key once, and every write that was acknowledged before the backup was requested.
  * Claim:   a backup is a point-in-time copy of the store, on any node, even while shards split, move or change leaders.
@@ -92,7 +89,6 @@ export class BackupSource {
     const { metaReplica } = this.#deps.cluster;
     // The shards can be backed up while the meta group has no leader (0).
     const metaGroupIfAvailable = (): number[] => (metaReplica.leader === 0 ? [] : [META_GROUP]);
-    // Take a cross-shard snapshot: a point-in-time view, for which each group's leader pins a RocksDB snapshot.
     const snapshot = await this.#deps.coordinator.acquire(WHOLE_STORE, shouldRetry, onShard, metaGroupIfAvailable);
     const { id } = snapshot;
     const content = encodeFullContent(this.#timeAfterNow());

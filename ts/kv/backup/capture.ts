@@ -1,4 +1,4 @@
-// Turns a cross-shard snapshot of all groups into a *capture*, from which full and incremental backups are streamed.
+// Turns a cross-shard snapshot of all groups into a capture, from which full and incremental backups are streamed.
 import { EraftError } from '../../base/errors.js';
 import {
   decodePositionReply,

@@ -1,6 +1,5 @@
-// Handles requests for cross-shard snapshots (point-in-time views of several shards, see coordinator.ts), and tracks
-// the snapshots that clients hold. Clients take no part in the snapshot protocol itself, so a slow client cannot block
-// writes.
+// Handles requests for cross-shard snapshots (see coordinator.ts), and tracks the snapshots that clients hold. Clients
+// take no part in the snapshot protocol itself, so a slow client cannot block writes.
 
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
@@ -65,7 +64,7 @@ export class CrossShardSnapshotHandler {
 
   /**
    * Handles a client's request to open or close a snapshot, or a step of the snapshot protocol from the node that
-   * coordinates it. A `probe` step checks that a shard is ready to take part.
+   * coordinates it.
    */
   handle(request: CrossShardSnapshotRequest, pending: PendingRequest): void {
     const node = pending.requester instanceof PeerRequester ? pending.requester.sink.node : undefined;
@@ -104,8 +103,6 @@ export class CrossShardSnapshotHandler {
           : `shard ${group} is unavailable or is waiting for an unavailable shard. Run eraft status to find unreachable nodes`;
     };
     try {
-      // `releaseIfAbandoned` returns true if the request was already answered or its client has disconnected. The
-      // coordinator then gives up.
       const isWanted = (): boolean => !pending.releaseIfAbandoned();
       const { id, shards } = await this.#deps.coordinator.acquire(scope, isWanted, onWaitingFor);
       ref.id = id;
@@ -158,7 +155,6 @@ export class CrossShardSnapshotHandler {
       ref.expiresAt =
         this.#deps.clock.now() + (ref.isShortLived ? SHORT_IDLE_TIMEOUT_MS : this.#deps.readSnapshotIdleMs);
     if (node !== cluster.nodeId) {
-      // With `isLeaderOnly`, the sender chose this node itself, and wants a rejection instead of forwarding.
       if (!pending.isLeaderOnly && this.#deps.forwarder.forward(frame, pending, node)) return true;
       throw new EraftError(
         'ERAFT_SNAPSHOT_LOST',
@@ -178,8 +174,7 @@ export class CrossShardSnapshotHandler {
         `the replica on node ${node}, which holds part of this cross-shard snapshot, has diverged. Start the read again`,
       );
     // The storage engine finds the data by snapshot id and key, and ignores the group. So queue the read on the meta
-    // group (cluster metadata), which every node has. A minimum revision of -1 means that the read does not wait for
-    // any write.
+    // group, which every node has. A minimum revision of -1 means that the read does not wait for any write.
     const reads = this.#deps.shards.get(META_GROUP)?.reads;
     if (readSummary === null) reads?.addScan(body, /* linearizable */ false, -1, pending, /* onSnapshotMissing */ null);
     else reads?.addRead(body, { ...readSummary, minRevision: -1 }, pending);

@@ -1,4 +1,4 @@
-// Decides which groups take part in a cross-shard snapshot, a point-in-time view of several shards.
+// Decides which groups take part in a cross-shard snapshot.
 import { EraftError } from '../../base/errors.js';
 import {
   compareByFirstKey,

@@ -56,8 +56,8 @@ export class BlockedRequests implements ResponseInterceptor {
   readonly #attempts = new WeakMap<PendingRequest, Attempt>();
   readonly #blocked = new Map<PendingRequest, BlockedRequest>();
   /**
-   * The last blocked request of each session. A session numbers one client's write batches, so the state machine
-   * rejects the batches after a blocked one as out of sequence. They must wait for the same locks.
+   * The last blocked request of each session. The state machine rejects the batches after a blocked one as out of
+   * sequence, so they must wait for the same locks.
    */
   readonly #lastBySession = new KeyedMap<number, LockRequest>();
 
@@ -99,7 +99,6 @@ export class BlockedRequests implements ResponseInterceptor {
   }
 
   #isBlocked(frame: Uint8Array, response: Uint8Array): boolean {
-    // The first byte of a frame (an encoded message) is its type.
     if (response[0] === FRAME.error) return decodeError(frameBody(response)).code === 'ERAFT_KEY_LOCKED';
     const status = batchStatusOf(response);
     return (
@@ -110,8 +109,6 @@ export class BlockedRequests implements ResponseInterceptor {
 
   /** Queues the request for its keys. Returns false if it cannot wait, in which case the rejection is sent. */
   #enqueue(frame: Uint8Array, pending: PendingRequest, rejection: Uint8Array): boolean {
-    // Only a leader that has applied all entries of earlier terms queues requests, and only while the limit on waiting
-    // requests (`lockWaitPool`) has room.
     if (!this.#replica.isEstablishedLeader || !pending.moveToPool(this.#lockWaitPool)) return false;
     const [lockRequest, session] = [lockRequestOf(frame, this.#lockQueue.nextPriority()), sessionOf(frame)];
     const blocked = {

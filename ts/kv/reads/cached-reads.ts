@@ -63,7 +63,7 @@ export class CachedReads {
 
   /**
    * Finds the shard of the reader's key. A stale shard map is harmless, because the state machine reports a miss for a
-   * key that has moved. Before the first split, all keys are in the meta group, the cluster's initial Raft group.
+   * key that has moved. Before the first split, all keys are in the meta group.
    */
   #shardOfKey(): LocalShard | undefined {
     const { shardMap, metaReplica } = this.#deps.cluster;
@@ -83,7 +83,6 @@ export class CachedReads {
 // Tested:  test/integration/embed/cached-reads.test.ts
 function canSkipReadIndex({ replica, expiry }: LocalShard): boolean {
   return (
-    // An established leader has applied the no-op entry of its term.
     replica.isEstablishedLeader &&
     isSoleVoter(replica) &&
     // A learner, even one that was just removed, may have served a write that this replica has not executed yet.

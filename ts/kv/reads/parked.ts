@@ -1,5 +1,4 @@
-// Backpressure for reads. A read is parked (set aside before it executes) while its sink, the connection that receives
-// the response, has too much unsent data.
+// Backpressure for reads. A read is parked (set aside before it executes) while its sink has too much unsent data.
 import type { SendCapacity } from '../../base/send-capacity.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { ResponseSink } from '../requester.js';
@@ -7,10 +6,7 @@ import type { PendingScan, ReadRound } from './read-round.js';
 
 /** A read or scan that is paused because its connection cannot accept the response yet. */
 export interface ParkedRead {
-  /**
-   * The reads that share one leadership check (ReadIndex) with this one. The round becomes invalid if the replica stops
-   * or loses leadership.
-   */
+  /** Becomes invalid if the replica stops or loses leadership. */
   readonly round: ReadRound;
   /** Tracks the request until it has a response. */
   readonly pending: PendingRequest;
@@ -36,10 +32,7 @@ interface SinkQueues {
   largeReads: ParkedRead[];
 }
 
-/**
- * Returns whether a sink can accept a large or a small response now. `sendCapacity` is the size of response that it
- * accepts: 'any', 'small' or 'none'.
- */
+/** Returns whether a sink can accept a large or a small response now. */
 export function canAccept(
   { sendCapacity = 'any' }: { readonly sendCapacity?: SendCapacity },
   isLarge: boolean,
@@ -79,7 +72,6 @@ export class ParkedReads {
   /** Removes the reads that have timed out, whose client has disconnected, or whose `round` is no longer valid. */
   sweep(onRemoved: (parked: ParkedRead) => void): void {
     const shouldKeep = (parked: ParkedRead): boolean => {
-      // A request is abandoned if it already has a response, such as a timeout, or if its client has disconnected.
       if (!parked.pending.releaseIfAbandoned() && !parked.round.isInvalid) return true;
       onRemoved(parked);
       return false;

@@ -18,18 +18,15 @@ const OUTPUT_BUFFER_BYTES = 256 * 1024;
 const OUTPUT_RETAINED_BYTES_MAX = 8 * 1024 * 1024;
 /**
  * The offset of the first result in the output buffer. Each result has a short prefix, which is later overwritten by
- * the longer header of the response frame (message). This offset leaves space for the difference.
+ * the longer header of the response frame. This offset leaves space for the difference.
  */
 const OUTPUT_START_OFFSET = FRAME_HEADER_BYTES - BATCH_HEADER_BYTES;
 
-/**
- * The budget of response bytes per event-loop turn. Further reads wait for the next turn, so that other work is not
- * starved.
- */
+/** The budget of response bytes per turn. Further reads wait for the next turn, so that other work is not starved. */
 const TURN_BYTES = 4 * 1024 * 1024;
 /**
- * The per-turn budget for unparked reads: those that resume after being set aside (see `ReadExecutor`). They are
- * usually large, and are served after the other reads. The budget is separate, so that those cannot starve them.
+ * The per-turn budget for unparked reads. They are usually large, and are served after the other reads. The budget is
+ * separate, so that those cannot starve them.
  */
 const UNPARKED_TURN_BYTES = 1024 * 1024;
 /** The maximum number of reads in one call to the storage engine. */
@@ -54,13 +51,11 @@ interface ReadExecutorDeps {
 }
 
 /**
- * Executes the reads of all groups against the storage engine, once their round (a batch of reads that share a
- * ReadIndex request) is ready. Point reads that hit the cache complete synchronously. The others, and all scans, run on
- * the engine's read threads.
+ * Executes the reads of all groups against the storage engine, once their round is ready. Point reads that hit the
+ * cache complete synchronously. The others, and all scans, run on the engine's read threads.
  *
- * The executor works in bounded steps, because a small request can produce a large response. If a sink (a client's
- * connection) has too much unsent data, its reads are parked: set aside until it drains, so that they do not delay
- * other clients.
+ * The executor works in bounded steps, because a small request can produce a large response. If a sink has too much
+ * unsent data, its reads are parked until it drains, so that they do not delay other clients.
  */
 export class ReadExecutor {
   readonly #deps: ReadExecutorDeps;
@@ -132,10 +127,7 @@ export class ReadExecutor {
     });
   }
 
-  /**
-   * Registers the callback that receives the result of a read. Returns its tag, the number by which the storage engine
-   * refers to the callback.
-   */
+  /** Registers the callback that receives the result of a read. Returns its tag. */
   registerCompletion(pending: PendingRequest, round: ReadRound): number {
     return this.#deps.tags.register((error, bytes, start, end) => {
       const body = this.#bodiesForRetry.size === 0 ? undefined : this.#bodiesForRetry.get(pending);
@@ -158,7 +150,6 @@ export class ReadExecutor {
     for (const round of rounds) {
       if (identityError !== null) this.failRound(round, (pending) => pending.reject(identityError));
       else if (round.isInvalid) this.rejectNotLeader(round);
-      // `slab` is the pooled buffer with the round's requests. Clearing it returns its memory.
       else if (this.#serveRound(round, isUnparked)) round.slab.clear();
       else break;
       doneCount += 1;
@@ -262,8 +253,8 @@ export class ReadExecutor {
 
   /**
    * Selects the next run: consecutive reads that go to the storage engine in one call. Skips leading reads that must be
-   * parked or are abandoned (already answered, or their client has disconnected). Sets `#isRunSmallOnly`, and returns
-   * the offset in the round's buffer (`slab`) at which the run ends.
+   * parked or are abandoned. Sets `#isRunSmallOnly`, and returns the offset in the round's buffer (`slab`) at which the
+   * run ends.
    */
   #selectNextRun(round: ReadRound, isUnparked: boolean): number {
     const { reads, slab } = round;
@@ -342,7 +333,6 @@ export class ReadExecutor {
         if (isUnparked) this.#lastAsyncUnparked = pending;
         if (this.#isRunSmallOnly) this.#bodiesForRetry.set(pending, bytes.slice(bodyOffset, bodyOffset + requestBytes));
       } else {
-        // Releasing a tag returns the callback that was registered for it.
         const complete = tags.release(u32At(output, offset + 4));
         complete?.(/* error */ undefined, output, start, start + length);
       }
@@ -378,8 +368,7 @@ export class ReadExecutor {
   #park(parked: ParkedRead): void {
     const { pending, tag } = parked;
     const { sink } = pending;
-    // A read that is parked only to lower its priority is not charged to `#parkedPool`. `moveToPool` returns false
-    // if that pool is full.
+    // A read that is parked only to lower its priority is not charged to `#parkedPool`.
     if (!canAccept(sink, parked.isLarge) && !pending.moveToPool(this.#parkedPool)) {
       this.#deps.tags.release(tag);
       const message = 'too many reads are waiting for clients that are not consuming their responses. Retry later';

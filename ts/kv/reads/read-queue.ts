@@ -20,9 +20,8 @@ import { ReadRound } from './read-round.js';
 import { type RevisionWaits, readKeyCoverage, scanKeyCoverage } from './revision-waits.js';
 
 /**
- * The maximum number of rounds (batches of reads, see `ReadQueue`) that await a ReadIndex response. Each holds a
- * buffer. While the quorum is slow or unreachable, further reads accumulate in the open round, which has not been sent
- * yet.
+ * The maximum number of rounds that await a ReadIndex response. Each holds a buffer. While the quorum is slow or
+ * unreachable, further reads accumulate in the open round, which has not been sent yet.
  */
 const ROUNDS_MAX = 64;
 /** The most request bytes of one round whose keys are compared with the unapplied writes. Further reads wait. */
@@ -116,8 +115,7 @@ export class ReadQueue {
 
   /**
    * Queues a ReadBatch. `body` is valid only during the call. A stale read waits until the shard has applied
-   * `minRevision` (a revision is the sequence number of a command). Linearizable reads ignore it, because they see all
-   * committed writes.
+   * `minRevision`. Linearizable reads ignore it, because they see all committed writes.
    */
   addRead(body: Uint8Array, { linearizable, minRevision, keyCount }: ReadSummary, pending: PendingRequest): void {
     if (!this.#admit(pending, body.length)) return;
@@ -131,8 +129,7 @@ export class ReadQueue {
     } else if (this.#hasApplied(minRevision)) this.#addToRound(this.#staleRound(), body, pending);
     else {
       const copy = copySlice(body, 0, body.length);
-      // A split may move the keys to another shard while the read waits. `coversKeys` tests whether a key range still
-      // contains them all.
+      // A split may move the keys to another shard while the read waits.
       const resume = (): void => this.#addToRound(this.#staleRound(), copy, pending);
       this.#deps.revisionWaits.add({ pending, minRevision, coversKeys: readKeyCoverage(copy), resume });
     }
@@ -142,8 +139,7 @@ export class ReadQueue {
   /**
    * Queues a ScanRequest. `body` is valid only during the call.
    *
-   * @param minRevision - As in `addRead`. Pass -1 to never wait, as for a scan of an open read snapshot (a pinned
-   *   RocksDB snapshot).
+   * @param minRevision - As in `addRead`. Pass -1 to never wait, as for a scan of an open read snapshot.
    * @param onSnapshotMissing - Called if the read snapshot is not on this node. Returns true if it has handled the
    *   request.
    */
@@ -241,7 +237,7 @@ export class ReadQueue {
     }
     if (this.#confirmed.length > 0 && this.#lastRangeDeletionIndex > replica.appliedIndex) this.#serveUnaffectedReads();
     // Applying early causes many small RocksDB writes, so do it only if a read waits for an entry that is already in
-    // the log. `lastRevision` is the highest revision in the log.
+    // the log.
     if (!this.#awaitsApply && this.#deps.revisionWaits.lowestAwaited > replica.lastRevision) return false;
     if (!replica.hasEntriesToApply) return false;
     replica.applyNow();
@@ -292,7 +288,7 @@ export class ReadQueue {
     return waiting;
   }
 
-  /** Fails all queued reads. `inDoubt` (the request may have taken effect) is always false for a read. */
+  /** Fails all queued reads. */
   failAll(makeError: (inDoubt: boolean) => EraftError): void {
     const unconfirmed = this.#awaitingReadIndex.entries().map(([, round]) => round);
     const rounds = [...unconfirmed, ...this.#confirmed, this.#openRound, this.#openStaleRound];

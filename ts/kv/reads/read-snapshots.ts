@@ -14,9 +14,8 @@ interface OpenSnapshot {
 }
 
 /**
- * Tracks which client holds each read snapshot, a pinned RocksDB snapshot from which a scan reads all its pages. Closes
- * the snapshots of disconnected clients. At most `max` snapshots can be open, and no single client may take all these
- * slots.
+ * Tracks which client holds each read snapshot. Closes the snapshots of disconnected clients. At most `max` snapshots
+ * can be open, and no single client may take all these slots.
  */
 export class ReadSnapshotTracker {
   readonly #max: number;
@@ -45,7 +44,7 @@ export class ReadSnapshotTracker {
    *   client can thus take at most half of the slots that the others leave.
    */
   trackScan(pending: PendingRequest, snapshot: ScanSnapshot): void {
-    // A `PeerRequester` is a node that forwards its clients' requests. It has already applied the limit to them.
+    // A forwarding peer has already applied the limit to its clients.
     if (snapshot.type === 'open' && !this.#opening.has(pending) && !(pending.requester instanceof PeerRequester)) {
       const heldByClient = this.#countHeldBy(pending.requester);
       const totalCount = this.#open.size + this.#opening.size;
@@ -66,8 +65,6 @@ export class ReadSnapshotTracker {
   /** Closes the read snapshots that are idle, or whose clients have disconnected. */
   tick(): void {
     const now = this.#clock.now();
-    // A request is abandoned if it already has a response, such as a timeout, or if its client has disconnected. Its
-    // share of the pool is then released.
     for (const pending of this.#opening) if (pending.releaseIfAbandoned()) this.#opening.delete(pending);
     this.#closeMatching(({ requester, lastUsedAt }) => !requester.alive || now - lastUsedAt > this.#idleMs);
   }

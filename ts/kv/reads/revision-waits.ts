@@ -55,11 +55,10 @@ interface RevisionWaitsDeps {
 }
 
 /**
- * The stale (non-linearizable) reads of one group that wait until the local replica has applied their `minRevision`.
+ * The stale reads of one group that wait until the local replica has applied their `minRevision`.
  *
- * A revision counts the commands of one shard. A client may pass a revision from another shard, which this shard might
- * never reach. So this class sends a *probe*, a scan that only asks for the leader's current revision, and no read
- * waits for a higher revision than that.
+ * A client may pass a revision from another shard, which this shard might never reach. So this class probes the
+ * leader's revision, and no read waits for a higher revision than that.
  */
 export class RevisionWaits {
   readonly #deps: RevisionWaitsDeps;

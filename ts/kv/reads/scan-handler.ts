@@ -27,9 +27,8 @@ interface ScanHandlerDeps {
 }
 
 /**
- * Handles scan requests, each of which reads one page of keys. A scan may read all its pages from one read snapshot (a
- * pinned RocksDB snapshot). The requests for its later pages are then routed to the node that holds the snapshot: this
- * node or the leader.
+ * Handles scan requests, each of which reads one page of keys. A scan may read all its pages from one read snapshot.
+ * The requests for its later pages are then routed to the node that holds the snapshot: this node or the leader.
  */
 export class ScanHandler {
   readonly readSnapshots: ReadSnapshotTracker;
@@ -49,7 +48,6 @@ export class ScanHandler {
   handle(frame: Uint8Array, pending: PendingRequest, shard: LocalShard): void {
     const body = frameBody(frame);
     const { linearizable, minRevision, snapshot } = decodeScanRequest(body);
-    // Registers the scan to be retried later, in case it hits a key that a cross-shard transaction has locked.
     shard.enableRetryIfBlocked(frame, pending);
     const usesExistingSnapshot = snapshot.type === 'existing';
     if (snapshot.type !== 'none') this.readSnapshots.trackScan(pending, snapshot);
@@ -61,7 +59,6 @@ export class ScanHandler {
       return;
     }
     let forwardToLeader: (() => boolean) | null = null;
-    // `isLeaderOnly` marks a request that must not be forwarded, for example because it already has been.
     if (usesExistingSnapshot && !pending.isLeaderOnly) {
       const copy = copySlice(frame, 0, frame.length);
       forwardToLeader = () => this.#forwardToLeader(copy, pending, shard);

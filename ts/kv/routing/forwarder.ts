@@ -53,8 +53,8 @@ export interface ForwarderDeps {
  * Forwards requests unchanged to another node, usually the leader, and relays the responses. A request is forwarded at
  * most once. If no response arrives, its outcome is unknown, and sending it again could apply a write twice.
  *
- * If the target is disconnected but a peer can reach it, the request goes through that peer, the *relay*. Only the node
- * at which a request started uses a relay, so relays add one hop at most and cannot form a cycle.
+ * If the target is disconnected but a peer can reach it, the request is relayed by that peer. Only the node at which a
+ * request started uses a relay, so relays add one hop at most and cannot form a cycle.
  *
  * SAFETY: responses to requests that this node forwarded before a restart.
  * Claim:   a response reaches the request that it belongs to, or is dropped.

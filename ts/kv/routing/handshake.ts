@@ -54,8 +54,8 @@ export class HandshakeHandler {
 
   /**
    * While the cluster id is unknown, makes the meta group apply its committed entries now, because one of them may set
-   * the id. The meta group holds the cluster's metadata. Applying is normally deferred, to batch entries. Returns false
-   * if the id is known or there was nothing to apply.
+   * the id. Applying is normally deferred, to batch entries. Returns false if the id is known or there was nothing to
+   * apply.
    */
   applyNowIfNotFormed(): boolean {
     const { cluster, metaReplica } = this.#deps;

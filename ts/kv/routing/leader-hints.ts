@@ -87,7 +87,7 @@ export class LeaderHints {
 /** Returns an ERAFT_NOT_LEADER error. It includes the hint if the leader is known and is another node. */
 export function notLeaderError(leader: LeaderHint, localId: ReplicaId, group: number): EraftError {
   const { id } = leader;
-  // Users see the leader of the meta group, which stores the cluster's metadata, as the leader of the whole cluster.
+  // Users see the leader of the meta group as the leader of the whole cluster.
   const shardSuffix = group === META_GROUP ? '' : ` of shard ${group}`;
   const message = id === 0 ? `there is no leader${shardSuffix}` : `node ${id} is the leader${shardSuffix}`;
   const isOtherNode = id !== 0 && id !== localId;

@@ -19,12 +19,8 @@ interface LeaderTrackerDeps {
   readonly counters: Counters;
 }
 
-/**
- * Tracks which leaders this node can reach, and keeps the leader hints up to date. A hint tells clients the node id and
- * address of a group's leader.
- */
+/** Tracks which leaders this node can reach, and keeps the leader hints up to date. */
 export class LeaderTracker {
-  /** The leader hints of the meta group, which stores the cluster's metadata and to which all nodes belong. */
   readonly metaGroupHints: LeaderHints;
   readonly #deps: LeaderTrackerDeps;
   /** The groups that have a replica on this node. */
@@ -82,7 +78,6 @@ export class LeaderTracker {
     const { id } = this.metaGroupHints.leader;
     // Check the connection too: in a one-way partition, a node knows its leader but cannot send to it.
     if (id === this.#deps.cluster.nodeId || this.#deps.network.connected(id)) return true;
-    // The shard map is this node's cache of every shard's key range and leader.
     return shardMap.shards.some(({ group, leader }) => leader !== undefined && group !== metaReplica.groupId);
   }
 
@@ -134,7 +129,6 @@ export class LeaderTracker {
     const id = shouldRedirect ? this.#redirectTarget(others, transferee) : leader;
     const endpoints = membersWithAddress.map((member) => this.#addressOf(member)).join(',');
     const hint = { id, address: this.#addressOf(id), ...(shouldRedirect ? { removed: true } : {}) };
-    // `update` returns true if there is a new leader.
     if (this.hintsOf(replica.groupId)?.update(hint, endpoints)) this.#deps.counters.leaderChanges++;
   }
 

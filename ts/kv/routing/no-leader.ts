@@ -16,10 +16,8 @@ export function explainNoLeader(cluster: ClusterView, network: Network, replica:
   if (isDiverged && replica.role === 'leader')
     return `shard ${group} is led by node ${nodeId}, whose data has diverged, and no other replica can take over yet. Start the unreachable nodes`;
   if (leader !== 0) return undefined;
-  // `problem` is a warning for the operator, such as the reason why this node does not take part in Raft.
   if (cluster.problem !== undefined) return `this node has no leader: ${cluster.problem}`;
   const isReachable = (id: ReplicaId): boolean => nodeOf(id) === nodeId || network.connected(nodeOf(id));
-  // `allVoters` includes the old voters of a joint configuration. `nodeOf` maps a replica id to its node's id.
   const unreachable = conf.allVoters.filter((id) => !isReachable(id)).map(nodeOf);
   const unreachableList = unreachable.map((id) => describeUnreachableNode(id, cluster)).join(' and ');
   // Treat each reachable voter as a granted vote, to test whether they form a quorum.
@@ -28,8 +26,6 @@ export function explainNoLeader(cluster: ClusterView, network: Network, replica:
     const quorum = Math.floor(length / 2) + 1;
     const isMetaGroup = group === META_GROUP;
     const problem = isMetaGroup ? 'there is no leader' : `shard ${group} has no leader`;
-    // The meta group stores the cluster's metadata, and at first also all user keys. `system` is true once the user
-    // keys have been split off into other shards.
     const recoveryCommand =
       cluster.shardMap.find(group)?.system === true
         ? 'run eraft backup while the shards are still available, then eraft restore'
@@ -39,7 +35,6 @@ export function explainNoLeader(cluster: ClusterView, network: Network, replica:
       : 'Start the unreachable nodes. Shards that still have a quorum are not affected';
     return `${problem}: a quorum needs ${quorum} of ${length} nodes, but this node cannot reach ${unreachableList}. ${advice}`;
   }
-  // An uninitialized node has never voted or acknowledged an entry.
   if (cluster.membership.state === 'uninitialized' && unreachable.length > 0) {
     return `there is no leader yet: a new cluster forms only when all its nodes are running, but this node cannot reach ${unreachableList}`;
   }
@@ -54,7 +49,7 @@ export function explainNoLeader(cluster: ClusterView, network: Network, replica:
   return `this node has no leader: an election is in progress, or the leader is unreachable. This node cannot reach ${unreachableList}`;
 }
 
-/** Like `explainNoLeader`, for a shard that has no local replica. Uses this node's cached map of all shards. */
+/** Like `explainNoLeader`, for a shard that has no local replica. Uses the shard map. */
 export function explainNoRemoteLeader(cluster: ClusterView, network: Network, group: number): string | undefined {
   const { leader = 0, nodes = [] } = cluster.shardMap.find(group) ?? {};
   if (leader !== 0) return undefined;

@@ -31,8 +31,8 @@ export interface ShardSplitMonitorDeps extends SizeSplitCheckDeps {
 }
 
 /**
- * Tracks the size and load of one shard on its leader, and requests splits from the placement controller, which decides
- * on all splits and moves in the cluster. A monitor is valid for one term, one key range and one set of split limits.
+ * Tracks the size and load of one shard on its leader, and requests splits from the placement controller. A monitor is
+ * valid for one term, one key range and one set of split limits.
  */
 export class ShardSplitMonitor {
   readonly #deps: ShardSplitMonitorDeps;
@@ -70,14 +70,11 @@ export class ShardSplitMonitor {
     const { isEstablishedLeader, isStopped, term, groupId } = this.#shard.replica;
     const { size, load } = effectiveSplitLimits(cluster.membership.conf.splitLimits);
     const descriptor = cluster.shardMap.find(groupId);
-    // `system` is true for a group that holds only cluster metadata, because a split has moved all of its user keys
-    // away.
     const isUnchanged =
       descriptor?.end === this.#range.end &&
       !descriptor.system &&
       size === this.#limits.size &&
       load === this.#limits.load;
-    // An established leader has applied all entries of earlier terms.
     return isUnchanged && isEstablishedLeader && !isStopped && term === this.#term;
   }
 

@@ -56,7 +56,6 @@ export class AutoSplitter {
     if (this.#uncheckedShards.length === 0) {
       if (now - this.#passStartedAt < this.#deps.limits.splitAfterMs / CHECKS_PER_SPLIT_DELAY) return;
       this.#passStartedAt = now;
-      // An established leader has applied the first entry of its term.
       this.#uncheckedShards = [...this.#shards.values()].filter(({ replica }) => replica.isEstablishedLeader);
     }
     for (const shard of this.#uncheckedShards.splice(-CHECKS_PER_TICK_MAX)) this.#checkShard(shard, now);
@@ -64,9 +63,8 @@ export class AutoSplitter {
 
   #checkShard(shard: LocalShard, now: number): void {
     const range = this.#deps.stateMachine.keyRange(shard.replica.groupId);
-    // A `system` range holds cluster metadata instead of client keys, and is never split.
+    // A `system` range is never split.
     if (range === null || range.system) return;
-    // A monitor is valid while this node leads the shard, and the term, key range and split limits are unchanged.
     const existing = this.#monitors.get(shard);
     const monitor = existing?.isValid ? existing : new ShardSplitMonitor(this.#deps, shard, range);
     this.#monitors.set(shard, monitor);

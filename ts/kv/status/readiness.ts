@@ -116,7 +116,6 @@ export class Readiness {
   /** Returns whether this node can reach the leader of at least one shard that holds client keys. */
   #reachesShardLeader(): boolean {
     const { shardMap, metaReplica, links } = this.#deps.cluster;
-    // Until the first split, the meta group holds the client keys too. Afterwards it holds only system keys.
     const isUnsplit = shardMap.find(metaReplica.groupId)?.system !== true;
     if (isUnsplit && links.canReach(nodeOf(metaReplica.leader))) return true;
     return shardMap.shards.some(({ leader }) => leader !== undefined && links.canReach(leader));

@@ -15,10 +15,7 @@ const LIST_BYTES_MAX = 2 * MiB;
  */
 const estimateJsonBytes = (start: Uint8Array): number => 200 + 2 * 6 * start.length;
 
-/**
- * Returns the shards in this node's shard map (its cache of all shards' key ranges, members and leaders), and their
- * total number. A very long list is truncated.
- */
+/** Returns the shards in this node's shard map, and their total number. A very long list is truncated. */
 export function listShards(shardMap: ShardMapView): {
   readonly shards: readonly ShardStatus[];
   readonly shardCount: number;
@@ -31,7 +28,6 @@ export function listShards(shardMap: ShardMapView): {
     bytes += estimateJsonBytes(start);
     if (bytes > LIST_BYTES_MAX) break;
     if (descriptor === undefined) continue;
-    // `origin` describes the split that created the shard.
     const { nodes, learners, leader, bytes: shardBytes, origin = null } = descriptor;
     const end = shards[i + 1]?.start;
     listed.push({
@@ -49,8 +45,8 @@ type LocalShardCounts = Pick<MetricsSnapshot, 'shardReplicas' | 'shardsLed' | 's
 const APPLY_LAG_MAX = 100;
 
 /**
- * Counts the shards that this node holds, leads, and is behind in. The meta group (group 1) counts as a held shard only
- * until the first split. After that its key range is marked `system`: it holds only cluster metadata.
+ * Counts the shards that this node holds, leads, and is behind in. The meta group counts as a held shard only until the
+ * first split.
  */
 export function countLocalShards(cluster: ClusterView, stateMachine: KvStateMachine): LocalShardCounts {
   if (cluster.isStopped) return { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 };

@@ -46,8 +46,7 @@ interface StatusCollectorDeps {
 }
 
 /**
- * Builds this node's status, and collects the status of its peers. The Raft fields of a status describe the meta group,
- * the Raft group to which all nodes belong.
+ * Builds this node's status, and collects the status of its peers. The Raft fields of a status describe the meta group.
  */
 export class StatusCollector {
   /** The functions with which the server's listeners supply additional status fields. */
@@ -105,7 +104,6 @@ export class StatusCollector {
       ...countLocalShards(cluster, stateMachine),
       directoryId: cluster.membership.directoryId,
       version: cluster.membership.build.version,
-      // A feature level is a version of the replicated behaviour, like etcd's cluster version.
       featureLevelMax: highestLevel(cluster.membership.build.levels).number,
       ...(Object.keys(labels).length > 0 && { labels }),
       ...(statusNote !== undefined && { problem: statusNote }),
@@ -171,7 +169,6 @@ export class StatusCollector {
     const nodes = await this.nodeStatuses(timeoutMs, withUsage);
     const { leader } = cluster.metaReplica;
     const { clusterId, conf } = cluster.membership;
-    // The meta group starts with all keys. After the first split it holds only cluster metadata, and `system` is true.
     const isSplit = cluster.shardMap.find(META_GROUP)?.system === true;
     const shards = isSplit ? listShards(cluster.shardMap) : {};
     const { learners } = confStateOf(conf);

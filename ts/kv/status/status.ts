@@ -24,8 +24,8 @@ type AlwaysReported =
   | 'peers';
 
 /**
- * The status of one node. Its role, term, leader, indexes and revision are those of the meta group, the Raft group to
- * which all nodes belong. For an unreachable node, only the id, the addresses, `reachable` and `role` are meaningful.
+ * The status of one node. Its role, term, leader, indexes and revision are those of the meta group. For an unreachable
+ * node, only the id, the addresses, `reachable` and `role` are meaningful.
  */
 export type FullNodeStatus = wire.NodeStatus &
   Required<Pick<wire.NodeStatus, AlwaysReported>> & {
@@ -35,9 +35,7 @@ export type FullNodeStatus = wire.NodeStatus &
     readonly leader: ReplicaId;
     readonly lastIndex: number;
     readonly firstIndex: number;
-    /** The sequence number of the last applied write. */
     readonly revision: number;
-    /** The random id of the node's data directory. */
     readonly directoryId: string;
   };
 

@@ -19,7 +19,7 @@ const LAGGING_FOLLOWERS_LISTED_MAX = 64;
 
 interface CounterSample {
   readonly at: number;
-  /** The Raft term of the meta group, the group to which all nodes belong. */
+  /** The Raft term of the meta group. */
   readonly term: number;
   /** The number of fsyncs since startup. `syncMicros` is their total duration. */
   readonly syncCount: number;

@@ -1,6 +1,6 @@
 // Decides what a lock attempt locks: the keys that its batches name, and the ranges of their `countIs` conditions.
 //
-// Ranges are divided into *gaps*, which contain no named key, and cross neither a shard boundary nor the bound of any
+// Ranges are divided into gaps, which contain no named key, and cross neither a shard boundary nor the bound of any
 // range. Keys and gaps are therefore disjoint, and the rest of the protocol handles a gap as it does a key, under the
 // name of its first key. native/core/src/store/txn/range_condition.rs has the safety argument.
 import { fromLatin1, nextKey, toLatin1 } from '../../base/bytes.js';

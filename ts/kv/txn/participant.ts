@@ -33,7 +33,7 @@ export class Participant implements ResponseInterceptor {
   readonly #awaitedSteps = new Map<PendingRequest, AwaitedStep>();
   /** The prepare steps that may still be granted. Unlike `#awaitedSteps`, it is cleared on loss of leadership. */
   readonly #pendingPrepares = new Map<PendingRequest, LockRequest>();
-  /** The granted locks by name (the lock's unique id as a string). */
+  /** The granted locks by name. */
   readonly #grantedLocks = new Map<string, GrantedLock>();
   /** The most recent prepare step, while it waits to be put into the next log entry. Null once it is in the log. */
   #unproposedPrepare: PendingRequest | null = null;
@@ -52,7 +52,7 @@ export class Participant implements ResponseInterceptor {
     return this.#unproposedPrepare === null && this.#deps.replica.appliedIndex >= this.#lastPrepareIndex;
   }
 
-  /** Handles a prepare step, which locks keys and returns their values (the read set). */
+  /** Handles a prepare step. */
   prepare(pending: PendingRequest, { key, value, operands }: DecodedCommand<typeof COMMAND.prepare>): void {
     const [priority, keys] = [toLatin1(value.subarray(0, LOCK_PRIORITY_BYTES)), value.subarray(LOCK_PRIORITY_BYTES)];
     const frame = encodeSingleCommand(this.#deps.replica.groupId, COMMAND.prepare, key, keys, operands);
@@ -137,8 +137,7 @@ export class Participant implements ResponseInterceptor {
 
   /**
    * Drops the granted locks that are not in `openLocks`, the state machine's locks by name. A shard split is one cause
-   * of that. Also rejects abandoned prepare steps, which have timed out or lost their requester, and repeats wound
-   * requests, which may have been lost.
+   * of that. Also rejects abandoned prepare steps, and repeats wound requests, which may have been lost.
    */
   sweep(openLocks: ReadonlyMap<string, unknown>): void {
     for (const [name, { index }] of this.#grantedLocks)

@@ -93,8 +93,7 @@ interface ShardKeys {
 // Tested:  test/unit/kv/txn-protocol.test.ts, test/unit/scenarios/shards/transactions.test.ts
 /**
  * One attempt to lock the keys of the queued transactions, and propose them together. It queues in all shards at once.
- * If an older request needs one of its locks, it is *wounded*: it releases its keys in that shard and queues for them
- * again (see lock-queue.ts).
+ * If it is wounded, it releases its keys in that shard and queues for them again (see lock-queue.ts).
  */
 export class LockAttempt {
   #state: 'locking' | 'proposed' | 'failed' = 'locking';

@@ -113,8 +113,8 @@ export class Transactions {
   }
 
   /**
-   * Called in each event-loop turn in which the replica is active. A new leader resolves the locks that it finds, as
-   * soon as it is *established*: it has applied the entries of all earlier terms.
+   * Called in each turn in which the replica is active. A new leader resolves the locks that it finds, as soon as it is
+   * established.
    */
   onApplied(): void {
     const { isEstablishedLeader, term } = this.#deps.replica;

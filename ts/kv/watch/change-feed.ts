@@ -69,9 +69,9 @@ interface ChangeFeedDeps {
 }
 
 /**
- * Serves watches from one group's change log, as far as the local replica has applied it. The change log is the store's
- * history of recent changes, and a position is a byte offset in it. A watch is a long poll: each request receives one
- * page of changes, and the client then sends the next request. A *watcher* is a request that waits for a change.
+ * Serves watches from one group's change log, as far as the local replica has applied it. A position is a byte offset
+ * in it. A watch is a long poll: each request receives one page of changes, and the client then sends the next request.
+ * A *watcher* is a request that waits for a change.
  *
  * The feed does not buffer changes. Instead, a *scan* reads the keys of new changes once for all watchers. For each
  * watcher that matches, the read executor then reads a page of changes and sends it.
@@ -140,7 +140,7 @@ export class ChangeFeed {
     this.#scanChanges();
   }
 
-  /** Fails all watchers. `inDoubt` (the request may have taken effect) is always false for a watch. */
+  /** Fails all watchers. */
   failAll(makeError: (inDoubt: boolean) => EraftError): void {
     this.#sweepTimer?.cancel();
     this.#applyCooldown?.cancel();
@@ -149,8 +149,6 @@ export class ChangeFeed {
 
   #servePage(request: ChangeRequest, pending: PendingRequest): void {
     const { turns, bufferPool } = this.#deps;
-    // A round is a batch of reads for the executor, which treats a page of changes like a page of a range scan. Term
-    // zero means that the round does not depend on leadership.
     const round = new ReadRound(this.#replica, bufferPool, /* term */ 0);
     round.scans.push({ pending, body: frameBody(encodeChangeRequest(request)), onSnapshotMissing: null });
     this.#readExecutor.add(round);
@@ -163,7 +161,6 @@ export class ChangeFeed {
     this.#retentionRenewedAt = clock.now();
     const { groupId } = this.#replica;
     const range = stateMachine.keyRange(groupId);
-    // The group with the `system` range holds only cluster metadata, which cannot be watched.
     if (range === null || range.system) return;
     // The command's key can be any key of this shard.
     this.#deps.client.notify(
@@ -262,14 +259,14 @@ export class ChangeFeed {
 
   /**
    * Sends an empty page with the current position to watchers that are near their deadline or have advanced far, and
-   * removes them. Also removes abandoned watchers, whose request has timed out or whose client has disconnected.
+   * removes them. Also removes abandoned watchers.
    */
   #sweep(): void {
     const nearDeadline = this.#deps.clock.now() + 2 * SWEEP_MS;
     this.#lastSweepPosition = this.#endPosition;
     for (const watcher of this.#watchers.all) {
-      // A cohort is the set of watchers at one position. `cohort.position` is how far the scans have advanced this
-      // watcher, and `request.position` is the last position that its client knows.
+      // `cohort.position` is how far the scans have advanced this watcher, and `request.position` is the last position
+      // that its client knows.
       const { pending, request, cohort } = watcher;
       if (
         !pending.releaseIfAbandoned() &&

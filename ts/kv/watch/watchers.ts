@@ -21,8 +21,7 @@ interface Cohort {
 }
 
 /**
- * The waiting watchers of one Raft group, indexed by key range and by position. A position is a byte offset in the
- * change log, the group's history of recent changes (see change-feed.ts).
+ * The waiting watchers of one Raft group, indexed by key range and by position.
  *
  * SAFETY: a watcher's position advances while it waits.
  * Claim:   a watcher never skips a change that matches it.
