@@ -17,9 +17,9 @@ import {
   type DecodedCommand,
   decodeBatchSummary,
   decodeCommands,
-  decodeSecret,
 } from '../../ts/proto/command-batch.js';
 import { RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
+import { decodeSecret } from '../support/batch-secret.js';
 import { batchId } from './disk-image.js';
 import type { History, Input, Operation } from './linearizability/history.js';
 import type { ShardRange } from './shard-range.js';

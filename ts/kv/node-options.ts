@@ -145,7 +145,7 @@ export interface KvNodeOptions {
 export type StorageEvents = EventEmitter<{ progress: [] }>;
 
 /** The validated options, with defaults filled in. */
-export interface NodeSettings {
+export interface NodeSettings extends Omit<Environment, 'cpu' | 'openStorage'> {
   /** Zero for a joining node, whose id comes from the cluster or the data directory. */
   readonly id: ReplicaId;
   readonly bootstrapId: string;
@@ -164,12 +164,6 @@ export interface NodeSettings {
   readonly recordsEvents: boolean;
   readonly clientAddress: string;
   readonly labels: Labels;
-  readonly clock: Clock;
-  readonly unixMs: () => number;
-  readonly random: Random;
-  readonly network: (id: ReplicaId) => Network;
-  readonly openBackupTarget: (location: string) => BackupTarget;
-  readonly build: Build;
   readonly logger: Logger;
   readonly storage: StorageTuning;
   readonly inflightBatchesMax: number;

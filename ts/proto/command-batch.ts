@@ -387,11 +387,6 @@ export function decodeBatchKind(body: Uint8Array): 'singleShard' | 'crossShard' 
   return (u32At(body, start + FLAGS_OFFSET) & COMMAND_FLAG.crossShard) === 0 ? 'singleShard' : 'crossShard';
 }
 
-/** Returns the batch's session secret as 16 hex digits. Used by tools and tests. */
-export function decodeSecret(body: Uint8Array): string {
-  return new TableReader(body).hex(3);
-}
-
 /** Returns whether the command's key and value are the start and the exclusive end of a range. */
 export function isRangeKind(kind: number): boolean {
   return kind === COMMAND.deleteRange || kind === COMMAND.countIs;

@@ -17,7 +17,6 @@ import {
   decodeBatchKind,
   decodeBatchSummary,
   decodeCommands,
-  decodeSecret,
   encodeRegisterFrame,
   encodeSingleCommand,
 } from '../../../ts/proto/command-batch.js';
@@ -52,6 +51,7 @@ import {
   encodeLockRequests,
   WANTS,
 } from '../../../ts/proto/txn.js';
+import { decodeSecret } from '../../support/batch-secret.js';
 import { decoder, type Target } from '../decoder.js';
 import { clientFrameDecoder, DIRECTORY_ID, HEX_ID, jsonInTable, jsonOf, KEY_A, KEY_M, KEY_Z } from './helpers.js';
 

@@ -119,10 +119,10 @@ for (const backend of HTTP_BACKENDS) {
     test('a read error during a snapshot download aborts only that connection', () =>
       withServedNode(backend, async ({ server: { port }, node }) => {
         await http(port, '/v1/kv/a', { method: 'PUT', body: Buffer.alloc(64 * KiB, 'x') });
-        const { snapshots } = node.service;
-        const originalStreamSnapshot = snapshots.streamSnapshot.bind(snapshots);
-        snapshots.streamSnapshot = async function* (...request) {
-          for await (const bytes of originalStreamSnapshot(...request)) {
+        const { backupSource } = node.service;
+        const originalStreamAll = backupSource.streamAll.bind(backupSource);
+        backupSource.streamAll = async function* (...request) {
+          for await (const bytes of originalStreamAll(...request)) {
             yield bytes;
             throw new Error('injected read error');
           }

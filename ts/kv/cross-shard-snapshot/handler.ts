@@ -156,23 +156,14 @@ export class CrossShardSnapshotHandler {
         this.#deps.clock.now() + (ref.isShortLived ? SHORT_IDLE_TIMEOUT_MS : this.#deps.readSnapshotIdleMs);
     if (node !== cluster.nodeId) {
       if (!pending.isLeaderOnly && this.#deps.forwarder.forward(frame, pending, node)) return true;
-      throw new EraftError(
-        'ERAFT_SNAPSHOT_LOST',
-        `node ${node}, which holds part of this cross-shard snapshot, is unreachable. Start the read again`,
-      );
+      throw snapshotLostError(`node ${node}, which holds part of this cross-shard snapshot, is unreachable`);
     }
     // After a failover, a client resends its reads to a node that may hold only other parts of the snapshot. The
     // storage engine would report ERAFT_WRONG_SHARD, although no shard has split.
     if (!this.#deps.participant.canRead(id, pending.group))
-      throw new EraftError(
-        'ERAFT_SNAPSHOT_LOST',
-        `node ${node} does not hold shard ${pending.group} of this cross-shard snapshot. Start the read again`,
-      );
+      throw snapshotLostError(`node ${node} does not hold shard ${pending.group} of this cross-shard snapshot`);
     if (this.#deps.cluster.find(pending.group)?.isDiverged)
-      throw new EraftError(
-        'ERAFT_SNAPSHOT_LOST',
-        `the replica on node ${node}, which holds part of this cross-shard snapshot, has diverged. Start the read again`,
-      );
+      throw snapshotLostError(`the replica on node ${node}, which holds part of this cross-shard snapshot, has diverged`);
     // The storage engine finds the data by snapshot id and key, and ignores the group. So queue the read on the meta
     // group, which every node has. A minimum revision of -1 means that the read does not wait for any write.
     const reads = this.#deps.shards.get(META_GROUP)?.reads;
@@ -200,6 +191,10 @@ export class CrossShardSnapshotHandler {
   #release(ref: ClientRef | undefined): void {
     if (ref !== undefined && this.#clientRefs.delete(ref)) this.#deps.coordinator.release(ref.id);
   }
+}
+
+function snapshotLostError(reason: string): EraftError {
+  return new EraftError('ERAFT_SNAPSHOT_LOST', `${reason}. Start the read again`);
 }
 
 function snapshotIdOfScan(body: Uint8Array): number | undefined {
