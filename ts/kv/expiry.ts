@@ -1,11 +1,10 @@
-import type { Clock, Timer } from '../base/clock.js';
+import type { Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { ReplicaHandle } from '../multiraft/replica-handle.js';
-import type { RequestTags } from '../multiraft/request-tags.js';
 import { COMMAND, decodeBatchSummary, encodeSingleCommand } from '../proto/command-batch.js';
 import { encodeFrame, FRAME } from '../proto/frame.js';
-import type { KvStateMachine } from '../storage/index.js';
 import type { InternalClient } from './internal-client.js';
+import type { NodeDeps } from './node-deps.js';
 import { mayHaveDowntimePending } from './reads/local-reads.js';
 
 /**
@@ -35,10 +34,7 @@ function logTimeFrame(group: number): Uint8Array {
   return encodeSingleCommand(group, COMMAND.expire, /* key */ '');
 }
 
-interface KeyExpiryDeps {
-  readonly tags: RequestTags;
-  readonly stateMachine: KvStateMachine;
-  readonly clock: Clock;
+interface KeyExpiryDeps extends NodeDeps<'tags' | 'stateMachine' | 'clock'> {
   readonly client: InternalClient;
 }
 

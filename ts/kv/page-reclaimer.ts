@@ -1,13 +1,11 @@
 // Schedules the deletion of the pages that Redis collections have left behind. See page_reclamation.rs in native/core.
-import type { Clock, Timer } from '../base/clock.js';
+import type { Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { KiB } from '../base/limits.js';
-import type { TurnRequests } from '../multiraft/cluster-view.js';
 import type { ReplicaHandle } from '../multiraft/replica-handle.js';
-import type { RequestTags } from '../multiraft/request-tags.js';
 import { encodeFrame, FRAME } from '../proto/frame.js';
-import type { KvStateMachine } from '../storage/index.js';
 import type { InternalClient } from './internal-client.js';
+import type { NodeDeps } from './node-deps.js';
 
 /** The time from a write to the sweep that it causes, and from a failed step to its retry. */
 const SWEEP_DELAY_MS = 2_000;
@@ -25,11 +23,7 @@ interface Sweep {
   dueAt: number;
 }
 
-interface PageReclaimerDeps {
-  readonly tags: RequestTags;
-  readonly turns: TurnRequests;
-  readonly stateMachine: KvStateMachine;
-  readonly clock: Clock;
+interface PageReclaimerDeps extends NodeDeps<'tags' | 'turns' | 'stateMachine' | 'clock'> {
   readonly client: InternalClient;
 }
 

@@ -29,12 +29,9 @@ import type { Logger } from '../base/logger.js';
 import { memoryShares } from '../base/memory-budget.js';
 import { Pool, usageOf } from '../base/pool.js';
 import { emitSafely } from '../base/user-callbacks.js';
-import type { ClusterView, NodeCommands, TurnRequests } from '../multiraft/cluster-view.js';
+import type { NodeCommands } from '../multiraft/cluster-view.js';
 import type { MultiRaftService } from '../multiraft/dependencies.js';
-import type { BufferPool } from '../multiraft/log/staging.js';
-import type { WallClocks } from '../multiraft/peers/wall-clocks.js';
 import type { LocalReplicas, ReplicaHandle, ReplicaListener } from '../multiraft/replica-handle.js';
-import type { RequestTags } from '../multiraft/request-tags.js';
 import type { ShardMapCache } from '../placement/shard-map-cache.js';
 import { decodeConsistencyRequest, encodeConsistencyReply } from '../proto/consistency.js';
 import type { BackupStatus } from '../proto/continuous-backup.js';
@@ -46,7 +43,7 @@ import type { ReplicaId } from '../raft/messages.js';
 import type { Storage } from '../storage/index.js';
 import { clientCertsOf } from '../tls/status.js';
 import type { TlsContext } from '../tls/tls.js';
-import type { JoinConnection, Network } from '../transport/network.js';
+import type { JoinConnection } from '../transport/network.js';
 import { Autopilot } from './admin/autopilot.js';
 import { LoadReporter } from './admin/load-reporter.js';
 import { MembershipHandler } from './admin/membership-handler.js';
@@ -74,6 +71,7 @@ import { InternalClient } from './internal-client.js';
 import { LocalShards } from './local-shards.js';
 import { BlockedRequests } from './locks/blocked-requests.js';
 import { LockQueue } from './locks/lock-queue.js';
+import type { NodeDeps } from './node-deps.js';
 import type { NodeSettings } from './node-options.js';
 import { PageReclaimer } from './page-reclaimer.js';
 import type { PendingRequest } from './pending-request.js';
@@ -118,20 +116,14 @@ export interface KvNodeEvents {
   failed: [error: EraftError];
 }
 
-interface KvServiceDeps {
-  readonly cluster: ClusterView;
-  readonly turns: TurnRequests;
+interface KvServiceDeps
+  extends NodeDeps<'cluster' | 'turns' | 'metaReplica' | 'tags' | 'bufferPool' | 'wallClocks' | 'network'> {
   readonly commands: NodeCommands;
   readonly replicas: LocalReplicas;
-  readonly metaReplica: ReplicaHandle;
   /** For the placement controller, which merges descriptors into it. All other parts read `cluster.shardMap`. */
   readonly shardMap: ShardMapCache;
   readonly snapshots: SnapshotProvider;
-  readonly tags: RequestTags;
-  readonly bufferPool: BufferPool;
-  readonly wallClocks: WallClocks;
   readonly storage: Pick<Storage, 'leases' | 'log' | 'stateMachine' | 'identity'>;
-  readonly network: Network;
   readonly counters: Counters;
   readonly events: EventEmitter<KvNodeEvents>;
   /** The TLS configurations of all ports on which the node listens. */

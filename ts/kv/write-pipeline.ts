@@ -1,4 +1,3 @@
-import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { Pool } from '../base/pool.js';
 import { isOutOfDescriptors } from '../base/process-limits.js';
@@ -9,10 +8,10 @@ import { COMMAND, countRangeConditions, hasCommandKind } from '../proto/command-
 import { FRAME, FRAME_HEADER_BYTES, frameBody, writeFrameHeader } from '../proto/frame.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import type { ReplicaId } from '../raft/messages.js';
-import { type KvStateMachine, type LogStore, ResultCursor } from '../storage/index.js';
+import { type KvStateMachine, ResultCursor } from '../storage/index.js';
+import type { NodeDeps } from './node-deps.js';
 import type { PendingRequest } from './pending-request.js';
 import type { LoadMeter } from './split/load-meter.js';
-import type { Counters } from './status/metrics.js';
 
 const RANGE_DELETION = [COMMAND.deleteRange];
 
@@ -24,10 +23,7 @@ interface ProposedEntry {
   readonly proposedAt: number;
 }
 
-export interface WritePipelineDeps {
-  readonly log: LogStore;
-  readonly clock: Clock;
-  readonly counters: Counters;
+export interface WritePipelineDeps extends NodeDeps<'log' | 'clock' | 'counters'> {
   readonly proposalPool: Pool;
   readonly txnStepPool: Pool;
 }

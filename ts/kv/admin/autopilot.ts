@@ -1,26 +1,14 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { mayVote } from '../../base/labels.js';
-import type { Logger } from '../../base/logger.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { NodeLimits } from '../../multiraft/options.js';
-import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { type MemberStep, type PlanMember, planMembers } from '../../placement/voters.js';
 import { confStateOf, isDiverged, ROLE } from '../../proto/group-conf.js';
-import type { Network } from '../../transport/network.js';
+import type { NodeDeps } from '../node-deps.js';
 import type { PlacementHandler } from './placement-handler.js';
 
 const CHECK_INTERVAL_MS = 200;
 
-interface AutopilotDeps {
-  readonly cluster: ClusterView;
-  readonly metaReplica: ReplicaHandle;
-  readonly network: Network;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  readonly limits: NodeLimits;
-}
+type AutopilotDeps = NodeDeps<'cluster' | 'metaReplica' | 'network' | 'clock' | 'logger' | 'limits'>;
 
 // SAFETY: the meta group's leader changes the membership without an operator.
 // Claim:   no step loses a committed entry, or reduces the number of voters that are up.

@@ -1,7 +1,4 @@
-import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { frameBody } from '../../proto/frame.js';
 import { type GroupConf, isDiverged, ROLE } from '../../proto/group-conf.js';
 import {
@@ -13,9 +10,9 @@ import {
 } from '../../proto/members.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { TlsContext } from '../../tls/tls.js';
-import type { Network } from '../../transport/network.js';
 import type { ContinuousBackup } from '../backup/continuous-backup.js';
 import { CLUSTER_KIND_NAMES, clusterKindOf } from '../bootstrap-id.js';
+import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
 import type { PlacementHandler } from './placement-handler.js';
@@ -35,12 +32,8 @@ interface RunningRemoval {
   readonly pending: PendingRequest;
 }
 
-interface MembershipHandlerDeps {
-  readonly cluster: ClusterView;
-  readonly metaReplica: ReplicaHandle;
-  readonly network: Network;
+interface MembershipHandlerDeps extends NodeDeps<'cluster' | 'metaReplica' | 'network' | 'clock'> {
   readonly tls: TlsContext | undefined;
-  readonly clock: Clock;
   readonly dispatcher: LeaderDispatcher;
   readonly continuousBackup: Pick<ContinuousBackup, 'claim' | 'status'>;
 }

@@ -1,11 +1,7 @@
 import { fromLatin1 } from '../../base/bytes.js';
-import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
 import { mayVote } from '../../base/labels.js';
-import type { Logger } from '../../base/logger.js';
-import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
-import type { NodeLimits } from '../../multiraft/options.js';
 import { PlacementController } from '../../placement/controller.js';
 import type { PlanNode } from '../../placement/plan-input.js';
 import type { ShardMapCache } from '../../placement/shard-map-cache.js';
@@ -13,9 +9,8 @@ import { base64ToLatin1Key } from '../../placement/split-rules.js';
 import type { ControlMessage, LoadReport } from '../../proto/control-messages.js';
 import { frameBody, META_GROUP } from '../../proto/frame.js';
 import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../../proto/placement.js';
-import type { KvStateMachine } from '../../storage/index.js';
-import type { Network } from '../../transport/network.js';
 import type { InternalClient } from '../internal-client.js';
+import type { NodeDeps } from '../node-deps.js';
 import { asEraftError, type PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
 import { findQueuePrefix } from '../split/queue-prefix.js';
@@ -43,14 +38,8 @@ interface DrainingNode {
   readonly isWanted: () => boolean;
 }
 
-interface PlacementHandlerDeps {
-  readonly cluster: ClusterView;
-  readonly turns: TurnRequests;
-  readonly stateMachine: KvStateMachine;
-  readonly network: Network;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  readonly limits: NodeLimits;
+interface PlacementHandlerDeps
+  extends NodeDeps<'cluster' | 'turns' | 'stateMachine' | 'network' | 'clock' | 'logger' | 'limits'> {
   readonly loadReportIntervalMs: number;
   readonly client: InternalClient;
   readonly dispatcher: LeaderDispatcher;

@@ -1,8 +1,5 @@
-import type { Clock } from '../../base/clock.js';
-import type { Logger } from '../../base/logger.js';
-import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
 import { META_GROUP } from '../../proto/frame.js';
-import type { KvStateMachine } from '../../storage/index.js';
+import type { NodeDeps } from '../node-deps.js';
 import type { AccessControl } from './access-control.js';
 import type { Accounts } from './accounts.js';
 import type { UserStore, VersionedUserTable } from './user-store.js';
@@ -14,12 +11,7 @@ const LEADER_POLL_MS = 2_000;
 export const LOAD_DELAY_MS_MAX = 1_000;
 const ignore = (): void => undefined;
 
-export interface UserRefresherDeps {
-  readonly cluster: ClusterView;
-  readonly turns: TurnRequests;
-  readonly stateMachine: KvStateMachine;
-  readonly clock: Clock;
-  readonly logger: Logger;
+export interface UserRefresherDeps extends NodeDeps<'cluster' | 'turns' | 'stateMachine' | 'clock' | 'logger'> {
   readonly userStore: UserStore;
 }
 

@@ -1,8 +1,6 @@
-import { type Clock, type Random, sleep } from '../../base/clock.js';
+import { sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { ALL_KEYS } from '../../base/key-range.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { WallClocks } from '../../multiraft/peers/wall-clocks.js';
 import { encodeFullContent } from '../../proto/backup-content.js';
 import {
   type BackupReply,
@@ -14,10 +12,10 @@ import {
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import { holdsSystemKeys } from '../../proto/snapshot-header.js';
-import type { KvStateMachine } from '../../storage/index.js';
 import type { UserStore } from '../auth/user-store.js';
 import type { OnWaitingFor, SnapshotCoordinator } from '../cross-shard-snapshot/coordinator.js';
 import type { InternalClient } from '../internal-client.js';
+import type { NodeDeps } from '../node-deps.js';
 import { LINEARIZABLE_PROBE, type ProbeMode, revisionProbeFrame } from '../revision-probe.js';
 import { type ByteStream, type Capture, createCapture, type PinnedGroups, readPositions } from './capture.js';
 import { ChangeLogs } from './change-logs.js';
@@ -35,12 +33,7 @@ const PEER_RETRY_TIMEOUT_MS = 4_000;
 const EMPTY_BYTES = new Uint8Array(0);
 const WHOLE_STORE = { ranges: [{ first: '', end: '' }] };
 
-interface BackupSourceDeps {
-  readonly cluster: ClusterView;
-  readonly stateMachine: KvStateMachine;
-  readonly clock: Clock;
-  readonly wallClocks: WallClocks;
-  readonly random: Random;
+interface BackupSourceDeps extends NodeDeps<'cluster' | 'stateMachine' | 'clock' | 'wallClocks' | 'random'> {
   readonly client: InternalClient;
   readonly userStore: UserStore;
   readonly snapshots: SnapshotProvider;

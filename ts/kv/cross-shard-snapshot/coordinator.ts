@@ -1,9 +1,8 @@
 // Takes cross-shard snapshots: performs the effects of the state machine in coordinator-state.ts, retries failed
 // attempts, lets concurrent callers share a write barrier, and keeps open snapshots pinned.
 
-import { type Clock, type Random, sleep } from '../../base/clock.js';
+import { sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
 import {
   type CrossShardSnapshot,
   decodeStepReply,
@@ -15,6 +14,7 @@ import {
 import { FRAME, writeFrameHeader } from '../../proto/frame.js';
 import { decodeWriteSetChunk } from '../../proto/txn.js';
 import type { InternalClient } from '../internal-client.js';
+import type { NodeDeps } from '../node-deps.js';
 import {
   type AttemptOutcome,
   type CoordinatorEffect,
@@ -64,12 +64,9 @@ interface OpenSnapshot {
   renewedAt: number;
 }
 
-interface SnapshotCoordinatorDeps {
-  readonly cluster: ClusterView;
+interface SnapshotCoordinatorDeps extends NodeDeps<'cluster' | 'clock' | 'random'> {
   readonly client: InternalClient;
   readonly participant: SnapshotParticipant;
-  readonly clock: Clock;
-  readonly random: Random;
 }
 
 export class SnapshotCoordinator {

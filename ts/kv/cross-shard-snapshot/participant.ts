@@ -2,17 +2,17 @@
 // into events for the state machine in participant-state.ts, and performs its effects.
 
 import { fromLatin1, toLatin1 } from '../../base/bytes.js';
-import type { Clock, Timer } from '../../base/clock.js';
+import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { type KeyRange, prefixRange, singleKeyRange, toLatin1Range } from '../../base/key-range.js';
-import type { TurnRequests } from '../../multiraft/cluster-view.js';
 import type { LocalReplicas, ReplicaHandle } from '../../multiraft/replica-handle.js';
 import type { PinnedShard, ShardLock, SnapshotStep, StepReply } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, writeFrameHeader } from '../../proto/frame.js';
 import { CONSISTENCY, ReadKeyBuffer } from '../../proto/read-batch.js';
 import { encodeUsersScan } from '../../proto/system-frames.js';
-import { clientKeysOf, type KvStateMachine, type TransactionLockInfo } from '../../storage/index.js';
+import { clientKeysOf, type TransactionLockInfo } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
+import type { NodeDeps } from '../node-deps.js';
 import {
   type ParticipantEffect,
   type ParticipantEvent,
@@ -65,12 +65,9 @@ interface ApplyWait {
   readonly reject: (error: EraftError) => void;
 }
 
-interface SnapshotParticipantDeps {
+interface SnapshotParticipantDeps extends NodeDeps<'stateMachine' | 'clock' | 'turns'> {
   readonly replicas: LocalReplicas;
   readonly client: InternalClient;
-  readonly stateMachine: KvStateMachine;
-  readonly clock: Clock;
-  readonly turns: TurnRequests;
 }
 
 export class SnapshotParticipant {

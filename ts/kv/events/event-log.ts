@@ -1,9 +1,8 @@
 // The cluster's event log. Each node appends what it observes to the meta group, in batches that consume no revision.
 // native/core/src/store/apply/events.rs stores them, and ignores retries.
-import type { Clock, Random, Timer } from '../../base/clock.js';
+import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
 import {
   type ClusterEvent,
   decodeEventFilter,
@@ -18,6 +17,7 @@ import { decodeScanPage } from '../../proto/scan-frames.js';
 import { encodeEventsScan, encodeEventsWrite } from '../../proto/system-frames.js';
 import { ADMIN, type Caller } from '../auth/access-control.js';
 import type { InternalClient } from '../internal-client.js';
+import type { NodeDeps } from '../node-deps.js';
 import { asEraftError, type PendingRequest } from '../pending-request.js';
 import type { NewEvent } from './event.js';
 import { EventBuffer } from './event-buffer.js';
@@ -31,11 +31,8 @@ const WRITE_IDS_MAX = 1_024;
 
 type NumberedEvent = StoredEvent & { readonly id: number };
 
-interface EventLogDeps {
-  readonly cluster: ClusterView;
+interface EventLogDeps extends NodeDeps<'cluster' | 'clock' | 'random'> {
   readonly client: InternalClient;
-  readonly clock: Clock;
-  readonly random: Random;
   readonly unixMs: () => number;
 }
 

@@ -1,18 +1,12 @@
 // Synchronous reads of one value from memory, without encoding a request or doing I/O. Available only on the node's own
 // thread; read-routes.ts serves other threads.
 import type { Bytes } from '../../base/bytes.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { KvStateMachine } from '../../storage/index.js';
+import type { NodeDeps } from '../node-deps.js';
 import type { LocalShard } from '../shard.js';
-import type { Counters } from '../status/metrics.js';
 import { checkLocalReadsAllowed, isReadableSynchronously, isSoleVoter } from './local-reads.js';
 import { type CachedValue, ValueLookup } from './value-lookup.js';
 
-interface CachedReadsDeps {
-  readonly cluster: ClusterView;
-  readonly stateMachine: KvStateMachine;
-  readonly counters: Counters;
-}
+type CachedReadsDeps = NodeDeps<'cluster' | 'stateMachine' | 'counters'>;
 
 export class CachedReads {
   readonly #deps: CachedReadsDeps;

@@ -1,13 +1,11 @@
 import { EraftError } from '../../base/errors.js';
 import type { Pool } from '../../base/pool.js';
 import { SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
-import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
-import type { BufferPool } from '../../multiraft/log/staging.js';
-import type { RequestTags } from '../../multiraft/request-tags.js';
 import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../../proto/frame.js';
 import { u32At } from '../../proto/integers.js';
 import { setRemainingTtls } from '../../proto/remaining-ttls.js';
-import { BATCH_HEADER_BYTES, type KvStateMachine } from '../../storage/index.js';
+import { BATCH_HEADER_BYTES } from '../../storage/index.js';
+import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { ResponseSink } from '../requester.js';
 import { checkLocalReadsAllowed } from './local-reads.js';
@@ -42,13 +40,7 @@ interface ReadyScan {
   readonly scan: PendingScan;
 }
 
-interface ReadExecutorDeps {
-  readonly cluster: ClusterView;
-  readonly turns: TurnRequests;
-  readonly tags: RequestTags;
-  readonly bufferPool: BufferPool;
-  readonly stateMachine: KvStateMachine;
-}
+type ReadExecutorDeps = NodeDeps<'cluster' | 'turns' | 'tags' | 'bufferPool' | 'stateMachine'>;
 
 /**
  * Executes the reads of all groups against the storage engine, once their round is ready. Point reads that hit the

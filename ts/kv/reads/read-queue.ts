@@ -1,17 +1,14 @@
 import { EraftError } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
 import type { Pool } from '../../base/pool.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { BufferPool } from '../../multiraft/log/staging.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { frameBody } from '../../proto/frame.js';
 import { decodeReadKeys, type ReadSummary } from '../../proto/read-batch.js';
 import { copySlice } from '../../proto/table-reader.js';
-import type { KvStateMachine, LogStore } from '../../storage/index.js';
 import type { KeyExpiry } from '../expiry.js';
+import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { LoadMeter } from '../split/load-meter.js';
-import type { Counters } from '../status/metrics.js';
 import { DeletionBacklog } from './deletion-backlog.js';
 import type { LeasedReads } from './leased-reads.js';
 import { checkLocalReadsAllowed } from './local-reads.js';
@@ -27,12 +24,7 @@ const ROUNDS_MAX = 64;
 /** The most request bytes of one round whose keys are compared with the unapplied writes. Further reads wait. */
 const COMPARED_READ_BYTES_MAX = 64 * 1024;
 
-interface ReadQueueDeps {
-  readonly cluster: ClusterView;
-  readonly bufferPool: BufferPool;
-  readonly log: LogStore;
-  readonly stateMachine: KvStateMachine;
-  readonly counters: Counters;
+interface ReadQueueDeps extends NodeDeps<'cluster' | 'bufferPool' | 'log' | 'stateMachine' | 'counters'> {
   readonly executor: ReadExecutor;
   readonly readPool: Pool;
   /** The queues that the node processes in every turn, until they are idle. */

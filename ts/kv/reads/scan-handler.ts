@@ -1,13 +1,11 @@
-import type { Clock } from '../../base/clock.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { decodeCloseReadSnapshot, encodeCloseReadSnapshot } from '../../proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { isSystemRequest } from '../../proto/system-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
-import type { KvStateMachine } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
+import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { Forwarder } from '../routing/forwarder.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
@@ -17,10 +15,7 @@ import { ReadSnapshotTracker } from './read-snapshots.js';
 const EMPTY_BYTES = new Uint8Array(0);
 const NEVER_WAIT = -1;
 
-interface ScanHandlerDeps {
-  readonly cluster: ClusterView;
-  readonly stateMachine: KvStateMachine;
-  readonly clock: Clock;
+interface ScanHandlerDeps extends NodeDeps<'cluster' | 'stateMachine' | 'clock'> {
   readonly client: InternalClient;
   readonly forwarder: Forwarder;
   readonly dispatcher: LeaderDispatcher;

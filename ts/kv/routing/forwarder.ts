@@ -1,19 +1,15 @@
-import type { Clock, Random } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
 import { Pool } from '../../base/pool.js';
-import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
-import type { NodeLimits } from '../../multiraft/options.js';
 import { decodeChangeRequest } from '../../proto/change-frames.js';
 import { decodeError, encodeError } from '../../proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody } from '../../proto/frame.js';
 import { decodeForward, encodeForward, PEER_FRAME, randomInitialId } from '../../proto/peer-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import type { Network } from '../../transport/network.js';
+import type { NodeDeps } from '../node-deps.js';
 import { type PendingRequest, REQUEST_OVERHEAD_BYTES } from '../pending-request.js';
 import type { RequestPools } from '../pools.js';
-import type { Counters } from '../status/metrics.js';
 
 /**
  * The limit on the node's own requests. One transaction or snapshot needs a request to each of its shards at the same
@@ -38,15 +34,9 @@ interface ForwardedRequest {
   readonly nextHop: number;
 }
 
-export interface ForwarderDeps {
-  readonly cluster: ClusterView;
-  readonly turns: TurnRequests;
-  readonly network: Network;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly limits: NodeLimits;
+export interface ForwarderDeps
+  extends NodeDeps<'cluster' | 'turns' | 'network' | 'clock' | 'random' | 'limits' | 'counters'> {
   readonly pools: Pick<RequestPools, 'forwardedRequests' | 'forwardedWatches'>;
-  readonly counters: Counters;
 }
 
 /**

@@ -1,10 +1,9 @@
-import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { decodeHello, encodeWelcome, FEATURE, type Hello } from '../../proto/connection-frames.js';
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN } from '../../proto/frame.js';
+import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { LeaderTracker } from './leader-tracker.js';
 import type { Router } from './router.js';
@@ -18,10 +17,7 @@ interface WaitingHello {
   readonly deadline: number;
 }
 
-interface HandshakeHandlerDeps {
-  readonly cluster: ClusterView;
-  readonly metaReplica: ReplicaHandle;
-  readonly clock: Clock;
+interface HandshakeHandlerDeps extends NodeDeps<'cluster' | 'metaReplica' | 'clock'> {
   readonly router: Router;
   readonly leaders: LeaderTracker;
   /** The most outstanding write frames, and separately read frames, per connection. Sent in the Welcome frame. */

@@ -1,11 +1,10 @@
 import { EraftError } from '../../base/errors.js';
 import type { Pool } from '../../base/pool.js';
-import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
 import type { ReplicaView } from '../../multiraft/replica-handle.js';
 import { replicaOnNode } from '../../multiraft/shards/shard-members.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import { copySlice } from '../../proto/table-reader.js';
-import type { Network } from '../../transport/network.js';
+import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { Requester } from '../requester.js';
 import type { Forwarder } from './forwarder.js';
@@ -21,10 +20,7 @@ interface QueuedRequest {
   readonly pending: PendingRequest;
 }
 
-interface LeaderDispatcherDeps {
-  readonly cluster: ClusterView;
-  readonly turns: TurnRequests;
-  readonly network: Network;
+interface LeaderDispatcherDeps extends NodeDeps<'cluster' | 'turns' | 'network'> {
   readonly router: Router;
   readonly forwarder: Forwarder;
   readonly leaders: LeaderTracker;

@@ -1,23 +1,15 @@
-import type { Clock } from '../../base/clock.js';
 import type { EraftError } from '../../base/errors.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ReplicaView } from '../../multiraft/replica-handle.js';
 import { META_GROUP } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import type { Network } from '../../transport/network.js';
-import type { Counters } from '../status/metrics.js';
+import type { NodeDeps } from '../node-deps.js';
 import { LeaderHints, notLeaderError } from './leader-hints.js';
 import { explainNoLeader, explainNoRemoteLeader } from './no-leader.js';
 
 /** A removed node's redirect target changes this often, so that clients do not get stuck on an unreachable member. */
 const ROTATION_MS = 250;
 
-interface LeaderTrackerDeps {
-  readonly cluster: ClusterView;
-  readonly network: Network;
-  readonly clock: Clock;
-  readonly counters: Counters;
-}
+type LeaderTrackerDeps = NodeDeps<'cluster' | 'network' | 'clock' | 'counters'>;
 
 /** Tracks which leaders this node can reach, and keeps the leader hints up to date. */
 export class LeaderTracker {

@@ -1,7 +1,5 @@
-import type { Clock } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { decodeBatchKind } from '../../proto/command-batch.js';
 import { encodeError } from '../../proto/connection-frames.js';
 import {
@@ -15,9 +13,9 @@ import {
 } from '../../proto/frame.js';
 import { malformed } from '../../proto/table-reader.js';
 import type { ReplicaId } from '../../raft/messages.js';
+import type { NodeDeps } from '../node-deps.js';
 import { asEraftError, DeadlineWheel, PendingRequest, type Rejector } from '../pending-request.js';
 import type { Requester } from '../requester.js';
-import type { Counters } from '../status/metrics.js';
 import { CancellableWatches } from '../watch/cancellable-watches.js';
 import type { Forwarder } from './forwarder.js';
 import type { LeaderTracker } from './leader-tracker.js';
@@ -35,10 +33,7 @@ const REQUEST_ID_END_OFFSET = 12;
 const DEADLINE_MS_DEFAULT = 5_000;
 const DEADLINE_MS_MAX = 600_000;
 
-interface RouterDeps {
-  readonly cluster: ClusterView;
-  readonly clock: Clock;
-  readonly counters: Counters;
+interface RouterDeps extends NodeDeps<'cluster' | 'clock' | 'counters'> {
   readonly leaders: LeaderTracker;
   readonly forwarder: Forwarder;
   /** Sees each request that no peer has forwarded, once, before it is routed. */

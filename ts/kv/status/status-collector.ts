@@ -1,18 +1,15 @@
-import type { Clock } from '../../base/clock.js';
 import { highestLevel } from '../../base/feature-level.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { decodeStatusReply, encodeStatusReply } from '../../proto/connection-frames.js';
 import type { BackupStatus } from '../../proto/continuous-backup.js';
 import { encodeFrame, FRAME, frameBody, META_GROUP } from '../../proto/frame.js';
 import { confStateOf } from '../../proto/group-conf.js';
 import { effectiveSplitLimits } from '../../proto/splitting.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import type { KvStateMachine } from '../../storage/index.js';
 import { mergeTlsStatus } from '../../tls/status.js';
 import type { TlsContext } from '../../tls/tls.js';
-import type { Network } from '../../transport/network.js';
 import type { PeerError } from '../../transport/peer-error.js';
 import type { InternalClient } from '../internal-client.js';
+import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import { countLocalShards, listShards } from './shard-list.js';
 import type { ShardUsageMonitor } from './shard-usage.js';
@@ -30,11 +27,7 @@ const EMPTY_BYTES = new Uint8Array(0);
 /** The body of a status request to a peer is empty, or this one byte if the response should include `shardUsage`. */
 const WITH_USAGE = 1;
 
-interface StatusCollectorDeps {
-  readonly cluster: ClusterView;
-  readonly stateMachine: KvStateMachine;
-  readonly network: Network;
-  readonly clock: Clock;
+interface StatusCollectorDeps extends NodeDeps<'cluster' | 'stateMachine' | 'network' | 'clock'> {
   readonly client: InternalClient;
   readonly certificates: ReadonlySet<TlsContext>;
   readonly vitals: VitalSigns | undefined;

@@ -1,13 +1,11 @@
 // Measures the health data that `eraft doctor` and the web console evaluate. There is no timer: measurements are taken
 // only when a status is requested.
 import { readdir, readFile, statfs } from 'node:fs/promises';
-import type { Clock } from '../../base/clock.js';
 import { memoryUsage } from '../../base/process-limits.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { FollowerLag, Vitals } from '../../proto/vitals.js';
 import type { Storage } from '../../storage/index.js';
-import type { Counters } from './metrics.js';
+import type { NodeDeps } from '../node-deps.js';
 
 const SAMPLE_INTERVAL_MS = 60_000;
 /** The window over which fsync latency and elections are reported. */
@@ -26,10 +24,7 @@ interface CounterSample {
   readonly syncMicros: number;
 }
 
-interface VitalSignsDeps {
-  readonly cluster: ClusterView;
-  readonly clock: Clock;
-  readonly counters: Counters;
+interface VitalSignsDeps extends NodeDeps<'cluster' | 'clock' | 'counters'> {
   readonly storage: Pick<Storage, 'stats'>;
   readonly dir: string;
 }

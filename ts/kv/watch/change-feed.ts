@@ -1,19 +1,14 @@
-import type { Clock, Timer } from '../../base/clock.js';
+import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import type { Pool } from '../../base/pool.js';
-import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
-import type { BufferPool } from '../../multiraft/log/staging.js';
-import type { NodeLimits } from '../../multiraft/options.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
-import type { RequestTags } from '../../multiraft/request-tags.js';
 import { type ChangeRequest, encodeChangeRequest, encodeNoChanges } from '../../proto/change-frames.js';
 import { COMMAND, encodeSingleCommand, SMALLEST_KEY } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import type { KvStateMachine } from '../../storage/index.js';
-import type { Network } from '../../transport/network.js';
 import type { InternalClient } from '../internal-client.js';
+import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import { checkLocalReadsAllowed } from '../reads/local-reads.js';
 import type { ReadExecutor } from '../reads/read-executor.js';
@@ -56,15 +51,8 @@ const ALL_CHANGES_REQUEST = {
   pageBytes: 128 * KiB,
 };
 
-interface ChangeFeedDeps {
-  readonly cluster: ClusterView;
-  readonly turns: TurnRequests;
-  readonly tags: RequestTags;
-  readonly bufferPool: BufferPool;
-  readonly stateMachine: KvStateMachine;
-  readonly network: Network;
-  readonly clock: Clock;
-  readonly limits: NodeLimits;
+interface ChangeFeedDeps
+  extends NodeDeps<'cluster' | 'turns' | 'tags' | 'bufferPool' | 'stateMachine' | 'network' | 'clock' | 'limits'> {
   readonly client: InternalClient;
 }
 
