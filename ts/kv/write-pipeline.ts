@@ -1,4 +1,3 @@
-import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { Pool } from '../base/pool.js';
 import { isOutOfDescriptors } from '../base/process-limits.js';
@@ -9,10 +8,10 @@ import { COMMAND, countRangeConditions, hasCommandKind } from '../proto/command-
 import { FRAME, FRAME_HEADER_BYTES, frameBody, writeFrameHeader } from '../proto/frame.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import type { ReplicaId } from '../raft/messages.js';
-import { type KvStateMachine, type LogStore, ResultCursor } from '../storage/index.js';
+import { type KvStateMachine, ResultCursor } from '../storage/index.js';
+import type { NodeDeps } from './node-deps.js';
 import type { PendingRequest } from './pending-request.js';
 import type { LoadMeter } from './split/load-meter.js';
-import type { Counters } from './status/metrics.js';
 
 const RANGE_DELETION = [COMMAND.deleteRange];
 
@@ -24,18 +23,14 @@ interface ProposedEntry {
   readonly proposedAt: number;
 }
 
-export interface WritePipelineDeps {
-  readonly log: LogStore;
-  readonly clock: Clock;
-  readonly counters: Counters;
+export interface WritePipelineDeps extends NodeDeps<'log' | 'clock' | 'counters'> {
   readonly proposalPool: Pool;
   readonly txnStepPool: Pool;
 }
 
 /**
- * The write path on a group's leader. Each write frame holds a batch of commands from one client. All batches that
- * arrive in one event-loop turn are validated and proposed as one log entry. Responses are sent once the state machine
- * has executed the entry.
+ * The write path on a group's leader. All batches that arrive in one turn are validated and proposed as one log entry.
+ * Responses are sent once the state machine has executed the entry.
  *
  * Results are matched by index and term, never by index alone. A leader that loses and regains leadership may find
  * another leader's entry at an index where it had proposed its own.
@@ -81,7 +76,6 @@ export class LeaderWritePipeline {
    * rejected the request.
    */
   admit(frame: Uint8Array, pending: PendingRequest, pool: Pool): number | undefined {
-    // `blockingFullDisks` lists the voters with full disks, but only if they prevent the group from committing.
     const error = diskFullError(this.#replica.blockingFullDisks) ?? overloadError(pool, pending, frame);
     if (error !== null) {
       pending.reject(error);

@@ -1,7 +1,4 @@
-import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { frameBody } from '../../proto/frame.js';
 import { type GroupConf, isDiverged, ROLE } from '../../proto/group-conf.js';
 import {
@@ -13,9 +10,9 @@ import {
 } from '../../proto/members.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { TlsContext } from '../../tls/tls.js';
-import type { Network } from '../../transport/network.js';
 import type { ContinuousBackup } from '../backup/continuous-backup.js';
 import { CLUSTER_KIND_NAMES, clusterKindOf } from '../bootstrap-id.js';
+import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
 import type { PlacementHandler } from './placement-handler.js';
@@ -35,19 +32,15 @@ interface RunningRemoval {
   readonly pending: PendingRequest;
 }
 
-interface MembershipHandlerDeps {
-  readonly cluster: ClusterView;
-  readonly metaReplica: ReplicaHandle;
-  readonly network: Network;
+interface MembershipHandlerDeps extends NodeDeps<'cluster' | 'metaReplica' | 'network' | 'clock'> {
   readonly tls: TlsContext | undefined;
-  readonly clock: Clock;
   readonly dispatcher: LeaderDispatcher;
   readonly continuousBackup: Pick<ContinuousBackup, 'claim' | 'status'>;
 }
 
 /**
- * Handles requests to list or change the cluster's members. Runs on the leader of the meta group, the Raft group whose
- * members are the nodes of the cluster. A node is drained before it is removed: all its shards move to other nodes.
+ * Handles requests to list or change the cluster's members. Runs on the leader of the meta group. A node is drained
+ * before it is removed: all its shards move to other nodes.
  */
 export class MembershipHandler {
   readonly #deps: MembershipHandlerDeps;
@@ -55,10 +48,7 @@ export class MembershipHandler {
   readonly #bootstrapId: string;
   readonly #removals = new Map<RunningRemoval, RemovalStep>();
 
-  /**
-   * @param bootstrapId - Identifies the initial cluster (like etcd's initial cluster token), and shows whether it runs
-   *   a key-value store or a custom state machine.
-   */
+  /** @param bootstrapId - Shows whether the cluster runs a key-value store or a custom state machine. */
   constructor(deps: MembershipHandlerDeps, placement: PlacementHandler, bootstrapId: string) {
     this.#deps = deps;
     this.#placement = placement;
@@ -121,7 +111,7 @@ export class MembershipHandler {
     // optional.
     if (request.type === 'join' && request.id === undefined && this.#deps.tls?.isOptional === false)
       throw new EraftError('ERAFT_TLS', 'cannot join without a node certificate. Create one with `eraft cert node`');
-    pending.timeoutReason = this.#changeTimeoutReason(this.#removesNode(request) ? request.id : 0);
+    pending.timeoutReason = this.#changeTimeoutReason(this.#removesNode(request) ? request.id : undefined);
     // From here on, a timeout must report that the change may have been applied.
     pending.markDispatched();
     if (this.#removesNode(request)) this.#startRemoval(request, pending);
@@ -207,8 +197,8 @@ export class MembershipHandler {
     return `${reason}. Start those nodes. If they are permanently lost, use eraft recover; data that only they held is lost`;
   }
 
-  /** @param leavingNode - The node being removed, which does not have to be reachable. Zero if there is none. */
-  #changeTimeoutReason(leavingNode: number): string {
+  /** @param leavingNode - The node being removed, which does not have to be reachable. */
+  #changeTimeoutReason(leavingNode: number | undefined): string {
     const { cluster, network } = this.#deps;
     const unreachable = cluster.membership.ids.filter(
       (id) => id !== cluster.nodeId && id !== leavingNode && !network.connected(id),
@@ -219,7 +209,7 @@ export class MembershipHandler {
   }
 
   #transferLeadershipTo(id: ReplicaId): void {
-    const { cluster } = this.#deps;
+    const { cluster, metaReplica } = this.#deps;
     if (cluster.membership.conf.members.get(id)?.role !== ROLE.voter)
       throw new EraftError(
         'ERAFT_BAD_REQUEST',
@@ -230,20 +220,17 @@ export class MembershipHandler {
         'ERAFT_BAD_REQUEST',
         `cannot transfer leadership to node ${id}: its data has diverged. Rebuild it first: eraft shard rebuild 1 ${id}`,
       );
-    if (!this.#deps.metaReplica.transferLeadership(id))
+    if (!metaReplica.transferLeadership(id))
       throw new EraftError(
         'ERAFT_UNAVAILABLE',
         `cannot transfer leadership to node ${id}: it is unreachable or lagging`,
       );
-    this.#deps.metaReplica.schedule();
+    metaReplica.schedule();
   }
 
   #reply(pending: PendingRequest, conf: GroupConf): void {
-    // `index` is the log index of the configuration.
     const { clusterId = '', index } = this.#deps.cluster.membership;
     const nodes = [...conf.members.keys()].sort((a, b) => a - b).map((id) => this.#nodeInfo(conf, id));
-    // `nextId` is the next unused node id, and `voters` is the target number of voters. `level` is the feature level,
-    // like etcd's cluster version.
     const { nextId, voters, level, splitLimits, readLeaseMs } = conf;
     const reply: MembersReply = {
       cluster: clusterId,

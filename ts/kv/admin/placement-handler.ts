@@ -1,11 +1,7 @@
 import { fromLatin1 } from '../../base/bytes.js';
-import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
 import { mayVote } from '../../base/labels.js';
-import type { Logger } from '../../base/logger.js';
-import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
-import type { NodeLimits } from '../../multiraft/options.js';
 import { PlacementController } from '../../placement/controller.js';
 import type { PlanNode } from '../../placement/plan-input.js';
 import type { ShardMapCache } from '../../placement/shard-map-cache.js';
@@ -13,9 +9,8 @@ import { base64ToLatin1Key } from '../../placement/split-rules.js';
 import type { ControlMessage, LoadReport } from '../../proto/control-messages.js';
 import { frameBody, META_GROUP } from '../../proto/frame.js';
 import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../../proto/placement.js';
-import type { KvStateMachine } from '../../storage/index.js';
-import type { Network } from '../../transport/network.js';
 import type { InternalClient } from '../internal-client.js';
+import type { NodeDeps } from '../node-deps.js';
 import { asEraftError, type PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
 import { findQueuePrefix } from '../split/queue-prefix.js';
@@ -23,9 +18,8 @@ import { SystemKeyClient } from './system-keys.js';
 
 const SHARDS_PER_NODE_MAX = 5_000;
 /**
- * The bytes budgeted for one group's Raft state in the write-ahead log. Each of its files (segments) starts with the
- * states of all groups on the node. These states may fill at most one eighth of the segment, which limits the number of
- * shards.
+ * The bytes budgeted for one group's Raft state in the write-ahead log. Each segment starts with the states of all
+ * groups on the node. These states may fill at most one eighth of the segment, which limits the number of shards.
  */
 const GROUP_STATE_BYTES = 512;
 const TIMEOUT_PREFIX = 'the placement request timed out, but may still complete';
@@ -44,23 +38,16 @@ interface DrainingNode {
   readonly isWanted: () => boolean;
 }
 
-interface PlacementHandlerDeps {
-  readonly cluster: ClusterView;
-  readonly turns: TurnRequests;
-  readonly stateMachine: KvStateMachine;
-  readonly network: Network;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  readonly limits: NodeLimits;
+interface PlacementHandlerDeps
+  extends NodeDeps<'cluster' | 'turns' | 'stateMachine' | 'network' | 'clock' | 'logger' | 'limits'> {
   readonly loadReportIntervalMs: number;
   readonly client: InternalClient;
   readonly dispatcher: LeaderDispatcher;
 }
 
 /**
- * Handles requests to list, split or move shards by passing them to the placement controller, which chooses the nodes
- * for each shard's replicas and leader. Runs on the leader of the meta group, the Raft group that stores the cluster's
- * metadata.
+ * Handles requests to list, split or move shards by passing them to the placement controller. Runs on the meta group's
+ * leader.
  */
 export class PlacementHandler {
   readonly #deps: PlacementHandlerDeps;
@@ -80,8 +67,6 @@ export class PlacementHandler {
       systemKeys: new SystemKeyClient(client),
       metaGroupConf: () => cluster.membership.conf,
       shardsPerNodeMax: Math.min(SHARDS_PER_NODE_MAX, Math.floor(segmentBytes / 8 / GROUP_STATE_BYTES)),
-      // The meta group holds all keys until the first split. From then on its range is marked `system`: it holds only
-      // cluster metadata.
       isSharded: () => stateMachine.keyRange(META_GROUP)?.system === true,
       isLeader: () => cluster.metaReplica.isEstablishedLeader,
       nodes: () => this.#describeNodes(),
@@ -95,7 +80,6 @@ export class PlacementHandler {
   /** @throws EraftError ERAFT_BAD_REQUEST */
   handle(frame: Uint8Array, pending: PendingRequest): void {
     const request = decodePlacementRequest(frameBody(frame));
-    // A 'shards' request only lists the shards.
     pending.isAdminChange = request.type !== 'shards';
     if (!this.#deps.dispatcher.serveOrForward(frame, pending, this.#deps.cluster.metaReplica)) return;
     const splitKey = request.type === 'split' && !request.force ? base64ToLatin1Key(request.key) : '';
@@ -143,18 +127,17 @@ export class PlacementHandler {
   }
 
   #timeoutReason(request: PlacementRequest): string {
-    // `move` chooses the nodes of a shard, and `lead` its leader.
     if (request.type !== 'move' && request.type !== 'lead') return `${TIMEOUT_PREFIX}. Retry`;
     const { shard } = request;
-    const descriptor = this.#deps.cluster.shardMap.find(shard);
+    const { cluster } = this.#deps;
+    const descriptor = cluster.shardMap.find(shard);
     if (descriptor !== undefined && descriptor.leader === undefined)
       return `${TIMEOUT_PREFIX}: shard ${shard} has no leader and cannot move while most of its nodes are unreachable. Start those nodes`;
-    if (request.type === 'lead' && this.#deps.cluster.shardMap.find(shard)?.verdict?.diverged.includes(request.node))
+    if (request.type === 'lead' && descriptor?.verdict?.diverged.includes(request.node))
       return `${TIMEOUT_PREFIX}: shard ${shard} has diverged on node ${request.node}. Run eraft shard rebuild ${shard} ${request.node}`;
-    if (request.type === 'lead' && this.#deps.cluster.hasBrokenLink(request.node))
+    if (request.type === 'lead' && cluster.hasBrokenLink(request.node))
       return `${TIMEOUT_PREFIX}: node ${request.node} has, or recently had, a broken link to a peer. Run eraft doctor to find the link`;
-    const { links, shardMap } = this.#deps.cluster;
-    if (request.type === 'lead' && links.fasterLeaders(request.node, shardMap.find(shard)?.nodes ?? []).length > 0)
+    if (request.type === 'lead' && cluster.links.fasterLeaders(request.node, descriptor?.nodes ?? []).length > 0)
       return `${TIMEOUT_PREFIX}: the network of node ${request.node} is, or recently was, too slow for a leader. Run eraft doctor`;
     const nodes = request.type === 'move' ? request.nodes : [request.node];
     const obstacle = nodes.map((id) => this.#ineligibilityReason(id)).find((reason) => reason !== undefined);
@@ -181,7 +164,7 @@ export class PlacementHandler {
     return health === 'healthy' ? undefined : `the disk of node ${id} ${DISK_ADVICE[health]}`;
   }
 
-  /** Returns whether `id` is this node (`membership.id`) or a connected peer. */
+  /** Returns whether `id` is this node or a connected peer. */
   #isReachable(id: number): boolean {
     return id === this.#deps.cluster.nodeId || this.#deps.network.connected(id);
   }

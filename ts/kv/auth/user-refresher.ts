@@ -1,8 +1,5 @@
-import type { Clock } from '../../base/clock.js';
-import type { Logger } from '../../base/logger.js';
-import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
 import { META_GROUP } from '../../proto/frame.js';
-import type { KvStateMachine } from '../../storage/index.js';
+import type { NodeDeps } from '../node-deps.js';
 import type { AccessControl } from './access-control.js';
 import type { Accounts } from './accounts.js';
 import type { UserStore, VersionedUserTable } from './user-store.js';
@@ -14,18 +11,12 @@ const LEADER_POLL_MS = 2_000;
 export const LOAD_DELAY_MS_MAX = 1_000;
 const ignore = (): void => undefined;
 
-interface UserRefresherDeps {
-  readonly cluster: ClusterView;
-  readonly turns: TurnRequests;
-  readonly stateMachine: KvStateMachine;
-  readonly clock: Clock;
-  readonly logger: Logger;
+export interface UserRefresherDeps extends NodeDeps<'cluster' | 'turns' | 'stateMachine' | 'clock' | 'logger'> {
   readonly userStore: UserStore;
 }
 
 /**
- * Keeps a node's in-memory accounts in sync with the replicated user table. Used only if access control is enabled. The
- * table's revision is a version number that grows with each change.
+ * Keeps a node's in-memory accounts in sync with the replicated user table. Used only if access control is enabled.
  *
  * The refresher polls the local store, which works without a quorum. It also queries the leader every few seconds and
  * when a peer reports a change, so that a node with a long apply backlog does not use outdated users. The table with
@@ -107,7 +98,6 @@ export class UserRefresher {
   }
 
   async #pollLocal(): Promise<void> {
-    // The user table is stored in the meta group, the Raft group that holds cluster metadata.
     const { metaReplica, membership } = this.#deps.cluster;
     const applied = metaReplica.appliedIndex;
     // The store lags behind the log after a crash or a join. It may then hold a table that was replaced long ago.

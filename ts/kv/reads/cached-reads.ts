@@ -1,18 +1,12 @@
 // Synchronous reads of one value from memory, without encoding a request or doing I/O. Available only on the node's own
 // thread; read-routes.ts serves other threads.
 import type { Bytes } from '../../base/bytes.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { KvStateMachine } from '../../storage/index.js';
+import type { NodeDeps } from '../node-deps.js';
 import type { LocalShard } from '../shard.js';
-import type { Counters } from '../status/metrics.js';
 import { checkLocalReadsAllowed, isReadableSynchronously, isSoleVoter } from './local-reads.js';
 import { type CachedValue, ValueLookup } from './value-lookup.js';
 
-interface CachedReadsDeps {
-  readonly cluster: ClusterView;
-  readonly stateMachine: KvStateMachine;
-  readonly counters: Counters;
-}
+type CachedReadsDeps = NodeDeps<'cluster' | 'stateMachine' | 'counters'>;
 
 export class CachedReads {
   readonly #deps: CachedReadsDeps;
@@ -63,7 +57,7 @@ export class CachedReads {
 
   /**
    * Finds the shard of the reader's key. A stale shard map is harmless, because the state machine reports a miss for a
-   * key that has moved. Before the first split, all keys are in the meta group, the cluster's initial Raft group.
+   * key that has moved. Before the first split, all keys are in the meta group.
    */
   #shardOfKey(): LocalShard | undefined {
     const { shardMap, metaReplica } = this.#deps.cluster;
@@ -83,7 +77,6 @@ export class CachedReads {
 // Tested:  test/integration/embed/cached-reads.test.ts
 function canSkipReadIndex({ replica, expiry }: LocalShard): boolean {
   return (
-    // An established leader has applied the no-op entry of its term.
     replica.isEstablishedLeader &&
     isSoleVoter(replica) &&
     // A learner, even one that was just removed, may have served a write that this replica has not executed yet.

@@ -1,13 +1,11 @@
-import type { Clock } from '../../base/clock.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { decodeCloseReadSnapshot, encodeCloseReadSnapshot } from '../../proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { isSystemRequest } from '../../proto/system-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
-import type { KvStateMachine } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
+import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { Forwarder } from '../routing/forwarder.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
@@ -17,19 +15,15 @@ import { ReadSnapshotTracker } from './read-snapshots.js';
 const EMPTY_BYTES = new Uint8Array(0);
 const NEVER_WAIT = -1;
 
-interface ScanHandlerDeps {
-  readonly cluster: ClusterView;
-  readonly stateMachine: KvStateMachine;
-  readonly clock: Clock;
+interface ScanHandlerDeps extends NodeDeps<'cluster' | 'stateMachine' | 'clock'> {
   readonly client: InternalClient;
   readonly forwarder: Forwarder;
   readonly dispatcher: LeaderDispatcher;
 }
 
 /**
- * Handles scan requests, each of which reads one page of keys. A scan may read all its pages from one read snapshot (a
- * pinned RocksDB snapshot). The requests for its later pages are then routed to the node that holds the snapshot: this
- * node or the leader.
+ * Handles scan requests, each of which reads one page of keys. A scan may read all its pages from one read snapshot.
+ * The requests for its later pages are then routed to the node that holds the snapshot: this node or the leader.
  */
 export class ScanHandler {
   readonly readSnapshots: ReadSnapshotTracker;
@@ -49,7 +43,6 @@ export class ScanHandler {
   handle(frame: Uint8Array, pending: PendingRequest, shard: LocalShard): void {
     const body = frameBody(frame);
     const { linearizable, minRevision, snapshot } = decodeScanRequest(body);
-    // Registers the scan to be retried later, in case it hits a key that a cross-shard transaction has locked.
     shard.enableRetryIfBlocked(frame, pending);
     const usesExistingSnapshot = snapshot.type === 'existing';
     if (snapshot.type !== 'none') this.readSnapshots.trackScan(pending, snapshot);
@@ -61,7 +54,6 @@ export class ScanHandler {
       return;
     }
     let forwardToLeader: (() => boolean) | null = null;
-    // `isLeaderOnly` marks a request that must not be forwarded, for example because it already has been.
     if (usesExistingSnapshot && !pending.isLeaderOnly) {
       const copy = copySlice(frame, 0, frame.length);
       forwardToLeader = () => this.#forwardToLeader(copy, pending, shard);

@@ -1,10 +1,9 @@
-import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { decodeHello, encodeWelcome, FEATURE, type Hello } from '../../proto/connection-frames.js';
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN } from '../../proto/frame.js';
+import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { LeaderTracker } from './leader-tracker.js';
 import type { Router } from './router.js';
@@ -18,10 +17,7 @@ interface WaitingHello {
   readonly deadline: number;
 }
 
-interface HandshakeHandlerDeps {
-  readonly cluster: ClusterView;
-  readonly metaReplica: ReplicaHandle;
-  readonly clock: Clock;
+interface HandshakeHandlerDeps extends NodeDeps<'cluster' | 'metaReplica' | 'clock'> {
   readonly router: Router;
   readonly leaders: LeaderTracker;
   /** The most outstanding write frames, and separately read frames, per connection. Sent in the Welcome frame. */
@@ -54,8 +50,8 @@ export class HandshakeHandler {
 
   /**
    * While the cluster id is unknown, makes the meta group apply its committed entries now, because one of them may set
-   * the id. The meta group holds the cluster's metadata. Applying is normally deferred, to batch entries. Returns false
-   * if the id is known or there was nothing to apply.
+   * the id. Applying is normally deferred, to batch entries. Returns false if the id is known or there was nothing to
+   * apply.
    */
   applyNowIfNotFormed(): boolean {
     const { cluster, metaReplica } = this.#deps;

@@ -1,30 +1,18 @@
-import type { Clock } from '../../base/clock.js';
 import type { EraftError } from '../../base/errors.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ReplicaView } from '../../multiraft/replica-handle.js';
 import { META_GROUP } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import type { Network } from '../../transport/network.js';
-import type { Counters } from '../status/metrics.js';
+import type { NodeDeps } from '../node-deps.js';
 import { LeaderHints, notLeaderError } from './leader-hints.js';
 import { explainNoLeader, explainNoRemoteLeader } from './no-leader.js';
 
 /** A removed node's redirect target changes this often, so that clients do not get stuck on an unreachable member. */
 const ROTATION_MS = 250;
 
-interface LeaderTrackerDeps {
-  readonly cluster: ClusterView;
-  readonly network: Network;
-  readonly clock: Clock;
-  readonly counters: Counters;
-}
+type LeaderTrackerDeps = NodeDeps<'cluster' | 'network' | 'clock' | 'counters'>;
 
-/**
- * Tracks which leaders this node can reach, and keeps the leader hints up to date. A hint tells clients the node id and
- * address of a group's leader.
- */
+/** Tracks which leaders this node can reach, and keeps the leader hints up to date. */
 export class LeaderTracker {
-  /** The leader hints of the meta group, which stores the cluster's metadata and to which all nodes belong. */
   readonly metaGroupHints: LeaderHints;
   readonly #deps: LeaderTrackerDeps;
   /** The groups that have a replica on this node. */
@@ -82,7 +70,6 @@ export class LeaderTracker {
     const { id } = this.metaGroupHints.leader;
     // Check the connection too: in a one-way partition, a node knows its leader but cannot send to it.
     if (id === this.#deps.cluster.nodeId || this.#deps.network.connected(id)) return true;
-    // The shard map is this node's cache of every shard's key range and leader.
     return shardMap.shards.some(({ group, leader }) => leader !== undefined && group !== metaReplica.groupId);
   }
 
@@ -134,7 +121,6 @@ export class LeaderTracker {
     const id = shouldRedirect ? this.#redirectTarget(others, transferee) : leader;
     const endpoints = membersWithAddress.map((member) => this.#addressOf(member)).join(',');
     const hint = { id, address: this.#addressOf(id), ...(shouldRedirect ? { removed: true } : {}) };
-    // `update` returns true if there is a new leader.
     if (this.hintsOf(replica.groupId)?.update(hint, endpoints)) this.#deps.counters.leaderChanges++;
   }
 

@@ -1,7 +1,5 @@
-import type { Clock } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { decodeBatchKind } from '../../proto/command-batch.js';
 import { encodeError } from '../../proto/connection-frames.js';
 import {
@@ -15,17 +13,15 @@ import {
 } from '../../proto/frame.js';
 import { malformed } from '../../proto/table-reader.js';
 import type { ReplicaId } from '../../raft/messages.js';
+import type { NodeDeps } from '../node-deps.js';
 import { asEraftError, DeadlineWheel, PendingRequest, type Rejector } from '../pending-request.js';
 import type { Requester } from '../requester.js';
-import type { Counters } from '../status/metrics.js';
 import { CancellableWatches } from '../watch/cancellable-watches.js';
 import type { Forwarder } from './forwarder.js';
 import type { LeaderTracker } from './leader-tracker.js';
 
 /** Serves or passes on a request. `frame` is valid only during the call. An exception becomes the error response. */
 export type FrameHandler = (frame: Uint8Array, pending: PendingRequest) => void;
-
-type CancelHandler = (requester: Requester, requestId: number) => void;
 
 /** The frame kinds that concern the whole cluster, whatever group their header names. */
 const CLUSTER_FRAME_KINDS: ReadonlySet<number> = new Set([
@@ -37,14 +33,13 @@ const REQUEST_ID_END_OFFSET = 12;
 const DEADLINE_MS_DEFAULT = 5_000;
 const DEADLINE_MS_MAX = 600_000;
 
-interface RouterDeps {
-  readonly cluster: ClusterView;
-  readonly clock: Clock;
-  readonly counters: Counters;
+interface RouterDeps extends NodeDeps<'cluster' | 'clock' | 'counters'> {
   readonly leaders: LeaderTracker;
   readonly forwarder: Forwarder;
   /** Sees each request that no peer has forwarded, once, before it is routed. */
   readonly onRequest: FrameHandler;
+  /** Receives the `cancelWatch` frames of this node's listeners, which also cancel writes that wait for a leader. */
+  readonly onCancel: (requester: Requester, requestId: number) => void;
 }
 
 /**
@@ -58,7 +53,6 @@ export class Router implements Rejector {
   readonly #deadlines: DeadlineWheel;
   readonly #directRequesters = new WeakSet<Requester>();
   readonly #watches = new CancellableWatches();
-  #onCancel: CancelHandler | undefined;
   #makeClosedError: ((inDoubt: boolean) => EraftError) | null = null;
 
   constructor(deps: RouterDeps) {
@@ -68,14 +62,6 @@ export class Router implements Rejector {
 
   register(kind: number, handler: FrameHandler): void {
     this.#handlers[kind] = handler;
-  }
-
-  /**
-   * Sets the handler for `cancelWatch` frames from this node's own listeners, which also use that frame to cancel a
-   * write that is waiting for a leader.
-   */
-  registerCancel(handler: CancelHandler): void {
-    this.#onCancel = handler;
   }
 
   /** Handles a frame from a client or from this node. Only nodes may send transaction steps. */
@@ -212,7 +198,7 @@ export class Router implements Rejector {
   ): void {
     if (header.kind === FRAME.cancelWatch) {
       this.#watches.cancel(from, header.request);
-      if (from.isShared) this.#onCancel?.(from, header.request);
+      if (from.isShared) this.#deps.onCancel(from, header.request);
       return;
     }
     const pending = this.#createPending(from, header, deadlineMs);

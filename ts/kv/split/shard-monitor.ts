@@ -1,4 +1,3 @@
-import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { contains, type KeyRange, toLatin1Range } from '../../base/key-range.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
@@ -15,8 +14,7 @@ import type { GroupRange } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
 import type { LocalShard } from '../shard.js';
 import { LOAD_PERIODS, LoadSplitCheck } from './by-load.js';
-import type { SizeSplitCheck } from './by-size.js';
-import type { LoadMeter } from './load-meter.js';
+import { SizeSplitCheck, type SizeSplitCheckDeps } from './by-size.js';
 import { findQueuePrefix, type QueuePrefixLookup } from './queue-prefix.js';
 import type { SplitDecision } from './split-key.js';
 
@@ -26,17 +24,15 @@ import type { SplitDecision } from './split-key.js';
  */
 const RETRIES_PER_RESCAN = 100;
 
-interface ShardSplitMonitorDeps {
+export interface ShardSplitMonitorDeps extends SizeSplitCheckDeps {
   readonly cluster: ClusterView;
-  readonly clock: Clock;
   readonly limits: NodeLimits;
   readonly client: InternalClient;
-  readonly createSizeCheck: (group: number, meter: LoadMeter, limitBytes: number) => SizeSplitCheck;
 }
 
 /**
- * Tracks the size and load of one shard on its leader, and requests splits from the placement controller, which decides
- * on all splits and moves in the cluster. A monitor is valid for one term, one key range and one set of split limits.
+ * Tracks the size and load of one shard on its leader, and requests splits from the placement controller. A monitor is
+ * valid for one term, one key range and one set of split limits.
  */
 export class ShardSplitMonitor {
   readonly #deps: ShardSplitMonitorDeps;
@@ -66,7 +62,7 @@ export class ShardSplitMonitor {
     this.#queuePrefixOf = (key) => findQueuePrefix(deps.client, range, key);
     this.#loadCheck = new LoadSplitCheck(meter, (key) => contains(range, key), deps.clock.now());
     this.#sizeCheck =
-      this.#limits.size === null ? null : deps.createSizeCheck(replica.groupId, meter, this.#limits.size);
+      this.#limits.size === null ? null : new SizeSplitCheck(deps, replica.groupId, meter, this.#limits.size);
   }
 
   get isValid(): boolean {
@@ -74,14 +70,11 @@ export class ShardSplitMonitor {
     const { isEstablishedLeader, isStopped, term, groupId } = this.#shard.replica;
     const { size, load } = effectiveSplitLimits(cluster.membership.conf.splitLimits);
     const descriptor = cluster.shardMap.find(groupId);
-    // `system` is true for a group that holds only cluster metadata, because a split has moved all of its user keys
-    // away.
     const isUnchanged =
       descriptor?.end === this.#range.end &&
       !descriptor.system &&
       size === this.#limits.size &&
       load === this.#limits.load;
-    // An established leader has applied all entries of earlier terms.
     return isUnchanged && isEstablishedLeader && !isStopped && term === this.#term;
   }
 

@@ -1,18 +1,15 @@
-import type { Clock } from '../../base/clock.js';
 import { highestLevel } from '../../base/feature-level.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { decodeStatusReply, encodeStatusReply } from '../../proto/connection-frames.js';
 import type { BackupStatus } from '../../proto/continuous-backup.js';
 import { encodeFrame, FRAME, frameBody, META_GROUP } from '../../proto/frame.js';
 import { confStateOf } from '../../proto/group-conf.js';
 import { effectiveSplitLimits } from '../../proto/splitting.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import type { KvStateMachine } from '../../storage/index.js';
 import { mergeTlsStatus } from '../../tls/status.js';
 import type { TlsContext } from '../../tls/tls.js';
-import type { Network } from '../../transport/network.js';
 import type { PeerError } from '../../transport/peer-error.js';
 import type { InternalClient } from '../internal-client.js';
+import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import { countLocalShards, listShards } from './shard-list.js';
 import type { ShardUsageMonitor } from './shard-usage.js';
@@ -30,11 +27,7 @@ const EMPTY_BYTES = new Uint8Array(0);
 /** The body of a status request to a peer is empty, or this one byte if the response should include `shardUsage`. */
 const WITH_USAGE = 1;
 
-interface StatusCollectorDeps {
-  readonly cluster: ClusterView;
-  readonly stateMachine: KvStateMachine;
-  readonly network: Network;
-  readonly clock: Clock;
+interface StatusCollectorDeps extends NodeDeps<'cluster' | 'stateMachine' | 'network' | 'clock'> {
   readonly client: InternalClient;
   readonly certificates: ReadonlySet<TlsContext>;
   readonly vitals: VitalSigns | undefined;
@@ -46,8 +39,7 @@ interface StatusCollectorDeps {
 }
 
 /**
- * Builds this node's status, and collects the status of its peers. The Raft fields of a status describe the meta group,
- * the Raft group to which all nodes belong.
+ * Builds this node's status, and collects the status of its peers. The Raft fields of a status describe the meta group.
  */
 export class StatusCollector {
   /** The functions with which the server's listeners supply additional status fields. */
@@ -83,8 +75,6 @@ export class StatusCollector {
     const { logBytes, storeBytes, diskFull } = cluster.progress;
     const snapshot = isStopped ? null : cluster.metaReplica.latestSnapshot;
     const labels = cluster.labelsOf(nodeId);
-    // The note is a warning for the operator, or the progress of an incoming snapshot.
-    const problem = statusNote === undefined ? {} : { problem: statusNote };
     return {
       id: nodeId,
       address: cluster.clientAddressOf(nodeId),
@@ -107,10 +97,9 @@ export class StatusCollector {
       ...countLocalShards(cluster, stateMachine),
       directoryId: cluster.membership.directoryId,
       version: cluster.membership.build.version,
-      // A feature level is a version of the replicated behaviour, like etcd's cluster version.
       featureLevelMax: highestLevel(cluster.membership.build.levels).number,
       ...(Object.keys(labels).length > 0 && { labels }),
-      ...problem,
+      ...(statusNote !== undefined && { problem: statusNote }),
       ...mergeTlsStatus(this.#deps.certificates),
       ...(this.#deps.hasAuth && { auth: true }),
       ...(this.#deps.hasCertificateUsers() && { hasCertificateUsers: true }),
@@ -173,7 +162,6 @@ export class StatusCollector {
     const nodes = await this.nodeStatuses(timeoutMs, withUsage);
     const { leader } = cluster.metaReplica;
     const { clusterId, conf } = cluster.membership;
-    // The meta group starts with all keys. After the first split it holds only cluster metadata, and `system` is true.
     const isSplit = cluster.shardMap.find(META_GROUP)?.system === true;
     const shards = isSplit ? listShards(cluster.shardMap) : {};
     const { learners } = confStateOf(conf);
@@ -211,14 +199,11 @@ export class StatusCollector {
           directoryId: cluster.membership.directoryIdOf(id) ?? null,
           ...(slowRoundTripMs === undefined ? {} : { slowRoundTripMs }),
           ...(peerError === null ? {} : peerErrorFields(peerError)),
-          ...(peerProgress === undefined
-            ? {}
-            : {
-                match: peerProgress.match,
-                replicationState: peerProgress.state,
-                // True if the peer lags so far that the leader no longer keeps log entries for it.
-                beyondRetention: peerProgress.beyondRetention,
-              }),
+          ...(peerProgress && {
+            match: peerProgress.match,
+            replicationState: peerProgress.state,
+            beyondRetention: peerProgress.beyondRetention,
+          }),
         };
       });
   }

@@ -1,19 +1,14 @@
-import type { Clock, Timer } from '../../base/clock.js';
+import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import type { Pool } from '../../base/pool.js';
-import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
-import type { BufferPool } from '../../multiraft/log/staging.js';
-import type { NodeLimits } from '../../multiraft/options.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
-import type { RequestTags } from '../../multiraft/request-tags.js';
 import { type ChangeRequest, encodeChangeRequest, encodeNoChanges } from '../../proto/change-frames.js';
 import { COMMAND, encodeSingleCommand, SMALLEST_KEY } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import type { KvStateMachine } from '../../storage/index.js';
-import type { Network } from '../../transport/network.js';
 import type { InternalClient } from '../internal-client.js';
+import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import { checkLocalReadsAllowed } from '../reads/local-reads.js';
 import type { ReadExecutor } from '../reads/read-executor.js';
@@ -55,22 +50,15 @@ const ALL_CHANGES_REQUEST = {
   pageBytes: 128 * KiB,
 };
 
-interface ChangeFeedDeps {
-  readonly cluster: ClusterView;
-  readonly turns: TurnRequests;
-  readonly tags: RequestTags;
-  readonly bufferPool: BufferPool;
-  readonly stateMachine: KvStateMachine;
-  readonly network: Network;
-  readonly clock: Clock;
-  readonly limits: NodeLimits;
+interface ChangeFeedDeps
+  extends NodeDeps<'cluster' | 'turns' | 'tags' | 'bufferPool' | 'stateMachine' | 'network' | 'clock' | 'limits'> {
   readonly client: InternalClient;
 }
 
 /**
- * Serves watches from one group's change log, as far as the local replica has applied it. The change log is the store's
- * history of recent changes, and a position is a byte offset in it. A watch is a long poll: each request receives one
- * page of changes, and the client then sends the next request. A *watcher* is a request that waits for a change.
+ * Serves watches from one group's change log, as far as the local replica has applied it. A position is a byte offset
+ * in it. A watch is a long poll: each request receives one page of changes, and the client then sends the next request.
+ * A *watcher* is a request that waits for a change.
  *
  * The feed does not buffer changes. Instead, a *scan* reads the keys of new changes once for all watchers. For each
  * watcher that matches, the read executor then reads a page of changes and sends it.
@@ -139,7 +127,7 @@ export class ChangeFeed {
     this.#scanChanges();
   }
 
-  /** Fails all watchers. `inDoubt` (the request may have taken effect) is always false for a watch. */
+  /** Fails all watchers. */
   failAll(makeError: (inDoubt: boolean) => EraftError): void {
     this.#sweepTimer?.cancel();
     this.#applyCooldown?.cancel();
@@ -148,8 +136,6 @@ export class ChangeFeed {
 
   #servePage(request: ChangeRequest, pending: PendingRequest): void {
     const { turns, bufferPool } = this.#deps;
-    // A round is a batch of reads for the executor, which treats a page of changes like a page of a range scan. Term
-    // zero means that the round does not depend on leadership.
     const round = new ReadRound(this.#replica, bufferPool, /* term */ 0);
     round.scans.push({ pending, body: frameBody(encodeChangeRequest(request)), onSnapshotMissing: null });
     this.#readExecutor.add(round);
@@ -162,7 +148,6 @@ export class ChangeFeed {
     this.#retentionRenewedAt = clock.now();
     const { groupId } = this.#replica;
     const range = stateMachine.keyRange(groupId);
-    // The group with the `system` range holds only cluster metadata, which cannot be watched.
     if (range === null || range.system) return;
     // The command's key can be any key of this shard.
     this.#deps.client.notify(
@@ -261,14 +246,14 @@ export class ChangeFeed {
 
   /**
    * Sends an empty page with the current position to watchers that are near their deadline or have advanced far, and
-   * removes them. Also removes abandoned watchers, whose request has timed out or whose client has disconnected.
+   * removes them. Also removes abandoned watchers.
    */
   #sweep(): void {
     const nearDeadline = this.#deps.clock.now() + 2 * SWEEP_MS;
     this.#lastSweepPosition = this.#endPosition;
     for (const watcher of this.#watchers.all) {
-      // A cohort is the set of watchers at one position. `cohort.position` is how far the scans have advanced this
-      // watcher, and `request.position` is the last position that its client knows.
+      // `cohort.position` is how far the scans have advanced this watcher, and `request.position` is the last position
+      // that its client knows.
       const { pending, request, cohort } = watcher;
       if (
         !pending.releaseIfAbandoned() &&
