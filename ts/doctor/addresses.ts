@@ -34,17 +34,16 @@ export const checkAddresses: Check = function* (input) {
   const brokenLinks = links.filter(({ connected }) => !connected);
   for (const targetId of new Set(idsOf(brokenLinks))) {
     const brokenToTarget = brokenLinks.filter(({ id }) => id === targetId);
+    const sourceIds = brokenToTarget.map(({ from }) => from);
+    const { refused, unreachable, address = `of node ${targetId}` } = brokenToTarget[0] ?? {};
     yield {
       code: 'link-broken',
       severity: 'warning',
-      summary: `node ${targetId} is running, but ${formatIdList(
-        'node',
-        brokenToTarget.map(({ from }) => from),
-      )} cannot reach it`,
-      explanation: `${brokenToTarget[0]?.refused ?? brokenToTarget[0]?.unreachable ?? 'there is no connection'}.`,
-      remedy: brokenToTarget[0]?.refused
+      summary: `node ${targetId} is running, but ${formatIdList('node', sourceIds)} cannot reach it`,
+      explanation: `${refused ?? unreachable ?? 'there is no connection'}.`,
+      remedy: refused
         ? 'The network works, but one node rejects the other. Correct the certificate, data directory or version, as the reason above indicates.'
-        : `Check the address ${brokenToTarget[0]?.address} in \`--peers\` or \`--peer-listen\`, and the firewall: nodes connect in both directions.`,
+        : `Check the address ${address} in \`--peers\` or \`--peer-listen\`, and the firewall: nodes connect in both directions.`,
     };
   }
   yield* checkSlowNetworks(input);

@@ -1,5 +1,4 @@
-// The doctor's check of certificate expiry, and of whether TLS is fully enabled. A node's `vitals` are its own health
-// measurements, which include its clock.
+// The doctor's check of certificate expiry, and of whether TLS is fully enabled.
 import { formatCount, formatDuration, formatIdList } from '../base/format.js';
 import type { NodeStatus } from '../proto/status.js';
 import { LOCAL_ADDRESS } from './addresses.js';
@@ -21,7 +20,7 @@ export const checkCertificates: Check = function* ({ reachableNodes, nodesWithVi
         "If your `--tls-ca` is correct, create a new certificate with `eraft cert node ID HOST --force`, and replace the node's certificate files.",
     };
   }
-  yield* clientCertFindings(reachableNodes.filter(({ address }) => address !== ''));
+  yield* clientCertFindings(reachableNodes.filter(({ address }) => address !== undefined));
   const tlsNodes = nodesWithVitals.flatMap(({ id, tls, vitals }) =>
     tls ? [{ id, ...tls, remainingMs: Date.parse(tls.expiresAt) - vitals.timeMs }] : [],
   );
