@@ -2,7 +2,7 @@
 //
 // Needs: Linux, gcc
 import assert from 'node:assert/strict';
-import { rmSync, writeFileSync } from 'node:fs';
+import { chownSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { authNodeTest, createUserWithToken, ROOT_TOKEN } from '../../support/access-control.js';
@@ -57,5 +57,19 @@ authNodeTest('a restore onto a full disk suggests a retry, which succeeds once t
     assertGolden('restore onto a full disk', stderr.replace(/IO error: .*/, '<RocksDB error>'));
     rmSync(`${faults}.full`);
     assert.equal((await restore()).code, 0);
+  }),
+);
+
+authNodeTest('a restore that is refused before it writes does not report a partial restore', ({ address }) =>
+  withTempDir(async (dir) => {
+    const [file, dataDir] = [join(dir, 'backup'), join(dir, 'new')];
+    await eraft(['backup', file], { env: { ...LONG_TIMEOUT, ERAFT_ENDPOINTS: address, ERAFT_TOKEN: ROOT_TOKEN } });
+    mkdirSync(dataDir, { mode: 0o500 });
+    // Root ignores the mode, but is refused in the directory of another user.
+    if (process.getuid?.() === 0) chownSync(dataDir, 65_534, 65_534);
+    const { code, stderr } = await eraft(['restore', file, '--data-dir', dataDir]);
+    assert.equal(code, 3);
+    assert.deepEqual(readdirSync(dataDir), []);
+    assert.doesNotMatch(stderr, /partial/);
   }),
 );

@@ -1,4 +1,6 @@
 // Creates the data directory for one node of a new cluster from a backup.
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
 import { EraftError, reworded } from '../../base/errors.js';
 import { checkBuildNotTooOld, type FeatureLevel, toBuildInfo } from '../../base/feature-level.js';
 import { formatCount } from '../../base/format.js';
@@ -23,12 +25,15 @@ export interface DataDirFlags extends Readonly<Record<string, unknown>> {
   readonly keepRemainingTtls?: boolean;
 }
 
+/** The storage engine creates this file before a restore writes anything, and removes it at the end. */
+const RESTORING_FILE = 'restoring';
+
 /** The node and the cluster for which the data directory is created. */
 interface RestoreTarget {
   readonly dataDir: string;
   readonly id: number;
   readonly nodeIds: readonly number[];
-  /** A hash of the cluster's name and its initial node ids. It must match the one that `eraft serve` computes. */
+  /** Must match the one that `eraft serve` computes. */
   readonly bootstrapId: string;
 }
 
@@ -85,8 +90,8 @@ async function reportReadLeases(snapshots: readonly InspectedSnapshot[], io: Io)
 }
 
 /**
- * Chooses the feature level (the version of replicated behaviour) of the new cluster. The data may depend on the
- * backup's level, so this is the lowest supported level that is not below it.
+ * Chooses the feature level of the new cluster. The data may depend on the backup's level, so this is the lowest
+ * supported level that is not below it.
  *
  * @throws EraftError ERAFT_VERSION if this version supports no such level.
  */
@@ -108,11 +113,12 @@ function chooseFeatureLevel(snapshots: readonly InspectedSnapshot[]): FeatureLev
 function explainDiskError(cause: unknown, dir: string, dirSetting: string): unknown {
   if (!EraftError.is(cause) || (cause.code !== 'ERAFT_DISK_FULL' && cause.code !== 'ERAFT_IO')) return cause;
   const { summary, reason = summary, advice = 'check free space, permissions and the disk' } = cause.explanation;
+  const impact = 'the backup is unchanged, but the data directory may contain a partial restore';
   return reworded(cause, {
     summary: `cannot restore into ${dir}`,
     reason,
     advice: `${advice}, or choose another ${dirSetting}. Then run eraft restore again`,
-    impact: 'the backup is unchanged, but the data directory may contain a partial restore',
+    ...(existsSync(join(dir, RESTORING_FILE)) && { impact }),
   });
 }
 
