@@ -59,13 +59,8 @@ export function separateOptionsFromOperands(program: Command, argv: readonly str
   const [unexpected] = remaining;
   if (unexpected !== undefined && !unexpected.startsWith('-'))
     throw extraOperandError(command, unexpected, operands[1]);
-  return [
-    command.name(),
-    ...options,
-    ...trailingOptions,
-    ...remaining,
-    ...(operands.length === 0 ? [] : ['--', ...operands]),
-  ];
+  const escapedOperands = operands.length === 0 ? [] : ['--', ...operands];
+  return [command.name(), ...options, ...trailingOptions, ...remaining, ...escapedOperands];
 }
 
 /** Handles `[options] NAME [options] -- COMMAND`. Without `--`, options of the program could be taken for eraft's. */
@@ -133,7 +128,7 @@ function takeSecondOperand(command: Command, remaining: string[], acceptsAnyText
   if (next === undefined) return [];
   if (next === '--' && remaining.length === 2) return remaining.splice(0, 2).slice(1); // put KEY -- VALUE
   if (hasFileOption(command, remaining)) return [];
-  if (!acceptsAnyText && looksLikeOption(command, next)) return [];
+  if (!acceptsAnyText && findOption(command, next) !== undefined) return [];
   return remaining.splice(0, 1);
 }
 
@@ -157,10 +152,6 @@ function takeOptions(command: Command, remaining: string[]): string[] {
     taken.push(...remaining.splice(0, option.required && !next.includes('=') ? 2 : 1));
   }
   return taken;
-}
-
-function looksLikeOption(command: Command, text: string | undefined): boolean {
-  return text !== undefined && findOption(command, text) !== undefined;
 }
 
 /**

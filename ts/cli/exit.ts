@@ -127,6 +127,3 @@ function impactOf({ code, outcome }: EraftError): string | undefined {
     ? NOTHING_CHANGED
     : undefined;
 }
-
-/** Runs a command and resolves with an `ExitCode`, or with the exit status of a program that it ran. */
-export type CommandAction = () => Promise<number>;

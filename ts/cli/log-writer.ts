@@ -37,8 +37,8 @@ export class LogWriter {
   }
 
   /**
-   * Writes an audit line, which records a security-relevant event. Audit lines have a higher queue limit, so a flood of
-   * ordinary lines cannot cause them to be dropped.
+   * Writes an audit line. Audit lines have a higher queue limit, so a flood of ordinary lines cannot cause them to be
+   * dropped.
    */
   writeAudit(line: string): void {
     this.#enqueue(line, AUDIT_QUEUED_CHARACTERS_MAX);

@@ -1,5 +1,5 @@
 // The logger of a node. It writes to stderr, as text or as JSON (using pino). Repeated messages are rate-limited,
-// except for debug lines and audit lines, which record security-relevant events.
+// except for debug lines and audit lines.
 
 import { systemClock } from '../base/clock.js';
 import { AUDIT_MESSAGE, createLogger, type Logger, type LogLevel, SILENT_LOGGER } from '../base/logger.js';

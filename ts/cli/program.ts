@@ -1,9 +1,9 @@
 // Builds the commander program with all commands, flags and help text, and runs it.
 
 import { VERSION } from '../base/version.js';
-import type { RunCommand } from './action.js';
 import { moveCommandToFront, separateOptionsFromOperands } from './arguments.js';
 import { writeError } from './colour.js';
+import { CliCommand, type CommandContext, type CommandResult } from './command.js';
 import { addBackupCommands } from './commands/backup.js';
 import { addBenchCommand } from './commands/bench.js';
 import { addCertCommand } from './commands/cert.js';
@@ -29,9 +29,9 @@ import { addTxnCommand } from './commands/txn.js';
 import { addUserCommand } from './commands/user.js';
 import { addWatchCommand } from './commands/watch.js';
 import { addWriteCommands } from './commands/writes.js';
-import { type CommandAction, EXIT, exitCodeOf, renderError } from './exit.js';
+import { EXIT, exitCodeOf, renderError } from './exit.js';
 import type { Io } from './io.js';
-import { Command, CommanderError } from './libraries/commander.js';
+import { type Command, CommanderError } from './libraries/commander.js';
 
 const HELP_FOOTER = `
 Put options before the key or after the value. A key that starts with a dash must follow --.
@@ -39,16 +39,9 @@ Exit codes: 0 success, 1 failure, 2 usage, 3 data directory or environment,
             4 key not found, condition not met or lock taken, 5 outcome unknown, 6 lock lost.
 Commands connect to --endpoints if given, otherwise to ERAFT_ENDPOINTS, otherwise to a cluster on this machine.`;
 
-/**
- * @param run - Receives the action of the command that was parsed. `runProgram` executes it after parsing has finished.
- */
-export function buildProgram(io: Io, select: (action: CommandAction) => void): Command {
-  // Commander passes the command itself as the last argument.
-  const run: RunCommand =
-    (command) =>
-    (...args) =>
-      select(() => Reflect.apply(command, undefined, args.with(-1, io)));
-  const program = new Command('eraft')
+export function buildProgram(io: Io, select: CommandContext['select']): Command {
+  // Subcommands inherit these settings when they are added.
+  const program = new CliCommand('eraft', { io, select })
     .description('A replicated, linearizable key-value store.')
     .version(VERSION, '-V, --version', 'print the version')
     .helpOption('-h, --help', 'print this help')
@@ -61,46 +54,37 @@ export function buildProgram(io: Io, select: (action: CommandAction) => void): C
     })
     .enablePositionalOptions() // options after a command name belong to that command
     .exitOverride();
-  addServeCommand(program, run);
-  addClusterCommand(program, run, io.environment);
-  addReadCommands(program, run);
-  addWriteCommands(program, run);
-  addDeleteCommand(program, run);
-  addTtlCommand(program, run);
-  addTxnCommand(program, run);
-  addLockCommand(program, run);
-  addWatchCommand(program, run);
-  addStatusCommand(program, run);
-  addEventsCommand(program, run);
-  addDoctorCommand(program, run);
-  addCheckCommand(program, run);
-  addNodeCommand(program, run);
-  addShardCommand(program, run);
-  addCertCommand(program, run);
-  addUserCommand(program, run);
-  addBackupCommands(program, run);
-  addRestoreCommand(program, run);
-  addExportCommand(program, run);
-  addImportCommand(program, run);
-  addRecoverCommand(program, run);
-  addInspectCommand(program, run);
-  addBenchCommand(program, run);
-  addCompletionCommand(program, run);
-  applyCommonSettings(program);
+  addServeCommand(program);
+  addClusterCommand(program);
+  addReadCommands(program);
+  addWriteCommands(program);
+  addDeleteCommand(program);
+  addTtlCommand(program);
+  addTxnCommand(program);
+  addLockCommand(program);
+  addWatchCommand(program);
+  addStatusCommand(program);
+  addEventsCommand(program);
+  addDoctorCommand(program);
+  addCheckCommand(program);
+  addNodeCommand(program);
+  addShardCommand(program);
+  addCertCommand(program);
+  addUserCommand(program);
+  addBackupCommands(program);
+  addRestoreCommand(program);
+  addExportCommand(program);
+  addImportCommand(program);
+  addRecoverCommand(program);
+  addInspectCommand(program);
+  addBenchCommand(program);
+  addCompletionCommand(program);
   return program;
-}
-
-/** Applies the shared settings to all commands and subcommands, recursively. */
-function applyCommonSettings(parent: Command): void {
-  for (const command of parent.commands) {
-    command.exitOverride().copyInheritedSettings(parent).helpOption('-h, --help', 'print this help');
-    applyCommonSettings(command);
-  }
 }
 
 /** Runs one command line and returns its exit code. Never throws: errors are written to stderr. */
 export async function runProgram(argv: readonly string[], io: Io): Promise<number> {
-  let action: CommandAction | undefined;
+  let action: (() => CommandResult) | undefined;
   const program = buildProgram(io, (selected) => {
     action = selected;
   });
@@ -110,7 +94,7 @@ export async function runProgram(argv: readonly string[], io: Io): Promise<numbe
       return EXIT.usage;
     }
     await program.parseAsync(separateOptionsFromOperands(program, moveCommandToFront(program, argv)), { from: 'user' });
-    return action === undefined ? EXIT.usage : await action();
+    return action === undefined ? EXIT.usage : ((await action()) ?? EXIT.ok);
   } catch (error) {
     if (error instanceof CommanderError) return error.exitCode === 0 ? EXIT.ok : EXIT.usage;
     writeError(io, renderError(error));

@@ -1,5 +1,5 @@
-// Runs a cluster change that may take a long time, such as moving a shard (a key range with its own Raft group). On a
-// terminal it shows a live progress line; otherwise it prints a single notice that it is still waiting.
+// Runs a cluster change that may take a long time, such as moving a shard. On a terminal it shows a live progress line;
+// otherwise it prints a single notice that it is still waiting.
 import { EraftError, reworded } from '../base/errors.js';
 import type { Configuration } from '../client/admin/cluster.js';
 import type { Client } from '../client/client.js';

@@ -1,7 +1,4 @@
-// Formats the shard table of `eraft status` and `eraft shard`. A shard is a key range with its own Raft group. The meta
-// group, which stores the cluster's metadata, is copied to new nodes rather than moved.
-//
-// An operator can pin a shard: `wanted` then lists the chosen nodes, and `wantedLeader` is the chosen leader.
+// Formats the shard table of `eraft status` and `eraft shard`. The meta group is copied to new nodes rather than moved.
 
 import type { JsonBytes } from '../base/bytes.js';
 import { formatBytes } from '../base/format.js';

@@ -1,11 +1,11 @@
 // The cluster changes that the web console offers. Each one opens a dialog that describes its effect and asks for
-// confirmation. A shard is a key range with its own Raft group.
+// confirmation.
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import type { ShardStatus } from '../proto/status.js';
 import { errorMessage, HttpError, isOutcomeUnknown, requestJson } from './api.js';
 import { encodeQueryBytes, unescapeBytes } from './bytes.js';
-import { Dialog, RAW_INPUT_ATTRIBUTES } from './components.js';
+import { Alert, Dialog, RAW_INPUT_ATTRIBUTES } from './components.js';
 
 export interface ClusterAction {
   readonly title: string;
@@ -55,11 +55,7 @@ export function ConfirmationDialog({ action, onClose }: { action: ClusterAction;
         {action.description} {action.isIrreversible && <strong>This cannot be undone.</strong>}
       </p>
       {action.fields}
-      {failure && (
-        <p class="notice warning" role="alert">
-          {failure}
-        </p>
-      )}
+      {failure && <Alert tone="warning">{failure}</Alert>}
       <div class="row end">
         <button type="button" onClick={close}>
           {isBusy || failure ? 'Close' : 'Cancel'}
@@ -72,15 +68,9 @@ export function ConfirmationDialog({ action, onClose }: { action: ClusterAction;
   );
 }
 
-export function ActionButton({
-  startAction,
-  action,
-}: {
-  startAction: NonNullable<StartAction>;
-  action: ClusterAction;
-}) {
+export function ActionButton({ startAction, action }: { startAction: StartAction; action: ClusterAction }) {
   return (
-    <button type="button" class="small" aria-label={action.title} onClick={() => startAction(action)}>
+    <button type="button" class="small" aria-label={action.title} onClick={() => startAction?.(action)}>
       {action.buttonLabel}
     </button>
   );

@@ -1,7 +1,7 @@
 // The state of continuous backup in the Overview. The health summary reports the cause of a failure.
 import { formatCount, formatDuration } from '../base/format.js';
 import type { BackupStatus } from '../proto/continuous-backup.js';
-import { Timestamp } from './components.js';
+import { Facts, Timestamp } from './components.js';
 
 const GAPS_LISTED_MAX = 3;
 
@@ -35,14 +35,7 @@ function BackupDetails({ target, retentionMs, ageMs, ranges, gaps }: BackupStatu
   };
   return (
     <>
-      <dl>
-        {Object.entries(facts).map(([name, fact]) => (
-          <div key={name}>
-            <dt>{name}</dt>
-            <dd>{fact}</dd>
-          </div>
-        ))}
-      </dl>
+      <Facts facts={facts} />
       {gaps.length > 0 && (
         <div class="notice warning">
           <strong>

@@ -1,6 +1,5 @@
 // Converts keys and values, which are arbitrary bytes, to and from editable text. An invisible or non-text byte is
-// escaped as \xNN and a backslash as \\, so the conversion is reversible. `JsonBytes` is how the HTTP API represents
-// bytes: a string for UTF-8 text, or `{ base64 }`.
+// escaped as \xNN and a backslash as \\, so the conversion is reversible.
 import type { JsonBytes } from '../base/bytes.js';
 
 /** Control characters, bidirectional marks, zero-width characters, non-ASCII spaces, and leading or trailing spaces. */

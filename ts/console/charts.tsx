@@ -4,6 +4,7 @@ import { useEffect, useRef, useState } from 'preact/hooks';
 import uPlot from 'uplot';
 import { formatBytes, formatDuration } from '../base/format.js';
 import { SAMPLE_INTERVAL_MS, type TrendPoint } from '../doctor/trend.js';
+import { Facts } from './components.js';
 
 interface ChartSpec {
   readonly title: string;
@@ -81,6 +82,10 @@ function Chart({ spec, points }: { spec: ChartSpec; points: readonly TrendPoint[
   }, []);
   useEffect(() => plot?.setData(toPlotData(spec, points)), [plot, points[0], points.at(-1)]);
   const hoveredPoint = points.find(({ timeMs }) => timeMs === hoveredMs);
+  const values = spec.lines.map(([field, label]) => {
+    const value = (hoveredPoint ?? points.at(-1))?.[field] ?? null;
+    return [label, value === null ? '–' : spec.format(value)];
+  });
   const peaks = spec.lines.map(
     ([field, label]) => `${label} up to ${spec.format(Math.max(0, ...points.map((point) => point[field] ?? 0)))}`,
   );
@@ -90,17 +95,7 @@ function Chart({ spec, points }: { spec: ChartSpec; points: readonly TrendPoint[
         {spec.title}
         <span>{hoveredPoint && new Date(hoveredPoint.timeMs).toLocaleTimeString()}</span>
       </h3>
-      <dl>
-        {spec.lines.map(([field, label]) => {
-          const value = (hoveredPoint ?? points.at(-1))?.[field] ?? null;
-          return (
-            <div key={field}>
-              <dt>{label}</dt>
-              <dd>{value === null ? '–' : spec.format(value)}</dd>
-            </div>
-          );
-        })}
-      </dl>
+      <Facts facts={Object.fromEntries(values)} />
       <div ref={container} class="plot" role="img" aria-label={`${spec.title}: ${peaks.join(', ')}`} />
     </div>
   );

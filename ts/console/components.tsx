@@ -37,6 +37,28 @@ export function Timestamp({ ms }: { ms: number }) {
   );
 }
 
+export function Alert({ tone, children }: { tone: 'warning' | 'critical'; children: ComponentChildren }) {
+  return (
+    <p class={`notice ${tone}`} role="alert">
+      {children}
+    </p>
+  );
+}
+
+/** Lists values by their names. */
+export function Facts({ facts }: { facts: Readonly<Record<string, ComponentChildren>> }) {
+  return (
+    <dl>
+      {Object.entries(facts).map(([name, fact]) => (
+        <div key={name}>
+          <dt>{name}</dt>
+          <dd>{fact}</dd>
+        </div>
+      ))}
+    </dl>
+  );
+}
+
 interface DialogProps {
   readonly title: string;
   readonly onSubmit: (form: FormData) => void;

@@ -90,21 +90,13 @@ function Session({ onTokenChange }: { onTokenChange: () => void }) {
       <main class={error && 'stale'}>
         {error && <ConnectionLost error={error} snapshot={snapshot} />}
         {user === null && <SignIn onTokenChange={onTokenChange} />}
-        <CurrentView view={view} clusterState={clusterState} theme={theme} />
+        <CurrentView view={view} theme={theme} {...clusterState} />
       </main>
     </>
   );
 }
 
-function CurrentView({
-  view,
-  clusterState: { user, snapshot, error },
-  theme,
-}: {
-  view: string;
-  clusterState: ClusterState;
-  theme: string;
-}) {
+function CurrentView({ view, theme, user, snapshot, error }: ClusterState & { view: string; theme: string }) {
   const [action, setAction] = useState<ClusterAction>();
   if (!user) return null;
   if (snapshot === undefined || view === '#keys') return <KeysView rights={user} />;

@@ -1,10 +1,10 @@
-// The web console's dialog that edits one key. Every write is conditional on the revision (the version number of the
-// key) that the user saw, so it never silently overwrites a concurrent change.
+// The web console's dialog that edits one key. Every write is conditional on the revision that the user saw, so it
+// never silently overwrites a concurrent change.
 import { useMemo, useState } from 'preact/hooks';
 import type { JsonBytes } from '../base/bytes.js';
 import { errorMessage, HttpError, isOutcomeUnknown, requestJson } from './api.js';
 import { escapeBytes, fromJsonBytes, isPlainText, preview, startsWith, toJsonBytes, unescapeBytes } from './bytes.js';
-import { Dialog, RAW_INPUT_ATTRIBUTES } from './components.js';
+import { Alert, Dialog, RAW_INPUT_ATTRIBUTES } from './components.js';
 import { Elements } from './elements.js';
 import { type DisplayedEntry, formatExpiry } from './entries.js';
 import { formatJson } from './format-json.js';
@@ -74,16 +74,8 @@ export function KeyEditor({ entry, prefix, writable, onClose }: EditorProps) {
         </p>
       )}
       {conflict !== undefined && <ConflictNotice conflict={conflict} isNew={entry === undefined} />}
-      {failure && (
-        <p class="notice critical" role="alert">
-          {failure}
-        </p>
-      )}
-      {isDeleting && (
-        <p class="notice critical" role="alert">
-          Delete this key? This cannot be undone.
-        </p>
-      )}
+      {failure && <Alert tone="critical">{failure}</Alert>}
+      {isDeleting && <Alert tone="critical">Delete this key? This cannot be undone.</Alert>}
       <p class="muted">
         Applies only if the key {revision === undefined ? 'does not exist' : `still has revision ${revision}`}.
       </p>
@@ -110,17 +102,12 @@ export function KeyEditor({ entry, prefix, writable, onClose }: EditorProps) {
   );
 }
 
-function KeyViewer({
-  entry,
-  prefix,
-  text,
-  onClose,
-}: {
-  entry: DisplayedEntry;
-  prefix: string;
-  text: string;
-  onClose: () => void;
-}) {
+interface EntryProps {
+  readonly entry: DisplayedEntry;
+  readonly prefix: string;
+}
+
+function KeyViewer({ entry, prefix, text, onClose }: EntryProps & { text: string; onClose: () => void }) {
   const truncated = text.length > EDITABLE_LENGTH_MAX ? `${text.slice(0, EDITABLE_LENGTH_MAX)}…` : text;
   return (
     <Dialog title="View key" onSubmit={onClose} onClose={onClose}>
@@ -146,7 +133,7 @@ function KeyViewer({
 }
 
 /** The formatted JSON is only displayed, so that saving never changes the white space of a value. */
-function EntryDetails({ entry, prefix }: { entry: DisplayedEntry; prefix: string }) {
+function EntryDetails({ entry, prefix }: EntryProps) {
   const { key, value } = entry;
   const json = useMemo(
     () => (isPlainText(value) && value.length <= EDITABLE_LENGTH_MAX ? formatJson(value) : undefined),
@@ -241,13 +228,13 @@ function ValueFields({ text, hasEscapes, focusValue }: { text: string; hasEscape
 function ConflictNotice({ conflict, isNew }: { conflict: ConflictingEntry; isNew: boolean }) {
   const reason = isNew ? 'This key already exists' : 'This key was changed after you opened it';
   return (
-    <p class="notice warning" role="alert">
+    <Alert tone="warning">
       {conflict === null ? 'This key was deleted after you opened it' : reason}, so nothing was written.{' '}
       {conflict?.value !== undefined && (
         <>
           Its current value is: <bdi class="data">{preview(conflict.value)}</bdi>
         </>
       )}
-    </p>
+    </Alert>
   );
 }

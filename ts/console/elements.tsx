@@ -24,14 +24,12 @@ interface ElementPage {
   readonly cursor: string | null;
 }
 
+type LoadedPage = Partial<{ page: ElementPage; loadedFor: readonly string[]; failure: string }>;
+
 export function Elements({ storedKey }: { storedKey: JsonBytes }) {
   // The cursor of each page after the first, up to the current one.
   const [cursors, setCursors] = useState<readonly string[]>([]);
-  const [{ page, loadedFor, failure }, setLoaded] = useState<{
-    page?: ElementPage;
-    loadedFor?: unknown;
-    failure?: string;
-  }>({});
+  const [{ page, loadedFor, failure }, setLoaded] = useState<LoadedPage>({});
   useLayoutEffect(() => {
     const cursor = cursors.length === 0 ? '' : `&cursor=${cursors.at(-1)}`;
     requestJson<ElementPage>(
@@ -58,10 +56,7 @@ export function Elements({ storedKey }: { storedKey: JsonBytes }) {
               <td class="data">{preview(first)}</td>
               {rest.length > 0 && (
                 <td class="data">
-                  {rest
-                    .slice(0, WORDS_MAX)
-                    .map((word) => preview(word))
-                    .join(' ')}
+                  {rest.slice(0, WORDS_MAX).map(preview).join(' ')}
                   {rest.length > WORDS_MAX && ' …'}
                 </td>
               )}

@@ -1,11 +1,11 @@
 // The web console's health summary and list of checks. The findings are those of `eraft doctor`, and recent crashes.
-// The leader that is shown is that of the meta group, the Raft group that stores the cluster's metadata.
+// The leader that is shown is that of the meta group.
 import { formatCount } from '../base/format.js';
 import type { Diagnosis } from '../doctor/diagnose.js';
 import { assessGroups, isParticipating } from '../doctor/group-health.js';
 import type { ClusterStatus } from '../proto/status.js';
 import type { ClusterSnapshot } from './cluster-state.js';
-import { Icon, TextWithCode } from './components.js';
+import { Facts, Icon, TextWithCode } from './components.js';
 
 export const HEALTH_LABELS = { ok: 'Healthy', warning: 'Needs attention', critical: 'Critical' };
 /** The diagram is omitted for larger clusters, which would not fit. */
@@ -36,14 +36,7 @@ export function Health({ status, diagnosis: { state, findings } }: { status: Clu
               <TextWithCode text={worst.remedy} />
             </p>
           )}
-          <dl>
-            {Object.entries(facts).map(([name, fact]) => (
-              <div key={name}>
-                <dt>{name}</dt>
-                <dd>{fact}</dd>
-              </div>
-            ))}
-          </dl>
+          <Facts facts={facts} />
         </div>
         {status.nodes.length <= RING_NODES_MAX && <NodeRing status={status} leader={metaGroup.leader} />}
       </div>

@@ -5,7 +5,7 @@ import { formatBytes, formatCount } from '../base/format.js';
 import type { Rights } from '../proto/users.js';
 import { errorMessage, httpStatusOf, poll } from './api.js';
 import { escapeBytes, preview } from './bytes.js';
-import { formSubmitHandler, Pager, RAW_INPUT_ATTRIBUTES, TableHead } from './components.js';
+import { Alert, formSubmitHandler, Pager, RAW_INPUT_ATTRIBUTES, TableHead } from './components.js';
 import { KeyEditor } from './editor.js';
 import {
   type DisplayedEntry,
@@ -81,15 +81,9 @@ function KeyBrowser({ readable, writable }: { readable: readonly string[]; writa
         )}
       </div>
       <SearchForm prefix={prefix} onShow={showPrefix} isWatching={isWatching} onWatch={setWatching} />
-      {(failure || editor.failure) && (
-        <p class="notice warning" role="alert">
-          {failure || editor.failure}
-        </p>
-      )}
+      {(failure || editor.failure) && <Alert tone="warning">{failure || editor.failure}</Alert>}
       {listing?.isStale && (
-        <p class="notice warning" role="alert">
-          No leader responded. This data comes from a single node and may be out of date.
-        </p>
+        <Alert tone="warning">No leader responded. This data comes from a single node and may be out of date.</Alert>
       )}
       <div class="side-by-side">
         <PrefixTree roots={readable} selected={prefix} version={treeVersion} />

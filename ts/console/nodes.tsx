@@ -1,5 +1,4 @@
-// The table of nodes in the web console's Overview. Roles are those in the meta group, the Raft group that stores the
-// cluster's metadata.
+// The table of nodes in the web console's Overview. Roles are those in the meta group.
 import { formatBytes, formatCount, formatDuration } from '../base/format.js';
 import { assessGroups, isParticipating } from '../doctor/group-health.js';
 import { LAG_ENTRIES_MAX } from '../doctor/groups.js';
@@ -20,18 +19,16 @@ const STAT_COLUMNS: Readonly<Record<string, (node: NodeStatus, usage: Usage) => 
   Version: ({ version }) => version,
 };
 
-export function NodeTable({
-  status,
-  usage,
-  startAction,
-}: {
-  status: ClusterStatus;
-  usage: Usage;
-  startAction: StartAction;
-}) {
+export interface ClusterViewProps {
+  readonly status: ClusterStatus;
+  readonly usage: Usage;
+  readonly startAction: StartAction;
+}
+
+export function NodeTable({ status, usage, startAction }: ClusterViewProps) {
   const { nodes, learners = [] } = status;
   const { metaGroup } = assessGroups(status);
-  // `vitals` are a node's health measurements. Each leader reports there how far its followers lag.
+  // Each leader reports how far its followers lag.
   const lags = nodes.flatMap(({ vitals }) => vitals?.lags ?? []);
   const showActions = startAction !== undefined && nodes.length > 1;
   const renderRow = (node: NodeStatus) => {

@@ -1,5 +1,5 @@
-// The web console's Shards view: a table of all shards with their replicas, health and actions. A shard is a key range
-// with its own Raft group. `status.shards` is absent until the first split, and the only shard then has no actions.
+// The web console's Shards view: a table of all shards with their replicas, health and actions. `status.shards` is
+// absent until the first split, and the only shard then has no actions.
 import { useState } from 'preact/hooks';
 import { formatBytes, formatCount, formatIdList } from '../base/format.js';
 import { idsOf } from '../doctor/finding.js';
@@ -10,16 +10,17 @@ import {
   ActionButton,
   moveShardAction,
   releaseShardAction,
-  type StartAction,
   setShardLeaderAction,
   splitShardAction,
 } from './actions.js';
 import { preview } from './bytes.js';
 import { Pager, TableHead } from './components.js';
-import { LagBadge } from './nodes.js';
-import type { ShardFigures, Usage } from './usage.js';
+import { type ClusterViewProps, LagBadge } from './nodes.js';
+import type { ShardFigures } from './usage.js';
 
 const SHARDS_PER_PAGE = 50;
+const USAGE_COLUMNS = ['Keys (est.)', 'Size (est.)', 'Load'];
+const COLUMNS = ['Shard', 'Start key', 'Nodes', 'State', 'Lag', ...USAGE_COLUMNS, 'On disk', 'Split'];
 /** Up to this many nodes, empty placeholders keep each node in the same position in every row. */
 const ALIGNED_NODES_MAX = 9;
 const REPLICA_ROLE_LABELS = {
@@ -36,15 +37,7 @@ const STATE_BADGES = {
   down: ['no quorum', 'critical'],
 } as const;
 
-export function ShardsView({
-  status,
-  usage,
-  startAction,
-}: {
-  status: ClusterStatus;
-  usage: Usage;
-  startAction: StartAction;
-}) {
+export function ShardsView({ status, usage, startAction }: ClusterViewProps) {
   const [requestedPage, setPage] = useState(0);
   const [isFiltered, setFiltered] = useState(false);
   const { shards } = assessGroups(status);
@@ -90,30 +83,10 @@ export function ShardsView({
       ))}
       <div class="card">
         <table class="wide">
-          <TableHead
-            names={[
-              'Shard',
-              'Start key',
-              'Nodes',
-              'State',
-              'Lag',
-              'Keys (est.)',
-              'Size (est.)',
-              'Load',
-              'On disk',
-              'Split',
-              ...(startRowAction ? ['Actions'] : []),
-            ]}
-          />
+          <TableHead names={startRowAction ? [...COLUMNS, 'Actions'] : COLUMNS} />
           <tbody>
             {listedShards.slice(page * SHARDS_PER_PAGE, (page + 1) * SHARDS_PER_PAGE).map((shard) => (
-              <ShardRow
-                key={shard.id}
-                shard={shard}
-                figures={usage.shards.get(shard.id)}
-                status={status}
-                startAction={startRowAction}
-              />
+              <ShardRow key={shard.id} shard={shard} status={status} usage={usage} startAction={startRowAction} />
             ))}
           </tbody>
         </table>
@@ -131,17 +104,7 @@ export function ShardsView({
   );
 }
 
-function ShardRow({
-  shard,
-  figures,
-  status,
-  startAction,
-}: {
-  shard: GroupHealth;
-  figures: ShardFigures | undefined;
-  status: ClusterStatus;
-  startAction: StartAction;
-}) {
+function ShardRow({ shard, status, usage, startAction }: ClusterViewProps & { shard: GroupHealth }) {
   const { id, start, state, learners, leader, lags, bytes, origin } = shard;
   const nodeIds = idsOf(status.nodes);
   const [name, tone] = STATE_BADGES[state];
@@ -175,7 +138,7 @@ function ShardRow({
         )}
       </td>
       <td data-name="Lag">{leader !== null && <LagBadge lags={lags} />}</td>
-      <UsageCells figures={figures} />
+      <UsageCells figures={usage.shards.get(id)} />
       <td data-name="On disk">{bytes > 0 && formatBytes(bytes)}</td>
       <td data-name="Split">{origin && formatShardOrigin(origin)}</td>
       {startAction && (

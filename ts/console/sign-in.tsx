@@ -1,7 +1,7 @@
 // The sign-in form, shown when the node requires a token.
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { tokenStore } from './api.js';
-import { formSubmitHandler } from './components.js';
+import { Alert, formSubmitHandler } from './components.js';
 
 export function SignIn({ onTokenChange }: { onTokenChange: () => void }) {
   // This form appears only after HTTP 401, so a token that is still stored has been rejected.
@@ -33,11 +33,7 @@ export function SignIn({ onTokenChange }: { onTokenChange: () => void }) {
           required
         />
       </label>
-      {wasRejected && (
-        <p class="notice critical" role="alert">
-          The token was rejected. It may have expired or been revoked.
-        </p>
-      )}
+      {wasRejected && <Alert tone="critical">The token was rejected. It may have expired or been revoked.</Alert>}
       <button type="submit" class="primary">
         Sign in
       </button>

@@ -1,4 +1,4 @@
-// The doctor's report on the consistency checks, which compare the data of each shard's replicas.
+// The doctor's report on the consistency checks.
 import { formatCount, formatDuration, formatIdList } from '../base/format.js';
 import type { ConsistencyStatus, Mismatch } from '../proto/status.js';
 import type { Check, Finding } from './finding.js';

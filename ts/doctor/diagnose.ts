@@ -56,7 +56,6 @@ export const EMPTY_STATUS: ClusterStatus = { clusterId: null, leader: null, node
  */
 export function diagnose(status: ClusterStatus, probes: readonly Probe[] = []): Diagnosis {
   const reachableNodes = status.nodes.filter(({ reachable }) => reachable);
-  // Vitals are a node's own health measurements, such as its disk latency, clock and open files.
   const nodesWithVitals = reachableNodes.flatMap(({ vitals, ...node }) =>
     vitals === undefined ? [] : [{ ...node, vitals }],
   );
@@ -69,10 +68,6 @@ export function diagnose(status: ClusterStatus, probes: readonly Probe[] = []): 
   return { state: worst === 'note' ? 'ok' : worst, checks: results.map(({ result }) => result), findings };
 }
 
-/**
- * A check is a generator. It yields its findings, and then returns a summary of what it measured, or undefined if it
- * had no data.
- */
 function runCheck(
   name: string,
   check: Check,

@@ -29,7 +29,7 @@ export interface CheckInput {
   readonly status: ClusterStatus;
   readonly probes: readonly Probe[];
   readonly reachableNodes: readonly NodeStatus[];
-  /** The reachable nodes that reported vitals (disk, clock and latency measurements). */
+  /** The reachable nodes that reported vitals. */
   readonly nodesWithVitals: readonly (NodeStatus & { readonly vitals: Vitals })[];
 }
 

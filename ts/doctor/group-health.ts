@@ -1,5 +1,4 @@
-// Derives the health of each Raft group from the cluster status. Each shard (key range) is served by one group. Group
-// 1, the meta group, stores the cluster's metadata.
+// Derives the health of each Raft group from the cluster status.
 import type { ClusterStatus, NodeStatus, ShardStatus } from '../proto/status.js';
 import type { FollowerLag } from '../proto/vitals.js';
 import { idsOf } from './finding.js';

@@ -1,7 +1,4 @@
 // The doctor's checks that every Raft group has a quorum and a leader, and that every node participates in replication.
-//
-// Each shard (key range) is served by one group. The meta group stores the cluster's metadata, and also all keys until
-// the first split. A node's `vitals` are the health measurements that it reports.
 import { formatCount, formatIdList } from '../base/format.js';
 import type { NodeRole, NodeStatus } from '../proto/status.js';
 import { type Check, type CheckInput, type Finding, idsOf } from './finding.js';
@@ -173,10 +170,6 @@ function unreachableNodeFinding({ id }: NodeStatus, { reachableNodes }: CheckInp
   };
 }
 
-/**
- * `identityMismatch`: the node runs with another data directory than the cluster has recorded for it. `uninitialized`:
- * the node has never voted or acknowledged an entry.
- */
 const REMEDY_BY_ROLE: Partial<Record<NodeRole, string>> = {
   failed: 'Read the log of the node and check its disk, then restart it.',
   identityMismatch:

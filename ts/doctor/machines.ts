@@ -1,7 +1,4 @@
 // The doctor's checks of the machines that the nodes run on: disks, clocks, open-file limits and eraft versions.
-//
-// A node's `vitals` are the health measurements that it reports. The feature level is the version of replicated
-// behaviour that all nodes support.
 import { formatBytes, formatDuration, formatIdList } from '../base/format.js';
 import { type Check, type CheckInput, type Finding, idsOf } from './finding.js';
 import { assessGroups } from './group-health.js';

@@ -1,5 +1,4 @@
-// Messages about shard splits and blocked transactions, shared by the CLI and the web console. A shard is a key range
-// with its own Raft group. It splits automatically when its size or load exceeds a limit.
+// Messages about shard splits and blocked transactions, shared by the CLI and the web console.
 import { formatBytes, formatCount } from '../base/format.js';
 import type { ShardOrigin, SplitLimits } from '../proto/splitting.js';
 import type { ClusterStatus } from '../proto/status.js';
@@ -34,10 +33,7 @@ export function unsplitShardWarnings({ nodes, shards }: ClusterStatus): string[]
     );
 }
 
-/**
- * Returns one line for each shard whose keys have been locked for a long time by a cross-shard transaction. The
- * coordinator is the shard that decides the outcome of the two-phase commit.
- */
+/** Returns one line for each shard whose keys have been locked for a long time by a cross-shard transaction. */
 export function blockedTransactionWarnings({ nodes }: ClusterStatus): string[] {
   return nodes
     .flatMap(({ blockedTransactions = [] }) => blockedTransactions)

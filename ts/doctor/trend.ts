@@ -1,5 +1,5 @@
 // Computes the time series for the web console's charts of the last hour. Each point is the difference between the
-// `vitals` (cumulative counters and other measurements) in two consecutive statuses of the cluster.
+// `vitals` in two consecutive statuses of the cluster.
 import type { NodeStatus } from '../proto/status.js';
 import type { Vitals } from '../proto/vitals.js';
 

@@ -1,20 +1,18 @@
-// Runs a local development cluster: starts one process per node, supervises them, and stops them together. A new store
-// has one shard (a key range with its own Raft group), and is split into more on request.
+// Runs a local development cluster: starts one process per node, supervises them, and stops them together.
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { EraftError } from '../../base/errors.js';
 import { formatBytes, formatCount } from '../../base/format.js';
 import { MiB } from '../../base/limits.js';
 import { checkMemoryBytes, defaultMemoryBytes, MEMORY_BYTES_MIN } from '../../base/memory-budget.js';
-import { Client } from '../../client/client.js';
-import { DEFAULT_ENDPOINTS, resolveToken } from '../commands/client-options.js';
+import { DEFAULT_ENDPOINTS, resolveToken, withConnection } from '../commands/client-options.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { escapeForTerminal, type Io, write } from '../io.js';
 import { openLogWriter } from '../log-writer.js';
 import { stopSignals } from '../signals.js';
 import { choosePorts } from './ports.js';
 import { splitStore } from './split.js';
-import { type NodePlan, SupervisedNode } from './supervised-node.js';
+import { type NodePlan, SupervisedNode, type SupervisorEvents } from './supervised-node.js';
 
 const NODES_DEFAULT = 3;
 const LEADER_POLL_MS = 200;
@@ -51,18 +49,15 @@ export async function runCluster(options: LocalClusterOptions, io: Io): Promise<
   });
   for (const signal of stopSignals()) process.on(signal, () => requestStop({ signal }));
   const plans = await planNodes(options);
-  const nodes = plans.map(
-    (nodePlan) =>
-      new SupervisedNode(nodePlan, io.environment, {
-        onLogLine: (id, text) => printLine(`node ${id} | ${text}`),
-        onRestart: (id, cause, delayMs) =>
-          printLine(`eraft: node ${id} exited (${cause}); restarting it in ${delayMs} ms`),
-        onStartupFailure: (id, exitCode) => {
-          printLine(`eraft: node ${id} failed to start (exit ${exitCode}); see its message above`);
-          requestStop({ startupExitCode: exitCode as ExitCode });
-        },
-      }),
-  );
+  const events: SupervisorEvents = {
+    onLogLine: (id, text) => printLine(`node ${id} | ${text}`),
+    onRestart: (id, cause, delayMs) => printLine(`eraft: node ${id} exited (${cause}); restarting it in ${delayMs} ms`),
+    onStartupFailure: (id, exitCode) => {
+      printLine(`eraft: node ${id} failed to start (exit ${exitCode}); see its message above`);
+      requestStop({ startupExitCode: exitCode as ExitCode });
+    },
+  };
+  const nodes = plans.map((plan) => new SupervisedNode(plan, io.environment, events));
   const cancellation = new AbortController();
   let stoppedCleanly: readonly boolean[] = [];
   let reason: StopReason;
@@ -76,13 +71,8 @@ export async function runCluster(options: LocalClusterOptions, io: Io): Promise<
     // A race yields the leader's id or the shard count, which are numbers, unless a `StopReason` arrives first.
     if (typeof leader === 'number') {
       savePorts(options.dataDir, plans);
-      const shards =
-        options.shards === 1
-          ? 1
-          : await Promise.race([
-              splitStore(endpointsOf(plans), options.shards, resolveToken({}, io), printLine),
-              stopRequested,
-            ]);
+      const split = () => splitStore(endpointsOf(plans), options.shards, resolveToken({}, io), printLine);
+      const shards = options.shards === 1 ? 1 : await Promise.race([split(), stopRequested]);
       if (typeof shards === 'number') await write(io.stdout, startupBanner(options, plans, leader, shards));
     }
     reason = await stopRequested;
@@ -100,27 +90,18 @@ async function planNodes(options: LocalClusterOptions): Promise<NodePlan[]> {
   const savedPorts = readPorts(options.dataDir);
   const nodeCount = resolveNodeCount(options, savedPorts?.client.length);
   const memoryBytes = memoryBytesPerNode(options.memoryBytes, nodeCount);
-  let clientPorts: number[];
-  let peerPorts: number[];
-  let redisPorts: number[] = [];
   try {
     mkdirSync(options.dataDir, { recursive: true });
-    // base 0 selects free ports; separate calls could return duplicates
-    const freePorts = await choosePorts(0, 3 * nodeCount);
-    const autoPorts = {
-      client: freePorts.slice(0, nodeCount),
-      peer: freePorts.slice(nodeCount, 2 * nodeCount),
-      redis: freePorts.slice(2 * nodeCount),
-      ...savedPorts,
-    };
-    clientPorts =
-      options.clientPortBase === 0 ? autoPorts.client : await choosePorts(options.clientPortBase, nodeCount);
-    peerPorts = options.peerPortBase === 0 ? autoPorts.peer : await choosePorts(options.peerPortBase, nodeCount);
-    if (options.redisPortBase !== undefined)
-      redisPorts = options.redisPortBase === 0 ? autoPorts.redis : await choosePorts(options.redisPortBase, nodeCount);
   } catch (error) {
     throw new EraftError('ERAFT_IO', `cannot use the data directory ${options.dataDir}`, { cause: error });
   }
+  const freePorts = await choosePorts(0, 3 * nodeCount); // separate calls could return duplicates
+  const portsFrom = async (base: number, saved: number[] | undefined): Promise<number[]> =>
+    base === 0 ? (saved ?? freePorts.splice(0, nodeCount)) : choosePorts(base, nodeCount);
+  const clientPorts = await portsFrom(options.clientPortBase, savedPorts?.client);
+  const peerPorts = await portsFrom(options.peerPortBase, savedPorts?.peer);
+  const { redisPortBase } = options;
+  const redisPorts = redisPortBase === undefined ? [] : await portsFrom(redisPortBase, savedPorts?.redis);
   const peers = peerPorts.map((port, i) => `${i + 1}=127.0.0.1:${port}`).join(',');
   return clientPorts.map((clientPort, i) => ({
     id: i + 1,
@@ -172,9 +153,9 @@ function resolveNodeCount(options: LocalClusterOptions, existingCount: number | 
 /** Stores the ports that the system chose, so that the nodes keep their addresses after a restart. */
 const PORTS_FILE = 'ports.json';
 
-function readPorts(dataDir: string): { readonly client: number[]; readonly peer: number[] } | undefined {
+function readPorts(dataDir: string): { client: number[]; peer: number[]; redis?: number[] } | undefined {
   try {
-    return JSON.parse(readFileSync(join(dataDir, PORTS_FILE), 'utf8')) as { client: number[]; peer: number[] };
+    return JSON.parse(readFileSync(join(dataDir, PORTS_FILE), 'utf8'));
   } catch {
     return undefined; // first start: the file does not exist yet
   }
@@ -209,12 +190,8 @@ async function waitForLeader(
 
 async function queryLeader(endpoints: readonly string[], token: string | undefined): Promise<number | null> {
   try {
-    const client = await Client.connect(endpoints, { timeoutMs: 1_000, token });
-    try {
-      return (await client.status({ timeoutMs: 1_000 })).leader;
-    } finally {
-      await client.close({ timeoutMs: 1 }); // do not wait for pending calls
-    }
+    const options = { timeoutMs: 1_000, token };
+    return (await withConnection(endpoints, options, (client) => client.status({ timeoutMs: 1_000 }))).leader;
   } catch (error) {
     // The nodes are still starting, so the caller should try again. Authentication errors are permanent.
     if (EraftError.is(error) && error.code !== 'ERAFT_UNAUTHENTICATED' && error.code !== 'ERAFT_FORBIDDEN') return null;

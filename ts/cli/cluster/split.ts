@@ -1,5 +1,5 @@
-// Splits the store of a local cluster into shards. A shard is a key range that is served by its own Raft group.
-import { Client } from '../../client/client.js';
+// Splits the store of a local cluster into shards.
+import { withConnection } from '../commands/client-options.js';
 
 const TIMEOUT_MS = 60_000;
 /** The number of characters in 0-9 and a-z. */
@@ -25,21 +25,18 @@ export function splitPoints(shards: number): string[] {
  * Splits the store into `count` shards, and returns the resulting number of shards. A store that is already split is
  * left unchanged: shards are never merged, so further splits could exceed `count`.
  */
-export async function splitStore(
+export function splitStore(
   endpoints: readonly string[],
   count: number,
   token: string | undefined,
   printLine: (text: string) => void,
 ): Promise<number> {
-  const client = await Client.connect(endpoints, { timeoutMs: TIMEOUT_MS, token });
-  try {
+  return withConnection(endpoints, { timeoutMs: TIMEOUT_MS, token }, async (client) => {
     let { shards } = await client.cluster.shards();
     if (shards.length > 1) return shards.length;
     printLine(`eraft: splitting the store into ${count} shards`);
     // With five or more voters, the first split needs force, because shards have three replicas.
     for (const key of splitPoints(count)) ({ shards } = await client.cluster.split(key, { force: true }));
     return shards.length;
-  } finally {
-    await client.close({ timeoutMs: 1 }); // do not wait for pending calls
-  }
+  });
 }

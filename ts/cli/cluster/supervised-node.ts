@@ -14,6 +14,7 @@ const RESTART_BACKOFF = { initialMs: 500, maxMs: 15_000 };
 const BACKOFF_RESET_MS = 30_000;
 /** Longer than the node's own shutdown deadline (`STOP_TIMEOUT_MS` in serve/node-process.ts). */
 const KILL_AFTER_MS = 35_000;
+const PER_NODE_VARIABLE = /^ERAFT_(ID|DATA_DIR|PEERS|LISTEN|PEER_LISTEN|ADVERTISE|TLS.*)$/;
 
 /** The command-line settings of one node. */
 export interface NodePlan {
@@ -53,15 +54,14 @@ export class SupervisedNode {
    */
   #hasServed = false;
   /** Resolves when the node serves for the first time. */
-  readonly serving: Promise<void>;
+  readonly serving = new Promise<void>((resolve) => {
+    this.#resolveServing = resolve;
+  });
 
   constructor(plan: NodePlan, environment: Readonly<Record<string, string | undefined>>, events: SupervisorEvents) {
     this.plan = plan;
     this.#environment = environment;
     this.#events = events;
-    this.serving = new Promise((resolve) => {
-      this.#resolveServing = resolve;
-    });
   }
 
   start(): void {
@@ -81,11 +81,9 @@ export class SupervisedNode {
       { stdio: ['pipe', 'pipe', 'pipe'], detached: true, env: withoutPerNodeOptions(this.#environment) },
     );
     this.#child = child;
-    child.stdin?.on('error', () => undefined); // ignore EPIPE: the child may have exited
-    if (child.stdout !== null) createInterface({ input: child.stdout }).on('line', (text) => this.#onStdoutLine(text));
-    if (child.stderr !== null) {
-      createInterface({ input: child.stderr }).on('line', (text) => this.#events.onLogLine(id, text));
-    }
+    child.stdin.on('error', () => undefined); // ignore EPIPE: the child may have exited
+    createInterface({ input: child.stdout }).on('line', (text) => this.#onStdoutLine(text));
+    createInterface({ input: child.stderr }).on('line', (text) => this.#events.onLogLine(id, text));
     this.#exitHandled = this.#handleExit(child, startedAt);
   }
 
@@ -132,15 +130,5 @@ export class SupervisedNode {
  * all nodes would inherit the same values.
  */
 function withoutPerNodeOptions(environment: Readonly<Record<string, string | undefined>>): NodeJS.ProcessEnv {
-  const perNodeVariables = new Set([
-    'ERAFT_ID',
-    'ERAFT_DATA_DIR',
-    'ERAFT_PEERS',
-    'ERAFT_LISTEN',
-    'ERAFT_PEER_LISTEN',
-    'ERAFT_ADVERTISE',
-  ]);
-  return Object.fromEntries(
-    Object.entries(environment).filter(([name]) => !perNodeVariables.has(name) && !name.startsWith('ERAFT_TLS')),
-  );
+  return Object.fromEntries(Object.entries(environment).filter(([name]) => !PER_NODE_VARIABLE.test(name)));
 }

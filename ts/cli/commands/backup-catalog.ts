@@ -1,11 +1,9 @@
 // `eraft backup list` and `eraft backup verify`, which read a backup location and need no running cluster.
-import type { Command } from 'commander';
 import { Catalog, type Chain } from '../../backup/catalog.js';
 import { openBackupTarget } from '../../backup/location.js';
 import { EraftError } from '../../base/errors.js';
 import { formatBytes, formatCount, formatTime } from '../../base/format.js';
-import type { RunCommand } from '../action.js';
-import { EXIT, type ExitCode } from '../exit.js';
+import type { CliCommand } from '../command.js';
 import { formatTable, type Io, write, writeResult } from '../io.js';
 import { TemporaryDirectory } from '../temporary-directory.js';
 
@@ -52,7 +50,7 @@ function describeMissingFiles(catalog: Catalog): string[] {
     .map(({ name }) => `the backup before ${name} is missing, so the rest of its chain cannot be restored`);
 }
 
-async function list(location: string, flags: CatalogFlags, io: Io): Promise<ExitCode> {
+async function list(location: string, flags: CatalogFlags, io: Io): Promise<void> {
   const catalog = await openCatalog(location);
   const result = {
     clusterId: catalog.clusterId,
@@ -75,7 +73,6 @@ async function list(location: string, flags: CatalogFlags, io: Io): Promise<Exit
     ...result.problems.map((problem) => `warning: ${problem}`),
   ];
   await writeResult(io, flags, result, `${lines.join('\n')}\n`);
-  return EXIT.ok;
 }
 
 /** Returns a description of the chain's damage, or undefined if it is intact. */
@@ -94,7 +91,7 @@ async function findDamage(catalog: Catalog, chain: Chain): Promise<string | unde
   }
 }
 
-async function verify(location: string, flags: CatalogFlags, io: Io): Promise<ExitCode> {
+async function verify(location: string, flags: CatalogFlags, io: Io): Promise<void> {
   const catalog = await openCatalog(location);
   const problems = new Set(flags.latest ? [] : describeMissingFiles(catalog));
   const chains: (ChainSummary & { verified: boolean })[] = [];
@@ -108,16 +105,15 @@ async function verify(location: string, flags: CatalogFlags, io: Io): Promise<Ex
   await writeResult(io, flags, { clusterId: catalog.clusterId, chains, problems: [...problems] }, '');
   if (problems.size > 0)
     throw new EraftError('ERAFT_DATA_DAMAGED', { summary: [...problems].join('\n'), advice: DAMAGE_ADVICE });
-  return EXIT.ok;
 }
 
-export function addBackupCatalogCommands(backup: Command, run: RunCommand): void {
-  const addCommand = (name: string, action: typeof list): Command =>
+export function addBackupCatalogCommands(backup: CliCommand): void {
+  const addCommand = (name: string, action: typeof list): CliCommand =>
     backup
       .command(name)
       .argument('<location>', 'a directory, or s3://bucket/prefix?endpoint=URL&region=NAME')
       .option('--json', 'print JSON')
-      .action(run(action));
+      .run(action);
   addCommand('list', list)
     .description('show the times that can be restored from a backup location')
     .option('--points', 'also show every restore point');

@@ -1,13 +1,12 @@
 // `eraft snapshot` makes the nodes take a Raft snapshot and compact their logs. `eraft backup` downloads a copy of all
 // data, which consists of one snapshot for each Raft group.
-import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
 import type { Client } from '../../client/client.js';
 import type { Compaction } from '../../proto/backup-frames.js';
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
-import type { RunCommand } from '../action.js';
 import { type BackupOutput, commitBackupFile, discardBackupFile, resolveBackupTarget } from '../backup-target.js';
+import type { CliCommand } from '../command.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, write, writeResult } from '../io.js';
 import { addBackupCatalogCommands } from './backup-catalog.js';
@@ -31,7 +30,7 @@ async function snapshot(flags: ClientFlags, io: Io): Promise<ExitCode> {
 /** The maximum number of download attempts when the transfer is interrupted. */
 const ATTEMPTS_MAX = 5;
 
-async function backup(destination: string, flags: ChangeFlags, io: Io): Promise<ExitCode> {
+async function backup(destination: string, flags: ChangeFlags, io: Io): Promise<void> {
   const target = resolveBackupTarget(destination, flags.force === true, io);
   if (target.kind === 'stream') {
     await withClient(flags, io, (client) => target.write(client.backup()));
@@ -39,7 +38,7 @@ async function backup(destination: string, flags: ChangeFlags, io: Io): Promise<
       io.stderr,
       `eraft: backup written to ${target.name} but not verified; run eraft inspect on the saved file to verify it\n`,
     );
-    return EXIT.ok;
+    return;
   }
   try {
     await withClient(flags, io, (client) => download(client, target, io));
@@ -49,7 +48,6 @@ async function backup(destination: string, flags: ChangeFlags, io: Io): Promise<
       throw new EraftError('ERAFT_DATA_DAMAGED', `the backup received from the node is incomplete: ${defect}`);
     commitBackupFile(target);
     await write(io.stdout, `${target.path}: ${formatBackupSummary(snapshots)}; verified\n`);
-    return EXIT.ok;
   } catch (error) {
     discardBackupFile(target);
     throw error;
@@ -85,22 +83,17 @@ async function download(client: Client, target: BackupOutput, io: Io): Promise<v
   }
 }
 
-export function addBackupCommands(program: Command, run: RunCommand): void {
-  addClientCommand(program, 'snapshot', 'take a snapshot on every node and compact the log up to it').action(
-    run(snapshot),
-  );
-  const command = addClientFlags(
-    program
-      .command('backup')
-      .argument('<file>', "the output file, or '-' for standard output")
-      .description('save a copy of all data of a running cluster to a file'),
-  )
+export function addBackupCommands(program: CliCommand): void {
+  addClientCommand(program, 'snapshot', 'take a snapshot on every node and compact the log up to it').run(snapshot);
+  const command = addClientFlags(program.command('backup'))
+    .argument('<file>', "the output file, or '-' for standard output")
+    .description('save a copy of all data of a running cluster to a file')
     .option('-f, --force', 'overwrite the file if it exists')
     .addHelpText(
       'after',
       '\n--timeout limits each wait for data from the cluster, not the duration of the whole backup.',
     )
-    .action(run(backup));
-  addContinuousBackupCommands(command, run);
-  addBackupCatalogCommands(command, run);
+    .run(backup);
+  addContinuousBackupCommands(command);
+  addBackupCatalogCommands(command);
 }

@@ -2,7 +2,6 @@
 
 import { access, constants, stat, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import type { RunCommand } from '../action.js';
 import {
   type BenchPlan,
   DISTRIBUTIONS,
@@ -16,6 +15,7 @@ import {
 } from '../bench/plan.js';
 import type { BenchResult } from '../bench/report.js';
 import { amountFromOption, latencyLimitFromOption, type Thresholds } from '../bench/thresholds.js';
+import type { CliCommand } from '../command.js';
 import { bytes } from '../config/option-types.js';
 import { EXIT, type ExitCode, invalidValue, UsageError } from '../exit.js';
 import { type Io, write, writeResult } from '../io.js';
@@ -23,11 +23,11 @@ import { Argument, type Command, Option } from '../libraries/commander.js';
 import {
   addClientFlags,
   type ClientFlags,
-  integerArgument,
   resolveConnection,
   resolveEndpoints,
   resolveTimeout,
 } from './client-options.js';
+import { integerArgument } from './number-options.js';
 
 const RATE_MAX = 10_000_000;
 const KEYS_MAX = 2_000_000_000;
@@ -247,7 +247,7 @@ async function cleanup(flags: ClientFlags & { readonly prefix: string }, io: Io)
   return runCleanup({ endpoints: resolveEndpoints(flags, io), connection: resolveConnection(flags, io), prefix }, io);
 }
 
-function addLoadFlags(command: Command): void {
+function addLoadFlags(command: CliCommand): void {
   command
     .option('--threads <number>', 'number of generator threads', '1')
     .option('--connections <number>', 'total number of connections; each thread has at least one', '8')
@@ -281,7 +281,7 @@ function addLoadFlags(command: Command): void {
     .option('--seed <number>', 'random seed; the same seed produces the same sequence of keys', '1');
 }
 
-function addDataFlags(command: Command): void {
+function addDataFlags(command: CliCommand): void {
   command
     .option(...PREFIX_FLAG)
     .option('--keys <number>', 'number of distinct keys', '10000')
@@ -309,7 +309,7 @@ function rejectMisplacedOptions(command: Command, subcommand: Command): void {
   );
 }
 
-export function addBenchCommand(program: Command, run: RunCommand): void {
+export function addBenchCommand(program: CliCommand): void {
   const command = addClientFlags(program.command('bench'))
     .description('benchmark a cluster with keys under its own prefix; exits with 4 if a threshold is not met')
     .addArgument(new Argument('<workload>', 'the operations to run').choices([...WORKLOADS]));
@@ -323,7 +323,7 @@ export function addBenchCommand(program: Command, run: RunCommand): void {
     .option('--min-throughput <amount>', 'threshold for operations per second, or a percentage of the target rate')
     .option('--report <file>', 'also write a self-contained HTML report with charts')
     .option('--json', 'print JSON')
-    .action(run(bench));
+    .run(bench);
   command.hook('preSubcommand', rejectMisplacedOptions);
   command
     .command('compare')
@@ -333,9 +333,9 @@ export function addBenchCommand(program: Command, run: RunCommand): void {
     .option('--tolerance <percent>', 'changes up to this size are never a regression', '10')
     .option('--force', 'compare runs even if their loads differ')
     .option('--json', 'print JSON')
-    .action(run(compare));
+    .run(compare);
   addClientFlags(command.command('cleanup'))
     .description('delete the keys that a benchmark kept or left behind')
     .option(...PREFIX_FLAG)
-    .action(run(cleanup));
+    .run(cleanup);
 }

@@ -4,16 +4,15 @@ import { existsSync } from 'node:fs';
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { isIP } from 'node:net';
 import { join } from 'node:path';
-import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import { findDroppedHosts } from '../../tls/hosts.js';
 import { isNodeCommonName, nodeCommonName } from '../../tls/identity.js';
 import { isWildcard } from '../../transport/address.js';
-import type { RunCommand } from '../action.js';
 import type { CertAndKey, CertificateSubject } from '../certificate-authority.js';
-import { EXIT, type ExitCode, UsageError } from '../exit.js';
+import type { CliCommand } from '../command.js';
+import { UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
-import { idArgument, integerArgument } from './client-options.js';
+import { idArgument, integerArgument } from './number-options.js';
 
 interface CertFlags {
   readonly dir: string;
@@ -62,7 +61,7 @@ async function createCertificates(
   createCa: boolean,
   flags: CertFlags,
   io: Io,
-): Promise<ExitCode> {
+): Promise<void> {
   const { dir, force } = flags;
   const days = integerArgument('--days', flags.days, 1, DAYS_MAX);
   const baseNames = [...(createCa ? ['ca'] : []), ...requests.map(({ baseName }) => baseName)];
@@ -89,7 +88,6 @@ async function createCertificates(
       io.stdout,
       `clients: --tls-ca ${caPath}\nDo not copy ${caKeyPath} to the nodes: it can issue certificates for the cluster.\n`,
     );
-  return EXIT.ok;
 }
 
 /**
@@ -143,23 +141,23 @@ async function saveCertAndKey(dir: string, baseName: string, { cert, key }: Cert
   }
 }
 
-function init(hosts: readonly string[], flags: CertFlags, io: Io): Promise<ExitCode> {
+function init(hosts: readonly string[], flags: CertFlags, io: Io): Promise<void> {
   const requests = hosts.map((host, i) => nodeCertificateRequest(i + 1, [host]));
   return createCertificates(requests, /* createCa */ true, flags, io);
 }
 
-function addNode(id: string, hosts: readonly string[], flags: CertFlags, io: Io): Promise<ExitCode> {
+function addNode(id: string, hosts: readonly string[], flags: CertFlags, io: Io): Promise<void> {
   const request = nodeCertificateRequest(idArgument('the node id', id), hosts);
   return createCertificates([request], /* createCa */ false, flags, io);
 }
 
-function addClient(name: string, flags: CertFlags, io: Io): Promise<ExitCode> {
+function addClient(name: string, flags: CertFlags, io: Io): Promise<void> {
   return createCertificates([clientCertificateRequest(name)], /* createCa */ false, flags, io);
 }
 
-export function addCertCommand(program: Command, run: RunCommand): void {
+export function addCertCommand(program: CliCommand): void {
   const cert = program.command('cert').description('create TLS certificates for nodes and clients');
-  const addSubcommand = (name: string, description: string): Command =>
+  const addSubcommand = (name: string, description: string): CliCommand =>
     cert
       .command(name)
       .description(description)
@@ -167,14 +165,14 @@ export function addCertCommand(program: Command, run: RunCommand): void {
       .option('--days <days>', 'validity period of the certificates', '365');
   addSubcommand('init', 'create a certificate authority, and a certificate for each node of a new cluster')
     .argument('<hosts...>', 'the host of each node, in node id order; separate several names of one node with commas')
-    .action(run(init));
+    .run(init);
   addSubcommand('node', 'create the certificate of one node')
     .argument('<id>', 'the node id; for a joining node, the highest id that the cluster has ever had plus one')
     .argument('<hosts...>', 'the host names and IP addresses at which the node is reached')
     .option('--force', 'overwrite an existing certificate')
-    .action(run(addNode));
+    .run(addNode);
   addSubcommand('client', 'create a client certificate')
     .argument('<name>', 'the name of the user that the client authenticates as')
     .option('--force', 'overwrite an existing certificate')
-    .action(run(addClient));
+    .run(addClient);
 }

@@ -1,11 +1,11 @@
 // `eraft check` compares the replicas of each shard, and `eraft shard rebuild` replaces the data of one that differs.
-import type { Command } from 'commander';
 import { formatCount, formatIdList } from '../../base/format.js';
 import type { ShardCheck } from '../../client/admin/cluster.js';
-import type { RunCommand } from '../action.js';
+import type { CliCommand } from '../command.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, writeResult } from '../io.js';
-import { addClientFlags, type ClientFlags, idArgument, withClient } from './client-options.js';
+import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
+import { idArgument } from './number-options.js';
 
 interface CheckFlags extends ClientFlags {
   readonly shard?: string;
@@ -64,19 +64,18 @@ async function rebuild(shardArgument: string, nodeArgument: string, flags: Check
   return shardCheck.outcome === 'consistent' ? EXIT.ok : EXIT.failure;
 }
 
-export function addCheckCommand(program: Command, run: RunCommand): void {
-  addClientFlags(
-    program.command('check').description('compare the replicas of every shard; exits with 1 unless all agree'),
-  )
+export function addCheckCommand(program: CliCommand): void {
+  addClientFlags(program.command('check'))
+    .description('compare the replicas of every shard; exits with 1 unless all agree')
     .option('--shard <id>', 'check only this shard')
     .option('--json', 'print JSON')
-    .action(run(check));
+    .run(check);
 }
 
-export function addRebuildCommand(shardCommand: Command, run: RunCommand): void {
+export function addRebuildCommand(shardCommand: CliCommand): void {
   const description = "replace the data of a diverged replica with the leader's, and keep the old data in a file";
   addClientFlags(shardCommand.command('rebuild <shard> <node>').description(description))
     .option('--from <node>', 'trust this node, which must lead, although no other replica confirms its data')
     .option('--json', 'print JSON')
-    .action(run(rebuild));
+    .run(rebuild);
 }

@@ -5,21 +5,14 @@ import type { Client } from '../../client/client.js';
 import { formatSplitLimits } from '../../doctor/shard-messages.js';
 import { CLOCK_ASSUMPTION, formatReadLease, READ_LEASE_RANGE } from '../../proto/read-lease-setting.js';
 import { isSplitLimit, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
-import type { RunCommand } from '../action.js';
+import type { CliCommand } from '../command.js';
 import { bytes, choice, integer, type OptionType, readLease } from '../config/option-types.js';
-import { EXIT, type ExitCode, invalidValue } from '../exit.js';
+import { type ExitCode, invalidValue } from '../exit.js';
 import { type Io, write } from '../io.js';
-import { Argument, type Command } from '../libraries/commander.js';
+import { Argument } from '../libraries/commander.js';
 import { runClusterChange } from '../progress.js';
-import {
-  addClientFlags,
-  type ChangeFlags,
-  DEFAULT_TIMEOUT_MS,
-  FORCE_FLAG,
-  integerArgument,
-  oddCountArgument,
-  typedArgument,
-} from './client-options.js';
+import { addClientFlags, type ChangeFlags, DEFAULT_TIMEOUT_MS, FORCE_FLAG } from './client-options.js';
+import { integerArgument, oddCountArgument, typedArgument } from './number-options.js';
 import { formatConfiguration } from './shard.js';
 
 interface ClusterFlags {
@@ -64,10 +57,7 @@ function parsePortBase(name: string, value: string): number {
  */
 type SettingParser = (value: string, io: Io, force?: boolean) => (client: Client) => Promise<string>;
 
-/**
- * Returns the parser for a split limit: the size or load above which a shard (a key range with its own Raft group)
- * splits automatically. The value `off` removes the limit.
- */
+/** Returns the parser for a split limit. The value `off` removes the limit. */
 function splitLimitSetting(dimension: keyof SplitLimits, optionType: OptionType, advice: string): SettingParser {
   const parseLimit = (value: string): number => {
     const limit = Number(typedArgument(`split-${dimension}`, value, optionType, advice));
@@ -90,7 +80,6 @@ const SETTINGS = {
         io.stderr,
         'eraft: shards are being rebalanced, except those that were placed manually; run eraft status to follow the progress\n',
       );
-      // This configuration is the list of shards and their nodes, not a Raft configuration.
       return formatConfiguration(configuration, /* isCurrent */ true);
     };
   },
@@ -109,18 +98,17 @@ const SETTINGS = {
     };
   },
 } satisfies Record<string, SettingParser>;
-async function set(setting: keyof typeof SETTINGS, value: string, flags: ChangeFlags, io: Io): Promise<ExitCode> {
-  await write(
-    io.stdout,
-    await runClusterChange(flags, io, SETTINGS[setting](value, io, flags.force), DEFAULT_TIMEOUT_MS),
-  );
-  return EXIT.ok;
+
+async function set(setting: keyof typeof SETTINGS, value: string, flags: ChangeFlags, io: Io): Promise<void> {
+  const change = SETTINGS[setting](value, io, flags.force);
+  await write(io.stdout, await runClusterChange(flags, io, change, DEFAULT_TIMEOUT_MS));
 }
 
 const READ_LEASE_HELP = `duration of read leases, ${READ_LEASE_RANGE}, or off. ${CLOCK_ASSUMPTION}`;
 const SETTINGS_HELP = `the setting to change. replicas: the number of replicas of each shard; split-size, split-load: the size in bytes, or the operations per second, above which a shard splits automatically, or off; read-lease-ms: the ${READ_LEASE_HELP}`;
 
-export function addClusterCommand(program: Command, run: RunCommand, environment: Io['environment']): void {
+export function addClusterCommand(program: CliCommand): void {
+  const { environment } = program.context.io;
   const command = program
     .command('cluster')
     .description('run a development cluster on this machine, or change a setting of any cluster (cluster set)')
@@ -140,11 +128,11 @@ export function addClusterCommand(program: Command, run: RunCommand, environment
     )
     .option('--read-lease-ms <ms>', `initial ${READ_LEASE_HELP}`)
     .option('--log-level <debug|info|warn|error|silent>', 'the lowest level that is logged', 'warn')
-    .action(run(cluster));
+    .run(cluster);
   addClientFlags(command.command('set'))
     .addArgument(new Argument('<setting>', SETTINGS_HELP).choices(Object.keys(SETTINGS)))
     .argument('<value>')
     .option(...FORCE_FLAG)
     .description('change a setting of a running cluster')
-    .action(run(set));
+    .run(set);
 }

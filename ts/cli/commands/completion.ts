@@ -2,8 +2,7 @@
 //
 // Each script has the same table, from a context such as `eraft cluster set` or `eraft get --consistency` to the words
 // that may follow. It finds the context by following the words of the command line that lead to another entry.
-import type { RunCommand } from '../action.js';
-import { EXIT, type ExitCode } from '../exit.js';
+import type { CliCommand } from '../command.js';
 import { type Io, write } from '../io.js';
 import { Argument, type Command, type Option } from '../libraries/commander.js';
 
@@ -135,15 +134,12 @@ complete -c eraft -n 'not __fish_use_subcommand' -a '(__eraft_lookup | string sp
 
 const SHELLS = { bash: bashScript, zsh: zshScript, fish: fishScript } as const;
 
-async function completion(program: Command, shell: keyof typeof SHELLS, io: Io): Promise<ExitCode> {
-  await write(io.stdout, SHELLS[shell](program));
-  return EXIT.ok;
-}
-
-export function addCompletionCommand(program: Command, run: RunCommand): void {
+export function addCompletionCommand(program: CliCommand): void {
   program
     .command('completion')
     .addArgument(new Argument('<shell>', 'the shell that will load the script').choices(Object.keys(SHELLS)))
     .description('print a shell completion script')
-    .action(run((shell: keyof typeof SHELLS, _flags: object, io: Io) => completion(program, shell, io)));
+    .run(async (shell: keyof typeof SHELLS, _flags: object, io: Io) => {
+      await write(io.stdout, SHELLS[shell](program));
+    });
 }

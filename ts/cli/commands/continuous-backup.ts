@@ -1,11 +1,10 @@
 // `eraft backup enable`, `disable` and `status`.
 import { resolve } from 'node:path';
-import type { Command } from 'commander';
 import { parseBackupLocation } from '../../backup/location.js';
 import { formatDuration } from '../../base/format.js';
 import { formatBackupAge, formatPeriod } from '../../doctor/backup.js';
 import { BACKUP_PERIOD_MS_MIN, type BackupStatus } from '../../proto/continuous-backup.js';
-import type { RunCommand } from '../action.js';
+import type { CliCommand } from '../command.js';
 import { parseDuration } from '../duration.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, write, writeResult } from '../io.js';
@@ -25,7 +24,7 @@ function parsePeriod(name: string, text: string | undefined): number | undefined
   return text === undefined ? undefined : parseDuration(name, text, advice, BACKUP_PERIOD_MS_MIN);
 }
 
-async function enable(location: string, flags: EnableFlags, io: Io): Promise<ExitCode> {
+async function enable(location: string, flags: EnableFlags, io: Io): Promise<void> {
   const isDirectory = parseBackupLocation(location).kind === 'directory';
   const target = isDirectory ? resolve(location) : location;
   const fullEveryMs = parsePeriod('--full-every', flags.fullEvery);
@@ -33,13 +32,11 @@ async function enable(location: string, flags: EnableFlags, io: Io): Promise<Exi
   await withClient(flags, io, ({ cluster }) => cluster.setBackup({ target, fullEveryMs, retentionMs }));
   await write(io.stdout, `continuous backup to ${target} is on\n`);
   if (isDirectory) await write(io.stderr, SHARED_DIRECTORY_NOTE);
-  return EXIT.ok;
 }
 
-async function disable(flags: ClientFlags, io: Io): Promise<ExitCode> {
+async function disable(flags: ClientFlags, io: Io): Promise<void> {
   await withClient(flags, io, ({ cluster }) => cluster.setBackup(null));
   await write(io.stdout, OFF);
-  return EXIT.ok;
 }
 
 async function status(flags: ClientFlags, io: Io): Promise<ExitCode> {
@@ -65,7 +62,7 @@ function formatStatus(backup: BackupStatus): string {
   return `${lines.join('\n')}\n`;
 }
 
-export function addContinuousBackupCommands(backup: Command, run: RunCommand): void {
+export function addContinuousBackupCommands(backup: CliCommand): void {
   // In `eraft backup --endpoints X disable`, the option goes to `backup`. Ignoring it would change another cluster.
   backup.hook('preSubcommand', (_, subcommand) => {
     for (const [name, value] of Object.entries(backup.opts()))
@@ -75,11 +72,9 @@ export function addContinuousBackupCommands(backup: Command, run: RunCommand): v
     .argument('<location>', 'a directory that all nodes share, or s3://bucket/prefix?endpoint=URL&region=NAME')
     .option('--full-every <duration>', 'the longest time between full backups (default: 1d)')
     .option('--retention <duration>', 'how long restore points are kept (default: 7d)')
-    .action(run(enable));
-  addClientFlags(
-    backup.command('disable').description('turn continuous backup off, and keep the existing backups'),
-  ).action(run(disable));
-  addClientCommand(backup, 'status', 'show the state of continuous backup; exit with 1 if it is failing').action(
-    run(status),
-  );
+    .run(enable);
+  addClientFlags(backup.command('disable'))
+    .description('turn continuous backup off, and keep the existing backups')
+    .run(disable);
+  addClientCommand(backup, 'status', 'show the state of continuous backup; exit with 1 if it is failing').run(status);
 }

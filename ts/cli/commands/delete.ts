@@ -1,20 +1,10 @@
 // `eraft delete`: deletes one key, or a range of keys after a confirmation.
-import type { Command } from 'commander';
 import { formatCount } from '../../base/format.js';
-import type { RunCommand } from '../action.js';
+import type { CliCommand } from '../command.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, prompt, write, writeResultLine } from '../io.js';
-import {
-  addClientFlags,
-  addRangeFlags,
-  type ClientFlags,
-  keyFromArgument,
-  type RangeFlags,
-  rangeFromOptions,
-  rejectUnsetBound,
-  resolveEndpoints,
-  withClient,
-} from './client-options.js';
+import { addClientFlags, type ClientFlags, resolveEndpoints, withClient } from './client-options.js';
+import { addRangeFlags, keyFromArgument, type RangeFlags, rangeFromOptions, rejectUnsetBound } from './key-options.js';
 import { countKeys } from './reads.js';
 
 interface DeleteFlags extends ClientFlags, RangeFlags {
@@ -41,11 +31,7 @@ function validateSelection(key: string | undefined, flags: DeleteFlags): void {
   for (const [flag, value] of bounds) rejectUnsetBound(flag, value, 'delete');
 }
 
-async function reportDeleted(
-  result: { count: number; revision?: number },
-  flags: DeleteFlags,
-  io: Io,
-): Promise<ExitCode> {
+async function reportDeleted(result: { count: number; revision?: number }, flags: DeleteFlags, io: Io) {
   await writeResultLine(io, flags, result, `deleted ${formatCount(result.count, 'key')}`);
   return EXIT.ok;
 }
@@ -83,12 +69,12 @@ async function remove(keyText: string | undefined, flags: DeleteFlags, io: Io): 
   return reportDeleted({ revision, count: previous === undefined ? 0 : 1 }, flags, io);
 }
 
-export function addDeleteCommand(program: Command, run: RunCommand): void {
+export function addDeleteCommand(program: CliCommand): void {
   addRangeFlags(addClientFlags(program.command('delete').alias('del').argument('[key]')))
     .description('delete a key or a range of keys, and print how many existed')
     .option('--all', 'delete every key')
     .option('-y, --yes', 'delete a range without asking; required without a terminal')
     .option('--json', 'print JSON')
     .option('--hex-key', 'parse key arguments as hexadecimal')
-    .action(run(remove));
+    .run(remove);
 }

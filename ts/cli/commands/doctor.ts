@@ -1,18 +1,12 @@
 // `eraft doctor`: fetches the status of every node that it can discover, and prints the diagnosis from ts/doctor.
-import type { Command } from 'commander';
-import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
-import { describeNetworkError } from '../../base/network-errors.js';
 import type { Diagnosis } from '../../doctor/diagnose.js';
-import type { Probe } from '../../doctor/finding.js';
-import { decodeHttpError } from '../../proto/http-error.js';
-import { parseClusterStatus } from '../../proto/status.js';
-import { describeTlsError } from '../../tls/error-messages.js';
-import type { RunCommand } from '../action.js';
 import { type Highlights, writeHighlighted } from '../colour.js';
+import type { CliCommand } from '../command.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
 import { formatTable, type Io } from '../io.js';
+import { probe } from '../probe.js';
 import { addClientCommand, type ClientFlags, resolveConnection, resolveEndpoints } from './client-options.js';
 import { mergeStatuses } from './status.js';
 
@@ -20,33 +14,6 @@ import { mergeStatuses } from './status.js';
 const DISCOVERED_NODES_MAX = 256;
 
 const HIGHLIGHTS: Highlights = { green: /^ok\b/, yellow: /^WARNING/, red: /^CRITICAL/, bold: /^ {2}(why|do):/ };
-
-/**
- * Fetches one node's status. `clientError` is set if the caller's credentials or options caused the failure, rather
- * than the cluster.
- */
-async function probe(address: string, options: HttpGetOptions): Promise<Probe & { readonly clientError?: EraftError }> {
-  const { httpGet } = await import('../http-get.js');
-  try {
-    const { status, body } = await httpGet(address, '/v1/status', options);
-    if (status === 200) return { address, status: parseClusterStatus(body) };
-    const error = decodeHttpError(body);
-    if (error === undefined) return { address, failure: `it responded with HTTP status ${status}` };
-    const isClientError = ['ERAFT_UNAUTHENTICATED', 'ERAFT_FORBIDDEN', 'ERAFT_TLS'].includes(error.code);
-    return { address, failure: error.message, ...(isClientError && { clientError: error }) };
-  } catch (error) {
-    if (EraftError.is(error) && error.code === 'ERAFT_CONFIG')
-      return { address, failure: error.message, clientError: error };
-    if ((error as Error).name === 'AbortError')
-      return { address, failure: `no response within ${options.timeoutMs} ms` };
-    const tlsFailure = describeTlsError(error);
-    return {
-      address,
-      failure: tlsFailure ?? describeNetworkError(error as Error),
-      isTlsFailure: tlsFailure !== undefined,
-    };
-  }
-}
 
 /**
  * Probes the given endpoints, then the other addresses that their statuses list, and diagnoses the merged status.
@@ -100,10 +67,7 @@ async function doctor(flags: ClientFlags, io: Io): Promise<ExitCode> {
   return diagnosis.state === 'ok' ? EXIT.ok : EXIT.failure;
 }
 
-export function addDoctorCommand(program: Command, run: RunCommand): void {
-  addClientCommand(
-    program,
-    'doctor',
-    'diagnose the cluster and suggest fixes; exits with 1 if it finds a problem',
-  ).action(run(doctor));
+export function addDoctorCommand(program: CliCommand): void {
+  const summary = 'diagnose the cluster and suggest fixes; exits with 1 if it finds a problem';
+  addClientCommand(program, 'doctor', summary).run(doctor);
 }

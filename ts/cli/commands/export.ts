@@ -1,29 +1,21 @@
 // `eraft export` writes the keys of one snapshot as JSON Lines.
 import { existsSync, statSync } from 'node:fs';
 import { open } from 'node:fs/promises';
-import type { Command } from 'commander';
 import { formatCount } from '../../base/format.js';
-import type { RunCommand } from '../action.js';
+import type { Client } from '../../client/client.js';
 import { commitBackupFile, discardBackupFile } from '../backup-target.js';
-import { EXIT, type ExitCode, UsageError } from '../exit.js';
+import type { CliCommand } from '../command.js';
+import { UsageError } from '../exit.js';
 import { type Io, resolveRealPath, write, writeResultLine } from '../io.js';
 import { Exporter } from '../transfer/exporter.js';
 import { showProgress } from '../transfer/progress.js';
-import {
-  addClientFlags,
-  addPrefixFlag,
-  type ClientFlags,
-  explainForbiddenRange,
-  prefixFromOptions,
-  withClient,
-} from './client-options.js';
+import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
+import { addPrefixFlag, explainForbiddenRange, type KeyPrefixFlags, prefixFromOptions } from './key-options.js';
 
 /** Long enough for an export to outlast an election. */
 const TIMEOUT_MS = 30_000;
 
-interface ExportFlags extends ClientFlags {
-  readonly prefix?: string;
-  readonly hexKey?: boolean;
+interface ExportFlags extends ClientFlags, KeyPrefixFlags {
   readonly force?: boolean;
   readonly resume?: boolean;
 }
@@ -94,35 +86,28 @@ function writeStdout(exporter: Exporter, io: Io): Promise<void> {
   return io.stdout.isTTY === true ? copy() : showProgress(io, exporter, copy());
 }
 
-async function exportKeys(argument: string | undefined, flags: ExportFlags, io: Io): Promise<ExitCode> {
+async function exportKeys(argument: string | undefined, flags: ExportFlags, io: Io): Promise<void> {
   const file = argument ?? '-';
   if (file === '-' && flags.resume)
     throw new UsageError('--resume needs a file', 'standard output cannot be read back', 'name the file of the export');
   const output = file === '-' ? undefined : resolveOutputFile(file, flags);
   const prefix = prefixFromOptions(flags);
-  await withClient(
-    flags,
-    io,
-    (client) => {
-      const exporter = new Exporter(client, client.clusterId, prefix);
-      return output === undefined ? writeStdout(exporter, io) : writeFile(exporter, output, flags, io);
-    },
-    TIMEOUT_MS,
-  ).catch((error: unknown) => {
+  const run = (client: Client): Promise<void> => {
+    const exporter = new Exporter(client, client.clusterId, prefix);
+    return output === undefined ? writeStdout(exporter, io) : writeFile(exporter, output, flags, io);
+  };
+  await withClient(flags, io, run, TIMEOUT_MS).catch((error: unknown) => {
     throw explainForbiddenRange(error, flags);
   });
-  return EXIT.ok;
 }
 
-export function addExportCommand(program: Command, run: RunCommand): void {
-  const command = program
-    .command('export')
+export function addExportCommand(program: CliCommand): void {
+  addPrefixFlag(addClientFlags(program.command('export'), TIMEOUT_MS))
     .argument('[file]', 'the output file; by default, standard output')
-    .description('write the keys, values and TTLs of one snapshot as JSON Lines');
-  addPrefixFlag(addClientFlags(command, TIMEOUT_MS))
+    .description('write the keys, values and TTLs of one snapshot as JSON Lines')
     .option('--hex-key', 'parse the prefix as hexadecimal')
     .option('-f, --force', 'overwrite the file if it exists')
     .option('--resume', 'continue an interrupted export; the remaining keys come from a newer snapshot')
     .option('--json', 'print the summary of an export to a file as JSON')
-    .action(run(exportKeys));
+    .run(exportKeys);
 }

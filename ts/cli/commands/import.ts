@@ -1,27 +1,20 @@
 // `eraft import` stores the keys of a JSON Lines file, of a Redis database or of an etcd cluster.
 import { accessSync, constants, createReadStream } from 'node:fs';
-import type { Command } from 'commander';
 import { EraftError, reworded } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
 import { formatKey } from '../../base/format-key.js';
 import { KiB } from '../../base/limits.js';
 import type { Client } from '../../client/client.js';
-import type { RunCommand } from '../action.js';
-import { EXIT, type ExitCode, UsageError } from '../exit.js';
+import type { CliCommand } from '../command.js';
+import { UsageError } from '../exit.js';
 import { type Io, write, writeResultLine } from '../io.js';
 import { stopSignals } from '../signals.js';
 import { FileSource } from '../transfer/file-source.js';
 import { showProgress } from '../transfer/progress.js';
 import type { ImportSource, OnUnsupported } from '../transfer/source.js';
 import { resolveSourceServer, type SourceServerFlags } from '../transfer/source-server.js';
-import {
-  addClientFlags,
-  addPrefixFlag,
-  type ClientFlags,
-  prefixFromOptions,
-  resolveTimeout,
-  withClient,
-} from './client-options.js';
+import { addClientFlags, type ClientFlags, resolveTimeout, withClient } from './client-options.js';
+import { addPrefixFlag, type KeyPrefixFlags, prefixFromOptions } from './key-options.js';
 
 /** Long enough for an import to outlast an election or a write stall. */
 const TIMEOUT_MS = 30_000;
@@ -29,9 +22,7 @@ const FILE_CHUNK_BYTES = 256 * KiB;
 /** Also matches a mistyped URL, whose password would otherwise be printed as the name of a missing file. */
 const URL_PATTERN = /:\/\/|^(redis|etcd)s?:/i;
 
-interface ImportFlags extends ClientFlags, SourceServerFlags {
-  readonly prefix?: string;
-  readonly hexKey?: boolean;
+interface ImportFlags extends ClientFlags, KeyPrefixFlags, SourceServerFlags {
   readonly resume?: string;
   readonly skipUnsupported?: boolean;
 }
@@ -90,7 +81,7 @@ async function load(kv: Client, source: ImportSource, io: Io): Promise<number> {
   }
 }
 
-async function importKeys(name: string, flags: ImportFlags, io: Io): Promise<ExitCode> {
+async function importKeys(name: string, flags: ImportFlags, io: Io): Promise<void> {
   const skipped = new Map<string, number>();
   const source = await createSource(name, flags, io, (key, problem) => {
     if (flags.skipUnsupported) return void skipped.set(problem, (skipped.get(problem) ?? 0) + 1);
@@ -104,15 +95,12 @@ async function importKeys(name: string, flags: ImportFlags, io: Io): Promise<Exi
   const notes = [...skipped].map(([problem, count]) => `\nskipped ${formatCount(count, 'key')} with ${problem}`);
   const result = { keys, skipped: [...skipped.values()].reduce((sum, count) => sum + count, 0) };
   await writeResultLine(io, flags, result, `imported ${formatCount(keys, 'key')}${notes.join('')}`);
-  return EXIT.ok;
 }
 
-export function addImportCommand(program: Command, run: RunCommand): void {
-  const command = program
-    .command('import')
+export function addImportCommand(program: CliCommand): void {
+  addPrefixFlag(addClientFlags(program.command('import'), TIMEOUT_MS))
     .argument('<source>', "a file, '-' for standard input, or a redis://, rediss://, etcd:// or etcds:// URL")
-    .description('store the keys of a JSON Lines file, of Redis or of etcd, overwriting existing values');
-  addPrefixFlag(addClientFlags(command, TIMEOUT_MS))
+    .description('store the keys of a JSON Lines file, of Redis or of etcd, overwriting existing values')
     .option('--hex-key', 'parse the prefix as hexadecimal')
     .option('--resume <position>', 'continue at a position that an earlier import of the same source printed')
     .option('--skip-unsupported', 'skip the types of Redis modules, and Redis or etcd entries that are too large')
@@ -124,5 +112,5 @@ export function addImportCommand(program: Command, run: RunCommand): void {
     .option('--source-tls-cert <path>', 'client certificate for Redis or etcd')
     .option('--source-tls-key <path>', 'private key of that client certificate')
     .option('--json', 'print the summary as JSON')
-    .action(run(importKeys));
+    .run(importKeys);
 }

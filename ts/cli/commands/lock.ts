@@ -9,17 +9,18 @@
 //          The watchdog needs /bin/sh. Without it, the command keeps running if this process dies.
 // Tested:  test/integration/cli/lock.test.ts
 import { once } from 'node:events';
-import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import type { Client } from '../../client/client.js';
 import type { Bytes, Lock, LockOptions } from '../../client/key-value.js';
-import type { RunCommand } from '../action.js';
 import { writeError } from '../colour.js';
+import type { CliCommand } from '../command.js';
 import { EXIT, invalidValue, renderExplanation } from '../exit.js';
 import type { Io } from '../io.js';
 import { ProcessGroup } from '../process-group.js';
 import { exitStatusOfSignal, stopSignals } from '../signals.js';
-import { addClientFlags, type ClientFlags, integerArgument, keyFromArgument, withClient } from './client-options.js';
+import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
+import { keyFromArgument } from './key-options.js';
+import { integerArgument } from './number-options.js';
 
 interface LockFlags extends ClientFlags {
   readonly ttlMs: string;
@@ -138,7 +139,7 @@ async function lock(name: string, [program, ...args]: string[], flags: LockFlags
   return withClient(flags, io, (client) => command.run(client, program, args));
 }
 
-export function addLockCommand(program: Command, run: RunCommand): void {
+export function addLockCommand(program: CliCommand): void {
   addClientFlags(program.command('lock'))
     .usage('[options] <name> -- <command...>')
     .argument('<name>', 'the key that stores the lock')
@@ -149,5 +150,5 @@ export function addLockCommand(program: Command, run: RunCommand): void {
     .option('--value <value>', "the value of the lock's key while it is held, such as a host name")
     .option('--hex-key', 'parse the name as hexadecimal')
     .addHelpText('after', HELP_FOOTER)
-    .action(run(lock));
+    .run(lock);
 }

@@ -1,20 +1,11 @@
-// `eraft node`: lists and changes the members of the cluster. Roles and leadership refer to the meta group, the Raft
-// group that stores the cluster's metadata.
-import type { Command } from 'commander';
+// `eraft node`: lists and changes the members of the cluster. Roles and leadership refer to the meta group.
 import type { NodeInfo } from '../../client/admin/cluster.js';
 import type { Client } from '../../client/client.js';
-import { type RunCommand, withAction } from '../action.js';
-import { EXIT } from '../exit.js';
+import type { CliCommand } from '../command.js';
 import { formatTable, write, writeResult } from '../io.js';
 import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
-import {
-  addClientCommand,
-  type ChangeFlags,
-  DEFAULT_TIMEOUT_MS,
-  FORCE_FLAG,
-  idArgument,
-  oddCountArgument,
-} from './client-options.js';
+import { addClientCommand, type ChangeFlags, DEFAULT_TIMEOUT_MS, FORCE_FLAG } from './client-options.js';
+import { idArgument, oddCountArgument } from './number-options.js';
 
 const REDUCE_VOTERS_ADVICE = 'remove the extra nodes one at a time with eraft node remove --force';
 
@@ -25,10 +16,7 @@ function evenVotersWarning(voters: number): string {
   return `eraft: a cluster with ${voters} voters ${tolerance}; add a node${voters > 2 ? ' or remove one' : ''}\n`;
 }
 
-/**
- * Formats the nodes, marking the leader with `*`. `directoryId` is the id of a node's data directory, or null if it
- * never started.
- */
+/** Formats the nodes, marking the leader with `*`. */
 function nodeTable(nodes: readonly NodeInfo[]): string {
   const rows = [['id', 'role', 'connected', 'client address', 'peer address']];
   for (const { id, role, connected, address, peerAddress, leader, directoryId } of nodes) {
@@ -38,7 +26,7 @@ function nodeTable(nodes: readonly NodeInfo[]): string {
   return `${formatTable(rows).join('\n')}\n`;
 }
 
-export function addNodeCommand(program: Command, run: RunCommand): void {
+export function addNodeCommand(program: CliCommand): void {
   const nodeCommand = program
     .command('node')
     .description('list, replace or remove the nodes of the cluster (to add a node, start it with serve --join)');
@@ -50,25 +38,15 @@ export function addNodeCommand(program: Command, run: RunCommand): void {
     readonly execute: (client: Client, flags: ChangeFlags) => Promise<readonly NodeInfo[]>;
     readonly warning?: (voters: number) => string;
   };
-  const addSubcommand = (
-    usage: string,
-    description: string,
-    prepare: Subcommand,
-    timeoutMs = DEFAULT_TIMEOUT_MS,
-  ): Command =>
-    withAction(
-      addClientCommand(nodeCommand, usage, description, timeoutMs),
-      run,
-      async (args, flags: ChangeFlags, io) => {
-        const { execute, warning } = prepare(...args);
-        const nodes = await runClusterChange(flags, io, (client) => execute(client, flags), timeoutMs);
-        const voters = nodes.filter(({ role }) => role === 'voter').length;
-        const warnings = [warning?.(voters), voters % 2 === 0 ? evenVotersWarning(voters) : ''].join('');
-        if (warnings !== '') await write(io.stderr, warnings);
-        await writeResult(io, flags, nodes, nodeTable(nodes));
-        return EXIT.ok;
-      },
-    );
+  const addSubcommand = (usage: string, description: string, prepare: Subcommand, timeoutMs = DEFAULT_TIMEOUT_MS) =>
+    addClientCommand(nodeCommand, usage, description, timeoutMs).runWithArgs(async (args, flags: ChangeFlags, io) => {
+      const { execute, warning } = prepare(...args);
+      const nodes = await runClusterChange(flags, io, (client) => execute(client, flags), timeoutMs);
+      const voters = nodes.filter(({ role }) => role === 'voter').length;
+      const warnings = [warning?.(voters), voters % 2 === 0 ? evenVotersWarning(voters) : ''].join('');
+      if (warnings !== '') await write(io.stderr, warnings);
+      await writeResult(io, flags, nodes, nodeTable(nodes));
+    });
   const list: Subcommand = () => ({ execute: (client) => client.cluster.nodes() });
   const remove: Subcommand = (argument) => {
     const id = idArgument('<id>', argument);
@@ -90,14 +68,10 @@ export function addNodeCommand(program: Command, run: RunCommand): void {
   };
   const removeHelp = 'move all shards off a node, then remove it; its id can never be used again';
   const replaceHelp = 'replace node <id> with the joined node <by>, once that node has caught up';
+  const votersHelp = 'set the target number of voting nodes: 1, 3, 5, …';
   addSubcommand('list', 'list the nodes of the cluster', list);
   addSubcommand('remove <id>', removeHelp, remove, CLUSTER_CHANGE_TIMEOUT_MS).option(...FORCE_FLAG);
   addSubcommand('replace <id> <by>', replaceHelp, replace, CLUSTER_CHANGE_TIMEOUT_MS).option(...FORCE_FLAG);
   addSubcommand('lead <id>', 'transfer leadership to a node, which keeps it until it stops or is partitioned', lead);
-  addSubcommand(
-    'voters <count>',
-    'set the target number of voting nodes: 1, 3, 5, …',
-    setVoters,
-    CLUSTER_CHANGE_TIMEOUT_MS,
-  );
+  addSubcommand('voters <count>', votersHelp, setVoters, CLUSTER_CHANGE_TIMEOUT_MS);
 }

@@ -2,24 +2,21 @@
 
 import { toJsonBytes } from '../../base/bytes.js';
 import type { Entry, KeyValue, ReadOptions, ScanOptions } from '../../client/key-value.js';
-import type { RunCommand } from '../action.js';
 import { type Highlights, writeHighlighted } from '../colour.js';
+import type { CliCommand } from '../command.js';
 import { asUsageError, EXIT, type ExitCode, UsageError } from '../exit.js';
 import { formatColumn, type Io, write, writeResultLine } from '../io.js';
-import { type Command, Option } from '../libraries/commander.js';
+import { Option } from '../libraries/commander.js';
+import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
 import {
-  addClientFlags,
   addRangeFlags,
-  type ClientFlags,
-  type EncodingFlags,
   explainForbiddenRange,
-  integerArgument,
   keyFromArgument,
-  outputEncodingFromOptions,
   type RangeFlags,
   rangeFromOptions,
-  withClient,
-} from './client-options.js';
+} from './key-options.js';
+import { integerArgument } from './number-options.js';
+import { type EncodingFlags, outputEncodingFromOptions } from './value-options.js';
 
 interface ReadFlags extends ClientFlags, EncodingFlags {
   readonly consistency?: string;
@@ -60,7 +57,7 @@ export async function reportMissingKey(keyText: string, io: Io): Promise<ExitCod
   return EXIT.notFound;
 }
 
-function addReadFlags(command: Command): Command {
+function addReadFlags(command: CliCommand): CliCommand {
   return addClientFlags(command)
     .option(...CONSISTENCY_FLAG)
     .option('--hex', 'print bytes in hexadecimal')
@@ -69,10 +66,8 @@ function addReadFlags(command: Command): Command {
     .option('--hex-key', 'parse key arguments as hexadecimal');
 }
 
-function parseReadOptions({ consistency }: ReadFlags): ReadOptions {
-  if (consistency === undefined || consistency === 'linearizable' || consistency === 'stale') {
-    return consistency === undefined ? {} : { consistency };
-  }
+function parseReadOptions({ consistency = 'linearizable' }: ReadFlags): ReadOptions {
+  if (consistency === 'linearizable' || consistency === 'stale') return { consistency };
   throw new UsageError(
     `unknown consistency ${JSON.stringify(consistency)}`,
     'only two consistency levels are supported',
@@ -135,7 +130,7 @@ async function printPage(client: KeyValue, options: ScanOptions, flags: ScanFlag
   if (cursor !== undefined) await write(io.stderr, `eraft: for the next page, repeat with --cursor ${cursor}\n`);
 }
 
-async function scan(flags: ScanFlags, io: Io): Promise<ExitCode> {
+async function scan(flags: ScanFlags, io: Io): Promise<void> {
   outputEncodingFromOptions(flags); // rejects conflicting flags before connecting
   const options = parseScanOptions(flags);
   await withClient(flags, io, async (client) => {
@@ -144,7 +139,6 @@ async function scan(flags: ScanFlags, io: Io): Promise<ExitCode> {
   }).catch((error: unknown) => {
     throw explainForbiddenRange(asUsageError(error, 'scan'), flags);
   });
-  return EXIT.ok;
 }
 
 /** Counts the keys of a range by scanning them without their values. */
@@ -158,16 +152,15 @@ export async function countKeys(client: KeyValue, flags: ScanFlags): Promise<num
   return total;
 }
 
-async function count(flags: ScanFlags, io: Io): Promise<ExitCode> {
+async function count(flags: ScanFlags, io: Io): Promise<void> {
   const total = await withClient(flags, io, (client) => countKeys(client, flags));
   await writeResultLine(io, flags, { count: total }, String(total));
-  return EXIT.ok;
 }
 
-export function addReadCommands(program: Command, run: RunCommand): void {
-  addReadFlags(
-    program.command('get').argument('<key>').description('print the value of a key; exit code 4 if it does not exist'),
-  ).action(run(get));
+export function addReadCommands(program: CliCommand): void {
+  addReadFlags(program.command('get <key>'))
+    .description('print the value of a key; exit code 4 if it does not exist')
+    .run(get);
   addRangeFlags(addReadFlags(program.command('scan').description('print keys and values, sorted by key')))
     .option('--limit <number>', 'print at most this many entries')
     .option('--reverse', 'scan in descending key order')
@@ -177,13 +170,12 @@ export function addReadCommands(program: Command, run: RunCommand): void {
     .addOption(
       new Option('--snapshot', 'read all entries from one point-in-time snapshot').conflicts(['page', 'cursor']),
     )
-    .action(run(scan));
-  addRangeFlags(
-    addClientFlags(program.command('count').description('print the number of keys, or of those in a range')),
-  )
+    .run(scan);
+  addRangeFlags(addClientFlags(program.command('count')))
+    .description('print the number of keys, or of those in a range')
     .option(...CONSISTENCY_FLAG)
     .option('--snapshot', 'count the keys of one point-in-time snapshot')
     .option('--json', 'print JSON')
     .option('--hex-key', 'parse key arguments as hexadecimal')
-    .action(run(count));
+    .run(count);
 }

@@ -1,9 +1,8 @@
 // `eraft recover`: unsafe recovery. After a quorum is permanently lost, it creates a new cluster from the data of one
 // surviving node.
-import type { Command } from 'commander';
 import type { SurvivingShard } from '../../embed/surviving-shards.js';
 import type { Survivor } from '../../embed/survivor.js';
-import type { RunCommand } from '../action.js';
+import type { CliCommand } from '../command.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, prompt, resolveRealPath, write } from '../io.js';
 import { formatStartKey } from '../shard-table.js';
@@ -16,10 +15,7 @@ interface RecoverFlags {
   readonly json?: boolean;
 }
 
-/**
- * Describes the surviving node's data directory. Shards (key ranges, each with its own Raft log) are listed if there
- * are several.
- */
+/** Describes the surviving node's data directory. Shards are listed if there are several. */
 function formatSurvivor(dir: string, survivor: Survivor): string {
   const others = survivor.peers.map(
     ({ id, role, address }) => `${id} (${role}${address === undefined ? '' : `, ${address}`})`,
@@ -93,7 +89,7 @@ async function recover(flags: RecoverFlags, io: Io): Promise<ExitCode> {
   return oldDataDir !== null || flags.dryRun === true ? EXIT.ok : EXIT.failure;
 }
 
-export function addRecoverCommand(program: Command, run: RunCommand): void {
+export function addRecoverCommand(program: CliCommand): void {
   program
     .command('recover')
     .description('create a new cluster from one node after a quorum is permanently lost (may lose data)')
@@ -103,5 +99,5 @@ export function addRecoverCommand(program: Command, run: RunCommand): void {
     .option('--force', 'recover despite the reported problems; any missing data is lost')
     .option('--json', 'print JSON')
     .addHelpText('after', '\nBefore you run this, read docs/how-to/operate/quorum-loss.md.')
-    .action(run(recover));
+    .run(recover);
 }

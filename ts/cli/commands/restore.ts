@@ -1,12 +1,13 @@
 // `eraft restore`: restores a backup into the data directory of a new node, or a prefix of it into a running cluster.
-import type { Command } from 'commander';
-import type { RunCommand } from '../action.js';
+import type { CliCommand } from '../command.js';
+import { flagName } from '../config/options.js';
 import { type ExitCode, UsageError } from '../exit.js';
 import type { Io } from '../io.js';
 import { type DataDirFlags, restoreIntoDataDir } from '../restore/data-dir.js';
 import { CLUSTER_TIMEOUT_MS, type PrefixFlags, restoreIntoCluster } from '../restore/prefix.js';
 import { TemporaryDirectory } from '../temporary-directory.js';
-import { addClientFlags, rejectRepetition } from './client-options.js';
+import { addClientFlags } from './client-options.js';
+import { rejectRepetition } from './key-options.js';
 
 type RestoreFlags = DataDirFlags & PrefixFlags;
 
@@ -20,7 +21,7 @@ function targetsRunningCluster(flags: RestoreFlags): boolean {
   const dataDirFlag = given.find((name) => DATA_DIR_FLAGS.includes(name));
   const clusterFlag = given.find((name) => !DATA_DIR_FLAGS.includes(name));
   if (dataDirFlag === undefined || clusterFlag === undefined) return clusterFlag !== undefined;
-  const [first, second] = [dataDirFlag, clusterFlag].map((name) => `--${name.replace(/[A-Z]/g, '-$&').toLowerCase()}`);
+  const [first, second] = [dataDirFlag, clusterFlag].map(flagName);
   throw new UsageError(
     `${first} and ${second} cannot be combined`,
     `${first} is for creating a data directory, and ${second} is for restoring keys into a running cluster`,
@@ -43,7 +44,7 @@ With --data-dir or --config, it creates the data directory for one node of a new
 With --prefix or --all, it writes to a running cluster, and a location needs --at. Run it again to resume it.
 Temporary files go to TMPDIR, which may need space for the backup and for all of its data.`;
 
-export function addRestoreCommand(program: Command, run: RunCommand): void {
+export function addRestoreCommand(program: CliCommand): void {
   const command = program
     .command('restore')
     .argument('<source>', "a backup location (a directory or an s3:// URL), a backup file, or '-' for standard input")
@@ -65,5 +66,5 @@ export function addRestoreCommand(program: Command, run: RunCommand): void {
     .option('--merge', 'create and overwrite keys, and keep those that the backup does not have')
     .option('--replace', 'create and overwrite keys, and delete those that the backup does not have')
     .option('--dry-run', 'only count the keys that --merge or --replace would change');
-  addClientFlags(command, CLUSTER_TIMEOUT_MS).addHelpText('after', HELP).action(run(restore));
+  addClientFlags(command, CLUSTER_TIMEOUT_MS).addHelpText('after', HELP).run(restore);
 }

@@ -1,11 +1,11 @@
 // `eraft serve`: runs one node in the foreground until it receives a stop signal.
-import type { RunCommand } from '../action.js';
+import type { CliCommand } from '../command.js';
 import { formatSettings, loadSettings, misspelledVariableWarnings, settingsAsJson } from '../config/load.js';
 import { flagName, OPTION_SECTIONS, type ServeOption } from '../config/options.js';
 import { buildServeConfig } from '../config/serve-config.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, write } from '../io.js';
-import { type Command, Option as Flag } from '../libraries/commander.js';
+import { Option as Flag } from '../libraries/commander.js';
 
 interface ServeFlags extends Readonly<Record<string, unknown>> {
   readonly config?: string;
@@ -35,16 +35,13 @@ async function serve(flags: ServeFlags, io: Io): Promise<ExitCode> {
 
 function flagOf({ name, type, description, default: defaultValue }: ServeOption): Flag {
   const helpText = defaultValue === undefined ? description : `${description} (default ${type.format(defaultValue)})`;
-  const flag = new Flag(
-    `${flagName(name)}${type.placeholder === '' ? ' [true|false]' : ` ${type.placeholder}`}`,
-    helpText,
-  );
+  const flag = new Flag(`${flagName(name)} ${type.placeholder || '[true|false]'}`, helpText);
   if (type.repeatable === true)
     flag.argParser((part, previous?: string) => (previous === undefined ? part : `${previous},${part}`));
   return flag;
 }
 
-export function addServeCommand(program: Command, run: RunCommand): void {
+export function addServeCommand(program: CliCommand): void {
   const command = program
     .command('serve')
     .description('run one node: a standalone store, or a member of a cluster (--peers)')
@@ -57,6 +54,5 @@ export function addServeCommand(program: Command, run: RunCommand): void {
   for (const { title, options } of OPTION_SECTIONS) {
     for (const option of options) command.addOption(flagOf(option).helpGroup(`${title}:`));
   }
-  command.addHelpText('after', HELP_FOOTER);
-  command.action(run(serve));
+  command.addHelpText('after', HELP_FOOTER).run(serve);
 }

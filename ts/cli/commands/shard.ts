@@ -1,27 +1,17 @@
-// `eraft shard`: shows and changes the placement of shards. A shard is a key range that is served by its own Raft
-// group.
+// `eraft shard`: shows and changes the placement of shards.
 //
-// The cluster places shards automatically, unless an operator has pinned one to specific nodes. A `Configuration` is a
-// numbered version of the list of shards and their nodes; it is not a Raft configuration.
-import type { Command } from 'commander';
+// The cluster places shards automatically, unless an operator has pinned one to specific nodes.
 import type { Configuration, ShardInfo } from '../../client/admin/cluster.js';
 import { configurationJson } from '../../client/admin/placement.js';
 import type { Client } from '../../client/client.js';
-import { type RunCommand, withAction } from '../action.js';
-import { EXIT } from '../exit.js';
+import type { CliCommand } from '../command.js';
 import { write, writeResult } from '../io.js';
 import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
 import { formatShardTable } from '../shard-table.js';
 import { addRebuildCommand } from './check.js';
-import {
-  addClientCommand,
-  type ClientFlags,
-  DEFAULT_TIMEOUT_MS,
-  FORCE_FLAG,
-  idArgument,
-  integerArgument,
-  keyFromArgument,
-} from './client-options.js';
+import { addClientCommand, type ClientFlags, DEFAULT_TIMEOUT_MS, FORCE_FLAG } from './client-options.js';
+import { keyFromArgument } from './key-options.js';
+import { idArgument, integerArgument } from './number-options.js';
 
 interface ShardFlags extends ClientFlags {
   readonly at?: string;
@@ -44,31 +34,21 @@ export function formatConfiguration(configuration: Configuration, isCurrent: boo
   return `${[`configuration ${number}, ${count}`, ...formatShardTable(shards, isCurrent)].join('\n')}\n`;
 }
 
-export function addShardCommand(program: Command, run: RunCommand): void {
+export function addShardCommand(program: CliCommand): void {
   const shardCommand = program.command('shard').description('list and split shards, and control their placement');
   /**
    * The implementation of a subcommand. It validates the arguments before any connection is made, and returns the
    * function that does the work.
    */
   type Subcommand = (flags: ShardFlags, args: readonly string[]) => (client: Client) => Promise<Configuration>;
-  const addSubcommand = (
-    usage: string,
-    description: string,
-    prepare: Subcommand,
-    timeoutMs = CLUSTER_CHANGE_TIMEOUT_MS,
-  ): Command =>
-    withAction(
-      addClientCommand(shardCommand, usage, description, timeoutMs),
-      run,
-      async (args, flags: ShardFlags, io) => {
-        const configuration = await runClusterChange(flags, io, prepare(flags, args), timeoutMs);
-        const warnings = configuration.shards.flatMap(underReplicationWarning);
-        if (warnings.length > 0) await write(io.stderr, warnings.join(''));
-        const text = formatConfiguration(configuration, /* isCurrent */ flags.at === undefined);
-        await writeResult(io, flags, configurationJson(configuration), text);
-        return EXIT.ok;
-      },
-    );
+  const addSubcommand = (usage: string, summary: string, prepare: Subcommand, timeoutMs = CLUSTER_CHANGE_TIMEOUT_MS) =>
+    addClientCommand(shardCommand, usage, summary, timeoutMs).runWithArgs(async (args, flags: ShardFlags, io) => {
+      const configuration = await runClusterChange(flags, io, prepare(flags, args), timeoutMs);
+      const warnings = configuration.shards.flatMap(underReplicationWarning);
+      if (warnings.length > 0) await write(io.stderr, warnings.join(''));
+      const text = formatConfiguration(configuration, /* isCurrent */ flags.at === undefined);
+      await writeResult(io, flags, configurationJson(configuration), text);
+    });
   const list: Subcommand = ({ at }) => {
     const configurationNumber = at === undefined ? undefined : integerArgument('--at', at, 1);
     return (client) => client.cluster.shards({ at: configurationNumber });
@@ -110,5 +90,5 @@ export function addShardCommand(program: Command, run: RunCommand): void {
   addSubcommand('release <shard>', 'return the nodes and the leader of a shard to automatic placement', release).option(
     ...FORCE_FLAG,
   );
-  addRebuildCommand(shardCommand, run);
+  addRebuildCommand(shardCommand);
 }

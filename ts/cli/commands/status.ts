@@ -1,9 +1,8 @@
 // `eraft status`: prints the status of all nodes as a table or as JSON.
 //
-// Each shard (key range) has its own Raft group. The role, term and indexes in the node table are those of the meta
-// group, the Raft group that stores the cluster's metadata. `shards` is absent from a status until the first split.
+// The role, term and indexes in the node table are those of the meta group. `shards` is absent from a status until the
+// first split.
 
-import type { Command } from 'commander';
 import { formatBytes, formatCount, formatIdList } from '../../base/format.js';
 import type { ClusterStatus, NodeStatus } from '../../client/key-value.js';
 import { formatLastCheck, mismatchFindings } from '../../doctor/consistency.js';
@@ -11,14 +10,19 @@ import { assessGroups } from '../../doctor/group-health.js';
 import { describeHttpBackends } from '../../doctor/http-backends.js';
 import { blockedTransactionWarnings, formatSplitLimits, unsplitShardWarnings } from '../../doctor/shard-messages.js';
 import { formatReadLease } from '../../proto/read-lease-setting.js';
-import { parseClusterStatus } from '../../proto/status.js';
-import type { RunCommand } from '../action.js';
 import { type Highlights, writeError, writeHighlighted } from '../colour.js';
+import type { CliCommand } from '../command.js';
 import { EXIT, type ExitCode } from '../exit.js';
-import type { HttpGetOptions } from '../http-get.js';
 import { formatTable, type Io, write } from '../io.js';
+import { probe } from '../probe.js';
 import { formatShardTable, hasLostQuorum } from '../shard-table.js';
-import { addClientFlags, type ClientFlags, resolveConnection, resolveEndpoints, withClient } from './client-options.js';
+import {
+  addClientCommand,
+  type ClientFlags,
+  resolveConnection,
+  resolveEndpoints,
+  withClient,
+} from './client-options.js';
 import { backupLines } from './continuous-backup.js';
 
 const HTTP_TIMEOUT_MS_MAX = 2_000;
@@ -40,26 +44,11 @@ const SHARD_COLUMNS = ['shards', 'leads', 'behind'];
 
 function nodeRow(node: NodeStatus, { leader, shards }: ClusterStatus): string[] {
   const { id, address, reachable, role, version, term, commitIndex, appliedIndex, logBytes, storeBytes } = node;
-  const idCell = id === leader ? `${id} *` : String(id);
-  const isSharded = shards !== undefined;
-  const emptyCells = COLUMNS.slice(3).map(() => '-');
-  if (!reachable)
-    return [idCell, address || '-', 'UNREACHABLE', ...emptyCells, ...(isSharded ? SHARD_COLUMNS.map(() => '-') : [])];
-  const formatNumber = (value: number | undefined): string => (value === undefined ? '-' : String(value));
-  return [
-    idCell,
-    address || '-',
-    role,
-    version || '-',
-    formatNumber(term),
-    formatNumber(commitIndex),
-    formatNumber(appliedIndex),
-    formatBytes(logBytes),
-    formatBytes(storeBytes),
-    ...(isSharded
-      ? [formatNumber(node.shardReplicas), formatNumber(node.shardsLed), formatNumber(node.shardsBehind)]
-      : []),
-  ];
+  const shardCounts = shards === undefined ? [] : [node.shardReplicas, node.shardsLed, node.shardsBehind];
+  const sizes = [logBytes, storeBytes].map(formatBytes);
+  const figures = [version, term, commitIndex, appliedIndex, ...sizes, ...shardCounts];
+  const cells = figures.map((figure) => (reachable ? String(figure ?? '-') : '-'));
+  return [id === leader ? `${id} *` : String(id), address || '-', reachable ? role : 'UNREACHABLE', ...cells];
 }
 
 /** Returns one line for each condition that needs an operator's attention. */
@@ -81,7 +70,6 @@ function statusWarnings(status: ClusterStatus): string[] {
     if (diskFull === true)
       lines.push(`node ${id}: the disk is full; leadership moves to a node with free space, if there is one`);
     for (const { id: peer, replicationState, beyondRetention, refused, unreachable } of peers) {
-      // `refused` is the reason why one of the two nodes rejected the other's handshake.
       if (refused !== undefined) lines.push(`node ${id} and node ${peer}: ${refused}`);
       if (unreachable !== undefined) lines.push(`node ${id} cannot reach node ${peer}: ${unreachable}`);
       if (replicationState === 'snapshot')
@@ -124,10 +112,7 @@ function unreachableVoterWarnings({ nodes, learners = [], shards = [] }: Cluster
   );
 }
 
-/**
- * Lists the nodes that prevent the feature level from being raised. The feature level is the version of replicated
- * behaviour that all nodes support.
- */
+/** Lists the nodes that prevent the feature level from being raised. */
 function featureLevelWarnings({ featureLevel = 0, nodes }: ClusterStatus): string[] {
   const highestLevel = Math.max(...nodes.map(({ featureLevelMax = 0 }) => featureLevelMax));
   const outdated = nodes.filter(({ featureLevelMax = 0 }) => featureLevelMax < highestLevel);
@@ -156,26 +141,10 @@ function shardLines({ shards = [], shardCount = 0, nodes, answeredBy }: ClusterS
     ...(leaderless.length > 0 ? [`${leaderless.length} without a leader`] : []),
     ...(unavailable.length > 0 ? [`${unavailable.length} UNAVAILABLE`] : []),
   ].join(', ');
-  if (shardCount <= SHARDS_SHOWN_MAX)
-    return ['', counts, ...formatShardTable(shards, /* isCurrent */ true, unreachable)];
+  const table = (rows: typeof shards) => formatShardTable(rows, /* isCurrent */ true, unreachable);
+  if (shardCount <= SHARDS_SHOWN_MAX) return ['', counts, ...table(shards)];
   const notable = [...new Set([...unavailable, ...leaderless, ...moving])].slice(0, SHARDS_SHOWN_MAX);
-  return [
-    '',
-    `${counts}; eraft shard list shows all`,
-    ...(notable.length > 0 ? formatShardTable(notable, /* isCurrent */ true, unreachable) : []),
-  ];
-}
-
-function splitLimitLines({ shards, splitLimits }: ClusterStatus): string[] {
-  return shards && splitLimits ? [formatSplitLimits(splitLimits)] : [];
-}
-
-function serverLines({ nodes }: ClusterStatus): string[] {
-  return describeHttpBackends(nodes).map((description) => `web server: ${description}`);
-}
-
-function readLeaseLines({ readLeaseMs }: ClusterStatus): string[] {
-  return readLeaseMs ? [formatReadLease(readLeaseMs)] : [];
+  return ['', `${counts}; eraft shard list shows all`, ...(notable.length > 0 ? table(notable) : [])];
 }
 
 function consistencyLines({ consistency, clusterId }: ClusterStatus): string[] {
@@ -191,7 +160,18 @@ export function formatStatus(status: ClusterStatus): string {
   const { clusterId, featureLevel = '-' } = status;
   const cluster = clusterId === null ? 'cluster not yet formed' : `cluster ${clusterId}`;
   const level = clusterId === null ? '' : `, feature level ${featureLevel}`;
-  return `${[`${cluster}, ${leader}${level}`, ...formatTable(rows), ...statusWarnings(status), ...serverLines(status), ...consistencyLines(status), ...readLeaseLines(status), ...backupLines(status.backup), ...shardLines(status), ...splitLimitLines(status)].join('\n')}\n`;
+  const lines = [
+    `${cluster}, ${leader}${level}`,
+    ...formatTable(rows),
+    ...statusWarnings(status),
+    ...describeHttpBackends(status.nodes).map((description) => `web server: ${description}`),
+    ...consistencyLines(status),
+    ...(status.readLeaseMs ? [formatReadLease(status.readLeaseMs)] : []),
+    ...backupLines(status.backup),
+    ...shardLines(status),
+    ...(status.shards && status.splitLimits ? [formatSplitLimits(status.splitLimits)] : []),
+  ];
+  return `${lines.join('\n')}\n`;
 }
 
 /**
@@ -201,8 +181,9 @@ export function formatStatus(status: ClusterStatus): string {
 async function fetchStatusOverHttp(flags: ClientFlags, io: Io): Promise<ClusterStatus | undefined> {
   const { timeoutMs, tls, token } = resolveConnection(flags, io);
   const options = { timeoutMs: Math.min(timeoutMs, HTTP_TIMEOUT_MS_MAX), tls, token };
-  const responses = await Promise.all(resolveEndpoints(flags, io).map((endpoint) => fetchStatus(endpoint, options)));
-  const statuses = responses.flatMap((response) => response ?? []);
+  const probes = await Promise.all(resolveEndpoints(flags, io).map((endpoint) => probe(endpoint, options)));
+  // If no endpoint responds, the fallback to a client connection reports the error.
+  const statuses = probes.flatMap(({ status }) => status ?? []);
   const clusters = new Set(statuses.map(({ clusterId }) => clusterId).filter((cluster) => cluster !== null));
   if (clusters.size > 1)
     await write(io.stderr, `eraft: these endpoints belong to ${clusters.size} clusters: ${[...clusters].join(', ')}\n`);
@@ -233,17 +214,6 @@ export function mergeStatuses(statuses: readonly ClusterStatus[]): ClusterStatus
   return { ...best, nodes };
 }
 
-async function fetchStatus(endpoint: string, options: HttpGetOptions): Promise<ClusterStatus | undefined> {
-  const { httpGet } = await import('../http-get.js');
-  try {
-    const response = await httpGet(endpoint, '/v1/status', options);
-    return response.status === 200 ? parseClusterStatus(response.body) : undefined;
-  } catch {
-    // Another endpoint may respond. If none does, the fallback to a client connection reports the error.
-    return undefined;
-  }
-}
-
 /** Says which part of the cluster cannot serve requests. Returns undefined if every group has a quorum and a leader. */
 export function describeOutage(status: ClusterStatus): string | undefined {
   if (status.clusterId === null) return 'the cluster has not formed yet';
@@ -264,9 +234,7 @@ async function status(flags: ClientFlags, io: Io): Promise<ExitCode> {
   return EXIT.failure;
 }
 
-export function addStatusCommand(program: Command, run: RunCommand): void {
-  addClientFlags(program.command('status'))
-    .description('show the role and replication progress of every node; exits with 1 if a shard is unavailable')
-    .option('--json', 'print JSON')
-    .action(run(status));
+export function addStatusCommand(program: CliCommand): void {
+  const summary = 'show the role and replication progress of every node; exits with 1 if a shard is unavailable';
+  addClientCommand(program, 'status', summary).run(status);
 }

@@ -1,10 +1,10 @@
 // `eraft ttl`: reads, sets or removes the time to live of a key.
-import type { Command } from 'commander';
-import type { RunCommand } from '../action.js';
+import type { CliCommand } from '../command.js';
 import { parseDuration } from '../duration.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, writeResultLine } from '../io.js';
-import { addClientFlags, type ClientFlags, keyFromArgument, withClient } from './client-options.js';
+import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
+import { keyFromArgument } from './key-options.js';
 import { reportMissingKey } from './reads.js';
 
 interface TtlFlags extends ClientFlags {
@@ -33,12 +33,12 @@ async function ttl(keyText: string, duration: string | undefined, flags: TtlFlag
   return EXIT.ok;
 }
 
-export function addTtlCommand(program: Command, run: RunCommand): void {
+export function addTtlCommand(program: CliCommand): void {
   addClientFlags(program.command('ttl'))
     .argument('<key>')
     .argument('[duration]', "the new time to live, such as 500ms, 60s, 5m, 2h or 7d; 'never' removes it")
     .description('print, set or remove the time to live of a key; exit code 4 if it does not exist')
     .option('--json', 'print JSON')
     .option('--hex-key', 'parse the key as hexadecimal')
-    .action(run(ttl));
+    .run(ttl);
 }

@@ -1,12 +1,12 @@
 // `eraft txn`: runs a transaction that is written like the body of POST /v1/transact.
-import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
-import type { RunCommand } from '../action.js';
+import type { CliCommand } from '../command.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write, writeResultLine } from '../io.js';
-import { addClientFlags, type ClientFlags, readValue, withClient } from './client-options.js';
+import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
 import { entryToJson } from './reads.js';
+import { readValue } from './value-options.js';
 
 interface TxnFlags extends ClientFlags {
   readonly file?: string;
@@ -51,12 +51,12 @@ async function txn(argument: string | undefined, flags: TxnFlags, io: Io): Promi
   return EXIT.notFound;
 }
 
-export function addTxnCommand(program: Command, run: RunCommand): void {
+export function addTxnCommand(program: CliCommand): void {
   addClientFlags(program.command('txn'))
     .argument('[json]', 'the transaction (default: standard input)')
     .description('apply several writes atomically if conditions are met; exit code 4 if they are not')
     .option('--file <path>', 'read the transaction from a file')
     .option('--json', 'print JSON')
     .addHelpText('after', `\nThe format is that of POST /v1/transact (docs/reference/http.md):\n\`${EXAMPLE}\``)
-    .action(run(txn));
+    .run(txn);
 }

@@ -1,12 +1,11 @@
-// `eraft user`: manages users and their tokens. A user's `Rights` consist of permissions, quotas (the field `limits`),
-// and whether the user may authenticate with a certificate.
-import type { Command } from 'commander';
+// `eraft user`: manages users and their tokens.
 import type { IssuedToken, Rights, TokenInfo, TokenTimes, User, Users, Whoami } from '../../client/admin/users.js';
-import { type RunCommand, withAction } from '../action.js';
+import type { CliCommand } from '../command.js';
 import { parseDuration } from '../duration.js';
-import { EXIT, UsageError } from '../exit.js';
+import { UsageError } from '../exit.js';
 import { formatTable, write, writeResult } from '../io.js';
-import { addClientCommand, type ClientFlags, integerArgument, withClient } from './client-options.js';
+import { addClientCommand, type ClientFlags, withClient } from './client-options.js';
+import { integerArgument } from './number-options.js';
 
 /** For each quota, its flag and the description of its unit. */
 const QUOTA_FLAGS = {
@@ -32,7 +31,7 @@ interface CommandOutput {
   readonly json: unknown;
   readonly text: string;
   /** A message for stderr. */
-  readonly notice?: string;
+  readonly notice?: string | undefined;
 }
 
 /**
@@ -41,7 +40,7 @@ interface CommandOutput {
  */
 type Subcommand = (flags: UserFlags, name: string, tokenId: string) => (users: Users) => Promise<CommandOutput>;
 
-function addRightsFlags(command: Command): Command {
+function addRightsFlags(command: CliCommand): CliCommand {
   const collect = (prefix: string, previous: string[] = []): string[] => [...previous, prefix];
   command
     .option(
@@ -121,11 +120,8 @@ function issuedTokenOutput(name: string, issued: IssuedToken): CommandOutput {
 
 function whoamiOutput(identity: Whoami): CommandOutput {
   const text = formatUsers([{ ...identity, tokens: identity.token === null ? [] : [identity.token] }]);
-  return {
-    json: identity,
-    text,
-    ...(identity.authenticated ? {} : { notice: 'this node runs without access control (--auth)' }),
-  };
+  const notice = identity.authenticated ? undefined : 'this node runs without access control (--auth)';
+  return { json: identity, text, notice };
 }
 
 const successOutput = (notice: string): CommandOutput => ({ json: { ok: true }, text: '', notice });
@@ -162,20 +158,15 @@ const confirm: Subcommand = () => (users) =>
   users.confirm().then(() => successOutput('all nodes have the latest users'));
 const whoami: Subcommand = () => (users) => users.whoami().then(whoamiOutput);
 
-export function addUserCommand(program: Command, run: RunCommand): void {
+export function addUserCommand(program: CliCommand): void {
   const userCommand = program.command('user').description('manage users, their permissions and their tokens');
-  const addSubcommand = (usage: string, description: string, prepare: Subcommand): Command =>
-    withAction(
-      addClientCommand(userCommand, usage, description),
-      run,
-      async ([name = '', id = ''], flags: UserFlags, io) => {
-        const execute = prepare(flags, name, id);
-        const { json, text, notice } = await withClient(flags, io, (client) => execute(client.users));
-        if (notice !== undefined) await write(io.stderr, `eraft: ${notice}\n`);
-        await writeResult(io, flags, json, text);
-        return EXIT.ok;
-      },
-    );
+  const addSubcommand = (usage: string, description: string, prepare: Subcommand) =>
+    addClientCommand(userCommand, usage, description).runWithArgs(async ([name, id], flags: UserFlags, io) => {
+      const execute = prepare(flags, name ?? '', id ?? '');
+      const { json, text, notice } = await withClient(flags, io, (client) => execute(client.users));
+      if (notice !== undefined) await write(io.stderr, `eraft: ${notice}\n`);
+      await writeResult(io, flags, json, text);
+    });
   addSubcommand('list', 'list all users', list);
   addRightsFlags(
     addSubcommand('add <name>', 'add a user, and print its first token (none with --certificate)', add),

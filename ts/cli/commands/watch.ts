@@ -1,26 +1,21 @@
 // `eraft watch`: prints changes to keys as they happen.
 
-import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { Change, ChangeBatch, WatchOptions } from '../../client/key-value.js';
 import { changeToJson } from '../../client/watch/change-json.js';
-import type { RunCommand } from '../action.js';
 import { type Highlights, writeHighlighted } from '../colour.js';
-import { asUsageError, EXIT, type ExitCode } from '../exit.js';
+import type { CliCommand } from '../command.js';
+import { asUsageError } from '../exit.js';
 import { formatColumn, type Io } from '../io.js';
+import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
 import {
-  addClientFlags,
   addRangeFlags,
-  type ClientFlags,
-  type EncodingFlags,
   explainForbiddenRange,
   keyFromArgument,
-  type OutputEncoding,
-  outputEncodingFromOptions,
   type RangeFlags,
   rangeFromOptions,
-  withClient,
-} from './client-options.js';
+} from './key-options.js';
+import { type EncodingFlags, type OutputEncoding, outputEncodingFromOptions } from './value-options.js';
 
 interface WatchFlags extends ClientFlags, EncodingFlags, RangeFlags {
   readonly initial?: boolean;
@@ -53,7 +48,7 @@ function reportOutages(client: Client, { stderr }: Io): void {
   });
 }
 
-async function watch(key: string | undefined, flags: WatchFlags, io: Io): Promise<ExitCode> {
+async function watch(key: string | undefined, flags: WatchFlags, io: Io): Promise<void> {
   const encoding = outputEncodingFromOptions(flags);
   const options: WatchOptions = { ...rangeFromOptions(flags), initial: flags.initial, cursor: flags.cursor };
   if (key !== undefined) options.key = keyFromArgument(key, flags.hexKey);
@@ -66,7 +61,6 @@ async function watch(key: string | undefined, flags: WatchFlags, io: Io): Promis
       throw asUsageError(key === undefined ? explainForbiddenRange(error, flags) : error, 'watch');
     }
   });
-  return EXIT.ok;
 }
 
 function formatBatch(
@@ -83,7 +77,7 @@ function formatBatch(
   return changes.map(formatChange).join('');
 }
 
-export function addWatchCommand(program: Command, run: RunCommand): void {
+export function addWatchCommand(program: CliCommand): void {
   addRangeFlags(addClientFlags(program.command('watch').argument('[key]', 'watch only this key')))
     .description('print changes as they happen, until Ctrl-C')
     .option('--initial', "first print the current keys and values, followed by 'ready'")
@@ -92,5 +86,5 @@ export function addWatchCommand(program: Command, run: RunCommand): void {
     .option('--base64', 'print bytes as base64')
     .option('--json', 'print a line of JSON for each batch of changes, with revisions, TTLs and the cursor')
     .option('--hex-key', 'parse key arguments as hexadecimal')
-    .action(run(watch));
+    .run(watch);
 }

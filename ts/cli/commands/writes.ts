@@ -2,19 +2,15 @@
 
 import { formatCount } from '../../base/format.js';
 import type { KeyCondition, TtlOptions } from '../../client/key-value.js';
-import type { RunCommand } from '../action.js';
+import type { CliCommand } from '../command.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, writeResultLine } from '../io.js';
-import { type Command, Option } from '../libraries/commander.js';
-import {
-  addClientFlags,
-  type ClientFlags,
-  integerArgument,
-  keyFromArgument,
-  readValue,
-  withClient,
-} from './client-options.js';
+import { Option } from '../libraries/commander.js';
+import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
+import { keyFromArgument } from './key-options.js';
+import { integerArgument } from './number-options.js';
 import { entryToJson } from './reads.js';
+import { readValue } from './value-options.js';
 
 interface WriteFlags extends ClientFlags {
   readonly hexKey?: boolean;
@@ -35,28 +31,25 @@ function parseTtl({ ttlMs, keepTtl }: WriteFlags): TtlOptions {
   return { ttlMs: ttlMs === undefined ? undefined : integerArgument('--ttl-ms', ttlMs, 1) };
 }
 
-async function put(keyText: string, value: string | undefined, flags: WriteFlags, io: Io): Promise<ExitCode> {
+async function put(keyText: string, value: string | undefined, flags: WriteFlags, io: Io): Promise<void> {
   const key = keyFromArgument(keyText, flags.hexKey);
   const bytes = await readValue(value, flags.file, io);
   const { revision } = await withClient(flags, io, (client) => client.put(key, bytes, parseTtl(flags)));
   await writeResultLine(io, flags, { revision }, `revision ${revision}`);
-  return EXIT.ok;
 }
 
-async function append(keyText: string, value: string | undefined, flags: WriteFlags, io: Io): Promise<ExitCode> {
+async function append(keyText: string, value: string | undefined, flags: WriteFlags, io: Io): Promise<void> {
   const key = keyFromArgument(keyText, flags.hexKey);
   const bytes = await readValue(value, flags.file, io);
   const { revision, length } = await withClient(flags, io, (client) => client.append(key, bytes));
   await writeResultLine(io, flags, { revision, length }, `revision ${revision}, ${formatCount(length, 'byte')}`);
-  return EXIT.ok;
 }
 
-async function increment(keyText: string, by: string | undefined, flags: WriteFlags, io: Io): Promise<ExitCode> {
+async function increment(keyText: string, by: string | undefined, flags: WriteFlags, io: Io): Promise<void> {
   const key = keyFromArgument(keyText, flags.hexKey);
   const delta = by === undefined ? 1 : integerArgument('<by>', by, Number.MIN_SAFE_INTEGER);
   const { revision, value } = await withClient(flags, io, (client) => client.increment(key, delta, parseTtl(flags)));
   await writeResultLine(io, flags, { revision, value }, String(value));
-  return EXIT.ok;
 }
 
 /** @throws UsageError unless exactly one condition flag is set. */
@@ -92,34 +85,34 @@ async function compareAndSwap(keyText: string, value: string | undefined, flags:
   return EXIT.notFound;
 }
 
-/** @param hasValue - True if the command takes a value, which can then also be read from a file. */
-function addWriteFlags(command: Command, hasValue: boolean): Command {
-  addClientFlags(command).option('--json', 'print JSON').option('--hex-key', 'parse the key as hexadecimal');
-  return hasValue ? command.option('--file <path>', 'read the value from a file') : command;
+function addWriteFlags(command: CliCommand): CliCommand {
+  return addClientFlags(command).option('--json', 'print JSON').option('--hex-key', 'parse the key as hexadecimal');
 }
 
-export function addWriteCommands(program: Command, run: RunCommand): void {
-  const valueHelp = "the value, or '-' for standard input";
+/** Adds a command that takes a key and a value. */
+function addValueCommand(program: CliCommand, name: string): CliCommand {
+  return addWriteFlags(program.command(`${name} <key>`))
+    .argument('[value]', "the value, or '-' for standard input")
+    .option('--file <path>', 'read the value from a file');
+}
+
+export function addWriteCommands(program: CliCommand): void {
   const ttlHelp = 'the key expires after this many milliseconds';
   const keepTtl = new Option('--keep-ttl', 'keep the TTL of the key, which is otherwise removed').conflicts('ttlMs');
-  addWriteFlags(program.command('put').argument('<key>').argument('[value]', valueHelp), /* hasValue */ true)
+  addValueCommand(program, 'put')
     .alias('set')
     .description('set the value of a key')
     .option('--ttl-ms <ms>', ttlHelp)
     .addOption(keepTtl)
-    .action(run(put));
-  addWriteFlags(program.command('append').argument('<key>').argument('[value]', valueHelp), /* hasValue */ true)
-    .description('append to the value of a key')
-    .action(run(append));
-  addWriteFlags(
-    program.command('increment').argument('<key>').argument('[by]', 'the integer to add; may be negative (default 1)'),
-    /* hasValue */ false,
-  )
+    .run(put);
+  addValueCommand(program, 'append').description('append to the value of a key').run(append);
+  addWriteFlags(program.command('increment <key>'))
+    .argument('[by]', 'the integer to add; may be negative (default 1)')
     .alias('incr')
     .description('add to the integer stored at a key and print the result')
     .option('--ttl-ms <ms>', `${ttlHelp}, unless it already has a TTL`)
-    .action(run(increment));
-  addWriteFlags(program.command('cas').argument('<key>').argument('[value]', valueHelp), /* hasValue */ true)
+    .run(increment);
+  addValueCommand(program, 'cas')
     .description('set a value if a condition is met (compare and swap); exit code 4 if it is not')
     .option('--if-revision <revision>', 'only if the key has this revision (0: does not exist)')
     .option('--if-value <value>', 'only if the key has this value')
@@ -127,5 +120,5 @@ export function addWriteCommands(program: Command, run: RunCommand): void {
     .option('--if-present', 'only if the key exists')
     .option('--ttl-ms <ms>', ttlHelp)
     .addOption(keepTtl)
-    .action(run(compareAndSwap));
+    .run(compareAndSwap);
 }

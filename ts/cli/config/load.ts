@@ -29,25 +29,18 @@ export interface SettingSources {
 }
 
 /** @throws UsageError for an unknown key, an invalid value or an unreadable file. */
-export function loadSettings(sources: SettingSources): Settings {
-  const fileValues = sources.file === undefined ? {} : readConfigFile(sources.file);
-  const settings = new Map<string, Setting>();
-  for (const option of OPTIONS) {
+export function loadSettings({ flags, environment, file }: SettingSources): Settings {
+  const fileValues = file === undefined ? {} : readConfigFile(file);
+  const load = (option: ServeOption): Setting => {
     const { name } = option;
-    const fromFlag = sources.flags[name];
-    const fromEnvironment = sources.environment[environmentVariableName(name)];
-    if (fromFlag !== undefined) settings.set(name, parseSetting(option, fromFlag, `flag ${flagName(name)}`));
-    else if (fromEnvironment !== undefined)
-      settings.set(name, parseSetting(option, fromEnvironment, `environment ${environmentVariableName(name)}`));
-    else if (name in fileValues) settings.set(name, parseSetting(option, fileValues[name], `file ${sources.file}`));
-    else
-      settings.set(name, {
-        option,
-        value: name === 'memoryBytes' ? defaultMemoryBytes() : option.default,
-        source: 'default',
-      });
-  }
-  return settings;
+    const variable = environmentVariableName(name);
+    if (flags[name] !== undefined) return parseSetting(option, flags[name], `flag ${flagName(name)}`);
+    if (environment[variable] !== undefined)
+      return parseSetting(option, environment[variable], `environment ${variable}`);
+    if (name in fileValues) return parseSetting(option, fileValues[name], `file ${file}`);
+    return { option, value: name === 'memoryBytes' ? defaultMemoryBytes() : option.default, source: 'default' };
+  };
+  return new Map(OPTIONS.map((option) => [option.name, load(option)]));
 }
 
 function parseSetting(option: ServeOption, rawValue: unknown, source: string): Setting {
@@ -60,11 +53,10 @@ function parseSetting(option: ServeOption, rawValue: unknown, source: string): S
   try {
     return { option, value: option.type.parse(rawValue), source };
   } catch (error) {
-    const message = error instanceof Error ? error.message : String(error);
     throw new UsageError(
       // `secret.format` ignores its argument and returns a placeholder.
       `invalid value ${option.type === secret ? secret.format('') : JSON.stringify(rawValue)} for ${option.name} (${source})`,
-      `it ${message}`,
+      `it ${(error as Error).message}`,
       `correct the value. ${option.name}: ${option.description}`,
     );
   }
@@ -167,13 +159,11 @@ const NON_SERVE_VARIABLES = [
  */
 export function misspelledVariableWarnings(environment: Readonly<Record<string, string | undefined>>): string[] {
   const known = [...OPTIONS.map((option) => environmentVariableName(option.name)), ...NON_SERVE_VARIABLES];
+  const withoutPrefix = (variable: string): string => variable.slice('ERAFT_'.length);
   const warnings: string[] = [];
   for (const name of Object.keys(environment)) {
     if (!name.startsWith('ERAFT_') || known.includes(name)) continue;
-    const suggestion = closestMatch(
-      name.slice('ERAFT_'.length),
-      known.map((variable) => variable.slice('ERAFT_'.length)),
-    );
+    const suggestion = closestMatch(withoutPrefix(name), known.map(withoutPrefix));
     if (suggestion !== undefined)
       warnings.push(`the environment variable ${name} is not an eraft option. Did you mean ERAFT_${suggestion}?`);
   }

@@ -20,42 +20,35 @@ export interface OptionType<T = OptionValue> {
   format(value: T): string;
 }
 
-function requireString(value: unknown, expected: string): string {
-  if (typeof value === 'string' && value !== '') return value;
-  throw new Error(`must be ${expected}`);
+function textType(placeholder: string, expected: string): OptionType<string> {
+  const parse = (value: unknown): string => {
+    if (typeof value === 'string' && value !== '') return value;
+    throw new Error(`must be ${expected}`);
+  };
+  return { placeholder, parse, format: String };
 }
 
-const formatPlain = (value: OptionValue): string => String(value);
-
-export const text: OptionType<string> = {
-  placeholder: '<text>',
-  parse: (value) => requireString(value, 'text'),
-  format: formatPlain,
-};
-export const path: OptionType<string> = {
-  placeholder: '<path>',
-  parse: (value) => requireString(value, 'a path'),
-  format: formatPlain,
-};
+export const text = textType('<text>', 'text');
+export const path = textType('<path>', 'a path');
 /** A secret is never printed, not even in an error message. */
-export const secret: OptionType<string> = {
-  placeholder: '<token>',
-  parse: (value) => requireString(value, 'text'),
-  format: () => '(hidden)',
-};
+export const secret: OptionType<string> = { ...textType('<token>', 'text'), format: () => '(hidden)' };
+
+function isHostPort(text: string): boolean {
+  try {
+    parseHostPort(text);
+    return true;
+  } catch {
+    return false;
+  }
+}
 
 export const address: OptionType<string> = {
   placeholder: '<host:port>',
   parse(value) {
-    const hostPort = requireString(value, 'host:port, as in 127.0.0.1:2460');
-    try {
-      parseHostPort(hostPort);
-    } catch {
-      throw new Error('must be host:port, as in 127.0.0.1:2460');
-    }
-    return hostPort;
+    if (typeof value === 'string' && isHostPort(value)) return value;
+    throw new Error('must be host:port, as in 127.0.0.1:2460');
   },
-  format: formatPlain,
+  format: String,
 };
 
 /** The duration of read leases. `off` is parsed as zero. */
@@ -67,7 +60,7 @@ export const readLease: OptionType<number> = {
     if (isReadLeaseSetting(ms)) return ms;
     throw new Error(`must be off, or a number of milliseconds ${READ_LEASE_RANGE}`);
   },
-  format: formatPlain,
+  format: String,
 };
 
 export const flag: OptionType<boolean> = {
@@ -78,7 +71,7 @@ export const flag: OptionType<boolean> = {
     if (value === 'false' || value === '0') return false;
     throw new Error('must be true or false');
   },
-  format: formatPlain,
+  format: String,
 };
 
 /** @param min - The smallest valid value. Constraints between options are validated by the code that uses them. */
@@ -91,7 +84,7 @@ export function integer(min: number, placeholder = '<number>'): OptionType<numbe
       if (!Number.isSafeInteger(number) || number < min) throw new Error(expected);
       return number;
     },
-    format: formatPlain,
+    format: String,
   };
 }
 
@@ -126,7 +119,7 @@ export function choice<const Name extends string>(...names: readonly Name[]): Op
       if (chosen !== undefined) return chosen;
       throw new Error(`must be one of ${names.join(', ')}`);
     },
-    format: formatPlain,
+    format: String,
   };
 }
 
@@ -140,13 +133,10 @@ export const peers: OptionType<Peers> = {
       if (!/^\d+$/.test(name) || id < 1 || id > 0xffff_ffff)
         throw new Error(`contains the invalid node id ${JSON.stringify(name)}; ids are integers from 1 to 4294967295`);
       if (id in parsed) throw new Error(`lists node ${id} twice`);
-      try {
-        parseHostPort(peerAddress);
-      } catch {
+      if (!isHostPort(peerAddress))
         throw new Error(
           `has the invalid address ${JSON.stringify(peerAddress)} for node ${id}; an address must be host:port`,
         );
-      }
       parsed[id] = peerAddress;
     }
     return parsed;

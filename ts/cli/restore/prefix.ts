@@ -7,13 +7,13 @@ import { MEMORY_BYTES_MIN } from '../../base/memory-budget.js';
 import type { KeyValue } from '../../client/key-value.js';
 import { KeyValueClient } from '../../client/key-value-client.js';
 import { computeBootstrapId } from '../../kv/bootstrap-id.js';
+import { type ClientFlags, withClient } from '../commands/client-options.js';
 import {
-  type ClientFlags,
   explainForbiddenRange,
+  type KeyPrefixFlags,
   keyFromArgument,
   rejectUnsetBound,
-  withClient,
-} from '../commands/client-options.js';
+} from '../commands/key-options.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write, writeResultLine } from '../io.js';
 import { withStatusLine } from '../progress.js';
@@ -22,11 +22,9 @@ import { createDataDir } from './data-dir.js';
 import { RangeRestore, type RangeRestoreOptions, type RestoreCounts } from './range-restore.js';
 import { type Backup, describePoint, fetchBackup, isLocation, pointToJson } from './source.js';
 
-export interface PrefixFlags extends ClientFlags {
+export interface PrefixFlags extends ClientFlags, KeyPrefixFlags {
   readonly at?: string;
   readonly keepRemainingTtls?: boolean;
-  readonly prefix?: string;
-  readonly hexKey?: boolean;
   readonly all?: boolean;
   readonly merge?: boolean;
   readonly replace?: boolean;

@@ -5,7 +5,7 @@ import type { Readable } from 'node:stream';
 import { keyText } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import type { PutEntry } from '../../client/key-value.js';
-import { integerArgument } from '../commands/client-options.js';
+import { integerArgument } from '../commands/number-options.js';
 import { invalidValue } from '../exit.js';
 import type { CollectionPart } from './collection-parts.js';
 import { type Line, parseLine, readLines } from './json-lines.js';

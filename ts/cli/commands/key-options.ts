@@ -1,0 +1,81 @@
+// Parses the keys and key ranges in flags and arguments.
+import { EraftError, reworded } from '../../base/errors.js';
+import type { RangeOptions, ScanOptions } from '../../client/key-value.js';
+import type { CliCommand } from '../command.js';
+import { invalidValue, UsageError } from '../exit.js';
+import { InvalidArgumentError } from '../libraries/commander.js';
+
+/** Returns the key argument unchanged, or its decoded bytes if --hex-key is set. */
+export function keyFromArgument(text: string, hexKey: boolean | undefined): string | Uint8Array {
+  if (hexKey !== true) return text;
+  if (/^([0-9a-fA-F]{2})+$/.test(text)) return new Uint8Array(Buffer.from(text, 'hex'));
+  throw new UsageError(
+    `the key ${JSON.stringify(text)} is not hexadecimal`,
+    '--hex-key is set',
+    'use two hexadecimal digits per byte, as in 00ff',
+  );
+}
+
+export interface KeyPrefixFlags {
+  readonly prefix?: string;
+  readonly hexKey?: boolean;
+}
+
+export interface RangeFlags extends KeyPrefixFlags {
+  readonly from?: string;
+  readonly to?: string;
+}
+
+export function rejectRepetition(value: string, previous: string | undefined): string {
+  if (previous !== undefined)
+    throw new InvalidArgumentError('A command takes one range, so give this option only once.');
+  return value;
+}
+
+/**
+ * Checks a bound of the keys that a command changes. An unset shell variable makes a bound empty if it is quoted, and
+ * makes the next option the bound if it is not.
+ *
+ * @throws UsageError
+ */
+export function rejectUnsetBound(flag: string, value: string, verb: string): void {
+  if (value === '') throw invalidValue(flag, value, 'it is empty', `specify a bound, or --all to ${verb} every key`);
+  if (value.startsWith('--'))
+    throw invalidValue(flag, value, 'it looks like an option', 'add the value, or write this one with --hex-key');
+}
+
+export function addPrefixFlag(command: CliCommand): CliCommand {
+  return command.option('--prefix <prefix>', 'only keys that start with this', rejectRepetition);
+}
+
+/** Returns the bytes of an optional --prefix. It refuses the values that an unset shell variable produces. */
+export function prefixFromOptions({ prefix, hexKey }: RangeFlags): Buffer {
+  if (prefix === undefined) return Buffer.alloc(0);
+  if (prefix === '') throw invalidValue('--prefix', prefix, 'it is empty', 'omit the option to select every key');
+  rejectUnsetBound('--prefix', prefix, 'select');
+  return Buffer.from(keyFromArgument(prefix, hexKey));
+}
+
+export function addRangeFlags(command: CliCommand): CliCommand {
+  return addPrefixFlag(command)
+    .option('--from <key>', 'only keys greater than or equal to this key', rejectRepetition)
+    .option('--to <key>', 'only keys less than this key', rejectRepetition);
+}
+
+export function rangeFromOptions(flags: RangeFlags): RangeOptions {
+  const options: ScanOptions = {};
+  if (flags.prefix !== undefined) options.prefix = keyFromArgument(flags.prefix, flags.hexKey);
+  if (flags.from !== undefined) options.gte = keyFromArgument(flags.from, flags.hexKey);
+  if (flags.to !== undefined) options.lt = keyFromArgument(flags.to, flags.hexKey);
+  return options;
+}
+
+/** Explains ERAFT_FORBIDDEN for a range scan or watch, where the user may have permission for part of the range. */
+export function explainForbiddenRange(cause: unknown, { prefix, from, to }: RangeFlags): unknown {
+  if (!EraftError.is(cause) || cause.code !== 'ERAFT_FORBIDDEN') return cause;
+  return reworded(cause, {
+    summary: `you do not have permission to read all keys${(prefix ?? from ?? to) === undefined ? '' : ' of this range'}`,
+    reason: 'this command needs read permission for its whole range; it does not skip forbidden keys',
+    advice: 'narrow the range with --prefix. eraft user whoami lists the prefixes that you may read',
+  });
+}

@@ -1,0 +1,32 @@
+// Requests the status of one node over HTTP, for `eraft status` and `eraft doctor`.
+import { EraftError } from '../base/errors.js';
+import { describeNetworkError } from '../base/network-errors.js';
+import type { Probe } from '../doctor/finding.js';
+import { decodeHttpError } from '../proto/http-error.js';
+import { parseClusterStatus } from '../proto/status.js';
+import { describeTlsError } from '../tls/error-messages.js';
+import type { HttpGetOptions } from './http-get.js';
+
+/**
+ * Fetches one node's status. `clientError` is set if the caller's credentials or options caused the failure, rather
+ * than the cluster.
+ */
+export async function probe(address: string, options: HttpGetOptions): Promise<Probe & { clientError?: EraftError }> {
+  const { httpGet } = await import('./http-get.js');
+  try {
+    const { status, body } = await httpGet(address, '/v1/status', options);
+    if (status === 200) return { address, status: parseClusterStatus(body) };
+    const error = decodeHttpError(body);
+    if (error === undefined) return { address, failure: `it responded with HTTP status ${status}` };
+    const isClientError = ['ERAFT_UNAUTHENTICATED', 'ERAFT_FORBIDDEN', 'ERAFT_TLS'].includes(error.code);
+    return { address, failure: error.message, ...(isClientError && { clientError: error }) };
+  } catch (error) {
+    if (EraftError.is(error) && error.code === 'ERAFT_CONFIG')
+      return { address, failure: error.message, clientError: error };
+    if ((error as Error).name === 'AbortError')
+      return { address, failure: `no response within ${options.timeoutMs} ms` };
+    const tlsFailure = describeTlsError(error);
+    const failure = tlsFailure ?? describeNetworkError(error as Error);
+    return { address, failure, isTlsFailure: tlsFailure !== undefined };
+  }
+}
