@@ -3,12 +3,12 @@ import type { Io } from './io.js';
 import { Command } from './libraries/commander.js';
 
 /** The exit status of a command. A command that returns none has succeeded. */
-export type CommandResult = Promise<number> | Promise<void>;
+export type ActionResult = Promise<number> | Promise<void>;
 
 export interface CommandContext {
   readonly io: Io;
   /** Receives the action of the command that was parsed, to run it after parsing has finished. */
-  select(action: () => CommandResult): void;
+  select(action: () => ActionResult): void;
 }
 
 /** A command of Commander whose subcommands share one context. */
@@ -25,14 +25,14 @@ export class CliCommand extends Command {
   }
 
   /** Sets the function that is called with the command's arguments, its options and the streams. */
-  run<Args extends unknown[]>(action: (...args: [...Args, io: Io]) => CommandResult): this {
+  run<Args extends unknown[]>(action: (...args: [...Args, io: Io]) => ActionResult): this {
     const { io, select } = this.context;
     // Commander passes the command itself as the last argument.
     return this.action((...args) => select(() => Reflect.apply(action, undefined, args.with(-1, io))));
   }
 
   /** Like `run`, but passes the arguments as a list, for subcommands that differ in their number of arguments. */
-  runWithArgs<Flags>(action: (args: string[], flags: Flags, io: Io) => CommandResult): this {
+  runWithArgs<Flags>(action: (args: string[], flags: Flags, io: Io) => ActionResult): this {
     return this.run(() => action(this.args, this.opts() as Flags, this.context.io));
   }
 }

@@ -3,7 +3,7 @@
 import { VERSION } from '../base/version.js';
 import { moveCommandToFront, separateOptionsFromOperands } from './arguments.js';
 import { writeError } from './colour.js';
-import { CliCommand, type CommandContext, type CommandResult } from './command.js';
+import { type ActionResult, CliCommand, type CommandContext } from './command.js';
 import { addBackupCommands } from './commands/backup.js';
 import { addBenchCommand } from './commands/bench.js';
 import { addCertCommand } from './commands/cert.js';
@@ -84,7 +84,7 @@ export function buildProgram(io: Io, select: CommandContext['select']): Command 
 
 /** Runs one command line and returns its exit code. Never throws: errors are written to stderr. */
 export async function runProgram(argv: readonly string[], io: Io): Promise<number> {
-  let action: (() => CommandResult) | undefined;
+  let action: (() => ActionResult) | undefined;
   const program = buildProgram(io, (selected) => {
     action = selected;
   });
