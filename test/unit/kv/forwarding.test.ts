@@ -60,7 +60,13 @@ test("clients cannot use the half of a peer's send queue that is reserved for re
   const { forwarder } = createForwarder(10, DEFAULT_NODE_LIMITS.peerQueueBytesMax / 2 + 1);
   const isForwarded = (isInternal: boolean): boolean => {
     const requester = { alive: true, isInternal, reply: () => undefined };
-    return forwarder.forward(readFrame(['a']), new PendingRequest(REJECTOR, requester, FRAME.read, 1, 1, 1_000), 2);
+    return forwarder.forward(readFrame(['a']), new PendingRequest(REJECTOR, requester, FRAME.write, 1, 1, 1_000), 2);
   };
   assert.deepEqual([false, true].map(isForwarded), [false, true]);
+});
+
+test('a read that finds the send queue full can be retried, instead of taking the node for unreachable', () => {
+  const { codes, forward } = createForwarder(10, DEFAULT_NODE_LIMITS.peerQueueBytesMax / 2 + 1);
+  forward();
+  assert.deepEqual(codes, ['ERAFT_OVERLOADED']);
 });

@@ -106,7 +106,12 @@ export class Forwarder {
     const nextHop = network.connected(target) || pending.isLeaderOnly ? target : cluster.links.relayTo(target);
     if (nextHop === undefined || !network.connected(nextHop)) return false;
     // Half of the send queue is reserved for Raft and for this node's own requests.
-    if (!pending.requester.isInternal && network.queuedBytes(nextHop) > limits.peerQueueBytesMax / 2) return false;
+    if (!pending.requester.isInternal && network.queuedBytes(nextHop) > limits.peerQueueBytesMax / 2) {
+      // The caller queues a write. For a read, false would mean that the snapshot on `target` is lost.
+      if (pending.isWrite) return false;
+      pending.reject(new EraftError('ERAFT_OVERLOADED', `the send queue to node ${nextHop} is full. Retry later`));
+      return true;
+    }
     const relayTo = nextHop === target ? undefined : target;
     const forwardId = this.#nextId;
     const deadlineMs = Math.max(1, Math.ceil(pending.deadline - clock.now()));
