@@ -73,3 +73,23 @@ storeTest('replicas with different budgets have equal data', async (open, dir) =
     assert.deepEqual(await small.getEntry(key, read), await large.getEntry(key, read));
   }
 });
+
+storeTest(
+  "forwarded scans do not overflow the leader's send queue, which also carries replication",
+  async (open, dir) => {
+    const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
+    const openNode = (id: number) =>
+      open({ dir: join(dir, `${id}`), id, peers, memoryBytes: MEMORY_BYTES_MIN, timeoutMs: 30_000 });
+    const stores = await Promise.all([openNode(1), openNode(2)]);
+    for (const key of 'abcd') await stores[0].put(key, LARGEST_VALUE.subarray(1024));
+    const readPage = async (store: (typeof stores)[0]): Promise<number> => {
+      for await (const page of store.scan({ pageBytes: LIMITS.scanPageBytesMax }).pages()) return page.length;
+      return 0;
+    };
+    // One of the two nodes forwards its scans. A dropped response would time out.
+    for (const store of stores) {
+      const lengths = await Promise.all(Array.from({ length: 24 }, () => readPage(store)));
+      assert.ok(lengths.every((length) => length > 0));
+    }
+  },
+);

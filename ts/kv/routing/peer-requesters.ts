@@ -3,6 +3,7 @@
 import { MiB } from '../../base/limits.js';
 import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import type { TurnRequests } from '../../multiraft/cluster-view.js';
+import { FRAME } from '../../proto/frame.js';
 import { encodeForward, PEER_FRAME } from '../../proto/peer-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { Network } from '../../transport/network.js';
@@ -13,6 +14,8 @@ import type { Requester, ResponseSink } from '../requester.js';
  * peer's send queue.
  */
 const UNSENT_BYTES_MAX = 4 * MiB;
+/** The responses to the requests that wait for `sendCapacity`. */
+const READ_RESPONSES: ReadonlySet<number | undefined> = new Set([FRAME.readReply, FRAME.scanPage, FRAME.changes]);
 
 interface PeerRequestersDeps {
   readonly turns: TurnRequests;
@@ -46,6 +49,13 @@ export class PeerRequesters {
 class PeerSink implements ResponseSink {
   readonly node: number;
   readonly #deps: PeerRequestersDeps;
+  /**
+   * Reads that started together can finish with more than the send queue holds, which would drop them and Raft messages.
+   * Their responses wait here. No further large read starts meanwhile, so `ReadExecutor` bounds their number.
+   */
+  readonly #waiting: { readonly head: Uint8Array; readonly copy: Uint8Array }[] = [];
+  /** The size of the large read responses in the send queue. */
+  #queuedBytes = 0;
 
   constructor(deps: PeerRequestersDeps, node: number) {
     this.#deps = deps;
@@ -57,7 +67,7 @@ class PeerSink implements ResponseSink {
   }
 
   get sendCapacity(): SendCapacity {
-    return this.#deps.network.queuedBytes(this.node) < UNSENT_BYTES_MAX ? 'any' : 'small';
+    return this.#waiting.length === 0 && this.#deps.network.queuedBytes(this.node) < UNSENT_BYTES_MAX ? 'any' : 'small';
   }
 
   sendResponse(forwardId: number, frame: Uint8Array): void {
@@ -65,9 +75,29 @@ class PeerSink implements ResponseSink {
     const copy = copySlice(frame, 0, frame.length);
     // The header format is shared with requests. A response has no deadline.
     const head = encodeForward(PEER_FRAME.forwardReply, { requestId: forwardId }, copy);
+    const isLarge = frame.length > SMALL_RESPONSE_BYTES;
+    if (isLarge && READ_RESPONSES.has(frame[0])) this.#waiting.push({ head, copy });
     // The last argument is a callback for when the frame has left the send queue.
-    network.send(this.node, head, [copy], frame.length > SMALL_RESPONSE_BYTES ? this.#deps.onCapacity : undefined);
+    else network.send(this.node, head, [copy], isLarge ? this.#deps.onCapacity : undefined);
+    this.#sendWaiting();
     turns.requestNetworkFlush();
+  }
+
+  #sendWaiting(): void {
+    const { network, turns, onCapacity } = this.#deps;
+    for (let next = this.#waiting[0]; next !== undefined; next = this.#waiting[0]) {
+      const bytes = next.copy.length;
+      if (this.#queuedBytes > 0 && this.#queuedBytes + bytes > UNSENT_BYTES_MAX) return;
+      this.#waiting.shift();
+      const onWritten = (): void => {
+        this.#queuedBytes -= bytes;
+        this.#sendWaiting();
+        onCapacity();
+      };
+      this.#queuedBytes += bytes;
+      if (!network.send(this.node, next.head, [next.copy], onWritten)) this.#queuedBytes -= bytes;
+      turns.requestNetworkFlush();
+    }
   }
 }
 
