@@ -36,7 +36,13 @@ export async function putAll<E extends object>(
     !(Symbol.iterator in entries || Symbol.asyncIterator in entries)
   )
     throw new TypeError('entries must be an iterable or async iterable of { key, value }');
-  return { count: await new BulkLoad(submit, backlog).run(entries, limits) };
+  const { deadline, clock } = limits;
+  // A slow synchronous source keeps the timer of `BulkLoad` from firing.
+  const submitInTime: SubmitPut<E> = (entry, onStored, onFailed) => {
+    if (deadline !== undefined && clock.now() >= deadline) throw deadlineError();
+    return submit(entry, onStored, onFailed);
+  };
+  return { count: await new BulkLoad(submitInTime, backlog).run(entries, limits) };
 }
 
 class BulkLoad<E extends object> {

@@ -344,3 +344,16 @@ test('putAll stops at an invalid entry, at an error of its source, and on abort 
   await clock.advance(1);
   assert.equal(await exists, false);
 });
+
+test('putAll stops reading a slow synchronous source at its explicit timeout', async () => {
+  const { kv, clock } = await slowCluster();
+  const now = clock.now.bind(clock);
+  let count = 0;
+  clock.now = () => now() + 30 * count;
+  function* source() {
+    while (++count < 1_000) yield { key: 'a', value: '' };
+  }
+  const load = track(kv.putAll(source(), { timeoutMs: 100 }));
+  await clock.advance(200);
+  assert.deepEqual([load.state, count], ['rejected', 4]);
+});
