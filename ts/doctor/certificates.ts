@@ -21,7 +21,7 @@ export const checkCertificates: Check = function* ({ reachableNodes, nodesWithVi
         "If your `--tls-ca` is correct, create a new certificate with `eraft cert node ID HOST --force`, and replace the node's certificate files.",
     };
   }
-  yield* clientCertFindings(reachableNodes.filter(({ address }) => address !== ''));
+  yield* clientCertFindings(reachableNodes.filter(({ address }) => address !== undefined));
   const tlsNodes = nodesWithVitals.flatMap(({ id, tls, vitals }) =>
     tls ? [{ id, ...tls, remainingMs: Date.parse(tls.expiresAt) - vitals.timeMs }] : [],
   );

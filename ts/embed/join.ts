@@ -1,5 +1,4 @@
-// Sends the request with which a new node joins a running cluster. The cluster recognizes the node by `directoryId`,
-// the random id of its data directory.
+// Sends the request with which a new node joins a running cluster. The cluster recognizes the node by its directory id.
 
 import { createServer } from 'node:net';
 import { EraftError } from '../base/errors.js';
@@ -27,6 +26,13 @@ const CONNECT_TIMEOUTS_MS = [1_000, 5_000, 24_000];
 /** Resolves to true if the address is known to belong to another machine. */
 type RemoteAddressCheck = (address: string) => Promise<boolean>;
 
+interface Join {
+  readonly request: JoinRequest;
+  readonly tls: TlsContext | undefined;
+  readonly token: string | undefined;
+  readonly isRemote: RemoteAddressCheck;
+}
+
 /**
  * Asks a running cluster to add this node. `endpoints` may be client addresses or peer addresses. `token` is an
  * administrator's access token.
@@ -42,22 +48,19 @@ export async function joinCluster(
   isRemote: RemoteAddressCheck = isRemoteAddress,
 ): Promise<JoinResult> {
   // With TLS, the node's certificate dictates its node id.
-  const joinRequest = tls === undefined ? request : { ...request, id: tls.credentials.nodeId };
+  const join = { request: tls ? { ...request, id: tls.credentials.nodeId } : request, tls, token, isRemote };
   let lastError: unknown;
   for (const timeoutMs of CONNECT_TIMEOUTS_MS) {
     try {
-      return toJoinResult(
-        await joinViaClientPort(endpoints, joinRequest, timeoutMs, isRemote, tls, token),
-        joinRequest,
-      );
+      return toJoinResult(await joinViaClientPort(endpoints, timeoutMs, join), request);
     } catch (error) {
       if (!(error instanceof NoClientListenerError)) throw error;
       lastError = error.cause;
     }
     for (const address of parseEndpoints(endpoints)) {
       try {
-        const reply = await joinViaPeerPort(address, joinRequest, isRemote, tls, token);
-        if (reply !== null) return toJoinResult(reply, joinRequest);
+        const reply = await joinViaPeerPort(address, join);
+        if (reply !== null) return toJoinResult(reply, request);
       } catch (error) {
         if (!EraftError.is(error) || !error.retryable) throw error;
         lastError = error; // for example, during an election
@@ -72,11 +75,8 @@ class NoClientListenerError extends Error {}
 
 async function joinViaClientPort(
   endpoints: string | readonly string[],
-  joinRequest: JoinRequest,
   timeoutMs: number,
-  isRemote: RemoteAddressCheck,
-  tls?: TlsContext,
-  token?: string,
+  { request, tls, token, isRemote }: Join,
 ): Promise<MembersReply> {
   const client = await Client.connect(endpoints, {
     timeoutMs,
@@ -87,12 +87,12 @@ async function joinViaClientPort(
     throw EraftError.is(cause) && cause.code === 'ERAFT_UNAVAILABLE' ? new NoClientListenerError('', { cause }) : cause;
   });
   try {
-    if (requiresSameMachine(joinRequest)) {
+    if (requiresSameMachine(request)) {
       for (const { peerAddress } of await client.cluster.nodes({ timeoutMs: JOIN_TIMEOUT_MS }))
         if (peerAddress !== null && (await isRemote(peerAddress)))
-          throw new LoopbackJoinError(joinRequest.address, peerAddress);
+          throw new LoopbackJoinError(request.address, peerAddress);
     }
-    return await client.cluster.join(joinRequest, { timeoutMs: JOIN_TIMEOUT_MS });
+    return await client.cluster.join(request, { timeoutMs: JOIN_TIMEOUT_MS });
   } finally {
     // Do not wait for pending calls.
     await client.close({ timeoutMs: 1 });
@@ -111,33 +111,22 @@ function requiresSameMachine({ address, isRetry = false }: JoinRequest): boolean
  * Joins through a peer port. The member list is not available there before joining, so the loopback check covers only
  * the contacted node, `address`. Returns null if no node responds.
  */
-async function joinViaPeerPort(
-  address: string,
-  joinRequest: JoinRequest,
-  isRemote: RemoteAddressCheck,
-  tls?: TlsContext,
-  token?: string,
-): Promise<MembersReply | null> {
-  if (!requiresSameMachine(joinRequest) || !(await isRemote(address)))
-    return await sendPeerJoinRequest(address, joinRequest, tls, token);
+async function joinViaPeerPort(address: string, join: Join): Promise<MembersReply | null> {
+  const { request, isRemote } = join;
+  if (!requiresSameMachine(request) || !(await isRemote(address))) return await sendPeerJoinRequest(address, join);
   // A node with a loopback address must not join through this remote `address`. Report that only if an eraft node is
   // really there. To find out, send an `isRetry` request, which never adds a member: an eraft node rejects the unknown
   // sender with ERAFT_IDENTITY_MISMATCH.
-  return await sendPeerJoinRequest(address, { ...joinRequest, isRetry: true }, tls, token).catch((error: unknown) => {
+  const probe = { ...join, request: { ...request, isRetry: true } };
+  return await sendPeerJoinRequest(address, probe).catch((error: unknown) => {
     const isUnknownNode = EraftError.is(error) && error.code === 'ERAFT_IDENTITY_MISMATCH';
-    throw isUnknownNode ? new LoopbackJoinError(joinRequest.address, address) : error;
+    throw isUnknownNode ? new LoopbackJoinError(request.address, address) : error;
   });
 }
 
 /** Returns null if no node responds at `address`. @throws EraftError if the node rejects the request. */
-async function sendPeerJoinRequest(
-  address: string,
-  joinRequest: JoinRequest,
-  tls?: TlsContext,
-  token?: string,
-): Promise<MembersReply | null> {
-  const frame = encodeMembersRequest({ type: 'join', ...joinRequest }, token);
-  // Membership requests go to the meta group, the Raft group that stores cluster metadata.
+async function sendPeerJoinRequest(address: string, { request, tls, token }: Join): Promise<MembersReply | null> {
+  const frame = encodeMembersRequest({ type: 'join', ...request }, token);
   writeFrameHeader(frame, /* offset */ 0, FRAME.members, META_GROUP, /* requestId */ 1, JOIN_TIMEOUT_MS);
   const response = await sendJoinRequest(address, frame, JOIN_TIMEOUT_MS, tls).catch((error: unknown) => {
     if (EraftError.is(error) && error.code === 'ERAFT_TLS') throw error;
@@ -149,11 +138,7 @@ async function sendPeerJoinRequest(
   return decodeMembersReply(frameBody(response));
 }
 
-/**
- * Converts the cluster's reply to the node id and the Raft configuration with which the new node starts. `index` is the
- * configuration's log index, and `bootstrapId` is like etcd's initial cluster token. `voters` is the target number of
- * voters, and `level` is like etcd's cluster version. `parent` is zero, because the group was not created by a split.
- */
+/** Converts the cluster's reply to the node id and the Raft configuration with which the new node starts. */
 export function toJoinResult(
   { bootstrapId, index, nextId, voters, level, splitLimits, readLeaseMs, backup, nodes }: MembersReply,
   { directoryId }: JoinRequest,

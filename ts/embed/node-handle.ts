@@ -1,8 +1,9 @@
 // A host's handle on its node. The node normally runs in this process. If several processes share the data directory,
-// it runs in one of them, the *owner* (shared/shared-directory.ts).
+// it runs in one of them, the owner (shared/shared-directory.ts).
 import { EventEmitter } from 'node:events';
 import { LocalTransport } from '../client/local-transport.js';
 import type { KvNode, KvNodeEvents } from '../kv/kv-node.js';
+import { NO_LEADER } from '../kv/routing/leader-hints.js';
 import type { KvService } from '../kv/service.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 
@@ -15,6 +16,9 @@ export interface NodeHandleEvents extends KvNodeEvents {
 
 /** The node's properties that a Store exposes synchronously. */
 export type NodeState = Pick<KvService, 'nodeId' | 'clusterId' | 'leader' | 'role'>;
+
+/** Stands in for the state of a node in another thread or process, until that has reported it. */
+export const INITIAL_STATE: NodeState = { nodeId: 0, clusterId: '', leader: NO_LEADER, role: 'follower' };
 
 export interface NodeHandle {
   readonly transport: LocalTransport;

@@ -178,8 +178,6 @@ export function validateNodeOptions(apiName: string, options: NodeOptions, extra
   }
   const listen = options.listen ?? options.peers?.[options.id ?? 0];
   if (options.tls !== undefined) validateTlsOptions(apiName, options.tls, /* hasPeers */ listen !== undefined);
-  // `'nodes'` says who connects to the address. Rejects a non-loopback address that is not protected, unless `insecure`
-  // is set.
   if (listen) validateExposure(listen, 'nodes', options);
 }
 
@@ -208,7 +206,6 @@ export function toKvNodeOptions(options: NodeOptions): KvNodeOptions {
     endpoints === undefined
       ? undefined
       : (joinRequest: JoinRequest, tls?: TlsContext) => joinCluster(endpoints, joinRequest, tls, joinToken);
-  // `safeLogger` keeps exceptions of the user's logger out of the node's code, and rethrows them later.
   const logger = otherOptions.logger && safeLogger(otherOptions.logger);
   // An idle standalone store lets the process exit. A node that listens for peers keeps it alive.
   const keepAlive = isClustered(options);

@@ -1,6 +1,4 @@
-// Unsafe recovery: creates a new cluster from one surviving data directory after a quorum was lost permanently, like
-// etcd's `--force-new-cluster`. The cluster's membership is read from the log of the meta group, the Raft group that
-// stores cluster metadata.
+// Implements unsafe recovery. The cluster's membership is read from the log of the meta group.
 
 import { randomBytes } from 'node:crypto';
 import { constants, existsSync } from 'node:fs';
@@ -88,8 +86,6 @@ async function inspect(storage: Storage, dir: string, lastWritten: Date | null) 
   const log = survivingLogOf(metaGroupState, storage.snapshots.latest(META_GROUP), storage.identity.nodeId);
   const survivingData = findSurvivingShards(storage);
   if (log.lastIndex === 0 || survivingData.shards.length === 0) throw noDataError(dir);
-  // The cluster's feature level is like etcd's cluster version. `levelError` is empty if this build supports that
-  // level.
   const levelError = checkBuildSupportsLevel(log.conf.level, toBuildInfo(BUILD));
   if (levelError !== undefined) throw new EraftError('ERAFT_VERSION', levelError);
   const survivor = await inspectSurvivor(storage, metaGroupState, log, survivingData, lastWritten);
@@ -139,9 +135,8 @@ async function completeDirectorySwap(dir: string): Promise<void> {
 }
 
 /**
- * Writes the new cluster's data under a new directory id, the random id by which peers recognize a data directory.
- * Returns the path at which the old data is kept. `token` identifies the open storage engine. `pendingSnapshotIds` are
- * the snapshots that were received but not installed yet.
+ * Writes the new cluster's data under a new directory id. Returns the path at which the old data is kept. `token`
+ * identifies the open storage engine. `pendingSnapshotIds` are the snapshots that were received but not installed yet.
  */
 function createNewCluster(
   { token, identity }: Storage,
@@ -155,8 +150,8 @@ function createNewCluster(
 }
 
 /**
- * Returns a configuration with this node as its only voter. `voters`, the target number of voters, is preserved, so
- * nodes that join later are promoted until it is reached. `nextId` is the lowest node id that was never assigned.
+ * Returns a configuration with this node as its only voter. The target number of voters is preserved, so nodes that
+ * join later are promoted until it is reached.
  */
 function singleNodeConf(
   { members, nextId, voters, level, splitLimits, readLeaseMs }: GroupConf,

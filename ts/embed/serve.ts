@@ -92,7 +92,7 @@ const loadServer = () => import('../server/server.js');
 
 /**
  * The server of a Store. If several processes share the data directory, the server listens only while this process is
- * the *owner*: the process that runs the node.
+ * the owner.
  */
 export class EmbeddedServer implements ServerHandle {
   address: string;

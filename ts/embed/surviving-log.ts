@@ -1,19 +1,13 @@
 import { decodeGroupConf, type GroupConf, initialConf } from '../proto/group-conf.js';
 import type { GroupRecovery, SnapshotFile } from '../storage/index.js';
 
-/**
- * The last position and membership of one Raft group's log in a data directory. Unsafe recovery (recovery.ts) uses it
- * to create a new cluster from one node's data after the quorum was lost for good.
- */
+/** The last position and membership of one Raft group's log in a data directory. */
 export interface SurvivingLog {
   readonly lastTerm: number;
   /** Zero if the directory has no data for the group. */
   readonly lastIndex: number;
-  /**
-   * The id of a received but not yet installed snapshot that is newer than the log, or an empty string if there is
-   * none.
-   */
-  readonly pendingSnapshotId: string;
+  /** A snapshot that was received but not yet installed, and is newer than the log. */
+  readonly pendingSnapshot: SnapshotFile | undefined;
   /** The latest membership configuration, whether or not it is committed. */
   readonly conf: GroupConf;
 }
@@ -39,11 +33,6 @@ export function survivingLogOf(
   const encodedConf = isSnapshotNewer ? latestSnapshot.conf : (confRecords.at(-1)?.conf ?? groupState.conf);
   const conf =
     encodedConf === undefined || encodedConf.length === 0 ? initialConf([nodeId]) : decodeGroupConf(encodedConf);
-  if (!isSnapshotNewer) return { lastTerm, lastIndex, pendingSnapshotId: '', conf };
-  return {
-    lastTerm: latestSnapshot.term,
-    lastIndex: latestSnapshot.index,
-    pendingSnapshotId: latestSnapshot.id,
-    conf,
-  };
+  if (!isSnapshotNewer) return { lastTerm, lastIndex, pendingSnapshot: undefined, conf };
+  return { lastTerm: latestSnapshot.term, lastIndex: latestSnapshot.index, pendingSnapshot: latestSnapshot, conf };
 }

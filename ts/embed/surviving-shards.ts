@@ -1,5 +1,5 @@
 // Lists the shards in a surviving node's data directory for unsafe recovery (recovery.ts), and finds keys that are
-// missing or outdated there. The meta group stores cluster metadata, and also all user keys until the first split.
+// missing or outdated there.
 
 import { type JsonBytes, toJsonBytes } from '../base/bytes.js';
 import {
@@ -68,7 +68,7 @@ export function findSurvivingShards(storage: Storage): SurvivingData {
   }));
   return {
     shards,
-    pendingSnapshotIds: localShards.map(({ log }) => log.pendingSnapshotId).filter((id) => id !== ''),
+    pendingSnapshotIds: localShards.flatMap(({ log }) => log.pendingSnapshot?.id ?? []),
     problems: [
       ...findGaps(localShards).map((range) => `this node has no replica of the keys ${formatRange(range)}`),
       ...removedShards.map(
@@ -86,15 +86,13 @@ function listLocalShards(storage: Storage): LocalShard[] {
   const localShards: LocalShard[] = [];
   for (const groupState of storage.recoveredGroups()) {
     const id = groupState.group;
-    const latestSnapshot = storage.snapshots.latest(id);
-    const log = survivingLogOf(groupState, latestSnapshot, storage.identity.nodeId);
+    const log = survivingLogOf(groupState, storage.snapshots.latest(id), storage.identity.nodeId);
     // The state machine knows a group's key range only after it has applied some of the group's data. Until then, the
     // meta group is assumed to have its initial range, which is all keys.
     const applied = storage.stateMachine.keyRange(id);
     const appliedRange = applied === null && id === META_GROUP ? ALL_KEYS : clientKeysOf(applied);
     // If a snapshot awaits installation, its key range is newer than the state machine's.
-    const keyRange =
-      log.pendingSnapshotId !== '' && latestSnapshot !== null ? clientKeysOf(latestSnapshot) : appliedRange;
+    const keyRange = log.pendingSnapshot === undefined ? appliedRange : clientKeysOf(log.pendingSnapshot);
     if (keyRange !== undefined) localShards.push({ id, keyRange, log });
   }
   return localShards;

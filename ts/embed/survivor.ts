@@ -1,6 +1,5 @@
-// Unsafe recovery (recovery.ts) creates a new cluster from one surviving node's data directory, after the old cluster
-// has lost its quorum. This file inspects that directory first. Roles and log positions are those of the meta group,
-// the Raft group that stores the cluster's membership.
+// Inspects a surviving node's data directory for unsafe recovery (recovery.ts). Roles and log positions are those of
+// the meta group.
 import { readdir, stat, utimes } from 'node:fs/promises';
 import { connect } from 'node:net';
 import { join } from 'node:path';
@@ -69,8 +68,8 @@ export async function inspectSurvivor(
   const { identity, stateMachine } = storage;
   const id = identity.nodeId;
   const ownMember = conf.members.get(id);
-  // Each data directory has a random id. If the configuration lists a different one, another directory has taken over
-  // this node id. Null means that no id was recorded.
+  // If the configuration lists a different directory id, another directory has taken over this node id. Null means that
+  // no id was recorded.
   const isRemoved =
     ownMember === undefined || (ownMember.directoryId !== null && ownMember.directoryId !== identity.directoryId);
   const role = isRemoved ? 'removed' : roleOf(ownMember);

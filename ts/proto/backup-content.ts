@@ -2,7 +2,7 @@
 // Empty content selects the group's Raft snapshot.
 
 import { readJson } from './json-frames.js';
-import { hasFields, isListOf, isString } from './json-validators.js';
+import { hasFields, isListOf, isNonNegativeInteger as isCount, isString } from './json-validators.js';
 import { malformed, readU64 } from './table-reader.js';
 
 const KIND = { full: 1, incremental: 2, position: 3 };
@@ -66,7 +66,6 @@ export function decodePositionReply(bytes: Uint8Array): PositionReply {
   };
 }
 
-const isCount = (value: unknown): boolean => Number.isSafeInteger(value) && (value as number) >= 0;
 const isPointPositions = hasFields({
   cluster: isString(),
   timeMs: isCount,

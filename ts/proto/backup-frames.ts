@@ -9,7 +9,7 @@ import { CompactRequest as WireCompactRequest } from './generated/client/compact
 import { readJson } from './json-frames.js';
 import { hasFields, isListOf, isNumber, isString } from './json-validators.js';
 import { optionalOffset } from './optional-fields.js';
-import { copySlice, malformed, TableReader } from './table-reader.js';
+import { malformed, TableReader } from './table-reader.js';
 
 /** One shard, the frame's group, of a cross-shard snapshot. Only nodes request it. */
 export interface BackupShard {
@@ -43,9 +43,7 @@ export interface BackupReply {
   readonly data: Uint8Array;
 }
 
-/**
- * @param group - The Raft group of the shard to back up. Other requests use `META_GROUP`, the cluster's first group.
- */
+/** @param group - The Raft group of the shard to back up. Other requests use `META_GROUP`. */
 export function encodeBackupRequest(request: BackupRequest, group = META_GROUP): Uint8Array {
   const builder = new Builder(64);
   const fetch = request.action === 'fetch' ? request : undefined;
@@ -74,9 +72,9 @@ export function decodeBackupRequest(body: Uint8Array): BackupRequest {
 }
 
 function readBackupShard(table: TableReader): BackupShard {
-  const [snapshotId, { start, count }] = [table.u64(0), table.vector(1, 1)];
+  const snapshotId = table.u64(0);
   if (snapshotId === 0) throw malformed('the backup request lacks a snapshot id');
-  return { snapshotId, content: table.has(1) ? copySlice(table.bytes, start, count) : undefined };
+  return { snapshotId, content: table.has(1) ? new Uint8Array(table.byteVector(1)) : undefined };
 }
 
 export function encodeBackupReply(reply: BackupReply, group: number, requestId: number): Uint8Array {
@@ -89,8 +87,7 @@ export function encodeBackupReply(reply: BackupReply, group: number, requestId: 
 /** Decodes a reply. `data` shares memory with `body`. */
 export function decodeBackupReply(body: Uint8Array): BackupReply {
   const table = new TableReader(body);
-  const { start, count } = table.vector(1, 1);
-  return { node: table.u32(0), data: table.bytes.subarray(start, start + count) };
+  return { node: table.u32(0), data: table.byteVector(1) };
 }
 
 /** One node's progress in taking a snapshot and compacting its log on request. */

@@ -1,6 +1,5 @@
-// A *bundle* carries several small frames of the eraft protocol in one WebSocket message. A client of many shards sends
-// one frame per shard in each event-loop iteration, and each message has a fixed cost on both sides. Receiving a bundle
-// is equivalent to receiving its frames one after the other.
+// Codec for bundles. A client of many shards sends one frame per shard in each event-loop iteration, and each message
+// has a fixed cost on both sides. Receiving a bundle is equivalent to receiving its frames one after the other.
 //
 // ```text
 // 0                      16           20

@@ -1,5 +1,4 @@
-// Codecs for ChangeRequest and ChangePage, with which a watch reads a change log page by page. A change log lists the
-// recent changes to the keys of one shard, which is identified by the id of its Raft group.
+// Codecs for ChangeRequest and ChangePage, with which a watch reads a change log page by page.
 
 import { Builder } from 'flatbuffers';
 import type { OwnedBytes } from '../base/bytes.js';
@@ -210,8 +209,8 @@ export function decodeChangeLogEnd(position: number, group: number, value: Uint8
 }
 
 function readKey(table: TableReader, slot: number): Uint8Array {
-  const { start, count } = table.vector(slot, 1);
+  const key = table.byteVector(slot);
   // A range bound may be a key followed by a zero byte, which is that key's immediate successor.
-  if (count > LIMITS.keyBytesMax + 1) throw malformed(`a key of ${count} bytes exceeds the key size limit`);
-  return new Uint8Array(table.bytes.subarray(start, start + count));
+  if (key.length > LIMITS.keyBytesMax + 1) throw malformed(`a key of ${key.length} bytes exceeds the key size limit`);
+  return new Uint8Array(key);
 }

@@ -283,7 +283,7 @@ export function writeFrameDataOffset(headerCount: number): number {
 
 /** A session id, and the secret that proves ownership of the session: 8 random bytes that are not all zero. */
 export interface SessionCredentials {
-  /** The revision (the shard's command counter) of the command that registered the session. */
+  /** The revision of the command that registered the session. */
   readonly id: number;
   readonly secret: Uint8Array;
 }

@@ -81,13 +81,7 @@ export function encodeHello(hello: Hello): Uint8Array {
   const builder = new Builder(256);
   const cluster = optionalString(builder, hello.cluster);
   const client = builder.createString(hello.client);
-  WireHello.startHello(builder);
-  WireHello.addVersionMin(builder, hello.versionMin);
-  WireHello.addVersionMax(builder, hello.versionMax);
-  WireHello.addFeatures(builder, hello.features);
-  WireHello.addCluster(builder, cluster);
-  WireHello.addClient(builder, client);
-  builder.finish(WireHello.endHello(builder));
+  builder.finish(WireHello.createHello(builder, hello.versionMin, hello.versionMax, hello.features, cluster, client));
   return encodeFrame(FRAME.hello, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
@@ -169,9 +163,7 @@ export function encodeCloseReadSnapshot(snapshotId: number, group: number, reque
   return encodeFrame(FRAME.closeReadSnapshot, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
-/**
- * Returns the id of the read snapshot to release. A read snapshot is the fixed state from which a scan reads its pages.
- */
+/** Returns the id of the read snapshot to release. */
 export function decodeCloseReadSnapshot(body: Uint8Array): number {
   return new TableReader(body).u64(0);
 }

@@ -1,8 +1,5 @@
-// Codec for control messages, which nodes exchange about Raft groups outside the Raft protocol. They are infrequent, so
-// they are encoded as JSON. Any message may be lost, and its sender repeats it if necessary.
-//
-// Each shard is one Raft group. The meta group is the first one, and stores the cluster's metadata in system keys. An
-// idle group quiesces: it stops ticking and sending heartbeats until there is work again.
+// Codec for control messages. They are infrequent, so they are encoded as JSON. Any message may be lost, and its sender
+// repeats it if necessary.
 
 import { UINT32_MAX } from '../base/limits.js';
 import { isVerdict, type Verdict } from './consistency.js';
@@ -329,10 +326,9 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   transferLeadership: { node: isUint32Id },
 };
 
+const VALIDATORS = new Map(Object.entries(FIELD_VALIDATORS).map(([type, fields]) => [type, hasFields(fields)]));
+const hasGroup = hasFields({ group: isUint32Id });
+
 function isControlMessage(message: unknown): message is ControlMessage {
-  if (typeof message !== 'object' || message === null) return false;
-  const fields = message as Readonly<Record<string, unknown>>;
-  const { type, group } = fields;
-  if (typeof type !== 'string' || !Object.hasOwn(FIELD_VALIDATORS, type) || !isUint32Id(group)) return false;
-  return Object.entries(FIELD_VALIDATORS[type as ControlMessage['type']]).every(([name, check]) => check(fields[name]));
+  return hasGroup(message) && VALIDATORS.get(Reflect.get(message as object, 'type'))?.(message) === true;
 }

@@ -1,5 +1,5 @@
-// Codecs for cross-shard snapshots, which are point-in-time views of several shards. A client opens one on any node,
-// which becomes its coordinator and has each shard's leader pin a RocksDB snapshot (see ts/kv/cross-shard-snapshot).
+// Codecs for cross-shard snapshots. A client opens one on any node, which becomes its coordinator and has each shard's
+// leader pin a RocksDB snapshot (see ts/kv/cross-shard-snapshot).
 //
 // Requests and replies are JSON. Keys are Latin-1 strings.
 import { EraftError } from '../base/errors.js';

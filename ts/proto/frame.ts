@@ -12,10 +12,7 @@ import { malformed } from './table-reader.js';
 
 export const FRAME_HEADER_BYTES = 16;
 
-/**
- * The id of the meta group: the cluster's first Raft group, which stores cluster metadata, and all keys until the first
- * split. Frames that do not address keys use this group id too.
- */
+/** Frames that do not address keys use this group id too. */
 export const META_GROUP = 1;
 
 export const PROTOCOL_VERSION_MIN = 2;

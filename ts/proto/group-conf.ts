@@ -1,6 +1,4 @@
-// Codec for a Raft group's configuration, which is the payload of a configuration entry (ConfState in
-// proto/conf.fbs). Each shard is one group. The meta group is the first one, and the others are created by splitting
-// a parent group.
+// Codec for a Raft group's configuration, which is the payload of a configuration entry (ConfState in proto/conf.fbs).
 import { Builder } from 'flatbuffers';
 import type { FeatureLevel } from '../base/feature-level.js';
 import { BUILD } from '../base/version.js';
@@ -59,10 +57,7 @@ export interface GroupConf {
   readonly nextId?: number | undefined;
   /** The target number of voters. A group with fewer members has fewer voters. */
   readonly voters: number;
-  /**
-   * The version of replicated behaviour that all nodes support, like etcd's cluster version. It never decreases.
-   * `level.since` is the first eraft version that supports it.
-   */
+  /** It never decreases. */
   readonly level: FeatureLevel;
   /** In the first configuration of a group that a split created, the id of the parent group. */
   readonly parent?: number | undefined;

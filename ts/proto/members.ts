@@ -25,14 +25,9 @@ import { malformed } from './table-reader.js';
 /** The kind of state that a cluster replicates: the key-value store, or an application's own state machine. */
 export type ClusterKind = 'store' | 'stateMachine';
 
-/**
- * A change to the configuration of the meta group, the Raft group whose members are the cluster's nodes. Every change
- * is idempotent, so it can be retried.
- */
+/** A change to the configuration of the meta group. Every change is idempotent, so it can be retried. */
 export type MembershipChange =
-  /**
-   * Adds a node. `directoryId` is the random id of its data directory, and `address` is where its peers can reach it.
-   */
+  /** Adds a node. `address` is where its peers can reach it. */
   | ({
       readonly type: 'join';
       readonly directoryId: string;
@@ -88,10 +83,7 @@ export interface NodeInfo {
 
 export interface MembersReply {
   readonly cluster: string;
-  /**
-   * A hash of the cluster's name and initial node ids, as 32 hex digits. A joining node must present it in its peer
-   * handshake.
-   */
+  /** 32 hex digits. A joining node must present it in its peer handshake. */
   readonly bootstrapId: string;
   /** The log index of the configuration entry that defines these members. */
   readonly index: number;
@@ -99,7 +91,6 @@ export interface MembersReply {
   readonly nextId?: number | undefined;
   /** The target number of voters. */
   readonly voters: number;
-  /** The version of replicated behaviour that all nodes support, like etcd's cluster version. */
   readonly level: FeatureLevel;
   /** The split limits that an operator has set. */
   readonly splitLimits?: Partial<SplitLimits> | undefined;

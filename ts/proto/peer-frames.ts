@@ -2,7 +2,7 @@
 // The other frames are in peer-hello.ts, snapshot-frames.ts and control-messages.ts.
 //
 // A frame has a fixed 24-byte prefix, a head and an optional tail. The head is the message, usually a FlatBuffer. The
-// tail is bulk data: log records (encoded log entries), a snapshot chunk or a client frame.
+// tail is bulk data: log records, a snapshot chunk or a client frame.
 //
 // ```text
 // 0        4             8          12     13        14     16         20           24

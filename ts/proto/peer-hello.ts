@@ -1,8 +1,7 @@
 // Codecs for the handshake between two nodes: the hello, and the refusal with which a node rejects it.
 //
 // The handshake detects a node whose data was wiped or rolled back, which Raft cannot tolerate. A wiped data directory
-// has a new directory id. To detect a rollback, each process start gets a random id, its incarnation, which both the
-// node and its peers persist. A rolled-back directory lacks an incarnation that the peers remember.
+// has a new directory id. A rolled-back directory lacks an incarnation that the peers remember.
 import { Builder } from 'flatbuffers';
 import { ERRORS, type ErrorCode, errorCodeFromWire } from '../base/errors.js';
 import type { Labels } from '../base/labels.js';
@@ -14,16 +13,16 @@ import { optionalOffset, optionalString } from './optional-fields.js';
 import { finishPeerFrame, PEER_FRAME } from './peer-frames.js';
 import { malformed, TableReader } from './table-reader.js';
 
-/** A directory id: the random id that a data directory receives when it is created, as 16 hex digits. */
+/** 16 hex digits. */
 export type DirectoryId = string;
 
 /** The sender's identity, and the facts that it has recorded about the receiver. */
 export interface PeerHello {
   /** The sender's eraft version. */
   readonly version: string;
-  /** The highest feature level (version of replicated behaviour) that the sender supports. */
+  /** The highest feature level that the sender supports. */
   readonly levelMax: number;
-  /** A hash of the cluster's name and initial node ids. Only nodes with the same bootstrap id can form a cluster. */
+  /** Only nodes with the same bootstrap id can form a cluster. */
   readonly bootstrapId: string;
   readonly node: number;
   readonly directoryId: DirectoryId;
@@ -36,13 +35,11 @@ export interface PeerHello {
   /** The directory id that the sender has persisted for the receiver's node id. Null if there is none. */
   readonly knownDirectoryId: DirectoryId | null;
   readonly frameBytesMax: number;
-  /** The sender's current term in the meta group, the Raft group whose members are the cluster's nodes. */
+  /** The sender's current term in the meta group. */
   readonly term: number;
   /** True if the sender's log lost entries that it may have acknowledged. */
   readonly isLogDamaged: boolean;
-  /**
-   * A random id of 16 hex digits that is new at every process start. A changed value means that the node has restarted.
-   */
+  /** 16 hex digits. A changed value means that the node has restarted. */
   readonly incarnation: string;
   /** The cluster id. Undefined if the sender does not know it yet. */
   readonly cluster: string | undefined;
@@ -71,7 +68,7 @@ export interface PeerHello {
   readonly knownDurablePosition?: DurablePosition | undefined;
 }
 
-/** A committed entry that is on a replica's disk. See ts/multiraft/membership/durable-position.ts. */
+/** See ts/multiraft/membership/durable-position.ts. */
 export interface DurablePosition {
   readonly group: number;
   readonly replica: number;

@@ -38,8 +38,7 @@ export function readForce({ force }: Readonly<Record<string, unknown>>): Forceab
 }
 
 /**
- * A request to the placement controller, which decides which nodes hold and lead each shard. Every request is
- * idempotent, so it can be retried. Keys are base64-encoded.
+ * A request to the placement controller. Every request is idempotent, so it can be retried. Keys are base64-encoded.
  */
 export type PlacementRequest =
   /** Returns the current shard layout, or the earlier one whose `WireConfiguration.number` is `at`. */

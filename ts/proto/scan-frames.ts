@@ -36,10 +36,10 @@ export interface ScanRequest {
 }
 
 /**
- * Encodes a scan frame. The caller must still set the request id and the deadline in its header. The group defaults to
- * `META_GROUP`, the cluster's first Raft group.
+ * Encodes a scan frame. The caller must still set the request id and the deadline in its header. The group is
+ * `META_GROUP`. With `isSystem`, the scan reads system keys.
  */
-export function encodeScanRequest(request: ScanRequest): Uint8Array {
+export function encodeScanRequest(request: ScanRequest, isSystem = false): Uint8Array {
   const builder = new Builder(256);
   const first = Wire.createFirstVector(builder, request.first);
   const end = Wire.createEndVector(builder, request.end);
@@ -58,6 +58,7 @@ export function encodeScanRequest(request: ScanRequest): Uint8Array {
   Wire.addPageBytes(builder, request.pageBytes);
   Wire.addOpenSnapshot(builder, request.snapshot.type === 'open');
   if (request.snapshot.type === 'existing') Wire.addSnapshotId(builder, BigInt(request.snapshot.id));
+  Wire.addSystem(builder, isSystem);
   builder.finish(Wire.endScanRequest(builder));
   return encodeFrame(FRAME.scan, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
@@ -76,8 +77,8 @@ export function decodeScanRequest(body: Uint8Array): ScanRequest {
   return {
     linearizable: consistency === CONSISTENCY.linearizable,
     minRevision: table.u64(1),
-    first: readBytes(table, 2),
-    end: readBytes(table, 3),
+    first: table.byteVector(2),
+    end: table.byteVector(3),
     reverse: table.bool(4),
     keysOnly: table.bool(5),
     limit,
@@ -93,11 +94,6 @@ function readSnapshot(table: TableReader): ScanSnapshot {
   if (id === 0) return opens ? SNAPSHOT.open : SNAPSHOT.none;
   if (opens) throw malformed('a scan both opens and names a read snapshot');
   return { type: 'existing', id };
-}
-
-function readBytes(table: TableReader, slot: number): Uint8Array {
-  const { start, count } = table.vector(slot, 1);
-  return table.bytes.subarray(start, start + count);
 }
 
 export interface ScanPage {

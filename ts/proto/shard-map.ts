@@ -1,5 +1,4 @@
-// Codec for the shard map, which maps key ranges to groups. A cluster may have 100,000 shards, so the start keys are
-// prefix-compressed.
+// Codec for the shard map. A cluster may have 100,000 shards, so the start keys are prefix-compressed.
 
 import { Builder } from 'flatbuffers';
 import { compareBytes } from '../base/bytes.js';
@@ -19,9 +18,7 @@ export interface ShardMap {
   readonly shards: readonly { readonly start: Uint8Array; readonly group: number }[];
 }
 
-/**
- * The map of a new cluster. Until the first split, the meta group (which stores cluster metadata) also has all keys.
- */
+/** The map of a new cluster. Until the first split, the meta group also has all keys. */
 export const INITIAL_SHARD_MAP: ShardMap = { version: 0, shards: [{ start: NO_BYTES, group: META_GROUP }] };
 
 /** Returns the index of the shard that contains `key`. */
@@ -156,11 +153,8 @@ export function decodeShardMap(body: Uint8Array): ShardMap {
 function decodedStartKeyBytes(body: Uint8Array, headers: Span, data: Span): number {
   let bytes = 0;
   let suffixBytes = 0;
-  for (
-    let offset = headers.start;
-    offset < headers.start + headers.count * SHARD_HEADER_BYTES;
-    offset += SHARD_HEADER_BYTES
-  ) {
+  for (let i = 0; i < headers.count; i++) {
+    const offset = headers.start + i * SHARD_HEADER_BYTES;
     const suffixLength = u16At(body, offset + 6);
     const keyBytes = u16At(body, offset + 4) + suffixLength;
     if (keyBytes > LIMITS.keyBytesMax)

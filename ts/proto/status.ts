@@ -1,7 +1,4 @@
 // The types of the cluster status, which is the JSON of a StatusReply. docs/internals/protocol.md describes their use.
-//
-// The meta group is the Raft group that stores cluster metadata, and whose members are the cluster's nodes. A directory
-// id is the random id that a node's data directory receives when it is created.
 
 import type { JsonBytes } from '../base/bytes.js';
 import type { TlsStatus } from '../tls/status.js';

@@ -1,14 +1,12 @@
-// Encodes requests for system keys, which hold cluster metadata as strings and which clients cannot address. The meta
-// group (the cluster's first Raft group) stores them. It starts out with the client keys, and has system keys only
-// after the first split has moved those away. The exception is the key `users`, which holds the user accounts and can
-// exist before that split.
+// Encodes requests for system keys. The meta group starts out with the client keys, and has system keys only after the
+// first split has moved those away. The exception is the key `users`, which holds the user accounts and can exist
+// before that split.
 import { Builder } from 'flatbuffers';
 import { COMMAND, type Command, createCommand, operandOf } from './command-batch.js';
 import { encodeFrame, FRAME, META_GROUP } from './frame.js';
 import { CommandBatch } from './generated/command/command-batch.js';
 import { CommandHeader } from './generated/command/command-header.js';
-import { ScanRequest } from './generated/command/scan-request.js';
-import { CONSISTENCY } from './read-batch.js';
+import { encodeScanRequest, type ScanRequest, SNAPSHOT } from './scan-frames.js';
 import { TableReader } from './table-reader.js';
 
 export type SystemCommand =
@@ -38,16 +36,16 @@ export function isSystemRequest(kind: number, body: Uint8Array): boolean {
  * Encodes a write frame. If `requiredAbsentKey` is given, the commands form one transaction, which fails if that key
  * exists. Otherwise they are separate commands, each with its own result.
  */
-export function encodeSystemWrite(commands: readonly SystemCommand[], requiredAbsentKey = ''): Uint8Array {
+export function encodeSystemWrite(commands: readonly SystemCommand[], requiredAbsentKey?: string): Uint8Array {
   const parts = commands.map(toCommand);
-  if (requiredAbsentKey === '') return encodeBatch(parts);
+  if (requiredAbsentKey === undefined) return encodeBatch(parts);
   const transact = { ...createCommand(COMMAND.transact, ''), parts: parts.length + 1 };
   return encodeBatch([transact, createCommand(COMMAND.absent, requiredAbsentKey), ...parts]);
 }
 
 /** Encodes a frame that requests one page of the system keys in [first, end). */
 export function encodeSystemScan(first: string, end: string, limit: number, reverse = false): Uint8Array {
-  return encodeScan(first, end, limit, reverse, /* keysOnly */ false);
+  return encodeScan(first, { end: Buffer.from(end), limit, reverse });
 }
 
 /** The meta group's rows that a backup must include: the user table, and the totals of the users' idempotency keys. */
@@ -56,7 +54,7 @@ export type MetaRow = (typeof META_ROWS)[number];
 
 /** Encodes a frame that reads one of `META_ROWS`. The page is empty if the row has never been written. */
 export function encodeUsersScan(keysOnly: boolean, row: MetaRow = 'users'): Uint8Array {
-  return encodeScan(row, /* end */ '', /* limit */ 1, /* reverse */ false, keysOnly);
+  return encodeScan(row, { keysOnly });
 }
 
 /** Encodes a frame that replaces the value of the `users` key, provided that it still has this revision. */
@@ -71,38 +69,15 @@ export function encodeEventsWrite(batchId: string, lines: string): Uint8Array {
 
 /** Encodes a frame that reads the whole event log from the local replica, in one page. */
 export function encodeEventsScan(): Uint8Array {
-  return encodeScan(
-    'events',
-    /* end */ '',
-    /* limit */ 1,
-    /* reverse */ false,
-    /* keysOnly */ false,
-    CONSISTENCY.stale,
-  );
+  return encodeScan('events', { linearizable: false });
 }
 
-function encodeScan(
-  first: string,
-  end: string,
-  limit: number,
-  reverse: boolean,
-  keysOnly: boolean,
-  consistency: number = CONSISTENCY.linearizable,
-): Uint8Array {
-  const builder = new Builder(256);
-  const firstOffset = ScanRequest.createFirstVector(builder, Buffer.from(first));
-  const endOffset = ScanRequest.createEndVector(builder, Buffer.from(end));
-  ScanRequest.startScanRequest(builder);
-  ScanRequest.addConsistency(builder, consistency);
-  ScanRequest.addFirst(builder, firstOffset);
-  ScanRequest.addEnd(builder, endOffset);
-  ScanRequest.addReverse(builder, reverse);
-  ScanRequest.addKeysOnly(builder, keysOnly);
-  ScanRequest.addLimit(builder, limit);
-  ScanRequest.addPageBytes(builder, PAGE_BYTES);
-  ScanRequest.addSystem(builder, true);
-  builder.finish(ScanRequest.endScanRequest(builder));
-  return encodeFrame(FRAME.scan, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
+/** By default, the scan reads the one entry at or after `first`. */
+function encodeScan(first: string, options: Partial<ScanRequest>): Uint8Array {
+  const range = { first: Buffer.from(first), end: new Uint8Array(0), reverse: false };
+  const page = { limit: 1, pageBytes: PAGE_BYTES, keysOnly: false };
+  const state = { linearizable: true, minRevision: 0, snapshot: SNAPSHOT.none };
+  return encodeScanRequest({ ...range, ...page, ...state, ...options }, /* isSystem */ true);
 }
 
 function toCommand(command: SystemCommand): Command {

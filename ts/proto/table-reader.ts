@@ -137,6 +137,12 @@ export class TableReader {
     return { start: vectorOffset + 4, count };
   }
 
+  /** Returns a vector of bytes without copying it. */
+  byteVector(slot: number): Uint8Array {
+    const { start, count } = this.vector(slot, 1);
+    return this.bytes.subarray(start, start + count);
+  }
+
   /** Reads a UTF-8 string, and rejects it if it is longer than `bytesMax`. */
   string(slot: number, bytesMax: number): string {
     const { start, count } = this.vector(slot, 1);

@@ -1,6 +1,5 @@
-// Helpers for the two-phase commit of cross-shard transactions. One shard, the coordinator, executes the transaction.
-// In the prepare step, each other shard (a participant) locks its keys and returns their values, the read set. It later
-// applies the coordinator's changes, the write set, and unlocks the keys.
+// Helpers for the two-phase commit of cross-shard transactions. A prepare step returns the values of a participant's
+// keys, the *read set*. The participant later applies the coordinator's changes, the *write set*.
 //
 // Both sets travel as payloads that Rust encodes (native/core/src/store/txn/payload.rs), and only their header is
 // decoded here. Keys and lock names are latin1 strings, which compare in the same order as their bytes.

@@ -1,5 +1,5 @@
-// /metrics in the Prometheus text format. The node (Raft and storage) and the server (its client-facing listeners) keep
-// the counters, and this file reads them at each scrape. A *frame* is one message of eraft's binary protocol.
+// /metrics in the Prometheus text format. The node and the server keep the counters, and this file reads them at each
+// scrape.
 import { performance } from 'node:perf_hooks';
 import type { ErrorCode } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
@@ -15,10 +15,7 @@ type Labels = Readonly<Record<string, string | number>>;
 type Sample = readonly [labels: Labels, value: number];
 type StorageStats = NonNullable<MetricsSnapshot['storage']>;
 
-/**
- * The Raft roles, and the states in which a node does not take part in Raft. An `uninitialized` node is new and has yet
- * to confirm its identity. `identityMismatch` means that the cluster knows another data directory under its id.
- */
+/** The Raft roles, and the states in which a node does not take part in Raft. */
 const ROLES = [
   'leader',
   'follower',
@@ -133,10 +130,7 @@ function writeTls(out: Exposition, tls: NonNullable<MetricsSnapshot['tls']>): vo
   out.gauge('eraft_tls_plain_connections', 'Inbound connections that do not use TLS', tls.plainConnections);
 }
 
-/**
- * A node runs many Raft groups. The role, term, leader and indexes here are those of the meta group, which stores the
- * cluster's metadata.
- */
+/** The role, term, leader and indexes are those of the meta group. */
 function writeRaft(out: Exposition, metrics: MetricsSnapshot): void {
   const roleSamples = ROLES.map((role): Sample => [{ role }, metrics.role === role ? 1 : 0]);
   out.labeled('eraft_role', '1 for the current role of this node, 0 for the other roles', 'gauge', roleSamples);
@@ -224,7 +218,6 @@ function writeRejections(
   out.labeled('eraft_rejected_requests_total', 'Rejected requests, by error code', 'counter', samples);
 }
 
-/** The *log* is the Raft log in the WAL, and the *store* is the RocksDB database with the key-value state. */
 function writeStorage(out: Exposition, metrics: MetricsSnapshot): void {
   out.gauge('eraft_log_bytes', 'Bytes of the log on disk', metrics.logBytes);
   out.gauge('eraft_store_bytes', 'Bytes of the store on disk', metrics.storeBytes);

@@ -1,33 +1,14 @@
 // The interfaces through which the server uses a node; a `Served…` type is the part of an object that the server needs.
-// They are structural, so that tests can substitute a fake node. Here, "the leader" is the leader of the meta group,
-// the Raft group that stores the cluster's metadata.
+// They are structural, so that tests can substitute a fake node. Here, "the leader" is that of the meta group.
 import type { Bytes } from '../base/bytes.js';
+import type { NodeAddress } from '../base/errors.js';
 import type { AccessControl } from '../kv/auth/access-control.js';
 import type { EventLog } from '../kv/events/event-log.js';
 import type { Requester } from '../kv/requester.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 import type { FullClusterStatus, FullNodeStatus } from '../kv/status/status.js';
 import type { ShardMap } from '../proto/shard-map.js';
-
-export interface LeaderInfo {
-  /** The leader's node id, or zero if no leader is known. */
-  readonly id: number;
-  /** The address at which the leader serves clients, if it is known. */
-  readonly address: string | undefined;
-}
-
-/** Describes a completed Raft snapshot on this node. */
-export interface ServedSnapshot {
-  readonly id: string;
-  readonly index: number;
-  readonly term: number;
-  readonly bytes: number;
-}
-
-export interface ServedSnapshots {
-  /** Creates a snapshot at the applied index, and compacts the log up to it. */
-  compact(): Promise<ServedSnapshot>;
-}
+import type { SnapshotFile } from '../storage/index.js';
 
 export interface NodeFrameHandler {
   /** True once the node has closed or failed. */
@@ -39,7 +20,8 @@ export interface NodeFrameHandler {
 /** A read-only view of the node and its cluster. */
 export interface NodeView {
   readonly nodeId: number;
-  readonly leader: LeaderInfo;
+  /** The id is zero if no leader is known. */
+  readonly leader: NodeAddress;
   /** The reason why the node cannot serve its users. Undefined if it can. */
   readonly notReadyReason: string | undefined;
   readonly shardMap: ShardMap;
@@ -51,7 +33,7 @@ export interface NodeView {
   /** Returns true if the store has several shards and the shard of `key` has no leader. */
   isShardLeaderless(key: Bytes): boolean;
   /** Returns a function that unsubscribes `listener`. */
-  onLeaderChange(listener: (leader: LeaderInfo, endpoints: string) => void): () => void;
+  onLeaderChange(listener: (leader: NodeAddress, endpoints: string) => void): () => void;
   /** Equals the role in `status`, which is too expensive for requests that need no token. */
   readonly role: FullNodeStatus['role'];
   status(): FullNodeStatus;
@@ -63,7 +45,7 @@ export interface NodeView {
   nodeStatuses(): Promise<readonly FullNodeStatus[]>;
 }
 
-/** The part of KvService, the node's request handler, that the server uses. */
+/** The part of KvService that the server uses. */
 export interface ServedService extends NodeFrameHandler, NodeView {
   /** Authenticates clients. */
   readonly access: AccessControl;
@@ -72,7 +54,8 @@ export interface ServedService extends NodeFrameHandler, NodeView {
   resumeReads(): void;
   /** Sets the function that returns a listener's additional fields for the node's status. */
   setExtraStatusFields(listener: 'http' | 'redis', fields: () => object): void;
-  readonly snapshots: ServedSnapshots;
+  /** `compact` creates a snapshot at the applied index, and compacts the log up to it. */
+  readonly snapshots: { compact(): Promise<Pick<SnapshotFile, 'id' | 'index' | 'term' | 'bytes'>> };
   /**
    * Streams a backup that contains every write acknowledged before the call. The caller must exhaust the generator or
    * call its `return`.
@@ -82,7 +65,7 @@ export interface ServedService extends NodeFrameHandler, NodeView {
   backup(shouldWait: () => boolean): AsyncGenerator<Uint8Array, void, undefined>;
 }
 
-/** The part of KvNode, a running node, that the server uses. */
+/** The part of KvNode that the server uses. */
 export interface ServedNode {
   readonly service: ServedService;
   metrics(): MetricsSnapshot;

@@ -4,9 +4,9 @@
 // The server counts and limits WebSocket frames and passes them to the node's KvService without decoding their bodies.
 // HTTP handlers use the KeyValue API. The server contains no Raft or storage logic.
 //
-// This directory may import ts/kv, ts/doctor, ts/client and lower layers. An "HTTP backend" wraps the library that
-// serves HTTP and WebSocket, uWebSockets.js or node:http with ws. No other code here imports those libraries. After
-// this file, read websocket/connection.ts (one WebSocket client), http/api.ts (routes) and backends/backend.ts.
+// This directory may import ts/kv, ts/doctor, ts/client and lower layers. Only the HTTP backends import uWebSockets.js,
+// node:http and ws. After this file, read websocket/connection.ts (one WebSocket client), http/api.ts (routes) and
+// backends/backend.ts.
 
 import { createServer, type ServerOpts, type Server as TcpServer } from 'node:net';
 import { type Clock, type Random, systemClock } from '../base/clock.js';
@@ -27,9 +27,10 @@ import { formatHostPort, isLoopback } from '../transport/address.js';
 import type { BackendHandlers, HttpBackend } from './backends/backend.js';
 import { listenError } from './backends/listen-error.js';
 import { type BackendChoice, openBackend } from './backends/open-backend.js';
-import { createServerPools, type ServerPools, sendCapacityOf } from './flow-control.js';
-import { createHandlers, HttpApi } from './http/api.js';
-import { IdempotentWriter } from './http/idempotent-writer.js';
+import type { ServerContext } from './context.js';
+import { createServerPools, sendCapacityOf } from './flow-control.js';
+import { HttpApi } from './http/api.js';
+import { IdempotentWriter, writerSelector } from './http/idempotent-writer.js';
 import { resolveServerLimits, type ServerLimits } from './limits.js';
 import { renderMetrics } from './metrics.js';
 import type { ServedNode } from './node-interface.js';
@@ -81,15 +82,9 @@ export interface ServerOptions {
 /** The client-facing listeners of one node. Call `listen`, then `serve` once the node is open, and finally `close`. */
 export class Server implements AsyncDisposable {
   readonly host: string;
-  readonly #limits: ServerLimits;
-  readonly #pools: ServerPools;
+  readonly #context: ServerContext;
   readonly #hub: ConnectionHub;
   readonly #http: HttpApi;
-  readonly #logger: Logger;
-  readonly #clock: Clock;
-  /** Shows the same time as `#clock`, but its timers keep the process running. */
-  readonly #keepAliveClock: Clock;
-  readonly #random: Random | undefined;
   #backend: HttpBackend | undefined;
   #redis: RedisServer | undefined;
   /** The in-process client that the HTTP handlers use. Set by `serve`. */
@@ -102,15 +97,12 @@ export class Server implements AsyncDisposable {
 
   private constructor(host: string, limits: ServerLimits, logger: Logger, environment?: ServerEnvironment) {
     this.host = host;
-    this.#logger = logger;
-    this.#clock = environment?.clock ?? systemClock({ keepAlive: false });
-    this.#keepAliveClock = environment?.clock ?? systemClock({ keepAlive: true });
-    this.#random = environment?.random;
-    const defer = environment?.defer ?? queueMicrotask;
-    this.#limits = limits;
-    this.#pools = createServerPools(limits, this.#clock);
-    this.#hub = new ConnectionHub(limits, this.#pools, this.#clock, defer, logger);
-    this.#http = new HttpApi(limits, this.#pools, logger, isLoopback(host), this.#keepAliveClock);
+    const clock = environment?.clock ?? systemClock({ keepAlive: false });
+    const keepAliveClock = environment?.clock ?? systemClock({ keepAlive: true });
+    const pools = createServerPools(limits, clock);
+    this.#context = { limits, pools, logger, clock, keepAliveClock, random: environment?.random };
+    this.#hub = new ConnectionHub(this.#context, environment?.defer ?? queueMicrotask);
+    this.#http = new HttpApi(this.#context, isLoopback(host));
   }
 
   /**
@@ -125,7 +117,7 @@ export class Server implements AsyncDisposable {
     const { environment, redis, tls } = options;
     const limits = resolveLimits(options, logger);
     const instance = new Server(host, limits, logger, environment);
-    const requestMemory = instance.#pools.requests;
+    const requestMemory = instance.#context.pools.requests;
     const backend = await (environment?.openBackend ?? openBackend)(
       backendChoice,
       { host, port, tls, limits, requestMemory, webSocketPath: SOCKET_PATH, frameBytesMax: LIMITS.clientFrameBytesMax },
@@ -135,8 +127,7 @@ export class Server implements AsyncDisposable {
     instance.#backend = backend;
     logger.debug('listening for clients', { host, port: backend.port, ...instance.httpBackend });
     try {
-      if (redis !== undefined)
-        await instance.#openRedis(redis, limits, tls, environment?.unixMs, environment?.createTcpServer);
+      if (redis !== undefined) await instance.#openRedis(redis, options);
       return instance;
     } catch (error) {
       await instance.close();
@@ -144,27 +135,10 @@ export class Server implements AsyncDisposable {
     }
   }
 
-  async #openRedis(
-    addresses: RedisAddresses,
-    limits: ServerLimits,
-    tls: TlsContext | undefined,
-    unixMs = () => Date.now(),
-    createTcpServer: (options: ServerOpts) => TcpServer = createServer,
-  ): Promise<void> {
+  async #openRedis(addresses: RedisAddresses, { tls, environment }: ServerOptions): Promise<void> {
     const { RedisServer } = await import('./redis/server.js');
-    const redis = new RedisServer(addresses, {
-      tls,
-      connectionsMax: limits.redisConnectionsMax,
-      memoryBytesMax: limits.redisBytesTotalMax,
-      drainMs: limits.drainMs,
-      handshakeMs: limits.handshakeMs,
-      logger: this.#logger,
-      clock: this.#clock,
-      keepAliveClock: this.#keepAliveClock,
-      random: this.#random,
-      unixMs,
-      createTcpServer,
-    });
+    const { unixMs = () => Date.now(), createTcpServer = createServer } = environment ?? {};
+    const redis = new RedisServer(addresses, { ...this.#context, tls, unixMs, createTcpServer });
     await redis.listen().catch((cause) => {
       throw listenError(addresses.listen.host, addresses.listen.port, cause);
     });
@@ -193,9 +167,10 @@ export class Server implements AsyncDisposable {
   serve(node: ServedNode): void {
     if (this.#kv !== undefined) throw new EraftError('ERAFT_CONFIG', 'this server is already serving a node');
     const { service } = node;
-    const { responses } = this.#pools;
+    const { limits, pools, logger, clock, keepAliveClock, random } = this.#context;
+    const { responses } = pools;
     const openClient = (transport: LocalTransport): KeyValueClient =>
-      new KeyValueClient({ transport, clock: this.#clock, keepAliveClock: this.#keepAliveClock, random: this.#random });
+      new KeyValueClient({ transport, clock, keepAliveClock, random });
     // The HTTP handlers reach the node through this in-process client. The callback tells the node how large a response
     // it may produce now. Its argument 0 is the client's unread response bytes, since this client buffers nothing.
     const kv = openClient(LocalTransport.shared(service, () => sendCapacityOf(responses, 0)));
@@ -207,27 +182,16 @@ export class Server implements AsyncDisposable {
         this.#hub.stats,
         this.#http.stats,
         this.#redis?.stats,
-        usageOf({ ...this.#pools, ...(this.#redis && { redis: this.#redis.memory }) }),
-        this.#logger,
+        usageOf({ ...pools, ...(this.#redis && { redis: this.#redis.memory }) }),
+        logger,
       );
-    const trend = new TrendRecorder(service, this.#clock, this.#logger);
-    this.#trendRecorder = trend;
-    const writer = new IdempotentWriter(service, this.#limits, this.#clock);
-    const { closing } = this.#http;
-    const handlers = createHandlers(
-      service,
-      kv,
-      openClient,
-      writer,
-      this.#clock,
-      closing,
-      () => trend.points,
-      readMetrics,
-    );
+    const trendRecorder = new TrendRecorder(service, clock, logger);
+    this.#trendRecorder = trendRecorder;
+    const selectWriter = writerSelector(kv, new IdempotentWriter(service, limits, clock));
     service.setExtraStatusFields('http', () => ({ httpBackend: this.httpBackend }));
     this.#removeStatus = () => service.setExtraStatusFields('http', () => ({}));
-    this.#http.attach(service, service.access, handlers);
-    this.#hub.attach(service, service.access);
+    this.#http.attach({ service, kv, openClient, selectWriter, clock, trendRecorder, readMetrics });
+    this.#hub.attach(service);
     this.#redis?.attach(service);
     // When a client has consumed responses, resume the key-value reads that were postponed for lack of memory.
     responses.onRelease = () => service.resumeReads();
@@ -287,7 +251,6 @@ function fitToDescriptors(limits: ServerLimits, listenerCount: number, logger: L
 function backendHandlers(hub: ConnectionHub, http: HttpApi): BackendHandlers {
   return {
     onRequest: (request, response) => http.handleRequest(request, response),
-    // Returns the HTTP response that rejects a WebSocket upgrade, or undefined to accept it.
     checkUpgrade: (request) => {
       const rejectionReason = http.checkOrigin(request);
       return rejectionReason === undefined ? hub.checkUpgrade(request) : { status: 403, body: `${rejectionReason}\n` };

@@ -37,7 +37,7 @@ export class TrendRecorder {
     const statuses = await this.#node.nodeStatuses();
     const previous = this.#previousStatuses;
     this.#previousStatuses = statuses;
-    // `vitals` are a node's health measurements. The point takes its timestamp from the vitals of this node.
+    // The point takes its timestamp from the vitals of this node.
     const ownVitals = statuses.find(({ id }) => id === this.#node.nodeId)?.vitals;
     if (ownVitals !== undefined)
       this.points = appendTrendPoints(this.points, [computeTrendPoint(ownVitals.timeMs, previous, statuses)]);

@@ -2,9 +2,8 @@
  * The persistent state for rollback detection: noticing that a node's data directory was replaced by an older copy,
  * which may lack votes or entries that the node has acknowledged.
  *
- * An incarnation is one start of a data directory, with a random id. A directory stores its own incarnations, and those
- * that it has seen of its peers. If a peer remembers an incarnation that this directory lacks, the directory was rolled
- * back. No method blocks on disk I/O.
+ * A directory stores its own incarnations, and those that it has seen of its peers. If a peer remembers an incarnation
+ * that this directory lacks, the directory was rolled back. No method blocks on disk I/O.
  */
 export interface IncarnationStore {
   /** The unique id of the current incarnation, as 16 hex digits. */

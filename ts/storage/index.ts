@@ -1,14 +1,13 @@
 // The WAL, state machine and snapshots of one data directory, as a TypeScript interface to the Rust storage engine.
 //
-// Once per event-loop iteration, the caller submits three kinds of work: encoded log entries (records) to append,
-// committed indexes to apply, and reads. Each append gets a WAL sequence number. `Storage.poll` reports up to which
-// number the WAL is durable, and whether results are ready. This layer does not decide which entries are committed
-// (ts/raft, ts/multiraft), and does not interpret commands, which Rust verifies and applies. It imports only ts/base,
-// and loads the native addon only through native.ts.
+// Once per event-loop iteration, the caller submits three kinds of work: records to append, committed indexes to apply,
+// and reads. Each append gets a WAL sequence number. `Storage.poll` reports up to which number the WAL is durable, and
+// whether results are ready. This layer does not decide which entries are committed (ts/raft, ts/multiraft), and does
+// not interpret commands, which Rust verifies and applies. It imports only ts/base, and loads the native addon only
+// through native.ts.
 //
 // Start with storage.ts, then read log-store.ts, state-machine.ts and snapshot-store.ts.
 
-// Remembers each start (incarnation) of a data directory, to detect that an older copy of the directory was put back.
 export type { IncarnationStore } from './incarnation-store.js';
 export type { LeaseStore } from './lease-store.js';
 export {
@@ -51,16 +50,4 @@ export {
   ResultCursor,
   type TransactionLockInfo,
 } from './state-machine.js';
-export type {
-  DiskFault,
-  DurableLog,
-  GroupRecovery,
-  LogDamage,
-  ReplicaTombstone,
-  SplitChild,
-  Storage,
-  StorageDigest,
-  StorageIdentity,
-  StorageProgress,
-  StorageStats,
-} from './storage.js';
+export type * from './storage.js';

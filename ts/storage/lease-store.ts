@@ -6,8 +6,8 @@ import type { LeaseCheck } from './outcomes.js';
  */
 export interface LeaseStore {
   /**
-   * Returns the time in milliseconds on the *lease clock*, which also runs while the machine is suspended. In stepped
-   * mode it is the time last passed to `Storage.setNow`.
+   * Returns the time in milliseconds on the lease clock. In stepped mode it is the time last passed to
+   * `Storage.setNow`.
    */
   now(): number;
   /**

@@ -22,8 +22,7 @@ export const RECORD_INFO = {
 } as const;
 
 /**
- * The WAL that all Raft groups of a node share. It stores records: encoded log entries with a header and a checksum.
- * Everything that is submitted in one event-loop turn shares one fsync.
+ * The WAL that all Raft groups of a node share. Everything that is submitted in one event-loop turn shares one fsync.
  *
  * Buffers are only borrowed for the duration of a call. No method blocks on disk I/O.
  */
@@ -40,8 +39,8 @@ export interface LogStore {
    * payload with zeros to a multiple of 8 bytes. Returns the end offset of the record.
    *
    * @param kind - A value of `RECORD_KINDS`.
-   * @param time - The log time in milliseconds: the leader's clock as stored in the log, which decides key expiry.
-   * @param firstRevision - The revision of the entry's first command. Revisions number a group's commands in order.
+   * @param time - The log time in milliseconds.
+   * @param firstRevision - The revision of the entry's first command.
    * @param count - The number of commands in the entry.
    */
   sealRecord(

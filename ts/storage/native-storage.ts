@@ -1,7 +1,7 @@
 // Implements `Storage` by binding the native addon's methods to the interfaces that document them (see storage.ts).
 //
 // The addon queues two kinds of output: the *results* of committed commands, and the *responses* to asynchronous
-// operations such as disk reads. A response carries its operation's *tag*, a request id that the caller chose.
+// operations such as disk reads.
 
 import type { EraftError } from '../base/errors.js';
 import type { IncarnationStore } from './incarnation-store.js';
@@ -27,7 +27,7 @@ const PROGRESS_FIELD_COUNT = 13;
  *   `ERAFT_IO` or `ERAFT_CONFIG`.
  */
 export async function openStorage(options: StorageOptions): Promise<Storage> {
-  const callback = new ProgressCallback(options.onProgress);
+  const callback = progressCallback(options.onProgress);
   return awaitNative(async () =>
     bindStorage(await loadAddon().Engine.open(toEngineOptions(options), callback.invoke), callback),
   );
@@ -41,7 +41,7 @@ export async function openStorage(options: StorageOptions): Promise<Storage> {
  * @throws {@link EraftError} `ERAFT_CLOSED` if no open storage has this token.
  */
 export function attachStorage(token: number, onProgress: () => void): Storage {
-  const callback = new ProgressCallback(onProgress);
+  const callback = progressCallback(onProgress);
   return callNative(() => bindStorage(loadAddon().Engine.attach(token, callback.invoke), callback));
 }
 
@@ -54,17 +54,11 @@ export function deleteMemoryDisk(name: string): void {
  * Wraps `onProgress`, which the addon calls when background work has advanced. The wrapper can be disabled, because a
  * call from another thread may arrive after `close`.
  */
-class ProgressCallback {
-  #onProgress: (() => void) | undefined;
-  readonly invoke = (): void => this.#onProgress?.();
-
-  constructor(onProgress: () => void) {
-    this.#onProgress = onProgress;
-  }
-
-  disable(): void {
-    this.#onProgress = undefined;
-  }
+function progressCallback(onProgress: (() => void) | undefined) {
+  const disable = (): void => {
+    onProgress = undefined;
+  };
+  return { invoke: (): void => onProgress?.(), disable };
 }
 
 /** Binds a method of the addon, so that it throws an `EraftError`. */
@@ -84,7 +78,7 @@ function bindAll(engine: Engine): BoundEngine {
   return Object.fromEntries(methods.map(([name, { value }]) => [name, bind(engine, value)])) as unknown as BoundEngine;
 }
 
-function bindStorage(engine: Engine, callback: ProgressCallback): Storage {
+function bindStorage(engine: Engine, callback: { disable(): void }): Storage {
   const native = bindAll(engine);
   let closing: Promise<void> | undefined;
   const storage = {

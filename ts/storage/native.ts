@@ -9,20 +9,7 @@ import { currentTarget, describeLoadFailure } from './load-failure.js';
 type Addon = typeof import('#native');
 /** The Rust storage engine of one open data directory. */
 export type Engine = InstanceType<Addon['Engine']>;
-export type {
-  EngineDamage,
-  EngineDescriptor,
-  EngineDigest,
-  EngineDurable,
-  EngineGroup,
-  EngineIdentity,
-  EngineOptions,
-  EngineSnapshot,
-  EngineSplitChild,
-  EngineStats,
-  EngineTombstone,
-  EngineTxnLock,
-} from '#native';
+export type * from '#native';
 
 /**
  * Returns the native addon, and loads it on the first call.

@@ -1,12 +1,8 @@
-// Operations on whole files and data directories: inspection, restore from a backup, and unsafe recovery (making a new
-// cluster from one node's data after the quorum was lost). The `Inspected*` types describe JSON that the Rust addon
-// builds.
+// Operations on whole files and data directories: inspection, restore from a backup, and unsafe recovery. The
+// `Inspected*` types describe JSON that the Rust addon builds.
 //
-// A *group* is the Raft group of one shard. The *store* is the RocksDB database with the key-value state. Revisions
-// number a group's commands in order: `revision` is the last one used, and `nextRevision` is the lowest that the next
-// entry may use, normally one more. *Log time* is the leader's clock in milliseconds as stored in log entries, which
-// decides key expiry. The *bootstrap id* is a hash of a cluster's name and initial node ids. The *cluster id* is
-// random, and is chosen by the first leader.
+// In them, `revision` is the last one used, and `nextRevision` is the lowest that the next entry may use, normally one
+// more.
 import { EraftError } from '../base/errors.js';
 import { awaitNative, loadAddon } from './native.js';
 import { type StorageOptions, toEngineOptions } from './options.js';
@@ -64,7 +60,7 @@ export interface InspectedSnapshot {
   /** The size of the data chunks before compression. */
   readonly rawBytes: number;
   readonly keys: number;
-  /** The number of client sessions, with which the group detects retried writes. */
+  /** The number of client sessions. */
   readonly sessions: number;
   readonly largestValueBytes: number;
   /** Why this file is not a complete backup. Absent if it is, and for the snapshots inside a data directory. */
@@ -112,7 +108,6 @@ export interface InspectedDataDir {
   readonly kind: 'data';
   readonly bootstrapId: string;
   readonly nodeId: number;
-  /** A random id that distinguishes this directory from others with the same node id. */
   readonly directoryId: string;
   /** True if the node has never voted or acknowledged an entry. */
   readonly uninitialized: boolean;

@@ -13,7 +13,6 @@ const POLL_MICROS_MAX = 10_000;
 /** The minimum size of a WAL segment file. Half a segment must hold the largest log entry, plus 64 KiB for headers. */
 export const SEGMENT_BYTES_MIN = 2 * (LIMITS.entryBytesMax + 64 * KiB);
 
-/** A *record* is an encoded log entry. */
 function defaultTuning(shares: MemoryShares) {
   return {
     /** The size of a WAL segment file: a multiple of 4096, and at least twice the largest record. */
@@ -88,15 +87,9 @@ export interface StorageOptions extends Overrides<StorageTuning> {
    * with `ERAFT_DATA_MISSING`.
    */
   readonly nodeId?: number | undefined;
-  /**
-   * The directory id, which distinguishes this data directory from any other with the same node id, as 16 hex digits.
-   * Used only if the directory is new. Default: random.
-   */
+  /** The directory id, as 16 hex digits. Used only if the directory is new. Default: random. */
   readonly directoryId?: string | undefined;
-  /**
-   * A hash of the cluster's name and initial node ids, as 32 hex digits, like etcd's initial cluster token. Default:
-   * the stored id, or a random one for a new single-node store.
-   */
+  /** The bootstrap id, as 32 hex digits. Default: the stored id, or a random one for a new single-node store. */
   readonly bootstrapId?: string | undefined;
   /**
    * Called when `Storage.poll` has something new to report, at most once until the next `poll`. It does not keep the
@@ -113,9 +106,8 @@ export interface StorageOptions extends Overrides<StorageTuning> {
   /** Whether to fail with `ERAFT_DATA_MISSING` instead of creating a new store. Default: false. */
   readonly mustExist?: boolean | undefined;
   /**
-   * Whether to record a random id for each start (an incarnation), so that peers can detect that the directory was
-   * replaced by an older copy. Needed if the node has or may get peers. Default: true if `repair` is enabled, because
-   * `repair` implies that the node has peers.
+   * Whether to record incarnations. Needed if the node has or may get peers. Default: true if `repair` is enabled,
+   * because `repair` implies that the node has peers.
    */
   readonly trackIncarnations?: boolean | undefined;
   /**

@@ -39,9 +39,9 @@ export type TransactionLockInfo = Readonly<EngineTxnLock>;
  * The key-value state machine of all Raft groups on a node, stored in RocksDB. Each call processes the work of a whole
  * event-loop turn, not a single command.
  *
- * A committed entry passes through three stages. It is *executed* when its results are computed in memory, *applied*
- * when its changes are written to RocksDB, and *flushed* when they are durable there. Data, client sessions and the
- * applied index are written atomically. Entries that a crash undoes are executed again, with the same results.
+ * A committed entry is executed, then applied, and then *flushed*, when its changes are durable in RocksDB. Data,
+ * client sessions and the applied index are written atomically. Entries that a crash undoes are executed again, with
+ * the same results.
  *
  * An asynchronous method takes a `tag`, a request id that the caller chooses. Its response arrives through
  * `Storage.takeResponses` with that tag. ReadBatch, ScanRequest and similar names are FlatBuffers tables in proto/.
@@ -90,8 +90,8 @@ export interface KvStateMachine {
    */
   scan(group: number, tag: number, buffer: Uint8Array, start: number, end: number): void;
   /**
-   * Reads one page of the change log, the group's recent changes from which watches are served, for a ChangeRequest.
-   * The ChangePage arrives through `Storage.takeResponses`, under `tag`.
+   * Reads one page of the change log for a ChangeRequest. The ChangePage arrives through `Storage.takeResponses`, under
+   * `tag`.
    */
   readChanges(group: number, tag: number, request: Uint8Array): void;
   /**
@@ -108,7 +108,7 @@ export interface KvStateMachine {
   findExpired(group: number, tag: number, keysWanted: number): void;
   /**
    * Returns a lower bound on the time at which the next key expires in the executed state, or Infinity if no key has a
-   * TTL. The value is in log time: the leader's clock as stored in log entries.
+   * TTL. The value is in log time.
    */
   nextExpiry(group: number): number;
   /** Returns false only if the group's applied state has no pages of Redis collections. */
@@ -122,8 +122,8 @@ export interface KvStateMachine {
   /** Releases the RocksDB snapshot from which a scan reads its pages. Unknown ids are ignored. */
   closeReadSnapshot(readSnapshotId: number): void;
   /**
-   * Pins the group's applied state as part of a cross-shard snapshot, a point-in-time view of several shards. Reads,
-   * scans and backups that specify `snapshotId` see that state until `closeCrossShardSnapshot`.
+   * Pins the group's applied state as part of a cross-shard snapshot. Reads, scans and backups that specify
+   * `snapshotId` see that state until `closeCrossShardSnapshot`.
    *
    * @returns The transaction locks on the group's keys. Each must be resolved before the group's keys are read.
    */
@@ -145,7 +145,7 @@ export interface KvStateMachine {
   executedIndex(group: number): number;
   /** Returns the last index that was written to the store. */
   appliedIndex(group: number): number;
-  /** Returns the revision of the last applied command. Revisions number a group's commands in order. */
+  /** Returns the revision of the last applied command. */
   revision(group: number): number;
   /**
    * Returns the cluster id in the applied state, as 32 hex digits, if there is one yet. Each call allocates a

@@ -1,6 +1,5 @@
 // The interface through which the higher layers use a data directory: the WAL, state machine and snapshots of all Raft
-// groups on one node. native-storage.ts implements it with the Rust storage engine. The *store* is the RocksDB database
-// that holds the state machine's data.
+// groups on one node. native-storage.ts implements it with the Rust storage engine.
 import type { EraftError } from '../base/errors.js';
 import type { IncarnationStore } from './incarnation-store.js';
 import type { LeaseStore } from './lease-store.js';
@@ -42,8 +41,8 @@ export type DurableLog = Readonly<EngineDurable>;
 
 /**
  * A group that a shard split has created on this node. Its index, term and timestamp are those of the split entry in
- * the parent's log, and its own log starts after that index. Its revisions (the sequence numbers of its commands)
- * continue from `revision`, and `conf` is its encoded Raft membership.
+ * the parent's log, and its own log starts after that index. Its revisions continue from `revision`, and `conf` is its
+ * encoded Raft membership.
  */
 export type SplitChild = Readonly<EngineSplitChild>;
 /**
@@ -77,10 +76,7 @@ export interface StorageProgress {
   queuedBytes: number;
   /** When this counter changes, a group's `KvStateMachine.appliedIndex` may have advanced. */
   applyCount: number;
-  /**
-   * When this counter changes, a group's `KvStateMachine.flushedIndex` (its last applied index that is durable) may
-   * have advanced.
-   */
+  /** When this counter changes, a group's `KvStateMachine.flushedIndex` may have advanced. */
   flushCount: number;
   /** The number of groups that splits have created since startup. When it changes, call `takeSplitChildren`. */
   splitCount: number;
@@ -95,7 +91,6 @@ export interface Storage {
   readonly stateMachine: KvStateMachine;
   readonly snapshots: SnapshotStore;
   readonly leases: LeaseStore;
-  /** Records each start (incarnation) of this data directory, to detect that an older copy was put back. */
   readonly incarnations: IncarnationStore;
   readonly identity: StorageIdentity;
   /** Identifies this storage within the process, so that another thread can pass it to `attachStorage`. */

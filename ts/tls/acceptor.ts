@@ -8,7 +8,7 @@ import type { Clock, Timer } from '../base/clock.js';
 import { type Logger, throttledWarn } from '../base/logger.js';
 import type { TlsCredentials } from './credentials.js';
 import { describeCertificateError } from './error-messages.js';
-import { authenticatedClientName, authenticatedNodeId, checkNodeIdentity } from './identity.js';
+import { authenticatedClientName, authenticatedNodeId, NOT_A_NODE_MESSAGE } from './identity.js';
 import type { ClientCerts } from './options.js';
 import { TLS_REQUIRED_MESSAGE } from './probe.js';
 import { limitTlsRecords } from './record-limits.js';
@@ -156,8 +156,7 @@ export class TlsAcceptor {
       return `the client certificate ${describeCertificateError(String(socket.authorizationError))}`;
     if (this.#options.accepts === 'nodes') {
       if (!hasCertificate) return 'this port is for nodes and requires a node certificate, but none was presented';
-      // `checkNodeIdentity(0, 0)` returns the message for a certificate that names no node.
-      return authenticatedNodeId(socket) === 0 ? `the client certificate ${checkNodeIdentity(0, 0)}` : undefined;
+      return authenticatedNodeId(socket) === 0 ? `the client certificate ${NOT_A_NODE_MESSAGE}` : undefined;
     }
     const isMissing = this.#tls.clientCerts === 'required' && authenticatedClientName(socket) === undefined;
     return isMissing

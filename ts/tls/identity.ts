@@ -15,6 +15,10 @@ const NODE_NAME_PATTERN = /^eraft-node-([1-9]\d{0,9})$/;
 /** The extended key usages serverAuth and clientAuth. A node needs both. */
 const NODE_KEY_USAGE_OIDS = ['1.3.6.1.5.5.7.3.1', '1.3.6.1.5.5.7.3.2'];
 
+/** Follows the words "the certificate". */
+export const NOT_A_NODE_MESSAGE =
+  'is not a node certificate, which needs the common name eraft-node-ID and the usages serverAuth and clientAuth. Create one with eraft cert node';
+
 export function nodeCommonName(id: number): string {
   return `eraft-node-${id}`;
 }
@@ -40,8 +44,7 @@ export function certificateNodeId(certificate: PeerCertificate): number {
  * otherwise a description to follow the words "the certificate".
  */
 export function checkNodeIdentity(actualId: number, expectedId: number): string | undefined {
-  if (actualId === 0)
-    return 'is not a node certificate, which needs the common name eraft-node-ID and the usages serverAuth and clientAuth. Create one with eraft cert node';
+  if (actualId === 0) return NOT_A_NODE_MESSAGE;
   return expectedId === 0 || actualId === expectedId
     ? undefined
     : `is for node ${actualId}, not for node ${expectedId}`;

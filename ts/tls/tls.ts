@@ -53,7 +53,7 @@ export class TlsContext implements TlsCredentialSource {
   #timer: Timer | undefined;
   /** The result of the last poll: the file contents, or the error message if they could not be read. */
   #lastRead: PemTexts | string = '';
-  #reloadError = '';
+  #reloadError: string | undefined;
 
   private constructor(options: AnyTlsOptions, pems: PemTexts, { hasPeers, clock, logger }: TlsDeps) {
     this.options = options;
@@ -81,7 +81,7 @@ export class TlsContext implements TlsCredentialSource {
       optional: this.isOptional,
       clientCerts: this.clientCerts,
       plainConnections: this.plainConnections,
-      ...(this.#reloadError === '' ? {} : { problem: this.#reloadError }),
+      ...(this.#reloadError === undefined ? {} : { problem: this.#reloadError }),
     };
   }
 
@@ -140,23 +140,21 @@ export class TlsContext implements TlsCredentialSource {
     this.#lastRead = current;
     if (!isDeepStrictEqual(current, previous)) return;
     const problem = typeof current === 'string' ? current : await this.#reload(current);
-    if (problem !== '' && problem !== this.#reloadError)
+    if (problem !== undefined && problem !== this.#reloadError)
       this.logger.warn('cannot load the changed TLS files; continuing with the previous ones', { reason: problem });
     this.#reloadError = problem;
   }
 
-  /** Validates and activates new PEM texts. Returns an error message, or '' on success. */
-  async #reload(pems: PemTexts): Promise<string> {
+  /** Validates and activates new PEM texts. Returns an error message, or undefined on success. */
+  async #reload(pems: PemTexts): Promise<string | undefined> {
     const old = this.credentials;
-    if (isDeepStrictEqual(pems, old.pems)) return '';
+    if (isDeepStrictEqual(pems, old.pems)) return undefined;
     try {
       const credentials = credentialsFromPem(this.options, pems, this.#expectedNodeId);
       if (this.#expectedNodeId !== undefined) await verifyWithSelfHandshake(credentials);
       for (const prepare of this.#watchers.values()) prepare?.(credentials);
       this.credentials = credentials;
-      const caRemoved = old.caFingerprints.some(
-        (fingerprint) => !this.credentials.caFingerprints.includes(fingerprint),
-      );
+      const caRemoved = old.caFingerprints.some((fingerprint) => !credentials.caFingerprints.includes(fingerprint));
       for (const watcher of this.#watchers.keys()) watcher(caRemoved);
       const hosts = findDroppedHosts(old.pems.cert, pems.cert).join(', ');
       if (hosts !== '')
@@ -168,6 +166,6 @@ export class TlsContext implements TlsCredentialSource {
       return (error as Error).message;
     }
     this.logger.info('reloaded the TLS files', { event: 'tls-reloaded', name: this.credentials.commonName });
-    return '';
+    return undefined;
   }
 }

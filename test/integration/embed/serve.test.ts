@@ -63,7 +63,7 @@ storeTest('serve() rejects unsafe or invalid options, and a later valid call suc
   await assert.rejects(store.serve({ listen: otherServer.address }), { code: 'ERAFT_PORT_IN_USE' });
   await otherServer.close();
   // A node that has stopped serving has no client address.
-  assert.equal((await other.status()).nodes[0]?.address, '');
+  assert.equal((await other.status()).nodes[0]?.address, undefined);
   await store.serve({ listen: otherServer.address });
   await assert.rejects(store.serve(ANY_PORT), goldenError('serve twice', 'ERAFT_CONFIG'));
   // Closing a store while its `serve` call is pending rejects that call and leaves nothing listening.

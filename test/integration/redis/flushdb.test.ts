@@ -11,7 +11,7 @@ test('FLUSHDB holds back other connections for one bounded deletion at a time, a
     if (limits.push(limit) === 3) throw new EraftError('ERAFT_UNAVAILABLE', 'injected');
     return { count: limit };
   };
-  const { flushdb } = keyspaceCommands({ deleteRange } as never, /* timeSlicer */ undefined as never);
+  const { flushdb } = keyspaceCommands({ store: { deleteRange } } as never);
   const flush = async () => await flushdb.run?.(/* session */ { database: 0 } as never, [Buffer.from('flushdb')]);
   await assert.rejects(flush, { code: 'ERAFT_OUTCOME_UNKNOWN' });
   assert.deepEqual(limits, Array(3).fill(LIMITS.deleteRangeKeysMax));

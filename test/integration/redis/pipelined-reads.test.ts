@@ -43,7 +43,7 @@ redisTest('pipelined reads never go back in time, on one shard or on several', a
 
 test('on a split store, read-only scripts and transactions run one at a time', () => {
   const absent = {} as never;
-  const commands = commandTable(absent, absent, absent, absent, absent, absent, absent, absent, () => []);
+  const commands = commandTable(absent, absent, absent, absent, () => []);
   const dispatcher = new Dispatcher(commands, absent, /* shardCount */ () => 2);
   const parse = (line: string) => dispatcher.lookUp(line.split(' ').map((word) => Buffer.from(word)));
   const orderingOf = (name: string, ...queuedLines: string[]) => {

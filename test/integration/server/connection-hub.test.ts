@@ -19,7 +19,8 @@ import { FakeNode, HELLO, writeFrame } from './fake-node.js';
 function newHub(requestMemory: Pool): ConnectionHub {
   const clock = systemClock({ keepAlive: false });
   const pools = { ...createServerPools(DEFAULT_SERVER_LIMITS, clock), requests: requestMemory };
-  return new ConnectionHub(DEFAULT_SERVER_LIMITS, pools, clock, queueMicrotask, SILENT_LOGGER);
+  const context = { limits: DEFAULT_SERVER_LIMITS, pools, logger: SILENT_LOGGER, clock, keepAliveClock: clock };
+  return new ConnectionHub({ ...context, random: undefined }, queueMicrotask);
 }
 
 test('responses of the same turn share one socket write, and those of the next turn use another', async () => {
@@ -35,7 +36,7 @@ test('responses of the same turn share one socket write, and those of the next t
   };
   const hub = newHub(new Pool(MiB));
   const node = new FakeNode();
-  hub.attach(node, node.access);
+  hub.attach(node);
   const connection = hub.open(socket);
   connection.onFrame(encodeHello(HELLO), /* isBinary */ true);
   // Send write requests with the ids 1 to 4. They wait in `node.pending` until the test responds.
@@ -54,7 +55,7 @@ test('when some clients flood the server, a request from another client is still
   const requestMemory = new Pool(100 * KiB);
   const hub = newHub(requestMemory);
   const node = new FakeNode();
-  hub.attach(node, node.access);
+  hub.attach(node);
   const connect = () => {
     const noop = (): undefined => undefined;
     const socket = { remote: '', bufferedBytes: 0, send: () => true, pause: noop, resume: noop };

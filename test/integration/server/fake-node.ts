@@ -1,7 +1,7 @@
 // A fake node whose responses are controlled by the test. It lets tests run the server without Raft or storage.
 
 import { systemClock } from '../../../ts/base/clock.js';
-import { EraftError } from '../../../ts/base/errors.js';
+import { EraftError, type NodeAddress } from '../../../ts/base/errors.js';
 import { LIMITS } from '../../../ts/base/limits.js';
 import { SILENT_LOGGER } from '../../../ts/base/logger.js';
 import { AccessControl, ALLOW_ALL_POLICY } from '../../../ts/kv/auth/access-control.js';
@@ -11,7 +11,7 @@ import type { MetricsSnapshot } from '../../../ts/kv/status/metrics.js';
 import { decodeHello, encodeError, encodeWelcome, type Hello } from '../../../ts/proto/connection-frames.js';
 import { encodeFrame, FRAME, type FrameHeader, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { INITIAL_SHARD_MAP } from '../../../ts/proto/shard-map.js';
-import type { LeaderInfo, ServedNode, ServedService } from '../../../ts/server/node-interface.js';
+import type { ServedNode, ServedService } from '../../../ts/server/node-interface.js';
 
 export const CLUSTER_ID = '0123456789abcdef0123456789abcdef';
 
@@ -34,7 +34,7 @@ export class FakeNode implements ServedNode, ServedService {
   readonly access = new AccessControl(ALLOW_ALL_POLICY, new AuditLog(SILENT_LOGGER, systemClock({ keepAlive: false })));
   readonly clusterId = CLUSTER_ID;
   readonly nodeId = 7;
-  leader: LeaderInfo = { id: 7, address: '127.0.0.1:2460' };
+  leader: NodeAddress = { id: 7, address: '127.0.0.1:2460' };
   /** The client addresses of all nodes, separated by commas. */
   endpoints = '127.0.0.1:2460,other:1';
   /** The requests that were left for the test to respond to. */
@@ -45,7 +45,7 @@ export class FakeNode implements ServedNode, ServedService {
     compact: () => Promise.reject(new EraftError('ERAFT_IO', 'there is no disk')),
   };
   #onPending: (() => void) | undefined;
-  readonly #listeners = new Set<(leader: LeaderInfo, endpoints: string) => void>();
+  readonly #listeners = new Set<(leader: NodeAddress, endpoints: string) => void>();
 
   get service(): ServedService {
     return this;
@@ -106,12 +106,12 @@ export class FakeNode implements ServedNode, ServedService {
     return false;
   }
 
-  setLeader(leader: LeaderInfo): void {
+  setLeader(leader: NodeAddress): void {
     this.leader = leader;
     for (const listener of this.#listeners) listener(leader, this.endpoints);
   }
 
-  onLeaderChange(listener: (leader: LeaderInfo, endpoints: string) => void): () => void {
+  onLeaderChange(listener: (leader: NodeAddress, endpoints: string) => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
   }

@@ -1,5 +1,5 @@
-// The protocol between the processes that share a data directory: the *owner*, which runs the node, and its clients. It
-// carries the frames of the client protocol and JSON control messages.
+// The protocol between the owner of a shared directory and its clients. It carries the frames of the client protocol
+// and JSON control messages.
 //
 // ```text
 // | length u32 | client frame (its first byte is never 0) |

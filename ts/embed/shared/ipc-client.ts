@@ -4,10 +4,7 @@ import { IpcChannel, type IpcMessage } from './ipc-channel.js';
 
 type FrameRequester = Parameters<FrameService['handle']>[1];
 
-/**
- * A connection to the owner of a shared data directory, which is the process that runs the node. The Store's transport
- * uses it in place of a local node.
- */
+/** A connection to the owner of a shared directory. The Store's transport uses it in place of a local node. */
 export class IpcClient implements FrameService {
   readonly channel: IpcChannel;
   /** Resolves when the connection closes, with true if the owner had sent a control message. */

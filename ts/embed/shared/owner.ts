@@ -1,5 +1,5 @@
-// The owner of a data directory that several processes share. The owner holds the directory's lock and runs the node.
-// It serves the requests of the other processes, its *IPC clients*, and sends them the node's status.
+// The owner of a shared directory. It serves the requests of the other processes, its *IPC clients*, and sends them the
+// node's status.
 import type { Socket } from 'node:net';
 import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
@@ -9,8 +9,6 @@ import { type Caller, OBSERVE } from '../../kv/auth/access-control.js';
 import { framePermissions } from '../../kv/auth/frame-permissions.js';
 import type { KvNode } from '../../kv/kv-node.js';
 import type { Requester } from '../../kv/requester.js';
-import type { KvService } from '../../kv/service.js';
-import type { MetricsSnapshot } from '../../kv/status/metrics.js';
 import { encodeError } from '../../proto/connection-frames.js';
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, readFrameHeader } from '../../proto/frame.js';
 import { IpcChannel, type IpcMessage, type OwnerStatus, type SerializedError } from './ipc-channel.js';
@@ -31,7 +29,7 @@ export class DirectoryOwner {
   readonly #connections = new Set<IpcConnection>();
   /** The latest broadcast: a status, or the node's failure. A new client receives it first. */
   #lastMessage: IpcMessage;
-  /** The current Raft term of the meta group, which stores the cluster's metadata. */
+  /** The current Raft term of the meta group. */
   #term: number;
   #stopListening: (() => Promise<void>) | undefined;
 
@@ -54,7 +52,6 @@ export class DirectoryOwner {
       this.#broadcast({ kind: 'failed', error: serializeError(error) });
     });
     node.service.onLeaderReachability(broadcastStatus);
-    // `whenFormed` calls back once the cluster has bootstrapped and has a cluster id.
     node.service.whenFormed(broadcastStatus);
   }
 
@@ -80,9 +77,7 @@ export class DirectoryOwner {
   }
 
   #accept(socket: Socket): void {
-    const { service } = this.node;
-    const readMetrics = (): MetricsSnapshot => this.node.metrics();
-    const connection = new IpcConnection(socket, service, readMetrics, () => this.#connections.delete(connection));
+    const connection = new IpcConnection(socket, this.node, () => this.#connections.delete(connection));
     if (this.#connections.add(connection).size > CONNECTIONS_MAX) connection.channel.close();
     else connection.sendControl(this.#lastMessage);
   }
@@ -115,15 +110,13 @@ class IpcConnection implements Requester {
   alive = true;
   readonly channel: IpcChannel;
   readonly #socket: Socket;
-  readonly #service: KvService;
-  readonly #readMetrics: () => MetricsSnapshot;
+  readonly #node: KvNode;
   /** The client's identity and permissions. Undefined if authentication failed. */
   readonly #caller: Caller | undefined;
 
-  constructor(socket: Socket, service: KvService, readMetrics: () => MetricsSnapshot, onClosed: () => void) {
+  constructor(socket: Socket, node: KvNode, onClosed: () => void) {
     this.#socket = socket;
-    this.#service = service;
-    this.#readMetrics = readMetrics;
+    this.#node = node;
     this.channel = new IpcChannel(socket, {
       onFrame: (frame) => this.#onFrame(frame),
       onControlMessage: (controlMessage) => this.#onControlMessage(controlMessage),
@@ -134,11 +127,11 @@ class IpcConnection implements Requester {
     });
     socket.on('drain', () => {
       socket.resume();
-      if (this.alive) service.resumeReads();
+      if (this.alive) node.service.resumeReads();
     });
     // IPC clients have no credentials and no remote address, hence the empty `socket`. The socket file's permissions
     // restrict who can connect.
-    const caller = service.access.authenticate({ protocol: 'ipc', socket: {} });
+    const caller = node.service.access.authenticate({ protocol: 'ipc', socket: {} });
     if (EraftError.is(caller)) {
       this.sendControl({ kind: 'failed', error: serializeError(caller) });
       socket.end();
@@ -168,17 +161,15 @@ class IpcConnection implements Requester {
   #onFrame(frame: Uint8Array): void {
     if (!this.alive || this.#caller === undefined) return;
     const { group, request } = readFrameHeader(frame);
-    // `framePermissions` is a function that returns the permissions which a frame requires.
     const rejection = this.#caller.authorize(framePermissions, frame);
-    if (rejection === undefined) this.#service.handle(frame, this);
+    if (rejection === undefined) this.#node.service.handle(frame, this);
     else this.reply(encodeError(rejection, group, request));
   }
 
   #onControlMessage(controlMessage: IpcMessage): void {
     if (controlMessage.kind !== 'getMetrics' || this.#caller === undefined) return;
-    // `OBSERVE` is the permission to read metrics.
     const rejection = this.#caller.authorize(() => [OBSERVE], controlMessage);
-    if (rejection === undefined) this.sendControl({ kind: 'metrics', metrics: this.#readMetrics() });
+    if (rejection === undefined) this.sendControl({ kind: 'metrics', metrics: this.#node.metrics() });
     else this.sendControl({ kind: 'metricsError', error: serializeError(rejection) });
   }
 }

@@ -26,7 +26,7 @@ import { KvNode, type KvNodeOptions } from '../../kv/kv-node.js';
 import type { MetricsSnapshot } from '../../kv/status/metrics.js';
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN } from '../../proto/frame.js';
 import { SEGMENT_BYTES_MIN } from '../../storage/index.js';
-import type { NodeHandle, NodeHandleEvents } from '../node-handle.js';
+import { INITIAL_STATE, type NodeHandle, type NodeHandleEvents } from '../node-handle.js';
 import type { IpcMessage, OwnerStatus, SerializedError } from './ipc-channel.js';
 import { IpcClient } from './ipc-client.js';
 import { DirectoryOwner } from './owner.js';
@@ -56,14 +56,7 @@ export class SharedDirectory implements NodeHandle {
   readonly transport = new LocalTransport(undefined);
   readonly events = new EventEmitter<NodeHandleEvents>();
   /** The owner's latest status. `nodeId` is 0 until the first one arrives. */
-  state: OwnerStatus = {
-    nodeId: 0,
-    clusterId: '',
-    leader: { id: 0, address: undefined },
-    role: 'follower',
-    term: 0,
-    isReady: false,
-  };
+  state: OwnerStatus = { ...INITIAL_STATE, term: 0, isReady: false };
   readonly #options: KvNodeOptions;
   /** How long `metrics` waits for the owner's response. */
   readonly #timeoutMs: number;
@@ -88,8 +81,6 @@ export class SharedDirectory implements NodeHandle {
     this.#options = { ...options, dir: resolve(options.dir) };
     this.#timeoutMs = timeoutMs;
     this.#releaseKeepAlive = options.keepAlive === true ? keepAlive() : undefined;
-    // While this process is an IPC client, it periodically runs an in-memory node, so that V8 has already compiled the
-    // code that a takeover needs.
     this.#stopWarmUp = startWarmUp(this.#options.dir, clock, () => this.#ipcClient !== undefined);
     this.#ownershipLoop = this.#runOwnershipLoop().catch((error: EraftError) => this.#fail(error));
   }

@@ -1,5 +1,5 @@
-// The Unix socket `shared/socket` in a data directory that several processes share. The *owner*, the process that runs
-// the node, listens on it. The socket's parent directory has mode 0700, which excludes other users whatever the umask.
+// The Unix socket `shared/socket` in a shared directory, on which the owner listens. The socket's parent directory has
+// mode 0700, which excludes other users whatever the umask.
 //
 // SAFETY: a new owner deletes the socket file that a dead process has left.
 // Claim:   the socket of a live owner is never deleted by another process.

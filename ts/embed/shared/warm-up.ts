@@ -1,6 +1,6 @@
-// JIT warm-up for a data directory that several processes share. One process runs the node, and the others stand by to
-// take over. Each standby periodically runs an in-memory node for a moment. Otherwise much of a takeover would be spent
-// compiling code that has never run, or that V8 has discarded as unused.
+// JIT warm-up for a shared directory. Each process that is not the owner periodically runs an in-memory node for a
+// moment. Otherwise much of a takeover would be spent compiling code that has never run, or that V8 has discarded as
+// unused.
 import { randomUUID } from 'node:crypto';
 import { join } from 'node:path';
 import type { Clock } from '../../base/clock.js';
@@ -30,8 +30,7 @@ export function startWarmUp(dir: string, clock: Clock, isStandby: () => boolean)
 
 /**
  * Runs one warm-up. Its node keeps all files in an in-memory file system (a *memory disk*), but RocksDB still creates
- * an empty directory on the real disk. That directory is placed in `SOCKET_DIR`, the subdirectory of `dir` that holds
- * the socket through which the processes communicate.
+ * an empty directory on the real disk. That directory is placed in `SOCKET_DIR`.
  */
 export async function warmUp(dir: string): Promise<void> {
   const memoryDiskId = randomUUID();

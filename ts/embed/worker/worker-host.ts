@@ -14,7 +14,7 @@ import { closedError } from '../../client/call.js';
 import { LocalTransport } from '../../client/local-transport.js';
 import type { CachedValue } from '../../kv/reads/value-lookup.js';
 import type { MetricsSnapshot } from '../../kv/status/metrics.js';
-import type { NodeHandleEvents, NodeState } from '../node-handle.js';
+import { INITIAL_STATE, type NodeHandleEvents } from '../node-handle.js';
 import type { HostOptions, NodeHost } from '../node-host.js';
 import { isClustered } from '../options.js';
 import type { ServeOptions, ServerHandle } from '../serve.js';
@@ -35,7 +35,7 @@ export class WorkerHost implements NodeHost {
   readonly transport = new LocalTransport(undefined);
   readonly events = new EventEmitter<NodeHandleEvents>();
   /** The worker sends the actual state before `open` resolves. */
-  state: NodeState = { nodeId: 0, clusterId: '', leader: { id: 0, address: undefined }, role: 'follower' };
+  state = INITIAL_STATE;
   ownsDirectory = false;
   readonly #worker: Worker;
   readonly #slots: Int32Array;

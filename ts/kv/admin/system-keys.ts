@@ -44,18 +44,18 @@ export class SystemKeyClient implements SystemKeys {
   }
 
   /** Applies the commands atomically. Returns false, and changes nothing, if `ifAbsentKey` is given and exists. */
-  async write(commands: readonly SystemCommand[], ifAbsentKey = ''): Promise<boolean> {
+  async write(commands: readonly SystemCommand[], ifAbsentKey?: string): Promise<boolean> {
     return (await this.#write(commands, ifAbsentKey))?.type !== 'conditionsFailed';
   }
 
   async incrementCounter(counter: string): Promise<number> {
-    const result = await this.#write([{ increment: counter }], /* ifAbsentKey */ '');
+    const result = await this.#write([{ increment: counter }]);
     if (result?.type === 'counter') return result.value;
     throw new EraftError('ERAFT_OVERLOADED', `the system key ${counter} could not be incremented. Retry later`);
   }
 
   /** Returns the result of the first command. Plain puts and deletes have none. */
-  async #write(commands: readonly SystemCommand[], ifAbsentKey: string): Promise<CommandResult | undefined> {
+  async #write(commands: readonly SystemCommand[], ifAbsentKey?: string): Promise<CommandResult | undefined> {
     const { status, results } = decodeResultBatch(
       await this.#client.request(encodeSystemWrite(commands, ifAbsentKey), FRAME.writeReply, copyBody),
     );

@@ -65,14 +65,8 @@ function bodyTooLargeError(bytes: number, bytesMax: number): EraftError {
 /** A 408 response that also closes the slow client's connection. */
 function bodyTimeoutError(timeoutMs: number): HttpProblem {
   const message = `the request body did not arrive within ${timeoutMs} ms`;
-  return new HttpProblem(
-    408,
-    'REQUEST_TOO_SLOW',
-    'not-applied',
-    message,
-    /* extraFields */ {},
-    { Connection: 'close' },
-  );
+  const headers = { Connection: 'close' };
+  return new HttpProblem(408, 'REQUEST_TOO_SLOW', 'not-applied', message, /* extraFields */ {}, headers);
 }
 
 /** The error that is thrown to stop the handler of a disconnected client. It is never sent as a response. */

@@ -5,15 +5,12 @@ import { describeNetworkError } from '../../base/network-errors.js';
 export function listenError(host: string, port: number, cause: Error): EraftError {
   const reason = (cause as NodeJS.ErrnoException).code ?? cause.message;
   if (reason === 'EADDRINUSE') {
-    return new EraftError(
-      'ERAFT_PORT_IN_USE',
-      {
-        summary: `cannot listen on ${host}:${port}: the port is in use`,
-        reason: 'another process, possibly another eraft node, is already listening on it',
-        advice: `stop that process (find it with: ss -ltnp 'sport = :${port}'), or use another port; 0 picks a free one`,
-      },
-      { cause },
-    );
+    const inUse = {
+      summary: `cannot listen on ${host}:${port}: the port is in use`,
+      reason: 'another process, possibly another eraft node, is already listening on it',
+      advice: `stop that process (find it with: ss -ltnp 'sport = :${port}'), or use another port; 0 picks a free one`,
+    };
+    return new EraftError('ERAFT_PORT_IN_USE', inUse, { cause });
   }
   const isPrivileged = reason === 'EACCES' && port > 0 && port < 1024;
   const explanation = isPrivileged
@@ -21,9 +18,6 @@ export function listenError(host: string, port: number, cause: Error): EraftErro
     : describeNetworkError(cause);
   const advice =
     reason === 'EMFILE' ? 'raise the limit on open files (ulimit -n)' : 'choose another address to listen on';
-  return new EraftError(
-    'ERAFT_IO',
-    { summary: `cannot listen on ${host}:${port}`, reason: explanation, advice },
-    { cause },
-  );
+  const summary = `cannot listen on ${host}:${port}`;
+  return new EraftError('ERAFT_IO', { summary, reason: explanation, advice }, { cause });
 }

@@ -5,12 +5,11 @@ import { type AddressInfo, createServer as createTcpServer, type Socket } from '
 import type { Duplex } from 'node:stream';
 import { type WebSocket, WebSocketServer } from 'ws';
 import type { Logger } from '../../base/logger.js';
-import type { Pool } from '../../base/pool.js';
 import { encodeTlsRejection } from '../../proto/http-error.js';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
 import { authenticatedClientName } from '../../tls/identity.js';
 import { FrameInbox, INBOX_FULL } from '../flow-control.js';
-import { HEADER_BYTES_MAX, IDLE_SECONDS, type ServerLimits } from '../limits.js';
+import { HEADER_BYTES_MAX, IDLE_SECONDS } from '../limits.js';
 import type { BackendHandlers, BackendOptions, BackendSocket, ConnectionEvents, HttpBackend } from './backend.js';
 import { BodyCollector } from './body.js';
 import { listenError } from './listen-error.js';
@@ -63,7 +62,6 @@ class WsBackend implements HttpBackend {
   readonly kind = 'ws';
   readonly reason: string;
   readonly #options: BackendOptions;
-  readonly #limits: ServerLimits;
   readonly #bodyCollector: BodyCollector;
   readonly #handlers: BackendHandlers;
   /**
@@ -87,7 +85,6 @@ class WsBackend implements HttpBackend {
     const { limits } = options;
     this.reason = reason;
     this.#options = options;
-    this.#limits = limits;
     this.#bodyCollector = new BodyCollector(options.requestMemory, limits.httpRequestMs);
     this.#handlers = handlers;
     this.#http = createServer<typeof IncomingMessage>({
@@ -131,7 +128,7 @@ class WsBackend implements HttpBackend {
     const tlsAcceptor = this.#options.tls?.createAcceptor({
       accepts: 'clients',
       // At most a quarter of the connections may be in the TLS handshake.
-      pendingMax: this.#limits.socketsMax / 4,
+      pendingMax: this.#options.limits.socketsMax / 4,
       onAccepted: (socket) => this.#serveHttp(socket),
       encodeRejection: (reason) => formatRejection({ status: 403, body: encodeTlsRejection(reason) }),
     });
@@ -145,7 +142,7 @@ class WsBackend implements HttpBackend {
 
   /** Counts a new socket against `socketsMax`. At the limit, it replaces the oldest one that has not authenticated. */
   #tryAdmit(socket: Socket): boolean {
-    if (this.#socketCount >= this.#limits.socketsMax && !this.#unauthenticated.closeOldest()) return false;
+    if (this.#socketCount >= this.#options.limits.socketsMax && !this.#unauthenticated.closeOldest()) return false;
     this.#socketCount += 1;
     socket.once('close', () => {
       this.#socketCount -= 1;
@@ -198,7 +195,7 @@ class WsBackend implements HttpBackend {
   #onRequest(request: IncomingMessage, nativeResponse: ServerResponse): void {
     const { socket } = request;
     const { input, pendingResponses, certificate } = this.#httpConnections.get(socket) as HttpConnection;
-    const response = new WsBackendResponse(socket, nativeResponse, this.#limits.httpIdleMs, () => {
+    const response = new WsBackendResponse(socket, nativeResponse, this.#options.limits.httpIdleMs, () => {
       pendingResponses.delete(response);
       input.onResponseFinished();
     });
@@ -235,7 +232,7 @@ class WsBackend implements HttpBackend {
     }
     this.#unauthenticated.delete(request.socket);
     this.#webSocketServer.handleUpgrade(request, socket, firstFrames, (ws) => {
-      const connection = new WsConnection(ws, socket, upgrade, this.#limits, this.#options.requestMemory);
+      const connection = new WsConnection(ws, socket, upgrade, this.#options);
       this.#connections.add(connection);
       ws.once('close', () => this.#connections.delete(connection));
       connection.attach(this.#handlers.onOpen(connection));
@@ -271,11 +268,11 @@ class WsConnection implements BackendSocket {
   #events: ConnectionEvents | undefined;
   #receivedSinceCheck = true;
 
-  constructor(ws: WebSocket, socket: Duplex, request: WsBackendRequest, limits: ServerLimits, memory: Pool) {
+  constructor(ws: WebSocket, socket: Duplex, request: WsBackendRequest, { limits, requestMemory }: BackendOptions) {
     this.#ws = ws;
     this.#socket = socket;
     this.#bufferedBytesMax = limits.bufferedBytesMax;
-    this.#inbox = new FrameInbox(limits.pausedBytesMax, memory, (bytes, isBinary) =>
+    this.#inbox = new FrameInbox(limits.pausedBytesMax, requestMemory, (bytes, isBinary) =>
       this.#events?.onFrame(bytes, isBinary),
     );
     this.remote = request.remote;

@@ -1,32 +1,27 @@
 // The HTTP API, for curl and for languages without a client library. It is specified in docs/reference/http.md.
-// `buildRoutes` maps each path to its handler, and `createHandlers` gives each handler its dependencies.
+// `buildRoutes` maps each path to its handler.
 
 import type { Bytes } from '../../base/bytes.js';
-import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS, MiB } from '../../base/limits.js';
-import type { Logger } from '../../base/logger.js';
 import { Pool } from '../../base/pool.js';
 import { HTTP_CHANNEL } from '../../base/tracing.js';
-import { KeyValueClient } from '../../client/key-value-client.js';
-import type { LocalTransport } from '../../client/local-transport.js';
-import type { TrendPoint } from '../../doctor/trend.js';
-import type { AccessControl, Caller } from '../../kv/auth/access-control.js';
+import type { Caller } from '../../kv/auth/access-control.js';
 import { USERS_REQUEST_BYTES_MAX } from '../../proto/users.js';
 import type { BackendRequest, BackendResponse } from '../backends/backend.js';
+import type { ServerContext } from '../context.js';
 import { parseCredentials } from '../credentials.js';
-import { DrainCounter, type ServerPools } from '../flow-control.js';
+import { DrainCounter } from '../flow-control.js';
 import type { ServerLimits } from '../limits.js';
-import type { NodeView, ServedService } from '../node-interface.js';
+import type { NodeView } from '../node-interface.js';
 import { audited } from './audit.js';
 import { getCollection } from './collection.js';
 import { ConsoleFiles } from './console-files.js';
 import { backupStatus, changeBackup } from './continuous-backup.js';
 import { deleteRange } from './delete-range.js';
 import { listEvents } from './events.js';
-import type { Handler } from './exchange.js';
+import type { Handler, HttpContext } from './exchange.js';
 import { getMany } from './get-many.js';
-import { type IdempotentWriter, parseIdempotencyKey } from './idempotent-writer.js';
 import { deleteKey, getKey, KEY_PATH, KEY_QUERY_PATH, postKey, putKey } from './key.js';
 import { acquireLock, LOCK_VALUE_BYTES_MAX, lockHolder, releaseLock, renewLock } from './lock.js';
 import { changeNodes, listNodes } from './nodes.js';
@@ -34,7 +29,7 @@ import { openApi } from './openapi.js';
 import { checkOrigin } from './origin.js';
 import { badRequest } from './parse.js';
 import { requiredHttpPermissions } from './permissions.js';
-import { health, metricsResponse, ready, status, trend } from './probes.js';
+import { health, metrics, ready, status, trend } from './probes.js';
 import { errorResponse, HttpProblem, type HttpResponse } from './problem.js';
 import { scan, scanPage } from './scan.js';
 import { changeShards, listShards } from './shards.js';
@@ -42,7 +37,6 @@ import { createSnapshot, streamSnapshot } from './snapshot.js';
 import { transact } from './transact.js';
 import { changeUsers, listUsers, whoami } from './users.js';
 import { adaptErrorForEventSource, watch } from './watch.js';
-import { keyValueWriter, type WriterSelector } from './writes.js';
 
 export interface HttpStats {
   requests: number;
@@ -61,11 +55,9 @@ interface ConcurrencyLimit {
   readonly slots: Pool;
 }
 
-type Handlers = ReturnType<typeof createHandlers>;
-
 interface Route {
   /** By HTTP method. */
-  readonly handlers: ReadonlyMap<string, keyof Handlers>;
+  readonly handlers: ReadonlyMap<string, Handler>;
   /** Undefined if the route has no concurrency limit. */
   readonly concurrency: ConcurrencyLimit | undefined;
   /** Zero if the route ignores request bodies. */
@@ -82,42 +74,27 @@ const NO_BODY = new Uint8Array(0);
 const REVOCABLE_PATHS: ReadonlySet<string> = new Set(['/v1/get', '/v1/watch', '/v1/lock/acquire']);
 const METHODS_WITH_BODY: ReadonlySet<string> = new Set(['PUT', 'POST']);
 /** The handlers that honour an Idempotency-Key, and those that only read although their method is POST. */
-const REPEATABLE_HANDLERS: ReadonlySet<keyof Handlers> = new Set([
-  'putKey',
-  'deleteKey',
-  'postKey',
-  'transact',
-  'getMany',
-  'watch',
-]);
+const REPEATABLE_HANDLERS: ReadonlySet<Handler> = new Set([putKey, deleteKey, postKey, transact, getMany, watch]);
 
 export class HttpApi {
   readonly stats: HttpStats = { requests: 0, inFlight: new DrainCounter(), rejected: 0 };
-  readonly #limits: ServerLimits;
-  readonly #pools: ServerPools;
-  readonly #logger: Logger;
+  readonly #server: ServerContext;
   readonly #isLoopbackOnly: boolean;
-  readonly #clock: Clock;
   readonly #routes: ReadonlyMap<string, Route>;
   readonly #consoleFiles = new ConsoleFiles();
-  #attached: { readonly node: NodeView; readonly access: AccessControl; readonly handlers: Handlers } | undefined;
+  #attached: HttpContext | undefined;
   readonly #closing = new AbortController();
-  /** Aborted when the server shuts down. Handlers of endless streams must stop then. */
-  readonly closing: AbortSignal = this.#closing.signal;
 
   /** @param isLoopbackOnly - True if the server listens only on a loopback address. */
-  constructor(limits: ServerLimits, pools: ServerPools, logger: Logger, isLoopbackOnly: boolean, clock: Clock) {
-    this.#limits = limits;
-    this.#pools = pools;
-    this.#logger = logger;
+  constructor(server: ServerContext, isLoopbackOnly: boolean) {
+    this.#server = server;
     this.#isLoopbackOnly = isLoopbackOnly;
-    this.#clock = clock;
-    this.#routes = buildRoutes(limits);
+    this.#routes = buildRoutes(server.limits);
   }
 
   /** Starts serving the API, once the node has recovered its data. Until then, API requests get status 503. */
-  attach(node: NodeView, access: AccessControl, handlers: Handlers): void {
-    this.#attached = { node, access, handlers };
+  attach(context: Omit<HttpContext, 'closing'>): void {
+    this.#attached = { ...context, closing: this.#closing.signal };
   }
 
   /** Handles one request. Never throws, and always sends a response eventually. */
@@ -134,18 +111,18 @@ export class HttpApi {
 
   #hasValidCredentials(request: BackendRequest): boolean {
     const credentials = parseCredentials(request.header('authorization'), request.certificate);
-    return this.#attached?.access.accepts({ protocol: 'http', socket: request, credentials }) === true;
+    return this.#attached?.service.access.accepts({ protocol: 'http', socket: request, credentials }) === true;
   }
 
   /** Returns the reason to reject a request from a web page of another site, or undefined if the request is allowed. */
   checkOrigin(request: Pick<BackendRequest, 'header'>): string | undefined {
-    return checkOrigin(request, this.#isLoopbackOnly, () => this.#attached?.node.status().address ?? '');
+    return checkOrigin(request, this.#isLoopbackOnly, () => this.#attached?.service.status().address ?? '');
   }
 
   /** Rejects new requests, and waits at most `ServerLimits.drainMs` for those in flight. */
   async close(): Promise<void> {
     this.#closing.abort();
-    await this.stats.inFlight.drained(this.#clock, this.#limits.drainMs);
+    await this.stats.inFlight.drained(this.#server.keepAliveClock, this.#server.limits.drainMs);
   }
 
   #respondTraced(request: BackendRequest, response: BackendResponse): Promise<number> {
@@ -174,7 +151,7 @@ export class HttpApi {
       result = errorResponse(error, /* isIdempotent */ request.header('idempotency-key') !== '');
       if (result.status === 429) this.stats.rejected += 1;
       if (result.status === 500 || response.started) {
-        this.#logger.error('HTTP request failed', {
+        this.#server.logger.error('HTTP request failed', {
           path: request.path.startsWith(KEY_PATH) ? KEY_PATH : request.path,
           error,
         });
@@ -187,10 +164,10 @@ export class HttpApi {
     if (result !== undefined && response.started) response.destroy();
     const unsent = response.started || response.aborted ? undefined : result;
     if (unsent !== undefined) {
-      const closeHeader = this.closing.aborted ? { Connection: 'close' } : {};
+      const closeHeader = this.#closing.signal.aborted ? { Connection: 'close' } : {};
       response.send(unsent.status, { ...unsent.headers, ...closeHeader }, unsent.body);
     }
-    const pool = request.isAuthenticated ? this.#pools.responses : this.#pools.anonymousResponses;
+    const pool = request.isAuthenticated ? this.#server.pools.responses : this.#server.pools.anonymousResponses;
     const release = holdUnread(pool, response, unsent?.body.length ?? 0);
     await response.finished();
     release();
@@ -207,22 +184,23 @@ export class HttpApi {
     if (this.#consoleFiles.has(request.path) && isGet(request.method)) return this.#consoleFiles.respond(request);
     const reason = this.checkOrigin(request);
     if (reason !== undefined) throw new HttpProblem(403, 'FORBIDDEN', 'not-applied', reason);
-    if (request.path === '/health' && isGet(request.method)) return health(this.#attached?.node);
+    if (request.path === '/health' && isGet(request.method)) return health(this.#attached?.service);
     const route = this.#findRoute(request.path);
-    const handlerName = route.handlers.get(request.method);
-    if (handlerName === undefined) throw methodNotAllowed(request.method, route);
-    if (this.#attached === undefined || this.closing.aborted) {
+    const handler = route.handlers.get(request.method);
+    if (handler === undefined) throw methodNotAllowed(request.method, route);
+    if (this.#attached === undefined || this.#closing.signal.aborted) {
       const state =
         this.#attached === undefined ? 'this node is still recovering its data' : 'the server is shutting down';
       throw new EraftError('ERAFT_UNAVAILABLE', `${state}; retry later or on another node`);
     }
-    const { node, access, handlers } = this.#attached;
+    const context = this.#attached;
+    const { service: node } = context;
     if (request.path === '/ready') return ready(node); // readiness checks need no authentication
     // If the credentials are revoked during the request, a read or watch is aborted. A write still gets its response.
     const onRevoked =
       isGet(request.method) || REVOCABLE_PATHS.has(request.path) ? () => response.destroy() : () => undefined;
     const credentials = parseCredentials(request.header('authorization'), request.certificate);
-    const caller = access.authenticate({ protocol: 'http', socket: request, credentials, onRevoked });
+    const caller = node.access.authenticate({ protocol: 'http', socket: request, credentials, onRevoked });
     if (EraftError.is(caller)) throw caller;
     request.isAuthenticated = true;
     let heldBytes = 0;
@@ -232,7 +210,7 @@ export class HttpApi {
       const body =
         bodyBytesMax > 0 && METHODS_WITH_BODY.has(request.method) ? await request.body(bodyBytesMax) : NO_BODY;
       // The backend has counted the body only while it arrived.
-      if (body.length > 0 && !this.#pools.requests.tryTake(body.length, caller))
+      if (body.length > 0 && !this.#server.pools.requests.tryTake(body.length, caller))
         throw new EraftError('ERAFT_OVERLOADED', 'the memory for requests in flight is used up; retry later');
       heldBytes = body.length;
       // Checks the permissions that the request requires, and charges its size to the user's quota.
@@ -242,27 +220,19 @@ export class HttpApi {
         request.path.length + request.query.length + body.length,
       );
       if (rejection !== undefined) throw rejection;
-      rejectUnsupportedIdempotencyKey(request, handlerName);
+      rejectUnsupportedIdempotencyKey(request, handler);
       const writeChunk = (chunk: string | Uint8Array) => this.#writeChunk(response, caller, chunk);
       const result = await withConcurrencyLimit(concurrency, caller, (isBusy) => {
         const rejectIfBusyAndLeaderless = (key: Bytes): void => {
           if (isBusy && (node.isShardLeaderless(key) || waitsForMetaLeader(request, node)))
             throw new EraftError('ERAFT_OVERLOADED', LEADERLESS);
         };
-        return handlers[handlerName]({
-          request,
-          body,
-          response,
-          caller,
-          signal,
-          writeChunk,
-          rejectIfBusyAndLeaderless,
-        });
+        return handler({ request, body, response, caller, signal, writeChunk, rejectIfBusyAndLeaderless }, context);
       });
       caller.recordBytesSent(result?.body.length ?? 0);
       return result;
     } finally {
-      this.#pools.requests.adjust(-heldBytes, caller);
+      this.#server.pools.requests.adjust(-heldBytes, caller);
       caller.close();
     }
   }
@@ -270,7 +240,7 @@ export class HttpApi {
   async #writeChunk(response: BackendResponse, caller: Caller, chunk: string | Uint8Array): Promise<void> {
     caller.recordBytesSent(chunk.length);
     if (response.write(chunk)) return;
-    const release = holdUnread(this.#pools.responses, response, chunk.length);
+    const release = holdUnread(this.#server.pools.responses, response, chunk.length);
     await response.drained();
     release();
   }
@@ -279,12 +249,8 @@ export class HttpApi {
     // `/v1/kv/{key}` (KEY_PATH) shares the route of `/v1/kv` (KEY_QUERY_PATH), which takes the key from the query.
     const route = this.#routes.get(path.startsWith(KEY_PATH) ? KEY_QUERY_PATH : path);
     if (route !== undefined) return route;
-    throw new HttpProblem(
-      404,
-      'PATH_NOT_FOUND',
-      'not-applied',
-      'no such path; see docs/reference/http.md for the available ones',
-    );
+    const message = 'no such path; see docs/reference/http.md for the available ones';
+    throw new HttpProblem(404, 'PATH_NOT_FOUND', 'not-applied', message);
   }
 }
 
@@ -305,97 +271,42 @@ export function buildRoutes({ httpRequestsMax, httpDownloadsMax }: ServerLimits)
   // Waiters have their own limit, so that they leave the slots of `requests` to renewals and releases. They still count
   // towards their user's connection quota, and can block that user's renewals by filling it.
   const lockWaiters = limit(httpRequestsMax, 'requests are waiting for locks');
-  const route = (handlers: Record<string, keyof Handlers>, concurrency?: ConcurrencyLimit, bodyBytesMax = 0): Route => {
+  const route = (handlers: Record<string, Handler>, concurrency?: ConcurrencyLimit, bodyBytesMax = 0): Route => {
     const byMethod = new Map(Object.entries(handlers));
     const get = byMethod.get('GET');
     if (get !== undefined && !byMethod.has('HEAD')) byMethod.set('HEAD', get);
     return { handlers: byMethod, concurrency, bodyBytesMax };
   };
-  const key = { GET: 'getKey', PUT: 'putKey', DELETE: 'deleteKey', POST: 'postKey' } as const;
+  const key = { GET: getKey, PUT: putKey, DELETE: deleteKey, POST: postKey };
+  const users = { GET: listUsers, POST: audited('users', changeUsers) };
+  const snapshot = { GET: audited('backup', streamSnapshot), POST: audited('snapshot', createSnapshot) };
   return new Map([
     [KEY_QUERY_PATH, route(key, requests, LIMITS.valueBytesMax)],
-    ['/v1/transact', route({ POST: 'transact' }, requests, JSON_BODY_BYTES_MAX)],
-    ['/v1/users', route({ GET: 'listUsers', POST: 'changeUsers' }, userRequests, USERS_REQUEST_BYTES_MAX)],
-    ['/v1/whoami', route({ GET: 'whoami' })],
-    ['/v1/scan', route({ GET: 'scan' }, downloads)],
-    ['/v1/scan/page', route({ GET: 'scanPage' }, downloads)],
-    ['/v1/collection', route({ GET: 'getCollection' }, downloads)],
-    ['/v1/get', route({ POST: 'getMany' }, requests, JSON_BODY_BYTES_MAX)],
-    ['/v1/range', route({ DELETE: 'deleteRange' }, requests)],
-    ['/v1/lock', route({ GET: 'lockHolder' }, requests)],
-    ['/v1/lock/acquire', route({ POST: 'acquireLock' }, lockWaiters, LOCK_VALUE_BYTES_MAX)],
-    ['/v1/lock/renew', route({ POST: 'renewLock' }, requests)],
-    ['/v1/lock/release', route({ POST: 'releaseLock' }, requests)],
-    ['/v1/watch', route({ GET: 'watch', POST: 'watch' }, watches, LIMITS.valueBytesMax)],
-    ['/v1/snapshot', route({ GET: 'backup', POST: 'snapshot' }, downloads)],
-    ['/v1/cluster/backup', route({ GET: 'backupStatus', POST: 'changeBackup' }, requests)],
-    ['/v1/cluster/nodes', route({ GET: 'listNodes', POST: 'changeNodes' }, requests)],
-    ['/v1/cluster/shards', route({ GET: 'listShards', POST: 'changeShards' }, requests)],
-    // The recent metric samples that the web console charts.
-    ['/v1/trend', route({ GET: 'trend' }, requests)],
-    ['/v1/events', route({ GET: 'listEvents' }, requests)],
-    ['/v1/status', route({ GET: 'status' })],
-    ['/v1/openapi.json', route({ GET: 'openApi' }, requests)],
-    ['/health', route({ GET: 'health' })],
-    ['/ready', route({ GET: 'ready' })],
-    ['/metrics', route({ GET: 'metrics' })],
+    ['/v1/transact', route({ POST: transact }, requests, JSON_BODY_BYTES_MAX)],
+    ['/v1/users', route(users, userRequests, USERS_REQUEST_BYTES_MAX)],
+    ['/v1/whoami', route({ GET: whoami })],
+    ['/v1/scan', route({ GET: scan }, downloads)],
+    ['/v1/scan/page', route({ GET: scanPage }, downloads)],
+    ['/v1/collection', route({ GET: getCollection }, downloads)],
+    ['/v1/get', route({ POST: getMany }, requests, JSON_BODY_BYTES_MAX)],
+    ['/v1/range', route({ DELETE: deleteRange }, requests)],
+    ['/v1/lock', route({ GET: lockHolder }, requests)],
+    ['/v1/lock/acquire', route({ POST: acquireLock }, lockWaiters, LOCK_VALUE_BYTES_MAX)],
+    ['/v1/lock/renew', route({ POST: renewLock }, requests)],
+    ['/v1/lock/release', route({ POST: releaseLock }, requests)],
+    ['/v1/watch', route({ GET: watch, POST: watch }, watches, LIMITS.valueBytesMax)],
+    ['/v1/snapshot', route(snapshot, downloads)],
+    ['/v1/cluster/backup', route({ GET: backupStatus, POST: audited('backup', changeBackup) }, requests)],
+    ['/v1/cluster/nodes', route({ GET: listNodes, POST: audited('nodes', changeNodes) }, requests)],
+    ['/v1/cluster/shards', route({ GET: listShards, POST: audited('shards', changeShards) }, requests)],
+    ['/v1/trend', route({ GET: trend }, requests)],
+    ['/v1/events', route({ GET: listEvents }, requests)],
+    ['/v1/status', route({ GET: status })],
+    ['/v1/openapi.json', route({ GET: openApi }, requests)],
+    ['/health', route({ GET: (_, { service }) => health(service) })],
+    ['/ready', route({ GET: (_, { service }) => ready(service) })],
+    ['/metrics', route({ GET: metrics })],
   ]);
-}
-
-/** `kv` is an in-process client of `service`, and `openClient` opens another one. */
-export function createHandlers(
-  service: ServedService,
-  kv: KeyValueClient,
-  openClient: (transport: LocalTransport) => KeyValueClient,
-  idempotentWriter: IdempotentWriter,
-  clock: Clock,
-  closing: AbortSignal,
-  trendPoints: () => readonly TrendPoint[],
-  readMetrics: () => string,
-) {
-  const plainWriter = keyValueWriter(kv);
-  const selectWriter: WriterSelector = ({ request, caller }) => {
-    const key = parseIdempotencyKey(request.header('idempotency-key'));
-    if (key === undefined) return plainWriter;
-    const idempotent = { user: caller.name, key, endpoint: `${request.method} ${request.path}` };
-    return (write, { timeoutMs, signal }) => idempotentWriter.write(idempotent, write, timeoutMs, signal);
-  };
-  const { locks } = KeyValueClient.extensionOf(kv);
-  return {
-    getKey: (exchange) => getKey(exchange, kv),
-    putKey: (exchange) => putKey(exchange, selectWriter),
-    deleteKey: (exchange) => deleteKey(exchange, selectWriter),
-    postKey: (exchange) => postKey(exchange, kv, selectWriter),
-    transact: (exchange) => transact(exchange, selectWriter),
-    scan: (exchange) => scan(exchange, kv),
-    watch: (exchange) => watch(exchange, kv, service, clock, closing),
-    scanPage: (exchange) => scanPage(exchange, kv),
-    getCollection: (exchange) => getCollection(exchange, kv),
-    getMany: (exchange) => getMany(exchange, kv),
-    deleteRange: (exchange) => deleteRange(exchange, kv),
-    lockHolder: (exchange) => lockHolder(exchange, kv),
-    acquireLock: (exchange) => acquireLock(exchange, locks, closing),
-    renewLock: (exchange) => renewLock(exchange, locks),
-    releaseLock: (exchange) => releaseLock(exchange, locks),
-    openApi,
-    whoami,
-    listUsers: (exchange) => listUsers(exchange, kv.users),
-    changeUsers: audited('users', (exchange) => changeUsers(exchange, service, openClient)),
-    backup: audited('backup', (exchange) => streamSnapshot(exchange, kv, (wait) => service.backup(wait), clock)),
-    snapshot: audited('snapshot', (exchange) => createSnapshot(exchange, service.snapshots)),
-    backupStatus: (exchange) => backupStatus(exchange, kv.cluster),
-    changeBackup: audited('backup', (exchange) => changeBackup(exchange, kv.cluster)),
-    listNodes: (exchange) => listNodes(exchange, kv.cluster),
-    changeNodes: audited('nodes', (exchange) => changeNodes(exchange, kv.cluster)),
-    listShards: (exchange) => listShards(exchange, kv.cluster),
-    changeShards: audited('shards', (exchange) => changeShards(exchange, kv.cluster)),
-    trend: (exchange) => trend(exchange, trendPoints()),
-    listEvents: (exchange) => listEvents(exchange, service.eventLog),
-    status: (exchange) => status(exchange, service),
-    health: () => health(service),
-    ready: () => ready(service),
-    metrics: () => metricsResponse(readMetrics()),
-  } satisfies Record<string, Handler>;
 }
 
 /**
@@ -430,8 +341,8 @@ function holdUnread(pool: Pool, response: BackendResponse, bytes: number): () =>
 }
 
 /** A write must not ignore the header, because its sender relies on a retry being safe. A read may. */
-function rejectUnsupportedIdempotencyKey(request: BackendRequest, handlerName: keyof Handlers): void {
-  if (isGet(request.method) || REPEATABLE_HANDLERS.has(handlerName) || request.header('idempotency-key') === '') return;
+function rejectUnsupportedIdempotencyKey(request: BackendRequest, handler: Handler): void {
+  if (isGet(request.method) || REPEATABLE_HANDLERS.has(handler) || request.header('idempotency-key') === '') return;
   throw badRequest(`${request.method} ${request.path} does not support Idempotency-Key; remove that header`);
 }
 

@@ -38,10 +38,10 @@ const VALUE_LENGTH_MAX = 256;
  *   becomes `<actionName>.<op>`.
  */
 export function audited(actionName: string, handler: Handler): Handler {
-  return async (exchange) => {
+  return async (exchange, context) => {
     const logOutcome = exchange.caller.beginAudit(auditActionOf(actionName, exchange));
     try {
-      const response = await handler(exchange);
+      const response = await handler(exchange, context);
       logOutcome('ok');
       return response;
     } catch (error) {

@@ -3,15 +3,14 @@ import { toJsonBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { readLength, readPage } from '../../client/collections/elements.js';
 import { querySource } from '../../client/collections/query.js';
-import type { KeyValue } from '../../client/key-value.js';
-import { type Exchange, parseReadOptions, READ_PARAMETERS } from './exchange.js';
+import { type Exchange, type HttpContext, parseReadOptions, READ_PARAMETERS } from './exchange.js';
 import { badRequest, Query } from './parse.js';
 import { HttpProblem, type HttpResponse, jsonResponse } from './problem.js';
 import { PAGE_LIMIT } from './scan.js';
 
 export const ELEMENT_CURSOR_PATTERN = /^[0-9]{1,20}(-[0-9]{1,20})?$/;
 
-export async function getCollection(exchange: Exchange, kv: KeyValue): Promise<HttpResponse> {
+export async function getCollection(exchange: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const query = new Query(exchange.request.query, ['key', 'cursor', 'limit', ...READ_PARAMETERS]);
   const [key, cursor] = [query.required('key'), query.text('cursor')];
   if (cursor !== undefined && !ELEMENT_CURSOR_PATTERN.test(cursor))

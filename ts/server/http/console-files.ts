@@ -1,5 +1,5 @@
-// Serves the static files of the web console, the node's browser interface. They contain no user data and are needed to
-// sign in, so they require no authentication.
+// Serves the static files of the web console. They contain no user data and are needed to sign in, so they require no
+// authentication.
 import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';

@@ -1,24 +1,24 @@
 // /v1/cluster/backup: configures continuous backup, and reports its state.
-import type { Cluster } from '../../client/admin/cluster.js';
 import { BACKUP_PERIOD_MS_MIN, type BackupOptions, isBackupTargetText } from '../../proto/continuous-backup.js';
-import { type Exchange, requestTimeoutMs } from './exchange.js';
+import { type Exchange, type HttpContext, requestTimeoutMs } from './exchange.js';
 import { badRequest, Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 
 const ENABLE_PARAMETERS = ['target', 'fullEveryMs', 'retentionMs'];
 
-export async function backupStatus({ request, signal }: Exchange, cluster: Cluster): Promise<HttpResponse> {
+export async function backupStatus({ request, signal }: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const timeoutMs = requestTimeoutMs(new Query(request.query, ['timeout']));
-  return jsonResponse(200, await cluster.backupStatus({ timeoutMs, signal }));
+  return jsonResponse(200, await kv.cluster.backupStatus({ timeoutMs, signal }));
 }
 
-export async function changeBackup({ request, signal }: Exchange, cluster: Cluster): Promise<HttpResponse> {
+export async function changeBackup({ request, signal }: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const query = new Query(request.query, ['op', ...ENABLE_PARAMETERS, 'timeout']);
   const op = query.text('op');
   if (op !== 'enable' && op !== 'disable') throw badRequest('op must be enable or disable');
   const given = ENABLE_PARAMETERS.find((name) => query.text(name) !== undefined);
   if (op === 'disable' && given !== undefined) throw badRequest(`parameter ${given} is allowed only with op=enable`);
-  await cluster.setBackup(op === 'enable' ? parseOptions(query) : null, { timeoutMs: requestTimeoutMs(query), signal });
+  const options = op === 'enable' ? parseOptions(query) : null;
+  await kv.cluster.setBackup(options, { timeoutMs: requestTimeoutMs(query), signal });
   return jsonResponse(200, { ok: true });
 }
 

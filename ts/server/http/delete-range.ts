@@ -1,15 +1,15 @@
 // DELETE /v1/range: deletes the keys in a range.
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
-import type { KeyValue, RangeOptions } from '../../client/key-value.js';
+import type { RangeOptions } from '../../client/key-value.js';
 import { BOUNDS, resolveRange } from '../../client/range.js';
 import { KEY_WORK } from '../../kv/auth/quota.js';
 import { rangeDeletionEvent } from '../../kv/events/event.js';
-import { type Exchange, explicitTimeoutMs, rejectConditionHeaders } from './exchange.js';
+import { type Exchange, explicitTimeoutMs, type HttpContext, rejectConditionHeaders } from './exchange.js';
 import { badRequest, Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 
-export async function deleteRange(exchange: Exchange, kv: KeyValue): Promise<HttpResponse> {
+export async function deleteRange(exchange: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const { request, signal } = exchange;
   const query = new Query(request.query, [...BOUNDS, 'all', 'limit', 'reverse', 'timeout']);
   rejectConditionHeaders(request);

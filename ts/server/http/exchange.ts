@@ -1,10 +1,16 @@
 // The exchange that each HTTP handler receives, and helpers that they share.
 import type { Bytes } from '../../base/bytes.js';
+import type { Clock } from '../../base/clock.js';
 import type { ReadOptions } from '../../client/key-value.js';
+import type { KeyValueClient } from '../../client/key-value-client.js';
+import type { LocalTransport } from '../../client/local-transport.js';
 import type { Caller } from '../../kv/auth/access-control.js';
 import type { BackendRequest, BackendResponse, ResponseHeaders } from '../backends/backend.js';
+import type { ServedService } from '../node-interface.js';
+import type { TrendRecorder } from '../trend-recorder.js';
 import { badRequest, type Query } from './parse.js';
 import type { HttpResponse } from './problem.js';
+import type { Writer } from './writes.js';
 
 export const DEFAULT_TIMEOUT_MS = 5_000;
 export const HTTP_TIMEOUT_MS_MAX = 60_000;
@@ -29,8 +35,23 @@ export interface Exchange {
   rejectIfBusyAndLeaderless(key: Bytes): void;
 }
 
+/** What the handlers of all requests share. */
+export interface HttpContext {
+  readonly service: ServedService;
+  /** An in-process client of `service`. `openClient` opens another one. */
+  readonly kv: KeyValueClient;
+  readonly openClient: (transport: LocalTransport) => KeyValueClient;
+  /** Returns the writer for a request. @throws ERAFT_BAD_REQUEST if its Idempotency-Key is malformed. */
+  readonly selectWriter: (exchange: Exchange) => Writer;
+  readonly clock: Clock;
+  /** Aborted when the server shuts down. Handlers of endless streams must stop then. */
+  readonly closing: AbortSignal;
+  readonly trendRecorder: TrendRecorder;
+  readonly readMetrics: () => string;
+}
+
 /** Returns the response to send, or undefined if the handler has sent it itself. */
-export type Handler = (exchange: Exchange) => Promise<HttpResponse | undefined> | HttpResponse;
+export type Handler = (exchange: Exchange, context: HttpContext) => Promise<HttpResponse | undefined> | HttpResponse;
 
 /** Returns the `timeout` query parameter of a request with several steps, each of which otherwise has the default. */
 export function explicitTimeoutMs(query: Query): number | undefined {

@@ -1,12 +1,11 @@
 // POST /v1/get: reads several keys at one point in time.
 import { LIMITS } from '../../base/limits.js';
-import type { KeyValue } from '../../client/key-value.js';
-import { type Exchange, parseReadOptions, READ_PARAMETERS } from './exchange.js';
+import { type Exchange, type HttpContext, parseReadOptions, READ_PARAMETERS } from './exchange.js';
 import { badRequest, parseJson, parseObject, Query, requireJsonBytes } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 import { jsonEntry } from './writes.js';
 
-export async function getMany(exchange: Exchange, kv: KeyValue): Promise<HttpResponse> {
+export async function getMany(exchange: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const options = parseReadOptions(new Query(exchange.request.query, READ_PARAMETERS), exchange.signal);
   const keys = parseKeys(exchange.body);
   for (const key of keys) exchange.rejectIfBusyAndLeaderless(key);

@@ -15,7 +15,7 @@ import type { Bytes } from '../../base/bytes.js';
 import { type Clock, systemClock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { abortError } from '../../client/call.js';
-import type { Condition } from '../../client/key-value.js';
+import type { Condition, KeyValue } from '../../client/key-value.js';
 import { errorOf, operationResultsOf } from '../../client/writes/call.js';
 import { conditionCommand, operationCommand } from '../../client/writes/transact-commands.js';
 import { requestAsClient, retryLeaderChanges } from '../../kv/internal-client.js';
@@ -25,9 +25,10 @@ import { BATCH_STATUS, type CommandResult, decodeResultBatch, rejectionOf } from
 import type { ShardMap } from '../../proto/shard-map.js';
 import type { ServerLimits } from '../limits.js';
 import type { NodeFrameHandler } from '../node-interface.js';
+import type { HttpContext } from './exchange.js';
 import { badRequest } from './parse.js';
 import { HttpProblem } from './problem.js';
-import type { FailedCondition, HttpWrite, HttpWriteResult } from './writes.js';
+import { type FailedCondition, type HttpWrite, type HttpWriteResult, keyValueWriter } from './writes.js';
 
 const HASH_BYTES = 16;
 const EMPTY = new Uint8Array(0);
@@ -45,6 +46,17 @@ export function parseIdempotencyKey(header: string): string | undefined {
   if (!IDEMPOTENCY_KEY_PATTERN.test(header))
     throw badRequest('Idempotency-Key must be 1 to 255 printable ASCII characters, optionally in quotes; use a UUID');
   return header.startsWith('"') ? JSON.parse(header) : header;
+}
+
+/** Selects `idempotentWriter` for a request with an Idempotency-Key, and otherwise writes through `kv`. */
+export function writerSelector(kv: KeyValue, idempotentWriter: IdempotentWriter): HttpContext['selectWriter'] {
+  const plainWriter = keyValueWriter(kv);
+  return ({ request, caller }) => {
+    const key = parseIdempotencyKey(request.header('idempotency-key'));
+    if (key === undefined) return plainWriter;
+    const idempotent = { user: caller.name, key, endpoint: `${request.method} ${request.path}` };
+    return (write, { timeoutMs, signal }) => idempotentWriter.write(idempotent, write, timeoutMs, signal);
+  };
 }
 
 export interface IdempotentRequest {

@@ -185,7 +185,7 @@ function problemSchema(): JsonSchema {
     { code: STRING, message: STRING, retryable: BOOLEAN, outcome },
     {
       failed: list(object({ index: integer(), current: nullable(ref('Entry')) })),
-      leader: object({ id: integer(), address: STRING }),
+      leader: object({ id: integer() }, { address: STRING }),
       bytes: integer(),
       bytesMax: integer(),
       deletedCount: integer(),

@@ -3,10 +3,10 @@
 // encoded.
 import { toLatin1 } from '../../base/bytes.js';
 import type { KeyCondition, KeyValue, Operation } from '../../client/key-value.js';
-import { type Exchange, parseReadOptions, READ_PARAMETERS, requestTimeoutMs } from './exchange.js';
+import { type Exchange, type HttpContext, parseReadOptions, READ_PARAMETERS, requestTimeoutMs } from './exchange.js';
 import { badRequest, parseEtagRevision, percentDecode, Query, requireIntegerInRange } from './parse.js';
 import { HttpProblem, type HttpResponse, jsonResponse } from './problem.js';
-import { chargeAppends, conditionFailed, type HttpWrite, type WriterSelector } from './writes.js';
+import { chargeAppends, conditionFailed, type HttpWrite } from './writes.js';
 
 export const KEY_PATH = '/v1/kv/';
 export const KEY_QUERY_PATH = '/v1/kv';
@@ -34,11 +34,10 @@ function parseKeyAndQuery(exchange: Exchange, allowedParameters: readonly string
   return { key, query };
 }
 
-export async function getKey(exchange: Exchange, kv: KeyValue): Promise<HttpResponse> {
+export async function getKey(exchange: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const { request, signal } = exchange;
   const { key, query } = parseKeyAndQuery(exchange, READ_PARAMETERS);
   const entry = await kv.getEntry(key, parseReadOptions(query, signal));
-  // An error's outcome says whether a write was applied, so a read has none.
   if (entry === undefined) throw new HttpProblem(404, 'KEY_NOT_FOUND', /* outcome */ null, 'key not found');
   const ttlHeader = entry.ttlMs === undefined ? {} : { 'Eraft-TTL-Ms': String(entry.ttlMs) };
   const headers = { ETag: `"${entry.revision}"`, ...ttlHeader, ...OPAQUE_CONTENT_HEADERS };
@@ -47,23 +46,23 @@ export async function getKey(exchange: Exchange, kv: KeyValue): Promise<HttpResp
   return { status: 200, headers, body: entry.value };
 }
 
-export async function putKey(exchange: Exchange, selectWriter: WriterSelector): Promise<HttpResponse> {
+export async function putKey(exchange: Exchange, context: HttpContext): Promise<HttpResponse> {
   const { key, query } = parseKeyAndQuery(exchange, ['ttlMs', 'keepTtl', 'timeout']);
   const operations = [{ put: key, value: exchange.body, ttlMs: parseTtl(query), keepTtl: query.flag('keepTtl') }];
-  return write(exchange, selectWriter, query, { operations, when: parseConditions(exchange, key) });
+  return write(exchange, context, query, { operations, when: parseConditions(exchange, key) });
 }
 
-export async function deleteKey(exchange: Exchange, selectWriter: WriterSelector): Promise<HttpResponse> {
+export async function deleteKey(exchange: Exchange, context: HttpContext): Promise<HttpResponse> {
   const { key, query } = parseKeyAndQuery(exchange, ['timeout']);
-  return write(exchange, selectWriter, query, { operations: [{ delete: key }], when: parseConditions(exchange, key) });
+  return write(exchange, context, query, { operations: [{ delete: key }], when: parseConditions(exchange, key) });
 }
 
-export async function postKey(exchange: Exchange, kv: KeyValue, selectWriter: WriterSelector): Promise<HttpResponse> {
+export async function postKey(exchange: Exchange, context: HttpContext): Promise<HttpResponse> {
   const { key, query } = parseKeyAndQuery(exchange, ['op', 'ttlMs', 'timeout']);
   if (parseConditions(exchange, key).length > 0)
     throw badRequest('If-Match and If-None-Match are supported only with GET, PUT and DELETE');
-  if (query.text('op') === 'touch') return touch(exchange, kv, query, key);
-  return write(exchange, selectWriter, query, { operations: [parseOperation(query, key, exchange.body)], when: [] });
+  if (query.text('op') === 'touch') return touch(exchange, context.kv, query, key);
+  return write(exchange, context, query, { operations: [parseOperation(query, key, exchange.body)], when: [] });
 }
 
 /** Sets or clears a key's TTL. That is safe to repeat, so it needs no Idempotency-Key. */
@@ -103,10 +102,7 @@ function parseOperation(query: Query, key: Uint8Array, body: Uint8Array): Operat
   };
 }
 
-/**
- * Converts the If-Match and If-None-Match headers to write conditions. A key's ETag is its revision, a number that
- * grows with each write.
- */
+/** Converts the If-Match and If-None-Match headers to write conditions. A key's ETag is its revision. */
 function parseConditions({ request }: Exchange, key: Uint8Array): KeyCondition[] {
   const ifMatch = request.header('if-match');
   const ifNoneMatch = request.header('if-none-match');
@@ -121,14 +117,13 @@ function parseConditions({ request }: Exchange, key: Uint8Array): KeyCondition[]
 
 async function write(
   exchange: Exchange,
-  selectWriter: WriterSelector,
+  { selectWriter }: HttpContext,
   query: Query,
   httpWrite: HttpWrite,
 ): Promise<HttpResponse> {
-  // If the request has an Idempotency-Key header, this writer applies a retried write only once.
   const writer = selectWriter(exchange);
   const pending = writer(httpWrite, { timeoutMs: requestTimeoutMs(query), signal: exchange.signal });
-  const writeResult = await chargeAppends(exchange, httpWrite, pending);
+  const writeResult = await chargeAppends(exchange.caller, httpWrite, pending);
   if (!writeResult.ok) throw conditionFailed(412, writeResult.failed);
   const { ok: _, ...result } = writeResult;
   return jsonResponse(200, result, { ETag: `"${result.revision}"` });

@@ -12,11 +12,12 @@
 import { toJsonBytes } from '../../base/bytes.js';
 import { KiB } from '../../base/limits.js';
 import { onAbort } from '../../client/abort.js';
-import type { KeyValue } from '../../client/key-value.js';
+import { KeyValueClient } from '../../client/key-value-client.js';
 import type { DetachedLock, LockClient } from '../../client/lock.js';
 import { TIMEOUT_MS_MAX } from '../../client/options.js';
 import {
   type Exchange,
+  type HttpContext,
   parseReadOptions,
   READ_PARAMETERS,
   rejectConditionHeaders,
@@ -34,7 +35,9 @@ export const LOCK_VALUE_BYTES_MAX = 4 * KiB;
 /** The id of an acquisition: the request id that the shard stores, and the TTL. */
 export const LOCK_ID_PATTERN = /^([0-9a-f]{32})-([1-9][0-9]{3,9})$/;
 
-export async function acquireLock(exchange: Exchange, locks: LockClient, closing: AbortSignal): Promise<HttpResponse> {
+const locksOf = (kv: KeyValueClient): LockClient => KeyValueClient.extensionOf(kv).locks;
+
+export async function acquireLock(exchange: Exchange, { kv, closing }: HttpContext): Promise<HttpResponse> {
   const { name, query } = parseNameAndQuery(exchange, ['ttlMs', 'wait', 'timeout']);
   rejectConditionHeaders(exchange.request);
   const abort = new AbortController();
@@ -50,24 +53,25 @@ export async function acquireLock(exchange: Exchange, locks: LockClient, closing
   if (signals.some(({ aborted }) => aborted)) abort.abort();
   const listenerRemovers = signals.map((signal) => onAbort(signal, () => abort.abort()));
   try {
-    const { id, ttlMs, token, validMs } = await locks.acquireDetached(name, options);
+    const { id, ttlMs, token, validMs } = await locksOf(kv).acquireDetached(name, options);
     return jsonResponse(200, { id: `${Buffer.from(id).toString('hex')}-${ttlMs}`, token, validMs });
   } finally {
     for (const removeListener of listenerRemovers) removeListener();
   }
 }
 
-export async function renewLock(exchange: Exchange, locks: LockClient): Promise<HttpResponse> {
+export async function renewLock(exchange: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const { name, query } = parseNameAndQuery(exchange, ['id', 'timeout']);
-  return jsonResponse(200, await locks.renewDetached(parseLock(name, query), requestTimeoutMs(query)));
+  return jsonResponse(200, await locksOf(kv).renewDetached(parseLock(name, query), requestTimeoutMs(query)));
 }
 
-export async function releaseLock(exchange: Exchange, locks: LockClient): Promise<HttpResponse> {
+export async function releaseLock(exchange: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const { name, query } = parseNameAndQuery(exchange, ['id', 'timeout']);
-  return jsonResponse(200, { released: await locks.releaseDetached(parseLock(name, query), requestTimeoutMs(query)) });
+  const released = await locksOf(kv).releaseDetached(parseLock(name, query), requestTimeoutMs(query));
+  return jsonResponse(200, { released });
 }
 
-export async function lockHolder(exchange: Exchange, kv: KeyValue): Promise<HttpResponse> {
+export async function lockHolder(exchange: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const { name, query } = parseNameAndQuery(exchange, READ_PARAMETERS);
   const holder = await kv.holder(name, parseReadOptions(query, exchange.signal));
   return jsonResponse(200, { holder: holder ? { value: toJsonBytes(holder.value), token: holder.token } : null });

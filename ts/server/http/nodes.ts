@@ -1,16 +1,15 @@
 // /v1/cluster/nodes: lists the cluster's nodes and changes its membership.
 import { UINT32_MAX } from '../../base/limits.js';
-import type { Cluster } from '../../client/admin/cluster.js';
 import type { CallOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import { READ_LEASE_MS_MAX, READ_LEASE_MS_MIN } from '../../proto/read-lease-setting.js';
-import { type Exchange, requestTimeoutMs } from './exchange.js';
+import { type Exchange, type HttpContext, requestTimeoutMs } from './exchange.js';
 import { badRequest, Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 
-export async function listNodes({ request, signal }: Exchange, cluster: Cluster): Promise<HttpResponse> {
+export async function listNodes({ request, signal }: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const timeoutMs = requestTimeoutMs(new Query(request.query, ['timeout']));
-  return jsonResponse(200, await cluster.nodes({ timeoutMs, signal }));
+  return jsonResponse(200, await kv.cluster.nodes({ timeoutMs, signal }));
 }
 
 /**
@@ -23,7 +22,8 @@ export async function listNodes({ request, signal }: Exchange, cluster: Cluster)
  *
  * `force` confirms a change that reduces fault tolerance.
  */
-export async function changeNodes({ request, signal }: Exchange, cluster: Cluster): Promise<HttpResponse> {
+export async function changeNodes({ request, signal }: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
+  const { cluster } = kv;
   const query = new Query(request.query, ['op', 'id', 'by', 'count', 'ms', 'force', 'timeout']);
   const options: CallOptions = { timeoutMs: requestTimeoutMs(query), signal };
   const changeOptions = { ...options, force: query.flag('force') };

@@ -1,5 +1,5 @@
 // Parses and validates the bytes and numbers in URLs, headers and JSON bodies.
-import { isWellFormed } from '../../base/bytes.js';
+import { fromLatin1, isWellFormed } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 
 export function badRequest(message: string): EraftError {
@@ -14,31 +14,9 @@ export function badRequest(message: string): EraftError {
 export function percentDecode(text: string, label: string): Uint8Array {
   if (!/^[\x21-\x7e]*$/.test(text))
     throw badRequest(`${label}: spaces, control characters and non-ASCII characters must be percent-encoded`);
-  const source = Buffer.from(text, 'latin1');
-  const bytes = new Uint8Array(source.length);
-  let length = 0;
-  for (let i = 0; i < source.length; i += 1) {
-    let byte = source[i] as number;
-    if (byte === 0x25 /* % */) {
-      const high = hexDigit(source[i + 1]);
-      const low = hexDigit(source[i + 2]);
-      if (high < 0 || low < 0) throw badRequest(`${label}: % must be followed by two hexadecimal digits`);
-      byte = high * 16 + low;
-      i += 2;
-    }
-    bytes[length] = byte;
-    length += 1;
-  }
-  return bytes.subarray(0, length);
-}
-
-/** Returns the value of an ASCII hex digit in either case, or -1 if `byte` is not one. */
-function hexDigit(byte: number | undefined): number {
-  if (byte === undefined) return -1;
-  if (byte >= 0x30 && byte <= 0x39) return byte - 0x30;
-  // Setting bit 0x20 converts a letter to lower case. 'a' to 'f' are 0x61 to 0x66, and 0x61 - 0x57 is 10.
-  const lower = byte | 0x20;
-  return lower >= 0x61 && lower <= 0x66 ? lower - 0x57 : -1;
+  if (/%(?![\da-f]{2})/i.test(text)) throw badRequest(`${label}: % must be followed by two hexadecimal digits`);
+  const decoded = text.replaceAll(/%(..)/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)));
+  return new Uint8Array(fromLatin1(decoded));
 }
 
 /** The parameters of a query string. */
@@ -171,7 +149,7 @@ export function requireJsonBytes(value: unknown, label: string): Uint8Array {
 }
 
 /**
- * Returns the key revision (version number) in a header that holds one ETag. `name` is the header's name, for errors.
+ * Returns the revision in a header that holds one ETag. `name` is the header's name, for errors.
  * @throws ERAFT_BAD_REQUEST for a list of ETags, a weak ETag (`W/"…"`) or any other form.
  */
 export function parseEtagRevision(header: string, name: string): number {

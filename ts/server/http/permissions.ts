@@ -25,7 +25,6 @@ export function requiredHttpPermissions({ request, body }: RequestWithBody): rea
   if (path.startsWith(KEY_PATH))
     return markIfStaleRead(keyPermission(right, percentDecode(path.slice(KEY_PATH.length), 'key')));
   switch (path) {
-    // KEY_PATH (above) has the key in the path, and KEY_QUERY_PATH has it in the query string.
     case KEY_QUERY_PATH:
     case '/v1/range':
     case '/v1/scan':
@@ -42,7 +41,6 @@ export function requiredHttpPermissions({ request, body }: RequestWithBody): rea
     case '/v1/watch':
       return [permissionForQuery('read', query)];
     case '/v1/transact': {
-      // `when` lists the transaction's conditions.
       const { when, operations } = parseTransaction(body);
       const writes = operations.map((operation) => keyPermission('write', operationCommand(operation).key));
       return [...when.map(permissionForCondition), ...writes];
@@ -58,7 +56,6 @@ export function requiredHttpPermissions({ request, body }: RequestWithBody): rea
     case '/v1/events':
     case '/v1/trend':
     case '/metrics':
-      // OBSERVE is the permission to view the cluster's status and metrics.
       return [right === 'read' ? OBSERVE : ADMIN];
     default:
       return [ADMIN];

@@ -1,9 +1,8 @@
 // Health, readiness, status and metrics endpoints. They must respond under load, so none waits for the store, and only
 // /v1/trend (recent metric samples) is subject to the server's limit on concurrent requests.
 
-import type { TrendPoint } from '../../doctor/trend.js';
 import type { NodeView } from '../node-interface.js';
-import type { Exchange } from './exchange.js';
+import type { Exchange, HttpContext } from './exchange.js';
 import { Query } from './parse.js';
 import { type HttpResponse, jsonResponse, textResponse } from './problem.js';
 
@@ -17,35 +16,27 @@ export function health(node: NodeView | undefined): HttpResponse {
 
 /** The readiness probe. It succeeds if the node can serve its users; see ts/kv/status/readiness.ts. */
 export function ready(node: NodeView): HttpResponse {
-  const { role } = node;
-  // The leader of the Raft group that stores the cluster's metadata. The id is 0 if no leader is known.
-  const { id: metaLeaderId } = node.leader;
-  const reason = node.notReadyReason;
-  const isReady = reason === undefined;
-  return jsonResponse(
-    isReady ? 200 : 503,
-    { ready: isReady, role, leader: metaLeaderId === 0 ? null : metaLeaderId, reason },
-    isReady ? {} : { 'Retry-After': '1' },
-  );
+  const { role, leader, notReadyReason: reason } = node;
+  const body = { ready: reason === undefined, role, leader: leader.id === 0 ? null : leader.id, reason };
+  return body.ready ? jsonResponse(200, body) : jsonResponse(503, body, { 'Retry-After': '1' });
 }
 
-export function metricsResponse(body: string): HttpResponse {
+export function metrics(_: Exchange, { readMetrics }: HttpContext): HttpResponse {
+  const body = readMetrics();
   return { status: 200, headers: { 'Content-Type': 'text/plain; version=0.0.4; charset=utf-8' }, body };
 }
 
-export async function status({ request }: Exchange, node: NodeView): Promise<HttpResponse> {
+export async function status({ request }: Exchange, { service }: HttpContext): Promise<HttpResponse> {
   const withUsage = new Query(request.query, ['usage']).flag('usage');
-  return jsonResponse(200, await node.clusterStatus(/* timeoutMs */ undefined, withUsage));
+  return jsonResponse(200, await service.clusterStatus(/* timeoutMs */ undefined, withUsage));
 }
 
 /**
  * Returns the recent metric samples that the web console charts. The query parameter `after`, a time in milliseconds,
  * selects only newer ones.
  */
-export function trend({ request }: Exchange, points: readonly TrendPoint[]): HttpResponse {
+export function trend({ request }: Exchange, { trendRecorder }: HttpContext): HttpResponse {
   const afterMs = new Query(request.query, ['after']).integer('after', 0, Number.MAX_SAFE_INTEGER) ?? 0;
-  return jsonResponse(
-    200,
-    points.filter(({ timeMs }) => timeMs > afterMs),
-  );
+  const points = trendRecorder.points.filter(({ timeMs }) => timeMs > afterMs);
+  return jsonResponse(200, points);
 }

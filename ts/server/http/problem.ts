@@ -1,6 +1,5 @@
 // Converts errors to HTTP responses: a status, and a JSON body that always contains `code` and `outcome`. The outcome
-// of a failed write is `not-applied` if it certainly had no effect, and `unknown` if it may have been applied. It is
-// null if there is no write to report on.
+// is null if there is no write to report on.
 import { EraftError, type ErrorCode, type Outcome } from '../../base/errors.js';
 import type { ResponseHeaders } from '../backends/backend.js';
 
@@ -126,8 +125,6 @@ export function errorResponse(error: unknown, isIdempotent = false): HttpRespons
     message: error.message,
     outcome: error.outcome ?? null,
     retryable: error.retryable || (isIdempotent && shouldRetry),
-    // Only some errors have these: the current leader's id and address, or the actual and allowed size of something too
-    // large.
     leader: error.leader,
     bytes: error.bytes,
     bytesMax: error.bytesMax,

@@ -1,9 +1,9 @@
 // GET /v1/scan: streams a key range as NDJSON, one entry per line, fetching pages as fast as the client reads them.
 // GET /v1/scan/page: returns one page of a key range, with a cursor for the next one.
 import { MiB } from '../../base/limits.js';
-import type { Entry, KeyValue, ScanOptions } from '../../client/key-value.js';
+import type { Entry, ScanOptions } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
-import { type Exchange, parseReadOptions, READ_PARAMETERS, sendHeadersOnly } from './exchange.js';
+import { type Exchange, type HttpContext, parseReadOptions, READ_PARAMETERS, sendHeadersOnly } from './exchange.js';
 import { badRequest, Query } from './parse.js';
 import { errorResponse, type HttpResponse, jsonResponse } from './problem.js';
 import { jsonEntry } from './writes.js';
@@ -24,14 +24,12 @@ const HEADERS = { 'Content-Type': 'application/x-ndjson' };
  *
  * @returns The response for the caller to send, or undefined if it has already been streamed.
  */
-export async function scan(exchange: Exchange, kv: KeyValue): Promise<HttpResponse | undefined> {
+export async function scan(exchange: Exchange, { kv }: HttpContext): Promise<HttpResponse | undefined> {
   const { request, response, signal } = exchange;
   const query = new Query(request.query, [...PARAMETERS, 'snapshot']);
-  // `snapshot` reads all pages from one point-in-time view. This is unrelated to Raft snapshots.
   const options = { ...parseScanOptions(query, signal), snapshot: query.flag('snapshot') };
   if (request.method === 'HEAD') return sendHeadersOnly(exchange, HEADERS);
-  // If many HTTP requests are in progress, fail at once rather than wait for a shard to elect a leader. Only the shard
-  // at the range's lower bound is checked. '' is the start of the key space.
+  // Only the shard at the range's lower bound is checked. '' is the start of the key space.
   exchange.rejectIfBusyAndLeaderless(options.gte ?? options.gt ?? options.prefix ?? '');
   try {
     for await (const page of kv.scan(options).pages()) {
@@ -57,7 +55,7 @@ export async function scan(exchange: Exchange, kv: KeyValue): Promise<HttpRespon
   return undefined;
 }
 
-export async function scanPage(exchange: Exchange, kv: KeyValue): Promise<HttpResponse> {
+export async function scanPage(exchange: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const query = new Query(exchange.request.query, [...PARAMETERS, 'cursor']);
   const limit = query.integer('limit', 1, PAGE_LIMIT.max) ?? PAGE_LIMIT.default;
   const options = {

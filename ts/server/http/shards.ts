@@ -1,24 +1,25 @@
-// /v1/cluster/shards: lists the shards with their placement (the nodes that hold their replicas), and splits or moves
-// them.
+// /v1/cluster/shards: lists the shards with their placement, and splits or moves them.
 
 import { UINT32_MAX } from '../../base/limits.js';
-import type { Cluster, Configuration } from '../../client/admin/cluster.js';
+import type { Configuration } from '../../client/admin/cluster.js';
 import { configurationJson } from '../../client/admin/placement.js';
 import type { CallOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import { pickSplitLimits, SPLIT_LIMIT_MAX, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
-import { type Exchange, explicitTimeoutMs } from './exchange.js';
+import { type Exchange, explicitTimeoutMs, type HttpContext } from './exchange.js';
 import { badRequest, Query, requireIntegerInRange } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
+
+const CHANGE_PARAMETERS = ['op', 'id', 'key', 'node', 'nodes', 'from', 'force', 'count', 'size', 'load', 'timeout'];
 
 /**
  * Returns the `Configuration`, which is the placement of all shards and not a Raft configuration. Its versions are
  * numbered, and the `at` parameter selects an earlier version.
  */
-export async function listShards({ request, signal }: Exchange, cluster: Cluster): Promise<HttpResponse> {
+export async function listShards({ request, signal }: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const query = new Query(request.query, ['at', 'timeout']);
   const at = query.integer('at', 1, Number.MAX_SAFE_INTEGER);
-  return configurationResponse(await cluster.shards({ at, timeoutMs: explicitTimeoutMs(query), signal }));
+  return configurationResponse(await kv.cluster.shards({ at, timeoutMs: explicitTimeoutMs(query), signal }));
 }
 
 /**
@@ -34,37 +35,23 @@ export async function listShards({ request, signal }: Exchange, cluster: Cluster
  *
  * `force` confirms a change that reduces fault tolerance.
  */
-export async function changeShards({ request, signal }: Exchange, cluster: Cluster): Promise<HttpResponse> {
-  const query = new Query(request.query, [
-    'op',
-    'id',
-    'key',
-    'node',
-    'nodes',
-    'from',
-    'force',
-    'count',
-    'size',
-    'load',
-    'timeout',
-  ]);
+export async function changeShards({ request, signal }: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
+  const { cluster } = kv;
+  const query = new Query(request.query, CHANGE_PARAMETERS);
   const options: CallOptions = { timeoutMs: explicitTimeoutMs(query), signal };
   const changeOptions = { ...options, force: query.flag('force') };
+  const requiredId = (name: string): number => query.requiredInteger(name, UINT32_MAX);
+  const optionalId = (name: string): number | undefined => query.integer(name, 1, UINT32_MAX);
   switch (query.text('op')) {
     case 'split':
       return configurationResponse(await cluster.split(query.required('key'), changeOptions));
     case 'move':
-      return configurationResponse(
-        await cluster.move(query.requiredInteger('id', UINT32_MAX), parseNodeIds(query), changeOptions),
-      );
+      return configurationResponse(await cluster.move(requiredId('id'), parseNodeIds(query), changeOptions));
     case 'lead':
-      await cluster.lead(query.requiredInteger('node', UINT32_MAX), {
-        ...options,
-        shard: query.requiredInteger('id', UINT32_MAX),
-      });
+      await cluster.lead(requiredId('node'), { ...options, shard: requiredId('id') });
       return configurationResponse(await cluster.shards(options));
     case 'release':
-      return configurationResponse(await cluster.release(query.requiredInteger('id', UINT32_MAX), changeOptions));
+      return configurationResponse(await cluster.release(requiredId('id'), changeOptions));
     case 'replicas':
       return configurationResponse(
         await cluster.setReplicas(query.requiredOddInteger('count', VOTERS_MAX), changeOptions),
@@ -72,12 +59,9 @@ export async function changeShards({ request, signal }: Exchange, cluster: Clust
     case 'limits':
       return jsonResponse(200, await cluster.setSplitLimits(parseSplitLimits(query), options));
     case 'check':
-      return jsonResponse(200, {
-        shards: await cluster.check({ ...options, shard: query.integer('id', 1, UINT32_MAX) }),
-      });
+      return jsonResponse(200, { shards: await cluster.check({ ...options, shard: optionalId('id') }) });
     case 'rebuild': {
-      const [id, node] = [query.requiredInteger('id', UINT32_MAX), query.requiredInteger('node', UINT32_MAX)];
-      const from = query.integer('from', 1, UINT32_MAX);
+      const [id, node, from] = [requiredId('id'), requiredId('node'), optionalId('from')];
       return jsonResponse(200, await cluster.rebuild(id, node, { ...options, from }));
     }
     default:

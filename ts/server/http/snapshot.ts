@@ -1,10 +1,7 @@
 // /v1/snapshot: POST creates a Raft snapshot on this node, and GET streams a backup
 // (docs/internals/snapshot-format.md).
 
-import type { Clock } from '../../base/clock.js';
-import type { KeyValue } from '../../client/key-value.js';
-import type { ServedSnapshots } from '../node-interface.js';
-import { type Exchange, requestTimeoutMs, sendHeadersOnly } from './exchange.js';
+import { type Exchange, type HttpContext, requestTimeoutMs, sendHeadersOnly } from './exchange.js';
 import { Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 
@@ -12,10 +9,9 @@ import { type HttpResponse, jsonResponse } from './problem.js';
 const PROBE_KEY = new Uint8Array(1);
 const HEADERS = { 'Content-Type': 'application/octet-stream' };
 
-export async function createSnapshot({ request }: Exchange, snapshots: ServedSnapshots): Promise<HttpResponse> {
+export async function createSnapshot({ request }: Exchange, { service }: HttpContext): Promise<HttpResponse> {
   new Query(request.query, []); // The list of allowed parameters is empty, so this throws if the request has any.
-  // `compact` creates a snapshot at the applied index, and then discards the log up to that index.
-  const { id, index, term, bytes } = await snapshots.compact();
+  const { id, index, term, bytes } = await service.snapshots.compact();
   return jsonResponse(200, { id, index, term, bytes });
 }
 
@@ -27,9 +23,7 @@ export async function createSnapshot({ request }: Exchange, snapshots: ServedSna
  */
 export async function streamSnapshot(
   exchange: Exchange,
-  kv: KeyValue,
-  backup: (shouldWait: () => boolean) => AsyncIterable<Uint8Array>,
-  clock: Clock,
+  { kv, service, clock }: HttpContext,
 ): Promise<HttpResponse | undefined> {
   const { request, response, signal } = exchange;
   const timeoutMs = requestTimeoutMs(new Query(request.query, ['timeout']));
@@ -39,7 +33,7 @@ export async function streamSnapshot(
   // If a shard has no leader, `backup` waits for one as long as the callback returns true. The timeout restarts after
   // each chunk.
   let deadline = clock.now() + timeoutMs;
-  for await (const bytes of backup(() => !signal.aborted && clock.now() < deadline)) {
+  for await (const bytes of service.backup(() => !signal.aborted && clock.now() < deadline)) {
     if (!response.started) response.start(200, HEADERS);
     await exchange.writeChunk(bytes);
     if (response.aborted) return undefined;

@@ -5,22 +5,20 @@ import type { Condition, Operation } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
 import { operationCommand } from '../../client/writes/transact-commands.js';
 import { KEY_WORK } from '../../kv/auth/quota.js';
-import { type Exchange, requestTimeoutMs } from './exchange.js';
+import { type Exchange, type HttpContext, requestTimeoutMs } from './exchange.js';
 import { badRequest, parseJson, parseObject, Query, requireJsonBytes } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
-import { chargeAppends, conditionFailed, type HttpWrite, type WriterSelector } from './writes.js';
+import { chargeAppends, conditionFailed, type HttpWrite } from './writes.js';
 
-export async function transact(exchange: Exchange, selectWriter: WriterSelector): Promise<HttpResponse> {
+export async function transact(exchange: Exchange, { selectWriter }: HttpContext): Promise<HttpResponse> {
   const query = new Query(exchange.request.query, ['timeout']);
   if (exchange.request.header('if-match') !== '' || exchange.request.header('if-none-match') !== '')
     throw badRequest(
       'If-Match and If-None-Match are supported only with GET, PUT and DELETE; put the conditions of a transaction in "when"',
     );
-  // If the request has an Idempotency-Key header, this writer applies a retried transaction only once.
   const writer = selectWriter(exchange);
   const write = parseTransaction(exchange.body);
-  // When the server is busy, rejects a request that would have to wait for an election. Only the first operation's
-  // shard is checked, even if the transaction spans several shards.
+  // Only the first operation's shard is checked, even if the transaction spans several shards.
   for (const operation of write.operations.slice(0, 1))
     exchange.rejectIfBusyAndLeaderless(operationCommand(operation).key);
   // As in `WorkMeter`, a range condition is charged for one key more than it expects.
@@ -29,7 +27,7 @@ export async function transact(exchange: Exchange, selectWriter: WriterSelector)
       exchange.caller.chargeWorkToQuota(KEY_WORK * Math.min(condition.count + 1, LIMITS.deleteRangeKeysMax));
   }
   const pending = writer(write, { timeoutMs: requestTimeoutMs(query), signal: exchange.signal });
-  const result = await chargeAppends(exchange, write, pending);
+  const result = await chargeAppends(exchange.caller, write, pending);
   if (!result.ok) throw conditionFailed(409, result.failed);
   return jsonResponse(200, { ok: true, revision: result.revision, results: result.results });
 }

@@ -1,11 +1,9 @@
 // /v1/users and /v1/whoami: manages users and their tokens, and identifies the caller.
 
 import type { Users } from '../../client/admin/users.js';
-import type { KeyValueClient } from '../../client/key-value-client.js';
 import { LocalTransport } from '../../client/local-transport.js';
 import { type Rights, TOKEN_MS_MAX, validateRights } from '../../proto/users.js';
-import type { NodeFrameHandler } from '../node-interface.js';
-import { type Exchange, requestTimeoutMs } from './exchange.js';
+import { type Exchange, type HttpContext, requestTimeoutMs } from './exchange.js';
 import { badRequest, Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 
@@ -25,9 +23,9 @@ export function whoami({ request, caller }: Exchange): HttpResponse {
   return jsonResponse(200, caller.whoami, NO_STORE_HEADERS);
 }
 
-export async function listUsers({ request, signal }: Exchange, users: Users): Promise<HttpResponse> {
+export async function listUsers({ request, signal }: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const timeoutMs = requestTimeoutMs(new Query(request.query, ['timeout']));
-  return jsonResponse(200, await users.list({ timeoutMs, signal }), NO_STORE_HEADERS);
+  return jsonResponse(200, await kv.users.list({ timeoutMs, signal }), NO_STORE_HEADERS);
 }
 
 /**
@@ -35,11 +33,7 @@ export async function listUsers({ request, signal }: Exchange, users: Users): Pr
  * carry the caller's identity. The key-value service can thus check the caller's permissions again when it makes the
  * change.
  */
-export async function changeUsers(
-  exchange: Exchange,
-  service: NodeFrameHandler,
-  openClient: (transport: LocalTransport) => KeyValueClient,
-): Promise<HttpResponse> {
+export async function changeUsers(exchange: Exchange, { service, openClient }: HttpContext): Promise<HttpResponse> {
   const { caller } = exchange;
   const transport = new LocalTransport({
     get isStopped() {

@@ -2,16 +2,14 @@
 // the position after that batch in each watched shard. A client that reconnects to any node with Last-Event-ID
 // therefore sees no gaps and no duplicates.
 
-import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { onAbort } from '../../client/abort.js';
-import type { KeyValue, WatchOptions } from '../../client/key-value.js';
+import type { WatchOptions } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
 import { changeToJson } from '../../client/watch/change-json.js';
 import { countCursorShards } from '../../client/watch/cursor.js';
 import type { BackendRequest } from '../backends/backend.js';
-import type { NodeView } from '../node-interface.js';
-import { type Exchange, requestTimeoutMs, sendHeadersOnly } from './exchange.js';
+import { type Exchange, type HttpContext, requestTimeoutMs, sendHeadersOnly } from './exchange.js';
 import { badRequest, Query } from './parse.js';
 import { errorResponse, type HttpResponse } from './problem.js';
 
@@ -29,17 +27,12 @@ const UNKNOWN_SHARDS_MAX = 64;
 const RETRY_FIELD = 'retry: 500\n';
 
 /** Writes the stream directly to the response, and then returns undefined. */
-export async function watch(
-  exchange: Exchange,
-  kv: KeyValue,
-  node: NodeView,
-  clock: Clock,
-  closing: AbortSignal,
-): Promise<HttpResponse | undefined> {
+export async function watch(exchange: Exchange, context: HttpContext): Promise<HttpResponse | undefined> {
+  const { kv, service: node, clock, closing } = context;
   const { request, response, caller } = exchange;
   const options = parseWatchOptions(exchange, node.shardCount);
   if (request.method === 'HEAD') return sendHeadersOnly(exchange, HEADERS);
-  // `caller` tracks the authenticated user's quota for this request. Count one watch against it until the request ends.
+  // The watch counts against the user's quota until the request ends.
   const rejection = caller.checkWatchLimit(1);
   if (rejection !== undefined) throw rejection;
   caller.setWatchCount(1);

@@ -11,7 +11,7 @@ import type {
   Operation,
   OperationResult,
 } from '../../client/key-value.js';
-import type { Exchange } from './exchange.js';
+import type { Caller } from '../../kv/auth/access-control.js';
 import { HttpProblem } from './problem.js';
 
 /** The cost budget of one command; see native/core/src/store/apply/cost.rs. */
@@ -34,10 +34,7 @@ export interface WriteSuccess {
   readonly results?: readonly OperationResult[];
 }
 
-/**
- * A key with its current value and revision (version). `value` is undefined if it was omitted to keep the response
- * small.
- */
+/** A key with its current value and revision. `value` is undefined if it was omitted to keep the response small. */
 export interface CurrentEntry {
   readonly key: Uint8Array;
   readonly value: Uint8Array | undefined;
@@ -59,39 +56,23 @@ export type HttpWriteResult =
 
 export type Writer = (write: HttpWrite, options: CallOptions & { timeoutMs: number }) => Promise<HttpWriteResult>;
 
-/**
- * Returns a writer that deduplicates by the request's Idempotency-Key, or the plain writer if that header is absent.
- *
- * @throws ERAFT_BAD_REQUEST if the header is malformed.
- */
-export type WriterSelector = (exchange: Exchange) => Writer;
-
 /** Returns a writer that executes every call as a new write, without deduplication. */
 export function keyValueWriter(kv: KeyValue): Writer {
   return async ({ operations, when, returnsResults }, options) => {
     if (returnsResults) return kv.transact(operations, { ...options, when });
-    const singleOperation = operations.length === 1 && when.length === 0 ? operations[0] : undefined;
-    if (singleOperation === undefined) {
+    const operation = operations.length === 1 && when.length === 0 ? operations[0] : undefined;
+    if (operation === undefined) {
       const result = await kv.transact(operations, { ...options, when });
       return result.ok ? { ok: true, revision: result.revision } : result;
     }
-    // An operation's key is the value of the field that names its kind, as in `{ delete: key }`.
-    if ('delete' in singleOperation)
-      return { ok: true, revision: (await kv.delete(singleOperation.delete, options)).revision };
-    if ('append' in singleOperation)
-      return { ok: true, ...(await kv.append(singleOperation.append, singleOperation.value, options)) };
-    const optionsWithTtl = { ...options, ttlMs: singleOperation.ttlMs };
-    if ('put' in singleOperation)
-      return {
-        ok: true,
-        revision: (
-          await kv.put(singleOperation.put, singleOperation.value, {
-            ...optionsWithTtl,
-            keepTtl: singleOperation.keepTtl,
-          })
-        ).revision,
-      };
-    return { ok: true, ...(await kv.increment(singleOperation.increment, singleOperation.by, optionsWithTtl)) };
+    if ('delete' in operation) return { ok: true, revision: (await kv.delete(operation.delete, options)).revision };
+    if ('append' in operation) return { ok: true, ...(await kv.append(operation.append, operation.value, options)) };
+    if ('put' in operation) {
+      const { put: key, value, ttlMs, keepTtl } = operation;
+      return { ok: true, revision: (await kv.put(key, value, { ...options, ttlMs, keepTtl })).revision };
+    }
+    const { increment: key, by, ttlMs } = operation;
+    return { ok: true, ...(await kv.increment(key, by, { ...options, ttlMs })) };
   };
 }
 
@@ -121,7 +102,7 @@ export function conditionFailed(status: 409 | 412, failed: readonly FailedCondit
 
 /** Awaits a write, and charges the caller's quota for its appends, each of which copies the whole value. */
 export async function chargeAppends(
-  { caller }: Exchange,
+  caller: Caller,
   write: HttpWrite,
   pending: Promise<HttpWriteResult>,
 ): Promise<HttpWriteResult> {

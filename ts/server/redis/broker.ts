@@ -1,24 +1,19 @@
 // The pub/sub subscriptions of this node. PUBLISH goes through the Raft log, and the message then appears in a shard's
-// change log, the list of recent changes from which watches are served. Every node with subscribers follows the change
-// logs. Subscribers therefore receive each message once and in order, even across leader changes.
+// change log. Every node with subscribers follows the change logs. Subscribers therefore receive each message once and
+// in order, even across leader changes.
 
 import { equalBytes } from '../../base/bytes.js';
-import type { Clock, Random } from '../../base/clock.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
-import type { Logger } from '../../base/logger.js';
 import { leavesEnoughFree } from '../../base/pool.js';
 import type { Caller } from '../../kv/auth/access-control.js';
 import { CHANGE, type RawChange } from '../../proto/change-frames.js';
 import { SMALLEST_KEY } from '../../proto/command-batch.js';
 import type { RedisChangeFeed } from './change-feed.js';
+import type { RedisContext } from './context.js';
 import { literalPrefix, matchesGlob } from './glob.js';
 import { EVENT_PREFIX, KEY_CHANGE_KINDS, KeyspaceEvents } from './keyspace-events.js';
-import type { StatusSource } from './listeners.js';
 import { ClusterNumsub, NUMSUB_CHANNEL } from './numsub.js';
 import { bulk, push, type Reply, throwRedisError } from './replies.js';
-import type { RedisStats } from './stats.js';
-import type { RedisStore } from './store.js';
-import type { TimeSlicer } from './time-slicer.js';
 
 export type SubscriptionKind = 'channel' | 'pattern';
 
@@ -53,10 +48,9 @@ export const SENTINEL_CHANNELS =
   /^(switch-master|(\+|-|\[-\+\])(switch-master|[so]down|sentinel|slave(-reconf-done)?))$/;
 
 /**
- * Maps each subscriber (a client's session) to the revision that the first shard had at the time of subscribing. A
- * revision is a per-shard command counter, and the first shard is the one with the lowest keys. PUBLISH goes through
- * that shard, so messages up to that revision predate the subscription. They are not delivered, even if this node
- * receives them later.
+ * Maps each subscriber (a client's session) to the revision that the first shard had at the time of subscribing. The
+ * first shard is the one with the lowest keys. PUBLISH goes through that shard, so messages up to that revision predate
+ * the subscription. They are not delivered, even if this node receives them later.
  */
 type Subscribers = Map<Subscriber, number>;
 
@@ -69,12 +63,7 @@ export class Broker {
   readonly keyspaceEvents = new KeyspaceEvents();
   /** Implements PUBSUB NUMSUB across the cluster, by exchanging messages on the internal `NUMSUB_CHANNEL`. */
   readonly numsub: ClusterNumsub;
-  readonly #store: RedisStore;
-  readonly #stats: RedisStats;
-  /** Spreads long work over several event-loop iterations, so that it cannot delay Raft heartbeats. */
-  readonly #timeSlicer: TimeSlicer;
-  readonly #logger: Logger;
-  /** A feed follows the change logs of all shards. It is reference-counted by `retain` and `release`. */
+  readonly #context: RedisContext;
   readonly #messageFeed: RedisChangeFeed;
   readonly #keyChangeFeed: RedisChangeFeed;
   readonly #subscribers = {
@@ -82,31 +71,20 @@ export class Broker {
     pattern: new KeyedMap<string, Subscribers>(),
   };
 
-  constructor(
-    service: StatusSource,
-    store: RedisStore,
-    stats: RedisStats,
-    timeSlicer: TimeSlicer,
-    logger: Logger,
-    clock: Clock,
-    random: Random | undefined,
-  ) {
-    this.#timeSlicer = timeSlicer;
-    this.#store = store;
-    this.#stats = stats;
-    this.#logger = logger;
-    this.#messageFeed = store.createChangeFeed({
+  constructor(context: RedisContext) {
+    this.#context = context;
+    this.#messageFeed = context.store.createChangeFeed({
       kinds: 1 << CHANGE.message,
       onChange: (change) => this.#onMessage(change),
       onGap: (error) => this.#onFeedGap(this.#messageFeed, error),
     });
-    this.#keyChangeFeed = store.createChangeFeed({
+    this.#keyChangeFeed = context.store.createChangeFeed({
       kinds: KEY_CHANGE_KINDS,
       onChange: (change) => this.#onKeyChange(change),
       onGap: (error) => this.#onFeedGap(this.#keyChangeFeed, error),
     });
     const countLocal = (channel: string): number => this.#subscribers.channel.get(channel)?.size ?? 0;
-    this.numsub = new ClusterNumsub(service, store, this.#messageFeed, countLocal, clock, random);
+    this.numsub = new ClusterNumsub(context, this.#messageFeed, countLocal);
   }
 
   get hasSubscribers(): boolean {
@@ -120,7 +98,7 @@ export class Broker {
   /** Returns the number of subscriptions on this node that match `channel`. */
   async countReceivers(channel: string): Promise<number> {
     let count = this.#subscribers.channel.get(channel)?.size ?? 0;
-    await this.#timeSlicer.forEach(this.#subscribers.pattern[Symbol.iterator](), ([pattern, { size }]) => {
+    await this.#context.timeSlicer.forEach(this.#subscribers.pattern[Symbol.iterator](), ([pattern, { size }]) => {
       if (matchesGlob(pattern, channel)) count += size;
     });
     return count;
@@ -141,7 +119,8 @@ export class Broker {
     const feeds = [...new Set(names.flatMap((name) => this.#feedsFor(kind, name)))];
     for (const feed of feeds) feed.retain();
     try {
-      const emptyRequest = feeds.length === 0 ? undefined : this.#store.run({ commands: [], keys: [], resp3: false });
+      const { store } = this.#context;
+      const emptyRequest = feeds.length === 0 ? undefined : store.run({ commands: [], keys: [], resp3: false });
       const started = feeds.map((feed) => feed.whenStarted());
       const [emptyResult] = await Promise.all([emptyRequest, previousCommands, ...started]);
       // A feed that has failed and restarted returns a different promise.
@@ -182,7 +161,7 @@ export class Broker {
       byName.set(name, (byName.get(name) ?? new Map()).set(session, sinceRevision));
       session.subscribed[kind].set(name, true);
       for (const feed of this.#feedsFor(kind, name)) feed.retain();
-      this.#stats.subscriptions++;
+      this.#context.stats.subscriptions++;
       session.caller?.setWatchCount(session.subscriptions);
       session.connection.trackMemory(SUBSCRIPTION_BYTES + name.length);
     }
@@ -195,7 +174,7 @@ export class Broker {
     subscribers?.delete(session);
     if (subscribers?.size === 0) this.#subscribers[kind].delete(name);
     for (const feed of this.#feedsFor(kind, name)) feed.release();
-    this.#stats.subscriptions--;
+    this.#context.stats.subscriptions--;
     session.caller?.setWatchCount(session.subscriptions);
     session.connection.trackMemory(-SUBSCRIPTION_BYTES - name.length);
   }
@@ -225,9 +204,9 @@ export class Broker {
       for (const [session, sinceRevision] of subscribers)
         if (revision > sinceRevision) session.connection.push(session.resp3 ? resp3 : resp2);
     };
-    await this.#timeSlicer.waitForTime();
+    await this.#context.timeSlicer.waitForTime();
     send(this.#subscribers.channel.get(channel), 'message');
-    await this.#timeSlicer.forEach(this.names('pattern').values(), (pattern) => {
+    await this.#context.timeSlicer.forEach(this.names('pattern').values(), (pattern) => {
       const subscribers = this.#subscribers.pattern.get(pattern);
       if (subscribers && includePattern(pattern) && matchesGlob(pattern, channel))
         send(subscribers, 'pmessage', pattern);
@@ -244,7 +223,8 @@ export class Broker {
     const value = Buffer.from(change.value.buffer, change.value.byteOffset, change.value.length);
     const channelEnd = 4 + value.readUInt32LE();
     const [channel, message] = [value.toString('latin1', 4, channelEnd), value.toString('latin1', channelEnd)];
-    if (channel === NUMSUB_CHANNEL) await this.#timeSlicer.waitForTime().then(() => this.numsub.onMessage(message));
+    if (channel === NUMSUB_CHANNEL)
+      await this.#context.timeSlicer.waitForTime().then(() => this.numsub.onMessage(message));
     else await this.deliver(channel, message, () => true, this.#comparableRevision(change));
   }
 
@@ -262,12 +242,12 @@ export class Broker {
    * SMALLEST_KEY, which is always in the first shard.
    */
   #comparableRevision({ key, revision }: RawChange): number | undefined {
-    return this.#store.hasOneShard || equalBytes(key, SMALLEST_KEY) ? revision : undefined;
+    return this.#context.store.hasOneShard || equalBytes(key, SMALLEST_KEY) ? revision : undefined;
   }
 
   /** Disconnects the feed's subscribers, which is how Redis clients learn that they may have missed messages. */
   #onFeedGap(feed: RedisChangeFeed, error: unknown): void {
-    this.#logger.warn('Redis subscribers may have missed messages; closing their connections', { error });
+    this.#context.logger.warn('Redis subscribers may have missed messages; closing their connections', { error });
     for (const kind of ['channel', 'pattern'] as const) {
       for (const [name, subscribers] of this.#subscribers[kind])
         if (this.#feedsFor(kind, name).includes(feed))

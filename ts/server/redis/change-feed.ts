@@ -1,8 +1,7 @@
-import type { Clock, Timer } from '../../base/clock.js';
-import type { ClientLifecycle } from '../../client/call.js';
+import type { Timer } from '../../base/clock.js';
+import type { KeyValueClient } from '../../client/key-value-client.js';
 import { resolveRange } from '../../client/range.js';
 import type { ShardCursor } from '../../client/watch/cursor.js';
-import type { ChangePoller } from '../../client/watch/poller.js';
 import type { RawChange } from '../../proto/change-frames.js';
 
 /**
@@ -10,6 +9,8 @@ import type { RawChange } from '../../proto/change-frames.js';
  * subscribe and unsubscribe rapidly.
  */
 const LINGER_MS = 10_000;
+
+type ClientExtension = ReturnType<typeof KeyValueClient.extensionOf>;
 
 export interface ChangeFeedConsumer {
   /**
@@ -29,27 +30,17 @@ export interface ChangeFeedConsumer {
  * reference-counted, and runs only while it is retained.
  */
 export class RedisChangeFeed {
-  readonly #poller: ChangePoller;
-  readonly #clock: Clock;
-  readonly #timeoutMs: number;
+  readonly #client: ClientExtension;
   readonly #consumer: ChangeFeedConsumer;
   #refCount = 0;
   #running: { readonly whenStarted: Promise<unknown>; readonly abortController: AbortController } | undefined;
   #lingerTimer: Timer | undefined;
 
-  constructor(
-    poller: ChangePoller,
-    clock: Clock,
-    timeoutMs: number,
-    lifecycle: ClientLifecycle,
-    consumer: ChangeFeedConsumer,
-  ) {
-    this.#poller = poller;
-    this.#clock = clock;
-    this.#timeoutMs = timeoutMs;
+  constructor(client: ClientExtension, consumer: ChangeFeedConsumer) {
+    this.#client = client;
     this.#consumer = consumer;
     // Stop when the key-value client through which the feed reads is closed.
-    lifecycle.addCloseHook(() => this.#stop());
+    client.lifecycle.addCloseHook(() => this.#stop());
   }
 
   get isRetained(): boolean {
@@ -62,7 +53,7 @@ export class RedisChangeFeed {
   }
 
   release(): void {
-    if (--this.#refCount === 0) this.#lingerTimer = this.#clock.after(LINGER_MS, () => this.#stop());
+    if (--this.#refCount === 0) this.#lingerTimer = this.#client.clock.after(LINGER_MS, () => this.#stop());
   }
 
   /**
@@ -75,9 +66,9 @@ export class RedisChangeFeed {
     if (this.#running === undefined) {
       const abortController = new AbortController();
       // Resolves with one cursor per shard, at the current end of its change log.
-      const whenStarted = this.#poller.startCursors(
+      const whenStarted = this.#client.poller.startCursors(
         /* all keys */ resolveRange({}),
-        this.#clock.now() + this.#timeoutMs,
+        this.#client.clock.now() + this.#client.timeoutMs,
         abortController.signal,
       );
       this.#running = { whenStarted, abortController };
@@ -91,7 +82,7 @@ export class RedisChangeFeed {
   }
 
   async #follow(started: Promise<ShardCursor[]>, signal: AbortSignal): Promise<void> {
-    for await (const { changes } of this.#poller.pollChanges(await started, this.#consumer.kinds, signal))
+    for await (const { changes } of this.#client.poller.pollChanges(await started, this.#consumer.kinds, signal))
       for (const change of changes) if (!signal.aborted) await this.#consumer.onChange(change);
   }
 

@@ -3,6 +3,7 @@ import { memoryUsage } from '../../base/process-limits.js';
 import { VERSION } from '../../base/version.js';
 import { ADMIN, OBSERVE } from '../../kv/auth/access-control.js';
 import type { Handler, Handlers } from './command.js';
+import type { RedisContext } from './context.js';
 import { DATABASE_COUNT, parseDatabase, storedKeys } from './databases.js';
 import { matchesGlob, validatePattern } from './glob.js';
 import type { KeyspaceEvents } from './keyspace-events.js';
@@ -23,7 +24,6 @@ import {
 } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
-import type { RedisStats } from './stats.js';
 
 /** The version reported to clients, which use it to decide which commands they can send. */
 const REDIS_VERSION = '7.2.0';
@@ -82,7 +82,6 @@ function hello(session: Session, args: Args): Reply {
     else setClientInfo(session, 'name', args[index + 1]);
     index = end;
   }
-  // `caller` is the authenticated user, if there is one yet.
   if (session.caller === undefined) throwRedisError(NO_AUTH);
   session.resp3 = version === 3;
   const server = {
@@ -112,7 +111,7 @@ function verbatimText({ resp3 }: Session, text: string): Reply {
  * INFO requires no permission, because clients send it when they connect. The statistics are included only if the user
  * may read metrics (OBSERVE).
  */
-function info(session: Session, args: Args, stats: RedisStats, nodeId: number, sessions: readonly Session[]): Reply {
+function info(session: Session, args: Args, { stats, service }: RedisContext, sessions: readonly Session[]): Reply {
   const statsSections = {
     Clients: {
       connected_clients: stats.connections,
@@ -131,7 +130,7 @@ function info(session: Session, args: Args, stats: RedisStats, nodeId: number, s
       redis_mode: 'standalone',
       arch_bits: 64,
       eraft_version: VERSION,
-      eraft_node: nodeId,
+      eraft_node: service.nodeId,
     },
     ...(session.caller?.isPermitted(OBSERVE) ? statsSections : {}),
     Persistence: { loading: 0, aof_enabled: 1 },
@@ -239,11 +238,8 @@ export const CONNECTION_COMMANDS = {
   'client|setname': okCommand((session, args) => setClientInfo(session, 'name', args[2])),
   'client|setinfo': okCommand((session, args) => {
     const field = lowerCaseArg(args[2]);
-    setClientInfo(
-      session,
-      field === 'lib-name' || field === 'lib-ver' ? field : throwRedisError(`ERR Unrecognized option '${field}'`),
-      args[3],
-    );
+    if (field !== 'lib-name' && field !== 'lib-ver') throwRedisError(`ERR Unrecognized option '${field}'`);
+    setClientInfo(session, field, args[3]);
   }),
   'client|tracking': okCommand((_, args) => {
     if (lowerCaseArg(args[2]) !== 'off')
@@ -269,15 +265,14 @@ export const TRANSACTION_COMMANDS = {
 
 /** The commands that inspect or configure the whole server. `sessions` lists those of the open connections. */
 export function serverCommands(
-  nodeId: number,
+  context: RedisContext,
   unixMs: () => number,
-  stats: RedisStats,
   events: KeyspaceEvents,
   sessions: () => Session[],
 ) {
   return {
     time: { run: () => time(unixMs()) },
-    info: { run: (session, args) => info(session, args, stats, nodeId, sessions()) },
+    info: { run: (session, args) => info(session, args, context, sessions()) },
     'client|list': {
       run: (session, args) => verbatimText(session, listedClients(sessions(), args).map(clientInfoLine).join('')),
     },

@@ -1,5 +1,5 @@
-// One Redis client's connection. Requests are parsed, started and answered in the order in which they arrive. Each
-// command has an ordering class, such as `read` or `write` (see command.ts), which determines what it may overlap with.
+// One Redis client's connection. Requests are parsed, started and answered in the order in which they arrive. Its
+// ordering class (command.ts) determines what a command may overlap with.
 //
 // SAFETY: pipelined commands take effect in order.
 // Claim:   a command sees the effects of all earlier commands on its connection and of no later ones, even if the
@@ -9,19 +9,17 @@
 // Limit:   other clients may observe concurrent writes to different shards in any order.
 // Tested:  test/integration/redis/commands.test.ts
 import type { Socket } from 'node:net';
-import type { Clock } from '../../base/clock.js';
 import { LIMITS, MiB } from '../../base/limits.js';
-import type { Logger } from '../../base/logger.js';
 import type { Holding, Pool } from '../../base/pool.js';
 import { authenticatedClientName } from '../../tls/identity.js';
 import { limitTlsRecords } from '../../tls/record-limits.js';
 import type { OrderingClass } from './command.js';
+import type { RedisContext } from './context.js';
 import { type Dispatcher, dispatch, type ParsedCommand } from './dispatch.js';
 import { errorReply, type Reply } from './replies.js';
 import { RequestReader } from './request-reader.js';
 import type { Session, SessionConnection } from './session.js';
-import type { RedisStats } from './stats.js';
-import { fairShareThrottle, type TimeSlicer } from './time-slicer.js';
+import { fairShareThrottle } from './time-slicer.js';
 import type { CombinedWrites } from './write-combiner.js';
 
 /** The limit on queued commands, and separately on unsent replies. */
@@ -47,12 +45,8 @@ const CLOSE_TIMEOUT_MS = 10_000;
  */
 const LINGER_MS = 1_000;
 
-interface RedisConnectionDeps {
+interface RedisConnectionDeps extends RedisContext {
   readonly dispatcher: Dispatcher;
-  readonly timeSlicer: TimeSlicer;
-  readonly stats: RedisStats;
-  readonly clock: Clock;
-  readonly logger: Logger;
   readonly openSession: (connection: SessionConnection) => Session;
   readonly memory: Pool;
 }
@@ -72,12 +66,7 @@ export class RedisConnection implements SessionConnection {
   /** The common name of the client's verified TLS certificate, if any. */
   readonly certificateName: string | undefined;
   readonly #socket: Socket;
-  readonly #dispatcher: Dispatcher;
-  readonly #timeSlicer: TimeSlicer;
-  readonly #stats: RedisStats;
-  readonly #clock: Clock;
-  readonly #logger: Logger;
-  readonly #memory: Pool;
+  readonly #deps: RedisConnectionDeps;
   /** The memory that this connection's requests, replies and subscriptions use. */
   readonly #holding: Holding;
   readonly #reader = new RequestReader();
@@ -115,27 +104,19 @@ export class RedisConnection implements SessionConnection {
   /** Set while a blocking command runs. No other command runs then, so it has the last of `#replySlots`. */
   #onHangUp: (() => void) | undefined;
 
-  constructor(
-    socket: Socket,
-    { dispatcher, timeSlicer, stats, clock, logger, openSession, memory }: RedisConnectionDeps,
-  ) {
+  constructor(socket: Socket, deps: RedisConnectionDeps) {
     this.certificateName = authenticatedClientName(socket);
     this.address = `${socket.remoteAddress}:${socket.remotePort}`;
     this.#socket = socket;
-    this.#dispatcher = dispatcher;
-    this.#timeSlicer = timeSlicer;
-    this.#stats = stats;
-    this.#clock = clock;
-    this.#mustWait = fairShareThrottle(clock, this.#pump);
-    this.#logger = logger;
-    this.#memory = memory;
-    this.#holding = memory.open(
+    this.#deps = deps;
+    this.#mustWait = fairShareThrottle(deps.clock, this.#pump);
+    this.#holding = deps.memory.open(
       () =>
         this.#evict('the memory for Redis clients, a share of memoryBytes, is used up, and this client uses the most'),
       () => this.session.caller,
     );
-    this.session = openSession(this);
-    limitTlsRecords(socket, clock, () => this.session.caller !== undefined);
+    this.session = deps.openSession(this);
+    limitTlsRecords(socket, deps.clock, () => this.session.caller !== undefined);
     socket.on('data', (chunk) => {
       this.session.onBytesReceived(chunk.length);
       if (this.#state === 'open') this.#reader.append(chunk);
@@ -158,19 +139,24 @@ export class RedisConnection implements SessionConnection {
    * and until that has run, the input behind it counts towards limits that close the connection.
    */
   get #isOutOfTime(): boolean {
-    return this.#timeSlicer.isExhausted && (this.#hasRunRequest || this.session.caller !== undefined);
+    return this.#deps.timeSlicer.isExhausted && (this.#hasRunRequest || this.session.caller !== undefined);
   }
 
   /** Sends a pub/sub message after the replies that are already pending, except that of a blocking command. */
   push(message: Reply): void {
     if (this.#isEnding) return;
     if (this.#unflushedBytes > SUBSCRIBER_BYTES_MAX) this.#evict('the subscriber is not reading its messages');
-    else this.#reserveReplySlot(/* isBeforeLast */ this.#onHangUp !== undefined)(message);
+    else {
+      const slot: ReplySlot = { reply: undefined };
+      if (this.#onHangUp === undefined) this.#replySlots.push(slot);
+      else this.#replySlots.splice(-1, 0, slot);
+      this.#fillSlot(slot, message);
+    }
   }
 
   /** Adds `bytes` to the memory usage of this connection and of the server. A negative value releases memory. */
   trackMemory(bytes: number): void {
-    this.#memory.resize(this.#holding, this.#holding.amount + bytes);
+    this.#deps.memory.resize(this.#holding, this.#holding.amount + bytes);
   }
 
   pause(onClose: () => void): () => void {
@@ -199,14 +185,14 @@ export class RedisConnection implements SessionConnection {
 
   /** Closes the connection immediately, because it exceeds a limit. */
   #evict(reason: string): void {
-    this.#stats.dropped++;
-    this.#logger.warn(`closing the connection of a Redis client: ${reason}`, { client: this.address });
+    this.#deps.stats.dropped++;
+    this.#deps.logger.warn(`closing the connection of a Redis client: ${reason}`, { client: this.address });
     this.destroy();
   }
 
   destroy(): void {
     if (this.isClosed) return;
-    this.#memory.close(this.#holding);
+    this.#deps.memory.close(this.#holding);
     this.#state = 'closed';
     this.#onHangUp?.();
     this.session.close();
@@ -216,7 +202,7 @@ export class RedisConnection implements SessionConnection {
   }
 
   #destroyAfter(ms: number): void {
-    const timer = this.#clock.after(ms, () => this.destroy());
+    const timer = this.#deps.clock.after(ms, () => this.destroy());
     this.#socket.once('close', () => timer.cancel());
   }
 
@@ -231,17 +217,16 @@ export class RedisConnection implements SessionConnection {
   }
 
   /**
-   * Makes all possible progress: sends replies, parses requests, starts commands, and finally closes the socket. All
-   * Redis connections share a *time slice* of each event-loop turn. Once it is used up, `timeSlicer` defers the rest to
-   * a later turn.
+   * Makes all possible progress: sends replies, parses requests, starts commands, and finally closes the socket. Once
+   * the time slice is used up, the rest is deferred to a later turn.
    */
   readonly #pump = (): void => {
     if (this.isClosed || this.#socket.writableEnded) return;
     this.#sendReadyReplies();
     const isParsingPaused = this.#parseRequests();
     this.#startQueued();
-    const needsAnotherSlice = (isParsingPaused || this.#queued.length > 0) && this.#timeSlicer.isExhausted;
-    if (needsAnotherSlice) this.#timeSlicer.defer(this.#pump);
+    const needsAnotherSlice = (isParsingPaused || this.#queued.length > 0) && this.#deps.timeSlicer.isExhausted;
+    if (needsAnotherSlice) this.#deps.timeSlicer.defer(this.#pump);
     if (this.#state !== 'open' || this.#socket.readableEnded) this.#onHangUp?.();
     // A paused socket does not report that the client has left, which a blocking command must know.
     const readsAhead = this.#onHangUp !== undefined && this.#readerBytes < PIPELINE_BYTES_MAX;
@@ -269,7 +254,7 @@ export class RedisConnection implements SessionConnection {
         const args = this.#reader.next(isAuthenticated);
         if (args === undefined) break;
         if (!isAuthenticated) this.#yield();
-        const parsed = this.#dispatcher.lookUp(args);
+        const parsed = this.#deps.dispatcher.lookUp(args);
         this.#queued.push(parsed);
         if (parsed.command?.ordering === 'write') this.#queuedWriteCount++;
         this.#trackRequestBytes(parsed.memoryBytes);
@@ -288,7 +273,7 @@ export class RedisConnection implements SessionConnection {
   /** Allows one request per turn. Each client without a token could otherwise use a whole time slice. */
   #yield(): void {
     this.#isYielding = true;
-    this.#clock.endOfTurn(() => {
+    this.#deps.clock.endOfTurn(() => {
       this.#isYielding = false;
       this.#pump();
     });
@@ -309,20 +294,15 @@ export class RedisConnection implements SessionConnection {
         this.session.replicatingBytes >= PIPELINE_BYTES_MAX
       )
         break;
-      // The last argument is true between writes. A GET is then ordered as a write, so that it does not stall the
-      // pipeline.
-      const ordering = this.#dispatcher.orderingFor(
-        this.session,
-        parsed,
-        this.#activeOrdering === 'write' && this.#queuedWriteCount > 0,
-      );
+      const isBetweenWrites = this.#activeOrdering === 'write' && this.#queuedWriteCount > 0;
+      const ordering = this.#deps.dispatcher.orderingFor(this.session, parsed, isBetweenWrites);
       if (!this.#canStart(ordering)) break;
       if (!parsed.command?.isCombinable) this.session.combiner.flush();
       if (parsed.command?.ordering === 'write') this.#queuedWriteCount--;
       this.#run(parsed, ordering);
       startedCount++;
       // A combinable write is cheap to start, so the clock is read only now and then.
-      if ((!parsed.command?.isCombinable || startedCount % 16 === 0) && this.#timeSlicer.isExhausted) break;
+      if ((!parsed.command?.isCombinable || startedCount % 16 === 0) && this.#deps.timeSlicer.isExhausted) break;
     }
     this.#queued.splice(0, startedCount);
     this.session.combiner.flush();
@@ -332,7 +312,7 @@ export class RedisConnection implements SessionConnection {
     if (this.#activeOrdering === undefined) return true;
     if (this.#activeOrdering === 'exclusive') return false;
     if (this.#activeOrdering === 'read' && this.#inFlightCount >= CONCURRENT_READS_MIN) {
-      const readsMax = Math.min(CONCURRENT_READS_MAX, this.#memory.free / LIMITS.valueBytesMax);
+      const readsMax = Math.min(CONCURRENT_READS_MAX, this.#deps.memory.free / LIMITS.valueBytesMax);
       if (this.#inFlightCount >= readsMax) return false;
     }
     // A command without an ordering class, such as UNSUBSCRIBE or PING, does not use the store, so it may start at
@@ -344,7 +324,7 @@ export class RedisConnection implements SessionConnection {
     const running: RunningCommand = { reply: undefined, ordering, memoryBytes: parsed.memoryBytes };
     this.#replySlots.push(running);
     this.#hasRunRequest = true;
-    this.#stats.commands++;
+    this.#deps.stats.commands++;
     if (ordering !== undefined) {
       this.#activeOrdering = ordering;
       this.#inFlightCount++;
@@ -383,17 +363,9 @@ export class RedisConnection implements SessionConnection {
 
   #complete(running: RunningCommand, reply: Reply): void {
     if (running.ordering !== undefined && --this.#inFlightCount === 0) this.#activeOrdering = undefined;
-    if (reply[0] === '-') this.#stats.errors++;
+    if (reply[0] === '-') this.#deps.stats.errors++;
     this.#trackRequestBytes(-running.memoryBytes);
     this.#fillSlot(running, reply);
-  }
-
-  /** Reserves the next position in the reply order, and returns a function that fills it. */
-  #reserveReplySlot(isBeforeLast = false): (reply: Reply) => void {
-    const slot: ReplySlot = { reply: undefined };
-    if (isBeforeLast) this.#replySlots.splice(-1, 0, slot);
-    else this.#replySlots.push(slot);
-    return (reply) => this.#fillSlot(slot, reply);
   }
 
   #fillSlot(slot: ReplySlot, reply: Reply): void {
@@ -429,7 +401,7 @@ export class RedisConnection implements SessionConnection {
 
   #errorToReply(error: unknown): Reply {
     const reply = errorReply(error);
-    if (reply === undefined) this.#logger.error('internal error in a Redis command', { error });
+    if (reply === undefined) this.#deps.logger.error('internal error in a Redis command', { error });
     // `UNCERTAIN` is eraft's error prefix for a command that may or may not have been applied.
     return reply ?? '-UNCERTAIN internal error in eraft; see the log of this node\r\n';
   }

@@ -1,5 +1,5 @@
 // The numbered databases of SELECT. A key of database 0 is stored as it is, and a key of another database gets a
-// prefix. Routing, permissions and WATCH use this *stored key*. native/redis/src/database.rs has the same mapping.
+// prefix. Routing, permissions and WATCH use this stored key. native/redis/src/database.rs has the same mapping.
 import { fromLatin1 } from '../../base/bytes.js';
 import type { RangeOptions } from '../../client/key-value.js';
 import { parseInteger, throwRedisError } from './replies.js';

@@ -73,9 +73,8 @@ export class Dispatcher {
   }
 
   /**
-   * Returns the ordering class in which a command runs. Pipelined commands of one connection run concurrently only if
-   * they have the same class, and `exclusive` ones run alone. Returns undefined if the command does not use the store,
-   * or is only being queued by MULTI (`inMulti: 'runs'` marks the commands that are never queued).
+   * Returns the ordering class in which a command runs. Returns undefined if the command does not use the store, or is
+   * only being queued by MULTI (`inMulti: 'runs'` marks the commands that are never queued).
    *
    * @param isBetweenWrites - True if writes are in flight and more are queued. A GET then runs as a write, because as a
    *   read it would stall the pipeline for two round trips.
@@ -88,9 +87,8 @@ export class Dispatcher {
     if (parsed.command === undefined) return undefined;
     const { command, args } = parsed;
     if (command.ordering === undefined || (transaction.isOpen && command.inMulti !== 'runs')) return undefined;
-    // Under WATCH, each command must check its watched keys before the next command starts. A transaction with *local*
-    // commands, which run on this node instead of in the state machine, must also finish before the next command
-    // starts.
+    // Under WATCH, each command must check its watched keys before the next command starts. A transaction with local
+    // commands must also finish before the next command starts.
     if (command.ordering === 'exclusive' || transaction.isWatching || transaction.hasLocalCommands) return 'exclusive';
     // A script that uses a key not declared in KEYS may be retried, and later commands must not overtake the retry. To
     // avoid the cost, this applies only once such a retry has happened on this node.
@@ -181,11 +179,9 @@ function queue(session: Session, { replicated, run, isReadOnly }: RedisCommand, 
 function validateCommand(session: Session, command: RedisCommand, args: Args): void {
   const { name } = command;
   if (!acceptsWordCount(command, args.length)) throwWrongArity(name);
-  // `caller` is the client's user, and is undefined until the client has authenticated.
   if (session.caller === undefined && !command.isAllowedBeforeAuth) throwRedisError(NO_AUTH);
   const bytes = args.reduce((sum, arg) => sum + arg.length, 0);
   const permissions = () => command.permissions(args, session.databaseOfNextCommand);
-  // `authorize` checks the user's permissions and quota, and returns an error if the command is refused.
   const rejection = command.isExemptFromQuotas ? undefined : session.caller?.authorize(permissions, args, bytes);
   if (rejection !== undefined) throw rejection;
   if (session.isInSubscriberMode && !command.isAllowedWhileSubscribed)
@@ -193,7 +189,7 @@ function validateCommand(session: Session, command: RedisCommand, args: Args): v
       `ERR Can't execute '${name}': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context`,
     );
   if (command.inMulti === 'refused' && session.transaction.isOpen)
-    throwRedisError('ERR RedisCommand not allowed inside a transaction');
+    throwRedisError('ERR Command not allowed inside a transaction');
   // An invalid index fails here, and not during EXEC, where the commands after it would run in the wrong database.
   if (name === 'select') session.transaction.onSelect(parseDatabase(args[1]));
   // Channels do not belong to a database. All other commands that the state machine can run may use keys.

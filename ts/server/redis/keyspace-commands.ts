@@ -10,6 +10,7 @@ import { resolveRange } from '../../client/range.js';
 import { KEY_WORK } from '../../kv/auth/quota.js';
 import { flushEvent } from '../../kv/events/event.js';
 import type { Handler, Handlers } from './command.js';
+import type { RedisContext } from './context.js';
 import { databasePrefix, databaseRanges, storedKey } from './databases.js';
 import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
 import { LruCache } from './lru-cache.js';
@@ -48,12 +49,7 @@ async function* scanKeyPages(
   { gt, limit = Number.MAX_SAFE_INTEGER }: { gt?: Buffer; limit?: number } = {},
 ) {
   const prefix = storedPrefix(database, validatePattern(pattern));
-  const options = {
-    prefix,
-    keysOnly: true,
-    pageBytes: PAGE_BYTES,
-    ...(gt && { gt: storedKey(database, gt) }),
-  } as const;
+  const options = { prefix, keysOnly: true, pageBytes: PAGE_BYTES, ...(gt && { gt: storedKey(database, gt) }) };
   const keyStart = databasePrefix(database).length;
   let remaining = limit;
   for (const range of databaseRanges(database)) {
@@ -78,8 +74,8 @@ async function filterMatches(
   return found;
 }
 
-/** Implements KEYS. `withReplyAccounting` counts each key passed to `encodeValue` against the reply's memory limit. */
-function keys(store: RedisStore, session: Session, args: Args, timeSlicer: TimeSlicer): Promise<Reply> {
+/** Implements KEYS. */
+function keys({ store, timeSlicer }: RedisContext, session: Session, args: Args): Promise<Reply> {
   return withReplyAccounting(session, async (encodeValue) => {
     const [pattern, found] = [toByteString(args[1]), [] as Reply[]];
     for await (const page of scanKeyPages(store, session, pattern))
@@ -117,13 +113,7 @@ function lastKeyOfCursor(cursors: LruCache, cursor: string): Buffer | undefined 
  * the last key. An unknown cursor is an error. Restarting the scan instead would never end if a load balancer sends the
  * calls to different nodes.
  */
-function scan(
-  store: RedisStore,
-  session: Session,
-  args: Args,
-  timeSlicer: TimeSlicer,
-  cursors: LruCache,
-): Promise<Reply> {
+function scan({ store, timeSlicer }: RedisContext, session: Session, args: Args, cursors: LruCache): Promise<Reply> {
   return withReplyAccounting(session, async (encodeValue) => {
     const { pattern, limit, type } = parseScanOptions(args);
     const gt = lastKeyOfCursor(cursors, toByteString(args[1]));
@@ -168,10 +158,9 @@ async function flush(store: RedisStore, args: Args, ranges: RangeOptions<string>
 }
 
 /**
- * Returns the common fields of a command that reads all keys matching a pattern. The command is `exclusive`: it never
- * runs concurrently with another command of its connection. The pattern's literal prefix determines the required
- * permission. Inside MULTI, the command goes through the Raft log (`replicated`), and the prefix also selects the
- * shard.
+ * Returns the common fields of a command that reads all keys matching a pattern. The pattern's literal prefix
+ * determines the required permission. Inside MULTI, the command goes through the Raft log (`replicated`), and the
+ * prefix also selects the shard.
  */
 function patternCommand(patternOf: (args: Args) => string): Handler {
   const prefix = (args: Args, database: number): Buffer => storedPrefix(database, patternOf(args));
@@ -202,17 +191,18 @@ function flushCommand(store: RedisStore, scope: 'database' | 'all'): Handler {
   };
 }
 
-export function keyspaceCommands(store: RedisStore, timeSlicer: TimeSlicer) {
+export function keyspaceCommands(context: RedisContext) {
+  const { store } = context;
   // Maps SCAN cursors to the last key that was returned.
   const cursors = new LruCache(CURSOR_CACHE_BYTES_MAX);
   return {
     keys: {
       ...patternCommand((args) => toByteString(args[1])),
-      run: (session, args) => keys(store, session, args, timeSlicer),
+      run: (session, args) => keys(context, session, args),
     },
     scan: {
       ...patternCommand((args) => parseScanOptions(args).pattern),
-      run: (session, args) => scan(store, session, args, timeSlicer, cursors),
+      run: (session, args) => scan(context, session, args, cursors),
     },
     dbsize: { ...ALL_KEYS_COMMAND, run: (session) => dbSize(store, session) },
     flushdb: flushCommand(store, 'database'),

@@ -3,13 +3,11 @@
 // pub/sub messages.
 
 import { fromLatin1 } from '../../base/bytes.js';
-import type { Clock, Random } from '../../base/clock.js';
 import { secretBytes } from '../../base/token.js';
 import type { RedisChangeFeed } from './change-feed.js';
-import type { StatusSource } from './listeners.js';
+import type { RedisContext } from './context.js';
 import { discoverRedisNodes } from './listeners.js';
 import { throwRedisError } from './replies.js';
-import type { RedisStore } from './store.js';
 
 /**
  * The internal channel. A query is `query <query id> <channel in hex>…`. A response is `response <query id> <node id>
@@ -22,44 +20,30 @@ const CHANNELS_MAX = 10_000;
 const TOO_MANY_CHANNELS = 'ERR too many channels; request fewer';
 
 export class ClusterNumsub {
-  readonly #service: StatusSource;
-  readonly #store: RedisStore;
-  readonly #clock: Clock;
-  readonly #random: Random | undefined;
+  readonly #context: RedisContext;
   readonly #feed: RedisChangeFeed;
   readonly #countLocal: (channel: string) => number;
   readonly #pendingQueries = new Map<string, (response: number[]) => void>();
 
   /**
-   * @param feed - Delivers published messages to `onMessage`. It is reference-counted, and runs only between `retain`
-   *   and `release`.
+   * @param feed - Delivers published messages to `onMessage`.
    * @param countLocal - Returns the number of a channel's subscribers on this node.
    */
-  constructor(
-    service: StatusSource,
-    store: RedisStore,
-    feed: RedisChangeFeed,
-    countLocal: (channel: string) => number,
-    clock: Clock,
-    random: Random | undefined,
-  ) {
-    this.#clock = clock;
-    this.#random = random;
-    this.#service = service;
-    this.#store = store;
+  constructor(context: RedisContext, feed: RedisChangeFeed, countLocal: (channel: string) => number) {
+    this.#context = context;
     this.#feed = feed;
     this.#countLocal = countLocal;
   }
 
   async count(channels: readonly string[]): Promise<number[]> {
     if (channels.length > CHANNELS_MAX) throwRedisError(TOO_MANY_CHANNELS);
-    const others = (await discoverRedisNodes(this.#service)).filter(
+    const others = (await discoverRedisNodes(this.#context.service)).filter(
       (redisNode) => !redisNode.isSelf && redisNode.hasSubscribers,
     );
     const pendingNodes = new Set(others.map(({ nodeId }) => nodeId));
     let sums = channels.map(this.#countLocal);
     if (pendingNodes.size === 0) return sums;
-    const id = secretBytes(16, this.#random).toString('hex');
+    const id = secretBytes(16, this.#context.random).toString('hex');
     let finish = (): void => undefined;
     const finished = new Promise<void>((resolve) => {
       finish = resolve;
@@ -73,7 +57,7 @@ export class ClusterNumsub {
     try {
       await this.#feed.whenStarted();
       await this.#publish(['query', id, ...channels.map((channel) => fromLatin1(channel).toString('hex'))]);
-      const timer = this.#clock.after(RESPONSE_TIMEOUT_MS, finish);
+      const timer = this.#context.clock.after(RESPONSE_TIMEOUT_MS, finish);
       await finished;
       timer.cancel();
       return sums;
@@ -92,12 +76,12 @@ export class ClusterNumsub {
     if (kind !== 'query' || this.#pendingQueries.has(id)) return;
     const counts = fields.map((channel) => this.#countLocal(Buffer.from(channel, 'hex').toString('latin1')));
     // if this fails, the querying node times out
-    this.#publish(['response', id, this.#service.nodeId, ...counts]).catch(() => undefined);
+    this.#publish(['response', id, this.#context.service.nodeId, ...counts]).catch(() => undefined);
   }
 
   async #publish(fields: readonly (string | number)[]): Promise<void> {
     const commands = [['publish', NUMSUB_CHANNEL, fields.join(' ')].map(fromLatin1)];
-    const result = await this.#store.run({ commands, keys: [], resp3: false });
+    const result = await this.#context.store.run({ commands, keys: [], resp3: false });
     // A RESP error reply starts with `-`. Here it means that the message is too large.
     if (result.replies()[0]?.startsWith('-')) throwRedisError(TOO_MANY_CHANNELS);
   }

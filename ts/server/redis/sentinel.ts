@@ -3,8 +3,7 @@
 // data.
 import type { Broker } from './broker.js';
 import type { Handler, Handlers } from './command.js';
-import type { StatusSource } from './listeners.js';
-import { discoverRedisNodes, type RedisNode } from './listeners.js';
+import { discoverRedisNodes, type RedisNode, type StatusSource } from './listeners.js';
 import { array, bulk, map, type Reply, throwRedisError } from './replies.js';
 
 /** Clients may ask for any master name. A change of the master is announced for at most this many names. */

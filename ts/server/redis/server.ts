@@ -6,16 +6,15 @@
 // dispatch.ts (checks and execution). docs/how-to/develop/redis-clients.md is the user documentation.
 import { once } from 'node:events';
 import type { AddressInfo, Server, ServerOpts, Socket } from 'node:net';
-import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import type { Logger } from '../../base/logger.js';
 import { Pool } from '../../base/pool.js';
-import { type FrameService, LocalTransport } from '../../client/local-transport.js';
-import type { AccessControl } from '../../kv/auth/access-control.js';
+import { LocalTransport } from '../../client/local-transport.js';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
 import { limitTlsRecords } from '../../tls/record-limits.js';
 import type { TlsContext } from '../../tls/tls.js';
 import { formatHostPort, type HostPort, isWildcard, tryParseHostPort } from '../../transport/address.js';
+import type { ServerContext } from '../context.js';
+import type { ServedService } from '../node-interface.js';
 import { Authenticator } from './authenticator.js';
 import { blockingCommands } from './blocking-commands.js';
 import { Broker } from './broker.js';
@@ -23,10 +22,11 @@ import type { RedisCommand } from './command.js';
 import { defineCommands } from './command-table.js';
 import { RedisConnection } from './connection.js';
 import { CONNECTION_COMMANDS, serverCommands, TRANSACTION_COMMANDS } from './connection-commands.js';
+import type { RedisContext } from './context.js';
 import { Dispatcher } from './dispatch.js';
 import { keyCommands } from './key-commands.js';
 import { keyspaceCommands } from './keyspace-commands.js';
-import type { RedisStatusFields, StatusSource } from './listeners.js';
+import type { RedisStatusFields } from './listeners.js';
 import { pubsubCommands } from './pubsub.js';
 import { REPLY_BYTES_MAX } from './reply-accounting.js';
 import { ScriptQueues } from './script-queue.js';
@@ -39,7 +39,7 @@ import { TimeSlicer } from './time-slicer.js';
 
 const TCP_KEEP_ALIVE_MS = 60_000;
 /**
- * This many connections beyond `connectionsMax` are accepted, so that they can be told that the limit is reached.
+ * This many connections beyond `redisConnectionsMax` are accepted, so that they can be told that the limit is reached.
  * Further ones are closed at once.
  */
 const EXTRA_CONNECTIONS = 16;
@@ -55,44 +55,11 @@ export interface RedisAddresses {
   readonly masterName?: string | undefined;
 }
 
-/**
- * The part of the node's key-value service that the Redis server uses. `FrameService` accepts encoded client requests.
- */
-interface RedisService extends FrameService, StatusSource {
-  readonly access: AccessControl;
-  readonly shardCount: number;
-  /** `address` is where the node serves WebSocket and HTTP clients. */
-  status(): { readonly address?: string | undefined };
-  /** The Unix time on which the nodes agree, or undefined if it is not known yet. */
-  unixMs(): number | undefined;
-  /** Sets a function whose result is merged into this node's status, where other nodes can read it. */
-  setExtraStatusFields(listener: 'redis', fields: () => object): void;
-  /** Returns a function that removes the listener. */
-  onLeaderChange(listener: () => void): () => void;
-}
-
-interface RedisServerOptions {
-  /** The timers of this clock do not keep the process running. */
-  readonly clock: Clock;
-  /** Shows the same time as `clock`, but its timers keep the process running. */
-  readonly keepAliveClock: Clock;
+interface RedisServerOptions extends ServerContext {
   /** The wall clock, in milliseconds since 1970. */
   readonly unixMs: () => number;
-  /** Undefined outside of tests, because secrets must come from the operating system's secure generator. */
-  readonly random: Random | undefined;
   readonly createTcpServer: (options: ServerOpts) => Server;
-  /** The time allowed for a client to send AUTH, if authentication is required. */
-  readonly handshakeMs: number;
-  readonly connectionsMax: number;
-  /**
-   * The memory limit for the requests, replies and subscriptions of all connections. When it is exceeded, the
-   * largest connection of the user that uses the most is closed.
-   */
-  readonly memoryBytesMax: number;
-  readonly tls?: TlsContext | undefined;
-  /** The time that `close` allows for commands in flight. */
-  readonly drainMs: number;
-  readonly logger: Logger;
+  readonly tls: TlsContext | undefined;
 }
 
 export class RedisServer {
@@ -104,7 +71,7 @@ export class RedisServer {
   readonly #server: Server;
   #port = 0;
   #tlsAcceptor: TlsAcceptor | undefined;
-  #attached: { service: RedisService; store: RedisStore; connect(socket: Socket): RedisConnection } | undefined;
+  #attached: { service: ServedService; store: RedisStore; connect(socket: Socket): RedisConnection } | undefined;
   #unsubscribeLeaderChange: (() => void) | undefined;
 
   constructor(addresses: RedisAddresses, options: RedisServerOptions) {
@@ -112,14 +79,15 @@ export class RedisServer {
       throw new EraftError('ERAFT_CONFIG', 'redisMasterName must have 1 to 128 ASCII characters, without spaces');
     this.#addresses = addresses;
     this.#options = options;
-    this.memory = new Pool(options.memoryBytesMax, { eviction: { kind: 'largest', overdraft: REPLY_BYTES_MAX } });
+    const { redisBytesTotalMax, redisConnectionsMax } = options.limits;
+    this.memory = new Pool(redisBytesTotalMax, { eviction: { kind: 'largest', overdraft: REPLY_BYTES_MAX } });
     this.#server = options.createTcpServer({
       noDelay: true,
       allowHalfOpen: true,
       keepAlive: true,
       keepAliveInitialDelay: TCP_KEEP_ALIVE_MS,
     });
-    this.#server.maxConnections = options.connectionsMax + EXTRA_CONNECTIONS;
+    this.#server.maxConnections = redisConnectionsMax + EXTRA_CONNECTIONS;
   }
 
   /**
@@ -147,30 +115,27 @@ export class RedisServer {
   }
 
   /** Starts serving commands, once the node has recovered its data. */
-  attach(service: RedisService): void {
+  attach(service: ServedService): void {
     const { listen, advertise, masterName = 'mymaster' } = this.#addresses;
-    const { logger, clock, keepAliveClock, random, unixMs } = this.#options;
+    const { limits, logger, clock, keepAliveClock, random, unixMs } = this.#options;
     const { stats, memory } = this;
     const transport = LocalTransport.shared(service);
     const store = new RedisStore({ transport, clock, keepAliveClock, random }, () => service.unixMs());
-    // The time slicer limits Redis work per event-loop iteration, so that it cannot delay Raft heartbeats. The broker
-    // holds the pub/sub subscriptions, and the sentinel answers SENTINEL commands.
-    const timeSlicer = new TimeSlicer(clock);
-    const broker = new Broker(service, store, stats, timeSlicer, logger, clock, random);
+    const context = { ...this.#options, service, store, stats, timeSlicer: new TimeSlicer(clock) };
+    const broker = new Broker(context);
     const sentinel = new Sentinel(service, broker, masterName);
     const sessions = (): Session[] =>
       [...this.#connections].filter(({ isClosed }) => !isClosed).map(({ session }) => session);
     const now = (): number => service.unixMs() ?? unixMs();
-    const commands = commandTable(store, service.nodeId, now, stats, broker, sentinel, timeSlicer, clock, sessions);
+    const commands = commandTable(context, now, broker, sentinel, sessions);
     const dispatcher = new Dispatcher(commands, store, () => service.shardCount);
     const scriptQueues = new ScriptQueues(clock);
-    const slots = new Pool(this.#options.connectionsMax);
-    const authenticator = new Authenticator(service.access, slots, clock, this.#options.handshakeMs);
+    const slots = new Pool(limits.redisConnectionsMax);
+    const authenticator = new Authenticator(service.access, slots, clock, limits.handshakeMs);
     const openSession = (connection: SessionConnection): Session =>
-      new Session(++stats.opened, connection, store, broker, scriptQueues, authenticator);
-    const connect = (socket: Socket): RedisConnection =>
-      new RedisConnection(socket, { dispatcher, timeSlicer, stats, clock, logger, openSession, memory });
-    this.#attached = { service, store, connect };
+      new Session(++stats.opened, connection, { store, broker, scriptQueues, authenticator });
+    const connectionDeps = { ...context, dispatcher, openSession, memory };
+    this.#attached = { service, store, connect: (socket) => new RedisConnection(socket, connectionDeps) };
     const advertisedHostPort = isWildcard(listen.host) ? tryParseHostPort(service.status().address ?? '') : null;
     const redisAddress = advertise ?? formatHostPort((advertisedHostPort ?? listen).host, this.#port);
     // Other nodes learn these fields from this node's status.
@@ -192,8 +157,7 @@ export class RedisServer {
     this.#attached?.service.setExtraStatusFields('redis', () => ({}));
     const closed = once(this.#server.close(), 'close');
     for (const connection of this.#connections) connection.end();
-    const { clock, drainMs } = this.#options;
-    const drainTimer = clock.after(drainMs, () => {
+    const drainTimer = this.#options.clock.after(this.#options.limits.drainMs, () => {
       for (const connection of this.#connections) connection.destroy();
     });
     await closed;
@@ -204,7 +168,7 @@ export class RedisServer {
 
   #accept(socket: Socket): void {
     socket.on('error', () => undefined); // 'close' follows and cleans up
-    if (this.#attached === undefined || this.#connections.size >= this.#options.connectionsMax) {
+    if (this.#attached === undefined || this.#connections.size >= this.#options.limits.redisConnectionsMax) {
       const reason =
         this.#attached === undefined ? 'LOADING eraft is recovering its data' : 'ERR max number of clients reached';
       this.stats.dropped++;
@@ -223,25 +187,22 @@ export class RedisServer {
 
 /** Returns all commands of one server. Each family of commands receives the services that it uses. */
 export function commandTable(
-  store: RedisStore,
-  nodeId: number,
+  context: RedisContext,
   unixMs: () => number,
-  stats: RedisStats,
   broker: Broker,
   sentinel: Sentinel,
-  timeSlicer: TimeSlicer,
-  clock: Clock,
   sessions: () => Session[],
 ): RedisCommand[] {
+  const { store, timeSlicer, clock } = context;
   return defineCommands({
     ...keyCommands(store),
     ...blockingCommands((key, signal) => store.watchKey(key, signal), clock),
-    ...keyspaceCommands(store, timeSlicer),
+    ...keyspaceCommands(context),
     ...TRANSACTION_COMMANDS,
     ...scriptCommands(),
     ...pubsubCommands(broker, timeSlicer),
     ...CONNECTION_COMMANDS,
-    ...serverCommands(nodeId, unixMs, stats, broker.keyspaceEvents, sessions),
+    ...serverCommands(context, unixMs, broker.keyspaceEvents, sessions),
     ...sentinelCommands(sentinel),
   });
 }

@@ -31,8 +31,15 @@ export interface SessionConnection extends PausableConnection, SubscriberConnect
   beginBlocking(onHangUp: () => void): () => void;
 }
 
+interface SessionDeps {
+  readonly store: RedisStore;
+  readonly broker: Broker;
+  readonly scriptQueues: ScriptQueues;
+  readonly authenticator: Authenticator;
+}
+
 export class Session implements Subscriber {
-  readonly #store: RedisStore;
+  readonly #deps: SessionDeps;
   readonly connection: SessionConnection;
   readonly id: number;
   readonly transaction: RedisTransaction;
@@ -61,24 +68,12 @@ export class Session implements Subscriber {
    * has sent, because EVALSHA expands to a short script's source, and a script carries its user's key prefixes.
    */
   replicatingBytes = 0;
-  readonly #broker: Broker;
-  readonly #scriptQueues: ScriptQueues;
-  readonly #authenticator: Authenticator;
 
-  constructor(
-    id: number,
-    connection: SessionConnection,
-    store: RedisStore,
-    broker: Broker,
-    scriptQueues: ScriptQueues,
-    authenticator: Authenticator,
-  ) {
+  constructor(id: number, connection: SessionConnection, deps: SessionDeps) {
+    const { store } = deps;
     this.id = id;
     this.connection = connection;
-    this.#store = store;
-    this.#broker = broker;
-    this.#scriptQueues = scriptQueues;
-    this.#authenticator = authenticator;
+    this.#deps = deps;
     this.transaction = new RedisTransaction(store, (bytes) => connection.trackMemory(bytes));
     this.sequence = store.createSequence();
     this.combiner = new WriteCombiner(
@@ -113,7 +108,7 @@ export class Session implements Subscriber {
 
   /** Returns the session to the state of a new connection, as the RESET command does. */
   reset(): void {
-    this.#broker.unsubscribeAll(this);
+    this.#deps.broker.unsubscribeAll(this);
     this.transaction.discard();
     this.resp3 = false;
     this.select(0);
@@ -125,33 +120,32 @@ export class Session implements Subscriber {
     const authError = this.authenticate(
       certificateName === undefined ? undefined : { user: '', secret: '', certificate: certificateName },
     );
-    if (authError !== undefined) this.#authenticator.restrict(this.connection);
+    if (authError !== undefined) this.#deps.authenticator.restrict(this.connection);
   }
 
   /** Limits how much a client may send before it has authenticated. */
   onBytesReceived(bytes: number): void {
-    if (this.caller === undefined) this.#authenticator.onBytesReceived(this.connection, bytes);
+    if (this.caller === undefined) this.#deps.authenticator.onBytesReceived(this.connection, bytes);
   }
 
   close(): void {
     this.sequence.close();
-    this.#broker.unsubscribeAll(this);
-    this.#authenticator.release(this.connection);
+    this.#deps.broker.unsubscribeAll(this);
+    this.#deps.authenticator.release(this.connection);
     this.caller?.close();
   }
 
   /** Changes the session's user. On failure, returns the error and keeps the previous user. */
   authenticate(credentials: Credentials | undefined): EraftError | undefined {
     const previous = this.caller;
-    const caller = this.#authenticator.authenticate(this.connection, credentials, previous);
+    const caller = this.#deps.authenticator.authenticate(this.connection, credentials, previous);
     if (EraftError.is(caller)) return caller;
     if (caller.name !== previous?.name) {
-      this.#broker.unsubscribeAll(this);
+      this.#deps.broker.unsubscribeAll(this);
       if (this.transaction.isWatching) this.transaction.invalidateWatch();
     }
     this.caller = caller;
-    // Subscriptions count against the user's quota of *watches*, eraft's streams of key changes. Those are unrelated to
-    // the Redis WATCH command.
+    // Subscriptions count against the user's quota of watches. Those are unrelated to the Redis WATCH command.
     caller.setWatchCount(this.subscriptions);
     return undefined;
   }
@@ -161,7 +155,6 @@ export class Session implements Subscriber {
    * WATCH, the next EXEC fails.
    */
   runReplicated(command: ReplicatedCommand, withdrawal?: Withdrawal): Promise<Reply> {
-    // `aclScope` lists the key prefixes that a script may access. `watched` holds the versions that WATCH saw.
     const { args, database = 0, keys, aclScope } = command;
     const commands = database === 0 ? [args] : [selectCommand(database), args];
     const watched = this.transaction.watchedStampsFor(keys);
@@ -172,7 +165,7 @@ export class Session implements Subscriber {
   }
 
   createWithdrawal(): Withdrawal {
-    return this.#store.createWithdrawal();
+    return this.#deps.store.createWithdrawal();
   }
 
   runInStateMachine(request: RedisRequest): Promise<RedisResult> {
@@ -187,11 +180,11 @@ export class Session implements Subscriber {
     const bytes = encodedBytes(commands) + (aclScope ? encodedBytes([aclScope.read, aclScope.write]) : 0);
     const fairShare = caller?.fairShare;
     const schedule: RedisRequest['schedule'] =
-      fairShare && ((execution) => this.#scriptQueues.get(fairShare, execution).run(execution, connection));
+      fairShare && ((execution) => this.#deps.scriptQueues.get(fairShare, execution).run(execution, connection));
     const onWork = (work: number): void => caller?.chargeWork(work);
     this.#trackReplicatingBytes(bytes);
     const sequenced = { commands, keys, resp3, watched, ifUnchanged, aclScope, observer, sequence, schedule, onWork };
-    return this.#store.run(sequenced).then(
+    return this.#deps.store.run(sequenced).then(
       (result) => {
         this.#trackReplicatingBytes(-bytes);
         if (result.hasFlushed) {

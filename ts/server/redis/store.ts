@@ -40,8 +40,7 @@ export class RedisStore extends KeyValueClient {
   }
 
   createChangeFeed(consumer: ChangeFeedConsumer): RedisChangeFeed {
-    const { poller, clock, timeoutMs, lifecycle } = this.#extension;
-    return new RedisChangeFeed(poller, clock, timeoutMs, lifecycle, consumer);
+    return new RedisChangeFeed(this.#extension, consumer);
   }
 
   /** True once a script has been retried because it used an undeclared key. */

@@ -1,6 +1,6 @@
 // MULTI, EXEC and WATCH. This node queues the commands, and EXEC sends them through the Raft log to the state machine,
-// which executes them atomically. WATCH obtains a *version stamp* for each key, which identifies the key's revision
-// (the number of its last write) or its absence.
+// which executes them atomically. WATCH obtains a *version stamp* for each key, which identifies the key's revision or
+// its absence.
 //
 // SAFETY: EXEC runs only if everything that the connection has read from its watched keys is still current.
 // Claim:   a watched key has the same stamp at WATCH, at every later command that names the key, and at EXEC.
@@ -173,11 +173,8 @@ export class RedisTransaction {
 
   async exec(session: Executor): Promise<Reply> {
     const queue = this.#queue ?? throwRedisError('ERR EXEC without MULTI');
-    const [watched, hasRejectedCommand, isWatchInvalid] = [
-      [...this.#watched],
-      this.#hasRejectedCommand,
-      this.#isWatchInvalid,
-    ];
+    const watched = [...this.#watched];
+    const [hasRejectedCommand, isWatchInvalid] = [this.#hasRejectedCommand, this.#isWatchInvalid];
     const { resp3, caller } = session;
     // The nil reply, in RESP3 or RESP2.
     const abortedReply = resp3 ? '_\r\n' : '*-1\r\n';
@@ -203,7 +200,6 @@ export class RedisTransaction {
       watched,
       // Run the commands only if the stamps in `watched` still match.
       ifUnchanged: true,
-      // The key prefixes that the user's scripts may access.
       aclScope: caller?.aclScope,
     });
     if (result.hasWatchedKeyChanged) return abortedReply;

@@ -11,7 +11,7 @@
 //          silent, such as an XACK after an XADD, the stream's readers wait for its next change.
 // Tested:  test/integration/redis/blocking.test.ts, test/integration/redis/wait-queues.test.ts
 import { fromLatin1 } from '../../base/bytes.js';
-import type { Clock, Timer } from '../../base/clock.js';
+import { type Clock, sleep, type Timer } from '../../base/clock.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { CHANGE, type RawChange } from '../../proto/change-frames.js';
 import { isSilent } from './keyspace-events.js';
@@ -107,7 +107,7 @@ export class WaitQueues {
         if (signal.aborted) return;
         // If the shard is unavailable, the waiters' own attempts report that to their clients.
         signalQueues(awaited);
-        await new Promise<void>((resolve) => this.#clock.after(RESTART_DELAY_MS, resolve));
+        await sleep(this.#clock, RESTART_DELAY_MS);
       }
     }
   }
@@ -116,8 +116,8 @@ export class WaitQueues {
     const steps = await this.#watchKey(fromLatin1(awaited.key), signal);
     signalQueues(awaited);
     for await (const { changes } of steps) {
-      // A *silent* change has no keyspace notification. An XREADGROUP that finds nothing makes one when it marks its
-      // consumer as seen, and must not wake itself.
+      // An XREADGROUP that finds nothing makes a silent change when it marks its consumer as seen, and must not wake
+      // itself.
       if (changes.some((change) => change.kind === CHANGE.put && !isSilent(change))) signalQueues(awaited);
       else if (changes.some(({ kind }) => kind === CHANGE.delete)) signalQueues(awaited, /* isDeletion */ true);
       // No client waits for the key now, so stop reading the change log until one does.

@@ -1,60 +1,43 @@
-// Tracks all WebSocket connections of a server: their authentication, leader broadcasts and shutdown.
-// "The leader" is that of the meta group, the Raft group that stores the cluster's metadata.
-import type { Clock } from '../../base/clock.js';
-import { EraftError } from '../../base/errors.js';
-import type { Logger } from '../../base/logger.js';
+// Tracks all WebSocket connections of a server: their authentication, leader broadcasts and shutdown. "The leader" is
+// that of the meta group.
+import { EraftError, type NodeAddress } from '../../base/errors.js';
 import { Pool } from '../../base/pool.js';
-import type { AccessControl, Caller } from '../../kv/auth/access-control.js';
+import type { Caller } from '../../kv/auth/access-control.js';
 import { encodeLeaderHint, NO_LEADER } from '../../kv/routing/leader-hints.js';
 import { META_GROUP } from '../../proto/frame.js';
 import type { BackendSocket, UpgradeRequest } from '../backends/backend.js';
+import type { ServerContext } from '../context.js';
 import { parseCredentials } from '../credentials.js';
-import type { ServerPools } from '../flow-control.js';
-import type { ServerLimits } from '../limits.js';
-import type { LeaderInfo, NodeFrameHandler, NodeView } from '../node-interface.js';
-import { CLOSE_CODE, ClientConnection, ConnectionBatch, ConnectionStats, ResponseWriter } from './connection.js';
+import type { ServedService } from '../node-interface.js';
+import { CLOSE_CODE, ClientConnection, ConnectionBatch, ConnectionStats } from './connection.js';
 
 export class ConnectionHub {
   readonly stats = new ConnectionStats();
-  readonly #limits: ServerLimits;
-  readonly #pools: ServerPools;
-  readonly #clock: Clock;
-  readonly #logger: Logger;
+  readonly #context: ServerContext;
   readonly #connections = new Set<ClientConnection>();
   readonly #slots: Pool;
   readonly #flushes: ConnectionBatch;
   readonly #turnEnds: ConnectionBatch;
-  /** Both are undefined until the node has recovered its data. */
-  #service: NodeFrameHandler | undefined;
-  #access: AccessControl | undefined;
+  /** Undefined until the node has recovered its data. */
+  #service: ServedService | undefined;
   /** The encoded announcement of the current leader and all nodes' addresses. */
   #leaderFrame: Uint8Array = encodeLeaderHint(NO_LEADER, /* endpoints */ '', META_GROUP);
   #unsubscribe: (() => void) | undefined;
   #closing = false;
 
   /** @param defer - Runs a callback before control returns to the event loop. */
-  constructor(
-    limits: ServerLimits,
-    pools: ServerPools,
-    clock: Clock,
-    defer: (callback: () => void) => void,
-    logger: Logger,
-  ) {
-    this.#limits = limits;
-    this.#pools = pools;
-    this.#clock = clock;
-    this.#logger = logger;
-    this.#slots = new Pool(limits.connectionsMax);
+  constructor(context: ServerContext, defer: (callback: () => void) => void) {
+    this.#context = context;
+    this.#slots = new Pool(context.limits.connectionsMax);
     this.#flushes = new ConnectionBatch(defer, (connection) => connection.flush());
     this.#turnEnds = new ConnectionBatch(
-      (run) => clock.endOfTurn(run),
+      (run) => context.clock.endOfTurn(run),
       (connection) => connection.onTurnEnd(),
     );
   }
 
-  attach(service: NodeFrameHandler & NodeView, access: AccessControl): void {
+  attach(service: ServedService): void {
     this.#service = service;
-    this.#access = access;
     this.#unsubscribe = service.onLeaderChange((leader, endpoints) => this.#onLeaderChange(leader, endpoints));
     this.#onLeaderChange(service.leader, service.endpoints);
   }
@@ -63,9 +46,10 @@ export class ConnectionHub {
   checkUpgrade(request: UpgradeRequest): { status: number; body: string } | undefined {
     if (this.#closing) return { status: 503, body: 'the server is shutting down\n' };
     if (this.#service === undefined) return { status: 503, body: 'this node is still recovering its data\n' };
-    if (this.#connections.size < this.#limits.connectionsMax) return this.#authenticateUpgrade(request);
+    const { connectionsMax } = this.#context.limits;
+    if (this.#connections.size < connectionsMax) return this.#authenticateUpgrade(request);
     this.stats.countRejection('ERAFT_OVERLOADED');
-    return { status: 503, body: `this server has reached its limit of ${this.#limits.connectionsMax} connections\n` };
+    return { status: 503, body: `this server has reached its limit of ${connectionsMax} connections\n` };
   }
 
   /**
@@ -89,12 +73,9 @@ export class ConnectionHub {
   open(socket: BackendSocket): ClientConnection {
     if (this.#service === undefined) throw new Error('a WebSocket was opened before the node was attached');
     const connection = new ClientConnection(socket, {
-      writer: new ResponseWriter(socket, this.#limits, this.#pools.responses, this.stats, this.#clock, this.#logger),
+      ...this.#context,
       service: this.#service,
-      limits: this.#limits,
-      requestMemory: this.#pools.requests,
       stats: this.stats,
-      clock: this.#clock,
       flushes: this.#flushes,
       turnEnds: this.#turnEnds,
       authenticate: (onRevoked) => this.#authenticate(socket, onRevoked),
@@ -102,7 +83,7 @@ export class ConnectionHub {
       onClosed: (closed, code, unanswered) => {
         this.#connections.delete(closed);
         this.stats.openConnections.add(-1);
-        this.#logger.debug('client connection closed', { code, unanswered });
+        this.#context.logger.debug('client connection closed', { code, unanswered });
       },
     });
     this.#connections.add(connection);
@@ -113,7 +94,7 @@ export class ConnectionHub {
 
   /** Resolves when the last client has disconnected, or after `timeoutMs`. */
   waitUntilEmpty(timeoutMs: number): Promise<void> {
-    return this.stats.openConnections.drained(this.#clock, timeoutMs);
+    return this.stats.openConnections.drained(this.#context.clock, timeoutMs);
   }
 
   /**
@@ -125,7 +106,7 @@ export class ConnectionHub {
     this.#unsubscribe?.();
     for (const connection of this.#connections) connection.closeWhenIdle();
     const { framesInFlight } = this.stats;
-    if (framesInFlight.value > 0) await framesInFlight.drained(this.#clock, this.#limits.drainMs);
+    if (framesInFlight.value > 0) await framesInFlight.drained(this.#context.clock, this.#context.limits.drainMs);
     for (const connection of this.#connections) connection.close(CLOSE_CODE.goingAway, 'the server is shutting down');
   }
 
@@ -133,10 +114,10 @@ export class ConnectionHub {
     source: Pick<BackendSocket, 'remote' | 'authorization' | 'certificate'>,
     onRevoked: () => void,
   ): Caller | EraftError {
-    if (this.#access === undefined)
+    if (this.#service === undefined)
       return new EraftError('ERAFT_UNAVAILABLE', 'this node is still recovering its data');
     const credentials = parseCredentials(source.authorization ?? '', source.certificate);
-    return this.#access.authenticate({
+    return this.#service.access.authenticate({
       protocol: 'websocket',
       socket: source,
       credentials,
@@ -145,7 +126,7 @@ export class ConnectionHub {
     });
   }
 
-  #onLeaderChange(leader: LeaderInfo, endpoints: string): void {
+  #onLeaderChange(leader: NodeAddress, endpoints: string): void {
     this.#leaderFrame = encodeLeaderHint(leader, endpoints, META_GROUP);
     for (const connection of this.#connections) connection.push(this.#leaderFrame);
   }

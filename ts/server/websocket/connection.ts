@@ -1,16 +1,15 @@
 // One client's WebSocket connection: the handshake, and the limits and permissions that each request must pass.
-// `ResponseWriter` writes the responses. A "turn" is one iteration of the event loop.
+// `ResponseWriter` writes the responses.
 //
 // States: `new` until the hello frame arrives, `handshaking` until the service has responded to it, then `open`,
 // `closing` once the close frame is sent, and `closed`.
 //
 // Every accepted frame gets exactly one response unless the connection closes. No frame is dropped silently.
 
-import type { Clock, Timer } from '../../base/clock.js';
+import type { Timer } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
-import type { Logger } from '../../base/logger.js';
 import { NumberMap } from '../../base/number-map.js';
-import type { Holding, Pool } from '../../base/pool.js';
+import type { Holding } from '../../base/pool.js';
 import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import type { Caller } from '../../kv/auth/access-control.js';
 import { FrameAuditor } from '../../kv/auth/frame-auditor.js';
@@ -22,8 +21,8 @@ import { decodeWelcome, encodeError, FEATURE } from '../../proto/connection-fram
 import { FRAME, type FrameHeader, frameBody, META_GROUP, readFrameHeader, readRequestId } from '../../proto/frame.js';
 import { malformed } from '../../proto/table-reader.js';
 import type { BackendSocket, ConnectionEvents } from '../backends/backend.js';
+import type { ServerContext } from '../context.js';
 import { DrainCounter, ITEM_OVERHEAD_BYTES, sendCapacityOf } from '../flow-control.js';
-import type { ServerLimits } from '../limits.js';
 import type { NodeFrameHandler } from '../node-interface.js';
 
 /** WebSocket close codes (RFC 6455, section 7.4.1). */
@@ -70,13 +69,9 @@ export class ConnectionBatch {
   }
 }
 
-interface ConnectionDeps {
-  readonly writer: ResponseWriter;
+interface ConnectionDeps extends ServerContext {
   readonly service: NodeFrameHandler;
-  readonly limits: ServerLimits;
-  readonly requestMemory: Pool;
   readonly stats: ConnectionStats;
-  readonly clock: Clock;
   /** Calls `flush` before control returns to the event loop. */
   readonly flushes: ConnectionBatch;
   /** Calls `onTurnEnd` at the end of this turn, after the other connections were served. */
@@ -90,14 +85,7 @@ interface ConnectionDeps {
 }
 
 export class ClientConnection implements ConnectionEvents, Requester {
-  readonly #service: NodeFrameHandler;
-  readonly #limits: ServerLimits;
-  readonly #requestMemory: Pool;
-  readonly #stats: ConnectionStats;
-  readonly #flushes: ConnectionBatch;
-  readonly #turnEnds: ConnectionBatch;
-  readonly #leaderFrame: () => Uint8Array;
-  readonly #onClosed: ConnectionDeps['onClosed'];
+  readonly #deps: ConnectionDeps;
   readonly #socket: BackendSocket;
   readonly #writer: ResponseWriter;
   #state: 'new' | 'handshaking' | 'open' | 'closing' | 'closed' = 'new';
@@ -115,7 +103,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
   /** Maps the id of each request in flight to the size of its frame. */
   readonly #inFlight = new NumberMap<number>();
   #inFlightBytes = 0;
-  /** The requests in flight that are watches: long-lived requests that wait for changes to keys. */
+  /** The requests in flight that are watches. */
   readonly #watches = new NumberMap<true>();
   #framesThisTurn = 0;
   #shouldCloseWhenIdle = false;
@@ -123,21 +111,14 @@ export class ClientConnection implements ConnectionEvents, Requester {
   #handshakeTimer: Timer | undefined;
 
   constructor(socket: BackendSocket, deps: ConnectionDeps) {
-    this.#service = deps.service;
-    this.#limits = deps.limits;
-    this.#requestMemory = deps.requestMemory;
-    this.#stats = deps.stats;
-    this.#flushes = deps.flushes;
-    this.#turnEnds = deps.turnEnds;
-    this.#leaderFrame = deps.leaderFrame;
-    this.#onClosed = deps.onClosed;
+    this.#deps = deps;
     this.#socket = socket;
-    this.#writer = deps.writer;
+    this.#writer = new ResponseWriter(socket, deps);
     const caller = deps.authenticate(() => this.#closeAfterRevocation());
     if (EraftError.is(caller)) this.#authError = caller;
     else this.caller = caller;
     if (this.caller?.hasQuota || this.caller?.fairShare) this.#workMeter = new WorkMeter(this.caller);
-    this.#handshakeTimer = deps.clock.after(this.#limits.handshakeMs, () => this.#onHandshakeTimeout());
+    this.#handshakeTimer = deps.clock.after(deps.limits.handshakeMs, () => this.#onHandshakeTimeout());
   }
 
   // ---- ConnectionEvents: called by the HTTP backend
@@ -171,12 +152,12 @@ export class ClientConnection implements ConnectionEvents, Requester {
    */
   #countFrame(): void {
     this.#framesThisTurn += 1;
-    if (this.#framesThisTurn === 1) this.#turnEnds.add(this);
+    if (this.#framesThisTurn === 1) this.#deps.turnEnds.add(this);
     if (this.#hasReachedTurnLimit()) this.#socket.pause();
   }
 
   #hasReachedTurnLimit(): boolean {
-    return this.#framesThisTurn >= this.#limits.framesInFlightMax;
+    return this.#framesThisTurn >= this.#deps.limits.framesInFlightMax;
   }
 
   /** Resets the per-turn frame count, and resumes the socket if that count had paused it. */
@@ -201,7 +182,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.#workMeter?.onClose();
     this.caller?.close();
     this.#stopHandshakeTimer();
-    this.#onClosed(this, code, this.#inFlight.size);
+    this.#deps.onClosed(this, code, this.#inFlight.size);
     this.#writer.dispose();
     this.#inFlight.clear();
   }
@@ -212,7 +193,6 @@ export class ClientConnection implements ConnectionEvents, Requester {
     return this.#state !== 'closing' && this.#state !== 'closed';
   }
 
-  /** How many response bytes the connection can accept now. */
   get sendCapacity(): SendCapacity {
     return this.#writer.sendCapacity;
   }
@@ -318,11 +298,11 @@ export class ClientConnection implements ConnectionEvents, Requester {
 
   /** Announces the leader after the welcome frame, unless the service has already done so. */
   #sendLeader(): void {
-    if (this.#state === 'open' && !this.#leaderSent) this.#enqueue(this.#leaderFrame());
+    if (this.#state === 'open' && !this.#leaderSent) this.#enqueue(this.#deps.leaderFrame());
   }
 
   #onHandshakeTimeout(): void {
-    const message = `no hello frame received within ${this.#limits.handshakeMs} ms`;
+    const message = `no hello frame received within ${this.#deps.limits.handshakeMs} ms`;
     this.#closeWithError(new EraftError('ERAFT_BAD_REQUEST', message), CLOSE_CODE.policy);
   }
 
@@ -331,7 +311,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
   #handleRequest(caller: Caller, header: FrameHeader, bytes: Uint8Array): void {
     if (header.kind === FRAME.cancelWatch) {
       // The watch may have been answered in the meantime. This frame never gets a response of its own.
-      if (this.#watches.has(header.request)) this.#service.handle(bytes, this);
+      if (this.#watches.has(header.request)) this.#deps.service.handle(bytes, this);
       return;
     }
     if (header.kind === FRAME.hello || header.request === 0 || this.#inFlight.has(header.request)) {
@@ -350,7 +330,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
       (isWatch ? caller.checkWatchLimit(/* additional */ 1) : undefined) ??
       this.#reserveMemory(caller, bytes.length);
     if (rejection !== undefined) {
-      this.#stats.countRejection(rejection.code);
+      this.#deps.stats.countRejection(rejection.code);
       this.#enqueue(encodeError(rejection, header.group, header.request));
       return;
     }
@@ -366,23 +346,23 @@ export class ClientConnection implements ConnectionEvents, Requester {
 
   /** Passes a frame to the key-value service, which responds by calling `reply`. */
   #submit({ group, request }: FrameHeader, frame: Uint8Array): void {
-    this.#stats.frames += 1;
+    this.#deps.stats.frames += 1;
     if (this.#shouldCloseWhenIdle) {
       const error = new EraftError('ERAFT_UNAVAILABLE', 'the server is shutting down; retry on another node');
       this.reply(encodeError(error, group, request));
-    } else this.#service.handle(frame, this);
+    } else this.#deps.service.handle(frame, this);
   }
 
   #checkLimits(isWatch: boolean): EraftError | undefined {
-    const { watchesMax, framesInFlightMax } = this.#limits;
+    const { watchesMax, framesInFlightMax } = this.#deps.limits;
     if (isWatch) return this.#watches.size < watchesMax ? undefined : overloaded(`${watchesMax} watches`);
     if (this.#inFlight.size - this.#watches.size < framesInFlightMax) return undefined;
     return overloaded(`${framesInFlightMax} frames in flight`);
   }
 
   #reserveMemory(caller: Caller, bytes: number): EraftError | undefined {
-    const { used, capacity } = this.#requestMemory;
-    if (!this.#requestMemory.admits(bytes + ITEM_OVERHEAD_BYTES, caller, this.#inFlightBytes)) {
+    const { used, capacity } = this.#deps.pools.requests;
+    if (!this.#deps.pools.requests.admits(bytes + ITEM_OVERHEAD_BYTES, caller, this.#inFlightBytes)) {
       const usage = `${used} bytes of a limit of ${capacity}`;
       return new EraftError('ERAFT_OVERLOADED', `requests in flight from all clients use ${usage}; retry later`);
     }
@@ -392,8 +372,8 @@ export class ClientConnection implements ConnectionEvents, Requester {
 
   #countInFlight(frames: number, bytes: number): void {
     this.#inFlightBytes += bytes;
-    this.#requestMemory.adjust(bytes + frames * ITEM_OVERHEAD_BYTES, this.caller);
-    this.#stats.framesInFlight.add(frames);
+    this.#deps.pools.requests.adjust(bytes + frames * ITEM_OVERHEAD_BYTES, this.caller);
+    this.#deps.stats.framesInFlight.add(frames);
   }
 
   #release(requestId: number): void {
@@ -407,11 +387,11 @@ export class ClientConnection implements ConnectionEvents, Requester {
 
   #enqueue(frame: Uint8Array): void {
     // `enqueue` returns true for the first frame since the last flush.
-    if (this.#writer.enqueue(frame)) this.#flushes.add(this);
+    if (this.#writer.enqueue(frame)) this.#deps.flushes.add(this);
   }
 
   #closeWithError(error: EraftError, code: number): void {
-    this.#stats.countRejection(error.code);
+    this.#deps.stats.countRejection(error.code);
     this.#enqueue(encodeError(error, META_GROUP, /* requestId */ 0));
     // A WebSocket close reason is limited to 123 bytes. Cutting at 120 characters stays just below that.
     this.close(code, error.message.slice(0, 120));
@@ -432,15 +412,11 @@ function overloaded(limit: string): EraftError {
  * Writes response frames to one WebSocket client, with one socket write per event-loop turn. If the client does not
  * read its responses, the writer first stops reading its requests, and eventually disconnects it.
  */
-export class ResponseWriter {
+class ResponseWriter {
   /** True while the client's requests are not read, because it has too many unread responses. */
   isPaused = false;
-  readonly #limits: ServerLimits;
-  readonly #responseMemory: Pool;
+  readonly #deps: ConnectionDeps;
   readonly #unread: Holding;
-  readonly #stats: ConnectionStats;
-  readonly #clock: Clock;
-  readonly #logger: Logger;
   readonly #socket: BackendSocket;
   #pendingFrames: Uint8Array[] = [];
   #pendingBytes = 0;
@@ -452,27 +428,15 @@ export class ResponseWriter {
   #isDisconnected = false;
   #slowReaderTimer: Timer | undefined;
 
-  constructor(
-    socket: BackendSocket,
-    limits: ServerLimits,
-    responseMemory: Pool,
-    stats: ConnectionStats,
-    clock: Clock,
-    logger: Logger,
-  ) {
-    this.#limits = limits;
-    this.#responseMemory = responseMemory;
-    this.#unread = responseMemory.open(() => this.#disconnectSlowClient());
-    this.#stats = stats;
-    this.#clock = clock;
-    this.#logger = logger;
+  constructor(socket: BackendSocket, deps: ConnectionDeps) {
+    this.#deps = deps;
+    this.#unread = deps.pools.responses.open(() => this.#disconnectSlowClient());
     this.#socket = socket;
   }
 
-  /** The size of response that this connection can accept now: 'any', 'small' or 'none'. */
   get sendCapacity(): SendCapacity {
     const bytes = this.#bufferedBytes + this.#pendingBytes;
-    return bytes < this.#limits.pauseBytes ? sendCapacityOf(this.#responseMemory, bytes) : 'none';
+    return bytes < this.#deps.limits.pauseBytes ? sendCapacityOf(this.#deps.pools.responses, bytes) : 'none';
   }
 
   /**
@@ -506,8 +470,8 @@ export class ResponseWriter {
     // While the frames were queued, they lowered `sendCapacity`, so the node may have postponed this client's read
     // requests. It resumes them on `onRelease`, which `#updateBufferedBytes` triggers only if the send buffer has
     // shrunk. If the buffer stayed empty, call it here, unless the frames were small.
-    if (bytes >= SMALL_RESPONSE_BYTES && this.#bufferedBytes === 0) this.#responseMemory.onRelease();
-    if (!this.isPaused && this.#bufferedBytes > this.#limits.pauseBytes) this.#pause();
+    if (bytes >= SMALL_RESPONSE_BYTES && this.#bufferedBytes === 0) this.#deps.pools.responses.onRelease();
+    if (!this.isPaused && this.#bufferedBytes > this.#deps.limits.pauseBytes) this.#pause();
   }
 
   /**
@@ -516,7 +480,7 @@ export class ResponseWriter {
    */
   tryUnpause(): boolean {
     this.#updateBufferedBytes();
-    if (!this.isPaused || this.#socket.bufferedBytes > this.#limits.pauseBytes / 2) return false;
+    if (!this.isPaused || this.#socket.bufferedBytes > this.#deps.limits.pauseBytes / 2) return false;
     this.stopSlowReaderTimer();
     this.isPaused = false;
     return true;
@@ -528,11 +492,11 @@ export class ResponseWriter {
   }
 
   /**
-   * Call this after the connection has closed. Stops the timer, and removes this client's bytes from `responseMemory`.
+   * Call this after the connection has closed. Stops the timer, and removes this client's bytes from the pool.
    */
   dispose(): void {
     this.stopSlowReaderTimer();
-    this.#responseMemory.close(this.#unread);
+    this.#deps.pools.responses.close(this.#unread);
     this.#pendingFrames = [];
   }
 
@@ -540,15 +504,15 @@ export class ResponseWriter {
     const bufferedBytes = this.#socket.bufferedBytes;
     if (bufferedBytes === this.#bufferedBytes) return;
     this.#bufferedBytes = bufferedBytes;
-    this.#responseMemory.resize(this.#unread, bufferedBytes);
+    this.#deps.pools.responses.resize(this.#unread, bufferedBytes);
   }
 
   #disconnectSlowClient(): void {
     if (this.#isDisconnected) return;
     this.#isDisconnected = true;
-    this.#stats.closedSlow += 1;
+    this.#deps.stats.closedSlow += 1;
     const { remote } = this.#socket;
-    this.#logger.warn('closed the connection of a client that did not read its responses', { remote });
+    this.#deps.logger.warn('closed the connection of a client that did not read its responses', { remote });
     this.#socket.terminate();
   }
 
@@ -559,17 +523,17 @@ export class ResponseWriter {
   #pause(): void {
     this.isPaused = true;
     this.#socket.pause();
-    this.#stats.paused += 1;
+    this.#deps.stats.paused += 1;
     const details = { remote: this.#socket.remote, bufferedBytes: this.#bufferedBytes };
-    this.#logger.info('client is not reading its responses; pausing its requests', details);
+    this.#deps.logger.info('client is not reading its responses; pausing its requests', details);
     this.#startSlowReaderTimer();
   }
 
   /** Disconnects the client unless it reads at least `SLOW_READER_BYTES` every `slowReaderMs`. */
   #startSlowReaderTimer(): void {
-    const { slowReaderMs } = this.#limits;
+    const { slowReaderMs } = this.#deps.limits;
     const deliveredBefore = this.#deliveredBytes;
-    this.#slowReaderTimer = this.#clock.after(slowReaderMs, () => {
+    this.#slowReaderTimer = this.#deps.clock.after(slowReaderMs, () => {
       if (this.#deliveredBytes - deliveredBefore >= SLOW_READER_BYTES) this.#startSlowReaderTimer();
       else this.#disconnectSlowClient();
     });
