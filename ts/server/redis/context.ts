@@ -1,13 +1,19 @@
-import type { ServerContext } from '../context.js';
-import type { ServedService } from '../node-interface.js';
+import type { Clock, Random } from '../../base/clock.js';
+import type { Logger } from '../../base/logger.js';
+import type { StatusSource } from './listeners.js';
 import type { RedisStats } from './stats.js';
 import type { RedisStore } from './store.js';
 import type { TimeSlicer } from './time-slicer.js';
 
 /** What the connections and commands of one Redis listener share. */
-export interface RedisContext extends ServerContext {
-  readonly service: ServedService;
+export interface RedisContext {
+  readonly service: StatusSource;
   readonly store: RedisStore;
   readonly stats: RedisStats;
   readonly timeSlicer: TimeSlicer;
+  readonly logger: Logger;
+  /** The timers of this clock do not keep the process running. */
+  readonly clock: Clock;
+  /** Undefined outside of tests, because secrets must come from the operating system's secure generator. */
+  readonly random: Random | undefined;
 }

@@ -1,12 +1,15 @@
 // Finds the cluster's Redis listeners. Each node includes its Redis address in its status.
 
+import type { FullClusterStatus } from '../../kv/status/status.js';
 import { type HostPort, tryParseHostPort } from '../../transport/address.js';
-import type { NodeView } from '../node-interface.js';
 
 /** Short, because Redis clients use short timeouts for Sentinel requests. */
 const STATUS_TIMEOUT_MS = 500;
 
-export type StatusSource = Pick<NodeView, 'nodeId' | 'clusterStatus'>;
+export interface StatusSource {
+  readonly nodeId: number;
+  clusterStatus(timeoutMs?: number): Promise<FullClusterStatus>;
+}
 
 export interface RedisStatusFields {
   /** The address that the node advertises to Redis clients. */

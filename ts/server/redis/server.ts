@@ -6,15 +6,15 @@
 // dispatch.ts (checks and execution). docs/how-to/develop/redis-clients.md is the user documentation.
 import { once } from 'node:events';
 import type { AddressInfo, Server, ServerOpts, Socket } from 'node:net';
+import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { Pool } from '../../base/pool.js';
-import { LocalTransport } from '../../client/local-transport.js';
+import { type FrameService, LocalTransport } from '../../client/local-transport.js';
+import type { AccessControl } from '../../kv/auth/access-control.js';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
 import { limitTlsRecords } from '../../tls/record-limits.js';
 import type { TlsContext } from '../../tls/tls.js';
 import { formatHostPort, type HostPort, isWildcard, tryParseHostPort } from '../../transport/address.js';
-import type { ServerContext } from '../context.js';
-import type { ServedService } from '../node-interface.js';
 import { Authenticator } from './authenticator.js';
 import { blockingCommands } from './blocking-commands.js';
 import { Broker } from './broker.js';
@@ -26,7 +26,7 @@ import type { RedisContext } from './context.js';
 import { Dispatcher } from './dispatch.js';
 import { keyCommands } from './key-commands.js';
 import { keyspaceCommands } from './keyspace-commands.js';
-import type { RedisStatusFields } from './listeners.js';
+import type { RedisStatusFields, StatusSource } from './listeners.js';
 import { pubsubCommands } from './pubsub.js';
 import { REPLY_BYTES_MAX } from './reply-accounting.js';
 import { ScriptQueues } from './script-queue.js';
@@ -55,7 +55,25 @@ export interface RedisAddresses {
   readonly masterName?: string | undefined;
 }
 
-interface RedisServerOptions extends ServerContext {
+/** The part of the node's key-value service that the Redis server uses. */
+interface RedisService extends FrameService, StatusSource {
+  readonly access: AccessControl;
+  readonly shardCount: number;
+  /** `address` is where the node serves WebSocket and HTTP clients. */
+  status(): { readonly address?: string | undefined };
+  /** The Unix time on which the nodes agree, or undefined if it is not known yet. */
+  unixMs(): number | undefined;
+  /** Sets a function whose result is merged into this node's status, where other nodes can read it. */
+  setExtraStatusFields(listener: 'redis', fields: () => object): void;
+  /** Returns a function that removes the listener. */
+  onLeaderChange(listener: () => void): () => void;
+}
+
+interface RedisServerOptions extends Pick<RedisContext, 'logger' | 'clock' | 'random'> {
+  /** ts/server/limits.ts describes them. */
+  readonly limits: Readonly<Record<'redisConnectionsMax' | 'redisBytesTotalMax' | 'handshakeMs' | 'drainMs', number>>;
+  /** Shows the same time as `clock`, but its timers keep the process running. */
+  readonly keepAliveClock: Clock;
   /** The wall clock, in milliseconds since 1970. */
   readonly unixMs: () => number;
   readonly createTcpServer: (options: ServerOpts) => Server;
@@ -71,7 +89,7 @@ export class RedisServer {
   readonly #server: Server;
   #port = 0;
   #tlsAcceptor: TlsAcceptor | undefined;
-  #attached: { service: ServedService; store: RedisStore; connect(socket: Socket): RedisConnection } | undefined;
+  #attached: { service: RedisService; store: RedisStore; connect(socket: Socket): RedisConnection } | undefined;
   #unsubscribeLeaderChange: (() => void) | undefined;
 
   constructor(addresses: RedisAddresses, options: RedisServerOptions) {
@@ -115,7 +133,7 @@ export class RedisServer {
   }
 
   /** Starts serving commands, once the node has recovered its data. */
-  attach(service: ServedService): void {
+  attach(service: RedisService): void {
     const { listen, advertise, masterName = 'mymaster' } = this.#addresses;
     const { limits, logger, clock, keepAliveClock, random, unixMs } = this.#options;
     const { stats, memory } = this;
