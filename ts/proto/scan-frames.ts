@@ -74,6 +74,7 @@ export function decodeScanRequest(body: Uint8Array): ScanRequest {
   if (consistency > CONSISTENCY.stale) throw malformed(`invalid consistency level ${consistency}`);
   const limit = table.u32(6);
   if (limit === 0) throw malformed('the scan limit must be at least 1');
+  const query = table.byteVector(12);
   return {
     linearizable: consistency === CONSISTENCY.linearizable,
     minRevision: table.u64(1),
@@ -86,6 +87,7 @@ export function decodeScanRequest(body: Uint8Array): ScanRequest {
     snapshot: readSnapshot(table),
     ...(table.bool(10) && { skipLocks: true }),
     ...(table.bool(11) && { skipCollections: true }),
+    ...(query.length > 0 && { query }),
   };
 }
 

@@ -20,7 +20,7 @@ import { ConsoleFiles } from './console-files.js';
 import { backupStatus, changeBackup } from './continuous-backup.js';
 import { deleteRange } from './delete-range.js';
 import { listEvents } from './events.js';
-import type { Handler, HttpContext } from './exchange.js';
+import type { RouteHandler, HttpContext } from './exchange.js';
 import { getMany } from './get-many.js';
 import { deleteKey, getKey, KEY_PATH, KEY_QUERY_PATH, postKey, putKey } from './key.js';
 import { acquireLock, LOCK_VALUE_BYTES_MAX, lockHolder, releaseLock, renewLock } from './lock.js';
@@ -57,7 +57,7 @@ interface ConcurrencyLimit {
 
 interface Route {
   /** By HTTP method. */
-  readonly handlers: ReadonlyMap<string, Handler>;
+  readonly handlers: ReadonlyMap<string, RouteHandler>;
   /** Undefined if the route has no concurrency limit. */
   readonly concurrency: ConcurrencyLimit | undefined;
   /** Zero if the route ignores request bodies. */
@@ -74,7 +74,7 @@ const NO_BODY = new Uint8Array(0);
 const REVOCABLE_PATHS: ReadonlySet<string> = new Set(['/v1/get', '/v1/watch', '/v1/lock/acquire']);
 const METHODS_WITH_BODY: ReadonlySet<string> = new Set(['PUT', 'POST']);
 /** The handlers that honour an Idempotency-Key, and those that only read although their method is POST. */
-const REPEATABLE_HANDLERS: ReadonlySet<Handler> = new Set([putKey, deleteKey, postKey, transact, getMany, watch]);
+const REPEATABLE_HANDLERS = new Set<RouteHandler>([putKey, deleteKey, postKey, transact, getMany, watch]);
 
 export class HttpApi {
   readonly stats: HttpStats = { requests: 0, inFlight: new DrainCounter(), rejected: 0 };
@@ -271,7 +271,7 @@ export function buildRoutes({ httpRequestsMax, httpDownloadsMax }: ServerLimits)
   // Waiters have their own limit, so that they leave the slots of `requests` to renewals and releases. They still count
   // towards their user's connection quota, and can block that user's renewals by filling it.
   const lockWaiters = limit(httpRequestsMax, 'requests are waiting for locks');
-  const route = (handlers: Record<string, Handler>, concurrency?: ConcurrencyLimit, bodyBytesMax = 0): Route => {
+  const route = (handlers: Record<string, RouteHandler>, concurrency?: ConcurrencyLimit, bodyBytesMax = 0): Route => {
     const byMethod = new Map(Object.entries(handlers));
     const get = byMethod.get('GET');
     if (get !== undefined && !byMethod.has('HEAD')) byMethod.set('HEAD', get);
@@ -317,7 +317,7 @@ export function buildRoutes({ httpRequestsMax, httpDownloadsMax }: ServerLimits)
 async function withConcurrencyLimit(
   concurrency: ConcurrencyLimit | undefined,
   caller: Caller,
-  handle: (isBusy: boolean) => ReturnType<Handler>,
+  handle: (isBusy: boolean) => ReturnType<RouteHandler>,
 ): Promise<HttpResponse | undefined> {
   if (concurrency === undefined) return await handle(/* isBusy */ false);
   const { slots, description } = concurrency;
@@ -341,7 +341,7 @@ function holdUnread(pool: Pool, response: BackendResponse, bytes: number): () =>
 }
 
 /** A write must not ignore the header, because its sender relies on a retry being safe. A read may. */
-function rejectUnsupportedIdempotencyKey(request: BackendRequest, handler: Handler): void {
+function rejectUnsupportedIdempotencyKey(request: BackendRequest, handler: RouteHandler): void {
   if (isGet(request.method) || REPEATABLE_HANDLERS.has(handler) || request.header('idempotency-key') === '') return;
   throw badRequest(`${request.method} ${request.path} does not support Idempotency-Key; remove that header`);
 }

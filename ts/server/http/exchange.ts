@@ -51,7 +51,10 @@ export interface HttpContext {
 }
 
 /** Returns the response to send, or undefined if the handler has sent it itself. */
-export type Handler = (exchange: Exchange, context: HttpContext) => Promise<HttpResponse | undefined> | HttpResponse;
+export type RouteHandler = (
+  exchange: Exchange,
+  context: HttpContext,
+) => Promise<HttpResponse | undefined> | HttpResponse;
 
 /** Returns the `timeout` query parameter of a request with several steps, each of which otherwise has the default. */
 export function explicitTimeoutMs(query: Query): number | undefined {

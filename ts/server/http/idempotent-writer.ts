@@ -28,7 +28,7 @@ import type { NodeFrameHandler } from '../node-interface.js';
 import type { HttpContext } from './exchange.js';
 import { badRequest } from './parse.js';
 import { HttpProblem } from './problem.js';
-import { type FailedCondition, type HttpWrite, type HttpWriteResult, keyValueWriter } from './writes.js';
+import { type HttpFailedCondition, type HttpWrite, type HttpWriteResult, keyValueWriter } from './writes.js';
 
 const HASH_BYTES = 16;
 const EMPTY = new Uint8Array(0);
@@ -164,7 +164,7 @@ function hashOf(fields: readonly Bytes[]): Buffer {
 
 function decodeWriteResult({ result, revision }: Applied, write: HttpWrite): HttpWriteResult {
   if (result.type === 'conditionsFailed') {
-    const failed = result.failed.map(({ index, current }): FailedCondition => {
+    const failed = result.failed.map(({ index, current }): HttpFailedCondition => {
       if (current === undefined) return { index, current };
       const { value, revision, ttlMs, collection } = current;
       return { index, current: { key: keyOf(write.when[index]), value, revision, ttlMs, collection } };

@@ -1,7 +1,7 @@
 //! A *log base* is the point at which a group's Raft log must begin, when the group's state came
-//! from a snapshot or a shard split rather than from that log. The store (the RocksDB state
-//! machine) saves the log base atomically with the state. The Raft logs are in a separate WAL, so
-//! the store keeps the log base until the WAL has durably recorded it too.
+//! from a snapshot or a shard split rather than from that log. The store saves the log base
+//! atomically with the state. The Raft logs are in a separate WAL, so the store keeps the log base
+//! until the WAL has durably recorded it too.
 //!
 //! ```text
 //! 0             1       9      17     25              33           41
@@ -24,7 +24,7 @@ pub struct LogBase {
     pub term: u64,
     /// The timestamp that the leader gave that entry, in ms.
     pub time: u64,
-    /// The revision of the first command after that entry. Revisions number a group's commands.
+    /// The revision of the first command after that entry.
     pub next_revision: u64,
     /// The log index and the encoding of the group's Raft configuration, if it has one.
     pub conf: Option<(u64, Vec<u8>)>,
@@ -43,7 +43,8 @@ impl LogBase {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let (conf_index, conf) = self.conf.clone().unwrap_or_default();
+        let conf = self.conf.clone().filter(|(_, conf)| !conf.is_empty());
+        let (conf_index, conf) = conf.unwrap_or_default();
         let numbers = [
             self.index,
             self.term,
@@ -51,23 +52,21 @@ impl LogBase {
             self.next_revision,
             conf_index,
         ];
-        [
-            vec![FORMAT_VERSION],
-            numbers.map(u64::to_le_bytes).concat(),
-            conf,
-        ]
-        .concat()
+        let numbers = numbers.map(u64::to_le_bytes);
+        [&[FORMAT_VERSION], numbers.as_flattened(), &conf].concat()
     }
 
-    /// Returns `None` if `bytes` is too short or has an unknown version.
+    /// Returns `None` if `bytes` is malformed or has an unknown version.
     pub fn decode(bytes: &[u8]) -> Option<LogBase> {
         let (fixed, conf) = bytes.split_at_checked(FIXED_BYTES)?;
-        (fixed[0] == FORMAT_VERSION).then(|| LogBase {
+        let conf_index = u64_at(fixed, 33);
+        let is_valid = fixed[0] == FORMAT_VERSION && (conf_index == 0 || !conf.is_empty());
+        is_valid.then(|| LogBase {
             index: u64_at(fixed, 1),
             term: u64_at(fixed, 9),
             time: u64_at(fixed, 17),
             next_revision: u64_at(fixed, 25),
-            conf: (!conf.is_empty()).then(|| (u64_at(fixed, 33), conf.to_vec())),
+            conf: (!conf.is_empty()).then(|| (conf_index, conf.to_vec())),
         })
     }
 }
