@@ -238,8 +238,11 @@ export declare class Engine {
    * `tag` is the file's path within the data directory.
    */
   archiveState(group: number, tag: number): void
-  /** Starts a digest of the group's applied state. Returns the applied index that it describes. */
-  startDigest(group: number): number
+  /**
+   * Starts a digest of the group's applied state. Returns the applied index that it describes,
+   * or null if the group has no state.
+   */
+  startDigest(group: number): number | null
   /**
    * Performs one step of the group's digest in the background. The response with `tag` is the
    * digest, or is empty if more steps remain.
@@ -443,7 +446,7 @@ export declare class Engine {
    * Returns a hash of the group's state, for comparing replicas. Reads all of the group's data,
    * and may wait for the disk.
    */
-  digest(group: number): EngineDigest
+  digest(group: number): EngineDigest | null
   /**
    * Fault injection: flips a bit of a key's value, without a log entry. Returns false if the
    * group has no such key, or its value is empty. Waits for the disk.

@@ -51,7 +51,7 @@ export class ObservedSnapshots implements SnapshotStore {
     this.#observer.onWorkQueued();
   }
 
-  startDigest(group: number): number {
+  startDigest(group: number): number | null {
     return this.#inner.startDigest(group);
   }
 

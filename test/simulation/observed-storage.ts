@@ -124,7 +124,7 @@ export class ObservedStorage implements Storage {
     return this.#inner.stats();
   }
 
-  digest(group: number): StorageDigest {
+  digest(group: number): StorageDigest | null {
     return this.#inner.digest(group);
   }
 

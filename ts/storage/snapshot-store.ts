@@ -43,9 +43,9 @@ export interface SnapshotStore {
   archive(group: number, tag: number): void;
   /**
    * Starts a digest (see `Storage.digest`) of the applied state, which later writes do not affect. It replaces any
-   * earlier digest of the group. Returns the applied index that it describes, or zero if nothing is applied.
+   * earlier digest of the group. Returns the applied index that it describes, or null if the group has no state.
    */
-  startDigest(group: number): number;
+  startDigest(group: number): number | null;
   /**
    * Performs a few milliseconds of the digest's work. The response is the digest, or is empty if more work remains.
    * After an error, the digest must be stopped.

@@ -152,8 +152,9 @@ export interface Storage {
    * Returns the applied index and a 24-digit hex checksum of the group's applied state: its keys and values, the
    * results that it keeps for clients' retries (sessions), and its index, term and revision. All replicas have the same
    * digest at the same index. This reads the whole group on the calling thread, so it is meant for tests and tools.
+   * Returns null if the group has no state on this node.
    */
-  digest(group: number): StorageDigest;
+  digest(group: number): StorageDigest | null;
   /**
    * Fault injection: flips a bit of a key's applied value, durably and without a log entry, so that the replica
    * diverges. Returns false if the group has no such key, or its value is empty.

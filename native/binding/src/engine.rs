@@ -639,13 +639,14 @@ impl Engine {
         Ok(self.handle.submit_snapshot_request(request, tag)?)
     }
 
-    /// Starts a digest of the group's applied state. Returns the applied index that it describes.
+    /// Starts a digest of the group's applied state. Returns the applied index that it describes,
+    /// or null if the group has no state.
     #[napi(catch_unwind)]
-    pub fn start_digest(&self, group: u32) -> Result<f64> {
+    pub fn start_digest(&self, group: u32) -> Result<Option<f64>> {
         let index = self
             .handle
             .try_with_store(|store| Ok(store.digests.start(group)))?;
-        Ok(to_js_number(index))
+        Ok(index.map(to_js_number))
     }
 
     /// Performs one step of the group's digest in the background. The response with `tag` is the
@@ -1170,14 +1171,14 @@ impl Engine {
     /// Returns a hash of the group's state, for comparing replicas. Reads all of the group's data,
     /// and may wait for the disk.
     #[napi(catch_unwind)]
-    pub fn digest(&self, group: u32) -> Result<EngineDigest> {
-        let (applied, digest) = self
+    pub fn digest(&self, group: u32) -> Result<Option<EngineDigest>> {
+        let found = self
             .handle
             .try_with_store(|store| store.digests.digest(group))?;
-        Ok(EngineDigest {
+        Ok(found.map(|(applied, digest)| EngineDigest {
             applied: to_js_number(applied.index),
             digest,
-        })
+        }))
     }
 
     /// Fault injection: flips a bit of a key's value, without a log entry. Returns false if the

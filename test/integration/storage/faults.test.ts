@@ -247,11 +247,11 @@ test('the in-memory disk supports a capacity limit, bit rot, durable-state queri
   runUntilIdle(storage);
   assert.equal(storage.durableLog(GROUP).last, 5);
   storage.stateMachine.apply(GROUP, 4, /* wantResults */ false, /* isUrgent */ true);
-  const before = storage.digest(GROUP);
+  const before = storage.digest(GROUP) ?? assert.fail();
   assert.equal(before.applied, 4);
   assert.match(before.digest, /^[0-9a-f]{24}$/);
   storage.stateMachine.apply(GROUP, 5, /* wantResults */ false, /* isUrgent */ true);
-  assert.notEqual(storage.digest(GROUP).digest, before.digest);
+  assert.notEqual((storage.digest(GROUP) ?? assert.fail()).digest, before.digest);
 
   setMemoryDiskCapacity('controls', 0);
   storage.stateMachine.flush();

@@ -19,7 +19,9 @@ export class AppliedStateMatches implements Invariant {
   deepCheck({ id, group, node: { storage, hasAlteredData }, raft }: TrackedReplica): void {
     if (hasAlteredData) return;
     if (storage === null || raft?.installing) return; // the state is incomplete while a snapshot is installed
-    const { applied, digest } = storage.digest(group);
+    const state = storage.digest(group);
+    if (state === null) return;
+    const { applied, digest } = state;
     const expected = this.#states.get(applied);
     if (expected === undefined) this.#states.set(applied, { id, digest });
     else if (expected.digest !== digest)

@@ -259,13 +259,17 @@ impl<'a> Fields<'a> {
             kind::DELETE => Operation::Delete,
             _ => Operation::Increment {
                 by: self.operand(-NUMBER_MAX..=NUMBER_MAX)?,
-                ttl_ms: self
-                    .prefix()
-                    .ok()
-                    .map(|ms| u64::from_le_bytes(*ms))
-                    .filter(|ms| *ms != 0),
+                ttl_ms: self.ttl_in_value()?,
             },
         })
+    }
+
+    /// Takes a value that is either empty or a TTL.
+    fn ttl_in_value(&mut self) -> Result<Option<u64>, BatchError> {
+        if self.value.is_empty() {
+            return Ok(None);
+        }
+        self.number_in_value(1).map(Some)
     }
 
     #[inline]
@@ -298,7 +302,7 @@ impl<'a> Fields<'a> {
         Ok(Some(Idempotency {
             id: self.prefix()?,
             request_hash: self.prefix()?,
-            table_bytes_max: u64::from_le_bytes(*self.prefix()?),
+            table_bytes_max: self.number_in_value(0)?,
             retention_ms: self.at_least(1)?,
         }))
     }
@@ -399,6 +403,14 @@ impl<'a> Fields<'a> {
         };
         self.value = rest;
         Ok(prefix)
+    }
+
+    /// Takes a u64 from the value, with the same range as `at_least`.
+    fn number_in_value(&mut self, min: i64) -> Result<u64, BatchError> {
+        match i64::from_le_bytes(*self.prefix()?) {
+            number if (min..=NUMBER_MAX).contains(&number) => Ok(number as u64),
+            _ => malformed("a number in the value is out of range for this kind of command"),
+        }
     }
 
     /// Takes as many elements of `N` bytes as the value has.

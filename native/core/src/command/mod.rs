@@ -25,6 +25,7 @@ pub(crate) use eraft_redis::parse_number;
 pub use error::BatchError;
 pub use header::{COMMAND_HEADER_BYTES, NUMBER_MAX, flag, kind};
 pub use requests::{
-    ParsedChangeRequest, ParsedScan, ReadRequest, ScanSource, parse_changes, parse_read, parse_scan,
+    BlockingLocks, ParsedChangeRequest, ParsedScan, ReadRequest, ScanSource, parse_changes,
+    parse_read, parse_scan,
 };
 pub use split::Split;

@@ -19,14 +19,20 @@ const FLAG_POINT_IN_TIME: u8 = 4;
 const LINEARIZABLE: u8 = 0;
 const STALE: u8 = 1;
 
+/// Which locks of cross-shard transactions make a read of their keys fail.
+#[derive(Clone, Copy, Debug)]
+pub enum BlockingLocks {
+    All,
+    /// Those that could hide a write up to this revision.
+    UpToRevision(u64),
+}
+
 /// A validated batch of point reads.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadRequest<'a> {
     /// If true, only existence and revision are returned.
     pub no_values: bool,
-    /// The read fails if a cross-shard transaction's lock on one of its keys could hide a write up
-    /// to this revision. With `u64::MAX`, every such lock makes it fail.
-    pub required_revision: u64,
+    pub blocking_locks: BlockingLocks,
     /// If true, each absent key gets a token. If two reads return the same
     /// token, the key was not created and deleted again between them.
     pub wants_absence_tokens: bool,
@@ -84,8 +90,7 @@ pub struct ParsedScan<'a> {
     pub limit: usize,
     pub page_bytes: usize,
     pub source: ScanSource,
-    /// See `ReadRequest::required_revision`.
-    pub required_revision: u64,
+    pub blocking_locks: BlockingLocks,
     /// True if the request addresses system keys.
     pub system: bool,
 }
@@ -139,10 +144,10 @@ fn bound(vector: Option<flatbuffers::Vector<'_, u8>>) -> Result<&[u8], BatchErro
     }
 }
 
-fn required_revision(consistency: u8, min_revision: u64) -> Result<u64, BatchError> {
+fn blocking_locks(consistency: u8, min_revision: u64) -> Result<BlockingLocks, BatchError> {
     match consistency {
-        LINEARIZABLE => Ok(u64::MAX),
-        STALE => Ok(min_revision),
+        LINEARIZABLE => Ok(BlockingLocks::All),
+        STALE => Ok(BlockingLocks::UpToRevision(min_revision)),
         _ => malformed("unknown consistency level"),
     }
 }
@@ -176,13 +181,12 @@ pub fn parse_read(bytes: &[u8]) -> Result<ReadRequest<'_>, BatchError> {
     if table.flags() & !(FLAG_NO_VALUES | FLAG_ABSENCE_TOKENS | FLAG_POINT_IN_TIME) != 0 {
         return malformed("unknown read flag");
     }
-    let required_revision = required_revision(table.consistency(), table.min_revision())?;
+    let blocking_locks = blocking_locks(table.consistency(), table.min_revision())?;
     Ok(ReadRequest {
         no_values: table.flags() & FLAG_NO_VALUES != 0,
-        // With `u64::MAX`, the read fails if any of its keys is locked by a transaction.
-        required_revision: match table.flags() & FLAG_POINT_IN_TIME {
-            0 => required_revision,
-            _ => u64::MAX,
+        blocking_locks: match table.flags() & FLAG_POINT_IN_TIME {
+            0 => blocking_locks,
+            _ => BlockingLocks::All,
         },
         wants_absence_tokens: table.flags() & FLAG_ABSENCE_TOKENS != 0,
         cross_shard_snapshot_id: Some(table.snapshot_id()).filter(|id| *id != 0),
@@ -212,7 +216,7 @@ pub fn parse_scan(bytes: &[u8]) -> Result<ParsedScan<'_>, BatchError> {
             (false, id) => ScanSource::Snapshot { id },
             (true, _) => return malformed("a scan both opens and names a read snapshot"),
         },
-        required_revision: required_revision(table.consistency(), table.min_revision())?,
+        blocking_locks: blocking_locks(table.consistency(), table.min_revision())?,
         system: table.system(),
     };
     if scan.limit == 0 || scan.limit > SCAN_PAGE_ENTRIES_MAX {

@@ -11,8 +11,7 @@ use eraft_redis::ValueType;
 
 use crate::bytes::{put_u32, put_u64};
 use crate::command::limits::REPLY_BYTES_MAX;
-use crate::store::db::keys::NEVER;
-use crate::store::db::value::StoredValue;
+use crate::store::db::value::ClientValue;
 
 /// The encoded size of a `CommandResult`.
 pub(super) const RESULT_BYTES: usize = 24;
@@ -30,24 +29,20 @@ const TYPE_SHIFT: u32 = 26;
 
 /// Returns the size of an encoded expiry time. A permanent key has none.
 #[inline]
-pub(super) fn expiry_bytes(expires_at: u64) -> usize {
-    if expires_at == NEVER {
-        0
-    } else {
-        size_of::<u64>()
-    }
+pub(super) fn expiry_bytes(expires_at: Option<u64>) -> usize {
+    expires_at.map_or(0, |_| size_of::<u64>())
 }
 
 #[inline]
-pub(super) fn append_expiry(out: &mut Vec<u8>, expires_at: u64) {
-    if expires_at != NEVER {
+pub(super) fn append_expiry(out: &mut Vec<u8>, expires_at: Option<u64>) {
+    if let Some(expires_at) = expires_at {
         out.extend_from_slice(&expires_at.to_le_bytes());
     }
 }
 
 #[inline]
-fn ttl_flag(expires_at: u64) -> u32 {
-    if expires_at == NEVER { 0 } else { HAS_TTL }
+fn ttl_flag(expires_at: Option<u64>) -> u32 {
+    if expires_at.is_some() { HAS_TTL } else { 0 }
 }
 
 /// The offsets of the root table and its vtable, which are the same in every message.
@@ -169,7 +164,7 @@ const READ_ENTRIES_OFFSET: usize = 48;
 #[derive(Clone, Copy)]
 pub(super) struct WrittenEntry {
     revision: u64,
-    expires_at: u64,
+    expires_at: Option<u64>,
     value_type: ValueType,
     length: usize,
     /// The offset of the value in `out`, or `None` if the value was omitted.
@@ -205,8 +200,8 @@ impl<'o> ReadResultWriter<'o> {
         self.next_entry_offset += ENTRY_BYTES;
     }
 
-    /// Adds an entry for an existing key. `stored` comes from `StoredValue::for_client`.
-    pub(super) fn push_present(&mut self, stored: StoredValue<'_>) -> WrittenEntry {
+    /// Adds an entry for an existing key.
+    pub(super) fn push_present(&mut self, stored: ClientValue<'_>) -> WrittenEntry {
         let (value, expires_at) = (stored.bytes, stored.expires_at);
         let fits = self.fits(value.len() + expiry_bytes(expires_at));
         let written = WrittenEntry {
@@ -248,11 +243,11 @@ impl<'o> ReadResultWriter<'o> {
     }
 
     fn write_entry_header(&mut self, written: &WrittenEntry) {
-        let flags = if written.value_offset.is_none() {
-            VALUE_OMITTED
-        } else {
-            ttl_flag(written.expires_at) | (written.value_type as u32) << TYPE_SHIFT
-        };
+        let flags = (written.value_type as u32) << TYPE_SHIFT
+            | match written.value_offset {
+                Some(_) => ttl_flag(written.expires_at),
+                None => VALUE_OMITTED,
+            };
         put_u32(self.out, self.next_entry_offset, written.length as u32);
         put_u32(self.out, self.next_entry_offset + 4, PRESENT | flags);
         put_u64(self.out, self.next_entry_offset + 8, written.revision);
@@ -294,7 +289,7 @@ impl ScanPageWriter {
         entries_end + LENGTH_BYTES + self.data.len() + bytes
     }
 
-    pub(super) fn push(&mut self, key: &[u8], stored: StoredValue<'_>) {
+    pub(super) fn push(&mut self, key: &[u8], stored: ClientValue<'_>) {
         let (value, expires_at) = (stored.bytes, stored.expires_at);
         let flags = PRESENT | ttl_flag(expires_at) | (stored.value_type as u32) << TYPE_SHIFT;
         append_u32(&mut self.entries, value.len());
@@ -340,10 +335,10 @@ mod tests {
     use super::*;
     use crate::generated::command::eraft::command as fbs;
 
-    fn stored(revision: u64, bytes: &[u8]) -> StoredValue<'_> {
-        StoredValue {
+    fn stored(revision: u64, bytes: &[u8]) -> ClientValue<'_> {
+        ClientValue {
             revision,
-            expires_at: NEVER,
+            expires_at: None,
             value_type: ValueType::String,
             bytes,
         }
@@ -393,6 +388,24 @@ mod tests {
         assert_eq!(read.revision(), 5);
         assert_eq!(entries, [(3, PRESENT, 3), (0, 0, 0), (0, PRESENT, 4)]);
         assert_eq!(read.data().unwrap().bytes(), b"xyz");
+    }
+
+    #[test]
+    fn an_omitted_value_keeps_its_type() {
+        let (mut out, too_large) = (Vec::new(), vec![0; REPLY_BYTES_MAX]);
+        let mut writer = ReadResultWriter::new(&mut out, 5, 1);
+        writer.push_present(ClientValue {
+            value_type: ValueType::Hash,
+            expires_at: Some(7),
+            ..stored(3, &too_large)
+        });
+        writer.finish();
+        let read = flatbuffers::root::<fbs::ReadResult>(&out).unwrap();
+        let flags = read.entries().unwrap().get(0).key_length_and_flags();
+        assert_eq!(
+            flags,
+            PRESENT | VALUE_OMITTED | (ValueType::Hash as u32) << TYPE_SHIFT
+        );
     }
 
     #[test]

@@ -38,7 +38,7 @@ use super::backup::replay::BackupReplay;
 use super::db::database::{Database, read_group_rows};
 use super::db::flush::Flusher;
 use super::db::keys::{
-    METADATA_PREFIX, NEVER, client_row_ranges, data_prefix, locate_exported_row, log_base_key,
+    METADATA_PREFIX, client_row_ranges, data_prefix, locate_exported_row, log_base_key,
     parse_log_base_key, state_key, tombstone_key,
 };
 use super::db::keyspace::Garbage;
@@ -48,6 +48,7 @@ use super::db::status::{StoreStatus, status};
 use super::db::value::StoredValue;
 use super::db::write_batch::WriteBatchBuilder;
 use super::expiry::expiry_search;
+use super::expiry::timer::NEVER;
 use super::read::cross_shard_snapshots::CrossShardSnapshots;
 use super::read::point::PointReader;
 use super::read::row_cache::RowCache;

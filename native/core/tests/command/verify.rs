@@ -250,6 +250,14 @@ fn invalid_ttls_and_lock_requests_are_rejected() {
 }
 
 #[test]
+fn an_increment_with_a_ttl_out_of_range_is_rejected() {
+    for ttl_ms in [0, TOO_LARGE_FOR_JAVASCRIPT, 3 << 62, u64::MAX] {
+        let increment = command_on_key(kind::INCREMENT).value(&ttl_ms.to_le_bytes());
+        assert_bad_request(Batch::new().command(increment));
+    }
+}
+
+#[test]
 fn increments_and_revisions_out_of_range_are_rejected() {
     assert_bad_request(Batch::new().increment(b"k", TOO_LARGE_FOR_JAVASCRIPT as i64));
     assert_bad_request(Batch::new().increment(b"k", i64::MIN));

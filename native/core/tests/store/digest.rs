@@ -25,7 +25,7 @@ fn new_store() -> TestStore {
 }
 
 fn digest(db: &TestStore) -> String {
-    let (applied_position, digest) = db.store().digests.digest(GROUP).unwrap();
+    let (applied_position, digest) = db.store().digests.digest(GROUP).unwrap().unwrap();
     assert_eq!(applied_position, db.applied());
     digest
 }
@@ -261,15 +261,12 @@ fn the_state_of_a_session_affects_the_digest() {
 }
 
 #[test]
-fn a_group_without_state_has_a_digest_at_index_0() {
+fn a_group_without_state_has_no_digest() {
     const UNKNOWN_GROUP: u32 = 9;
     let mut db = new_store();
-    let (applied_position, _) = db.store().digests.digest(GROUP).unwrap();
-    assert_eq!(applied_position.index, 0);
-
     db.apply(Batch::new().put(b"k", b"v"));
     let before = digest(&db);
-    let (applied_position, _) = db.store().digests.digest(UNKNOWN_GROUP).unwrap();
-    assert_eq!(applied_position.index, 0);
+    assert!(db.store().digests.digest(UNKNOWN_GROUP).unwrap().is_none());
+    assert_eq!(db.store().digests.start(UNKNOWN_GROUP), None);
     assert_eq!(digest(&db), before, "computing a digest changes nothing");
 }

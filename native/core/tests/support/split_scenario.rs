@@ -145,7 +145,9 @@ impl SplitScenario {
     /// Checks that the group's state hash equals the one seen earlier at the same index: the state
     /// must depend only on the log. The first call for an index only records the hash.
     pub fn check_state_hash(&mut self, engine: &TestEngine, group: u32) -> Result<(), EngineError> {
-        let (applied, hash) = engine.try_with_store(|store| store.digests.digest(group))?;
+        let (applied, hash) = engine
+            .try_with_store(|store| store.digests.digest(group))?
+            .unwrap_or_default();
         let applied_index = applied.index;
         let expected = self
             .state_hashes

@@ -185,7 +185,11 @@ pub trait StoreHelpers {
 
     /// Returns the group's applied position, and a checksum of its state at that position.
     fn checksum_of(&self, group: u32) -> (AppliedPosition, String) {
-        self.store().digests.digest(group).unwrap()
+        self.store()
+            .digests
+            .digest(group)
+            .unwrap()
+            .unwrap_or_default()
     }
 
     fn sst_bytes(&self) -> u64 {

@@ -264,7 +264,8 @@ impl TestEngine {
     pub fn state_hash_for_group(&self, group: u32) -> (u64, String) {
         let (applied, digest) = self
             .try_with_store(|store| store.digests.digest(group))
-            .unwrap();
+            .unwrap()
+            .unwrap_or_default();
         (applied.index, digest)
     }
 

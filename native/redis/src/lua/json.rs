@@ -12,6 +12,8 @@ const BYTE_COST: usize = 16;
 const OBJECT_COST: usize = 1024;
 const ELEMENT_COST: usize = 128;
 
+/// The deepest nesting that `serde_json` parses.
+const DEPTH_MAX: usize = 127;
 /// Redis allows 1,000 levels, so this limit undoes the request, like every limit that Redis lacks.
 const NESTED_TOO_DEEPLY: RedisError = RedisError::Abort(
     "ERR cjson supports at most 127 levels of nesting; nothing was changed. Flatten the value",
@@ -26,12 +28,29 @@ pub(super) fn decode(host: &mut dyn ScriptHost, text: &[u8]) -> RedisResult<Valu
         _ => 0,
     };
     host.charge(text.iter().map(memory_cost).sum())?;
-    match serde_json::from_slice(text).map_err(|error| error.to_string()) {
-        Ok(json) => Ok(json_to_lua(json)),
-        // Only the message tells this error from other syntax errors.
-        Err(message) if message.starts_with("recursion limit") => Err(NESTED_TOO_DEEPLY),
-        Err(message) => script_error(format!("Invalid JSON: {message}")),
+    if is_nested_too_deeply(text) {
+        return Err(NESTED_TOO_DEEPLY);
     }
+    match serde_json::from_slice(text) {
+        Ok(json) => Ok(json_to_lua(json)),
+        // A script can store the message, so it must not depend on the version of the parser.
+        Err(_) => script_error("Invalid JSON: the text is not exactly one JSON value in UTF-8"),
+    }
+}
+
+fn is_nested_too_deeply(text: &[u8]) -> bool {
+    let (mut bytes, mut depth, mut is_in_string) = (text.iter(), 0, false);
+    while let Some(byte) = bytes.next() {
+        match (byte, is_in_string) {
+            (b'"', _) => is_in_string = !is_in_string,
+            (b'\\', true) => _ = bytes.next(),
+            (b'[' | b'{', false) if depth == DEPTH_MAX => return true,
+            (b'[' | b'{', false) => depth += 1,
+            (b']' | b'}', false) => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+    }
+    false
 }
 
 fn json_to_lua(json: Json) -> Value<'static> {
@@ -140,4 +159,27 @@ fn write_string(
     }
     out.push(b'"');
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_depth_check_agrees_with_the_parser() {
+        for inner in [
+            "1",
+            r#""[{""#,
+            r#""\"[""#,
+            r#""\\",[]"#,
+            r#""]",{}"#,
+            "[],[]",
+        ] {
+            for depth in DEPTH_MAX - 1..=DEPTH_MAX + 1 {
+                let text = format!("{}{inner}{}", "[".repeat(depth), "]".repeat(depth));
+                let is_refused = serde_json::from_str::<Json>(&text).is_err();
+                assert_eq!(is_nested_too_deeply(text.as_bytes()), is_refused, "{text}");
+            }
+        }
+    }
 }

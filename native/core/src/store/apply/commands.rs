@@ -162,7 +162,7 @@ impl<'a> CommandDispatcher<'a> {
                 self.ranges.delete_range(data, key, deletion, revision)
             }
             Action::Transact { .. } => self.transact(sub_commands, revision),
-            Action::Touch { ttl_ms } => touch(data, key, data.expiry_time(ttl_ms)),
+            Action::Touch { ttl_ms } => touch(data, key, data.expiry_after(ttl_ms)),
             Action::Expire => expire(data, changes, txn_locks, key, revision),
             Action::RetainChanges => Ok(changes.start_watch()),
             Action::Lock(request_id, step) => {

@@ -157,7 +157,7 @@ impl IdempotencyTable<'_> {
         self.data.budget.charge(HASH_BYTES + results.len());
         let entry = [&revision.to_le_bytes()[..], request.request_hash, results];
         let queued = QueuedEntry {
-            expires_at: self.data.expiry_time(Some(request.retention_ms)),
+            expires_at: self.data.clock.ttl_time() + request.retention_ms,
             size,
             id: request.id,
         };
@@ -175,7 +175,7 @@ impl IdempotencyTable<'_> {
         let key = queue_key(self.totals.first_position);
         let row = self.read(&key)?.ok_or_else(damaged)?;
         let queued = QueuedEntry::parse(&row)?;
-        if !self.data.clock.has_passed(queued.expires_at) {
+        if queued.expires_at > self.data.clock.ttl_time() {
             return Ok(false);
         }
         self.data.group_rows.delete_row(&key);

@@ -7,8 +7,9 @@
 //! with the key:
 //!
 //! ```text
-//! holder:       | request id, 16 bytes | token u64 |
-//! each waiter:  | request id, 16 bytes | expiry time u64 |
+//! state:   | has holder u8 | holder, if that is 1 | waiters |
+//! holder:  | request id, 16 bytes | token u64 |
+//! waiter:  | request id, 16 bytes | expiry in log time u64 |
 //! ```
 //!
 //! SAFETY: a lock has at most one holder, and each later holder has a higher token.
@@ -24,8 +25,8 @@ use super::outcome::{Executed, Outcome, Rejection};
 use super::staged_data::StagedData;
 use crate::command::{LockRequestId, LockStep};
 use crate::store::StoreError;
-use crate::store::db::keys::{NEVER, split_u64};
-use crate::store::expiry::clock::lock_expiry;
+use crate::store::db::keys::split_u64;
+use crate::store::expiry::clock::Expiry;
 use crate::store::expiry::timer::Timer;
 use crate::store::watch::change_log::{ChangeCapture, ChangeKind};
 
@@ -35,10 +36,10 @@ const WAITERS_MAX: usize = 1_024;
 /// The state of a lock at the log entry that is being executed.
 pub(in crate::store) struct LockState {
     /// The revision and expiry time of the lock's key, or `None` if the lock is free.
-    revision_and_expiry: Option<(u64, u64)>,
+    revision_and_expiry: Option<(u64, Expiry)>,
     /// `None` if the lock is free, or if an ordinary write created its key.
     holder: Option<LockRequestId>,
-    /// The waiters in FIFO order. Each has the time at which it is dropped unless it renews its
+    /// The waiters in FIFO order. Each has the log time at which it is dropped unless it renews its
     /// request.
     waiters: Vec<(LockRequestId, u64)>,
 }
@@ -55,7 +56,6 @@ pub(in crate::store) fn execute_lock(
 ) -> Executed {
     data.budget.check()?;
     let log_time = data.clock.log_time;
-    let expiry_after = |ttl_ms| lock_expiry(log_time + ttl_ms);
     let mut state = load_lock_state(data, name, revision)?;
     let held_by_request = state
         .revision_and_expiry
@@ -76,18 +76,18 @@ pub(in crate::store) fn execute_lock(
         }
         // A renewal, or a retried lock command, by the current holder.
         (LockStep::Acquire { ttl_ms, .. } | LockStep::Renew { ttl_ms }, Some((token, _))) => {
-            let expires_at = expiry_after(ttl_ms);
-            data.update_expiry(name, expires_at)?;
-            state.revision_and_expiry = Some((token, expires_at));
+            let expiry = Expiry::Lock(log_time + ttl_ms);
+            data.update_expiry(name, expiry)?;
+            state.revision_and_expiry = Some((token, expiry));
             Outcome::FencingToken(token)
         }
         (LockStep::Renew { .. }, None) => Outcome::NoMatch,
         (LockStep::Acquire { value, ttl_ms }, None) if is_available => {
-            let expires_at = expiry_after(ttl_ms);
+            let expiry = Expiry::Lock(log_time + ttl_ms);
             data.overlay.put(name, revision, value);
-            data.overlay.last_write().expires_at = expires_at;
+            data.overlay.last_write().expiry = expiry;
             (state.revision_and_expiry, state.holder) =
-                (Some((revision, expires_at)), Some(request_id));
+                (Some((revision, expiry)), Some(request_id));
             state.waiters.retain(|(waiter, _)| *waiter != request_id);
             Outcome::FencingToken(revision)
         }
@@ -95,7 +95,7 @@ pub(in crate::store) fn execute_lock(
             Outcome::Rejected(Rejection::WrongType)
         }
         (LockStep::Acquire { ttl_ms, .. }, None) => {
-            enqueue_waiter(&mut state, request_id, expiry_after(ttl_ms));
+            enqueue_waiter(&mut state, request_id, log_time + ttl_ms);
             // The client watches the change log from this position, until the lock is available.
             changes.start_watch()
         }
@@ -129,8 +129,13 @@ pub(in crate::store) fn load_lock_state(
     let revision_and_expiry = data.delete_if_expired(name, revision)?;
     let bytes = data.lock_state(name)?;
     data.budget.charge(bytes.len());
+    let (has_holder, items) = match &bytes[..] {
+        [] => (false, &[][..]),
+        [has_holder @ (0 | 1), items @ ..] => (*has_holder == 1, items),
+        _ => return Err(StoreError::corrupted("a lock's timer has an invalid state")),
+    };
     // Each item is a request id and a u64: the holder's token, or a waiter's expiry time.
-    let mut items = bytes
+    let mut items = items
         .chunks(size_of::<LockRequestId>() + 8)
         .filter_map(|item| {
             let (&request_id, number) = item.split_first_chunk()?;
@@ -138,14 +143,15 @@ pub(in crate::store) fn load_lock_state(
             Some((request_id, number))
         });
     // The stored holder is stale if the key has since expired or been overwritten.
-    let holder = items
-        .next()
+    let holder = has_holder
+        .then(|| items.next())
+        .flatten()
         .filter(|(_, token)| revision_and_expiry.is_some_and(|(revision, _)| revision == *token));
     Ok(LockState {
         revision_and_expiry,
         holder: holder.map(|(request_id, _)| request_id),
         waiters: items
-            .filter(|(_, expires_at)| !data.clock.has_passed(*expires_at))
+            .filter(|(_, expires_at)| *expires_at > data.clock.log_time)
             .collect(),
     })
 }
@@ -160,24 +166,24 @@ pub(in crate::store) fn save_lock_state(
     state: &LockState,
 ) {
     let first_waiter = state.waiters.first();
-    let (holder_token, expires_at) = state.revision_and_expiry.unzip();
+    let (holder_token, expiry) = state.revision_and_expiry.unzip();
     if let Some((request_id, _)) = first_waiter {
         changes.emit_event(ChangeKind::LockAvailable { holder_token }, request_id, &[]);
     }
-    let waiter_expiry = first_waiter.map_or(NEVER, |(_, waiter_expiry)| *waiter_expiry);
+    let waiter_expiry = first_waiter.map(|(_, expires_at)| Expiry::Lock(*expires_at));
     // Downtime makes the timer of a lock fire early. It is then only set again.
-    let due = data
-        .clock
-        .deadline(expires_at.unwrap_or(NEVER))
-        .min(data.clock.deadline(waiter_expiry));
-    if due == NEVER {
+    let expiries = [expiry, waiter_expiry].into_iter();
+    let Some(due) = expiries
+        .filter_map(|expiry| data.clock.deadline(expiry?))
+        .min()
+    else {
         return data.timers.delete_row(name);
-    }
+    };
+    let holder = state.holder.zip(holder_token);
     let mut bytes = Vec::new();
-    if state.holder.is_some() || first_waiter.is_some() {
-        // Without a holder, the first item is all zeros.
-        let holder = state.holder.zip(holder_token).unwrap_or_default();
-        for (request_id, number) in std::iter::once(&holder).chain(&state.waiters) {
+    if holder.is_some() || first_waiter.is_some() {
+        bytes.push(u8::from(holder.is_some()));
+        for (request_id, number) in holder.iter().chain(&state.waiters) {
             bytes.extend_from_slice(request_id);
             bytes.extend_from_slice(&number.to_le_bytes());
         }

@@ -4,8 +4,8 @@ use super::outcome::{Executed, Outcome, Rejection};
 use super::staged_data::{CurrentValue, StagedData};
 use crate::command::limits::VALUE_BYTES_MAX;
 use crate::command::{NUMBER_MAX, Operation, parse_number};
-use crate::store::db::keys::NEVER;
 use crate::store::db::value::StoredValue;
+use crate::store::expiry::clock::Expiry;
 
 /// Executes an operation, either standalone or inside a transaction.
 #[inline]
@@ -27,7 +27,7 @@ pub(super) fn execute_operation(
                 replace_value(data, key, &current, value, ttl_ms, revision);
             } else {
                 data.overlay.put(key, revision, value);
-                data.set_expiry_of_last_write(key, data.expiry_time(ttl_ms));
+                data.set_expiry_of_last_write(key, data.expiry_after(ttl_ms));
             }
         }
         Operation::Delete => data.overlay.delete(key, revision),
@@ -48,12 +48,12 @@ fn replace_value(
     ttl_ms: Option<u64>,
     revision: u64,
 ) {
-    let expires_at = current.expires_at(data.overlay);
+    let expiry = current.expiry(data.overlay);
     data.overlay.put(key, revision, value);
     // A new TTL must also schedule the key's expiry. An existing one is just copied.
-    match expires_at {
-        NEVER => data.set_expiry_of_last_write(key, data.expiry_time(ttl_ms)),
-        _ => data.overlay.last_write().expires_at = expires_at,
+    match expiry {
+        Expiry::Never => data.set_expiry_of_last_write(key, data.expiry_after(ttl_ms)),
+        _ => data.overlay.last_write().expiry = expiry,
     }
 }
 
@@ -78,7 +78,7 @@ fn append(data: &mut StagedData<'_>, key: &[u8], suffix: &[u8], revision: u64) -
         return Err(Rejection::OverLimit.into());
     }
     let overlay = &mut *data.overlay;
-    let expires_at = current.expires_at(overlay);
+    let expiry = current.expiry(overlay);
     match &current {
         CurrentValue::Absent => overlay.put(key, revision, suffix),
         CurrentValue::InOverlay(position) => {
@@ -89,7 +89,7 @@ fn append(data: &mut StagedData<'_>, key: &[u8], suffix: &[u8], revision: u64) -
         }
     }
     // The key keeps its TTL.
-    overlay.last_write().expires_at = expires_at;
+    overlay.last_write().expiry = expiry;
     Ok(Outcome::Length(length))
 }
 

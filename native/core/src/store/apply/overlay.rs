@@ -16,9 +16,8 @@ use std::ops::{Bound, RangeBounds};
 use eraft_redis::ValueType;
 use rustc_hash::FxHashMap;
 
-use crate::store::db::keys::NEVER;
 use crate::store::db::value::StoredValue;
-use crate::store::expiry::clock::ExpiryClock;
+use crate::store::expiry::clock::{Expiry, ExpiryClock};
 use crate::store::keyed_hash::PROCESS_HASHER;
 
 /// Ends a chain of writes with the same key hash.
@@ -59,8 +58,7 @@ pub(in crate::store) struct Write {
     pub revision: u64,
     pub value: Value,
     pub value_type: ValueType,
-    /// When the key expires (see `ExpiryClock::deadline`), or `NEVER`.
-    pub expires_at: u64,
+    pub expiry: Expiry,
     /// Why the key changed, as reported to watchers: `ORDINARY_WRITE`, or a code for expiry or for
     /// a Redis command (see `change_log::cause`).
     pub cause: u8,
@@ -206,7 +204,7 @@ impl Overlay {
             revision,
             value,
             value_type: ValueType::String,
-            expires_at: NEVER,
+            expiry: Expiry::Never,
             cause: ORDINARY_WRITE,
             is_ttl_only: false,
             previous_with_hash: NO_WRITE,
@@ -225,7 +223,7 @@ impl Overlay {
     pub fn stored_value(&self, write: &Write) -> Option<StoredValue<'_>> {
         Some(StoredValue {
             revision: write.revision,
-            expires_at: write.expires_at,
+            expiry: write.expiry,
             value_type: write.value_type,
             bytes: self.value_bytes(write.value)?,
         })
@@ -398,7 +396,7 @@ impl Overlay {
     ) -> (usize, Option<StoredValue<'_>>) {
         let position = self.find_indexed(key).expect("the key is indexed");
         let stored = self.stored_value(&self.writes[position]);
-        let live = stored.filter(|stored| !clock.has_passed(stored.expires_at));
+        let live = stored.filter(|stored| !clock.has_passed(stored.expiry));
         (position, live)
     }
 }

@@ -24,14 +24,13 @@ use super::scripts::{CalledScripts, DiscountedScripts};
 use super::staged_data::{DataSavepoint, StagedData};
 use crate::bytes::put_u32;
 use crate::command::limits::KEY_BYTES_MAX;
-use crate::command::{Action, Command, Commands, RedisRequest};
+use crate::command::{Action, BlockingLocks, Command, Commands, RedisRequest};
 use crate::store::StoreError;
-use crate::store::db::keys::NEVER;
+use crate::store::expiry::clock::Expiry;
 use crate::store::shard::key_range::prefix_end;
 use crate::store::txn::cross_shard::KeyOwnership;
 use crate::store::txn::discovery::Discovery;
 use crate::store::txn::imported_pages::ImportedPages;
-use crate::store::txn::lock_table::AFTER_ALL_LOCKS;
 use crate::store::watch::change_log::{ChangeCapture, ChangeKind};
 
 const TOO_MANY_KEYS: RedisError = RedisError::Abort(
@@ -371,8 +370,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
             value_type: stored.value_type,
             value: stored.bytes.to_vec(),
             revision: stored.revision,
-            expires: (stored.expires_at != NEVER)
-                .then(|| self.data.clock.deadline(stored.expires_at)),
+            expires: self.data.clock.deadline(stored.expiry),
         });
         self.data.budget.charge(current.length(self.data.overlay));
         Ok(entry)
@@ -396,7 +394,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
         // A cross-shard transaction that has locked keys in the range may still create or delete
         // them.
         let txn_locks = &self.ownership.txn_locks;
-        if txn_locks.blocks_range(prefix, &end, AFTER_ALL_LOCKS) {
+        if txn_locks.blocks_range(prefix, &end, BlockingLocks::All) {
             return Err(RedisError::Abort(
                 "TRYAGAIN another transaction holds some of the keys to be listed; nothing was changed",
             ));
@@ -437,7 +435,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
         self.charge_retained(KEY_COST + key.len() + value.len())?;
         self.data.overlay.put(key, self.revision, value);
         self.data
-            .set_expiry_of_last_write(key, expires_at.unwrap_or(NEVER));
+            .set_expiry_of_last_write(key, Expiry::from_ttl_time(expires_at));
         self.label_last_write(event);
         Ok(())
     }
@@ -519,7 +517,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
     fn set_expiry(&mut self, key: &[u8], expires_at: Option<u64>, event: Event) -> RedisResult<()> {
         self.writable.check(key)?;
         self.data.budget.retain(KEY_COST + key.len());
-        if self.with_data(|data| data.update_expiry(key, expires_at.unwrap_or(NEVER)))? {
+        if self.with_data(|data| data.update_expiry(key, Expiry::from_ttl_time(expires_at)))? {
             self.label_last_write(event);
         }
         Ok(())

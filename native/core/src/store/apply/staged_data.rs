@@ -11,9 +11,9 @@ use super::outcome::Entry;
 use super::overlay::{self, Overlay, Value, Write};
 use super::page_buffer::PageBuffer;
 use super::stored_rows::StoredRows;
-use crate::store::db::keys::{NEVER, Prefix, data_prefix, group_prefix, timer_prefix};
+use crate::store::db::keys::{Prefix, data_prefix, group_prefix, timer_prefix};
 use crate::store::db::value::StoredValue;
-use crate::store::expiry::clock::ExpiryClock;
+use crate::store::expiry::clock::{Expiry, ExpiryClock};
 use crate::store::expiry::timer::Timer;
 use crate::store::watch::change_log::cause;
 use crate::store::{KeyRange, StoreError};
@@ -60,9 +60,9 @@ impl CurrentValue<'_> {
             .is_some_and(|stored| stored.is_collection())
     }
 
-    pub fn expires_at(&self, overlay: &Overlay) -> u64 {
+    pub fn expiry(&self, overlay: &Overlay) -> Expiry {
         self.stored(overlay)
-            .map_or(NEVER, |stored| stored.expires_at)
+            .map_or(Expiry::Never, |stored| stored.expiry)
     }
 }
 
@@ -100,7 +100,7 @@ impl<'a> StagedData<'a> {
     pub fn current(&mut self, key: &[u8]) -> Result<CurrentValue<'a>, StoreError> {
         let current = self.current_including_expired(key)?;
         match current.stored(self.overlay) {
-            Some(stored) if self.clock.has_passed(stored.expires_at) => {
+            Some(stored) if self.clock.has_passed(stored.expiry) => {
                 // The caller will not see the expired value, so charge for reading it here.
                 self.budget.charge(stored.bytes.len());
                 Ok(CurrentValue::Absent)
@@ -193,14 +193,13 @@ impl<'a> StagedData<'a> {
             return Ok(Some(false));
         };
         self.budget.charge_existence_check(stored.bytes.len());
-        Ok(Some(!self.clock.has_passed(stored.expires_at)))
+        Ok(Some(!self.clock.has_passed(stored.expiry)))
     }
 
     /// Returns the entry of a key as a result reports it.
     pub fn entry<'v>(&'v self, current: &'v CurrentValue<'_>) -> Option<Entry<'v>> {
         let stored = current.stored(self.overlay)?;
-        let has_ttl = stored.expires_at != NEVER;
-        let ttl_ms = has_ttl.then(|| self.clock.remaining_ms(stored.expires_at));
+        let ttl_ms = self.clock.remaining_ms(stored.expiry);
         Some(Entry { stored, ttl_ms })
     }
 
@@ -222,21 +221,21 @@ impl<'a> StagedData<'a> {
 
     /// Returns the expiry time of a key that is written now with this TTL.
     #[inline]
-    pub fn expiry_time(&self, ttl_ms: Option<u64>) -> u64 {
-        ttl_ms.map_or(NEVER, |ttl_ms| self.clock.ttl_time().saturating_add(ttl_ms))
+    pub fn expiry_after(&self, ttl_ms: Option<u64>) -> Expiry {
+        Expiry::from_ttl_time(ttl_ms.map(|ttl_ms| self.clock.ttl_time() + ttl_ms))
     }
 
     /// Sets the expiry time and the timer of `key`. The most recent write must be a put of `key`.
     #[inline]
-    pub fn set_expiry_of_last_write(&mut self, key: &[u8], expires_at: u64) {
-        if expires_at != NEVER {
-            self.overlay.last_write().expires_at = expires_at;
-            self.set_timer(key, Timer::at(self.clock.deadline(expires_at)));
+    pub fn set_expiry_of_last_write(&mut self, key: &[u8], expiry: Expiry) {
+        if let Some(due) = self.clock.deadline(expiry) {
+            self.overlay.last_write().expiry = expiry;
+            self.set_timer(key, Timer::at(due));
         }
     }
 
     /// Changes a key's expiry time, and keeps its value and revision. Returns true if it exists.
-    pub fn update_expiry(&mut self, key: &[u8], expires_at: u64) -> Result<bool, StoreError> {
+    pub fn update_expiry(&mut self, key: &[u8], expiry: Expiry) -> Result<bool, StoreError> {
         let current = self.current(key)?;
         let Some(stored) = current.stored(self.overlay) else {
             return Ok(false);
@@ -249,9 +248,9 @@ impl<'a> StagedData<'a> {
         self.overlay.last_write().value_type = value_type;
         // Watches report such a write as a change of the TTL, not as a put.
         self.overlay.last_write().is_ttl_only = true;
-        match expires_at {
-            NEVER => self.timers.delete_row(key),
-            _ => self.set_expiry_of_last_write(key, expires_at),
+        match expiry {
+            Expiry::Never => self.timers.delete_row(key),
+            _ => self.set_expiry_of_last_write(key, expiry),
         }
         Ok(true)
     }
@@ -262,14 +261,14 @@ impl<'a> StagedData<'a> {
         &mut self,
         key: &[u8],
         revision: u64,
-    ) -> Result<Option<(u64, u64)>, StoreError> {
+    ) -> Result<Option<(u64, Expiry)>, StoreError> {
         let current = self.current_including_expired(key)?;
         let Some(stored) = current.stored(self.overlay) else {
             return Ok(None);
         };
         self.budget.charge(stored.bytes.len());
-        if !self.clock.has_passed(stored.expires_at) {
-            return Ok(Some((stored.revision, stored.expires_at)));
+        if !self.clock.has_passed(stored.expiry) {
+            return Ok(Some((stored.revision, stored.expiry)));
         }
         self.overlay.delete(key, revision);
         self.overlay.last_write().cause = cause::EXPIRED;

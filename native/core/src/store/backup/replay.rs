@@ -6,12 +6,12 @@ use crate::store::apply::idempotency::{IdempotencyTotals, queue_row_range_from, 
 use crate::store::apply::page_buffer::{PageEdit, splice};
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
-    IDEMPOTENCY_TOTALS_KEY, KIND_GROUP, NEVER, PREFIX_BYTES, Prefix, data_prefix, group_prefix,
+    IDEMPOTENCY_TOTALS_KEY, KIND_GROUP, PREFIX_BYTES, Prefix, data_prefix, group_prefix,
     locate_exported_row, page_prefix, timer_prefix, timer_row_range_between,
 };
 use crate::store::db::value::StoredValue;
 use crate::store::db::write_batch::WriteBatchBuilder;
-use crate::store::expiry::clock::{ExpiryClock, is_lock_expiry};
+use crate::store::expiry::clock::ExpiryClock;
 use crate::store::expiry::timer::Timer;
 use crate::store::watch::change_log::{Change, ChangeKind};
 use crate::store::{AppliedPosition, StagedState, StoreError};
@@ -74,7 +74,7 @@ impl<'s> BackupReplay<'s> {
         while let Some((key, timer)) = rows.next_row()? {
             let (key, timer) = (&key[PREFIX_BYTES..], Timer::parse(timer)?);
             if let Some(row) = self.read(&data, key)?
-                && is_lock_expiry(StoredValue::parse(&row)?.expires_at)
+                && StoredValue::parse(&row)?.expiry.is_lock()
             {
                 self.batch.delete(&data, key);
                 self.batch.delete(&timers, key);
@@ -143,12 +143,12 @@ impl<'s> BackupReplay<'s> {
     fn apply_change(&mut self, next: Change<'_>, clock: ExpiryClock) -> Result<(), StoreError> {
         let data = data_prefix(self.data_keyspace);
         let timers = timer_prefix(self.data_keyspace);
-        let (key, expires_at) = (next.key, next.expires_at);
+        let (key, expiry) = (next.key, next.expiry);
         match next.kind {
             ChangeKind::Put { revision } => {
                 let stored = StoredValue {
                     revision,
-                    expires_at,
+                    expiry,
                     value_type: next.value_type,
                     bytes: next.value,
                 };
@@ -157,14 +157,14 @@ impl<'s> BackupReplay<'s> {
             ChangeKind::Touch { .. } => {
                 // The key is absent if the previous backup had its deletion as a pending row.
                 if let Some(row) = self.read(&data, key)? {
-                    let stored = StoredValue::parse(&row)?.with_expiry(expires_at);
+                    let stored = StoredValue::parse(&row)?.with_expiry(expiry);
                     self.batch.put_value(&data, key, stored);
                 }
             }
             _ => self.batch.delete(&data, key),
         }
-        if expires_at != NEVER {
-            let timer = Timer::at(clock.deadline(expires_at));
+        if let Some(due) = clock.deadline(expiry) {
+            let timer = Timer::at(due);
             self.batch.put_timer(self.data_keyspace, key, timer);
         } else if !matches!(next.kind, ChangeKind::Put { .. }) {
             self.batch.delete(&timers, key);

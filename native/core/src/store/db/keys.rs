@@ -11,7 +11,8 @@
 //! ```text
 //! key    | keyspace id u32 BE | kind u8 | suffix …
 //! value  | version u8 = 1 | revision u64 LE | bytes …
-//!        | version u8 = 2 | revision u64 LE | expiry time u64 LE | bytes …
+//!        | version u8 = 2 | revision u64 LE | expiry in TTL time u64 LE | bytes …
+//!        | version u8 = 3 | revision u64 LE | a lock's expiry in log time u64 LE | bytes …
 //!        The upper four bits of the version are the `ValueType`.
 //!
 //! kind         suffix (numbers are big-endian)   contents
@@ -40,8 +41,6 @@ use crate::store::KeyRange;
 
 pub const KEYSPACE_ID_BYTES: usize = 4;
 pub(in crate::store) const PREFIX_BYTES: usize = 5;
-/// The expiry time of a key without a TTL.
-pub(in crate::store) const NEVER: u64 = u64::MAX;
 
 const KIND_METADATA: u8 = 1;
 pub(in crate::store) const KIND_GROUP: u8 = 2;

@@ -3,12 +3,13 @@
 
 use eraft_redis::ValueType;
 
-use super::keys::{NEVER, split_u64};
+use super::keys::split_u64;
 use crate::store::StoreError;
-use crate::store::expiry::clock::ExpiryClock;
+use crate::store::expiry::clock::{Expiry, ExpiryClock};
 
 const VALUE_WITHOUT_TTL: u8 = 1;
 const VALUE_WITH_TTL: u8 = 2;
+const VALUE_OF_LOCK: u8 = 3;
 const HEADER_BYTES_WITHOUT_TTL: usize = 9;
 const HEADER_BYTES_WITH_TTL: usize = 17;
 
@@ -16,9 +17,18 @@ const HEADER_BYTES_WITH_TTL: usize = 17;
 #[derive(Clone, Copy)]
 pub struct StoredValue<'v> {
     pub(in crate::store) revision: u64,
-    /// When the key expires (see `ExpiryClock::deadline`), or `NEVER`.
-    pub(in crate::store) expires_at: u64,
+    pub(in crate::store) expiry: Expiry,
     pub(in crate::store) value_type: ValueType,
+    pub bytes: &'v [u8],
+}
+
+/// A value as a read reports it.
+#[derive(Clone, Copy)]
+pub(in crate::store) struct ClientValue<'v> {
+    pub revision: u64,
+    /// The log time at which the key expires.
+    pub expires_at: Option<u64>,
+    pub value_type: ValueType,
     pub bytes: &'v [u8],
 }
 
@@ -35,21 +45,22 @@ impl<'v> StoredValue<'v> {
         row: &'v [u8],
         clock: ExpiryClock,
     ) -> Result<Option<StoredValue<'v>>, StoreError> {
-        Ok(Some(StoredValue::parse(row)?).filter(|stored| !clock.has_passed(stored.expires_at)))
+        Ok(Some(StoredValue::parse(row)?).filter(|stored| !clock.has_passed(stored.expiry)))
     }
 
     #[inline]
     fn decode(row: &'v [u8]) -> Option<StoredValue<'v>> {
         let (&version, rest) = row.split_first()?;
         let (revision, rest) = split_u64(rest)?;
-        let (expires_at, bytes) = match version & 0xf {
-            VALUE_WITHOUT_TTL => (NEVER, rest),
-            VALUE_WITH_TTL => split_u64(rest)?,
+        let (expiry, bytes) = match version & 0xf {
+            VALUE_WITHOUT_TTL => (Expiry::Never, rest),
+            VALUE_WITH_TTL => split_u64(rest).map(|(time, rest)| (Expiry::Ttl(time), rest))?,
+            VALUE_OF_LOCK => split_u64(rest).map(|(time, rest)| (Expiry::Lock(time), rest))?,
             _ => return None,
         };
         Some(StoredValue {
             revision,
-            expires_at,
+            expiry,
             value_type: ValueType::from_u8(version >> 4)?,
             bytes,
         })
@@ -71,29 +82,38 @@ impl<'v> StoredValue<'v> {
     }
 
     #[inline]
-    pub(in crate::store) fn with_expiry(self, expires_at: u64) -> StoredValue<'v> {
-        StoredValue { expires_at, ..self }
+    pub(in crate::store) fn with_expiry(self, expiry: Expiry) -> StoredValue<'v> {
+        StoredValue { expiry, ..self }
     }
 
     /// Returns the value as a read reports it: with its expiry in log time, and with its visible
     /// bytes unless `keys_only` is set.
     #[inline]
-    pub(in crate::store) fn for_client(self, clock: ExpiryClock, keys_only: bool) -> Self {
-        let bytes = if keys_only { &[] } else { self.visible_bytes() };
-        StoredValue { bytes, ..self }.with_expiry(clock.to_log_time(self.expires_at))
+    pub(in crate::store) fn for_client(
+        self,
+        clock: ExpiryClock,
+        keys_only: bool,
+    ) -> ClientValue<'v> {
+        ClientValue {
+            revision: self.revision,
+            expires_at: clock.to_log_time(self.expiry),
+            value_type: self.value_type,
+            bytes: if keys_only { &[] } else { self.visible_bytes() },
+        }
     }
 
     /// Returns a buffer with the encoded header, and the header's length.
     #[inline]
     pub fn header(&self) -> ([u8; HEADER_BYTES_WITH_TTL], usize) {
-        let (version, length) = match self.expires_at {
-            NEVER => (VALUE_WITHOUT_TTL, HEADER_BYTES_WITHOUT_TTL),
-            _ => (VALUE_WITH_TTL, HEADER_BYTES_WITH_TTL),
+        let (version, time, length) = match self.expiry {
+            Expiry::Never => (VALUE_WITHOUT_TTL, 0, HEADER_BYTES_WITHOUT_TTL),
+            Expiry::Ttl(time) => (VALUE_WITH_TTL, time, HEADER_BYTES_WITH_TTL),
+            Expiry::Lock(time) => (VALUE_OF_LOCK, time, HEADER_BYTES_WITH_TTL),
         };
         let mut header = [0; HEADER_BYTES_WITH_TTL];
         header[0] = version | (self.value_type as u8) << 4;
         header[1..9].copy_from_slice(&self.revision.to_le_bytes());
-        header[9..].copy_from_slice(&self.expires_at.to_le_bytes());
+        header[9..].copy_from_slice(&time.to_le_bytes());
         (header, length)
     }
 }

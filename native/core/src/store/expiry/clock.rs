@@ -20,14 +20,41 @@
 use crate::bytes::nonzero;
 use crate::command::NUMBER_MAX;
 use crate::record::{KIND_NOOP, RecordView};
-use crate::store::db::keys::{NEVER, split_u64};
+use crate::store::db::keys::split_u64;
 
 /// The limit of each clock, such that it remains a safe JavaScript integer after an increment.
 const TIME_MAX: u64 = NUMBER_MAX as u64 - 1;
 
-/// Marks a stored expiry time as a log time: a lock's key stores its log time plus this number. No
-/// TTL time is that large.
-const LOCK_EXPIRY_BASE: u64 = 3 << 62;
+/// When a key expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::store) enum Expiry {
+    Never,
+    /// At this TTL time.
+    Ttl(u64),
+    /// At this log time. The key is a distributed lock.
+    Lock(u64),
+}
+
+impl Expiry {
+    #[inline]
+    pub fn from_ttl_time(time: Option<u64>) -> Expiry {
+        time.map_or(Expiry::Never, Expiry::Ttl)
+    }
+
+    /// Returns the time without its clock, for an encoding that states the clock separately.
+    #[inline]
+    pub fn time(self) -> Option<u64> {
+        match self {
+            Expiry::Never => None,
+            Expiry::Ttl(time) | Expiry::Lock(time) => Some(time),
+        }
+    }
+
+    #[inline]
+    pub fn is_lock(self) -> bool {
+        matches!(self, Expiry::Lock(_))
+    }
+}
 
 /// The relation between a group's log time and real time, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -91,47 +118,33 @@ impl ExpiryClock {
         self.log_time + self.downtime
     }
 
-    /// Converts a stored expiry time to TTL time. A lock's deadline is postponed by all downtime,
-    /// so downtime does not shorten the lock.
+    /// Converts an expiry to TTL time. A lock's deadline is postponed by all downtime, so downtime
+    /// does not shorten the lock.
     #[inline]
-    pub fn deadline(self, expires_at: u64) -> u64 {
-        match is_lock_expiry(expires_at) {
-            true => expires_at - LOCK_EXPIRY_BASE + self.downtime,
-            false => expires_at,
+    pub fn deadline(self, expiry: Expiry) -> Option<u64> {
+        match expiry {
+            Expiry::Never => None,
+            Expiry::Ttl(ttl_time) => Some(ttl_time),
+            Expiry::Lock(log_time) => Some(log_time.saturating_add(self.downtime)),
         }
     }
 
-    /// Converts a stored expiry time to log time, as a safe JavaScript integer. `NEVER` is kept.
-    /// Reads return this, because only the caller knows how far log time has advanced since the
-    /// last record (ts/proto/remaining-ttls.ts).
+    /// Converts an expiry to log time, as a safe JavaScript integer. Reads return this, because
+    /// only the caller knows how far log time has advanced since the last record
+    /// (ts/proto/remaining-ttls.ts).
     #[inline]
-    pub fn to_log_time(self, expires_at: u64) -> u64 {
-        match expires_at {
-            NEVER => NEVER,
-            _ => TIME_MAX.min(self.deadline(expires_at).saturating_sub(self.downtime)),
-        }
+    pub fn to_log_time(self, expiry: Expiry) -> Option<u64> {
+        Some(TIME_MAX.min(self.deadline(expiry)?.saturating_sub(self.downtime)))
     }
 
-    /// Returns the remaining TTL of a live key, or 0 if it is permanent.
-    pub fn remaining_ms(self, expires_at: u64) -> u64 {
-        match expires_at {
-            NEVER => 0,
-            _ => TIME_MAX.min(self.deadline(expires_at).saturating_sub(self.ttl_time())),
-        }
+    /// Returns the remaining TTL of a live key, unless it is permanent.
+    pub fn remaining_ms(self, expiry: Expiry) -> Option<u64> {
+        Some(TIME_MAX.min(self.deadline(expiry)?.saturating_sub(self.ttl_time())))
     }
 
     #[inline]
-    pub fn has_passed(self, expires_at: u64) -> bool {
-        self.deadline(expires_at) <= self.ttl_time()
+    pub fn has_passed(self, expiry: Expiry) -> bool {
+        self.deadline(expiry)
+            .is_some_and(|deadline| deadline <= self.ttl_time())
     }
-}
-
-/// Returns the expiry time to store for a lock that ends at `log_time`.
-pub(in crate::store) fn lock_expiry(log_time: u64) -> u64 {
-    LOCK_EXPIRY_BASE.saturating_add(log_time)
-}
-
-#[inline]
-pub(in crate::store) fn is_lock_expiry(expires_at: u64) -> bool {
-    (LOCK_EXPIRY_BASE..NEVER).contains(&expires_at)
 }

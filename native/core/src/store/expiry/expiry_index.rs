@@ -20,9 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use super::timer::NEVER;
 use super::timer::Timer;
 use crate::store::apply::overlay::Overlay;
-use crate::store::db::keys::NEVER;
 
 /// A due time that is always in the past.
 const DUE_IMMEDIATELY: u64 = 0;

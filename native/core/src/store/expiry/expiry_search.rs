@@ -5,8 +5,8 @@ use super::expiry_index::{Key, SpanUpdate, TimerSpan};
 use crate::command::kind;
 use crate::store::apply::apply_state::SharedGroupState;
 use crate::store::batch_writer::CommandBatchWriter;
-use crate::store::db::keys::{NEVER, PREFIX_BYTES, timer_row_range_between};
-use crate::store::expiry::timer::Timer;
+use crate::store::db::keys::{PREFIX_BYTES, timer_row_range_between};
+use crate::store::expiry::timer::{NEVER, Timer};
 use crate::store::shard::published::PublishedGroups;
 use crate::store::{ReadSnapshot, StoreError};
 

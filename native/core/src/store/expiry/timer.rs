@@ -7,6 +7,9 @@
 use crate::store::StoreError;
 use crate::store::db::keys::split_u64;
 
+/// The earliest due time of an empty set of timers. It is used only in memory.
+pub(in crate::store) const NEVER: u64 = u64::MAX;
+
 #[derive(Clone, Copy)]
 pub(in crate::store) struct Timer<'r> {
     pub due: u64,

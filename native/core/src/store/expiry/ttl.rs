@@ -15,6 +15,7 @@
 //! Assumes: values are read through `StagedData::current` or `StoredValue::parse_if_live`.
 //! Tested:  tests/store/expiry.rs
 
+use super::clock::Expiry;
 use super::timer::Timer;
 use crate::store::StoreError;
 use crate::store::apply::locks::{load_lock_state, save_lock_state};
@@ -28,9 +29,9 @@ use crate::store::watch::change_log::ChangeCapture;
 const LOCKED_KEY_RETRY_MS: u64 = 250;
 
 /// Changes a key's expiry time, and keeps its value and revision.
-pub(in crate::store) fn touch(data: &mut StagedData<'_>, key: &[u8], expires_at: u64) -> Executed {
+pub(in crate::store) fn touch(data: &mut StagedData<'_>, key: &[u8], expiry: Expiry) -> Executed {
     data.budget.check()?;
-    Ok(match data.update_expiry(key, expires_at)? {
+    Ok(match data.update_expiry(key, expiry)? {
         true => Outcome::Done,
         false => Outcome::NoMatch,
     })

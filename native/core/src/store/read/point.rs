@@ -220,7 +220,7 @@ fn append_cached_value(
     // Downtime is up to date: only a no-op entry adds any, and that counts as changing all keys.
     if clock
         .at_log_time(condition.log_time_horizon)
-        .has_passed(stored.expires_at)
+        .has_passed(stored.expiry)
     {
         return Ok(CachedRead::NotInMemory);
     }

@@ -146,10 +146,10 @@ impl ReadSnapshot {
     /// if a cross-shard transaction has locked one of them.
     pub(in crate::store) fn check_read(&self, request: &ReadRequest<'_>) -> Result<(), StoreError> {
         let txn_locks = &self.descriptor().txn_locks;
-        // The read must see all writes up to `required_revision`. A cross-shard transaction commits
+        // The read must see all writes up to some revision. A cross-shard transaction commits
         // on another shard first, and updates its locked keys here later. A lock from before that
         // revision may therefore hide a committed write, and blocks the read.
-        let is_blocked = |key| txn_locks.blocks_key(key, request.required_revision);
+        let is_blocked = |key| txn_locks.blocks_key(key, request.blocking_locks);
         let descriptor = self.descriptor();
         if !descriptor.accepts_read(request.system, request.keys()) {
             return Err(StoreError::WrongShard);

@@ -12,18 +12,16 @@ use super::query::run_query;
 use super::read_snapshot::ReadSnapshot;
 use super::scan_snapshots::ScanSnapshots;
 use crate::command::limits::{REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
-use crate::command::{ParsedScan, ScanSource, parse_changes, parse_scan};
+use crate::command::{BlockingLocks, ParsedScan, ScanSource, parse_changes, parse_scan};
 use crate::store::StoreError;
 use crate::store::db::keys::{
-    EVENTS_KEY, IDEMPOTENCY_TOTALS_KEY, NEVER, PREFIX_BYTES, USERS_KEY, data_row_range_between,
+    EVENTS_KEY, IDEMPOTENCY_TOTALS_KEY, PREFIX_BYTES, USERS_KEY, data_row_range_between,
     event_row_range,
 };
 use crate::store::db::rows::uncached;
-use crate::store::db::value::StoredValue;
+use crate::store::db::value::{ClientValue, StoredValue};
 use crate::store::encode::{ScanPageHeader, ScanPageWriter, expiry_bytes};
-use crate::store::expiry::clock::is_lock_expiry;
 use crate::store::shard::published::PublishedGroups;
-use crate::store::txn::lock_table::AFTER_ALL_LOCKS;
 use crate::store::watch::pages::read_change_page;
 
 /// The limits of one `measure_live_bytes` call, which keep it to a few milliseconds.
@@ -182,9 +180,9 @@ fn event_page(snapshot: &ReadSnapshot) -> Result<ScanPageWriter, StoreError> {
 /// Adds a row that is not a `StoredValue`. The entry's value is the whole row, and it has no
 /// revision.
 fn push_internal_row(page: &mut ScanPageWriter, key: &[u8], row: &[u8]) {
-    let stored = StoredValue {
+    let stored = ClientValue {
         revision: 0,
-        expires_at: NEVER,
+        expires_at: None,
         value_type: eraft_redis::ValueType::String,
         bytes: row,
     };
@@ -223,11 +221,11 @@ fn read_page(
         let is_blocked = match request.source {
             // Check only this page's keys, and only locks that could hide a write up to the
             // revision that the client must see.
-            ScanSource::Current => txn_locks.blocks_range(first, end, request.required_revision),
+            ScanSource::Current => txn_locks.blocks_range(first, end, request.blocking_locks),
             // All pages must show one point in time, so any lock in the whole range blocks the
             // first page.
             ScanSource::NewSnapshot => {
-                txn_locks.blocks_range(request.first, request.end, AFTER_ALL_LOCKS)
+                txn_locks.blocks_range(request.first, request.end, BlockingLocks::All)
             }
             // A snapshot that is already open needs no further check.
             ScanSource::Snapshot { .. } => false,
@@ -244,7 +242,7 @@ fn read_page(
     while let Some((key, row)) = entries.next_row()? {
         // Skip the keys that have expired by the time of the last applied log entry.
         let stored = StoredValue::parse_if_live(row, snapshot.applied().clock())?
-            .filter(|stored| !(request.skip_locks && is_lock_expiry(stored.expires_at)))
+            .filter(|stored| !(request.skip_locks && stored.expiry.is_lock()))
             .filter(|stored| !(request.skip_collections && stored.is_collection()));
         if let Some(stored) = stored {
             let key = &key[PREFIX_BYTES..];

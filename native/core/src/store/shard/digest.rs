@@ -115,19 +115,18 @@ impl Digests {
     /// Returns the group's applied position and a digest of 24 hexadecimal digits, which is equal
     /// on all replicas at that position. Without a valid `CachedDigest`, this reads every row of
     /// the group, possibly from disk. Log entries whose effects are not yet written to RocksDB are
-    /// not included. A group without state on this node yields the default position and an empty
-    /// string.
-    pub fn digest(&self, group: u32) -> Result<(AppliedPosition, String), StoreError> {
+    /// not included. Returns `None` if the group has no state on this node.
+    pub fn digest(&self, group: u32) -> Result<Option<(AppliedPosition, String)>, StoreError> {
         // Read the sequence number before taking the RocksDB snapshot. A write in
         // between then only causes a later cache miss, not a wrong result.
         let sequence = self.published.latest_sequence_number();
         if let Some(cached) = &*self.cached.lock()
             && (cached.group, cached.sequence) == (group, sequence)
         {
-            return Ok((cached.applied, cached.digest.clone()));
+            return Ok(Some((cached.applied, cached.digest.clone())));
         }
         let Ok(export) = self.published.snapshot(group).map(Export::new) else {
-            return Ok(Default::default());
+            return Ok(None);
         };
         let (applied, steps) = (export.applied(), IncrementalDigest::new(export));
         let digest = loop {
@@ -141,20 +140,18 @@ impl Digests {
             applied,
             digest: digest.clone(),
         });
-        Ok((applied, digest))
+        Ok(Some((applied, digest)))
     }
 
     /// Starts a digest of the group's applied state, which replaces any earlier one of the group.
-    /// Later writes do not affect it. Returns the applied index that it describes, or 0 if the
-    /// group has no state on this node. Does no I/O.
-    pub fn start(&self, group: u32) -> u64 {
-        let Ok(export) = self.published.snapshot(group).map(Export::new) else {
-            return 0;
-        };
+    /// Later writes do not affect it. Returns the applied index that it describes, or `None` if
+    /// the group has no state on this node. Does no I/O.
+    pub fn start(&self, group: u32) -> Option<u64> {
+        let export = Export::new(self.published.snapshot(group).ok()?);
         let index = export.applied().index;
         let digest = IncrementalDigest::new(export);
         self.started.lock().insert(group, digest);
-        index
+        Some(index)
     }
 
     pub fn started(&self, group: u32) -> Option<IncrementalDigest> {

@@ -18,7 +18,7 @@ use crate::store::db::keys::{
 };
 use crate::store::db::value::StoredValue;
 use crate::store::db::write_batch::WriteBatchBuilder;
-use crate::store::expiry::clock::is_lock_expiry;
+use crate::store::expiry::clock::Expiry;
 use crate::store::txn::participant::resolve_txn_locks_offline;
 use crate::store::{AppliedPosition, KeyRange, ReadSnapshot, StagedState, StoreError};
 
@@ -54,13 +54,13 @@ fn rebase_expiry_times(
         // that fires early is rescheduled.
         if let Some(row) = snapshot.get(&prefix, key)?.filter(|_| owns_key(key)) {
             let stored = StoredValue::parse(&row)?;
-            let shift_ms = match is_lock_expiry(stored.expires_at) {
-                _ if snapshot.applied().clock().has_passed(stored.expires_at) => 0,
-                true => lock_shift_ms,
-                false => ttl_shift_ms,
+            let expiry = match stored.expiry {
+                expiry if snapshot.applied().clock().has_passed(expiry) => expiry,
+                Expiry::Never => Expiry::Never,
+                Expiry::Ttl(time) => Expiry::Ttl(time.saturating_add(ttl_shift_ms)),
+                Expiry::Lock(time) => Expiry::Lock(time.saturating_add(lock_shift_ms)),
             };
-            let expires_at = stored.expires_at.saturating_add(shift_ms);
-            batch.put_value(&prefix, key, stored.with_expiry(expires_at));
+            batch.put_value(&prefix, key, stored.with_expiry(expiry));
             database.write_rows_if_full(&mut batch)?;
         }
     }

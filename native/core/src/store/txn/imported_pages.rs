@@ -16,7 +16,7 @@ use std::ops::Range;
 use eraft_redis::{PAGE_BYTES_MAX, child_pages};
 
 use super::cross_shard::KeyOwnership;
-use super::page_hint::{HINT_WALKS_MAX, Walk, decode_walks, general_walks, walk};
+use super::page_hint::{HINT_WALKS_MAX, PageWalk, Walk, WalkKind, decode_walks, general_walks};
 use super::payload::{Content, TxnItem};
 use crate::store::apply::page_buffer::splice;
 use crate::store::expiry::clock::ExpiryClock;
@@ -88,8 +88,11 @@ impl KeyPages {
             return None;
         }
         let failures = decode_walks(previous)
-            .find(|hinted| hinted.kind == walk::EDGES)
-            .map_or(0, |edges| edges.failures);
+            .find_map(|hinted| match hinted {
+                Walk::Edges { failures, .. } => Some(failures),
+                _ => None,
+            })
+            .unwrap_or(0);
         let general = general_walks(failures.saturating_add(1), self.read_bytes);
         let is_parent = |page: &Page| {
             child_pages(&page.bytes)
@@ -106,12 +109,13 @@ impl KeyPages {
             .min(SURROUNDING_BYTES_MAX / subtrees.len());
         let used = self.missing.iter().chain(&self.read);
         let walks = used
-            .map(|&page| Walk::new(walk::SINGLE, page, 0))
+            .map(|&page| PageWalk::new(WalkKind::Single, page, 0))
             .chain(
                 subtrees
                     .iter()
-                    .map(|&&page| Walk::new(walk::FORWARD, page, leaf_bytes)),
+                    .map(|&&page| PageWalk::new(WalkKind::Forward, page, leaf_bytes)),
             )
+            .map(Walk::FromPage)
             .take(HINT_WALKS_MAX - general.len());
         Some(walks.chain(general).flat_map(Walk::encode).collect())
     }

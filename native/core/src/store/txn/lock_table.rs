@@ -28,7 +28,7 @@ use std::sync::Arc;
 use super::payload::{
     Content, ITEMS_BYTES_MAX, LockId, TxnItem, WriteSetChunk, are_valid_items, decode_items,
 };
-use crate::command::{Action, BatchView, Command, Condition};
+use crate::command::{Action, BatchView, BlockingLocks, Command, Condition};
 use crate::store::apply::outcome::{Outcome, Rejection};
 use crate::store::apply::results::{Recipient, ResultBuilder};
 use crate::store::db::database::Database;
@@ -43,8 +43,6 @@ pub(in crate::store) const PREPARED_LOCK_TAG: u8 = b'l';
 /// The maximum number of prepared locks in one group, and separately of imported locks. It is
 /// needed because a key lookup searches every lock.
 pub(super) const TXN_LOCKS_MAX: usize = 4_096;
-/// A revision after every lock. `blocks_range` considers the locks taken before a given revision.
-pub(in crate::store) const AFTER_ALL_LOCKS: u64 = u64::MAX;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LockState {
@@ -288,38 +286,40 @@ impl TxnLocks {
     }
 
     pub fn is_locked(&self, key: &[u8]) -> bool {
-        self.blocks_key(key, AFTER_ALL_LOCKS)
+        self.blocks_key(key, BlockingLocks::All)
     }
 
-    /// Returns true if a read of `key` must wait for a lock. The read needs all writes up to
-    /// `revision`.
+    /// Returns true if a read of `key` must wait for a lock.
     ///
     /// A transaction's writes have higher revisions than its lock, so only a lock taken before
-    /// `revision` can hold back such a write. A lock whose write set is partly applied blocks too,
+    /// a revision can hide writes up to it. A lock whose write set is partly applied blocks too,
     /// so that the read does not see half a transaction.
-    pub fn blocks_key(&self, key: &[u8], revision: u64) -> bool {
-        self.locks_blocking(revision).any(|lock| lock.covers(key))
+    pub fn blocks_key(&self, key: &[u8], blocking: BlockingLocks) -> bool {
+        self.locks_blocking(blocking).any(|lock| lock.covers(key))
     }
 
     /// Like `blocks_key`, for any key in `[first, end)`. An empty `end` is unbounded.
-    pub fn blocks_range(&self, first: &[u8], end: &[u8], revision: u64) -> bool {
+    pub fn blocks_range(&self, first: &[u8], end: &[u8], blocking: BlockingLocks) -> bool {
         let mut first_items = self
-            .locks_blocking(revision)
+            .locks_blocking(blocking)
             .filter_map(|lock| lock.items_from(first).next());
         first_items.any(|item| is_before_end(item.key.max(first), end))
     }
 
     pub(super) fn blocks_item(&self, item: &TxnItem<'_>) -> bool {
         match item.gap_end() {
-            Some(end) => self.blocks_range(item.key, end, AFTER_ALL_LOCKS),
+            Some(end) => self.blocks_range(item.key, end, BlockingLocks::All),
             None => self.is_locked(item.key),
         }
     }
 
-    fn locks_blocking(&self, revision: u64) -> impl Iterator<Item = &Arc<TxnLock>> {
+    fn locks_blocking(&self, blocking: BlockingLocks) -> impl Iterator<Item = &Arc<TxnLock>> {
         self.prepared
             .iter()
             .filter(move |(lock_id, lock)| {
+                let BlockingLocks::UpToRevision(revision) = blocking else {
+                    return true;
+                };
                 lock_id.revision() < revision || lock.is_partly_applied()
             })
             .map(|(_, lock)| lock)
@@ -508,13 +508,13 @@ impl TxnLocks {
     fn blocks_command(&self, command: &Command<'_>) -> bool {
         let key = command.key;
         if let Some(end) = command.range_end() {
-            return self.blocks_range(key, end, AFTER_ALL_LOCKS);
+            return self.blocks_range(key, end, BlockingLocks::All);
         }
         match command.action {
             // This command appends to a list: it writes a counter at `key`, and the new element at
             // `key` followed by the count. The range up to `key` + 0xFF covers both.
             Action::Journal { .. } => {
-                self.blocks_range(key, &[key, &[u8::MAX]].concat(), AFTER_ALL_LOCKS)
+                self.blocks_range(key, &[key, &[u8::MAX]].concat(), BlockingLocks::All)
             }
             // These skip a locked key, or access no key.
             Action::Expire | Action::ReclaimPages { .. } | Action::RetainChanges => false,

@@ -6,62 +6,97 @@
 //! ```text
 //! walk  | page u64 | leaf bytes u32 | kind u8 | failures u16 | zero u8 |
 //! ```
+//! The kinds are 0 single, 1 forward, 2 backward, 3 edges, 4 whole, 5 next and 6 sent. Fields that a
+//! kind does not use are zero.
 
 use crate::command::limits::PAGE_WALK_BYTES;
 
 pub(super) const HINT_WALKS_MAX: usize = 16 * 1024;
 
-pub(super) mod walk {
-    /// Only `page` itself.
-    pub const SINGLE: u8 = 0;
-    /// The subtree of `page`, depth first from its first or last leaf, until it has `leaf_bytes`.
-    pub const FORWARD: u8 = 1;
-    pub const BACKWARD: u8 = 2;
-    /// Both ends of each tree: `FORWARD` and `BACKWARD` from each root.
-    pub const EDGES: u8 = 3;
-    /// `FORWARD` from each root, if the collection has at most `leaf_bytes` in pages.
-    pub const WHOLE: u8 = 4;
-    /// A subtree in which the preceding walk continues, if it has bytes left.
-    pub const NEXT: u8 = 5;
+#[derive(Clone, Copy)]
+pub enum Walk {
+    FromPage(PageWalk),
+    /// Both ends of each tree: `Forward` and `Backward` from each root. `failures` is the number of
+    /// executions that have lacked pages.
+    Edges {
+        leaf_bytes: usize,
+        failures: u16,
+    },
+    /// `Forward` from each root, if the collection has at most `leaf_bytes` in pages.
+    Whole {
+        leaf_bytes: usize,
+    },
     /// Only in a fetch: a page that an earlier payload has delivered, and that is not sent again.
-    pub const SENT: u8 = 6;
+    Sent {
+        page: u64,
+    },
 }
 
 #[derive(Clone, Copy)]
-pub struct Walk {
-    pub kind: u8,
+pub struct PageWalk {
+    pub kind: WalkKind,
     pub page: u64,
     pub leaf_bytes: usize,
-    /// For `EDGES`, the number of executions that have lacked pages.
-    pub failures: u16,
 }
 
-impl Walk {
-    pub fn new(kind: u8, page: u64, leaf_bytes: usize) -> Walk {
-        Walk {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum WalkKind {
+    /// Only `page` itself.
+    Single = 0,
+    /// The subtree of `page`, depth first from its first or last leaf, until it has `leaf_bytes`.
+    Forward = 1,
+    Backward = 2,
+    /// A subtree in which the preceding walk continues, if it has bytes left.
+    Next = 5,
+}
+
+impl PageWalk {
+    pub fn new(kind: WalkKind, page: u64, leaf_bytes: usize) -> PageWalk {
+        PageWalk {
             kind,
             page,
             leaf_bytes,
-            failures: 0,
         }
-    }
-
-    pub fn encode(self) -> [u8; PAGE_WALK_BYTES] {
-        let leaf_bytes = self.leaf_bytes.min(u32::MAX as usize) as u128;
-        let tail = u128::from(self.kind) | u128::from(self.failures) << 8;
-        (u128::from(self.page) | leaf_bytes << 64 | tail << 96).to_le_bytes()
     }
 }
 
+impl Walk {
+    pub fn encode(self) -> [u8; PAGE_WALK_BYTES] {
+        let (kind, page, leaf_bytes, failures) = match self {
+            Walk::FromPage(walk) => (walk.kind as u8, walk.page, walk.leaf_bytes, 0),
+            Walk::Edges {
+                leaf_bytes,
+                failures,
+            } => (3, 0, leaf_bytes, failures),
+            Walk::Whole { leaf_bytes } => (4, 0, leaf_bytes, 0),
+            Walk::Sent { page } => (6, page, 0, 0),
+        };
+        let leaf_bytes = leaf_bytes.min(u32::MAX as usize) as u128;
+        let tail = u128::from(kind) | u128::from(failures) << 8;
+        (u128::from(page) | leaf_bytes << 64 | tail << 96).to_le_bytes()
+    }
+}
+
+/// Skips walks of an unknown kind.
 pub fn decode_walks(hint: &[u8]) -> impl Iterator<Item = Walk> {
-    hint.chunks_exact(PAGE_WALK_BYTES).map(|bytes| {
-        let bits = u128::from_le_bytes(bytes.try_into().expect("the chunks are exact"));
-        Walk {
-            kind: (bits >> 96) as u8,
-            page: bits as u64,
-            leaf_bytes: (bits >> 64) as u32 as usize,
-            failures: (bits >> 104) as u16,
-        }
+    let (walks, _) = hint.as_chunks::<PAGE_WALK_BYTES>();
+    walks.iter().filter_map(|bytes| {
+        let bits = u128::from_le_bytes(*bytes);
+        let (page, leaf_bytes) = (bits as u64, (bits >> 64) as u32 as usize);
+        let from_page = |kind| Walk::FromPage(PageWalk::new(kind, page, leaf_bytes));
+        Some(match (bits >> 96) as u8 {
+            0 => from_page(WalkKind::Single),
+            1 => from_page(WalkKind::Forward),
+            2 => from_page(WalkKind::Backward),
+            3 => Walk::Edges {
+                leaf_bytes,
+                failures: (bits >> 104) as u16,
+            },
+            4 => Walk::Whole { leaf_bytes },
+            5 => from_page(WalkKind::Next),
+            6 => Walk::Sent { page },
+            _ => return None,
+        })
     })
 }
 
@@ -73,10 +108,12 @@ pub(super) fn general_walks(failures: u16, read_bytes: usize) -> [Walk; 2] {
     // At first about two leaves, because a pop may merge the outermost leaf with its sibling.
     let edge_bytes = 1_200 + 8 * 1024 * failures as usize + 2 * read_bytes;
     [
-        Walk {
+        Walk::Edges {
+            leaf_bytes: edge_bytes,
             failures,
-            ..Walk::new(walk::EDGES, 0, edge_bytes)
         },
-        Walk::new(walk::WHOLE, 0, (16 * 1024) << failures.min(10)),
+        Walk::Whole {
+            leaf_bytes: (16 * 1024) << failures.min(10),
+        },
     ]
 }

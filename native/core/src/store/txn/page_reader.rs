@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use eraft_redis::{child_pages, next_page, page_bytes, root_children};
 
-use super::page_hint::{HINT_WALKS_MAX, Walk, decode_walks, general_walks, walk};
+use super::page_hint::{HINT_WALKS_MAX, PageWalk, Walk, WalkKind, decode_walks, general_walks};
 use super::payload::{Content, ITEMS_BYTES_MAX, TxnItem};
 use crate::store::StoreError;
 use crate::store::apply::staged_data::StagedData;
@@ -15,14 +15,14 @@ use crate::store::apply::staged_data::StagedData;
 const VISIT_COST: usize = 256;
 /// The limit on pending walks plus sent pages, so that a fetch request fits into a command.
 const STATE_WALKS_MAX: usize = 3 * HINT_WALKS_MAX;
-/// The largest collection that `walk::WHOLE` sends. That walk replaces all others, so all of its
+/// The largest collection that `Walk::Whole` sends. That walk replaces all others, so all of its
 /// pages must fit into the coordinator's read set.
 const WHOLE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 pub(super) struct PageReader<'k> {
     key: &'k [u8],
     /// The next walk is last.
-    pending: Vec<Walk>,
+    pending: Vec<PageWalk>,
     sent: BTreeSet<u64>,
 }
 
@@ -30,25 +30,28 @@ impl<'k> PageReader<'k> {
     pub fn start(key: &'k [u8], header: &[u8], hint: &[u8]) -> PageReader<'k> {
         let (roots, mut pending) = (root_children(header), Vec::new());
         for hinted in decode_walks(hint).chain(general_walks(0, 0)) {
-            let from_roots = |kind| {
+            let from_roots = |kind, leaf_bytes| {
                 roots
                     .iter()
-                    .flat_map(move |children| walk_below(children, kind, hinted.leaf_bytes))
+                    .flat_map(move |children| walk_below(children, kind, leaf_bytes))
             };
-            match hinted.kind {
+            match hinted {
                 _ if pending.len() > 2 * HINT_WALKS_MAX => break,
-                walk::EDGES => {
-                    pending.extend(from_roots(walk::FORWARD).chain(from_roots(walk::BACKWARD)))
+                Walk::Edges { leaf_bytes, .. } => {
+                    pending.extend(from_roots(WalkKind::Forward, leaf_bytes));
+                    pending.extend(from_roots(WalkKind::Backward, leaf_bytes));
                 }
-                walk::WHOLE
-                    if page_bytes(header) <= hinted.leaf_bytes.min(WHOLE_BYTES_MAX) as u64 =>
+                Walk::Whole { leaf_bytes }
+                    if page_bytes(header) <= leaf_bytes.min(WHOLE_BYTES_MAX) as u64 =>
                 {
-                    pending = from_roots(walk::FORWARD).collect();
+                    pending = from_roots(WalkKind::Forward, leaf_bytes).collect();
                     break;
                 }
                 // A page from `next_page` on is left over from an earlier collection.
-                walk::SINGLE..=walk::BACKWARD if hinted.page < next_page(header) => {
-                    pending.push(hinted)
+                Walk::FromPage(walk)
+                    if walk.kind != WalkKind::Next && walk.page < next_page(header) =>
+                {
+                    pending.push(walk)
                 }
                 _ => {}
             }
@@ -63,9 +66,14 @@ impl<'k> PageReader<'k> {
 
     /// Continues with the `state` that `read_into` returned.
     pub fn resume(key: &'k [u8], state: &[u8]) -> PageReader<'k> {
-        let (sent, pending): (Vec<_>, _) =
-            decode_walks(state).partition(|next| next.kind == walk::SENT);
-        let sent = sent.iter().map(|sent| sent.page).collect();
+        let (mut sent, mut pending) = (BTreeSet::new(), Vec::new());
+        for walk in decode_walks(state) {
+            match walk {
+                Walk::FromPage(walk) => pending.push(walk),
+                Walk::Sent { page } => _ = sent.insert(page),
+                Walk::Edges { .. } | Walk::Whole { .. } => {}
+            }
+        }
         PageReader { key, pending, sent }
     }
 
@@ -75,11 +83,11 @@ impl<'k> PageReader<'k> {
         data: &mut StagedData<'_>,
         items: &mut Vec<u8>,
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        let (mut current, mut visits) = (Walk::new(walk::SINGLE, 0, 0), 0);
+        let (mut current, mut visits) = (PageWalk::new(WalkKind::Single, 0, 0), 0);
         while let Some(next) = self.pending.pop() {
             match next.kind {
-                walk::NEXT if current.leaf_bytes == 0 => continue,
-                walk::NEXT => current.page = next.page,
+                WalkKind::Next if current.leaf_bytes == 0 => continue,
+                WalkKind::Next => current.page = next.page,
                 _ => current = next,
             }
             visits += 1;
@@ -111,16 +119,16 @@ impl<'k> PageReader<'k> {
         Ok(None)
     }
 
-    fn descend(&mut self, current: &mut Walk, page: &[u8]) {
+    fn descend(&mut self, current: &mut PageWalk, page: &[u8]) {
         let children = child_pages(page)
             .into_iter()
-            .map(|child| Walk::new(walk::NEXT, child, 0));
+            .map(|child| PageWalk::new(WalkKind::Next, child, 0));
         match current.kind {
             _ if children.len() == 0 => {
                 current.leaf_bytes = current.leaf_bytes.saturating_sub(page.len())
             }
-            walk::FORWARD => self.pending.extend(children.rev()),
-            walk::BACKWARD => self.pending.extend(children),
+            WalkKind::Forward => self.pending.extend(children.rev()),
+            WalkKind::Backward => self.pending.extend(children),
             _ => {}
         }
     }
@@ -132,21 +140,19 @@ impl<'k> PageReader<'k> {
     }
 
     fn into_state(self) -> Vec<u8> {
-        let sent = self
-            .sent
-            .into_iter()
-            .map(|page| Walk::new(walk::SENT, page, 0));
-        sent.chain(self.pending).flat_map(Walk::encode).collect()
+        let sent = self.sent.into_iter().map(|page| Walk::Sent { page });
+        let pending = self.pending.into_iter().map(Walk::FromPage);
+        sent.chain(pending).flat_map(Walk::encode).collect()
     }
 }
 
 /// Returns one walk through the `children` of a root, which is in the header and has no page.
-fn walk_below(children: &[u64], kind: u8, leaf_bytes: usize) -> Vec<Walk> {
+fn walk_below(children: &[u64], kind: WalkKind, leaf_bytes: usize) -> Vec<PageWalk> {
     let mut walks: Vec<_> = children
         .iter()
-        .map(|&page| Walk::new(walk::NEXT, page, leaf_bytes))
+        .map(|&page| PageWalk::new(WalkKind::Next, page, leaf_bytes))
         .collect();
-    if kind == walk::BACKWARD {
+    if kind == WalkKind::Backward {
         walks.reverse();
     }
     if let Some(first) = walks.first_mut() {

@@ -16,10 +16,10 @@ use crate::store::apply::delete_range::RangeScanner;
 use crate::store::apply::outcome::{Executed, Outcome, Rejection};
 use crate::store::apply::staged_data::StagedData;
 use crate::store::db::database::Database;
-use crate::store::db::keys::NEVER;
 use crate::store::db::rows::PendingRows;
 use crate::store::db::value::StoredValue;
 use crate::store::db::write_batch::WriteBatchBuilder;
+use crate::store::expiry::clock::Expiry;
 use crate::store::shard::published::PublishedGroups;
 
 #[derive(Default)]
@@ -130,7 +130,8 @@ fn read_requested(
                 current
                     .stored(data.overlay)
                     .map_or(Content::Absent, |stored| {
-                        Content::Present(stored.with_expiry(data.clock.deadline(stored.expires_at)))
+                        let deadline = data.clock.deadline(stored.expiry);
+                        Content::Present(stored.with_expiry(Expiry::from_ttl_time(deadline)))
                     })
             }
             Wanted::Count { end, count_max } => {
@@ -240,10 +241,10 @@ pub(super) fn write_item(data: &mut StagedData<'_>, item: TxnItem<'_>) {
             data.overlay.put(key, stored.revision, stored.bytes);
             let write = data.overlay.last_write();
             (write.value_type, write.is_ttl_only) = (stored.value_type, is_ttl_only);
-            match stored.expires_at {
+            match stored.expiry {
                 // The key's TTL was removed, so delete its timer.
-                NEVER if is_ttl_only => data.timers.delete_row(key),
-                expires_at => data.set_expiry_of_last_write(key, expires_at),
+                Expiry::Never if is_ttl_only => data.timers.delete_row(key),
+                expiry => data.set_expiry_of_last_write(key, expiry),
             }
         }
     }

@@ -10,7 +10,8 @@
 //! item      | tag u8 | cause u8 | key length u16 | data length u32 | operands 2 × u64 | key | data |
 //! ```
 //! An item is a tagged union. Bits 0 to 3 of its tag select the variant of `Content`, and bits 4 to
-//! 6 are the type of its value. Unused operands are zero.
+//! 6 are the type of its value. Bit 7 is set if the value has an expiry time. Unused operands are
+//! zero.
 //!
 //! ```text
 //! tag                         operands                data
@@ -25,11 +26,14 @@ use eraft_redis::{PAGE_BYTES_MAX, ValueType};
 
 use crate::bytes::{u32_at, u64_at};
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::store::db::keys::{NEVER, split_u32, split_u64};
+use crate::store::db::keys::{split_u32, split_u64};
 use crate::store::db::value::StoredValue;
+use crate::store::expiry::clock::Expiry;
 use crate::store::shard::key_range::{is_before_end, key_after, key_before};
 
 const ITEM_HEADER_BYTES: usize = 24;
+/// A bit of an item's tag. The time is always a TTL time, to which a prepare converts a lock's.
+const HAS_EXPIRY: u8 = 1 << 7;
 /// The limit for the items of one payload. The largest possible item just fits.
 pub(super) const ITEMS_BYTES_MAX: usize = ITEM_HEADER_BYTES + KEY_BYTES_MAX + PAGE_BYTES_MAX;
 
@@ -191,9 +195,9 @@ impl<'p> TxnItem<'p> {
     /// TTL. `from` and `to` are the readings of the two clocks at the same moment.
     pub(super) fn rebase_expiry(mut self, from: u64, to: u64) -> TxnItem<'p> {
         if let Content::Present(stored) | Content::Touched(stored) = &mut self.content
-            && stored.expires_at != NEVER
+            && let Expiry::Ttl(time) = &mut stored.expiry
         {
-            stored.expires_at = stored.expires_at.saturating_sub(from).saturating_add(to);
+            *time = time.saturating_sub(from).saturating_add(to);
         }
         self
     }
@@ -211,11 +215,12 @@ impl<'p> TxnItem<'p> {
     }
 
     pub(super) fn encode_into(&self, out: &mut Vec<u8>) {
+        let expires_at = self.stored().and_then(|stored| stored.expiry.time());
         let (tag, operands) = match self.content {
             Content::Unread => (0, [0, 0]),
             Content::Absent => (1, [0, 0]),
-            Content::Present(stored) => (2, [stored.revision, stored.expires_at]),
-            Content::Touched(stored) => (3, [stored.revision, stored.expires_at]),
+            Content::Present(stored) => (2, [stored.revision, expires_at.unwrap_or(0)]),
+            Content::Touched(stored) => (3, [stored.revision, expires_at.unwrap_or(0)]),
             Content::Gap {
                 count, is_exact, ..
             } => (if is_exact { 4 } else { 5 }, [count, 0]),
@@ -226,7 +231,8 @@ impl<'p> TxnItem<'p> {
             Content::Deleted { revision } => (9, [revision, 0]),
         };
         let value_type = self.stored().map_or(0, |stored| stored.value_type as u8);
-        out.extend_from_slice(&[tag | value_type << 4, self.cause]);
+        let flag = if expires_at.is_some() { HAS_EXPIRY } else { 0 };
+        out.extend_from_slice(&[tag | value_type << 4 | flag, self.cause]);
         out.extend_from_slice(&(self.key.len() as u16).to_le_bytes());
         out.extend_from_slice(&(self.data().len() as u32).to_le_bytes());
         out.extend_from_slice(operands.map(u64::to_le_bytes).as_flattened());
@@ -244,8 +250,10 @@ impl<'p> TxnItem<'p> {
         let bytes = rest.get(..u32_at(header, 4) as usize)?;
         let stored = StoredValue {
             revision: operand,
-            expires_at: u64_at(header, 16),
-            value_type: ValueType::from_u8(header[0] >> 4)?,
+            expiry: Expiry::from_ttl_time(
+                (header[0] & HAS_EXPIRY != 0).then(|| u64_at(header, 16)),
+            ),
+            value_type: ValueType::from_u8((header[0] & !HAS_EXPIRY) >> 4)?,
             bytes,
         };
         let content = match (tag, bytes) {

@@ -6,9 +6,10 @@
 
 use super::lock_table::TxnLocks;
 use super::payload::{Content, TxnItem, WriteSetChunk, decode_items};
-use crate::store::db::keys::{NEVER, Prefix, data_prefix, page_key, page_prefix, timer_prefix};
+use crate::store::db::keys::{Prefix, data_prefix, page_key, page_prefix, timer_prefix};
 use crate::store::db::rows::PendingRows;
 use crate::store::db::value::StoredValue;
+use crate::store::expiry::clock::Expiry;
 use crate::store::expiry::timer::Timer;
 
 /// On a participant, adds to `rows` the rows that applying this chunk of a write set would
@@ -39,8 +40,8 @@ pub(super) fn add_written_rows(item: TxnItem<'_>, keyspace: u32, rows: &mut Pend
     let row_key = |prefix: Prefix| [&prefix[..], item.key].concat();
     let row = item.stored().map(encode_row);
     rows.insert(row_key(data_prefix(keyspace)), row);
-    if let Some(stored) = item.stored().filter(|stored| stored.expires_at != NEVER) {
-        let timer = Timer::at(stored.expires_at).encode(|parts| parts.concat());
+    if let Some(Expiry::Ttl(due)) = item.stored().map(|stored| stored.expiry) {
+        let timer = Timer::at(due).encode(|parts| parts.concat());
         rows.insert(row_key(timer_prefix(keyspace)), Some(timer));
     }
 }

@@ -72,7 +72,7 @@ fn count_imported(
                 count
             }
             Content::Present(stored) | Content::Touched(stored) => {
-                u64::from(!data.clock.has_passed(stored.expires_at))
+                u64::from(!data.clock.has_passed(stored.expiry))
             }
         });
     });

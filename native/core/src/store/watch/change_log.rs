@@ -17,6 +17,7 @@
 
 use eraft_redis::ValueType;
 
+use crate::bytes::nonzero;
 use crate::command::limits::{CHANGE_LOG_BYTES_MAX, CHANGE_LOG_RETENTION_MS};
 use crate::generated::command::eraft::command::ChangeHeader;
 use crate::store::apply::outcome::Outcome;
@@ -24,11 +25,12 @@ use crate::store::apply::overlay::Overlay;
 use crate::store::apply::page_buffer::{PageBuffer, PageEdit};
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
-    CHANGE_LOG_HEAD_BYTES, CHANGE_LOG_HEAD_TAG, CHANGE_LOG_PAGE_BYTES, NEVER, change_log_page_key,
+    CHANGE_LOG_HEAD_BYTES, CHANGE_LOG_HEAD_TAG, CHANGE_LOG_PAGE_BYTES, change_log_page_key,
     group_prefix,
 };
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::encode::{append_expiry, expiry_bytes};
+use crate::store::expiry::clock::{Expiry, ExpiryClock};
 use crate::store::{KeyRange, ReadSnapshot, StoreError};
 
 /// The page size as a `u64`, for arithmetic on positions.
@@ -42,6 +44,10 @@ const NO_CHANGE_BEGINS: u16 = u16::MAX;
 const HAS_TTL: u8 = 1 << 7;
 /// Bits 4 to 6 of `ChangeHeader.kind_and_flags` are the `ValueType`.
 const TYPE_SHIFT: u8 = 4;
+/// The kinds with which a lock's put and touch are stored, because their expiry is a log time.
+/// Watchers receive them as an ordinary put and touch.
+const LOCK_PUT: u8 = 9;
+const LOCK_TOUCH: u8 = 10;
 
 /// What happened. Each variant is a kind of `ChangeHeader`, with its operand.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -94,10 +100,10 @@ impl ChangeKind {
     fn decode(tag: u8, operand: u64) -> Option<ChangeKind> {
         let (low, high) = (operand as u32, (operand >> 32) as u32);
         Some(match tag {
-            1 => ChangeKind::Put { revision: operand },
+            1 | LOCK_PUT => ChangeKind::Put { revision: operand },
             2 => ChangeKind::Delete { revision: operand },
             3 => ChangeKind::Split { child_group: low },
-            4 => ChangeKind::Touch { revision: operand },
+            4 | LOCK_TOUCH => ChangeKind::Touch { revision: operand },
             5 => ChangeKind::LockAvailable {
                 holder_token: Some(operand).filter(|token| *token != 0),
             },
@@ -135,8 +141,8 @@ pub(in crate::store) struct Change<'c> {
     pub key: &'c [u8],
     pub value_type: ValueType,
     pub value: &'c [u8],
-    /// `NEVER`, except in a put or touch of a key with a TTL.
-    pub expires_at: u64,
+    /// `Never`, except in a put or touch of a key with a TTL.
+    pub expiry: Expiry,
 }
 
 fn header_of(encoded: &[u8]) -> ChangeHeader {
@@ -152,7 +158,7 @@ impl<'c> Change<'c> {
             key,
             value_type: ValueType::String,
             value,
-            expires_at: NEVER,
+            expiry: Expiry::Never,
         }
     }
 
@@ -170,13 +176,18 @@ impl<'c> Change<'c> {
         let (key, rest) = encoded[CHANGE_HEADER_BYTES..].split_at(header.key_length().into());
         let (value, expiry) = rest.split_at(header.value_length() as usize);
         let bits = header.kind_and_flags() & !HAS_TTL;
+        let tag = bits & ((1 << TYPE_SHIFT) - 1);
+        let time = expiry.try_into().ok().map(u64::from_le_bytes);
         Some(Change {
-            kind: ChangeKind::decode(bits & ((1 << TYPE_SHIFT) - 1), header.operand())?,
+            kind: ChangeKind::decode(tag, header.operand())?,
             value_type: ValueType::from_u8(bits >> TYPE_SHIFT)?,
             cause: header.cause(),
             key,
             value,
-            expires_at: expiry.try_into().map_or(NEVER, u64::from_le_bytes),
+            expiry: match tag {
+                LOCK_PUT | LOCK_TOUCH => Expiry::Lock(time?),
+                _ => Expiry::from_ttl_time(time),
+            },
         })
     }
 
@@ -202,13 +213,32 @@ impl<'c> Change<'c> {
     }
 
     pub fn encoded_len(&self) -> usize {
-        CHANGE_HEADER_BYTES + self.key.len() + self.value.len() + expiry_bytes(self.expires_at)
+        CHANGE_HEADER_BYTES + self.key.len() + self.value.len() + expiry_bytes(self.expiry.time())
     }
 
+    /// Appends the change as it is stored.
     pub fn encode(&self, position: u64, out: &mut Vec<u8>) {
+        let tag = match (self.kind, self.expiry) {
+            (ChangeKind::Put { .. }, Expiry::Lock(_)) => LOCK_PUT,
+            (ChangeKind::Touch { .. }, Expiry::Lock(_)) => LOCK_TOUCH,
+            (kind, _) => kind.tag_and_operand().0,
+        };
+        self.encode_as(tag, self.expiry.time(), position, out);
+    }
+
+    /// Appends the change as a read reports it, with its expiry in log time.
+    pub fn encode_for_client(&self, clock: ExpiryClock, position: u64, out: &mut Vec<u8>) {
+        let expires_at = match self.kind {
+            ChangeKind::Touch { .. } => None, // stored only for incremental backups
+            _ => clock.to_log_time(self.expiry),
+        };
+        self.encode_as(self.kind.tag_and_operand().0, expires_at, position, out);
+    }
+
+    fn encode_as(&self, tag: u8, expires_at: Option<u64>, position: u64, out: &mut Vec<u8>) {
         let (key_length, value_length) = (self.key.len() as u16, self.value.len() as u32);
-        let (tag, operand) = self.kind.tag_and_operand();
-        let ttl_flag = if self.expires_at == NEVER { 0 } else { HAS_TTL };
+        let (_, operand) = self.kind.tag_and_operand();
+        let ttl_flag = if expires_at.is_some() { HAS_TTL } else { 0 };
         let bits = tag | (self.value_type as u8) << TYPE_SHIFT | ttl_flag;
         let header = ChangeHeader::new(
             bits,
@@ -221,7 +251,7 @@ impl<'c> Change<'c> {
         out.extend_from_slice(&header.0);
         out.extend_from_slice(self.key);
         out.extend_from_slice(self.value);
-        append_expiry(out, self.expires_at);
+        append_expiry(out, expires_at);
     }
 }
 
@@ -232,8 +262,8 @@ pub struct ChangeLogHead {
     /// The oldest position that is still readable.
     pub floor: u64,
     pub end: u64,
-    /// The log time until which changes are recorded. Zero if recording is off.
-    record_until: u64,
+    /// The log time until which changes are recorded, or `None` if recording is off.
+    record_until: Option<u64>,
     /// An earlier value of `end`. It becomes `floor` once it is one retention period old.
     next_floor: u64,
     /// The log time at which `next_floor` was copied from `end`.
@@ -252,7 +282,7 @@ impl ChangeLogHead {
                 Ok(ChangeLogHead {
                     floor,
                     end,
-                    record_until,
+                    record_until: nonzero(record_until),
                     next_floor,
                     next_floor_time,
                 })
@@ -269,14 +299,14 @@ impl ChangeLogHead {
 
     #[inline]
     pub fn is_recording(&self) -> bool {
-        self.record_until != 0
+        self.record_until.is_some()
     }
 
     fn encode(&self) -> [[u8; 8]; 5] {
         [
             self.floor,
             self.end,
-            self.record_until,
+            self.record_until.unwrap_or(0),
             self.next_floor,
             self.next_floor_time,
         ]
@@ -299,9 +329,15 @@ pub fn parse_page(
         Some((&first_change_offset, bytes))
             if bytes.len() as u64 == STORED_PAGE_BYTES.min(end - page_start) =>
         {
-            let offset = u64::from(u16::from_le_bytes(first_change_offset));
-            let first_change = (offset < STORED_PAGE_BYTES).then_some(page_start + offset);
-            Ok((first_change, bytes))
+            match u16::from_le_bytes(first_change_offset) {
+                NO_CHANGE_BEGINS => Ok((None, bytes)),
+                offset if usize::from(offset) < CHANGE_LOG_PAGE_BYTES => {
+                    Ok((Some(page_start + u64::from(offset)), bytes))
+                }
+                _ => Err(StoreError::corrupted(
+                    "the first change of a page of the change log is outside the page",
+                )),
+            }
         }
         _ => Err(StoreError::corrupted(
             "a page of the change log is missing or has the wrong length",
@@ -367,7 +403,7 @@ impl ChangeLog {
     /// Keeps recording on for one retention period after `time`. Returns the position of the next
     /// change.
     pub fn extend_recording(&mut self, time: u64) -> u64 {
-        self.head.record_until = time + CHANGE_LOG_RETENTION_MS as u64;
+        self.head.record_until = Some(time + CHANGE_LOG_RETENTION_MS as u64);
         self.head.end
     }
 
@@ -387,7 +423,7 @@ impl ChangeLog {
     /// Appends a change that was made at `time`. If the recording deadline has passed, stops
     /// recording instead.
     pub fn push(&mut self, change: Change<'_>, time: u64) {
-        if time >= self.head.record_until {
+        if self.head.record_until.is_none_or(|until| time >= until) {
             return self.stop_recording();
         }
         let head = &mut self.head;
@@ -415,7 +451,7 @@ impl ChangeLog {
             let end = (self.head.end + 1).next_multiple_of(STORED_PAGE_BYTES);
             self.tail
                 .resize(self.tail.len() + (end - self.head.end) as usize, 0);
-            (self.head.floor, self.head.end, self.head.record_until) = (end, end, 0);
+            (self.head.floor, self.head.end, self.head.record_until) = (end, end, None);
         }
     }
 
@@ -511,13 +547,13 @@ impl ChangeCapture<'_> {
         }
         for write in &overlay.writes()[first_write..] {
             let revision = write.revision;
-            let (kind, value, expires_at) = match overlay.value_bytes(write.value) {
-                None => (ChangeKind::Delete { revision }, &[][..], NEVER),
+            let (kind, value, expiry) = match overlay.value_bytes(write.value) {
+                None => (ChangeKind::Delete { revision }, &[][..], Expiry::Never),
                 // A touch changes only the key's TTL.
                 Some(_) if write.is_ttl_only => {
-                    (ChangeKind::Touch { revision }, &[][..], write.expires_at)
+                    (ChangeKind::Touch { revision }, &[][..], write.expiry)
                 }
-                Some(value) => (ChangeKind::Put { revision }, value, write.expires_at),
+                Some(value) => (ChangeKind::Put { revision }, value, write.expiry),
             };
             let change = Change {
                 kind,
@@ -525,7 +561,7 @@ impl ChangeCapture<'_> {
                 key: overlay.key(write),
                 value_type: write.value_type,
                 value,
-                expires_at,
+                expiry,
             };
             self.capture(change)?;
         }

@@ -22,7 +22,7 @@ use super::change_log::{
 use crate::command::ParsedChangeRequest;
 use crate::command::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::generated::command::eraft::command as fbs;
-use crate::store::db::keys::{NEVER, PREFIX_BYTES, change_log_page_key, data_row_range_between};
+use crate::store::db::keys::{PREFIX_BYTES, change_log_page_key, data_row_range_between};
 use crate::store::db::value::StoredValue;
 use crate::store::expiry::clock::ExpiryClock;
 use crate::store::{ReadSnapshot, StoreError};
@@ -141,7 +141,7 @@ impl ChangePageBuilder<'_> {
                 let revision = stored.revision;
                 self.add(Change {
                     value_type: stored.value_type,
-                    expires_at: stored.expires_at,
+                    expiry: stored.expiry,
                     ..Change::new(ChangeKind::Put { revision }, key, stored.bytes)
                 });
             }
@@ -158,11 +158,7 @@ impl ChangePageBuilder<'_> {
         if self.request.keys_only || change.value_type != ValueType::String {
             change.value = &[];
         }
-        change.expires_at = match change.kind {
-            ChangeKind::Touch { .. } => NEVER, // stored only for incremental backups
-            _ => self.clock.to_log_time(change.expires_at),
-        };
-        change.encode(self.position, &mut self.changes);
+        change.encode_for_client(self.clock, self.position, &mut self.changes);
     }
 
     fn finish(&self, log_end: u64, out: &mut Vec<u8>) {
