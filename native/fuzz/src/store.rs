@@ -42,8 +42,14 @@ pub(crate) const ROWS: Target = &[
         || vec![vec![1; 32]],
         |bytes| {
             decode_walks(bytes)
-                .zip(bytes.chunks(16))
-                .inspect(|(walk, bytes)| assert_eq!(walk.encode()[..15], bytes[..15]))
+                .map(|walk| walk.encode())
+                .inspect(|encoded| {
+                    assert!(
+                        decode_walks(encoded)
+                            .map(|walk| walk.encode())
+                            .eq([*encoded])
+                    )
+                })
                 .count()
                 > 0
         },

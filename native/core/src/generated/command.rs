@@ -19,7 +19,7 @@ extern crate alloc;
 ///  1 put            key    ttl?                  value                       previous, keepTtl
 ///  2 append         key                          suffix                      returnResult
 ///  3 delete         key                                                      previous or returnResult
-///  4 increment      key    by                    empty, or ttl? u64          returnResult
+///  4 increment      key    by                    empty, or ttl u64           returnResult
 ///  5 deleteRange    first  limit, with limited   end                         limited, and with it fromEnd
 ///  6 transact              retention, if keyed   empty, or idempotency key
 ///  7 register
@@ -74,7 +74,7 @@ extern crate alloc;
 /// parts: the number of sub-commands that directly follow, for transact (at least 1) and redis.
 ///
 /// ```text
-/// increment:     `by` is within +-(2^53 - 1). The TTL is applied if the key has none yet.
+/// increment:     `by` is within +-(2^53 - 1). The TTL, from 1 to 2^53 - 1, is applied if the key has none yet.
 /// deleteRange, countIs: `first` is inclusive and `end` exclusive. Empty means unbounded.
 /// transact:      an idempotency key is three 16-byte hashes, of the user, the key and the request, and the table's
 ///                size limit as a u64. Such a command must be alone in a batch without a session.
@@ -646,7 +646,7 @@ impl<'a> CommandResult {
 ///                                      string has a value.
 ///                       bit 29: the remaining TTL in ms follows the value, as a u64. Never set with bit 30.
 ///                       bit 30: the value is omitted because the reply would be too large (point reads only).
-///                               `value_length` is still its length.
+///                               `value_length` and the type are still those of the value.
 ///                       bit 31: the entry is present.
 /// ```
 // struct EntryHeader, aligned to 8
@@ -820,10 +820,13 @@ impl<'a> EntryHeader {
 /// 6 message        revision            key of a command  | length u32 | channel | message |
 /// 7 pageSplice     start u32, end u32  page key          the bytes that replace that range
 /// 8 pageReplace                        page key          the page
+/// 9 lockPut        revision            key               value
+/// 10 lockTouch     revision            key
 ///
 /// split: the moved keys continue at position 0 of the child's change log.
 /// lockAvailable: the request is now first in the lock's queue. Without a holder, the lock is free.
 /// pageSplice, pageReplace: only stored, for incremental backups. They are never in a ChangePage.
+/// lockPut, lockTouch: only stored. Their expiry is a log time. A ChangePage has a put or touch in their place.
 ///
 /// kind_and_flags: bits 0 to 3: the kind. Bits 4 to 6: the value's type, as in EntryHeader.
 ///                 Bit 7: the remaining TTL in ms follows the value, as a u64.

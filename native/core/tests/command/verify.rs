@@ -252,7 +252,8 @@ fn invalid_ttls_and_lock_requests_are_rejected() {
 #[test]
 fn an_increment_with_a_ttl_out_of_range_is_rejected() {
     for ttl_ms in [0, TOO_LARGE_FOR_JAVASCRIPT, 3 << 62, u64::MAX] {
-        let increment = command_on_key(kind::INCREMENT).value(&ttl_ms.to_le_bytes());
+        let ttl = ttl_ms.to_le_bytes();
+        let increment = command_on_key(kind::INCREMENT).value(&ttl);
         assert_bad_request(Batch::new().command(increment));
     }
 }

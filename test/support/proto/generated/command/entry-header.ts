@@ -18,7 +18,7 @@ import * as flatbuffers from 'flatbuffers';
  *                                      string has a value.
  *                       bit 29: the remaining TTL in ms follows the value, as a u64. Never set with bit 30.
  *                       bit 30: the value is omitted because the reply would be too large (point reads only).
- *                               `value_length` is still its length.
+ *                               `value_length` and the type are still those of the value.
  *                       bit 31: the entry is present.
  * ```
  */
