@@ -9,9 +9,11 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
+use eraft_core::command::kind;
+use eraft_core::store::internals::parse_page;
 use eraft_core::store::{Store, StoreOptions};
 
-use crate::support::batches::{Batch, GROUP, LogBuilder, START_TIME};
+use crate::support::batches::{Batch, Command, GROUP, LogBuilder, START_TIME};
 use crate::support::stores::StoreHelpers;
 
 /// Opaque bytes that a store saves when it is created, to recognize its node later.
@@ -27,6 +29,7 @@ const SECRET_HASH: u64 = 0x95d2_f9f9_7315_48e1;
 const STORE_METADATA: &[u8] = b"\0\0\0\0\x01";
 const GROUP_SESSIONS: &[u8] = b"\0\0\0\x01\x02";
 const GROUP_DATA: &[u8] = b"\0\0\0\x01\x03";
+const GROUP_TIMERS: &[u8] = b"\0\0\0\x01\x04";
 const GROUP_KEYSPACE_ID: u32 = 1;
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -184,4 +187,55 @@ fn acknowledged_results_and_evicted_sessions_are_deleted() {
     let second_session_id = log.next_revision;
     let keys = session_and_result_keys_after(&[log.record(&[Batch::open_session()])]);
     assert_eq!(keys, [session_key(second_session_id)]);
+}
+
+#[test]
+fn expiring_keys_and_locks_have_their_documented_form() {
+    let dir = tempfile::tempdir().unwrap();
+    let (holder, waiter) = ([0; 16], [7; 16]);
+    let command = |kind, key: &[u8], value: &[u8], ttl_ms| {
+        Batch::new().command(Command::new(kind).key(key).value(value).operand(ttl_ms))
+    };
+    let record = LogBuilder::default().record(&[
+        command(kind::PUT, b"key", b"v", 10),
+        command(kind::LOCK, b"held", &holder, 20),
+        command(kind::LOCK, b"held", &waiter, 30),
+        command(kind::LOCK, b"free", &holder, 20),
+        command(kind::LOCK, b"free", &waiter, 30),
+        command(kind::UNLOCK, b"free", &holder, 0),
+    ]);
+    let mut rows = apply_and_dump(dir.path(), &[record]);
+    rows.retain(|key, _| key.starts_with(GROUP_DATA) || key.starts_with(GROUP_TIMERS));
+
+    let after = |ms| le64(START_TIME + 1 + ms);
+    let queue = bytes![waiter, after(30)];
+    let expected = Rows::from([
+        (
+            bytes![GROUP_DATA, b"key"],
+            bytes![[2], le64(1), after(10), b"v"],
+        ),
+        (bytes![GROUP_DATA, b"held"], bytes![[3], le64(2), after(20)]),
+        (bytes![GROUP_TIMERS, b"key"], bytes![after(10)]),
+        (
+            bytes![GROUP_TIMERS, b"held"],
+            bytes![after(20), [1], holder, le64(2), queue],
+        ),
+        (bytes![GROUP_TIMERS, b"free"], bytes![after(30), [0], queue]),
+    ]);
+    assert_eq!(rows, expected);
+}
+
+#[test]
+fn the_first_change_of_a_change_log_page_is_within_the_page() {
+    for (offset, expected) in [
+        (0, Some(Some(0))),
+        (4_095, Some(Some(4_095))),
+        (4_096, None),
+        (65_534, None),
+        (u16::MAX, Some(None)),
+    ] {
+        let row = bytes![offset.to_le_bytes(), [0; 4_096]];
+        let parsed = parse_page(0, Some(&row), 4_096).ok();
+        assert_eq!(parsed.map(|(first_change, _)| first_change), expected);
+    }
 }
