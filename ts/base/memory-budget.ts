@@ -58,7 +58,7 @@ export const MEMORY_SHARES = {
   forwardedRequests: { percent: 1, min: 1, max: 32 },
   /** Waiting watches that were forwarded to another node. */
   forwardedWatches: { percent: 1, min: 1, max: 16 },
-  /** The results of reads from the disk. */
+  /** The results of reads from the disk. Reads for replication may exceed it. */
   diskReads: { percent: 2, min: 8, max: 64 },
   /** Responses that WebSocket and HTTP clients have not read. */
   responses: { percent: 4, min: 8, max: 64 },

@@ -133,7 +133,7 @@ export class UwsBackend implements HttpBackend {
   #refuse(socket: UwsResponse): void {
     socket.close();
     this.#warn('refusing new clients, because all connections are in use. If they are idle, use --server ws', {
-      socketsMax: this.#options.limits.socketsMax,
+      limit: this.#options.limits.socketsMax,
     });
     // A flood could otherwise keep the library accepting, and the event loop from running anything else.
     if (!this.#budgets.refusals.tryStep()) this.#reopenPort();

@@ -82,6 +82,24 @@ pub struct CompletionQueues {
 /// Maximum number of in-flight requests plus untaken responses.
 const PENDING_RESPONSES_MAX: usize = 65_536;
 
+/// Whom a request serves.
+#[derive(Clone, Copy)]
+pub enum Purpose {
+    Client,
+    Replication,
+}
+
+impl Purpose {
+    /// Replication has higher limits than clients, which therefore cannot starve it. The factor
+    /// allows for the large responses that can take the clients past their own limit.
+    fn limit(self, client_limit: usize) -> usize {
+        match self {
+            Purpose::Client => client_limit,
+            Purpose::Replication => client_limit.saturating_mul(3),
+        }
+    }
+}
+
 impl CompletionQueues {
     pub fn new(
         notify: Option<Notify>,
@@ -204,12 +222,14 @@ impl CompletionQueues {
 
     /// Admits the request `tag`, and reserves `bytes` until it has a response. If too many requests
     /// or responses are pending, responds with ERAFT_OVERLOADED and returns `None`.
-    pub fn admit(self: &Arc<Self>, tag: u32, bytes: usize) -> Option<Responder> {
+    pub fn admit(self: &Arc<Self>, tag: u32, bytes: usize, purpose: Purpose) -> Option<Responder> {
         let mut responses = self.responses.lock();
         let pending_count = responses.in_flight + responses.ready.len();
         let pending_bytes =
             responses.in_flight_bytes + self.responses_bytes.load(Ordering::Relaxed);
-        if pending_count >= PENDING_RESPONSES_MAX || pending_bytes >= self.responses_bytes_max {
+        if pending_count >= purpose.limit(PENDING_RESPONSES_MAX)
+            || pending_bytes >= purpose.limit(self.responses_bytes_max)
+        {
             drop(responses);
             let message = "too many reads are pending; retry later";
             self.reject(tag, &EngineError::new(ErrorCode::Overloaded, message));

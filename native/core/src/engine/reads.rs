@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::clock::Clock;
-use super::completions::{CompletionQueues, Output, Responder};
+use super::completions::{CompletionQueues, Output, Purpose, Responder};
 use super::error::EngineError;
 use super::health::Health;
 use super::job_queue::JobQueue;
@@ -83,7 +83,13 @@ impl ReadPool {
             ReadRequest::LogEntries { bytes_max, .. } => *bytes_max,
             ReadRequest::SnapshotPart { id, .. } => self.snapshots.average_part_bytes(id),
         };
-        if let Some(responder) = completions.admit(tag, bytes) {
+        let purpose = match request {
+            ReadRequest::LogEntries { .. } | ReadRequest::SnapshotPart { .. } => {
+                Purpose::Replication
+            }
+            _ => Purpose::Client,
+        };
+        if let Some(responder) = completions.admit(tag, bytes, purpose) {
             self.jobs.push((request, responder));
         }
     }

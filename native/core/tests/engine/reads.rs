@@ -268,7 +268,7 @@ fn engine_with_small_response_queue() -> TestEngine {
 #[test]
 fn a_full_response_queue_rejects_new_requests() {
     let mut engine = engine_with_small_response_queue();
-    engine.append_durably(put("a", [1; 2 * RESPONSE_QUEUE_BYTES]));
+    engine.append_durably(put("a", [1; 3 * RESPONSE_QUEUE_BYTES]));
     let fetch_the_entry = || engine.start_log_fetch(1..=1, /* bytes_max */ MIB);
     let fills_the_queue = fetch_the_entry();
     engine.run_until_idle();
@@ -306,6 +306,25 @@ fn pending_requests_count_towards_the_response_limit() {
 
     assert!(engine.await_response(pending_fetch).is_ok());
     assert!(engine.scan_first_two_keys(ScanAt::CurrentState).is_ok());
+}
+
+#[test]
+fn log_entries_are_read_while_scans_fill_the_response_queue() {
+    let mut engine = engine_with_small_response_queue();
+    engine.append_and_apply(put("a", [1; RESPONSE_QUEUE_BYTES]));
+    let fills_the_queue = engine.start_scan(ScanAt::CurrentState);
+    engine.run_until_idle();
+
+    let rejected = engine.start_scan(ScanAt::CurrentState);
+    let fetch = engine.start_log_fetch(1..=1, /* bytes_max */ MIB);
+    assert_eq!(
+        engine.take_request_outcomes(),
+        [
+            (fills_the_queue, Ok(())),
+            (rejected, Err(ErrorCode::Overloaded))
+        ]
+    );
+    assert!(engine.await_response(fetch).is_ok());
 }
 
 /// A cache lookup looks for one key in RocksDB's memtables and block cache.

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::catalog::{Catalog, SnapshotInfo};
 use super::stream::StreamContent;
-use crate::engine::completions::{CompletionQueues, Responder};
+use crate::engine::completions::{CompletionQueues, Purpose, Responder};
 use crate::engine::data_dir::DataDir;
 use crate::engine::error::{EngineError, ErrorCode};
 use crate::engine::job_queue::JobQueue;
@@ -195,7 +195,11 @@ impl SnapshotManager {
             SnapshotRequest::ReadStream { .. } => CHUNK_TARGET_BYTES,
             _ => 0,
         };
-        if let Some(responder) = completions.admit(tag, reserved_bytes) {
+        let purpose = match request {
+            SnapshotRequest::ReadStream { .. } => Purpose::Client,
+            _ => Purpose::Replication,
+        };
+        if let Some(responder) = completions.admit(tag, reserved_bytes, purpose) {
             self.jobs.push(Job::Request(request, responder));
         }
     }
