@@ -12,12 +12,7 @@
 //
 // A record is an encoded log entry. It holds client batches, each a list of commands. Each command receives the next
 // number of a counter, its revision. The byte offsets used here are those of docs/internals/log-format.md.
-import {
-  COMMAND,
-  type DecodedCommand,
-  decodeBatchSummary,
-  decodeCommands,
-} from '../../ts/proto/command-batch.js';
+import { COMMAND, type DecodedCommand, decodeBatchSummary, decodeCommands } from '../../ts/proto/command-batch.js';
 import { RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
 import { decodeSecret } from '../support/batch-secret.js';
 import { batchId } from './disk-image.js';

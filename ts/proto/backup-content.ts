@@ -2,7 +2,7 @@
 // Empty content selects the group's Raft snapshot.
 
 import { readJson } from './json-frames.js';
-import { hasFields, isListOf, isNonNegativeInteger as isCount, isString } from './json-validators.js';
+import { hasFields, isNonNegativeInteger as isCount, isListOf, isString } from './json-validators.js';
 import { malformed, readU64 } from './table-reader.js';
 
 const KIND = { full: 1, incremental: 2, position: 3 };

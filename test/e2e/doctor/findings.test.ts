@@ -172,7 +172,10 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ['warning check-overdue', diagnoseConsistency({ ageMs: 2_000 })],
   ['critical replica-diverged', diagnoseConsistency({ mismatches: [{ shard: 2, diverged: [3], isDisputed: false }] })],
   ['critical replicas-disputed', diagnoseConsistency({ mismatches: [{ shard: 2, diverged: [], isDisputed: true }] })],
-  ['ok', diagnoseWith(CERTIFICATE_USERS, CERTIFICATE_USERS, { ...CERTIFICATE_USERS, ...VALID_TLS, address: undefined })],
+  [
+    'ok',
+    diagnoseWith(CERTIFICATE_USERS, CERTIFICATE_USERS, { ...CERTIFICATE_USERS, ...VALID_TLS, address: undefined }),
+  ],
   [
     'warning client-certs-off',
     diagnoseWith(CERTIFICATE_USERS, CERTIFICATE_USERS, { ...CERTIFICATE_USERS, ...VALID_TLS }),

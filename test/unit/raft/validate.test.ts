@@ -68,7 +68,13 @@ const message: fc.Arbitrary<Message> = fc.oneof(
       granted: fc.boolean(),
       index: anyNumber,
     },
-    ...{ prevIndex: anyNumber, hintIndex: anyNumber, hintTerm: anyNumber, round: anyNumber, health: fc.constantFrom(...HEALTH) },
+    ...{
+      prevIndex: anyNumber,
+      hintIndex: anyNumber,
+      hintTerm: anyNumber,
+      round: anyNumber,
+      health: fc.constantFrom(...HEALTH),
+    },
   }),
   fc.record({
     ...{

@@ -2,7 +2,12 @@
 // learn from it that the lock is available.
 import { sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import { type DecodedChange, ChangeReader, type ChangeRequest, encodeChangeRequest } from '../../proto/change-frames.js';
+import {
+  ChangeReader,
+  type ChangeRequest,
+  type DecodedChange,
+  encodeChangeRequest,
+} from '../../proto/change-frames.js';
 import type { Command } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import { type CommandResult, rejectionOf } from '../../proto/result-batch.js';

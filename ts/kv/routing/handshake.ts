@@ -44,7 +44,8 @@ export class HandshakeHandler {
     const { clock, cluster } = this.#deps;
     const hello = decodeHello(body);
     const { clusterId } = cluster.membership;
-    if (clusterId === undefined) this.#waitingHellos.push({ hello, pending, deadline: clock.now() + FORMATION_WAIT_MS });
+    if (clusterId === undefined)
+      this.#waitingHellos.push({ hello, pending, deadline: clock.now() + FORMATION_WAIT_MS });
     else this.#sendWelcome(hello, pending, clusterId);
   }
 

@@ -342,7 +342,12 @@ export class Coordinator implements ResponseInterceptor {
     });
     const value = Buffer.concat([fromLatin1(attempt.priority), lockRequests]);
     const operands = { coordinator: this.#deps.replica.groupId };
-    this.#send(attempt, 'prepared', group, createCommand(COMMAND.requestPrepare, fromLatin1(keys[0] ?? ''), value, operands));
+    this.#send(
+      attempt,
+      'prepared',
+      group,
+      createCommand(COMMAND.requestPrepare, fromLatin1(keys[0] ?? ''), value, operands),
+    );
   }
 
   #send(attempt: RunningAttempt, type: 'prepared' | 'fetched', group: number, step: Command): void {

@@ -55,7 +55,8 @@ export class StepSender {
   /** Sends a step to the group's leader, which may be this node. `onResult` is called once, possibly synchronously. */
   send(group: number, step: Command, onResult?: (result: StepResult) => void): void {
     const frame = encodeCommands(group, [step]);
-    const timeoutMs = step.kind === COMMAND.requestPrepare || step.kind === COMMAND.fetch ? this.lockWaitMs : this.timeoutMs;
+    const timeoutMs =
+      step.kind === COMMAND.requestPrepare || step.kind === COMMAND.fetch ? this.lockWaitMs : this.timeoutMs;
     stampRequest(frame, FRAME.write, /* requestId */ 0, timeoutMs, group);
     this.#client.send(frame, FRAME.writeReply, (response) => onResult?.(readStepResult(response)));
   }

@@ -87,7 +87,8 @@ export class LogCompactor {
       isRequested,
     });
     // `compact` wakes a background thread, so a quiescent replica calls it only if the target has advanced.
-    if (target >= raft.firstIndex && (!isQuiescent || target > this.#compactionTarget)) log.compact(this.#groupId, target);
+    if (target >= raft.firstIndex && (!isQuiescent || target > this.#compactionTarget))
+      log.compact(this.#groupId, target);
     this.#compactionTarget = Math.max(this.#compactionTarget, target);
     if (flushedIndex >= this.#requestedIndex) this.#requestedIndex = 0;
     const isTooLong = Math.max(logBytes, nodeUsage.bytes) > limits.maxLogBytes;

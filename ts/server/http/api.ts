@@ -20,7 +20,7 @@ import { ConsoleFiles } from './console-files.js';
 import { backupStatus, changeBackup } from './continuous-backup.js';
 import { deleteRange } from './delete-range.js';
 import { listEvents } from './events.js';
-import type { RouteHandler, HttpContext } from './exchange.js';
+import type { HttpContext, RouteHandler } from './exchange.js';
 import { getMany } from './get-many.js';
 import { deleteKey, getKey, KEY_PATH, KEY_QUERY_PATH, postKey, putKey } from './key.js';
 import { acquireLock, LOCK_VALUE_BYTES_MAX, lockHolder, releaseLock, renewLock } from './lock.js';
