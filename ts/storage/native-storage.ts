@@ -54,7 +54,8 @@ export function deleteMemoryDisk(name: string): void {
  * Wraps `onProgress`, which the addon calls when background work has advanced. The wrapper can be disabled, because a
  * call from another thread may arrive after `close`.
  */
-function progressCallback(onProgress: (() => void) | undefined) {
+function progressCallback(callback: (() => void) | undefined) {
+  let onProgress = callback;
   const disable = (): void => {
     onProgress = undefined;
   };
