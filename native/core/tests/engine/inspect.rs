@@ -83,8 +83,9 @@ fn inspect_reports_the_contents_without_changing_any_file() {
         &wal_dir,
         &[
             r#"{"kind":"log","segments":"#,
-            r#""groups":[{"group":1,"term":3,"vote":1,"commit":0,"#,
+            r#""groups":[{"group":1,"term":3,"commit":0,"#,
             r#""compactedIndex":0,"compactedTerm":0,"lastIndex":11,"lastTerm":3,"#,
+            r#""vote":1}"#,
         ],
     );
     assert_report_contains(

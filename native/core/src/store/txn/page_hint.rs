@@ -6,8 +6,8 @@
 //! ```text
 //! walk  | page u64 | leaf bytes u32 | kind u8 | failures u16 | zero u8 |
 //! ```
-//! The kinds are 0 single, 1 forward, 2 backward, 3 edges, 4 whole, 5 next and 6 sent. Fields that a
-//! kind does not use are zero.
+//! The kinds are 0 single, 1 forward, 2 backward, 3 edges, 4 whole, 5 next and 6 sent. Fields that
+//! a kind does not use are zero.
 
 use crate::command::limits::PAGE_WALK_BYTES;
 
