@@ -136,8 +136,10 @@ fn keys_and_values_have_their_documented_form() {
     ];
     let increment_result = bytes![
         le32(24), // Length of the following fields.
-        [0; 16],  // Status, flags and other fields that an increment leaves at zero.
+        [3],      // The tag of a counter.
+        [0; 7],   // Flags, condition index and value length.
         le64(7),  // The counter's new value.
+        le64(0),  // The unused second operand.
     ];
     let stored_value =
         |value: &[u8], revision| bytes![/* encoding version */ [1], le64(revision), value];
