@@ -203,10 +203,12 @@ pub(crate) fn sample_batches() -> Samples {
         // an item: state 2 (present), cause 0 (ordinary write), key and value lengths 1
         "\x02\0\x01\0\x01\0\0\0",
         "\x01\0\0\0\0\0\0\0", // revision 1
-        // the 8 bytes "for ever" are a distant u64 expiry time; then key "w" and value "1"
-        "for everw1",
+        // no expiry time; then key "w" and value "1"
+        "\0\0\0\0\0\0\0\0w1",
     ]
     .concat();
+    // An id and a request hash, then a table size of 16 MiB.
+    let idempotency = "i".repeat(48) + "\0\0\0\x01\0\0\0\0";
     vec![
         // The arguments are the session and the commands. Each command is (kind, sub-command count,
         // key, value, operand).
@@ -252,7 +254,7 @@ pub(crate) fn sample_batches() -> Samples {
         build_batch(
             0,
             &[
-                (TRANSACT, 1, "", &"i".repeat(56), 1_000),
+                (TRANSACT, 1, "", &idempotency, 1_000),
                 (PUT, 0, "t", "1", 0),
             ],
         ),
