@@ -2,7 +2,7 @@
 //
 // SAFETY: nodes with different budgets compute the same results.
 // Why:    a share only decides what is cached, and when a request waits or fails with ERAFT_OVERLOADED before it is
-//         proposed. Each share's minimum holds the largest legal request or response (`LIMITS`).
+//         proposed. A share that can refuse a request by its size holds the largest legal one (`LIMITS`).
 // Tested: test/integration/embed/memory-budget.test.ts
 import { totalmem } from 'node:os';
 import { inspect } from 'node:util';
@@ -71,7 +71,7 @@ export const MEMORY_SHARES = {
 /**
  * The sizes in bytes into which a budget is divided. They add up to it. `cache` includes RocksDB's indexes and filters.
  * `overhead` is what no limit counts: Node.js, the JavaScript heap with its young generation and garbage, sockets,
- * compactions, compiled scripts, the buffers of apply, and the allocator's free blocks.
+ * compactions, Redis scripts and scan cursors, the buffers of apply, and the allocator's free blocks.
  */
 export type MemoryShares = Readonly<Record<keyof typeof MEMORY_SHARES | 'cache' | 'overhead', number>>;
 

@@ -2,7 +2,7 @@
 import type { Clock } from './clock.js';
 import { NumberMap } from './number-map.js';
 
-/** A user may hold this many times what remains free, so at most three quarters of a pool. */
+/** A user may hold this many times what remains free, so about three quarters of a pool. */
 const USER_FACTOR = 3;
 /** The fraction of a pool that a Raft group may use even if other groups have exhausted it. */
 const GROUP_MINIMUM = 1 / 16;
@@ -158,7 +158,7 @@ export class Pool {
   #evictOldest(grown: Holding): void {
     for (const holding of this.#holdings) {
       if (this.free >= 0) return;
-      if (holding !== grown) this.#evict(holding);
+      if (holding !== grown && holding.amount > 0) this.#evict(holding);
     }
   }
 

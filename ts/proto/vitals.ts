@@ -57,7 +57,7 @@ export interface Vitals {
   /** How long the current fsync has been running, in milliseconds. */
   readonly syncPendingMs: number;
   /**
-   * The number of elections in the last five minutes in the meta group, the Raft group that stores cluster metadata.
+   * The number of elections in the last five minutes in the meta group.
    */
   readonly elections: number;
   /**

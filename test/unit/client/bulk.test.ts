@@ -117,6 +117,13 @@ for (const [name, start] of Object.entries(TIMED_CALLS))
     assert.ok(backlog.every(({ state }) => state !== 'rejected'));
   });
 
+test('the longest timeout of a transaction fits a real timer', async (t) => {
+  const { kv, clock } = await slowCluster();
+  const after = t.mock.method(clock, 'after');
+  track(kv.transaction(() => never, { timeoutMs: 2 ** 31 - 1 }));
+  assert.ok(after.mock.calls.every(({ arguments: [ms] }) => ms < 2 ** 31));
+});
+
 test('an explicit timeout starts with the call, not with its turn', async () => {
   const { kv, clock } = await slowCluster();
   track(kv.put('a', ''));

@@ -13,7 +13,7 @@ import { unlessAborted } from '../abort.js';
 import { abortError } from '../call.js';
 import type { ClientDeps } from '../deps.js';
 import type { CallOptions } from '../key-value.js';
-import { CALL_OPTION_NAMES, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
+import { CALL_OPTION_NAMES, TIMEOUT_MS_MAX, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
 import { Attempt } from './attempt.js';
 import type { RequestOptions, TransactionBackend } from './backend.js';
 
@@ -42,7 +42,7 @@ export class TransactionRunner {
     const deadline = this.#deps.keepAliveClock.now() + timeoutMs;
     const expiry = new AbortController();
     // A pending read times out first, because its error explains the delay.
-    const timer = this.#deps.keepAliveClock.after(timeoutMs + 1, () => expiry.abort());
+    const timer = this.#deps.keepAliveClock.after(Math.min(timeoutMs + 1, TIMEOUT_MS_MAX), () => expiry.abort());
     try {
       return await this.#retry(callback, { signal, timeoutMs, deadline }, expiry.signal);
     } finally {

@@ -102,7 +102,7 @@ export interface PeerMetrics {
 
 /**
  * A point-in-time copy of a node's metrics. Fields are gauges unless they are documented as cumulative. The role, term,
- * leader, indexes and revision are those of the meta group, the Raft group to which all nodes belong.
+ * leader, indexes and revision are those of the meta group.
  *
  * A command is one write operation. A frame is one request message of a client, and a batch is the commands, or the
  * reads, in one frame. One log entry holds several batches.

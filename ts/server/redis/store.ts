@@ -57,6 +57,6 @@ export class RedisStore extends KeyValueClient {
   }
 
   run(request: RedisRequest): Promise<RedisResult> {
-    return this.#extension.redis.run(request, this.#clusterUnixMs() ?? 0);
+    return this.#extension.redis.run(request, this.#clusterUnixMs());
   }
 }

@@ -45,6 +45,7 @@ const PAGE_COST: usize = 128;
 const MESSAGE_COST: usize = 1024;
 /// The limit on prefixes in an `AclScope`. Further prefixes are ignored.
 const PREFIXES_MAX: usize = 64;
+/// The limit on all replies of one request together.
 const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;
 const TYPICAL_COMMAND_COST: usize = 8 * 1024;
 /// A little more than the cost of a job queue's script.
@@ -88,7 +89,7 @@ pub(super) struct RedisExecutor<'b, 'a> {
     /// The key by which the request was routed, which is any one of its keys.
     routing_key: &'b [u8],
     request: RedisRequest<'b>,
-    /// They name the request's other keys, and the keys of a preceding WATCH.
+    /// The sub-commands name the request's other keys, and the keys of a preceding WATCH.
     sub_commands: Commands<'b>,
     savepoint: DataSavepoint,
     /// Seeds random choices. A retry repeats the first execution's, so that it needs the same

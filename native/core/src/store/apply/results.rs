@@ -97,7 +97,7 @@ impl ResultBuilder {
     }
 
     /// Returns false if a Redis request must be postponed, because its reply of `bytes` would be
-    /// omitted, or would keep an essential reply from being stored. Only stored results can
+    /// omitted, or would fail `stays_storable`. Only stored results can
     /// postpone a request, because every replica must decide alike.
     pub fn has_room_for_reply(&self, bytes: usize, is_essential: bool) -> bool {
         self.recipient != Recipient::Store
@@ -124,6 +124,7 @@ impl ResultBuilder {
         ResultSavepoint(self.results.len(), self.data.len())
     }
 
+    /// Removes the results since a savepoint. They still count towards the record's limit.
     pub fn undo(&mut self, ResultSavepoint(results, data): ResultSavepoint) {
         self.results.truncate(results);
         self.data.truncate(data);
@@ -149,7 +150,8 @@ impl ResultBuilder {
 
     /// Returns false if a reply of `bytes` would keep an essential reply from being stored.
     fn stays_storable(&self, bytes: usize, is_essential: bool) -> bool {
-        // A reply that leaves no room for others is exempt. It would wait for ever on a busy node.
+        // A reply that leaves no room for others is exempt, because it would wait for ever on a
+        // busy node. A resent batch then learns that its results were discarded.
         let is_exempt = bytes > STORED_REPLIES_BYTES_MAX - SESSION_RESULT_BYTES_MAX;
         let must_be_stored = (self.has_essential_reply || is_essential) && !is_exempt;
         !must_be_stored || self.value_bytes() + bytes <= STORED_REPLIES_BYTES_MAX

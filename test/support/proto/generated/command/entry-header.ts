@@ -8,18 +8,17 @@ import * as flatbuffers from 'flatbuffers';
  * One entry of a ReadResult or ScanPage, in 16 bytes: a tagged union whose tag is bits 30 and 31.
  *
  * ```text
- * variant   bit 31  bit 30  operand
- * present   1       any     revision
- * absent    0       0       absence_token?, which is the same in two reads only if the key was not written between them
- * unread    0       1       none. The key was skipped because the request had read too much.
+ * variant   bits 31, 30  operand
+ * present   1 0          revision
+ * omitted   1 1          revision. The value is left out because the reply would be too large (point reads only).
+ *                        `value_length` and the type are still those of the value.
+ * absent    0 0          absence_token?, which is the same in two reads only if the key was not written between them
+ * unread    0 1          none. The key was skipped because the request had read too much.
  *
  * key_length_and_flags: bits 0 to 25: the key length in scans, and 0 in point reads.
- *                       bits 26 to 28: the type: 0 string, 1 hash, 2 list, 3 set, 4 sorted set, 5 stream. Only a
- *                                      string has a value.
- *                       bit 29: the remaining TTL in ms follows the value, as a u64. Never set with bit 30.
- *                       bit 30: the value is omitted because the reply would be too large (point reads only).
- *                               `value_length` and the type are still those of the value.
- *                       bit 31: the entry is present.
+ *                       bits 26 to 28: the type: 0 string, 1 hash, 2 list, 3 set, 4 sorted set, 5 stream. A collection
+ *                                      has no value, except as the result of a scan's `query`.
+ *                       bit 29: the remaining TTL in ms follows the value, as a u64. Only in the variant `present`.
  * ```
  */
 export class EntryHeader {
