@@ -254,7 +254,9 @@ export class SharedDirectory implements NodeHandle {
     // A new owner may not know the cluster id yet. Stay detached, and so send no requests, until it has reported the
     // id.
     if (status.clusterId === '' && previous.clusterId !== '') return;
-    this.state = status;
+    // JSON omits an undefined address.
+    const leader = { id: status.leader.id, address: status.leader.address };
+    this.state = { ...status, leader };
     this.events.emit('status');
     if (!this.#isConnected) {
       this.#isConnected = true;
@@ -263,7 +265,7 @@ export class SharedDirectory implements NodeHandle {
       if (node !== undefined && this.#metricsRequest !== undefined) this.#completeMetricsRequest(node.metrics());
       if (node !== undefined) emitSafely(this.events, 'takeover');
     }
-    if (!isDeepStrictEqual(status.leader, previous.leader)) emitSafely(this.events, 'leader', status.leader);
+    if (!isDeepStrictEqual(leader, previous.leader)) emitSafely(this.events, 'leader', leader);
     if (status.role !== previous.role || status.term !== previous.term)
       emitSafely(this.events, 'state', status.role, status.term);
   }
