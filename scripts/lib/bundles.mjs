@@ -71,7 +71,8 @@ async function bundle(name, options) {
   for (const [output, { inputs }] of Object.entries(metafile.outputs)) {
     const itsPackages = [...new Set(Object.keys(inputs).flatMap((input) => packageDirOf(input) ?? []))].sort();
     const { path, text } = outputFiles.find((file) => file.path === inClone(output));
-    writeIfChanged(path, text + licenceComment(itsPackages));
+    // A style sheet is always delivered with its script, which has the same package's licence.
+    writeIfChanged(path, output.endsWith('.js') ? text + licenceComment(itsPackages) : text);
     for (const dir of itsPackages) packages.add(dir);
   }
   const sources = Object.keys(metafile.inputs).filter((input) => packageDirOf(input) === undefined);
