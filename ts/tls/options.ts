@@ -22,9 +22,9 @@ export interface ClientTlsOptions {
   readonly key?: Pem | undefined;
 }
 
-export const CLIENT_CERTS_CHOICES = ['off', 'optional', 'required'] as const;
 /** See {@link TlsOptions.clientCerts}. */
-export type ClientCerts = (typeof CLIENT_CERTS_CHOICES)[number];
+export type ClientCerts = 'off' | 'optional' | 'required';
+export const CLIENT_CERTS_CHOICES: readonly ClientCerts[] = ['off', 'optional', 'required'];
 
 /**
  * The TLS settings of a node. If the node has peers, its certificate must have the common name `eraft-node-ID` and
