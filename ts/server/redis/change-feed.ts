@@ -10,6 +10,7 @@ import type { RawChange } from '../../proto/change-frames.js';
  */
 const LINGER_MS = 10_000;
 
+/** @internal */
 type ClientExtension = ReturnType<typeof KeyValueClient.extensionOf>;
 
 export interface ChangeFeedConsumer {
@@ -36,6 +37,7 @@ export class RedisChangeFeed {
   #running: { readonly whenStarted: Promise<unknown>; readonly abortController: AbortController } | undefined;
   #lingerTimer: Timer | undefined;
 
+  /** @internal */
   constructor(client: ClientExtension, consumer: ChangeFeedConsumer) {
     this.#client = client;
     this.#consumer = consumer;
