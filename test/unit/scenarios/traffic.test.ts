@@ -133,7 +133,7 @@ test('Count2B: fifty reads in one turn share one ReadIndex round of at most 4 me
   assert.equal(harness.raft(leader).lastIndex, lastIndex);
 });
 
-test('RPCBytes2B: each 5,000-byte value is sent once per follower, with under 260 bytes of overhead and 168 per message', async () => {
+test('RPCBytes2B: each 5,000-byte value is sent once per follower, with under 260 bytes of overhead and 152 per message', async () => {
   const { harness } = await openIdleCluster(2609);
   await using _ = harness;
   const firstIndex = harness.commitOne(3, { retry: false });
@@ -141,10 +141,10 @@ test('RPCBytes2B: each 5,000-byte value is sent once per follower, with under 26
   for (let i = 0; i < 10; i++) assert.equal(harness.commitOne(3, { retry: false, bytes: 5_000 }), firstIndex + 1 + i);
   const { messages, bytes } = harness.trafficSince(before);
   assert.ok(messages <= 10 * 2 * MESSAGES_PER_ROUND + heartbeatMessages(harness.now - start), `${messages} messages`);
-  // Each copy of an entry adds under 260 bytes to its value, and each message adds 168 bytes.
+  // Each copy of an entry adds under 260 bytes to its value, and each message adds 152 bytes.
   const limit = FOLLOWERS * 10 * (5_000 + ENTRY_OVERHEAD_BYTES) + messages * FRAME_BYTES;
   // The ten values total 50,000 bytes, so the limit is too low for a third copy of them.
   assert.ok(bytes <= limit && limit < 3 * 50_000, `${bytes} bytes, at most ${limit}`);
-  assert.ok(ENTRY_OVERHEAD_BYTES < 260 && FRAME_BYTES === 168);
+  assert.ok(ENTRY_OVERHEAD_BYTES < 260 && FRAME_BYTES === 152);
   harness.verify();
 });

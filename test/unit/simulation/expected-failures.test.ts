@@ -11,7 +11,8 @@ test('the simulator recognizes the messages with which the engine reports storag
     'native/core/src/engine/snapshots/remove.rs': 'snapshot',
   };
   for (const [path, operation] of Object.entries(sources)) {
-    const literals = readText(path).match(/".*"/g) ?? [];
+    // The engine puts "cannot" before the name of the operation that failed.
+    const literals = (readText(path).match(/".*"/g) ?? []).map((literal) => `cannot ${literal.slice(1)}`);
     assert.ok(
       literals.some((message) => failedOperation(new Error(message)) === operation),
       path,
