@@ -225,8 +225,12 @@ test('a cross-shard snapshot step sent by a client is rejected', async () => {
     { type: 'pin', id: 7, groups: [group], shards: [{ group, node: 1, first: '', end: '2' }] },
     group,
   );
-  for (const node of [1, 2])
-    assert.equal(errorCodeOrKind(new FrameClient(harness.sim).call(node, Buffer.from(frame))), 'ERAFT_BAD_REQUEST');
+  for (const node of [1, 2]) {
+    const client = new FrameClient(harness.sim);
+    const requestId = client.send(node, Buffer.from(frame));
+    await harness.runUntil(() => client.responses.has(requestId), 'the response', 2_000);
+    assert.deepEqual([...client.responses.values()].map(errorCodeOrKind), ['ERAFT_BAD_REQUEST']);
+  }
 });
 
 for (const nextNode of [2, 3])
