@@ -219,7 +219,7 @@ test('Redis, users, backups and HTTP watches work during a rolling restart, and 
   const workloads = ['redisClients=3', 'accessControl=true', 'backupWorkload=true', 'coordinationWorkload=true'];
   const settings = ['nodes=3', 'faults=rolling-restart', 'faultEveryMs=1500', 'safetyMs=4000', 'thinkMs=500'];
   const runOnce = () =>
-    run(4, ...workloads, ...settings, 'membershipEveryMs=0', 'placementEveryMs=1000', 'recreateCluster=false');
+    run(3, ...workloads, ...settings, 'membershipEveryMs=0', 'placementEveryMs=1000', 'recreateCluster=false');
   const { log, events } = await runOnce();
   assertHappened(events, { event: 'rolling-restart-finished' });
   assertHappened(events, { event: 'backup-taken' });
