@@ -11,7 +11,7 @@ const OVERDRAFT_MAX = 1.25;
 
 /**
  * The rule of fair sharing: the more a client holds, the more it must leave free. Few clients thus get large shares,
- * many get small ones, and a newcomer finds room (Choudhury and Hahne 1998, *Dynamic queue length thresholds*).
+ * many get small ones, and a new one finds room (Choudhury and Hahne 1998, *Dynamic queue length thresholds*).
  */
 export function leavesEnoughFree(free: number, heldByConnection: number, heldByUser: number): boolean {
   return free >= heldByConnection && USER_FACTOR * free >= heldByUser;
@@ -25,7 +25,7 @@ export interface Holder {
   readonly group?: number;
 }
 
-const NOBODY: Holder = {};
+const ANONYMOUS: Holder = {};
 
 /** What one connection holds of a pool, if the only way to take it back is to close that connection. */
 export interface Holding {
@@ -94,7 +94,7 @@ export class Pool {
    * Returns whether `amount` more leaves enough for other connections and users. A stalled group can fill the pool, but
    * the other groups keep a minimum.
    */
-  admits(amount: number, { fairShare, group }: Holder = NOBODY, heldByConnection = 0): boolean {
+  admits(amount: number, { fairShare, group }: Holder = ANONYMOUS, heldByConnection = 0): boolean {
     const heldByUser = fairShare === undefined ? 0 : (this.#usedByUser.get(fairShare) ?? 0);
     if (leavesEnoughFree(this.free - amount, heldByConnection, heldByUser)) return true;
     return (
@@ -105,7 +105,7 @@ export class Pool {
   }
 
   /** Takes a positive `amount`, or returns a negative one. */
-  adjust(amount: number, { fairShare, group }: Holder = NOBODY, items = 0): void {
+  adjust(amount: number, { fairShare, group }: Holder = ANONYMOUS, items = 0): void {
     this.used += amount;
     this.items += items;
     if (fairShare !== undefined) this.#usedByUser.set(fairShare, (this.#usedByUser.get(fairShare) ?? 0) + amount);
@@ -135,7 +135,7 @@ export class Pool {
     const previous = holding.amount;
     if (amount === previous || !this.#holdings.has(holding)) return;
     holding.amount = amount;
-    this.adjust(amount - previous, NOBODY, Math.sign(amount) - Math.sign(previous));
+    this.adjust(amount - previous, ANONYMOUS, Math.sign(amount) - Math.sign(previous));
     const policy = this.#eviction;
     if (policy?.kind === 'stalled' && (amount < previous || previous === 0)) holding.progressAt = policy.clock.now();
     if (amount < previous) this.onRelease();

@@ -58,7 +58,7 @@ impl<'a> CommandDispatcher<'a> {
         wants_results: bool,
     ) -> Result<(), StoreError> {
         let recipient = match batch.session.is_some() || batch.idempotency.is_some() {
-            _ if !wants_results || batch.has_implied_results => Recipient::Nobody,
+            _ if !wants_results || batch.has_implied_results => Recipient::None,
             true => Recipient::Store,
             false => Recipient::Client,
         };

@@ -25,7 +25,7 @@ const REPLY_HEADER_BYTES: usize = 128;
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::store) enum Recipient {
     #[default]
-    Nobody,
+    None,
     /// A client that waits on this node. Other replicas do not collect the results.
     Client,
     /// A session or the idempotency table, which every replica keeps in order to answer a retry.
@@ -76,7 +76,7 @@ impl ResultBuilder {
     /// Adds a result. Its value is omitted if it exceeds the limit of the response or the record.
     #[inline]
     pub fn push(&mut self, outcome: &Outcome<'_>) {
-        if self.recipient == Recipient::Nobody {
+        if self.recipient == Recipient::None {
             return;
         }
         let value = outcome.value();
