@@ -13,7 +13,7 @@ export async function openStore(build: Build, options: StoreOptions, data: DataS
   await store.ready({ timeoutMs: 60_000 });
   return {
     ...createLoadMethods(data, async () => [store]),
-    isLeader: (): boolean => store.leader.id === store.id,
+    isLeader: (): boolean => store.leader?.id === store.id,
   };
 }
 

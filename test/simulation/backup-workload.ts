@@ -81,7 +81,7 @@ export class BackupWorkload {
   async #metaGroupKeepsLeader(isDownloading: () => boolean): Promise<boolean> {
     const { loops, nodes } = this.#deps;
     for (; isDownloading(); await loops.sleep(LEADER_CHECK_MS))
-      if (nodes().some(({ kvNode }) => kvNode?.service.leader.id === 0)) return false;
+      if (nodes().some(({ kvNode }) => kvNode && kvNode.service.leader === undefined)) return false;
     return true;
   }
 

@@ -3,7 +3,7 @@
 // the node's replica id in a group, or 0 if the node is not a member.
 import { replicaOnNode } from '../../ts/multiraft/shards/shard-members.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
-import { decodeGroupConf } from '../../ts/proto/group-conf.js';
+import { decodeGroupConf, inheritedFrom } from '../../ts/proto/group-conf.js';
 import type { ReplicaId } from '../../ts/raft/index.js';
 import type { GroupRecovery, SplitChild } from '../../ts/storage/index.js';
 import { DiskImage, type EntryHeader, type RecoveredLog, type WalSubmission } from './disk-image.js';
@@ -93,10 +93,10 @@ export class ReplicaTracker {
     const members = decodeGroupConf(conf);
     const id = replicaOnNode(members, this.#node.id);
     if (id === 0) return null;
-    const replica = this.#add(group, id, { parent: members.parent ?? 0, index, term });
+    const replica = this.#add(group, id, { parent: inheritedFrom(members) ?? 0, index, term });
     // The child starts with the parent's entries up to `index`. After the child's first configuration change, `parent`
     // is 0, and the entries are looked up under the child's own group id.
-    replica.image.initFromSplit(this.#observer.entriesUpTo?.(members.parent || group, index, term) ?? []);
+    replica.image.initFromSplit(this.#observer.entriesUpTo?.(inheritedFrom(members) ?? group, index, term) ?? []);
     return replica;
   }
 

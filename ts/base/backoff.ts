@@ -10,6 +10,11 @@ export interface BackoffOptions {
   readonly maxMs: number;
 }
 
+/** Returns the delay after `attempt`, which counts from 0, without jitter. */
+export function backoffMs({ initialMs, maxMs }: BackoffOptions, attempt: number): number {
+  return Math.min(maxMs, initialMs * 2 ** Math.min(attempt, DOUBLINGS_MAX));
+}
+
 /**
  * Exponential backoff. Each delay is shortened by up to half at random, so that callers that failed together do not
  * retry together.
@@ -39,12 +44,7 @@ export class Backoff {
    */
   wait(callback: () => void): number | undefined {
     if (this.#timer !== undefined) return undefined;
-    const delayMsMax = Math.min(
-      this.#options.maxMs,
-      this.#options.initialMs * 2 ** Math.min(this.#attempts, DOUBLINGS_MAX),
-    );
-    this.#attempts++;
-    const delayMs = delayMsMax * (1 - this.#random() / 2);
+    const delayMs = backoffMs(this.#options, this.#attempts++) * (1 - this.#random() / 2);
     this.#timer = this.#clock.after(delayMs, () => {
       this.#timer = undefined;
       callback();

@@ -338,3 +338,7 @@ export function reworded(
 export function errorCodeFromWire(wire: number): ErrorCode | undefined {
   return CODE_BY_WIRE_NUMBER.get(wire);
 }
+
+export function errorMessage(thrown: unknown): string {
+  return thrown instanceof Error ? thrown.message : String(thrown);
+}

@@ -1,6 +1,6 @@
 // Implements `KeyValue.putAll`: reads entries from an iterable only as fast as the cluster stores them.
 import type { Clock } from '../base/clock.js';
-import { ERRORS, EraftError } from '../base/errors.js';
+import { ERRORS, EraftError, errorMessage } from '../base/errors.js';
 import { MiB } from '../base/limits.js';
 import { COMMAND_HEADER_BYTES } from '../proto/command-batch.js';
 import { onAbort } from './abort.js';
@@ -163,7 +163,7 @@ function unchangedError(error: unknown): unknown {
 /** Returns the error for a load that may have stored entries. Its code must not imply that nothing was changed. */
 function partialLoadError(cause: unknown, storedCount: number): EraftError {
   const keepsCode = EraftError.is(cause) && ['varies', 'unknown'].includes(ERRORS[cause.code].outcome);
-  const reason = cause instanceof Error ? cause.message : String(cause);
+  const reason = errorMessage(cause);
   return new EraftError(
     keepsCode ? cause.code : 'ERAFT_OUTCOME_UNKNOWN',
     `putAll stored the first ${storedCount} entries, and possibly later ones. Resume at index ${storedCount}, which failed: ${reason}`,

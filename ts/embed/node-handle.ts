@@ -3,7 +3,6 @@
 import { EventEmitter } from 'node:events';
 import { LocalTransport } from '../client/local-transport.js';
 import type { KvNode, KvNodeEvents } from '../kv/kv-node.js';
-import { NO_LEADER } from '../kv/routing/leader-hints.js';
 import type { KvService } from '../kv/service.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 
@@ -18,7 +17,7 @@ export interface NodeHandleEvents extends KvNodeEvents {
 export type NodeState = Pick<KvService, 'nodeId' | 'clusterId' | 'leader' | 'role'>;
 
 /** Stands in for the state of a node in another thread or process, until that has reported it. */
-export const INITIAL_STATE: NodeState = { nodeId: 0, clusterId: '', leader: NO_LEADER, role: 'follower' };
+export const INITIAL_STATE: NodeState = { nodeId: 0, clusterId: undefined, leader: undefined, role: 'follower' };
 
 export interface NodeHandle {
   readonly transport: LocalTransport;

@@ -57,10 +57,9 @@ export interface StoreOptions extends NodeOptions {
  */
 export interface StoreEvents {
   /**
-   * The known leader has changed. `id` is its node id, or 0 if no leader is known, and `address` is where it serves
-   * clients.
+   * The known leader has changed. The argument is the new value of {@link Store.leader}.
    */
-  leader: [leader: NodeAddress];
+  leader: [leader: NodeAddress | undefined];
   /** This node's role or Raft term has changed. */
   state: [role: NodeRole, term: number];
   /**
@@ -110,8 +109,8 @@ export class Store extends KeyValueClient {
     // Pass on only the first of these.
     let wasRemoved = false;
     events.on('leader', (leader) => {
-      if (wasRemoved && leader.removed === true) return;
-      wasRemoved = leader.removed === true;
+      if (wasRemoved && leader?.removed === true) return;
+      wasRemoved = leader?.removed === true;
       this.#events.emit('leader', leader);
     });
     events.on('state', (role, term) => this.#events.emit('state', role, term));
@@ -189,14 +188,14 @@ export class Store extends KeyValueClient {
   }
 
   /**
-   * The cluster's random id, as 32 hexadecimal digits. It is an empty string until the cluster has formed, that is,
+   * The cluster's random id, as 32 hexadecimal digits. It is `undefined` until the cluster has formed, that is,
    * until it has elected its first leader and committed the id.
    *
    * @example
    * await store.ready();
    * console.log(store.clusterId);
    */
-  get clusterId(): string {
+  get clusterId(): string | undefined {
     return this.#host.state.clusterId;
   }
 
@@ -204,20 +203,20 @@ export class Store extends KeyValueClient {
    * This node's id in the cluster.
    *
    * @example
-   * const isLeader = store.leader.id === store.id;
+   * const isLeader = store.leader?.id === store.id;
    */
   get id(): number {
     return this.#host.state.nodeId;
   }
 
   /**
-   * The leader that this node currently knows. `id` is its node id, or 0 if no leader is known. `address` is where it
-   * serves clients, or undefined if that is unknown.
+   * The leader that this node currently knows, or `undefined` if it knows none. `id` is its node id. `address` is where
+   * it serves clients, or `undefined` if that is unknown.
    *
    * @example
-   * if (store.leader.id === 0) console.log('no leader is known');
+   * if (store.leader === undefined) console.log('no leader is known');
    */
-  get leader(): NodeAddress {
+  get leader(): NodeAddress | undefined {
     return this.#host.state.leader;
   }
 

@@ -50,7 +50,7 @@ export interface SurvivingData {
   readonly problems: readonly string[];
 }
 
-interface LocalShard {
+interface StoredShard {
   readonly id: number;
   readonly keyRange: KeyRange;
   readonly log: SurvivingLog;
@@ -82,8 +82,8 @@ export function findSurvivingShards(storage: Storage): SurvivingData {
   };
 }
 
-function listLocalShards(storage: Storage): LocalShard[] {
-  const localShards: LocalShard[] = [];
+function listLocalShards(storage: Storage): StoredShard[] {
+  const localShards: StoredShard[] = [];
   for (const groupState of storage.recoveredGroups()) {
     const id = groupState.group;
     const log = survivingLogOf(groupState, storage.snapshots.latest(id), storage.identity.nodeId);
@@ -99,7 +99,7 @@ function listLocalShards(storage: Storage): LocalShard[] {
 }
 
 /** Returns the key ranges that none of the shards covers. The shards must be sorted by their first key. */
-function findGaps(localShards: readonly LocalShard[]): KeyRange[] {
+function findGaps(localShards: readonly StoredShard[]): KeyRange[] {
   const gaps: KeyRange[] = [];
   let rest = ALL_KEYS;
   for (const { keyRange } of localShards) {

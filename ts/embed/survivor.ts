@@ -19,8 +19,8 @@ import type { SurvivingData, SurvivingShard } from './surviving-shards.js';
 export interface Survivor {
   /** The surviving node's id. */
   readonly id: number;
-  /** The old cluster's id, as 32 hexadecimal digits, or an empty string if this node never learned it. */
-  readonly clusterId: string;
+  /** The old cluster's id, as 32 hexadecimal digits, or `null` if this node never learned it. */
+  readonly clusterId: string | null;
   /** The node's role in its latest configuration. `'removed'` means that the cluster has continued without it. */
   readonly role: NodeInfo['role'] | 'removed';
   /** The term of the last entry in the meta group's log. */
@@ -89,7 +89,7 @@ export async function inspectSurvivor(
   problems.push(...shardProblems);
   problems.push(...checkQuorumIsLost(peers, role === 'voter'));
   const committedIndex = Math.max(metaGroupState.commit, metaGroupState.appliedIndex);
-  const clusterId = stateMachine.clusterId(metaGroupState.group) ?? '';
+  const clusterId = stateMachine.clusterId(metaGroupState.group) ?? null;
   return { id, clusterId, role, lastTerm, lastIndex, committedIndex, lastWritten, shards, peers, problems };
 }
 

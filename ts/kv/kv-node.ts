@@ -167,10 +167,10 @@ export class KvNode {
   }
 
   /**
-   * The cluster id, as 32 hex digits. Empty until the cluster has formed, which means that the log entry with its id
+   * The cluster id, as 32 hex digits. Absent until the cluster has formed, which means that the log entry with its id
    * has been applied.
    */
-  get clusterId(): string {
+  get clusterId(): string | undefined {
     return this.service.clusterId;
   }
 
@@ -196,7 +196,7 @@ export class KvNode {
         settle(new EraftError('ERAFT_UNAVAILABLE', `not ready after ${timeoutMs} ms: ${this.service.noLeaderReason}`));
       const timer = timeoutMs === undefined ? null : this.#clock.after(timeoutMs, onTimeout);
       const checkReady = (): void => {
-        if (this.service.canReachLeader && this.clusterId !== '') settle(null);
+        if (this.service.canReachLeader && this.clusterId !== undefined) settle(null);
       };
       const unsubscribe = this.service.onLeaderReachability(checkReady);
       this.events.once('failed', settle);

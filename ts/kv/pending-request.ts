@@ -1,5 +1,5 @@
 // A request from its arrival to its response, and the two bounds on its wait: a pool and a deadline.
-import { EraftError, type ErrorCode } from '../base/errors.js';
+import { EraftError, type ErrorCode, errorMessage } from '../base/errors.js';
 import { Pool } from '../base/pool.js';
 import { encodeError } from '../proto/connection-frames.js';
 import { FRAME } from '../proto/frame.js';
@@ -240,7 +240,7 @@ const TIMEOUT_MESSAGES = {
 /** Converts an exception from a request handler into the error that is sent to the client. */
 export function asEraftError(error: unknown): EraftError {
   if (EraftError.is(error)) return error;
-  const message = error instanceof Error ? error.message : String(error);
+  const message = errorMessage(error);
   return new EraftError('ERAFT_FAILED', message, { cause: error, outcome: 'not-applied' });
 }
 

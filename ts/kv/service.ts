@@ -111,7 +111,7 @@ export type { LeaderHint } from './routing/leader-hints.js';
 
 export interface KvNodeEvents {
   /** The leader's node id or client address has changed. */
-  leader: [leader: LeaderHint];
+  leader: [leader: LeaderHint | undefined];
   state: [role: NodeRole, term: number];
   failed: [error: EraftError];
 }
@@ -377,13 +377,13 @@ export class KvService implements MultiRaftService {
     return this.#router.isClosed;
   }
 
-  /** Empty until the cluster has formed. */
-  get clusterId(): string {
-    return this.#deps.cluster.membership.clusterId ?? '';
+  /** Undefined until the cluster has formed. */
+  get clusterId(): string | undefined {
+    return this.#deps.cluster.membership.clusterId;
   }
 
   /** The leader of the meta group. */
-  get leader(): LeaderHint {
+  get leader(): LeaderHint | undefined {
     return this.#leaders.metaGroupHints.leader;
   }
 
@@ -599,7 +599,7 @@ export class KvService implements MultiRaftService {
     }
     for (const shard of this.#shards.values()) {
       this.#leaders.refreshHints(shard.replica);
-      if (connected && id === shard.leaderHints.leader.id) this.#dispatcher.release(shard.replica);
+      if (connected && id === shard.leaderHints.leader?.id) this.#dispatcher.release(shard.replica);
     }
   }
 

@@ -21,7 +21,7 @@
 //
 // Start reading at `EventLoop.turn`, which shows the order of all steps.
 
-import { EraftError } from '../base/errors.js';
+import { EraftError, errorMessage } from '../base/errors.js';
 import type { ShardMapCache } from '../placement/shard-map-cache.js';
 import type { ConsistencyReply, ConsistencyRequest } from '../proto/consistency.js';
 import type { ControlMessage, LoadReport } from '../proto/control-messages.js';
@@ -191,9 +191,7 @@ export class MultiRaft implements TurnRequests, NodeCommands {
   fail(cause: unknown): void {
     if (this.isStopped) return;
     const rootCause = this.#components.storage.failure() ?? cause;
-    const root = EraftError.is(rootCause)
-      ? rootCause.explanation
-      : { summary: rootCause instanceof Error ? rootCause.message : String(rootCause) };
+    const root = EraftError.is(rootCause) ? rootCause.explanation : { summary: errorMessage(rootCause) };
     const code = EraftError.is(rootCause) && rootCause.code !== 'ERAFT_FAILED' ? ` (${rootCause.code})` : '';
     const explanation = { ...root, summary: `node ${this.nodeId} has failed and stopped: ${root.summary}${code}` };
     const error = new EraftError('ERAFT_FAILED', explanation, { cause: rootCause, outcome: 'unknown' });

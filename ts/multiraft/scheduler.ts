@@ -1,4 +1,5 @@
 import type { Clock } from '../base/clock.js';
+import { inheritedFrom } from '../proto/group-conf.js';
 import type { DurablePosition } from '../proto/peer-hello.js';
 import type { StorageProgress } from '../storage/index.js';
 import type { BusyPoller } from './busy-poll.js';
@@ -96,9 +97,10 @@ export class Scheduler implements ReplicaScheduler {
     this.#quiescence.unquiesce(replica); // registers the replica as active
     // If a split created this group, its parent makes no membership change until the group has committed an entry.
     const { groupId, conf, confIndex } = replica;
-    if (conf.parent === undefined) return;
+    const parent = inheritedFrom(conf);
+    if (parent === undefined) return;
     // A replica is removed only by a membership change, so a removed child has also committed an entry.
-    this.find(conf.parent)?.onChildCreated(() => replica.commitIndex > confIndex || this.find(groupId) !== replica);
+    this.find(parent)?.onChildCreated(() => replica.commitIndex > confIndex || this.find(groupId) !== replica);
   }
 
   remove(replica: Replica): void {

@@ -9,6 +9,7 @@ import { ChangePage as WirePage } from './generated/command/change-page.js';
 import { ChangeRequest as Wire } from './generated/command/change-request.js';
 import { u16At, u32At } from './integers.js';
 import { optionalString } from './optional-fields.js';
+import { remainingTtlMs } from './response-log-time.js';
 import { malformed, readU64, TableReader } from './table-reader.js';
 
 /**
@@ -21,9 +22,9 @@ const CHANGE_HEADER_BYTES = 24;
 /** The other bits of a change's kind hold the type of its value, and `HAS_TTL`. */
 const KIND_MASK = 0xf;
 const TYPE_SHIFT = 4;
-/** A flag in a change's kind: a TTL follows the value. */
+/** A flag in a change's kind: an expiry time follows the value. */
 const HAS_TTL = 0x80;
-const TTL_BYTES = 8;
+const EXPIRY_BYTES = 8;
 const CLUSTER_ID_DIGITS = 32;
 
 /** A position in the change log of one group. */
@@ -62,8 +63,8 @@ export interface ChangeRequest extends ChangeLogPosition {
   readonly first: Uint8Array;
   /** The exclusive end of the key range. Empty means unbounded. */
   readonly end: Uint8Array;
-  /** The key at which the initial scan of current values continues. Empty if no scan is in progress. */
-  readonly nextUnsentKey: Uint8Array;
+  /** The key at which the initial scan of current values continues. Absent if no scan is in progress. */
+  readonly nextUnsentKey?: Uint8Array | undefined;
   /** A bit set in which bit n selects changes of kind n (see `CHANGE`). */
   readonly kinds: number;
   readonly pageBytes: number;
@@ -78,7 +79,7 @@ export function encodeChangeRequest(request: ChangeRequest): Uint8Array {
   const builder = new Builder(256);
   const first = Wire.createFirstVector(builder, request.first);
   const end = Wire.createEndVector(builder, request.end);
-  const nextUnsentKey = Wire.createNextUnsentKeyVector(builder, request.nextUnsentKey);
+  const nextUnsentKey = Wire.createNextUnsentKeyVector(builder, request.nextUnsentKey ?? []);
   const cluster = optionalString(builder, request.cluster);
   builder.finish(
     Wire.createChangeRequest(
@@ -109,7 +110,7 @@ export function decodeChangeRequest(body: Uint8Array, group: number): ChangeRequ
     position: table.u64(0),
     first: readKey(table, 1),
     end: readKey(table, 2),
-    nextUnsentKey: readKey(table, 3),
+    nextUnsentKey: readOptionalKey(table, 3),
     kinds: table.u8(4),
     pageBytes: table.u32(5),
     keysOnly: table.bool(6),
@@ -122,7 +123,14 @@ export function decodeChangeRequest(body: Uint8Array, group: number): ChangeRequ
 export function encodeNoChanges(position: number, group: number, requestId: number): Uint8Array {
   const builder = new Builder(64);
   builder.finish(
-    WirePage.createChangePage(builder, BigInt(position), BigInt(position), /* nextUnsentKey */ 0, /* changes */ 0),
+    WirePage.createChangePage(
+      builder,
+      BigInt(position),
+      BigInt(position),
+      /* nextUnsentKey */ 0,
+      /* changes */ 0,
+      /* logTime */ null,
+    ),
   );
   return encodeFrame(FRAME.changes, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
@@ -136,7 +144,7 @@ export function encodeNoChanges(position: number, group: number, requestId: numb
 export class ChangeReader {
   /** The position to pass in the next request. */
   readonly nextPosition: number;
-  readonly nextUnsentKey: Uint8Array;
+  readonly nextUnsentKey: Uint8Array | undefined;
   /** The end of the change log on the responding replica. */
   readonly endPosition: number;
   /** The offsets in the body of the current change's key and value. The key ends at `valueStart`. */
@@ -146,6 +154,7 @@ export class ChangeReader {
   #changeEnd: number;
   readonly #body: Uint8Array;
   readonly #pageEnd: number;
+  readonly #logTime: number;
   #headerStart = 0;
 
   constructor(body: Uint8Array) {
@@ -153,8 +162,9 @@ export class ChangeReader {
     this.#body = body;
     this.nextPosition = table.u64(0);
     this.endPosition = table.u64(1);
-    this.nextUnsentKey = readKey(table, 2);
+    this.nextUnsentKey = readOptionalKey(table, 2);
     const { start, count } = table.vector(3, 1);
+    this.#logTime = table.u64(4);
     this.#changeEnd = start;
     this.#pageEnd = start + count;
   }
@@ -167,7 +177,7 @@ export class ChangeReader {
     this.valueStart = this.keyStart + u16At(this.#body, this.#headerStart + 2);
     this.valueEnd = this.valueStart + u32At(this.#body, this.#headerStart + 4);
     const hasTtl = ((this.#body[this.#headerStart] ?? 0) & HAS_TTL) !== 0;
-    this.#changeEnd = this.valueEnd + (hasTtl ? TTL_BYTES : 0);
+    this.#changeEnd = this.valueEnd + (hasTtl ? EXPIRY_BYTES : 0);
     if (this.#changeEnd > this.#pageEnd) throw malformed('a change extends past the end of its page');
     return true;
   }
@@ -178,7 +188,9 @@ export class ChangeReader {
 
   /** The remaining time to live, for a put of a key that has one. */
   get ttlMs(): number | undefined {
-    return this.#changeEnd === this.valueEnd ? undefined : readU64(this.#body, this.valueEnd);
+    return this.#changeEnd === this.valueEnd
+      ? undefined
+      : remainingTtlMs(readU64(this.#body, this.valueEnd), this.#logTime);
   }
 
   /** Returns the current change. `copier` is a `SliceCopier` of the same body. */
@@ -207,6 +219,11 @@ export function decodeChangeLogEnd(position: number, group: number, value: Uint8
   if (value.length < endKeyOffset) throw malformed('truncated change log position');
   const cluster = Buffer.from(value.subarray(0, endKeyOffset)).toString('hex');
   return { position, group, cluster, end: new Uint8Array(value.subarray(endKeyOffset)) };
+}
+
+function readOptionalKey(table: TableReader, slot: number): Uint8Array | undefined {
+  const key = readKey(table, slot);
+  return key.length === 0 ? undefined : key;
 }
 
 function readKey(table: TableReader, slot: number): Uint8Array {

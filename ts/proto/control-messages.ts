@@ -11,6 +11,7 @@ import {
   isNonNegativeInteger,
   isOptional,
   isString,
+  isTaggedUnion,
   type Validator,
 } from './json-validators.js';
 import { encodePeerFrame, PEER_FRAME } from './peer-frames.js';
@@ -61,17 +62,20 @@ export interface ReplicaTaskRequest {
   readonly isUrgent: boolean;
 }
 
-/** The response to a `ReplicaTaskRequest`. While the task is in progress, it has neither a result nor a problem. */
+/** The response to a `ReplicaTaskRequest`. */
 export interface ReplicaTaskReport {
   readonly type: 'replicaTaskReport';
   readonly group: number;
   readonly term: number;
   readonly id: number;
-  /** The digest, or the path of the archive. */
-  readonly result?: string | undefined;
-  /** The reason why the task has failed. */
-  readonly problem?: string | undefined;
+  readonly status: TaskStatus;
 }
+
+export type TaskStatus =
+  | { readonly kind: 'running' }
+  | { readonly kind: 'digested'; readonly digest: string }
+  | { readonly kind: 'archived'; readonly path: string }
+  | { readonly kind: 'failed'; readonly problem: string };
 
 export const TASK_TEXT_LENGTH_MAX = 1_024;
 
@@ -270,8 +274,12 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   replicaTaskReport: {
     term: isNonNegativeInteger,
     id: isId,
-    result: isOptional(isString(TASK_TEXT_LENGTH_MAX)),
-    problem: isOptional(isString(TASK_TEXT_LENGTH_MAX)),
+    status: isTaggedUnion({
+      running: {},
+      digested: { digest: isString(TASK_TEXT_LENGTH_MAX) },
+      archived: { path: isString(TASK_TEXT_LENGTH_MAX) },
+      failed: { problem: isString(TASK_TEXT_LENGTH_MAX) },
+    }),
   },
   load: {
     utilizationPercent: isNonNegativeInteger,

@@ -1,10 +1,11 @@
 // Reads the entries of a ReadResult or a ScanPage in one pass. An entry is a key with its value and revision. Each has
 // a header, `| value length u32 | key length and flags u32 | operand u64 |`, and the keys and values follow each other
-// in a separate data vector. If a key has a TTL, it follows the value as a u64.
+// in a separate data vector. If a key has a TTL, its expiry time follows the value as a u64.
 
 import type { OwnedBytes } from '../base/bytes.js';
 import { type CollectionType, collectionTypeOf } from './collection-type.js';
 import { u32At } from './integers.js';
+import { remainingTtlMs } from './response-log-time.js';
 import { SliceCopier } from './slice-copier.js';
 import { malformed, readU64, type Span, type TableReader } from './table-reader.js';
 
@@ -14,25 +15,12 @@ const VALUE_OMITTED = 0x4000_0000;
 const HAS_TTL = 0x2000_0000;
 const TYPE_SHIFT = 26;
 const KEY_LENGTH_MASK = 0x03ff_ffff;
-const TTL_BYTES = 8;
+const EXPIRY_BYTES = 8;
 
 /** Returns the size of an entry in the data vector. */
 function dataBytesOf(keyLengthAndFlags: number, valueBytes: number): number {
-  const bytes = (keyLengthAndFlags & KEY_LENGTH_MASK) + ((keyLengthAndFlags & HAS_TTL) === 0 ? 0 : TTL_BYTES);
+  const bytes = (keyLengthAndFlags & KEY_LENGTH_MASK) + ((keyLengthAndFlags & HAS_TTL) === 0 ? 0 : EXPIRY_BYTES);
   return (keyLengthAndFlags & VALUE_OMITTED) === 0 ? bytes + valueBytes : bytes;
-}
-
-/** Locates the TTLs in a response from the local storage engine, without validating its entries. */
-export function ttlOffsetsOfEntries(table: TableReader, slot: number): number[] {
-  const offsets: number[] = [];
-  const { start, count } = table.vector(slot, ENTRY_BYTES);
-  let dataEnd = table.vector(slot + 1, 1).start;
-  for (let offset = start; offset < start + count * ENTRY_BYTES; offset += ENTRY_BYTES) {
-    const keyLengthAndFlags = u32At(table.bytes, offset + 4);
-    dataEnd += dataBytesOf(keyLengthAndFlags, u32At(table.bytes, offset));
-    if ((keyLengthAndFlags & HAS_TTL) !== 0) offsets.push(dataEnd - TTL_BYTES);
-  }
-  return offsets;
 }
 
 /**
@@ -44,6 +32,7 @@ export class EntryReader {
   readonly #table: TableReader;
   readonly #entries: Span;
   readonly #copier: SliceCopier;
+  readonly #logTime: number;
   #nextIndex = 0;
   #keyLengthAndFlags = 0;
   #valueBytes = 0;
@@ -53,7 +42,7 @@ export class EntryReader {
   hasOmittedValues = false;
 
   /**
-   * @param slot - The table slot of the entry vector. The data vector is in the next slot.
+   * @param slot - The table slot of the entry vector. The data vector and the log time are in the next two.
    * @param hasKeys - True for a scan page, whose entries include their keys.
    * @throws ERAFT_BAD_REQUEST
    */
@@ -62,6 +51,7 @@ export class EntryReader {
     this.#entries = table.vector(slot, ENTRY_BYTES);
     this.count = this.#entries.count;
     const data = table.vector(slot + 1, 1);
+    this.#logTime = table.u64(slot + 2);
     this.#dataOffset = data.start;
     this.#keyOffset = data.start;
     this.#validate(data.count, hasKeys);
@@ -83,8 +73,8 @@ export class EntryReader {
         throw malformed('invalid entry header');
       if ((keyLengthAndFlags & VALUE_OMITTED) !== 0) this.hasOmittedValues = true;
       bytes += dataBytesOf(keyLengthAndFlags, valueBytes);
-      // These reads throw if the TTL or the revision is not a safe integer.
-      if ((keyLengthAndFlags & HAS_TTL) !== 0) readU64(body, this.#dataOffset + bytes - TTL_BYTES);
+      // These reads throw if the expiry time or the revision is not a safe integer.
+      if ((keyLengthAndFlags & HAS_TTL) !== 0) readU64(body, this.#dataOffset + bytes - EXPIRY_BYTES);
       readU64(body, offset + 8);
     }
     if (bytes !== dataBytes) throw malformed('the entry lengths do not match the data length');
@@ -166,7 +156,7 @@ export class EntryReader {
   /** The remaining time to live, or undefined if the key is permanent. */
   get ttlMs(): number | undefined {
     if ((this.#keyLengthAndFlags & HAS_TTL) === 0) return undefined;
-    return readU64(this.#table.bytes, this.#dataOffset - TTL_BYTES);
+    return remainingTtlMs(readU64(this.#table.bytes, this.#dataOffset - EXPIRY_BYTES), this.#logTime);
   }
 
   copyKey(): OwnedBytes {

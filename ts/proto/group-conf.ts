@@ -1,5 +1,6 @@
 // Codec for a Raft group's configuration, which is the payload of a configuration entry (ConfState in proto/conf.fbs).
 import { Builder } from 'flatbuffers';
+import { errorMessage } from '../base/errors.js';
 import type { FeatureLevel } from '../base/feature-level.js';
 import { BUILD } from '../base/version.js';
 import type { ConfState, ReplicaId } from '../raft/messages.js';
@@ -59,8 +60,8 @@ export interface GroupConf {
   readonly voters: number;
   /** It never decreases. */
   readonly level: FeatureLevel;
-  /** In the first configuration of a group that a split created, the id of the parent group. */
-  readonly parent?: number | undefined;
+  /** True in the first configuration of a group that a split created, which has the members of `origin.from`. */
+  readonly isInherited?: true | undefined;
   /**
    * The size and load above which shards split, if an operator has set them (meta group only). They are not stored with
    * the other cluster metadata, because until the first split the meta group's keys belong to the clients.
@@ -94,6 +95,11 @@ export function initialConf(ids: readonly ReplicaId[], level: FeatureLevel = BUI
   const member: Member = { directoryId: null, role: ROLE.voter };
   const members = new Map(ids.map((id) => [id, member]));
   return { members, voters: Math.max(VOTERS_DEFAULT, ids.length), level };
+}
+
+/** Returns the group that was split, if this is the first configuration of the new group. */
+export function inheritedFrom({ isInherited, origin }: GroupConf): number | undefined {
+  return isInherited && origin?.from;
 }
 
 /** Returns the voters and learners in the form that the Raft core uses. */
@@ -141,7 +147,7 @@ export function encodeGroupConf(conf: GroupConf): Uint8Array {
   ConfTable.addVoters(builder, conf.voters);
   ConfTable.addLevel(builder, conf.level.number);
   ConfTable.addLevelSince(builder, since);
-  if (conf.parent !== undefined) ConfTable.addParent(builder, conf.parent);
+  ConfTable.addIsInherited(builder, conf.isInherited ?? false);
   ConfTable.addSplitSize(builder, splitSize);
   ConfTable.addSplitLoad(builder, splitLoad);
   ConfTable.addOrigin(builder, origin);
@@ -165,7 +171,7 @@ export function decodeGroupConf(bytes: Uint8Array): GroupConf {
   try {
     return parseGroupConf(bytes);
   } catch (error) {
-    throw malformed(`cannot decode the group configuration: ${error instanceof Error ? error.message : String(error)}`);
+    throw malformed(`cannot decode the group configuration: ${errorMessage(error)}`);
   }
 }
 
@@ -180,13 +186,14 @@ function parseGroupConf(bytes: Uint8Array): GroupConf {
   if (level.number < 1) throw malformed(`invalid feature level ${level.number}`);
   if (readLeaseMs !== undefined && !isReadLeaseSetting(readLeaseMs))
     throw malformed(`invalid read lease of ${readLeaseMs} ms`);
-  const [parent, origin, verdict, backup] = [table.optional('u32', 5), table.table(8), table.table(9), table.table(11)];
+  const [isInherited, origin, verdict, backup] = [table.bool(5), table.table(8), table.table(9), table.table(11)];
+  if (isInherited && origin === undefined) throw malformed('an inherited configuration has no origin');
   return {
     members,
     voters,
     level,
     ...(nextId !== undefined && { nextId }),
-    ...(parent !== undefined && { parent }),
+    ...(isInherited && { isInherited }),
     ...((table.has(6) || table.has(7)) && { splitLimits: readSplitLimits(table) }),
     ...(origin && { origin: readOrigin(origin) }),
     ...(verdict && { verdict: readVerdict(verdict, members) }),

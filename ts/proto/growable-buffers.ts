@@ -1,6 +1,7 @@
 // Growable buffers in which a client collects its requests during one event-loop turn. At the end of the turn, their
 // contents are copied into frames.
 import type { Bytes } from '../base/bytes.js';
+import { FreeList } from '../base/free-list.js';
 import { putU32 } from './integers.js';
 
 /** Below these sizes, a loop is faster than a call into the runtime. */
@@ -99,29 +100,24 @@ export class Uint32Buffer {
   }
 }
 
-const POOL_BYTES_MAX = 4 * 1024 * 1024;
+const POOL_BYTES_MAX = 8 * 1024 * 1024;
 
 /** A pool of reusable buffers. A client needs one buffer for each shard that it addresses in a turn. */
 export class ScratchPool<S extends { readonly allocatedBytes: number; clear(): void }> {
   readonly #create: () => S;
-  readonly #free: S[] = [];
-  #pooledBytes = 0;
+  readonly #free = new FreeList<S>(POOL_BYTES_MAX, (buffer) => buffer.allocatedBytes);
 
   constructor(create: () => S) {
     this.#create = create;
   }
 
   acquire(): S {
-    const buffer = this.#free.pop();
-    this.#pooledBytes -= buffer?.allocatedBytes ?? 0;
-    return buffer ?? this.#create();
+    return this.#free.take() ?? this.#create();
   }
 
   release(buffer: S): void {
-    if (this.#pooledBytes > POOL_BYTES_MAX) return;
     buffer.clear();
-    this.#pooledBytes += buffer.allocatedBytes;
-    this.#free.push(buffer);
+    this.#free.add(buffer);
   }
 }
 

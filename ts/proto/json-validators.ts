@@ -31,6 +31,14 @@ export function hasFields(fields: Readonly<Record<string, Validator>>): Validato
     validators.every(([name, validator]) => validator(Reflect.get(value, name)));
 }
 
+/** `variants` has the fields for each value of the field `kind`. */
+export function isTaggedUnion(variants: Readonly<Record<string, Readonly<Record<string, Validator>>>>): Validator {
+  const validators = Object.entries(variants).map(([tag, fields]) =>
+    hasFields({ kind: (kind) => kind === tag, ...fields }),
+  );
+  return (value) => validators.some((validator) => validator(value));
+}
+
 /** @throws ERAFT_BAD_REQUEST unless `value` is an integer from 1 to `max`. */
 export function requireInteger(value: unknown, max: number, name = 'a number in the request'): number {
   if (typeof value === 'number' && Number.isSafeInteger(value) && value >= 1 && value <= max) return value;

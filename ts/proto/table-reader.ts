@@ -6,7 +6,7 @@
 
 import type { OwnedBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
-import { i32At, u16At, u32At } from './integers.js';
+import { i32At, putU32, u16At, u32At } from './integers.js';
 
 const TWO_POW_32 = 0x1_0000_0000;
 const STRICT_UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
@@ -105,6 +105,14 @@ export class TableReader {
   u32(slot: number, defaultValue = 0): number {
     const position = this.#fieldOffset(slot, 4);
     return position === 0 ? defaultValue : u32At(this.bytes, position);
+  }
+
+  /** Overwrites a field, which must be present. */
+  setU64(slot: number, value: number): void {
+    const position = this.#fieldOffset(slot, 8);
+    if (position === 0) throw malformed(`field ${slot} is absent`);
+    putU32(this.bytes, position, value >>> 0);
+    putU32(this.bytes, position + 4, Math.floor(value / TWO_POW_32));
   }
 
   u64(slot: number): number {

@@ -20,8 +20,7 @@ export interface NodeFrameHandler {
 /** A read-only view of the node and its cluster. */
 export interface NodeView {
   readonly nodeId: number;
-  /** The id is zero if no leader is known. */
-  readonly leader: NodeAddress;
+  readonly leader: NodeAddress | undefined;
   /** The reason why the node cannot serve its users. Undefined if it can. */
   readonly notReadyReason: string | undefined;
   readonly shardMap: ShardMap;
@@ -33,7 +32,7 @@ export interface NodeView {
   /** Returns true if the store has several shards and the shard of `key` has no leader. */
   isShardLeaderless(key: Bytes): boolean;
   /** Returns a function that unsubscribes `listener`. */
-  onLeaderChange(listener: (leader: NodeAddress, endpoints: string) => void): () => void;
+  onLeaderChange(listener: (leader: NodeAddress | undefined, endpoints: string) => void): () => void;
   /** Equals the role in `status`, which is too expensive for requests that need no token. */
   readonly role: FullNodeStatus['role'];
   status(): FullNodeStatus;

@@ -1,9 +1,9 @@
 import { inspect } from 'node:util';
 import { type Bytes, copyBytes } from '../base/bytes.js';
+import { errorMessage } from '../base/errors.js';
 import {
   applyChecked,
   assertStateMachine,
-  errorMessage,
   type StateMachine,
   snapshotChecked,
 } from '../state-machine/state-machine.js';

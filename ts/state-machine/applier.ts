@@ -1,11 +1,11 @@
 import { EventEmitter } from 'node:events';
 import type { Bytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
-import { EraftError } from '../base/errors.js';
+import { EraftError, errorMessage } from '../base/errors.js';
 import { decodeBatch, type JournalBatch } from './batch.js';
 import { type JournalPoint, type JournalSnapshot, type JournalStore, NO_SNAPSHOT } from './journal-store.js';
 import { unpackPieces } from './snapshot-framing.js';
-import { applyChecked, errorMessage, type StateMachine, snapshotChecked } from './state-machine.js';
+import { applyChecked, type StateMachine, snapshotChecked } from './state-machine.js';
 
 /** The approximate storage overhead per batch. */
 const BATCH_OVERHEAD_BYTES = 64;

@@ -2,6 +2,7 @@ import { randomInt } from 'node:crypto';
 import { EventEmitter } from 'node:events';
 import type { Bytes } from '../base/bytes.js';
 import { systemClock } from '../base/clock.js';
+import { errorMessage } from '../base/errors.js';
 import { keepAliveUntil } from '../base/keep-alive.js';
 import { KiB, MiB } from '../base/limits.js';
 import { SILENT_LOGGER } from '../base/logger.js';
@@ -17,7 +18,7 @@ import type { StoreEvents } from '../embed/store.js';
 import { KvNode } from '../kv/kv-node.js';
 import type { NodeRole } from '../kv/status/status.js';
 import { StateMachineRuntime } from './runtime.js';
-import { assertStateMachine, errorMessage, type QueryOptions, type StateMachine } from './state-machine.js';
+import { assertStateMachine, type QueryOptions, type StateMachine } from './state-machine.js';
 
 /** Options for {@link ReplicatedStateMachine.open}: those of `Store.open` except `shared`, and the two below. */
 export interface ReplicatedStateMachineOptions<Result = unknown, Query = unknown, QueryResult = unknown>
@@ -152,7 +153,7 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
     const { rebuilt } = instance.#runtime;
     // Do not wait for the rebuild while the cluster has not bootstrapped, and so has no id. There is nothing to rebuild
     // yet, and the caller may open the other nodes only after this call returns.
-    const isAwaitingPeers = node.clusterId === '' && Object.keys(options.peers ?? {}).length > 1;
+    const isAwaitingPeers = node.clusterId === undefined && Object.keys(options.peers ?? {}).length > 1;
     try {
       if (isAwaitingPeers)
         rebuilt.catch(() => undefined); // reported through the 'failed' event
@@ -181,13 +182,13 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
     return this.#node.id;
   }
 
-  /** The cluster's random id, as 32 hexadecimal digits. It is an empty string until the cluster has formed. */
-  get clusterId(): string {
+  /** The cluster's random id, as 32 hexadecimal digits. It is `undefined` until the cluster has formed. */
+  get clusterId(): string | undefined {
     return this.#node.clusterId;
   }
 
-  /** The leader that this node currently knows. `id` is its node id, or 0 if no leader is known. */
-  get leader(): { readonly id: number } {
+  /** The leader that this node currently knows, or `undefined` if it knows none. `id` is its node id. */
+  get leader(): { readonly id: number } | undefined {
     return this.#node.service.leader;
   }
 

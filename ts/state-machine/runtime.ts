@@ -9,7 +9,7 @@
 
 import { assertBytes, type Bytes } from '../base/bytes.js';
 import type { Clock, Random } from '../base/clock.js';
-import { EraftError, type Outcome } from '../base/errors.js';
+import { EraftError, errorMessage, type Outcome } from '../base/errors.js';
 import { UnsettledPromises } from '../base/unsettled-promises.js';
 import type { CallOptions } from '../client/key-value.js';
 import { LocalTransport } from '../client/local-transport.js';
@@ -21,7 +21,7 @@ import { ApplyWaiters } from './apply-waiters.js';
 import { JournalStore } from './journal-store.js';
 import { JournalProposer } from './proposer.js';
 import { Snapshotter, type SnapshotterOptions } from './snapshotter.js';
-import { errorMessage, type QueryOptions, type StateMachine } from './state-machine.js';
+import type { QueryOptions, StateMachine } from './state-machine.js';
 
 const CALLS_MAX = 131_072;
 

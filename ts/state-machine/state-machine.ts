@@ -111,7 +111,3 @@ export function snapshotChecked(machine: StateMachine): Iterable<Bytes> | AsyncI
   if (typeof pieces !== 'string' && !ArrayBuffer.isView(pieces)) return pieces;
   throw new TypeError('snapshot must return an iterable of pieces. Wrap a single piece in an array: [piece]');
 }
-
-export function errorMessage(thrown: unknown): string {
-  return thrown instanceof Error ? thrown.message : String(thrown);
-}

@@ -45,8 +45,9 @@ pub(crate) const REQUESTS: Target = &[
             parse_changes(bytes)
                 .map(|request| {
                     assert!(
-                        request.next_unsent_key.is_empty()
-                            || request.first <= request.next_unsent_key
+                        request
+                            .next_unsent_key
+                            .is_none_or(|key| request.first <= key)
                     )
                 })
                 .is_ok()

@@ -23,14 +23,14 @@ import {
 import { requiredHttpPermissions } from '../../../ts/server/http/permissions.js';
 import { parseTransaction } from '../../../ts/server/http/transact.js';
 import { decoder, hasErrorCode, type Target } from '../decoder.js';
-import { EMPTY, HEX_ID, jsonOf, KEY_A, KEY_M, KEY_Z, textOf } from './helpers.js';
+import { HEX_ID, jsonOf, KEY_A, KEY_M, KEY_Z, textOf } from './helpers.js';
 
 /**
  * One shard's part of a watch cursor, the token with which a client resumes a watch. It covers the keys [first, end),
  * at `position` in the shard's log of changes. `nextUnsentKey` is where the initial scan of existing keys continues, or
  * empty if no scan is in progress. `decodeCursor` also takes this object as the expected key range.
  */
-const SHARD_CURSOR = { cluster: HEX_ID, group: 2, position: 5, first: KEY_A, end: KEY_Z, nextUnsentKey: EMPTY };
+const SHARD_CURSOR = { cluster: HEX_ID, group: 2, position: 5, first: KEY_A, end: KEY_Z };
 
 /**
  * The two errors that `decodeCursor` throws on purpose: for a malformed cursor, and for one of a different key range.
@@ -160,7 +160,7 @@ export const HTTP: Target = {
       assert.equal(countCursorShards(textOf(text)), shardCursors.length);
       // Permissions are checked only for the watched range, so a cursor must not contain keys outside it.
       const keys = shardCursors.flatMap(({ first, end, nextUnsentKey }) =>
-        nextUnsentKey.length > 0 ? [first, end, nextUnsentKey] : [first, end],
+        nextUnsentKey !== undefined ? [first, end, nextUnsentKey] : [first, end],
       );
       assert.ok(keys.every((key) => KEY_A.compare(key) <= 0 && KEY_Z.compare(key) >= 0));
     },

@@ -78,7 +78,7 @@ const CONTROL_MESSAGES: ControlMessage[] = [
   { type: 'pong', group: 1, sentAt: 5 },
   { type: 'unreachableCount', group: 1, confIndex: 2, count: 1 },
   { type: 'replicaTask', group: 2, term: 1, id: 1, task: 'digest', index: 2, isUrgent: false },
-  { type: 'replicaTaskReport', group: 2, term: 1, id: 1, result: 'ab' },
+  { type: 'replicaTaskReport', group: 2, term: 1, id: 1, status: { kind: 'digested', digest: 'ab' } },
   { type: 'leaseRequest', group: 2, term: 1, replica: 2, holderId: 7, sentAt: 5 },
   {
     type: 'leaseGrant',
@@ -241,7 +241,7 @@ export const PEERS: Target = {
     ...initialConf([1]),
     members: new Map([[2 ** 32 + 1, { directoryId: DIRECTORY_ID, role: ROLE.voter, address: 'a:1' }]]),
     nextId: 2 ** 33,
-    parent: 2,
+    isInherited: true,
     splitLimits: { size: 2 ** 30, load: null },
     origin: { from: 2, by: 'size', limit: 5 },
     readLeaseMs: 0,

@@ -72,7 +72,7 @@ function buildChangePage(): Uint8Array {
   const changes = ChangePage.createChangesVector(builder, Buffer.concat([change, changeWithTtl]));
   // 52 is the position at which the watch continues, and 99 is the end of the shard's change log.
   builder.finish(
-    ChangePage.createChangePage(builder, 52n, 99n, ChangePage.createNextUnsentKeyVector(builder, KEY_M), changes),
+    ChangePage.createChangePage(builder, 52n, 99n, ChangePage.createNextUnsentKeyVector(builder, KEY_M), changes, 0n),
   );
   return builder.asUint8Array();
 }

@@ -269,7 +269,6 @@ authNodeTest(
       ...allowedRange,
       group: 1,
       position: 0,
-      nextUnsentKey: Buffer.alloc(0),
       longPoll: false,
     };
     const { snapshotId } = decodeScanPage(await roundTrip(encodeScanRequest(scan)));

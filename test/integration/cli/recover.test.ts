@@ -92,7 +92,9 @@ test(
       await node1.stop();
 
       const before = await dryRun(dir(1));
-      assert.ok(before.lastTerm > 0 && before.lastIndex > 200 && before.clusterId !== '' && before.oldDataDir === null);
+      assert.ok(
+        before.lastTerm > 0 && before.lastIndex > 200 && before.clusterId !== null && before.oldDataDir === null,
+      );
       assert.deepEqual([before.id, before.peers.map(({ id }) => id)], [1, [2, 3]]);
       // Without --yes, the command only prints the consequences. `assertGolden(label, text)` compares text with the
       // section `label` of recover.golden.

@@ -150,7 +150,7 @@ async function writeFiles(): Promise<Manifest> {
   await store.put('expired', '', { ttlMs: 1_000 });
   cpSync('running', 'data', { recursive: true });
   const shardStarts = shards.map(({ start }) => latin1(start));
-  const data = { ...last, ...keys, clusterId: store.clusterId, shardStarts, sessionWrites };
+  const data = { ...last, ...keys, clusterId: store.clusterId as string, shardStarts, sessionWrites };
   const errors = Object.fromEntries(Object.entries(ERRORS).map(([code, { wire }]) => [code, wire]));
   return { createdAtMs: Date.now(), errors, data, backup, points };
 }

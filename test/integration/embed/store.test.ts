@@ -168,7 +168,7 @@ describe('store lifecycle', { timeout: TEST_TIMEOUT_MS }, () => {
       const store = await Store.open({ dir: path });
       await store.ready({ timeoutMs: 10_000 });
       assert.equal(store.role, 'leader');
-      assert.equal(store.leader.id, store.id);
+      assert.equal(store.leader?.id, store.id);
       await store.put('a', '1');
       const { revision } = await store.put('b', '2');
       await store.close();
@@ -232,11 +232,11 @@ describe('store lifecycle', { timeout: TEST_TIMEOUT_MS }, () => {
       const store = await Store.open({ dir });
       const roles: string[] = [];
       store.on('state', (role) => roles.push(role));
-      const leader = new Promise<number>((resolve) => store.once('leader', ({ id }) => resolve(id)));
+      const leader = new Promise((resolve) => store.once('leader', (known) => resolve(known?.id)));
       await store.ready();
       // The store may have become leader before the listeners were added, in which case no events follow. Leader id 0
       // means that there is no leader yet.
-      if (store.leader.id === 0) assert.equal(await leader, 1);
+      if (store.leader === undefined) assert.equal(await leader, 1);
       await store.close();
       assert.ok(roles.length === 0 || roles.includes('leader'));
     }));

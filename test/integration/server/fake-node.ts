@@ -34,7 +34,7 @@ export class FakeNode implements ServedNode, ServedService {
   readonly access = new AccessControl(ALLOW_ALL_POLICY, new AuditLog(SILENT_LOGGER, systemClock({ keepAlive: false })));
   readonly clusterId = CLUSTER_ID;
   readonly nodeId = 7;
-  leader: NodeAddress = { id: 7, address: '127.0.0.1:2460' };
+  leader: NodeAddress | undefined = { id: 7, address: '127.0.0.1:2460' };
   /** The client addresses of all nodes, separated by commas. */
   endpoints = '127.0.0.1:2460,other:1';
   /** The requests that were left for the test to respond to. */
@@ -95,11 +95,11 @@ export class FakeNode implements ServedNode, ServedService {
   readonly isStopped = false;
 
   get notReadyReason(): string | undefined {
-    return this.leader.id === 0 ? 'no leader' : undefined;
+    return this.leader === undefined ? 'no leader' : undefined;
   }
 
   get canReachLeader(): boolean {
-    return this.leader.id !== 0;
+    return this.leader !== undefined;
   }
 
   isShardLeaderless(): boolean {
@@ -131,7 +131,7 @@ export class FakeNode implements ServedNode, ServedService {
   }
 
   clusterStatus(): ReturnType<ServedService['clusterStatus']> {
-    return Promise.resolve({ clusterId: CLUSTER_ID, leader: this.leader.id, featureLevel: 1, nodes: [] });
+    return Promise.resolve({ clusterId: CLUSTER_ID, leader: this.leader?.id ?? null, featureLevel: 1, nodes: [] });
   }
 
   metrics(): MetricsSnapshot {

@@ -69,8 +69,7 @@ for (const backend of HTTP_BACKENDS) {
             [429, 429, 404],
           );
           // A write with an Idempotency-Key also needs the meta group.
-          const noLeader = { ...node.service.leader, id: 0 };
-          t.mock.getter(node.service, 'leader', () => noLeader);
+          t.mock.getter(node.service, 'leader', () => undefined);
           const keyed = await httpJson(port, '/v1/kv/a', { method: 'DELETE', headers: { 'Idempotency-Key': 'k' } });
           assert.deepEqual([keyed.status, await statusOf('/v1/kv/a')], [429, 404]);
         },

@@ -137,7 +137,7 @@ test('a retry at another node returns the original result, also after the leader
       const responses: JsonResponse[] = [];
       for (const { server } of cluster) responses.push(await increment(server.port, 'key-1'));
       for (const response of responses) assert.deepEqual([response.status, response.json], [200, responses[0]?.json]);
-      const leader = cluster.find(({ node }) => node.service.leader.id === node.id);
+      const leader = cluster.find(({ node }) => node.service.leader?.id === node.id);
       assert.ok(leader);
       await stopServedNode({ dir, ...leader });
       for (const { server, node } of cluster.filter((served) => served !== leader)) {

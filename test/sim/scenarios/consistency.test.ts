@@ -113,7 +113,7 @@ test('a diverged follower is reported, serves nothing even after a restart, and 
     keysOnly: false,
     longPoll: false,
   };
-  const watchFrame = encodeChangeRequest({ ...watchRequest, first: NO_KEY, end: NO_KEY, nextUnsentKey: NO_KEY });
+  const watchFrame = encodeChangeRequest({ ...watchRequest, first: NO_KEY, end: NO_KEY });
   const scanFrame = revisionProbeFrame(
     1,
     { first: NO_KEY, end: NO_KEY },

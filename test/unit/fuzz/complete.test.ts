@@ -13,7 +13,7 @@ const EXEMPT = Object.values({
   'the input was produced by the same process': [
     'ts/client/transport/web-socket.ts', // Masks outgoing frames. Incoming ones are parsed by message-reader.ts.
     'ts/placement/digest.ts',
-    'ts/proto/remaining-ttls.ts',
+    'ts/proto/response-log-time.ts',
     'ts/multiraft/log/proposals.ts',
     'ts/multiraft/request-tags.ts',
     'ts/multiraft/snapshot/storage-files.ts',

@@ -14,7 +14,7 @@ import { FrameClient, Simulation } from '../../support/simulated/simulation.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
-const clusterIdOf = (sim: Simulation, id: number): string => sim.kvNode(id).clusterId;
+const clusterIdOf = (sim: Simulation, id: number): string => sim.kvNode(id).clusterId ?? '';
 
 /**
  * Sends a client hello to a node. Returns an array to which the response frames are appended as they arrive.

@@ -11,7 +11,6 @@ import { FrameClient, fillDisk, Simulation } from '../../support/simulated/simul
 
 /** Long enough that no request in these tests times out. */
 const deadlineMs = 600_000;
-const EMPTY_KEY = new Uint8Array(0);
 
 /** Returns the error code or the kind of the response to `request`, or 'none' if there is no response yet. */
 function responseCode(client: FrameClient, request: number): string {
@@ -24,8 +23,6 @@ function watchFrame(): Buffer {
   const keys = {
     first: Buffer.from('x'),
     end: Buffer.from('y'),
-    // Empty means that the watch asks only for changes, and not for current values.
-    nextUnsentKey: EMPTY_KEY,
     kinds: 0xff, // All kinds of changes.
     keysOnly: false,
   };

@@ -333,7 +333,7 @@ test('a delayed request to create a replica does not recreate a removed replica'
   assert.ok(oldReplica !== undefined);
   // In a child shard's first configuration, `parent` is the id of the parent shard. Zero imitates a later
   // configuration.
-  const conf = Buffer.from(encodeGroupConf({ ...oldReplica.conf, parent: undefined })).toString('base64');
+  const conf = Buffer.from(encodeGroupConf({ ...oldReplica.conf, isInherited: undefined })).toString('base64');
   const { id: replicaId } = oldReplica.inspect().raft;
   const { confIndex: index } = oldReplica;
   await requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, other] });

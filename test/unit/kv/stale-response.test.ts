@@ -16,7 +16,7 @@ for (const seed of [301, 302]) {
     for (let attempt = 0; attempt < 2; attempt++) {
       await sim.crash(follower);
       await sim.start(follower);
-      sim.runUntil(() => sim.kvNode(follower).service.leader.id === leader, 'the follower to find the leader');
+      sim.runUntil(() => sim.kvNode(follower).service.leader?.id === leader, 'the follower to find the leader');
       sim.run(50);
       sim.node(leader).clock?.pause();
       client.send(follower, readFrame(['a']));

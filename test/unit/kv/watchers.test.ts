@@ -19,7 +19,6 @@ const CHANGE_COUNT = 12;
 const BASE_WATCH_REQUEST = {
   group: 1,
   // Empty, because no initial scan of current values is in progress.
-  nextUnsentKey: new Uint8Array(0),
   kinds: 1 << CHANGE.put,
   pageBytes: 0,
   keysOnly: false,
@@ -43,6 +42,7 @@ function pageOf(keys: readonly number[], from: number, to: number): Buffer {
       /* last */ BigInt(CHANGE_COUNT),
       /* nextUnsentKey: absent */ 0,
       ChangePage.createChangesVector(builder, changes),
+      /* logTime */ null,
     ),
   );
   return Buffer.from(builder.asUint8Array());

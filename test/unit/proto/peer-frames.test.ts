@@ -275,7 +275,8 @@ test('a peer hello and a group configuration decode to the encoded values', () =
     nextId: 9,
     voters: 5,
     level: { number: 7, since: '1.2.3' },
-    parent: 4,
+    isInherited: true,
+    origin: { from: 4, by: 'manual' },
   };
   // The decoder must ignore trailing padding.
   const padded = new Uint8Array([...encodeGroupConf(conf), 0, 0, 0, 0]);

@@ -1,5 +1,5 @@
 // Describes the cluster under test, and derives figures of its nodes from their metrics before and after a measurement.
-import { EraftError } from '../../base/errors.js';
+import { EraftError, type NodeAddress } from '../../base/errors.js';
 import type { Client } from '../../client/client.js';
 import { type HttpGetOptions, httpGet } from '../http-get.js';
 import type { Summary } from './measure.js';
@@ -13,11 +13,6 @@ const SYNCS = 'eraft_log_sync_duration_seconds';
 interface Unavailable {
   /** The reason. */
   readonly unavailable: string;
-}
-
-interface NodeAddress {
-  readonly id: number;
-  readonly address: string | undefined;
 }
 
 export type ClusterDescription =

@@ -22,7 +22,7 @@ function formatSurvivor(dir: string, survivor: Survivor): string {
   );
   const rows = [
     ['directory', dir],
-    ['cluster', survivor.clusterId || 'unknown'],
+    ['cluster', survivor.clusterId ?? 'unknown'],
     ['node', `${survivor.id} (${survivor.role})`],
     ['other nodes', others.join(', ') || 'none'],
     ['last written', survivor.lastWritten?.toISOString() ?? 'unknown'],

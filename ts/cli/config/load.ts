@@ -2,6 +2,7 @@
 // the source of each value.
 import { readFileSync } from 'node:fs';
 import { closestMatch } from '../../base/closest-match.js';
+import { errorMessage } from '../../base/errors.js';
 import { defaultMemoryBytes } from '../../base/memory-budget.js';
 import { UsageError } from '../exit.js';
 import { formatTable } from '../io.js';
@@ -136,7 +137,7 @@ function checkSection(path: string, section: string, content: Record<string, unk
 }
 
 function firstLineOfError(error: unknown): string {
-  return (error instanceof Error ? error.message : String(error)).split('\n')[0] ?? '';
+  return errorMessage(error).split('\n')[0] ?? '';
 }
 
 /** Valid `ERAFT_*` variables that are not in `OPTIONS`. The last two are used by eraft's tests. */

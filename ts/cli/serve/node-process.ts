@@ -73,7 +73,7 @@ export async function runNode(
     isNew,
     memoryBytes: config.memoryBytes,
     pollMicros,
-    cluster: node.clusterId || 'unknown',
+    cluster: node.clusterId ?? 'unknown',
     version: VERSION,
     pid: process.pid,
   });

@@ -1,6 +1,7 @@
 // Backups and log compaction, and the class through which all administrative requests are sent.
 
 import { ReadableStream } from 'node:stream/web';
+import { backoffMs } from '../../base/backoff.js';
 import { sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import {
@@ -17,8 +18,7 @@ import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
 
 /** Bounds of the interval at which the progress of a compaction is polled. */
-const POLL_MS_MIN = 20;
-const POLL_MS_MAX = 1_000;
+const POLL_BACKOFF = { initialMs: 20, maxMs: 1_000 };
 
 /** Returns a backup as a stream of bytes. The stream reads one chunk ahead. */
 export function backupStream(requests: AdminRequests, options: CallOptions | undefined): ReadableStream<Uint8Array> {
@@ -48,7 +48,7 @@ export async function compactAllNodes(
 ): Promise<readonly Compaction[]> {
   const call = requests.begin(options);
   const jobId = requests.randomJobId();
-  for (let waitMs = POLL_MS_MIN; ; waitMs = Math.min(2 * waitMs, POLL_MS_MAX)) {
+  for (let attempt = 0; ; attempt++) {
     // The first request starts the compaction. Repeating it with the same job id polls the progress.
     const request = encodeCompactRequest(jobId);
     const results = await call.send(
@@ -59,7 +59,7 @@ export async function compactAllNodes(
       decodeCompactReply,
     );
     if (results.every(({ state }) => state !== 'running')) return results;
-    await call.sleep(waitMs);
+    await call.sleep(backoffMs(POLL_BACKOFF, attempt));
   }
 }
 

@@ -21,7 +21,7 @@ import type { WriteRouter } from '../writes/router.js';
 /**
  * One response from a change log. `nextPosition` is where the next request continues, and `endPosition` is the current
  * end of the log. A watch may begin with a scan of the existing keys: `nextUnsentKey` is where that scan continues, or
- * empty if none is in progress.
+ * undefined if none is in progress.
  */
 export interface ChangePage extends Pick<ChangeReader, 'nextPosition' | 'nextUnsentKey' | 'endPosition'> {
   readonly changes: readonly DecodedChange[];

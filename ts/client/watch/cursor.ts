@@ -18,10 +18,10 @@ import { SMALLEST_KEY } from '../../proto/command-batch.js';
  */
 export interface ShardCursor extends ChangeLogPosition, KeyRange {
   /**
-   * The key at which the watch continues its initial scan, which sends the keys that existed when it started. Empty if
+   * The key at which the watch continues its initial scan, which sends the keys that existed when it started. Absent if
    * that scan is complete or was not requested.
    */
-  readonly nextUnsentKey: Uint8Array;
+  readonly nextUnsentKey?: Uint8Array | undefined;
 }
 
 const EMPTY = new Uint8Array(0);
@@ -44,9 +44,9 @@ export function splitShardCursor(shardCursor: ShardCursor, splitKey: Uint8Array,
   const { first, end, nextUnsentKey } = shardCursor;
   if (!isBeforeEnd(splitKey, end)) return [shardCursor];
   if (compareBytes(splitKey, first) <= 0) return [{ ...shardCursor, group, position: 0 }];
-  const isScanInLowerHalf = nextUnsentKey.length > 0 && compareBytes(nextUnsentKey, splitKey) < 0;
+  const isScanInLowerHalf = nextUnsentKey !== undefined && compareBytes(nextUnsentKey, splitKey) < 0;
   return [
-    { ...shardCursor, end: splitKey, nextUnsentKey: isScanInLowerHalf ? nextUnsentKey : EMPTY },
+    { ...shardCursor, end: splitKey, nextUnsentKey: isScanInLowerHalf ? nextUnsentKey : undefined },
     {
       ...shardCursor,
       group,
@@ -61,7 +61,7 @@ export function splitShardCursor(shardCursor: ShardCursor, splitKey: Uint8Array,
 export function encodeCursor(shardCursors: readonly ShardCursor[]): string {
   const toBase64Url = (key: Uint8Array): string => Buffer.from(key).toString('base64url');
   const { cluster = '', end = EMPTY } = shardCursors.at(-1) ?? {};
-  const segments = shardCursors.map(({ group, position, first, nextUnsentKey }) =>
+  const segments = shardCursors.map(({ group, position, first, nextUnsentKey = EMPTY }) =>
     [group, position, toBase64Url(first), toBase64Url(nextUnsentKey)].join('.'),
   );
   return [cluster, toBase64Url(end), ...segments].join('~');
@@ -89,6 +89,7 @@ export function decodeCursor(cursor: unknown, range: KeyRange): ShardCursor[] {
     // Both are NaN if the segment does not match.
     const [group, position] = [Number(match?.[1]), Number(match?.[2])];
     if (match === null || group > UINT32_MAX) throw invalidCursor();
+    const nextUnsentKey = fromBase64Url(match[4]);
     return {
       cluster,
       group,
@@ -96,7 +97,7 @@ export function decodeCursor(cursor: unknown, range: KeyRange): ShardCursor[] {
       first: fromBase64Url(match[3]),
       // Each shard ends at the first key (capture 3) of the next one.
       end: fromBase64Url(matches[i + 1]?.[3] ?? encodedEnd),
-      nextUnsentKey: fromBase64Url(match[4]),
+      nextUnsentKey: nextUnsentKey.length === 0 ? undefined : nextUnsentKey,
     };
   });
   const isAscending =
@@ -117,6 +118,6 @@ export function decodeCursor(cursor: unknown, range: KeyRange): ShardCursor[] {
 }
 
 function isScanKeyInRange({ first, end, nextUnsentKey }: ShardCursor): boolean {
-  if (nextUnsentKey.length === 0 || equalBytes(nextUnsentKey, first)) return true;
+  if (nextUnsentKey === undefined || equalBytes(nextUnsentKey, first)) return true;
   return compareBytes(first, nextUnsentKey) < 0 && (end.length === 0 || compareBytes(nextUnsentKey, end) <= 0);
 }

@@ -26,7 +26,6 @@ const OVERLOADED_POLL_MS = 250;
 /** The page size budget, which is divided among the shards of a watch. Each gets at least `PAGE_BYTES_MIN`. */
 const TOTAL_PAGE_BYTES = 512 * KiB;
 const PAGE_BYTES_MIN = 8 * KiB;
-const EMPTY = new Uint8Array(0);
 
 export interface WatchStep {
   readonly changes: readonly RawChange[];
@@ -75,7 +74,7 @@ export class ChangePoller {
         const shard = { first: range.first, end: result.logEnd.end };
         const remaining = rangeAfterShard(range, shard, /* reverse */ false);
         const others = remaining === EMPTY_RANGE ? [] : await this.startCursors(remaining, deadline, signal);
-        return [{ ...result.logEnd, ...intersect(range, shard), nextUnsentKey: EMPTY }, ...others];
+        return [{ ...result.logEnd, ...intersect(range, shard) }, ...others];
       }
       await this.#changeLog.sleepWithJitter(RETRY_DELAY_MS);
     }
@@ -102,7 +101,7 @@ export class ChangePoller {
 
   async #assertCursorResumable(shardCursor: ShardCursor, deadline: number, signal: AbortSignal): Promise<void> {
     // Selects no change kinds, so that only the position is checked.
-    const emptyRequest = { nextUnsentKey: EMPTY, kinds: 0, pageBytes: 0, keysOnly: true, longPoll: false };
+    const emptyRequest = { kinds: 0, pageBytes: 0, keysOnly: true, longPoll: false };
     const page = await this.#changeLog.fetchChanges({ ...shardCursor, ...emptyRequest }, deadline, signal);
     if (page.endPosition >= shardCursor.position) return;
     // Usually the replica is only lagging. A command goes through the Raft log, so it returns the true end. If the
@@ -146,7 +145,7 @@ export class ChangePoller {
       const changes = [...pages.values()].flatMap((page) => page.changes.filter((change) => 'revision' in change));
       if ([...pages].some(([shardCursor, page]) => hasProgress(shardCursor, page))) yield { changes, shardCursors };
       for (const [previous, page] of pages) {
-        const isScanning = page.nextUnsentKey.length > 0;
+        const isScanning = page.nextUnsentKey !== undefined;
         const hasMore = page.changes.length > 0 && (isScanning || page.nextPosition < page.endPosition);
         for (const shardCursor of advancedCursors.get(previous) ?? []) poll(shardCursor, /* longPoll */ !hasMore);
       }
@@ -180,13 +179,12 @@ export class ChangePoller {
   }
 }
 
-/**
- * Returns true if the page has changes or moves the cursor. Of `nextUnsentKey`, only the length is compared: on a page
- * without changes, all that matters is whether the initial scan has ended, which empties that key.
- */
+/** Returns true if the page has changes, advances the position or ends the initial scan. */
 function hasProgress({ position, nextUnsentKey }: ShardCursor, page: ChangePage): boolean {
   return (
-    page.changes.length > 0 || page.nextPosition !== position || page.nextUnsentKey.length !== nextUnsentKey.length
+    page.changes.length > 0 ||
+    page.nextPosition !== position ||
+    (nextUnsentKey !== undefined && page.nextUnsentKey === undefined)
   );
 }
 

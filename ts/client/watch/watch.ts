@@ -186,7 +186,7 @@ function cancellableIterator<T>(
 }
 
 function isInitialScanDone(shardCursors: readonly ShardCursor[]): boolean {
-  return shardCursors.every(({ nextUnsentKey }) => nextUnsentKey.length === 0);
+  return shardCursors.every(({ nextUnsentKey }) => nextUnsentKey === undefined);
 }
 
 function decodeChange<K, V>(

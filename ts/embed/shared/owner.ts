@@ -90,7 +90,7 @@ export class DirectoryOwner {
       leader,
       role,
       term: this.#term,
-      isReady: canReachLeader && clusterId !== '',
+      isReady: canReachLeader && clusterId !== undefined,
     };
     return { kind: 'status', status, versions: [PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX] };
   }

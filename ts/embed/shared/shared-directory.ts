@@ -241,8 +241,8 @@ export class SharedDirectory implements NodeHandle {
         'ERAFT_DATA_MISMATCH',
         `${dir} belongs to node ${status.nodeId}, not ${id}; correct the id or dir option`,
       );
-    // An empty cluster id means that the id is not known yet, so it cannot conflict.
-    if (this.state.clusterId === '' || [this.state.clusterId, ''].includes(status.clusterId)) return undefined;
+    const knownId = this.state.clusterId;
+    if (knownId === undefined || status.clusterId === undefined || status.clusterId === knownId) return undefined;
     return new EraftError(
       'ERAFT_WRONG_CLUSTER',
       `${dir} now contains a different store, which was recreated or restored; open it again`,
@@ -253,9 +253,9 @@ export class SharedDirectory implements NodeHandle {
     const previous = this.state;
     // A new owner may not know the cluster id yet. Stay detached, and so send no requests, until it has reported the
     // id.
-    if (status.clusterId === '' && previous.clusterId !== '') return;
+    if (status.clusterId === undefined && previous.clusterId !== undefined) return;
     // JSON omits an undefined address.
-    const leader = { id: status.leader.id, address: status.leader.address };
+    const leader = status.leader && { id: status.leader.id, address: status.leader.address };
     this.state = { ...status, leader };
     this.events.emit('status');
     if (!this.#isConnected) {

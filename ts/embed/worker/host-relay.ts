@@ -99,7 +99,7 @@ export class HostRelay {
   #sendState(): void {
     const { nodeId, clusterId, leader, role } = this.#host.state;
     const sent = this.#sentState;
-    if (sent?.clusterId === clusterId && sent.leader === leader && sent.role === role) return;
+    if (sent?.role === role && sent.clusterId === clusterId && sent.leader === leader) return;
     this.#sentState = { nodeId, clusterId, leader, role };
     this.#port.sendLatest('status', { kind: 'status', state: this.#sentState });
   }

@@ -111,7 +111,7 @@ function watchPermissions({ first, end, nextUnsentKey, kinds: changeKindMask }: 
   };
   // The watch's initial scan of current values resumes at `nextUnsentKey`. The client supplies that key, so check it
   // too.
-  if (nextUnsentKey.length > 0) return [range, { right: 'read', keys: { first: nextUnsentKey, end } }];
+  if (nextUnsentKey !== undefined) return [range, { right: 'read', keys: { first: nextUnsentKey, end } }];
   // A client that waits for a lock watches a single key, the secret id of its own lock request, so it needs no
   // permission.
   const isOwnLockGrant = changeKindMask === 1 << CHANGE.lockAvailable && equalBytes(end, singleKeyRange(first).end);

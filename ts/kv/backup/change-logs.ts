@@ -17,7 +17,6 @@ const NO_KEY = new Uint8Array(0);
 const END_REQUEST = {
   first: NO_KEY,
   end: NO_KEY,
-  nextUnsentKey: NO_KEY,
   kinds: 0,
   pageBytes: 1,
   keysOnly: true,

@@ -3,7 +3,7 @@ import { Catalog, type PositionedPoint } from '../../backup/catalog.js';
 import { hasOwnerMarker, missingMarkerError } from '../../backup/owner-marker.js';
 import type { BackupTarget } from '../../backup/target.js';
 import type { Clock, Random, Timer } from '../../base/clock.js';
-import { EraftError } from '../../base/errors.js';
+import { EraftError, errorMessage } from '../../base/errors.js';
 import { formatBytes } from '../../base/format.js';
 import { KiB, MiB } from '../../base/limits.js';
 import type { BackupSetting, BackupStatus } from '../../proto/continuous-backup.js';
@@ -281,5 +281,5 @@ async function upload(file: ByteStream, put: (file: ByteStream) => Promise<void>
 
 /** Returns the error's message as a clause, without a final period. */
 export function describeFailure(error: unknown): string {
-  return (error instanceof Error ? error.message : String(error)).replace(/\.$/, '');
+  return errorMessage(error).replace(/\.$/, '');
 }

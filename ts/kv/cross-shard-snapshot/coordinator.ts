@@ -1,6 +1,7 @@
 // Takes cross-shard snapshots: performs the effects of the state machine in coordinator-state.ts, retries failed
 // attempts, lets concurrent callers share a write barrier, and keeps open snapshots pinned.
 
+import { backoffMs } from '../../base/backoff.js';
 import { sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import {
@@ -27,9 +28,7 @@ import {
 import { BARRIER_TIMEOUT_MS, PIN_TIMEOUT_MS, type SnapshotParticipant } from './participant.js';
 import { groupsCovering, mergePlans, type SnapshotPlan, type SnapshotScope } from './plan.js';
 
-/** The bounds of the exponential backoff between attempts. */
-const RETRY_MS_MIN = 10;
-const RETRY_MS_MAX = 500;
+const RETRY_BACKOFF = { initialMs: 10, maxMs: 500 };
 /**
  * Taking a snapshot pauses writes. After each pause, a coordinator waits for `COOLDOWN_FACTOR` × the pause's duration ×
  * the number of nodes that have recently coordinated snapshots. Writes are thus paused for less than half of the time.
@@ -100,7 +99,7 @@ export class SnapshotCoordinator {
     onWaitingFor: OnWaitingFor,
     otherGroups: () => readonly number[] = () => [],
   ): Promise<CrossShardSnapshot & SnapshotPlan> {
-    for (let waitMs = RETRY_MS_MIN; ; waitMs = Math.min(2 * waitMs, RETRY_MS_MAX)) {
+    for (let retries = 0; ; retries++) {
       try {
         const groups = new Set([...groupsCovering(this.#deps.cluster.shardMap.map, scope.ranges), ...otherGroups()]);
         const attempt = { ...this.#newAttempt(), onWaitingFor };
@@ -112,7 +111,7 @@ export class SnapshotCoordinator {
         // ERAFT_FRAME_TOO_LARGE means that the list of shards does not fit in a message, so a retry cannot help.
         if (!EraftError.is(error) || error.code === 'ERAFT_FRAME_TOO_LARGE' || !isWanted()) throw error;
       }
-      await sleep(this.#deps.clock, waitMs);
+      await sleep(this.#deps.clock, backoffMs(RETRY_BACKOFF, retries));
     }
   }
 

@@ -3,7 +3,7 @@ import type { Pool } from '../../base/pool.js';
 import { SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../../proto/frame.js';
 import { u32At } from '../../proto/integers.js';
-import { setRemainingTtls } from '../../proto/remaining-ttls.js';
+import { setLogTime } from '../../proto/response-log-time.js';
 import { BATCH_HEADER_BYTES } from '../../storage/index.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
@@ -171,7 +171,7 @@ export class ReadExecutor {
     }
     writeFrameHeader(bytes, start - FRAME_HEADER_BYTES, kind, pending.group, pending.requestId, /* deadlineMs */ 0);
     const frame = bytes.subarray(start - FRAME_HEADER_BYTES, end);
-    setRemainingTtls(frame, Math.max(round.replica.logTime.now, round.replica.lease.leaderLogTime));
+    setLogTime(frame, Math.max(round.replica.logTime.now, round.replica.lease.leaderLogTime));
     if (!round.isInvalid) pending.reply(frame);
     else {
       // This closes any RocksDB snapshot that the scan pinned.

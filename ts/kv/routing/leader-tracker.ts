@@ -67,9 +67,9 @@ export class LeaderTracker {
    */
   get canReachAnyLeader(): boolean {
     const { shardMap, metaReplica } = this.#deps.cluster;
-    const { id } = this.metaGroupHints.leader;
+    const id = this.metaGroupHints.leader?.id;
     // Check the connection too: in a one-way partition, a node knows its leader but cannot send to it.
-    if (id === this.#deps.cluster.nodeId || this.#deps.network.connected(id)) return true;
+    if (id === this.#deps.cluster.nodeId || (id !== undefined && this.#deps.network.connected(id))) return true;
     return shardMap.shards.some(({ group, leader }) => leader !== undefined && group !== metaReplica.groupId);
   }
 
@@ -102,8 +102,9 @@ export class LeaderTracker {
   notLeaderError(group: number): EraftError {
     const hints = this.hintsOf(group);
     if (hints !== undefined) return hints.notLeaderError();
-    const { leader: id = 0 } = this.#deps.cluster.shardMap.find(group) ?? {};
-    return notLeaderError({ id, address: this.#addressOf(id) }, this.#deps.cluster.nodeId, group);
+    const id = this.#deps.cluster.shardMap.find(group)?.leader;
+    const hint = id === undefined ? undefined : { id, address: this.#addressOf(id) };
+    return notLeaderError(hint, this.#deps.cluster.nodeId, group);
   }
 
   /**
@@ -120,7 +121,8 @@ export class LeaderTracker {
     const others = membersWithAddress.filter((member) => member !== this.#deps.cluster.nodeId);
     const id = shouldRedirect ? this.#redirectTarget(others, transferee) : leader;
     const endpoints = membersWithAddress.map((member) => this.#addressOf(member)).join(',');
-    const hint = { id, address: this.#addressOf(id), ...(shouldRedirect ? { removed: true } : {}) };
+    const hint =
+      id === 0 ? undefined : { id, address: this.#addressOf(id), ...(shouldRedirect ? { removed: true } : {}) };
     if (this.hintsOf(replica.groupId)?.update(hint, endpoints)) this.#deps.counters.leaderChanges++;
   }
 

@@ -40,12 +40,11 @@ const APPLY_COOLDOWN_BYTES_PER_MS = 4 * KiB;
 const UNBOUNDED = new Uint8Array(0);
 /**
  * Matches every key (the range is `[first, end)`) and, with all bits of `kinds` set, every kind of change. An empty
- * `cluster` skips the cluster id check. An empty `nextUnsentKey` requests no initial values.
+ * `cluster` skips the cluster id check.
  */
 const ALL_CHANGES_REQUEST = {
   first: UNBOUNDED,
   end: UNBOUNDED,
-  nextUnsentKey: UNBOUNDED,
   kinds: 0xff,
   pageBytes: 128 * KiB,
 };
@@ -104,12 +103,12 @@ export class ChangeFeed {
   handle(request: ChangeRequest, pending: PendingRequest): void {
     const localReadError = checkLocalReadsAllowed(this.#deps.cluster);
     if (localReadError !== null) throw localReadError;
-    const bytes = request.first.length + request.end.length + request.nextUnsentKey.length;
+    const bytes = request.first.length + request.end.length + (request.nextUnsentKey?.length ?? 0);
     if (!pending.fitsIn(this.#pool, bytes))
       throw new EraftError('ERAFT_OVERLOADED', `too many watchers on this node (${this.#pool.items}). Retry later`);
     pending.charge(this.#pool, bytes);
-    // `nextUnsentKey` is non-empty while the watch is still sending the keys' initial values, which needs no waiting.
-    if (request.longPoll && request.nextUnsentKey.length === 0) {
+    // `nextUnsentKey` is set while the watch is still sending the keys' initial values, which needs no waiting.
+    if (request.longPoll && request.nextUnsentKey === undefined) {
       const watcher = this.#watchers.add(request, pending);
       // A watcher that has left its cohort is already being served.
       pending.waitCancellably(() => watcher.cohort.members.has(watcher) && this.#endWait(watcher));

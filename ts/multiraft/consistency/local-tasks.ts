@@ -2,7 +2,12 @@
 // replica's state at a given log index, and an *archive*, which saves that state in a file for the operator before the
 // replica is rebuilt.
 import { type Clock, type Timer, withErrorHandler } from '../../base/clock.js';
-import { type ReplicaTaskReport, type ReplicaTaskRequest, TASK_TEXT_LENGTH_MAX } from '../../proto/control-messages.js';
+import {
+  type ReplicaTaskReport,
+  type ReplicaTaskRequest,
+  TASK_TEXT_LENGTH_MAX,
+  type TaskStatus,
+} from '../../proto/control-messages.js';
 import type { SnapshotStore } from '../../storage/index.js';
 import type { Replica } from '../replica.js';
 import type { RequestTags, StorageResponseHandler } from '../request-tags.js';
@@ -60,10 +65,10 @@ export class LocalTasks {
   /** Starts the task if it is new, and reports its state to the leader. */
   onRequest(leaderNode: number, request: ReplicaTaskRequest): void {
     const { group, term, id } = request;
-    const report = { type: 'replicaTaskReport', group, term, id } as const;
+    const report = { type: 'replicaTaskReport', group, term, id, status: { kind: 'running' } } as const;
     const replica = this.#options.scheduler.find(group);
     if (replica === undefined) {
-      this.#options.sendReport(leaderNode, { ...report, problem: 'the node has not created its replica yet' });
+      this.#options.sendReport(leaderNode, { ...report, status: failed('the node has not created its replica yet') });
       return;
     }
     let task = this.#tasks.get(group);
@@ -87,9 +92,8 @@ export class LocalTasks {
     for (const task of this.#tasks.values()) {
       if (task.replica.isStopped || now - task.lastRequestAt > ABANDONED_AFTER_MS) this.#drop(task);
       else if (task.state === 'waiting' && now - task.createdAt > WAIT_MS_MAX)
-        this.#finish(task, { problem: 'the replica is too far behind' });
-      else if (task.state === 'digesting' && isDiskStalled)
-        this.#finish(task, { problem: 'the disk is not responding' });
+        this.#finish(task, failed('the replica is too far behind'));
+      else if (task.state === 'digesting' && isDiskStalled) this.#finish(task, failed('the disk is not responding'));
     }
   }
 
@@ -103,7 +107,7 @@ export class LocalTasks {
   #archive(task: Task): void {
     task.state = 'archiving';
     const tag = this.#options.tags.register((...response) => {
-      if (!this.#isStopped) this.#finish(task, outcomeOf(...response));
+      if (!this.#isStopped) this.#finish(task, statusOf(task, ...response));
     });
     this.#options.snapshots.archive(task.request.group, tag);
   }
@@ -119,7 +123,7 @@ export class LocalTasks {
     task.replica.stopApplyingAt(index, () => {
       task.state = 'digesting';
       if (this.#options.snapshots.startDigest(group) !== index) {
-        this.#finish(task, { problem: 'the replica was catching up, and skipped the index of the check' });
+        this.#finish(task, failed('the replica was catching up, and skipped the index of the check'));
         return;
       }
       if (isUrgent && this.#pause?.isBackground) this.#endPause();
@@ -141,7 +145,7 @@ export class LocalTasks {
       this.#stepStartedAt = undefined;
       // Only the last step has a payload. An overloaded engine has not started the step, so the digest is still valid.
       const isFinished = error === undefined ? end > start : error.code !== 'ERAFT_OVERLOADED';
-      if (isFinished) this.#finish(task, outcomeOf(error, bytes, start, end));
+      if (isFinished) this.#finish(task, statusOf(task, error, bytes, start, end));
       this.#beginPause(this.#clock.now() - startedAt);
     });
     this.#options.snapshots.advanceDigest(task.request.group, tag);
@@ -161,10 +165,10 @@ export class LocalTasks {
     this.#startStep();
   }
 
-  #finish(task: Task, outcome: Pick<ReplicaTaskReport, 'result' | 'problem'>): void {
+  #finish(task: Task, status: TaskStatus): void {
     if (task.state === 'finished') return;
     this.#release(task);
-    task.report = { ...task.report, ...outcome };
+    task.report = { ...task.report, status };
     this.#options.sendReport(task.leaderNode, task.report);
   }
 
@@ -183,9 +187,12 @@ export class LocalTasks {
 }
 
 /** Converts a storage response whose payload is text. */
-function outcomeOf(
-  ...[error, bytes, start, end]: Parameters<StorageResponseHandler>
-): Pick<ReplicaTaskReport, 'result' | 'problem'> {
-  if (error !== undefined) return { problem: error.message.slice(0, TASK_TEXT_LENGTH_MAX) };
-  return { result: Buffer.from(bytes.subarray(start, end)).toString().slice(0, TASK_TEXT_LENGTH_MAX) };
+function statusOf({ request }: Task, ...[error, bytes, start, end]: Parameters<StorageResponseHandler>): TaskStatus {
+  if (error !== undefined) return failed(error.message);
+  const text = Buffer.from(bytes.subarray(start, end)).toString().slice(0, TASK_TEXT_LENGTH_MAX);
+  return request.task === 'digest' ? { kind: 'digested', digest: text } : { kind: 'archived', path: text };
+}
+
+function failed(problem: string): TaskStatus {
+  return { kind: 'failed', problem: problem.slice(0, TASK_TEXT_LENGTH_MAX) };
 }

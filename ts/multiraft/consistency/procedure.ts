@@ -5,7 +5,7 @@ import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import { NO_VERDICT, type ShardCheck, type Verdict } from '../../proto/consistency.js';
-import type { ReplicaTaskReport, ReplicaTaskRequest } from '../../proto/control-messages.js';
+import type { ReplicaTaskReport, ReplicaTaskRequest, TaskStatus } from '../../proto/control-messages.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Replica } from '../replica.js';
@@ -32,12 +32,11 @@ export interface ProcedureOptions {
   readonly nextTaskId: () => number;
 }
 
-/** The leader's view of the task on one member. It has finished once it has a result or a problem. */
+/** The leader's view of the task on one member. */
 interface RemoteTask {
   readonly member: ReplicaId;
   lastReportAt: number;
-  result?: string | undefined;
-  problem?: string | undefined;
+  status: TaskStatus;
 }
 
 /** One check or rebuild. The caller must drop it when the replica is no longer the leader of the same term. */
@@ -56,10 +55,10 @@ export class Procedure {
     this.#isUrgent = isUrgent;
   }
 
-  onReport(node: number, { term, id, result, problem }: ReplicaTaskReport): void {
+  onReport(node: number, { term, id, status }: ReplicaTaskReport): void {
     const task = this.#tasks.find(({ member }) => nodeOf(member) === node);
     if (task === undefined || !isRunning(task) || id !== this.#taskId || term !== this.#replica.term) return;
-    Object.assign(task, { lastReportAt: this.#options.clock.now(), result, problem });
+    Object.assign(task, { lastReportAt: this.#options.clock.now(), status });
   }
 
   /** Compares all members, and records the verdict in the group's configuration. */
@@ -88,15 +87,17 @@ export class Procedure {
     // member can still stop at this index, and the check needs no log entry.
     const { lastIndex: index, latestConf: raftConf } = replica;
     const isCurrent = (): boolean => replica.confIndex === confIndex && !replica.hasSplitAfter(index);
-    const startedAtMs = Math.max(1, Math.floor(this.#options.unixMs())); // zero means "never"
+    const startedAtMs = Math.max(0, Math.floor(this.#options.unixMs()));
     const members = [...new Set([...conf.members.keys()].map((id) => replicaOnNode(conf, nodeOf(id))))];
     const tasks = yield* this.#runTasks('digest', members, index, isCurrent);
     if (!isCurrent()) return undefined;
-    const digests = new Map(tasks.map(({ member, result }) => [member, result]));
+    const digests = new Map(
+      tasks.map(({ member, status }) => [member, status.kind === 'digested' ? status.digest : undefined]),
+    );
     const verdict = nextVerdict(conf.verdict ?? NO_VERDICT, { digests, conf: raftConf, startedAtMs });
-    const replicas = tasks.map(({ member, result, problem = '' }) => ({
+    const replicas = tasks.map(({ member, status }) => ({
       node: nodeOf(member),
-      ...(result === undefined ? { problem } : { digest: result }),
+      ...(status.kind === 'digested' ? { digest: status.digest } : { problem: problemOf(status) }),
     }));
     const outcome = outcomeOf(verdict, /* isComplete */ ![...digests.values()].includes(undefined));
     const check = { shard, outcome, index, diverged: verdict.diverged.map(nodeOf), replicas };
@@ -154,8 +155,9 @@ export class Procedure {
         `the other replicas do not confirm the data of the leader, node ${leader}. Start the nodes that are down. If that does not help, make the node that you trust the leader, and name it with --from`,
       );
     const [task] = yield* this.#runTasks('archive', [member], /* index */ 0, () => true);
-    if (task?.result === undefined) throw rebuildError(shard, node, `its old data cannot be kept: ${task?.problem}`);
-    this.archive = task.result;
+    if (task?.status.kind !== 'archived')
+      throw rebuildError(shard, node, `its old data cannot be kept: ${problemOf(task?.status)}`);
+    this.archive = task.status.path;
     this.#options.logger.warn('rebuilding a replica', { group: shard, peer: node, archive: this.archive });
     yield* this.#replaceState(member);
     return yield* this.check();
@@ -202,14 +204,17 @@ export class Procedure {
     this.#tasks = members.map((member) => ({
       member,
       lastReportAt: clock.now(),
-      problem: isConnected(nodeOf(member)) ? undefined : 'the node is unreachable',
+      status: isConnected(nodeOf(member))
+        ? { kind: 'running' }
+        : { kind: 'failed', problem: 'the node is unreachable' },
     }));
     for (let nextPollAt = clock.now(); isWanted() && this.#tasks.some(isRunning); yield) {
       const now = clock.now();
       if (now < nextPollAt) continue;
       nextPollAt = now + POLL_MS;
       for (const remote of this.#tasks.filter(isRunning)) {
-        if (now - remote.lastReportAt > SILENCE_MS_MAX) remote.problem = 'the node does not respond';
+        if (now - remote.lastReportAt > SILENCE_MS_MAX)
+          remote.status = { kind: 'failed', problem: 'the node does not respond' };
         else sendRequest(nodeOf(remote.member), request);
       }
     }
@@ -217,8 +222,12 @@ export class Procedure {
   }
 }
 
-function isRunning({ result, problem }: RemoteTask): boolean {
-  return result === undefined && problem === undefined;
+function isRunning({ status }: RemoteTask): boolean {
+  return status.kind === 'running';
+}
+
+function problemOf(status: TaskStatus | undefined): string {
+  return status?.kind === 'failed' ? status.problem : 'the task has not finished';
 }
 
 /** Returns whether the shard is undisputed, and another replica in service has reported the same digest as `node`. */

@@ -52,5 +52,5 @@ export function outcomeOf({ diverged, isDisputed }: Verdict, isComplete: boolean
  * by its distance too, so that a wall clock that was far ahead cannot postpone the next one.
  */
 export function checkAgeMs(verdict: Verdict | undefined, nowUnixMs: number): number {
-  return verdict?.checkedAtMs ? Math.abs(nowUnixMs - verdict.checkedAtMs) : Number.POSITIVE_INFINITY;
+  return verdict?.checkedAtMs === undefined ? Number.POSITIVE_INFINITY : Math.abs(nowUnixMs - verdict.checkedAtMs);
 }

@@ -283,7 +283,7 @@ export class Proposer {
    */
   proposeSplit(key: Uint8Array, childGroupId: number, origin: ShardOrigin): string | undefined {
     const { raft, proposals, splits, membership, groupId } = this.#options;
-    const conf = encodeGroupConf(childConf(membership.conf, groupId, origin));
+    const conf = encodeGroupConf(childConf(membership.conf, { ...origin, from: groupId }));
     const record = proposals.internalRecord(encodeSplit({ group: childGroupId, key, conf }));
     const proposed = raft.propose(paddedSizeOf(record));
     if ('rejected' in proposed) return 'too many log entries are waiting for a quorum';

@@ -1,5 +1,7 @@
 // Buffers for records. The Raft core handles only indexes, terms and sizes, so the bytes are kept here until they are
 // submitted to the WAL, normally in the same turn.
+
+import { FreeList } from '../../base/free-list.js';
 import { RECORD_HEADER_BYTES } from '../../storage/index.js';
 
 const RECORD_ALIGN = 8;
@@ -16,20 +18,16 @@ const POOL_BYTES_MAX = 16 * 1024 * 1024;
 
 /** Reusable buffers for `Slab` (below). A slab returns its buffer when it is cleared, so an idle replica holds none. */
 export class BufferPool {
-  readonly #free: Uint8Array[] = [];
-  #freeBytes = 0;
+  readonly #free = new FreeList<Uint8Array>(POOL_BYTES_MAX, (buffer) => buffer.length);
 
   /** Returns a buffer of at least `bytes`. A pooled buffer that is too small is left to the garbage collector. */
   acquire(bytes: number): Uint8Array {
-    const pooled = this.#free.pop();
-    this.#freeBytes -= pooled?.length ?? 0;
+    const pooled = this.#free.take();
     return pooled !== undefined && pooled.length >= bytes ? pooled : new Uint8Array(Math.max(bytes, BUFFER_BYTES));
   }
 
   release(buffer: Uint8Array): void {
-    if (this.#freeBytes + buffer.length > POOL_BYTES_MAX) return;
-    this.#freeBytes += buffer.length;
-    this.#free.push(buffer);
+    this.#free.add(buffer);
   }
 }
 

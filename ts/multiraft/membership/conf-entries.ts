@@ -206,10 +206,9 @@ export class ConfEntries {
 
 /**
  * Encodes a proposal with the member details of `wanted` and the roles of `configuration`. Members of `current` that
- * are leaving stay listed while the configuration is joint. `parent`, the group from which this one was split off, is
- * cleared because only the first configuration after a split names it.
+ * are leaving stay listed while the configuration is joint.
  */
 function buildProposal(current: GroupConf, wanted: GroupConf, configuration: RaftConfiguration): ConfProposal {
-  const merged = { ...wanted, parent: undefined, members: new Map([...current.members, ...wanted.members]) };
+  const merged = { ...wanted, isInherited: undefined, members: new Map([...current.members, ...wanted.members]) };
   return { configuration, payload: encodeGroupConf(withRoles(merged, configuration)) };
 }

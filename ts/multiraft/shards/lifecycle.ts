@@ -6,7 +6,7 @@ import type { Logger } from '../../base/logger.js';
 import { FIRST_SHARD, type ShardMapCache } from '../../placement/shard-map-cache.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
-import { decodeGroupConf, encodeGroupConf, type GroupConf, isRemoved } from '../../proto/group-conf.js';
+import { decodeGroupConf, encodeGroupConf, type GroupConf, inheritedFrom, isRemoved } from '../../proto/group-conf.js';
 import { makeReplicaId, nodeOf, ordinalOf } from '../../proto/replica-ids.js';
 import type { Message, ReplicaId } from '../../raft/messages.js';
 import type { GroupRecovery, SplitChild, Storage } from '../../storage/index.js';
@@ -39,7 +39,7 @@ export interface ReplicaLifecycleOptions {
 }
 
 /** The local replica of a shard, with its bookkeeping. */
-interface LocalShard {
+interface HostedReplica {
   readonly localReplica: Replica;
   readonly members: ShardMembers;
   /**
@@ -72,7 +72,7 @@ const NO_KEY = new Uint8Array(0);
  */
 export class ReplicaLifecycle {
   readonly #options: ReplicaLifecycleOptions;
-  readonly #shards = new Map<number, LocalShard>();
+  readonly #shards = new Map<number, HostedReplica>();
   readonly #tombstones: Map<number, ReplicaId>;
   readonly #deleting = new Set<number>();
   readonly #earlyMessages: EarlyMessages;
@@ -107,8 +107,8 @@ export class ReplicaLifecycle {
         // A child's replica inherits its id from the parent's replica, which this node must still have. The node may
         // have stopped before `onSplitsApplied` checked that, so check it here.
         this.#isUntouchedSinceSplit(recovery) &&
-        conf.parent !== undefined &&
-        !this.#mayInheritId(conf.parent, replicaId)
+        conf.isInherited &&
+        !this.#mayInheritId(inheritedFrom(conf), replicaId)
       )
         this.#deleteReplica(group, replicaId);
       else this.#createReplica(recovery, conf, confIndex);
@@ -216,7 +216,7 @@ export class ReplicaLifecycle {
     else if (message.type === 'replicaRemoved') this.#onRemovalNotice(message.group, message.replica, shard);
   }
 
-  #onRemovalNotice(group: number, replicaId: ReplicaId, shard: LocalShard | undefined): void {
+  #onRemovalNotice(group: number, replicaId: ReplicaId, shard: HostedReplica | undefined): void {
     if (shard !== undefined && shard.members.id <= replicaId) this.#stopAndDelete(shard);
     const lostReplicaId = this.#lostReplicas.removeUpTo(group, replicaId);
     if (lostReplicaId !== undefined) this.#deleteReplica(group, lostReplicaId);
@@ -244,7 +244,7 @@ export class ReplicaLifecycle {
    * entry that removes it. The members in its configuration may be gone too, so the nodes in the shard map are asked as
    * well.
    */
-  #checkMembership(shard: LocalShard): void {
+  #checkMembership(shard: HostedReplica): void {
     const { localReplica, members } = shard;
     const { groupId: group } = localReplica;
     const now = this.#options.clock.now();
@@ -260,12 +260,12 @@ export class ReplicaLifecycle {
    * Asks `node` to create its missing replica. The leader does this, as does any replica of a split child that has no
    * leader yet.
    */
-  #requestCreation(node: number, { localReplica, members }: LocalShard): void {
+  #requestCreation(node: number, { localReplica, members }: HostedReplica): void {
     const { conf, index } = members;
     const { groupId: group } = localReplica;
     const replicaId = replicaOnNode(conf, node);
     const range = this.#options.storage.stateMachine.keyRange(group);
-    const isLeaderlessChild = conf.parent !== undefined && localReplica.leader === 0;
+    const isLeaderlessChild = conf.isInherited && localReplica.leader === 0;
     if ((localReplica.role !== 'leader' && !isLeaderlessChild) || replicaId === 0 || range === null) return;
     const isVoter = localReplica.latestConf.isVoter(replicaId);
     // A replica that is not a voter is a learner, and will start with an empty log. Reset the leader's progress for it.
@@ -287,7 +287,7 @@ export class ReplicaLifecycle {
    * Resets the leader's progress for a newly created replica, so that the entries which it missed are resent at once.
    * They may contain another split, whose child should not have to wait for a heartbeat.
    */
-  #onPeerReplicaCreated(node: number, { localReplica }: LocalShard): void {
+  #onPeerReplicaCreated(node: number, { localReplica }: HostedReplica): void {
     if (localReplica.role !== 'leader') return;
     localReplica.onPeerLostLog(node);
     this.#options.scheduler.schedule(localReplica);
@@ -296,7 +296,7 @@ export class ReplicaLifecycle {
   #onCreateRequest(
     from: number,
     message: ControlMessage & { type: 'createReplica' },
-    existing: LocalShard | undefined,
+    existing: HostedReplica | undefined,
   ): void {
     const { group, replica: replicaId, isVoter, index, conf, start } = message;
     if (nodeOf(replicaId) !== this.#options.nodeId || group === META_GROUP || this.#deleting.has(group)) return;
@@ -316,7 +316,7 @@ export class ReplicaLifecycle {
     if (stateMachine.keyRange(group) !== null) return;
     const groupConf = decodeGroupConf(Buffer.from(conf, 'base64'));
     const isTombstoned = replicaId <= (this.#tombstones.get(group) ?? 0);
-    if (isTombstoned || (isVoter && !this.#mayInheritId(groupConf.parent, replicaId))) {
+    if (isTombstoned || (isVoter && !this.#mayInheritId(inheritedFrom(groupConf), replicaId))) {
       this.#options.controlMessages.sendThrottled(from, { type: 'replicaLost', group, replica: replicaId });
       return;
     }
@@ -353,7 +353,7 @@ export class ReplicaLifecycle {
     return localReplica;
   }
 
-  #stopAndDelete({ localReplica, members }: LocalShard): void {
+  #stopAndDelete({ localReplica, members }: HostedReplica): void {
     const { groupId: group } = localReplica;
     this.#options.logger.info('removing a shard replica', { node: this.#options.nodeId, group });
     this.#stopReplica(localReplica);

@@ -66,10 +66,9 @@ export class SplitTracker {
  * because only the meta group stores them. The verdict of the consistency checks is kept, because each replica of the
  * child starts with the data of the parent's replica.
  *
- * @param parent - The parent's group id.
  * @param origin - Records which shard was split, and why.
  */
-export function childConf(conf: GroupConf, parent: number, origin: ShardOrigin): GroupConf {
+export function childConf(conf: GroupConf, origin: ShardOrigin): GroupConf {
   const members = [...conf.members].map(([id, { role }]) => [id, { directoryId: null, role }] as const);
   return {
     ...conf,
@@ -78,7 +77,7 @@ export function childConf(conf: GroupConf, parent: number, origin: ShardOrigin):
     // `nextId` must be above the replica ids of all members. A group's initial members have ordinal 0, so later ones
     // start at 1.
     nextId: Math.max(conf.nextId ?? 0, makeReplicaId(/* node */ 0, /* ordinal */ 1)),
-    parent,
+    isInherited: true,
     origin,
     splitLimits: undefined,
   };

@@ -257,7 +257,10 @@ export class HttpApi {
 /** Returns true for a write with an Idempotency-Key if the meta group has no leader, while some shard has one. */
 function waitsForMetaLeader(request: BackendRequest, node: NodeView): boolean {
   return (
-    node.leader.id === 0 && node.canReachLeader && !isGet(request.method) && request.header('idempotency-key') !== ''
+    node.leader === undefined &&
+    node.canReachLeader &&
+    !isGet(request.method) &&
+    request.header('idempotency-key') !== ''
   );
 }
 

@@ -17,7 +17,7 @@ export function health(node: NodeView | undefined): HttpResponse {
 /** The readiness probe. It succeeds if the node can serve its users; see ts/kv/status/readiness.ts. */
 export function ready(node: NodeView): HttpResponse {
   const { role, leader, notReadyReason: reason } = node;
-  const body = { ready: reason === undefined, role, leader: leader.id === 0 ? null : leader.id, reason };
+  const body = { ready: reason === undefined, role, leader: leader?.id ?? null, reason };
   return body.ready ? jsonResponse(200, body) : jsonResponse(503, body, { 'Retry-After': '1' });
 }
 

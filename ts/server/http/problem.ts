@@ -1,6 +1,6 @@
 // Converts errors to HTTP responses: a status, and a JSON body that always contains `code` and `outcome`. The outcome
 // is null if there is no write to report on.
-import { EraftError, type ErrorCode, type Outcome } from '../../base/errors.js';
+import { EraftError, type ErrorCode, errorMessage, type Outcome } from '../../base/errors.js';
 import type { ResponseHeaders } from '../backends/backend.js';
 
 /**
@@ -138,7 +138,7 @@ export function errorResponse(error: unknown, isIdempotent = false): HttpRespons
  * server.
  */
 function internalErrorResponse(error: unknown): HttpResponse {
-  const message = error instanceof Error ? error.message : String(error);
+  const message = errorMessage(error);
   return jsonResponse(500, { code: 'ERAFT_FAILED', message, outcome: 'unknown', retryable: false });
 }
 

@@ -43,9 +43,9 @@ export async function watch(exchange: Exchange, context: HttpContext): Promise<H
   const keepAlive = (): void => {
     keepaliveTimer = clock.after(KEEPALIVE_INTERVAL_MS, keepAlive);
     if (!isWaitingForChanges) return;
-    // A node that knows no leader (id 0) may be partitioned, and one that is not ready may have been removed. End the
+    // A node that knows no leader may be partitioned, and one that is not ready may have been removed. End the
     // stream so that the client reconnects, possibly to another node.
-    if (node.leader.id === 0 || node.notReadyReason !== undefined) watchAbort.abort();
+    if (node.leader === undefined || node.notReadyReason !== undefined) watchAbort.abort();
     else response.write(':\n\n'); // an empty comment, as a keep-alive
   };
   let keepaliveTimer = clock.after(KEEPALIVE_INTERVAL_MS, keepAlive);

@@ -3,7 +3,7 @@
 import { EraftError, type NodeAddress } from '../../base/errors.js';
 import { Pool } from '../../base/pool.js';
 import type { Caller } from '../../kv/auth/access-control.js';
-import { encodeLeaderHint, NO_LEADER } from '../../kv/routing/leader-hints.js';
+import { encodeLeaderHint } from '../../kv/routing/leader-hints.js';
 import { META_GROUP } from '../../proto/frame.js';
 import type { BackendSocket, UpgradeRequest } from '../backends/backend.js';
 import type { ServerContext } from '../context.js';
@@ -21,7 +21,7 @@ export class ConnectionHub {
   /** Undefined until the node has recovered its data. */
   #service: ServedService | undefined;
   /** The encoded announcement of the current leader and all nodes' addresses. */
-  #leaderFrame: Uint8Array = encodeLeaderHint(NO_LEADER, /* endpoints */ '', META_GROUP);
+  #leaderFrame: Uint8Array = encodeLeaderHint(/* hint */ undefined, /* endpoints */ '', META_GROUP);
   #unsubscribe: (() => void) | undefined;
   #closing = false;
 
@@ -126,7 +126,7 @@ export class ConnectionHub {
     });
   }
 
-  #onLeaderChange(leader: NodeAddress, endpoints: string): void {
+  #onLeaderChange(leader: NodeAddress | undefined, endpoints: string): void {
     this.#leaderFrame = encodeLeaderHint(leader, endpoints, META_GROUP);
     for (const connection of this.#connections) connection.push(this.#leaderFrame);
   }

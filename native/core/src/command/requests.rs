@@ -105,8 +105,8 @@ pub struct ParsedChangeRequest<'a> {
     pub end: &'a [u8],
     /// A watch may first receive the existing keys in `[first, end)`, interleaved with the changes.
     /// The existing keys from this one on have not been sent yet, so their changes are omitted.
-    /// Empty if all have been sent.
-    pub next_unsent_key: &'a [u8],
+    /// `None` if all have been sent.
+    pub next_unsent_key: Option<&'a [u8]>,
     /// Bit n selects the changes of kind n, such as puts or deletes.
     pub kinds: u8,
     pub page_bytes: usize,
@@ -118,10 +118,8 @@ pub fn parse_changes(bytes: &[u8]) -> Result<ParsedChangeRequest<'_>, BatchError
     let table =
         verify_root::<fbs::ChangeRequest>(bytes, CLIENT_FRAME_BYTES_MAX, "not a ChangeRequest")?;
     let (first, end) = (bound(table.first())?, bound(table.end())?);
-    let next_unsent_key = bound(table.next_unsent_key())?;
-    if !next_unsent_key.is_empty()
-        && (next_unsent_key < first || (!end.is_empty() && next_unsent_key > end))
-    {
+    let next_unsent_key = Some(bound(table.next_unsent_key())?).filter(|key| !key.is_empty());
+    if next_unsent_key.is_some_and(|key| key < first || (!end.is_empty() && key > end)) {
         return malformed("the first unsent key is outside the watched range");
     }
     Ok(ParsedChangeRequest {

@@ -647,7 +647,7 @@ impl<'a> CommandResult {
 /// key_length_and_flags: bits 0 to 25: the key length in scans, and 0 in point reads.
 ///                       bits 26 to 28: the type: 0 string, 1 hash, 2 list, 3 set, 4 sorted set, 5 stream. A collection
 ///                                      has no value, except as the result of a scan's `query`.
-///                       bit 29: the remaining TTL in ms follows the value, as a u64. Only in the variant `present`.
+///                       bit 29: the log time at which the key expires follows the value, as a u64. Only in `present`.
 /// ```
 // struct EntryHeader, aligned to 8
 #[repr(transparent)]
@@ -829,7 +829,7 @@ impl<'a> EntryHeader {
 /// lockPut, lockTouch: only stored. Their expiry is a log time. A ChangePage has a put or touch in their place.
 ///
 /// kind_and_flags: bits 0 to 3: the kind. Bits 4 to 6: the value's type, as in EntryHeader.
-///                 Bit 7: the remaining TTL in ms follows the value, as a u64.
+///                 Bit 7: the log time at which the key expires follows the value, as a u64.
 /// cause: 0 a write, 1 expiry. Other values identify Redis commands.
 /// position: where the change log ended when the change was made, or when the initial scan read the value.
 /// ```
@@ -1715,6 +1715,8 @@ pub enum ReadResultOffset {}
 
 /// The result reflects every command up to `revision`. For each present entry, `data` holds its key (scans only) and
 /// then its value.
+///
+/// log_time: the shard's log time when the response was sent. A key's remaining TTL in ms is its expiry time minus this.
 pub struct ReadResult<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }
@@ -1731,6 +1733,7 @@ impl<'a> ReadResult<'a> {
   pub const VT_REVISION: ::flatbuffers::VOffsetT = 4;
   pub const VT_ENTRIES: ::flatbuffers::VOffsetT = 6;
   pub const VT_DATA: ::flatbuffers::VOffsetT = 8;
+  pub const VT_LOG_TIME: ::flatbuffers::VOffsetT = 10;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -1742,6 +1745,7 @@ impl<'a> ReadResult<'a> {
     args: &'args ReadResultArgs<'args>
   ) -> ::flatbuffers::WIPOffset<ReadResult<'bldr>> {
     let mut builder = ReadResultBuilder::new(_fbb);
+    builder.add_log_time(args.log_time);
     builder.add_revision(args.revision);
     if let Some(x) = args.data { builder.add_data(x); }
     if let Some(x) = args.entries { builder.add_entries(x); }
@@ -1770,6 +1774,13 @@ impl<'a> ReadResult<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ReadResult::VT_DATA, None)}
   }
+  #[inline]
+  pub fn log_time(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ReadResult::VT_LOG_TIME, Some(0)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for ReadResult<'_> {
@@ -1781,6 +1792,7 @@ impl ::flatbuffers::Verifiable for ReadResult<'_> {
      .visit_field::<u64>("revision", Self::VT_REVISION, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, EntryHeader>>>("entries", Self::VT_ENTRIES, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("data", Self::VT_DATA, false)?
+     .visit_field::<u64>("log_time", Self::VT_LOG_TIME, false)?
      .finish();
     Ok(())
   }
@@ -1789,6 +1801,7 @@ pub struct ReadResultArgs<'a> {
     pub revision: u64,
     pub entries: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, EntryHeader>>>,
     pub data: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub log_time: u64,
 }
 impl<'a> Default for ReadResultArgs<'a> {
   #[inline]
@@ -1797,6 +1810,7 @@ impl<'a> Default for ReadResultArgs<'a> {
       revision: 0,
       entries: None,
       data: None,
+      log_time: 0,
     }
   }
 }
@@ -1819,6 +1833,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ReadResultBuilder<'a, 'b, A> 
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ReadResult::VT_DATA, data);
   }
   #[inline]
+  pub fn add_log_time(&mut self, log_time: u64) {
+    self.fbb_.push_slot::<u64>(ReadResult::VT_LOG_TIME, log_time, 0);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ReadResultBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ReadResultBuilder {
@@ -1839,6 +1857,7 @@ impl ::core::fmt::Debug for ReadResult<'_> {
       ds.field("revision", &self.revision());
       ds.field("entries", &self.entries());
       ds.field("data", &self.data());
+      ds.field("log_time", &self.log_time());
       ds.finish()
   }
 }
@@ -2184,6 +2203,7 @@ pub enum ScanPageOffset {}
 
 /// more: the range has further keys. Continue after the last key, or before it in a reverse scan.
 /// snapshot_id: the scan's read snapshot, if it has one and `more` is true.
+/// log_time: as in ReadResult.
 pub struct ScanPage<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }
@@ -2202,6 +2222,7 @@ impl<'a> ScanPage<'a> {
   pub const VT_SNAPSHOT_ID: ::flatbuffers::VOffsetT = 8;
   pub const VT_ENTRIES: ::flatbuffers::VOffsetT = 10;
   pub const VT_DATA: ::flatbuffers::VOffsetT = 12;
+  pub const VT_LOG_TIME: ::flatbuffers::VOffsetT = 14;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -2213,6 +2234,7 @@ impl<'a> ScanPage<'a> {
     args: &'args ScanPageArgs<'args>
   ) -> ::flatbuffers::WIPOffset<ScanPage<'bldr>> {
     let mut builder = ScanPageBuilder::new(_fbb);
+    builder.add_log_time(args.log_time);
     builder.add_snapshot_id(args.snapshot_id);
     builder.add_revision(args.revision);
     if let Some(x) = args.data { builder.add_data(x); }
@@ -2257,6 +2279,13 @@ impl<'a> ScanPage<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ScanPage::VT_DATA, None)}
   }
+  #[inline]
+  pub fn log_time(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ScanPage::VT_LOG_TIME, Some(0)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for ScanPage<'_> {
@@ -2270,6 +2299,7 @@ impl ::flatbuffers::Verifiable for ScanPage<'_> {
      .visit_field::<u64>("snapshot_id", Self::VT_SNAPSHOT_ID, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, EntryHeader>>>("entries", Self::VT_ENTRIES, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("data", Self::VT_DATA, false)?
+     .visit_field::<u64>("log_time", Self::VT_LOG_TIME, false)?
      .finish();
     Ok(())
   }
@@ -2280,6 +2310,7 @@ pub struct ScanPageArgs<'a> {
     pub snapshot_id: u64,
     pub entries: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, EntryHeader>>>,
     pub data: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub log_time: u64,
 }
 impl<'a> Default for ScanPageArgs<'a> {
   #[inline]
@@ -2290,6 +2321,7 @@ impl<'a> Default for ScanPageArgs<'a> {
       snapshot_id: 0,
       entries: None,
       data: None,
+      log_time: 0,
     }
   }
 }
@@ -2320,6 +2352,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ScanPageBuilder<'a, 'b, A> {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ScanPage::VT_DATA, data);
   }
   #[inline]
+  pub fn add_log_time(&mut self, log_time: u64) {
+    self.fbb_.push_slot::<u64>(ScanPage::VT_LOG_TIME, log_time, 0);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ScanPageBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ScanPageBuilder {
@@ -2342,6 +2378,7 @@ impl ::core::fmt::Debug for ScanPage<'_> {
       ds.field("snapshot_id", &self.snapshot_id());
       ds.field("entries", &self.entries());
       ds.field("data", &self.data());
+      ds.field("log_time", &self.log_time());
       ds.finish()
   }
 }
@@ -2591,6 +2628,7 @@ pub enum ChangePageOffset {}
 /// position, next_unsent_key: the values to pass in the next request.
 /// last: the end of the change log on the responding replica.
 /// changes: a sequence of ChangeHeader, key and value. A split is always the last change of its page.
+/// log_time: as in ReadResult. Absent in a page that only reports that nothing has changed.
 pub struct ChangePage<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }
@@ -2608,6 +2646,7 @@ impl<'a> ChangePage<'a> {
   pub const VT_LAST: ::flatbuffers::VOffsetT = 6;
   pub const VT_NEXT_UNSENT_KEY: ::flatbuffers::VOffsetT = 8;
   pub const VT_CHANGES: ::flatbuffers::VOffsetT = 10;
+  pub const VT_LOG_TIME: ::flatbuffers::VOffsetT = 12;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -2619,6 +2658,7 @@ impl<'a> ChangePage<'a> {
     args: &'args ChangePageArgs<'args>
   ) -> ::flatbuffers::WIPOffset<ChangePage<'bldr>> {
     let mut builder = ChangePageBuilder::new(_fbb);
+    if let Some(x) = args.log_time { builder.add_log_time(x); }
     builder.add_last(args.last);
     builder.add_position(args.position);
     if let Some(x) = args.changes { builder.add_changes(x); }
@@ -2655,6 +2695,13 @@ impl<'a> ChangePage<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ChangePage::VT_CHANGES, None)}
   }
+  #[inline]
+  pub fn log_time(&self) -> Option<u64> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ChangePage::VT_LOG_TIME, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for ChangePage<'_> {
@@ -2667,6 +2714,7 @@ impl ::flatbuffers::Verifiable for ChangePage<'_> {
      .visit_field::<u64>("last", Self::VT_LAST, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("next_unsent_key", Self::VT_NEXT_UNSENT_KEY, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("changes", Self::VT_CHANGES, false)?
+     .visit_field::<u64>("log_time", Self::VT_LOG_TIME, false)?
      .finish();
     Ok(())
   }
@@ -2676,6 +2724,7 @@ pub struct ChangePageArgs<'a> {
     pub last: u64,
     pub next_unsent_key: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
     pub changes: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub log_time: Option<u64>,
 }
 impl<'a> Default for ChangePageArgs<'a> {
   #[inline]
@@ -2685,6 +2734,7 @@ impl<'a> Default for ChangePageArgs<'a> {
       last: 0,
       next_unsent_key: None,
       changes: None,
+      log_time: None,
     }
   }
 }
@@ -2711,6 +2761,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChangePageBuilder<'a, 'b, A> 
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangePage::VT_CHANGES, changes);
   }
   #[inline]
+  pub fn add_log_time(&mut self, log_time: u64) {
+    self.fbb_.push_slot_always::<u64>(ChangePage::VT_LOG_TIME, log_time);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ChangePageBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ChangePageBuilder {
@@ -2732,6 +2786,7 @@ impl ::core::fmt::Debug for ChangePage<'_> {
       ds.field("last", &self.last());
       ds.field("next_unsent_key", &self.next_unsent_key());
       ds.field("changes", &self.changes());
+      ds.field("log_time", &self.log_time());
       ds.finish()
   }
 }

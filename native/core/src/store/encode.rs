@@ -148,8 +148,8 @@ pub(super) fn write_result_batch(
 /// Writes a `ReadResult` of `count` entries, one after the other, into `out`.
 ///
 /// ```text
-/// 0    4      20          24       32       36    40     44 48
-/// root vtable vtable→   | revision entries→ data→ | zero n, entries … | n, data …
+/// 0    4      20          24       32       36    40         48   52 56
+/// root vtable vtable→   | revision entries→ data→ log_time | zero n, entries … | n, data …
 /// ```
 pub(super) struct ReadResultWriter<'o> {
     out: &'o mut Vec<u8>,
@@ -158,7 +158,7 @@ pub(super) struct ReadResultWriter<'o> {
     data_offset: usize,
 }
 
-const READ_ENTRIES_OFFSET: usize = 48;
+const READ_ENTRIES_OFFSET: usize = 56;
 
 /// An entry that is already in the `ReadResult`.
 #[derive(Clone, Copy)]
@@ -176,9 +176,10 @@ impl<'o> ReadResultWriter<'o> {
         const REVISION: usize = 24;
         const ENTRIES: usize = 32;
         const DATA: usize = 36;
-        const TABLE_END: usize = 40;
+        const LOG_TIME: usize = 40;
+        const TABLE_END: usize = 48;
         const ENTRY_COUNT: usize = READ_ENTRIES_OFFSET - LENGTH_BYTES;
-        let start = begin_message(out, &[REVISION, ENTRIES, DATA], TABLE_END);
+        let start = begin_message(out, &[REVISION, ENTRIES, DATA, LOG_TIME], TABLE_END);
         let data_offset = start + READ_ENTRIES_OFFSET + count * ENTRY_BYTES;
         put_u64(out, start + REVISION, revision);
         put_pointer(out, start, ENTRIES, ENTRY_COUNT);
@@ -275,7 +276,7 @@ pub(super) struct ScanPageHeader {
     pub(super) snapshot_id: Option<u64>,
 }
 
-const PAGE_ENTRIES_OFFSET: usize = 56;
+const PAGE_ENTRIES_OFFSET: usize = 64;
 
 impl ScanPageWriter {
     pub(super) fn count(&self) -> usize {
@@ -303,17 +304,19 @@ impl ScanPageWriter {
     /// Appends the `ScanPage`.
     ///
     /// ```text
-    /// 0    4      20          24       32       40       44    48   49   52 56
-    /// root vtable vtable→   | revision snapshot entries→ data→ more zero n, entries … | n, data …
+    /// 0    4      20          24       32       40       44    48       56   57   60 64
+    /// root vtable vtable→   | revision snapshot entries→ data→ log_time more zero n, entries … | n, data …
     /// ```
     pub(super) fn finish(&self, out: &mut Vec<u8>, header: ScanPageHeader) {
         const REVISION: usize = 24;
         const SNAPSHOT: usize = 32;
         const ENTRIES: usize = 40;
         const DATA: usize = 44;
-        const MORE: usize = 48;
-        const TABLE_END: usize = 52;
-        let start = begin_message(out, &[REVISION, MORE, SNAPSHOT, ENTRIES, DATA], TABLE_END);
+        const LOG_TIME: usize = 48;
+        const MORE: usize = 56;
+        const TABLE_END: usize = 60;
+        let fields = [REVISION, MORE, SNAPSHOT, ENTRIES, DATA, LOG_TIME];
+        let start = begin_message(out, &fields, TABLE_END);
         put_u64(out, start + REVISION, header.revision);
         put_u64(out, start + SNAPSHOT, header.snapshot_id.unwrap_or(0));
         put_pointer(out, start, ENTRIES, PAGE_ENTRIES_OFFSET - LENGTH_BYTES);

@@ -56,7 +56,7 @@ test('concurrent retries complete a cross-shard write once, whenever its node an
   await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: 'm' });
   const write = increment('a', 'z');
   for (const [i, delayMs] of [0, 1, 2, 3, 4, 6, 9, 20].entries()) {
-    const node = harness.sim.kvNode(1).service.leader.id;
+    const node = harness.sim.kvNode(1).service.leader?.id as number;
     start(harness, `${i}`, write, { node }).catch(() => undefined);
     await harness.runFor(delayMs);
     await harness.crash(node);

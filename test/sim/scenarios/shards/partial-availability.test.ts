@@ -83,7 +83,7 @@ test('without a meta group quorum, a node is ready while any shard has a leader,
   await harness.runFor(3_000);
   const { service } = harness.sim.kvNode(4);
   // The meta group has no leader (id 0), but node 4 can reach the leader of some shard.
-  assert.deepEqual([service.leader.id, service.canReachLeader], [0, true]);
+  assert.deepEqual([service.leader, service.canReachLeader], [undefined, true]);
   assert.deepEqual([service.isShardLeaderless('0'), service.isShardLeaderless('9')], [true, false]);
   // The error must mention the shard's id and the unreachable replica 1, and match its section in the .golden file.
   const isExpectedError = goldenError('read of a shard without a leader', 'ERAFT_READ_TIMEOUT', {

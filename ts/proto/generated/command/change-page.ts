@@ -8,6 +8,7 @@ import * as flatbuffers from 'flatbuffers';
  * position, next_unsent_key: the values to pass in the next request.
  * last: the end of the change log on the responding replica.
  * changes: a sequence of ChangeHeader, key and value. A split is always the last change of its page.
+ * log_time: as in ReadResult. Absent in a page that only reports that nothing has changed.
  */
 export class ChangePage {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -67,8 +68,13 @@ changesArray():Uint8Array|null {
   return offset ? new Uint8Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
 }
 
+logTime():bigint|null {
+  const offset = this.bb!.__offset(this.bb_pos, 12);
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : null;
+}
+
 static startChangePage(builder:flatbuffers.Builder) {
-  builder.startObject(4);
+  builder.startObject(5);
 }
 
 static addPosition(builder:flatbuffers.Builder, position:bigint) {
@@ -111,17 +117,23 @@ static startChangesVector(builder:flatbuffers.Builder, numElems:number) {
   builder.startVector(1, numElems, 1);
 }
 
+static addLogTime(builder:flatbuffers.Builder, logTime:bigint) {
+  builder.addFieldInt64(4, logTime, null);
+}
+
 static endChangePage(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createChangePage(builder:flatbuffers.Builder, position:bigint, last:bigint, nextUnsentKeyOffset:flatbuffers.Offset, changesOffset:flatbuffers.Offset):flatbuffers.Offset {
+static createChangePage(builder:flatbuffers.Builder, position:bigint, last:bigint, nextUnsentKeyOffset:flatbuffers.Offset, changesOffset:flatbuffers.Offset, logTime:bigint|null):flatbuffers.Offset {
   ChangePage.startChangePage(builder);
   ChangePage.addPosition(builder, position);
   ChangePage.addLast(builder, last);
   ChangePage.addNextUnsentKey(builder, nextUnsentKeyOffset);
   ChangePage.addChanges(builder, changesOffset);
+  if (logTime !== null)
+    ChangePage.addLogTime(builder, logTime);
   return ChangePage.endChangePage(builder);
 }
 }

@@ -64,9 +64,9 @@ levelSince(optionalEncoding?:any):string|Uint8Array|null {
   return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
 }
 
-parent():number|null {
+isInherited():boolean {
   const offset = this.bb!.__offset(this.bb_pos, 14);
-  return offset ? this.bb!.readUint32(this.bb_pos + offset) : null;
+  return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
 splitSize(obj?:SplitLimit):SplitLimit|null {
@@ -135,8 +135,8 @@ static addLevelSince(builder:flatbuffers.Builder, levelSinceOffset:flatbuffers.O
   builder.addFieldOffset(4, levelSinceOffset, 0);
 }
 
-static addParent(builder:flatbuffers.Builder, parent:number) {
-  builder.addFieldInt32(5, parent, null);
+static addIsInherited(builder:flatbuffers.Builder, isInherited:boolean) {
+  builder.addFieldInt8(5, +isInherited, +false);
 }
 
 static addSplitSize(builder:flatbuffers.Builder, splitSizeOffset:flatbuffers.Offset) {

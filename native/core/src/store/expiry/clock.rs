@@ -131,7 +131,7 @@ impl ExpiryClock {
 
     /// Converts an expiry to log time, as a safe JavaScript integer. Reads return this, because
     /// only the caller knows how far log time has advanced since the last record
-    /// (ts/proto/remaining-ttls.ts).
+    /// (ts/proto/response-log-time.ts).
     #[inline]
     pub fn to_log_time(self, expiry: Expiry) -> Option<u64> {
         Some(TIME_MAX.min(self.deadline(expiry)?.saturating_sub(self.downtime)))

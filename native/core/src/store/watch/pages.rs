@@ -47,15 +47,15 @@ pub(in crate::store) fn read_change_page(
         request: parsed,
         clock: snapshot.applied().clock(),
         position: parsed.position,
-        next_unsent_key: parsed.next_unsent_key.to_vec(),
+        next_unsent_key: parsed.next_unsent_key.map(<[u8]>::to_vec),
         changes: Vec::new(),
     };
     let mut reader = ChangeLogReader::open(snapshot, parsed.position, head.end)?;
     // `kinds` is a bit set of the wanted kinds of change, such as put and delete. If it is
     // empty, the caller only wants to learn where the change log ends.
     let is_caught_up = parsed.kinds != 0 && page.add_changes(&mut reader)?;
-    if is_caught_up && !parsed.next_unsent_key.is_empty() {
-        page.add_initial_keys(snapshot)?;
+    if is_caught_up && let Some(next_unsent_key) = parsed.next_unsent_key {
+        page.add_initial_keys(snapshot, next_unsent_key)?;
     }
     page.finish(head.end, out);
     Ok(())
@@ -65,7 +65,7 @@ struct ChangePageBuilder<'r> {
     request: ParsedChangeRequest<'r>,
     clock: ExpiryClock,
     position: u64,
-    next_unsent_key: Vec<u8>,
+    next_unsent_key: Option<Vec<u8>>,
     changes: Vec<u8>,
 }
 
@@ -116,12 +116,16 @@ impl ChangePageBuilder<'_> {
         is_wanted_kind
             && next_change.key >= request.first
             && is_below(request.end)
-            && is_below(request.next_unsent_key)
+            && request.next_unsent_key.is_none_or(is_below)
     }
 
-    fn add_initial_keys(&mut self, snapshot: &ReadSnapshot) -> Result<(), StoreError> {
+    fn add_initial_keys(
+        &mut self,
+        snapshot: &ReadSnapshot,
+        next_unsent_key: &[u8],
+    ) -> Result<(), StoreError> {
         let descriptor = snapshot.descriptor();
-        let (next_unsent_key, end) = (self.request.next_unsent_key, self.request.end);
+        let end = self.request.end;
         // Fail if the group no longer serves these keys. The watcher must then start over, as after
         // lost history.
         if descriptor.key_range.system || !descriptor.key_range.covers(next_unsent_key, end) {
@@ -133,7 +137,7 @@ impl ChangePageBuilder<'_> {
         while let Some((key, row)) = rows.next_row()? {
             let key = &key[PREFIX_BYTES..];
             if scanned_bytes >= SCAN_BYTES_MAX || self.is_full() {
-                self.next_unsent_key = key.to_vec();
+                self.next_unsent_key = Some(key.to_vec());
                 return Ok(());
             }
             scanned_bytes += CHANGE_HEADER_BYTES + key.len() + row.len();
@@ -146,7 +150,7 @@ impl ChangePageBuilder<'_> {
                 });
             }
         }
-        self.next_unsent_key.clear();
+        self.next_unsent_key = None;
         Ok(())
     }
 
@@ -163,14 +167,17 @@ impl ChangePageBuilder<'_> {
 
     fn finish(&self, log_end: u64, out: &mut Vec<u8>) {
         const FIXED_FIELDS_BYTES: usize = 128;
-        let capacity = self.changes.len() + self.next_unsent_key.len() + FIXED_FIELDS_BYTES;
+        let next_unsent_key = self.next_unsent_key.as_deref().unwrap_or_default();
+        let capacity = self.changes.len() + next_unsent_key.len() + FIXED_FIELDS_BYTES;
         let mut builder = FlatBufferBuilder::with_capacity(capacity);
         let fields = fbs::ChangePageArgs {
             position: self.position,
             // The position just after the newest change.
             last: log_end,
-            next_unsent_key: Some(builder.create_vector(&self.next_unsent_key)),
+            next_unsent_key: Some(builder.create_vector(next_unsent_key)),
             changes: Some(builder.create_vector(&self.changes)),
+            // The node sets it when it sends the page.
+            log_time: Some(0),
         };
         let page = fbs::ChangePage::create(&mut builder, &fields);
         builder.finish_minimal(page);

@@ -18,7 +18,7 @@ import * as flatbuffers from 'flatbuffers';
  * key_length_and_flags: bits 0 to 25: the key length in scans, and 0 in point reads.
  *                       bits 26 to 28: the type: 0 string, 1 hash, 2 list, 3 set, 4 sorted set, 5 stream. A collection
  *                                      has no value, except as the result of a scan's `query`.
- *                       bit 29: the remaining TTL in ms follows the value, as a u64. Only in the variant `present`.
+ *                       bit 29: the log time at which the key expires follows the value, as a u64. Only in `present`.
  * ```
  */
 export class EntryHeader {

@@ -10,6 +10,8 @@ import { EntryHeader } from './entry-header.js';
 /**
  * The result reflects every command up to `revision`. For each present entry, `data` holds its key (scans only) and
  * then its value.
+ *
+ * log_time: the shard's log time when the response was sent. A key's remaining TTL in ms is its expiry time minus this.
  */
 export class ReadResult {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -59,8 +61,13 @@ dataArray():Uint8Array|null {
   return offset ? new Uint8Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
 }
 
+logTime():bigint {
+  const offset = this.bb!.__offset(this.bb_pos, 10);
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
+}
+
 static startReadResult(builder:flatbuffers.Builder) {
-  builder.startObject(3);
+  builder.startObject(4);
 }
 
 static addRevision(builder:flatbuffers.Builder, revision:bigint) {
@@ -91,16 +98,21 @@ static startDataVector(builder:flatbuffers.Builder, numElems:number) {
   builder.startVector(1, numElems, 1);
 }
 
+static addLogTime(builder:flatbuffers.Builder, logTime:bigint) {
+  builder.addFieldInt64(3, logTime, BigInt('0'));
+}
+
 static endReadResult(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createReadResult(builder:flatbuffers.Builder, revision:bigint, entriesOffset:flatbuffers.Offset, dataOffset:flatbuffers.Offset):flatbuffers.Offset {
+static createReadResult(builder:flatbuffers.Builder, revision:bigint, entriesOffset:flatbuffers.Offset, dataOffset:flatbuffers.Offset, logTime:bigint):flatbuffers.Offset {
   ReadResult.startReadResult(builder);
   ReadResult.addRevision(builder, revision);
   ReadResult.addEntries(builder, entriesOffset);
   ReadResult.addData(builder, dataOffset);
+  ReadResult.addLogTime(builder, logTime);
   return ReadResult.endReadResult(builder);
 }
 }

@@ -10,6 +10,7 @@ import { EntryHeader } from './entry-header.js';
 /**
  * more: the range has further keys. Continue after the last key, or before it in a reverse scan.
  * snapshot_id: the scan's read snapshot, if it has one and `more` is true.
+ * log_time: as in ReadResult.
  */
 export class ScanPage {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -69,8 +70,13 @@ dataArray():Uint8Array|null {
   return offset ? new Uint8Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
 }
 
+logTime():bigint {
+  const offset = this.bb!.__offset(this.bb_pos, 14);
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
+}
+
 static startScanPage(builder:flatbuffers.Builder) {
-  builder.startObject(5);
+  builder.startObject(6);
 }
 
 static addRevision(builder:flatbuffers.Builder, revision:bigint) {
@@ -109,18 +115,23 @@ static startDataVector(builder:flatbuffers.Builder, numElems:number) {
   builder.startVector(1, numElems, 1);
 }
 
+static addLogTime(builder:flatbuffers.Builder, logTime:bigint) {
+  builder.addFieldInt64(5, logTime, BigInt('0'));
+}
+
 static endScanPage(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createScanPage(builder:flatbuffers.Builder, revision:bigint, more:boolean, snapshotId:bigint, entriesOffset:flatbuffers.Offset, dataOffset:flatbuffers.Offset):flatbuffers.Offset {
+static createScanPage(builder:flatbuffers.Builder, revision:bigint, more:boolean, snapshotId:bigint, entriesOffset:flatbuffers.Offset, dataOffset:flatbuffers.Offset, logTime:bigint):flatbuffers.Offset {
   ScanPage.startScanPage(builder);
   ScanPage.addRevision(builder, revision);
   ScanPage.addMore(builder, more);
   ScanPage.addSnapshotId(builder, snapshotId);
   ScanPage.addEntries(builder, entriesOffset);
   ScanPage.addData(builder, dataOffset);
+  ScanPage.addLogTime(builder, logTime);
   return ScanPage.endScanPage(builder);
 }
 }

@@ -1,0 +1,25 @@
+/** Keeps buffers for reuse, up to a total size. The garbage collector gets those that do not fit. */
+export class FreeList<T> {
+  readonly #bytesMax: number;
+  readonly #sizeOf: (buffer: T) => number;
+  readonly #buffers: T[] = [];
+  #bytes = 0;
+
+  constructor(bytesMax: number, sizeOf: (buffer: T) => number) {
+    this.#bytesMax = bytesMax;
+    this.#sizeOf = sizeOf;
+  }
+
+  take(): T | undefined {
+    const buffer = this.#buffers.pop();
+    if (buffer !== undefined) this.#bytes -= this.#sizeOf(buffer);
+    return buffer;
+  }
+
+  add(buffer: T): void {
+    const bytes = this.#bytes + this.#sizeOf(buffer);
+    if (bytes > this.#bytesMax) return;
+    this.#bytes = bytes;
+    this.#buffers.push(buffer);
+  }
+}

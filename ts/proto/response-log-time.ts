@@ -1,0 +1,18 @@
+// The `log_time` field of read results, scan pages and change pages, from which a client computes remaining TTLs. The
+// storage engine leaves it to the node, because the engine knows only the time of the last applied entry, which is
+// seconds old on an idle shard.
+
+import { FRAME, frameBody } from './frame.js';
+import { TableReader } from './table-reader.js';
+
+/** The field's slot for each kind of frame. */
+const SLOTS: Readonly<Record<number, number>> = { [FRAME.readReply]: 3, [FRAME.scanPage]: 5, [FRAME.changes]: 4 };
+
+export function setLogTime(frame: Uint8Array, logTime: number): void {
+  new TableReader(frameBody(frame)).setU64(SLOTS[frame[0] as number] as number, Math.ceil(logTime));
+}
+
+/** A key that is overdue but still visible, as in a snapshot, gets 1 ms, so that every TTL is valid in a write. */
+export function remainingTtlMs(expiresAt: number, logTime: number): number {
+  return Math.max(1, expiresAt - logTime);
+}
