@@ -66,6 +66,7 @@ const ERROR_MARGIN_MS = 250;
 export class Channel implements TransportEvents {
   readonly #transport: ClientTransport;
   readonly #handlers = new NumberMap<ResponseHandler>();
+  readonly #attemptTimeoutMs: number;
   #listeners: readonly ChannelListener[] = [];
   #lastRequestId = 0;
   #isUp = false;
@@ -74,7 +75,8 @@ export class Channel implements TransportEvents {
   #lastDownReason: EraftError | undefined;
 
   /** @param limits - Used until the transport connects and reports the node's limits. */
-  constructor(transport: ClientTransport, limits: TransportLimits) {
+  constructor(transport: ClientTransport, limits: TransportLimits, attemptTimeoutMs = HEADER_TIMEOUT_MS_MAX) {
+    this.#attemptTimeoutMs = attemptTimeoutMs;
     this.#transport = transport;
     this.#limits = limits;
   }
@@ -127,7 +129,8 @@ export class Channel implements TransportEvents {
     } while (this.#handlers.has(this.#lastRequestId));
     // Give the node a shorter timeout, so that it can report the cause while the caller is still waiting.
     const serverTimeoutMs = timeoutMs - Math.min(timeoutMs / 10, ERROR_MARGIN_MS);
-    const headerTimeoutMs = Math.max(1, Math.min(Math.ceil(serverTimeoutMs), HEADER_TIMEOUT_MS_MAX));
+    const timeoutMsMax = kind === FRAME.watch ? HEADER_TIMEOUT_MS_MAX : this.#attemptTimeoutMs;
+    const headerTimeoutMs = Math.max(1, Math.min(Math.ceil(serverTimeoutMs), timeoutMsMax));
     writeFrameHeader(frame, /* offset */ 0, kind, group, this.#lastRequestId, headerTimeoutMs);
     if (neighbor !== undefined) stampNeighbor(frame, neighbor);
     const requestId = this.#lastRequestId;

@@ -54,6 +54,13 @@ export interface KeyValueClientOptions {
   /** The timeout for calls that do not set their own. Default: 5,000. */
   readonly timeoutMs?: number | undefined;
   /**
+   * A request other than a long poll is sent again after this time, because it may have been forwarded to a leader that
+   * hangs. Default: it waits for as long as its call.
+   */
+  readonly attemptTimeoutMs?: number | undefined;
+  /** The most write batches that one session has in flight. Default: `LIMITS.sessionWindow`. */
+  readonly sessionBatchesMax?: number | undefined;
+  /**
    * True if the calls come from the application, which decides how much memory they may use. The queues then have no
    * default limits, and the default timeout restarts while a call's queue advances. A listener, whose calls come from
    * untrusted clients, must leave this false.
@@ -188,7 +195,7 @@ function createComponents(options: KeyValueClientOptions) {
   const secretRandom = options.random;
 
   // These limits apply until the node has reported its own.
-  const channel = new Channel(options.transport, { ...LOCAL_LIMITS, inflightBatchesMax: 1 });
+  const channel = new Channel(options.transport, { ...LOCAL_LIMITS, inflightBatchesMax: 1 }, options.attemptTimeoutMs);
   const turn = new Turn(clock);
   const pending = new PendingCalls(keepAliveClock, () => turn.scheduleEnd());
   const lifecycle = new ClientLifecycle(channel, pending, keepAliveClock);
@@ -203,7 +210,8 @@ function createComponents(options: KeyValueClientOptions) {
   const hasSeveralGroups = (): boolean => shardMap.onlyShard === undefined;
   const inflight = new InflightLimiter(framesMax, hasSeveralGroups);
   const dependencies = new DependencyQueue(channel, backlog, inflight.progress);
-  const writeDeps = { ...deps, backlog, inflight, dependencies };
+  const { sessionBatchesMax = LIMITS.sessionWindow } = options;
+  const writeDeps = { ...deps, sessionBatchesMax, backlog, inflight, dependencies };
   const createWritePipeline = (shard: Shard, lane: Lane) => new WritePipeline(writeDeps, shard, lane);
   const writePipelines = new PipelinePool(turn, createWritePipeline, () => channel.isUp && !inflight.isFull);
   const writes = new WriteRouter(writeDeps, writePipelines);

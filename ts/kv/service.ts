@@ -392,6 +392,11 @@ export class KvService implements MultiRaftService {
     return this.#leaders.canReachAnyLeader;
   }
 
+  /** True if this node is in contact with the leader, and so with the quorum, of a shard that holds client keys. */
+  get reachesQuorum(): boolean {
+    return !this.isStopped && this.#readiness.reachesShardLeader();
+  }
+
   /** The reason why this node cannot serve its users, for the readiness probe. Undefined if it can. */
   get notReadyReason(): string | undefined {
     return this.#readiness.check();

@@ -60,7 +60,7 @@ function defaultLimits(shares: MemoryShares, connectionsMax = 4_096) {
     idempotencyRetentionMs: 3_600_000,
     /** The size on disk of the cluster's table of `Idempotency-Key` results, of which one user can fill half. */
     idempotencyBytesMax: 512 * MiB,
-    /** The longest time that `close` waits for requests in flight. */
+    /** The longest time that `close` waits for requests in flight, except for running Redis commands. */
     drainMs: 5_000,
   };
 }

@@ -29,6 +29,8 @@ export interface NodeView {
   readonly endpoints: string;
   /** True if this node can reach the leader of any group. */
   readonly canReachLeader: boolean;
+  /** True if this node is in contact with the quorum of a shard that holds client keys. */
+  readonly reachesQuorum: boolean;
   /** Returns true if the store has several shards and the shard of `key` has no leader. */
   isShardLeaderless(key: Bytes): boolean;
   /** Returns a function that unsubscribes `listener`. */

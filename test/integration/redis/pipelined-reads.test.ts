@@ -44,11 +44,11 @@ redisTest('pipelined reads never go back in time, on one shard or on several', a
 test('on a split store, read-only scripts and transactions run one at a time', () => {
   const absent = {} as never;
   const commands = commandTable(absent, absent, absent, absent, () => []);
-  const dispatcher = new Dispatcher(commands, absent, /* shardCount */ () => 2);
+  const dispatcher = new Dispatcher(commands, /* shardCount */ () => 2);
   const parse = (line: string) => dispatcher.lookUp(line.split(' ').map((word) => Buffer.from(word)));
   const orderingOf = (name: string, ...queuedLines: string[]) => {
     const transaction = new RedisTransaction({} as never, () => undefined);
-    const session = { transaction, caller: { authorize: () => undefined } } as never;
+    const session = { transaction, store: {}, caller: { authorize: () => undefined } } as never;
     if (queuedLines.length > 0) transaction.open();
     for (const line of queuedLines) void dispatch(session, parse(line), /* ordering */ undefined);
     return dispatcher.orderingFor(session, parse(name), /* isBetweenWrites */ false);

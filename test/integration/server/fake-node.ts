@@ -98,6 +98,7 @@ export class FakeNode implements ServedNode, ServedService {
     return this.leader === undefined ? 'no leader' : undefined;
   }
 
+  readonly reachesQuorum = true;
   get canReachLeader(): boolean {
     return this.leader !== undefined;
   }

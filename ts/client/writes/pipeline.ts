@@ -23,7 +23,6 @@
 // those later writes in doubt.
 
 import { EraftError, type Outcome } from '../../base/errors.js';
-import { LIMITS } from '../../base/limits.js';
 import {
   type Command,
   encodeRegisterFrame,
@@ -56,6 +55,8 @@ const BACKOFF = { initialMs: 10, maxMs: 1_000 };
 export interface WriteDeps extends ClientDeps {
   readonly backlog: WriteBacklog;
   readonly inflight: InflightLimiter;
+  /** The most unacknowledged sequence numbers of a session. At most `LIMITS.sessionWindow`. */
+  readonly sessionBatchesMax: number;
   /** Takes the writes that a pipeline cannot apply. */
   readonly dependencies: DependencyQueue;
 }
@@ -132,8 +133,7 @@ export class WritePipeline extends Pipeline {
         this.#register();
         return;
       }
-      // A session may have at most `sessionWindow` unacknowledged sequence numbers.
-      if (mustWaitForRetired || this.#sessions.current.sequenceSpan > LIMITS.sessionWindow) return;
+      if (mustWaitForRetired || this.#sessions.current.sequenceSpan > this.#deps.sessionBatchesMax) return;
       if (this.#settleObsolete()) continue;
       // A log entry may contain only a few deleteRange commands, so send one such batch at a time. Later writes wait
       // behind it.

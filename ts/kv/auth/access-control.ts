@@ -15,7 +15,7 @@ import type { AclScope } from '../../proto/redis-request.js';
 import { NO_RIGHTS, type Whoami } from '../../proto/users.js';
 import type { NewEvent } from '../events/event.js';
 import type { AuditAction, AuditActor, AuditLog } from './audit.js';
-import { type FairShare, type Quota, WORK_PER_REQUEST } from './quota.js';
+import { type FairShare, type Quota, QuotaError, WORK_PER_REQUEST } from './quota.js';
 
 /**
  * The protocol over which a caller connected. `peer` is a joining node on the peer port. `ipc` is another local process
@@ -201,8 +201,7 @@ export class AccessControl {
 function checkConnectionLimits(identity: Identity, slots?: Pool): EraftError | undefined {
   const { name, quota, fairShare } = identity;
   if (slots !== undefined && fairShare !== undefined && !slots.admits(1, identity))
-    return new EraftError(
-      'ERAFT_OVERLOADED',
+    return new QuotaError(
       `${name} has its share of the ${slots.capacity} connections of this listener; the others are reserved for other users`,
     );
   return quota?.checkLimit('connections', 1);

@@ -21,6 +21,13 @@ const WORK_PER_MS = (256 * MiB) / 1000;
 /** A user may be ahead of that share by this much. */
 const WORK_BURST_MS = 200;
 
+/** The user has reached one of its own limits, whatever the load of the node. */
+export class QuotaError extends EraftError {
+  constructor(message: string) {
+    super('ERAFT_OVERLOADED', message);
+  }
+}
+
 /**
  * A user's rate limits and resource limits. Each rate is a token bucket that holds one second's worth of its limit. A
  * request of any size is admitted while the bucket is not empty. It may overdraw the bucket, so that even a request
@@ -57,10 +64,7 @@ export class Quota {
   checkLimit(resource: keyof UserLimits, additional: number): EraftError | undefined {
     const limit = this.#limits[resource];
     if (limit === undefined || this.#used[resource] + additional <= limit) return undefined;
-    return new EraftError(
-      'ERAFT_OVERLOADED',
-      `${this.#userName} has reached a quota on this node: ${resource} is limited to ${limit}`,
-    );
+    return new QuotaError(`${this.#userName} has reached a quota on this node: ${resource} is limited to ${limit}`);
   }
 
   charge(requests: number, bytes: number): void {

@@ -62,7 +62,7 @@ export class Readiness {
     if (roleProblem !== undefined) return roleProblem;
     if (cluster.isStopped) return 'this node is closed';
     if (this.#isDiskStalled()) return 'the disk of this node is not responding';
-    if (!this.#reachesShardLeader()) return 'this node cannot reach the leader of any shard';
+    if (!this.reachesShardLeader()) return 'this node cannot reach the leader of any shard';
     if (cluster.isCollectingTerms) return 'this node is waiting for its peers in order to repair its log';
     this.tick();
     if (this.#laggingGroup !== undefined)
@@ -79,7 +79,7 @@ export class Readiness {
       return;
     }
     if (this.#laggingGroup === undefined) return;
-    const reachesShardLeader = this.#reachesShardLeader();
+    const reachesShardLeader = this.reachesShardLeader();
     // The requests for a shard whose replica has no data yet are forwarded, so that replica need not catch up.
     const lagging = cluster.replicas.filter((replica) => {
       if (replica.appliedIndex === 0) return replica === cluster.metaReplica;
@@ -114,7 +114,7 @@ export class Readiness {
   }
 
   /** Returns whether this node can reach the leader of at least one shard that holds client keys. */
-  #reachesShardLeader(): boolean {
+  reachesShardLeader(): boolean {
     const { shardMap, metaReplica, links } = this.#deps.cluster;
     const isUnsplit = shardMap.find(metaReplica.groupId)?.system !== true;
     if (isUnsplit && links.canReach(nodeOf(metaReplica.leader))) return true;

@@ -242,7 +242,8 @@ export class Broker {
    * SMALLEST_KEY, which is always in the first shard.
    */
   #comparableRevision({ key, revision }: RawChange): number | undefined {
-    return this.#context.store.hasOneShard || equalBytes(key, SMALLEST_KEY) ? revision : undefined;
+    const { store, service } = this.#context;
+    return (store.hasOneShard && service.shardCount <= 1) || equalBytes(key, SMALLEST_KEY) ? revision : undefined;
   }
 
   /** Disconnects the feed's subscribers, which is how Redis clients learn that they may have missed messages. */

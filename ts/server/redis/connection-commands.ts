@@ -225,7 +225,7 @@ function time(now: number): Reply {
 
 export const CONNECTION_COMMANDS = {
   hello: { ordering: 'exclusive', run: hello },
-  auth: okCommand((session, args) => authenticate(session, args.slice(1))),
+  auth: { ordering: 'exclusive', ...okCommand((session, args) => authenticate(session, args.slice(1))) },
   quit: okCommand(({ connection }) => connection.end()),
   reset: { ordering: 'exclusive', run: reset },
   ping: { run: ping },

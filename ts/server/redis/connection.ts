@@ -16,6 +16,7 @@ import { limitTlsRecords } from '../../tls/record-limits.js';
 import type { OrderingClass } from './command.js';
 import type { RedisContext } from './context.js';
 import { type Dispatcher, dispatch, type ParsedCommand } from './dispatch.js';
+import { COMMAND_TIMEOUT_MS, isOutage } from './outage.js';
 import { errorReply, type Reply } from './replies.js';
 import { RequestReader } from './request-reader.js';
 import type { Session, SessionConnection } from './session.js';
@@ -37,8 +38,8 @@ const CONCURRENT_READS_MIN = 16;
 const UNFLUSHED_PAUSE_BYTES = 16 * MiB;
 /** A subscriber with more unflushed bytes than this is disconnected. */
 const SUBSCRIBER_BYTES_MAX = 32 * MiB;
-/** The time allowed for sending the last replies when the connection is closing. */
-const CLOSE_TIMEOUT_MS = 10_000;
+/** The time that a closing connection has to finish its commands, and to send their replies. */
+const CLOSE_TIMEOUT_MS = COMMAND_TIMEOUT_MS + 2_000;
 /**
  * The socket stays open this long after the last reply. Closing it while the client is still sending could discard that
  * reply.
@@ -130,6 +131,10 @@ export class RedisConnection implements SessionConnection {
     return this.#state === 'closed';
   }
 
+  get hasCommandsInFlight(): boolean {
+    return this.#inFlightCount > 0;
+  }
+
   get #isEnding(): boolean {
     return this.#state === 'ending' || this.#state === 'closed';
   }
@@ -151,6 +156,8 @@ export class RedisConnection implements SessionConnection {
       if (this.#onHangUp === undefined) this.#replySlots.push(slot);
       else this.#replySlots.splice(-1, 0, slot);
       this.#fillSlot(slot, message);
+      // One message can cause thousands of socket writes, so they take their time from the subscriber's slices.
+      this.#deps.timeSlicer.defer(this.#pump, this.session.caller?.fairShare);
     }
   }
 
@@ -226,14 +233,14 @@ export class RedisConnection implements SessionConnection {
     const isParsingPaused = this.#parseRequests();
     this.#startQueued();
     const needsAnotherSlice = (isParsingPaused || this.#queued.length > 0) && this.#deps.timeSlicer.isExhausted;
-    if (needsAnotherSlice) this.#deps.timeSlicer.defer(this.#pump);
+    if (needsAnotherSlice) this.#deps.timeSlicer.defer(this.#pump, this.session.caller?.fairShare);
     if (this.#state !== 'open' || this.#socket.readableEnded) this.#onHangUp?.();
     // A paused socket does not report that the client has left, which a blocking command must know.
     const readsAhead = this.#onHangUp !== undefined && this.#readerBytes < PIPELINE_BYTES_MAX;
     if (isParsingPaused && !readsAhead) this.#socket.pause();
     else this.#socket.resume();
     const shouldClose = this.#isEnding || (this.#state === 'draining' && this.#queued.length === 0);
-    if (!shouldClose || this.#replySlots.length > 0 || this.#unflushedBytes > 0 || this.isClosed) return;
+    if (!shouldClose || this.#replySlots.length > 0 || this.#socket.writableLength > 0 || this.isClosed) return;
     this.#state = 'ending';
     this.#destroyAfter(LINGER_MS);
     this.#socket.end(this.#protocolError ?? '', 'latin1');
@@ -335,14 +342,14 @@ export class RedisConnection implements SessionConnection {
       else if ('replies' in result) this.#awaitCombined(running, result);
       else this.#await(running, result);
     } catch (error) {
-      this.#complete(running, this.#errorToReply(error));
+      this.#fail(running, error);
     }
   }
 
   #await(running: RunningCommand, result: Promise<Reply>): void {
     result.then(
       (reply) => this.#complete(running, reply),
-      (error) => this.#complete(running, this.#errorToReply(error)),
+      (error) => this.#fail(running, error),
     );
   }
 
@@ -354,11 +361,27 @@ export class RedisConnection implements SessionConnection {
     }
     const all = [running];
     this.#combined = all;
-    void replies
-      .catch((error) => all.map(() => this.#errorToReply(error)))
-      .then((texts) => {
+    replies.then(
+      (texts) => {
         for (const [i, each] of all.entries()) this.#complete(each, texts[i] ?? '');
-      });
+      },
+      (error) => {
+        for (const each of all) this.#fail(each, error);
+      },
+    );
+  }
+
+  /** If the error has no reply (outage.ts), the connection closes after the replies of the earlier commands. */
+  #fail(running: RunningCommand, error: unknown): void {
+    const reply = this.#errorToReply(error);
+    if (reply === undefined) {
+      const position = this.#replySlots.indexOf(running);
+      if (position >= 0) this.#replySlots.length = position;
+      this.#protocolError = undefined;
+      this.session.sequence.close();
+      this.end();
+    }
+    this.#complete(running, reply ?? '');
   }
 
   #complete(running: RunningCommand, reply: Reply): void {
@@ -366,6 +389,7 @@ export class RedisConnection implements SessionConnection {
     if (reply[0] === '-') this.#deps.stats.errors++;
     this.#trackRequestBytes(-running.memoryBytes);
     this.#fillSlot(running, reply);
+    this.#schedulePump();
   }
 
   #fillSlot(slot: ReplySlot, reply: Reply): void {
@@ -373,7 +397,6 @@ export class RedisConnection implements SessionConnection {
     this.session.caller?.recordBytesSent(reply.length);
     this.#unflushedBytes += reply.length;
     this.trackMemory(reply.length);
-    this.#schedulePump();
   }
 
   #sendReadyReplies(): void {
@@ -399,10 +422,18 @@ export class RedisConnection implements SessionConnection {
     this.trackMemory(bytes);
   }
 
-  #errorToReply(error: unknown): Reply {
+  #errorToReply(error: unknown): Reply | undefined {
+    const { logger, stats } = this.#deps;
     const reply = errorReply(error);
-    if (reply === undefined) this.#deps.logger.error('internal error in a Redis command', { error });
-    // `UNCERTAIN` is eraft's error prefix for a command that may or may not have been applied.
-    return reply ?? '-UNCERTAIN internal error in eraft; see the log of this node\r\n';
+    if (reply !== undefined) return reply;
+    if (!isOutage(error)) logger.error('internal error in a Redis command', { error });
+    else if (!this.#isEnding) {
+      stats.dropped++;
+      logger.warn('closing the connection of a Redis client: its command cannot be completed', {
+        client: this.address,
+        error,
+      });
+    }
+    return undefined;
   }
 }

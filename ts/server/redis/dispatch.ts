@@ -42,15 +42,13 @@ export class Dispatcher {
   readonly #commands: ReadonlyMap<string, RedisCommand>;
   /** The commands that have subcommands, such as `client`. `#commands` has these under names such as `client|id`. */
   readonly #withSubcommands: ReadonlySet<string>;
-  readonly #store: RedisStore;
   readonly #shardCount: () => number;
   /** A pipeline often repeats one command, whose name then need not be decoded again. Never a subcommand. */
   #lastCommand: RedisCommand | undefined;
 
-  constructor(commands: readonly RedisCommand[], store: RedisStore, shardCount: () => number) {
+  constructor(commands: readonly RedisCommand[], shardCount: () => number) {
     this.#commands = new Map(commands.map((command) => [command.name, command]));
     this.#withSubcommands = new Set(commands.flatMap(({ name }) => name.split('|').slice(0, -1)));
-    this.#store = store;
     this.#shardCount = shardCount;
   }
 
@@ -80,7 +78,7 @@ export class Dispatcher {
    *   read it would stall the pipeline for two round trips.
    */
   orderingFor(
-    { transaction, database }: Session,
+    { transaction, database, store }: Session,
     parsed: ParsedCommand,
     isBetweenWrites: boolean,
   ): OrderingClass | undefined {
@@ -92,29 +90,31 @@ export class Dispatcher {
     if (command.ordering === 'exclusive' || transaction.isWatching || transaction.hasLocalCommands) return 'exclusive';
     // A script that uses a key not declared in KEYS may be retried, and later commands must not overtake the retry. To
     // avoid the cost, this applies only once such a retry has happened on this node.
-    if (command.mayRetry && this.#store.hasSeenUndeclaredKeys) return this.#shardClass(command, args, database);
+    if (command.mayRetry && store.hasSeenUndeclaredKeys) return this.#shardClass(store, command, args, database);
     // Concurrent reads through the log keep their order only if there is a single log.
     if (command.runAsWrite && isBetweenWrites && this.#shardCount() <= 1) return 'write';
     const readsKeysThroughLog = command.isReadOnly && command.keys !== undefined && command.ordering === 'write';
     if ((readsKeysThroughLog || transaction.isReadOnly) && this.#shardCount() > 1)
-      return this.#shardClass(command, args, database);
+      return this.#shardClass(store, command, args, database);
     // A PUBLISH must not overtake earlier writes, because its message may announce them. With a single shard, the log
     // guarantees that order, so PUBLISH can run concurrently with writes.
-    if (command.ordering === 'publish' && this.#store.hasOneShard) return 'write';
+    if (command.ordering === 'publish' && store.hasOneShard && this.#shardCount() <= 1) return 'write';
     return command.ordering;
   }
 
   /** Lets a command overlap only with others that use the same log. */
-  #shardClass(command: RedisCommand, args: Args, database: number): OrderingClass {
+  #shardClass(store: RedisStore, command: RedisCommand, args: Args, database: number): OrderingClass {
+    // A new client learns the shards from its first response.
+    if (store.hasOneShard && this.#shardCount() > 1) return 'exclusive';
     const keys = storedKeys(database, command.keys?.(args) ?? []).filter(isValidKey);
-    const [group, ...others] = keys.map((key) => this.#store.groupOf(key));
+    const [group, ...others] = keys.map((key) => store.groupOf(key));
     return group !== undefined && others.every((other) => other === group) ? group : 'exclusive';
   }
 }
 
 /**
- * Validates and executes a command, and audits it if required. The audited outcome is the reply's error code, `QUEUED`
- * or `ok`. A write that was combined with others returns their shared request.
+ * Validates and executes a command, and audits it if required. The audited outcome is the reply's error code, `QUEUED`,
+ * `ok` or `unknown`. A write that was combined with others returns their shared request.
  *
  * @throws RedisError, EraftError
  */
@@ -145,10 +145,16 @@ export function dispatch(
   if (combined !== undefined) return combined;
   if (command.isAudited !== true) return execute(session, command, args, ordering);
   const logOutcome = session.caller?.beginAudit({ action: `redis.${name.replace('|', '.')}` });
-  return catchToReply(() => execute(session, command, args, ordering)).then((reply) => {
-    logOutcome?.(errorOfReply(reply)?.code ?? (reply === QUEUED ? 'QUEUED' : 'ok'));
-    return reply;
-  });
+  return catchToReply(() => execute(session, command, args, ordering)).then(
+    (reply) => {
+      logOutcome?.(errorOfReply(reply)?.code ?? (reply === QUEUED ? 'QUEUED' : 'ok'));
+      return reply;
+    },
+    (error) => {
+      logOutcome?.('unknown');
+      throw error;
+    },
+  );
 }
 
 function execute(

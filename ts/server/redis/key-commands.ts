@@ -3,6 +3,7 @@
 // key in another database.
 //
 // Each `run` converts its keys to stored keys (see databases.ts), so what it sends to the log needs no SELECT.
+import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import { keyPermission } from '../../kv/auth/access-control.js';
 import { argAt, type Handler, type Handlers } from './command.js';
@@ -18,13 +19,12 @@ import {
   OK,
   type Reply,
   type ReplyOrPromise,
-  throwRedisError,
   toByteString,
 } from './replies.js';
 import { withReplyAccounting } from './reply-accounting.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
-import { isValidKey, type RedisStore } from './store.js';
+import { isValidKey } from './store.js';
 
 /** The limit on the key bytes that one DEL deletes atomically. */
 const DELETION_BYTES_MAX = 750_000;
@@ -101,12 +101,14 @@ function runThroughLog(session: Session, args: Args): Promise<Reply> {
   return session.runReplicated({ args: args.with(1, key), keys: [key] });
 }
 
-function set(store: RedisStore, session: Session, args: Args): ReplyOrPromise {
+function set(session: Session, args: Args): ReplyOrPromise {
   const key = firstKey(session, args);
   const value = argAt(args, 2);
   const isPlain = args.length === 3 && isValidKey(key) && value.length <= LIMITS.valueBytesMax;
   // A put would overtake an earlier request that the shard postpones.
-  return isPlain && session.sequence.isIdle ? store.put(key, value).then(() => OK) : runThroughLog(session, args);
+  return isPlain && session.sequence.isIdle
+    ? session.store.put(key, value).then(() => OK)
+    : runThroughLog(session, args);
 }
 
 /** Divides keys into chunks, each of which ends with the key that reaches DELETION_BYTES_MAX. */
@@ -133,7 +135,9 @@ async function del(session: Session, args: Args): Promise<Reply> {
     if (deletion.status === 'fulfilled') count += integerOfReply(deletion.value);
     else if (deletions.length === 1) throw deletion.reason;
     else
-      throwRedisError(`UNCERTAIN some of the keys may have been deleted before this error: ${deletion.reason.message}`);
+      throw new EraftError('ERAFT_OUTCOME_UNKNOWN', 'only some of the keys may have been deleted', {
+        cause: deletion.reason,
+      });
   }
   return integer(count);
 }
@@ -168,7 +172,7 @@ function transfer(sourceRight: 'read' | 'write', targetOf: TargetOf): Handler {
   };
 }
 
-export function keyCommands(store: RedisStore) {
+export function keyCommands() {
   return {
     get: { ordering: 'read', run: readOneKey(getReply), runAsWrite: runThroughLog },
     strlen: { ordering: 'read', run: readOneKey(strlenReply) },
@@ -176,7 +180,7 @@ export function keyCommands(store: RedisStore) {
     mget: { ordering: 'read', run: mget },
     exists: { ordering: 'read', run: exists },
     touch: { ordering: 'read', run: exists },
-    set: { run: (session, args) => set(store, session, args) },
+    set: { run: set },
     del: { run: del },
     unlink: { run: del },
     move: transfer('write', moveTarget),

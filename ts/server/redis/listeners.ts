@@ -8,6 +8,7 @@ const STATUS_TIMEOUT_MS = 500;
 
 export interface StatusSource {
   readonly nodeId: number;
+  readonly shardCount: number;
   clusterStatus(timeoutMs?: number): Promise<FullClusterStatus>;
 }
 
@@ -24,6 +25,12 @@ export interface RedisNode extends HostPort {
   /** True if the node has a known leader. */
   readonly hasLeader: boolean;
   readonly hasSubscribers: boolean;
+}
+
+/** Returns the ids of the nodes that do not respond in time, or have failed. */
+export async function discoverLostNodes(service: StatusSource): Promise<number[]> {
+  const { nodes } = await service.clusterStatus(STATUS_TIMEOUT_MS);
+  return nodes.filter(({ reachable, role }) => !reachable || role === 'failed').map(({ id }) => id);
 }
 
 /** Returns the nodes that have a Redis listener and respond in time, including this one. */

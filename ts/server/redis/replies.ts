@@ -3,6 +3,7 @@
 import { toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { errorOfReply, RedisError, throwRedisError } from '../../client/redis/result.js';
+import { isOutage } from './outage.js';
 
 /** A RESP-encoded reply. */
 export type Reply = string;
@@ -53,8 +54,12 @@ export function parseInteger(arg: Buffer | undefined): number {
     : throwRedisError('ERR value is not an integer or out of range');
 }
 
-/** Encodes a RedisError or EraftError as a reply. Returns undefined for any other exception, which indicates a bug. */
+/**
+ * Encodes a RedisError or EraftError as a reply. Returns undefined if the connection must close instead: for an outage,
+ * and for any other exception, which indicates a bug.
+ */
 export function errorReply(error: unknown): Reply | undefined {
+  if (isOutage(error)) return undefined;
   const errorLine = (text: string): Reply => `-${text.replaceAll(/[\r\n]/g, ' ')}\r\n`;
   if (error instanceof RedisError) return errorLine(error.message);
   if (!EraftError.is(error)) return undefined;
@@ -62,14 +67,12 @@ export function errorReply(error: unknown): Reply | undefined {
   return errorLine(`${errorPrefix(error)} ${toByteString(Buffer.from(error.message))} (${error.code})`);
 }
 
-function errorPrefix({ code, outcome, retryable }: EraftError): string {
-  // The write may or may not have been applied.
-  if (outcome === 'unknown') return 'UNCERTAIN';
+function errorPrefix({ code, retryable }: EraftError): string {
   if (code === 'ERAFT_FORBIDDEN') return 'NOPERM';
   return retryable ? 'TRYAGAIN' : 'ERR';
 }
 
-/** Calls `run`. If it throws a RedisError or EraftError, returns that as an error reply. Other exceptions propagate. */
+/** Calls `run`. If it throws an error that has a reply, returns that reply. Other exceptions propagate. */
 export async function catchToReply(run: () => ReplyOrPromise): Promise<Reply> {
   try {
     return await run();

@@ -3,7 +3,7 @@
 // data.
 import type { Broker } from './broker.js';
 import type { Handler, Handlers } from './command.js';
-import { discoverRedisNodes, type RedisNode, type StatusSource } from './listeners.js';
+import { discoverLostNodes, discoverRedisNodes, type RedisNode, type StatusSource } from './listeners.js';
 import { array, bulk, map, type Reply, throwRedisError } from './replies.js';
 
 /** Clients may ask for any master name. A change of the master is announced for at most this many names. */
@@ -43,12 +43,18 @@ export class Sentinel {
   /**
    * Returns the master and the other nodes, as Sentinel reports them under the master name `name`.
    *
-   * @throws RedisError if no leader is known. This node may be partitioned, and the error makes the client try another
-   *   node.
+   * While no leader is known, the last master stays if it responds, and otherwise this node takes its place. Commands
+   * wait there for a leader, or until the node finds itself isolated and closes its connections (outage.ts).
+   *
+   * @throws RedisError if this node is shutting down, and knows no other.
    */
   async topology(name = this.#masterName): Promise<Topology> {
     const nodes = await discoverRedisNodes(this.#service);
-    const master = chooseMaster(nodes) ?? throwRedisError('TRYAGAIN this node has no known leader');
+    const master =
+      chooseMaster(nodes) ??
+      nodes.find(({ nodeId }) => nodeId === this.#reportedMasters.get(name)?.nodeId) ??
+      nodes.find(({ isSelf }) => isSelf) ??
+      throwRedisError('TRYAGAIN this node is shutting down');
     const hasRoom = this.#reportedMasters.has(name) || this.#reportedMasters.size < MASTER_NAMES_MAX;
     if (hasRoom && this.#reportedMasters.get(name) === undefined) this.#reportedMasters.set(name, master);
     // Clients try the sentinels in order, and the master is the one that they must be able to do without.
@@ -56,12 +62,17 @@ export class Sentinel {
     return { name, master, others };
   }
 
-  /** Tells this node's subscribers about the new master, if there is one. */
+  /**
+   * Tells this node's subscribers about the new master, if the previous one is lost. Clients react by dropping their
+   * connections, with any pops in flight. A previous master that responds keeps serving them, or closes them in order.
+   */
   async onLeaderChange(): Promise<void> {
-    const master = chooseMaster(await discoverRedisNodes(this.#service));
+    const [nodes, lost] = await Promise.all([discoverRedisNodes(this.#service), discoverLostNodes(this.#service)]);
+    const master = chooseMaster(nodes);
     if (master === undefined) return;
     for (const [name, previous] of this.#reportedMasters) {
       this.#reportedMasters.set(name, master);
+      if (!lost.some((id) => previous === undefined || id === previous.nodeId)) continue;
       const { host, port } = previous ?? master;
       // This event makes ioredis reconnect, so it is sent only for a change.
       if (master.nodeId !== previous?.nodeId)

@@ -9,6 +9,7 @@ import type { AddressInfo, Server, ServerOpts, Socket } from 'node:net';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { Pool } from '../../base/pool.js';
+import type { KeyValueClientOptions } from '../../client/key-value-client.js';
 import { type FrameService, LocalTransport } from '../../client/local-transport.js';
 import type { AccessControl } from '../../kv/auth/access-control.js';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
@@ -27,6 +28,7 @@ import { Dispatcher } from './dispatch.js';
 import { keyCommands } from './key-commands.js';
 import { keyspaceCommands } from './keyspace-commands.js';
 import type { RedisStatusFields, StatusSource } from './listeners.js';
+import { IsolationMonitor } from './outage.js';
 import { pubsubCommands } from './pubsub.js';
 import { REPLY_BYTES_MAX } from './reply-accounting.js';
 import { ScriptQueues } from './script-queue.js';
@@ -36,6 +38,7 @@ import { Session, type SessionConnection } from './session.js';
 import { RedisStats } from './stats.js';
 import { RedisStore } from './store.js';
 import { TimeSlicer } from './time-slicer.js';
+import { UserStores } from './user-stores.js';
 
 const TCP_KEEP_ALIVE_MS = 60_000;
 /**
@@ -58,7 +61,7 @@ export interface RedisAddresses {
 /** The part of the node's key-value service that the Redis server uses. */
 interface RedisService extends FrameService, StatusSource {
   readonly access: AccessControl;
-  readonly shardCount: number;
+  readonly reachesQuorum: boolean;
   /** `address` is where the node serves WebSocket and HTTP clients. */
   status(): { readonly address?: string | undefined };
   /** The Unix time on which the nodes agree, or undefined if it is not known yet. */
@@ -80,16 +83,26 @@ interface RedisServerOptions extends Pick<RedisContext, 'logger' | 'clock' | 'ra
   readonly tls: TlsContext | undefined;
 }
 
+/** The parts of a server that need a node. */
+interface Attachment {
+  readonly service: RedisService;
+  readonly store: RedisStore;
+  readonly stores: UserStores;
+  readonly isolation: IsolationMonitor;
+  connect(socket: Socket): RedisConnection;
+}
+
 export class RedisServer {
   readonly stats = new RedisStats();
   readonly memory: Pool;
   readonly #addresses: RedisAddresses;
   readonly #options: RedisServerOptions;
-  readonly #connections = new Set<RedisConnection>();
+  /** Each promise resolves when the socket has closed. */
+  readonly #connections = new Map<RedisConnection, Promise<unknown>>();
   readonly #server: Server;
   #port = 0;
   #tlsAcceptor: TlsAcceptor | undefined;
-  #attached: { service: RedisService; store: RedisStore; connect(socket: Socket): RedisConnection } | undefined;
+  #attached: Attachment | undefined;
   #unsubscribeLeaderChange: (() => void) | undefined;
 
   constructor(addresses: RedisAddresses, options: RedisServerOptions) {
@@ -109,7 +122,7 @@ export class RedisServer {
   }
 
   /**
-   * Binds the port. Clients get a LOADING error until `attach` is called. @throws The system error if binding fails.
+   * Binds the port. Connections are closed until `attach` is called. @throws The system error if binding fails.
    */
   async listen(): Promise<void> {
     await once(this.#server.listen({ ...this.#addresses.listen, exclusive: true }), 'listening');
@@ -137,23 +150,38 @@ export class RedisServer {
     const { listen, advertise, masterName = 'mymaster' } = this.#addresses;
     const { limits, logger, clock, keepAliveClock, random, unixMs } = this.#options;
     const { stats, memory } = this;
-    const transport = LocalTransport.shared(service);
-    const store = new RedisStore({ transport, clock, keepAliveClock, random }, () => service.unixMs());
+    const openStore = (options?: Partial<KeyValueClientOptions>): RedisStore =>
+      new RedisStore({ ...options, transport: LocalTransport.shared(service), clock, keepAliveClock, random }, () =>
+        service.unixMs(),
+      );
+    const store = openStore();
+    const stores = new UserStores(openStore, memory.capacity, () => sessions().map((session) => session.store));
     const context = { ...this.#options, service, store, stats, timeSlicer: new TimeSlicer(clock) };
     const broker = new Broker(context);
     const sentinel = new Sentinel(service, broker, masterName);
     const sessions = (): Session[] =>
-      [...this.#connections].filter(({ isClosed }) => !isClosed).map(({ session }) => session);
+      [...this.#connections.keys()].filter(({ isClosed }) => !isClosed).map(({ session }) => session);
     const now = (): number => service.unixMs() ?? unixMs();
     const commands = commandTable(context, now, broker, sentinel, sessions);
-    const dispatcher = new Dispatcher(commands, store, () => service.shardCount);
+    const dispatcher = new Dispatcher(commands, () => service.shardCount);
     const scriptQueues = new ScriptQueues(clock);
     const slots = new Pool(limits.redisConnectionsMax);
     const authenticator = new Authenticator(service.access, slots, clock, limits.handshakeMs);
     const openSession = (connection: SessionConnection): Session =>
-      new Session(++stats.opened, connection, { store, broker, scriptQueues, authenticator });
+      new Session(++stats.opened, connection, { stores, broker, scriptQueues, authenticator });
     const connectionDeps = { ...context, dispatcher, openSession, memory };
-    this.#attached = { service, store, connect: (socket) => new RedisConnection(socket, connectionDeps) };
+    const isolation = new IsolationMonitor(
+      clock,
+      () => service.reachesQuorum,
+      () => this.#onIsolated(),
+    );
+    this.#attached = {
+      service,
+      store,
+      stores,
+      isolation,
+      connect: (socket) => new RedisConnection(socket, connectionDeps),
+    };
     const advertisedHostPort = isWildcard(listen.host) ? tryParseHostPort(service.status().address ?? '') : null;
     const redisAddress = advertise ?? formatHostPort((advertisedHostPort ?? listen).host, this.#port);
     // Other nodes learn these fields from this node's status.
@@ -168,34 +196,56 @@ export class RedisServer {
     });
   }
 
-  /** Stops listening, and waits at most `drainMs` for commands in flight. */
+  #onIsolated(): void {
+    this.#options.logger.warn('closing all Redis connections until this node reaches a quorum again; run eraft status');
+    this.stats.dropped += this.#connections.size;
+    // The commands in flight fail at once, and the replies before them are still sent.
+    for (const connection of this.#connections.keys()) connection.end();
+    void this.#attached?.stores.closeAll();
+  }
+
+  /** Stops listening, and closes the connections. Running commands may outlast `drainMs`, or a pop would be lost. */
   async close(): Promise<void> {
     this.#unsubscribeLeaderChange?.();
     this.#tlsAcceptor?.close();
     this.#attached?.service.setExtraStatusFields('redis', () => ({}));
     const closed = once(this.#server.close(), 'close');
-    for (const connection of this.#connections) connection.end();
     const drainTimer = this.#options.clock.after(this.#options.limits.drainMs, () => {
-      for (const connection of this.#connections) connection.destroy();
+      for (const connection of this.#connections.keys()) if (!connection.hasCommandsInFlight) connection.destroy();
     });
+    await this.#endConnections();
     await closed;
     drainTimer.cancel();
-    // All connections are closed, so the internal client need not wait for its pending calls.
+    this.#attached?.isolation.stop();
+    await this.#attached?.stores.closeAll();
     await this.#attached?.store.close({ timeoutMs: 1 });
+  }
+
+  /** Subscribers come last, because a client that loses its Sentinel subscription may abandon its commands in flight. */
+  async #endConnections(): Promise<void> {
+    const first = [...this.#connections].filter(([{ session }]) => session.subscriptions === 0);
+    for (const [connection] of first) connection.end();
+    await Promise.all(first.map(([, closed]) => closed));
+    for (const connection of this.#connections.keys()) connection.end();
   }
 
   #accept(socket: Socket): void {
     socket.on('error', () => undefined); // 'close' follows and cleans up
-    if (this.#attached === undefined || this.#connections.size >= this.#options.limits.redisConnectionsMax) {
-      const reason =
-        this.#attached === undefined ? 'LOADING eraft is recovering its data' : 'ERR max number of clients reached';
+    // Without a reply, the client tries another node (outage.ts).
+    if (this.#attached === undefined || this.#attached.isolation.isIsolated) {
+      this.stats.dropped++;
+      socket.destroy();
+      return;
+    }
+    if (this.#connections.size >= this.#options.limits.redisConnectionsMax) {
       this.stats.dropped++;
       limitTlsRecords(socket, this.#options.clock, /* isAuthenticated */ () => false);
-      socket.end(`-${reason}\r\n`, () => socket.destroy());
+      socket.end('-ERR max number of clients reached\r\n', () => socket.destroy());
       return;
     }
     const connection = this.#attached.connect(socket);
-    this.stats.connections = this.#connections.add(connection).size;
+    const closed = new Promise((resolve) => socket.once('close', resolve));
+    this.stats.connections = this.#connections.set(connection, closed).size;
     socket.on('close', () => {
       this.#connections.delete(connection);
       this.stats.connections--;
@@ -213,7 +263,7 @@ export function commandTable(
 ): RedisCommand[] {
   const { store, timeSlicer, clock } = context;
   return defineCommands({
-    ...keyCommands(store),
+    ...keyCommands(),
     ...blockingCommands((key, signal) => store.watchKey(key, signal), clock),
     ...keyspaceCommands(context),
     ...TRANSACTION_COMMANDS,

@@ -15,6 +15,7 @@ import type { Reply } from './replies.js';
 import type { PausableConnection, ScriptQueues } from './script-queue.js';
 import { encodedBytes, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
 import { RedisTransaction } from './transaction.js';
+import type { UserStores } from './user-stores.js';
 import { WriteCombiner } from './write-combiner.js';
 
 /** The operations on a connection that commands may use. */
@@ -32,7 +33,7 @@ export interface SessionConnection extends PausableConnection, SubscriberConnect
 }
 
 interface SessionDeps {
-  readonly store: RedisStore;
+  readonly stores: UserStores;
   readonly broker: Broker;
   readonly scriptQueues: ScriptQueues;
   readonly authenticator: Authenticator;
@@ -43,10 +44,12 @@ export class Session implements Subscriber {
   readonly connection: SessionConnection;
   readonly id: number;
   readonly transaction: RedisTransaction;
+  /** The client of the session's user. It changes only while no command is in flight. */
+  store: RedisStore;
   /** Keeps the requests to the state machine in order. */
-  readonly sequence: RequestSequence;
+  sequence: RequestSequence;
   readonly combiner: WriteCombiner;
-  readonly reads: PipelinedReads;
+  reads: PipelinedReads;
   /** The channel names and patterns to which the client has subscribed. */
   readonly subscribed = { channel: new KeyedMap<string, true>(), pattern: new KeyedMap<string, true>() };
   readonly clientInfo = { name: '', 'lib-name': '', 'lib-ver': '' };
@@ -70,14 +73,17 @@ export class Session implements Subscriber {
   replicatingBytes = 0;
 
   constructor(id: number, connection: SessionConnection, deps: SessionDeps) {
-    const { store } = deps;
+    const store = deps.stores.of(/* caller */ undefined);
+    this.store = store;
     this.id = id;
     this.connection = connection;
     this.#deps = deps;
-    this.transaction = new RedisTransaction(store, (bytes) => connection.trackMemory(bytes));
+    this.transaction = new RedisTransaction({ run: (request) => this.runInStateMachine(request) }, (bytes) =>
+      connection.trackMemory(bytes),
+    );
     this.sequence = store.createSequence();
     this.combiner = new WriteCombiner(
-      (key) => store.groupOf(key),
+      (key) => this.store.groupOf(key),
       (commands, keys) => this.#run({ commands, keys, resp3: this.resp3 }, (result) => result.replies()),
     );
     this.reads = new PipelinedReads(store, connection);
@@ -145,9 +151,17 @@ export class Session implements Subscriber {
       if (this.transaction.isWatching) this.transaction.invalidateWatch();
     }
     this.caller = caller;
+    this.#useStore(this.#deps.stores.of(caller));
     // Subscriptions count against the user's quota of watches. Those are unrelated to the Redis WATCH command.
     caller.setWatchCount(this.subscriptions);
     return undefined;
+  }
+
+  #useStore(store: RedisStore): void {
+    if (store === this.store) return;
+    this.store = store;
+    this.sequence = store.createSequence();
+    this.reads = new PipelinedReads(store, this.connection);
   }
 
   /**
@@ -165,7 +179,7 @@ export class Session implements Subscriber {
   }
 
   createWithdrawal(): Withdrawal {
-    return this.#deps.store.createWithdrawal();
+    return this.store.createWithdrawal();
   }
 
   runInStateMachine(request: RedisRequest): Promise<RedisResult> {
@@ -184,7 +198,7 @@ export class Session implements Subscriber {
     const onWork = (work: number): void => caller?.chargeWork(work);
     this.#trackReplicatingBytes(bytes);
     const sequenced = { commands, keys, resp3, watched, ifUnchanged, aclScope, observer, sequence, schedule, onWork };
-    return this.#deps.store.run(sequenced).then(
+    return this.store.run(sequenced).then(
       (result) => {
         this.#trackReplicatingBytes(-bytes);
         if (result.hasFlushed) {

@@ -1,6 +1,6 @@
 // The Redis server's access to the store: eraft's own client API, plus Redis commands that go through the Raft log and
 // are interpreted by the state machine (native/core/src/store/apply/redis.rs).
-import { KeyValueClient, type KeyValueClientOptions } from '../../client/key-value-client.js';
+import { CALL_DEFAULTS, KeyValueClient, type KeyValueClientOptions } from '../../client/key-value-client.js';
 import { resolveRange } from '../../client/range.js';
 import type { RedisRequest } from '../../client/redis/request.js';
 import type { RedisResult } from '../../client/redis/result.js';
@@ -8,6 +8,7 @@ import type { RequestSequence } from '../../client/redis/sequence.js';
 import type { Withdrawal } from '../../client/redis/withdrawal.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { type ChangeFeedConsumer, RedisChangeFeed } from './change-feed.js';
+import { COMMAND_TIMEOUT_MS } from './outage.js';
 import type { WatchKey } from './wait-queues.js';
 
 export { encodedBytes, isValidKey } from '../../client/redis/request.js';
@@ -19,7 +20,7 @@ export class RedisStore extends KeyValueClient {
   readonly #clusterUnixMs: () => number | undefined;
 
   constructor(options: KeyValueClientOptions, clusterUnixMs: () => number | undefined) {
-    super(options);
+    super({ timeoutMs: COMMAND_TIMEOUT_MS, attemptTimeoutMs: CALL_DEFAULTS.timeoutMs, ...options });
     this.#clusterUnixMs = clusterUnixMs;
   }
 

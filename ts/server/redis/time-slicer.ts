@@ -5,11 +5,13 @@ const SLICE_MS = 4;
 
 /**
  * Limits the time that the Redis server uses in each event-loop turn, so that it cannot delay Raft heartbeats. Any work
- * that a client can make arbitrarily large must go through this class.
+ * that a client can make arbitrarily large must go through this class. Users take turns, so a user gains no time by
+ * opening more connections. Work without a `user` is that of the administrators and of the listener itself.
  */
 export class TimeSlicer {
   readonly #clock: Clock;
-  readonly #deferred = new Set<() => void>();
+  /** The user whose turn is next comes first. No set is empty. */
+  readonly #deferred = new Map<FairShare | undefined, Set<() => void>>();
   /** The end of the current time slice, or undefined if none has started. */
   #sliceEnd: number | undefined;
   #isTurnEndScheduled = false;
@@ -26,9 +28,9 @@ export class TimeSlicer {
     return now > this.#sliceEnd;
   }
 
-  /** Runs `work` once in a later time slice, in FIFO order. */
-  defer(work: () => void): void {
-    this.#deferred.add(work);
+  /** Runs `work` once in a later time slice, after the user's earlier work. */
+  defer(work: () => void, user?: FairShare): void {
+    this.#deferred.set(user, (this.#deferred.get(user) ?? new Set<() => void>()).add(work));
     this.#scheduleTurnEnd();
   }
 
@@ -37,14 +39,19 @@ export class TimeSlicer {
     return this.isExhausted ? new Promise((resolve) => this.defer(resolve)) : Promise.resolve();
   }
 
+  /** Calls `step` within a time slice. It must report a failure through its promise. */
+  run<T>(step: () => Promise<T>, user: FairShare | undefined): Promise<T> {
+    return this.isExhausted ? new Promise((resolve) => this.defer(() => resolve(step()), user)) : step();
+  }
+
   /** Visits all items, using as many time slices as necessary. `visit` must not throw. */
-  forEach<T>(items: IterableIterator<T>, visit: (item: T) => void): Promise<void> {
+  forEach<T>(items: IterableIterator<T>, visit: (item: T) => void, user?: FairShare): Promise<void> {
     return new Promise((resolve) => {
       let next = items.next();
       const work = (): void => {
         for (; !next.done && !this.isExhausted; next = items.next()) visit(next.value);
         if (next.done) resolve();
-        else this.defer(work);
+        else this.defer(work, user);
       };
       work();
     });
@@ -56,9 +63,12 @@ export class TimeSlicer {
     // `#sliceEnd` is reset twice: first to give the deferred work a fresh slice, and then to give the next turn one.
     this.#clock.endOfTurn(() => {
       this.#sliceEnd = undefined;
-      for (const work of this.#deferred) {
+      for (const [user, queue] of this.#deferred) {
         if (this.isExhausted) break;
-        this.#deferred.delete(work);
+        const work = queue.values().next().value as () => void;
+        queue.delete(work);
+        this.#deferred.delete(user);
+        if (queue.size > 0) this.#deferred.set(user, queue);
         work();
       }
       this.#sliceEnd = undefined;

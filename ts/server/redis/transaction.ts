@@ -49,7 +49,7 @@ interface Executor {
 }
 
 export class RedisTransaction {
-  readonly #store: RedisStore;
+  readonly #store: Pick<RedisStore, 'run'>;
   readonly #onMemoryChange: (bytes: number) => void;
   /** Maps each watched key to its version stamp. */
   readonly #watched = new KeyedMap<string, string>();
@@ -64,7 +64,7 @@ export class RedisTransaction {
   #hasRejectedCommand = false;
   #isWatchInvalid = false;
 
-  constructor(store: RedisStore, onMemoryChange: (bytes: number) => void) {
+  constructor(store: Pick<RedisStore, 'run'>, onMemoryChange: (bytes: number) => void) {
     this.#store = store;
     this.#onMemoryChange = onMemoryChange;
   }
