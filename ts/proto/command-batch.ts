@@ -87,7 +87,7 @@ const OPERAND_NAMES = {
   [COMMAND.touch]: 'ttlMs',
   [COMMAND.lock]: 'ttlMs',
   [COMMAND.renew]: 'ttlMs',
-  [COMMAND.redis]: 'timeMs',
+  [COMMAND.redis]: 'timeUs',
   [COMMAND.users]: 'expectedRevision',
   [COMMAND.revisionIs]: 'expectedRevision',
   [COMMAND.uses]: 'seed',

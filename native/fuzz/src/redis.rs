@@ -393,6 +393,10 @@ impl KeyAccess for MockKeys {
         self.put_page(key, number, &page)
     }
 
+    fn next_time_us(&mut self) -> RedisResult<u64> {
+        Ok(1_000_000)
+    }
+
     fn random_seed(&mut self) -> u64 {
         1
     }

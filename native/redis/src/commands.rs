@@ -1,16 +1,17 @@
 //! Passes a command to the file that implements its family, and implements the commands without
 //! keys.
 
-use super::arguments::{SizeLimit, WRONG_ARITY};
+use super::arguments::{SizeLimit, WRONG_ARITY, lowercase_name};
 use super::database::{self, with_selected_database};
 use super::generated::{Command, KeylessCommand, Spec};
 use super::{
-    RedisResult, Reply, Request, bitmaps, command_error, expiry, hashes, keys, keyspace, lists,
-    set_algebra, sets, sort, sorted_sets, streams, strings,
+    RedisResult, Reply, Request, bitmaps, command_error, expiry, hashes, hyperloglog, keys,
+    keyspace, lists, set_algebra, sets, sort, sorted_sets, streams, strings,
 };
 
 /// The amount that every command charges to the request's cost budget.
 const COMMAND_COST: usize = 256;
+const HAVE_SUBCOMMANDS: [&str; 3] = ["memory", "xgroup", "xinfo"];
 
 /// Executes a command in the selected database. `spec` is its row of the table, if it has one.
 ///
@@ -23,7 +24,10 @@ pub(super) fn dispatch(
 ) -> RedisResult {
     request.keys.charge(COMMAND_COST)?;
     let Some(spec) = spec else {
-        return unknown_command(name);
+        return match args.first().filter(|_| HAVE_SUBCOMMANDS.contains(&name)) {
+            Some(subcommand) => unknown_command(&format!("{name}|{}", lowercase_name(subcommand))),
+            None => unknown_command(name),
+        };
     };
     let Some(command) = (spec.bind)(args) else {
         return command_error(WRONG_ARITY);
@@ -53,6 +57,7 @@ fn execute(request: &mut Request<'_>, name: &str, command: Command<'_>) -> Redis
         Command::Expiry(command) => expiry::execute(request, name, command),
         Command::String(command) => strings::execute(request, name, command),
         Command::Bitmap(command) => bitmaps::execute(request, command),
+        Command::HyperLogLog(command) => hyperloglog::execute(request, command),
         Command::Hash(command) => hashes::execute(request, name, command),
         Command::List(command) => lists::execute(request, name, command),
         Command::Set(command) => sets::execute(request, command),
@@ -75,8 +80,8 @@ fn execute_keyless(request: &mut Request<'_>, command: KeylessCommand<'_>) -> Re
         Ping(&[text]) | Echo(text) => Ok(Reply::Bulk(text.to_vec())),
         Ping(_) => command_error(WRONG_ARITY),
         Time => {
-            let ms = request.received_at_ms;
-            let seconds_and_microseconds = [ms / 1000, ms % 1000 * 1000];
+            let time = request.keys.next_time_us()?;
+            let seconds_and_microseconds = [time / 1_000_000, time % 1_000_000];
             let fields =
                 seconds_and_microseconds.map(|field| Reply::Bulk(field.to_string().into()));
             Ok(Reply::Array(fields.into()))

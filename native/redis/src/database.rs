@@ -141,6 +141,18 @@ impl KeyAccess for DatabaseView<'_> {
         self.stored.random_seed()
     }
 
+    fn next_time_us(&mut self) -> RedisResult<u64> {
+        self.stored.next_time_us()
+    }
+
+    fn watch_absent(&mut self, key: &[u8]) -> RedisResult<()> {
+        self.stored.watch_absent(&self.key(key))
+    }
+
+    fn absent_since(&self, key: &[u8]) -> Option<u64> {
+        self.stored.absent_since(&self.key(key))
+    }
+
     fn to_shard_time(&self, key: &[u8], time: u64) -> u64 {
         self.stored.to_shard_time(&self.key(key), time)
     }

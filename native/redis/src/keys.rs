@@ -1,8 +1,12 @@
 //! Redis commands on keys of any type.
 
-use super::collection::{copy_value, delete_if_exists};
+use super::arguments::{SYNTAX_ERROR, integer, lowercase_name};
+use super::collection::{copy_value, delete_if_exists, page_bytes};
 use super::generated::KeyCommand::{self, *};
-use super::{Event, RedisResult, Reply, Request, command_error};
+use super::{Event, RedisResult, Reply, Request, ValueType, command_error};
+
+/// Approximates what the store adds to a key and its value: a prefix, a revision and an expiry time.
+const ROW_OVERHEAD_BYTES: usize = 24;
 
 pub(super) fn execute(request: &mut Request<'_>, command: KeyCommand<'_>) -> RedisResult {
     match command {
@@ -13,12 +17,31 @@ pub(super) fn execute(request: &mut Request<'_>, command: KeyCommand<'_>) -> Red
         Exists(keys) | Touch(keys) => {
             Reply::count_where(keys, |key| Ok(request.keys.get(key)?.is_some()))
         }
+        MemoryUsage(key, options) => memory_usage(request, key, options),
         Del(keys) | Unlink(keys) => {
             Reply::count_where(keys, |key| delete_if_exists(request, key, Event::Plain))
         }
         Rename(from, to) => rename(request, from, to, /* overwrite */ true).map(|_| Reply::ok()),
         Renamenx(from, to) => rename(request, from, to, /* overwrite */ false).map(Reply::count),
     }
+}
+
+/// Returns a key's uncompressed size in the store. A header has the size of its pages, so nothing
+/// needs to be sampled.
+fn memory_usage(request: &mut Request<'_>, key: &[u8], options: &[&[u8]]) -> RedisResult {
+    for option in options.chunks(2) {
+        match option {
+            [name, count] if lowercase_name(name) == "samples" && integer(count)? >= 0 => {}
+            _ => return command_error(SYNTAX_ERROR),
+        }
+    }
+    Ok(request.keys.get(key)?.map_or(Reply::Null, |entry| {
+        let pages = match entry.value_type {
+            ValueType::String => 0,
+            _ => page_bytes(&entry.value) as usize,
+        };
+        Reply::count(pages.saturating_add(ROW_OVERHEAD_BYTES + key.len() + entry.value.len()))
+    }))
 }
 
 /// Implements RENAME, and RENAMENX if `overwrite` is false. Returns true if the key was moved.

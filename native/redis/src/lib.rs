@@ -25,6 +25,7 @@ mod expiry;
 mod generated;
 mod glob;
 mod hashes;
+mod hyperloglog;
 mod keys;
 mod keyspace;
 mod lists;

@@ -63,9 +63,20 @@ pub trait KeyAccess {
     fn delete_page(&mut self, key: &[u8], number: u64) -> RedisResult<()> {
         self.put_page(key, number, &[])
     }
-    /// Returns a number for commands such as SPOP. It is the same on all replicas, and changes
-    /// with each call.
+    /// Returns a number for `math.random` and commands such as SPOP. It is the same on all
+    /// replicas, and differs between all calls of all requests. It need not look random.
     fn random_seed(&mut self) -> u64;
+    /// Returns the Unix time in microseconds for TIME. It is the same on all replicas, and
+    /// increases with each call, also from one request to the next.
+    fn next_time_us(&mut self) -> RedisResult<u64>;
+    /// Asks the store to notice when `key`, which is absent, is created. Only WATCH needs this.
+    fn watch_absent(&mut self, _key: &[u8]) -> RedisResult<()> {
+        Ok(())
+    }
+    /// Returns the revision since which `key` has been absent, if `watch_absent` has made it known.
+    fn absent_since(&self, _key: &[u8]) -> Option<u64> {
+        None
+    }
     /// Deletes a key, which must exist.
     fn delete(&mut self, key: &[u8], event: Event) -> RedisResult<()>;
     /// Sets or clears the expiry time of a key, which must exist.
@@ -81,7 +92,7 @@ pub struct Request<'k> {
     /// The stored data and the request's cost budget.
     pub keys: &'k mut dyn KeyAccess,
     /// The Unix time at which a node received the request, by the cluster's clocks. It is part of
-    /// the log entry, so all replicas use the same value for TIME and for absolute expiry times.
+    /// the log entry, so all replicas use the same value for stream IDs and absolute expiry times.
     pub received_at_ms: i64,
     /// Selects the shape of some replies. In a script, it follows `redis.setresp`.
     pub resp3: bool,
@@ -96,17 +107,30 @@ pub(super) fn value_or_null(entry: Option<Entry>) -> Reply {
 
 impl Request<'_> {
     /// Returns the key's WATCH stamp, which changes whenever its value is written or its expiry
-    /// time changes.
-    pub fn watch_token(&mut self, key: &[u8]) -> RedisResult<Vec<u8>> {
+    /// time changes. An absent key has one only while the store watches it.
+    ///
+    /// ```text
+    /// | revision u64 | expiry time u64 | absent since revision u64 |    zero if not applicable
+    /// ```
+    pub fn watch_token(&mut self, key: &[u8]) -> RedisResult<Option<Vec<u8>>> {
         let entry = self.keys.get(key)?;
         // Expiry times are relative to a shard's own clock. Convert to the clock of the key's
         // shard, so that the stamp is the same even if another shard executes the request, as in a
         // cross-shard transaction.
         let shard_time = |expires| self.keys.to_shard_time(key, expires);
-        let revision_and_expiry = entry.map_or([0; 2], |entry| {
-            [entry.revision, entry.expires.map_or(0, shard_time)]
-        });
-        Ok(revision_and_expiry.map(u64::to_le_bytes).concat())
+        let fields = match entry {
+            Some(entry) => Some([entry.revision, entry.expires.map_or(0, shard_time), 0]),
+            None => self.keys.absent_since(key).map(|since| [0, 0, since]),
+        };
+        Ok(fields.map(|fields| fields.map(u64::to_le_bytes).concat()))
+    }
+
+    /// Returns the key's WATCH stamp, or null if the key is absent and in another shard.
+    pub(super) fn watch(&mut self, key: &[u8]) -> RedisResult {
+        if self.keys.get(key)?.is_none() {
+            self.keys.watch_absent(key)?;
+        }
+        self.watch_token(key).map(Reply::bulk_or_null)
     }
 
     /// Reads a key, and fails with WRONGTYPE if it has another type.

@@ -25,7 +25,7 @@ pub fn run(request: &mut Request<'_>, name: &[u8], args: &[&[u8]]) -> Result<Rep
             eval(request, source, None, key_count, args, is_read_only)
         }
         ScriptLoad(source) => script_load(request, source),
-        Watchstamp(key) => request.watch_token(key).map(Reply::Bulk),
+        Watchstamp(key) => request.watch(key),
     })
 }
 

@@ -9,6 +9,7 @@ use super::arguments::{SizeLimit, integer, lowercase_name};
 use super::commands::dispatch;
 use super::generated::find;
 use super::lua::{self, ScriptHost, VALUE_COST, Value};
+use super::members::mix;
 use super::reply::format_double;
 use super::{RedisError, RedisResult, Reply, Request, command_error};
 
@@ -106,7 +107,7 @@ impl ScriptHost for Request<'_> {
 
 /// One execution of a script. The Lua side (`lua/prelude.lua`) passes the name of an operation to
 /// `call`: `input` fetches KEYS and ARGV, `command` runs a Redis command, `setresp` selects the
-/// protocol version, and `return` or `fail` delivers the result.
+/// protocol version, `random` draws a number in [0, 1), and `return` or `fail` delivers the result.
 struct Script<'s, 'k> {
     request: &'s mut Request<'k>,
     source: &'s [u8],
@@ -134,6 +135,10 @@ impl ScriptHost for Script<'_, '_> {
                 };
                 let has_failed = Value::Boolean(matches!(reply, Reply::Error(_)));
                 return Ok(vec![self.reply_to_lua(reply), has_failed]);
+            }
+            (b"random", _) => {
+                let bits = mix(self.request.keys.random_seed()) >> 11;
+                return Ok(vec![Value::Number(bits as f64 / (1u64 << 53) as f64)]);
             }
             (b"setresp", [Value::Number(version @ (2.0 | 3.0))]) => {
                 self.request.resp3 = *version == 3.0
@@ -241,6 +246,10 @@ impl Script<'_, '_> {
             [.., Some(Value::Table(set))] => self
                 .lua_to_replies(set.iter().map(|(key, _)| key))
                 .map(Reply::Set),
+            _ if field("big_number").or(field("verbatim_string")).is_some() => Ok(Reply::Error(
+                "ERR a script cannot return a big_number or verbatim_string. Return a string"
+                    .into(),
+            )),
             _ => self
                 .lua_to_replies(
                     lua::array_items(pairs, pairs.len())

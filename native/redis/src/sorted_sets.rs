@@ -3,7 +3,8 @@
 use std::ops::{Bound, Range};
 
 use super::arguments::{
-    MultiPop, SYNTAX_ERROR, float, integer, lowercase_name, pop_count, rank_range, validate_timeout,
+    MultiPop, SYNTAX_ERROR, float, integer, lowercase_name, pop_count, rank_range,
+    validate_timeout, wrong_arity,
 };
 use super::collection::Direction::{self, Backward, Forward};
 use super::collection::Item;
@@ -27,8 +28,8 @@ pub(super) fn execute(request: &mut Request<'_>, command: SortedSetCommand<'_>) 
             let set = SortedSet::open(request, key)?;
             Reply::try_array(members.iter().map(|member| score(request, &set, member)))
         }
-        Zrank(key, member) => rank(request, key, member, Forward),
-        Zrevrank(key, member) => rank(request, key, member, Backward),
+        Zrank(key, member, option) => rank(request, key, member, option, Forward),
+        Zrevrank(key, member, option) => rank(request, key, member, option, Backward),
         Zcount(key, min, max) => count(request, key, Limits::parse(By::Score, min, max)?),
         Zlexcount(key, min, max) => count(request, key, Limits::parse(By::Member, min, max)?),
         Zrange(key, from, to, options) => range(request, key, General, from, to, options),
@@ -93,17 +94,37 @@ fn score(request: &mut Request<'_>, set: &SortedSet<'_>, member: &[u8]) -> Redis
         .map_or(Reply::Null, Reply::Double))
 }
 
-fn rank(request: &mut Request<'_>, key: &[u8], member: &[u8], direction: Direction) -> RedisResult {
+fn rank(
+    request: &mut Request<'_>,
+    key: &[u8],
+    member: &[u8],
+    option: &[&[u8]],
+    direction: Direction,
+) -> RedisResult {
+    let with_score = match option {
+        [] => false,
+        [option] if lowercase_name(option) == "withscore" => true,
+        [_] => return command_error(SYNTAX_ERROR),
+        _ if direction == Forward => return wrong_arity("zrank"),
+        _ => return wrong_arity("zrevrank"),
+    };
     let set = SortedSet::open(request, key)?;
     let Some(score) = set.score(request, member)? else {
-        return Ok(Reply::Null);
+        return Ok(if with_score {
+            Reply::NullArray
+        } else {
+            Reply::Null
+        });
     };
     let rank = set.rank(request, score, member)?;
-    Ok(Reply::count(if direction == Forward {
-        rank
-    } else {
-        set.len().saturating_sub(rank + 1)
-    }))
+    let rank = Reply::count(match direction {
+        Forward => rank,
+        Backward => set.len().saturating_sub(rank + 1),
+    });
+    Ok(match with_score {
+        true => Reply::Array(vec![rank, Reply::Double(score)]),
+        false => rank,
+    })
 }
 
 // Ranges.

@@ -72,7 +72,7 @@ export interface RedisRequest {
 export interface RequestAttempt {
   /** Undefined until an execution has lacked keys or pages. */
   readonly discovery: Discovery | undefined;
-  /** The Unix time that the commands see. Default: the shard's own time. */
+  /** The Unix time that the commands see, with microseconds as its fraction. Default: the shard's own time. */
   readonly timeMs: number | undefined;
   /** True if the shard lacks one of the request's scripts. */
   readonly includesSources: boolean;
@@ -127,7 +127,8 @@ export function encodeRequest(
     (resp3 ? COMMAND_FLAG.resp3 : 0) |
     (ifUnchanged ? COMMAND_FLAG.ifUnchanged : 0) |
     (aclScope ? COMMAND_FLAG.aclScoped : 0);
-  const command = { kind: COMMAND.redis, flags, parts: subcommands.length, key, value, operands: { timeMs } };
+  const timeUs = timeMs && Math.round(timeMs * 1000);
+  const command = { kind: COMMAND.redis, flags, parts: subcommands.length, key, value, operands: { timeUs } };
   return subcommands.length === 0 ? [command] : [command, ...subcommands];
 }
 

@@ -88,7 +88,7 @@ export function framePermissions(frame: Uint8Array): readonly Permission[] {
  * Only an administrator may set the request's time, which ends up in stream IDs.
  */
 function redisPermission({ flags, key, value, operands }: DecodedCommand<typeof COMMAND.redis>): Permission {
-  if ((flags & COMMAND_FLAG.aclScoped) === 0 || operands.timeMs !== undefined) return ADMIN;
+  if ((flags & COMMAND_FLAG.aclScoped) === 0 || operands.timeUs !== undefined) return ADMIN;
   // A request without keys is routed by the smallest key. A cross-shard request would lock that key.
   const isKeyless = compareBytes(key, SMALLEST_KEY) === 0 && (flags & COMMAND_FLAG.crossShard) === 0;
   return { right: 'read', keys: isKeyless ? { first: key, end: key } : new SingleKeyRange(key), redisRequest: value };

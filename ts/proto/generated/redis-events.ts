@@ -58,4 +58,5 @@ export const EVENTS_BY_CAUSE: Readonly<Record<number, readonly KeyspaceEvent[]>>
   52: [['t', 'xgroup-destroy']],
   53: [['t', 'xgroup-createconsumer']],
   54: [['t', 'xgroup-delconsumer']],
+  55: [['$', 'pfadd']],
 };

@@ -163,12 +163,36 @@ function clientInfoLine(session: Session): string {
     .join(' ')}\n`;
 }
 
-function clientKill(sessions: readonly Session[], args: Args): Reply {
-  const [filter, value] = [lowerCaseArg(args[2]), lowerCaseArg(args[3])];
-  if (filter !== 'id' && filter !== 'addr') throwRedisError(SYNTAX_ERROR);
-  const found = sessions.filter(({ id, connection }) => value === (filter === 'id' ? String(id) : connection.address));
+type ClientFilter = (session: Session) => boolean;
+
+function hasClientType(type: string): ClientFilter {
+  if (!['normal', 'pubsub', 'master', 'replica', 'slave'].includes(type))
+    throwRedisError(`ERR Unknown client type '${type}'`);
+  return ({ subscriptions }) => type === (subscriptions > 0 ? 'pubsub' : 'normal');
+}
+
+function killFilter(self: Session, name: string, value: string): ClientFilter {
+  if (name === 'id') return ({ id }) => String(id) === value;
+  if (name === 'addr') return ({ connection }) => connection.address === value;
+  if (name === 'type') return hasClientType(value);
+  if (name === 'skipme' && (value === 'yes' || value === 'no')) return (session) => value === 'no' || session !== self;
+  if (name !== 'user' && name !== 'laddr') throwRedisError(SYNTAX_ERROR);
+  return throwRedisError(`ERR eraft does not support CLIENT KILL ${name.toUpperCase()}. Use ID, ADDR or TYPE`);
+}
+
+/** Implements `CLIENT KILL address` and `CLIENT KILL filter value…`. If a filter is repeated, the last one counts. */
+function clientKill(sessions: readonly Session[], self: Session, args: Args): Reply {
+  const hasOnlyAddress = args.length === 3;
+  const words = [...(hasOnlyAddress ? ['addr'] : ['skipme', 'yes']), ...args.slice(2).map(lowerCaseArg)];
+  const filters = new Map<string, ClientFilter>();
+  for (let i = 0; i < words.length; i += 2) {
+    const [name = '', value = throwRedisError(SYNTAX_ERROR)] = words.slice(i, i + 2);
+    filters.set(name, killFilter(self, name, value));
+  }
+  const found = [...filters.values()].reduce((remaining, filter) => remaining.filter(filter), sessions);
   for (const { connection } of found) connection.end();
-  return integer(found.length);
+  if (!hasOnlyAddress) return integer(found.length);
+  return found.length > 0 ? OK : throwRedisError('ERR No such client');
 }
 
 /** Applies the filter of `CLIENT LIST [TYPE type | ID id…]`. */
@@ -181,9 +205,7 @@ function listedClients(sessions: readonly Session[], args: Args): readonly Sessi
     return sessions.filter(({ id }) => ids.has(`:${id}`));
   }
   if (filter !== 'type' || args.length !== 4) throwRedisError(SYNTAX_ERROR);
-  if (!['normal', 'pubsub', 'master', 'replica', 'slave'].includes(type))
-    throwRedisError(`ERR Unknown client type '${type}'`);
-  return sessions.filter(({ subscriptions }) => type === (subscriptions > 0 ? 'pubsub' : 'normal'));
+  return sessions.filter(hasClientType(type));
 }
 
 /** Without the admin right, a user can unblock only its own connections. */
@@ -219,8 +241,8 @@ function reset(session: Session): Reply {
 }
 
 /** Replies with the Unix time as seconds and microseconds. */
-function time(now: number): Reply {
-  return array([Math.floor(now / 1000), (now % 1000) * 1000].map(String).map(bulk));
+function time(unixUs: number): Reply {
+  return array([Math.floor(unixUs / 1e6), unixUs % 1e6].map(String).map(bulk));
 }
 
 export const CONNECTION_COMMANDS = {
@@ -242,7 +264,7 @@ export const CONNECTION_COMMANDS = {
     setClientInfo(session, field, args[3]);
   }),
   'client|tracking': okCommand((_, args) => {
-    if (lowerCaseArg(args[2]) !== 'off')
+    if (lowerCaseArg(args[2]) !== 'off' || args.length > 3)
       throwRedisError('ERR eraft supports only CLIENT TRACKING OFF. Disable client-side caching in the client');
   }),
   'client|info': { run: (session) => verbatimText(session, clientInfoLine(session)) },
@@ -271,13 +293,13 @@ export function serverCommands(
   sessions: () => Session[],
 ) {
   return {
-    time: { run: () => time(unixMs()) },
+    time: { run: () => time(context.store.arrivalClock.read(unixMs())) },
     info: { run: (session, args) => info(session, args, context, sessions()) },
     'client|list': {
       run: (session, args) => verbatimText(session, listedClients(sessions(), args).map(clientInfoLine).join('')),
     },
     'client|unblock': { run: (session, args) => clientUnblock(sessions(), session, args) },
-    'client|kill': { run: (_, args) => clientKill(sessions(), args) },
+    'client|kill': { run: (session, args) => clientKill(sessions(), session, args) },
     'config|get': { run: (session, args) => configGet(events, session, args) },
     'config|set': okCommand((_, args) => configSet(events, args)),
   } satisfies Handlers;

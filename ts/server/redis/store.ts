@@ -4,9 +4,11 @@ import { CALL_DEFAULTS, KeyValueClient, type KeyValueClientOptions } from '../..
 import { resolveRange } from '../../client/range.js';
 import type { RedisRequest } from '../../client/redis/request.js';
 import type { RedisResult } from '../../client/redis/result.js';
+import { EVAL } from '../../client/redis/scripts.js';
 import type { RequestSequence } from '../../client/redis/sequence.js';
 import type { Withdrawal } from '../../client/redis/withdrawal.js';
 import { CHANGE } from '../../proto/change-frames.js';
+import { ArrivalClock } from './arrival-clock.js';
 import { type ChangeFeedConsumer, RedisChangeFeed } from './change-feed.js';
 import { COMMAND_TIMEOUT_MS } from './outage.js';
 import type { WatchKey } from './wait-queues.js';
@@ -15,6 +17,7 @@ export { encodedBytes, isValidKey } from '../../client/redis/request.js';
 export type { RedisRequest, RedisResult };
 
 export class RedisStore extends KeyValueClient {
+  readonly arrivalClock = new ArrivalClock();
   readonly #extension = KeyValueClient.extensionOf(this);
   /** Returns the Unix time on which the nodes agree, or undefined if it is not known yet. */
   readonly #clusterUnixMs: () => number | undefined;
@@ -58,6 +61,13 @@ export class RedisStore extends KeyValueClient {
   }
 
   run(request: RedisRequest): Promise<RedisResult> {
-    return this.#extension.redis.run(request, this.#clusterUnixMs());
+    return this.#extension.redis.run(request, this.#arrivalMs(request));
+  }
+
+  /** Only a script can see microseconds, so other requests do not advance the clock. */
+  #arrivalMs({ commands }: RedisRequest): number | undefined {
+    const unixMs = this.#clusterUnixMs();
+    const hasScript = commands.some((args) => args[0] === EVAL.eval || args[0] === EVAL.eval_ro);
+    return hasScript && unixMs !== undefined ? this.arrivalClock.read(unixMs) / 1000 : unixMs;
   }
 }

@@ -4,11 +4,10 @@
 //
 // SAFETY: EXEC runs only if everything that the connection has read from its watched keys is still current.
 // Claim:   a watched key has the same stamp at WATCH, at every later command that names the key, and at EXEC.
-// Why:     all of these commands go through the log and compare the key's version stamp. Revisions never repeat, so a
-//          change can go unnoticed only if an absent key is created and deleted again. If the connection reads the key
-//          while it exists, that command sees a different stamp and invalidates the transaction.
+// Why:     all of these commands go through the log and compare the key's version stamp. Revisions never repeat, and
+//          the stamp of an absent key ends when it is created (native/core/src/store/apply/absent_keys.rs).
 // Assumes: while keys are watched, the connection's commands run one at a time (dispatch.ts).
-// Tested:  test/integration/redis/commands.test.ts
+// Tested:  test/integration/redis/watch.test.ts
 
 import { fromLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
@@ -18,6 +17,7 @@ import { postProcessReply, type ReplicatedCommand } from './replicated-command.j
 import {
   array,
   catchToReply,
+  nil,
   OK,
   QUEUED,
   type Reply,
@@ -29,7 +29,7 @@ import { type Args, estimateMemoryBytes, REQUEST_BYTES_MAX } from './request-rea
 import { encodedBytes, isValidKey, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
 
 const WATCHSTAMP = fromLatin1('watchstamp');
-const STAMP_BYTES = 16;
+const STAMP_BYTES = 24;
 
 /** A command's form for the state machine or, for a local command, a function that runs it. */
 type Step = ReplicatedCommand | (() => ReplyOrPromise);
@@ -143,21 +143,31 @@ export class RedisTransaction {
   async watch(requestedKeys: Args): Promise<Reply> {
     if (this.isOpen) throwRedisError('ERR WATCH inside MULTI is not allowed');
     const keys = requestedKeys.filter((key) => isValidKey(key) && !this.#watched.has(toByteString(key)));
+    this.#trackMemory(estimateMemoryBytes(keys));
     try {
-      const watchResult = await this.#store.run({
-        commands: keys.map((key) => [WATCHSTAMP, key]),
-        keys,
-        resp3: false,
-      });
-      // Each reply is a bulk string, which ends with the stamp and CRLF.
-      for (const [i, reply] of watchResult.replies().entries())
-        this.#watched.set(toByteString(keys[i]), reply.slice(-STAMP_BYTES - 2, -2));
+      // The shard that executes a request has at least one of its keys, so each step makes progress.
+      for (let remaining: Args = keys; remaining.length > 0; ) remaining = await this.#watchInOneShard(remaining);
     } catch (error) {
       this.invalidateWatch(); // a pipelined EXEC must not run without the protection of this WATCH
       throw error;
     }
-    this.#trackMemory(estimateMemoryBytes(keys));
     return OK;
+  }
+
+  /**
+   * Adds the stamps of those `keys` that are in the shard of the first, and returns the remaining keys. An absent key
+   * gets a stamp only from its own shard, so it also remains if the shard map was out of date.
+   */
+  async #watchInOneShard(keys: Args): Promise<Args> {
+    const groups = keys.map((key) => this.#store.groupOf(key));
+    const shardKeys = keys.filter((_, i) => groups[i] === groups[0]);
+    const commands = shardKeys.map((key) => [WATCHSTAMP, key]);
+    const result = await this.#store.run({ commands, keys: shardKeys, resp3: false });
+    // A bulk string ends with the stamp and CRLF.
+    for (const [i, reply] of result.replies().entries())
+      if (reply !== nil(/* resp3 */ false))
+        this.#watched.set(toByteString(shardKeys[i]), reply.slice(-STAMP_BYTES - 2, -2));
+    return keys.filter((key) => !this.#watched.has(toByteString(key)));
   }
 
   /**

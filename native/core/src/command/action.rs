@@ -160,7 +160,7 @@ pub struct RedisRequest<'a> {
     pub has_acl_scopes: bool,
     pub has_preamble: bool,
     /// The Unix time at which a node received the request. `None` selects the shard's own time.
-    pub received_at_ms: Option<u64>,
+    pub received_at_us: Option<u64>,
     /// True if earlier requests of the same run were in flight when this one was sent.
     pub has_predecessor: bool,
     pub resp3: bool,

@@ -326,7 +326,7 @@ impl<'a> Fields<'a> {
             items: self.value(),
             has_acl_scopes: self.flag(flag::ACL_SCOPED),
             has_preamble: self.flag(flag::PREAMBLE),
-            received_at_ms: self.optional()?,
+            received_at_us: self.optional()?,
             has_predecessor: self.flag(flag::HAS_PREDECESSOR),
             resp3: self.flag(flag::RESP3),
             if_unchanged: self.flag(flag::IF_UNCHANGED),

@@ -64,6 +64,9 @@ impl KeyAccess for MemoryKeys {
     fn now(&self) -> u64 {
         unreachable!()
     }
+    fn next_time_us(&mut self) -> RedisResult<u64> {
+        unreachable!()
+    }
     fn random_seed(&mut self) -> u64 {
         unreachable!()
     }

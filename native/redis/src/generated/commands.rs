@@ -17,6 +17,7 @@ pub(crate) enum Command<'a> {
     Expiry(ExpiryCommand<'a>),
     String(StringCommand<'a>),
     Bitmap(BitmapCommand<'a>),
+    HyperLogLog(HyperLogLogCommand<'a>),
     Hash(HashCommand<'a>),
     List(ListCommand<'a>),
     Set(SetCommand<'a>),
@@ -34,6 +35,7 @@ pub(crate) enum KeyCommand<'a> {
     Type(/* key */ &'a [u8]),
     Exists(/* keys */ &'a [&'a [u8]]),
     Touch(/* keys */ &'a [&'a [u8]]),
+    MemoryUsage(/* key */ &'a [u8], /* options */ &'a [&'a [u8]]),
     Del(/* keys */ &'a [&'a [u8]]),
     Unlink(/* keys */ &'a [&'a [u8]]),
     Rename(/* from */ &'a [u8], /* to */ &'a [u8]),
@@ -85,6 +87,12 @@ pub(crate) enum BitmapCommand<'a> {
     Setbit(/* key */ &'a [u8], /* offset */ &'a [u8], /* bit */ &'a [u8]),
     Bitfield(/* key */ &'a [u8], /* operations */ &'a [&'a [u8]]),
     Bitop(/* operator */ &'a [u8], /* destination */ &'a [u8], /* keys */ &'a [&'a [u8]]),
+}
+
+pub(crate) enum HyperLogLogCommand<'a> {
+    Pfcount(/* keys */ &'a [&'a [u8]]),
+    Pfadd(/* key */ &'a [u8], /* elements */ &'a [&'a [u8]]),
+    Pfmerge(/* destination */ &'a [u8], /* keys */ &'a [&'a [u8]]),
 }
 
 pub(crate) enum HashCommand<'a> {
@@ -148,8 +156,8 @@ pub(crate) enum SortedSetCommand<'a> {
     Zcard(/* key */ &'a [u8]),
     Zscore(/* key */ &'a [u8], /* member */ &'a [u8]),
     Zmscore(/* key */ &'a [u8], /* members */ &'a [&'a [u8]]),
-    Zrank(/* key */ &'a [u8], /* member */ &'a [u8]),
-    Zrevrank(/* key */ &'a [u8], /* member */ &'a [u8]),
+    Zrank(/* key */ &'a [u8], /* member */ &'a [u8], /* option */ &'a [&'a [u8]]),
+    Zrevrank(/* key */ &'a [u8], /* member */ &'a [u8], /* option */ &'a [&'a [u8]]),
     Zcount(/* key */ &'a [u8], /* min */ &'a [u8], /* max */ &'a [u8]),
     Zlexcount(/* key */ &'a [u8], /* min */ &'a [u8], /* max */ &'a [u8]),
     Zrange(/* key */ &'a [u8], /* from */ &'a [u8], /* to */ &'a [u8], /* options */ &'a [&'a [u8]]),
@@ -257,6 +265,7 @@ pub(crate) fn find(name: &str, args: &[&[u8]]) -> Option<&'static Spec> {
         "type" => Some(&TYPE),
         "exists" => Some(&EXISTS),
         "touch" => Some(&TOUCH),
+        "memory" if is_subcommand(b"usage") => Some(&MEMORY_USAGE),
         "del" => Some(&DEL),
         "unlink" => Some(&UNLINK),
         "rename" => Some(&RENAME),
@@ -299,6 +308,9 @@ pub(crate) fn find(name: &str, args: &[&[u8]]) -> Option<&'static Spec> {
         "setbit" => Some(&SETBIT),
         "bitfield" => Some(&BITFIELD),
         "bitop" => Some(&BITOP),
+        "pfcount" => Some(&PFCOUNT),
+        "pfadd" => Some(&PFADD),
+        "pfmerge" => Some(&PFMERGE),
         "hget" => Some(&HGET),
         "hmget" => Some(&HMGET),
         "hgetall" => Some(&HGETALL),
@@ -446,6 +458,11 @@ static EXISTS: Spec = Spec {
 static TOUCH: Spec = Spec {
     name: "touch", is_read_only: true, is_allowed_in_scripts: true, is_query: false,
     bind: |args| match args { [keys @ ..] if keys.len() >= 1 => Some(Command::Key(KeyCommand::Touch(keys))), _ => None },
+};
+
+static MEMORY_USAGE: Spec = Spec {
+    name: "memory|usage", is_read_only: true, is_allowed_in_scripts: true, is_query: false,
+    bind: |args| match args { [_, key, options @ ..] => Some(Command::Key(KeyCommand::MemoryUsage(key, options))), _ => None },
 };
 
 static DEL: Spec = Spec {
@@ -656,6 +673,21 @@ static BITFIELD: Spec = Spec {
 static BITOP: Spec = Spec {
     name: "bitop", is_read_only: false, is_allowed_in_scripts: true, is_query: false,
     bind: |args| match args { [operator, destination, keys @ ..] if keys.len() >= 1 => Some(Command::Bitmap(BitmapCommand::Bitop(operator, destination, keys))), _ => None },
+};
+
+static PFCOUNT: Spec = Spec {
+    name: "pfcount", is_read_only: true, is_allowed_in_scripts: true, is_query: false,
+    bind: |args| match args { [keys @ ..] if keys.len() >= 1 => Some(Command::HyperLogLog(HyperLogLogCommand::Pfcount(keys))), _ => None },
+};
+
+static PFADD: Spec = Spec {
+    name: "pfadd", is_read_only: false, is_allowed_in_scripts: true, is_query: false,
+    bind: |args| match args { [key, elements @ ..] => Some(Command::HyperLogLog(HyperLogLogCommand::Pfadd(key, elements))), _ => None },
+};
+
+static PFMERGE: Spec = Spec {
+    name: "pfmerge", is_read_only: false, is_allowed_in_scripts: true, is_query: false,
+    bind: |args| match args { [destination, keys @ ..] => Some(Command::HyperLogLog(HyperLogLogCommand::Pfmerge(destination, keys))), _ => None },
 };
 
 static HGET: Spec = Spec {
@@ -915,12 +947,12 @@ static ZMSCORE: Spec = Spec {
 
 static ZRANK: Spec = Spec {
     name: "zrank", is_read_only: true, is_allowed_in_scripts: true, is_query: false,
-    bind: |args| match args { [key, member] => Some(Command::SortedSet(SortedSetCommand::Zrank(key, member))), _ => None },
+    bind: |args| match args { [key, member, option @ ..] => Some(Command::SortedSet(SortedSetCommand::Zrank(key, member, option))), _ => None },
 };
 
 static ZREVRANK: Spec = Spec {
     name: "zrevrank", is_read_only: true, is_allowed_in_scripts: true, is_query: false,
-    bind: |args| match args { [key, member] => Some(Command::SortedSet(SortedSetCommand::Zrevrank(key, member))), _ => None },
+    bind: |args| match args { [key, member, option @ ..] => Some(Command::SortedSet(SortedSetCommand::Zrevrank(key, member, option))), _ => None },
 };
 
 static ZCOUNT: Spec = Spec {
@@ -1304,6 +1336,6 @@ static SCRIPT_LOAD: Spec = Spec {
 };
 
 static WATCHSTAMP: Spec = Spec {
-    name: "watchstamp", is_read_only: true, is_allowed_in_scripts: false, is_query: false,
+    name: "watchstamp", is_read_only: false, is_allowed_in_scripts: false, is_query: false,
     bind: |args| match args { [key] => Some(Command::TopLevel(TopLevelCommand::Watchstamp(key))), _ => None },
 };

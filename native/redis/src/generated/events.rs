@@ -58,4 +58,5 @@ pub enum Event {
     XGroupDestroy = 52,
     XGroupCreateConsumer = 53,
     XGroupDelConsumer = 54,
+    PfAdd = 55,
 }

@@ -2,7 +2,9 @@
 //! sets up a script's globals, makes them available to scripts.
 
 use super::value::to_number;
-use super::{RedisResult, ScriptHost, Value, format, json, msgpack, patterns, script_error};
+use super::{
+    RedisResult, ScriptHost, Value, format, json, msgpack, patterns, script_error, structs,
+};
 
 /// The error for a call that matches no function's signature.
 const BAD_ARGUMENTS: &str = "wrong number of arguments, or one of a wrong type";
@@ -51,6 +53,13 @@ pub fn call_library(
         (b"unpack_limit", [Text(input), Number(limit), Number(offset)]) => {
             return msgpack::unpack_limit(host, input, *limit, *offset);
         }
+        (b"struct.pack", [Text(format), values @ ..]) => {
+            Value::text(structs::pack(host, format, values)?)
+        }
+        (b"struct.unpack", [Text(format), Text(input), Number(position)]) => {
+            return structs::unpack(host, format, input, *position);
+        }
+        (b"struct.size", [Text(format)]) => Number(structs::size(host, format)? as f64),
         _ => {
             let numbers: Option<Vec<f64>> = args.iter().map(to_number).collect();
             let result = numbers

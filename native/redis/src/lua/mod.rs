@@ -26,6 +26,7 @@ mod meter;
 mod msgpack;
 mod patterns;
 mod sandbox;
+mod structs;
 mod value;
 
 use super::{RedisError, RedisResult};

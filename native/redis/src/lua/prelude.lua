@@ -122,19 +122,20 @@ local function gsub(s, pattern, with, max_count)
 end
 string.gsub = gsub
 
--- Math. math.random returns the same sequence in every script, unless the script sets a seed.
+-- Math. math.random takes its numbers from the host, until the script sets a seed.
 
 add_host_functions(math, 'acos', 'asin', 'atan', 'atan2', 'cos', 'cosh', 'exp', 'log', 'log10', 'pow', 'sin', 'sinh', 'tan', 'tanh')
 
-local PRIME, random_state = 2147483647, 987654321
+local PRIME, random_state = 2147483647, nil
 function math.randomseed(seed) random_state = (host('tobit', seed) * 69069 + 987654321) % (PRIME - 1) + 1 end
 function math.random(from, to)
-  random_state = random_state * 48271 % PRIME
-  if not from then return random_state / PRIME end
+  random_state = random_state and random_state * 48271 % PRIME
+  local fraction = random_state and random_state / PRIME or host('random')
+  if not from then return fraction end
   if not to then from, to = 1, from end
   from, to = floor(from), floor(to)
   if from > to then error("bad argument to 'random' (interval is empty)", 2) end
-  return from + floor(random_state / PRIME * (to - from + 1))
+  return from + floor(fraction * (to - from + 1))
 end
 
 bit = add_host_functions({}, 'tobit', 'bnot', 'bswap', 'band', 'bor', 'bxor', 'lshift', 'rshift', 'arshift', 'rol', 'ror')
@@ -149,7 +150,14 @@ cmsgpack = add_host_functions({}, 'pack', 'unpack')
 function cmsgpack.unpack_limit(s, limit, offset) return host('unpack_limit', s, integer(limit), integer(offset, 0)) end
 function cmsgpack.unpack_one(s, offset) return host('unpack_limit', s, 1, integer(offset, 0)) end
 
+struct = {
+  pack = function(...) return host('struct.pack', ...) end,
+  unpack = function(layout, s, position) return host('struct.unpack', layout, text(s), integer(position, 1)) end,
+  size = function(layout) return host('struct.size', layout) end,
+}
+
 redis = add_host_functions({
+  REDIS_VERSION = '7.2.0', REDIS_VERSION_NUM = 0x070200,
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   log = function() end,
   replicate_commands = function() return true end,

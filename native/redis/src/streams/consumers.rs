@@ -1,6 +1,6 @@
 //! The commands that manage consumer groups and their pending entries.
 
-use super::group::{Group, Pending, idle_ms};
+use super::group::{Consumer, Group, Pending, idle_ms};
 use super::stream::{
     DELIVERED_BYTES_MAX, Id, delivered_bytes, entry_reply, id_reply, parse_id, parse_id_range,
     parse_ids,
@@ -137,7 +137,7 @@ pub(super) fn create(
     if group.has_consumer(request, consumer)? {
         return Ok(Reply::Integer(0));
     }
-    let event = group.touch_consumer(request, consumer)?;
+    let event = group.touch_consumer(request, consumer, /* is_active */ false)?;
     group.save(request, event).map(|()| Reply::Integer(1))
 }
 
@@ -183,7 +183,7 @@ pub(super) fn summarize_pending(request: &mut Request<'_>, key: &[u8], name: &[u
         ]));
     }
     let mut owners = Vec::new();
-    for (consumer, _) in group.consumers(request)? {
+    for Consumer { name: consumer, .. } in group.consumers(request)? {
         if let count @ 1.. = group
             .pending_ranks(request, Some(&consumer), 0..=Id::MAX)?
             .len()
@@ -307,11 +307,7 @@ impl<'a> Claim<'a> {
     }
 
     fn save(&self, request: &mut Request<'_>, mut group: Group<'_>) -> RedisResult<()> {
-        let event = if self.claimed.is_empty() {
-            Event::Silent
-        } else {
-            group.touch_consumer(request, self.consumer)?
-        };
+        let event = group.touch_consumer(request, self.consumer, !self.claimed.is_empty())?;
         group.save(request, event)
     }
 }

@@ -4,7 +4,7 @@
 //! ```text
 //! key                          value
 //! "g" group                    last delivered ID, entries read (as in ENTRIESREAD, -1 if unknown)
-//! "c" (group) consumer         the time at which the consumer was last seen
+//! "c" (group) consumer         when it was last seen, and when it last received an entry, if ever
 //! "p" (group) ID               a pending entry: delivery time, delivery count, consumer
 //! "o" (group) (consumer) ID    nothing; indexes the pending entries by their owner
 //! ```
@@ -26,6 +26,13 @@ pub(super) struct Pending {
     pub delivered_at: i64,
     pub delivery_count: i64,
     pub consumer: Vec<u8>,
+}
+
+pub(super) struct Consumer {
+    pub name: Vec<u8>,
+    pub seen_at: i64,
+    /// When it last read or claimed an entry that then was pending.
+    pub active_at: Option<i64>,
 }
 
 impl Pending {
@@ -212,12 +219,16 @@ impl<'k> Group<'k> {
 
     // Consumers.
 
-    /// Returns the names of the consumers, and when they were last seen.
-    pub fn consumers(&self, request: &mut Request<'_>) -> RedisResult<Vec<(Vec<u8>, i64)>> {
+    pub fn consumers(&self, request: &mut Request<'_>) -> RedisResult<Vec<Consumer>> {
         let items = items_under(request, &self.stream, &self.key(b'c', &[]))?;
         Ok(items
             .into_iter()
-            .map(|item| (item.key, i64::from_be_bytes(bytes_at(&item.value, 0))))
+            .map(|item| Consumer {
+                name: item.key,
+                seen_at: i64::from_be_bytes(bytes_at(&item.value, 0)),
+                active_at: (item.value.len() > 8)
+                    .then(|| i64::from_be_bytes(bytes_at(&item.value, 8))),
+            })
             .collect())
     }
 
@@ -230,9 +241,20 @@ impl<'k> Group<'k> {
         &mut self,
         request: &mut Request<'_>,
         consumer: &[u8],
+        is_active: bool,
     ) -> RedisResult<Event> {
         let now = request.received_at_ms.to_be_bytes();
-        let old = self.put(request, &self.key(b'c', consumer), &now)?;
+        let key = self.key(b'c', consumer);
+        let old = self.get(request, &key)?;
+        let active_at = match is_active {
+            true => Some(&now[..]),
+            false => old.as_ref().and_then(|old| old.get(8..)),
+        };
+        self.put(
+            request,
+            &key,
+            &[&now, active_at.unwrap_or_default()].concat(),
+        )?;
         Ok(old.map_or(Event::XGroupCreateConsumer, |_| Event::Silent))
     }
 

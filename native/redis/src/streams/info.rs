@@ -1,4 +1,4 @@
-//! XINFO. Clients read its fields by position too, so they have the order of Redis 7.0.
+//! XINFO. Clients read its fields by position too, so they have the order of Redis 7.2.
 
 use super::consumers::require_group;
 use super::group::{Group, group_names, idle_ms};
@@ -113,18 +113,19 @@ fn group_details(request: &mut Request<'_>, key: &[u8], name: &[u8], count: usiz
     let mut fields = vec![("name", Reply::Bulk(name.into()))];
     fields.extend(progress_fields(request, &group)?);
     fields.extend(pending_fields(request, &group, None, count)?);
-    let consumers = group
-        .consumers(request)?
-        .into_iter()
-        .map(|(consumer, seen_at)| {
-            let [count, pending] = pending_fields(request, &group, Some(&consumer), count)?;
-            Ok(map([
-                ("name", Reply::Bulk(consumer)),
-                ("seen-time", Reply::Integer(seen_at)),
-                count,
-                pending,
-            ]))
-        });
+    let consumers = group.consumers(request)?.into_iter().map(|consumer| {
+        let [count, pending] = pending_fields(request, &group, Some(&consumer.name), count)?;
+        Ok(map([
+            ("name", Reply::Bulk(consumer.name)),
+            ("seen-time", Reply::Integer(consumer.seen_at)),
+            (
+                "active-time",
+                Reply::Integer(consumer.active_at.unwrap_or(-1)),
+            ),
+            count,
+            pending,
+        ]))
+    });
     fields.push(("consumers", Reply::try_array(consumers)?));
     Ok(map(fields))
 }
@@ -153,12 +154,14 @@ pub(super) fn consumers(request: &mut Request<'_>, key: &[u8], name: &[u8]) -> R
     Stream::open_existing(request, key)?;
     let group = require_group(Group::open(request, key, name)?)?;
     let consumers = group.consumers(request)?;
-    Reply::try_array(consumers.into_iter().map(|(consumer, seen_at)| {
-        let pending = group.pending_ranks(request, Some(&consumer), 0..=Id::MAX)?;
+    Reply::try_array(consumers.into_iter().map(|consumer| {
+        let pending = group.pending_ranks(request, Some(&consumer.name), 0..=Id::MAX)?;
+        let inactive_ms = consumer.active_at.map_or(-1, |time| idle_ms(request, time));
         Ok(map([
-            ("name", Reply::Bulk(consumer)),
+            ("name", Reply::Bulk(consumer.name)),
             ("pending", Reply::count(pending.len())),
-            ("idle", Reply::Integer(idle_ms(request, seen_at))),
+            ("idle", Reply::Integer(idle_ms(request, consumer.seen_at))),
+            ("inactive", Reply::Integer(inactive_ms)),
         ]))
     }))
 }

@@ -118,7 +118,8 @@ impl<'a> Read<'a> {
             Some(id) => Some(self.deliver_again(request, &mut group, consumer, id)?),
             None => self.deliver_new(request, &mut group, consumer)?,
         };
-        let event = group.touch_consumer(request, consumer)?;
+        let is_active = id.is_none() && reply.is_some() && self.needs_acknowledgement;
+        let event = group.touch_consumer(request, consumer, is_active)?;
         group.save(request, event).map(|()| reply)
     }
 

@@ -79,7 +79,8 @@ import * as flatbuffers from 'flatbuffers';
  * reclaimPages:  deletes those of the pages that are unreferenced.
  * retainChanges: makes the key's shard record its change log for the next few minutes.
  * lock, renew, unlock: a request id has 16 bytes.
- * redis:         the key is one of the keys used. `time` is Unix time, and defaults to the shard's. The request is a
+ * redis:         the key is one of the keys used. `time` is Unix time in microseconds, and defaults to the shard's.
+ *                The request is a
  *                list of Redis commands, each a list of arguments. Every list item is encoded as
  *                | length u32 | item |. An ACL scope is two lists of at most 64 prefixes each, for readable and for
  *                writable keys. The preamble follows it: a list of an 8-byte run id and the sources of scripts to

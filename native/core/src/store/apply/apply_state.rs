@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 
+use super::absent_keys::AbsentKeys;
 use super::empty_ranges::EmptyRanges;
 use super::idempotency::IdempotencyTotals;
 use super::overlay;
@@ -49,6 +50,7 @@ pub(in crate::store) struct ApplyState {
     pub txn_locks: Arc<TxnLocks>,
     pub change_log: ChangeLog,
     pub sessions: Sessions,
+    pub absent_keys: AbsentKeys,
     /// Key ranges that are known to be empty, which deleteRange need not scan.
     pub empty_ranges: EmptyRanges,
     /// The index, term, time and revision of the last executed record, which may belong to an
@@ -99,6 +101,7 @@ impl ApplyState {
         let [_, _, timers, pages] = descriptor.row_ranges();
         let state = ApplyState {
             sessions: Sessions::load(database, keyspace)?,
+            absent_keys: AbsentKeys::load(database, keyspace)?,
             idempotency: IdempotencyTotals::load(database, keyspace)?,
             starts_with_pages: database.has_rows(pages)?,
             ..ApplyState::new(descriptor, applied, ChangeLog::load(database, keyspace)?)
@@ -120,6 +123,7 @@ impl ApplyState {
     /// Returns the savepoint for `undo`.
     pub fn begin(&mut self) -> Savepoint {
         self.sessions.begin();
+        self.absent_keys.begin();
         self.pages.forget_edits();
         self.empty_ranges.begin();
         Savepoint {
@@ -136,6 +140,7 @@ impl ApplyState {
     /// Reverts all changes since `begin`.
     pub fn undo(&mut self, savepoint: Savepoint) {
         self.sessions.undo();
+        self.absent_keys.undo();
         self.pages.undo(0);
         self.empty_ranges.undo();
         self.overlay.undo(savepoint.data);

@@ -11,6 +11,7 @@ use super::page_reclamation::reclaim_pages;
 use super::redis::RedisExecutor;
 use super::redis_payload::run_id;
 use super::results::{Recipient, ResultBuilder};
+use super::script_clock::ScriptClock;
 use super::scripts::DiscountedScripts;
 use super::staged_data::StagedData;
 use super::users::replace_users;
@@ -84,6 +85,9 @@ impl<'a> CommandDispatcher<'a> {
                 }
                 _ => execute(self)?,
             }
+            let data = &mut self.data;
+            data.absent_keys
+                .on_writes(data.group_rows, data.overlay, first_write_index);
             // Copy the command's writes to the change log.
             self.changes
                 .capture_writes(self.data.overlay, first_write_index)?;
@@ -225,9 +229,17 @@ impl<'a> CommandDispatcher<'a> {
         self.data.budget.begin_redis_request(self.has_refused_reply);
         self.data.budget.check()?;
         let (data, ranges, ownership) = (&mut self.data, &self.ranges, &mut self.ownership);
-        let mut redis =
-            RedisExecutor::new(data, ranges, ownership, request, sub_commands, revision);
-        let (mut outcome, cost) = redis.run(self.scripts, self.unix_time)?;
+        let clock = ScriptClock::new(self.group, request.1.received_at_us, self.unix_time);
+        let mut redis = RedisExecutor::new(
+            data,
+            ranges,
+            ownership,
+            request,
+            sub_commands,
+            revision,
+            clock,
+        );
+        let (mut outcome, cost) = redis.run(self.scripts)?;
         // Without a stored report, a lost response would leave the outcome unknown.
         let is_essential = match outcome {
             RedisOutcome::Replies { .. } => redis.has_written(),

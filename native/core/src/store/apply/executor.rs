@@ -448,6 +448,7 @@ impl<'a> Executor<'a> {
                 timers: &mut state.timers,
                 pages: &mut state.pages,
                 group_rows: &mut state.group_rows,
+                absent_keys: &mut state.absent_keys,
                 stored: self.stored,
                 budget: &mut self.budget,
                 key_range,

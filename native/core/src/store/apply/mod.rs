@@ -2,6 +2,7 @@
 //! `Store` writes the effects to RocksDB. Includes the commands, and the client sessions that
 //! deduplicate retries. Start reading at `executor.rs`.
 
+pub(super) mod absent_keys;
 pub(super) mod apply_state;
 pub(super) mod commands;
 pub(super) mod cost;
@@ -20,6 +21,7 @@ pub(super) mod page_reclamation;
 pub(super) mod redis;
 mod redis_payload;
 pub(super) mod results;
+pub(super) mod script_clock;
 pub(super) mod scripts;
 pub(super) mod sessions;
 pub(super) mod staged_data;

@@ -15,14 +15,16 @@ use std::ops::Range;
 use eraft_redis::{
     Abort, BUDGET_EXCEEDED, Entry, Event, KeyAccess, RedisError, RedisResult, Request, ValueType,
 };
+use sha2::{Digest, Sha256};
 
 use super::delete_range::{RangeScanner, ScanMode};
 use super::outcome::{Executed, RedisOutcome, Rejection};
 use super::page_buffer::PageSlot;
 use super::redis_payload::{called_script, is_eval, list_items, redis_commands};
+use super::script_clock::ScriptClock;
 use super::scripts::{CalledScripts, DiscountedScripts};
 use super::staged_data::{DataSavepoint, StagedData};
-use crate::bytes::put_u32;
+use crate::bytes::{put_u32, u64_at};
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::command::{Action, BlockingLocks, Command, Commands, RedisRequest};
 use crate::store::StoreError;
@@ -45,6 +47,8 @@ const PAGE_COST: usize = 128;
 const MESSAGE_COST: usize = 1024;
 /// The limit on prefixes in an `AclScope`. Further prefixes are ignored.
 const PREFIXES_MAX: usize = 64;
+/// The increment of the generator SplitMix64.
+const SEED_INCREMENT: u64 = 0x9e37_79b9_7f4a_7c15;
 /// The limit on all replies of one request together.
 const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;
 const TYPICAL_COMMAND_COST: usize = 8 * 1024;
@@ -92,9 +96,9 @@ pub(super) struct RedisExecutor<'b, 'a> {
     /// The sub-commands name the request's other keys, and the keys of a preceding WATCH.
     sub_commands: Commands<'b>,
     savepoint: DataSavepoint,
-    /// Seeds random choices. A retry repeats the first execution's, so that it needs the same
-    /// pages.
-    seed: u64,
+    /// The last result of `random_seed`.
+    seed: Option<u64>,
+    clock: ScriptClock,
     discovery: Discovery,
     imported_pages: ImportedPages,
     /// An error of this replica, such as a RocksDB error. It must not become the command's result,
@@ -118,15 +122,12 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         (routing_key, request): (&'b [u8], RedisRequest<'b>),
         sub_commands: Commands<'b>,
         revision: u64,
+        clock: ScriptClock,
     ) -> Self {
         let mut list = list_items(request.items);
         let has_acl_scopes = request.has_acl_scopes;
         let mut next_acl_scope =
             || AclScope(has_acl_scopes.then(|| list.next().unwrap_or_default()));
-        let seeds = sub_commands.filter_map(|sub_command| match sub_command.action {
-            Action::Uses { seed, .. } => seed,
-            _ => None,
-        });
         Self {
             first_write: data.overlay.writes().len(),
             savepoint: data.savepoint(),
@@ -141,7 +142,8 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
             routing_key,
             request,
             sub_commands,
-            seed: seeds.last().unwrap_or(revision),
+            seed: None,
+            clock,
             discovery: Discovery::default(),
             imported_pages: ImportedPages::default(),
             store_error: None,
@@ -150,17 +152,13 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
     }
 
     /// Runs the request, and returns its outcome and cost. The caller must then call `commit` or
-    /// `roll_back`. `unix_time` is an upper bound of the Unix time at the record.
-    pub fn run(
-        &mut self,
-        scripts: &mut DiscountedScripts,
-        unix_time: u64,
-    ) -> Executed<(RedisOutcome, usize)> {
+    /// `roll_back`.
+    pub fn run(&mut self, scripts: &mut DiscountedScripts) -> Executed<(RedisOutcome, usize)> {
         let Some(scripts) = scripts.prepare(self.data, &self.request)? else {
             let cost = self.data.budget.end_redis_request();
             return Ok((RedisOutcome::ScriptMissing, cost));
         };
-        let result = self.run_commands(&scripts, unix_time);
+        let result = self.run_commands(&scripts);
         self.store_error.take().map_or(Ok(()), Err)?;
         let cost = self.data.budget.end_redis_request();
         self.data.budget.charge_call(scripts.uncached_cost);
@@ -201,19 +199,16 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         for message in self.messages {
             changes.emit_event(ChangeKind::Message { revision }, key, &message);
         }
+        self.clock.save(self.data);
         self.imported_pages.commit(self.ownership, self.data.clock);
     }
 
     /// Returns `RedisOutcome::Replies`, or the error with which the request was aborted.
-    fn run_commands(
-        &mut self,
-        scripts: &CalledScripts,
-        unix_time: u64,
-    ) -> Result<RedisOutcome, &'static str> {
+    fn run_commands(&mut self, scripts: &CalledScripts) -> Result<RedisOutcome, &'static str> {
         let (encoded, sub_commands) = (self.request, self.sub_commands);
         let mut request = Request {
+            received_at_ms: (self.clock.received_at_us / 1000) as i64,
             keys: self,
-            received_at_ms: encoded.received_at_ms.unwrap_or(unix_time) as i64,
             database: 0,
             resp3: encoded.resp3,
         };
@@ -283,19 +278,44 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         page.ok_or(RedisError::PageMissing)
     }
 
+    /// The revision distinguishes the requests of one shard, and the commands and the time those of
+    /// different shards. A retry has the seed of the first execution, so that it needs the same
+    /// keys and pages.
+    fn first_seed(&self) -> u64 {
+        let first_revisions = self
+            .sub_commands
+            .filter_map(|command| match command.action {
+                Action::Uses { seed, .. } => seed,
+                _ => None,
+            });
+        let parts = [
+            first_revisions.last().unwrap_or(self.revision),
+            self.request.received_at_us.unwrap_or_default(),
+            redis_commands(&self.request)
+                .fold(0, crc32c::crc32c_append)
+                .into(),
+        ];
+        u64_at(
+            &Sha256::digest(parts.map(u64::to_le_bytes).as_flattened()),
+            0,
+        )
+    }
+
     /// Labels the last write with `event`, for Redis keyspace notifications.
     fn label_last_write(&mut self, event: Event) {
         self.data.overlay.last_write().cause = event as u8;
     }
 }
 
-/// Compares each watched key with its version from the time of the WATCH, which encodes its
-/// revision and expiry time. A key that cannot be read counts as changed.
+/// Compares each watched key with its stamp from the time of the WATCH. A key that cannot be read,
+/// or no longer has a stamp, counts as changed.
 fn has_watched_key_changed(request: &mut Request<'_>, sub_commands: Commands<'_>) -> bool {
     let mut has_changed = false;
     for Command { key, action, .. } in sub_commands {
         if let Action::Unchanged { version } = action {
-            has_changed |= !request.watch_token(key).is_ok_and(|token| token == version);
+            has_changed |= !request
+                .watch_token(key)
+                .is_ok_and(|token| token.as_deref() == Some(version));
         }
     }
     has_changed
@@ -497,8 +517,28 @@ impl KeyAccess for RedisExecutor<'_, '_> {
     }
 
     fn random_seed(&mut self) -> u64 {
-        self.seed = self.seed.wrapping_add(1 << 40);
-        self.seed
+        let seed = self.seed.unwrap_or_else(|| self.first_seed());
+        *self.seed.insert(seed.wrapping_add(SEED_INCREMENT))
+    }
+
+    fn next_time_us(&mut self) -> RedisResult<u64> {
+        let reading = self.clock.read(self.data);
+        self.with_data(|_| reading)
+    }
+
+    fn watch_absent(&mut self, key: &[u8]) -> RedisResult<()> {
+        self.charge_retained(KEY_COST + key.len())?;
+        let data = &mut *self.data;
+        // A locked key only appears to be absent (see `use_key`).
+        if data.key_range.contains_client_key(key) && self.ownership.can_access(data, key) {
+            data.absent_keys
+                .register(data.group_rows, key, self.revision);
+        }
+        Ok(())
+    }
+
+    fn absent_since(&self, key: &[u8]) -> Option<u64> {
+        self.ownership.absent_since(self.data, key)
     }
 
     fn delete(&mut self, key: &[u8], event: Event) -> RedisResult<()> {

@@ -6,6 +6,7 @@
 
 use rocksdb::DBPinnableSlice;
 
+use super::absent_keys::AbsentKeys;
 use super::cost::CostBudget;
 use super::outcome::Entry;
 use super::overlay::{self, Overlay, Value, Write};
@@ -80,6 +81,7 @@ pub(in crate::store) struct StagedData<'a> {
     pub pages: &'a mut PageBuffer,
     /// Writes to the group's own rows. `undo` does not revert them.
     pub group_rows: &'a mut Overlay,
+    pub absent_keys: &'a mut AbsentKeys,
     pub stored: StoredRows<'a>,
     pub budget: &'a mut CostBudget,
     pub key_range: &'a KeyRange,

@@ -28,6 +28,8 @@
 //!              "i" …                             the idempotency table (`apply/idempotency.rs`)
 //!              "sd", "ss" digest                 stored Lua scripts (`apply/scripts.rs`)
 //!              "p" session u64                   halted runs (`apply/halted_runs.rs`)
+//!              "a" key id u128                   an absent key under WATCH (`apply/absent_keys.rs`)
+//!              "time"                            the last reply to TIME (`apply/script_clock.rs`)
 //!              "users"                           the cluster's user accounts, as a value (above)
 //!              "w"                               bounds of the change log, which serves watches
 //!              "x" page u64                      page of the change log, in its own column family

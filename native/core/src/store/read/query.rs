@@ -139,6 +139,10 @@ impl KeyAccess for SnapshotCollection<'_> {
         0
     }
 
+    fn next_time_us(&mut self) -> RedisResult<u64> {
+        unsupported()
+    }
+
     fn random_seed(&mut self) -> u64 {
         0
     }

@@ -3,9 +3,11 @@
 //! switches to the new state.
 
 use crate::command::limits;
+use crate::store::apply::absent_keys::is_valid_absent_key_row;
 use crate::store::apply::events::is_valid_event_row;
 use crate::store::apply::halted_runs::is_valid_halted_runs_row;
 use crate::store::apply::idempotency::is_valid_idempotency_row;
+use crate::store::apply::script_clock::is_valid_clock_row;
 use crate::store::apply::scripts::is_valid_script_row;
 use crate::store::apply::sessions::is_valid_session;
 use crate::store::db::keys::{
@@ -50,6 +52,8 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
             is_valid_idempotency_row(suffix, value)
                 || is_valid_event_row(suffix, value)
                 || is_valid_script_row(suffix, value)
+                || is_valid_clock_row(suffix, value)
+                || is_valid_absent_key_row(suffix, value)
                 || is_valid_halted_runs_row(suffix, value)
         }
         [KIND_DATA, suffix @ ..] => is_valid_key(suffix) && is_valid_value(value),

@@ -83,6 +83,17 @@ impl KeyOwnership<'_> {
         Ok(imported.and_then(|imported| imported.item.exists()))
     }
 
+    /// Like `AbsentKeys::since`, but also for an imported key.
+    pub fn absent_since(&self, data: &StagedData<'_>, key: &[u8]) -> Option<u64> {
+        if data.key_range.contains_client_key(key) {
+            return data.absent_keys.since(key);
+        }
+        match self.txn_locks.find_imported(key, self.term)?.item.content {
+            Content::AbsentSince(revision) => Some(revision),
+            _ => None,
+        }
+    }
+
     /// Converts `time` from this group's TTL time to the TTL time of the participant that owns
     /// `key`. Returns it unchanged for a local key.
     pub fn to_participant_time(&self, clock: ExpiryClock, key: &[u8], time: u64) -> u64 {

@@ -127,12 +127,14 @@ fn read_requested(
                 // If the key was written recently, `current` only points into `overlay`, the
                 // unwritten values, and `stored` fetches it from there.
                 current = data.read_and_charge(request.key)?;
-                current
-                    .stored(data.overlay)
-                    .map_or(Content::Absent, |stored| {
-                        let deadline = data.clock.deadline(stored.expiry);
-                        Content::Present(stored.with_expiry(Expiry::from_ttl_time(deadline)))
-                    })
+                let absent = || {
+                    let since = data.absent_keys.since(request.key);
+                    since.map_or(Content::Absent, Content::AbsentSince)
+                };
+                current.stored(data.overlay).map_or_else(absent, |stored| {
+                    let deadline = data.clock.deadline(stored.expiry);
+                    Content::Present(stored.with_expiry(Expiry::from_ttl_time(deadline)))
+                })
             }
             Wanted::Count { end, count_max } => {
                 // Splits may replace the lock's two outer bounds with longer keys.
@@ -234,7 +236,9 @@ pub(super) fn write_item(data: &mut StagedData<'_>, item: TxnItem<'_>) {
             return data.pages.replace(slot, bytes);
         }
         Content::Unread | Content::Exists | Content::Gap { .. } | Content::Page { .. } => return,
-        Content::Absent => data.overlay.delete(key, /* revision */ 0),
+        Content::Absent | Content::AbsentSince(_) => {
+            data.overlay.delete(key, /* revision */ 0)
+        }
         Content::Deleted { revision } => data.overlay.delete(key, revision),
         Content::Present(stored) | Content::Touched(stored) => {
             let is_ttl_only = matches!(item.content, Content::Touched(_));

@@ -19,7 +19,7 @@
 //! 2 present, 3 touched        revision, expiry time   the value
 //! 4 gap, 5 partly counted gap number of live keys     the exclusive end
 //! 6 read page, 7 written page page number             the page
-//! 9 deleted                   revision
+//! 9 deleted, 10 absent since  revision
 //! ```
 
 use eraft_redis::{PAGE_BYTES_MAX, ValueType};
@@ -68,6 +68,8 @@ pub(super) enum Content<'p> {
     /// The key exists, but its value was not requested.
     Exists,
     Absent,
+    /// The key is watched, and has been absent since this revision (see `absent_keys.rs`).
+    AbsentSince(u64),
     Deleted {
         revision: u64,
     },
@@ -128,7 +130,7 @@ impl<'p> TxnItem<'p> {
     pub(super) fn exists(&self) -> Option<bool> {
         match self.content {
             Content::Unread => None,
-            Content::Absent | Content::Deleted { .. } => Some(false),
+            Content::Absent | Content::AbsentSince(_) | Content::Deleted { .. } => Some(false),
             _ => Some(true),
         }
     }
@@ -229,6 +231,7 @@ impl<'p> TxnItem<'p> {
             } => (if is_written { 7 } else { 6 }, [number, 0]),
             Content::Exists => (8, [0, 0]),
             Content::Deleted { revision } => (9, [revision, 0]),
+            Content::AbsentSince(revision) => (10, [revision, 0]),
         };
         let value_type = self.stored().map_or(0, |stored| stored.value_type as u8);
         let flag = if expires_at.is_some() { HAS_EXPIRY } else { 0 };
@@ -273,6 +276,7 @@ impl<'p> TxnItem<'p> {
             },
             (8, []) => Content::Exists,
             (9, []) => Content::Deleted { revision: operand },
+            (10, []) => Content::AbsentSince(operand),
             _ => return None,
         };
         Some(TxnItem {

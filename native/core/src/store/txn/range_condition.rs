@@ -56,7 +56,10 @@ fn count_imported(
         data.budget.charge_range_key(item.key);
         let item = item.rebase_expiry(participant_time, data.clock.ttl_time());
         total = total.saturating_add(match item.content {
-            Content::Page { .. } | Content::Absent | Content::Deleted { .. } => 0,
+            Content::Page { .. }
+            | Content::Absent
+            | Content::AbsentSince(_)
+            | Content::Deleted { .. } => 0,
             Content::Exists => 1,
             // The key was locked without a lookup, so it may or may not exist.
             Content::Unread => {
