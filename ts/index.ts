@@ -57,6 +57,7 @@ export type { Tuning } from './embed/tuning.js';
 export type { HistogramSnapshot, MetricsSnapshot, PeerMetrics } from './kv/status/metrics.js';
 export type { Compaction } from './proto/backup-frames.js';
 export type { BackupOptions, BackupStatus } from './proto/continuous-backup.js';
+export type { CostBudgets } from './proto/cost-budgets.js';
 export type { BlockedSplit, ExceededLimit } from './proto/splitting.js';
 export type { ConsistencyStatus, Mismatch, ShardStatus } from './proto/status.js';
 export type { FollowerLag, ShardUsage, Vitals } from './proto/vitals.js';

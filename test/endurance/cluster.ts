@@ -23,7 +23,7 @@ export const CALL_TIMEOUT_MS = 60_000;
 /** Small sizes, so that log compaction, snapshot transfers and cache eviction all happen within minutes. */
 const SIZE_FLAGS = Object.entries({
   'segment-bytes': '9MiB',
-  'max-log-bytes': '40MiB',
+  'max-log-bytes': '84MiB',
   'flush-log-bytes': '8MiB',
   'memtable-bytes': '8MiB',
   'cache-bytes': '16MiB',

@@ -13,7 +13,7 @@ export const FORBIDDEN = { code: 'ERAFT_FORBIDDEN' };
 export const ROOT_TOKEN = 'the-root-token-of-all-these-tests';
 export const HOUR_MS = 3_600_000;
 /** Store options with small WAL segments, which save disk space because the tests open many stores. */
-export const SMALL_STORE_OPTIONS = { tuning: { segmentBytes: 16 * 1024 * 1024 } };
+export const SMALL_STORE_OPTIONS = { tuning: { segmentBytes: 21 * 1024 * 1024 } };
 
 export interface AuthNode {
   readonly store: Store;

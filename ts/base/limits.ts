@@ -32,8 +32,14 @@ export const LIMITS = {
   transactionRangesMax: 64,
   /** The maximum encoded size of a batch. */
   batchBytesMax: 2 * MiB,
+  /** The maximum size of a Redis request or transaction, and of the reply to a write, script or transaction. */
+  redisBytesMax: 8 * MiB,
+  /** The maximum size of a batch that consists of one Redis request, with its declared keys and its scripts. */
+  redisBatchBytesMax: 9_728 * KiB,
+  /** The maximum size of a client's frame that carries such a batch, or Redis replies. */
+  redisFrameBytesMax: 10 * MiB,
   /** The maximum size of a log entry, which holds the batches that a leader collected in one event-loop turn. */
-  entryBytesMax: 4 * MiB,
+  entryBytesMax: 10 * MiB,
   /**
    * The maximum number of client sessions per shard. A session numbers a client's batches, so that a retry is applied
    * only once. Beyond the limit, the least recently used session is evicted.
@@ -43,7 +49,7 @@ export const LIMITS = {
   sessionWindow: 256,
   /**
    * The maximum size of the result that a session stores for a batch, to answer a retry. A larger result is not
-   * available to a retry. The `results` of transactions do not count, and the replies to Redis writes may have 1.25 MiB.
+   * available to a retry. The `results` of transactions do not count, and the replies to Redis writes are always stored.
    */
   sessionResultBytesMax: 64 * KiB,
   /** The maximum number of keys that one command deletes. `deleteRange` deletes a larger range in several steps. */
@@ -58,7 +64,7 @@ export const LIMITS = {
   changeLogBytesMax: 128 * MiB,
   /** How long the change log retains a change, and how long it stays active after the last watch has ended. */
   changeLogRetentionMs: 600_000,
-  /** The maximum size of a frame between a client and a node, including its header. */
+  /** The maximum size of any other frame between a client and a node, including its header. */
   clientFrameBytesMax: 4 * MiB,
   /** The maximum size of a frame between two nodes, including its header. */
   peerFrameBytesMax: 16 * MiB,

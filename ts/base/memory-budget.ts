@@ -2,7 +2,7 @@
 //
 // SAFETY: nodes with different budgets compute the same results.
 // Why:    a share only decides what is cached, and when a request waits or fails with ERAFT_OVERLOADED before it is
-//         proposed. A share that can refuse a request by its size holds the largest legal one (`LIMITS`).
+//         proposed. A share that can refuse a request by its size admits the largest legal one (`LIMITS`).
 // Tested: test/integration/embed/memory-budget.test.ts
 import { totalmem } from 'node:os';
 import { inspect } from 'node:util';
@@ -21,6 +21,7 @@ const PEAK_FACTOR = 1.25;
 
 /** Holds a frame of the maximum size, with its overhead. */
 const ONE_FRAME_MIB = (LIMITS.clientFrameBytesMax + 64 * KiB) / MiB;
+const ONE_REDIS_FRAME_MIB = (LIMITS.redisFrameBytesMax + 1024 * KiB) / MiB;
 
 /**
  * Each share is a percentage of the budget without the overhead, within limits in MiB. Above `max`, more memory does
@@ -41,7 +42,7 @@ export const MEMORY_SHARES = {
 
   // ---- For clients
   /** The requests of WebSocket and HTTP clients, until they are answered. */
-  requests: { percent: 5, min: 2 * ONE_FRAME_MIB, max: 128 },
+  requests: { percent: 5, min: ONE_REDIS_FRAME_MIB, max: 128 },
   /** Writes that wait for their commit. */
   writes: { percent: 3, min: ONE_FRAME_MIB, max: 64 },
   /** Reads and scans in progress. */

@@ -140,7 +140,7 @@ async function sendPeerJoinRequest(address: string, { request, tls, token }: Joi
 
 /** Converts the cluster's reply to the node id and the Raft configuration with which the new node starts. */
 export function toJoinResult(
-  { bootstrapId, index, nextId, voters, level, splitLimits, readLeaseMs, backup, nodes }: MembersReply,
+  { bootstrapId, index, nextId, voters, level, splitLimits, costBudgets, readLeaseMs, backup, nodes }: MembersReply,
   { directoryId }: JoinRequest,
 ): JoinResult {
   const ownNode = nodes.find((node) => node.directoryId === directoryId);
@@ -157,7 +157,7 @@ export function toJoinResult(
     id: ownNode.id,
     bootstrapId,
     index,
-    conf: { members: new Map(members), nextId, voters, level, splitLimits, readLeaseMs, backup },
+    conf: { members: new Map(members), nextId, voters, level, splitLimits, costBudgets, readLeaseMs, backup },
   };
 }
 

@@ -154,7 +154,7 @@ function createNewCluster(
  * join later are promoted until it is reached.
  */
 function singleNodeConf(
-  { members, nextId, voters, level, splitLimits, readLeaseMs }: GroupConf,
+  { members, nextId, voters, level, splitLimits, costBudgets, readLeaseMs }: GroupConf,
   nodeId: number,
   directoryId: string,
 ): GroupConf {
@@ -165,6 +165,7 @@ function singleNodeConf(
     voters,
     level,
     splitLimits,
+    costBudgets,
     readLeaseMs,
   };
 }

@@ -1,4 +1,5 @@
 // The options of a node, their validation, and the settings derived from them.
+
 import type { EventEmitter } from 'node:events';
 import { inspect } from 'node:util';
 import { openBackupTarget } from '../backup/location.js';
@@ -9,7 +10,7 @@ import { EraftError } from '../base/errors.js';
 import type { Build } from '../base/feature-level.js';
 import type { Overrides } from '../base/known-options.js';
 import { assertValidLabels, type Labels } from '../base/labels.js';
-import { UINT32_MAX } from '../base/limits.js';
+import { LIMITS, UINT32_MAX } from '../base/limits.js';
 import { type Logger, SILENT_LOGGER } from '../base/logger.js';
 import { checkMemoryBytes, embeddedMemoryBytes, SIMULATED_MEMORY_BYTES } from '../base/memory-budget.js';
 import { checkOpenFilesLimit } from '../base/process-limits.js';
@@ -273,7 +274,9 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
     const certificateProblem = tls && checkNodeIdentity(tls.credentials.nodeId, nodeId);
     if (certificateProblem !== undefined)
       throw new EraftError('ERAFT_TLS', `the certificate ${certificateProblem}. Give this node its own certificate`);
-    return new TcpNetwork({ ...tcpOptions, id: nodeId, queueBytesMax: limits.peerQueueBytesMax });
+    // The largest entry and the largest response must not fill the queue, which would then drop heartbeats.
+    const queueBytesMax = Math.max(limits.peerQueueBytesMax, 3 * LIMITS.entryBytesMax);
+    return new TcpNetwork({ ...tcpOptions, id: nodeId, queueBytesMax });
   };
   const bootstrapId = computeBootstrapId(
     options.clusterName ?? 'eraft',

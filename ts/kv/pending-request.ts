@@ -1,5 +1,7 @@
 // A request from its arrival to its response, and the two bounds on its wait: a pool and a deadline.
+
 import { EraftError, type ErrorCode, errorMessage } from '../base/errors.js';
+import { LIMITS } from '../base/limits.js';
 import { Pool } from '../base/pool.js';
 import { encodeError } from '../proto/connection-frames.js';
 import { FRAME } from '../proto/frame.js';
@@ -249,8 +251,13 @@ export function requestPool(bytes: number, requestsMax = Number.POSITIVE_INFINIT
   return new Pool(bytes, { itemMin: Math.floor(bytes / requestsMax) });
 }
 
+/**
+ * A Redis request can be larger than a small pool. It then counts as just over half of the pool, which so admits one
+ * such request at a time, even while it is never empty.
+ */
 function costIn(pool: Pool, frameBytes: number): number {
-  return Math.max(frameBytes + REQUEST_OVERHEAD_BYTES, pool.itemMin);
+  const bytes = Math.min(frameBytes, Math.max(LIMITS.batchBytesMax, Math.ceil(pool.capacity / 2)));
+  return Math.max(bytes + REQUEST_OVERHEAD_BYTES, pool.itemMin);
 }
 
 // The time span of one slot of `DeadlineWheel`, and the number of slots.

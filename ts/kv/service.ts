@@ -20,6 +20,7 @@
 // - ts/kv/backup: backups and compaction requests.
 // - ts/kv/events: the cluster's event log.
 // - ts/kv/status: status and metrics.
+
 import type { EventEmitter } from 'node:events';
 import { type Bytes, keyText } from '../base/bytes.js';
 import { type Clock, withErrorHandler } from '../base/clock.js';
@@ -36,6 +37,7 @@ import type { ShardMapCache } from '../placement/shard-map-cache.js';
 import { decodeConsistencyRequest, encodeConsistencyReply } from '../proto/consistency.js';
 import type { BackupStatus } from '../proto/continuous-backup.js';
 import type { LoadReport } from '../proto/control-messages.js';
+import { effectiveCostBudgets } from '../proto/cost-budgets.js';
 import { FRAME, frameBody, META_GROUP } from '../proto/frame.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
 import { encodeShardMap, type ShardMap } from '../proto/shard-map.js';
@@ -666,7 +668,12 @@ export class KvService implements MultiRaftService {
     const client = this.#client;
     const executor = this.#readExecutor;
     const meter = new LoadMeter(random);
-    const writes = new LeaderWritePipeline({ log, clock, counters, proposalPool, txnStepPool }, replica, meter);
+    const costBudgets = () => effectiveCostBudgets(cluster.membership.conf.costBudgets);
+    const writes = new LeaderWritePipeline(
+      { log, clock, counters, costBudgets, proposalPool, txnStepPool },
+      replica,
+      meter,
+    );
     const lockQueue = new LockQueue(replica.groupId, () => wallClocks.now().earliest);
     const blockedRequests = new BlockedRequests(replica, lockQueue, lockWaitPool, clock, this.#router);
     const transactions = new Transactions({

@@ -5,6 +5,7 @@ import { isUnhealthy } from '../multiraft/disk-health.js';
 import type { PendingRecord } from '../multiraft/log/staging.js';
 import type { ReplicaHandle } from '../multiraft/replica-handle.js';
 import { COMMAND, countRangeConditions, hasCommandKind } from '../proto/command-batch.js';
+import type { CostBudgets } from '../proto/cost-budgets.js';
 import { FRAME, FRAME_HEADER_BYTES, frameBody, writeFrameHeader } from '../proto/frame.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import type { ReplicaId } from '../raft/messages.js';
@@ -26,6 +27,8 @@ interface ProposedEntry {
 export interface WritePipelineDeps extends NodeDeps<'log' | 'clock' | 'counters'> {
   readonly proposalPool: Pool;
   readonly txnStepPool: Pool;
+  /** Returns the cluster's setting, as this node knows it. */
+  readonly costBudgets: () => CostBudgets;
 }
 
 /**
@@ -60,7 +63,7 @@ export class LeaderWritePipeline {
     if (commandCount === undefined) return false;
     const body = frameBody(frame);
     pending.deletesRange = hasCommandKind(body, RANGE_DELETION);
-    this.#replica.proposeBatch(frame, FRAME_HEADER_BYTES, frame.length, commandCount, countRangeConditions(body));
+    this.#replica.proposeBatch(body, this.#deps.costBudgets(), commandCount, countRangeConditions(body));
     // Requests are matched to batches by position, so a request whose batch the replica did not take must not be added.
     this.#unproposed.push(pending);
     // From here on, the write may be applied even if the request fails.

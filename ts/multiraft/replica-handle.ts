@@ -1,6 +1,8 @@
 // The interface between one replica and the service above it.
+
 import type { EraftError } from '../base/errors.js';
 import type { FeatureLevel } from '../base/feature-level.js';
+import type { CostBudgets } from '../proto/cost-budgets.js';
 import type { GroupConf } from '../proto/group-conf.js';
 import type { RaftConfiguration } from '../raft/configuration.js';
 import type { Health, ReplicaId } from '../raft/messages.js';
@@ -74,10 +76,10 @@ export interface ReplicaView {
 /** What the service can ask of a replica. */
 export interface ReplicaHandle extends ReplicaView {
   /**
-   * Copies the validated batch `bytes[start, end)` into the next log entry, and schedules the replica.
+   * Copies the validated batch and its budgets into the next log entry, and schedules the replica.
    * `ReplicaListener.onProposed` or `onNotProposed` reports the outcome.
    */
-  proposeBatch(bytes: Uint8Array, start: number, end: number, commandCount: number, rangeCount?: number): void;
+  proposeBatch(batch: Uint8Array, budgets: CostBudgets, commandCount: number, rangeCount?: number): void;
   /** Discards the batches that still wait for a log entry, and returns their number. They are never reported. */
   abandonBatches(): number;
   /** Makes the commands of the next entry receive revisions above `revision`, by skipping revisions if necessary. */

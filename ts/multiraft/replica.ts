@@ -2,6 +2,7 @@ import type { Clock, Random } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { type FeatureLevel, toBuildInfo } from '../base/feature-level.js';
 import type { LeaseMessage } from '../proto/control-messages.js';
+import type { CostBudgets } from '../proto/cost-budgets.js';
 import { META_GROUP } from '../proto/frame.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
 import type { IncomingMessage } from '../proto/peer-frames.js';
@@ -493,8 +494,8 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#options.scheduler.schedule(this);
   }
 
-  proposeBatch(bytes: Uint8Array, start: number, end: number, commandCount: number, rangeCount?: number): void {
-    this.#proposals.add(bytes, start, end, commandCount, rangeCount);
+  proposeBatch(batch: Uint8Array, budgets: CostBudgets, commandCount: number, rangeCount?: number): void {
+    this.#proposals.add(batch, budgets, commandCount, rangeCount);
     // Delayed commands need no turn of their own: the event that ends the delay causes one.
     if (this.#shouldDelayProposals) this.#options.scheduler.enqueue(this);
     else this.#options.scheduler.schedule(this);

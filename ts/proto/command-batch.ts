@@ -74,6 +74,7 @@ export const COMMAND_FLAG = {
   /** Earlier Redis requests of the same run are in flight (ts/client/redis/sequence.ts). Unrelated to Raft's role. */
   hasPredecessor: 1 << 8,
   preamble: 1 << 9,
+  restricted: 1 << 11,
 } as const;
 /** The flag of a deleteRange that has a limit. Only this codec sets and reads it. */
 const LIMITED = 1 << 10;

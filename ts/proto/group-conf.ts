@@ -1,4 +1,5 @@
 // Codec for a Raft group's configuration, which is the payload of a configuration entry (ConfState in proto/conf.fbs).
+
 import { Builder } from 'flatbuffers';
 import { errorMessage } from '../base/errors.js';
 import type { FeatureLevel } from '../base/feature-level.js';
@@ -6,6 +7,7 @@ import { BUILD } from '../base/version.js';
 import type { ConfState, ReplicaId } from '../raft/messages.js';
 import type { Verdict } from './consistency.js';
 import { BACKUP_TARGET_LENGTH_MAX, type BackupSetting, isBackupSetting } from './continuous-backup.js';
+import { type CostBudgets, isCostBudgetOverrides, pickCostBudgets } from './cost-budgets.js';
 import { Backup as BackupTable } from './generated/conf/backup.js';
 import { ConfState as ConfTable } from './generated/conf/conf-state.js';
 import { Member as MemberTable } from './generated/conf/member.js';
@@ -67,6 +69,8 @@ export interface GroupConf {
    * the other cluster metadata, because until the first split the meta group's keys belong to the clients.
    */
   readonly splitLimits?: Partial<SplitLimits> | undefined;
+  /** The cost budgets that an operator has set (meta group only). */
+  readonly costBudgets?: Partial<CostBudgets> | undefined;
   /** The split that created this group. Absent for the meta group. */
   readonly origin?: ShardOrigin | undefined;
   /** The result of the group's consistency checks. Absent until there is one. */
@@ -154,6 +158,9 @@ export function encodeGroupConf(conf: GroupConf): Uint8Array {
   ConfTable.addVerdict(builder, verdict);
   if (conf.readLeaseMs !== undefined) ConfTable.addReadLeaseMs(builder, conf.readLeaseMs);
   ConfTable.addBackup(builder, backup);
+  const { unrestricted, restricted } = conf.costBudgets ?? {};
+  if (unrestricted !== undefined) ConfTable.addCostBudget(builder, BigInt(unrestricted));
+  if (restricted !== undefined) ConfTable.addRestrictedCostBudget(builder, BigInt(restricted));
   builder.finish(ConfTable.endConfState(builder));
   return builder.asUint8Array().slice();
 }
@@ -195,6 +202,7 @@ function parseGroupConf(bytes: Uint8Array): GroupConf {
     ...(nextId !== undefined && { nextId }),
     ...(isInherited && { isInherited }),
     ...((table.has(6) || table.has(7)) && { splitLimits: readSplitLimits(table) }),
+    ...((table.has(12) || table.has(13)) && { costBudgets: readCostBudgets(table) }),
     ...(origin && { origin: readOrigin(origin) }),
     ...(verdict && { verdict: readVerdict(verdict, members) }),
     ...(readLeaseMs !== undefined && { readLeaseMs }),
@@ -225,6 +233,12 @@ function readSplitLimits(table: TableReader): Partial<SplitLimits> {
   const [size, load] = [table.table(6), table.table(7)].map((limit) => limit && (limit.optional('u64', 0) ?? null));
   if (!isSplitLimitOverrides({ size, load })) throw malformed('invalid split limits');
   return pickSplitLimits({ size, load });
+}
+
+function readCostBudgets(table: TableReader): Partial<CostBudgets> {
+  const budgets = { unrestricted: table.optional('u64', 12), restricted: table.optional('u64', 13) };
+  if (!isCostBudgetOverrides(budgets)) throw malformed('invalid cost budgets');
+  return pickCostBudgets(budgets);
 }
 
 function readOrigin(table: TableReader): ShardOrigin {

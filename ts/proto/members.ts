@@ -4,6 +4,13 @@
 import type { BuildInfo, FeatureLevel } from '../base/feature-level.js';
 import { UINT32_MAX } from '../base/limits.js';
 import { type BackupSetting, type BackupStatus, isBackupSetting, isBackupStatus } from './continuous-backup.js';
+import {
+  COST_BUDGET_MAX,
+  COST_BUDGET_MIN,
+  type CostBudgets,
+  isCostBudgetOverrides,
+  pickCostBudgets,
+} from './cost-budgets.js';
 import { FRAME, META_GROUP } from './frame.js';
 import { VOTERS_MAX } from './group-conf.js';
 import { decodeJson, encodeJson } from './json-frames.js';
@@ -49,6 +56,8 @@ export type MembershipChange =
   | { readonly type: 'voters'; readonly count: number }
   /** Sets the duration of read leases. Zero turns them off. */
   | { readonly type: 'readLease'; readonly ms: number }
+  /** Sets the cost budgets of Redis requests. An omitted budget is unchanged. */
+  | ({ readonly type: 'costBudgets' } & Partial<CostBudgets>)
   /** Configures continuous backup, or turns it off if there is no setting. */
   | { readonly type: 'backup'; readonly setting?: BackupSetting | undefined }
   /** Sets the limits above which shards split automatically. An omitted limit is unchanged. */
@@ -92,6 +101,8 @@ export interface MembersReply {
   /** The target number of voters. */
   readonly voters: number;
   readonly level: FeatureLevel;
+  /** The cost budgets that an operator has set. */
+  readonly costBudgets?: Partial<CostBudgets> | undefined;
   /** The split limits that an operator has set. */
   readonly splitLimits?: Partial<SplitLimits> | undefined;
   /** The duration of read leases, or zero if they are off. Absent if it was never set. */
@@ -126,6 +137,7 @@ const isReply = hasFields({
   voters: isNonNegativeInteger,
   level: hasFields({ number: isNonNegativeInteger, since: isString() }),
   splitLimits: isOptional(isSplitLimitOverrides),
+  costBudgets: isOptional(isCostBudgetOverrides),
   readLeaseMs: isOptional(isReadLeaseSetting),
   backup: isOptional(isBackupSetting),
   backupStatus: isOptional(isBackupStatus),
@@ -190,6 +202,9 @@ export function decodeMembersRequest(body: Uint8Array): MembersRequest {
       return fields.setting === undefined
         ? { type: 'backup' }
         : { type: 'backup', setting: readBackupSetting(fields.setting) };
+    case 'costBudgets':
+      if (isCostBudgetOverrides(fields)) return { type: 'costBudgets', ...pickCostBudgets(fields) };
+      throw malformed(`each cost budget must be an integer from ${COST_BUDGET_MIN} to ${COST_BUDGET_MAX}`);
     case 'limits':
       if (isSplitLimitOverrides(fields)) return { type: 'limits', ...pickSplitLimits(fields) };
       throw malformed('each split limit must be a positive integer or null');

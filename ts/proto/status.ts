@@ -3,6 +3,7 @@
 import type { JsonBytes } from '../base/bytes.js';
 import type { TlsStatus } from '../tls/status.js';
 import type { BackupStatus } from './continuous-backup.js';
+import type { CostBudgets } from './cost-budgets.js';
 import { readJson } from './json-frames.js';
 import { hasFields, isBoolean, isListOf, isNullable, isNumber, isOptional, isString } from './json-validators.js';
 import type { BlockedSplit, ShardOrigin, SplitLimits } from './splitting.js';
@@ -225,6 +226,8 @@ export interface ClusterStatus {
   readonly shardCount?: number;
   /** The active limits above which shards split automatically. */
   readonly splitLimits?: SplitLimits;
+  /** The limits on the work of one Redis request. */
+  readonly costBudgets?: CostBudgets;
   /** The duration of read leases in milliseconds, or null if they are off. */
   readonly readLeaseMs?: number | null;
   /** The state of continuous backup. Absent if it is off. */

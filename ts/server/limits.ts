@@ -42,7 +42,7 @@ function defaultLimits(shares: MemoryShares, connectionsMax = 4_096) {
     /** The server closes a connection whose unread responses exceed this size. */
     bufferedBytesMax: 64 * MiB,
     /** The server closes a paused connection whose queued requests exceed this size, two frames of the maximum size. */
-    pausedBytesMax: 8 * MiB,
+    pausedBytesMax: 2 * LIMITS.redisFrameBytesMax,
     /**
      * A paused client must read at least 64 KiB in each period of this length, or it is disconnected. It is long,
      * because the kernel buffers megabytes and reports progress in large steps.
@@ -70,7 +70,7 @@ export type ServerLimits = Readonly<ReturnType<typeof defaultLimits>>;
 /** @throws EraftError ERAFT_CONFIG if a limit is invalid or conflicts with another one. */
 export function resolveServerLimits(memoryBytes: number, overrides?: Overrides<ServerLimits>): ServerLimits {
   const limits = withOverrides(defaultLimits(memoryShares(memoryBytes), overrides?.connectionsMax), overrides);
-  const frameBytesMax = LIMITS.clientFrameBytesMax;
+  const frameBytesMax = LIMITS.redisFrameBytesMax;
   assertSetting(
     Math.min(limits.bytesInFlightTotalMax, limits.pausedBytesMax) >= frameBytesMax,
     `bytesInFlightTotalMax and pausedBytesMax must be at least ${frameBytesMax}, the maximum frame size`,

@@ -120,7 +120,7 @@ export class Server implements AsyncDisposable {
     const requestMemory = instance.#context.pools.requests;
     const backend = await (environment?.openBackend ?? openBackend)(
       backendChoice,
-      { host, port, tls, limits, requestMemory, webSocketPath: SOCKET_PATH, frameBytesMax: LIMITS.clientFrameBytesMax },
+      { host, port, tls, limits, requestMemory, webSocketPath: SOCKET_PATH, frameBytesMax: LIMITS.redisFrameBytesMax },
       backendHandlers(instance.#hub, instance.#http),
       logger,
     );

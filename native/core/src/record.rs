@@ -15,7 +15,7 @@ pub const RECORD_HEADER_BYTES: usize = 56;
 /// Records start and end at multiples of this.
 pub const RECORD_ALIGN: usize = 8;
 /// The maximum payload size. Must equal `LIMITS.entryBytesMax` in `ts/base/limits.ts`.
-pub const RECORD_PAYLOAD_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub const RECORD_PAYLOAD_BYTES_MAX: usize = 10 * 1024 * 1024;
 /// The maximum size of a record, including its header.
 pub const RECORD_BYTES_MAX: usize = padded_size(RECORD_PAYLOAD_BYTES_MAX);
 /// The version of the layout that `seal_payload` documents.

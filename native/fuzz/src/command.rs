@@ -82,9 +82,12 @@ pub(crate) const RECORDS: Target = &[
         "payload",
         || vec![build_payload(&["one", "", "and a third"])],
         |bytes| {
-            let encoded_batches: Result<Vec<_>, _> = batches(bytes).collect();
-            encoded_batches
-                .map(|encoded_batches| assert_eq!(build_payload(&encoded_batches), bytes))
+            let mut payload = Vec::new();
+            batches(bytes)
+                .try_for_each(|batch| {
+                    batch.map(|(batch, budgets)| push_batch(&mut payload, batch, budgets))
+                })
+                .map(|()| assert_eq!(payload, bytes))
                 .is_ok()
         },
     ),
@@ -166,9 +169,13 @@ pub(crate) fn sample_record(kind: u8, index: u64, payload: &[u8]) -> Vec<u8> {
 
 pub(crate) fn build_payload(encoded_batches: &[impl AsRef<[u8]>]) -> Vec<u8> {
     let mut payload = Vec::new();
+    let budgets = eraft_core::command::CostBudgets {
+        unrestricted_mib: 64,
+        restricted_mib: 16,
+    };
     encoded_batches
         .iter()
-        .for_each(|batch| push_batch(&mut payload, batch.as_ref()));
+        .for_each(|batch| push_batch(&mut payload, batch.as_ref(), budgets));
     payload
 }
 

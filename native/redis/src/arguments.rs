@@ -152,6 +152,7 @@ impl SizeLimit {
     const KEY: SizeLimit = size_limit!("key", 4096, equals KEY_BYTES_MAX);
     const STRING: SizeLimit = size_limit!("string", 1048576, equals VALUE_BYTES_MAX);
     pub(super) const CHANNEL: SizeLimit = size_limit!("channel", 4096, equals KEY_BYTES_MAX);
+    pub(super) const STREAM_NAME: SizeLimit = size_limit!("group or consumer name", 4096);
     pub(super) const MESSAGE: SizeLimit = size_limit!("message", 1048576, equals VALUE_BYTES_MAX);
     pub(super) const SCRIPT: SizeLimit = size_limit!("script", 524288, equals SCRIPT_BYTES_MAX);
 

@@ -238,4 +238,8 @@ impl KeyAccess for DatabaseView<'_> {
     fn charge(&mut self, cost: usize) -> RedisResult<()> {
         self.stored.charge(cost)
     }
+
+    fn charge_time(&mut self, cost: usize) -> RedisResult<()> {
+        self.stored.charge_time(cost)
+    }
 }

@@ -27,6 +27,19 @@ pub const BUDGET_EXCEEDED: RedisError = RedisError::Abort(
     "ERR the command, script or transaction needs too many instructions or too much memory; nothing was changed. Divide the work",
 );
 
+pub const MEMORY_EXCEEDED: RedisError = RedisError::Abort(
+    "ERR the command, script or transaction needs too much memory (the limits are 64 MiB for one command, 64 MiB for Lua, and 128 MiB for all writes and pages); nothing was changed. Divide the work",
+);
+
+/// Returns the error for a request that has exceeded a budget of `bytes` from the cluster's setting.
+pub fn over_budget_message(bytes: usize, is_restricted: bool) -> String {
+    let prefix = if is_restricted { "restricted-" } else { "" };
+    format!(
+        "ERR the command, script or transaction exceeds its cost budget of {} MiB; nothing was changed. Divide the work, or raise the budget with: eraft cluster set {prefix}cost-budget",
+        bytes >> 20
+    )
+}
+
 pub(crate) fn command_error<T>(message: impl std::fmt::Display) -> RedisResult<T> {
     Err(RedisError::Error(format!("ERR {message}")))
 }

@@ -51,7 +51,9 @@ pub use collection::{
     MALFORMED, PAGE_BYTES_MAX, child_pages, next_page, page_bytes, root_children,
 };
 use error::command_error;
-pub use error::{Abort, BUDGET_EXCEEDED, RedisError, RedisResult};
+pub use error::{
+    Abort, BUDGET_EXCEEDED, MEMORY_EXCEEDED, RedisError, RedisResult, over_budget_message,
+};
 pub use generated::{Event, Spec};
 pub use number::parse_number;
 pub use reply::Reply;

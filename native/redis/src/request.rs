@@ -84,7 +84,14 @@ pub trait KeyAccess {
     fn publish(&mut self, channel: &[u8], message: &[u8]) -> RedisResult<()>;
     /// Charges `cost` to the request's budget, a deterministic limit on its work. One unit
     /// corresponds to copying one byte. Fails with `BUDGET_EXCEEDED` once the budget is spent.
+    /// The cost also counts as memory until `release_temporary`, and may cause `MEMORY_EXCEEDED`.
     fn charge(&mut self, cost: usize) -> RedisResult<()>;
+    /// Like `charge`, for work whose memory is freed at once or has a limit of its own.
+    fn charge_time(&mut self, cost: usize) -> RedisResult<()> {
+        self.charge(cost)
+    }
+    /// Called when the data that commands and library calls have built so far has been dropped.
+    fn release_temporary(&mut self) {}
 }
 
 /// The context in which one client request executes.

@@ -100,6 +100,11 @@ impl ScriptHost for Request<'_> {
         self.keys.charge(cost)
     }
 
+    fn charge_interpreter(&mut self, cost: usize) -> RedisResult<()> {
+        self.keys.release_temporary();
+        self.keys.charge_time(cost)
+    }
+
     fn call(&mut self, name: &[u8], args: &[Value<'_>]) -> RedisResult<Vec<Value<'static>>> {
         lua::call_library(self, name, args)
     }
@@ -120,6 +125,10 @@ struct Script<'s, 'k> {
 impl ScriptHost for Script<'_, '_> {
     fn charge(&mut self, cost: usize) -> RedisResult<()> {
         self.request.keys.charge(cost)
+    }
+
+    fn charge_interpreter(&mut self, cost: usize) -> RedisResult<()> {
+        self.request.charge_interpreter(cost)
     }
 
     fn call(&mut self, name: &[u8], args: &[Value<'_>]) -> RedisResult<Vec<Value<'static>>> {

@@ -138,7 +138,7 @@ impl<'a> Query<'a> {
             let bytes = element.len() + weight.as_ref().map_or(0, Vec::len);
             request
                 .keys
-                .charge(comparisons * (COMPARISON_COST + bytes / 8))?;
+                .charge_time(comparisons * (COMPARISON_COST + bytes / 8))?;
             weighted.push((weight, element));
         }
         weighted.sort_unstable();

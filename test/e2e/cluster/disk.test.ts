@@ -42,7 +42,7 @@ async function writeUntilRejected(cluster: ProcessCluster): Promise<EraftError> 
 }
 
 test('on ENOSPC or EDQUOT, writes fail with ERAFT_DISK_FULL, reads still work, and writes resume once there is space', async () => {
-  const flags = ['--tuning', 'segmentBytes=9MiB', '--tuning', 'memtableBytes=4MiB', '--tuning', 'flushLogBytes=4MiB'];
+  const flags = ['--tuning', 'segmentBytes=21MiB', '--tuning', 'memtableBytes=4MiB', '--tuning', 'flushLogBytes=4MiB'];
   const faultOf = (id: number): 'full' | 'quota' => (id === 2 ? 'quota' : 'full');
   await withCluster({ faultyDisks: true, flags }, async (cluster) => {
     await cluster.leader();
@@ -121,9 +121,9 @@ test('a node with a corrupt acknowledged entry reports the corruption, repairs i
 test('a node that was down until the log was compacted catches up from a snapshot', async () => {
   const flags = [
     '--tuning',
-    'segmentBytes=9MiB',
+    'segmentBytes=21MiB',
     '--max-log-bytes',
-    '36MiB',
+    '84MiB',
     '--tuning',
     'trailingLogBytes=1MiB',
     '--tuning',

@@ -42,7 +42,7 @@ async function withClusterUnderLoad(
 }
 
 test(`when nodes are killed one at a time under load, ${KILLS} times, no write is lost or applied twice`, async () => {
-  await withClusterUnderLoad({ flags: ['--tuning', 'segmentBytes=9MiB'] }, async (cluster, load) => {
+  await withClusterUnderLoad({ flags: ['--tuning', 'segmentBytes=21MiB'] }, async (cluster, load) => {
     for (let i = 0; i < KILLS; i++) {
       const id = cluster.ids[i % cluster.ids.length] ?? 1;
       await cluster.kill(id);

@@ -16,7 +16,7 @@ import { RecordedCallers } from './recorded-callers.js';
 const ROUNDS = process.env.ERAFT_SOAK === '1' ? 200 : 6;
 
 test(`when a random node is killed or paused ${ROUNDS} times, the history is linearizable; ERAFT_SEED=${SEED}`, async () => {
-  const cluster = await ProcessCluster.start({ flags: ['--tuning', 'segmentBytes=9MiB'] });
+  const cluster = await ProcessCluster.start({ flags: ['--tuning', 'segmentBytes=21MiB'] });
   const historyLines: string[] = [];
   try {
     // Wait for the first election.

@@ -161,7 +161,7 @@ test(`after kills, splits and an S3 outage, restore points are exact and a delet
   withTempDir(async (dir) => {
     const s3 = await S3Server.start(dir);
     try {
-      const cluster = await ProcessCluster.start({ flags: ['--tuning', 'segmentBytes=9MiB'], env: s3.environment });
+      const cluster = await ProcessCluster.start({ flags: ['--tuning', 'segmentBytes=21MiB'], env: s3.environment });
       await recoverFromMistake(cluster, s3).finally(() => cluster.stop());
       for (const id of cluster.ids) assertNoCredentials(s3, cluster.log(id), `the log of node ${id}`);
     } finally {

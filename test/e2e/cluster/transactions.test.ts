@@ -38,7 +38,7 @@ const INITIAL_SPLITS = ['d', 'h'];
 async function startShardedCluster(
   t: TestContext,
 ): Promise<{ cluster: ProcessCluster; client: Client; kvs: readonly [TextKeyValue, TextKeyValue] }> {
-  const cluster = await ProcessCluster.start({ flags: ['--tuning', 'segmentBytes=9MiB'] });
+  const cluster = await ProcessCluster.start({ flags: ['--tuning', 'segmentBytes=21MiB'] });
   t.after(() => cluster.stop());
   const connect = (): Promise<Client> => cluster.client(cluster.endpoints, { timeoutMs: TIMEOUT_MS });
   const [client, other] = await Promise.all([connect(), connect()]);

@@ -35,7 +35,7 @@ test(
           '--root-token-file',
           tokenFile,
           '--tuning',
-          'segmentBytes=16MiB',
+          'segmentBytes=21MiB',
         );
       // Runs a CLI command with `token`. Nothing listens on port 1, the second endpoint.
       const runAs = (token: string, line: string) =>

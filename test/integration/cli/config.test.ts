@@ -176,11 +176,11 @@ test('there are at most 45 options, with unique names', () => {
 });
 
 test('tuning is read from a flag, a variable or a table', () => {
-  const pairs = 'segmentBytes=9MiB,drainMs=7';
-  const table = file('tuning.toml', '[tuning]\nsegmentBytes = "9MiB"\ndrainMs = 7\n');
+  const pairs = 'segmentBytes=21MiB,drainMs=7';
+  const table = file('tuning.toml', '[tuning]\nsegmentBytes = "21MiB"\ndrainMs = 7\n');
   for (const settings of [load({ tuning: pairs }), load({}, { ERAFT_TUNING: pairs }), load({}, {}, table)]) {
     const { segmentBytes, drainMs } = buildServeConfig(settings).limits;
-    assert.deepEqual([segmentBytes, drainMs], [9 * MiB, 7]);
+    assert.deepEqual([segmentBytes, drainMs], [21 * MiB, 7]);
   }
 });
 
@@ -191,8 +191,8 @@ test('an unknown name, an option or an unusable value in tuning is rejected by n
 
 test('a small maxLogBytes gets small segments, down to a minimum', () => {
   const segmentBytesOf = (maxLogBytes: string) => buildServeConfig(load({ maxLogBytes })).limits.segmentBytes;
-  assert.deepEqual(['4GiB', '128MiB', '33MiB'].map(segmentBytesOf), [64 * MiB, 16 * MiB, 8.125 * MiB]);
-  assert.throws(() => segmentBytesOf('32MiB'), configErrorMentioning('maxLogBytes'));
+  assert.deepEqual(['4GiB', '256MiB', '81MiB'].map(segmentBytesOf), [64 * MiB, 32 * MiB, 20.125 * MiB]);
+  assert.throws(() => segmentBytesOf('80MiB'), configErrorMentioning('maxLogBytes'));
 });
 
 test('every default is unchanged after it is formatted and parsed again', () => {

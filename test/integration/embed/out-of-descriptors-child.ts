@@ -5,7 +5,7 @@ import { devNull } from 'node:os';
 import { isOutOfDescriptors } from '../../../ts/base/process-limits.js';
 import { type EraftError, Store } from '../../../ts/index.js';
 
-await using store = await Store.open({ dir: process.argv[2] ?? '', tuning: { segmentBytes: 9 * 1024 * 1024 } });
+await using store = await Store.open({ dir: process.argv[2] ?? '', tuning: { segmentBytes: 21 * 1024 * 1024 } });
 await store.put('k', '');
 const descriptors: number[] = [];
 let rejection: EraftError | undefined;

@@ -238,14 +238,14 @@ for (const backend of HTTP_BACKENDS) {
         client.ws.terminate();
       });
       const limits = {
-        bytesInFlightTotalMax: LIMITS.clientFrameBytesMax + ITEM_OVERHEAD_BYTES + 100,
+        bytesInFlightTotalMax: LIMITS.redisFrameBytesMax + ITEM_OVERHEAD_BYTES + 100,
       };
       await withServer(limits, async (server, node) => {
         const first = await connectWithHandshake(server);
         const other = await connectWithHandshake(server);
         // The largest possible frame: its header takes 16 bytes. With the fixed overhead that the server counts per
         // request, it leaves 100 bytes of the limit that all connections share.
-        first.send(writeFrame(1, LIMITS.clientFrameBytesMax - 16));
+        first.send(writeFrame(1, LIMITS.redisFrameBytesMax - 16));
         await node.waitForPending(1);
         other.send(writeFrame(1, 200));
         assert.deepEqual(await nextError(other), ['ERAFT_OVERLOADED', 1]);
@@ -289,7 +289,7 @@ for (const backend of HTTP_BACKENDS) {
         node.autoRespond = () => 0;
         const oversized = await connectWithHandshake(server);
         const other = await connectWithHandshake(server);
-        oversized.send(new Uint8Array(LIMITS.clientFrameBytesMax + 1));
+        oversized.send(new Uint8Array(LIMITS.redisFrameBytesMax + 1));
         assert.equal((await oversized.closed()).code, backend === 'ws' ? 1009 : 1006);
         other.send(writeFrame(1));
         assert.equal(await nextResponseId(other), 1);
@@ -330,7 +330,7 @@ for (const backend of HTTP_BACKENDS) {
     // the sender.
     if (backend === 'uws') {
       test('a paused client that keeps sending is disconnected when its queue exceeds pausedBytesMax', async () => {
-        const limits = { pauseBytes: 64 * KiB, pausedBytesMax: LIMITS.clientFrameBytesMax, slowReaderMs: 60_000 };
+        const limits = { pauseBytes: 64 * KiB, pausedBytesMax: LIMITS.redisFrameBytesMax, slowReaderMs: 60_000 };
         await withServer(limits, async (server, node) => {
           node.autoRespond = () => 4 * MiB - 16;
           const client = await connectWithHandshake(server);

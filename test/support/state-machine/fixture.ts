@@ -21,7 +21,7 @@ export const FAST_OPTIONS = {
   electionTimeoutMs: 500,
   heartbeatIntervalMs: 50,
   timeoutMs: 60_000,
-  tuning: { segmentBytes: 9 * MiB },
+  tuning: { segmentBytes: 21 * MiB },
 } as const;
 
 export async function freeAddress(): Promise<string> {

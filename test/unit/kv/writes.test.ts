@@ -12,6 +12,7 @@ import { LeaderWritePipeline, ResultDispatcher, type WritePipelineDeps } from '.
 import { BufferPool, Slab } from '../../../ts/multiraft/log/staging.js';
 import type { Replica } from '../../../ts/multiraft/replica.js';
 import { COMMAND, encodeSingleCommand } from '../../../ts/proto/command-batch.js';
+import { DEFAULT_COST_BUDGETS } from '../../../ts/proto/cost-budgets.js';
 import { FRAME } from '../../../ts/proto/frame.js';
 import type { KvStateMachine } from '../../../ts/storage/index.js';
 import { REJECTOR } from '../../support/rejector.js';
@@ -50,6 +51,7 @@ function setUp(proposeBatch = (): void => undefined): {
   const deps = {
     clock: { now: () => 0 },
     counters: new Counters(),
+    costBudgets: () => DEFAULT_COST_BUDGETS,
     log: { verifyBatch: () => 1 },
     proposalPool: requestPool(100_000, 10),
   } as unknown as WritePipelineDeps;

@@ -3,6 +3,7 @@
 // `Proposals` packs client batches into *records* (encoded log entries with a 56-byte header), and `StagingArea` holds
 // a turn's records until they are written. The `Applier` first *executes* committed entries, which computes their
 // results in memory, and later *applies* them, which writes them to the store in batches.
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
@@ -21,6 +22,7 @@ import {
   validateRaftTimeouts,
 } from '../../../ts/multiraft/options.js';
 import { RequestTags } from '../../../ts/multiraft/request-tags.js';
+import { DEFAULT_COST_BUDGETS } from '../../../ts/proto/cost-budgets.js';
 import { ProcessClock, VirtualTime } from '../../../ts/simulation/virtual-clock.js';
 import type { KvStateMachine } from '../../../ts/storage/index.js';
 import { goldenFile } from '../../support/golden.js';
@@ -31,18 +33,20 @@ const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 test('the batches of one turn are padded and joined into one record, up to the entry size limit', () => {
   const proposals = new Proposals(new BufferPool());
-  // Arguments: a buffer, the batch's start and end in it, and its command count.
-  proposals.add(Buffer.from('..abc..'), 2, 5, 1);
-  proposals.add(Buffer.from('defghijkl'), 0, 9, 4);
-  // After the header, each batch has an 8-byte length prefix and is padded to a multiple of 8 bytes.
+  proposals.add(Buffer.from('abc'), DEFAULT_COST_BUDGETS, 1);
+  proposals.add(Buffer.from('defghijkl'), DEFAULT_COST_BUDGETS, 4);
+  // After the header, each batch has an 8-byte prefix and is padded to a multiple of 8 bytes.
   const [record, extra] = proposals.drain();
   assert.equal(extra, undefined);
   assert.deepEqual([record?.start, record?.end, record?.commandCount, record?.batchCount], [0, 56 + 16 + 24, 5, 2]);
   const payload = Buffer.from(record?.slab.bytes.subarray(56, record.end) ?? []);
-  assert.equal(payload.toString('latin1'), '\x03\0\0\0\0\0\0\0abc\0\0\0\0\0\x09\0\0\0\0\0\0\0defghijkl\0\0\0\0\0\0\0');
+  assert.equal(
+    payload.toString('latin1'),
+    '\x03\0\0\0\0\x04\x40\0abc\0\0\0\0\0\x09\0\0\0\0\x04\x40\0defghijkl\0\0\0\0\0\0\0',
+  );
   proposals.clear();
   const big = new Uint8Array(LIMITS.batchBytesMax);
-  for (let i = 0; i < 5; i++) proposals.add(big, 0, big.length, 1);
+  for (let i = 0; i < 5; i++) proposals.add(big, DEFAULT_COST_BUDGETS, 1);
   const records = proposals.drain();
   assert.deepEqual(
     records.map((r) => r.batchCount),
@@ -53,9 +57,9 @@ test('the batches of one turn are padded and joined into one record, up to the e
 
 test('a batch added during a turn goes into the next record and does not overwrite the current one', () => {
   const proposals = new Proposals(new BufferPool());
-  proposals.add(Buffer.from('first'), 0, 5, 1);
+  proposals.add(Buffer.from('first'), DEFAULT_COST_BUDGETS, 1);
   const [first] = proposals.drain();
-  proposals.add(Buffer.from('second'), 0, 6, 1);
+  proposals.add(Buffer.from('second'), DEFAULT_COST_BUDGETS, 1);
   // A slab is the buffer that holds a record. The batch starts at 64, after the header and the length prefix.
   assert.equal(Buffer.from(first?.slab.bytes.subarray(64, 69) ?? []).toString(), 'first');
   assert.throws(() => proposals.drain(), goldenError('drain twice', Error));

@@ -3,6 +3,7 @@
 
 import type { Client } from '../../client/client.js';
 import { formatSplitLimits } from '../../doctor/shard-messages.js';
+import { COST_BUDGET_MAX, COST_BUDGET_MIN, type CostBudgets, formatCostBudgets } from '../../proto/cost-budgets.js';
 import { CLOCK_ASSUMPTION, formatReadLease, READ_LEASE_RANGE } from '../../proto/read-lease-setting.js';
 import { isSplitLimit, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
 import type { CliCommand } from '../command.js';
@@ -70,6 +71,15 @@ function splitLimitSetting(dimension: keyof SplitLimits, optionType: OptionType,
   };
 }
 
+function costBudgetSetting(name: string, users: keyof CostBudgets): SettingParser {
+  const advice = 'specify a size from 16MiB to 4GiB';
+  return (value) => {
+    const budget = Number(typedArgument(name, value, bytes(COST_BUDGET_MIN), advice));
+    if (budget > COST_BUDGET_MAX) throw invalidValue(name, value, 'it is too large', advice);
+    return async ({ cluster }) => `${formatCostBudgets(await cluster.setCostBudgets({ [users]: budget }))}\n`;
+  };
+}
+
 /** The cluster-wide settings, by their names in `eraft cluster set`. */
 const SETTINGS = {
   replicas: (value, io, force) => {
@@ -89,6 +99,8 @@ const SETTINGS = {
     integer(SPLIT_LIMITS_MIN.load),
     'specify operations per second, such as 50000, or off',
   ),
+  'cost-budget': costBudgetSetting('cost-budget', 'unrestricted'),
+  'restricted-cost-budget': costBudgetSetting('restricted-cost-budget', 'restricted'),
   'read-lease-ms': (value, io) => {
     const ms = typedArgument('read-lease-ms', value, readLease) || null;
     return async ({ cluster }) => {
@@ -105,7 +117,7 @@ async function set(setting: keyof typeof SETTINGS, value: string, flags: ChangeF
 }
 
 const READ_LEASE_HELP = `duration of read leases, ${READ_LEASE_RANGE}, or off. ${CLOCK_ASSUMPTION}`;
-const SETTINGS_HELP = `the setting to change. replicas: the number of replicas of each shard; split-size, split-load: the size in bytes, or the operations per second, above which a shard splits automatically, or off; read-lease-ms: the ${READ_LEASE_HELP}`;
+const SETTINGS_HELP = `the setting to change. replicas: the number of replicas of each shard; split-size, split-load: the size in bytes, or the operations per second, above which a shard splits automatically, or off; cost-budget, restricted-cost-budget: the work in bytes that one Redis request of an administrator, or of another user, may do; read-lease-ms: the ${READ_LEASE_HELP}`;
 
 export function addClusterCommand(program: CliCommand): void {
   const { environment } = program.context.io;

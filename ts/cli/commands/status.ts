@@ -3,12 +3,14 @@
 // The role, term and indexes in the node table are those of the meta group. `shards` is absent from a status until the
 // first split.
 
+import { isDeepStrictEqual } from 'node:util';
 import { formatBytes, formatCount, formatIdList } from '../../base/format.js';
 import type { ClusterStatus, NodeStatus } from '../../client/key-value.js';
 import { formatLastCheck, mismatchFindings } from '../../doctor/consistency.js';
 import { assessGroups } from '../../doctor/group-health.js';
 import { describeHttpBackends } from '../../doctor/http-backends.js';
 import { blockedTransactionWarnings, formatSplitLimits, unsplitShardWarnings } from '../../doctor/shard-messages.js';
+import { DEFAULT_COST_BUDGETS, formatCostBudgets } from '../../proto/cost-budgets.js';
 import { formatReadLease } from '../../proto/read-lease-setting.js';
 import { type Highlights, writeError, writeHighlighted } from '../colour.js';
 import type { CliCommand } from '../command.js';
@@ -166,6 +168,9 @@ export function formatStatus(status: ClusterStatus): string {
     ...statusWarnings(status),
     ...describeHttpBackends(status.nodes).map((description) => `web server: ${description}`),
     ...consistencyLines(status),
+    ...(status.costBudgets && !isDeepStrictEqual(status.costBudgets, DEFAULT_COST_BUDGETS)
+      ? [formatCostBudgets(status.costBudgets)]
+      : []),
     ...(status.readLeaseMs ? [formatReadLease(status.readLeaseMs)] : []),
     ...backupLines(status.backup),
     ...shardLines(status),

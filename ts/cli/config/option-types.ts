@@ -157,7 +157,7 @@ export const labels: OptionType<Labels> = {
   format: formatPairs,
 };
 
-/** Numbers or sizes by name: `segmentBytes=9MiB,drainMs=100`, or a table. `resolveLimits` checks the names. */
+/** Numbers or sizes by name: `segmentBytes=21MiB,drainMs=100`, or a table. `resolveLimits` checks the names. */
 export const tuning: OptionType<Readonly<Record<string, number>>> = {
   placeholder: '<name=value>',
   repeatable: true,

@@ -30,8 +30,11 @@ export type CollectionWriter = Pick<RedisCommands, 'update'>;
 export const CONCURRENT_COLLECTIONS = 16;
 export const PART_ELEMENTS_MAX = 1_000;
 const PART_BYTES = 256 * KiB;
-/** The largest value, with room for its field name. */
-const ELEMENT_BYTES_MAX = LIMITS.valueBytesMax + 8 * KiB;
+/**
+ * A shard accepts an element that fits into a page, which is 16 KiB larger than the largest value. The limit for Redis
+ * is below that, so that an element can be skipped in advance. That for files is above it, so that no export is refused.
+ */
+const ELEMENT_BYTES_MAX = { redis: LIMITS.valueBytesMax + 8 * KiB, file: LIMITS.valueBytesMax + 17 * KiB };
 const ADD_COMMANDS = { hash: 'hset', list: 'rpush', set: 'sadd', zset: 'zadd' };
 /** The possible numbers of words in a stream's elements other than entries. */
 const STREAM_WORD_COUNTS = new Map(Object.entries({ state: [2, 4], group: [3, 4], consumer: [3], pending: [6] }));
@@ -39,12 +42,11 @@ const STREAM_WORD_COUNTS = new Map(Object.entries({ state: [2, 4], group: [3, 4]
 /** Reads a collection and divides it into parts, of which there is at least one. The last one gets `ttlMs`. */
 export async function* readParts(source: CollectionSource, ttlMs?: number): AsyncGenerator<CollectionPart, void> {
   const { key, collection } = source;
-  // Each element of a stream is written by its own command, which repeats the key.
-  const keyBytes = collection === 'stream' ? key.length : 0;
   let [part, bytes, elements] = [0, 0, [] as Element[]];
   for await (const page of readAll(source)) {
     for (const element of page) {
-      const size = keyBytes + elementBytes(element) + 4 * element.length;
+      // Each access to a page is charged for the key, so a long key needs smaller parts.
+      const size = key.length + elementBytes(element) + 4 * element.length;
       if (elements.length === PART_ELEMENTS_MAX || (bytes > 0 && bytes + size > PART_BYTES)) {
         yield { key, collection, part: part++, more: true, elements };
         [bytes, elements] = [0, []];
@@ -68,10 +70,12 @@ export async function* concatenate<T>(generators: readonly AsyncGenerator<T, voi
 }
 
 /** Names what prevents eraft from storing these elements, if anything does. */
-export function findElementProblem({ collection, elements }: CollectionPart): string | undefined {
+export function findElementProblem(
+  { collection, elements }: CollectionPart,
+  source: keyof typeof ELEMENT_BYTES_MAX,
+): string | undefined {
   if (!elements.every((element) => hasValidShape(collection, element))) return `a malformed element of a ${collection}`;
-  const isTooLarge = (element: Element) =>
-    elementBytes(element) > ELEMENT_BYTES_MAX || element.some((word) => Buffer.byteLength(word) > LIMITS.valueBytesMax);
+  const isTooLarge = (element: Element) => elementBytes(element) > ELEMENT_BYTES_MAX[source];
   return elements.some(isTooLarge) ? `an element of more than ${LIMITS.valueBytesMax} bytes` : undefined;
 }
 
@@ -122,9 +126,7 @@ function streamCommand(key: Bytes, [kind, ...words]: Element): RedisWord[] {
       return ['xgroup', 'create', key, ...words.slice(0, 2), ...option('entriesread', words[2])];
     case 'consumer':
       return ['xgroup', 'createconsumer', key, ...words];
-    default: {
-      const [group = '', consumer = '', id = '', timeMs = '', deliveries = ''] = words;
-      return ['xclaim', key, group, consumer, 0, id, 'time', timeMs, 'retrycount', deliveries, 'force', 'justid'];
-    }
+    default:
+      return ['xsetpending', key, ...words];
   }
 }

@@ -125,7 +125,7 @@ function parsePart(line: Record<string, unknown>): CollectionPart {
   if (more && ttlMs !== undefined) throw new SyntaxError('only the last part of a collection may have "ttlMs"');
   const parseElement = (words: unknown[]) => words.map((word) => parseBytes(word, 'elements[][]'));
   const parsed = { key, collection, part, more, ttlMs, elements: elements.map(parseElement) };
-  const problem = findElementProblem(parsed);
+  const problem = findElementProblem(parsed, 'file');
   if (problem !== undefined) throw new SyntaxError(`it has ${problem}`);
   return parsed;
 }

@@ -1,5 +1,6 @@
 // Reads the keys of one Redis database with SCAN. A position is a SCAN cursor, which is valid only until Redis
 // restarts, because each process seeds its hash tables differently.
+
 import { isIP } from 'node:net';
 import { MiB } from '../../base/limits.js';
 import { type CollectionSource, elementBytes } from '../../client/collections/elements.js';
@@ -9,6 +10,7 @@ import { UsageError } from '../exit.js';
 import { Redis } from '../libraries/ioredis.js';
 import { type CollectionPart, concatenate, findElementProblem, readParts } from './collection-parts.js';
 import { findSizeProblem } from './json-lines.js';
+import { readStreamState } from './redis-stream-state.js';
 import type { ImportBatch, ImportSource, OnUnsupported, Selection } from './source.js';
 import { cannotResume, fingerprint, type SourceServer, sourceError } from './source-server.js';
 
@@ -117,8 +119,13 @@ export class RedisSource implements ImportSource {
 
   async *#readCollection(key: Buffer, collection: CollectionType): AsyncGenerator<CollectionPart, void> {
     const call: CollectionSource['call'] = (name, ...args) => this.#redis.callBuffer(name, args as Buffer[]);
-    for await (const part of readParts({ key, collection, call, nowMs: Date.now })) {
-      const problem = findSizeProblem(key.length, 0) ?? findElementProblem(part);
+    for await (const part of readParts({
+      key,
+      collection,
+      call,
+      readStreamState: () => readStreamState({ key, call }),
+    })) {
+      const problem = findSizeProblem(key.length, 0) ?? findElementProblem(part, 'redis');
       if (problem !== undefined) this.#onUnsupported(key, problem);
       const ttlMs = part.more ? PERMANENT : await this.#redis.pttl(key);
       if (problem !== undefined || (ttlMs <= 0 && ttlMs !== PERMANENT)) {

@@ -15,6 +15,13 @@ import {
   isBackupTargetText,
 } from '../../proto/continuous-backup.js';
 import {
+  COST_BUDGET_MAX,
+  COST_BUDGET_MIN,
+  type CostBudgets,
+  effectiveCostBudgets,
+  pickCostBudgets,
+} from '../../proto/cost-budgets.js';
+import {
   type ClusterEvent,
   decodeEventsReply,
   EVENT_TYPES,
@@ -43,7 +50,7 @@ import {
   type SplitLimits,
 } from '../../proto/splitting.js';
 import type { CallOptions } from '../key-value.js';
-import { CALL_OPTION_NAMES, validateInteger, validateOptionNames } from '../options.js';
+import { assertOptionsObject, CALL_OPTION_NAMES, validateInteger, validateOptionNames } from '../options.js';
 import { validateKey } from '../size-errors.js';
 import { checkShards, type Rebuild, rebuildReplica } from './consistency.js';
 import type { AdminRequests } from './maintenance.js';
@@ -215,6 +222,18 @@ export interface Cluster {
    * await client.cluster.setSplitLimits({ size: 2 ** 30, load: null });
    */
   setSplitLimits(limits: Partial<SplitLimits>, options?: CallOptions): Promise<SplitLimits>;
+  /**
+   * Sets how much work one Redis command, script or transaction may do. A shard serves nothing else meanwhile, and
+   * 1 GiB takes about two seconds. An omitted budget is left unchanged.
+   *
+   * @param budgets - In bytes, from 16 MiB to 4 GiB, rounded down to whole MiB. A new cluster uses 1 GiB, and 64 MiB
+   *   for restricted users.
+   * @returns Both budgets after the change.
+   * @throws `RangeError` if a budget is out of range.
+   * @example
+   * await client.cluster.setCostBudgets({ restricted: 256 * 2 ** 20 });
+   */
+  setCostBudgets(budgets: Partial<CostBudgets>, options?: CallOptions): Promise<CostBudgets>;
   /**
    * Sets the duration of read leases, or turns them off. A replica that holds a lease answers linearizable reads
    * locally. In return, writes wait for every holder, and a failed node can delay them by one lease. Resolves when the
@@ -422,6 +441,16 @@ export class ClusterAdmin implements Cluster {
     // The reply has only the limits that an operator has set. `effectiveSplitLimits` fills in the defaults of the
     // others.
     return effectiveSplitLimits((await awaitAdminChange(request, options)).splitLimits);
+  }
+
+  async setCostBudgets(budgets: Partial<CostBudgets>, options?: CallOptions): Promise<CostBudgets> {
+    assertOptionsObject(budgets);
+    validateOptionNames('setCostBudgets', budgets, ['unrestricted', 'restricted']);
+    for (const [name, bytes] of Object.entries(budgets))
+      if (bytes !== undefined) validateInteger(bytes, name, COST_BUDGET_MIN, COST_BUDGET_MAX);
+    const change = { type: 'costBudgets', ...pickCostBudgets(budgets) } as const;
+    const request = this.#sendMembersRequest('the request to change the cost budgets', change, options);
+    return effectiveCostBudgets((await awaitAdminChange(request, options)).costBudgets);
   }
 
   async setReadLease(ms: number | null, options?: CallOptions): Promise<void> {

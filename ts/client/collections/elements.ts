@@ -1,5 +1,5 @@
-// Reads a collection of any size in bounded steps. It uses only standard Redis commands, so it works on eraft
-// (query.ts) and on a real Redis. docs/how-to/operate/import-export.md specifies the elements of each type.
+// Reads a collection of any size in bounded steps. It works on eraft (query.ts) and on a real Redis.
+// docs/how-to/operate/import-export.md specifies the elements of each type.
 import { type Bytes, equalBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
@@ -14,8 +14,8 @@ export interface CollectionSource {
   readonly collection: CollectionType;
   /** Runs a command, and returns its RESP2 reply with strings as bytes. */
   call(name: string, ...args: RedisWord[]): Promise<unknown>;
-  /** Returns the Unix time from which the idle times in replies count. */
-  nowMs(): number;
+  /** Yields the elements of a stream other than its entries. */
+  readStreamState(): AsyncIterable<readonly Element[]>;
 }
 
 /** The result of one read. It is unrelated to the pages in which a shard stores a collection. */
@@ -31,8 +31,6 @@ const LENGTH_COMMANDS = { hash: 'hlen', list: 'llen', set: 'scard', zset: 'zcard
 /** How many elements `readAll` requests at first, and at most. It adapts the number to `PAGE_BYTES_TARGET`. */
 const PAGE_ELEMENTS = { first: 32, max: 2_000 };
 const PAGE_BYTES_TARGET = 1 * MiB;
-/** Nothing follows this stream ID, and Redis refuses it as an exclusive start. */
-const STREAM_ID_MAX = '18446744073709551615-18446744073709551615';
 
 export const textOf = (word: unknown): string =>
   word instanceof Uint8Array ? Buffer.from(word).toString() : String(word);
@@ -75,7 +73,7 @@ export async function* readAll(source: CollectionSource): AsyncGenerator<readonl
     count = Math.min(PAGE_ELEMENTS.max, Math.ceil((PAGE_BYTES_TARGET * page.elements.length) / bytes) || count);
     ({ cursor, nextItem } = page);
   } while (cursor !== undefined);
-  if (source.collection === 'stream') yield* readStreamState(source);
+  if (source.collection === 'stream') yield* source.readStreamState();
 }
 
 /**
@@ -123,56 +121,4 @@ async function readEntries(source: CollectionSource, cursor: string | undefined,
     elements: entries.slice(0, count).map(([id, fields]) => ['entry', id, ...fields]),
     cursor: next && textOf(next[0]),
   };
-}
-
-/** Picks fields from a reply of XINFO. It omits those that are null, or that this version of Redis lacks. */
-function pick(reply: unknown, ...names: string[]): Bytes[] {
-  const fields = new Map(groupsOf(reply as unknown[], 2).map(([name, value]) => [textOf(name), value]));
-  const values = names.flatMap((name) => fields.get(name) ?? []);
-  return values.map((value) => (value instanceof Uint8Array ? value : String(value)));
-}
-
-async function* readStreamState(source: CollectionSource): AsyncGenerator<Element[]> {
-  const { key } = source;
-  const stream = await source.call('xinfo', 'stream', key);
-  yield [['state', ...pick(stream, 'last-generated-id', 'entries-added', 'max-deleted-entry-id')]];
-  for (const group of (await source.call('xinfo', 'groups', key)) as unknown[]) {
-    const [name = '', ...position] = pick(group, 'name', 'last-delivered-id', 'entries-read');
-    yield [['group', name, ...position]];
-    yield await readConsumers(source, name);
-    yield* readPending(source, name);
-  }
-}
-
-/**
- * Returns nothing if the consumers exceed one reply, because XINFO has no cursor. A pending entry recreates its
- * consumer. Any other consumer has only a name, and is created again by its next read.
- */
-async function readConsumers(source: CollectionSource, group: Bytes): Promise<Element[]> {
-  try {
-    const consumers = (await source.call('xinfo', 'consumers', source.key, group)) as unknown[];
-    return consumers.map((consumer) => ['consumer', group, ...pick(consumer, 'name')]);
-  } catch (error) {
-    if (isTooLarge(error)) return [];
-    throw error;
-  }
-}
-
-async function* readPending(source: CollectionSource, group: Bytes): AsyncGenerator<Element[]> {
-  const count = 256;
-  for (let start = '-'; start !== `(${STREAM_ID_MAX}`; ) {
-    const reply = await source.call('xpending', source.key, group, start, '+', count);
-    const pending = reply as [id: Bytes, consumer: Bytes, idleMs: number, deliveries: number][];
-    const nowMs = source.nowMs();
-    yield pending.map(([id, consumer, idleMs, deliveries]) => [
-      'pending',
-      group,
-      consumer,
-      id,
-      `${nowMs - idleMs}`,
-      `${deliveries}`,
-    ]);
-    if (pending.length < count) return;
-    start = `(${textOf(pending.at(-1)?.[0])}`;
-  }
 }

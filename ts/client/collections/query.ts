@@ -7,10 +7,10 @@ import { decodeQueryResult } from '../../proto/scan-frames.js';
 import type { CollectionType, KeyValue, ReadOptions } from '../key-value.js';
 import { QUERY } from '../reads/scan.js';
 import { decodeReply, encodeWord } from '../redis/commands.js';
-import type { CollectionSource } from './elements.js';
+import type { CollectionSource, Element } from './elements.js';
 
-/** The fixed Unix time that every query sees. It must equal `QUERY_TIME_MS` in query.rs, which explains it. */
-const QUERY_TIME_MS = 2 ** 48;
+/** This many elements fit into one reply, even if their groups and consumers have the longest names. */
+const STATE_PAGE_ELEMENTS = 256;
 
 interface CollectionKey {
   readonly key: Uint8Array;
@@ -42,5 +42,13 @@ export function querySource(
     if (reply instanceof Error) throw failure('ERAFT_BAD_REQUEST', reply.message);
     return reply;
   };
-  return { key, collection, call, nowMs: () => QUERY_TIME_MS };
+  async function* readStreamState(): AsyncGenerator<Element[]> {
+    for (let first = 0; ; first += STATE_PAGE_ELEMENTS) {
+      // Each page starts with the element `state`.
+      const page = (await call('xstate', key, first, STATE_PAGE_ELEMENTS)) as Element[];
+      yield first === 0 ? page : page.slice(1);
+      if (page.length <= STATE_PAGE_ELEMENTS) return;
+    }
+  }
+  return { key, collection, call, readStreamState };
 }

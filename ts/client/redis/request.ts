@@ -54,6 +54,8 @@ export interface RedisRequest {
    * key.
    */
   readonly aclScope?: AclScope | undefined;
+  /** True if the request has the cost budget of restricted users. An `aclScope` implies this. */
+  readonly isRestricted?: boolean;
   /** Called after each execution of the request, including retries, with the cost of the state machine's work. */
   readonly onWork?: (work: number) => void;
   /**
@@ -102,7 +104,7 @@ export function isValidKey(key: Buffer): boolean {
  * `discovery` chooses it, it is the declared key that sorts last.
  */
 export function encodeRequest(
-  { commands, keys, resp3, watched = [], ifUnchanged, aclScope }: RedisRequest,
+  { commands, keys, resp3, watched = [], ifUnchanged, aclScope, isRestricted }: RedisRequest,
   { discovery, timeMs, includesSources }: RequestAttempt,
   digests: ScriptDigests,
   runId: Uint8Array,
@@ -124,6 +126,7 @@ export function encodeRequest(
   const flags =
     COMMAND_FLAG.preamble |
     (hasPredecessor ? COMMAND_FLAG.hasPredecessor : 0) |
+    (isRestricted ? COMMAND_FLAG.restricted : 0) |
     (resp3 ? COMMAND_FLAG.resp3 : 0) |
     (ifUnchanged ? COMMAND_FLAG.ifUnchanged : 0) |
     (aclScope ? COMMAND_FLAG.aclScoped : 0);
@@ -143,7 +146,7 @@ function keysToDeclare(keys: CommandWords, subcommandCount: number, valueBytes: 
   const unique = distinctKeysDescending(keys);
   const bytes = unique.reduce((sum, key) => sum + COMMAND_HEADER_BYTES + key.length, valueBytes);
   // The 64 KiB are a margin for the rest of the batch.
-  const fits = subcommandCount + unique.length <= DECLARED_KEYS_MAX && bytes <= LIMITS.batchBytesMax - 64 * KiB;
+  const fits = subcommandCount + unique.length <= DECLARED_KEYS_MAX && bytes <= LIMITS.redisBatchBytesMax - 64 * KiB;
   return fits ? unique : unique.filter((_, i) => i === 0 || i === unique.length - 1);
 }
 

@@ -143,7 +143,7 @@ export class NodeSocket {
   #dial(): MessageSocket {
     const { address, cluster, name, dial, tls, features = 0n } = this.#options;
     return dial(
-      { address, tls, path: SOCKET_PATH, messageBytesMax: LIMITS.clientFrameBytesMax },
+      { address, tls, path: SOCKET_PATH, messageBytesMax: LIMITS.redisFrameBytesMax },
       {
         onOpen: () => {
           const versions = { versionMin: PROTOCOL_VERSION_MIN, versionMax: PROTOCOL_VERSION_MAX };

@@ -196,7 +196,7 @@ export class WriteQueue {
     if (!this.#tryEncode(batch, call, commands)) {
       // `#tryEncode` has stored the encoded size in `call`. If that is within the limit, the call fits a new batch.
       const bytes = EMPTY_BATCH_BYTES + encodedBytes(call);
-      if (bytes > LIMITS.batchBytesMax) throw batchTooLarge(bytes, LIMITS.batchBytesMax, 'bytes');
+      if (bytes > bytesMaxAlone(commands)) throw batchTooLarge(bytes, bytesMaxAlone(commands), 'bytes');
       batch = this.#startBatch(isUrgent);
       this.#tryEncode(batch, call, commands);
     }
@@ -231,7 +231,7 @@ export class WriteQueue {
     call.headerCount = scratch.headerCount - call.firstHeader;
     call.dataBytes = scratch.dataBytes - dataOffset;
     const fits =
-      scratch.batchBytes <= LIMITS.batchBytesMax &&
+      scratch.batchBytes <= (call.firstHeader === 0 ? bytesMaxAlone(commands) : LIMITS.batchBytesMax) &&
       scratch.headerCount <= this.#batchCommandsMax() &&
       batch.rangeConditionCount + rangeCount <= LIMITS.transactionRangesMax;
     if (!fits) scratch.rollBack(call.firstHeader, dataOffset);
@@ -244,7 +244,11 @@ export class WriteQueue {
     const { keyBytesMax, valueBytesMax } = this.#channel.limits;
     const { kind, key, value } = command;
     // A range carries its end key in `value`, and a Redis command carries its arguments there.
-    const valueLimit = isRangeKind(kind) ? keyBytesMax : kind === COMMAND.redis ? LIMITS.batchBytesMax : valueBytesMax;
+    const valueLimit = isRangeKind(kind)
+      ? keyBytesMax
+      : kind === COMMAND.redis
+        ? LIMITS.redisBatchBytesMax
+        : valueBytesMax;
     // Reject oversized input before copying it. A string's UTF-8 size can exceed its length, so the sizes are checked
     // again after encoding.
     if (key.length > keyBytesMax) throw keyTooLarge(key.length, keyBytesMax);
@@ -345,6 +349,11 @@ export class WriteQueue {
   get isEmpty(): boolean {
     return this.#pendingCallCount === 0;
   }
+}
+
+/** Returns the limit on a batch that has only this write. */
+function bytesMaxAlone(commands: readonly Command[]): number {
+  return commands[0]?.kind === COMMAND.redis ? LIMITS.redisBatchBytesMax : LIMITS.batchBytesMax;
 }
 
 function encodedBytes(call: WriteCall): number {

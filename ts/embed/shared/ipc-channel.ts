@@ -106,7 +106,7 @@ export class IpcChannel {
     let remaining = this.#chunks.length === 1 ? chunk : Buffer.concat(this.#chunks);
     while (!this.#socket.destroyed) {
       const length = remaining.length < LENGTH_BYTES ? 0 : remaining.readUInt32LE();
-      if (length > LIMITS.clientFrameBytesMax)
+      if (length > LIMITS.redisFrameBytesMax)
         throw malformed(`an IPC message of ${length} bytes exceeds the frame size limit`);
       this.#neededBytes = LENGTH_BYTES + length;
       if (remaining.length < this.#neededBytes) break;

@@ -231,7 +231,7 @@ export class MembershipHandler {
   #reply(pending: PendingRequest, conf: GroupConf): void {
     const { clusterId = '', index } = this.#deps.cluster.membership;
     const nodes = [...conf.members.keys()].sort((a, b) => a - b).map((id) => this.#nodeInfo(conf, id));
-    const { nextId, voters, level, splitLimits, readLeaseMs } = conf;
+    const { nextId, voters, level, splitLimits, costBudgets, readLeaseMs } = conf;
     const reply: MembersReply = {
       cluster: clusterId,
       bootstrapId: this.#bootstrapId,
@@ -240,6 +240,7 @@ export class MembershipHandler {
       voters,
       level,
       splitLimits,
+      costBudgets,
       readLeaseMs,
       backup: conf.backup,
       backupStatus: this.#deps.continuousBackup.status,

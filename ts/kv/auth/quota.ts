@@ -14,7 +14,7 @@ type CountedResource = 'connections' | 'watches';
 export const WORK_PER_REQUEST = 64 * KiB;
 /** The work of scanning one key, as the state machine counts it. */
 export const KEY_WORK = 256;
-/** The cost budget of a script, which takes about 0.1 s to use up. */
+/** The default cost budget of a restricted user, which takes about 0.1 s to use up. */
 export const SCRIPT_WORK_MAX = 64 * MiB;
 /** A user's share of the state machine: about 40% of its time. */
 const WORK_PER_MS = (256 * MiB) / 1000;

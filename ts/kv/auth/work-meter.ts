@@ -83,7 +83,7 @@ export class WorkMeter {
     if (kinds === undefined || frame[0] !== FRAME.writeReply) return;
     for (const [i, result] of decodeResultBatch(frameBody(frame)).results.entries())
       if (kinds[i] !== COMMAND.redis) this.#caller.chargeWorkToQuota(workOf(kinds[i], result));
-      else if ('cost' in result) this.#caller.chargeWork(Math.min(result.cost, 2 * SCRIPT_WORK_MAX));
+      else if ('cost' in result) this.#caller.chargeWork(result.cost);
   }
 }
 

@@ -227,7 +227,7 @@ export class Router implements Rejector {
 
 /** @throws EraftError ERAFT_FRAME_TOO_LARGE, ERAFT_BAD_REQUEST */
 function readValidHeader(frame: Uint8Array, isInternal: boolean): FrameHeader {
-  const bytesMax = LIMITS.clientFrameBytesMax;
+  const bytesMax = frame[0] === FRAME.write ? LIMITS.redisFrameBytesMax : LIMITS.clientFrameBytesMax;
   if (frame.length > bytesMax) {
     const message = `the request has ${frame.length} bytes, but the limit is ${bytesMax}`;
     throw new EraftError('ERAFT_FRAME_TOO_LARGE', message, { bytes: frame.length, bytesMax });

@@ -1,6 +1,7 @@
 import { highestLevel } from '../../base/feature-level.js';
 import { decodeStatusReply, encodeStatusReply } from '../../proto/connection-frames.js';
 import type { BackupStatus } from '../../proto/continuous-backup.js';
+import { effectiveCostBudgets } from '../../proto/cost-budgets.js';
 import { encodeFrame, FRAME, frameBody, META_GROUP } from '../../proto/frame.js';
 import { confStateOf } from '../../proto/group-conf.js';
 import { effectiveSplitLimits } from '../../proto/splitting.js';
@@ -177,6 +178,7 @@ export class StatusCollector {
       learners,
       ...shards,
       splitLimits: effectiveSplitLimits(conf.splitLimits),
+      costBudgets: effectiveCostBudgets(conf.costBudgets),
       readLeaseMs: conf.readLeaseMs || null,
       ...(backup && { backup }),
       consistency: this.#deps.cluster.consistency,

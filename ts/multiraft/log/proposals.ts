@@ -1,4 +1,5 @@
-import { LIMITS } from '../../base/limits.js';
+import { LIMITS, MiB } from '../../base/limits.js';
+import type { CostBudgets } from '../../proto/cost-budgets.js';
 import { META_GROUP } from '../../proto/frame.js';
 import { encodeGroupConf } from '../../proto/group-conf.js';
 import { putU32, u32At } from '../../proto/integers.js';
@@ -16,13 +17,16 @@ import type { Applier } from './applier.js';
 import type { LogTail } from './log-tail.js';
 import { type BufferPool, type PendingRecord, recordBytes, Slab } from './staging.js';
 
-const BATCH_PREFIX_BYTES = 8; // u32 length, u32 zero
+const BATCH_PREFIX_BYTES = 8;
+/** A record exceeds this size only if it has a single batch. */
+const RECORD_TARGET_BYTES = 4 * MiB;
 
 /**
- * Packs the batches of all clients into as few records as `LIMITS.entryBytesMax` allows. Each batch is copied once,
+ * Packs the batches of all clients into as few records as `RECORD_TARGET_BYTES` allows. Each batch is copied once,
  * into a buffer that leaves space for the record header, so the record is submitted to the WAL without another copy.
  *
- * A record's payload is a sequence of `u32 length | u32 zero | batch | zero padding to a multiple of 8 bytes`.
+ * A record's payload is a sequence of `u32 length | u16 budget | u16 restricted budget | batch | zero padding to a
+ * multiple of 8 bytes`. The budgets are in MiB.
  */
 export class Proposals {
   /** Holds the records that `internalRecord` returned in this turn. */
@@ -50,20 +54,20 @@ export class Proposals {
   }
 
   /**
-   * Adds the batch `bytes[start, end)`, which the caller must have validated.
+   * Adds a batch, which the caller must have validated.
    *
    * @param rangeCount - The batch's range conditions. A record holds a limited number, because each may have to skip
    *   many deleted keys, and the state machine yields only between records.
    */
-  add(bytes: Uint8Array, start: number, end: number, commandCount: number, rangeCount = 0): void {
-    const length = end - start;
+  add(batch: Uint8Array, budgets: CostBudgets, commandCount: number, rangeCount = 0): void {
+    const { length } = batch;
     const paddedLength = BATCH_PREFIX_BYTES + Math.ceil(length / 8) * 8;
     let record = this.#records.at(-1);
     this.#rangeCount += rangeCount;
     if (
       record === undefined ||
       this.#rangeCount > LIMITS.transactionRangesMax ||
-      record.end - record.start + paddedLength > LIMITS.entryBytesMax
+      record.end - record.start + paddedLength > RECORD_TARGET_BYTES
     ) {
       const offset = this.#activeSlab.allocate(RECORD_HEADER_BYTES);
       record = {
@@ -79,8 +83,8 @@ export class Proposals {
     const offset = this.#activeSlab.allocate(paddedLength);
     const slabBytes = this.#activeSlab.bytes;
     putU32(slabBytes, offset, length);
-    putU32(slabBytes, offset + 4, 0);
-    slabBytes.set(bytes.subarray(start, end), offset + BATCH_PREFIX_BYTES);
+    putU32(slabBytes, offset + 4, (budgets.unrestricted / MiB) | ((budgets.restricted / MiB) << 16));
+    slabBytes.set(batch, offset + BATCH_PREFIX_BYTES);
     for (let i = offset + BATCH_PREFIX_BYTES + length; i < offset + paddedLength; i++) slabBytes[i] = 0;
     record.end = offset + paddedLength;
     record.commandCount += commandCount;

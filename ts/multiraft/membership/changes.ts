@@ -3,6 +3,7 @@
 // and change nothing.
 //
 // A member's `directoryId` is null for a node that has never run, and for all members of a shard.
+
 import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
 import { describeToleranceLoss, faultToleranceOf } from '../../base/fault-tolerance.js';
@@ -10,6 +11,7 @@ import { checkBuildSupportsLevel } from '../../base/feature-level.js';
 import { type Labels, mayVote } from '../../base/labels.js';
 import { chooseNewVoters, type MemberStep } from '../../placement/voters.js';
 import { NO_VERDICT, type Verdict } from '../../proto/consistency.js';
+import { pickCostBudgets } from '../../proto/cost-budgets.js';
 import {
   type GroupConf,
   isDiverged,
@@ -78,6 +80,10 @@ export function applyChange(conf: GroupConf, change: RequestedChange, view: Memb
       return conf.readLeaseMs === change.ms ? conf : { ...conf, readLeaseMs: change.ms };
     case 'backup':
       return isDeepStrictEqual(conf.backup, change.setting) ? conf : { ...conf, backup: change.setting };
+    case 'costBudgets': {
+      const costBudgets = { ...conf.costBudgets, ...pickCostBudgets(change) };
+      return isDeepStrictEqual(conf.costBudgets ?? {}, costBudgets) ? conf : { ...conf, costBudgets };
+    }
     case 'limits':
       return applySplitLimits(conf, change);
     case 'place':

@@ -355,8 +355,18 @@ export class Membership {
       return [id, { ...member, directoryId }];
     });
     // Cluster-wide settings come from the snapshot. Here `voters` is a count: how many voters the cluster should have.
-    const { voters, level, splitLimits, verdict, readLeaseMs, backup } = conf;
-    return { ...this.#conf, members: new Map(members), voters, level, splitLimits, verdict, readLeaseMs, backup };
+    const { voters, level, splitLimits, costBudgets, verdict, readLeaseMs, backup } = conf;
+    return {
+      ...this.#conf,
+      members: new Map(members),
+      voters,
+      level,
+      splitLimits,
+      costBudgets,
+      verdict,
+      readLeaseMs,
+      backup,
+    };
   }
 
   #setMember(id: ReplicaId, member: Member): void {

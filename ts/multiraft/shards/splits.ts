@@ -80,5 +80,6 @@ export function childConf(conf: GroupConf, origin: ShardOrigin): GroupConf {
     isInherited: true,
     origin,
     splitLimits: undefined,
+    costBudgets: undefined,
   };
 }

@@ -166,6 +166,8 @@ export const COMMAND_TABLE = {
   'xgroup|createconsumer': { name: 'xgroup|createconsumer', arity: 5, isReadOnly: false, runsInStateMachine: true, isAllowedInScripts: true, keys: keys.between(2, 3) },
   'xgroup|delconsumer': { name: 'xgroup|delconsumer', arity: 5, isReadOnly: false, runsInStateMachine: true, isAllowedInScripts: true, keys: keys.between(2, 3) },
   'xlastid': { name: 'xlastid', arity: 2, isReadOnly: true, runsInStateMachine: true, isAllowedInScripts: false, keys: keys.between(1, 2), isInternal: true },
+  'xstate': { name: 'xstate', arity: 4, isReadOnly: true, runsInStateMachine: true, isAllowedInScripts: false, keys: keys.between(1, 2), isInternal: true },
+  'xsetpending': { name: 'xsetpending', arity: 7, isReadOnly: false, runsInStateMachine: true, isAllowedInScripts: false, keys: keys.between(1, 2), isInternal: true },
   'keys': { name: 'keys', arity: 2, isReadOnly: true, runsInStateMachine: true, isAllowedInScripts: true },
   'scan': { name: 'scan', arity: -2, isReadOnly: true, runsInStateMachine: true, isAllowedInScripts: true },
   'dbsize': { name: 'dbsize', arity: 1, isReadOnly: true, runsInStateMachine: true, isAllowedInScripts: true },

@@ -141,6 +141,7 @@ function clusterSchemas(): Fields {
     ),
     Configuration: object({ number: integer(), shards: list(ref('Shard')) }),
     ShardCheck: object({ shard: id, outcome: STRING, diverged: list(id) }),
+    CostBudgets: object({ unrestricted: integer(), restricted: integer() }),
     SplitLimits: object({ size: nullable(integer()), load: nullable(integer()) }),
     Period: object({ fromMs: NUMBER, toMs: NUMBER }),
     BackupStatus: object(
@@ -159,6 +160,7 @@ function clusterSchemas(): Fields {
         answeredBy: id,
         shards: list(ref('Shard')),
         splitLimits: ref('SplitLimits'),
+        costBudgets: ref('CostBudgets'),
         readLeaseMs: nullable(integer()),
         backup: ref('BackupStatus'),
       },

@@ -1,6 +1,8 @@
 // /v1/cluster/nodes: lists the cluster's nodes and changes its membership.
+
 import { UINT32_MAX } from '../../base/limits.js';
 import type { CallOptions } from '../../client/key-value.js';
+import { COST_BUDGET_MAX, COST_BUDGET_MIN, pickCostBudgets } from '../../proto/cost-budgets.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import { READ_LEASE_MS_MAX, READ_LEASE_MS_MIN } from '../../proto/read-lease-setting.js';
 import { type Exchange, type HttpContext, requestTimeoutMs } from './exchange.js';
@@ -19,12 +21,23 @@ export async function listNodes({ request, signal }: Exchange, { kv }: HttpConte
  * - `lead` transfers leadership to node `id`.
  * - `voters` sets the number of voters to `count`.
  * - `readLease` sets the duration of read leases to `ms`, which may be `off`.
+ * - `costBudgets` sets the cost budgets `unrestricted` and `restricted`.
  *
  * `force` confirms a change that reduces fault tolerance.
  */
 export async function changeNodes({ request, signal }: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const { cluster } = kv;
-  const query = new Query(request.query, ['op', 'id', 'by', 'count', 'ms', 'force', 'timeout']);
+  const query = new Query(request.query, [
+    'op',
+    'id',
+    'by',
+    'count',
+    'ms',
+    'unrestricted',
+    'restricted',
+    'force',
+    'timeout',
+  ]);
   const options: CallOptions = { timeoutMs: requestTimeoutMs(query), signal };
   const changeOptions = { ...options, force: query.flag('force') };
   const nodeIdParameter = (name: string): number => query.requiredInteger(name, UINT32_MAX);
@@ -43,7 +56,12 @@ export async function changeNodes({ request, signal }: Exchange, { kv }: HttpCon
       await cluster.setReadLease(ms, options);
       return jsonResponse(200, { readLeaseMs: ms });
     }
+    case 'costBudgets': {
+      const budget = (name: string) => query.integer(name, COST_BUDGET_MIN, COST_BUDGET_MAX);
+      const budgets = pickCostBudgets({ unrestricted: budget('unrestricted'), restricted: budget('restricted') });
+      return jsonResponse(200, await cluster.setCostBudgets(budgets, options));
+    }
     default:
-      throw badRequest('op must be remove, replace, lead, voters or readLease');
+      throw badRequest('op must be remove, replace, lead, voters, readLease or costBudgets');
   }
 }

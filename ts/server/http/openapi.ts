@@ -1,9 +1,11 @@
 // GET /v1/openapi.json: the OpenAPI 3.1 description of the HTTP API. test/integration/server/openapi.test.ts compares
 // its routes and parameters with the server's, and test/e2e/server/schemathesis.test.ts sends requests that are
 // generated from it.
+
 import { LIMITS, UINT32_MAX } from '../../base/limits.js';
 import { BUILD } from '../../base/version.js';
 import { BACKUP_PERIOD_MS_MIN } from '../../proto/continuous-backup.js';
+import { COST_BUDGET_MAX, COST_BUDGET_MIN } from '../../proto/cost-budgets.js';
 import { EVENT_TYPES, EVENTS_LIMIT } from '../../proto/events.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import { READ_LEASE_MS_MAX, READ_LEASE_MS_MIN } from '../../proto/read-lease-setting.js';
@@ -363,12 +365,14 @@ function userPaths(): Paths {
 function nodePaths(): Paths {
   const nodes = list(ref('Node'));
   const ms = anyOf(integer(READ_LEASE_MS_MIN, READ_LEASE_MS_MAX), choice('off'));
+  const budget = integer(COST_BUDGET_MIN, COST_BUDGET_MAX);
   const get = operation('listNodes', 'List the nodes', { query: TIMEOUT, returns: json(nodes) });
-  const post = operation('changeNodes', 'Change the membership, the leader or read leases', {
-    description: 'The parameters are `remove(id)`, `replace(id, by)`, `lead(id)`, `voters(count)` and `readLease(ms)`.',
-    requiredQuery: { op: choice('remove', 'replace', 'lead', 'voters', 'readLease') },
-    query: { id: ID, by: ID, count: ODD_COUNT, ms, force: FORCE, ...TIMEOUT },
-    returns: json(anyOf(nodes, object({ readLeaseMs: nullable(integer()) }))),
+  const post = operation('changeNodes', 'Change the membership, the leader, read leases or cost budgets', {
+    description:
+      'The parameters are `remove(id)`, `replace(id, by)`, `lead(id)`, `voters(count)`, `readLease(ms)` and `costBudgets(unrestricted, restricted)`.',
+    requiredQuery: { op: choice('remove', 'replace', 'lead', 'voters', 'readLease', 'costBudgets') },
+    query: { id: ID, by: ID, count: ODD_COUNT, ms, unrestricted: budget, restricted: budget, force: FORCE, ...TIMEOUT },
+    returns: json(anyOf(nodes, object({ readLeaseMs: nullable(integer()) }), ref('CostBudgets'))),
     errors: [409],
   });
   return { '/v1/cluster/nodes': { get, post } };

@@ -10,12 +10,12 @@ import { throwRedisError } from './replies.js';
 /** A command name and its arguments. */
 export type Args = readonly Buffer[];
 
-export const REQUEST_BYTES_MAX = LIMITS.batchBytesMax;
+export const REQUEST_BYTES_MAX = LIMITS.redisBytesMax;
 /**
- * The limit on the arguments after the command name: a key and a value for each command of a full batch. The byte limit
- * alone would allow about 300,000 arguments, which block the event loop for hundreds of milliseconds.
+ * The limit on the arguments after the command name. The byte limit alone would allow 1.4 million, which would block
+ * the event loop for longer than an election timeout.
  */
-export const REQUEST_ARGS_MAX = 2 * LIMITS.batchCommandsMax;
+export const REQUEST_ARGS_MAX = 262_144;
 /** The largest argument count and argument size that Redis accepts. Larger ones are protocol errors. */
 const ARGS_MAX = 2 ** 31 - 1;
 const ARG_BYTES_MAX = 512 * MiB;

@@ -197,7 +197,20 @@ export class Session implements Subscriber {
       fairShare && ((execution) => this.#deps.scriptQueues.get(fairShare, execution).run(execution, connection));
     const onWork = (work: number): void => caller?.chargeWork(work);
     this.#trackReplicatingBytes(bytes);
-    const sequenced = { commands, keys, resp3, watched, ifUnchanged, aclScope, observer, sequence, schedule, onWork };
+    const isRestricted = caller?.aclScope !== undefined;
+    const sequenced = {
+      commands,
+      keys,
+      resp3,
+      watched,
+      ifUnchanged,
+      aclScope,
+      isRestricted,
+      observer,
+      sequence,
+      schedule,
+      onWork,
+    };
     return this.store.run(sequenced).then(
       (result) => {
         this.#trackReplicatingBytes(-bytes);

@@ -29,6 +29,9 @@ import { type Args, estimateMemoryBytes, REQUEST_BYTES_MAX } from './request-rea
 import { encodedBytes, isValidKey, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
 
 const WATCHSTAMP = fromLatin1('watchstamp');
+/** EXEC encodes all commands in one turn of the event loop, so their size alone is not a sufficient limit. */
+const COMMANDS_MAX = 131_072;
+const WORDS_MAX = 400_000;
 const STAMP_BYTES = 24;
 
 /** A command's form for the state machine or, for a local command, a function that runs it. */
@@ -57,6 +60,7 @@ export class RedisTransaction {
   #queue: [QueuedCommand, Args][] | undefined;
   /** The size that the queued commands will have in the Raft log. */
   #queuedBytes = 0;
+  #queuedWords = 0;
   /** The memory of the queued commands and watched keys, which counts toward the connection's memory usage. */
   #memoryBytes = 0;
   /** The database that the last queued SELECT has named. */
@@ -107,10 +111,15 @@ export class RedisTransaction {
 
   add(command: QueuedCommand, args: Args): Reply {
     this.#queuedBytes += encodedBytes([args]);
-    if (this.#queuedBytes > REQUEST_BYTES_MAX) {
+    this.#queuedWords += args.length;
+    if (
+      this.#queuedBytes > REQUEST_BYTES_MAX ||
+      this.#queuedWords > WORDS_MAX ||
+      this.#queue?.length === COMMANDS_MAX
+    ) {
       this.markFailed();
       throwRedisError(
-        `ERR the transaction exceeds the limit of ${REQUEST_BYTES_MAX} bytes; split it into smaller ones`,
+        `ERR the transaction exceeds the limit of ${REQUEST_BYTES_MAX} bytes, ${COMMANDS_MAX} commands or ${WORDS_MAX} arguments; split it into smaller ones`,
       );
     }
     // Copy the arguments, or they would keep the whole receive buffer alive.
@@ -134,6 +143,7 @@ export class RedisTransaction {
     this.#database = undefined;
     this.#watched.clear();
     this.#queuedBytes = 0;
+    this.#queuedWords = 0;
     this.#hasRejectedCommand = false;
     this.#isWatchInvalid = false;
     if (this.#memoryBytes > 0) this.#trackMemory(-this.#memoryBytes);

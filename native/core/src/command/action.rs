@@ -158,6 +158,8 @@ pub struct RedisRequest<'a> {
     /// An encoded list, which `store/apply/redis_payload.rs` reads.
     pub items: &'a [u8],
     pub has_acl_scopes: bool,
+    /// True if the request has the cost budget of restricted users.
+    pub is_restricted: bool,
     pub has_preamble: bool,
     /// The Unix time at which a node received the request. `None` selects the shard's own time.
     pub received_at_us: Option<u64>,

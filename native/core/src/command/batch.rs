@@ -9,9 +9,10 @@ use super::action::{Action, Command, Condition, Idempotency, Returns};
 use super::error::malformed;
 use super::header::{COMMAND_HEADER_BYTES, Header, NUMBER_MAX};
 use super::limits::{
-    BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, BATCH_RANGES_MAX, SESSION_WINDOW, TRANSACTION_RANGES_MAX,
+    BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, BATCH_RANGES_MAX, REDIS_BATCH_BYTES_MAX, SESSION_WINDOW,
+    TRANSACTION_RANGES_MAX,
 };
-use crate::bytes::u32_at;
+use crate::bytes::{is_zero, u32_at};
 use crate::generated::command::eraft::command as fbs;
 
 /// The allowance for FlatBuffers framing and scalar fields, in addition to a batch's command
@@ -111,7 +112,8 @@ impl<'a> Iterator for Commands<'a> {
 /// Validates a batch, and returns a view of it. Does not allocate. `bytes` is one `CommandBatch`,
 /// without trailing padding.
 pub fn parse_batch(bytes: &[u8]) -> Result<BatchView<'_>, BatchError> {
-    let table = verify_root::<fbs::CommandBatch>(bytes, BATCH_BYTES_MAX, "not a CommandBatch")?;
+    let table =
+        verify_root::<fbs::CommandBatch>(bytes, REDIS_BATCH_BYTES_MAX, "not a CommandBatch")?;
     let headers = table.commands().map_or(&[][..], |vector| vector.bytes());
     let data = table.data().map_or(&[][..], |vector| vector.bytes());
     let (headers, rest) = headers.as_chunks::<COMMAND_HEADER_BYTES>();
@@ -120,11 +122,12 @@ pub fn parse_batch(bytes: &[u8]) -> Result<BatchView<'_>, BatchError> {
     {
         return malformed("the batch contains extra bytes besides its headers and data");
     }
+    let too_large = BatchError::TooLarge {
+        bytes: bytes.len(),
+        commands: headers.len(),
+    };
     if headers.len() > BATCH_COMMANDS_MAX {
-        return Err(BatchError::TooLarge {
-            bytes: bytes.len(),
-            commands: headers.len(),
-        });
+        return Err(too_large);
     }
     let Some(first) = headers.first() else {
         return malformed("the batch has no commands");
@@ -141,6 +144,9 @@ pub fn parse_batch(bytes: &[u8]) -> Result<BatchView<'_>, BatchError> {
         idempotency: None,
     };
     check_commands(&mut batch, table.secret())?;
+    if bytes.len() > BATCH_BYTES_MAX && !(batch.count == 1 && Header::read(first).is_redis()) {
+        return Err(too_large);
+    }
     if (table.secret() != 0) != (batch.new_session_secret.is_some() || batch.session.is_some()) {
         return malformed(
             "a batch must have a secret if and only if it uses or registers a session",
@@ -303,7 +309,14 @@ pub(super) fn verify_root<'a, T: Follow<'a> + Verifiable + 'a>(
     })
 }
 
-/// The size of the length and zero fields before each batch.
+/// The cluster's cost budgets for a Redis request, as the leader knew them when it proposed a batch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CostBudgets {
+    pub unrestricted_mib: u16,
+    pub restricted_mib: u16,
+}
+
+/// The size of the length and the budgets before each batch.
 const BATCH_PREFIX_BYTES: usize = 8;
 const BATCH_ALIGN: usize = 8;
 
@@ -315,9 +328,10 @@ pub struct PayloadError {
 }
 
 /// Appends one batch, with its prefix and padding, to a payload.
-pub fn push_batch(payload: &mut Vec<u8>, batch: &[u8]) {
+pub fn push_batch(payload: &mut Vec<u8>, batch: &[u8], budgets: CostBudgets) {
     payload.extend_from_slice(&(batch.len() as u32).to_le_bytes());
-    payload.extend_from_slice(&[0; 4]);
+    payload.extend_from_slice(&budgets.unrestricted_mib.to_le_bytes());
+    payload.extend_from_slice(&budgets.restricted_mib.to_le_bytes());
     payload.extend_from_slice(batch);
     payload.resize(payload.len().next_multiple_of(BATCH_ALIGN), 0);
 }
@@ -326,26 +340,30 @@ pub fn push_batch(payload: &mut Vec<u8>, batch: &[u8]) {
 /// They are the batches that the leader collected in one event-loop iteration.
 ///
 /// ```text
-/// 0        4      8
-/// | length | zero | CommandBatch … | zero padding to 8 | next batch …
+/// 0        4        6                   8
+/// | length | budget | restricted budget | CommandBatch … | zero padding to 8 | next batch …
 /// ```
-pub fn batches(payload: &[u8]) -> impl Iterator<Item = Result<&[u8], PayloadError>> {
+pub fn batches(payload: &[u8]) -> impl Iterator<Item = Result<(&[u8], CostBudgets), PayloadError>> {
     let mut rest = payload;
     std::iter::from_fn(move || {
         let offset = payload.len() - rest.len();
         (!rest.is_empty()).then(|| {
-            let batch;
-            (batch, rest) =
+            let (batch, budgets);
+            (batch, budgets, rest) =
                 split_batch(std::mem::take(&mut rest)).ok_or(PayloadError { offset })?;
-            Ok(batch)
+            Ok((batch, budgets))
         })
     })
 }
 
-fn split_batch(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+fn split_batch(bytes: &[u8]) -> Option<(&[u8], CostBudgets, &[u8])> {
     let (prefix, rest) = bytes.split_at_checked(BATCH_PREFIX_BYTES)?;
     let length = u32_at(prefix, 0) as usize;
     let (padded, rest) = rest.split_at_checked(length.checked_next_multiple_of(BATCH_ALIGN)?)?;
     let (batch, padding) = padded.split_at(length);
-    (u32_at(prefix, 4) == 0 && padding.iter().all(|&byte| byte == 0)).then_some((batch, rest))
+    let budgets = CostBudgets {
+        unrestricted_mib: u16::from_le_bytes([prefix[4], prefix[5]]),
+        restricted_mib: u16::from_le_bytes([prefix[6], prefix[7]]),
+    };
+    is_zero(padding).then_some((batch, budgets, rest))
 }

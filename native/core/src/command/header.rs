@@ -12,7 +12,7 @@ use super::action::{
 use super::error::malformed;
 use super::limits::{
     BATCH_BYTES_MAX, DELETE_RANGE_KEYS_MAX, EVENT_BATCH_ID_BYTES, KEY_BYTES_MAX, PAGE_WALK_BYTES,
-    VALUE_BYTES_MAX,
+    REDIS_BATCH_BYTES_MAX, VALUE_BYTES_MAX,
 };
 use crate::bytes::{u32_at, u64_at};
 
@@ -64,6 +64,7 @@ pub mod flag {
     pub const HAS_PREDECESSOR: u32 = 1 << 8;
     pub const PREAMBLE: u32 = 1 << 9;
     pub const LIMITED: u32 = 1 << 10;
+    pub const RESTRICTED: u32 = 1 << 11;
 }
 
 /// The size of an encoded `CommandHeader`.
@@ -98,6 +99,10 @@ impl Header {
 
     pub fn data_bytes(&self) -> usize {
         self.key_length + self.value_length
+    }
+
+    pub fn is_redis(&self) -> bool {
+        self.kind == kind::REDIS
     }
 
     pub fn is_cross_shard(&self) -> bool {
@@ -139,7 +144,8 @@ impl Header {
             // The key of the item is the command's key followed by a u64.
             kind::JOURNAL => (KEY_BYTES_MAX - size_of::<u64>(), VALUE_BYTES_MAX),
             // These values hold several keys and values.
-            kind::REDIS | kind::PREPARE..=kind::FETCH => (KEY_BYTES_MAX, BATCH_BYTES_MAX),
+            kind::REDIS => (KEY_BYTES_MAX, REDIS_BATCH_BYTES_MAX),
+            kind::PREPARE..=kind::FETCH => (KEY_BYTES_MAX, BATCH_BYTES_MAX),
             _ => (KEY_BYTES_MAX, VALUE_BYTES_MAX),
         };
         let is_range = matches!(self.kind, kind::DELETE_RANGE | kind::COUNT_IS);
@@ -322,9 +328,11 @@ impl<'a> Fields<'a> {
 
     fn redis_request(&mut self) -> Result<RedisRequest<'a>, BatchError> {
         self.sub_command_count = 0; // any number is valid
+        let has_acl_scopes = self.flag(flag::ACL_SCOPED);
         Ok(RedisRequest {
             items: self.value(),
-            has_acl_scopes: self.flag(flag::ACL_SCOPED),
+            has_acl_scopes,
+            is_restricted: self.flag(flag::RESTRICTED) || has_acl_scopes,
             has_preamble: self.flag(flag::PREAMBLE),
             received_at_us: self.optional()?,
             has_predecessor: self.flag(flag::HAS_PREDECESSOR),

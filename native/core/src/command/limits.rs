@@ -11,8 +11,14 @@ pub const BATCH_RANGES_MAX: usize = 16;
 /// The most countIs conditions in one batch, and so in one transaction.
 pub const TRANSACTION_RANGES_MAX: usize = 64;
 pub const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The largest Redis request or transaction, and the largest reply to one.
+pub const REDIS_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// The limit on a batch that consists of one Redis request.
+pub const REDIS_BATCH_BYTES_MAX: usize = 9728 * 1024;
+/// The limit on a client frame with Redis requests or replies.
+pub const REDIS_FRAME_BYTES_MAX: usize = 10 * 1024 * 1024;
 /// The largest payload of a Raft log entry.
-pub const ENTRY_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub const ENTRY_BYTES_MAX: usize = 10 * 1024 * 1024;
 /// The most client sessions in one Raft group.
 pub const SESSIONS_MAX: usize = 16_384;
 /// The most batches of one session whose results the client has not acknowledged.
@@ -32,6 +38,8 @@ pub const PEER_FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The limit for one encoded response. It leaves space in a client frame for the frame header and
 /// for the headers that `crate::engine` adds.
 pub(crate) const REPLY_BYTES_MAX: usize = CLIENT_FRAME_BYTES_MAX - 256;
+/// The same for a response with Redis replies.
+pub(crate) const REDIS_RESPONSE_BYTES_MAX: usize = REDIS_FRAME_BYTES_MAX - 256;
 
 /// The size of one element of a page hint (see `store/txn/page_hint.rs`).
 pub(crate) const PAGE_WALK_BYTES: usize = 16;
@@ -43,7 +51,8 @@ const _: () = assert!(BATCH_COMMANDS_MAX * 24 + VALUE_BYTES_MAX + 4096 < REPLY_B
 const _: () = assert!(READ_KEYS_MAX * 16 + VALUE_BYTES_MAX + 4096 < REPLY_BYTES_MAX);
 // The largest legal put fits into a batch, and the largest batch into an entry.
 const _: () = assert!(KEY_BYTES_MAX + VALUE_BYTES_MAX + 1024 <= BATCH_BYTES_MAX);
-const _: () = assert!(BATCH_BYTES_MAX + 1024 <= ENTRY_BYTES_MAX);
+const _: () = assert!(REDIS_BATCH_BYTES_MAX + 1024 <= ENTRY_BYTES_MAX);
+const _: () = assert!(BATCH_COMMANDS_MAX * 24 + REDIS_BYTES_MAX + 4096 < REDIS_RESPONSE_BYTES_MAX);
 const _: () = assert!(KEY_BYTES_MAX == eraft_redis::KEY_BYTES_MAX);
 const _: () = assert!(VALUE_BYTES_MAX == eraft_redis::VALUE_BYTES_MAX);
 /// The length of the batch id of an `EVENTS` command.

@@ -19,7 +19,7 @@ mod split;
 
 pub use action::*;
 pub use batch::{
-    BatchView, Commands, PayloadError, SessionHeader, batches, parse_batch, push_batch,
+    BatchView, Commands, CostBudgets, PayloadError, SessionHeader, batches, parse_batch, push_batch,
 };
 pub(crate) use eraft_redis::parse_number;
 pub use error::BatchError;

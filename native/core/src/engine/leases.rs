@@ -142,7 +142,7 @@ impl Leases {
         raise(&lease.log_time_horizon, header.time);
         let names_its_keys = header.kind == KIND_COMMANDS
             && batches(record.payload()).all(|bytes| {
-                let batch = bytes.ok().and_then(|bytes| parse_batch(bytes).ok());
+                let batch = bytes.ok().and_then(|(bytes, _)| parse_batch(bytes).ok());
                 batch.is_some_and(|batch| self.add_batch(lease, &batch, header.index))
             });
         if !names_its_keys {

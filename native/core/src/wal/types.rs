@@ -14,7 +14,7 @@ pub(super) const PAGE_BYTES: usize = 4096;
 #[derive(Clone)]
 pub struct WalOptions {
     /// The maximum size of a segment file: a multiple of 4096, at most 1 GiB. A record may fill at
-    /// most half a segment; 16 MiB segments can hold any valid record. The value may change between
+    /// most half a segment; 21 MiB segments can hold any valid record. The value may change between
     /// restarts.
     pub segment_bytes: u64,
     /// If set, the first segment has this size, and each new segment is about as large as all

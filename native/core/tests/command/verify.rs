@@ -369,7 +369,7 @@ fn malformed_encodings_are_rejected() {
 
     let error_of_zeros = |length| error_of(parse_batch(&vec![0; length]));
     assert_eq!(
-        error_of_zeros(limits::BATCH_BYTES_MAX + 1),
+        error_of_zeros(limits::REDIS_BATCH_BYTES_MAX + 1),
         Some(BATCH_TOO_LARGE)
     );
     // Batches are encoded with FlatBuffers, in which even an empty message needs two u32 offsets.

@@ -340,8 +340,12 @@ impl LogBuilder {
 /// Returns the payload of a record that holds `batches`.
 pub fn encode_payload(batches: &[Batch]) -> Vec<u8> {
     let mut payload = Vec::new();
+    let budgets = eraft_core::command::CostBudgets {
+        unrestricted_mib: 64,
+        restricted_mib: 16,
+    };
     for batch in batches {
-        push_batch(&mut payload, &batch.encode());
+        push_batch(&mut payload, &batch.encode(), budgets);
     }
     payload
 }

@@ -390,10 +390,10 @@ fn the_segment_size_can_change_between_restarts() {
 
 #[test]
 fn entries_of_the_maximum_size_are_written_and_recovered() {
-    // An entry may exceed the frame limit, but not half a segment. 16 MiB is enough for any entry.
+    // An entry may exceed the frame limit, but not half a segment. 21 MiB is enough for any entry.
     let wal = TestWal::with_options(WalOptions {
         frame_bytes_max: 1 << 20,
-        ..options_with_segment_bytes(16 << 20)
+        ..options_with_segment_bytes(21 << 20)
     });
     let largest = entries(GROUP_1, 1..=5)
         .payload_bytes(RECORD_PAYLOAD_BYTES_MAX)

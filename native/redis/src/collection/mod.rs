@@ -530,7 +530,9 @@ impl<'k> Collection<'k> {
         tree: Tree,
         key: &[u8],
     ) -> RedisResult<Option<Vec<u8>>> {
-        Ok(self.find(request, tree, key)?.1)
+        let value = self.find(request, tree, key)?.1;
+        request.keys.charge(value.as_ref().map_or(0, Vec::len))?;
+        Ok(value)
     }
 
     /// Inserts or replaces the item with `key`, and returns its previous value.

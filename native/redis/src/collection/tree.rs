@@ -15,6 +15,9 @@ const PAGE_SPLIT_BYTES: usize = 1024;
 /// A page that shrinks below this size is merged with a sibling, if both fit into one page.
 const PAGE_MERGE_BYTES: usize = PAGE_SPLIT_BYTES / 3;
 pub const PAGE_BYTES_MAX: usize = VALUE_BYTES_MAX + 16 * 1024;
+/// A longer separator is refused even if it fits, or the order of insertion would decide whether a
+/// set of elements can be stored, and an import could fail.
+const SEPARATOR_BYTES_MAX: usize = 500_000;
 /// Every write copies the header, so a root that exceeds its limit moves into pages.
 const LEAF_ROOT_BYTES_MAX: usize = 1024;
 const INNER_ROOT_BYTES_MAX: usize = 128;
@@ -126,7 +129,7 @@ impl Pages<'_> {
             Target::Key(key) => key.len(),
         };
         self.keys
-            .charge(SEARCH_COST + root.node.len() / 2 + key_bytes)?;
+            .charge_time(SEARCH_COST + root.node.len() / 2 + key_bytes)?;
         let height = node::height(&root.node);
         let (mut ancestors, mut page, mut rank) = (Vec::with_capacity(height.into()), None, 0);
         for _ in 0..height {
@@ -289,6 +292,9 @@ impl TreeWriter<'_> {
             } else {
                 separator
             };
+            if separator.len() > SEPARATOR_BYTES_MAX {
+                return Err(ELEMENT_TOO_LARGE);
+            }
             node::push_child(&mut entries, separator, part, page);
         }
         Ok(entries)

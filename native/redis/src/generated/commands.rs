@@ -228,6 +228,8 @@ pub(crate) enum StreamCommand<'a> {
     XgroupCreateconsumer(/* key */ &'a [u8], /* group */ &'a [u8], /* consumer */ &'a [u8]),
     XgroupDelconsumer(/* key */ &'a [u8], /* group */ &'a [u8], /* consumer */ &'a [u8]),
     Xlastid(/* key */ &'a [u8]),
+    Xstate(/* key */ &'a [u8], /* first */ &'a [u8], /* count */ &'a [u8]),
+    Xsetpending(/* key */ &'a [u8], /* group */ &'a [u8], /* consumer */ &'a [u8], /* id */ &'a [u8], /* time */ &'a [u8], /* count */ &'a [u8]),
 }
 
 pub(crate) enum KeyspaceCommand<'a> {
@@ -425,6 +427,8 @@ pub(crate) fn find(name: &str, args: &[&[u8]]) -> Option<&'static Spec> {
         "xgroup" if is_subcommand(b"createconsumer") => Some(&XGROUP_CREATECONSUMER),
         "xgroup" if is_subcommand(b"delconsumer") => Some(&XGROUP_DELCONSUMER),
         "xlastid" => Some(&XLASTID),
+        "xstate" => Some(&XSTATE),
+        "xsetpending" => Some(&XSETPENDING),
         "keys" => Some(&KEYS),
         "scan" => Some(&SCAN),
         "dbsize" => Some(&DBSIZE),
@@ -1258,6 +1262,16 @@ static XGROUP_DELCONSUMER: Spec = Spec {
 static XLASTID: Spec = Spec {
     name: "xlastid", is_read_only: true, is_allowed_in_scripts: false, is_query: false,
     bind: |args| match args { [key] => Some(Command::Stream(StreamCommand::Xlastid(key))), _ => None },
+};
+
+static XSTATE: Spec = Spec {
+    name: "xstate", is_read_only: true, is_allowed_in_scripts: false, is_query: true,
+    bind: |args| match args { [key, first, count] => Some(Command::Stream(StreamCommand::Xstate(key, first, count))), _ => None },
+};
+
+static XSETPENDING: Spec = Spec {
+    name: "xsetpending", is_read_only: false, is_allowed_in_scripts: false, is_query: false,
+    bind: |args| match args { [key, group, consumer, id, time, count] => Some(Command::Stream(StreamCommand::Xsetpending(key, group, consumer, id, time, count))), _ => None },
 };
 
 static KEYS: Spec = Spec {

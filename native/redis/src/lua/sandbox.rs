@@ -23,7 +23,7 @@ use mlua_sys::*;
 use super::arena::{Arena, ArenaImage};
 use super::value::DEPTH_MAX;
 use super::{RedisError, RedisResult, ScriptHost, Value, meter, script_error};
-use crate::{BUDGET_EXCEEDED, command_error};
+use crate::{BUDGET_EXCEEDED, MEMORY_EXCEEDED, command_error};
 
 const PRELUDE: &[u8] = include_bytes!("prelude.lua");
 const COMPILE_ERROR: &str = "Error compiling script (new function)";
@@ -199,7 +199,7 @@ impl Sandbox {
         unsafe {
             if let Some((image, cost)) = self.compiled.get(key) {
                 (*self.callback_state).arena.restore(image);
-                return host.charge(*cost);
+                return host.charge_interpreter(*cost);
             }
             (*self.callback_state).arena.restore(&self.initial_image);
             let (status, cost) =
@@ -323,9 +323,9 @@ impl RunningScript<'_> {
                 - replace(&mut self.charged_bytes, arena.used_bytes());
             self.cost += pending_cost;
             let outcome = catch_unwind(AssertUnwindSafe(|| {
-                self.host.charge(pending_cost)?;
+                self.host.charge_interpreter(pending_cost)?;
                 match arena.is_exhausted() {
-                    true => Err(BUDGET_EXCEEDED),
+                    true => Err(MEMORY_EXCEEDED),
                     false => work(self.host),
                 }
             }));

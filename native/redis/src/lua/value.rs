@@ -166,6 +166,10 @@ pub trait ScriptHost {
     /// Charges `cost` to the script's budget, a deterministic limit on its work. Fails once the
     /// budget is spent. See `KeyAccess::charge`.
     fn charge(&mut self, cost: usize) -> RedisResult<()>;
+    /// Charges for the interpreter's own work, between two calls. Its memory is in the arena.
+    fn charge_interpreter(&mut self, cost: usize) -> RedisResult<()> {
+        self.charge(cost)
+    }
     /// Runs the Rust function `name` for `prelude.lua`, which calls it as `host(name, …)`.
     /// `RedisError::Error` is raised as a Lua error, and `RedisError::Abort` aborts the script.
     fn call(&mut self, name: &[u8], args: &[Value<'_>]) -> RedisResult<Vec<Value<'static>>>;

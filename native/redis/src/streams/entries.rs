@@ -6,7 +6,7 @@ use super::stream::{
 };
 use crate::arguments::{SYNTAX_ERROR, at_least, integer, lowercase_name, wrong_arity};
 use crate::collection::Direction;
-use crate::{Event, RedisResult, Reply, Request, command_error};
+use crate::{Event, RedisError, RedisResult, Reply, Request, command_error};
 
 /// Approximate trimming starts once the excess is more than this many entries or a sixteenth of the
 /// stream, whichever is less.
@@ -14,6 +14,11 @@ const TOLERATED_ENTRIES_MAX: usize = 100;
 /// Limits on one approximate trim, so that XADD does not fail because a threshold was lowered.
 const TRIMMED_ENTRIES_DEFAULT: usize = 10_000;
 const TRIMMED_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// Each field and value adds to the size of a reply, in which an export must fit two entries.
+const ENTRY_FIELDS_MAX: usize = 32_768;
+const TOO_MANY_FIELDS: RedisError =
+    RedisError::Abort("ERR a stream entry is limited to 32,768 fields; nothing was changed");
 
 enum Threshold {
     MaxLength(usize),
@@ -124,6 +129,9 @@ pub(super) fn add(request: &mut Request<'_>, key: &[u8], mut args: &[&[u8]]) -> 
     };
     if args.is_empty() || args.len() % 2 == 1 {
         return wrong_arity("xadd");
+    }
+    if args.len() > 2 * ENTRY_FIELDS_MAX {
+        return Err(TOO_MANY_FIELDS);
     }
     if highest == 0 {
         return command_error("The ID specified in XADD must be greater than 0-0");

@@ -11,9 +11,10 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use super::stream::{Id, Stream, bytes_at, id_in, push_part};
+use super::stream::{Id, Stream, bytes_at, id_in, id_reply, push_part, take_part};
+use crate::arguments::SizeLimit;
 use crate::collection::{Direction, Item, Tree};
-use crate::{Event, MALFORMED, RedisResult, Request};
+use crate::{Event, MALFORMED, RedisResult, Reply, Request};
 
 const GROUPS: Tree = Tree::Secondary;
 /// The two parts of `Group::pending_bytes`.
@@ -97,6 +98,62 @@ pub(super) fn group_names(
         .collect())
 }
 
+/// Returns a part of the sequence of all groups, then all consumers, and then all pending entries,
+/// in the form that docs/how-to/operate/import-export.md specifies.
+pub(super) fn exported_elements(
+    request: &mut Request<'_>,
+    stream: &Stream<'_>,
+    mut skipped: usize,
+    count: usize,
+) -> RedisResult<Vec<Reply>> {
+    let (forward, mut elements) = (Direction::Forward, Vec::new());
+    for tag in [b"g", b"c", b"p"] {
+        let all = prefix_ranks(request, stream, tag)?;
+        let ranks = forward.first(forward.skip(all.clone(), skipped), count - elements.len());
+        skipped = skipped.saturating_sub(all.len());
+        for item in stream.collection.items(request, GROUPS, ranks, forward)? {
+            request.keys.charge(PENDING_BYTES_BASE)?;
+            elements.push(Reply::Array(exported_words(&item).ok_or(MALFORMED)?));
+        }
+    }
+    Ok(elements)
+}
+
+/// Numbers are strings, because a JavaScript client would round large ones.
+fn exported_words(Item { key, value }: &Item) -> Option<Vec<Reply>> {
+    let text = |bytes: &[u8]| Reply::Bulk(bytes.to_vec());
+    let number = |number: i64| Reply::Bulk(number.to_string().into());
+    let (tag, mut rest) = key.split_first()?;
+    Some(match tag {
+        b'g' => {
+            let (id, entries_read) = decode_position(value);
+            let words = [text(b"group"), text(rest), id_reply(id)];
+            words.into_iter().chain(entries_read.map(number)).collect()
+        }
+        b'c' => vec![text(b"consumer"), text(take_part(&mut rest)?), text(rest)],
+        _ => {
+            let pending = Pending::decode(id_in(key), value);
+            vec![
+                text(b"pending"),
+                text(take_part(&mut rest)?),
+                text(&pending.consumer),
+                id_reply(pending.id),
+                number(pending.delivered_at),
+                number(pending.delivery_count),
+            ]
+        }
+    })
+}
+
+/// Returns a group's `last_delivered` and `entries_read`.
+fn decode_position(value: &[u8]) -> (Id, Option<i64>) {
+    let entries_read = i64::from_be_bytes(bytes_at(value, 16));
+    (
+        Id::from_be_bytes(bytes_at(value, 0)),
+        (entries_read >= 0).then_some(entries_read),
+    )
+}
+
 pub(super) struct Group<'k> {
     pub stream: Stream<'k>,
     pub name: &'k [u8],
@@ -111,18 +168,19 @@ impl<'k> Group<'k> {
         let stream = Stream::open(request, key)?;
         let stored = stream.collection.get(request, GROUPS, &group_key(name))?;
         let value = stored.as_deref().unwrap_or_default();
-        let entries_read = i64::from_be_bytes(bytes_at(value, 16));
+        let (last_delivered, entries_read) = decode_position(value);
         Ok(Group {
             stream,
             name,
             exists: stored.is_some(),
-            last_delivered: Id::from_be_bytes(bytes_at(value, 0)),
-            entries_read: (entries_read >= 0).then_some(entries_read),
+            last_delivered,
+            entries_read,
         })
     }
 
     /// Writes the group and its stream, and creates them if they do not exist.
     pub fn save(mut self, request: &mut Request<'_>, event: Event) -> RedisResult<()> {
+        SizeLimit::STREAM_NAME.validate(self.name.len())?;
         let entries_read = self.entries_read.unwrap_or(-1).to_be_bytes();
         let value = [&self.last_delivered.to_be_bytes()[..], &entries_read].concat();
         self.put(request, &group_key(self.name), &value)?;
@@ -243,6 +301,7 @@ impl<'k> Group<'k> {
         consumer: &[u8],
         is_active: bool,
     ) -> RedisResult<Event> {
+        SizeLimit::STREAM_NAME.validate(consumer.len())?;
         let now = request.received_at_ms.to_be_bytes();
         let key = self.key(b'c', consumer);
         let old = self.get(request, &key)?;

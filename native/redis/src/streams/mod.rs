@@ -7,6 +7,7 @@ mod group;
 mod info;
 mod read;
 mod stream;
+mod transfer;
 
 use stream::{Stream, id_reply};
 
@@ -47,6 +48,10 @@ pub(super) fn execute(request: &mut Request<'_>, command: StreamCommand<'_>) -> 
         }
         Xautoclaim(key, group, consumer, idle, start, options) => {
             consumers::auto_claim(request, [key, group, consumer, idle], start, options)
+        }
+        Xstate(key, first, count) => transfer::state(request, key, first, count),
+        Xsetpending(key, group, consumer, id, time, count) => {
+            transfer::set_pending(request, [key, group, consumer], [id, time, count])
         }
         XinfoStream(key, options) => info::stream(request, key, options),
         XinfoGroups(key) => info::groups(request, key),

@@ -86,14 +86,17 @@ pub(super) fn push_part(out: &mut Vec<u8>, part: &[u8]) {
     out.extend_from_slice(part);
 }
 
+/// Removes from `encoded` what one `push_part` has added.
+pub(super) fn take_part<'e>(encoded: &mut &'e [u8]) -> Option<&'e [u8]> {
+    let length = match *encoded.split_off_first()? {
+        255 => u32::from_be_bytes(bytes_at(encoded.split_off(..4)?, 0)) as usize,
+        length => length.into(),
+    };
+    encoded.split_off(..length)
+}
+
 pub(super) fn entry_reply(request: &mut Request<'_>, id: Id, mut encoded: &[u8]) -> RedisResult {
-    let fields = std::iter::from_fn(|| {
-        let length = match *encoded.split_off_first()? {
-            255 => u32::from_be_bytes(bytes_at(encoded.split_off(..4)?, 0)) as usize,
-            length => length.into(),
-        };
-        Some(Reply::Bulk(encoded.split_off(..length)?.to_vec()))
-    });
+    let fields = std::iter::from_fn(|| Some(Reply::Bulk(take_part(&mut encoded)?.to_vec())));
     let fields: Vec<_> = fields.collect();
     request.keys.charge(FIELD_COST * (fields.len() + 2))?;
     Ok(Reply::Array(vec![id_reply(id), Reply::Array(fields)]))

@@ -23,7 +23,7 @@ import * as flatbuffers from 'flatbuffers';
  * 12 renew          key    ttl                   request id
  * 13 unlock         key                          request id
  * 14 redis          key    time?                 request                     resp3, ifUnchanged, aclScoped,
- *                                                                            hasPredecessor, preamble
+ *                                                                            hasPredecessor, preamble, restricted
  * 15 users                 expected_revision?    accounts
  * 32 journal        key                          item
  * 45 events                                      batch id (24 bytes), lines
@@ -63,6 +63,7 @@ import * as flatbuffers from 'flatbuffers';
  *  8 hasPredecessor  earlier requests of the same run are in flight.
  *  9 preamble        the request has a preamble.
  * 10 limited         delete at most `limit` keys. Otherwise all, up to LIMITS.deleteRangeKeysMax.
+ * 11 restricted      the request has the cost budget of restricted users. `aclScoped` implies this.
  * ```
  *
  * parts: the number of sub-commands that directly follow, for transact (at least 1) and redis.

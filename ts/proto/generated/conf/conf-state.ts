@@ -99,8 +99,18 @@ backup(obj?:Backup):Backup|null {
   return offset ? (obj || new Backup()).__init(this.bb!.__indirect(this.bb_pos + offset), this.bb!) : null;
 }
 
+costBudget():bigint|null {
+  const offset = this.bb!.__offset(this.bb_pos, 28);
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : null;
+}
+
+restrictedCostBudget():bigint|null {
+  const offset = this.bb!.__offset(this.bb_pos, 30);
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : null;
+}
+
 static startConfState(builder:flatbuffers.Builder) {
-  builder.startObject(12);
+  builder.startObject(14);
 }
 
 static addMembers(builder:flatbuffers.Builder, membersOffset:flatbuffers.Offset) {
@@ -161,6 +171,14 @@ static addReadLeaseMs(builder:flatbuffers.Builder, readLeaseMs:number) {
 
 static addBackup(builder:flatbuffers.Builder, backupOffset:flatbuffers.Offset) {
   builder.addFieldOffset(11, backupOffset, 0);
+}
+
+static addCostBudget(builder:flatbuffers.Builder, costBudget:bigint) {
+  builder.addFieldInt64(12, costBudget, null);
+}
+
+static addRestrictedCostBudget(builder:flatbuffers.Builder, restrictedCostBudget:bigint) {
+  builder.addFieldInt64(13, restrictedCostBudget, null);
 }
 
 static endConfState(builder:flatbuffers.Builder):flatbuffers.Offset {

@@ -226,7 +226,11 @@ impl<'a> CommandDispatcher<'a> {
         sub_commands: Commands<'_>,
         revision: u64,
     ) -> Executed {
-        self.data.budget.begin_redis_request(self.has_refused_reply);
+        let is_restricted = request.1.is_restricted;
+        self.results.expect_redis_reply();
+        self.data
+            .budget
+            .begin_redis_request(is_restricted, self.has_refused_reply);
         self.data.budget.check()?;
         let (data, ranges, ownership) = (&mut self.data, &self.ranges, &mut self.ownership);
         let clock = ScriptClock::new(self.group, request.1.received_at_us, self.unix_time);
@@ -240,12 +244,13 @@ impl<'a> CommandDispatcher<'a> {
             clock,
         );
         let (mut outcome, cost) = redis.run(self.scripts)?;
-        // Without a stored report, a lost response would leave the outcome unknown.
+        // Without a stored result, a lost response would leave the outcome unknown. But a user who
+        // may only read must not fill the disk with large replies.
         let is_essential = match outcome {
-            RedisOutcome::Replies { .. } => redis.has_written(),
+            RedisOutcome::Replies { .. } => !is_restricted || redis.has_written(),
             _ => matches!(outcome, RedisOutcome::Incomplete { .. }),
         };
-        let has_room = |value: &[u8]| self.results.has_room_for_reply(value.len(), is_essential);
+        let has_room = |value: &[u8]| self.results.has_room_for_reply(value.len());
         if !outcome.value().is_none_or(has_room) {
             (outcome, self.has_refused_reply) = (RedisOutcome::Postponed, true);
         } else if is_essential {

@@ -10,31 +10,35 @@
 //! Once that is used up, the record still executes all other commands, including small Redis
 //! requests.
 //!
+//! The budget of one Redis request is a cluster setting. It grants time but no memory, which has
+//! fixed limits.
+//!
 //! SAFETY: all replicas reject the same commands.
 //! Claim:   whether a command is rejected depends only on the log and the preceding state.
 //! Why:     charges are lengths of keys and values, independent of caching and timing. Reading a
 //!          value is free only if the same record wrote it. That rule does not depend on which
 //!          values a replica still has in memory. A command that returns a value reads it on every
 //!          replica, not just on the one that answers the client.
-//! Assumes: charges are never refunded, not even when a transaction is rolled back.
+//! Assumes: charges are never refunded, not even when a transaction is rolled back. The setting is
+//!          read only from the record, because replicas learn of a change at different times.
 //! Tested:  `tests/store/limits.rs`, the_cost_budget_does_not_depend_on_apply_batch_boundaries;
 //!          `tests/store/model.rs`.
 
 use super::outcome::Rejection;
+use crate::command::CostBudgets;
 use crate::store::StoreError;
 
-/// The budget of a record, and also of each single command.
+/// The budget of a record, and also of each command other than a Redis request.
 ///
 /// A command that starts after the record's budget is used up is rejected with `RetryLater`. A
 /// command that exceeds its own budget is rejected with `OverLimit`. The last command may start
 /// just below the record's limit, so a record can cost twice this value, about 30 ms of work.
-/// Only `extend_for_deletion` allows more.
+/// Only a Redis request with a larger budget can cost more.
 const COST_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// The amount added to a script's budget for each key that it deletes. Removing one BullMQ job
-/// costs about 10 to 15 KiB.
-const EXTENSION_PER_DELETION: usize = 24 * 1024;
-/// The limit on an extended budget, which is about two seconds of work.
-const EXTENDED_COST_BYTES_MAX: usize = 16 * COST_BYTES_MAX;
+/// The limit on the writes and pages that a Redis request keeps in memory until it ends.
+const RETAINED_BYTES_MAX: usize = 128 * MIB;
+/// The limit on the data that one Redis command, or one library call of a script, may build.
+const TEMPORARY_BYTES_MAX: usize = 64 * MIB;
 /// A Redis request that costs more than this is large.
 const SMALL_REQUEST_BYTES_MAX: usize = 64 * 1024;
 /// The fixed cost of each key that a range scan finds, in addition to its length.
@@ -101,6 +105,12 @@ pub(in crate::store) struct CostBudget {
     existence_cost: usize,
     /// The cost of the data that the current Redis request keeps in memory until it ends.
     retained_cost: usize,
+    /// The cost of the data that it has built since the last `release_temporary`.
+    temporary_cost: usize,
+    /// The budgets that the record gives to the current batch.
+    redis_budgets: CostBudgets,
+    /// True if the current request has less than its budget, because of earlier ones.
+    is_command_budget_reduced: bool,
     /// The budget of the current command.
     command_cost_max: usize,
     range_scan_count: usize,
@@ -129,22 +139,35 @@ impl CostBudget {
     #[inline]
     pub fn begin_command(&mut self) {
         (self.command_cost, self.command_cost_max) = (0, COST_BYTES_MAX);
-        self.existence_cost = 0;
+        (self.existence_cost, self.retained_cost, self.temporary_cost) = (0, 0, 0);
+        self.is_command_budget_reduced = false;
         self.is_record_exhausted = self.record_cost >= COST_BYTES_MAX;
+    }
+
+    pub fn begin_batch(&mut self, redis_budgets: CostBudgets) {
+        self.redis_budgets = redis_budgets;
     }
 
     /// Follows `begin_command` if the command is a Redis request. If `is_response_full`, a large
     /// request is stopped early, because it would probably be rolled back for its reply.
-    pub fn begin_redis_request(&mut self, is_response_full: bool) {
-        self.retained_cost = 0;
-        if is_response_full || self.large_requests_cost >= COST_BYTES_MAX {
-            self.command_cost_max = SMALL_REQUEST_BYTES_MAX;
-        }
+    pub fn begin_redis_request(&mut self, is_restricted: bool, is_response_full: bool) {
+        self.is_command_budget_reduced =
+            is_response_full || self.large_requests_cost >= COST_BYTES_MAX;
+        self.command_cost_max = match is_restricted {
+            _ if self.is_command_budget_reduced => SMALL_REQUEST_BYTES_MAX,
+            true => usize::from(self.redis_budgets.restricted_mib) * MIB,
+            false => usize::from(self.redis_budgets.unrestricted_mib) * MIB,
+        };
+    }
+
+    /// Returns the budget of the current command.
+    pub fn command_cost_max(&self) -> usize {
+        self.command_cost_max
     }
 
     /// Ends a Redis request that was executed, and returns its cost.
     pub fn end_redis_request(&mut self) -> usize {
-        if self.command_cost > SMALL_REQUEST_BYTES_MAX && !self.is_command_budget_reduced() {
+        if self.command_cost > SMALL_REQUEST_BYTES_MAX && !self.is_command_budget_reduced {
             self.record_cost -= self.command_cost;
             self.large_requests_cost += self.command_cost;
         }
@@ -156,26 +179,17 @@ impl CostBudget {
         self.retained_cost += bytes;
     }
 
-    /// Extends the budget of a script that has deleted a key. Job queues remove a whole backlog in
-    /// one script, and their users cannot divide that work.
-    ///
-    /// SAFETY: an extension grants time, but no memory.
-    /// Why:     the retained cost and the unspent budget add up to at most `COST_BYTES_MAX`, so the
-    ///          script can neither accumulate data nor save up for one large command. Lua's own
-    ///          memory has a separate limit.
-    /// Tested:  test/integration/redis/script-budget.test.ts
-    pub fn extend_for_deletion(&mut self) {
-        if self.is_command_budget_reduced() || self.rejection().is_some() {
-            return;
-        }
-        let unspent_max = COST_BYTES_MAX.saturating_sub(self.retained_cost);
-        self.command_cost_max = (self.command_cost_max + EXTENSION_PER_DELETION)
-            .min(self.command_cost + unspent_max)
-            .clamp(self.command_cost_max, EXTENDED_COST_BYTES_MAX);
+    /// Records data that the current Redis command builds. Charges nothing.
+    pub fn add_temporary(&mut self, bytes: usize) {
+        self.temporary_cost = self.temporary_cost.saturating_add(bytes);
     }
 
-    fn is_command_budget_reduced(&self) -> bool {
-        self.command_cost_max < COST_BYTES_MAX
+    pub fn release_temporary(&mut self) {
+        self.temporary_cost = 0;
+    }
+
+    pub fn is_memory_exceeded(&self) -> bool {
+        self.retained_cost > RETAINED_BYTES_MAX || self.temporary_cost > TEMPORARY_BYTES_MAX
     }
 
     /// Returns the rejection for the current command, if a budget is exhausted. Call this before
@@ -185,11 +199,9 @@ impl CostBudget {
         if self.is_record_exhausted {
             return Some(Rejection::RetryLater);
         }
-        (self.command_cost > self.command_cost_max).then(|| {
-            match self.is_command_budget_reduced() {
-                true => Rejection::RetryLater,
-                false => Rejection::OverLimit,
-            }
+        (self.command_cost > self.command_cost_max).then(|| match self.is_command_budget_reduced {
+            true => Rejection::RetryLater,
+            false => Rejection::OverLimit,
         })
     }
 
@@ -241,7 +253,8 @@ impl CostBudget {
     /// budget.
     pub fn charge_range_key(&mut self, key: &[u8]) -> bool {
         self.charge(key.len() + RANGE_KEY_COST);
-        self.command_cost <= self.command_cost_max
+        self.add_temporary(key.len() + RANGE_KEY_COST);
+        self.command_cost <= self.command_cost_max && !self.is_memory_exceeded()
     }
 
     /// Charges for a key that an earlier command of this record deleted, and that a range scan now

@@ -26,7 +26,7 @@ use crate::bytes::{nonzero, put_u32};
 use crate::command::{BatchView, Idempotency, SessionHeader, batches, parse_batch};
 use crate::panics::catch_panic;
 use crate::record::{Header, KIND_COMMANDS, KIND_CONF, KIND_NOOP, KIND_SPLIT, RecordView};
-use crate::store::db::keys::{group_prefix, session_result_key};
+use crate::store::db::keys::group_prefix;
 use crate::store::encode::{ResultBatchHeader, write_result_batch};
 use crate::store::expiry::clock::{ExpiryClock, time_at};
 use crate::store::shard::split::execute_split;
@@ -188,7 +188,7 @@ impl<'a> Executor<'a> {
             return true;
         }
         let cost: usize = batches(record.payload())
-            .map_while(|bytes| parse_batch(bytes.ok()?).ok())
+            .map_while(|bytes| parse_batch(bytes.ok()?.0).ok())
             .flat_map(|batch| batch.commands())
             .map(|command| estimate_redis_cost(&command))
             .sum();
@@ -318,8 +318,9 @@ impl<'a> Executor<'a> {
     ) -> Result<u32, StoreError> {
         let mut revision = revisions.start;
         let mut batch_count = 0;
-        for bytes in batches(payload) {
-            let batch = bytes.ok().and_then(|bytes| parse_batch(bytes).ok());
+        for (bytes, budgets) in batches(payload).map_while(Result::ok) {
+            self.budget.begin_batch(budgets);
+            let batch = parse_batch(bytes).ok();
             let fits_revisions =
                 |batch: &BatchView<'_>| revision + u64::from(batch.count) <= revisions.end;
             let Some(batch) = batch.filter(fits_revisions) else {
@@ -525,8 +526,8 @@ impl<'a> Executor<'a> {
                         header.status = STATUS_RESULTS_DISCARDED;
                         NO_RESULTS
                     }
-                    ResultLocation::Stored => {
-                        stored = self.stored_results(session)?;
+                    ResultLocation::Stored | ResultLocation::Divided => {
+                        stored = self.stored_results(session, original.location)?;
                         decode_stored_results(&stored)?
                     }
                 }
@@ -541,15 +542,22 @@ impl<'a> Executor<'a> {
     }
 
     /// Returns the stored results of a session's batch, from the open apply batch or from RocksDB.
-    fn stored_results(&self, session: &SessionHeader) -> Result<Vec<u8>, StoreError> {
+    fn stored_results(
+        &self,
+        session: &SessionHeader,
+        location: ResultLocation,
+    ) -> Result<Vec<u8>, StoreError> {
         if let Some(staged) = self.state.sessions.staged_results(session) {
             return Ok(staged.to_vec());
         }
         let prefix = group_prefix(self.state.descriptor.group_keyspace.id());
-        let key = session_result_key(session.id, session.sequence);
-        let row = self.stored.get(&[&prefix[..], &key].concat())?;
-        let missing =
-            || StoreError::corrupted("the stored results of a session's batch are missing");
-        Ok(row.ok_or_else(missing)?.to_vec())
+        let mut results = Vec::new();
+        for key in location.row_keys(session.id, session.sequence) {
+            let row = self.stored.get(&[&prefix[..], &key].concat())?;
+            let missing =
+                || StoreError::corrupted("the stored results of a session's batch are missing");
+            results.extend_from_slice(&row.ok_or_else(missing)?);
+        }
+        Ok(results)
     }
 }

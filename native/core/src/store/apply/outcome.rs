@@ -71,7 +71,7 @@ pub(in crate::store) enum RedisOutcome {
         has_flushed: bool,
     },
     RolledBack {
-        error: &'static str,
+        error: String,
     },
     /// The request may succeed in a later record.
     Postponed,

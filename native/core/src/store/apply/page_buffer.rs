@@ -24,7 +24,7 @@ use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::keyed_hash::ProcessHasher;
 
 /// The estimated memory of a buffered page, without its contents and its two copies of the key.
-const SLOT_OVERHEAD_BYTES: usize = 192;
+pub(super) const SLOT_OVERHEAD_BYTES: usize = 192;
 
 /// Identifies a page in the buffer, until the apply batch is closed.
 #[derive(Clone, Copy)]
@@ -47,6 +47,8 @@ struct BufferedPage {
     counted_bytes: usize,
     /// True if the page was used again since eviction last considered it.
     is_referenced: bool,
+    /// The `PageBuffer::request_number` of the last call of `is_first_use`.
+    last_request: Option<u64>,
 }
 
 struct RecordedEdit {
@@ -95,6 +97,7 @@ pub(in crate::store) struct PageBuffer {
     cached_bytes: usize,
     /// The sizes that the pages had when they were added to `edited_slots`.
     edited_bytes: usize,
+    request_number: u64,
 }
 
 impl PageBuffer {
@@ -124,9 +127,19 @@ impl PageBuffer {
                 edit_count: 0,
                 counted_bytes: 0,
                 is_referenced: false,
+                last_request: None,
             });
             PageSlot(self.pages.len() - 1)
         })
+    }
+
+    pub fn begin_request(&mut self) {
+        self.request_number += 1;
+    }
+
+    /// Returns true once for each page after `begin_request`, whether or not it was buffered before.
+    pub fn is_first_use(&mut self, slot: PageSlot) -> bool {
+        self.pages[slot.0].last_request.replace(self.request_number) != Some(self.request_number)
     }
 
     /// Reads the page from RocksDB, unless the buffer has it.

@@ -13,19 +13,20 @@
 use std::ops::Range;
 
 use eraft_redis::{
-    Abort, BUDGET_EXCEEDED, Entry, Event, KeyAccess, RedisError, RedisResult, Request, ValueType,
+    Abort, BUDGET_EXCEEDED, Entry, Event, KeyAccess, MEMORY_EXCEEDED, RedisError, RedisResult,
+    Request, ValueType,
 };
 use sha2::{Digest, Sha256};
 
 use super::delete_range::{RangeScanner, ScanMode};
 use super::outcome::{Executed, RedisOutcome, Rejection};
-use super::page_buffer::PageSlot;
-use super::redis_payload::{called_script, is_eval, list_items, redis_commands};
+use super::page_buffer::{PageSlot, SLOT_OVERHEAD_BYTES};
+use super::redis_payload::{called_script, list_items, redis_commands};
 use super::script_clock::ScriptClock;
 use super::scripts::{CalledScripts, DiscountedScripts};
 use super::staged_data::{DataSavepoint, StagedData};
 use crate::bytes::{put_u32, u64_at};
-use crate::command::limits::KEY_BYTES_MAX;
+use crate::command::limits::{KEY_BYTES_MAX, REDIS_BYTES_MAX};
 use crate::command::{Action, BlockingLocks, Command, Commands, RedisRequest};
 use crate::store::StoreError;
 use crate::store::expiry::clock::Expiry;
@@ -49,8 +50,8 @@ const MESSAGE_COST: usize = 1024;
 const PREFIXES_MAX: usize = 64;
 /// The increment of the generator SplitMix64.
 const SEED_INCREMENT: u64 = 0x9e37_79b9_7f4a_7c15;
-/// The limit on all replies of one request together.
-const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;
+/// The memory of an edit of a page, in the undo list and the change log, without its data.
+const EDIT_BYTES: usize = 96;
 const TYPICAL_COMMAND_COST: usize = 8 * 1024;
 /// A little more than the cost of a job queue's script.
 const TYPICAL_SCRIPT_COST: usize = 128 * 1024;
@@ -64,7 +65,7 @@ const FORBIDDEN: RedisError = RedisError::Abort(
 );
 
 const REPLIES_TOO_LARGE: &str =
-    "ERR the reply would be larger than 3 MiB; nothing was changed. Ask for less";
+    "ERR the reply would be larger than 8 MiB; nothing was changed. Ask for less";
 
 /// An encoded list of the key prefixes that a request may use. `None` allows every key.
 #[derive(Clone, Copy)]
@@ -108,10 +109,6 @@ pub(super) struct RedisExecutor<'b, 'a> {
     has_flushed: bool,
     /// The position of the request's first write in the overlay.
     first_write: usize,
-    /// True if the request runs a script that may write, and has no ACL scopes. Users with ACL
-    /// scopes are excluded because fair scheduling assumes that a request stays within the normal
-    /// budget.
-    may_extend_budget: bool,
 }
 
 impl<'b, 'a> RedisExecutor<'b, 'a> {
@@ -131,7 +128,6 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         Self {
             first_write: data.overlay.writes().len(),
             savepoint: data.savepoint(),
-            may_extend_budget: !has_acl_scopes && redis_commands(&request).any(is_eval),
             data,
             ranges,
             ownership,
@@ -158,6 +154,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
             let cost = self.data.budget.end_redis_request();
             return Ok((RedisOutcome::ScriptMissing, cost));
         };
+        self.data.pages.begin_request();
         let result = self.run_commands(&scripts);
         self.store_error.take().map_or(Ok(()), Err)?;
         let cost = self.data.budget.end_redis_request();
@@ -173,7 +170,15 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
             Err(_) if self.data.budget.rejection() == Some(Rejection::RetryLater) => {
                 RedisOutcome::Postponed
             }
-            Err(error) => RedisOutcome::RolledBack { error },
+            Err(_) if self.data.budget.rejection().is_some() => RedisOutcome::RolledBack {
+                error: eraft_redis::over_budget_message(
+                    self.data.budget.command_cost_max(),
+                    self.request.is_restricted,
+                ),
+            },
+            Err(error) => RedisOutcome::RolledBack {
+                error: error.into(),
+            },
         };
         Ok((outcome, cost))
     }
@@ -251,7 +256,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
     /// Charges for data that stays in memory until the request ends.
     fn charge_retained(&mut self, bytes: usize) -> RedisResult<()> {
         self.data.budget.retain(bytes);
-        self.charge(bytes)
+        self.charge_time(bytes)
     }
 
     /// Charges for an access to a page, which writes `bytes`. Returns `None` if the page belongs to
@@ -262,7 +267,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         number: u64,
         bytes: &[u8],
     ) -> RedisResult<Option<PageSlot>> {
-        self.charge_retained(PAGE_COST + 2 * key.len() + bytes.len())?;
+        self.charge_time(PAGE_COST + 2 * key.len() + bytes.len())?;
         if !self.data.key_range.contains_client_key(key) {
             self.use_key(key);
             return Ok(None);
@@ -274,7 +279,6 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         let page = self.imported_pages.of(key).get(self.ownership, key, number);
         self.discovery.lacks_pages |= page.is_none();
         self.data.budget.charge(page.map_or(0, <[u8]>::len));
-        self.data.budget.retain(page.map_or(0, <[u8]>::len));
         page.ok_or(RedisError::PageMissing)
     }
 
@@ -329,6 +333,7 @@ fn collect_replies(
 ) -> Result<Vec<u8>, &'static str> {
     let mut replies = Vec::new();
     for argv in redis_commands(encoded) {
+        request.keys.release_temporary();
         let script = called_script(argv).and_then(|digest| scripts.by_digest.get(digest));
         let argv: Vec<_> = list_items(argv).collect();
         let (name, args) = argv.split_first().ok_or("ERR a command without a name")?;
@@ -345,7 +350,7 @@ fn collect_replies(
         let length_offset = replies.len();
         replies.extend_from_slice(&[0; 4]);
         reply.encode(encoded.resp3, &mut replies);
-        if replies.len() > REPLIES_BYTES_MAX {
+        if replies.len() > REDIS_BYTES_MAX {
             return Err(REPLIES_TOO_LARGE);
         }
         let length = (replies.len() - length_offset - 4) as u32;
@@ -393,7 +398,9 @@ impl KeyAccess for RedisExecutor<'_, '_> {
             revision: stored.revision,
             expires: self.data.clock.deadline(stored.expiry),
         });
-        self.data.budget.charge(current.length(self.data.overlay));
+        let length = current.length(self.data.overlay);
+        self.data.budget.charge(length);
+        self.data.budget.add_temporary(length);
         Ok(entry)
     }
 
@@ -440,6 +447,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
         let keys = listing.map(|listing| listing.keys);
         keys.ok_or_else(|| match self.data.budget.rejection() {
             Some(_) => BUDGET_EXCEEDED,
+            None if self.data.budget.is_memory_exceeded() => MEMORY_EXCEEDED,
             None => TOO_MANY_KEYS,
         })
     }
@@ -481,13 +489,21 @@ impl KeyAccess for RedisExecutor<'_, '_> {
             return self.imported_page(key, number);
         };
         self.with_data(|data| data.pages.load(slot, data.stored))?;
+        let is_first_use = self.data.pages.is_first_use(slot);
         let page = self.data.pages.bytes(slot).unwrap_or_default();
         self.data.budget.charge(page.len() / 2);
-        self.data.budget.retain(page.len() / 2);
+        if is_first_use {
+            self.data
+                .budget
+                .retain(SLOT_OVERHEAD_BYTES + 2 * key.len() + page.len());
+        }
         Ok(page)
     }
 
     fn put_page(&mut self, key: &[u8], number: u64, bytes: &[u8]) -> RedisResult<()> {
+        self.data
+            .budget
+            .retain(SLOT_OVERHEAD_BYTES + EDIT_BYTES + 2 * (key.len() + bytes.len()));
         match self.page_slot(key, number, bytes)? {
             Some(slot) => self.data.pages.replace(slot, bytes),
             None => self.imported_pages.of(key).replace(number, bytes),
@@ -502,6 +518,9 @@ impl KeyAccess for RedisExecutor<'_, '_> {
         range: Range<usize>,
         bytes: &[u8],
     ) -> RedisResult<()> {
+        self.data
+            .budget
+            .retain(EDIT_BYTES + key.len() + range.len() + 2 * bytes.len());
         let Some(slot) = self.page_slot(key, number, bytes)? else {
             let pages = self.imported_pages.of(key);
             return pages
@@ -544,12 +563,6 @@ impl KeyAccess for RedisExecutor<'_, '_> {
     fn delete(&mut self, key: &[u8], event: Event) -> RedisResult<()> {
         self.writable.check(key)?;
         self.data.budget.retain(KEY_COST + key.len());
-        // Extend the budget only if this request has not written the key. Otherwise, a loop that
-        // creates and deletes a key could keep extending its own budget.
-        let is_older = |position| position < self.first_write;
-        if self.may_extend_budget && self.data.overlay.find(key).is_none_or(is_older) {
-            self.data.budget.extend_for_deletion();
-        }
         self.data.overlay.delete(key, self.revision);
         self.label_last_write(event);
         Ok(())
@@ -576,8 +589,21 @@ impl KeyAccess for RedisExecutor<'_, '_> {
     }
 
     fn charge(&mut self, bytes: usize) -> RedisResult<()> {
+        self.data.budget.add_temporary(bytes);
+        self.charge_time(bytes)
+    }
+
+    fn release_temporary(&mut self) {
+        self.data.budget.release_temporary();
+    }
+
+    fn charge_time(&mut self, bytes: usize) -> RedisResult<()> {
         self.data.budget.charge_until_exceeded(bytes);
         self.with_data(|data| data.budget.check_redis_call_limit())?;
-        self.data.budget.check().map_err(|_| BUDGET_EXCEEDED)
+        self.data.budget.check().map_err(|_| BUDGET_EXCEEDED)?;
+        match self.data.budget.is_memory_exceeded() {
+            true => Err(MEMORY_EXCEEDED),
+            false => Ok(()),
+        }
     }
 }

@@ -47,8 +47,3 @@ pub(super) fn called_script(words: &[u8]) -> Option<&eraft_redis::ScriptDigest> 
         .filter(|name| matches!(*name, b"evalsha" | b"evalsha_ro"))?;
     words.next()?.try_into().ok()
 }
-
-/// Returns true if a Redis command runs a script that may write, whether stored or not.
-pub(super) fn is_eval(words: &[u8]) -> bool {
-    matches!(list_items(words).next(), Some(b"eval" | b"evalsha"))
-}

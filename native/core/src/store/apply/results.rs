@@ -2,7 +2,7 @@
 //! values: that of a response, that of a record, and that of the results that a session stores.
 
 use super::outcome::Outcome;
-use crate::command::limits::{REPLY_BYTES_MAX, SESSION_RESULT_BYTES_MAX};
+use crate::command::limits::{REDIS_RESPONSE_BYTES_MAX, REPLY_BYTES_MAX, SESSION_RESULT_BYTES_MAX};
 use crate::store::encode::RESULT_BYTES;
 
 /// The limit on the value bytes in the results of one record. Values beyond it are omitted.
@@ -11,12 +11,6 @@ use crate::store::encode::RESULT_BYTES;
 /// replica. The others exist only where a client waits for them, so a combined count would differ
 /// between replicas.
 const RECORD_VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
-
-/// The limit on the values that a session stores for a batch with an *essential* Redis reply, one
-/// that the client cannot get by repeating its request. It may be the only copy of a popped
-/// element. The limit allows for the largest element, and keeps the session's row within a snapshot
-/// chunk.
-const STORED_REPLIES_BYTES_MAX: usize = 1280 * 1024;
 
 /// The space that is reserved for the fixed part of a reply.
 const REPLY_HEADER_BYTES: usize = 128;
@@ -46,7 +40,9 @@ pub(in crate::store) struct ResultBuilder {
     /// from the limits, so that they never displace the outcome of a transaction. They take less
     /// than the space that `begin_batch` reserves for each sub-command.
     operation_bytes: usize,
-    value_bytes_max: usize,
+    response_bytes_max: usize,
+    /// The part of the response that is not available for values.
+    reserved_bytes: usize,
     has_essential_reply: bool,
     is_last_postponed: bool,
     /// The value bytes that the current record has returned, by `Recipient`.
@@ -64,13 +60,14 @@ impl ResultBuilder {
         self.results.clear();
         self.data.clear();
         self.operation_bytes = 0;
-        self.value_bytes_max = REPLY_BYTES_MAX - REPLY_HEADER_BYTES - results_max * RESULT_BYTES;
+        self.response_bytes_max = REPLY_BYTES_MAX;
+        self.reserved_bytes = REPLY_HEADER_BYTES + results_max * RESULT_BYTES;
         self.has_essential_reply = false;
     }
 
     /// Omits the values that would make those of this batch exceed `bytes` in total.
     pub fn limit_values(&mut self, bytes: usize) {
-        self.value_bytes_max = self.value_bytes_max.min(bytes);
+        self.response_bytes_max = self.response_bytes_max.min(self.reserved_bytes + bytes);
     }
 
     /// Adds a result. Its value is omitted if it exceeds the limit of the response or the record.
@@ -97,14 +94,18 @@ impl ResultBuilder {
     }
 
     /// Returns false if a Redis request must be postponed, because its reply of `bytes` would be
-    /// omitted, or would fail `stays_storable`. Only stored results can
-    /// postpone a request, because every replica must decide alike.
-    pub fn has_room_for_reply(&self, bytes: usize, is_essential: bool) -> bool {
-        self.recipient != Recipient::Store
-            || (self.fits(bytes) && self.stays_storable(bytes, is_essential))
+    /// omitted. Only stored results can postpone a request, because every replica must decide alike.
+    pub fn has_room_for_reply(&self, bytes: usize) -> bool {
+        self.recipient != Recipient::Store || self.fits(bytes)
     }
 
-    /// Raises the batch's limit on stored results to `STORED_REPLIES_BYTES_MAX`.
+    /// Gives the batch the larger response that Redis replies may need.
+    pub fn expect_redis_reply(&mut self) {
+        self.response_bytes_max = REDIS_RESPONSE_BYTES_MAX;
+    }
+
+    /// Makes the session store the batch's results whatever their size, because one of them may be
+    /// the only copy of a popped element.
     pub fn mark_essential(&mut self) {
         self.has_essential_reply = true;
     }
@@ -112,7 +113,7 @@ impl ResultBuilder {
     /// Returns true if a session stores these results to answer a retry.
     pub fn is_storable(&self) -> bool {
         self.results.len() + self.value_bytes() <= SESSION_RESULT_BYTES_MAX
-            || (self.has_essential_reply && self.value_bytes() <= STORED_REPLIES_BYTES_MAX)
+            || self.has_essential_reply
     }
 
     /// Returns true if the last command must be repeated. Valid only if results are collected.
@@ -144,16 +145,7 @@ impl ResultBuilder {
 
     /// Returns true if a value of `bytes` fits into both the response and the record.
     fn fits(&self, bytes: usize) -> bool {
-        self.value_bytes() + bytes <= self.value_bytes_max
+        self.reserved_bytes + self.value_bytes() + bytes <= self.response_bytes_max
             && self.record_value_bytes[self.recipient as usize] + bytes <= RECORD_VALUE_BYTES_MAX
-    }
-
-    /// Returns false if a reply of `bytes` would keep an essential reply from being stored.
-    fn stays_storable(&self, bytes: usize, is_essential: bool) -> bool {
-        // A reply that leaves no room for others is exempt, because it would wait for ever on a
-        // busy node. A resent batch then learns that its results were discarded.
-        let is_exempt = bytes > STORED_REPLIES_BYTES_MAX - SESSION_RESULT_BYTES_MAX;
-        let must_be_stored = (self.has_essential_reply || is_essential) && !is_exempt;
-        !must_be_stored || self.value_bytes() + bytes <= STORED_REPLIES_BYTES_MAX
     }
 }

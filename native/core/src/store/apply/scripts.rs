@@ -95,6 +95,7 @@ impl DiscountedScripts {
             };
             let cost = self.call_cost(&script, cost, &mut called.uncached_cost);
             data.budget.charge_until_exceeded(cost);
+            data.budget.check_redis_call_limit()?;
             called.by_digest.insert(*digest, script);
         }
         Ok(Some(called))

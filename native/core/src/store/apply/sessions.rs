@@ -17,6 +17,7 @@ use std::hash::Hasher;
 
 use super::results::ResultBuilder;
 use crate::bytes::{u32_at, u64_at};
+use crate::command::limits::REDIS_FRAME_BYTES_MAX;
 use crate::command::{BatchView, SessionHeader};
 use crate::store::StoreError;
 use crate::store::db::database::Database;
@@ -35,6 +36,10 @@ const SESSION_VERSION: u8 = 1;
 const SESSION_HEADER_BYTES: usize = 37;
 const APPLIED_BATCH_BYTES: usize = 13;
 
+/// The limit on one row of stored results, which must fit into a snapshot chunk.
+const RESULT_ROW_BYTES_MAX: usize = 1280 * 1024;
+const DIVIDED_ROW_COUNT: usize = REDIS_FRAME_BYTES_MAX.div_ceil(RESULT_ROW_BYTES_MAX);
+
 /// Where the results of an applied batch can be found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) enum ResultLocation {
@@ -44,6 +49,29 @@ pub(in crate::store) enum ResultLocation {
     Stored = 1,
     /// The results were too large to store.
     Discarded = 2,
+    /// Like `Stored`, but in `DIVIDED_ROW_COUNT` rows, whose keys end with their index.
+    Divided = 3,
+}
+
+impl ResultLocation {
+    fn for_stored(results: &[u8]) -> ResultLocation {
+        match results.len() <= RESULT_ROW_BYTES_MAX {
+            true => ResultLocation::Stored,
+            false => ResultLocation::Divided,
+        }
+    }
+
+    /// Returns the key suffixes of the rows that together hold a batch's results.
+    pub fn row_keys(self, session_id: u64, sequence: u64) -> Vec<Vec<u8>> {
+        let key = session_result_key(session_id, sequence);
+        match self {
+            ResultLocation::Implied | ResultLocation::Discarded => Vec::new(),
+            ResultLocation::Stored => vec![key.to_vec()],
+            ResultLocation::Divided => (0..DIVIDED_ROW_COUNT as u8)
+                .map(|index| [&key[..], &[index]].concat())
+                .collect(),
+        }
+    }
 }
 
 /// An applied batch whose response the client has not acknowledged.
@@ -85,14 +113,6 @@ impl Session {
     /// none.
     fn applied_batch(&self, sequence: u64) -> AppliedBatch {
         self.window[(sequence - self.acknowledged - 1) as usize]
-    }
-
-    /// Returns the sequence numbers, up to `last`, of the unacknowledged batches whose results are
-    /// in RocksDB.
-    fn stored_sequences_up_to(&self, last: u64) -> impl Iterator<Item = u64> + use<'_> {
-        let sequences = self.acknowledged + 1..=last.min(self.sequence);
-        sequences
-            .filter(|&sequence| self.applied_batch(sequence).location == ResultLocation::Stored)
     }
 
     /// Appends the newly applied batches, and drops those that the client has acknowledged since.
@@ -158,6 +178,7 @@ fn decode_applied_batch(entry: &[u8]) -> Option<AppliedBatch> {
         [0] => ResultLocation::Implied,
         [1] => ResultLocation::Stored,
         [2] => ResultLocation::Discarded,
+        [3] => ResultLocation::Divided,
         _ => return None,
     };
     Some(AppliedBatch {
@@ -485,10 +506,10 @@ impl Sessions {
         } else if !result_builder.is_storable() {
             ResultLocation::Discarded
         } else {
-            session
-                .results
-                .push((header.sequence, encode_stored_results(result_builder)));
-            ResultLocation::Stored
+            let results = encode_stored_results(result_builder);
+            let location = ResultLocation::for_stored(&results);
+            session.results.push((header.sequence, results));
+            location
         };
         session.added.push(AppliedBatch {
             first_revision,
@@ -545,14 +566,22 @@ impl Sessions {
             false => staged.acknowledged,
         };
         if let Some(in_table) = self.committed.get(&staged.id) {
-            for sequence in in_table.stored_sequences_up_to(discard_up_to) {
-                out.delete(prefix, &session_result_key(staged.id, sequence));
+            for sequence in in_table.acknowledged + 1..=discard_up_to.min(in_table.sequence) {
+                let location = in_table.applied_batch(sequence).location;
+                for key in location.row_keys(staged.id, sequence) {
+                    out.delete(prefix, &key);
+                }
             }
         }
         for (sequence, bytes) in &staged.results {
             if *sequence > discard_up_to {
-                let key = session_result_key(staged.id, *sequence);
-                out.put(prefix, &key, bytes, &[]);
+                let keys = ResultLocation::for_stored(bytes).row_keys(staged.id, *sequence);
+                for (key, row) in keys
+                    .iter()
+                    .zip(bytes.chunks(bytes.len().div_ceil(keys.len())))
+                {
+                    out.put(prefix, key, row, &[]);
+                }
             }
         }
     }

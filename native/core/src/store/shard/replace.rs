@@ -35,7 +35,8 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
     match key {
         [KIND_GROUP, SESSION_ROW_TAG, id @ ..] => id.len() == 8 && is_valid_session(value),
         [KIND_GROUP, SESSION_RESULT_TAG, session_and_sequence @ ..] => {
-            session_and_sequence.len() == 16
+            // The key of divided results ends with the index of the row.
+            matches!(session_and_sequence.len(), 16 | 17)
         }
         [
             KIND_GROUP,

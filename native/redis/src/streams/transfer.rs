@@ -1,0 +1,49 @@
+//! The internal commands with which export, import and restore copy the state of a stream. XINFO has
+//! no cursor, and XCLAIM cannot recreate the pending entry of a deleted message.
+
+use super::consumers::open_existing;
+use super::group::{Pending, exported_elements};
+use super::stream::{Stream, id_reply, parse_id};
+use crate::arguments::{integer, pop_count};
+use crate::{RedisResult, Reply, Request};
+
+/// Returns the element `state` of an export, and then `count` of the groups, consumers and pending
+/// entries, starting at the index `first`.
+pub(super) fn state(
+    request: &mut Request<'_>,
+    key: &[u8],
+    first: &[u8],
+    count: &[u8],
+) -> RedisResult {
+    let stream = Stream::open_existing(request, key)?;
+    let mut elements = vec![Reply::Array(vec![
+        Reply::Bulk("state".into()),
+        id_reply(stream.last_id),
+        Reply::Bulk(stream.entries_added.to_string().into()),
+        id_reply(stream.max_deleted_id),
+    ])];
+    elements.extend(exported_elements(
+        request,
+        &stream,
+        pop_count(first)?,
+        pop_count(count)?,
+    )?);
+    Ok(Reply::Array(elements))
+}
+
+pub(super) fn set_pending(
+    request: &mut Request<'_>,
+    [key, name, consumer]: [&[u8]; 3],
+    [id, delivered_at, delivery_count]: [&[u8]; 3],
+) -> RedisResult {
+    let pending = Pending {
+        id: parse_id(id, 0)?,
+        delivered_at: integer(delivered_at)?.max(0),
+        delivery_count: integer(delivery_count)?.max(0),
+        consumer: consumer.to_vec(),
+    };
+    let mut group = open_existing(request, key, name, "")?;
+    group.put_pending(request, &pending)?;
+    let event = group.touch_consumer(request, consumer)?;
+    group.save(request, event).map(|()| Reply::ok())
+}
