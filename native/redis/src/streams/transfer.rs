@@ -44,6 +44,6 @@ pub(super) fn set_pending(
     };
     let mut group = open_existing(request, key, name, "")?;
     group.put_pending(request, &pending)?;
-    let event = group.touch_consumer(request, consumer)?;
+    let event = group.touch_consumer(request, consumer, /* is_active */ true)?;
     group.save(request, event).map(|()| Reply::ok())
 }
