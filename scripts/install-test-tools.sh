@@ -21,6 +21,7 @@ has "${CHROMIUM:-chromium}" || packages+=(chromium fonts-dejavu-core)
 for entry in curl git ip:iproute2 jq openssl redis-cli:redis-tools spin systemd-analyze:systemd tclsh:tcl wrk; do
   has "${entry%:*}" || packages+=("${entry#*:}")
 done
+has javac && has mvn || packages+=(default-jdk-headless maven)
 python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
 if [ ${#packages[@]} -gt 0 ]; then
   echo "Installing ${packages[*]}"
@@ -34,7 +35,7 @@ trap 'rm -rf "$work"' EXIT
 cd "$work"
 
 # Installing the package of Prometheus would start a service, so it is only unpacked.
-for name in prometheus promtool; do
+for name in prometheus promtool prometheus-redis-exporter; do
   has "$name" && continue
   echo "Unpacking $name into $programs"
   if [ ! -e "usr/bin/$name" ]; then # in Debian 12, the package prometheus has both programs
@@ -78,6 +79,13 @@ if ! { has valkey-benchmark && has valkey-server; } && has micromamba; then
   echo "Installing Valkey into $programs"
   micromamba create -qy -p "$programs/../valkey" -c conda-forge valkey-server=9.1.0
   ln -sf ../valkey/bin/valkey-benchmark ../valkey/bin/valkey-server "$programs"
+fi
+
+# The comparisons with Redis use the version that eraft reports, which is newer than that of Debian 12.
+if ! has eraft-redis72 && has micromamba; then
+  echo "Installing Redis 7.2 into $programs"
+  micromamba create -qy -p "$programs/../redis72" -c conda-forge redis-server=7.2.11
+  ln -sf ../redis72/bin/redis-server "$programs/eraft-redis72"
 fi
 
 # The backup tests use `rclone serve s3`, which the rclone of Debian 12 lacks.

@@ -3,6 +3,7 @@
 //   unit, sim          virtual time or no time at all, so they cannot fail because the machine is busy
 //   smoke              real processes; `npm test` runs it after the unit tests
 //   integration, e2e   real time, sockets and processes
+//   nightly            tests that download and run the libraries of other languages
 //
 // The steps of a tier run one after another, so a test in real time never shares the cores with a compiler.
 import { readdirSync, readFileSync } from 'node:fs';
@@ -13,7 +14,7 @@ import { Failure, run, runPackage, succeeds } from '../scripts/lib/commands.mjs'
 import { ROOT } from '../scripts/lib/paths.mjs';
 import { findUwsModule } from '../scripts/lib/uws.mjs';
 
-const DIRECTORIES = ['unit', 'sim', 'smoke', 'integration', 'e2e'];
+const DIRECTORIES = ['unit', 'sim', 'smoke', 'integration', 'e2e', 'nightly'];
 
 /** The sources of all test files, relative to the clone. The build directory may still hold those of deleted tests. */
 export const TEST_FILES = readdirSync(import.meta.dirname, { recursive: true })
@@ -125,6 +126,11 @@ export const TIERS = {
   async nightly(tests) {
     await TIERS.all(tests);
     await tests.script('test:simulate', '--from', process.env.ERAFT_SEED, '--minutes', '30');
+    await tests.files(filesOf('nightly'));
+    await tests.files(filesOf('integration/redis/differential'), {
+      env: { ERAFT_ROUNDS_FACTOR: '100' },
+      timeout: 3_600_000,
+    });
     await tests.script('test:mutants');
     await tests.script('test:fuzz');
     await TIERS.soak(tests);

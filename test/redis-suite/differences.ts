@@ -30,7 +30,6 @@ export const DIFFERENCES: Readonly<Record<string, readonly string[]>> = {
   'loadstring and cjson settings are not supported': ['Binary code loading failed', 'JSON smoke test'],
   'the script exceeds its budget': ['cmsgpack pack/unpack smoke test'],
   'INFO does not count scripts or changes': ['SCRIPTING FLUSH ASYNC', 'only increase dirty'],
-  'all replicas must generate the same random numbers': ['random numbers are random now'],
   'a script may modify its libraries, because each script gets fresh copies': [
     'Try trick global protection',
     'Try trick readonly table',

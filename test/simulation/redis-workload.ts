@@ -5,6 +5,8 @@
 //   increments that may have been applied, and no two increments return the same value.
 // - RedisPipelineOrder: a command sees what the earlier commands of its pipeline saw in the same key.
 // - RedisAtomic: two keys that are always incremented together are equal in every reply.
+// - RedisWatch: EXEC fails if a watched key was created and deleted again.
+// - RedisUnique: math.random never returns a number twice.
 import { EraftError } from '../../ts/base/errors.js';
 import { Prng } from '../../ts/simulation/prng.js';
 import { ignoreExpectedError, type WorkloadDeps } from './client-loops.js';
@@ -22,6 +24,10 @@ const INCREMENT_SCRIPT = "local r = {} for i, key in ipairs(KEYS) do r[i] = redi
 /** Takes its keys as arguments. The server then has to discover their shards. */
 const UNDECLARED_KEYS_SCRIPT = INCREMENT_SCRIPT.replace('KEYS', 'ARGV');
 const READ_SCRIPT = "return redis.call('MGET', unpack(KEYS))";
+
+/** Takes a transient key as its argument, so that the listener does not compare its stamp. */
+const TRANSIENT_KEY_SCRIPT = `redis.call('SET', ARGV[1], 1) redis.call('DEL', ARGV[1])
+  redis.call('TIME') return tostring(math.random())`;
 
 class Counter {
   readonly keys: readonly string[];
@@ -49,6 +55,7 @@ export class RedisWorkload {
   readonly #counters = COUNTER_KEYS.map((keys) => new Counter(keys));
   /** The connection of each client, by the client's id. */
   readonly #connections = new Map<number, RedisClient>();
+  readonly #randomNumbers = new Set<string>();
 
   constructor(deps: WorkloadDeps) {
     this.#deps = deps;
@@ -67,6 +74,7 @@ export class RedisWorkload {
     await loops.sleep(options.latencyMs + options.jitterMs + options.diskMs);
     const connection = this.#connectionOf(id);
     if (this.#prng.chance(0.1)) await this.#incrementUnderWatch(connection);
+    else if (this.#prng.chance(0.05)) await this.#watchTransientKey(connection);
     else await this.#runPipeline(connection, this.#drawPipeline());
   };
 
@@ -132,6 +140,17 @@ export class RedisWorkload {
     const next = String(Number(value) + 1);
     const commands = inTransaction([['MSET', ...keys.flatMap((key) => [key, next])]]);
     await this.#runPipeline(connection, [{ commands, keys, isIncrement: true }], () => keys.map(() => next));
+  }
+
+  /** Also makes the replicas store a reading of TIME and a watched key, which their digests then cover. */
+  async #watchTransientKey(connection: RedisClient): Promise<void> {
+    const keys = this.#prng.shuffled(['l~transient', 'r~transient']);
+    const create = ['EVAL', TRANSIENT_KEY_SCRIPT, '0', ...keys];
+    const [, number, , result] = await connection.send([['WATCH', ...keys], create, ...inTransaction([])]);
+    if (typeof number !== 'string') return;
+    if (Array.isArray(result)) throw new Violation('RedisWatch', `EXEC ran although ${keys[0]} had been created`);
+    if (this.#randomNumbers.has(number)) throw new Violation('RedisUnique', `two scripts drew ${number}`);
+    this.#randomNumbers.add(number);
   }
 
   /** @param valuesOf - Returns the values of a step's keys, given its successful reply. */

@@ -25,9 +25,11 @@ export async function startServer(
   };
 }
 
-export async function startRedis(dir: string, ...args: string[]) {
+export const startRedis = (dir: string, ...args: string[]) => startRedisProgram('redis-server', dir, args);
+
+export async function startRedisProgram(program: string, dir: string, args: string[]) {
   const port = await freePort();
-  const stop = await startServer('redis-server', ['--bind', '127.0.0.1', '--port', `${port}`, ...args], dir, port);
+  const stop = await startServer(program, ['--bind', '127.0.0.1', '--port', `${port}`, ...args], dir, port);
   const client = new Redis(port, '127.0.0.1', { lazyConnect: true });
   const close = (): Promise<void> => {
     client.disconnect();

@@ -59,6 +59,9 @@ pub(crate) const REDIS: Target = &[
         || vec![b"\x93\x01\xc0\x81\xa1a\xd1\xff\x38\xca\x3f\xc0\0\0\xc4\x01x".into()],
         fuzz_msgpack,
     ),
+    // These two cover hyperloglog.rs and structs.rs.
+    Decoder::new("hyperloglog", || vec![b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\x80\x7f\xfb\x85\x01".into()], fuzz_hyperloglog).with_base_allowance(4 * COLLECTION_BUDGET),
+    Decoder::new("struct", || text_samples(&[">!2bi3xc2 abcdefghi", "Bc0sd \x01ab\0abcdefgh"]), fuzz_struct),
     Decoder::new("collection", collection_samples, fuzz_collection)
         .with_base_allowance(4 * COLLECTION_BUDGET),
 ];
@@ -240,6 +243,24 @@ fn fuzz_lua_pattern(bytes: &mut [u8]) -> bool {
         assert!(*from - 1.0 <= *to && *to <= text.len() as f64);
     }
     result.is_ok()
+}
+
+fn fuzz_hyperloglog(sketch: &mut [u8]) -> bool {
+    let mut keys = MockKeys::with_budget(COLLECTION_BUDGET);
+    keys.put(b"h", sketch, None, Event::Plain).is_ok()
+        && run_command(&mut keys, b"pfadd h x")
+        && run_command(&mut keys, b"pfcount h")
+}
+
+fn fuzz_struct(bytes: &mut [u8]) -> bool {
+    let (format, input) = split_at_space(bytes);
+    let mut keys = MockKeys::with_budget(4 * 1024);
+    let args = [Value::text(format), Value::text(input), Value::Number(1.0)];
+    call_library(&mut keys.request(), b"struct.unpack", &args).is_ok_and(|mut values| {
+        values.insert(0, Value::text(format));
+        _ = call_library(&mut keys.request(), b"struct.pack", &values);
+        true
+    })
 }
 
 fn fuzz_json(text: &mut [u8]) -> bool {

@@ -9,7 +9,8 @@
 //! parse_if_live, decode_session, decode_applied_batch, decode_applied, decode_row, decode_items,
 //! decode_lock_requests, TxnItem::decode, ReadSet::decode, WriteSetChunk::decode and
 //! ChangeKind::decode. They also reach the rows of lock_table.rs.
-//! Checking snapshot rows reaches `Timer::parse`, `QueuedEntry::parse` and `parse_source_row`.
+//! Checking snapshot rows reaches absent_keys.rs,
+//! `Timer::parse`, `QueuedEntry::parse` and `parse_source_row`.
 
 use std::cell::Cell;
 use std::mem::ManuallyDrop;

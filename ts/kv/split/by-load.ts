@@ -89,7 +89,7 @@ function verifySplitKey(key: string | undefined, currentSample: readonly KeySpan
   if (key === undefined)
     return {
       reason:
-        'most of the load is on one key, job queue or scanned range. Spread it over several keys, or use stale reads if it is mostly reads',
+        'most of the load is on one key, hash tag, job queue or scanned range. Spread it over several keys, or use stale reads if it is mostly reads',
     };
   const fractionBelow = currentSample.filter(({ maxKey }) => maxKey < key).length / currentSample.length;
   const fractionAbove = currentSample.filter(({ minKey }) => minKey >= key).length / currentSample.length;

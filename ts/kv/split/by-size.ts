@@ -1,6 +1,7 @@
 import { type Clock, sleep } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
 import { type MeasureSpanDeps, measureSpan } from '../measure-span.js';
+import { hashTagPrefix, haveSameHashTag } from './hash-tag.js';
 import type { LoadMeter } from './load-meter.js';
 import type { QueuePrefixLookup } from './queue-prefix.js';
 import { findSplitKey, type SplitDecision, totalWeight, type WeightedKey } from './split-key.js';
@@ -22,7 +23,7 @@ const SCAN_FACTOR_MAX = 1.5;
  * key is chosen, so that the scan goes past it and the keys around it can still be split off.
  */
 const INDIVISIBLE_FRACTION_MAX = 0.7;
-const INDIVISIBLE_REASON = 'most of it is a single value, collection or job queue. Raise the limit';
+const INDIVISIBLE_REASON = 'most of it is a single value, collection, hash tag or job queue. Raise the limit';
 /** A shard is scanned again only after it has grown by at least this fraction of the size limit. */
 const RESCAN_GROWTH_FRACTION = 1 / 4;
 /** After each span of keys, the scan sleeps for this multiple of the time that the span took. */
@@ -107,7 +108,7 @@ export class SizeSplitCheck {
     return isOverLimit ? { reason: INDIVISIBLE_REASON } : null;
   }
 
-  /** Returns the shard's first spans with their sizes in bytes. A job queue is one span, whose key is its prefix. */
+  /** Returns the first spans with their sizes in bytes. A job queue or hash tag is one, with its prefix as key. */
   async #scan(start: string, queuePrefixOf: QueuePrefixLookup, isWanted: () => boolean): Promise<WeightedKey[]> {
     const spanBytes = Math.ceil(SPAN_FRACTION * this.#sizeLimitBytes);
     const spans: WeightedKey[] = [];
@@ -117,17 +118,20 @@ export class SizeSplitCheck {
       const span = await this.#measureSpan(first, spanBytes);
       if (span === null) break;
       if (queuePrefix === undefined || !span.key.startsWith(queuePrefix)) queuePrefix = await queuePrefixOf(span.key);
-      const key = queuePrefix ?? span.key;
-      // Absorb the previous span if it is in the same queue, or ran out of time before it reached `spanBytes`.
+      const prefix = hashTagPrefix(queuePrefix ?? span.key) ?? queuePrefix;
+      const key = prefix ?? span.key;
+      // Absorb the previous span if it has the same queue or tag, or ran out of time before it reached `spanBytes`.
+      const isAbsorbed = (last: WeightedKey) =>
+        last.key >= key || haveSameHashTag(last.key, key) || last.weight < spanBytes;
       let { weight } = span;
-      for (let last = spans.at(-1); last && (last.key >= key || last.weight < spanBytes); last = spans.at(-1)) {
+      for (let last = spans.at(-1); last && isAbsorbed(last); last = spans.at(-1)) {
         weight += last.weight;
         spans.pop();
       }
       spans.push({ key, weight });
-      // The exact size of a queue above the limit does not matter. A semicolon sorts directly after its final colon.
-      const skipsQueue = queuePrefix !== undefined && weight > this.#sizeLimitBytes;
-      first = skipsQueue ? `${key.slice(0, -1)};` : `${span.key}\0`;
+      // The exact size of a prefix above the limit does not matter. `;` sorts directly after `:`, and `~` after `}`.
+      const skipsPrefix = prefix !== undefined && weight > this.#sizeLimitBytes;
+      first = skipsPrefix ? key.slice(0, -1) + (key.endsWith(':') ? ';' : '~') : `${span.key}\0`;
     }
     return spans;
   }

@@ -1,3 +1,5 @@
+import { haveSameHashTag } from './hash-tag.js';
+
 /** A key, and the amount of data or load after the previous key, up to and including this one. */
 export interface WeightedKey {
   readonly key: string;
@@ -17,7 +19,7 @@ export const MAX_DEVIATION = 0.25;
 
 /**
  * Returns the shortest split key near the weighted median that has keys on both sides. Returns undefined if a single
- * key has too much of the weight.
+ * key or hash tag has too much of the weight.
  *
  * The result is the common prefix of two adjacent keys plus one byte. A short key is preferred for two reasons. All
  * users can see split keys, and a short one reveals little. It also tends to keep keys with a common prefix in the same
@@ -31,7 +33,9 @@ export function findSplitKey(keys: readonly WeightedKey[]): string | undefined {
   const candidates = keys.flatMap(({ key, weight }, i) => {
     weightSoFar += weight;
     const next = keys[i + 1]?.key ?? key;
-    return next === key ? [] : { key: shortestSeparator(key, next), deviation: Math.abs(weightSoFar / total - 0.5) };
+    return next === key || haveSameHashTag(key, next)
+      ? []
+      : { key: shortestSeparator(key, next), deviation: Math.abs(weightSoFar / total - 0.5) };
   });
   candidates.sort((a, b) => a.key.length - b.key.length || a.deviation - b.deviation);
   return (

@@ -5,7 +5,7 @@
 // - by-size.ts and by-load.ts: check whether a shard exceeds a limit.
 // - load-meter.ts: counts and samples operations.
 // - split-key.ts: chooses the split key.
-// - queue-prefix.ts: finds the job queues that a split must not divide.
+// - queue-prefix.ts and hash-tag.ts: find the keys that a split must not divide.
 
 import type { Logger } from '../../base/logger.js';
 import type { BlockedSplit } from '../../proto/splitting.js';

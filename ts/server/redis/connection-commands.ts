@@ -6,6 +6,7 @@ import type { Handler, Handlers } from './command.js';
 import type { RedisContext } from './context.js';
 import { DATABASE_COUNT, parseDatabase, storedKeys } from './databases.js';
 import { matchesGlob, validatePattern } from './glob.js';
+import { KeyCounter } from './key-counter.js';
 import type { KeyspaceEvents } from './keyspace-events.js';
 import {
   array,
@@ -111,7 +112,17 @@ function verbatimText({ resp3 }: Session, text: string): Reply {
  * INFO requires no permission, because clients send it when they connect. The statistics are included only if the user
  * may read metrics (OBSERVE).
  */
-function info(session: Session, args: Args, { stats, service }: RedisContext, sessions: readonly Session[]): Reply {
+async function info(
+  session: Session,
+  args: Args,
+  { stats, service }: RedisContext,
+  sessions: readonly Session[],
+  keys: KeyCounter,
+): Promise<Reply> {
+  const requested = args.length === 1 ? ['all'] : args.slice(1).map(lowerCaseArg);
+  const isRequested = (title: string): boolean =>
+    [title.toLowerCase(), 'all', 'default', 'everything'].some((name) => requested.includes(name));
+  const mayObserve = session.caller?.isPermitted(OBSERVE);
   const statsSections = {
     Clients: {
       connected_clients: stats.connections,
@@ -129,17 +140,18 @@ function info(session: Session, args: Args, { stats, service }: RedisContext, se
       redis_version: REDIS_VERSION,
       redis_mode: 'standalone',
       arch_bits: 64,
+      uptime_in_seconds: Math.floor(process.uptime()),
       eraft_version: VERSION,
       eraft_node: service.nodeId,
     },
-    ...(session.caller?.isPermitted(OBSERVE) ? statsSections : {}),
+    ...(mayObserve ? statsSections : {}),
     Persistence: { loading: 0, aof_enabled: 1 },
     Replication: { role: 'master', connected_slaves: 0 },
     Cluster: { cluster_enabled: 0 },
+    ...(mayObserve && isRequested('Keyspace') ? { Keyspace: await keys.fields() } : {}),
   };
-  const requested = args.length === 1 ? ['all'] : args.slice(1).map(lowerCaseArg);
   const texts = Object.entries(sections)
-    .filter(([title]) => [title.toLowerCase(), 'all', 'default', 'everything'].some((name) => requested.includes(name)))
+    .filter(([title]) => isRequested(title))
     .map(([title, fields]) =>
       [`# ${title}`, ...Object.entries(fields).map((field) => field.join(':')), ''].join('\r\n'),
     );
@@ -264,8 +276,8 @@ export const CONNECTION_COMMANDS = {
     setClientInfo(session, field, args[3]);
   }),
   'client|tracking': okCommand((_, args) => {
-    if (lowerCaseArg(args[2]) !== 'off' || args.length > 3)
-      throwRedisError('ERR eraft supports only CLIENT TRACKING OFF. Disable client-side caching in the client');
+    if (lowerCaseArg(args[2]) !== 'off')
+      throwRedisError('ERR eraft does not support CLIENT TRACKING ON. Disable client-side caching in the client');
   }),
   'client|info': { run: (session) => verbatimText(session, clientInfoLine(session)) },
 } satisfies Handlers;
@@ -292,9 +304,10 @@ export function serverCommands(
   events: KeyspaceEvents,
   sessions: () => Session[],
 ) {
+  const keyCounter = new KeyCounter(context);
   return {
     time: { run: () => time(context.store.arrivalClock.read(unixMs())) },
-    info: { run: (session, args) => info(session, args, context, sessions()) },
+    info: { ordering: 'exclusive', run: (session, args) => info(session, args, context, sessions(), keyCounter) },
     'client|list': {
       run: (session, args) => verbatimText(session, listedClients(sessions(), args).map(clientInfoLine).join('')),
     },

@@ -1,55 +1,45 @@
-// Differential fuzzing: eraft and Redis 7.0 receive the same random commands, and must return the same replies. Each
+// Differential fuzzing: eraft and Redis 7.2 receive the same random commands, and must return the same replies. Each
 // round starts from an empty database, and ends by reading all keys. Set ERAFT_SEED to try other commands.
 //
-// Needs: redis-server
+// Needs: eraft-redis72
 import assert from 'node:assert/strict';
-import { connect } from 'node:net';
-import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
 import { isDeepStrictEqual } from 'node:util';
 import { PUBLIC_REDIS_COMMANDS } from '../../../../ts/proto/redis-commands.js';
 import { Prng } from '../../../../ts/simulation/prng.js';
-import { encodeCommand, type RedisCommand } from '../../../simulation/redis-client.js';
-import { withTempDir } from '../../../support/directories.js';
-import { startRedis } from '../../../support/other-servers.js';
-import { HOST, redisTest } from '../../../support/redis.js';
+import type { RedisCommand } from '../../../simulation/redis-client.js';
 import { SEED } from '../../../support/seeds.js';
 import { CommandGenerator, FAMILY_NAMES, type Family, KEYS, KEYWORDS } from './grammar.js';
 import { comparable, parseReplies, type Reply } from './replies.js';
+import { comparisonTest, sendPipeline } from './servers.js';
 
+/** The nightly tier raises this. */
+const ROUNDS_FACTOR = Number(process.env.ERAFT_ROUNDS_FACTOR ?? 1);
 const STEPS_PER_ROUND = 250;
 const INVALID_WORDS = ['nonsense', '1.5x', 'nan', '1-2-3'];
 const READS = ['TYPE', 'TTL', 'GET', 'HGETALL', 'LRANGE 0 -1', 'SMEMBERS', 'ZRANGE 0 -1 WITHSCORES', 'XRANGE - +'];
 
 interface Step {
   readonly command: RedisCommand;
-  readonly via: 'direct' | 'MULTI' | 'script' | 'RESP3 script';
+  readonly via: 'direct' | 'MULTI' | 'script' | 'RESP3 script' | 'read-only script';
   /** A damaged command may have several faults, and the servers need not report the same one. */
   readonly isDamaged?: boolean;
 }
 
-function drawStep(prng: Prng, command: string[]): Step {
+function drawStep(prng: Prng, command: string[], directFraction: number): Step {
   const isDamaged = command.length > 2 && prng.chance(0.06);
   if (isDamaged) command[2 + prng.below(command.length - 1)] = prng.pick(INVALID_WORDS);
-  return { command, via: drawVia(prng, command[0] ?? ''), isDamaged };
+  return { command, via: drawVia(prng, command[0] ?? '', directFraction), isDamaged };
 }
 
-function drawVia(prng: Prng, name: string): Step['via'] {
+function drawVia(prng: Prng, name: string, directFraction: number): Step['via'] {
   if (/^B[LRZ]/.test(name)) return 'MULTI'; // where it does not block
   if (name === 'KEYS' || name === 'DBSIZE') return 'direct'; // otherwise limited to one shard
+  if (prng.chance(directFraction)) return 'direct';
+  // Redis counts PFCOUNT as a write there, because it updates a cache.
+  if (name !== 'PFCOUNT' && prng.chance(0.25)) return 'read-only script';
   // A Lua table loses the order of a map's fields.
-  return prng.pick(['direct', 'direct', 'MULTI', 'script', /^X(INFO|READ)/.test(name) ? 'script' : 'RESP3 script']);
-}
-
-/** eraft, like Redis 7.2, creates a consumer even if XREADGROUP delivers nothing. This hides the difference. */
-function withConsumerCreated(step: Step): Step[] {
-  const [name, , group = '', consumer = ''] = step.command;
-  const keys = name === 'XREADGROUP' ? keysIn(step.command) : [];
-  const create = (key: string): Step => ({
-    command: ['XGROUP', 'CREATECONSUMER', key, group, consumer],
-    via: 'direct',
-  });
-  return [...keys.map(create), step];
+  return prng.pick(['MULTI', 'script', /^X(INFO|READ)/.test(name) ? 'script' : 'RESP3 script']);
 }
 
 function keysIn(command: RedisCommand): string[] {
@@ -58,9 +48,11 @@ function keysIn(command: RedisCommand): string[] {
 
 function drawRound(prng: Prng, family: Family): Step[] {
   const generator = new CommandGenerator(prng, family);
+  // Long runs of plain reads and writes are what the listener combines and overlaps.
+  const directFraction = prng.pick([0.3, 0.3, 1]);
   const reads = KEYS.flatMap((key) => READS.map((read) => read.split(' ').toSpliced(1, 0, key)));
   return [
-    ...Array.from({ length: STEPS_PER_ROUND }, () => drawStep(prng, generator.next())).flatMap(withConsumerCreated),
+    ...Array.from({ length: STEPS_PER_ROUND }, () => drawStep(prng, generator.next(), directFraction)),
     ...reads.map((command): Step => ({ command, via: 'direct' })),
   ];
 }
@@ -70,15 +62,13 @@ function commandsOf({ command, via }: Step): RedisCommand[] {
   if (via === 'MULTI') return [['MULTI'], command, ['EXEC']];
   // Keys are declared, because later commands may overtake a script with undeclared keys in other shards.
   const keys = keysIn(command);
-  const script = `redis.setresp(${via === 'script' ? 2 : 3}) return redis.pcall(unpack(ARGV))`;
-  return [['EVAL', script, `${keys.length}`, ...keys, ...command]];
+  const script = `redis.setresp(${via === 'RESP3 script' ? 3 : 2}) return redis.pcall(unpack(ARGV))`;
+  return [[via === 'read-only script' ? 'EVAL_RO' : 'EVAL', script, `${keys.length}`, ...keys, ...command]];
 }
 
 /** Sends everything as one pipeline, and returns the comparable reply to each step. */
 async function run(port: number, setup: RedisCommand[], steps: Step[]): Promise<Reply[]> {
-  const socket = connect(port, HOST);
-  socket.write([...setup, ...steps.flatMap(commandsOf), ['QUIT']].map(encodeCommand).join(''), 'latin1');
-  const replies = parseReplies((await buffer(socket)).toString('latin1')).slice(setup.length);
+  const replies = parseReplies(await sendPipeline(port, [...setup, ...steps.flatMap(commandsOf)])).slice(setup.length);
   return steps.map(({ command: [name = ''], via, isDamaged }) => {
     const last = replies.splice(0, via === 'MULTI' ? 3 : 1).at(-1);
     const reply = (via === 'MULTI' && Array.isArray(last) ? last[1] : last) ?? 'no reply';
@@ -97,34 +87,34 @@ function firstDifference(steps: Step[], actual: Reply[], expected: Reply[]): str
   return `step ${index}: ${print(steps[index]).slice(0, 200)}\n  eraft: ${excerpt(ours)}\n  Redis: ${excerpt(theirs)}`;
 }
 
-async function compareRounds(port: number, rounds: number, databases: string[]): Promise<void> {
-  await withTempDir(async (dir) => {
-    await using redis = await startRedis(dir, '--save', '');
-    const differences: string[] = [];
-    for (const family of FAMILY_NAMES) {
-      const prng = new Prng(SEED, `${family} ${rounds}`);
-      for (let round = 0; round < rounds; round++) {
-        const setup = [['HELLO', `${2 + (round % 2)}`], ['FLUSHALL'], ['SELECT', prng.pick(databases)]];
-        const steps = drawRound(prng, family);
-        const [actual, expected] = await Promise.all([run(port, setup, steps), run(redis.port, setup, steps)]);
-        const difference = firstDifference(steps, actual, expected);
-        if (difference) differences.push(`${family}, round ${round}, ${difference}`);
-      }
+async function compareRounds(port: number, realPort: number, rounds: number, databases: string[]): Promise<void> {
+  const differences: string[] = [];
+  for (const family of FAMILY_NAMES) {
+    const prng = new Prng(SEED, `${family} ${rounds}`);
+    for (let round = 0; round < rounds * ROUNDS_FACTOR; round++) {
+      const setup = [['HELLO', `${2 + (round % 2)}`], ['FLUSHALL'], ['SELECT', prng.pick(databases)]];
+      const steps = drawRound(prng, family);
+      const [actual, expected] = await Promise.all([run(port, setup, steps), run(realPort, setup, steps)]);
+      const difference = firstDifference(steps, actual, expected);
+      if (difference) differences.push(`${family}, round ${round}, ${difference}`);
     }
-    assert.ok(differences.length === 0, `replay with ERAFT_SEED=${SEED}\n${differences.join('\n')}`);
-  });
+  }
+  assert.ok(
+    differences.length === 0,
+    `replay with ERAFT_SEED=${SEED} ERAFT_ROUNDS_FACTOR=${ROUNDS_FACTOR}\n${differences.join('\n')}`,
+  );
 }
 
-redisTest('random commands return the same replies as Redis in one shard', ({ port }) =>
-  compareRounds(port, 6, ['0', '0', '5']),
+comparisonTest('random commands return the same replies as Redis in one shard', ({ port }, real) =>
+  compareRounds(port, real.port, 6, ['0', '0', '5']),
 );
 
-redisTest('random commands return the same replies as Redis across shards', async ({ port, store }) => {
+comparisonTest('random commands return the same replies as Redis across shards', async ({ port, store }, real) => {
   for (const key of ['h', 't']) await store.cluster.split(key);
-  await compareRounds(port, 2, ['0']);
+  await compareRounds(port, real.port, 2, ['0']);
 });
 
-test('the grammar has every command on keys, except those with absolute times and those that Redis 7.0 lacks', () => {
+test('the grammar has every command on keys, except those with absolute times and those that Redis 7.2 lacks', () => {
   const onKeys = PUBLIC_REDIS_COMMANDS.filter(({ keys, isAllowedInScripts }) => keys && isAllowedInScripts);
   const names = onKeys.flatMap(({ name }) => name.toUpperCase().split('|'));
   const missing = names.filter((name) => !KEYWORDS.has(name));

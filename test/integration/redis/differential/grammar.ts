@@ -7,7 +7,7 @@ import type { Prng } from '../../../../ts/simulation/prng.js';
 
 const GENERIC = `
   (DEL|UNLINK|PERSIST|TYPE|TTL|PTTL) key; (EXISTS|TOUCH|MGET) key key; (RENAME|RENAMENX) key key; COPY key key [REPLACE]
-  MOVE key (0|5)
+  MOVE key (0|5); MEMORY USAGE key [SAMPLES index]
   (EXPIRE|PEXPIRE) key (9000000|-1) [(NX|XX)]; SET other value [(NX|XX)] [GET] [KEEPTTL]; (GET|STRLEN|GETDEL|INCR) key
   (RPUSH|SADD) other member; (HSET|ZADD) other 1 member; DBSIZE; KEYS *`;
 const SORT = 'SORT key [LIMIT index index] [GET #] [(ASC|DESC)] ALPHA [STORE other]; SORT_RO key [DESC]';
@@ -25,6 +25,7 @@ const FAMILIES = {
     BITPOS key (0|1) [index [index [(BIT|BYTE)]]]; BITOP (AND|OR|XOR) key key [key]; BITOP NOT key key
     BITFIELD key {[OVERFLOW (WRAP|SAT|FAIL)] (GET width count|(SET|INCRBY) width (count|#2) index)}
     BITFIELD_RO key GET width count`,
+  HyperLogLog: 'PFADD key {member}; PFADD key [value]; (PFCOUNT|PFMERGE) key [key] [key]',
   hashes: `
     (HSET|HMSET) key {member value}; HSETNX key member value; (HGET|HEXISTS|HSTRLEN) key member; (HDEL|HMGET) key {member}
     (HGETALL|HKEYS|HVALS|HLEN) key; HINCRBY key member index; HINCRBYFLOAT key float score
@@ -40,7 +41,7 @@ const FAMILIES = {
     SINTERCARD 2 key key [LIMIT count]; SPOP key (0|0|100000); SSCAN key 0 COUNT 100000 [MATCH *1*]; ${SORT}`,
   'sorted sets': `
     ZADD key [CH] {score member}; ZADD key [(NX|XX)] [(GT|LT)] [CH] (INCR score member|{score member})
-    ZINCRBY key score member; (ZREM|ZMSCORE) key {member}; (ZSCORE|ZRANK|ZREVRANK) key member; ZCARD key
+    ZINCRBY key score member; (ZREM|ZMSCORE) key {member}; ZSCORE key member; (ZRANK|ZREVRANK) key member [WITHSCORE]; ZCARD key
     (ZCOUNT|ZREMRANGEBYSCORE) key bound bound; ZREMRANGEBYRANK key index index; ZREVRANGE key index index [WITHSCORES]
     (ZRANGEBYSCORE|ZREVRANGEBYSCORE) key bound bound [WITHSCORES] [LIMIT index index]; ZRANGE key ${RANGE} [WITHSCORES]
     ZRANGESTORE key key ${RANGE}; (ZPOPMIN|ZPOPMAX) key [count]; (ZMPOP|BZMPOP 1) 2 key key (MIN|MAX) [COUNT count]

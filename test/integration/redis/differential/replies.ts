@@ -20,14 +20,14 @@ export function parseReplies(input: string): Reply[] {
     return [type, ...Array.from({ length: type === '%' ? 2 * length : length }, parse)];
   };
   const replies: Reply[] = [];
-  while (offset < input.length) replies.push(withoutNegativeZero(parse()));
+  while (offset < input.length) replies.push(normalized(parse()));
   return replies;
 }
 
 /** Returns the part of a reply to the command `name` that must be equal. */
 export function comparable(name: string, reply: Reply): Reply {
   if (typeof reply === 'string' && reply.startsWith('-')) return reply.replace(/\. .*/, ''); // without advice
-  if (/RAND/.test(name)) return shapeOf(reply);
+  if (/RAND|MEMORY/.test(name)) return shapeOf(reply);
   if (typeof reply === 'string') return /TTL$/.test(name) ? reply.replace(/^:\d+/, ':') : reply;
   if (/^(KEYS|HKEYS|HVALS|SMEMBERS|SINTER|SUNION|SDIFF|SPOP)$/.test(name)) return sorted(reply, 1);
   if (name === 'HGETALL') return sorted(reply, 2);
@@ -37,11 +37,11 @@ export function comparable(name: string, reply: Reply): Reply {
   return name === 'XINFO' ? withoutTimesAndLayout(reply) : reply;
 }
 
-/** eraft stores the score -0 as 0. */
-function withoutNegativeZero(reply: Reply): Reply {
+/** eraft stores the score -0 as 0, and caches no count in the header of a HyperLogLog. */
+function normalized(reply: Reply): Reply {
   return typeof reply === 'string'
-    ? reply.replace(/^([$,])-0$/, (_, type) => `${type}0`)
-    : reply.map(withoutNegativeZero);
+    ? reply.replace(/^([$,])-0$/, (_, type) => `${type}0`).replace(/^(\$HYLL.{4}).{8}/s, '$1')
+    : reply.map(normalized);
 }
 
 function shapeOf(reply: Reply): Reply {
@@ -58,5 +58,7 @@ function sorted(reply: Reply, width: number): Reply {
 
 function withoutTimesAndLayout(reply: Reply): Reply {
   if (typeof reply === 'string') return reply.replace(/^:\d{13}$/, ':');
-  return reply.map((part, i) => (/^\$(idle|radix-tree-)/.test(`${reply[i - 1]}`) ? ':' : withoutTimesAndLayout(part)));
+  return reply.map((part, i) =>
+    /^\$(idle|inactive|radix-tree-)/.test(`${reply[i - 1]}`) && part !== ':-1' ? ':' : withoutTimesAndLayout(part),
+  );
 }

@@ -305,3 +305,19 @@ test('a shard splits by load between job queues, although the median key is insi
   await generateLoad(harness, 6 * SPLIT_AFTER_MS, () => harness.client.put(randomJobKey(), ''));
   assert.deepEqual((await stableShards(harness)).map(startKeyOf), ['', 'a', 'bull:b', 'bull:c']);
 });
+
+test('a shard splits by size between hash tags, however large one is', async () => {
+  await using harness = await openUnsplitCluster(/* seed */ 4792, /* nodes */ 3);
+  for (const [tag, mib] of Object.entries({ a: 2.5, b: 0.7, c: 0.7 })) await fill(harness, `app:{${tag}}`, mib);
+  await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
+  assert.deepEqual((await stableShards(harness)).map(startKeyOf), ['', 'app:{b', 'app:{c']);
+});
+
+test('a shard splits by load between hash tags, wherever they are in the keys', async () => {
+  await using harness = await openUnsplitCluster(/* seed */ 4791, /* nodes */ 4);
+  await harness.runUntilDone(harness.cluster.split('a'));
+  await harness.runUntilDone(harness.cluster.setSplitLimits({ load: 200 }));
+  const randomKey = (n = harness.randomInt(999)) => [`a{x}${n}`, `b${n}{y}`, `{z}${n}`][n % 3] ?? '';
+  await generateLoad(harness, 6 * SPLIT_AFTER_MS, () => harness.client.put(randomKey(), ''));
+  assert.deepEqual((await stableShards(harness)).map(startKeyOf), ['', 'a', 'b', '{']);
+});

@@ -1,0 +1,36 @@
+// Scripts use TIME and math.random as unique names. scripts.test.ts checks that all replicas get the same ones.
+import assert from 'node:assert/strict';
+import { redisTest } from '../../support/redis.js';
+
+const CALLS = 60;
+const SOURCES = { TIME: "table.concat(redis.call('time'), '.')", 'math.random': 'tostring(math.random())' };
+
+redisTest('TIME and math.random never repeat, however a script is sent', async ({ redis, newClient, store }) => {
+  await store.cluster.split('m');
+  const other = newClient();
+  const keys = Array.from({ length: CALLS }, (_, i) => (i % 10 < 5 ? 'a' : 'z'));
+  for (const [source, expression] of Object.entries(SOURCES)) {
+    const script = `return {${expression}, ${expression}}`;
+    const ways: Record<string, (key: string, i: number) => Promise<unknown>> = {
+      EVAL: (key, i) => (i % 2 ? redis : other).eval(script, 1, key),
+      EVAL_RO: (key, i) => (i % 2 ? redis : other).eval_ro(script, 1, key),
+      'EVAL_RO in one shard': (_, i) => (i % 2 ? redis : other).eval_ro(script, 1, 'a'),
+      MULTI: (key) => redis.multi().eval(script, 1, key).eval(script, 1, key).exec(),
+      'across shards': () => redis.eval(script, 2, 'a', 'z'),
+      'with undeclared keys': () => redis.eval(`redis.call('mget', 'a', 'z') ${script}`, 0),
+      'the native API': (key) => store.redis('EVAL', script, 1, key),
+    };
+    for (const [way, send] of Object.entries(ways)) {
+      const values = (await Promise.all(keys.map(send))).flat(3).filter((value) => value !== null);
+      assert.equal(new Set(values).size, (way === 'MULTI' ? 4 : 2) * CALLS, `${source}, ${way}`);
+    }
+  }
+});
+
+redisTest('TIME increases in a pipeline, and a seed makes math.random repeat', async ({ redis }) => {
+  const replies = await Promise.all(Array.from({ length: CALLS }, () => redis.time()));
+  const times = replies.map(([seconds, microseconds]) => Number(seconds) * 1e6 + Number(microseconds));
+  assert.deepEqual(times, [...new Set(times)].sort());
+  const seeded = () => redis.eval('math.randomseed(7) return math.random(1e9)', 0);
+  assert.equal(await seeded(), await seeded());
+});
