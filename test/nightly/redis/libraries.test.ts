@@ -6,7 +6,6 @@ import { execFile } from 'node:child_process';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { withTempDir } from '../../support/directories.js';
 import { eventually } from '../../support/eventually.js';
 import { startServer } from '../../support/other-servers.js';
 import { freePort } from '../../support/ports.js';
@@ -19,11 +18,10 @@ async function run(directory: string, program: string, ...args: string[]): Promi
 
 redisTest("Redisson's map cache, rate limiter, delayed queue, HyperLogLog and lock work", async ({ port, store }) => {
   await store.cluster.split('m');
-  const classPath = await withTempDir(async (dir) => {
-    const goal = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath';
-    await run('redisson', 'mvn', '--quiet', '--batch-mode', goal, `-Dmdep.outputFile=${join(dir, 'path')}`);
-    return readFile(join(dir, 'path'), 'utf8');
-  });
+  const goal = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath';
+  const file = join(ROOT, 'build/redisson-class-path');
+  await run('redisson', 'mvn', '--quiet', '--batch-mode', goal, `-Dmdep.outputFile=${file}`);
+  const classPath = await readFile(file, 'utf8');
   const output = await run('redisson', 'java', '-cp', classPath, 'Main.java', `redis://${HOST}:${port}`);
   const expected = [
     'map cache: old {kept=new}',

@@ -78,8 +78,9 @@ export class Session implements Subscriber {
     this.id = id;
     this.connection = connection;
     this.#deps = deps;
-    this.transaction = new RedisTransaction({ run: (request) => this.runInStateMachine(request) }, (bytes) =>
-      connection.trackMemory(bytes),
+    this.transaction = new RedisTransaction(
+      { run: (request) => this.runInStateMachine(request), groupOf: (key) => this.store.groupOf(key) },
+      (bytes) => connection.trackMemory(bytes),
     );
     this.sequence = store.createSequence();
     this.combiner = new WriteCombiner(

@@ -52,7 +52,7 @@ interface Executor {
 }
 
 export class RedisTransaction {
-  readonly #store: Pick<RedisStore, 'run'>;
+  readonly #store: Pick<RedisStore, 'run' | 'groupOf'>;
   readonly #onMemoryChange: (bytes: number) => void;
   /** Maps each watched key to its version stamp. */
   readonly #watched = new KeyedMap<string, string>();
@@ -68,7 +68,7 @@ export class RedisTransaction {
   #hasRejectedCommand = false;
   #isWatchInvalid = false;
 
-  constructor(store: Pick<RedisStore, 'run'>, onMemoryChange: (bytes: number) => void) {
+  constructor(store: Pick<RedisStore, 'run' | 'groupOf'>, onMemoryChange: (bytes: number) => void) {
     this.#store = store;
     this.#onMemoryChange = onMemoryChange;
   }

@@ -249,16 +249,17 @@ impl<'k> Group<'k> {
         (id <= first_id).then(|| removed + i64::from(id == first_id))
     }
 
-    /// Returns `entries_read`, unless XDEL may have left a gap from `id` on. The deleted entries
-    /// were added but will never be delivered, so counting deliveries would miss them.
-    fn reliable_entries_read(&self, id: Id, first_id: Option<Id>) -> Option<i64> {
-        let has_gap = first_id.is_some_and(|first| self.stream.max_deleted_id >= id.max(first));
+    /// Returns `entries_read`, unless a trim or XDEL may have removed entries that the group has not
+    /// read. They were added but will never be delivered, so counting deliveries would miss them.
+    fn reliable_entries_read(&self, first_id: Option<Id>) -> Option<i64> {
+        let id = self.last_delivered;
+        let has_gap = id < first_id? || id <= self.stream.max_deleted_id;
         self.entries_read.filter(|_| !has_gap)
     }
 
     /// Records the delivery of a new entry.
     pub fn advance(&mut self, id: Id, first_id: Option<Id>) {
-        let before = self.reliable_entries_read(id, first_id);
+        let before = self.reliable_entries_read(first_id);
         let counted = before.map(|count| count.saturating_add(1));
         self.entries_read = counted.or(self.position_of(id, first_id));
         self.last_delivered = id;
@@ -266,13 +267,12 @@ impl<'k> Group<'k> {
 
     /// Returns the number of entries that the group has not read, if it is known.
     pub fn lag(&self, first_id: Option<Id>) -> Option<i64> {
-        let (id, added) = (self.last_delivered, self.stream.entries_added);
-        // If nothing was ever added, the lag is 0 whatever ENTRIESREAD has claimed.
-        let counted = self.reliable_entries_read(id, first_id);
-        let read = counted
-            .filter(|_| added > 0)
-            .or(self.position_of(id, first_id))?;
-        Some(added.saturating_sub(read))
+        if first_id.is_none() {
+            return Some(0);
+        }
+        let counted = self.reliable_entries_read(first_id);
+        let read = counted.or(self.position_of(self.last_delivered, first_id))?;
+        Some(self.stream.entries_added.saturating_sub(read))
     }
 
     // Consumers.

@@ -10,6 +10,7 @@ import { comparisonTest, sendPipeline } from './servers.js';
 
 /** The fields of a command or an argument. */
 interface Doc {
+  readonly name?: string;
   readonly type?: string;
   readonly token?: string;
   readonly flags?: string[];
@@ -20,7 +21,14 @@ interface Doc {
 const SECTION = /^## Unsupported commands.*?^## /ms.exec(readText('scripts/reference/redis-commands.md'))?.[0] ?? '';
 const LISTED = [...SECTION.matchAll(/`([A-Z_ -]+)`/g)].map(([, name = '']) => name);
 const SUPPORTED = new Set(PUBLIC_REDIS_COMMANDS.map(({ name }) => name));
-const VALUES: Readonly<Record<string, string>> = { key: 'k', double: '0.01', USER: 'default' };
+/** Valid values, by the name or the type of an argument. All others are 1. */
+const VALUES: Readonly<Record<string, string>> = {
+  key: 'k',
+  double: '0.01',
+  cursor: '0',
+  protover: '3',
+  username: 'default',
+};
 
 const entriesOf = (map: unknown[]) =>
   map.flatMap((name, i) => (i % 2 ? [] : [[name, map[i + 1]] as [string, unknown[]]]));
@@ -34,12 +42,12 @@ function commandsIn(map: unknown[]): [string, Doc][] {
 }
 
 /** Returns lists of words that together use every option. The first has only what is required. */
-function examplesOf({ type = 'block', token, flags, arguments: parts = [] }: Doc): string[][] {
+function examplesOf({ name = '', type = 'block', token, flags, arguments: parts = [] }: Doc): string[][] {
   const children = parts.map(docOf).map(examplesOf);
   const required = children.map(([first = []]) => first);
   const varied = children.flatMap((examples, i) => examples.slice(1).map((words) => required.with(i, words).flat()));
   const nested = { block: [required.flat(), ...varied], oneof: children.flat(), 'pure-token': [[]] }[type];
-  const bodies = nested ?? [[VALUES[token ?? type] ?? '1']];
+  const bodies = nested ?? [[VALUES[name] ?? VALUES[type] ?? '1']];
   const examples = bodies.map((words) => (token === undefined ? words : [token, ...words]));
   return flags?.includes('optional') ? [[], ...examples] : examples;
 }
@@ -72,8 +80,8 @@ comparisonTest(
   },
 );
 
-/** Returns true if Redis rejects the example too. The fuzzer must then cover its options. */
+/** Returns true if Redis rejects the example too. The fuzzer, or blocking.test.ts, must then cover its options. */
 async function isInvalid(port: number, command: string[], args: string[], error: string): Promise<boolean> {
-  const isFuzzed = args.every((word) => !/^[A-Z]/.test(word) || KEYWORDS.has(word));
+  const isFuzzed = args.every((word) => !/^[A-Z]/.test(word) || KEYWORDS.has(word) || word === 'BLOCK');
   return isFuzzed && (await errorOf(port, command))?.split(' ')[0] === error.split(' ')[0];
 }
