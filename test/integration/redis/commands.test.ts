@@ -212,6 +212,8 @@ redisTest('EXEC runs only if no watched key has changed', async ({ redis, newCli
   assert.equal(await execSucceeds(() => other.set('k', 1)), false);
   assert.equal(await execSucceeds(() => other.set('k', 1)), false);
   assert.equal(await execSucceeds(() => redis.get('k')), true);
+  const readTransientTtl = async () => [await other.expire('k', 99), await redis.ttl('k'), await other.persist('k')];
+  assert.equal(await execSucceeds(readTransientTtl), false);
   assert.equal(await execSucceeds(() => other.expire('k', 99)), false);
   assert.equal(await execSucceeds(() => other.del('k')), false);
   assert.equal(

@@ -16,12 +16,15 @@ async function run(directory: string, program: string, ...args: string[]): Promi
   return (await promisify(execFile)(program, args, { cwd: join(ROOT, 'test/nightly/redis', directory) })).stdout;
 }
 
+// The downloads come first, so that they do not count towards the timeout of a test.
+const CLASS_PATH_FILE = join(ROOT, 'build/redisson-class-path');
+const CLASS_PATH_GOAL = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath';
+await run('redisson', 'mvn', '--quiet', '--batch-mode', CLASS_PATH_GOAL, `-Dmdep.outputFile=${CLASS_PATH_FILE}`);
+await run('asynq', 'go', 'build', '-o', '/dev/null', '.');
+
 redisTest("Redisson's map cache, rate limiter, delayed queue, HyperLogLog and lock work", async ({ port, store }) => {
   await store.cluster.split('m');
-  const goal = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath';
-  const file = join(ROOT, 'build/redisson-class-path');
-  await run('redisson', 'mvn', '--quiet', '--batch-mode', goal, `-Dmdep.outputFile=${file}`);
-  const classPath = await readFile(file, 'utf8');
+  const classPath = await readFile(CLASS_PATH_FILE, 'utf8');
   const output = await run('redisson', 'java', '-cp', classPath, 'Main.java', `redis://${HOST}:${port}`);
   const expected = [
     'map cache: old {kept=new}',
