@@ -394,9 +394,9 @@ export class KvService implements MultiRaftService {
     return this.#leaders.canReachAnyLeader;
   }
 
-  /** True if this node is in contact with the leader, and so with the quorum, of a shard that holds client keys. */
+  /** True if this node is in contact with the quorum of a shard that holds client keys. */
   get reachesQuorum(): boolean {
-    return !this.isStopped && this.#readiness.reachesShardLeader();
+    return !this.isStopped && this.#readiness.reachesQuorum();
   }
 
   /** The reason why this node cannot serve its users, for the readiness probe. Undefined if it can. */

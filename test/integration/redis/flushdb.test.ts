@@ -1,4 +1,4 @@
-// FLUSHDB deletes through the client that all Redis connections of a node share.
+// FLUSHDB deletes through the client that all Redis connections of a user share.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
@@ -11,8 +11,9 @@ test('FLUSHDB holds back other connections for one bounded deletion at a time, a
     if (limits.push(limit) === 3) throw new EraftError('ERAFT_UNAVAILABLE', 'injected');
     return { count: limit };
   };
-  const { flushdb } = keyspaceCommands({ store: { deleteRange } } as never);
-  const flush = async () => await flushdb.run?.(/* session */ { database: 0 } as never, [Buffer.from('flushdb')]);
+  const { flushdb } = keyspaceCommands({} as never);
+  const session = { database: 0, store: { deleteRange }, paced: (step: () => unknown) => step() };
+  const flush = async () => await flushdb.run?.(session as never, [Buffer.from('flushdb')]);
   await assert.rejects(flush, { code: 'ERAFT_OUTCOME_UNKNOWN' });
   assert.deepEqual(limits, Array(3).fill(LIMITS.deleteRangeKeysMax));
 });

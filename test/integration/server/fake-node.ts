@@ -99,6 +99,7 @@ export class FakeNode implements ServedNode, ServedService {
   }
 
   readonly reachesQuorum = true;
+
   get canReachLeader(): boolean {
     return this.leader !== undefined;
   }

@@ -13,6 +13,7 @@ import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
 import { type DeliveryPlan, isRaftFrame } from '../../../ts/transport/memory-network.js';
 import { ClientNetwork } from '../../simulation/client-network.js';
 import { clientAddressOf } from '../../simulation/node.js';
+import { RedisClient } from '../../simulation/redis-client.js';
 import type { RedisSocket } from '../../simulation/redis-socket.js';
 import type { Store } from '../../simulation/workload.js';
 import { joinNodeWith } from './membership.js';
@@ -170,6 +171,13 @@ export class ShardedHarness implements AsyncDisposable {
     return { socket, received };
   }
 
+  /** Connects a Redis client that parses the replies, and outlasts any fault. */
+  redisClient(node: number, token = 'unused'): RedisClient {
+    const client = { id: this.#clients.length + 1, clock: new ProcessClock(this.sim.time) };
+    const address = clientAddressOf(this.sim.node(node).machineId);
+    return new RedisClient({ network: this.#network, client, address, token, timeoutMs: LONG_TIMEOUT_MS });
+  }
+
   /** Partitions the clients from all nodes. */
   partitionClients(...clients: readonly Client[]): void {
     const ids = clients.map((client) => this.#clients.indexOf(client) + 1);
@@ -203,6 +211,13 @@ export class ShardedHarness implements AsyncDisposable {
       await this.sim.start(id);
       await this.#network.onNodeStarted(this.sim.node(id));
     }
+  }
+
+  /** Stops a node as SIGTERM does. */
+  async shutDown(id: number): Promise<void> {
+    const listeners = this.#network.listenersOf(this.sim.node(id)) ?? assert.fail();
+    await this.runUntilDone(listeners.transferAndClose());
+    await this.crash(id);
   }
 
   /** Simulates a power failure on each node. */

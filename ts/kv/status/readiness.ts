@@ -14,6 +14,8 @@ const ROUND_MS_MAX = 2_000;
 const LEADER_WAIT_TIMEOUTS = 2;
 /** A write that is pending for this long makes the node unready. A short stall of shared storage must not do that. */
 const DISK_STALL_MS_MAX = 5_000;
+/** A peer counts as out of contact once it has missed one ping. */
+const CONTACT_MS = 1_500;
 
 const ROLE_PROBLEMS: Partial<Record<NodeRole, string>> = {
   failed: 'this node has failed',
@@ -62,7 +64,7 @@ export class Readiness {
     if (roleProblem !== undefined) return roleProblem;
     if (cluster.isStopped) return 'this node is closed';
     if (this.#isDiskStalled()) return 'the disk of this node is not responding';
-    if (!this.reachesShardLeader()) return 'this node cannot reach the leader of any shard';
+    if (!this.#reachesShardLeader()) return 'this node cannot reach the leader of any shard';
     if (cluster.isCollectingTerms) return 'this node is waiting for its peers in order to repair its log';
     this.tick();
     if (this.#laggingGroup !== undefined)
@@ -79,7 +81,7 @@ export class Readiness {
       return;
     }
     if (this.#laggingGroup === undefined) return;
-    const reachesShardLeader = this.reachesShardLeader();
+    const reachesShardLeader = this.#reachesShardLeader();
     // The requests for a shard whose replica has no data yet are forwarded, so that replica need not catch up.
     const lagging = cluster.replicas.filter((replica) => {
       if (replica.appliedIndex === 0) return replica === cluster.metaReplica;
@@ -113,8 +115,22 @@ export class Readiness {
     return !cluster.progress.diskFull && cluster.replicas.some(isStalled);
   }
 
+  /** Returns whether this node is in contact with the quorum of at least one shard, itself or through the leader. */
+  reachesQuorum(): boolean {
+    const { shardMap, metaReplica, links, nodeId } = this.#deps.cluster;
+    const isInContact = (node: number): boolean => links.canReach(node, CONTACT_MS);
+    const isUnsplit = shardMap.find(metaReplica.groupId)?.system !== true;
+    if (isUnsplit && isInContact(nodeOf(metaReplica.leader))) return true;
+    // The leader of a quiescent shard does not step down when it loses its quorum.
+    return shardMap.shards.some(({ leader, nodes }) =>
+      leader === nodeId
+        ? 2 * nodes.filter(isInContact).length > nodes.length
+        : leader !== undefined && isInContact(leader),
+    );
+  }
+
   /** Returns whether this node can reach the leader of at least one shard that holds client keys. */
-  reachesShardLeader(): boolean {
+  #reachesShardLeader(): boolean {
     const { shardMap, metaReplica, links } = this.#deps.cluster;
     const isUnsplit = shardMap.find(metaReplica.groupId)?.system !== true;
     if (isUnsplit && links.canReach(nodeOf(metaReplica.leader))) return true;

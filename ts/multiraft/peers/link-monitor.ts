@@ -69,8 +69,8 @@ class Link {
     return now < this.#slowest.until ? this.#slowest.ms : this.roundTripMs;
   }
 
-  isSilent(now: number): boolean {
-    return now - this.#lastPongAt > SILENCE_MS;
+  isSilent(now: number, silenceMs = SILENCE_MS): boolean {
+    return now - this.#lastPongAt > silenceMs;
   }
 
   onPong(sentAt: number, now: number): void {
@@ -113,10 +113,10 @@ export class LinkMonitor {
   }
 
   /** Returns whether `node` is this node, a connected peer that answers pings, or reachable through a relay. */
-  canReach(node: number): boolean {
+  canReach(node: number, silenceMs = SILENCE_MS): boolean {
     const { nodeId, isConnected } = this.#options;
     if (!isConnected(node)) return node === nodeId || this.relayTo(node) !== undefined;
-    return this.#links.get(node)?.isSilent(this.#lastPingAt) !== true;
+    return this.#links.get(node)?.isSilent(this.#lastPingAt, silenceMs) !== true;
   }
 
   /** Returns the current round-trip time to a peer if that link is slow, and otherwise undefined. */

@@ -22,6 +22,8 @@ import { isValidKey } from './store.js';
 import type { Waiter, WaitQueues } from './wait-queues.js';
 
 const KEYS_MAX = 1_024;
+/** All users share the node's watches. Beyond this many, a restricted user's command can wait only for a single key. */
+const USER_WATCHES_MAX = 4_096;
 /** The estimated memory of the watch on one key, without the copies of the key. */
 const WATCH_BYTES = 4 * KiB;
 /** The estimated number of copies of a key that waiting for it keeps in memory. */
@@ -147,12 +149,17 @@ export class BlockedClient implements Waiter {
     const session = this.#session;
     const rejection = session.caller?.checkWatchLimit(this.#keys.size);
     if (rejection !== undefined) throw rejection;
+    const user = session.caller?.fairShare;
+    if (user && this.#keys.size > 1 && this.#queues.watchCountWith(user, [...this.#keys.keys()]) > USER_WATCHES_MAX)
+      throwRedisError(
+        `ERR the blocking commands of a user can wait for at most ${USER_WATCHES_MAX} distinct keys on a node; use fewer keys`,
+      );
     const bytes = this.#wait.keys.reduce((sum, key) => sum + WATCH_BYTES + KEY_COPIES * key.length, 0);
     session.caller?.setWatchCount(session.subscriptions + this.#keys.size);
     session.connection.trackMemory(bytes);
     session.unblock = (reason) => this.interrupt(reason);
     try {
-      if (this.#interruption === undefined) for (const key of this.#keys.keys()) this.#queues.watch(key);
+      if (this.#interruption === undefined) for (const key of this.#keys.keys()) this.#queues.watch(key, user);
       return (await this.#retryOnSignals(retry)) ?? this.#interruptionReply();
     } finally {
       session.unblock = undefined;

@@ -4,40 +4,24 @@
 
 import { equalBytes } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
+import { KiB } from '../../base/limits.js';
 import { leavesEnoughFree } from '../../base/pool.js';
 import type { Caller } from '../../kv/auth/access-control.js';
+import { type FairShare, KEY_WORK } from '../../kv/auth/quota.js';
 import { CHANGE, type RawChange } from '../../proto/change-frames.js';
 import { SMALLEST_KEY } from '../../proto/command-batch.js';
 import type { RedisChangeFeed } from './change-feed.js';
 import type { RedisContext } from './context.js';
-import { literalPrefix, matchesGlob } from './glob.js';
+import { literalPrefix, matchesGlob, matchWork, wildcardBytes } from './glob.js';
 import { EVENT_PREFIX, KEY_CHANGE_KINDS, KeyspaceEvents } from './keyspace-events.js';
 import { ClusterNumsub, NUMSUB_CHANNEL } from './numsub.js';
-import { bulk, push, type Reply, throwRedisError } from './replies.js';
+import { throwRedisError } from './replies.js';
+import { type Subscriber, type SubscriptionKind, UserSubscriptions } from './user-subscriptions.js';
 
-export type SubscriptionKind = 'channel' | 'pattern';
-
-/** A client's session, as the broker sees it. */
-export interface Subscriber {
-  readonly caller: Caller | undefined;
-  readonly resp3: boolean;
-  readonly subscribed: Readonly<Record<SubscriptionKind, KeyedMap<string, true>>>;
-  readonly subscriptions: number;
-  readonly connection: SubscriberConnection;
-}
-
-export interface SubscriberConnection {
-  readonly isClosed: boolean;
-  /** Sends a message that is not a reply, such as a pub/sub message, after the replies that are already pending. */
-  push(message: Reply): void;
-  /** Adds `bytes` to the connection's memory usage. A negative value releases memory. */
-  trackMemory(bytes: number): void;
-  /** Closes the connection after replying to the commands in flight. */
-  end(): void;
-}
-
-/** Limited, because every message is matched against all patterns. */
+/** Limited, because a message may be matched against all patterns. */
 const PATTERNS_MAX = 4_096;
+/** Limits what one restricted user's patterns add to the PUBLISH of another, which counts its receivers. */
+const WILDCARD_BYTES_MAX = 16 * KiB;
 /** The estimated memory overhead of one subscription. */
 const SUBSCRIPTION_BYTES = 512;
 /**
@@ -46,13 +30,6 @@ const SUBSCRIPTION_BYTES = 512;
  */
 export const SENTINEL_CHANNELS =
   /^(switch-master|(\+|-|\[-\+\])(switch-master|[so]down|sentinel|slave(-reconf-done)?))$/;
-
-/**
- * Maps each subscriber (a client's session) to the revision that the first shard had at the time of subscribing. The
- * first shard is the one with the lowest keys. PUBLISH goes through that shard, so messages up to that revision predate
- * the subscription. They are not delivered, even if this node receives them later.
- */
-type Subscribers = Map<Subscriber, number>;
 
 /** Returns true if a subscription to `name` can receive keyspace notifications. */
 export function mayMatchKeyspaceEvents(kind: SubscriptionKind, name: string): boolean {
@@ -66,10 +43,9 @@ export class Broker {
   readonly #context: RedisContext;
   readonly #messageFeed: RedisChangeFeed;
   readonly #keyChangeFeed: RedisChangeFeed;
-  readonly #subscribers = {
-    channel: new KeyedMap<string, Subscribers>(),
-    pattern: new KeyedMap<string, Subscribers>(),
-  };
+  /** The number of subscribers of each name. */
+  readonly #counts = { channel: new KeyedMap<string, number>(), pattern: new KeyedMap<string, number>() };
+  readonly #byUser = new Map<FairShare | undefined, UserSubscriptions>();
 
   constructor(context: RedisContext) {
     this.#context = context;
@@ -83,7 +59,7 @@ export class Broker {
       onChange: (change) => this.#onKeyChange(change),
       onGap: (error) => this.#onFeedGap(this.#keyChangeFeed, error),
     });
-    const countLocal = (channel: string): number => this.#subscribers.channel.get(channel)?.size ?? 0;
+    const countLocal = (channel: string): number => this.#counts.channel.get(channel) ?? 0;
     this.numsub = new ClusterNumsub(context, this.#messageFeed, countLocal);
   }
 
@@ -92,15 +68,31 @@ export class Broker {
   }
 
   names(kind: SubscriptionKind): string[] {
-    return this.#subscribers[kind].keys();
+    return this.#counts[kind].keys();
   }
 
-  /** Returns the number of subscriptions on this node that match `channel`. */
-  async countReceivers(channel: string): Promise<number> {
-    let count = this.#subscribers.channel.get(channel)?.size ?? 0;
-    await this.#context.timeSlicer.forEach(this.#subscribers.pattern[Symbol.iterator](), ([pattern, { size }]) => {
-      if (matchesGlob(pattern, channel)) count += size;
-    });
+  /**
+   * Returns the number of subscriptions on this node that match `channel`. The publisher is charged only for those of
+   * its own user, so that other users cannot use up its quota.
+   */
+  async countReceivers(channel: string, publisher: Caller | undefined): Promise<number> {
+    const { timeSlicer } = this.#context;
+    let count = this.#counts.channel.get(channel) ?? 0;
+    for (const [user, subscriptions] of [...this.#byUser]) {
+      let work = KEY_WORK * (subscriptions.byName.channel.get(channel)?.size ?? 0);
+      const match = function* (): Generator<void> {
+        yield;
+        for (const [pattern, { size }] of subscriptions.candidatePatterns(channel)) {
+          const receivers = size > 0 && matchesGlob(pattern, channel) ? size : 0;
+          count += receivers;
+          work += matchWork(pattern, channel.length) + KEY_WORK * receivers;
+          yield;
+        }
+      };
+      if (subscriptions.byName.pattern.size > 0)
+        await timeSlicer.forEach(match(), () => undefined, publisher?.fairShare);
+      if (user === publisher?.fairShare) publisher?.chargeWork(work);
+    }
     return count;
   }
 
@@ -119,37 +111,47 @@ export class Broker {
     const feeds = [...new Set(names.flatMap((name) => this.#feedsFor(kind, name)))];
     for (const feed of feeds) feed.retain();
     try {
-      const { store } = this.#context;
+      const { store } = session;
       const emptyRequest = feeds.length === 0 ? undefined : store.run({ commands: [], keys: [], resp3: false });
       const started = feeds.map((feed) => feed.whenStarted());
       const [emptyResult] = await Promise.all([emptyRequest, previousCommands, ...started]);
-      // A feed that has failed and restarted returns a different promise.
-      if (feeds.some((feed, i) => feed.whenStarted() !== started[i]))
-        throwRedisError('TRYAGAIN this node missed messages while subscribing');
-      if (kind === 'pattern') this.#checkPatternLimit(session, names);
-      // Subscriptions count against the quota of eraft watches of the authenticated user (`caller`). These watches are
-      // unrelated to the WATCH command.
-      const rejection = session.caller?.checkWatchLimit(
-        names.filter((name) => !session.subscribed[kind].has(name)).length,
-      );
-      if (rejection !== undefined) throw rejection;
-      return names.map((name) => this.#add(session, kind, name, emptyResult?.revision ?? 0));
+      return await this.#context.timeSlicer.run(async () => {
+        // A feed that has failed and restarted returns a different promise.
+        if (feeds.some((feed, i) => feed.whenStarted() !== started[i]))
+          throwRedisError('TRYAGAIN this node missed messages while subscribing');
+        return this.#addAll(session, kind, names, emptyResult?.revision ?? 0);
+      }, session.caller?.fairShare);
     } finally {
       for (const feed of feeds) feed.release();
     }
   }
 
+  #addAll(session: Subscriber, kind: SubscriptionKind, names: readonly string[], sinceRevision: number): number[] {
+    if (kind === 'pattern') this.#checkPatternLimit(session, names);
+    // Subscriptions count against the user's quota of watches, which are unrelated to the WATCH command.
+    const rejection = session.caller?.checkWatchLimit(
+      names.filter((name) => !session.subscribed[kind].has(name)).length,
+    );
+    if (rejection !== undefined) throw rejection;
+    return names.map((name) => this.#add(session, kind, name, sinceRevision));
+  }
+
   /** Throws if the new patterns among `names` exceed the node's limit, or the user's fair share of it. */
   #checkPatternLimit({ caller }: Subscriber, names: readonly string[]): void {
-    const { pattern: patterns } = this.#subscribers;
+    const { pattern: patterns } = this.#counts;
     const added = names.filter((name) => !patterns.has(name)).length;
     const free = PATTERNS_MAX - patterns.size - added;
     if (free < 0)
       throwRedisError(`ERR a node supports at most ${PATTERNS_MAX} distinct patterns; subscribe to channels instead`);
-    if (added === 0 || caller?.fairShare === undefined || leavesEnoughFree(free, 0, PATTERNS_MAX - free)) return;
-    const isOwn = ([session]: [Subscriber, number]): boolean => session.caller?.name === caller.name;
-    const held = [...patterns].filter(([, subscribers]) => [...subscribers].some(isOwn)).length;
-    if (!leavesEnoughFree(free, /* heldByConnection */ 0, held + added))
+    if (caller?.fairShare === undefined) return;
+    const own = this.#byUser.get(caller.fairShare);
+    const addedBytes = names.reduce((sum, name) => sum + (own?.byName.pattern.has(name) ? 0 : wildcardBytes(name)), 0);
+    if ((own?.wildcardBytes ?? 0) + addedBytes > WILDCARD_BYTES_MAX)
+      throwRedisError(
+        `ERR the patterns of ${caller.name} may have ${WILDCARD_BYTES_MAX} bytes in total from their first wildcards on; subscribe to channels instead`,
+      );
+    const held = own?.byName.pattern.size ?? 0;
+    if (added > 0 && !leavesEnoughFree(free, /* heldByConnection */ 0, held + added))
       throwRedisError(
         `ERR ${caller.name} has its share of the ${PATTERNS_MAX} distinct patterns of this node; subscribe to channels instead`,
       );
@@ -157,8 +159,11 @@ export class Broker {
 
   #add(session: Subscriber, kind: SubscriptionKind, name: string, sinceRevision: number): number {
     if (!session.subscribed[kind].has(name) && !session.connection.isClosed) {
-      const byName = this.#subscribers[kind];
-      byName.set(name, (byName.get(name) ?? new Map()).set(session, sinceRevision));
+      const user = session.caller?.fairShare;
+      const subscriptions = this.#byUser.get(user) ?? new UserSubscriptions(user, this.#context.timeSlicer);
+      this.#byUser.set(user, subscriptions);
+      subscriptions.add(session, kind, name, sinceRevision);
+      this.#counts[kind].set(name, (this.#counts[kind].get(name) ?? 0) + 1);
       session.subscribed[kind].set(name, true);
       for (const feed of this.#feedsFor(kind, name)) feed.retain();
       this.#context.stats.subscriptions++;
@@ -170,9 +175,13 @@ export class Broker {
 
   unsubscribe(session: Subscriber, kind: SubscriptionKind, name: string): void {
     if (!session.subscribed[kind].delete(name)) return;
-    const subscribers = this.#subscribers[kind].get(name);
-    subscribers?.delete(session);
-    if (subscribers?.size === 0) this.#subscribers[kind].delete(name);
+    const user = session.caller?.fairShare;
+    const subscriptions = this.#byUser.get(user);
+    subscriptions?.remove(session, kind, name);
+    if (subscriptions?.isEmpty) this.#byUser.delete(user);
+    const count = (this.#counts[kind].get(name) ?? 0) - 1;
+    if (count > 0) this.#counts[kind].set(name, count);
+    else this.#counts[kind].delete(name);
     for (const feed of this.#feedsFor(kind, name)) feed.release();
     this.#context.stats.subscriptions--;
     session.caller?.setWatchCount(session.subscriptions);
@@ -185,32 +194,30 @@ export class Broker {
   }
 
   /**
-   * Sends a message to this node's subscribers of `channel`, and of the matching patterns that `includePattern`
+   * Queues a message for this node's subscribers of `channel`, and of the matching patterns that `includePattern`
    * accepts.
    *
    * @param revision - Sessions that subscribed at or after this revision are skipped. By default, none is.
    */
   async deliver(
     channel: string,
-    message: string,
+    text: string,
     includePattern: (pattern: string) => boolean,
     revision = Number.POSITIVE_INFINITY,
   ): Promise<void> {
-    const send = (subscribers: Subscribers | undefined, ...prefix: string[]): void => {
-      if (subscribers === undefined) return;
-      const items = [...prefix, channel, message].map(bulk);
-      // Encode the push message once for each protocol version.
-      const [resp2, resp3] = [push(/* resp3 */ false, items), push(/* resp3 */ true, items)];
-      for (const [session, sinceRevision] of subscribers)
-        if (revision > sinceRevision) session.connection.push(session.resp3 ? resp3 : resp2);
-    };
     await this.#context.timeSlicer.waitForTime();
-    send(this.#subscribers.channel.get(channel), 'message');
-    await this.#context.timeSlicer.forEach(this.names('pattern').values(), (pattern) => {
-      const subscribers = this.#subscribers.pattern.get(pattern);
-      if (subscribers && includePattern(pattern) && matchesGlob(pattern, channel))
-        send(subscribers, 'pmessage', pattern);
-    });
+    const message = { channel, text, includePattern, revision };
+    for (const [user, subscriptions] of this.#byUser) {
+      subscriptions.offer(message);
+      if (user === undefined || !subscriptions.isQueueFull) continue;
+      this.#context.logger.warn(
+        'the Redis subscribers of a user cannot keep up with their messages; closing their connections',
+      );
+      this.#disconnect(subscriptions, () => true);
+    }
+    // Only administrators may make the feed wait, because all users share it.
+    const unrestricted = this.#byUser.get(undefined);
+    if (unrestricted?.isQueueFull) await unrestricted.drained;
   }
 
   #feedsFor(kind: SubscriptionKind, name: string): RedisChangeFeed[] {
@@ -249,10 +256,16 @@ export class Broker {
   /** Disconnects the feed's subscribers, which is how Redis clients learn that they may have missed messages. */
   #onFeedGap(feed: RedisChangeFeed, error: unknown): void {
     this.#context.logger.warn('Redis subscribers may have missed messages; closing their connections', { error });
-    for (const kind of ['channel', 'pattern'] as const) {
-      for (const [name, subscribers] of this.#subscribers[kind])
-        if (this.#feedsFor(kind, name).includes(feed))
-          for (const { connection } of subscribers.keys()) connection.end();
-    }
+    for (const subscriptions of this.#byUser.values())
+      this.#disconnect(subscriptions, (kind, name) => this.#feedsFor(kind, name).includes(feed));
+  }
+
+  #disconnect({ byName }: UserSubscriptions, isAffected: (kind: SubscriptionKind, name: string) => boolean): void {
+    for (const kind of ['channel', 'pattern'] as const)
+      for (const [name, subscribers] of byName[kind])
+        for (const session of isAffected(kind, name) ? subscribers.keys() : []) {
+          session.connection.end();
+          this.unsubscribeAll(session);
+        }
   }
 }

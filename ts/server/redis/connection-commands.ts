@@ -38,6 +38,11 @@ const SETTINGS = {
   maxmemory: '0',
   'maxmemory-policy': 'noeviction',
 };
+const CONFIG_PATTERNS_MAX = 128;
+/** `HELLO version AUTH user token SETNAME name` */
+const HELLO_WORDS_MAX = 7;
+/** The work of visiting one connection. */
+const CONNECTION_WORK = 1_024;
 
 export const NO_AUTH = 'NOAUTH Authentication required.';
 
@@ -73,6 +78,7 @@ function setClientInfo({ clientInfo }: Session, field: keyof Session['clientInfo
 function hello(session: Session, args: Args): Reply {
   const version = args.length > 1 ? parseInteger(args[1]) : session.resp3 ? 3 : 2;
   if (version !== 2 && version !== 3) throwRedisError('NOPROTO unsupported protocol version');
+  if (args.length > HELLO_WORDS_MAX) throwRedisError(SYNTAX_ERROR);
   for (let index = 2; index < args.length; ) {
     const option = lowerCaseArg(args[index]);
     // The options are `AUTH user token` and `SETNAME name`.
@@ -235,6 +241,8 @@ function clientUnblock(sessions: readonly Session[], { caller }: Session, args: 
 }
 
 function configGet(events: KeyspaceEvents, { resp3 }: Session, args: Args): Reply {
+  if (args.length - 2 > CONFIG_PATTERNS_MAX)
+    throwRedisError(`ERR CONFIG GET accepts at most ${CONFIG_PATTERNS_MAX} patterns; send several commands`);
   const patterns = args.slice(2).map(lowerCaseArg).map(validatePattern);
   const all = Object.entries({ ...SETTINGS, [KEYSPACE_EVENTS_SETTING]: events.setting });
   const requested = all.filter(([name]) => patterns.some((pattern) => matchesGlob(pattern, name)));
@@ -305,13 +313,23 @@ export function serverCommands(
   sessions: () => Session[],
 ) {
   const keyCounter = new KeyCounter(context);
+  // Other users decide how many connections there are, so the quota is not charged.
+  const sessionsFor = ({ caller }: Session): Session[] => {
+    caller?.fairShare?.chargeWork(CONNECTION_WORK * context.stats.connections);
+    return sessions();
+  };
   return {
     time: { run: () => time(context.store.arrivalClock.read(unixMs())) },
-    info: { ordering: 'exclusive', run: (session, args) => info(session, args, context, sessions(), keyCounter) },
-    'client|list': {
-      run: (session, args) => verbatimText(session, listedClients(sessions(), args).map(clientInfoLine).join('')),
+    info: {
+      ordering: 'exclusive',
+      run: (session, args) =>
+        info(session, args, context, session.caller?.isPermitted(OBSERVE) ? sessionsFor(session) : [], keyCounter),
     },
-    'client|unblock': { run: (session, args) => clientUnblock(sessions(), session, args) },
+    'client|list': {
+      run: (session, args) =>
+        verbatimText(session, listedClients(sessionsFor(session), args).map(clientInfoLine).join('')),
+    },
+    'client|unblock': { run: (session, args) => clientUnblock(sessionsFor(session), session, args) },
     'client|kill': { run: (session, args) => clientKill(sessions(), session, args) },
     'config|get': { run: (session, args) => configGet(events, session, args) },
     'config|set': okCommand((_, args) => configSet(events, args)),

@@ -66,6 +66,8 @@ export class RedisConnection implements SessionConnection {
   readonly address: string;
   /** The common name of the client's verified TLS certificate, if any. */
   readonly certificateName: string | undefined;
+  /** True once the client has sent a blocking command, as the workers of a job queue do. */
+  isConsumer = false;
   readonly #socket: Socket;
   readonly #deps: RedisConnectionDeps;
   /** The memory that this connection's requests, replies and subscriptions use. */
@@ -175,6 +177,7 @@ export class RedisConnection implements SessionConnection {
   }
 
   beginBlocking(onHangUp: () => void): () => void {
+    this.isConsumer = true;
     this.#onHangUp = onHangUp;
     return () => {
       this.#onHangUp = undefined;

@@ -1,5 +1,6 @@
 // Looks up the command of a request, checks that the client may run it, and executes it.
 import { EraftError } from '../../base/errors.js';
+import { KEY_WORK } from '../../kv/auth/quota.js';
 import { acceptsWordCount } from '../../proto/redis-commands.js';
 import { argAt, type OrderingClass, type RedisCommand } from './command.js';
 import { NO_AUTH } from './connection-commands.js';
@@ -189,6 +190,8 @@ function validateCommand(session: Session, command: RedisCommand, args: Args): v
   const bytes = args.reduce((sum, arg) => sum + arg.length, 0);
   const permissions = () => command.permissions(args, session.databaseOfNextCommand);
   const rejection = command.isExemptFromQuotas ? undefined : session.caller?.authorize(permissions, args, bytes);
+  // Most commands loop over their arguments, and so does the check of their permissions.
+  session.caller?.fairShare?.chargeWork(KEY_WORK * args.length);
   if (rejection !== undefined) throw rejection;
   if (session.isInSubscriberMode && !command.isAllowedWhileSubscribed)
     throwRedisError(

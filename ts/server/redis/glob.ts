@@ -24,6 +24,14 @@ export function literalPrefix(pattern: string): string {
   return pattern.slice(0, pattern.search(/[*?[\\]|$/));
 }
 
+export const wildcardBytes = (pattern: string): number => pattern.length - literalPrefix(pattern).length;
+
+/** Returns an upper bound of the steps that `matchesGlob` takes, each of which counts as one unit of a user's work. */
+export function matchWork(pattern: string, textBytes: number): number {
+  const star = pattern.indexOf('*');
+  return pattern.length + (star < 0 ? 0 : (pattern.length - star - 1) * textBytes);
+}
+
 /**
  * Returns whether `pattern` matches all of `text`. Backtracks only to the most recent star, so the time is at most
  * proportional to the product of their lengths.

@@ -7,12 +7,12 @@ import { EMPTY_RANGE } from '../../base/key-range.js';
 import { KiB, LIMITS, MiB } from '../../base/limits.js';
 import type { RangeOptions } from '../../client/key-value.js';
 import { resolveRange } from '../../client/range.js';
-import { KEY_WORK } from '../../kv/auth/quota.js';
+import { KEY_WORK, WORK_PER_REQUEST } from '../../kv/auth/quota.js';
 import { flushEvent } from '../../kv/events/event.js';
 import type { Handler, Handlers } from './command.js';
 import type { RedisContext } from './context.js';
 import { databasePrefix, databaseRanges, storedKey } from './databases.js';
-import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
+import { literalPrefix, matchesGlob, matchWork, validatePattern } from './glob.js';
 import { LruCache } from './lru-cache.js';
 import {
   array,
@@ -29,7 +29,6 @@ import {
 import { withReplyAccounting } from './reply-accounting.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
-import type { RedisStore } from './store.js';
 import type { TimeSlicer } from './time-slicer.js';
 
 const PAGE_BYTES = 32 * KiB;
@@ -43,43 +42,54 @@ const storedPrefix = (database: number, pattern: string): Buffer =>
 
 /** Yields, in key order, pages of the selected database's keys that start with the pattern's literal prefix. */
 async function* scanKeyPages(
-  store: RedisStore,
-  { connection, caller, database }: Session,
+  session: Session,
   pattern: string,
   { gt, limit = Number.MAX_SAFE_INTEGER }: { gt?: Buffer; limit?: number } = {},
 ) {
+  const { store, connection, caller, database } = session;
   const prefix = storedPrefix(database, validatePattern(pattern));
   const options = { prefix, keysOnly: true, pageBytes: PAGE_BYTES, ...(gt && { gt: storedKey(database, gt) }) };
   const keyStart = databasePrefix(database).length;
   let remaining = limit;
+  // `chargeWork` ignores small amounts, so those of several pages are added up.
+  let work = 0;
   for (const range of databaseRanges(database)) {
     if (remaining === 0 || resolveRange({ ...options, ...range }) === EMPTY_RANGE) continue;
     for await (const page of store.scan({ ...options, ...range, limit: remaining }).pages()) {
       if (connection.isClosed) return;
-      caller?.chargeWork(KEY_WORK * page.length);
+      for (const { key } of page) work += KEY_WORK + key.length + matchWork(pattern, key.length);
+      caller?.chargeWork(work);
+      if (work >= WORK_PER_REQUEST) work = 0;
       remaining -= page.length;
-      yield page.map(({ key, collection }) => ({ key: key.subarray(keyStart), type: collection ?? 'string' }));
+      yield await session.paced(async () =>
+        page.map(({ key, collection }) => ({ key: key.subarray(keyStart), type: collection ?? 'string' })),
+      );
     }
   }
 }
 
 async function filterMatches(
   timeSlicer: TimeSlicer,
+  { caller }: Session,
   page: { key: Uint8Array }[],
   pattern: string,
 ): Promise<Uint8Array[]> {
   const found: Uint8Array[] = [];
   // Matching can be slow, so the loop periodically yields to the event loop.
-  await timeSlicer.forEach(page.values(), ({ key }) => matchesGlob(pattern, toByteString(key)) && found.push(key));
+  await timeSlicer.forEach(
+    page.values(),
+    ({ key }) => matchesGlob(pattern, toByteString(key)) && found.push(key),
+    caller?.fairShare,
+  );
   return found;
 }
 
 /** Implements KEYS. */
-function keys({ store, timeSlicer }: RedisContext, session: Session, args: Args): Promise<Reply> {
+function keys({ timeSlicer }: RedisContext, session: Session, args: Args): Promise<Reply> {
   return withReplyAccounting(session, async (encodeValue) => {
     const [pattern, found] = [toByteString(args[1]), [] as Reply[]];
-    for await (const page of scanKeyPages(store, session, pattern))
-      found.push(...(await filterMatches(timeSlicer, page, pattern)).map(encodeValue));
+    for await (const page of scanKeyPages(session, pattern))
+      found.push(...(await filterMatches(timeSlicer, session, page, pattern)).map(encodeValue));
     return array(found);
   });
 }
@@ -113,16 +123,16 @@ function lastKeyOfCursor(cursors: LruCache, cursor: string): Buffer | undefined 
  * the last key. An unknown cursor is an error. Restarting the scan instead would never end if a load balancer sends the
  * calls to different nodes.
  */
-function scan({ store, timeSlicer }: RedisContext, session: Session, args: Args, cursors: LruCache): Promise<Reply> {
+function scan({ timeSlicer }: RedisContext, session: Session, args: Args, cursors: LruCache): Promise<Reply> {
   return withReplyAccounting(session, async (encodeValue) => {
     const { pattern, limit, type } = parseScanOptions(args);
     const gt = lastKeyOfCursor(cursors, toByteString(args[1]));
     const found: Reply[] = [];
     // The cursor stays '0' ("scan complete") unless the limit is reached.
     let [remaining, cursor] = [limit, '0'];
-    for await (const page of scanKeyPages(store, session, pattern, { limit: remaining, ...(gt && { gt }) })) {
+    for await (const page of scanKeyPages(session, pattern, { limit: remaining, ...(gt && { gt }) })) {
       const ofType = page.filter((each) => type === undefined || each.type === type);
-      found.push(...(await filterMatches(timeSlicer, ofType, pattern)).map(encodeValue));
+      found.push(...(await filterMatches(timeSlicer, session, ofType, pattern)).map(encodeValue));
       for (const { key } of page) {
         if (--remaining > 0) continue;
         cursor = String(randomInt(1, 2 ** 48));
@@ -133,18 +143,20 @@ function scan({ store, timeSlicer }: RedisContext, session: Session, args: Args,
   });
 }
 
-async function dbSize(store: RedisStore, session: Session): Promise<Reply> {
+async function dbSize(session: Session): Promise<Reply> {
   let count = 0;
-  for await (const page of scanKeyPages(store, session, '*')) count += page.length;
+  for await (const page of scanKeyPages(session, '*')) count += page.length;
   return integer(count);
 }
 
-async function flush(store: RedisStore, args: Args, ranges: RangeOptions<string>[]): Promise<Reply> {
+async function flush(session: Session, args: Args, ranges: RangeOptions<string>[]): Promise<Reply> {
   if (args.length > 2 || !['', 'sync', 'async'].includes(lowerCaseArg(args[1]))) throwRedisError(SYNTAX_ERROR);
-  // All connections share one client, whose later writes wait for a deleteRange. The limit lets them run between calls.
+  // The later writes of the user's other connections wait for a deleteRange. The limit lets them run between calls.
   const limit = LIMITS.deleteRangeKeysMax;
   const deleteBatch = async (): Promise<boolean> => {
-    if ((await store.deleteRange({ ...ranges[0], limit })).count < limit) ranges.shift();
+    const { count } = await session.paced(() => session.store.deleteRange({ ...ranges[0], limit }));
+    session.caller?.chargeWork(WORK_PER_REQUEST + KEY_WORK * count);
+    if (count < limit) ranges.shift();
     return ranges.length > 0;
   };
   const throwPartialFailure = (cause: Error): never => {
@@ -173,14 +185,15 @@ function patternCommand(patternOf: (args: Args) => string): Handler {
 
 const ALL_KEYS_COMMAND = patternCommand(() => '*');
 
-function flushCommand(store: RedisStore, scope: 'database' | 'all'): Handler {
+function flushCommand(scope: 'database' | 'all'): Handler {
   const prefix = (database: number): Buffer => storedPrefix(scope === 'all' ? 0 : database, '*');
   return {
     ...ALL_KEYS_COMMAND,
     permissions: (_, database) => [{ right: 'write', keys: resolveRange({ prefix: prefix(database) }) }],
-    async run({ caller, database }, args) {
+    async run(session, args) {
+      const { caller, database } = session;
       const ranges = scope === 'all' ? [{ gte: '' }] : databaseRanges(database);
-      const reply = await flush(store, args, ranges).catch((error: unknown) => {
+      const reply = await flush(session, args, ranges).catch((error: unknown) => {
         if (EraftError.is(error) && error.outcome === 'unknown')
           caller?.recordEvent(flushEvent(/* isConfirmed */ false));
         throw error;
@@ -192,7 +205,6 @@ function flushCommand(store: RedisStore, scope: 'database' | 'all'): Handler {
 }
 
 export function keyspaceCommands(context: RedisContext) {
-  const { store } = context;
   // Maps SCAN cursors to the last key that was returned.
   const cursors = new LruCache(CURSOR_CACHE_BYTES_MAX);
   return {
@@ -204,8 +216,8 @@ export function keyspaceCommands(context: RedisContext) {
       ...patternCommand((args) => parseScanOptions(args).pattern),
       run: (session, args) => scan(context, session, args, cursors),
     },
-    dbsize: { ...ALL_KEYS_COMMAND, run: (session) => dbSize(store, session) },
-    flushdb: flushCommand(store, 'database'),
-    flushall: flushCommand(store, 'all'),
+    dbsize: { ...ALL_KEYS_COMMAND, run: (session) => dbSize(session) },
+    flushdb: flushCommand('database'),
+    flushall: flushCommand('all'),
   } satisfies Handlers;
 }

@@ -3,11 +3,15 @@
 // pub/sub messages.
 
 import { fromLatin1 } from '../../base/bytes.js';
+import { KiB, LIMITS } from '../../base/limits.js';
 import { secretBytes } from '../../base/token.js';
+import { WORK_PER_REQUEST } from '../../kv/auth/quota.js';
 import type { RedisChangeFeed } from './change-feed.js';
 import type { RedisContext } from './context.js';
 import { discoverRedisNodes } from './listeners.js';
 import { throwRedisError } from './replies.js';
+import type { RedisStore } from './store.js';
+import type { Subscriber } from './user-subscriptions.js';
 
 /**
  * The internal channel. A query is `query <query id> <channel in hex>…`. A response is `response <query id> <node id>
@@ -17,6 +21,8 @@ export const NUMSUB_CHANNEL = '\0eraft:numsub';
 /** A node that does not respond within this time is left out of the count. */
 const RESPONSE_TIMEOUT_MS = 2_000;
 const CHANNELS_MAX = 10_000;
+/** The work of a query. Every node handles it in the feed that all users share, and responds through the log. */
+const WORK = { perQuery: 4 * WORK_PER_REQUEST, perChannel: 4 * KiB, perByte: 16 };
 const TOO_MANY_CHANNELS = 'ERR too many channels; request fewer';
 
 export class ClusterNumsub {
@@ -35,8 +41,10 @@ export class ClusterNumsub {
     this.#countLocal = countLocal;
   }
 
-  async count(channels: readonly string[]): Promise<number[]> {
-    if (channels.length > CHANNELS_MAX) throwRedisError(TOO_MANY_CHANNELS);
+  async count(channels: readonly string[], { caller, store }: Subscriber): Promise<number[]> {
+    const hexBytes = channels.reduce((sum, { length }) => sum + 2 * length, 0);
+    if (channels.length > CHANNELS_MAX || hexBytes > LIMITS.valueBytesMax) throwRedisError(TOO_MANY_CHANNELS);
+    caller?.chargeWork(WORK.perQuery + WORK.perChannel * channels.length + WORK.perByte * hexBytes);
     const others = (await discoverRedisNodes(this.#context.service)).filter(
       (redisNode) => !redisNode.isSelf && redisNode.hasSubscribers,
     );
@@ -56,7 +64,7 @@ export class ClusterNumsub {
     this.#feed.retain();
     try {
       await this.#feed.whenStarted();
-      await this.#publish(['query', id, ...channels.map((channel) => fromLatin1(channel).toString('hex'))]);
+      await this.#publish(store, ['query', id, ...channels.map((channel) => fromLatin1(channel).toString('hex'))]);
       const timer = this.#context.clock.after(RESPONSE_TIMEOUT_MS, finish);
       await finished;
       timer.cancel();
@@ -76,12 +84,14 @@ export class ClusterNumsub {
     if (kind !== 'query' || this.#pendingQueries.has(id)) return;
     const counts = fields.map((channel) => this.#countLocal(Buffer.from(channel, 'hex').toString('latin1')));
     // if this fails, the querying node times out
-    this.#publish(['response', id, this.#context.service.nodeId, ...counts]).catch(() => undefined);
+    this.#publish(this.#context.store, ['response', id, this.#context.service.nodeId, ...counts]).catch(
+      () => undefined,
+    );
   }
 
-  async #publish(fields: readonly (string | number)[]): Promise<void> {
+  async #publish(store: RedisStore, fields: readonly (string | number)[]): Promise<void> {
     const commands = [['publish', NUMSUB_CHANNEL, fields.join(' ')].map(fromLatin1)];
-    const result = await this.#context.store.run({ commands, keys: [], resp3: false });
+    const result = await store.run({ commands, keys: [], resp3: false });
     // A RESP error reply starts with `-`. Here it means that the message is too large.
     if (result.replies()[0]?.startsWith('-')) throwRedisError(TOO_MANY_CHANNELS);
   }

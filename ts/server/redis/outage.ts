@@ -15,7 +15,7 @@ import { QuotaError } from '../../kv/auth/quota.js';
 
 /** How long a command waits for its shard. A node that reaches no quorum at all closes its connections sooner. */
 export const COMMAND_TIMEOUT_MS = 20_000;
-/** Raft needs about another second to notice that the quorum is gone. */
+/** The node needs about another second to notice that the quorum is gone. */
 const ISOLATED_AFTER_MS = 11_000;
 const CHECK_INTERVAL_MS = 500;
 

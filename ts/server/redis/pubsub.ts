@@ -3,18 +3,28 @@ import { fromLatin1 } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
 import { resolveRange } from '../../client/range.js';
 import { keyPermission, type Permission } from '../../kv/auth/access-control.js';
-import { type Broker, mayMatchKeyspaceEvents, SENTINEL_CHANNELS, type SubscriptionKind } from './broker.js';
+import { KEY_WORK } from '../../kv/auth/quota.js';
+import { type Broker, mayMatchKeyspaceEvents, SENTINEL_CHANNELS } from './broker.js';
 import { argAt, type Handler, type Handlers } from './command.js';
 import { READ_ALL } from './command-table.js';
 import { databasePrefix } from './databases.js';
-import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
+import { literalPrefix, matchesGlob, matchWork, validatePattern } from './glob.js';
 import { array, bulk, integer, nil, push, type Reply, throwRedisError, toByteString } from './replies.js';
 import type { TimeSlicer } from './time-slicer.js';
+import type { SubscriptionKind } from './user-subscriptions.js';
 
 /** Captures the database and the key. */
 const KEYSPACE_CHANNEL = /^__keyspace@(\d|1[0-5])__:(.*)$/s;
 /** The longest channel that can receive a message: the keyspace channel of a key of maximum size. */
 const CHANNEL_BYTES_MAX = '__keyspace@0__:'.length + LIMITS.keyBytesMax;
+/** The names of one command are added or removed in one step. */
+const NAMES_MAX = 32_768;
+
+function namesOf(args: readonly Buffer[]): string[] {
+  if (args.length - 1 > NAMES_MAX)
+    throwRedisError(`ERR a command can name at most ${NAMES_MAX} channels or patterns; send several`);
+  return args.slice(1).map(toByteString);
+}
 
 /**
  * Returns the permissions that a subscription requires. The channels on which Redis Sentinel announces failovers
@@ -36,7 +46,7 @@ function subscribeCommand(broker: Broker, commandName: string, kind: Subscriptio
     ordering: 'subscribe',
     permissions: (args) => args.slice(1).flatMap((name) => subscriptionPermissions(kind, toByteString(name))),
     async run(session, args) {
-      const names = args.slice(1).map(toByteString);
+      const names = namesOf(args);
       if (kind === 'pattern') names.forEach(validatePattern);
       if (names.some(({ length }) => length > CHANNEL_BYTES_MAX))
         throwRedisError('ERR channel exceeds maximum allowed size');
@@ -55,7 +65,7 @@ function subscribeCommand(broker: Broker, commandName: string, kind: Subscriptio
 function unsubscribeCommand(broker: Broker, commandName: string, kind: SubscriptionKind): Handler {
   return {
     run(session, args) {
-      const names = args.length > 1 ? args.slice(1).map(toByteString) : session.subscribed[kind].keys();
+      const names = args.length > 1 ? namesOf(args) : session.subscribed[kind].keys();
       const confirm = (encodedName: string): string =>
         push(session.resp3, [bulk(commandName), encodedName, integer(session.subscriptions)]);
       const replies = names.map((name) => {
@@ -79,30 +89,36 @@ export function pubsubCommands(broker: Broker, timeSlicer: TimeSlicer) {
       permissions: (args) => [keyPermission('write', argAt(args, 1))],
       // The message goes through the Raft log. `postProcess` then replaces the reply with the number of receivers on
       // this node.
-      replicated: (_, args) => ({
+      replicated: ({ caller }, args) => ({
         args,
         keys: [],
-        postProcess: () => broker.countReceivers(toByteString(args[1])).then(integer),
+        postProcess: () => broker.countReceivers(toByteString(args[1]), caller).then(integer),
       }),
     },
     'pubsub|numsub': {
-      ordering: 'read',
+      ordering: 'exclusive',
       permissions: (args) => args.slice(2).map((channel) => keyPermission('read', channel)),
-      async run(_, args) {
+      async run(session, args) {
         const channels = args.slice(2).map(toByteString);
-        const counts = await broker.numsub.count(channels);
+        const counts = await broker.numsub.count(channels, session);
         return array(channels.flatMap((channel, i) => [bulk(channel), integer(counts[i] ?? 0)]));
       },
     },
     'pubsub|numpat': { run: () => integer(broker.names('pattern').length) },
     'pubsub|channels': {
       ordering: 'exclusive',
-      async run(_, args) {
+      async run({ caller }, args) {
         const pattern = args.length > 2 ? validatePattern(toByteString(args[2])) : '*';
         const found: Reply[] = [];
+        const names = broker.names('channel');
+        // Other users decide how many channels there are, so the quota is not charged.
+        caller?.fairShare?.chargeWork(
+          names.reduce((sum, { length }) => sum + KEY_WORK + matchWork(pattern, length), 0),
+        );
         await timeSlicer.forEach(
-          broker.names('channel').values(),
+          names.values(),
           (name) => matchesGlob(pattern, name) && found.push(bulk(name)),
+          caller?.fairShare,
         );
         return array(found);
       },

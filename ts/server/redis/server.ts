@@ -6,7 +6,7 @@
 // dispatch.ts (checks and execution). docs/how-to/develop/redis-clients.md is the user documentation.
 import { once } from 'node:events';
 import type { AddressInfo, Server, ServerOpts, Socket } from 'node:net';
-import type { Clock } from '../../base/clock.js';
+import { type Clock, sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { Pool } from '../../base/pool.js';
 import type { KeyValueClientOptions } from '../../client/key-value-client.js';
@@ -16,6 +16,7 @@ import type { TlsAcceptor } from '../../tls/acceptor.js';
 import { limitTlsRecords } from '../../tls/record-limits.js';
 import type { TlsContext } from '../../tls/tls.js';
 import { formatHostPort, type HostPort, isWildcard, tryParseHostPort } from '../../transport/address.js';
+import { ArrivalClock } from './arrival-clock.js';
 import { Authenticator } from './authenticator.js';
 import { blockingCommands } from './blocking-commands.js';
 import { Broker } from './broker.js';
@@ -40,6 +41,8 @@ import { RedisStore } from './store.js';
 import { TimeSlicer } from './time-slicer.js';
 import { UserStores } from './user-stores.js';
 
+/** At shutdown, the connections of consumers close this much earlier than the others. */
+const CONSUMER_GRACE_MS = 250;
 const TCP_KEEP_ALIVE_MS = 60_000;
 /**
  * This many connections beyond `redisConnectionsMax` are accepted, so that they can be told that the limit is reached.
@@ -150,9 +153,12 @@ export class RedisServer {
     const { listen, advertise, masterName = 'mymaster' } = this.#addresses;
     const { limits, logger, clock, keepAliveClock, random, unixMs } = this.#options;
     const { stats, memory } = this;
+    const arrivalClock = new ArrivalClock();
     const openStore = (options?: Partial<KeyValueClientOptions>): RedisStore =>
-      new RedisStore({ ...options, transport: LocalTransport.shared(service), clock, keepAliveClock, random }, () =>
-        service.unixMs(),
+      new RedisStore(
+        { ...options, transport: LocalTransport.shared(service), clock, keepAliveClock, random },
+        () => service.unixMs(),
+        arrivalClock,
       );
     const store = openStore();
     const stores = new UserStores(openStore, memory.capacity, () => sessions().map((session) => session.store));
@@ -168,7 +174,14 @@ export class RedisServer {
     const slots = new Pool(limits.redisConnectionsMax);
     const authenticator = new Authenticator(service.access, slots, clock, limits.handshakeMs);
     const openSession = (connection: SessionConnection): Session =>
-      new Session(++stats.opened, connection, { stores, broker, scriptQueues, authenticator });
+      new Session(++stats.opened, connection, {
+        clock,
+        timeSlicer: context.timeSlicer,
+        stores,
+        broker,
+        scriptQueues,
+        authenticator,
+      });
     const connectionDeps = { ...context, dispatcher, openSession, memory };
     const isolation = new IsolationMonitor(
       clock,
@@ -211,7 +224,10 @@ export class RedisServer {
     this.#attached?.service.setExtraStatusFields('redis', () => ({}));
     const closed = once(this.#server.close(), 'close');
     const drainTimer = this.#options.clock.after(this.#options.limits.drainMs, () => {
-      for (const connection of this.#connections.keys()) if (!connection.hasCommandsInFlight) connection.destroy();
+      for (const connection of this.#connections.keys()) {
+        if (connection.hasCommandsInFlight) connection.end();
+        else connection.destroy();
+      }
     });
     await this.#endConnections();
     await closed;
@@ -221,11 +237,17 @@ export class RedisServer {
     await this.#attached?.store.close({ timeoutMs: 1 });
   }
 
-  /** Subscribers come last, because a client that loses its Sentinel subscription may abandon its commands in flight. */
+  /**
+   * Consumers come first, because one may record its last job over another connection, as Celery does. Subscribers come
+   * last, because a client that loses its Sentinel subscription may abandon its commands in flight.
+   */
   async #endConnections(): Promise<void> {
-    const first = [...this.#connections].filter(([{ session }]) => session.subscriptions === 0);
-    for (const [connection] of first) connection.end();
-    await Promise.all(first.map(([, closed]) => closed));
+    const consumers = [...this.#connections.keys()].filter(({ isConsumer }) => isConsumer);
+    for (const connection of consumers) connection.end();
+    if (consumers.length > 0) await sleep(this.#options.keepAliveClock, CONSUMER_GRACE_MS);
+    const others = [...this.#connections].filter(([{ session }]) => session.subscriptions === 0);
+    for (const [connection] of others) connection.end();
+    await Promise.all(others.map(([, closed]) => closed));
     for (const connection of this.#connections.keys()) connection.end();
   }
 

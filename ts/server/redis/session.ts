@@ -1,5 +1,6 @@
 // The state that Redis commands keep for one connection: its user, protocol version, transaction and subscriptions.
 
+import { type Clock, sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import type { RequestSequence } from '../../client/redis/sequence.js';
@@ -7,15 +8,17 @@ import type { Withdrawal } from '../../client/redis/withdrawal.js';
 import type { Caller, Credentials } from '../../kv/auth/access-control.js';
 import { flushEvent } from '../../kv/events/event.js';
 import type { Authenticator } from './authenticator.js';
-import type { Broker, Subscriber, SubscriberConnection } from './broker.js';
+import type { Broker } from './broker.js';
 import { selectCommand } from './databases.js';
 import { PipelinedReads } from './pipelined-reads.js';
 import { postProcessReply, type ReplicatedCommand } from './replicated-command.js';
 import type { Reply } from './replies.js';
 import type { PausableConnection, ScriptQueues } from './script-queue.js';
 import { encodedBytes, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
+import type { TimeSlicer } from './time-slicer.js';
 import { RedisTransaction } from './transaction.js';
 import type { UserStores } from './user-stores.js';
+import type { Subscriber, SubscriberConnection } from './user-subscriptions.js';
 import { WriteCombiner } from './write-combiner.js';
 
 /** The operations on a connection that commands may use. */
@@ -32,7 +35,12 @@ export interface SessionConnection extends PausableConnection, SubscriberConnect
   beginBlocking(onHangUp: () => void): () => void;
 }
 
+/** A command that waits for its user's fair share notices within this time that its connection has closed. */
+const PACING_MS_MAX = 1_000;
+
 interface SessionDeps {
+  readonly clock: Clock;
+  readonly timeSlicer: TimeSlicer;
   readonly stores: UserStores;
   readonly broker: Broker;
   readonly scriptQueues: ScriptQueues;
@@ -147,7 +155,7 @@ export class Session implements Subscriber {
     const previous = this.caller;
     const caller = this.#deps.authenticator.authenticate(this.connection, credentials, previous);
     if (EraftError.is(caller)) return caller;
-    if (caller.name !== previous?.name) {
+    if (caller.name !== previous?.name || caller.fairShare !== previous.fairShare) {
       this.#deps.broker.unsubscribeAll(this);
       if (this.transaction.isWatching) this.transaction.invalidateWatch();
     }
@@ -156,6 +164,17 @@ export class Session implements Subscriber {
     // Subscriptions count against the user's quota of watches. Those are unrelated to the Redis WATCH command.
     caller.setWatchCount(this.subscriptions);
     return undefined;
+  }
+
+  /** Runs one step of a long command, once the user's fair share and the time slice allow it. */
+  async paced<T>(step: () => Promise<T>): Promise<T> {
+    const fairShare = this.caller?.fairShare;
+    while (fairShare?.workDelayMs) {
+      if (this.connection.isClosed)
+        throw new EraftError('ERAFT_CLOSED', 'the connection has closed', { outcome: 'unknown' });
+      await sleep(this.#deps.clock, Math.min(Math.ceil(fairShare.workDelayMs), PACING_MS_MAX));
+    }
+    return await this.#deps.timeSlicer.run(step, fairShare);
   }
 
   #useStore(store: RedisStore): void {

@@ -8,7 +8,7 @@ import { EVAL } from '../../client/redis/scripts.js';
 import type { RequestSequence } from '../../client/redis/sequence.js';
 import type { Withdrawal } from '../../client/redis/withdrawal.js';
 import { CHANGE } from '../../proto/change-frames.js';
-import { ArrivalClock } from './arrival-clock.js';
+import type { ArrivalClock } from './arrival-clock.js';
 import { type ChangeFeedConsumer, RedisChangeFeed } from './change-feed.js';
 import { COMMAND_TIMEOUT_MS } from './outage.js';
 import type { WatchKey } from './wait-queues.js';
@@ -17,13 +17,15 @@ export { encodedBytes, isValidKey } from '../../client/redis/request.js';
 export type { RedisRequest, RedisResult };
 
 export class RedisStore extends KeyValueClient {
-  readonly arrivalClock = new ArrivalClock();
+  /** All clients of a listener share it. */
+  readonly arrivalClock: ArrivalClock;
   readonly #extension = KeyValueClient.extensionOf(this);
   /** Returns the Unix time on which the nodes agree, or undefined if it is not known yet. */
   readonly #clusterUnixMs: () => number | undefined;
 
-  constructor(options: KeyValueClientOptions, clusterUnixMs: () => number | undefined) {
+  constructor(options: KeyValueClientOptions, clusterUnixMs: () => number | undefined, arrivalClock: ArrivalClock) {
     super({ timeoutMs: COMMAND_TIMEOUT_MS, attemptTimeoutMs: CALL_DEFAULTS.timeoutMs, ...options });
+    this.arrivalClock = arrivalClock;
     this.#clusterUnixMs = clusterUnixMs;
   }
 

@@ -11,6 +11,7 @@
 
 import { fromLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
+import { LIMITS } from '../../base/limits.js';
 import type { Caller } from '../../kv/auth/access-control.js';
 import { selectCommand } from './databases.js';
 import { postProcessReply, type ReplicatedCommand } from './replicated-command.js';
@@ -28,6 +29,8 @@ import {
 import { type Args, estimateMemoryBytes, REQUEST_BYTES_MAX } from './request-reader.js';
 import { encodedBytes, isValidKey, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
 
+/** EXEC sends a check for each watched key, in one batch with the transaction itself. */
+const WATCHED_KEYS_MAX = LIMITS.batchCommandsMax - 1;
 const WATCHSTAMP = fromLatin1('watchstamp');
 /** EXEC encodes all commands in one turn of the event loop, so their size alone is not a sufficient limit. */
 const COMMANDS_MAX = 131_072;
@@ -48,6 +51,7 @@ interface QueuedCommand {
 interface Executor {
   readonly resp3: boolean;
   readonly caller: Caller | undefined;
+  paced<T>(step: () => Promise<T>): Promise<T>;
   runInStateMachine(request: RedisRequest): Promise<RedisResult>;
 }
 
@@ -155,6 +159,8 @@ export class RedisTransaction {
     const keys = requestedKeys.filter((key) => isValidKey(key) && !this.#watched.has(toByteString(key)));
     this.#trackMemory(estimateMemoryBytes(keys));
     try {
+      if (this.#watched.size + keys.length > WATCHED_KEYS_MAX)
+        throwRedisError(`ERR a connection can watch at most ${WATCHED_KEYS_MAX} keys; divide the transaction`);
       // The shard that executes a request has at least one of its keys, so each step makes progress.
       for (let remaining: Args = keys; remaining.length > 0; ) remaining = await this.#watchInOneShard(remaining);
     } catch (error) {
@@ -234,7 +240,7 @@ export class RedisTransaction {
       else {
         const reply =
           remainingBytes > 0
-            ? await catchToReply(step)
+            ? await session.paced(() => catchToReply(step))
             : '-ERR not executed: the reply of the transaction is already too large\r\n';
         remainingBytes -= reply.length;
         replies.push(reply);

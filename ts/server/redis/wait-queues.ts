@@ -13,6 +13,7 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import { type Clock, sleep, type Timer } from '../../base/clock.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
+import { type FairShare, WORK_PER_REQUEST } from '../../kv/auth/quota.js';
 import { CHANGE, type RawChange } from '../../proto/change-frames.js';
 import { isSilent } from './keyspace-events.js';
 
@@ -42,6 +43,8 @@ interface AwaitedKey {
   readonly queues: KeyedMap<string, Set<Waiter>>;
   /** Undefined until a waiter has found nothing, so that a command that succeeds at once needs no change log. */
   watch?: AbortController;
+  /** The restricted user whose command started the watch. */
+  user?: FairShare | undefined;
   /** Continues a watch that has paused because there was no waiter. */
   resume?: () => void;
 }
@@ -52,6 +55,7 @@ export class WaitQueues {
   readonly #clock: Clock;
   readonly #keys = new KeyedMap<string, AwaitedKey>();
   readonly #lingering = new Map<AwaitedKey, Timer>();
+  readonly #watchCounts = new WeakMap<FairShare, number>();
 
   constructor(watchKey: WatchKey, clock: Clock) {
     this.#watchKey = watchKey;
@@ -64,8 +68,17 @@ export class WaitQueues {
     awaited.queues.set(waiter.queueName, (awaited.queues.get(waiter.queueName) ?? new Set<Waiter>()).add(waiter));
   }
 
+  /** Returns how many of the running watches `user` would have started, if it also waited for `keys`. */
+  watchCountWith(user: FairShare, keys: readonly string[]): number {
+    return (this.#watchCounts.get(user) ?? 0) + keys.filter((key) => this.#keys.get(key)?.watch === undefined).length;
+  }
+
+  #countWatch({ user }: AwaitedKey, delta: 1 | -1): void {
+    if (user !== undefined) this.#watchCounts.set(user, (this.#watchCounts.get(user) ?? 0) + delta);
+  }
+
   /** Ensures that the key is watched. A waiter calls this once its first attempt has found nothing. */
-  watch(key: string): void {
+  watch(key: string, user?: FairShare): void {
     const awaited = this.#keys.get(key);
     if (awaited === undefined) return;
     this.#lingering.get(awaited)?.cancel();
@@ -73,6 +86,9 @@ export class WaitQueues {
     awaited.resume?.();
     if (awaited.watch !== undefined) return;
     awaited.watch = new AbortController();
+    awaited.user = user;
+    this.#countWatch(awaited, 1);
+    user?.chargeWork(WORK_PER_REQUEST);
     void this.#follow(awaited, awaited.watch.signal);
   }
 
@@ -94,6 +110,7 @@ export class WaitQueues {
     const { key, queues } = awaited;
     this.#lingering.delete(awaited);
     awaited.watch?.abort();
+    this.#countWatch(awaited, -1);
     awaited.resume?.();
     if (queues.size === 0) this.#keys.delete(key);
     else this.#keys.set(key, { key, queues });
@@ -105,7 +122,7 @@ export class WaitQueues {
         await this.#signalChanges(awaited, signal);
       } catch {
         if (signal.aborted) return;
-        // If the shard is unavailable, the waiters' own attempts report that to their clients.
+        // If the shard is unavailable, the waiters' own attempts close their connections.
         signalQueues(awaited);
         await sleep(this.#clock, RESTART_DELAY_MS);
       }

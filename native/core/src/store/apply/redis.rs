@@ -18,6 +18,7 @@ use eraft_redis::{
 };
 use sha2::{Digest, Sha256};
 
+use super::cost::RANGE_SCANS_MAX;
 use super::delete_range::{RangeScanner, ScanMode};
 use super::outcome::{Executed, RedisOutcome, Rejection};
 use super::page_buffer::{PageSlot, SLOT_OVERHEAD_BYTES};
@@ -107,6 +108,9 @@ pub(super) struct RedisExecutor<'b, 'a> {
     /// is executed again, or the group stops applying its log.
     store_error: Option<StoreError>,
     has_flushed: bool,
+    listing_count: usize,
+    /// True if another request has kept this one from listing keys, so that it must be postponed.
+    is_listing_blocked: bool,
     /// The position of the request's first write in the overlay.
     first_write: usize,
 }
@@ -144,6 +148,8 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
             imported_pages: ImportedPages::default(),
             store_error: None,
             has_flushed: false,
+            listing_count: 0,
+            is_listing_blocked: false,
         }
     }
 
@@ -166,6 +172,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
                     .report(&self.imported_pages, self.sub_commands),
             },
             Ok(replies) => replies,
+            Err(_) if self.is_listing_blocked => RedisOutcome::Postponed,
             // A request that was limited by the earlier ones of its record may succeed later.
             Err(_) if self.data.budget.rejection() == Some(Rejection::RetryLater) => {
                 RedisOutcome::Postponed
@@ -419,20 +426,21 @@ impl KeyAccess for RedisExecutor<'_, '_> {
             }
             return Err(CROSS_SHARD_LISTING);
         }
-        // A cross-shard transaction that has locked keys in the range may still create or delete
-        // them.
-        let txn_locks = &self.ownership.txn_locks;
-        if txn_locks.blocks_range(prefix, &end, BlockingLocks::All) {
+        self.charge(0)?;
+        self.listing_count += 1;
+        if self.listing_count > RANGE_SCANS_MAX {
             return Err(RedisError::Abort(
-                "TRYAGAIN another transaction holds some of the keys to be listed; nothing was changed",
+                "ERR a script or transaction can list keys at most 64 times; nothing was changed. Divide the work",
             ));
         }
-        // Abort if the budget rejects the scan: this log entry has done too many scans or too much
-        // work.
-        if self.data.budget.begin_range_scan().is_err() {
-            return Err(RedisError::Abort(
-                "TRYAGAIN keys were listed too often at once; nothing was changed",
-            ));
+        // A cross-shard transaction that has locked keys in the range may still create or delete
+        // them. The earlier requests of this log entry may also have used up its scans.
+        let txn_locks = &self.ownership.txn_locks;
+        if txn_locks.blocks_range(prefix, &end, BlockingLocks::All)
+            || self.data.budget.begin_range_scan().is_err()
+        {
+            self.is_listing_blocked = true;
+            return Err(RedisError::Abort("TRYAGAIN keys cannot be listed now"));
         }
         let ranges = self.ranges;
         let listing = self.with_data(|data| {

@@ -1,0 +1,161 @@
+// Runs a hostile user beside a normal one, for the queues and loops in docs/internals/redis-listener.md.
+import assert from 'node:assert/strict';
+import { mock, test } from 'node:test';
+import type { Redis } from 'ioredis';
+import { MiB } from '../../../ts/base/limits.js';
+import { FairShare } from '../../../ts/kv/auth/quota.js';
+import { TimeSlicer } from '../../../ts/server/redis/time-slicer.js';
+import { type AuthNode, authNodeTest, createUserWithToken, ROOT_TOKEN } from '../../support/access-control.js';
+import { collectMessages, redisTest, sendInlineCommands } from '../../support/redis.js';
+import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+
+const list = <T>(length: number, item: (i: number) => T): T[] => Array.from({ length }, (_, i) => item(i));
+const names = (length: number, prefix = 'eve:'): string[] => list(length, (i) => `${prefix}${i}`);
+const LONG_NAME = 'eve:'.padEnd(4_000, 'a');
+const slowPatterns = (length: number): string[] => names(length, 'eve:*'.padEnd(250, 'a'));
+const inMulti = (eve: Redis, count: number, ...command: string[]) => eve.multi(list(count, () => command)).exec();
+
+interface Attack {
+  /** Runs before the charges are counted. */
+  readonly prepare?: (connect: () => Redis) => Promise<unknown>;
+  readonly run: (eve: Redis, connect: () => Redis) => Promise<unknown>;
+  /** A charged attack costs at least 1 MiB of work. */
+  readonly is: 'charged' | 'refused';
+}
+
+const addLongKeys = (connect: () => Redis) => connect().mset(names(3, LONG_NAME).flatMap((key) => [key, '']));
+const addKeys = (connect: () => Redis) => connect().multi().select(1).mset(names(10_000)).exec();
+const addConnections = (connect: () => Redis) => Promise.all(list(30, () => connect().ping()));
+const [SLOW_PATTERN = ''] = slowPatterns(1);
+
+const ATTACKS: Record<string, Attack> = {
+  'many arguments': { is: 'charged', run: (eve) => eve.script('EXISTS', ...names(5_000)) },
+  'KEYS with a slow pattern': { is: 'charged', prepare: addLongKeys, run: (eve) => eve.keys(SLOW_PATTERN) },
+  'SCAN with a slow pattern': { is: 'charged', prepare: addLongKeys, run: (eve) => eve.scan(0, 'MATCH', SLOW_PATTERN) },
+  DBSIZE: { is: 'charged', prepare: addKeys, run: (eve) => eve.select(1).then(() => eve.dbsize()) },
+  FLUSHDB: { is: 'charged', prepare: addKeys, run: (eve) => eve.select(1).then(() => eve.flushdb()) },
+  'WATCH of large values': {
+    is: 'charged',
+    prepare: (connect) => Promise.all(names(2).map((key) => connect().set(key, Buffer.alloc(MiB)))),
+    run: (eve) => eve.watch(names(2)),
+  },
+  'WATCH of many keys': { is: 'refused', run: (eve) => eve.watch(names(20_000)) },
+  'PUBSUB NUMSUB': { is: 'charged', run: (eve) => eve.pubsub('NUMSUB', ...names(300)) },
+  'PUBSUB CHANNELS': {
+    is: 'charged',
+    prepare: (connect) => connect().subscribe(...names(3, LONG_NAME)),
+    run: (eve) => eve.pubsub('CHANNELS', SLOW_PATTERN),
+  },
+  'PUBLISH to slow patterns': {
+    is: 'charged',
+    prepare: (connect) => connect().psubscribe(...slowPatterns(3)),
+    run: (eve) => eve.publish(LONG_NAME, ''),
+  },
+  'many slow patterns': { is: 'refused', run: (eve) => eve.psubscribe(...slowPatterns(100)) },
+  'many channels': { is: 'refused', run: (eve) => eve.subscribe(...names(33_000)) },
+  'CLIENT LIST': {
+    is: 'charged',
+    prepare: addConnections,
+    run: (eve) => inMulti(eve, 40, 'client', 'list', 'id', '0'),
+  },
+  'CLIENT UNBLOCK': {
+    is: 'charged',
+    prepare: addConnections,
+    run: (eve) => inMulti(eve, 40, 'client', 'unblock', '0'),
+  },
+  INFO: { is: 'charged', prepare: addConnections, run: (eve) => inMulti(eve, 40, 'info', 'clients') },
+  'CONFIG GET': { is: 'refused', run: (eve) => eve.call('config', 'get', ...slowPatterns(200)) },
+  HELLO: { is: 'refused', run: (eve) => eve.call('hello', 2, ...list(100, () => ['setname', 'eve']).flat()) },
+  'starting watches': { is: 'charged', run: (eve) => eve.blpop(names(20, 'eve:new:'), 1) },
+  'many watches': {
+    is: 'refused',
+    run: (_, connect) => Promise.race(list(5, (i) => connect().blpop(names(1_000, `eve:${i}:`), 0))),
+  },
+};
+
+/** Returns a function that uses each of the listener's shared parts once. */
+async function normalUser(node: AuthNode): Promise<() => Promise<void>> {
+  const token = await createUserWithToken(node.store, 'ada', { write: ['ada:'] });
+  const [ada, worker, subscriber] = [node.redis(token), node.redis(token), node.redis(token)];
+  await subscriber.psubscribe('ada:*');
+  return async () => {
+    subscriber.removeAllListeners('message').removeAllListeners('pmessage');
+    const received = [collectMessages(subscriber, 1), worker.blpop('ada:jobs', 0)];
+    const sent = [ada.publish('ada:news', 'hello'), ada.rpush('ada:jobs', 'job'), ada.keys('ada:none*')];
+    assert.deepEqual(await Promise.all([...received, ...sent]), [['ada:news hello'], ['ada:jobs', 'job'], 1, 1, []]);
+  };
+}
+
+authNodeTest(
+  'each loop whose length a user chooses is charged or limited, and others are served meanwhile',
+  async (node) => {
+    const serveNormalUser = await normalUser(node);
+    const token = await createUserWithToken(node.store, 'eve', { write: [''], monitor: true });
+    const charges = mock.method(FairShare.prototype, 'chargeWork').mock;
+    for (const [name, { prepare, run, is }] of Object.entries(ATTACKS)) {
+      const clients: Redis[] = [];
+      const connect = (): Redis => clients[clients.push(node.redis(token)) - 1] ?? assert.fail();
+      await prepare?.(connect);
+      charges.resetCalls();
+      const attack = run(connect(), connect);
+      await Promise.all([
+        is === 'refused' ? assert.rejects(attack, /^ReplyError: ERR /, name) : attack,
+        serveNormalUser(),
+      ]);
+      const work = charges.calls.reduce((sum, call) => sum + call.arguments[0], 0);
+      assert.ok(is === 'refused' || work >= MiB, `${name} was charged ${work}`);
+      for (const client of clients) client.disconnect();
+    }
+    charges.restore();
+  },
+);
+
+authNodeTest("a message overtakes those that wait for another user's slow patterns", async (node) => {
+  const serveNormalUser = await normalUser(node);
+  const token = await createUserWithToken(node.store, 'eve', { write: ['eve:'] });
+  const subscriber = node.redis(token);
+  await subscriber.psubscribe(...slowPatterns(60), 'eve:last');
+  const last = collectMessages(subscriber, 1);
+  const script = "for i = 1, 200 do redis.call('PUBLISH', ARGV[1], '') end redis.call('PUBLISH', 'eve:last', '')";
+  await node.redis(token).eval(script, 0, LONG_NAME);
+  assert.equal(await Promise.race([last, serveNormalUser()]), undefined);
+});
+
+test("a write does not wait behind another user's deletion in an unavailable shard", async () => {
+  const options = { auth: true, rootToken: ROOT_TOKEN };
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: 'm', options });
+  const connect = async (name: string) => {
+    await harness.runUntilDone(harness.client.users.add(name, { write: [''] }));
+    const client = harness.redisClient(1, (await harness.runUntilDone(harness.client.users.issue(name))).token);
+    assert.deepEqual(await harness.runUntilDone(client.send([['SET', 'z', '1']])), ['OK']);
+    return client;
+  };
+  const [eve, ada] = [await connect('eve'), await connect('ada')];
+  const shard = (await harness.fetchShards()).shards[0] ?? assert.fail();
+  await harness.runUntilDone(harness.cluster.move(shard.id, [3], { force: true }));
+  await harness.crash(3);
+  const flushed = eve.send([['FLUSHALL']]);
+  await harness.runFor(100);
+  assert.deepEqual(await harness.runUntilDone(Promise.race([flushed, ada.send([['INCR', 'z']])])), [2]);
+});
+
+test('users take turns in the time slices, however many connections they have', () => {
+  const turnEnds: (() => void)[] = [];
+  const clock = { now: () => 0, after: () => assert.fail(), endOfTurn: (end: () => void) => void turnEnds.push(end) };
+  const [slicer, order] = [new TimeSlicer(clock), [] as string[]];
+  const users = { eve: new FairShare(clock), ada: new FairShare(clock) };
+  for (const name of ['eve', 'eve', 'eve', 'ada'] as const) slicer.defer(() => order.push(name), users[name]);
+  for (const end of turnEnds) end();
+  assert.deepEqual(order, ['eve', 'ada', 'eve', 'eve']);
+});
+
+redisTest(
+  'a script that lists keys is not refused because others have used up the scans of its entry',
+  async ({ port, store }) => {
+    const listKeys = (times: number) => `eval "for i = 1, ${times} do redis.call('KEYS', 'a*') end return 1" 0`;
+    assert.match(await sendInlineCommands(port, ...[64, 64, 1, 65].map(listKeys)), /^:1 :1 :1 -ERR /);
+    await store.cluster.split('m');
+    const acrossShards = ['multi', 'set a 1', 'set z 1', 'keys z*', 'exec'];
+    assert.match(await sendInlineCommands(port, ...acrossShards), /\*3 \+OK \+OK \*1 \$1 z$/);
+  },
+);
