@@ -18,7 +18,7 @@ apt_get() {
 
 packages=()
 has "${CHROMIUM:-chromium}" || packages+=(chromium fonts-dejavu-core)
-for entry in curl git ip:iproute2 jq openssl redis-cli:redis-tools spin systemd-analyze:systemd tclsh:tcl wrk; do
+for entry in curl git ip:iproute2 jq openssl redis-cli:redis-tools sidekiq:ruby-sidekiq spin systemd-analyze:systemd tclsh:tcl wrk; do
   has "${entry%:*}" || packages+=("${entry#*:}")
 done
 has javac && has mvn || packages+=(default-jdk-headless maven)

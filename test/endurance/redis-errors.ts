@@ -2,8 +2,6 @@
 import type { Report } from './report.js';
 
 const TRANSIENT_ERRORS = [
-  // From eraft.
-  ...['TRYAGAIN', 'UNCERTAIN', 'LOADING'],
   // From the connection.
   ...['ECONNREFUSED', 'ECONNRESET', 'EPIPE', 'ETIMEDOUT', 'socket disconnected'],
   // From ioredis.

@@ -22,6 +22,7 @@ export class ClientLoops {
   readonly #clock: ProcessClock;
   readonly #prng: Prng;
   readonly #onUnexpectedError: (error: unknown) => void;
+  readonly #stopListeners: (() => void)[] = [];
   #isStopped = false;
   #busyCount = 0;
 
@@ -63,8 +64,13 @@ export class ClientLoops {
     return new Promise((resolve) => this.#clock.after(this.#prng.exponential(meanMs), resolve));
   }
 
+  onStop(listener: () => void): void {
+    this.#stopListeners.push(listener);
+  }
+
   stop(): void {
     this.#isStopped = true;
+    for (const listener of this.#stopListeners) listener();
   }
 }
 

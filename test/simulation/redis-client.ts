@@ -4,7 +4,7 @@ import type { ClientNetwork, ClientProcess } from './client-network.js';
 import type { RedisSocket } from './redis-socket.js';
 
 export type RedisCommand = readonly string[];
-/** An error reply is an `EraftError` with the same outcome. */
+/** An error reply is an `EraftError` whose command was not applied. Only a closed connection leaves that unknown. */
 export type RedisReply = string | number | null | EraftError | readonly RedisReply[];
 
 export interface RedisClientOptions {
@@ -112,11 +112,10 @@ function parseReply(input: string, start: number): { reply: RedisReply; end: num
  */
 function toError(line: string): EraftError {
   const [prefix = ''] = line.split(' ', 1);
-  if (prefix === 'UNCERTAIN') return new EraftError('ERAFT_OUTCOME_UNKNOWN', line);
   if (prefix === 'NOPERM') return new EraftError('ERAFT_FORBIDDEN', line);
   if (prefix === 'WRONGPASS' || prefix === 'NOAUTH') return new EraftError('ERAFT_UNAUTHENTICATED', line);
   const code = /\((\w+)\)$/.exec(line)?.[1];
-  const isCausedByFault = ['TRYAGAIN', 'LOADING', 'EXECABORT'].includes(prefix) || isErrorCode(code);
+  const isCausedByFault = ['TRYAGAIN', 'EXECABORT'].includes(prefix) || isErrorCode(code);
   return new EraftError(
     isCausedByFault && code !== 'ERAFT_BAD_REQUEST' ? 'ERAFT_UNAVAILABLE' : 'ERAFT_BAD_REQUEST',
     line,

@@ -60,6 +60,7 @@ import { nodeLabels, nodeOptions, ROOT_TOKEN } from './node-options.js';
 import type { RunOptions } from './options.js';
 import { OutcomeResolver } from './outcome-resolver.js';
 import { installPeerNetworkHooks } from './peer-network-hooks.js';
+import { PopWorkload } from './pop-workload.js';
 import { ProcessSupervisor } from './process-supervisor.js';
 import { QueueWorkload } from './queue-workload.js';
 import { ReadinessCheck } from './readiness-check.js';
@@ -442,6 +443,7 @@ export class Simulation implements SimulationContext {
     this.#backupWorkload.start();
     this.#continuousBackup.start();
     new QueueWorkload(this.#workloadDeps).start();
+    new PopWorkload(this.#workloadDeps).start();
     new RedisWorkload(this.#workloadDeps).start();
     const groupOf = (key: string): number => this.checker.groupOf(key);
     new LeaseWorkload({ sim: this, history: this.history, keys: this.#workload.keys, groupOf }).start();

@@ -47,6 +47,8 @@ export interface ClusterOptions {
   readonly faultyDisks?: boolean;
   /** Additional flags for `eraft serve`. */
   readonly flags?: readonly string[];
+  /** Additional flags for one node. */
+  readonly flagsOf?: (id: number) => readonly string[];
   /** Additional environment variables for the nodes. */
   readonly env?: Readonly<Record<string, string>>;
 }
@@ -175,6 +177,7 @@ export class ProcessCluster {
         'serve',
         ...['--id', String(id), '--data-dir', node.dir, '--peers', peersFlag],
         ...(this.#options.flags ?? []),
+        ...(this.#options.flagsOf?.(id) ?? []),
         ...['--listen', `127.0.0.1:${node.clientPort}`, '--peer-listen', `127.0.0.1:${node.peerPort}`],
       ],
       { stdio: ['ignore', 'pipe', 'pipe'], env: this.#environment(id) },

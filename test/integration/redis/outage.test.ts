@@ -1,7 +1,148 @@
-// Tests, in virtual time, the Redis requests whose callers give up while their shard is unavailable.
+// Tests, in virtual time, what outages do to Redis commands. test/redis-outages does so with real libraries.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { EraftError } from '../../../ts/base/errors.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+
+/** Each row runs on its own connection, and gives the reply to its last command. Its keys sort before `m`. */
+const COMMANDS: [pipeline: string, reply: unknown][] = [
+  ['BRPOP a 0', ['a', 'job']],
+  ['RPOP b', 'job'],
+  ['BLMOVE c c2 LEFT LEFT 1', 'job'],
+  ['MULTI; LPOP d; EXEC', ['job']],
+  ["EVAL return(redis.call('LPOP',KEYS[1])) 1 e", 'job'],
+  [`DEL f ${Array.from({ length: 300 }, (_, i) => `f${i}`.padEnd(3_000, 'x')).join(' ')}`, 1],
+  ['SET h 1', 'OK'],
+  ['INCR i; INCR i', 2],
+  ['WATCH j; MULTI; INCR j; EXEC', [1]],
+  ['PUBLISH channel text', 0],
+  ['SUBSCRIBE other', ['subscribe', 'other', 1]],
+  ['GET k', null],
+  ['MGET k z', [null, null]],
+  ['MSET l 1 y 1', 'OK'],
+  ['LRANGE g 0 -1', ['job']],
+  ['KEYS g*', ['g']],
+  ['SELECT 1; FLUSHDB', 'OK'],
+];
+const REPLIES = COMMANDS.map(([, reply]) => reply);
+const ALL_CLOSED = COMMANDS.map(() => 'closed');
+const ASK_MASTER = 'SENTINEL GET-MASTER-ADDR-BY-NAME mymaster';
+
+/** Returns a function that sends a pipeline, and resolves with its last reply or with 'closed'. */
+function connect(harness: ShardedHarness, node: number): (pipeline: string) => Promise<unknown> {
+  const client = harness.redisClient(node);
+  return async (pipeline) => {
+    const reply = (await client.send(pipeline.split('; ').map((line) => line.split(' ')))).at(-1);
+    return reply instanceof EraftError && client.isClosed ? 'closed' : reply;
+  };
+}
+
+/** Opens the connections, and returns a function that sends `COMMANDS`. */
+async function prepareCommands(harness: ShardedHarness, node: number): Promise<() => Promise<unknown[]>> {
+  await harness.runUntilDone(connect(harness, node)([...'abcdefgx'].map((key) => `RPUSH ${key} job`).join('; ')));
+  const rows = COMMANDS.map(([pipeline]) => ({ pipeline, send: connect(harness, node) }));
+  await harness.runUntilDone(Promise.all(rows.map(({ send }) => send('PING'))));
+  return () => Promise.all(rows.map(({ pipeline, send }) => send(pipeline)));
+}
+
+function pause({ sim }: ShardedHarness, ids: readonly number[], ms: number): void {
+  const clocks = ids.map((id) => sim.node(id).clock);
+  for (const clock of clocks) {
+    clock?.pause();
+    sim.time.at(sim.time.now() + ms, () => clock?.resume());
+  }
+}
+
+const othersOf = (node: number): number[] => [1, 2, 3].filter((id) => id !== node);
+
+for (const splits of ['', 'm'])
+  for (const role of ['leader', 'follower']) {
+    const where = `a ${role} with ${splits === '' ? 'one shard' : 'two shards'}`;
+    const nodeOf = ({ sim }: ShardedHarness): number => (role === 'leader' ? sim.leader() : (sim.leader() % 3) + 1);
+
+    test(`on ${where}, every command gets its result after the quorum has paused for 8 s`, async () => {
+      await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits });
+      const node = nodeOf(harness);
+      const sendAll = await prepareCommands(harness, node);
+      pause(harness, othersOf(node), 8_000);
+      const replies = sendAll();
+      await harness.runFor(5_000);
+      assert.ok(Array.isArray(await harness.runUntilDone(connect(harness, node)(ASK_MASTER))));
+      assert.deepEqual(await harness.runUntilDone(replies), REPLIES);
+    });
+
+    test(`${where} that is isolated closes all connections, and never repeats their commands`, async () => {
+      await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits });
+      const node = nodeOf(harness);
+      const sendAll = await prepareCommands(harness, node);
+      const idle = harness.redisClient(node);
+      harness.sim.hub.partition([node], othersOf(node));
+      const replies = sendAll();
+      await harness.runFor(10_000);
+      assert.equal(idle.isClosed, false);
+      await harness.runUntil(() => idle.isClosed, 'the connection to close', 4_000);
+      assert.deepEqual(await harness.runUntilDone(replies), ALL_CLOSED);
+      assert.equal(await harness.runUntilDone(connect(harness, node)(ASK_MASTER)), 'closed');
+      harness.sim.hub.heal();
+      await harness.runFor(10_000);
+      assert.equal(await harness.runUntilDone(connect(harness, node)('EXISTS a b c d e f')), 6);
+    });
+  }
+
+test('an idle leader of several shards notices that it is isolated', async () => {
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: 'gm' });
+  const node = harness.sim.leader();
+  const idle = harness.redisClient(node);
+  await harness.runFor(30_000);
+  assert.equal(idle.isClosed, false);
+  harness.sim.hub.partition([node], othersOf(node));
+  await harness.runUntil(() => idle.isClosed, 'the connection to close', 14_000);
+});
+
+test('commands that were forwarded to a leader that hangs get their results from the next one', async () => {
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: '' });
+  const leader = harness.sim.leader();
+  const sendAll = await prepareCommands(harness, (leader % 3) + 1);
+  pause(harness, [leader], 25_000);
+  assert.deepEqual(await harness.runUntilDone(sendAll()), REPLIES);
+});
+
+test('a node that shuts down during a pause of the quorum still delivers a pop in flight', async () => {
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: '', serverLimits: { drainMs: 100 } });
+  const leader = harness.sim.leader();
+  const send = connect(harness, leader);
+  await harness.runUntilDone(send('RPUSH a job'));
+  pause(harness, othersOf(leader), 8_000);
+  const reply = send('BRPOP a 0');
+  await harness.runFor(10);
+  await harness.shutDown(leader);
+  assert.deepEqual(await harness.runUntilDone(reply), ['a', 'job']);
+});
+
+test('an unavailable shard closes only the connections that need it, after their earlier replies', async () => {
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: 'm' });
+  const shard = (await harness.fetchShards()).shards[0] ?? assert.fail();
+  await harness.runUntilDone(harness.cluster.move(shard.id, [3], { force: true }));
+  const sendAll = await prepareCommands(harness, 1);
+  const [other, mixed] = [connect(harness, 1), harness.connectRedis(1)];
+  await harness.crash(3);
+  mixed.socket.send('incr n\r\nincr a1\r\nincr n\r\n');
+  assert.deepEqual(await harness.runUntilDone(sendAll()), ALL_CLOSED);
+  assert.equal(await harness.runUntilDone(other('LPOP x')), 'job');
+  assert.equal(mixed.received.join(''), ':1\r\n');
+});
+
+test('Sentinel announces a new master only if the previous one is lost', async () => {
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: '' });
+  const [next = 0, observer = 0] = othersOf(harness.sim.leader());
+  const { socket, received } = harness.connectRedis(observer);
+  socket.send('subscribe +switch-master\r\n');
+  await harness.runUntilDone(harness.cluster.lead(next));
+  await harness.runFor(2_000);
+  assert.equal(received.length, 1);
+  await harness.crash(next);
+  await harness.runUntil(() => received.length === 2, 'the announcement', 10_000);
+});
 
 for (const hasSession of [true, false])
   test(`a pop that waits for a leader in the ${hasSession ? 'node' : 'listener'} is withdrawn if its client leaves`, async () => {
@@ -11,7 +152,7 @@ for (const hasSession of [true, false])
     if (hasSession) leaving.socket.send('llen jobs\r\n');
     await harness.runFor(100);
     await harness.crash(2, 3);
-    await harness.runFor(10_000);
+    await harness.runFor(5_000);
     for (const { socket } of [leaving, staying]) socket.send('blpop jobs 0\r\n');
     await harness.runFor(200);
     leaving.socket.close();

@@ -239,6 +239,7 @@ test('a queue of Redis collections works during restarts and splits, and is dete
   const { log, events } = await runOnce();
   for (const stage of ['added', 'claimed', 'finished']) assertHappened(events, { event: 'queue-job', stage });
   assertHappened(events, { event: 'queue-audited' });
+  assertHappened(events, { event: 'pop-delivered' });
   assert.ok(log === (await runOnce()).log);
 });
 
