@@ -34,7 +34,6 @@ function filesOf(directory) {
 /** What an npm script needs besides the build. A test file lists its own needs in a comment: `// Needs: Linux, gcc`. */
 const SCRIPT_REQUIREMENTS = {
   'test:endurance': ['Linux', 'gcc'],
-  'test:redis-outages': ['Linux', 'eraft-python', 'sidekiq'],
   'test:mutants': ['git'],
   'test:redis-suite': ['Debian 12', 'tclsh'],
 };
@@ -135,7 +134,6 @@ export const TIERS = {
     await tests.script('test:mutants');
     await tests.script('test:fuzz');
     await TIERS.soak(tests);
-    await tests.script('test:redis-outages');
     await tests.script('test:endurance', '--minutes', '60');
     await tests.script('test:redis-suite');
   },

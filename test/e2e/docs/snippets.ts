@@ -20,7 +20,7 @@ export interface Snippet {
   readonly location: string;
 }
 
-/** test/redis-outages runs the settings that the Python and Ruby blocks show. */
+/** test/nightly/redis/outages runs the settings that the Python and Ruby blocks show. */
 const DATA_LANGUAGES = ['text', 'json', 'toml', 'yaml', 'ini', 'mermaid', 'rust', 'fbs', 'lua', 'python', 'ruby'];
 /** Matches the start of a shell command: optional variable assignments, and then a known program. */
 const COMMAND_START =

@@ -1,4 +1,4 @@
-// Tests, in virtual time, what outages do to Redis commands. test/redis-outages does so with real libraries.
+// Tests, in virtual time, what outages do to Redis commands. test/nightly/redis/outages has real libraries.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';

@@ -1,8 +1,10 @@
 // Runs job queues and plain Redis clients through a table of outages, all at the same time, with the settings of
-// docs/how-to/develop/redis-clients.md and job-queues.md. Arguments select libraries by name.
+// docs/how-to/develop/redis-clients.md and job-queues.md.
 //
 // Each library has a process that produces and consumes numbered jobs. It prints `added N` once a job is acknowledged,
 // `done N` when it has received one, and `refused …` for an error reply. It finds the nodes in REDIS_PORTS.
+//
+// Needs: Linux, eraft-python, sidekiq
 import assert from 'node:assert/strict';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { connect } from 'node:net';
@@ -10,13 +12,13 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { type TestContext, test } from 'node:test';
 import { setTimeout as delay } from 'node:timers/promises';
-import { eventually } from '../support/eventually.js';
-import { freePort } from '../support/ports.js';
-import { EXECUTABLE, ProcessCluster } from '../support/process-cluster.js';
-import { HOST } from '../support/redis.js';
-import { ROOT } from '../support/sources.js';
+import { eventually } from '../../../support/eventually.js';
+import { freePort } from '../../../support/ports.js';
+import { EXECUTABLE, ProcessCluster } from '../../../support/process-cluster.js';
+import { HOST } from '../../../support/redis.js';
+import { ROOT } from '../../../support/sources.js';
 
-const SOURCES = join(ROOT, 'test/redis-outages');
+const SOURCES = join(ROOT, 'test/nightly/redis/outages');
 const javascript = (name: string) => [process.execPath, join(import.meta.dirname, 'clients.js'), name];
 const python = (name: string) => ['eraft-python', join(SOURCES, 'clients.py'), name];
 
@@ -154,9 +156,7 @@ test('Redis libraries keep their jobs and their workers through outages', async 
   const flagsOf = (id: number) => ['--redis-listen', `${HOST}:${ports[id - 1]}`, '--poll-micros', '0'];
   const cluster = await ProcessCluster.start({ partitionable: true, flagsOf });
   await cluster.leader();
-  const names = process.argv.slice(2);
-  const selected = LIBRARIES.filter(({ name }) => names.length === 0 || names.includes(name));
-  const processes = selected.map((library) => new LibraryProcess(library, ports));
+  const processes = LIBRARIES.map((library) => new LibraryProcess(library, ports));
   t.after(async () => {
     for (const { child } of processes) child.kill('SIGKILL');
     await cluster.stop();

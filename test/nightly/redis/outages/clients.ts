@@ -1,4 +1,4 @@
-// The JavaScript libraries of main.ts. Usage: clients.js bullmq|bull|ioredis|nodeRedis
+// The JavaScript libraries of outages.test.ts. Usage: clients.js bullmq|bull|ioredis|nodeRedis
 import { setTimeout as delay } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 

@@ -1,4 +1,4 @@
-# The Ruby libraries of main.ts. Run it with `ruby` for redis-rb, or with `sidekiq -r` for Sidekiq.
+# The Ruby libraries of outages.test.ts. Run it with `ruby` for redis-rb, or with `sidekiq -r` for Sidekiq.
 require "redis"
 
 $stdout.sync = true

@@ -1,4 +1,4 @@
-"""The Python libraries of main.ts. Usage: clients.py celery|rq|plain"""
+"""The Python libraries of outages.test.ts. Usage: clients.py celery|rq|plain"""
 
 import itertools
 import os
@@ -19,15 +19,19 @@ def report(line):
     os.write(1, f"{line}\n".encode())
 
 
-def produce(add, pause=0.25):
+def produce(add, queue_key):
+    """Keeps the queue short, so that a slow worker's backlog does not count as part of an outage."""
+    redis = connect()
+
     def loop():
         for job in itertools.count(1):
             try:
-                add(job)
-                report(f"added {job}")
+                if redis.llen(queue_key) < 2:
+                    add(job)
+                    report(f"added {job}")
             except Exception as error:
                 report(f"{'refused' if isinstance(error, ResponseError) else 'error'} {error!r}")
-            time.sleep(pause)
+            time.sleep(0.5)
 
     threading.Thread(target=loop, daemon=True).start()
 
@@ -48,7 +52,7 @@ def connect():
 
 def run_plain():
     redis = connect()
-    produce(lambda job: redis.lpush("redis-py", job))
+    produce(lambda job: redis.lpush("redis-py", job), "redis-py")
     while True:
         if popped := redis.brpop("redis-py", 5):
             report(f"done {int(popped[1])}")
@@ -58,7 +62,7 @@ def run_rq():
     from rq import Queue, SimpleWorker
 
     queue = Queue(connection=connect())
-    produce(lambda job: queue.enqueue("os.write", 1, f"done {job}\n".encode()), pause=1)
+    produce(lambda job: queue.enqueue("os.write", 1, f"done {job}\n".encode()), queue.key)
     # The default worker forks, which is not safe beside the producer's thread.
     SimpleWorker(["default"], connection=connect()).work(logging_level="WARNING")
 
@@ -78,7 +82,7 @@ def run_celery():
     def work(job):
         report(f"done {job}")
 
-    produce(work.delay, pause=0.5)
+    produce(work.delay, "celery")
     app.worker_main(["--quiet", "worker", "--pool=solo", "--concurrency=1"])
 
 
