@@ -54,9 +54,19 @@ static inline const char *meter_parsed(const char *text) {
 
 static inline void meter_printed(int digits) { meter(METER_SLOW_CALL + METER_DIGIT * (size_t)digits); }
 
+// Lua hashes only 32 bytes of a string, so similar strings, such as the jobs of one queue, collide
+// and take quadratic time. This makes it hash up to 4,096, by resetting the variable `step` in the
+// loop of `luaS_newlstr`, where `l` is the length. It applies only in lstring.c, which defines
+// `lstring_c` as empty. The other loops of that file see these two unused variables instead.
+__attribute__((unused)) static _Thread_local size_t step, l;
+#define SET_HASH_STEP(file_marker) SET_HASH_STEP_IF_EMPTY(file_marker)
+#define SET_HASH_STEP_IF_EMPTY(file_marker) SET_HASH_STEP_##file_marker
+#define SET_HASH_STEP_ (step = l / 4096 + 1)
+#define SET_HASH_STEP_lstring_c (void)0
+
 // The `if ... else` runs the meter before each iteration, and leaves the loop's body as the `else`
 // branch.
-#define for(...) for (__VA_ARGS__) if (meter(METER_ITERATION), false) {} else
+#define for(...) for (__VA_ARGS__) if (SET_HASH_STEP(lstring_c), meter(METER_ITERATION), false) {} else
 #define while(...) while (meter(METER_ITERATION), (__VA_ARGS__))
 
 // Some C libraries define these functions as macros.
