@@ -29,12 +29,14 @@
 // - invariants/, disk-image.ts: the invariants, and the model of a disk that they use
 // - liveness-phase.ts, readiness-check.ts: the second phase
 // - linearizability/: the checker for the clients' history
+
 import { DEFAULT_SERVER_LIMITS } from '../../ts/server/limits.js';
 import { Prng } from '../../ts/simulation/prng.js';
 import { Trace } from '../../ts/simulation/trace.js';
 import { MemoryTarget } from '../support/memory-target.js';
 import { AccessWorkload } from './access-workload.js';
 import { BackupWorkload, type TakenBackup } from './backup-workload.js';
+import { startBudgetWorkload } from './budget-workload.js';
 import { CallbackTransaction } from './callback-transaction.js';
 import { ClientLoops, type WorkloadDeps } from './client-loops.js';
 import { ClientNetwork } from './client-network.js';
@@ -445,6 +447,7 @@ export class Simulation implements SimulationContext {
     new QueueWorkload(this.#workloadDeps).start();
     new PopWorkload(this.#workloadDeps).start();
     new RedisWorkload(this.#workloadDeps).start();
+    startBudgetWorkload(this, this.#workloadDeps);
     const groupOf = (key: string): number => this.checker.groupOf(key);
     new LeaseWorkload({ sim: this, history: this.history, keys: this.#workload.keys, groupOf }).start();
   }

@@ -101,26 +101,56 @@ transferTest('a restore stops writing a collection that another client changes',
   }
 });
 
-transferTest('a stream with a long key can be imported from its export', async ({ store, run }) => {
-  const key = 'k'.repeat(4_096);
-  for (let i = 0; i < 10; i++)
-    await store.redis('eval', "for i = 1, 100 do redis.call('xadd', KEYS[1], '*', 'n', i) end", 1, key);
-  const { stdout } = await run(['export']);
-  await store.delete(key);
-  const { stderr } = await run(['import', '-'], stdout);
-  assert.equal(await store.redis('xlen', key), 1_000, stderr);
-});
+const I64_MAX = `'${2n ** 63n - 1n}'`;
+const STREAM = "call('xadd', key, '1-1', 'n', 1) call('xgroup', 'create', key, 'g', 0)";
+const DELIVER = `${STREAM} call('xreadgroup', 'group', 'g', 'ada', 'streams', key, '>')`;
 
-transferTest('a group with more consumers than fit into a reply keeps its pending entries', async ({ store, run }) => {
-  await store.redis('xadd', 's', '1-1', 'n', 1);
-  await store.redis('xgroup', 'create', 's', 'g', 0);
-  await store.redis('xreadgroup', 'group', 'g', 'ada', 'streams', 's', '>');
-  await Promise.all(LONG.map((name) => store.redis('xgroup', 'createconsumer', 's', 'g', name.padEnd(1_500))));
-  const { code, stdout, stderr } = await run(['export']);
-  assert.equal(code, EXIT.ok, stderr);
-  await store.delete('s');
-  await run(['import', '-'], stdout);
-  assert.deepEqual(await store.redis('xpending', 's', 'g'), [1, '1-1', '1-1', [['ada', '1']]]);
+/** Scripts that store data at the limits of what a shard accepts. */
+const EXTREMES = {
+  'a stream with the longest key': "for i = 1, 1000 do call('xadd', key:rep(4096), '*', 'n', i) end",
+  'a sorted set with the longest key': "for i = 1, 1000 do call('zadd', key:rep(4096), i, i) end",
+  'the largest elements': `local large = ('\\1'):rep(2 ^ 20 + 16000)
+    call('rpush', 1, large, large, large) call('hset', 2, 'f', large) call('sadd', 3, large)
+    call('zadd', 4, 'inf', large) call('xadd', 5, '*', 'f', large)`,
+  'members with a long common prefix': "for i = 1, 12 do call('zadd', key, 0, ('x'):rep(499000) .. i) end",
+  '36,000 groups': `${STREAM} for i = 1, 36000 do call('xgroup', 'create', key, i, 0) end`,
+  'consumers with long names': `${DELIVER} for i = 1, 900 do call('xgroup', 'createconsumer', key, 'g', i .. ('c'):rep(4090)) end`,
+  'the pending entry of a deleted message': `${DELIVER} call('xdel', key, '1-1')`,
+  'the largest counters of a stream': `${DELIVER} call('xclaim', key, 'g', 'ada', 0, '1-1', 'retrycount', ${I64_MAX})
+    call('xsetid', key, '1-1', 'entriesadded', ${I64_MAX}) call('xgroup', 'setid', key, 'g', 0, 'entriesread', ${I64_MAX})`,
+  'the latest expiry': `call('set', 1, '') call('sadd', 2, '') for i = 1, 2 do call('pexpireat', i, ${I64_MAX}) end`,
+};
+
+for (const [name, script] of Object.entries(EXTREMES))
+  transferTest(`export, import and restore preserve ${name}`, async ({ store, run }) => {
+    await store.redis(['eval', `local call, key = redis.call, 'k' ${script}`, 0], { timeoutMs: 60_000 });
+    const succeed = async (...args: Parameters<typeof run>): Promise<string> => {
+      const { code, stdout, stderr } = await run(...args);
+      assert.equal(code, EXIT.ok, stderr);
+      return stdout;
+    };
+    const contentOf = (lines: string) => lines.slice(lines.indexOf('\n')).replaceAll(/"ttlMs":\d+/g, 'ttl');
+    const exported = await succeed(['export']);
+    const copies: Parameters<typeof run>[] = [
+      [['import', '-'], exported],
+      [['restore', '-', '--all', '--merge'], await buffer(store.backup())],
+    ];
+    for (const copy of copies) {
+      await store.redis('eval', "redis.call('flushall')", 0);
+      await succeed(...copy);
+      assert.ok(contentOf(await succeed(['export'])) === contentOf(exported), copy[0][0]);
+    }
+  });
+
+transferTest('a shard refuses what could not be exported and imported', async ({ store }) => {
+  await store.redis('xgroup', 'create', 's', 'g', 0, 'mkstream');
+  for (const words of [
+    ['xgroup', 'create', 's', 'g'.repeat(4_097), 0],
+    ['xgroup', 'createconsumer', 's', 'g', 'c'.repeat(4_097)],
+    ['xadd', 's', '*', ...Array<string>(2 * 32_769).fill('')],
+    ['zadd', 'z', 0, 'a'.padStart(600_000), 0, 'b'.padStart(600_000)],
+  ] as const)
+    await assert.rejects(store.redis(words), { code: 'ERAFT_REDIS', outcome: 'not-applied' });
 });
 
 transferTest('reading a list fails if its elements shift between two pages', async ({ store }) => {

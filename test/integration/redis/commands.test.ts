@@ -197,7 +197,7 @@ redisTest(
     ]);
     assert.ok([...values, ...(await redis.mget(keys))].every((value) => value === large));
     await assert.rejects(redis.set('a', `${large}x`), goldenReply('value too large', 'ERR'));
-    await assert.rejects(redis.set('a', large.repeat(5)), goldenReply('request too large', 'ERR'));
+    await assert.rejects(redis.set('a', large.repeat(9)), goldenReply('request too large', 'ERR'));
     assert.equal(await redis.strlen('a'), MiB);
   },
 );

@@ -49,13 +49,13 @@ test('requests parse identically for any chunk size and any trailing bytes', () 
   fc.assert(property, { numRuns: 500 });
 });
 
-test('a request with more than 32,768 arguments is skipped, and the next one is read', () => {
+test('a request with more than 262,144 arguments is skipped, and the next one is read', () => {
   const request = (count: number): string => array(['del', ...Array<string>(count).fill('k')].map(bulk));
-  const text = [32_768, 32_769, 1].map(request).join('');
+  const text = [262_144, 262_145, 1].map(request).join('');
   for (const chunkBytes of [1_000, MiB])
     assert.deepEqual(
       parseInChunks(text, chunkBytes).map((args) => (args === 'too-large' ? args : args.length)),
-      [32_769, 'too-large', 2],
+      [262_145, 'too-large', 2],
     );
 });
 

@@ -1,20 +1,18 @@
-// Tests the extended budget of scripts that delete keys.
+// Tests the cost budgets and the memory limits of Redis requests.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { Queue, Worker } from 'bullmq';
-import { KiB, MiB } from '../../../ts/base/limits.js';
+import { MiB } from '../../../ts/base/limits.js';
 import type { KeyValueClient } from '../../../ts/client/key-value-client.js';
-import { authNodeTest, createUserWithToken } from '../../support/access-control.js';
+import { authNodeTest, createUserWithToken, ROOT_TOKEN } from '../../support/access-control.js';
 import { HOST, redisTest } from '../../support/redis.js';
 
-const OVER_BUDGET = { code: 'ERAFT_REDIS', outcome: 'not-applied' };
 const evaluate = (kv: KeyValueClient, source: string) => kv.redis(['EVAL', source, 0], { timeoutMs: 120_000 });
 const repeat = (count: number, body: string): string => `for i = 1, ${count} do ${body} end `;
-const [CREATE, DELETE] = ['redis.call("set", i, "") ', 'redis.call("del", i) '];
 /** Costs the size of the key's value, but takes little time. */
 const read = (key: string): string => `redis.call("exists", "${key}") `;
 
-redisTest('BullMQ removes more jobs at once than a plain budget allows', async ({ store, port }) => {
+redisTest('BullMQ removes 8,000 jobs in one script', async ({ store, port }) => {
   const options = { connection: { host: HOST, port } };
   const createJobs = async (register: string): Promise<void> => {
     const create = 'redis.call("hset", "bull:q:" .. id, "data", ("x"):rep(900))';
@@ -38,26 +36,50 @@ redisTest('BullMQ removes more jobs at once than a plain budget allows', async (
   }
 });
 
-authNodeTest('deleting older keys gives an unrestricted script more time, but no more memory', async (node) => {
+authNodeTest('each kind of request has the budget of its user, and the error names the setting', async (node) => {
   const { store } = node;
-  await store.put('small', 'x'.repeat(30 * KiB));
-  await store.put('large', 'x'.repeat(MiB));
-  await evaluate(store, repeat(3_000, CREATE));
-  const extended = repeat(3_000, DELETE + read('small'));
-  const restricted = await node.client(await createUserWithToken(store, 'ada', { write: [''] }));
-  await assert.rejects(evaluate(restricted, extended), OVER_BUDGET);
-  for (const source of [
-    repeat(3_000, CREATE + DELETE + read('small')),
-    repeat(3_000, DELETE) + repeat(65, read('large')),
-    repeat(3_000, `${DELETE} redis.call("setrange", "new" .. i, 24000, "x")`),
-  ])
-    await assert.rejects(evaluate(store, source), OVER_BUDGET, source);
-  assert.equal(await evaluate(store, extended), null);
+  await store.put('string', 'x'.repeat(MiB));
+  const script = repeat(20, read('string'));
+  const users = [
+    {
+      budget: 'restricted',
+      setting: / set restricted-cost-budget/,
+      token: await createUserWithToken(store, 'ada', { write: [''] }),
+    },
+    { budget: 'unrestricted', setting: / set cost-budget/, token: ROOT_TOKEN },
+  ];
+  for (const { budget, setting, token } of users) {
+    const [kv, redis] = [await node.client(token), node.redis(token)];
+    const requests = [
+      () => evaluate(kv, script),
+      () => redis.eval(script, 0),
+      () => redis.bitop('AND', 'result', ...Array(20).fill('string')),
+      () => redis.multi(Array(10).fill(['copy', 'string', 'result', 'replace'])).exec(),
+    ];
+    for (const request of requests) await request();
+    await node.httpRequest(ROOT_TOKEN, `POST /v1/cluster/nodes?op=costBudgets&${budget}=${16 * MiB}`);
+    for (const request of requests) await assert.rejects(request, setting);
+  }
+  assert.deepEqual(await store.cluster.setCostBudgets({ restricted: 32 * MiB }), {
+    unrestricted: 16 * MiB,
+    restricted: 16 * MiB,
+  });
+  await assert.rejects(store.cluster.setCostBudgets({ restricted: MiB }), RangeError);
 });
 
-redisTest('an extended budget ends at 16 budgets', async ({ store }) => {
-  await store.put('small', 'x'.repeat(22 * KiB));
-  for (const first of [0, 25_000]) await evaluate(store, repeat(25_000, `redis.call("set", ${first} + i, "")`));
-  await assert.rejects(evaluate(store, repeat(50_000, DELETE + read('small'))), OVER_BUDGET);
-  assert.equal(await evaluate(store, repeat(35_000, DELETE + read('small'))), null);
+redisTest('a budget grants time, but no memory', async ({ store }) => {
+  await store.put('string', 'x'.repeat(MiB));
+  await store.redis('HSET', 'hash', 'f', 'x'.repeat(MiB));
+  assert.equal(await evaluate(store, repeat(200, `${read('string')} redis.call("hstrlen", "hash", "f")`)), null);
+  const list = (item: string): string => `local item, t = ${item}, {} ${repeat(200, 't[i] = item')}`;
+  for (const source of [
+    repeat(200, 'redis.call("copy", "string", i)'),
+    repeat(200, 'redis.call("copy", "hash", i)'),
+    repeat(200, 'redis.call("getrange", "string", i, -1)'),
+    `${list('"string"')} redis.call("mget", unpack(t))`,
+    `${list('"f"')} redis.call("hmget", "hash", unpack(t))`,
+    `${list('redis.call("get", "string")')} return t`,
+    'redis.call("hrandfield", "hash", -200)',
+  ])
+    await assert.rejects(evaluate(store, source), { outcome: 'not-applied', message: /memory/ }, source);
 });

@@ -1,14 +1,12 @@
 // Tests Lua scripts: the available libraries, the cost budget, and determinism across replicas. Every replica runs each
 // script, so a script is limited by a deterministic count of its work, the cost budget, instead of a timeout.
+
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { test } from 'node:test';
-import { goldenFile } from '../../support/golden.js';
-import { goldenReplies } from '../../support/messages.js';
+import { MiB } from '../../../ts/base/limits.js';
 import { ProcessCluster } from '../../support/process-cluster.js';
 import { collectMessages, HOST, redisTest, sendInlineCommands } from '../../support/redis.js';
-
-const goldenReply = goldenReplies(goldenFile(import.meta.url));
 
 /** Lua expression lists, each with the reply to a script that returns it as a table. */
 const EXPRESSION_CASES: readonly (readonly [expression: string, result: unknown])[] = [
@@ -77,8 +75,9 @@ redisTest('the result of a script does not depend on the platform', async ({ red
   assert.equal(await redis.eval(powers, 0), null);
 });
 
-/** Matches the error reply of a script that exceeds its budget. The expected text is in scripts.golden. */
-const OVER_BUDGET = goldenReply('script over its budget', 'ERR');
+const OVER_BUDGET = /set cost-budget|too much memory/;
+/** The default budget would take long to use up. */
+const SMALL_BUDGET = { unrestricted: 64 * MiB };
 
 /** Scripts that would use unbounded or excessive time or memory. */
 const ENDLESS_SCRIPTS = [
@@ -95,19 +94,23 @@ const ENDLESS_SCRIPTS = [
   'while true do redis.pcall("incr", "n") end',
 ];
 
-redisTest('a script that exceeds its cost budget is aborted without side effects', async ({ redis, newClient }) => {
-  const subscriber = newClient();
-  await subscriber.subscribe('c');
-  const firstMessage = collectMessages(subscriber, 1);
-  for (const source of ENDLESS_SCRIPTS)
-    await assert.rejects(
-      redis.eval(`redis.call("incr", "n") redis.call("publish", "c", "undone") ${source}`, 0),
-      OVER_BUDGET,
-      source,
-    );
-  assert.equal(await redis.eval('redis.call("publish", "c", "done") return redis.call("incr", "n")', 0), 1);
-  assert.deepEqual(await firstMessage, ['c done']);
-});
+redisTest(
+  'a script that exceeds its cost budget is aborted without side effects',
+  async ({ store, redis, newClient }) => {
+    await store.cluster.setCostBudgets(SMALL_BUDGET);
+    const subscriber = newClient();
+    await subscriber.subscribe('c');
+    const firstMessage = collectMessages(subscriber, 1);
+    for (const source of ENDLESS_SCRIPTS)
+      await assert.rejects(
+        redis.eval(`redis.call("incr", "n") redis.call("publish", "c", "undone") ${source}`, 0),
+        OVER_BUDGET,
+        source,
+      );
+    assert.equal(await redis.eval('redis.call("publish", "c", "done") return redis.call("incr", "n")', 0), 1);
+    assert.deepEqual(await firstMessage, ['c done']);
+  },
+);
 
 /** Scripts that run few instructions, each of which is expensive. */
 const EXPENSIVE_SCRIPTS = [
@@ -125,12 +128,13 @@ const EXPENSIVE_SCRIPTS = [
 
 redisTest(
   'expensive instructions count towards the cost budget, and a large argument alone does not exhaust it',
-  async ({ redis }) => {
+  async ({ store, redis }) => {
+    await store.cluster.setCostBudgets(SMALL_BUDGET);
     for (const source of EXPENSIVE_SCRIPTS)
       await assert.rejects(redis.eval(source, 0), OVER_BUDGET, source.slice(0, 99));
-    // Lua hashes only every second byte of a 60-byte string. These strings differ only in the other bytes, so they
+    // Lua hashes only every second byte of a string this long. These strings differ only in the other bytes, so they
     // collide in its string table.
-    const colliding = Array.from({ length: 9_000 }, (_, i) => `${[...`${i}`].join('a')}a`.padStart(60, 'a'));
+    const colliding = Array.from({ length: 500 }, (_, i) => `${[...`${i}`].join('a')}a`.padStart(5_000, 'a'));
     await assert.rejects(redis.eval('return 1', 0, ...colliding), OVER_BUDGET);
     // Each published message is recorded together with the script's key, so a long key makes it expensive.
     const publishLoop = 'for i = 1, 2e4 do redis.call("publish", "c", "") end';
@@ -162,7 +166,8 @@ redisTest('a script that uses up its budget does not make later requests fail', 
   assert.match(replies, /^-ERR .* -ERR .* :7 :0$/);
 });
 
-redisTest('a cached script costs as much as a newly compiled one', async ({ redis }) => {
+redisTest('a cached script costs as much as a newly compiled one', async ({ store, redis }) => {
+  await store.cluster.setCostBudgets(SMALL_BUDGET);
   // The budget covers compiling this script once, but not twice.
   const source = `local a return ${'a or '.repeat(4_500)} 1`;
   assert.equal(await redis.eval(source, 0), 1);

@@ -29,6 +29,7 @@ async function run(seed: number, ...settings: readonly string[]): Promise<Run> {
       'checkIntervalMs=0',
       'idleMs=0',
       'readLeaseMs=0',
+      'budgetWorkload=false',
       'callbackFraction=0',
       ...settings,
     ]),
@@ -275,4 +276,10 @@ test('a node detects a full disk and recovers when space is available', async ()
   const { violation } = await simulation.run();
   assert.equal(violation, null);
   assert.ok(diskFullChecks > 0);
+});
+
+test('the cost budget changes during a rolling restart, and stops only some scripts', async () => {
+  const settings = ['nodes=3', 'faults=rolling-restart', 'safetyMs=8000', 'thinkMs=500'];
+  const { events } = await run(3, 'budgetWorkload=true', ...settings);
+  for (const isStopped of [true, false]) assertHappened(events, { event: 'expensive-script', isStopped });
 });

@@ -46,20 +46,20 @@ test('docs/internals/protocol.md lists the command kinds with their numbers', ()
 test('the limits in docs/internals/protocol.md equal the limits in the code', () => {
   // Maps the first cell of each row in the table of limits to its expected second cell.
   const limits: Record<string, string> = {
-    'frame, either way': `${LIMITS.clientFrameBytesMax / MiB} MiB`,
+    'frame, either way': `${LIMITS.clientFrameBytesMax / MiB} MiB, or ${LIMITS.redisFrameBytesMax / MiB} MiB for Redis`,
     key: `${formatCount(LIMITS.keyBytesMax)} bytes, at least 1`,
     value: `${LIMITS.valueBytesMax / MiB} MiB`,
     'headers of a CommandBatch': formatCount(LIMITS.batchCommandsMax),
     'countIs conditions of a CommandBatch': formatCount(LIMITS.transactionRangesMax),
     'deleteRange commands of a CommandBatch': formatCount(LIMITS.batchRangesMax),
-    'bytes of a CommandBatch': `${LIMITS.batchBytesMax / MiB} MiB`,
+    'bytes of a CommandBatch': `${LIMITS.batchBytesMax / MiB} MiB, or ${LIMITS.redisBatchBytesMax / MiB} MiB for one Redis request`,
     'keys of a ReadBatch': formatCount(LIMITS.readKeysMax),
     'entries, bytes of a page': `${formatCount(LIMITS.scanPageEntriesMax)}, ${LIMITS.scanPageBytesMax / MiB} MiB`,
     'keys of one deleteRange': formatCount(LIMITS.deleteRangeKeysMax),
     'pending batches of a session': formatCount(LIMITS.sessionWindow),
     'pending write bytes, and read bytes, of a `Client`': `${INFLIGHT_BYTES_MAX / MiB} MiB`,
     'queued calls of the HTTP or Redis listener': `${formatCount(CALL_DEFAULTS.queueCommandsMax)}, ${CALL_DEFAULTS.queueBytesMax / MiB} MiB`,
-    'stored results of one batch, without those of operations in transactions': `${LIMITS.sessionResultBytesMax / KiB} KiB, or 1.25 MiB after a Redis write`,
+    'stored results of one batch, without those of operations in transactions': `${LIMITS.sessionResultBytesMax / KiB} KiB, or all after a Redis write`,
   };
   for (const [label, limit] of Object.entries(limits)) assert.equal(tableRow(label)[1], limit, label);
   // The limit on client sessions is stated in prose, outside that table.
