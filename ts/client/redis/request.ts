@@ -1,5 +1,7 @@
 // A Redis request, and its encoding as commands of a write batch.
-import { fromLatin1 } from '../../base/bytes.js';
+
+import { fromLatin1, toLatin1 } from '../../base/bytes.js';
+import { KeyedMap } from '../../base/keyed-hash.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import {
   COMMAND,
@@ -143,14 +145,31 @@ function keysToDeclare(keys: CommandWords, subcommandCount: number, valueBytes: 
   const first = keys[0];
   if (first !== undefined && isValidKey(first) && keys.every((key) => key === first || compareKeys(key, first) === 0))
     return [first];
-  const unique = distinctKeysDescending(keys);
+  const unique = declarableKeys(keys) ?? outermostKeys(keys.filter(isValidKey));
   const bytes = unique.reduce((sum, key) => sum + COMMAND_HEADER_BYTES + key.length, valueBytes);
   // The 64 KiB are a margin for the rest of the batch.
   const fits = subcommandCount + unique.length <= DECLARED_KEYS_MAX && bytes <= LIMITS.redisBatchBytesMax - 64 * KiB;
   return fits ? unique : unique.filter((_, i) => i === 0 || i === unique.length - 1);
 }
 
-export function distinctKeysDescending(keys: CommandWords): CommandWords {
+/** Returns the distinct keys in descending order, or undefined if there are more than `DECLARED_KEYS_MAX`. */
+export function declarableKeys(keys: CommandWords): CommandWords | undefined {
+  if (keys.length <= DECLARED_KEYS_MAX) return distinctKeysDescending(keys);
+  // Sorting this many would delay the node's heartbeats.
+  const distinct = new KeyedMap<string, Buffer>();
+  for (const key of keys) {
+    if (isValidKey(key)) distinct.set(toLatin1(key), key);
+    if (distinct.size > DECLARED_KEYS_MAX) return undefined;
+  }
+  return distinctKeysDescending([...distinct].map(([, key]) => key));
+}
+
+/** Returns the greatest and the least key. */
+function outermostKeys(keys: CommandWords): CommandWords {
+  return [1, -1].map((sign) => keys.reduce((a, b) => (sign * compareKeys(b, a) > 0 ? b : a)));
+}
+
+function distinctKeysDescending(keys: CommandWords): CommandWords {
   const sorted = keys.filter(isValidKey).sort((a, b) => compareKeys(b, a));
   return sorted.filter((key, i) => i === 0 || compareKeys(key, sorted[i - 1] ?? key) !== 0);
 }

@@ -8,7 +8,7 @@ import { createHash } from 'node:crypto';
 import type { ClientDeps } from '../deps.js';
 import type { WriteRouter } from '../writes/router.js';
 import type { Discovery } from './discovery.js';
-import { DECLARED_KEYS_MAX, distinctKeysDescending, isValidKey, type RedisRequest } from './request.js';
+import { DECLARED_KEYS_MAX, declarableKeys, isValidKey, type RedisRequest } from './request.js';
 import { RequestWait, type RequestWaitOptions } from './request-wait.js';
 import { type RedisResult, throwRedisError } from './result.js';
 import { ScriptDigests } from './scripts.js';
@@ -108,7 +108,7 @@ export class RedisRequests {
   #validateKeyCount({ keys }: RedisRequest): void {
     if (keys.length <= DECLARED_KEYS_MAX) return;
     const groups = new Set(keys.filter(isValidKey).map((key) => this.#path.shardMap.shardForKey(key).group));
-    if (groups.size > 1 && distinctKeysDescending(keys).length > DECLARED_KEYS_MAX)
+    if (groups.size > 1 && declarableKeys(keys) === undefined)
       throwRedisError(
         `CROSSSLOT more than ${DECLARED_KEYS_MAX} keys in several shards; nothing was changed. Send fewer keys per command`,
       );

@@ -27,6 +27,8 @@ export type ParsedCommand =
   | { readonly command: RedisCommand; readonly args: Args; readonly memoryBytes: number }
   | { readonly command: undefined; readonly error: string; readonly memoryBytes: number };
 
+/** The listener does far more work for a key or a channel than for an element, which it only copies. */
+const NAMES_MAX = 65_536;
 const TOO_LARGE = `ERR request exceeds maximum allowed size (${REQUEST_BYTES_MAX} bytes or ${REQUEST_ARGS_MAX} arguments); split it into smaller ones`;
 
 /** Compares an argument with a lower-case name, ignoring the case of ASCII letters. */
@@ -186,6 +188,8 @@ function queue(session: Session, { replicated, run, isReadOnly }: RedisCommand, 
 function validateCommand(session: Session, command: RedisCommand, args: Args): void {
   const { name } = command;
   if (!acceptsWordCount(command, args.length)) throwWrongArity(name);
+  if (args.length > NAMES_MAX && (command.keys?.(args) ?? args.slice(1)).length > NAMES_MAX)
+    throwRedisError(`ERR a command can name at most ${NAMES_MAX} keys or channels; split it into smaller ones`);
   if (session.caller === undefined && !command.isAllowedBeforeAuth) throwRedisError(NO_AUTH);
   const bytes = args.reduce((sum, arg) => sum + arg.length, 0);
   const permissions = () => command.permissions(args, session.databaseOfNextCommand);

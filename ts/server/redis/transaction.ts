@@ -33,7 +33,7 @@ import { encodedBytes, isValidKey, type RedisRequest, type RedisResult, type Red
 const WATCHED_KEYS_MAX = LIMITS.batchCommandsMax - 1;
 const WATCHSTAMP = fromLatin1('watchstamp');
 /** EXEC encodes all commands in one turn of the event loop, so their size alone is not a sufficient limit. */
-const COMMANDS_MAX = 131_072;
+const COMMANDS_MAX = 65_536;
 const WORDS_MAX = 400_000;
 const STAMP_BYTES = 24;
 
@@ -213,7 +213,8 @@ export class RedisTransaction {
     const steps = queue.map(([command, args]) => prepareStep(command, args));
     const replicated = steps.filter((step) => typeof step !== 'function');
     const { commands, positions } = withSelects(replicated);
-    const keys = replicated.flatMap(({ keys }) => keys);
+    const keys: Buffer[] = [];
+    for (const command of replicated) for (const key of command.keys) keys.push(key); // much faster than `flatMap`
     // The source of a short script is logged with each call. It is still shared, but encoding would copy it.
     if (encodedBytes(commands) > REQUEST_BYTES_MAX)
       throwRedisError(
