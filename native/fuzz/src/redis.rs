@@ -60,8 +60,17 @@ pub(crate) const REDIS: Target = &[
         fuzz_msgpack,
     ),
     // These two cover hyperloglog.rs and structs.rs.
-    Decoder::new("hyperloglog", || vec![b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\x80\x7f\xfb\x85\x01".into()], fuzz_hyperloglog).with_base_allowance(4 * COLLECTION_BUDGET),
-    Decoder::new("struct", || text_samples(&[">!2bi3xc2 abcdefghi", "Bc0sd \x01ab\0abcdefgh"]), fuzz_struct),
+    Decoder::new(
+        "hyperloglog",
+        || vec![b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\x80\x7f\xfb\x85\x01".into()],
+        fuzz_hyperloglog,
+    )
+    .with_base_allowance(4 * COLLECTION_BUDGET),
+    Decoder::new(
+        "struct",
+        || text_samples(&[">!2bi3xc2 abcdefghi", "Bc0sd \x01ab\0abcdefgh"]),
+        fuzz_struct,
+    ),
     Decoder::new("collection", collection_samples, fuzz_collection)
         .with_base_allowance(4 * COLLECTION_BUDGET),
 ];

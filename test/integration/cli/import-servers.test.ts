@@ -17,6 +17,7 @@ import { BINARY, positionIn, transferTest } from './transfer.js';
 const PASSWORD = 'hunter2/@';
 const CREDENTIALS = `root:${encodeURIComponent(PASSWORD)}`;
 const TOO_LARGE = Buffer.alloc(LIMITS.valueBytesMax + 1);
+const TOO_LARGE_ELEMENT = Buffer.alloc(2 * LIMITS.valueBytesMax);
 const base64 = (bytes: string | Buffer): string => Buffer.from(bytes).toString('base64');
 
 /** Starts etcd with TLS. `source` holds the arguments with which to import from it. */
@@ -76,7 +77,7 @@ transferTest(
     await redis.client.mset(Array.from({ length: 2_500 }, (_, i) => [`k${i}`, 'v']).flat());
     // Keys that SCAN returns last become unsupported, so that the import fails after its first page.
     const [hash = '', large = ''] = (await redis.client.scan(0, 'COUNT', 5_000))[1].slice(-2);
-    await redis.client.pipeline().del(hash).hset(hash, 'a', TOO_LARGE).set(large, TOO_LARGE).exec();
+    await redis.client.pipeline().del(hash).hset(hash, 'a', TOO_LARGE_ELEMENT).set(large, TOO_LARGE).exec();
     const failed = await run(['import', redis.url]);
     assert.equal(failed.code, EXIT.failure);
     assert.match(failed.stderr, new RegExp(`"(${hash}|${large})".*more than`));
@@ -96,7 +97,7 @@ transferTest(
     await using redis = await startRedis(dir);
     const call = (name: string, ...args: (string | number | Buffer)[]) => redis.client.call(name, args);
     await fillCollections(call);
-    await call('rpush', 'skipped', 'first', TOO_LARGE);
+    await call('rpush', 'skipped', 'first', TOO_LARGE_ELEMENT);
     const { stdout, stderr } = await run(['import', redis.url, '--skip-unsupported', '--json']);
     assert.deepEqual(JSON.parse(stdout || '0'), { keys: 7, skipped: 1 }, stderr);
     assert.deepEqual(await describeCollections(store.redis.bind(store)), await describeCollections(call));

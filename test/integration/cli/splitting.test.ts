@@ -36,6 +36,9 @@ test('a shard that exceeds the size limit splits without failing concurrent writ
   );
   assert.equal((await postSplitLimits('size=8')).status, 400);
   await assert.rejects(client.cluster.setSplitLimits({ size: 8 }), RangeError);
+  assert.equal((await runCli('cluster', 'set', 'cost-budget', '5GiB')).code, 2);
+  await runCli('cluster', 'set', 'restricted-cost-budget', '128MiB');
+  assert.deepEqual(await client.cluster.setCostBudgets({}), { unrestricted: 2 ** 30, restricted: 2 ** 27 });
   // Turns off splitting by request rate. The size limit still has its default of 8 GiB.
   assert.deepEqual(await (await postSplitLimits('load=off')).json(), { size: 8 * 2 ** 30, load: null });
   const limits = (await runCli('cluster', 'set', 'split-size', '1MiB')).stdout;

@@ -298,7 +298,7 @@ for (const backend of HTTP_BACKENDS) {
     });
 
     test('a slow reader is paused, and receives every response once it resumes', async () => {
-      const limits = { pauseBytes: 256 * KiB, pausedBytesMax: 8 * MiB };
+      const limits = { pauseBytes: 256 * KiB, pausedBytesMax: LIMITS.redisFrameBytesMax };
       await withServer(limits, async (server, node) => {
         // Unread responses over `pauseBytes` pause the connection. The 48 MiB of responses stay below
         // `bufferedBytesMax` (64 MiB), which would close it. `pausedBytesMax` limits only the queued requests.

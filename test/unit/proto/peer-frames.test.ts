@@ -284,6 +284,8 @@ test('a peer hello and a group configuration decode to the encoded values', () =
   const settings: Partial<GroupConf>[] = [
     { readLeaseMs: 0 },
     { readLeaseMs: 500 },
+    { costBudgets: { restricted: 2 ** 24 } },
+    { costBudgets: { unrestricted: 2 ** 32, restricted: 2 ** 30 } },
     { splitLimits: { size: null } },
     { splitLimits: { size: 5, load: null } },
     { origin: { from: 1, by: 'manual' } },

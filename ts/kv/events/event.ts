@@ -26,7 +26,7 @@ export function flushEvent(isConfirmed: boolean): NewEvent {
   return { type: 'flush', message: `FLUSHDB of one database, or FLUSHALL${isConfirmed ? '' : UNKNOWN_OUTCOME}` };
 }
 
-const SETTING_ACTIONS = /^(nodes\.(voters|readLease)|shards\.(limits|replicas)|backup\..*)$/;
+const SETTING_ACTIONS = /^(nodes\.(voters|readLease|costBudgets)|shards\.(limits|replicas)|backup\..*)$/;
 
 /** Returns the event for an entry of the audit log, unless the action failed or does not concern the cluster's state. */
 export function auditEvent(action: string, details: object | undefined, outcome: string): NewEvent | undefined {

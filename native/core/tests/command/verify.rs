@@ -192,7 +192,13 @@ fn a_flag_is_accepted_only_by_the_kinds_that_it_applies_to() {
         (command_on_key(kind::PREPARE), 0),
         (
             command_on_key(kind::REDIS),
-            RESP3 | IF_UNCHANGED | ACL_SCOPED | CROSS_SHARD | HAS_PREDECESSOR | PREAMBLE,
+            RESP3
+                | IF_UNCHANGED
+                | ACL_SCOPED
+                | CROSS_SHARD
+                | HAS_PREDECESSOR
+                | PREAMBLE
+                | RESTRICTED,
         ),
     ];
     for (command, allowed) in commands {
