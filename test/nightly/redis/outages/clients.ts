@@ -41,7 +41,14 @@ const LIBRARIES: Record<string, () => Promise<(job: number) => Promise<unknown>>
     return (job) => queue.add({ job }, { jobId: `job-${job}` });
   },
   async ioredis() {
-    const open = () => new Redis(connection).on('error', onError);
+    const open = () => {
+      const redis = new Redis(connection).on('error', onError);
+      // ioredis 5 would let the timeout of a closed connection destroy the next one.
+      return redis.on('close', () => {
+        clearTimeout(Reflect.get(redis, 'socketTimeoutTimer'));
+        Reflect.set(redis, 'socketTimeoutTimer', undefined);
+      });
+    };
     const [producer, consumer] = [open(), open()];
     void consume(async () => (await consumer.brpop('ioredis', 5))?.[1]);
     return (job) => producer.lpush('ioredis', job);
