@@ -128,7 +128,7 @@ export const TIERS = {
     await tests.script('test:simulate', '--from', process.env.ERAFT_SEED, '--minutes', '30');
     await tests.files(filesOf('nightly'));
     await tests.files(filesOf('integration/redis/differential'), {
-      env: { ERAFT_ROUNDS_FACTOR: '100' },
+      env: { ERAFT_PASSES: '100' },
       timeout: 3_600_000,
     });
     await tests.script('test:mutants');

@@ -14,7 +14,7 @@ import { comparable, parseReplies, type Reply } from './replies.js';
 import { comparisonTest, sendPipeline } from './servers.js';
 
 /** The nightly tier raises this. */
-const ROUNDS_FACTOR = Number(process.env.ERAFT_ROUNDS_FACTOR ?? 1);
+const PASSES = Number(process.env.ERAFT_PASSES ?? 1);
 const STEPS_PER_ROUND = 250;
 const INVALID_WORDS = ['nonsense', '1.5x', 'nan', '1-2-3'];
 const READS = ['TYPE', 'TTL', 'GET', 'HGETALL', 'LRANGE 0 -1', 'SMEMBERS', 'ZRANGE 0 -1 WITHSCORES', 'XRANGE - +'];
@@ -87,11 +87,17 @@ function firstDifference(steps: Step[], actual: Reply[], expected: Reply[]): str
   return `step ${index}: ${print(steps[index]).slice(0, 200)}\n  eraft: ${excerpt(ours)}\n  Redis: ${excerpt(theirs)}`;
 }
 
-async function compareRounds(port: number, realPort: number, rounds: number, databases: string[]): Promise<void> {
+async function compareRounds(
+  port: number,
+  realPort: number,
+  pass: number,
+  rounds: number,
+  databases: string[],
+): Promise<void> {
   const differences: string[] = [];
   for (const family of FAMILY_NAMES) {
-    const prng = new Prng(SEED, `${family} ${rounds}`);
-    for (let round = 0; round < rounds * ROUNDS_FACTOR; round++) {
+    const prng = new Prng(SEED, `${family} ${rounds} ${pass}`);
+    for (let round = 0; round < rounds; round++) {
       const setup = [['HELLO', `${2 + (round % 2)}`], ['FLUSHALL'], ['SELECT', prng.pick(databases)]];
       const steps = drawRound(prng, family);
       const [actual, expected] = await Promise.all([run(port, setup, steps), run(realPort, setup, steps)]);
@@ -99,20 +105,22 @@ async function compareRounds(port: number, realPort: number, rounds: number, dat
       if (difference) differences.push(`${family}, round ${round}, ${difference}`);
     }
   }
-  assert.ok(
-    differences.length === 0,
-    `replay with ERAFT_SEED=${SEED} ERAFT_ROUNDS_FACTOR=${ROUNDS_FACTOR}\n${differences.join('\n')}`,
-  );
+  assert.ok(differences.length === 0, `replay with ERAFT_SEED=${SEED} ERAFT_PASSES=${pass}\n${differences.join('\n')}`);
 }
 
-comparisonTest('random commands return the same replies as Redis in one shard', ({ port }, real) =>
-  compareRounds(port, real.port, 6, ['0', '0', '5']),
-);
+for (let pass = 1; pass <= PASSES; pass++) {
+  comparisonTest(`random commands return the same replies as Redis in one shard, pass ${pass}`, ({ port }, real) =>
+    compareRounds(port, real.port, pass, 6, ['0', '0', '5']),
+  );
 
-comparisonTest('random commands return the same replies as Redis across shards', async ({ port, store }, real) => {
-  for (const key of ['h', 't']) await store.cluster.split(key);
-  await compareRounds(port, real.port, 2, ['0']);
-});
+  comparisonTest(
+    `random commands return the same replies as Redis across shards, pass ${pass}`,
+    async ({ port, store }, real) => {
+      for (const key of ['h', 't']) await store.cluster.split(key);
+      await compareRounds(port, real.port, pass, 2, ['0']);
+    },
+  );
+}
 
 test('the grammar has every command on keys, except those with absolute times and those that Redis 7.2 lacks', () => {
   const onKeys = PUBLIC_REDIS_COMMANDS.filter(({ keys, isAllowedInScripts }) => keys && isAllowedInScripts);
