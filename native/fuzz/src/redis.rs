@@ -12,7 +12,7 @@
 //! score_index.rs, stream.rs, group.rs, `parse_header`, `decode_score`, `Pending::decode`) and the
 //! arguments (`MultiPop::parse`, `Query::parse`, `Limits::parse`, `RangeQuery::parse`,
 //! `AddOptions::parse`, `TrimOptions::parse`, `Read::parse`, `parse_group_options`, `parse_id`,
-//! `parse_ids`, `parse_id_range`).
+//! `parse_ids`, `parse_id_range`). It also reaches `decode_position`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -177,8 +177,8 @@ fn get_ex(request: &mut Request<'_>, key: &[u8], options: &[&[u8]]) -> RedisResu
         ([], _) => {}
         ([_], _) if option == "persist" => drop(persist(request, key)?),
         ([_, time], Some(unit)) => {
-            let expires_at = positive_expiry_time(request, "getex", unit, time)?;
             if old.is_some() {
+                let expires_at = positive_expiry_time(request, "getex", unit, time)?;
                 set_expiry(request, key, expires_at)?;
             }
         }
