@@ -38,7 +38,7 @@ export interface SubscriberConnection {
  */
 type Subscribers = Map<Subscriber, number>;
 
-export interface Message {
+interface PublishedMessage {
   readonly channel: string;
   readonly text: string;
   /** Sessions that subscribed at or after this revision are skipped. */
@@ -52,7 +52,7 @@ const QUEUE_BYTES_MAX = 32 * MiB;
 const MESSAGE_OVERHEAD_BYTES = 128;
 
 const indexedPrefix = (pattern: string): string => literalPrefix(pattern.slice(0, INDEXED_BYTES_MAX));
-const bytesOf = ({ channel, text }: Message): number => MESSAGE_OVERHEAD_BYTES + channel.length + text.length;
+const bytesOf = ({ channel, text }: PublishedMessage): number => MESSAGE_OVERHEAD_BYTES + channel.length + text.length;
 
 export class UserSubscriptions {
   readonly byName = { channel: new KeyedMap<string, Subscribers>(), pattern: new KeyedMap<string, Subscribers>() };
@@ -65,7 +65,7 @@ export class UserSubscriptions {
   readonly #patternsByPrefix = new KeyedMap<string, KeyedMap<string, Subscribers>>();
   /** Includes the lengths of prefixes that have been removed since. */
   readonly #prefixLengths = new Set<number>();
-  readonly #queue = new Set<Message>();
+  readonly #queue = new Set<PublishedMessage>();
   #queuedBytes = 0;
 
   constructor(user: FairShare | undefined, timeSlicer: TimeSlicer) {
@@ -116,7 +116,7 @@ export class UserSubscriptions {
   }
 
   /** Queues a message, unless it cannot match any of the subscriptions. */
-  offer(message: Message): void {
+  offer(message: PublishedMessage): void {
     if (!this.byName.channel.has(message.channel) && this.#indexEntries(message.channel).length === 0) return;
     this.#queuedBytes += bytesOf(message);
     if (this.#queue.add(message).size === 1)
@@ -141,7 +141,7 @@ export class UserSubscriptions {
 }
 
 function* send(
-  { channel, text, revision }: Message,
+  { channel, text, revision }: PublishedMessage,
   subscribers: Subscribers | undefined,
   ...prefix: string[]
 ): Generator<void> {
