@@ -100,7 +100,7 @@ test('a handshake response and a first frame are parsed when they arrive byte by
 /** Each case has the close code that the client must send: 1002 protocol error, or 1009 too large. */
 const INVALID_FRAMES: readonly [name: string, bytes: Buffer, code: number][] = [
   ['masks its frames', Buffer.of(0x82, 0x81, 0, 0, 0, 0, 5), 1002],
-  ['sends an oversized frame', Buffer.of(0x82, 127, 0, 0, 0, 0, 0, 160, 0, 1), 1009],
+  ['sends an oversized frame', Buffer.of(0x82, 127, 0, 0, 0, 0, 0, 64, 0, 1), 1009],
   ['uses compression that was not negotiated', Buffer.of(0xc2, 1, 0), 1002],
   ['sends an unknown opcode', Buffer.of(0x8f, 0), 1002],
   ['sends an unexpected continuation', Buffer.of(0x80, 0), 1002],
