@@ -35,7 +35,7 @@ const FLAG_FIELDS = {
   multi: (behaviour) => [`inMulti: '${behaviour}'`],
   'undeclared-keys': () => ['hasUndeclaredKeys: true'],
   blocking: () => ['mayBlock: true'],
-  combinable: () => ['isCombinable: true'],
+  combinable: (reply = 'short') => [`combinable: '${reply}'`],
   internal: () => ['isInternal: true'],
   'before-auth': () => ['isAllowedBeforeAuth: true'],
   subscribed: () => ['isAllowedWhileSubscribed: true'],

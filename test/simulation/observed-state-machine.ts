@@ -114,6 +114,11 @@ export class ObservedStateMachine implements KvStateMachine {
     return this.#inner.getCached(group, key, out);
   }
 
+  readRedis(...args: Parameters<KvStateMachine['readRedis']>): Lookup {
+    this.#observer.updateClock();
+    return this.#inner.readRedis(...args);
+  }
+
   getLeased(group: number, key: Uint8Array, out: Uint8Array): Lookup {
     this.#observer.updateClock();
     return this.#inner.getLeased(group, key, out);

@@ -14,6 +14,8 @@ export interface RedisSocketEvents {
 export class RedisSocket extends SimulatedConnection {
   readonly #network: ClientNetwork;
   readonly #events: RedisSocketEvents;
+  /** Once this is false, the node's next write never completes. */
+  isReading = true;
   #serverEnd: Duplex | null = null;
 
   constructor(network: ClientNetwork, options: ConnectionOptions, events: RedisSocketEvents) {
@@ -58,7 +60,7 @@ export class RedisSocket extends SimulatedConnection {
       read: () => undefined,
       write: (bytes: Buffer, _encoding, done) => {
         this.toClient(() => this.#receive(bytes));
-        done();
+        if (this.isReading) done();
       },
       final: disconnect,
       destroy: (_error, done) => disconnect(() => done(null)),

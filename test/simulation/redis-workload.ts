@@ -109,8 +109,8 @@ export class RedisWorkload {
     const isSingleKey = prng.chance(0.5);
     const keys = shuffled.slice(0, isSingleKey ? 1 : 2 + prng.below(3));
     const direct = [[isSingleKey ? 'GET' : 'MGET', ...keys]];
-    const viaLog = [inTransaction(keys.map((key) => ['GET', key])), [['EVAL_RO', READ_SCRIPT, ...declare(keys)]]];
-    return { commands: prng.chance(0.85) ? direct : prng.pick(viaLog), keys, isIncrement: false };
+    const indirect = [inTransaction(keys.map((key) => ['GET', key])), [['EVAL_RO', READ_SCRIPT, ...declare(keys)]]];
+    return { commands: prng.chance(0.85) ? direct : prng.pick(indirect), keys, isIncrement: false };
   }
 
   #drawIncrement(): Step {

@@ -6,9 +6,11 @@ import { decodeBatchKind } from '../proto/command-batch.js';
 import { decodeCrossShardSnapshotRequest } from '../proto/cross-shard-snapshot.js';
 import { FRAME, frameBody, META_GROUP } from '../proto/frame.js';
 import { decodeReadSummary } from '../proto/read-batch.js';
+import { setRedisLogTime } from '../proto/redis-reads.js';
 import { decodeScanRequest } from '../proto/scan-frames.js';
 import type { CrossShardSnapshotHandler } from './cross-shard-snapshot/handler.js';
 import type { PendingRequest } from './pending-request.js';
+import { currentLogTime } from './reads/local-reads.js';
 import type { ReadExecutor } from './reads/read-executor.js';
 import type { ReadQueue } from './reads/read-queue.js';
 import type { ScanHandler } from './reads/scan-handler.js';
@@ -73,6 +75,7 @@ export class LocalShards {
     const shard = this.#readableOrForward(frame, pending);
     if (shard === undefined) return;
     shard.enableRetryIfBlocked(frame, pending);
+    if (summary.hasRedisCommands) setRedisLogTime(body, currentLogTime(shard.replica));
     if (summary.linearizable && shard.reads.tryAddLeasedRead(frame, summary, pending)) return;
     if (!summary.linearizable || dispatcher.serveOrForward(frame, pending, shard.replica))
       shard.reads.addRead(body, summary, pending);

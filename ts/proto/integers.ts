@@ -24,3 +24,9 @@ export function putU32(bytes: Uint8Array, offset: number, value: number): void {
   bytes[offset + 2] = value >>> 16;
   bytes[offset + 3] = value >>> 24;
 }
+
+/** `value` must be a safe integer that is not negative. */
+export function putU64(bytes: Uint8Array, offset: number, value: number): void {
+  putU32(bytes, offset, value >>> 0);
+  putU32(bytes, offset + 4, Math.floor(value / 2 ** 32));
+}

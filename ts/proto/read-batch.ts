@@ -105,6 +105,8 @@ export interface ReadSummary {
   /** The response must reflect every command up to this revision. */
   readonly minRevision: number;
   readonly keyCount: number;
+  /** See redis-reads.ts. */
+  readonly hasRedisCommands: boolean;
 }
 
 /** @throws ERAFT_BAD_REQUEST */
@@ -124,6 +126,7 @@ export function decodeReadSummary(body: Uint8Array): ReadSummary {
     noValues: (flags & READ_FLAG.noValues) !== 0,
     minRevision: table.u64(2),
     keyCount,
+    hasRedisCommands: table.has(7),
   };
 }
 

@@ -24,7 +24,8 @@ export interface RedisCommandSpec {
   readonly inMulti?: 'runs' | 'refused';
   readonly hasUndeclaredKeys?: true;
   readonly mayBlock?: true;
-  readonly isCombinable?: true;
+  /** The longest reply that the command has without optional arguments, if a pipeline may combine it. */
+  readonly combinable?: 'short' | 'value';
   readonly isInternal?: true;
   readonly isAllowedBeforeAuth?: true;
   readonly isAllowedWhileSubscribed?: true;

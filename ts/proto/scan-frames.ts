@@ -29,6 +29,8 @@ export interface ScanRequest {
   readonly skipCollections?: boolean;
   /** An encoded Redis command whose reply becomes the value of the first entry, if that is a collection. */
   readonly query?: Uint8Array | undefined;
+  /** Asks for one part of the reply to a Redis command on the key `first` (redis-reads.ts). */
+  readonly redis?: Uint8Array;
   /** The maximum number of entries in this page. At least 1. */
   readonly limit: number;
   readonly pageBytes: number;
@@ -44,7 +46,9 @@ export function encodeScanRequest(request: ScanRequest, isSystem = false): Uint8
   const first = Wire.createFirstVector(builder, request.first);
   const end = Wire.createEndVector(builder, request.end);
   const query = request.query && Wire.createQueryVector(builder, request.query);
+  const redis = request.redis && Wire.createRedisVector(builder, request.redis);
   Wire.startScanRequest(builder);
+  if (redis !== undefined) Wire.addRedis(builder, redis);
   if (query !== undefined) Wire.addQuery(builder, query);
   Wire.addConsistency(builder, request.linearizable ? CONSISTENCY.linearizable : CONSISTENCY.stale);
   Wire.addMinRevision(builder, BigInt(request.minRevision));
@@ -88,6 +92,7 @@ export function decodeScanRequest(body: Uint8Array): ScanRequest {
     ...(table.bool(10) && { skipLocks: true }),
     ...(table.bool(11) && { skipCollections: true }),
     ...(query.length > 0 && { query }),
+    ...(table.has(14) && { redis: table.byteVector(14) }),
   };
 }
 

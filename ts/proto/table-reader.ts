@@ -6,7 +6,7 @@
 
 import type { OwnedBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
-import { i32At, putU32, u16At, u32At } from './integers.js';
+import { i32At, putU64, u16At, u32At } from './integers.js';
 
 const TWO_POW_32 = 0x1_0000_0000;
 const STRICT_UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
@@ -111,8 +111,7 @@ export class TableReader {
   setU64(slot: number, value: number): void {
     const position = this.#fieldOffset(slot, 8);
     if (position === 0) throw malformed(`field ${slot} is absent`);
-    putU32(this.bytes, position, value >>> 0);
-    putU32(this.bytes, position + 4, Math.floor(value / TWO_POW_32));
+    putU64(this.bytes, position, value);
   }
 
   u64(slot: number): number {

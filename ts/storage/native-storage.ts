@@ -166,6 +166,7 @@ function bindStateMachine(native: BoundEngine): KvStateMachine {
     takeResults: (out, outStart) => toOutput(native.takeResults(out, outStart)),
     read: (...args) => toOutput(native.read(...args)),
     getCached: (group, key, out) => toLookup(native.getCached(group, key, out)),
+    readRedis: (group, batch, freshness, out) => toLookup(native.readRedis(group, batch, FRESHNESS[freshness], out)),
     getLeased: bindGetLeased(native),
     clusterId: (group) => native.clusterId(group) ?? undefined,
     apply(group, to, wantResults, isUrgent) {
@@ -187,6 +188,8 @@ function bindStateMachine(native: BoundEngine): KvStateMachine {
     },
   };
 }
+
+const FRESHNESS = { applied: 0, acknowledged: 1, leased: 2 } as const;
 
 function bindGetLeased(native: BoundEngine): KvStateMachine['getLeased'] {
   const { getLeased } = loadAddon().Engine;

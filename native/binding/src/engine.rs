@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use eraft_core::engine::{
-    self, Engine as CoreEngine, EngineError, EngineHandle, Hex, Lookup, Progress, ReadRequest,
-    SnapshotRequest, parse_id,
+    self, Engine as CoreEngine, EngineError, EngineHandle, Freshness, Hex, Lookup, Progress,
+    ReadRequest, SnapshotRequest, parse_id,
 };
 use eraft_core::record::{self, Header};
 use eraft_core::snapshot::{Announcement, SnapshotId};
@@ -1132,6 +1132,28 @@ impl Engine {
         check_disjoint(&key, &out)?;
         let out = output_slice(&mut out, 0)?;
         Ok(encode_lookup(self.handle.get_cached(group, &key, out)?))
+    }
+
+    /// Runs the Redis commands of a ReadBatch without disk I/O, on any thread, and returns a `Lookup`
+    /// of the ReadResult. `freshness` is 0 for applied, 1 for acknowledged and 2 for leased.
+    #[napi(catch_unwind)]
+    pub fn read_redis(
+        &self,
+        group: u32,
+        batch: Uint8ArraySlice<'_>,
+        freshness: u32,
+        mut out: Uint8ArraySlice<'_>,
+    ) -> Result<f64> {
+        check_disjoint(&batch, &out)?;
+        let freshness = match freshness {
+            0 => Freshness::Applied,
+            1 => Freshness::Acknowledged,
+            _ => Freshness::Leased,
+        };
+        let out = output_slice(&mut out, 0)?;
+        Ok(encode_lookup(
+            self.handle.read_redis(group, &batch, freshness, out)?,
+        ))
     }
 
     /// Returns the index of the last executed entry.

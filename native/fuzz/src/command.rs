@@ -19,7 +19,7 @@ pub(crate) const REQUESTS: Target = &[
     Decoder::new("batch", sample_batches, fuzz_batch),
     Decoder::new(
         "read",
-        || vec![sample_read()],
+        || vec![sample_read(), sample_redis_read()],
         |bytes| {
             let is_key = |key: &&[u8]| (1..=KEY_BYTES_MAX).contains(&key.len());
             parse_read(bytes)
@@ -355,6 +355,22 @@ pub(crate) fn sample_read() -> Vec<u8> {
         let fields = fbs::ReadBatchArgs {
             key_lengths: Some(builder.create_vector(&[1u32, 1, 4])),
             data: Some(builder.create_vector(b"abnone")),
+            ..Default::default()
+        };
+        fbs::ReadBatch::create(builder, &fields)
+    })
+}
+
+/// Builds a read with a Redis command, which reaches `RedisReads::parse` in redis_reads.rs.
+pub(crate) fn sample_redis_read() -> Vec<u8> {
+    let mut header = [0; 38];
+    header[26] = 1; // a cost limit of 64 KiB
+    let redis = [&header[..], b"*2\r\n$3\r\nget\r\n$1\r\na\r\n"].concat();
+    build_table(|builder| {
+        let fields = fbs::ReadBatchArgs {
+            key_lengths: Some(builder.create_vector(&[1u32])),
+            data: Some(builder.create_vector(b"a")),
+            redis: Some(builder.create_vector(&redis)),
             ..Default::default()
         };
         fbs::ReadBatch::create(builder, &fields)

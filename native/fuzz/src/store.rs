@@ -30,7 +30,8 @@ use eraft_core::store::{
 };
 
 use crate::command::{
-    build_payload, sample_batches, sample_changes, sample_read, sample_record, sample_scan,
+    build_payload, sample_batches, sample_changes, sample_read, sample_record, sample_redis_read,
+    sample_scan,
 };
 use crate::decoder::{Decoder, Samples, Target};
 
@@ -116,7 +117,14 @@ pub(crate) const EXECUTE: Decoder = Decoder::new("execute", sample_batches, |bat
 /// Sends arbitrary bytes as a get, a scan and a watch's request for changes.
 pub(crate) const READ_REQUESTS: Decoder = Decoder::new(
     "read-request",
-    || vec![sample_read(), sample_scan(), sample_changes()],
+    || {
+        vec![
+            sample_read(),
+            sample_redis_read(),
+            sample_scan(),
+            sample_changes(),
+        ]
+    },
     |request| with_store(|store| fuzz_read_request(store, request)),
 )
 .with_base_allowance(STORE_ALLOWANCE_BYTES);

@@ -18,7 +18,8 @@ const NAME_BYTES_MAX: usize = 32;
 
 /// Converts a command or option name to lower case, truncated to `NAME_BYTES_MAX`.
 pub(super) fn lowercase_name(arg: &[u8]) -> String {
-    String::from_utf8_lossy(&arg[..arg.len().min(NAME_BYTES_MAX)]).to_ascii_lowercase()
+    let name = arg[..arg.len().min(NAME_BYTES_MAX)].to_ascii_lowercase();
+    String::from_utf8(name).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into())
 }
 
 pub(super) fn integer(arg: &[u8]) -> RedisResult<i64> {

@@ -8,7 +8,8 @@ use super::collection::copy_value;
 use super::generated::DatabaseCommand;
 use super::keyspace::flush;
 use super::{
-    Entry, Event, KeyAccess, RedisError, RedisResult, Reply, Request, ValueType, command_error,
+    Entry, Event, KeyAccess, RedisError, RedisResult, Reply, ReplyWindow, Request, ValueType,
+    command_error,
 };
 
 const DATABASE_COUNT: i64 = 16;
@@ -131,6 +132,10 @@ impl DatabaseView<'_> {
 impl KeyAccess for DatabaseView<'_> {
     fn on_flush(&mut self) {
         self.stored.on_flush();
+    }
+
+    fn reply_window(&self) -> Option<ReplyWindow> {
+        self.stored.reply_window()
     }
 
     fn now(&self) -> u64 {

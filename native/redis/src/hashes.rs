@@ -1,9 +1,9 @@
 //! Redis commands on hashes.
 
 use super::arguments::{float, integer, pairs};
-use super::collection::Item;
 use super::generated::HashCommand::{self, *};
-use super::members::{Members, flat_replies, random_members, scan, values_reply};
+use super::members::{Members, random_members, scan};
+use super::reply::Aggregate::{Array, Map};
 use super::{Event, RedisResult, Reply, Request, ValueType, command_error, parse_number, strings};
 
 const TYPE: ValueType = ValueType::Hash;
@@ -21,12 +21,14 @@ pub(super) fn execute(
         )),
         Hmget(key, fields) => get_many(request, key, fields),
         Hlen(key) => Ok(Reply::count(open(request, key)?.len())),
-        Hgetall(key) => Ok(Reply::Map(flat_replies(
-            all(request, key)?,
-            Some(Reply::Bulk),
-        ))),
-        Hkeys(key) => Ok(Reply::Array(flat_replies(all(request, key)?, None))),
-        Hvals(key) => all(request, key).map(values_reply),
+        Hgetall(key) => open(request, key)?.list(request, Map, |out, field, value| {
+            out.push_bulk(field);
+            out.push_bulk(value);
+        }),
+        Hkeys(key) => open(request, key)?.list(request, Array, |out, key, _| out.push_bulk(key)),
+        Hvals(key) => {
+            open(request, key)?.list(request, Array, |out, _, value| out.push_bulk(value))
+        }
         Hrandfield(key, args) => {
             random_members(request, key, TYPE, args, Some(("withvalues", Reply::Bulk)))
         }
@@ -59,10 +61,6 @@ fn get_many(request: &mut Request<'_>, key: &[u8], fields: &[&[u8]]) -> RedisRes
     let hash = open(request, key)?;
     let values = fields.iter().map(|field| hash.get(request, field));
     Reply::try_array(values.map(|value| value.map(Reply::bulk_or_null)))
-}
-
-fn all(request: &mut Request<'_>, key: &[u8]) -> RedisResult<Vec<Item>> {
-    open(request, key)?.all(request)
 }
 
 fn set(request: &mut Request<'_>, key: &[u8], pairs: &[[&[u8]; 2]]) -> RedisResult {

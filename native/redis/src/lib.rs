@@ -28,6 +28,7 @@ mod hashes;
 mod hyperloglog;
 mod keys;
 mod keyspace;
+mod listing;
 mod lists;
 mod lua;
 mod members;
@@ -55,6 +56,7 @@ pub use error::{
     Abort, BUDGET_EXCEEDED, MEMORY_EXCEEDED, RedisError, RedisResult, over_budget_message,
 };
 pub use generated::{Event, Spec};
+pub use listing::ReplyWindow;
 pub use number::parse_number;
 pub use reply::Reply;
 pub use request::{Entry, KeyAccess, Request};

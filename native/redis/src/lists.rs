@@ -12,6 +12,7 @@ use super::arguments::{
 use super::collection::Direction::{self, Backward, Forward};
 use super::collection::{Collection, Tree};
 use super::generated::ListCommand::{self, *};
+use super::listing::Listing;
 use super::members::values_reply;
 use super::{Event, RedisResult, Reply, Request, ValueType, command_error};
 
@@ -89,7 +90,7 @@ fn get(request: &mut Request<'_>, key: &[u8], index: &[u8]) -> RedisResult {
 fn range(request: &mut Request<'_>, key: &[u8], first: &[u8], last: &[u8]) -> RedisResult {
     let (first, last, list) = (integer(first)?, integer(last)?, open(request, key)?);
     let ranks = rank_range(first, last, list.len(TREE));
-    list.items(request, TREE, ranks, Forward).map(values_reply)
+    Listing::new(&list, TREE, ranks, Forward).reply(request, |out, _, value| out.push_bulk(value))
 }
 
 /// Returns the ranks of the first `count` occurrences of `element` within `ranks`.

@@ -12,6 +12,8 @@ use std::ops::Range;
 
 use super::arguments::{SYNTAX_ERROR, integer, lowercase_name};
 use super::collection::{Collection, Direction, Item, Tree};
+use super::listing::{Elements, Listing};
+use super::reply::Aggregate;
 use super::{Event, RedisResult, Reply, Request, ValueType, command_error, glob, parse_number};
 
 const TREE: Tree = Tree::Primary;
@@ -136,6 +138,25 @@ impl<'k> Members<'k> {
 
     pub fn all(&self, request: &mut Request<'_>) -> RedisResult<Vec<Item>> {
         self.items(request, 0..self.len())
+    }
+
+    /// Lists all members. `add_member` receives a member and its value, and adds two elements to a
+    /// map and otherwise one.
+    pub fn list(
+        &self,
+        request: &mut Request<'_>,
+        aggregate: Aggregate,
+        add_member: impl Fn(&mut Elements, &[u8], &[u8]),
+    ) -> RedisResult {
+        let member_start = if self.is_hashed() { HASH_BYTES } else { 0 };
+        let listing = Listing {
+            aggregate,
+            elements_per_item: 1 + usize::from(matches!(aggregate, Aggregate::Map)),
+            ..Listing::new(&self.collection, TREE, 0..self.len(), Direction::Forward)
+        };
+        listing.reply(request, |out, key, value| {
+            add_member(out, key.get(member_start..).unwrap_or_default(), value)
+        })
     }
 
     /// The keys of the returned items are the members.

@@ -1,7 +1,5 @@
 //! Redis replies and their RESP2 and RESP3 encodings.
 
-use std::io::Write;
-
 pub enum Reply {
     Null,
     /// Differs from `Null` only in RESP2.
@@ -16,6 +14,43 @@ pub enum Reply {
     /// Alternating keys and values.
     Map(Vec<Reply>),
     Set(Vec<Reply>),
+    /// An encoded part of a listing (`listing.rs`). `next_item` is `None` in the last part.
+    Part {
+        bytes: Vec<u8>,
+        next_item: Option<u32>,
+    },
+}
+
+/// The types of reply that contain others.
+#[derive(Clone, Copy)]
+pub(super) enum Aggregate {
+    Array,
+    Map,
+    Set,
+}
+
+impl Aggregate {
+    pub fn of(self, elements: Vec<Reply>) -> Reply {
+        match self {
+            Aggregate::Array => Reply::Array(elements),
+            Aggregate::Map => Reply::Map(elements),
+            Aggregate::Set => Reply::Set(elements),
+        }
+    }
+
+    pub fn write_header(self, element_count: usize, resp3: bool, out: &mut Vec<u8>) {
+        let count = element_count as i64;
+        match self {
+            Aggregate::Map if resp3 => write_number('%', count / 2, out),
+            Aggregate::Set if resp3 => write_number('~', count, out),
+            _ => write_number('*', count, out),
+        }
+    }
+
+    fn encode(self, elements: &[Reply], resp3: bool, out: &mut Vec<u8>) {
+        self.write_header(elements.len(), resp3, out);
+        elements.iter().for_each(|each| each.encode(resp3, out));
+    }
 }
 
 impl Reply {
@@ -57,11 +92,7 @@ impl Reply {
             Reply::Status(text) => write_line(b'+', text, out),
             Reply::Error(text) => write_line(b'-', text, out),
             Reply::Integer(integer) => write_number(':', *integer, out),
-            Reply::Bulk(bytes) => {
-                write_number('$', bytes.len() as i64, out);
-                out.extend_from_slice(bytes);
-                out.extend_from_slice(b"\r\n");
-            }
+            Reply::Bulk(bytes) => write_bulk(bytes, out),
             Reply::Boolean(boolean) if resp3 => {
                 write_line(b'#', if *boolean { b"t" } else { b"f" }, out)
             }
@@ -70,15 +101,10 @@ impl Reply {
                 text if resp3 => write_line(b',', text.as_bytes(), out),
                 text => Reply::Bulk(text.into()).encode(resp3, out),
             },
-            Reply::Array(items) | Reply::Map(items) | Reply::Set(items) => {
-                let count = items.len() as i64;
-                match self {
-                    Reply::Map(_) if resp3 => write_number('%', count / 2, out),
-                    Reply::Set(_) if resp3 => write_number('~', count, out),
-                    _ => write_number('*', count, out),
-                }
-                items.iter().for_each(|item| item.encode(resp3, out));
-            }
+            Reply::Array(elements) => Aggregate::Array.encode(elements, resp3, out),
+            Reply::Map(elements) => Aggregate::Map.encode(elements, resp3, out),
+            Reply::Set(elements) => Aggregate::Set.encode(elements, resp3, out),
+            Reply::Part { bytes, .. } => out.extend_from_slice(bytes),
         }
     }
 }
@@ -97,7 +123,15 @@ pub(super) fn format_double(number: f64) -> String {
 }
 
 fn write_number(type_prefix: char, number: i64, out: &mut Vec<u8>) {
-    write!(out, "{type_prefix}{number}\r\n").expect("writing to a Vec cannot fail");
+    out.push(type_prefix as u8);
+    out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+    out.extend_from_slice(b"\r\n");
+}
+
+pub(super) fn write_bulk(bytes: &[u8], out: &mut Vec<u8>) {
+    write_number('$', bytes.len() as i64, out);
+    out.extend_from_slice(bytes);
+    out.extend_from_slice(b"\r\n");
 }
 
 /// Writes a one-line reply. Line breaks in `text` would end it early, so they become spaces.

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::arguments::validate_key_value;
-use super::{Event, RedisError, RedisResult, Reply, ValueType};
+use super::{Event, RedisError, RedisResult, Reply, ReplyWindow, ValueType};
 
 /// A key's value and metadata (not a Raft log entry).
 pub struct Entry {
@@ -22,6 +22,10 @@ pub struct Entry {
 pub trait KeyAccess {
     /// Called after FLUSHDB or FLUSHALL has deleted all keys.
     fn on_flush(&mut self) {}
+    /// Makes a command that lists a collection reply with `Reply::Part`. Must be `None` in a script.
+    fn reply_window(&self) -> Option<ReplyWindow> {
+        None
+    }
     /// Returns the current TTL time.
     fn now(&self) -> u64;
     /// Converts `time` from the TTL time of the executing shard to that of the shard that owns

@@ -5,8 +5,9 @@
 use std::ops::{Bound, Range, RangeBounds};
 
 use super::collection::{Direction, Item, Tree};
+use super::listing::Listing;
 use super::members::Members;
-use super::{RedisResult, Request, ValueType};
+use super::{RedisResult, Reply, Request, ValueType};
 
 const BY_SCORE: Tree = Tree::Secondary;
 const SCORE_BYTES: usize = 8;
@@ -119,6 +120,32 @@ impl<'k> SortedSet<'k> {
             .collection
             .items(request, BY_SCORE, ranks, direction)?;
         Ok(items.into_iter().map(member_and_score).collect())
+    }
+
+    /// Lists members in the shape of ZRANGE. In RESP3, a member and its score form an array.
+    pub fn list(
+        &self,
+        request: &mut Request<'_>,
+        ranks: Range<usize>,
+        direction: Direction,
+        with_scores: bool,
+    ) -> RedisResult {
+        let has_pairs = with_scores && request.resp3;
+        let listing = Listing {
+            elements_per_item: 1 + usize::from(with_scores && !has_pairs),
+            ..Listing::new(&self.members.collection, BY_SCORE, ranks, direction)
+        };
+        listing.reply(request, |out, key, _| {
+            let member = key.get(SCORE_BYTES..).unwrap_or_default();
+            let score = Reply::Double(decode_score(key));
+            if has_pairs {
+                return out.push(Reply::Array(vec![Reply::Bulk(member.to_vec()), score]));
+            }
+            out.push_bulk(member);
+            if with_scores {
+                out.push(score);
+            }
+        })
     }
 
     /// Returns the number of members that sort before this one, which need not exist.

@@ -213,6 +213,7 @@ impl Script<'_, '_> {
                 ),
             ),
             Reply::Bulk(bytes) => Value::text(bytes),
+            Reply::Part { .. } => unreachable!("a script has no reply window"),
             Reply::Array(items) | Reply::Map(items) | Reply::Set(items) => {
                 Value::list(values(items))
             }

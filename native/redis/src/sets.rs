@@ -3,6 +3,7 @@
 use super::arguments::{SYNTAX_ERROR, pop_count};
 use super::generated::SetCommand::{self, *};
 use super::members::{Members, flat_replies, random_members, scan};
+use super::reply::Aggregate;
 use super::{Event, RedisResult, Reply, Request, ValueType, command_error};
 
 pub(super) fn execute(request: &mut Request<'_>, command: SetCommand<'_>) -> RedisResult {
@@ -16,8 +17,7 @@ pub(super) fn execute(request: &mut Request<'_>, command: SetCommand<'_>) -> Red
             Reply::try_array(members.iter().map(|member| contains(request, &set, member)))
         }
         Smembers(key) => {
-            let items = open(request, key)?.all(request)?;
-            Ok(Reply::Set(flat_replies(items, None)))
+            open(request, key)?.list(request, Aggregate::Set, |out, key, _| out.push_bulk(key))
         }
         Srandmember(key, count) => random_members(request, key, ValueType::Set, count, None),
         Sscan(key, cursor, options) => scan(request, key, ValueType::Set, cursor, options, None),

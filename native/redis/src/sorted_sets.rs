@@ -263,11 +263,14 @@ impl<'a> RangeQuery<'a> {
 
     fn run(&self, request: &mut Request<'_>, key: &[u8]) -> RedisResult<Vec<Item>> {
         let set = SortedSet::open(request, key)?;
-        let ranks = self.limits.ranks(request, &set, self.direction)?;
-        let ranks = self
-            .direction
-            .first(self.direction.skip(ranks, self.offset), self.count);
+        let ranks = self.ranks(request, &set)?;
         set.items(request, ranks, self.direction)
+    }
+
+    fn ranks(&self, request: &mut Request<'_>, set: &SortedSet<'_>) -> RedisResult<Range<usize>> {
+        let ranks = self.limits.ranks(request, set, self.direction)?;
+        let ranks = self.direction.skip(ranks, self.offset);
+        Ok(self.direction.first(ranks, self.count))
     }
 }
 
@@ -280,9 +283,9 @@ fn range(
     options: &[&[u8]],
 ) -> RedisResult {
     let query = RangeQuery::parse(syntax, from, to, options)?;
-    let items = query.run(request, key)?;
-    let value_reply = query.with_scores.then_some(score_reply as _);
-    Ok(items_reply(items, value_reply, request.resp3))
+    let set = SortedSet::open(request, key)?;
+    let ranks = query.ranks(request, &set)?;
+    set.list(request, ranks, query.direction, query.with_scores)
 }
 
 fn count(request: &mut Request<'_>, key: &[u8], limits: Limits<'_>) -> RedisResult {

@@ -32,11 +32,13 @@ import { decodeHttpError, encodeTlsRejection } from '../../../ts/proto/http-erro
 import { decodeMembersReply } from '../../../ts/proto/members.js';
 import { decodeConfiguration } from '../../../ts/proto/placement.js';
 import { decodeReadResult } from '../../../ts/proto/read-batch.js';
+import { decodeRedisCost, decodeRedisReplies, decodeRedisResult } from '../../../ts/proto/redis-reads.js';
 import { decodeResultBatch } from '../../../ts/proto/result-batch.js';
 import { decodeQueryCost, decodeQueryResult, decodeScanPage } from '../../../ts/proto/scan-frames.js';
 import { decodeShardMap, encodeShardMap, type ShardMap, shardIndexOf } from '../../../ts/proto/shard-map.js';
 import { SliceCopier } from '../../../ts/proto/slice-copier.js';
 import { parseClusterStatus } from '../../../ts/proto/status.js';
+import { ReadResult } from '../../support/proto/generated/command/read-result.js';
 import { buildReadResult, buildResultBatch, buildScanPage, committed } from '../../support/result-encoders.js';
 import { bufferOf, decoder, streamDecoder, type Target } from '../decoder.js';
 import {
@@ -64,6 +66,16 @@ const readEntries = (reader: EntryReader) =>
   readAll(reader, (e) => [e.present ? e.revision : e.absenceToken, e.ttlMs, e.copyKey(), e.copyValue()]);
 
 /** Builds a watch response with two changes. Each is a 24-byte header, a one-byte key and a one-byte value. */
+const REDIS_REPLIES = Buffer.concat([Buffer.alloc(17, 1), Buffer.from(':1\r\n')]);
+
+function buildRedisResult(): Uint8Array {
+  const builder = new Builder();
+  builder.finish(
+    ReadResult.createReadResult(builder, 8n, 0, 0, 0n, ReadResult.createRedisVector(builder, REDIS_REPLIES)),
+  );
+  return builder.asUint8Array();
+}
+
 function buildChangePage(): Uint8Array {
   // The header starts with the kind (1 is a put), the cause, the key length (u16) and the value length (u32).
   const change = Buffer.concat([Buffer.concat([Buffer.of(1, 0, 1, 0, 1)], 24), KEY_A, KEY_Z]);
@@ -182,6 +194,11 @@ export const RESPONSES: Target = {
       }),
     ],
     decode: (body) => [readEntries(decodeScanPage(body).entries), decodeQueryCost(body)],
+  },
+  'redis-replies': { samples: [REDIS_REPLIES], decode: (bytes) => decodeRedisReplies(bytes) },
+  'redis-read-result': {
+    samples: [buildRedisResult()],
+    decode: (body) => [decodeRedisCost(body), decodeRedisResult(body)],
   },
   'query-result': { samples: [Buffer.from('\0\x01\0\0\0:1\r\n')], decode: decodeQueryResult },
   'change-page': {

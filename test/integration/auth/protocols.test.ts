@@ -10,6 +10,7 @@ import { joinCluster } from '../../../ts/embed/join.js';
 import { CHANGE, encodeChangeRequest } from '../../../ts/proto/change-frames.js';
 import { decodeError, encodeHello } from '../../../ts/proto/connection-frames.js';
 import { FRAME, frameBody, writeFrameHeader } from '../../../ts/proto/frame.js';
+import { encodeRedisPart, encodeRedisReadFrame } from '../../../ts/proto/redis-reads.js';
 import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../../ts/proto/scan-frames.js';
 import { encodeUsersScan, encodeUsersWrite } from '../../../ts/proto/system-frames.js';
 import { hashToken } from '../../../ts/proto/users.js';
@@ -27,6 +28,7 @@ import {
 import { HTTP_BACKENDS, TestWebSocket } from '../../support/http.js';
 import { freePort } from '../../support/ports.js';
 import { collectMessages, sendInlineCommands } from '../../support/redis.js';
+import { SAMPLE_READS } from '../../support/redis-reads.js';
 
 const READERS = ['reader', 'writer', 'admin'];
 const WRITERS = ['writer', 'admin'];
@@ -275,12 +277,14 @@ authNodeTest(
     const snapshot = { type: 'existing', id: snapshotId ?? assert.fail('no read snapshot') } as const;
     // Requests that the client library would not send: a scan that reuses the read snapshot (a pinned view of the
     // store) for a wider range, watches for pub/sub messages and lock events, and a read and a write of the system key
-    // that stores all users.
+    // that stores all users. Redis reads choose their own scope and budget, so they are refused even for an allowed key.
     const forged = [
       encodeScanRequest({ ...scan, snapshot, end: Buffer.from('z') }),
       encodeChangeRequest({ ...watch, kinds: 1 << CHANGE.message }),
       encodeChangeRequest({ ...watch, kinds: 1 << CHANGE.lockAvailable }),
       encodeUsersScan(false),
+      encodeScanRequest({ ...scan, redis: encodeRedisPart(SAMPLE_READS, /* firstItem */ 0) }),
+      encodeRedisReadFrame(SAMPLE_READS).fill(FRAME.read, 0, 1),
       encodeUsersWrite(0, '{}'),
     ];
     for (const frame of forged) assert.equal(decodeError(await roundTrip(frame)).code, FORBIDDEN.code);

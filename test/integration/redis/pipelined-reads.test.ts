@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
 import { LIMITS } from '../../../ts/base/limits.js';
-import { Dispatcher, dispatch } from '../../../ts/server/redis/dispatch.js';
+import { admit, Dispatcher, dispatch } from '../../../ts/server/redis/dispatch.js';
 import { PipelinedReads } from '../../../ts/server/redis/pipelined-reads.js';
 import { commandTable } from '../../../ts/server/redis/server.js';
 import { RedisTransaction } from '../../../ts/server/redis/transaction.js';
@@ -50,10 +50,10 @@ test('on a split store, read-only scripts and transactions run one at a time', (
     const transaction = new RedisTransaction({} as never, () => undefined);
     const session = { transaction, store: {}, caller: { authorize: () => undefined } } as never;
     if (queuedLines.length > 0) transaction.open();
-    for (const line of queuedLines) void dispatch(session, parse(line), /* ordering */ undefined);
-    return dispatcher.orderingFor(session, parse(name), /* isBetweenWrites */ false);
+    for (const line of queuedLines) void dispatch(session, admit(session, parse(line)));
+    return dispatcher.orderingFor(session, parse(name), /* followsWrites */ false);
   };
-  assert.deepEqual([orderingOf('evalsha_ro'), orderingOf('exec', 'get k', 'ttl k')], ['exclusive', 'exclusive']);
+  assert.deepEqual([orderingOf('evalsha_ro'), orderingOf('exec', 'get k', 'ttl k')], ['keyRead', 'exclusive']);
   assert.deepEqual([orderingOf('evalsha'), orderingOf('exec', 'get k', 'set k v')], ['write', 'write']);
 });
 
@@ -121,6 +121,9 @@ test('pipelined reads that time out only in combination are read one after anoth
 
 redisTest('pipelined GETs return values that exceed one frame together', async ({ redis }) => {
   await redis.set('large', Buffer.alloc(LIMITS.valueBytesMax));
-  const replies = await redis.pipeline(Array(6).fill(['strlen', 'large'])).exec();
-  assert.deepEqual(replies, Array(6).fill([null, LIMITS.valueBytesMax]));
+  const replies = await redis.pipeline(Array(6).fill(['get', 'large'])).exec();
+  assert.deepEqual(
+    replies?.map(([, value]) => String(value).length),
+    Array(6).fill(LIMITS.valueBytesMax),
+  );
 });

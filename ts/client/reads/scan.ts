@@ -122,7 +122,7 @@ interface ExplicitSnapshot {
  * A read snapshot on a node, or one shard's part of a cross-shard snapshot. It is valid only for the key range that
  * `shard` had when the snapshot was opened, and only on the connection `generation`.
  */
-interface ReadSnapshot {
+export interface ReadSnapshot {
   readonly id: number;
   readonly shard: Shard;
   readonly generation: number;
@@ -178,7 +178,7 @@ function copyPage(body: Uint8Array, limit: number, snapshot: ScanSnapshot): RawP
 }
 
 /** Asks the node to release a read snapshot. If the request is lost, the snapshot expires after a timeout. */
-function releaseReadSnapshot(channel: Channel, { id, shard, generation }: ReadSnapshot): void {
+export function releaseReadSnapshot(channel: Channel, { id, shard, generation }: ReadSnapshot): void {
   const frame = encodeCloseReadSnapshot(id, shard.group, /* requestId, set by the channel */ 0);
   channel.sendRelease(generation, frame, FRAME.closeReadSnapshot, FRAME.readSnapshotClosed, shard.group);
 }

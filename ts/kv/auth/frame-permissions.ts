@@ -53,12 +53,16 @@ export function framePermissions(frame: Uint8Array): readonly Permission[] {
         .filter((command) => !KEYLESS_COMMANDS.has(command.kind) || command.value.length > 0)
         .map(commandPermission);
     case FRAME.read: {
+      const { linearizable, hasRedisCommands } = decodeReadSummary(body);
+      // Such a request chooses its own ACL scope and cost budget.
+      if (hasRedisCommands) return [ADMIN];
       const permissions = decodeReadKeys(body).map((key) => keyPermission('read', key));
       // Access control must know which reads a node serves locally, without the leader.
-      return decodeReadSummary(body).linearizable ? permissions : asStaleReads(permissions);
+      return linearizable ? permissions : asStaleReads(permissions);
     }
     case FRAME.scan: {
-      const { first, end, linearizable } = decodeScanRequest(body);
+      const { first, end, linearizable, redis } = decodeScanRequest(body);
+      if (redis !== undefined) return [ADMIN];
       return [{ right: 'read', keys: { first, end }, isStale: !linearizable }];
     }
     case FRAME.crossShardSnapshot: {

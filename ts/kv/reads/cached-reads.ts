@@ -1,10 +1,15 @@
-// Synchronous reads of one value from memory, without encoding a request or doing I/O. Available only on the node's own
+// Synchronous reads from memory, of one value or of Redis commands, without I/O. Available only on the node's own
 // thread; read-routes.ts serves other threads.
 import type { Bytes } from '../../base/bytes.js';
+import { LIMITS } from '../../base/limits.js';
+import { decodeRedisResult, type RedisReplies, setRedisLogTime } from '../../proto/redis-reads.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { LocalShard } from '../shard.js';
-import { checkLocalReadsAllowed, isReadableSynchronously, isSoleVoter } from './local-reads.js';
+import { checkLocalReadsAllowed, currentLogTime, isReadableSynchronously, isSoleVoter } from './local-reads.js';
 import { type CachedValue, ValueLookup } from './value-lookup.js';
+
+/** Has room for the largest value after the replies of a full call. A larger result counts as a miss. */
+const REDIS_OUTPUT_BYTES = 1.5 * LIMITS.valueBytesMax;
 
 type CachedReadsDeps = NodeDeps<'cluster' | 'stateMachine' | 'counters'>;
 
@@ -12,6 +17,7 @@ export class CachedReads {
   readonly #deps: CachedReadsDeps;
   readonly #shards: ReadonlyMap<number, LocalShard>;
   readonly #reader: ValueLookup;
+  #redisOutput: Buffer | undefined;
 
   constructor(deps: CachedReadsDeps, shards: ReadonlyMap<number, LocalShard>) {
     this.#deps = deps;
@@ -47,6 +53,29 @@ export class CachedReads {
     counters.reads++;
     counters.readKeys++;
     return value;
+  }
+
+  /** Like `tryRead`, for a ReadBatch with Redis commands. Returns undefined if it has to be sent as a request. */
+  tryReadRedis(group: number, batch: Uint8Array, keyCount: number, isLinearizable: boolean): RedisReplies | undefined {
+    const { cluster, counters, stateMachine } = this.#deps;
+    const shard = this.#shards.get(group);
+    if (shard === undefined || cluster.isStopped || checkLocalReadsAllowed(cluster) !== null) return undefined;
+    const { replica } = shard;
+    if (!isReadableSynchronously(replica)) return undefined;
+    const freshness = !isLinearizable ? 'applied' : canSkipReadIndex(shard) ? 'acknowledged' : 'leased';
+    if (freshness === 'leased' && !replica.lease.isHeld) return undefined;
+    setRedisLogTime(batch, currentLogTime(replica));
+    this.#redisOutput ??= Buffer.allocUnsafeSlow(REDIS_OUTPUT_BYTES);
+    try {
+      if (stateMachine.readRedis(group, batch, freshness, this.#redisOutput).kind !== 'written') return undefined;
+    } catch {
+      return undefined;
+    }
+    counters.reads++;
+    counters.readKeys += keyCount;
+    if (freshness === 'leased') counters.leaseReads += keyCount;
+    if (isLinearizable && replica.role === 'leader') shard.meter.onRead(batch, keyCount);
+    return decodeRedisResult(this.#redisOutput);
   }
 
   #lookUp(key: Bytes, isLinearizable: boolean): CachedValue {

@@ -38,3 +38,8 @@ export function mayHaveDowntimePending(replica: ReplicaHandle): boolean {
 export function isSoleVoter({ latestConf, replicaId }: ReplicaHandle): boolean {
   return latestConf.allVoters.length === 1 && latestConf.isVoter(replicaId);
 }
+
+/** Returns the log time from which remaining TTLs are computed. It keeps advancing while the shard is idle. */
+export function currentLogTime({ logTime, lease }: ReplicaHandle): number {
+  return Math.max(logTime.now, lease.leaderLogTime);
+}

@@ -3,12 +3,13 @@ import type { Pool } from '../../base/pool.js';
 import { SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../../proto/frame.js';
 import { u32At } from '../../proto/integers.js';
+import { decodeRedisCost } from '../../proto/redis-reads.js';
 import { setLogTime } from '../../proto/response-log-time.js';
 import { BATCH_HEADER_BYTES } from '../../storage/index.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { ResponseSink } from '../requester.js';
-import { checkLocalReadsAllowed } from './local-reads.js';
+import { checkLocalReadsAllowed, currentLogTime } from './local-reads.js';
 import { canAccept, type ParkedRead, ParkedReads } from './parked.js';
 import { type PendingScan, paddedReadBytes, ReadRound } from './read-round.js';
 
@@ -171,7 +172,7 @@ export class ReadExecutor {
     }
     writeFrameHeader(bytes, start - FRAME_HEADER_BYTES, kind, pending.group, pending.requestId, /* deadlineMs */ 0);
     const frame = bytes.subarray(start - FRAME_HEADER_BYTES, end);
-    setLogTime(frame, Math.max(round.replica.logTime.now, round.replica.lease.leaderLogTime));
+    setLogTime(frame, currentLogTime(round.replica));
     if (!round.isInvalid) pending.reply(frame);
     else {
       // This closes any RocksDB snapshot that the scan pinned.
@@ -306,8 +307,7 @@ export class ReadExecutor {
       result = stateMachine.read(group, bytes, round.nextOffset, end, this.#output, OUTPUT_START_OFFSET);
     }
     const written = result.bytes;
-    if (isUnparked) this.#unparkedTurnBytesLeft -= written;
-    else this.#turnBytesLeft -= written;
+    let spent = written;
     const output = this.#output;
     let offset = OUTPUT_START_OFFSET;
     while (offset < OUTPUT_START_OFFSET + written) {
@@ -325,11 +325,15 @@ export class ReadExecutor {
         if (isUnparked) this.#lastAsyncUnparked = pending;
         if (this.#isRunSmallOnly) this.#bodiesForRetry.set(pending, bytes.slice(bodyOffset, bodyOffset + requestBytes));
       } else {
+        // A Redis command can do much work for a short reply.
+        spent += decodeRedisCost(output.subarray(start, start + length));
         const complete = tags.release(u32At(output, offset + 4));
         complete?.(/* error */ undefined, output, start, start + length);
       }
       offset += paddedReadBytes(length);
     }
+    if (isUnparked) this.#unparkedTurnBytesLeft -= spent;
+    else this.#turnBytesLeft -= spent;
     if (this.#output.length > OUTPUT_RETAINED_BYTES_MAX) this.#output = new Uint8Array(OUTPUT_BUFFER_BYTES);
   }
 

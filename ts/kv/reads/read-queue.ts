@@ -4,6 +4,7 @@ import type { Pool } from '../../base/pool.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { frameBody } from '../../proto/frame.js';
 import { decodeReadKeys, type ReadSummary } from '../../proto/read-batch.js';
+import { readsUndeclaredKeys } from '../../proto/redis-reads.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { KeyExpiry } from '../expiry.js';
 import type { NodeDeps } from '../node-deps.js';
@@ -349,6 +350,7 @@ export class ReadQueue {
 
 function isUnaffected(readBatch: Uint8Array, backlog: DeletionBacklog): boolean {
   try {
+    if (readsUndeclaredKeys(readBatch)) return false;
     return !decodeReadKeys(readBatch).some((key) => backlog.mayChange(key));
   } catch {
     return false; // The batch is malformed. The storage engine will reject it.

@@ -4,6 +4,7 @@ import { fromLatin1 } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { REDIS_COMMANDS, type RedisCommandSpec } from '../../proto/redis-commands.js';
 import { streamReadLayout } from '../../proto/redis-keys.js';
+import { BatchedReads } from './batched-reads.js';
 import { BlockedClient, type Wait } from './blocked-client.js';
 import { argAt, type Handler, type Handlers } from './command.js';
 import { permissionsOf, replicate } from './command-table.js';
@@ -94,9 +95,11 @@ export function blockingCommands(watchKey: WatchKey, clock: Clock) {
       const args = [...received];
       const withdrawal = session.createWithdrawal();
       const attempt = (words: Args): Promise<Reply> =>
-        session
-          .runReplicated(replicate(spec, session, words, database), withdrawal)
-          .finally(() => withdrawal.onFinished());
+        spec.isReadOnly
+          ? BatchedReads.readOne(session, replicate(spec, session, words, database))
+          : session
+              .runReplicated(replicate(spec, session, words, database), withdrawal)
+              .finally(() => withdrawal.onFinished());
       const wait = waitOf(args, session);
       if (wait === undefined) return attempt(args);
       const firstAttempt = () => prepare?.(session, args).then(() => attempt(args)) ?? attempt(args);

@@ -1,5 +1,5 @@
 // Joins the rows of proto/redis-commands.txt with the listener's handlers. A command on keys needs no handler: its row
-// says enough to authorize it and to send it through the Raft log.
+// says enough to authorize it and to send it to its shard.
 import { ALL_KEYS } from '../../base/key-range.js';
 import { ADMIN, keyPermission, OBSERVE, type Permission } from '../../kv/auth/access-control.js';
 import { type NameWithHandler, PUBLIC_REDIS_COMMANDS, type RedisCommandSpec } from '../../proto/redis-commands.js';
@@ -21,7 +21,7 @@ export function permissionsOf(spec: RedisCommandSpec, args: Args, database: numb
   return permissions.concat(needs('write', writtenKeys?.(args)), right === undefined ? [] : RIGHTS[right]);
 }
 
-/** Returns a command on keys in the form that goes through the Raft log. */
+/** Returns a command on keys in the form that its shard executes. */
 export function replicate(
   spec: RedisCommandSpec,
   { caller }: Session,
@@ -32,12 +32,11 @@ export function replicate(
   return { args, database, keys, aclScope: spec.hasUndeclaredKeys && caller?.aclScope };
 }
 
-/**
- * Even a read gets the ordering class `write`, because it goes through the log: in a pipeline it may overlap with
- * writes, but not with reads that bypass the log, such as GET.
- */
-function logHandler(spec: RedisCommandSpec): Handler {
-  return { ordering: 'write', replicated: (session, args, database) => replicate(spec, session, args, database) };
+function keyHandler(spec: RedisCommandSpec): Handler {
+  return {
+    ordering: spec.isReadOnly ? 'keyRead' : 'write',
+    replicated: (session, args, database) => replicate(spec, session, args, database),
+  };
 }
 
 /** Returns all commands. The type of `handlers` makes the compiler report a row that lacks one. */
@@ -47,7 +46,7 @@ export function defineCommands(handlers: Handlers & Readonly<Record<NameWithHand
     ...spec,
     mayRetry: spec.hasUndeclaredKeys === true,
     permissions: (args, database) => permissionsOf(spec, args, database),
-    ...(spec.runsInStateMachine && spec.keys && logHandler(spec)),
+    ...(spec.runsInStateMachine && spec.keys && keyHandler(spec)),
     ...byName.get(spec.name),
   }));
 }

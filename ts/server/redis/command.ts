@@ -8,9 +8,10 @@ import type { Session } from './session.js';
 
 /**
  * Determines which pipelined commands of one connection may run concurrently: only those of the same class. An
- * `exclusive` command never runs concurrently with another. A number is the Raft group that has all declared keys.
+ * `exclusive` command never runs concurrently with another, and neither does a batch of the class `keyRead`
+ * (batched-reads.ts). A number is the Raft group that has all declared keys.
  */
-export type OrderingClass = 'read' | 'write' | 'publish' | 'subscribe' | 'exclusive' | number;
+export type OrderingClass = 'keyRead' | 'read' | 'write' | 'publish' | 'subscribe' | 'exclusive' | number;
 
 /** How the listener executes a command. command-table.ts derives the fields that a handler omits. */
 export interface Handler {
@@ -32,8 +33,10 @@ export interface Handler {
   readonly replicated?: (session: Session, args: Args, database: number) => ReplicatedCommand;
   /** Executes the command in this server's code instead of the state machine. It may call the key-value store. */
   readonly run?: (session: Session, args: Args) => ReplyOrPromise;
-  /** Replaces `run` for a read that is pipelined between writes, and is therefore ordered as a write. */
-  readonly runAsWrite?: (session: Session, args: Args) => ReplyOrPromise;
+  /** Serves a `keyRead` command without the log if it, or its part of the pipeline, spans shards. */
+  readonly readAcrossShards?: (session: Session, args: Args) => ReplyOrPromise;
+  /** True if the reply depends on a key's expiry time. See transaction.ts. */
+  readonly readsExpiry?: boolean;
 }
 
 export type Handlers = { readonly [Name in RedisCommandName]?: Handler };

@@ -5,32 +5,32 @@
 // Claim:   a command sees the effects of all earlier commands on its connection and of no later ones, even if the
 //          client does not wait for replies.
 // Why:     a command starts only if all commands in flight have its ordering class. The write path keeps writes to one
-//          shard in order. Concurrent reads start together, and are combined into one read (pipelined-reads.ts).
+//          shard in order. A batch of reads runs alone, and keeps its own order (batched-reads.ts).
 // Limit:   other clients may observe concurrent writes to different shards in any order.
 // Tested:  test/integration/redis/commands.test.ts
 import type { Socket } from 'node:net';
-import { LIMITS, MiB } from '../../base/limits.js';
+import { KiB, MiB } from '../../base/limits.js';
 import type { Holding, Pool } from '../../base/pool.js';
 import { authenticatedClientName } from '../../tls/identity.js';
 import { limitTlsRecords } from '../../tls/record-limits.js';
 import type { OrderingClass } from './command.js';
+import type { BatchOutput, CommandBatch } from './command-batch.js';
 import type { RedisContext } from './context.js';
-import { type Dispatcher, dispatch, type ParsedCommand } from './dispatch.js';
+import { admit, batchFor, type Dispatcher, dispatch, type KnownCommand, type ParsedCommand } from './dispatch.js';
 import { COMMAND_TIMEOUT_MS, isOutage } from './outage.js';
-import { errorReply, type Reply } from './replies.js';
+import { errorReply, type Reply, type ReplyOrPromise } from './replies.js';
 import { RequestReader } from './request-reader.js';
 import type { Session, SessionConnection } from './session.js';
 import { fairShareThrottle } from './time-slicer.js';
-import type { CombinedWrites } from './write-combiner.js';
 
 /** The limit on queued commands, and separately on unsent replies. */
 const PIPELINE_COMMANDS_MAX = 1_024;
 /** The limit on the memory of queued and running commands together, and separately on their size in the Raft log. */
 const PIPELINE_BYTES_MAX = 4 * MiB;
-/** The limit on reads in flight. It is low, because each read can return a megabyte. */
-const CONCURRENT_READS_MAX = 128;
-/** Further reads start only while the memory for Redis clients has room for that many values. */
-const CONCURRENT_READS_MIN = 16;
+/** The limit on commands of the class `read` in flight, each of which asks other nodes. */
+const CONCURRENT_READS_MAX = 16;
+/** A batch pauses above this many unflushed bytes, unless its client may be unable to read before it has sent more. */
+const BATCH_PAUSE_BYTES = 64 * KiB;
 /**
  * No command is started while this many reply bytes wait to be flushed to the socket. The limit is large, because some
  * clients send a whole pipeline before they read.
@@ -58,7 +58,13 @@ interface ReplySlot {
 
 interface RunningCommand extends ReplySlot {
   readonly ordering: OrderingClass | undefined;
-  readonly memoryBytes: number;
+  memoryBytes: number;
+}
+
+/** A batch that further commands may join. */
+interface OpenBatch {
+  readonly batch: CommandBatch;
+  readonly running: RunningCommand;
 }
 
 export class RedisConnection implements SessionConnection {
@@ -79,8 +85,12 @@ export class RedisConnection implements SessionConnection {
   /** The ordering class of the commands in flight, or undefined if there are none. */
   #activeOrdering: OrderingClass | undefined;
   #inFlightCount = 0;
-  /** The commands of the latest combined writes. */
-  #combined: RunningCommand[] = [];
+  /** Set only during `#startQueued`. */
+  #openBatch: OpenBatch | undefined;
+  /** The first queued command, if it is a read that has to wait for the writes in flight. */
+  #waitingRead: ParsedCommand | undefined;
+  /** Set while a batch waits in `BatchOutput.whenReady`. */
+  #resumeBatch: (() => void) | undefined;
   #queuedWriteCount = 0;
   /** The memory of the queued and running commands. */
   #requestBytes = 0;
@@ -208,6 +218,7 @@ export class RedisConnection implements SessionConnection {
     this.session.close();
     for (const onClose of this.#pauses) onClose();
     this.#replySlots.length = 0;
+    this.#resumeBatch?.();
     this.#socket.destroy();
   }
 
@@ -242,6 +253,7 @@ export class RedisConnection implements SessionConnection {
     const readsAhead = this.#onHangUp !== undefined && this.#readerBytes < PIPELINE_BYTES_MAX;
     if (isParsingPaused && !readsAhead) this.#socket.pause();
     else this.#socket.resume();
+    this.#resumeBatch?.();
     const shouldClose = this.#isEnding || (this.#state === 'draining' && this.#queued.length === 0);
     if (!shouldClose || this.#replySlots.length > 0 || this.#socket.writableLength > 0 || this.isClosed) return;
     this.#state = 'ending';
@@ -291,87 +303,146 @@ export class RedisConnection implements SessionConnection {
 
   /** Starts queued commands in order, until one of them has to wait. */
   #startQueued(): void {
-    // Concurrent reads must start together, so none may join those already in flight (see the SAFETY note).
-    if (this.#activeOrdering === 'read' || this.#isOutOfTime) return;
-    if (this.#queued.length === 0 || this.#mustWait(this.session.caller?.fairShare)) return;
+    if (this.#queued.length === 0 || this.#isOutOfTime || this.#mustWait(this.session.caller?.fairShare)) return;
     let startedCount = 0;
     for (const parsed of this.#queued) {
-      if (
-        this.#isEnding ||
-        this.#pauses.size > 0 ||
-        this.#replySlots.length >= PIPELINE_COMMANDS_MAX ||
-        this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES ||
-        this.session.replicatingBytes >= PIPELINE_BYTES_MAX
-      )
-        break;
-      const isBetweenWrites = this.#activeOrdering === 'write' && this.#queuedWriteCount > 0;
-      const ordering = this.#deps.dispatcher.orderingFor(this.session, parsed, isBetweenWrites);
-      if (!this.#canStart(ordering)) break;
-      if (!parsed.command?.isCombinable) this.session.combiner.flush();
+      const ordering = this.#orderingOf(parsed, /* isLast */ startedCount === this.#queued.length - 1);
+      if (!this.#joinsOpenBatch(parsed, ordering)) {
+        this.#runOpenBatch();
+        if (!this.#canStart(ordering) || (startedCount > 0 && this.#deps.timeSlicer.isExhausted)) break;
+      }
       if (parsed.command?.ordering === 'write') this.#queuedWriteCount--;
-      this.#run(parsed, ordering);
+      this.#start(parsed, ordering);
       startedCount++;
-      // A combinable write is cheap to start, so the clock is read only now and then.
-      if ((!parsed.command?.isCombinable || startedCount % 16 === 0) && this.#deps.timeSlicer.isExhausted) break;
     }
     this.#queued.splice(0, startedCount);
-    this.session.combiner.flush();
+    this.#runOpenBatch();
+  }
+
+  /** Several reads after the last write wait for it, because they are faster outside the log. */
+  #orderingOf(parsed: ParsedCommand, isLast: boolean): OrderingClass | undefined {
+    if (parsed === this.#waitingRead) return 'keyRead';
+    const followsWrites = this.#activeOrdering === 'write' && (this.#queuedWriteCount > 0 || isLast);
+    const ordering = this.#deps.dispatcher.orderingFor(this.session, parsed, followsWrites);
+    if (followsWrites && ordering === 'keyRead') this.#waitingRead = parsed;
+    return ordering;
+  }
+
+  #joinsOpenBatch(parsed: ParsedCommand, ordering: OrderingClass | undefined): boolean {
+    const open = this.#openBatch;
+    if (open === undefined || parsed.command === undefined) return false;
+    return ordering === open.running.ordering && open.batch.accepts(parsed.command, parsed.args);
   }
 
   #canStart(ordering: OrderingClass | undefined): boolean {
+    const isFull =
+      this.#replySlots.length >= PIPELINE_COMMANDS_MAX ||
+      this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES ||
+      this.session.replicatingBytes >= PIPELINE_BYTES_MAX;
+    if (isFull || this.#isEnding || this.#pauses.size > 0) return false;
     if (this.#activeOrdering === undefined) return true;
-    if (this.#activeOrdering === 'exclusive') return false;
-    if (this.#activeOrdering === 'read' && this.#inFlightCount >= CONCURRENT_READS_MIN) {
-      const readsMax = Math.min(CONCURRENT_READS_MAX, this.#deps.memory.free / LIMITS.valueBytesMax);
-      if (this.#inFlightCount >= readsMax) return false;
-    }
+    if (this.#activeOrdering === 'exclusive' || this.#activeOrdering === 'keyRead') return false;
+    if (this.#activeOrdering === 'read' && this.#inFlightCount >= CONCURRENT_READS_MAX) return false;
     // A command without an ordering class, such as UNSUBSCRIBE or PING, does not use the store, so it may start at
     // once. It waits only for a running SUBSCRIBE, because it may depend on the subscriptions.
     return ordering === undefined ? this.#activeOrdering !== 'subscribe' : ordering === this.#activeOrdering;
   }
 
-  #run(parsed: ParsedCommand, ordering: OrderingClass | undefined): void {
-    const running: RunningCommand = { reply: undefined, ordering, memoryBytes: parsed.memoryBytes };
-    this.#replySlots.push(running);
+  /** Runs the command by itself, or adds it to a batch. An open batch must accept it. */
+  #start(parsed: ParsedCommand, ordering: OrderingClass | undefined): void {
     this.#hasRunRequest = true;
+    this.#waitingRead = undefined;
     this.#deps.stats.commands++;
+    try {
+      const admitted = admit(this.session, parsed);
+      const batch = this.#openBatch?.batch ?? batchFor(this.session, admitted, ordering);
+      if (batch === undefined) this.#runAlone(admitted, ordering);
+      else {
+        batch.add(admitted.command, admitted.args);
+        this.#openBatch ??= { batch, running: this.#begin(ordering, /* memoryBytes */ 0) };
+        this.#openBatch.running.memoryBytes += parsed.memoryBytes;
+      }
+    } catch (error) {
+      const running = this.#begin(/* ordering */ undefined, parsed.memoryBytes);
+      this.#runOpenBatch();
+      this.#fail(running, error);
+    }
+  }
+
+  #begin(ordering: OrderingClass | undefined, memoryBytes: number): RunningCommand {
+    const running: RunningCommand = { reply: undefined, ordering, memoryBytes };
+    this.#replySlots.push(running);
     if (ordering !== undefined) {
       this.#activeOrdering = ordering;
       this.#inFlightCount++;
     }
+    return running;
+  }
+
+  #runAlone(command: KnownCommand, ordering: OrderingClass | undefined): void {
+    const running = this.#begin(ordering, command.memoryBytes);
+    this.#settle(
+      running,
+      () => dispatch(this.session, command),
+      (reply) => this.#completeCommand(running, reply),
+    );
+  }
+
+  #runOpenBatch(): void {
+    if (this.#openBatch === undefined) return;
+    const { batch, running } = this.#openBatch;
+    this.#openBatch = undefined;
+    this.#settle(
+      running,
+      () => batch.run(this.#outputOf(running)),
+      (reply) => this.#complete(running, reply),
+    );
+  }
+
+  #settle(running: RunningCommand, run: () => ReplyOrPromise, onReply: (reply: Reply) => void): void {
     try {
-      const result = dispatch(this.session, parsed, ordering);
-      if (typeof result === 'string') this.#complete(running, result);
-      else if ('replies' in result) this.#awaitCombined(running, result);
-      else this.#await(running, result);
+      const result = run();
+      if (typeof result === 'string') onReply(result);
+      else result.then(onReply, (error) => this.#fail(running, error));
     } catch (error) {
       this.#fail(running, error);
     }
   }
 
-  #await(running: RunningCommand, result: Promise<Reply>): void {
-    result.then(
-      (reply) => this.#complete(running, reply),
-      (error) => this.#fail(running, error),
-    );
+  #outputOf(running: RunningCommand): BatchOutput {
+    return {
+      send: (text) => {
+        const position = this.#replySlots.indexOf(running);
+        if (position < 0 || text === '') return;
+        const slot: ReplySlot = { reply: undefined };
+        this.#replySlots.splice(position, 0, slot);
+        this.#fillSlot(slot, text);
+        this.#schedulePump();
+      },
+      countErrors: (count) => {
+        this.#deps.stats.errors += count;
+      },
+      whenReady: (stallMs) => this.#whenReady(stallMs),
+    };
   }
 
-  /** The first of the combined writes waits for the replies of all. */
-  #awaitCombined(running: RunningCommand, { keys, replies }: CombinedWrites): void {
-    if (keys.length > 1) {
-      this.#combined.push(running);
-      return;
-    }
-    const all = [running];
-    this.#combined = all;
-    replies.then(
-      (texts) => {
-        for (const [i, each] of all.entries()) this.#complete(each, texts[i] ?? '');
-      },
-      (error) => {
-        for (const each of all) this.#fail(each, error);
-      },
-    );
+  #whenReady(stallMs: number | undefined): Promise<boolean> {
+    const { clock, timeSlicer } = this.#deps;
+    const fairShare = this.session.caller?.fairShare;
+    const isBacklogged = (): boolean =>
+      this.#unflushedBytes >= (this.#socket.isPaused() ? UNFLUSHED_PAUSE_BYTES : BATCH_PAUSE_BYTES);
+    const onStall = () => isBacklogged() && this.#evict('it has stopped reading a large reply');
+    const stallTimer = stallMs === undefined ? undefined : clock.after(stallMs, onStall);
+    return new Promise((resolve) => {
+      this.#resumeBatch = () => {
+        if (!this.isClosed && (isBacklogged() || this.#mustWait(fairShare))) return;
+        if (!this.isClosed && timeSlicer.isExhausted) return timeSlicer.defer(this.#pump, fairShare);
+        this.#resumeBatch = undefined;
+        stallTimer?.cancel();
+        resolve(!this.isClosed);
+      };
+      this.#resumeBatch();
+    });
   }
 
   /** If the error has no reply (outage.ts), the connection closes after the replies of the earlier commands. */
@@ -384,12 +455,16 @@ export class RedisConnection implements SessionConnection {
       this.session.sequence.close();
       this.end();
     }
-    this.#complete(running, reply ?? '');
+    this.#completeCommand(running, reply ?? '');
+  }
+
+  #completeCommand(running: RunningCommand, reply: Reply): void {
+    if (reply[0] === '-') this.#deps.stats.errors++;
+    this.#complete(running, reply);
   }
 
   #complete(running: RunningCommand, reply: Reply): void {
     if (running.ordering !== undefined && --this.#inFlightCount === 0) this.#activeOrdering = undefined;
-    if (reply[0] === '-') this.#deps.stats.errors++;
     this.#trackRequestBytes(-running.memoryBytes);
     this.#fillSlot(running, reply);
     this.#schedulePump();
@@ -413,7 +488,7 @@ export class RedisConnection implements SessionConnection {
     this.#replySlots.splice(0, count);
     const bytes = text.length;
     this.#socket.write(text, 'latin1', () => {
-      const wasPaused = this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES;
+      const wasPaused = this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES || this.#resumeBatch !== undefined;
       this.#unflushedBytes -= bytes;
       this.trackMemory(-bytes);
       if (wasPaused || this.#state !== 'open') this.#schedulePump();

@@ -2,7 +2,10 @@
 import { EraftError } from '../../base/errors.js';
 import { KEY_WORK } from '../../kv/auth/quota.js';
 import { acceptsWordCount } from '../../proto/redis-commands.js';
+import { BatchedReads } from './batched-reads.js';
+import { CombinedCommands, isCombinable } from './combined-commands.js';
 import { argAt, type OrderingClass, type RedisCommand } from './command.js';
+import type { CommandBatch } from './command-batch.js';
 import { NO_AUTH } from './connection-commands.js';
 import { DATABASE_COUNT, parseDatabase, storedKeys } from './databases.js';
 import {
@@ -20,11 +23,16 @@ import {
 import { type Args, estimateMemoryBytes, REQUEST_ARGS_MAX, REQUEST_BYTES_MAX } from './request-reader.js';
 import type { Session } from './session.js';
 import { isValidKey, type RedisStore } from './store.js';
-import type { CombinedWrites } from './write-combiner.js';
+
+export interface KnownCommand {
+  readonly command: RedisCommand;
+  readonly args: Args;
+  readonly memoryBytes: number;
+}
 
 /** A request's command, or the error message for a request that has none. */
 export type ParsedCommand =
-  | { readonly command: RedisCommand; readonly args: Args; readonly memoryBytes: number }
+  | KnownCommand
   | { readonly command: undefined; readonly error: string; readonly memoryBytes: number };
 
 /** The listener does far more work for a key or a channel than for an element, which it only copies. */
@@ -77,28 +85,25 @@ export class Dispatcher {
    * Returns the ordering class in which a command runs. Returns undefined if the command does not use the store, or is
    * only being queued by MULTI (`inMulti: 'runs'` marks the commands that are never queued).
    *
-   * @param isBetweenWrites - True if writes are in flight and more are queued. A GET then runs as a write, because as a
-   *   read it would stall the pipeline for two round trips.
+   * @param followsWrites - True if writes are in flight. A read that waited for them would stall the pipeline.
    */
-  orderingFor(
-    { transaction, database, store }: Session,
-    parsed: ParsedCommand,
-    isBetweenWrites: boolean,
-  ): OrderingClass | undefined {
+  orderingFor(session: Session, parsed: ParsedCommand, followsWrites: boolean): OrderingClass | undefined {
     if (parsed.command === undefined) return undefined;
+    const { transaction, database, store } = session;
     const { command, args } = parsed;
     if (command.ordering === undefined || (transaction.isOpen && command.inMulti !== 'runs')) return undefined;
+    if (command.ordering === 'keyRead') {
+      if (transaction.isWatching && command.readsExpiry) return 'exclusive';
+      // Reads through the log keep their order only if there is a single log.
+      return followsWrites && this.#shardCount() <= 1 && fitsInLog(session, command, args) ? 'write' : 'keyRead';
+    }
     // Under WATCH, each command must check its watched keys before the next command starts. A transaction with local
     // commands must also finish before the next command starts.
     if (command.ordering === 'exclusive' || transaction.isWatching || transaction.hasLocalCommands) return 'exclusive';
     // A script that uses a key not declared in KEYS may be retried, and later commands must not overtake the retry. To
     // avoid the cost, this applies only once such a retry has happened on this node.
     if (command.mayRetry && store.hasSeenUndeclaredKeys) return this.#shardClass(store, command, args, database);
-    // Concurrent reads through the log keep their order only if there is a single log.
-    if (command.runAsWrite && isBetweenWrites && this.#shardCount() <= 1) return 'write';
-    const readsKeysThroughLog = command.isReadOnly && command.keys !== undefined && command.ordering === 'write';
-    if ((readsKeysThroughLog || transaction.isReadOnly) && this.#shardCount() > 1)
-      return this.#shardClass(store, command, args, database);
+    if (transaction.isReadOnly && this.#shardCount() > 1) return this.#shardClass(store, command, args, database);
     // A PUBLISH must not overtake earlier writes, because its message may announce them. With a single shard, the log
     // guarantees that order, so PUBLISH can run concurrently with writes.
     if (command.ordering === 'publish' && store.hasOneShard && this.#shardCount() <= 1) return 'write';
@@ -115,17 +120,26 @@ export class Dispatcher {
   }
 }
 
-/**
- * Validates and executes a command, and audits it if required. The audited outcome is the reply's error code, `QUEUED`,
- * `ok` or `unknown`. A write that was combined with others returns their shared request.
- *
- * @throws RedisError, EraftError
- */
-export function dispatch(
+/** A reply through the log cannot be streamed. That of a script never is. */
+function fitsInLog(session: Session, command: RedisCommand, args: Args): boolean {
+  if (command.combinable !== undefined || command.hasUndeclaredKeys) return true;
+  const reads = new BatchedReads(session);
+  reads.add(command, args);
+  return reads.hasSmallReplies();
+}
+
+/** Returns an empty batch if the command runs in one. */
+export function batchFor(
   session: Session,
-  parsed: ParsedCommand,
+  { command, args }: KnownCommand,
   ordering: OrderingClass | undefined,
-): ReplyOrPromise | CombinedWrites {
+): CommandBatch | undefined {
+  if (ordering === 'keyRead') return new BatchedReads(session);
+  return ordering === 'write' && isCombinable(command, args) ? new CombinedCommands(session) : undefined;
+}
+
+/** Checks that the client may run the command now, and charges its quota. @throws RedisError, EraftError */
+export function admit(session: Session, parsed: ParsedCommand): KnownCommand {
   const { transaction } = session;
   if (parsed.command === undefined) {
     transaction.markFailed();
@@ -143,12 +157,19 @@ export function dispatch(
     if (name === 'select' && lowerCaseArg(args[1]) !== String(session.database)) session.hasFailedSelect = true;
     throw error;
   }
-  const isCombinable = command.isCombinable === true && ordering === 'write';
-  const combined = isCombinable ? session.combiner.add(args, session.database) : undefined;
-  if (combined !== undefined) return combined;
-  if (command.isAudited !== true) return execute(session, command, args, ordering);
-  const logOutcome = session.caller?.beginAudit({ action: `redis.${name.replace('|', '.')}` });
-  return catchToReply(() => execute(session, command, args, ordering)).then(
+  return parsed;
+}
+
+/**
+ * Executes an admitted command by itself, and audits it if required. The audited outcome is the reply's error code,
+ * `QUEUED`, `ok` or `unknown`.
+ *
+ * @throws RedisError, EraftError
+ */
+export function dispatch(session: Session, { command, args }: KnownCommand): ReplyOrPromise {
+  if (command.isAudited !== true) return execute(session, command, args);
+  const logOutcome = session.caller?.beginAudit({ action: `redis.${command.name.replace('|', '.')}` });
+  return catchToReply(() => execute(session, command, args)).then(
     (reply) => {
       logOutcome?.(errorOfReply(reply)?.code ?? (reply === QUEUED ? 'QUEUED' : 'ok'));
       return reply;
@@ -160,15 +181,9 @@ export function dispatch(
   );
 }
 
-function execute(
-  session: Session,
-  command: RedisCommand,
-  args: Args,
-  ordering: OrderingClass | undefined,
-): ReplyOrPromise {
+function execute(session: Session, command: RedisCommand, args: Args): ReplyOrPromise {
   const { transaction } = session;
   if (transaction.isOpen && command.inMulti !== 'runs') return queue(session, command, args);
-  if (command.runAsWrite && ordering === 'write') return command.runAsWrite(session, args);
   // `run` executes from this node, and `replicated` builds a command for the Raft log. `run` is preferred, unless the
   // command names a key under WATCH: only the state machine can check that the key is unchanged.
   const { run, replicated } = command;

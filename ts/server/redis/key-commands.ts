@@ -1,6 +1,6 @@
 // The handlers of those commands on keys for which the listener does more than their row of the table says. Reads of
-// strings and a plain SET bypass the state machine's Redis commands, DEL may be divided, and MOVE and COPY can name a
-// key in another database.
+// strings can span shards, a plain SET becomes a put, DEL may be divided, and MOVE and COPY can name a key
+// in another database.
 //
 // Each `run` converts its keys to stored keys (see databases.ts), so what it sends to the log needs no SELECT.
 import { EraftError } from '../../base/errors.js';
@@ -8,7 +8,6 @@ import { LIMITS } from '../../base/limits.js';
 import { keyPermission } from '../../kv/auth/access-control.js';
 import { argAt, type Handler, type Handlers } from './command.js';
 import { storedKey, storedKeys } from './databases.js';
-import type { FoundEntry } from './pipelined-reads.js';
 import {
   array,
   bulk,
@@ -36,41 +35,14 @@ const WRONG_TYPE: Reply = '-WRONGTYPE Operation against a key holding the wrong 
 const firstKey = ({ database }: Session, args: Args): Buffer => storedKey(database, argAt(args, 1));
 const allKeys = ({ database }: Session, args: Args): Args => storedKeys(database, args.slice(1));
 
-// Reads. They go through the log only inside MULTI, or if one of their keys is under WATCH.
+// Reads of strings in several shards.
 
-/** Returns the `run` of a command that reads one key. `reply` receives undefined if the key does not exist. */
-function readOneKey(reply: (entry: FoundEntry | undefined, session: Session) => Reply): NonNullable<Handler['run']> {
-  return (session, args) => {
-    const key = firstKey(session, args);
-    if (!isValidKey(key)) return reply(undefined, session);
-    let found: FoundEntry | undefined;
-    const onEntry = (_: Buffer, entry: FoundEntry): void => {
-      found = entry;
-    };
-    return session.reads.read([key], onEntry).then(() => reply(found, session));
-  };
-}
-
-/** Charges for a value that was read but is not sent, and whose size the quota would therefore miss. */
-function chargeUnsentValue({ caller }: Session, { value }: FoundEntry): void {
-  caller?.chargeWork(value.length);
-}
-
-function getReply(entry: FoundEntry | undefined, { resp3 }: Session): Reply {
-  if (entry === undefined) return nil(resp3);
-  return entry.collection === undefined ? bulk(toByteString(entry.value)) : WRONG_TYPE;
-}
-
-function strlenReply(entry: FoundEntry | undefined, session: Session): Reply {
-  if (entry === undefined) return integer(0);
-  chargeUnsentValue(session, entry);
-  return entry.collection === undefined ? integer(entry.value.length) : WRONG_TYPE;
-}
-
-function typeReply(entry: FoundEntry | undefined, session: Session): Reply {
-  if (entry === undefined) return '+none\r\n';
-  chargeUnsentValue(session, entry);
-  return `+${entry.collection ?? 'string'}\r\n`;
+async function get(session: Session, args: Args): Promise<Reply> {
+  let reply = nil(session.resp3);
+  await session.reads.read(allKeys(session, args).filter(isValidKey), (_, { value, collection }) => {
+    reply = collection === undefined ? bulk(toByteString(value)) : WRONG_TYPE;
+  });
+  return reply;
 }
 
 function mget(session: Session, args: Args): Promise<Reply> {
@@ -87,7 +59,8 @@ function mget(session: Session, args: Args): Promise<Reply> {
 async function exists(session: Session, args: Args): Promise<Reply> {
   let count = 0;
   await session.reads.read(allKeys(session, args).filter(isValidKey), (_, entry) => {
-    chargeUnsentValue(session, entry);
+    // The value is not sent, so the quota would miss its size.
+    session.caller?.chargeWork(entry.value.length);
     count++;
   });
   return integer(count);
@@ -174,12 +147,14 @@ function transfer(sourceRight: 'read' | 'write', targetOf: TargetOf): Handler {
 
 export function keyCommands() {
   return {
-    get: { ordering: 'read', run: readOneKey(getReply), runAsWrite: runThroughLog },
-    strlen: { ordering: 'read', run: readOneKey(strlenReply) },
-    type: { ordering: 'read', run: readOneKey(typeReply) },
-    mget: { ordering: 'read', run: mget },
-    exists: { ordering: 'read', run: exists },
-    touch: { ordering: 'read', run: exists },
+    get: { readAcrossShards: get },
+    mget: { readAcrossShards: mget },
+    exists: { readAcrossShards: exists },
+    touch: { readAcrossShards: exists },
+    ttl: { readsExpiry: true },
+    pttl: { readsExpiry: true },
+    expiretime: { readsExpiry: true },
+    pexpiretime: { readsExpiry: true },
     set: { run: set },
     del: { run: del },
     unlink: { run: del },

@@ -1,12 +1,11 @@
-// Serves the read commands (GET, MGET, EXISTS and the like) of one Redis connection. Separate reads of the store are
-// unordered: they may go to different shards, be retried, or take several rounds. The commands that start together are
-// therefore combined into one `getMany`.
+// Serves the GET, MGET and EXISTS commands of one Redis connection that span shards, alone or together. Separate reads
+// of the store are unordered, so the commands that start together are combined into one `getMany`.
 //
 // SAFETY: the reads of one connection never go back in time.
 // Claim:   a read command sees a state that is at least as new as the one that the previous read command saw.
 // Why:     `getMany` reads all of its keys at one point in time, on any number of shards. If the keys have to be
 //          divided, each part is read after the previous one has completed, in the order of the commands.
-// Assumes: no read command starts while earlier ones are in flight (connection.ts).
+// Assumes: no read command starts while earlier ones are in flight (batched-reads.ts).
 // Tested:  test/integration/redis/pipelined-reads.test.ts
 import { EraftError } from '../../base/errors.js';
 import type { Entry } from '../../client/key-value.js';
@@ -41,7 +40,7 @@ export class PipelinedReads {
 
   /** Reads the keys of one command. They are read atomically if they fit into one request and response. */
   read(keys: Args, onEntry: OnEntry): Promise<void> {
-    // The connection starts its commands synchronously, so the microtask runs after the last of them.
+    // A batch starts its commands synchronously, so the microtask runs after the last of them.
     if (this.#queue.length === 0) void Promise.resolve().then(this.#flush);
     return new Promise((resolve, reject) => this.#queue.push({ keys, onEntry, resolve, reject }));
   }

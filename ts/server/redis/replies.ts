@@ -67,6 +67,12 @@ export function errorReply(error: unknown): Reply | undefined {
   return errorLine(`${errorPrefix(error)} ${toByteString(Buffer.from(error.message))} (${error.code})`);
 }
 
+export function errorReplyOrThrow(error: unknown): Reply {
+  const reply = errorReply(error);
+  if (reply === undefined) throw error;
+  return reply;
+}
+
 function errorPrefix({ code, retryable }: EraftError): string {
   if (code === 'ERAFT_FORBIDDEN') return 'NOPERM';
   return retryable ? 'TRYAGAIN' : 'ERR';
@@ -77,6 +83,6 @@ export async function catchToReply(run: () => ReplyOrPromise): Promise<Reply> {
   try {
     return await run();
   } catch (error) {
-    return errorReply(error) ?? Promise.reject(error);
+    return errorReplyOrThrow(error);
   }
 }

@@ -40,7 +40,8 @@ function lookUpScript(scripts: LruCache, _session: Session, sha1: Buffer): Buffe
 function evalCommand(name: 'eval' | 'eval_ro', scripts: LruCache, resolveSource: typeof lookUpScript): Handler {
   const declaredKeys = REDIS_COMMANDS[name].keys;
   return {
-    ordering: 'write',
+    ordering: name === 'eval' ? 'write' : 'keyRead',
+    readsExpiry: true,
     // This is only a first check: the state machine checks each access against the user's key prefixes (`aclScope`).
     // Without declared keys, READ_EMPTY_RANGE only requires that the user may read at least one key.
     permissions: (args, database) =>

@@ -36,8 +36,10 @@ import { ScriptQueues } from './script-queue.js';
 import { scriptCommands } from './scripts.js';
 import { Sentinel, sentinelCommands } from './sentinel.js';
 import { Session, type SessionConnection } from './session.js';
+import type { LocalReads } from './shard-reader.js';
 import { RedisStats } from './stats.js';
 import { RedisStore } from './store.js';
+import { StreamSlots } from './stream-slots.js';
 import { TimeSlicer } from './time-slicer.js';
 import { UserStores } from './user-stores.js';
 
@@ -65,6 +67,8 @@ export interface RedisAddresses {
 interface RedisService extends FrameService, StatusSource {
   readonly access: AccessControl;
   readonly reachesQuorum: boolean;
+  /** Without it, every read is sent as a request. */
+  readonly cachedReads?: LocalReads;
   /** `address` is where the node serves WebSocket and HTTP clients. */
   status(): { readonly address?: string | undefined };
   /** The Unix time on which the nodes agree, or undefined if it is not known yet. */
@@ -158,7 +162,7 @@ export class RedisServer {
       new RedisStore(
         { ...options, transport: LocalTransport.shared(service), clock, keepAliveClock, random },
         () => service.unixMs(),
-        arrivalClock,
+        { arrivalClock, reads: service.cachedReads, unixMs },
       );
     const store = openStore();
     const stores = new UserStores(openStore, memory.capacity, () => sessions().map((session) => session.store));
@@ -171,6 +175,7 @@ export class RedisServer {
     const commands = commandTable(context, now, broker, sentinel, sessions);
     const dispatcher = new Dispatcher(commands, () => service.shardCount);
     const scriptQueues = new ScriptQueues(clock);
+    const streamSlots = new StreamSlots();
     const slots = new Pool(limits.redisConnectionsMax);
     const authenticator = new Authenticator(service.access, slots, clock, limits.handshakeMs);
     const openSession = (connection: SessionConnection): Session =>
@@ -180,6 +185,7 @@ export class RedisServer {
         stores,
         broker,
         scriptQueues,
+        streamSlots,
         authenticator,
       });
     const connectionDeps = { ...context, dispatcher, openSession, memory };

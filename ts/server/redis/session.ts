@@ -3,6 +3,7 @@
 import { type Clock, sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
+import type { Execution } from '../../client/redis/request.js';
 import type { RequestSequence } from '../../client/redis/sequence.js';
 import type { Withdrawal } from '../../client/redis/withdrawal.js';
 import type { Caller, Credentials } from '../../kv/auth/access-control.js';
@@ -15,11 +16,11 @@ import { postProcessReply, type ReplicatedCommand } from './replicated-command.j
 import type { Reply } from './replies.js';
 import type { PausableConnection, ScriptQueues } from './script-queue.js';
 import { encodedBytes, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
+import type { StreamSlots } from './stream-slots.js';
 import type { TimeSlicer } from './time-slicer.js';
 import { RedisTransaction } from './transaction.js';
 import type { UserStores } from './user-stores.js';
 import type { Subscriber, SubscriberConnection } from './user-subscriptions.js';
-import { WriteCombiner } from './write-combiner.js';
 
 /** The operations on a connection that commands may use. */
 export interface SessionConnection extends PausableConnection, SubscriberConnection {
@@ -44,6 +45,7 @@ interface SessionDeps {
   readonly stores: UserStores;
   readonly broker: Broker;
   readonly scriptQueues: ScriptQueues;
+  readonly streamSlots: StreamSlots;
   readonly authenticator: Authenticator;
 }
 
@@ -56,7 +58,6 @@ export class Session implements Subscriber {
   store: RedisStore;
   /** Keeps the requests to the state machine in order. */
   sequence: RequestSequence;
-  readonly combiner: WriteCombiner;
   reads: PipelinedReads;
   /** The channel names and patterns to which the client has subscribed. */
   readonly subscribed = { channel: new KeyedMap<string, true>(), pattern: new KeyedMap<string, true>() };
@@ -91,10 +92,6 @@ export class Session implements Subscriber {
       (bytes) => connection.trackMemory(bytes),
     );
     this.sequence = store.createSequence();
-    this.combiner = new WriteCombiner(
-      (key) => this.store.groupOf(key),
-      (commands, keys) => this.#run({ commands, keys, resp3: this.resp3 }, (result) => result.replies()),
-    );
     this.reads = new PipelinedReads(store, connection);
     this.reset();
   }
@@ -192,10 +189,22 @@ export class Session implements Subscriber {
     const { args, database = 0, keys, aclScope } = command;
     const commands = database === 0 ? [args] : [selectCommand(database), args];
     const watched = this.transaction.watchedStampsFor(keys);
-    return this.#run({ commands, keys, resp3: this.resp3, watched, aclScope, observer: withdrawal }, (result) => {
+    return this.runRequest({ commands, keys, resp3: this.resp3, watched, aclScope, observer: withdrawal }, (result) => {
       if (result.hasWatchedKeyChanged) this.transaction.invalidateWatch();
       return postProcessReply(command, result.replies().at(-1));
     });
+  }
+
+  /** Submits expensive work, once the user's script queue allows it. */
+  readonly schedule = <Result extends { readonly work: number }>(execution: Execution<Result>): Promise<Result> => {
+    const fairShare = this.caller?.fairShare;
+    return fairShare
+      ? this.#deps.scriptQueues.get(fairShare, execution).run(execution, this.connection)
+      : execution.submit();
+  };
+
+  acquireStreamSlot(): Promise<() => void> {
+    return this.#deps.streamSlots.acquire(this.caller, this.connection);
   }
 
   createWithdrawal(): Withdrawal {
@@ -203,18 +212,16 @@ export class Session implements Subscriber {
   }
 
   runInStateMachine(request: RedisRequest): Promise<RedisResult> {
-    return this.#run(request, (result) => result);
+    return this.runRequest(request, (result) => result);
   }
 
   /** Sends a request through the Raft log. Charges its memory to the connection, and its work to the user. */
-  #run<T>(request: RedisRequest, onResult: (result: RedisResult) => T | Promise<T>): Promise<T> {
-    const { caller, connection, sequence } = this;
+  runRequest<T>(request: RedisRequest, onResult: (result: RedisResult) => T | Promise<T>): Promise<T> {
+    const { caller, sequence } = this;
     // The fields are listed because spreading the request is several times slower.
     const { commands, keys, resp3, watched, ifUnchanged, aclScope, observer } = request;
     const bytes = encodedBytes(commands) + (aclScope ? encodedBytes([aclScope.read, aclScope.write]) : 0);
-    const fairShare = caller?.fairShare;
-    const schedule: RedisRequest['schedule'] =
-      fairShare && ((execution) => this.#deps.scriptQueues.get(fairShare, execution).run(execution, connection));
+    const schedule = caller?.fairShare && this.schedule;
     const onWork = (work: number): void => caller?.chargeWork(work);
     this.#trackReplicatingBytes(bytes);
     const isRestricted = caller?.aclScope !== undefined;

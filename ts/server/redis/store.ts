@@ -11,10 +11,17 @@ import { CHANGE } from '../../proto/change-frames.js';
 import type { ArrivalClock } from './arrival-clock.js';
 import { type ChangeFeedConsumer, RedisChangeFeed } from './change-feed.js';
 import { COMMAND_TIMEOUT_MS } from './outage.js';
+import { type LocalReads, ShardReader } from './shard-reader.js';
 import type { WatchKey } from './wait-queues.js';
 
 export { encodedBytes, isValidKey } from '../../client/redis/request.js';
 export type { RedisRequest, RedisResult };
+
+interface LocalNode {
+  readonly arrivalClock: ArrivalClock;
+  readonly reads: LocalReads | undefined;
+  readonly unixMs: () => number;
+}
 
 export class RedisStore extends KeyValueClient {
   /** All clients of a listener share it. */
@@ -22,11 +29,15 @@ export class RedisStore extends KeyValueClient {
   readonly #extension = KeyValueClient.extensionOf(this);
   /** Returns the Unix time on which the nodes agree, or undefined if it is not known yet. */
   readonly #clusterUnixMs: () => number | undefined;
+  readonly #wallClock: () => number;
+  readonly reader: ShardReader;
 
-  constructor(options: KeyValueClientOptions, clusterUnixMs: () => number | undefined, arrivalClock: ArrivalClock) {
+  constructor(options: KeyValueClientOptions, clusterUnixMs: () => number | undefined, node: LocalNode) {
     super({ timeoutMs: COMMAND_TIMEOUT_MS, attemptTimeoutMs: CALL_DEFAULTS.timeoutMs, ...options });
-    this.arrivalClock = arrivalClock;
+    this.arrivalClock = node.arrivalClock;
     this.#clusterUnixMs = clusterUnixMs;
+    this.#wallClock = node.unixMs;
+    this.reader = new ShardReader(this.#extension, node.reads);
   }
 
   groupOf(key: Buffer): number {
@@ -64,6 +75,12 @@ export class RedisStore extends KeyValueClient {
 
   run(request: RedisRequest): Promise<RedisResult> {
     return this.#extension.redis.run(request, this.#arrivalMs(request));
+  }
+
+  /** Returns the Unix time for a read outside the log. */
+  unixMicros(isUnique: boolean): number {
+    const unixMs = this.#clusterUnixMs() ?? this.#wallClock();
+    return isUnique ? this.arrivalClock.read(unixMs) : Math.floor(unixMs * 1000);
   }
 
   /** Only a script can see microseconds, so other requests do not advance the clock. */

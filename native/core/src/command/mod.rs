@@ -14,6 +14,7 @@ mod batch;
 mod error;
 mod header;
 pub mod limits;
+mod redis_reads;
 mod requests;
 mod split;
 
@@ -24,6 +25,7 @@ pub use batch::{
 pub(crate) use eraft_redis::parse_number;
 pub use error::BatchError;
 pub use header::{COMMAND_HEADER_BYTES, NUMBER_MAX, flag, kind};
+pub use redis_reads::RedisReads;
 pub use requests::{
     BlockingLocks, ParsedChangeRequest, ParsedScan, ReadRequest, ScanSource, parse_changes,
     parse_read, parse_scan,

@@ -1,10 +1,10 @@
 //! Parses and validates read requests: `ReadBatch`, `ScanRequest` and `ChangeRequest` (a poll of a
 //! watch). `proto/command.fbs` describes their fields.
 
-use super::BatchError;
 use super::batch::verify_root;
 use super::error::malformed;
 use super::limits::{CLIENT_FRAME_BYTES_MAX, KEY_BYTES_MAX, READ_KEYS_MAX, SCAN_PAGE_ENTRIES_MAX};
+use super::{BatchError, RedisReads};
 use crate::generated::command::eraft::command as fbs;
 
 /// A bit of `ReadBatch.flags`: omit values from the response.
@@ -40,6 +40,8 @@ pub struct ReadRequest<'a> {
     pub cross_shard_snapshot_id: Option<u64>,
     /// True if the request addresses system keys instead of client keys.
     pub system: bool,
+    /// Redis commands on these keys, which run instead of the point reads.
+    pub redis: Option<RedisReads<'a>>,
     key_lengths: &'a [[u8; 4]],
     data: &'a [u8],
 }
@@ -48,6 +50,15 @@ impl<'a> ReadRequest<'a> {
     /// Returns the number of keys.
     pub fn count(&self) -> usize {
         self.key_lengths.len()
+    }
+
+    /// Returns true if the result depends only on the current values of `keys`.
+    pub fn is_plain(&self) -> bool {
+        let has_undeclared_keys = self.redis.is_some_and(|reads| reads.has_undeclared_keys);
+        self.count() > 0
+            && !self.system
+            && self.cross_shard_snapshot_id.is_none()
+            && !has_undeclared_keys
     }
 
     /// Iterates over the keys in order. `parse_read` has checked that their lengths add up to the
@@ -87,6 +98,8 @@ pub struct ParsedScan<'a> {
     pub skip_collections: bool,
     /// A Redis command that reads the page's first entry (see `store/read/query.rs`).
     pub query: Option<&'a [u8]>,
+    /// A Redis command on the key `first`, whose reply the scan returns in parts.
+    pub redis: Option<RedisReads<'a>>,
     pub limit: usize,
     pub page_bytes: usize,
     pub source: ScanSource,
@@ -142,6 +155,14 @@ fn bound(vector: Option<flatbuffers::Vector<'_, u8>>) -> Result<&[u8], BatchErro
     }
 }
 
+fn redis_reads(
+    vector: Option<flatbuffers::Vector<'_, u8>>,
+) -> Result<Option<RedisReads<'_>>, BatchError> {
+    vector
+        .map(|vector| RedisReads::parse(vector.bytes()))
+        .transpose()
+}
+
 fn blocking_locks(consistency: u8, min_revision: u64) -> Result<BlockingLocks, BatchError> {
     match consistency {
         LINEARIZABLE => Ok(BlockingLocks::All),
@@ -189,6 +210,7 @@ pub fn parse_read(bytes: &[u8]) -> Result<ReadRequest<'_>, BatchError> {
         wants_absence_tokens: table.flags() & FLAG_ABSENCE_TOKENS != 0,
         cross_shard_snapshot_id: Some(table.snapshot_id()).filter(|id| *id != 0),
         system: table.system(),
+        redis: redis_reads(table.redis())?,
         key_lengths: lengths,
         data,
     })
@@ -216,6 +238,7 @@ pub fn parse_scan(bytes: &[u8]) -> Result<ParsedScan<'_>, BatchError> {
         },
         blocking_locks: blocking_locks(table.consistency(), table.min_revision())?,
         system: table.system(),
+        redis: redis_reads(table.redis())?,
     };
     if scan.limit == 0 || scan.limit > SCAN_PAGE_ENTRIES_MAX {
         return malformed("the page limit is 0 or exceeds the maximum");

@@ -659,6 +659,42 @@ impl EngineHandle {
         })
     }
 
+    /// Runs the Redis commands of a `ReadBatch` on the calling thread, without I/O, and writes a
+    /// `ReadResult`. After a miss, `read` serves the batch or reports what is wrong with it.
+    pub fn read_redis(
+        &self,
+        group: u32,
+        batch: &[u8],
+        freshness: Freshness,
+        out: &mut [u8],
+    ) -> Result<Lookup, EngineError> {
+        let mut read = |core: &Core| {
+            let request = parse_read(batch).ok()?;
+            let lease = match freshness {
+                Freshness::Applied => None,
+                Freshness::Acknowledged => {
+                    let is_exposed = core
+                        .applier
+                        .expose_acknowledged_writes(group, &self.completions);
+                    is_exposed.then_some(None)?
+                }
+                Freshness::Leased if request.is_plain() => {
+                    Some(core.leases.condition(group, request.keys())?)
+                }
+                Freshness::Leased => return None,
+            };
+            let (snapshot, reads) = (core.store.read_snapshot(group)?, (&request, request.redis?));
+            let (reader, condition) = (&core.store.reader, lease.map(|(condition, _)| condition));
+            let mut scratch = self.scratch.lock();
+            scratch.clear();
+            let is_served =
+                reader.read_redis_cached(&snapshot, reads, condition, &mut 0, &mut scratch);
+            let is_in_time = lease.is_none_or(|(_, end_ms)| core.leases.is_before(end_ms));
+            (is_served.ok()? && is_in_time).then(|| copy_found(&scratch, out))
+        };
+        self.with_healthy_core(|core| Ok(read(core).unwrap_or(Lookup::Miss)))
+    }
+
     fn copy_cached(
         &self,
         core: &Core,
@@ -674,13 +710,7 @@ impl EngineHandle {
         Ok(match found {
             CachedRead::Absent => Lookup::Absent,
             CachedRead::NotInMemory => Lookup::Miss,
-            CachedRead::Found if scratch.len() > out.len() => {
-                Lookup::Found(Output::NeedsBytes(scratch.len()))
-            }
-            CachedRead::Found => {
-                out[..scratch.len()].copy_from_slice(&scratch);
-                Lookup::Found(Output::Written(scratch.len()))
-            }
+            CachedRead::Found => copy_found(&scratch, out),
         })
     }
 
@@ -763,13 +793,10 @@ impl EngineHandle {
     pub fn check_leased_read(&self, group: u32, batch: &[u8]) -> LeaseCheck {
         let check = |core: &Core| {
             let request = parse_read(batch).ok()?;
-            // The other kinds of read depend on more than the current values of their keys.
-            let is_plain =
-                request.count() > 0 && !request.system && request.cross_shard_snapshot_id.is_none();
             let (condition, _) = core
                 .leases
                 .condition(group, request.keys())
-                .filter(|_| is_plain)?;
+                .filter(|_| request.is_plain())?;
             if core.store.applied(group).index < condition.applied_index_min {
                 return Some(LeaseCheck::AfterApplying(condition.applied_index_min));
             }
@@ -835,4 +862,23 @@ impl EngineHandle {
             Ok(())
         })
     }
+}
+
+/// Which writes a synchronous read must see.
+#[derive(Clone, Copy)]
+pub enum Freshness {
+    /// Those that are in RocksDB.
+    Applied,
+    /// Those that this node has acknowledged, as in `EngineHandle::get_cached`.
+    Acknowledged,
+    /// All committed writes, as in `EngineHandle::get_leased`.
+    Leased,
+}
+
+fn copy_found(found: &[u8], out: &mut [u8]) -> Lookup {
+    let Some(out) = out.get_mut(..found.len()) else {
+        return Lookup::Found(Output::NeedsBytes(found.len()));
+    };
+    out.copy_from_slice(found);
+    Lookup::Found(Output::Written(found.len()))
 }

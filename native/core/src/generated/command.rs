@@ -1517,6 +1517,17 @@ pub enum ReadBatchOffset {}
 /// stale read while a cross-shard transaction has locked one of its keys.
 /// data: the keys, concatenated.
 /// system: as in CommandBatch.
+/// redis: read-only Redis commands, which run instead of the point reads. The keys are those that they name. Only an
+/// administrator may send them.
+///
+/// ```text
+/// | log time u64 | Unix time in microseconds u64 | seed u64 | cost limit u32 | first item u32 | flags u8 | database u8 |
+/// | scope length u32 | scope | commands, each a RESP array of bulk strings |
+///
+/// log time:   set by the node that serves the read.
+/// first item: in a scan, the number of items in the earlier parts of the reply.
+/// flags:      bit 0: RESP3. Bit 1: `scope` lists the readable key prefixes. Bit 2: a command may use undeclared keys.
+/// ```
 pub struct ReadBatch<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }
@@ -1537,6 +1548,7 @@ impl<'a> ReadBatch<'a> {
   pub const VT_DATA: ::flatbuffers::VOffsetT = 12;
   pub const VT_SNAPSHOT_ID: ::flatbuffers::VOffsetT = 14;
   pub const VT_SYSTEM: ::flatbuffers::VOffsetT = 16;
+  pub const VT_REDIS: ::flatbuffers::VOffsetT = 18;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -1550,6 +1562,7 @@ impl<'a> ReadBatch<'a> {
     let mut builder = ReadBatchBuilder::new(_fbb);
     builder.add_snapshot_id(args.snapshot_id);
     builder.add_min_revision(args.min_revision);
+    if let Some(x) = args.redis { builder.add_redis(x); }
     if let Some(x) = args.data { builder.add_data(x); }
     if let Some(x) = args.key_lengths { builder.add_key_lengths(x); }
     builder.add_system(args.system);
@@ -1608,6 +1621,13 @@ impl<'a> ReadBatch<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<bool>(ReadBatch::VT_SYSTEM, Some(false)).unwrap()}
   }
+  #[inline]
+  pub fn redis(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ReadBatch::VT_REDIS, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for ReadBatch<'_> {
@@ -1623,6 +1643,7 @@ impl ::flatbuffers::Verifiable for ReadBatch<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("data", Self::VT_DATA, false)?
      .visit_field::<u64>("snapshot_id", Self::VT_SNAPSHOT_ID, false)?
      .visit_field::<bool>("system", Self::VT_SYSTEM, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("redis", Self::VT_REDIS, false)?
      .finish();
     Ok(())
   }
@@ -1635,6 +1656,7 @@ pub struct ReadBatchArgs<'a> {
     pub data: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
     pub snapshot_id: u64,
     pub system: bool,
+    pub redis: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
 }
 impl<'a> Default for ReadBatchArgs<'a> {
   #[inline]
@@ -1647,6 +1669,7 @@ impl<'a> Default for ReadBatchArgs<'a> {
       data: None,
       snapshot_id: 0,
       system: false,
+      redis: None,
     }
   }
 }
@@ -1685,6 +1708,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ReadBatchBuilder<'a, 'b, A> {
     self.fbb_.push_slot::<bool>(ReadBatch::VT_SYSTEM, system, false);
   }
   #[inline]
+  pub fn add_redis(&mut self, redis: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ReadBatch::VT_REDIS, redis);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ReadBatchBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ReadBatchBuilder {
@@ -1709,6 +1736,7 @@ impl ::core::fmt::Debug for ReadBatch<'_> {
       ds.field("data", &self.data());
       ds.field("snapshot_id", &self.snapshot_id());
       ds.field("system", &self.system());
+      ds.field("redis", &self.redis());
       ds.finish()
   }
 }
@@ -1719,6 +1747,15 @@ pub enum ReadResultOffset {}
 /// then its value.
 ///
 /// log_time: the shard's log time when the response was sent. A key's remaining TTL in ms is its expiry time minus this.
+/// redis: the replies to the first commands of `ReadBatch.redis`. There are no entries then.
+///
+/// ```text
+/// | completed commands u32 | error replies u32 | cost u32 | next item u32 | next u8 | replies in RESP |
+///
+/// next: what the next command needs. 0: nothing. 1: to be read in parts, by a scan, which continues at `next item`.
+///       2: a higher cost limit. 3: the log, because it uses another shard, a locked key or a list of keys, or because
+///       its reply is too large.
+/// ```
 pub struct ReadResult<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }
@@ -1736,6 +1773,7 @@ impl<'a> ReadResult<'a> {
   pub const VT_ENTRIES: ::flatbuffers::VOffsetT = 6;
   pub const VT_DATA: ::flatbuffers::VOffsetT = 8;
   pub const VT_LOG_TIME: ::flatbuffers::VOffsetT = 10;
+  pub const VT_REDIS: ::flatbuffers::VOffsetT = 12;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -1749,6 +1787,7 @@ impl<'a> ReadResult<'a> {
     let mut builder = ReadResultBuilder::new(_fbb);
     builder.add_log_time(args.log_time);
     builder.add_revision(args.revision);
+    if let Some(x) = args.redis { builder.add_redis(x); }
     if let Some(x) = args.data { builder.add_data(x); }
     if let Some(x) = args.entries { builder.add_entries(x); }
     builder.finish()
@@ -1783,6 +1822,13 @@ impl<'a> ReadResult<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u64>(ReadResult::VT_LOG_TIME, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn redis(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ReadResult::VT_REDIS, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for ReadResult<'_> {
@@ -1795,6 +1841,7 @@ impl ::flatbuffers::Verifiable for ReadResult<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, EntryHeader>>>("entries", Self::VT_ENTRIES, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("data", Self::VT_DATA, false)?
      .visit_field::<u64>("log_time", Self::VT_LOG_TIME, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("redis", Self::VT_REDIS, false)?
      .finish();
     Ok(())
   }
@@ -1804,6 +1851,7 @@ pub struct ReadResultArgs<'a> {
     pub entries: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, EntryHeader>>>,
     pub data: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
     pub log_time: u64,
+    pub redis: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
 }
 impl<'a> Default for ReadResultArgs<'a> {
   #[inline]
@@ -1813,6 +1861,7 @@ impl<'a> Default for ReadResultArgs<'a> {
       entries: None,
       data: None,
       log_time: 0,
+      redis: None,
     }
   }
 }
@@ -1839,6 +1888,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ReadResultBuilder<'a, 'b, A> 
     self.fbb_.push_slot::<u64>(ReadResult::VT_LOG_TIME, log_time, 0);
   }
   #[inline]
+  pub fn add_redis(&mut self, redis: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ReadResult::VT_REDIS, redis);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ReadResultBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ReadResultBuilder {
@@ -1860,6 +1913,7 @@ impl ::core::fmt::Debug for ReadResult<'_> {
       ds.field("entries", &self.entries());
       ds.field("data", &self.data());
       ds.field("log_time", &self.log_time());
+      ds.field("redis", &self.redis());
       ds.finish()
   }
 }
@@ -1886,6 +1940,9 @@ pub enum ScanRequestOffset {}
 /// query: a Redis command that reads elements, as a list of words with u32 lengths. If the page's first entry is a
 /// collection, the command runs on it, whatever key it names, and the entry's value is the result:
 /// | 0 | cost u32 | RESP2 reply |, or | 1 | cost u32 | if the elements do not fit into one reply.
+///
+/// redis: one command on the key `first`, as in ReadBatch. The page has one entry, whose value is a part of the reply, as
+/// in ReadResult.
 pub struct ScanRequest<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }
@@ -1913,6 +1970,7 @@ impl<'a> ScanRequest<'a> {
   pub const VT_SKIP_COLLECTIONS: ::flatbuffers::VOffsetT = 26;
   pub const VT_QUERY: ::flatbuffers::VOffsetT = 28;
   pub const VT_OPEN_SNAPSHOT: ::flatbuffers::VOffsetT = 30;
+  pub const VT_REDIS: ::flatbuffers::VOffsetT = 32;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -1926,6 +1984,7 @@ impl<'a> ScanRequest<'a> {
     let mut builder = ScanRequestBuilder::new(_fbb);
     builder.add_snapshot_id(args.snapshot_id);
     builder.add_min_revision(args.min_revision);
+    if let Some(x) = args.redis { builder.add_redis(x); }
     if let Some(x) = args.query { builder.add_query(x); }
     builder.add_page_bytes(args.page_bytes);
     builder.add_limit(args.limit);
@@ -2040,6 +2099,13 @@ impl<'a> ScanRequest<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<bool>(ScanRequest::VT_OPEN_SNAPSHOT, Some(false)).unwrap()}
   }
+  #[inline]
+  pub fn redis(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ScanRequest::VT_REDIS, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for ScanRequest<'_> {
@@ -2062,6 +2128,7 @@ impl ::flatbuffers::Verifiable for ScanRequest<'_> {
      .visit_field::<bool>("skip_collections", Self::VT_SKIP_COLLECTIONS, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("query", Self::VT_QUERY, false)?
      .visit_field::<bool>("open_snapshot", Self::VT_OPEN_SNAPSHOT, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("redis", Self::VT_REDIS, false)?
      .finish();
     Ok(())
   }
@@ -2081,6 +2148,7 @@ pub struct ScanRequestArgs<'a> {
     pub skip_collections: bool,
     pub query: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
     pub open_snapshot: bool,
+    pub redis: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
 }
 impl<'a> Default for ScanRequestArgs<'a> {
   #[inline]
@@ -2100,6 +2168,7 @@ impl<'a> Default for ScanRequestArgs<'a> {
       skip_collections: false,
       query: None,
       open_snapshot: false,
+      redis: None,
     }
   }
 }
@@ -2166,6 +2235,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ScanRequestBuilder<'a, 'b, A>
     self.fbb_.push_slot::<bool>(ScanRequest::VT_OPEN_SNAPSHOT, open_snapshot, false);
   }
   #[inline]
+  pub fn add_redis(&mut self, redis: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ScanRequest::VT_REDIS, redis);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ScanRequestBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ScanRequestBuilder {
@@ -2197,6 +2270,7 @@ impl ::core::fmt::Debug for ScanRequest<'_> {
       ds.field("skip_collections", &self.skip_collections());
       ds.field("query", &self.query());
       ds.field("open_snapshot", &self.open_snapshot());
+      ds.field("redis", &self.redis());
       ds.finish()
   }
 }

@@ -261,6 +261,27 @@ impl<'o> ReadResultWriter<'o> {
     }
 }
 
+/// Appends a `ReadResult` without entries. `write` appends the contents of its field `redis`.
+pub(super) fn write_redis_result<T>(
+    out: &mut Vec<u8>,
+    revision: u64,
+    write: impl FnOnce(&mut Vec<u8>) -> T,
+) -> T {
+    const REVISION: usize = 24;
+    const LOG_TIME: usize = 32;
+    const REDIS: usize = 40;
+    const TABLE_END: usize = 44;
+    let fields = [REVISION, FIELD_OMITTED, FIELD_OMITTED, LOG_TIME, REDIS];
+    let start = begin_message(out, &fields, TABLE_END);
+    put_u64(out, start + REVISION, revision);
+    put_pointer(out, start, REDIS, TABLE_END);
+    append_u32(out, 0);
+    let result = write(out);
+    let length = out.len() - start - TABLE_END - LENGTH_BYTES;
+    put_u32(out, start + TABLE_END, length as u32);
+    result
+}
+
 /// Collects the entries of one `ScanPage`.
 #[derive(Default)]
 pub(super) struct ScanPageWriter {

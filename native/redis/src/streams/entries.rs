@@ -1,8 +1,7 @@
 //! The commands that add, delete and list the entries of a stream.
 
 use super::stream::{
-    ENTRIES, Id, Stream, entries_reply, id_of, id_reply, parse_id, parse_id_range, parse_ids,
-    push_part,
+    ENTRIES, Id, Stream, id_of, id_reply, parse_id, parse_id_range, parse_ids, push_part,
 };
 use crate::arguments::{SYNTAX_ERROR, at_least, integer, lowercase_name, wrong_arity};
 use crate::collection::Direction;
@@ -212,8 +211,7 @@ pub(super) fn range(
     if count == 0 && stream.exists() {
         return Ok(Reply::NullArray);
     }
-    let entries = stream.entries(request, ids, direction, count)?;
-    entries_reply(request, &entries)
+    stream.list(request, ids, direction, count)
 }
 
 pub(super) fn set_id(

@@ -4,6 +4,7 @@
 use std::ops::{Range, RangeInclusive};
 
 use crate::collection::{Collection, Direction, Item, Tree};
+use crate::listing::Listing;
 use crate::{Event, RedisResult, Reply, Request, ValueType, command_error};
 
 pub(super) const ENTRIES: Tree = Tree::Primary;
@@ -95,11 +96,16 @@ pub(super) fn take_part<'e>(encoded: &mut &'e [u8]) -> Option<&'e [u8]> {
     encoded.split_off(..length)
 }
 
-pub(super) fn entry_reply(request: &mut Request<'_>, id: Id, mut encoded: &[u8]) -> RedisResult {
+pub(super) fn entry_reply(request: &mut Request<'_>, id: Id, encoded: &[u8]) -> RedisResult {
+    let (reply, cost) = entry_reply_and_cost(id, encoded);
+    request.keys.charge(cost).map(|()| reply)
+}
+
+fn entry_reply_and_cost(id: Id, mut encoded: &[u8]) -> (Reply, usize) {
     let fields = std::iter::from_fn(|| Some(Reply::Bulk(take_part(&mut encoded)?.to_vec())));
     let fields: Vec<_> = fields.collect();
-    request.keys.charge(FIELD_COST * (fields.len() + 2))?;
-    Ok(Reply::Array(vec![id_reply(id), Reply::Array(fields)]))
+    let cost = FIELD_COST * (fields.len() + 2);
+    (Reply::Array(vec![id_reply(id), Reply::Array(fields)]), cost)
 }
 
 pub(super) fn entries_reply(request: &mut Request<'_>, entries: &[Item]) -> RedisResult {
@@ -182,6 +188,30 @@ impl<'k> Stream<'k> {
     ) -> RedisResult<Vec<Item>> {
         let ranks = direction.first(self.ranks(request, ENTRIES, &[], ids)?, count);
         self.collection.items(request, ENTRIES, ranks, direction)
+    }
+
+    /// Lists entries in the shape of XRANGE.
+    pub fn list(
+        &self,
+        request: &mut Request<'_>,
+        ids: RangeInclusive<Id>,
+        direction: Direction,
+        count: usize,
+    ) -> RedisResult {
+        // Without a window, only the charge for each entry bounds the memory of the decoded fields.
+        if request.keys.reply_window().is_none() {
+            let entries = self.entries(request, ids, direction, count)?;
+            return entries_reply(request, &entries);
+        }
+        let ranks = direction.first(self.ranks(request, ENTRIES, &[], ids)?, count);
+        let (listing, mut total_cost) =
+            (Listing::new(&self.collection, ENTRIES, ranks, direction), 0);
+        let part = listing.reply(request, |out, key, value| {
+            let (reply, cost) = entry_reply_and_cost(id_in(key), value);
+            total_cost += cost;
+            out.push(reply);
+        })?;
+        request.keys.charge(total_cost).map(|()| part)
     }
 
     /// Returns the first entry in `direction`.

@@ -25,6 +25,9 @@ import * as flatbuffers from 'flatbuffers';
  * query: a Redis command that reads elements, as a list of words with u32 lengths. If the page's first entry is a
  * collection, the command runs on it, whatever key it names, and the entry's value is the result:
  * | 0 | cost u32 | RESP2 reply |, or | 1 | cost u32 | if the elements do not fit into one reply.
+ *
+ * redis: one command on the key `first`, as in ReadBatch. The page has one entry, whose value is a part of the reply, as
+ * in ReadResult.
  */
 export class ScanRequest {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -144,8 +147,23 @@ openSnapshot():boolean {
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
+redis(index: number):number|null {
+  const offset = this.bb!.__offset(this.bb_pos, 32);
+  return offset ? this.bb!.readUint8(this.bb!.__vector(this.bb_pos + offset) + index) : 0;
+}
+
+redisLength():number {
+  const offset = this.bb!.__offset(this.bb_pos, 32);
+  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
+}
+
+redisArray():Uint8Array|null {
+  const offset = this.bb!.__offset(this.bb_pos, 32);
+  return offset ? new Uint8Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
+}
+
 static startScanRequest(builder:flatbuffers.Builder) {
-  builder.startObject(14);
+  builder.startObject(15);
 }
 
 static addConsistency(builder:flatbuffers.Builder, consistency:number) {
@@ -240,12 +258,28 @@ static addOpenSnapshot(builder:flatbuffers.Builder, openSnapshot:boolean) {
   builder.addFieldInt8(13, +openSnapshot, +false);
 }
 
+static addRedis(builder:flatbuffers.Builder, redisOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(14, redisOffset, 0);
+}
+
+static createRedisVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset {
+  builder.startVector(1, data.length, 1);
+  for (let i = data.length - 1; i >= 0; i--) {
+    builder.addInt8(data[i]!);
+  }
+  return builder.endVector();
+}
+
+static startRedisVector(builder:flatbuffers.Builder, numElems:number) {
+  builder.startVector(1, numElems, 1);
+}
+
 static endScanRequest(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createScanRequest(builder:flatbuffers.Builder, consistency:number, minRevision:bigint, firstOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, reverse:boolean, keysOnly:boolean, limit:number, pageBytes:number, snapshotId:bigint, system:boolean, skipLocks:boolean, skipCollections:boolean, queryOffset:flatbuffers.Offset, openSnapshot:boolean):flatbuffers.Offset {
+static createScanRequest(builder:flatbuffers.Builder, consistency:number, minRevision:bigint, firstOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, reverse:boolean, keysOnly:boolean, limit:number, pageBytes:number, snapshotId:bigint, system:boolean, skipLocks:boolean, skipCollections:boolean, queryOffset:flatbuffers.Offset, openSnapshot:boolean, redisOffset:flatbuffers.Offset):flatbuffers.Offset {
   ScanRequest.startScanRequest(builder);
   ScanRequest.addConsistency(builder, consistency);
   ScanRequest.addMinRevision(builder, minRevision);
@@ -261,6 +295,7 @@ static createScanRequest(builder:flatbuffers.Builder, consistency:number, minRev
   ScanRequest.addSkipCollections(builder, skipCollections);
   ScanRequest.addQuery(builder, queryOffset);
   ScanRequest.addOpenSnapshot(builder, openSnapshot);
+  ScanRequest.addRedis(builder, redisOffset);
   return ScanRequest.endScanRequest(builder);
 }
 }

@@ -42,9 +42,9 @@ const TOO_MANY_KEYS: RedisError = RedisError::Abort(
 );
 
 /// The fixed cost of reading or writing a key.
-const KEY_COST: usize = 256;
+pub(in crate::store) const KEY_COST: usize = 256;
 /// The fixed cost of reading or writing a page of a collection.
-const PAGE_COST: usize = 128;
+pub(in crate::store) const PAGE_COST: usize = 128;
 /// The fixed cost of publishing a pub/sub message, expressed in bytes.
 const MESSAGE_COST: usize = 1024;
 /// The limit on prefixes in an `AclScope`. Further prefixes are ignored.
@@ -70,10 +70,10 @@ const REPLIES_TOO_LARGE: &str =
 
 /// An encoded list of the key prefixes that a request may use. `None` allows every key.
 #[derive(Clone, Copy)]
-struct AclScope<'c>(Option<&'c [u8]>);
+pub(in crate::store) struct AclScope<'c>(pub Option<&'c [u8]>);
 
 impl AclScope<'_> {
-    fn check(self, key: &[u8]) -> RedisResult<()> {
+    pub fn check(self, key: &[u8]) -> RedisResult<()> {
         let is_within = |list| {
             list_items(list)
                 .take(PREFIXES_MAX)

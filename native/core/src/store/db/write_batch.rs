@@ -42,7 +42,7 @@ pub(in crate::store) struct WriteBatchBuilder {
     deletions: u32,
     /// The overlay's writes in key order. It is a field so that its allocation is reused.
     sort_order: Vec<SortEntry>,
-    /// The positions in `bytes` of the full RocksDB keys that `add_overlay` put.
+    /// The positions in `bytes` of the full RocksDB keys that `add_overlay` and `set_page` put.
     put_keys: Vec<Range<usize>>,
     /// The positions in `deleted_key_bytes` of the full RocksDB keys that `add_overlay` deleted.
     deleted_keys: Vec<Range<usize>>,
@@ -95,8 +95,8 @@ impl WriteBatchBuilder {
         self.deletions
     }
 
-    /// Returns the full RocksDB keys that `add_overlay` added, so that the caller can evict them
-    /// from its read cache.
+    /// Returns the full RocksDB keys that `add_overlay` and `set_page` added, so that the caller can
+    /// evict them from its read cache.
     pub fn overlay_keys(&self) -> impl Iterator<Item = &[u8]> {
         let put_keys = self.put_keys.iter().map(|key| &self.bytes[key.clone()]);
         put_keys.chain(self.deleted_keys())
@@ -126,8 +126,16 @@ impl WriteBatchBuilder {
         let prefix = page_prefix(keyspace);
         match bytes {
             [] => self.add_overlay_deletion(&prefix, page_key, /* is_covered */ false),
-            _ => self.put(&prefix, page_key, /* header */ &[], bytes),
+            _ => {
+                self.put(&prefix, page_key, /* header */ &[], bytes);
+                self.record_last_put(page_key);
+            }
         }
+    }
+
+    fn record_last_put(&mut self, key: &[u8]) {
+        let key_start = self.last_key_end - key.len() - PREFIX_BYTES;
+        self.put_keys.push(key_start..self.last_key_end);
     }
 
     /// Stores or deletes the row with the full RocksDB key `key`.
@@ -230,8 +238,7 @@ impl WriteBatchBuilder {
                     Value::Row(_) => self.put(prefix, key, /* header */ &[], value.bytes),
                     _ => self.put_value(prefix, key, value),
                 }
-                let key_start = self.last_key_end - key.len() - PREFIX_BYTES;
-                self.put_keys.push(key_start..self.last_key_end);
+                self.record_last_put(key);
             } else {
                 while tombstones.next_if(|(_, end)| *end <= key).is_some() {}
                 let is_covered = tombstones.peek().is_some_and(|(first, _)| *first <= key);

@@ -5,6 +5,8 @@ pub(super) mod cross_shard_snapshots;
 pub(super) mod point;
 mod query;
 pub(super) mod read_snapshot;
+mod redis;
 pub(super) mod row_cache;
 pub(super) mod scan;
 pub(super) mod scan_snapshots;
+mod snapshot_keys;

@@ -10,8 +10,10 @@ use std::sync::Arc;
 use rocksdb::{DBPinnableSlice, Error, ErrorKind};
 
 use super::cross_shard_snapshots::CrossShardSnapshots;
+use super::redis::read_replies;
 use super::row_cache::RowCache;
-use crate::command::{ReadRequest, parse_read};
+use super::snapshot_keys::RowSource;
+use crate::command::{ReadRequest, RedisReads, parse_read};
 use crate::store::db::keys::{PREFIX_BYTES, data_prefix};
 use crate::store::db::value::StoredValue;
 use crate::store::encode::{ReadResultWriter, WrittenEntry};
@@ -70,8 +72,13 @@ impl PointReader {
         let request = parse_read(batch)?;
         let snapshot = &*self.cross_shard.select(&request, snapshot)?;
         let start = out.len();
-        read_from_disk(snapshot, &self.row_cache, &request, out)
-            .inspect_err(|_| out.truncate(start))
+        let result = match request.redis {
+            Some(reads) => {
+                read_replies(snapshot, RowSource::Disk, (&request, reads), &mut 0, out).map(drop)
+            }
+            None => read_from_disk(snapshot, &self.row_cache, &request, out),
+        };
+        result.inspect_err(|_| out.truncate(start))
     }
 
     /// Like `read`, but does no I/O. Returns false and appends nothing if a key is not cached, or
@@ -87,11 +94,53 @@ impl PointReader {
         let request = parse_read(batch)?;
         let snapshot = &*self.cross_shard.select(&request, snapshot)?;
         let start = out.len();
-        let result = read_from_memory(snapshot, &self.row_cache, &request, budget_bytes, out);
+        let result = match request.redis {
+            Some(reads) => {
+                self.read_redis_cached(snapshot, (&request, reads), None, budget_bytes, out)
+            }
+            None => read_from_memory(snapshot, &self.row_cache, &request, budget_bytes, out),
+        };
         if !matches!(result, Ok(true)) {
             out.truncate(start);
         }
         result
+    }
+
+    /// Like `read_cached_within`, for Redis commands. Also returns false if `condition` does not
+    /// hold. The caller must then discard what was appended.
+    pub fn read_redis_cached(
+        &self,
+        snapshot: &ReadSnapshot,
+        (request, reads): (&ReadRequest<'_>, RedisReads<'_>),
+        condition: Option<ReadCondition>,
+        budget_bytes: &mut usize,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, StoreError> {
+        if condition.is_some_and(|condition| snapshot.applied().index < condition.applied_index_min)
+        {
+            return Ok(false);
+        }
+        if request.count() > 1
+            && let Some(cache) = self.row_cache.try_lock()
+        {
+            let mut stored_key = stored_key(snapshot.descriptor(), &[]);
+            let hash = |key| {
+                self.row_cache
+                    .hash(replace_client_key(&mut stored_key, key))
+            };
+            cache.prefetch(
+                &request
+                    .keys()
+                    .take(4 * BATCH_KEYS)
+                    .map(hash)
+                    .collect::<Vec<_>>(),
+            );
+        }
+        let source = RowSource::Memory {
+            cache: &self.row_cache,
+            log_time_horizon: condition.map(|condition| condition.log_time_horizon),
+        };
+        read_replies(snapshot, source, (request, reads), budget_bytes, out)
     }
 
     /// Appends the current value of `key` to `out`, reading only from memory. `NotInMemory` tells
@@ -196,7 +245,7 @@ impl PointReader {
     }
 }
 
-fn is_readable(descriptor: &RangeDescriptor, key: &[u8]) -> bool {
+pub(super) fn is_readable(descriptor: &RangeDescriptor, key: &[u8]) -> bool {
     descriptor.key_range.contains_client_key(key) && !descriptor.txn_locks.is_locked(key)
 }
 
@@ -430,7 +479,7 @@ impl<'o> ReadResponse<'o> {
 
 /// Converts RocksDB's `Incomplete` error, which means that the key is not cached, to `None`.
 /// `Some(None)` means that the key does not exist.
-fn incomplete_to_none(
+pub(super) fn incomplete_to_none(
     found: GetResult<'_>,
 ) -> Result<Option<Option<DBPinnableSlice<'_>>>, StoreError> {
     match found {

@@ -106,6 +106,14 @@ impl ReadSnapshot {
             .unwrap_or_default()
     }
 
+    /// Returns what a pending row makes of the row with this RocksDB key, if there is one.
+    pub(super) fn pending_row(&self, row_key: &[u8]) -> Option<Option<&[u8]>> {
+        self.pending_rows
+            .as_ref()?
+            .get(row_key)
+            .map(Option::as_deref)
+    }
+
     /// Returns the row of a client's key, given the row that RocksDB has for it.
     #[inline]
     pub(super) fn visible_row<'r>(

@@ -10,6 +10,7 @@ use rocksdb::ReadOptions;
 use super::cross_shard_snapshots::CrossShardSnapshots;
 use super::query::run_query;
 use super::read_snapshot::ReadSnapshot;
+use super::redis::read_part;
 use super::scan_snapshots::ScanSnapshots;
 use crate::command::limits::{REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
 use crate::command::{BlockingLocks, ParsedScan, ScanSource, parse_changes, parse_scan};
@@ -232,6 +233,12 @@ fn read_page(
         };
         (!is_blocked).then_some(()).ok_or(StoreError::KeyLocked)
     };
+    if let Some(reads) = request.redis {
+        check_unlocked(request.first, request.end)?;
+        let (part, has_more) = read_part(snapshot, request.first, reads)?;
+        push_internal_row(&mut page, request.first, &part);
+        return Ok((page, has_more));
+    }
     let page_bytes = request
         .page_bytes
         .min(SCAN_PAGE_BYTES_MAX)
@@ -250,7 +257,7 @@ fn read_page(
             let mut entry = stored.for_client(snapshot.applied().clock(), request.keys_only);
             let runs_query = stored.is_collection() && page.count() == 0 && !request.keys_only;
             if let Some(query) = request.query.filter(|_| runs_query) {
-                reply = run_query(snapshot, key, stored, query)?;
+                reply = run_query(snapshot, key, query)?;
                 entry.bytes = &reply;
             }
             let bytes = key.len() + entry.bytes.len() + expiry_bytes(entry.expires_at);

@@ -14,6 +14,17 @@ import * as flatbuffers from 'flatbuffers';
  * stale read while a cross-shard transaction has locked one of its keys.
  * data: the keys, concatenated.
  * system: as in CommandBatch.
+ * redis: read-only Redis commands, which run instead of the point reads. The keys are those that they name. Only an
+ * administrator may send them.
+ *
+ * ```text
+ * | log time u64 | Unix time in microseconds u64 | seed u64 | cost limit u32 | first item u32 | flags u8 | database u8 |
+ * | scope length u32 | scope | commands, each a RESP array of bulk strings |
+ *
+ * log time:   set by the node that serves the read.
+ * first item: in a scan, the number of items in the earlier parts of the reply.
+ * flags:      bit 0: RESP3. Bit 1: `scope` lists the readable key prefixes. Bit 2: a command may use undeclared keys.
+ * ```
  */
 export class ReadBatch {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -88,8 +99,23 @@ system():boolean {
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
+redis(index: number):number|null {
+  const offset = this.bb!.__offset(this.bb_pos, 18);
+  return offset ? this.bb!.readUint8(this.bb!.__vector(this.bb_pos + offset) + index) : 0;
+}
+
+redisLength():number {
+  const offset = this.bb!.__offset(this.bb_pos, 18);
+  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
+}
+
+redisArray():Uint8Array|null {
+  const offset = this.bb!.__offset(this.bb_pos, 18);
+  return offset ? new Uint8Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
+}
+
 static startReadBatch(builder:flatbuffers.Builder) {
-  builder.startObject(7);
+  builder.startObject(8);
 }
 
 static addConsistency(builder:flatbuffers.Builder, consistency:number) {
@@ -149,12 +175,28 @@ static addSystem(builder:flatbuffers.Builder, system:boolean) {
   builder.addFieldInt8(6, +system, +false);
 }
 
+static addRedis(builder:flatbuffers.Builder, redisOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(7, redisOffset, 0);
+}
+
+static createRedisVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset {
+  builder.startVector(1, data.length, 1);
+  for (let i = data.length - 1; i >= 0; i--) {
+    builder.addInt8(data[i]!);
+  }
+  return builder.endVector();
+}
+
+static startRedisVector(builder:flatbuffers.Builder, numElems:number) {
+  builder.startVector(1, numElems, 1);
+}
+
 static endReadBatch(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createReadBatch(builder:flatbuffers.Builder, consistency:number, flags:number, minRevision:bigint, keyLengthsOffset:flatbuffers.Offset, dataOffset:flatbuffers.Offset, snapshotId:bigint, system:boolean):flatbuffers.Offset {
+static createReadBatch(builder:flatbuffers.Builder, consistency:number, flags:number, minRevision:bigint, keyLengthsOffset:flatbuffers.Offset, dataOffset:flatbuffers.Offset, snapshotId:bigint, system:boolean, redisOffset:flatbuffers.Offset):flatbuffers.Offset {
   ReadBatch.startReadBatch(builder);
   ReadBatch.addConsistency(builder, consistency);
   ReadBatch.addFlags(builder, flags);
@@ -163,6 +205,7 @@ static createReadBatch(builder:flatbuffers.Builder, consistency:number, flags:nu
   ReadBatch.addData(builder, dataOffset);
   ReadBatch.addSnapshotId(builder, snapshotId);
   ReadBatch.addSystem(builder, system);
+  ReadBatch.addRedis(builder, redisOffset);
   return ReadBatch.endReadBatch(builder);
 }
 }

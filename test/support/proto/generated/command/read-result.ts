@@ -12,6 +12,15 @@ import { EntryHeader } from './entry-header.js';
  * then its value.
  *
  * log_time: the shard's log time when the response was sent. A key's remaining TTL in ms is its expiry time minus this.
+ * redis: the replies to the first commands of `ReadBatch.redis`. There are no entries then.
+ *
+ * ```text
+ * | completed commands u32 | error replies u32 | cost u32 | next item u32 | next u8 | replies in RESP |
+ *
+ * next: what the next command needs. 0: nothing. 1: to be read in parts, by a scan, which continues at `next item`.
+ *       2: a higher cost limit. 3: the log, because it uses another shard, a locked key or a list of keys, or because
+ *       its reply is too large.
+ * ```
  */
 export class ReadResult {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -66,8 +75,23 @@ logTime():bigint {
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
 
+redis(index: number):number|null {
+  const offset = this.bb!.__offset(this.bb_pos, 12);
+  return offset ? this.bb!.readUint8(this.bb!.__vector(this.bb_pos + offset) + index) : 0;
+}
+
+redisLength():number {
+  const offset = this.bb!.__offset(this.bb_pos, 12);
+  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
+}
+
+redisArray():Uint8Array|null {
+  const offset = this.bb!.__offset(this.bb_pos, 12);
+  return offset ? new Uint8Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
+}
+
 static startReadResult(builder:flatbuffers.Builder) {
-  builder.startObject(4);
+  builder.startObject(5);
 }
 
 static addRevision(builder:flatbuffers.Builder, revision:bigint) {
@@ -102,17 +126,34 @@ static addLogTime(builder:flatbuffers.Builder, logTime:bigint) {
   builder.addFieldInt64(3, logTime, BigInt('0'));
 }
 
+static addRedis(builder:flatbuffers.Builder, redisOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(4, redisOffset, 0);
+}
+
+static createRedisVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset {
+  builder.startVector(1, data.length, 1);
+  for (let i = data.length - 1; i >= 0; i--) {
+    builder.addInt8(data[i]!);
+  }
+  return builder.endVector();
+}
+
+static startRedisVector(builder:flatbuffers.Builder, numElems:number) {
+  builder.startVector(1, numElems, 1);
+}
+
 static endReadResult(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createReadResult(builder:flatbuffers.Builder, revision:bigint, entriesOffset:flatbuffers.Offset, dataOffset:flatbuffers.Offset, logTime:bigint):flatbuffers.Offset {
+static createReadResult(builder:flatbuffers.Builder, revision:bigint, entriesOffset:flatbuffers.Offset, dataOffset:flatbuffers.Offset, logTime:bigint, redisOffset:flatbuffers.Offset):flatbuffers.Offset {
   ReadResult.startReadResult(builder);
   ReadResult.addRevision(builder, revision);
   ReadResult.addEntries(builder, entriesOffset);
   ReadResult.addData(builder, dataOffset);
   ReadResult.addLogTime(builder, logTime);
+  ReadResult.addRedis(builder, redisOffset);
   return ReadResult.endReadResult(builder);
 }
 }

@@ -1,0 +1,98 @@
+// Tests the Redis reads that bypass the log, on a shard's leader, on a follower, and on a node without a replica.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+
+const END = '$3\r\nend\r\n';
+const bulk = (text: string): string => `$${text.length}\r\n${text}\r\n`;
+const ELEMENT = 'x'.repeat(100_000);
+const ELEMENT_COUNT = 15;
+
+function connect(harness: ShardedHarness, node: number) {
+  const { socket, received } = harness.connectRedis(node);
+  const send = async (...lines: string[]): Promise<string> => {
+    socket.send(`${lines.join('\r\n')}\r\necho end\r\n`);
+    await harness.runUntil(() => received.at(-1)?.endsWith(END) === true, 'the replies');
+    return received.splice(0).join('').slice(0, -END.length);
+  };
+  return { socket, received, send };
+}
+
+async function pushLongList(harness: ShardedHarness): Promise<void> {
+  await harness.runUntilDone(harness.client.redis('RPUSH', 'list', ...Array<string>(ELEMENT_COUNT).fill(ELEMENT)));
+}
+
+const openSnapshots = ({ sim }: ShardedHarness): number =>
+  sim.ids.reduce((sum, id) => sum + (sim.kvNode(id).metrics().storage?.storeReadSnapshots ?? 0), 0);
+
+for (const leaseMs of [null, 1_000])
+  test(`${leaseMs ? 'with' : 'without'} leases, every node reads the latest write, and writes nothing for it`, async () => {
+    await using harness = await ShardedHarness.open({ seed: 1, nodes: 4, splits: 'm' });
+    const kv = harness.client;
+    await harness.waitForStablePlacement();
+    await harness.runUntilDone(kv.cluster.setReadLease(leaseMs));
+    const connections = harness.sim.ids.map((id) => connect(harness, id));
+    const writes = {
+      'hget h f': (value: string) => kv.redis('HSET', 'h', 'f', value),
+      'get k': (value: string) => kv.put('k', value),
+      // The script declares another key than it reads.
+      'eval_ro "return redis.call([[get]], [[k]])" 1 h': (value: string) => kv.put('k', value),
+    };
+    const revision = async () => (await harness.runUntilDone(kv.put('a', ''))).revision;
+    let count = 0;
+    for (const [read, write] of Object.entries(writes))
+      for (const { send } of [...connections, ...connections]) {
+        await send('hlen h');
+        await harness.runFor(200);
+        const before = await revision();
+        await harness.runUntilDone<unknown>(write(String(++count)));
+        assert.equal(await send(read), bulk(String(count)), read);
+        // The first `redis` call of a client may register a session.
+        if (count > 1) assert.equal(await revision(), before + 2);
+      }
+    const leaseReads = harness.sim.ids.map((id) => harness.sim.kvNode(id).metrics().leaseReads);
+    assert.equal(leaseReads.filter((reads) => reads > 0).length, leaseMs ? 3 : 0);
+  });
+
+test('every node streams a long list from one snapshot, although it is deleted meanwhile', async () => {
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 4, splits: 'm' });
+  await harness.waitForStablePlacement();
+  const expected = `*${ELEMENT_COUNT}\r\n${bulk(ELEMENT).repeat(ELEMENT_COUNT)}`;
+  for (const id of harness.sim.ids) {
+    await pushLongList(harness);
+    const { socket, received, send } = connect(harness, id);
+    socket.send('lrange list 0 -1\r\n');
+    await harness.runUntil(() => received.length > 0, 'the first part');
+    assert.ok((received[0]?.length ?? 0) < expected.length / 2);
+    await harness.runUntilDone(harness.client.delete('list'));
+    assert.ok((await send('llen list')) === `${expected}:0\r\n`);
+    assert.equal(openSnapshots(harness), 0);
+  }
+});
+
+test('readers that stall are disconnected, which frees their snapshots for those that wait', async () => {
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 1, splits: '' });
+  await pushLongList(harness);
+  const stalled = Array.from({ length: 26 }, () => connect(harness, 1));
+  for (const { socket } of stalled) {
+    socket.isReading = false;
+    socket.send('lrange list 0 -1\r\n');
+  }
+  await harness.runFor(1_000);
+  assert.equal(openSnapshots(harness), 24);
+  assert.equal(await connect(harness, 1).send('llen list'), `:${ELEMENT_COUNT}\r\n`);
+  await harness.runFor(31_000);
+  assert.equal(openSnapshots(harness), 2);
+  await harness.runFor(31_000);
+  assert.equal(openSnapshots(harness), 0);
+});
+
+test('the TTL of a collection runs down on an idle shard, and the collection is gone at its end', async () => {
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: '' });
+  const { send } = connect(harness, 1);
+  await send('hset h f v', 'pexpire h 3000');
+  await harness.runFor(900);
+  assert.equal(await send('ttl h', 'hget h f'), `:2\r\n${bulk('v')}`);
+  await harness.runFor(2_110);
+  assert.equal(await send('ttl h', 'hget h f'), ':-2\r\n$-1\r\n');
+});

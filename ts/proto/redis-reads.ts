@@ -1,0 +1,182 @@
+// Codecs for the field `redis` of a ReadBatch, a ScanRequest and their responses: read-only Redis commands in RESP, and
+// their replies. proto/command.fbs specifies the bytes.
+
+import { FRAME_HEADER_BYTES } from './frame.js';
+import { putU32, putU64, u32At } from './integers.js';
+import { malformed, TableReader } from './table-reader.js';
+
+type Words = readonly Uint8Array[];
+
+export interface RedisReads {
+  readonly commands: readonly Words[];
+  /** The stored keys that the commands name. All must be valid. */
+  readonly keys: Words;
+  readonly hasUndeclaredKeys: boolean;
+  /** An encoded list of the readable key prefixes. Undefined allows every key. */
+  readonly scope: Uint8Array | undefined;
+  readonly database: number;
+  readonly resp3: boolean;
+  readonly unixMicros: number;
+  readonly seed: number;
+  /** The cost budget of each command. */
+  readonly costMax: number;
+}
+
+/** What the first unanswered command needs. */
+export type NextStep =
+  | { readonly type: 'nothing' | 'higherCostLimit' | 'log' }
+  | { readonly type: 'parts'; readonly nextItem: number };
+
+export interface RedisReplies {
+  /** The number of commands whose reply ends in `text`. */
+  readonly completed: number;
+  readonly errorCount: number;
+  readonly cost: number;
+  readonly next: NextStep;
+  /** RESP, with one character per byte. */
+  readonly text: string;
+}
+
+const HEADER_BYTES = 38;
+const FLAGS_OFFSET = 32;
+const FLAG = { resp3: 1, scoped: 2, undeclaredKeys: 4 } as const;
+const RESULT_HEADER_BYTES = 17;
+const NEXT_STEPS = ['nothing', 'parts', 'higherCostLimit', 'log'] as const;
+const [READ_BATCH_SLOT, READ_RESULT_SLOT] = [7, 4];
+const [STAR, DOLLAR, ZERO, CR, LF] = [42, 36, 48, 13, 10];
+/** Up to this length, a loop copies faster than `TypedArray.set`. */
+const SHORT_WORD_BYTES_MAX = 16;
+
+/**
+ * The start of a linearizable ReadBatch, as u32 words: the root offset, a vtable with the fields `key_lengths`, `data`
+ * and `redis`, the table's offset to it, and the offset of `key_lengths`. The offsets of the other two fields follow.
+ */
+const TABLE_START = [24, 20 | (16 << 16), 0, 4 << 16, 8, 12 << 16, 20, 12];
+const DATA_FIELD = FRAME_HEADER_BYTES + 4 * TABLE_START.length;
+const REDIS_FIELD = DATA_FIELD + 4;
+const KEY_LENGTHS = REDIS_FIELD + 4;
+
+/** Encodes a read frame. The caller must still write the frame header. */
+export function encodeRedisReadFrame(reads: RedisReads): Buffer {
+  const { keys } = reads;
+  let keyBytes = 0;
+  for (const key of keys) keyBytes += key.length;
+  const data = KEY_LENGTHS + 4 + 4 * keys.length;
+  const redis = data + 4 + ((keyBytes + 3) & ~3);
+  const frame = Buffer.allocUnsafe(redis + 4 + encodedBytes(reads));
+  for (let offset = 0; offset < FRAME_HEADER_BYTES; offset += 4) putU32(frame, offset, 0);
+  for (let i = 0; i < TABLE_START.length; i++) putU32(frame, FRAME_HEADER_BYTES + 4 * i, TABLE_START[i] as number);
+  putU32(frame, DATA_FIELD, data - DATA_FIELD);
+  putU32(frame, REDIS_FIELD, redis - REDIS_FIELD);
+  putU32(frame, KEY_LENGTHS, keys.length);
+  putU32(frame, data, keyBytes);
+  let offset = data + 4;
+  for (let i = 0; i < keys.length; i++) {
+    putU32(frame, KEY_LENGTHS + 4 + 4 * i, (keys[i] as Uint8Array).length);
+    offset = writeBytes(frame, offset, keys[i] as Uint8Array);
+  }
+  putU32(frame, offset, 0); // the padding
+  putU32(frame, redis, frame.length - redis - 4);
+  writeReads(frame, redis + 4, reads, /* firstItem */ 0);
+  return frame;
+}
+
+/** Encodes `ScanRequest.redis`. */
+export function encodeRedisPart(reads: RedisReads, firstItem: number): Uint8Array {
+  const bytes = Buffer.allocUnsafe(encodedBytes(reads));
+  writeReads(bytes, 0, reads, firstItem);
+  return bytes;
+}
+
+function encodedBytes({ commands, scope }: RedisReads): number {
+  let bytes = HEADER_BYTES + (scope?.length ?? 0);
+  for (const words of commands) {
+    bytes += lengthLineBytes(words.length);
+    for (const { length } of words) bytes += lengthLineBytes(length) + length + 2;
+  }
+  return bytes;
+}
+
+/** The commands are encoded from their words, so the storage engine sees exactly the words that were authorized. */
+function writeReads(out: Uint8Array, start: number, reads: RedisReads, firstItem: number): void {
+  const { scope, resp3, hasUndeclaredKeys } = reads;
+  putU64(out, start, /* log time */ 0);
+  putU64(out, start + 8, reads.unixMicros);
+  putU64(out, start + 16, reads.seed);
+  putU32(out, start + 24, reads.costMax);
+  putU32(out, start + 28, firstItem);
+  out[start + FLAGS_OFFSET] =
+    (resp3 ? FLAG.resp3 : 0) | (scope ? FLAG.scoped : 0) | (hasUndeclaredKeys ? FLAG.undeclaredKeys : 0);
+  out[start + 33] = reads.database;
+  putU32(out, start + 34, scope?.length ?? 0);
+  let offset = scope ? writeBytes(out, start + HEADER_BYTES, scope) : start + HEADER_BYTES;
+  for (const words of reads.commands) {
+    offset = writeLengthLine(out, offset, STAR, words.length);
+    for (const word of words) {
+      offset = writeBytes(out, writeLengthLine(out, offset, DOLLAR, word.length), word);
+      out[offset++] = CR;
+      out[offset++] = LF;
+    }
+  }
+}
+
+function lengthLineBytes(length: number): number {
+  let bytes = 4;
+  for (let limit = 10; limit <= length; limit *= 10) bytes++;
+  return bytes;
+}
+
+function writeLengthLine(out: Uint8Array, offset: number, type: number, length: number): number {
+  const end = offset + lengthLineBytes(length);
+  out[offset] = type;
+  for (let i = end - 3, rest = length; i > offset; i--, rest = (rest / 10) | 0) out[i] = ZERO + (rest % 10);
+  out[end - 2] = CR;
+  out[end - 1] = LF;
+  return end;
+}
+
+function writeBytes(out: Uint8Array, offset: number, bytes: Uint8Array): number {
+  const { length } = bytes;
+  if (length > SHORT_WORD_BYTES_MAX) out.set(bytes, offset);
+  else for (let i = 0; i < length; i++) out[offset + i] = bytes[i] as number;
+  return offset + length;
+}
+
+/** Sets the log time from which a ReadBatch's commands compute TTLs. @throws ERAFT_BAD_REQUEST */
+export function setRedisLogTime(readBatch: Uint8Array, logTime: number): void {
+  const { start, count } = new TableReader(readBatch).vector(READ_BATCH_SLOT, 1);
+  if (count < HEADER_BYTES) throw malformed('the Redis reads are truncated');
+  putU64(readBatch, start, Math.floor(logTime));
+}
+
+/** Returns true if a ReadBatch may read keys that it does not list. @throws ERAFT_BAD_REQUEST */
+export function readsUndeclaredKeys(readBatch: Uint8Array): boolean {
+  return ((new TableReader(readBatch).byteVector(READ_BATCH_SLOT)[FLAGS_OFFSET] ?? 0) & FLAG.undeclaredKeys) !== 0;
+}
+
+/** Returns the cost of a ReadResult's Redis commands, which is zero if it has none. */
+export function decodeRedisCost(readResult: Uint8Array): number {
+  const { start, count } = new TableReader(readResult).vector(READ_RESULT_SLOT, 1);
+  return count < RESULT_HEADER_BYTES ? 0 : u32At(readResult, start + 8);
+}
+
+/** @throws ERAFT_BAD_REQUEST */
+export function decodeRedisResult(readResult: Uint8Array): RedisReplies {
+  const { start, count } = new TableReader(readResult).vector(READ_RESULT_SLOT, 1);
+  return decodeRedisReplies(readResult, start, start + count);
+}
+
+/** @throws ERAFT_BAD_REQUEST */
+export function decodeRedisReplies(bytes: Uint8Array, start = 0, end = bytes.length): RedisReplies {
+  const textStart = start + RESULT_HEADER_BYTES;
+  const type = textStart <= end ? NEXT_STEPS[bytes[textStart - 1] as number] : undefined;
+  if (type === undefined) throw malformed('invalid result of Redis reads');
+  const buffer = Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+  return {
+    completed: u32At(bytes, start),
+    errorCount: u32At(bytes, start + 4),
+    cost: u32At(bytes, start + 8),
+    next: type === 'parts' ? { type, nextItem: u32At(bytes, start + 12) } : { type },
+    text: buffer.toString('latin1', textStart, end),
+  };
+}

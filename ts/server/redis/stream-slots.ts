@@ -1,0 +1,39 @@
+// Limits the replies that a listener streams at once. Each holds a read snapshot until its client has read it.
+import { type Holder, Pool } from '../../base/pool.js';
+import type { PausableConnection } from './script-queue.js';
+
+/** Leaves most of a node's 64 read snapshots to scans. */
+const STREAMS_MAX = 24;
+
+export class StreamSlots {
+  readonly #pool = new Pool(STREAMS_MAX);
+  /** In order of arrival. Each function takes a slot if its user may have another. */
+  readonly #waiting = new Set<() => void>();
+
+  /** Resolves with the function that frees the slot. If the connection closes first, it resolves without a slot. */
+  acquire(holder: Holder | undefined, connection: PausableConnection): Promise<() => void> {
+    return new Promise((resolve) => {
+      const giveUp = (): void => {
+        this.#waiting.delete(tryTake);
+        resolve(() => undefined);
+      };
+      const resume = connection.pause(giveUp);
+      const tryTake = (): void => {
+        if (!this.#pool.tryTake(1, holder)) return;
+        this.#waiting.delete(tryTake);
+        resolve(() => {
+          this.#release(holder);
+          resume();
+        });
+      };
+      this.#waiting.add(tryTake);
+      if (connection.isClosed) giveUp();
+      else tryTake();
+    });
+  }
+
+  #release(holder: Holder | undefined): void {
+    this.#pool.adjust(-1, holder);
+    for (const tryTake of this.#waiting) tryTake();
+  }
+}
