@@ -46,7 +46,6 @@ const POLL_MS_MAX = 20_000;
 const OPTION_NAMES = ['ttlMs', 'value', 'wait', 'signal', 'timeoutMs'];
 /** The fixed fields of a waiter's long-poll requests. */
 const WAITER_POLL = {
-  // A watch can first list the existing keys, from this key on. Empty means that it reports only new changes.
   pageBytes: 0, // The smallest page of changes, because one change is enough to end the wait.
   keysOnly: true,
   longPoll: true,

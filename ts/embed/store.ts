@@ -105,14 +105,7 @@ export class Store extends KeyValueClient {
     const readCached: ReadCached = (key, isLinearizable) => host.tryRead(key, isLinearizable);
     super({ transport, readCached, traceSource: 'Store', waitsInQueue: true, timeoutMs });
     this.#host = host;
-    // While this node is removed from the cluster, `leader` events have `removed` set and name any remaining member.
-    // Pass on only the first of these.
-    let wasRemoved = false;
-    events.on('leader', (leader) => {
-      if (wasRemoved && leader?.removed === true) return;
-      wasRemoved = leader?.removed === true;
-      this.#events.emit('leader', leader);
-    });
+    events.on('leader', (leader) => this.#events.emit('leader', leader));
     events.on('state', (role, term) => this.#events.emit('state', role, term));
     events.on('takeover', () => this.#events.emit('takeover'));
     events.on('failed', (error) => {

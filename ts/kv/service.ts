@@ -25,7 +25,7 @@ import type { EventEmitter } from 'node:events';
 import { type Bytes, keyText } from '../base/bytes.js';
 import { type Clock, withErrorHandler } from '../base/clock.js';
 import { CPU_SAMPLE_INTERVAL_MS, type CpuMonitor } from '../base/cpu-monitor.js';
-import { EraftError } from '../base/errors.js';
+import { EraftError, type NodeAddress } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import { memoryShares } from '../base/memory-budget.js';
 import { Pool, usageOf } from '../base/pool.js';
@@ -34,6 +34,7 @@ import type { NodeCommands } from '../multiraft/cluster-view.js';
 import type { MultiRaftService } from '../multiraft/dependencies.js';
 import type { LocalReplicas, ReplicaHandle, ReplicaListener } from '../multiraft/replica-handle.js';
 import type { ShardMapCache } from '../placement/shard-map-cache.js';
+import type { LeaderNotice } from '../proto/connection-frames.js';
 import { decodeConsistencyRequest, encodeConsistencyReply } from '../proto/consistency.js';
 import type { BackupStatus } from '../proto/continuous-backup.js';
 import type { LoadReport } from '../proto/control-messages.js';
@@ -91,7 +92,7 @@ import type { Requester } from './requester.js';
 import { Forwarder } from './routing/forwarder.js';
 import { HandshakeHandler } from './routing/handshake.js';
 import { LeaderDispatcher } from './routing/leader-dispatcher.js';
-import type { LeaderHint, LeaderListener } from './routing/leader-hints.js';
+import type { LeaderListener } from './routing/leader-hints.js';
 import { LeaderTracker } from './routing/leader-tracker.js';
 import { PeerRequesters } from './routing/peer-requesters.js';
 import { Router } from './routing/router.js';
@@ -109,11 +110,9 @@ import { Transactions } from './txn/transactions.js';
 import { ChangeFeed } from './watch/change-feed.js';
 import { LeaderWritePipeline, ResultDispatcher } from './write-pipeline.js';
 
-export type { LeaderHint } from './routing/leader-hints.js';
-
 export interface KvNodeEvents {
   /** The leader's node id or client address has changed. */
-  leader: [leader: LeaderHint | undefined];
+  leader: [leader: NodeAddress | undefined];
   state: [role: NodeRole, term: number];
   failed: [error: EraftError];
 }
@@ -317,7 +316,8 @@ export class KvService implements MultiRaftService {
     ];
     this.#registerHandlers(users, members, backups, compactions);
     let lastLeader = this.leader;
-    this.onLeaderChange((leader) => {
+    this.onLeaderChange(() => {
+      const { leader } = this;
       if (leader === lastLeader) return;
       lastLeader = leader;
       emitSafely(deps.events, 'leader', leader);
@@ -385,7 +385,7 @@ export class KvService implements MultiRaftService {
   }
 
   /** The leader of the meta group. */
-  get leader(): LeaderHint | undefined {
+  get leader(): NodeAddress | undefined {
     return this.#leaders.metaGroupHints.leader;
   }
 
@@ -429,9 +429,9 @@ export class KvService implements MultiRaftService {
     return shard !== undefined && shard.leader === undefined;
   }
 
-  /** The client addresses of the members, as a comma-separated list of `host:port`. */
-  get endpoints(): string {
-    return this.#leaders.metaGroupHints.endpoints;
+  /** Tells clients to which node they should connect, and which others exist. */
+  get leaderNotice(): LeaderNotice {
+    return this.#leaders.metaGroupHints.notice;
   }
 
   /**
@@ -606,7 +606,7 @@ export class KvService implements MultiRaftService {
     }
     for (const shard of this.#shards.values()) {
       this.#leaders.refreshHints(shard.replica);
-      if (connected && id === shard.leaderHints.leader?.id) this.#dispatcher.release(shard.replica);
+      if (connected && id === shard.leaderHints.notice.target?.id) this.#dispatcher.release(shard.replica);
     }
   }
 

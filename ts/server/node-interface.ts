@@ -7,6 +7,7 @@ import type { EventLog } from '../kv/events/event-log.js';
 import type { Requester } from '../kv/requester.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 import type { FullClusterStatus, FullNodeStatus } from '../kv/status/status.js';
+import type { LeaderNotice } from '../proto/connection-frames.js';
 import type { ShardMap } from '../proto/shard-map.js';
 import type { SnapshotFile } from '../storage/index.js';
 
@@ -25,8 +26,7 @@ export interface NodeView {
   readonly notReadyReason: string | undefined;
   readonly shardMap: ShardMap;
   readonly shardCount: number;
-  /** The client addresses of all members, as a comma-separated list of host:port. */
-  readonly endpoints: string;
+  readonly leaderNotice: LeaderNotice;
   /** True if this node can reach the leader of any group. */
   readonly canReachLeader: boolean;
   /** True if this node is in contact with the quorum of a shard that holds client keys. */
@@ -34,7 +34,7 @@ export interface NodeView {
   /** Returns true if the store has several shards and the shard of `key` has no leader. */
   isShardLeaderless(key: Bytes): boolean;
   /** Returns a function that unsubscribes `listener`. */
-  onLeaderChange(listener: (leader: NodeAddress | undefined, endpoints: string) => void): () => void;
+  onLeaderChange(listener: (notice: LeaderNotice) => void): () => void;
   /** Equals the role in `status`, which is too expensive for requests that need no token. */
   readonly role: FullNodeStatus['role'];
   status(): FullNodeStatus;

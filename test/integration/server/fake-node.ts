@@ -8,7 +8,13 @@ import { AccessControl, ALLOW_ALL_POLICY } from '../../../ts/kv/auth/access-cont
 import { AuditLog } from '../../../ts/kv/auth/audit.js';
 import type { Requester } from '../../../ts/kv/requester.js';
 import type { MetricsSnapshot } from '../../../ts/kv/status/metrics.js';
-import { decodeHello, encodeError, encodeWelcome, type Hello } from '../../../ts/proto/connection-frames.js';
+import {
+  decodeHello,
+  encodeError,
+  encodeWelcome,
+  type Hello,
+  type LeaderNotice,
+} from '../../../ts/proto/connection-frames.js';
 import { encodeFrame, FRAME, type FrameHeader, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { INITIAL_SHARD_MAP } from '../../../ts/proto/shard-map.js';
 import type { ServedNode, ServedService } from '../../../ts/server/node-interface.js';
@@ -45,7 +51,7 @@ export class FakeNode implements ServedNode, ServedService {
     compact: () => Promise.reject(new EraftError('ERAFT_IO', 'there is no disk')),
   };
   #onPending: (() => void) | undefined;
-  readonly #listeners = new Set<(leader: NodeAddress, endpoints: string) => void>();
+  readonly #listeners = new Set<(notice: LeaderNotice) => void>();
 
   get service(): ServedService {
     return this;
@@ -108,12 +114,16 @@ export class FakeNode implements ServedNode, ServedService {
     return false;
   }
 
-  setLeader(leader: NodeAddress): void {
-    this.leader = leader;
-    for (const listener of this.#listeners) listener(leader, this.endpoints);
+  get leaderNotice(): LeaderNotice {
+    return { target: this.leader, endpoints: this.endpoints };
   }
 
-  onLeaderChange(listener: (leader: NodeAddress, endpoints: string) => void): () => void {
+  setLeader(leader: NodeAddress): void {
+    this.leader = leader;
+    for (const listener of this.#listeners) listener(this.leaderNotice);
+  }
+
+  onLeaderChange(listener: (notice: LeaderNotice) => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
   }

@@ -238,8 +238,8 @@ test('a removed leader redirects its clients to the new leader', async () => {
   changeMembership(sim, client, { type: 'remove', id: leader });
   const newLeader = sim.waitForLeader(otherNodes(sim, leader));
   sim.run(10);
-  const { id, removed } = sim.kvNode(leader).service.leader ?? {};
-  assert.deepEqual([id, removed], [newLeader, true]);
+  const { leaderNotice, leader: known } = sim.kvNode(leader).service;
+  assert.deepEqual([leaderNotice.target?.id, leaderNotice.removed, known], [newLeader, true, undefined]);
 });
 
 test('a removed node redirects clients to each current member in rotation, and not to a removed former transferee', async () => {
@@ -261,7 +261,7 @@ test('a removed node redirects clients to each current member in rotation, and n
   const redirectTargets = new Set<number>();
   for (let i = 0; i < 30; i++) {
     sim.run(100);
-    redirectTargets.add(sim.kvNode(leader).service.leader?.id ?? 0);
+    redirectTargets.add(sim.kvNode(leader).service.leaderNotice.target?.id ?? 0);
   }
   const members = raft(sim, sim.waitForLeader(sim.ids.filter((id) => id !== leader && id !== transferee))).conf.voters;
   assert.deepEqual([...redirectTargets].sort(), [...members].sort());
@@ -277,7 +277,7 @@ test('when the leader crashes, a removed node redirects its clients to the new l
   await sim.crash(leader);
   const newLeader = sim.waitForLeader(remaining);
   sim.runUntil(
-    () => sim.kvNode(removed ?? 0).service.leader?.id === newLeader,
+    () => sim.kvNode(removed ?? 0).service.leaderNotice.target?.id === newLeader,
     'the removed node to redirect to the new leader',
     10_000,
   );

@@ -101,7 +101,7 @@ export class ChangePoller {
 
   async #assertCursorResumable(shardCursor: ShardCursor, deadline: number, signal: AbortSignal): Promise<void> {
     // Selects no change kinds, so that only the position is checked.
-    const emptyRequest = { kinds: 0, pageBytes: 0, keysOnly: true, longPoll: false };
+    const emptyRequest = { nextUnsentKey: undefined, kinds: 0, pageBytes: 0, keysOnly: true, longPoll: false };
     const page = await this.#changeLog.fetchChanges({ ...shardCursor, ...emptyRequest }, deadline, signal);
     if (page.endPosition >= shardCursor.position) return;
     // Usually the replica is only lagging. A command goes through the Raft log, so it returns the true end. If the

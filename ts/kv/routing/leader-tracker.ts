@@ -50,7 +50,7 @@ export class LeaderTracker {
     if (group === META_GROUP) return undefined;
     const hints = this.#remote.get(group) ?? new LeaderHints(this.#deps.cluster.nodeId, group);
     this.#remote.set(group, hints);
-    hints.update({ id: node, address: this.#addressOf(node) }, /* endpoints */ '');
+    hints.update({ target: { id: node, address: this.#addressOf(node) }, endpoints: '' });
     return hints;
   }
 
@@ -67,7 +67,7 @@ export class LeaderTracker {
    */
   get canReachAnyLeader(): boolean {
     const { shardMap, metaReplica } = this.#deps.cluster;
-    const id = this.metaGroupHints.leader?.id;
+    const id = this.metaGroupHints.notice.target?.id;
     // Check the connection too: in a one-way partition, a node knows its leader but cannot send to it.
     if (id === this.#deps.cluster.nodeId || (id !== undefined && this.#deps.network.connected(id))) return true;
     return shardMap.shards.some(({ group, leader }) => leader !== undefined && group !== metaReplica.groupId);
@@ -121,9 +121,9 @@ export class LeaderTracker {
     const others = membersWithAddress.filter((member) => member !== this.#deps.cluster.nodeId);
     const id = shouldRedirect ? this.#redirectTarget(others, transferee) : leader;
     const endpoints = membersWithAddress.map((member) => this.#addressOf(member)).join(',');
-    const hint =
-      id === 0 ? undefined : { id, address: this.#addressOf(id), ...(shouldRedirect ? { removed: true } : {}) };
-    if (this.hintsOf(replica.groupId)?.update(hint, endpoints)) this.#deps.counters.leaderChanges++;
+    const target = id === 0 ? undefined : { id, address: this.#addressOf(id) };
+    if (this.hintsOf(replica.groupId)?.update({ target, endpoints, removed: shouldRedirect }))
+      this.#deps.counters.leaderChanges++;
   }
 
   /**

@@ -1,9 +1,9 @@
 // Tracks all WebSocket connections of a server: their authentication, leader broadcasts and shutdown. "The leader" is
 // that of the meta group.
-import { EraftError, type NodeAddress } from '../../base/errors.js';
+import { EraftError } from '../../base/errors.js';
 import { Pool } from '../../base/pool.js';
 import type { Caller } from '../../kv/auth/access-control.js';
-import { encodeLeaderHint } from '../../kv/routing/leader-hints.js';
+import { encodeLeader, type LeaderNotice } from '../../proto/connection-frames.js';
 import { META_GROUP } from '../../proto/frame.js';
 import type { BackendSocket, UpgradeRequest } from '../backends/backend.js';
 import type { ServerContext } from '../context.js';
@@ -21,7 +21,7 @@ export class ConnectionHub {
   /** Undefined until the node has recovered its data. */
   #service: ServedService | undefined;
   /** The encoded announcement of the current leader and all nodes' addresses. */
-  #leaderFrame: Uint8Array = encodeLeaderHint(/* hint */ undefined, /* endpoints */ '', META_GROUP);
+  #leaderFrame: Uint8Array = encodeLeader({ target: undefined, endpoints: '' }, META_GROUP);
   #unsubscribe: (() => void) | undefined;
   #closing = false;
 
@@ -38,8 +38,8 @@ export class ConnectionHub {
 
   attach(service: ServedService): void {
     this.#service = service;
-    this.#unsubscribe = service.onLeaderChange((leader, endpoints) => this.#onLeaderChange(leader, endpoints));
-    this.#onLeaderChange(service.leader, service.endpoints);
+    this.#unsubscribe = service.onLeaderChange((notice) => this.#onLeaderChange(notice));
+    this.#onLeaderChange(service.leaderNotice);
   }
 
   /** Returns the HTTP response that rejects a WebSocket upgrade, or undefined if the connection is accepted. */
@@ -126,8 +126,8 @@ export class ConnectionHub {
     });
   }
 
-  #onLeaderChange(leader: NodeAddress | undefined, endpoints: string): void {
-    this.#leaderFrame = encodeLeaderHint(leader, endpoints, META_GROUP);
+  #onLeaderChange(notice: LeaderNotice): void {
+    this.#leaderFrame = encodeLeader(notice, META_GROUP);
     for (const connection of this.#connections) connection.push(this.#leaderFrame);
   }
 }

@@ -831,7 +831,8 @@ impl<'a> EntryHeader {
 /// lockPut, lockTouch: only stored. Their expiry is a log time. A ChangePage has a put or touch in their place.
 ///
 /// kind_and_flags: bits 0 to 3: the kind. Bits 4 to 6: the value's type, as in EntryHeader.
-///                 Bit 7: the log time at which the key expires follows the value, as a u64.
+///                 Bit 7: the key's expiry time follows the value, as a u64. In a ChangePage it is a log time.
+///                 docs/internals/log-format.md describes the stored form.
 /// cause: 0 a write, 1 expiry. Other values identify Redis commands.
 /// position: where the change log ended when the change was made, or when the initial scan read the value.
 /// ```
@@ -1314,7 +1315,7 @@ pub enum ResultBatchOffset {}
 ///         1 the session is unknown or has expired.
 ///         2 sequence gap. Nothing was applied; send the missing batches first.
 ///         3 a duplicate whose results were discarded, because they were acknowledged or exceeded
-///           LIMITS.sessionResultBytesMax.
+///           LIMITS.sessionResultBytesMax. Also any duplicate after 128 MiB of them in one log entry.
 ///         4 the secret does not match the session. Nothing was applied.
 ///         5 wrong shard: some keys are in another shard. Nothing was applied, and the sequence was not consumed.
 ///         6 blocked: a cross-shard transaction has locked some keys. As for 5, nothing was applied; resend the batch.

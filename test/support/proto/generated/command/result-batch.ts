@@ -15,7 +15,7 @@ import { CommandResult } from './command-result.js';
  *         1 the session is unknown or has expired.
  *         2 sequence gap. Nothing was applied; send the missing batches first.
  *         3 a duplicate whose results were discarded, because they were acknowledged or exceeded
- *           LIMITS.sessionResultBytesMax.
+ *           LIMITS.sessionResultBytesMax. Also any duplicate after 128 MiB of them in one log entry.
  *         4 the secret does not match the session. Nothing was applied.
  *         5 wrong shard: some keys are in another shard. Nothing was applied, and the sequence was not consumed.
  *         6 blocked: a cross-shard transaction has locked some keys. As for 5, nothing was applied; resend the batch.
