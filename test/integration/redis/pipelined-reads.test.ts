@@ -51,7 +51,7 @@ test('on a split store, read-only scripts and transactions run one at a time', (
     const session = { transaction, store: {}, caller: { authorize: () => undefined } } as never;
     if (queuedLines.length > 0) transaction.open();
     for (const line of queuedLines) void dispatch(session, admit(session, parse(line)));
-    return dispatcher.orderingFor(session, parse(name), /* followsWrites */ false);
+    return dispatcher.orderingFor(session, parse(name), /* writes */ 'none');
   };
   assert.deepEqual([orderingOf('evalsha_ro'), orderingOf('exec', 'get k', 'ttl k')], ['keyRead', 'exclusive']);
   assert.deepEqual([orderingOf('evalsha'), orderingOf('exec', 'get k', 'set k v')], ['write', 'write']);

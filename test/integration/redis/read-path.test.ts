@@ -53,28 +53,26 @@ redisTest('a streamed reply equals the whole one, in RESP2 and RESP3', async ({ 
     }
 });
 
-redisTest(
-  'a list of a million elements can be read, also between pipelined writes and under WATCH',
-  async ({ redis }) => {
-    for (let i = 0; i < 100; i++) await redis.rpush('list', ...Array<string>(10_000).fill('element'));
-    const replies = await redis
-      .pipeline()
-      .rpush('list', 'a')
-      .lrange('list', 0, -1)
-      .rpush('list', 'b')
-      .watch('list')
-      .lrange('list', 0, -1)
-      .exec();
-    const lists = replies?.map(([, reply]) => reply).filter(Array.isArray);
-    assert.deepEqual(
-      lists?.map((list) => [list.length, list.at(-1)]),
-      [
-        [1_000_001, 'a'],
-        [1_000_002, 'b'],
-      ],
-    );
-  },
-);
+redisTest('a list of a million elements can be read, also between pipelined writes', async ({ redis }) => {
+  for (let i = 0; i < 100; i++) await redis.rpush('list', ...Array<string>(10_000).fill('element'));
+  const replies = await redis
+    .pipeline()
+    .rpush('list', 'a')
+    .lrange('list', 0, -1)
+    .rpush('list', 'b')
+    .rename('list', 'renamed')
+    .lrange('renamed', 0, -1)
+    .del('renamed')
+    .exec();
+  const lists = replies?.map(([, reply]) => reply).filter(Array.isArray);
+  assert.deepEqual(
+    lists?.map((list) => [list.length, list.at(-1)]),
+    [
+      [1_000_001, 'a'],
+      [1_000_002, 'b'],
+    ],
+  );
+});
 
 redisTest('a read sees the change of a page that an earlier read has cached', async ({ redis }) => {
   await redis.rpush('list', ...Array<string>(1_000).fill('element'));

@@ -96,3 +96,15 @@ test('the TTL of a collection runs down on an idle shard, and the collection is 
   await harness.runFor(2_110);
   assert.equal(await send('ttl h', 'hget h f'), ':-2\r\n$-1\r\n');
 });
+
+test('a message that arrives during a streamed reply follows it', async () => {
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 1, splits: '' });
+  await pushLongList(harness);
+  const { socket, received, send } = connect(harness, 1);
+  await send('hello 3', 'subscribe news');
+  socket.send('lrange list 0 -1\r\n'.repeat(8));
+  await harness.runUntilDone(harness.client.redis('EVAL', "return redis.call('publish', 'news', ARGV[1])", 0, ELEMENT));
+  const message = `>3\r\n${['message', 'news', ELEMENT].map(bulk).join('')}`;
+  await harness.runUntil(() => received.at(-1)?.endsWith(message) === true, 'the message');
+  assert.ok(received.join('') === `*${ELEMENT_COUNT}\r\n${bulk(ELEMENT).repeat(ELEMENT_COUNT)}`.repeat(8) + message);
+});

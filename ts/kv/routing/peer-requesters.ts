@@ -14,6 +14,9 @@ import type { Requester, ResponseSink } from '../requester.js';
  * peer's send queue.
  */
 const UNSENT_BYTES_MAX = 4 * MiB;
+/** Any larger response waits for room in the send queue, as long as fewer than `WAITING_BYTES_MAX` do. */
+const HUGE_RESPONSE_BYTES = 1 * MiB;
+const WAITING_BYTES_MAX = 64 * MiB;
 /** The responses to the requests that wait for `sendCapacity`. */
 const READ_RESPONSES: ReadonlySet<number | undefined> = new Set([FRAME.readReply, FRAME.scanPage, FRAME.changes]);
 
@@ -77,6 +80,11 @@ class PeerSink implements ResponseSink {
     const head = encodeForward(PEER_FRAME.forwardReply, { requestId: forwardId }, copy);
     const isLarge = frame.length > SMALL_RESPONSE_BYTES;
     if (isLarge && READ_RESPONSES.has(frame[0])) this.#waiting.push({ head, copy });
+    // Writes do not wait for `sendCapacity`. Beyond the limit their responses are dropped, and the senders retry.
+    else if (frame.length > HUGE_RESPONSE_BYTES) {
+      if (this.#waiting.reduce((sum, each) => sum + each.copy.length, 0) < WAITING_BYTES_MAX)
+        this.#waiting.push({ head, copy });
+    }
     // The last argument is a callback for when the frame has left the send queue.
     else network.send(this.node, head, [copy], isLarge ? this.#deps.onCapacity : undefined);
     this.#sendWaiting();

@@ -286,8 +286,8 @@ export class Proposer {
    * @returns Undefined if the split was appended to the log, or otherwise the reason why it was rejected.
    */
   proposeSplit(key: Uint8Array, childGroupId: number, origin: ShardOrigin): string | undefined {
-    const { raft, proposals, splits, membership, groupId } = this.#options;
-    const conf = encodeGroupConf(childConf(membership.conf, { ...origin, from: groupId }));
+    const { raft, proposals, splits, membership } = this.#options;
+    const conf = encodeGroupConf(childConf(membership.conf, origin));
     const record = proposals.internalRecord(encodeSplit({ group: childGroupId, key, conf }));
     const proposed = raft.propose(paddedSizeOf(record));
     if ('rejected' in proposed) return 'too many log entries are waiting for a quorum';

@@ -1,5 +1,7 @@
 // Serves consecutive read-only commands of one connection outside the log. Those that follow each other in one shard
-// cross the native boundary together, and return as RESP (native/core/src/store/read/redis.rs).
+// cross the native boundary together, and return as RESP (native/core/src/store/read/redis.rs). A command that
+// this cannot answer is streamed, repeated with a higher budget, or sent through the log;
+// docs/internals/redis-collections.md has the table.
 //
 // SAFETY: the reads of one connection never go back in time.
 // Claim:   a command sees a state that is at least as new as the one that the previous command saw.
@@ -221,6 +223,7 @@ export class BatchedReads implements CommandBatch {
   /** Sends the reply of the first command part by part, as fast as the client reads it. */
   async #stream(request: ShardRequest, output: BatchOutput): Promise<void> {
     const session = this.#session;
+    if (!(await output.whenReady())) return;
     const release = await session.acquireStreamSlot();
     let hasBegun = false;
     try {

@@ -9,6 +9,7 @@
 // Limit:   other clients may observe concurrent writes to different shards in any order.
 // Tested:  test/integration/redis/commands.test.ts
 import type { Socket } from 'node:net';
+import type { Timer } from '../../base/clock.js';
 import { KiB, MiB } from '../../base/limits.js';
 import type { Holding, Pool } from '../../base/pool.js';
 import { authenticatedClientName } from '../../tls/identity.js';
@@ -16,7 +17,15 @@ import { limitTlsRecords } from '../../tls/record-limits.js';
 import type { OrderingClass } from './command.js';
 import type { BatchOutput, CommandBatch } from './command-batch.js';
 import type { RedisContext } from './context.js';
-import { admit, batchFor, type Dispatcher, dispatch, type KnownCommand, type ParsedCommand } from './dispatch.js';
+import {
+  admit,
+  batchFor,
+  type Dispatcher,
+  dispatch,
+  isBulkWrite,
+  type KnownCommand,
+  type ParsedCommand,
+} from './dispatch.js';
 import { COMMAND_TIMEOUT_MS, isOutage } from './outage.js';
 import { errorReply, type Reply, type ReplyOrPromise } from './replies.js';
 import { RequestReader } from './request-reader.js';
@@ -85,9 +94,11 @@ export class RedisConnection implements SessionConnection {
   /** The ordering class of the commands in flight, or undefined if there are none. */
   #activeOrdering: OrderingClass | undefined;
   #inFlightCount = 0;
+  /** True if a write in flight, such as RENAME or a script, may make a collection much larger than it was. */
+  #hasBulkWrite = false;
   /** Set only during `#startQueued`. */
   #openBatch: OpenBatch | undefined;
-  /** The first queued command, if it is a read that has to wait for the writes in flight. */
+  /** The first queued command, once it is known to be a read that has to wait for the writes in flight. */
   #waitingRead: ParsedCommand | undefined;
   /** Set while a batch waits in `BatchOutput.whenReady`. */
   #resumeBatch: (() => void) | undefined;
@@ -323,7 +334,8 @@ export class RedisConnection implements SessionConnection {
   #orderingOf(parsed: ParsedCommand, isLast: boolean): OrderingClass | undefined {
     if (parsed === this.#waitingRead) return 'keyRead';
     const followsWrites = this.#activeOrdering === 'write' && (this.#queuedWriteCount > 0 || isLast);
-    const ordering = this.#deps.dispatcher.orderingFor(this.session, parsed, followsWrites);
+    const writes = this.#hasBulkWrite ? 'bulk' : 'small';
+    const ordering = this.#deps.dispatcher.orderingFor(this.session, parsed, followsWrites ? writes : 'none');
     if (followsWrites && ordering === 'keyRead') this.#waitingRead = parsed;
     return ordering;
   }
@@ -355,6 +367,7 @@ export class RedisConnection implements SessionConnection {
     this.#deps.stats.commands++;
     try {
       const admitted = admit(this.session, parsed);
+      this.#hasBulkWrite = (this.#hasBulkWrite && this.#inFlightCount > 0) || isBulkWrite(admitted.command);
       const batch = this.#openBatch?.batch ?? batchFor(this.session, admitted, ordering);
       if (batch === undefined) this.#runAlone(admitted, ordering);
       else {
@@ -417,7 +430,7 @@ export class RedisConnection implements SessionConnection {
         const slot: ReplySlot = { reply: undefined };
         this.#replySlots.splice(position, 0, slot);
         this.#fillSlot(slot, text);
-        this.#schedulePump();
+        this.#sendReadyReplies();
       },
       countErrors: (count) => {
         this.#deps.stats.errors += count;
@@ -429,16 +442,24 @@ export class RedisConnection implements SessionConnection {
   #whenReady(stallMs: number | undefined): Promise<boolean> {
     const { clock, timeSlicer } = this.#deps;
     const fairShare = this.session.caller?.fairShare;
+    // Messages that wait behind the batch do not count. While input is paused, the client may be blocked in sending its
+    // pipeline, and unable to read.
     const isBacklogged = (): boolean =>
-      this.#unflushedBytes >= (this.#socket.isPaused() ? UNFLUSHED_PAUSE_BYTES : BATCH_PAUSE_BYTES);
-    const onStall = () => isBacklogged() && this.#evict('it has stopped reading a large reply');
-    const stallTimer = stallMs === undefined ? undefined : clock.after(stallMs, onStall);
+      this.#socket.writableLength >= (this.#socket.isPaused() ? UNFLUSHED_PAUSE_BYTES : BATCH_PAUSE_BYTES);
+    const startTimer = (): Timer | undefined => (stallMs === undefined ? undefined : clock.after(stallMs, onTimeout));
+    const onTimeout = (): void => {
+      if (isBacklogged()) this.#evict('it has stopped reading a large reply');
+      else stallTimer = startTimer();
+    };
+    let stallTimer = startTimer();
     return new Promise((resolve) => {
       this.#resumeBatch = () => {
         if (!this.isClosed && (isBacklogged() || this.#mustWait(fairShare))) return;
         if (!this.isClosed && timeSlicer.isExhausted) return timeSlicer.defer(this.#pump, fairShare);
         this.#resumeBatch = undefined;
         stallTimer?.cancel();
+        // The client decides how long a batch lasts, so the batch must not outlast its rights.
+        if (this.session.caller?.isClosed) this.destroy();
         resolve(!this.isClosed);
       };
       this.#resumeBatch();

@@ -85,9 +85,10 @@ export class Dispatcher {
    * Returns the ordering class in which a command runs. Returns undefined if the command does not use the store, or is
    * only being queued by MULTI (`inMulti: 'runs'` marks the commands that are never queued).
    *
-   * @param followsWrites - True if writes are in flight. A read that waited for them would stall the pipeline.
+   * @param writes - The writes in flight. A small read joins them in the log, and so gets their class, because waiting
+   *   for them would stall the pipeline.
    */
-  orderingFor(session: Session, parsed: ParsedCommand, followsWrites: boolean): OrderingClass | undefined {
+  orderingFor(session: Session, parsed: ParsedCommand, writes: 'none' | 'small' | 'bulk'): OrderingClass | undefined {
     if (parsed.command === undefined) return undefined;
     const { transaction, database, store } = session;
     const { command, args } = parsed;
@@ -95,7 +96,10 @@ export class Dispatcher {
     if (command.ordering === 'keyRead') {
       if (transaction.isWatching && command.readsExpiry) return 'exclusive';
       // Reads through the log keep their order only if there is a single log.
-      return followsWrites && this.#shardCount() <= 1 && fitsInLog(session, command, args) ? 'write' : 'keyRead';
+      if (writes === 'none' || this.#shardCount() > 1) return 'keyRead';
+      // A reply through the log cannot be streamed.
+      const isNeverStreamed = command.combinable !== undefined || command.hasUndeclaredKeys;
+      return isNeverStreamed || (writes === 'small' && hasSmallReply(session, command, args)) ? 'write' : 'keyRead';
     }
     // Under WATCH, each command must check its watched keys before the next command starts. A transaction with local
     // commands must also finish before the next command starts.
@@ -120,9 +124,12 @@ export class Dispatcher {
   }
 }
 
-/** A reply through the log cannot be streamed. That of a script never is. */
-function fitsInLog(session: Session, command: RedisCommand, args: Args): boolean {
-  if (command.combinable !== undefined || command.hasUndeclaredKeys) return true;
+/** Returns true if a command can add more elements to a collection than its request contains. */
+export function isBulkWrite({ ordering, combinable, name }: RedisCommand): boolean {
+  return ordering === 'write' && combinable === undefined && name !== 'set' && name !== 'del';
+}
+
+function hasSmallReply(session: Session, command: RedisCommand, args: Args): boolean {
   const reads = new BatchedReads(session);
   reads.add(command, args);
   return reads.hasSmallReplies();

@@ -16,7 +16,7 @@ pub struct RedisReads<'a> {
     pub log_time: u64,
     pub unix_micros: u64,
     pub seed: u64,
-    /// The budget of each command.
+    /// The budget of one call. Only its first command fails for exceeding it.
     pub cost_max: usize,
     pub first_item: usize,
     pub resp3: bool,

@@ -246,15 +246,20 @@ impl<'a> CommandDispatcher<'a> {
         let (mut outcome, cost) = redis.run(self.scripts)?;
         // Without a stored result, a lost response would leave the outcome unknown. But a user who
         // may only read must not fill the disk with large replies.
-        let is_essential = match outcome {
-            RedisOutcome::Replies { .. } => !is_restricted || redis.has_written(),
-            _ => matches!(outcome, RedisOutcome::Incomplete { .. }),
+        const STORED_WITH_REPORT_BYTES_MAX: usize = 1280 * 1024;
+        let stored_bytes_max = match outcome {
+            RedisOutcome::Replies { .. } => {
+                (!is_restricted || redis.has_written()).then_some(usize::MAX)
+            }
+            RedisOutcome::Incomplete { .. } if is_restricted => Some(STORED_WITH_REPORT_BYTES_MAX),
+            RedisOutcome::Incomplete { .. } => Some(usize::MAX),
+            _ => None,
         };
         let has_room = |value: &[u8]| self.results.has_room_for_reply(value.len());
         if !outcome.value().is_none_or(has_room) {
             (outcome, self.has_refused_reply) = (RedisOutcome::Postponed, true);
-        } else if is_essential {
-            self.results.mark_essential();
+        } else if let Some(bytes) = stored_bytes_max {
+            self.results.store_up_to(bytes);
         }
         match outcome {
             RedisOutcome::Replies { .. } => redis.commit(&mut self.changes),

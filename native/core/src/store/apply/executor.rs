@@ -98,7 +98,13 @@ struct CurrentRecord {
     first_write: usize,
     change_log_bytes: usize,
     scripts: DiscountedScripts,
+    /// The size of the stored results that were returned for duplicate batches.
+    duplicate_bytes: usize,
 }
+
+/// The limit on the stored results that one record returns for duplicates, which a client can
+/// request with tiny batches. It affects only responses, so replicas need not agree on it.
+const DUPLICATE_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// The state of one call of `Store::execute`.
 pub(in crate::store) struct Executor<'a> {
@@ -278,6 +284,7 @@ impl<'a> Executor<'a> {
             first_write: self.state.overlay.writes().len(),
             change_log_bytes: 0,
             scripts: DiscountedScripts::default(),
+            duplicate_bytes: 0,
         };
         self.state.change_log.discard_old(time);
         self.budget.begin_record();
@@ -489,7 +496,7 @@ impl<'a> Executor<'a> {
 
     /// Appends the `ResultBatch` of a client batch whose first command has `revision`.
     fn write_response(
-        &self,
+        &mut self,
         batch: &BatchView<'_>,
         revision: u64,
         response: Response,
@@ -522,13 +529,16 @@ impl<'a> Executor<'a> {
                 header.count = original.count;
                 match original.location {
                     ResultLocation::Implied => NO_RESULTS,
-                    ResultLocation::Discarded => {
+                    ResultLocation::Stored | ResultLocation::Divided
+                        if self.record.duplicate_bytes < DUPLICATE_BYTES_MAX =>
+                    {
+                        stored = self.stored_results(session, original.location)?;
+                        self.record.duplicate_bytes += stored.len();
+                        decode_stored_results(&stored)?
+                    }
+                    _ => {
                         header.status = STATUS_RESULTS_DISCARDED;
                         NO_RESULTS
-                    }
-                    ResultLocation::Stored | ResultLocation::Divided => {
-                        stored = self.stored_results(session, original.location)?;
-                        decode_stored_results(&stored)?
                     }
                 }
             }

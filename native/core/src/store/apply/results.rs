@@ -43,7 +43,8 @@ pub(in crate::store) struct ResultBuilder {
     response_bytes_max: usize,
     /// The part of the response that is not available for values.
     reserved_bytes: usize,
-    has_essential_reply: bool,
+    /// Set if a Redis reply has raised the limit on the values that the session stores.
+    stored_bytes_max: Option<usize>,
     is_last_postponed: bool,
     /// The value bytes that the current record has returned, by `Recipient`.
     record_value_bytes: [usize; 3],
@@ -62,7 +63,7 @@ impl ResultBuilder {
         self.operation_bytes = 0;
         self.response_bytes_max = REPLY_BYTES_MAX;
         self.reserved_bytes = REPLY_HEADER_BYTES + results_max * RESULT_BYTES;
-        self.has_essential_reply = false;
+        self.stored_bytes_max = None;
     }
 
     /// Omits the values that would make those of this batch exceed `bytes` in total.
@@ -104,16 +105,17 @@ impl ResultBuilder {
         self.response_bytes_max = REDIS_RESPONSE_BYTES_MAX;
     }
 
-    /// Makes the session store the batch's results whatever their size, because one of them may be
-    /// the only copy of a popped element.
-    pub fn mark_essential(&mut self) {
-        self.has_essential_reply = true;
+    /// Makes the session store the batch's results if their values have up to `bytes`.
+    pub fn store_up_to(&mut self, bytes: usize) {
+        self.stored_bytes_max = self.stored_bytes_max.max(Some(bytes));
     }
 
     /// Returns true if a session stores these results to answer a retry.
     pub fn is_storable(&self) -> bool {
         self.results.len() + self.value_bytes() <= SESSION_RESULT_BYTES_MAX
-            || self.has_essential_reply
+            || self
+                .stored_bytes_max
+                .is_some_and(|max| self.value_bytes() <= max)
     }
 
     /// Returns true if the last command must be repeated. Valid only if results are collected.

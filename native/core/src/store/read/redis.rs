@@ -27,14 +27,17 @@ const RESULT_BYTES_MAX: usize = REPLY_BYTES_MAX - KEY_BYTES_MAX - 256;
 /// What the first unanswered command needs.
 #[derive(Clone, Copy)]
 enum Next {
+    /// Only another call, if there is such a command.
     Nothing,
-    Parts { next_item: u32 },
+    Parts {
+        next_item: u32,
+    },
     HigherCostLimit,
     Log,
 }
 
-/// Appends a `ReadResult`, and reduces `budget` by its cost. Returns false if `source` is memory,
-/// and a read thread must repeat the request.
+/// Appends a `ReadResult`, and reduces the caller's `budget` by its cost. Returns false if `source`
+/// is memory, and a read thread must repeat the request.
 pub(super) fn read_replies(
     snapshot: &ReadSnapshot,
     source: RowSource<'_>,
@@ -156,6 +159,7 @@ impl<'c> Call<'c> {
 
     fn run(&mut self, words: &[&[u8]], window: ReplyWindow) -> Result<Reply, Interruption> {
         let (name, args) = words.split_first().ok_or(Interruption::NeedsLog)?;
+        // A script needs the whole replies of the commands that it calls.
         let is_script = name
             .get(..4)
             .is_some_and(|start| start.eq_ignore_ascii_case(b"eval"));

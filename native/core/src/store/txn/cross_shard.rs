@@ -188,6 +188,7 @@ fn encode_writes_since(overlay: &Overlay, first_write: usize) -> Vec<u8> {
         writes.sort_by_key(|item| item.key);
         // Keep the last write of each key. If that write changed only the TTL (`Touched`), keep
         // the earlier write's variant, so that a put is still reported as a put.
+        let mut key_with_kept_put = None;
         writes.dedup_by(|later, kept| {
             let is_same = later.key == kept.key;
             match (later.content, &mut kept.content) {
@@ -195,6 +196,13 @@ fn encode_writes_since(overlay: &Overlay, first_write: usize) -> Vec<u8> {
                     if is_same =>
                 {
                     *old = stored
+                }
+                // One put stays before a deletion, so that a WATCH of the absent key notices it.
+                (Content::Deleted { .. }, Content::Present(_))
+                    if is_same && key_with_kept_put != Some(later.key) =>
+                {
+                    key_with_kept_put = Some(later.key);
+                    return false;
                 }
                 _ if is_same => *kept = *later,
                 _ => {}
