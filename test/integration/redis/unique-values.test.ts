@@ -31,6 +31,6 @@ redisTest('TIME increases in a pipeline, and a seed makes math.random repeat', a
   const replies = await Promise.all(Array.from({ length: CALLS }, () => redis.time()));
   const times = replies.map(([seconds, microseconds]) => Number(seconds) * 1e6 + Number(microseconds));
   assert.deepEqual(times, [...new Set(times)].sort());
-  const seeded = () => redis.eval('math.randomseed(7) return math.random(1e9)', 0);
-  assert.equal(await seeded(), await seeded());
+  const seeded = (seed: number) => redis.eval('math.randomseed(ARGV[1]) return math.random(1000)', 0, seed);
+  assert.deepEqual(await Promise.all([0, 0, 1, 1.9].map(seeded)), [171, 171, 42, 42], 'the results of Redis 7.2');
 });

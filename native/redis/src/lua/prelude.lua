@@ -126,11 +126,19 @@ string.gsub = gsub
 
 add_host_functions(math, 'acos', 'asin', 'atan', 'atan2', 'cos', 'cosh', 'exp', 'log', 'log10', 'pow', 'sin', 'sinh', 'tan', 'tanh')
 
-local PRIME, random_state = 2147483647, nil
-function math.randomseed(seed) random_state = (host('tobit', seed) * 69069 + 987654321) % (PRIME - 1) + 1 end
+-- With a seed, the generator is POSIX's lrand48, as in Redis. Its state is split into halves, so that products are exact.
+local HALF, RANDOM_MAX, high, low = 0x1000000, 0x7fffffff, nil, nil
+function math.randomseed(seed)
+  seed = host('tobit', (modf(seed))) % 4294967296
+  high, low = floor(seed / 256), seed % 256 * 0x10000 + 0x330e
+end
+local function lrand48()
+  local product = low * 0xece66d + 11
+  high, low = (high * 0xece66d + low * 0x5de + floor(product / HALF)) % HALF, product % HALF
+  return high * 128 + floor(low / 0x20000)
+end
 function math.random(from, to)
-  random_state = random_state and random_state * 48271 % PRIME
-  local fraction = random_state and random_state / PRIME or host('random')
+  local fraction = high and lrand48() % RANDOM_MAX / RANDOM_MAX or host('random')
   if not from then return fraction end
   if not to then from, to = 1, from end
   from, to = floor(from), floor(to)
