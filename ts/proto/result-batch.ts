@@ -19,6 +19,7 @@ export const BATCH_STATUS = {
   blocked: 6,
   idempotencyKeyReused: 7,
   idempotencyTableFull: 8,
+  resultsPostponed: 9,
 } as const;
 
 /** The variants of a CommandResult, indexed by their tag. proto/command.fbs describes each. */
@@ -142,7 +143,7 @@ export function decodeResultBatch(body: Uint8Array): ResultBatch {
   const status = table.u8(0);
   const firstRevision = table.u64(1) || undefined;
   const count = table.u32(2);
-  if (status > BATCH_STATUS.idempotencyTableFull) throw malformed(`unknown batch status ${status}`);
+  if (status > BATCH_STATUS.resultsPostponed) throw malformed(`unknown batch status ${status}`);
   if (status === BATCH_STATUS.applied && firstRevision === undefined)
     throw malformed('an applied batch has no revision');
   const results = new ResultReader(table, count).decodeAll();

@@ -205,6 +205,7 @@ test('a read batch from the hand-written encoder is read correctly by the genera
         );
         assert.deepEqual(Buffer.from(batch.dataArray() ?? []), Buffer.concat(keys));
         assert.deepEqual(decodeReadSummary(body), {
+          hasRedisCommands: false,
           linearizable: consistency === 0,
           snapshotId: snapshotId || undefined,
           noValues: flags === 1,
@@ -295,7 +296,7 @@ test('each result of a valid batch is decoded to its variant, in order', () => {
 
 test('an inconsistent result batch is rejected before any result is read', () => {
   const invalid: ResultBatchFields[] = [
-    { status: 9 },
+    { status: 10 },
     { firstRevision: 0 },
     { count: 2, results: [{}] },
     { count: 1, results: [{ type: 99 }] },

@@ -205,6 +205,13 @@ export class WritePipeline extends Pipeline {
       this.#onKeyLocked(batch, result);
       return;
     }
+    if (result.status === BATCH_STATUS.resultsPostponed) {
+      this.onBatchRejected(
+        batch,
+        new EraftError('ERAFT_OUTCOME_UNKNOWN', 'the leader is busy with other large results'),
+      );
+      return;
+    }
     const callCount = batch.contents.calls.length;
     // `resultsDiscarded`: an earlier copy was applied, and its results are no longer stored. Without `firstRevision`,
     // its revisions and command count are gone too.

@@ -1,9 +1,11 @@
 // The receiving side of forwarder.ts. Each request that a peer has forwarded to this node gets a `Requester`, which
 // sends the response back to that peer.
+import { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';
 import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import type { TurnRequests } from '../../multiraft/cluster-view.js';
-import { FRAME } from '../../proto/frame.js';
+import { encodeError } from '../../proto/connection-frames.js';
+import { FRAME, readFrameHeader } from '../../proto/frame.js';
 import { encodeForward, PEER_FRAME } from '../../proto/peer-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { Network } from '../../transport/network.js';
@@ -14,8 +16,7 @@ import type { Requester, ResponseSink } from '../requester.js';
  * peer's send queue.
  */
 const UNSENT_BYTES_MAX = 4 * MiB;
-/** Any larger response waits for room in the send queue, as long as fewer than `WAITING_BYTES_MAX` do. */
-const HUGE_RESPONSE_BYTES = 1 * MiB;
+/** Writes do not wait for `sendCapacity`, so this limits how many of their responses wait for room in the send queue. */
 const WAITING_BYTES_MAX = 64 * MiB;
 /** The responses to the requests that wait for `sendCapacity`. */
 const READ_RESPONSES: ReadonlySet<number | undefined> = new Set([FRAME.readReply, FRAME.scanPage, FRAME.changes]);
@@ -57,7 +58,7 @@ class PeerSink implements ResponseSink {
    * Their responses wait here. No further large read starts meanwhile, so `ReadExecutor` bounds their number.
    */
   readonly #waiting: { readonly head: Uint8Array; readonly copy: Uint8Array }[] = [];
-  /** The size of the large read responses in the send queue. */
+  /** The size of the large responses in the send queue. */
   #queuedBytes = 0;
 
   constructor(deps: PeerRequestersDeps, node: number) {
@@ -75,20 +76,27 @@ class PeerSink implements ResponseSink {
 
   sendResponse(forwardId: number, frame: Uint8Array): void {
     const { network, turns } = this.#deps;
+    const isLarge = frame.length > SMALL_RESPONSE_BYTES;
+    const isWriteReply = frame[0] === FRAME.writeReply;
+    if (isLarge && isWriteReply && this.#waitingBytes >= WAITING_BYTES_MAX) {
+      // The client resends the write, and gets the stored results of its session.
+      const error = new EraftError('ERAFT_OUTCOME_UNKNOWN', 'the leader is busy with other large results');
+      const { group, request } = readFrameHeader(frame);
+      this.sendResponse(forwardId, encodeError(error, group, request));
+      return;
+    }
     const copy = copySlice(frame, 0, frame.length);
     // The header format is shared with requests. A response has no deadline.
     const head = encodeForward(PEER_FRAME.forwardReply, { requestId: forwardId }, copy);
-    const isLarge = frame.length > SMALL_RESPONSE_BYTES;
-    if (isLarge && READ_RESPONSES.has(frame[0])) this.#waiting.push({ head, copy });
-    // Writes do not wait for `sendCapacity`. Beyond the limit their responses are dropped, and the senders retry.
-    else if (frame.length > HUGE_RESPONSE_BYTES) {
-      if (this.#waiting.reduce((sum, each) => sum + each.copy.length, 0) < WAITING_BYTES_MAX)
-        this.#waiting.push({ head, copy });
-    }
+    if (isLarge && (isWriteReply || READ_RESPONSES.has(frame[0]))) this.#waiting.push({ head, copy });
     // The last argument is a callback for when the frame has left the send queue.
     else network.send(this.node, head, [copy], isLarge ? this.#deps.onCapacity : undefined);
     this.#sendWaiting();
     turns.requestNetworkFlush();
+  }
+
+  get #waitingBytes(): number {
+    return this.#waiting.reduce((sum, { copy }) => sum + copy.length, 0);
   }
 
   #sendWaiting(): void {

@@ -1315,17 +1315,18 @@ pub enum ResultBatchOffset {}
 ///         1 the session is unknown or has expired.
 ///         2 sequence gap. Nothing was applied; send the missing batches first.
 ///         3 a duplicate whose results were discarded, because they were acknowledged or exceeded
-///           LIMITS.sessionResultBytesMax. Also any duplicate after 128 MiB of them in one log entry.
+///           LIMITS.sessionResultBytesMax.
 ///         4 the secret does not match the session. Nothing was applied.
 ///         5 wrong shard: some keys are in another shard. Nothing was applied, and the sequence was not consumed.
 ///         6 blocked: a cross-shard transaction has locked some keys. As for 5, nothing was applied; resend the batch.
 ///           The blocked commands are rejected with keyLocked.
 ///         7 the idempotency key belongs to another request. 8 the idempotency table is full. Nothing was applied.
+///         9 a duplicate after 128 MiB of results of other duplicates in one log entry. Resend it to get its results.
 /// first_revision: command i has revision first_revision + i. It is absent for batch status 1, 2 and 4 to 8, and for
 ///                 acknowledged duplicates.
 /// last_sequence: the session's last applied sequence after this batch. It is absent without a session, and for
 ///                batch status 1 and 4.
-/// results: empty for batch status 1 to 5, and if every command is a register, or a put or delete without `previous`
+/// results: empty for batch status 1 to 5 and 9, and if every command is a register, or a put or delete without `previous`
 ///          and `keepTtl`.
 /// ```
 pub struct ResultBatch<'a> {

@@ -15,7 +15,7 @@ use eraft_core::command::limits::SESSION_RESULT_BYTES_MAX;
 use eraft_core::store::StoreLimits;
 
 use crate::support::batches::batch_status::{
-    APPLIED, RESULTS_DISCARDED, SEQUENCE_GAP, UNKNOWN_SESSION, WRONG_SECRET,
+    APPLIED, RESULTS_DISCARDED, RESULTS_POSTPONED, SEQUENCE_GAP, UNKNOWN_SESSION, WRONG_SECRET,
 };
 use crate::support::batches::{Batch, CommandResult, GROUP, Reply, SECRET};
 use crate::support::stores::{StoreHelpers, TestStore, WITH_REPLIES, WITHOUT_REPLIES};
@@ -272,6 +272,20 @@ fn results_too_large_to_save_are_discarded() {
     // The batch is not acknowledged, so the session still knows its revision.
     assert_eq!(duplicate.first_revision, original.first_revision);
     assert!(duplicate.results.is_empty());
+}
+
+#[test]
+fn duplicates_beyond_the_limit_of_a_record_get_their_results_later() {
+    let db = &mut TestStore::new();
+    let batch = Session::open(db)
+        .empty_batch(1)
+        .delete_returning_previous(b"k");
+    db.apply(Batch::new().put(b"k", &vec![b'x'; 1 << 20]));
+    let original = db.apply(batch.clone());
+    let duplicates = db.apply_in_one_record(&vec![batch.clone(); 130]);
+    assert_eq!(duplicates[0].status, APPLIED);
+    assert_eq!(duplicates[129].status, RESULTS_POSTPONED);
+    assert!(db.apply(batch).results == original.results);
 }
 
 #[test]

@@ -24,6 +24,8 @@ pub mod batch_status {
     pub const WRONG_SHARD: u8 = 5;
     /// A cross-shard transaction has locked one of the keys.
     pub const KEY_LOCKED: u8 = 6;
+    /// The batch was applied earlier, and must be sent again to get its results.
+    pub const RESULTS_POSTPONED: u8 = 9;
 }
 
 /// How the tests classify a result. A rejection has the status `reason + 2`.

@@ -65,6 +65,8 @@ const STATUS_BLOCKED: u8 = 6;
 /// The batch's idempotency key belongs to a different request.
 const STATUS_IDEMPOTENCY_KEY_REUSED: u8 = 7;
 const STATUS_IDEMPOTENCY_TABLE_FULL: u8 = 8;
+/// The batch was applied earlier. It must be sent again to get its results.
+const STATUS_RESULTS_POSTPONED: u8 = 9;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApplyMode {
@@ -536,7 +538,11 @@ impl<'a> Executor<'a> {
                         self.record.duplicate_bytes += stored.len();
                         decode_stored_results(&stored)?
                     }
-                    _ => {
+                    ResultLocation::Stored | ResultLocation::Divided => {
+                        header.status = STATUS_RESULTS_POSTPONED;
+                        NO_RESULTS
+                    }
+                    ResultLocation::Discarded => {
                         header.status = STATUS_RESULTS_DISCARDED;
                         NO_RESULTS
                     }
