@@ -134,6 +134,10 @@ impl KeyAccess for DatabaseView<'_> {
         self.stored.on_flush();
     }
 
+    fn release_temporary(&mut self) {
+        self.stored.release_temporary();
+    }
+
     fn reply_window(&self) -> Option<ReplyWindow> {
         self.stored.reply_window()
     }

@@ -56,10 +56,9 @@ pub use error::{
     Abort, BUDGET_EXCEEDED, MEMORY_EXCEEDED, RedisError, RedisResult, over_budget_message,
 };
 pub use generated::{Event, Spec};
-pub use listing::ReplyWindow;
 pub use number::parse_number;
 pub use reply::Reply;
-pub use request::{Entry, KeyAccess, Request};
+pub use request::{Entry, KeyAccess, ReplyWindow, Request};
 pub use run::{command_spec, run};
 pub use stored_script::{ScriptDigest, StoredScript, script_digest};
 pub use value_type::ValueType;

@@ -7,16 +7,7 @@ use std::ops::Range;
 
 use super::collection::{Collection, Direction, Tree};
 use super::reply::{Aggregate, write_bulk};
-use super::{RedisResult, Reply, Request};
-
-/// Selects one part of a listing.
-#[derive(Clone, Copy)]
-pub struct ReplyWindow {
-    /// The number of items in the earlier parts.
-    pub first_item: usize,
-    /// The part ends with the item that reaches this size.
-    pub bytes: usize,
-}
+use super::{RedisResult, Reply, ReplyWindow, Request};
 
 pub(super) struct Listing<'c> {
     pub collection: &'c Collection<'c>,

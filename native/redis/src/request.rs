@@ -3,7 +3,16 @@
 use std::ops::Range;
 
 use super::arguments::validate_key_value;
-use super::{Event, RedisError, RedisResult, Reply, ReplyWindow, ValueType};
+use super::{Event, RedisError, RedisResult, Reply, ValueType};
+
+/// Selects one part of a reply that lists the items of a collection.
+#[derive(Clone, Copy)]
+pub struct ReplyWindow {
+    /// The number of items in the earlier parts.
+    pub first_item: usize,
+    /// The part ends with the item that reaches this size.
+    pub bytes: usize,
+}
 
 /// A key's value and metadata (not a Raft log entry).
 pub struct Entry {

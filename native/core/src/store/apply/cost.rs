@@ -199,10 +199,12 @@ impl CostBudget {
         if self.is_record_exhausted {
             return Some(Rejection::RetryLater);
         }
-        (self.command_cost > self.command_cost_max).then(|| match self.is_command_budget_reduced {
-            true => Rejection::RetryLater,
-            false => Rejection::OverLimit,
-        })
+        (self.command_cost > self.command_cost_max).then_some(
+            match self.is_command_budget_reduced {
+                true => Rejection::RetryLater,
+                false => Rejection::OverLimit,
+            },
+        )
     }
 
     #[inline]

@@ -7,9 +7,8 @@
 
 use std::sync::Arc;
 
-use rocksdb::{DBPinnableSlice, Error, ErrorKind};
-
 use super::cross_shard_snapshots::CrossShardSnapshots;
+use super::read_snapshot::incomplete_to_none;
 use super::redis::read_replies;
 use super::row_cache::RowCache;
 use super::snapshot_keys::RowSource;
@@ -281,9 +280,6 @@ fn append_cached_value(
     Ok(CachedRead::Found)
 }
 
-/// The result of a RocksDB lookup.
-type GetResult<'d> = Result<Option<DBPinnableSlice<'d>>, Error>;
-
 /// Reads all keys from memory. Returns false as soon as a value is not cached or exceeds the
 /// budget. Keys are read one by one, because RocksDB's `MultiGet` ignores the read tier and may
 /// access the disk.
@@ -474,16 +470,5 @@ impl<'o> ReadResponse<'o> {
         };
         let stored = stored.for_client(self.clock, self.no_values);
         Ok(Some(self.writer.push_present(stored)))
-    }
-}
-
-/// Converts RocksDB's `Incomplete` error, which means that the key is not cached, to `None`.
-/// `Some(None)` means that the key does not exist.
-pub(super) fn incomplete_to_none(
-    found: GetResult<'_>,
-) -> Result<Option<Option<DBPinnableSlice<'_>>>, StoreError> {
-    match found {
-        Err(error) if error.kind() == ErrorKind::Incomplete => Ok(None),
-        found => Ok(Some(found?)),
     }
 }

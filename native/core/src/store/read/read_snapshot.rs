@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use rocksdb::{DBPinnableSlice, ReadOptions, Snapshot};
+use rocksdb::{DBPinnableSlice, ErrorKind, ReadOptions, Snapshot};
 
 use crate::command::ReadRequest;
 use crate::store::db::database::{Database, snapshot_options};
@@ -246,5 +246,16 @@ impl ReadSnapshot {
 
     pub(in crate::store) fn database(&self) -> &Database {
         &self.inner.snapshot.database
+    }
+}
+
+/// Converts RocksDB's `Incomplete` error, which means that the key is not cached, to `None`.
+/// `Some(None)` means that the key does not exist.
+pub(super) fn incomplete_to_none(
+    found: Result<Option<DBPinnableSlice<'_>>, rocksdb::Error>,
+) -> Result<Option<Option<DBPinnableSlice<'_>>>, StoreError> {
+    match found {
+        Err(error) if error.kind() == ErrorKind::Incomplete => Ok(None),
+        found => Ok(Some(found?)),
     }
 }

@@ -4,8 +4,7 @@ use std::ops::Range;
 
 use eraft_redis::{Entry, Event, KeyAccess, RedisError, RedisResult, ReplyWindow, ValueType};
 
-use super::point::incomplete_to_none;
-use super::read_snapshot::ReadSnapshot;
+use super::read_snapshot::{ReadSnapshot, incomplete_to_none};
 use super::row_cache::RowCache;
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::store::StoreError;
