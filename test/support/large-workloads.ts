@@ -32,7 +32,11 @@ export const LARGE_WORKLOADS: Record<string, (redis: Redis, port: number) => Pro
     await addFlow(port, 'results', 200);
     const options = { connection: { host: HOST, port }, concurrency: 20 };
     const parts = new Worker('parts-results', async () => 'x'.repeat(20_000), options);
-    const total = new Worker('total-results', async (job) => Object.keys(await job.getChildrenValues()).length, options);
+    const total = new Worker(
+      'total-results',
+      async (job) => Object.keys(await job.getChildrenValues()).length,
+      options,
+    );
     const [, outcome] = await Promise.race([once(total, 'completed'), once(total, 'failed')]);
     await Promise.all([parts.close(), total.close()]);
     assert.equal(outcome, 200);

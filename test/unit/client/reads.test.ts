@@ -48,7 +48,7 @@ test('reads of one turn are sent as one batch per combination of read options', 
       { linearizable: true, snapshotId: undefined, noValues: true, minRevision: 0, keyCount: 2 },
       { linearizable: false, snapshotId: undefined, noValues: false, minRevision: 0, keyCount: 1 },
       { linearizable: true, snapshotId: undefined, noValues: false, minRevision: 3, keyCount: 1 },
-    ],
+    ].map((summary) => ({ ...summary, hasRedisCommands: false })),
   );
 });
 

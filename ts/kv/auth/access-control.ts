@@ -270,6 +270,11 @@ export class Caller {
     return this.#isClosed;
   }
 
+  /** True while this node cannot confirm that the caller's rights are current. */
+  get mayBeOutdated(): boolean {
+    return this.#identity.mayBeOutdated?.() === true;
+  }
+
   isPermitted(permission: Permission): boolean {
     return this.#identity.permits === 'everything' || this.#identity.permits(permission);
   }
@@ -284,7 +289,7 @@ export class Caller {
     if (this.#isClosed)
       return new EraftError('ERAFT_UNAUTHENTICATED', `the token or the rights of ${this.name} have changed`);
     const { permits, quota } = this.#identity;
-    const mayBeOutdated = this.#identity.mayBeOutdated?.() === true;
+    const { mayBeOutdated } = this;
     if (permits === 'everything' && quota === undefined && !mayBeOutdated) return undefined;
     const quotaError = quota?.checkRates();
     if (quotaError !== undefined) return quotaError;

@@ -459,7 +459,8 @@ export class RedisConnection implements SessionConnection {
         this.#resumeBatch = undefined;
         stallTimer?.cancel();
         // The client decides how long a batch lasts, so the batch must not outlast its rights.
-        if (this.session.caller?.isClosed) this.destroy();
+        const { caller } = this.session;
+        if (caller?.isClosed || caller?.mayBeOutdated) this.destroy();
         resolve(!this.isClosed);
       };
       this.#resumeBatch();

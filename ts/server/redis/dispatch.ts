@@ -124,9 +124,11 @@ export class Dispatcher {
   }
 }
 
+const BULK_WRITES = new Set(['copy', 'eval', 'evalsha', 'exec', 'move', 'rename', 'renamenx', 'sort']);
+
 /** Returns true if a command can add more elements to a collection than its request contains. */
-export function isBulkWrite({ ordering, combinable, name }: RedisCommand): boolean {
-  return ordering === 'write' && combinable === undefined && name !== 'set' && name !== 'del';
+export function isBulkWrite({ name }: RedisCommand): boolean {
+  return BULK_WRITES.has(name) || name.endsWith('store');
 }
 
 function hasSmallReply(session: Session, command: RedisCommand, args: Args): boolean {

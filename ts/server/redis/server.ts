@@ -36,7 +36,7 @@ import { ScriptQueues } from './script-queue.js';
 import { scriptCommands } from './scripts.js';
 import { Sentinel, sentinelCommands } from './sentinel.js';
 import { Session, type SessionConnection } from './session.js';
-import type { LocalReads } from './shard-reader.js';
+import type { LocalReads } from './shard-reads.js';
 import { RedisStats } from './stats.js';
 import { RedisStore } from './store.js';
 import { StreamSlots } from './stream-slots.js';

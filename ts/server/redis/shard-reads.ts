@@ -22,7 +22,7 @@ export type LocalReads = Pick<CachedReads, 'tryReadRedis'>;
 const DESCRIPTION = 'the read';
 const PART_SCAN = { linearizable: true, minRevision: 0, reverse: false, keysOnly: false, limit: 1, pageBytes: 0 };
 
-export class ShardReader {
+export class ShardReads {
   readonly #client: ClientDeps;
   readonly #local: LocalReads | undefined;
 

@@ -11,7 +11,7 @@ import { CHANGE } from '../../proto/change-frames.js';
 import type { ArrivalClock } from './arrival-clock.js';
 import { type ChangeFeedConsumer, RedisChangeFeed } from './change-feed.js';
 import { COMMAND_TIMEOUT_MS } from './outage.js';
-import { type LocalReads, ShardReader } from './shard-reader.js';
+import { type LocalReads, ShardReads } from './shard-reads.js';
 import type { WatchKey } from './wait-queues.js';
 
 export { encodedBytes, isValidKey } from '../../client/redis/request.js';
@@ -30,14 +30,14 @@ export class RedisStore extends KeyValueClient {
   /** Returns the Unix time on which the nodes agree, or undefined if it is not known yet. */
   readonly #clusterUnixMs: () => number | undefined;
   readonly #wallClock: () => number;
-  readonly reader: ShardReader;
+  readonly reader: ShardReads;
 
   constructor(options: KeyValueClientOptions, clusterUnixMs: () => number | undefined, node: LocalNode) {
     super({ timeoutMs: COMMAND_TIMEOUT_MS, attemptTimeoutMs: CALL_DEFAULTS.timeoutMs, ...options });
     this.arrivalClock = node.arrivalClock;
     this.#clusterUnixMs = clusterUnixMs;
     this.#wallClock = node.unixMs;
-    this.reader = new ShardReader(this.#extension, node.reads);
+    this.reader = new ShardReads(this.#extension, node.reads);
   }
 
   groupOf(key: Buffer): number {
