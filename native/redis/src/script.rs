@@ -41,6 +41,9 @@ pub(super) fn eval(
     };
     let (code, no_writes) = strip_shebang(source)?;
     let shebang = &source[..source.len() - code.len()];
+    if is_read_only && !shebang.is_empty() && !no_writes {
+        return command_error("EVAL_RO needs the flag no-writes in the script's shebang line");
+    }
     request
         .keys
         .charge(lua::startup_cost(digest.map_or(source, |_| shebang)))?;

@@ -52,6 +52,8 @@ redisTest('a script can use the libraries that Redis provides, and cannot escape
     await assert.rejects(redis.script('LOAD', source), /Error compiling/);
   await assert.rejects(redis.eval('local function f() table.sort({1, 2}, f) end f()', 0), /stack overflow/);
   await assert.rejects(redis.eval_ro('redis.call("del", "k")', 0), /read-only/);
+  await assert.rejects(redis.eval_ro('#!lua\nreturn 1', 0), /no-writes/);
+  assert.equal(await redis.eval_ro('#!lua flags=no-writes\nreturn 1', 0), 1);
   // Changes to libraries and globals must not be visible to the next script.
   await redis.eval('string.upper = nil rawset(_G, "left", 1)', 0);
   assert.deepEqual(await redis.eval('return {("a"):upper(), rawget(_G, "left")}', 0), ['A']);
