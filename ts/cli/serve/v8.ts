@@ -19,10 +19,14 @@ const BUDGET_BYTES_PER_PERCENT = 4 * MiB;
  * By default V8 compiles a function on its first call, and discards bytecode that has not run for a while. A newly
  * elected leader would therefore compile the leader code during the failover, which lengthened the write outage from 24
  * ms to 44 ms. Compiling eagerly costs 0.1 s at startup instead.
+ *
+ * V8 also allocates objects in the old generation if earlier ones from the same line of code have survived a collection,
+ * as requests do that wait for a commit. After a burst of writes, all requests would then stay in memory until a full
+ * collection, which made pipelined Redis reads a quarter slower.
  */
 export function setV8Flags(): void {
   // If V8 does not recognize a flag, it prints a warning to stderr and ignores the flag.
-  for (const flag of ['--no-lazy', '--no-flush-bytecode']) setFlagsFromString(flag);
+  for (const flag of ['--no-lazy', '--no-flush-bytecode', '--no-allocation-site-pretenuring']) setFlagsFromString(flag);
 }
 
 export function setHeapGrowth(memoryBytes: number): void {
