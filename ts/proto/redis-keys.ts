@@ -8,7 +8,9 @@ export const textOf = (word: Uint8Array | undefined): string =>
   String.fromCharCode(...(word?.subarray(0, 32) ?? [])).toLowerCase();
 
 export function between(start: number, end?: number): KeySelector {
-  return (args) => args.slice(start, end);
+  if (end !== start + 1) return (args) => args.slice(start, end);
+  // Most commands have one key, and this is several times faster than `slice`.
+  return (args) => (args[start] === undefined ? [] : [args[start]]);
 }
 
 /** The keys follow their number, which is at `index`. */

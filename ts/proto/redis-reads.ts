@@ -24,7 +24,7 @@ export interface RedisReads {
 
 /** What the first unanswered command needs. */
 export type NextStep =
-  | { readonly type: 'nothing' | 'higherCostLimit' | 'log' }
+  | { readonly type: 'continue' | 'higherCostLimit' | 'log' }
   | { readonly type: 'parts'; readonly nextItem: number };
 
 export interface RedisReplies {
@@ -41,11 +41,11 @@ const HEADER_BYTES = 38;
 const FLAGS_OFFSET = 32;
 const FLAG = { resp3: 1, scoped: 2, undeclaredKeys: 4 } as const;
 const RESULT_HEADER_BYTES = 17;
-const NEXT_STEPS = ['nothing', 'parts', 'higherCostLimit', 'log'] as const;
+const NEXT_STEPS = ['continue', 'parts', 'higherCostLimit', 'log'] as const;
 const [READ_BATCH_SLOT, READ_RESULT_SLOT] = [7, 4];
 const [STAR, DOLLAR, ZERO, CR, LF] = [42, 36, 48, 13, 10];
 /** Up to this length, a loop copies faster than `TypedArray.set`. */
-const SHORT_WORD_BYTES_MAX = 16;
+const SHORT_WORD_BYTES_MAX = 8;
 
 /**
  * The start of a linearizable ReadBatch, as u32 words: the root offset, a vtable with the fields `key_lengths`, `data`

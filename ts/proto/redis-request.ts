@@ -18,7 +18,7 @@ export function aclScopeOf(rights: Pick<Rights, 'read' | 'write'>): AclScope {
 }
 
 /** Up to this length, a loop copies faster than `TypedArray.set`. */
-const SHORT_ITEM_BYTES_MAX = 16;
+const SHORT_ITEM_BYTES_MAX = 8;
 
 /** Returns the size of the result of `encodeLists`. */
 export function listsBytes(lists: readonly List[]): number {

@@ -175,7 +175,7 @@ export class BatchedReads implements CommandBatch {
 
   #onReplies(replies: RedisReplies, { costMax }: ShardRequest, output: BatchOutput): Step {
     this.#accept(replies, output);
-    if (replies.next.type === 'nothing') return undefined;
+    if (replies.next.type === 'continue') return undefined;
     this.#flush(output);
     const request = this.#nextRequest(/* commandsMax */ 1);
     if (request !== undefined && replies.next.type === 'parts') return this.#stream(request, output);

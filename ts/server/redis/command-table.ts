@@ -42,11 +42,14 @@ function keyHandler(spec: RedisCommandSpec): Handler {
 /** Returns all commands. The type of `handlers` makes the compiler report a row that lacks one. */
 export function defineCommands(handlers: Handlers & Readonly<Record<NameWithHandler, Handler>>): RedisCommand[] {
   const byName = new Map<string, Handler>(Object.entries(handlers));
-  return PUBLIC_REDIS_COMMANDS.map((spec) => ({
+  const commands = PUBLIC_REDIS_COMMANDS.map<RedisCommand>((spec) => ({
     ...spec,
     mayRetry: spec.hasUndeclaredKeys === true,
     permissions: (args, database) => permissionsOf(spec, args, database),
     ...(spec.runsInStateMachine && spec.keys && keyHandler(spec)),
     ...byName.get(spec.name),
   }));
+  // V8 reads a field much faster if all objects have the same fields, in the same order.
+  const allFields = Object.fromEntries(commands.flatMap(Object.keys).map((field) => [field, undefined]));
+  return commands.map((command) => ({ ...allFields, ...command }));
 }

@@ -38,6 +38,9 @@ const PIPELINE_COMMANDS_MAX = 1_024;
 const PIPELINE_BYTES_MAX = 4 * MiB;
 /** The limit on commands of the class `read` in flight, each of which asks other nodes. */
 const CONCURRENT_READS_MAX = 16;
+const DEFERRED_INPUT_BYTES_MAX = 2 * KiB;
+/** The parser reads the clock whenever it has produced requests with this much memory. */
+const TIME_CHECK_BYTES = 16 * KiB;
 /** A batch pauses above this many unflushed bytes, unless its client may be unable to read before it has sent more. */
 const BATCH_PAUSE_BYTES = 64 * KiB;
 /**
@@ -141,11 +144,7 @@ export class RedisConnection implements SessionConnection {
     );
     this.session = deps.openSession(this);
     limitTlsRecords(socket, deps.clock, () => this.session.caller !== undefined);
-    socket.on('data', (chunk) => {
-      this.session.onBytesReceived(chunk.length);
-      if (this.#state === 'open') this.#reader.append(chunk);
-      this.#pump();
-    });
+    socket.on('data', (chunk) => this.#onData(chunk));
     socket.on('end', () => this.#schedulePump());
     socket.on('close', () => this.destroy());
   }
@@ -238,6 +237,18 @@ export class RedisConnection implements SessionConnection {
     this.#socket.once('close', () => timer.cancel());
   }
 
+  /**
+   * Small requests run at the end of the turn, with those of all other connections. That is faster than alternating
+   * between system calls and commands. More input is parsed at once, which counts its memory and may pause the socket.
+   */
+  #onData(chunk: Buffer): void {
+    this.session.onBytesReceived(chunk.length);
+    if (this.#state === 'open') this.#reader.append(chunk);
+    const { caller } = this.session;
+    if (caller === undefined || this.#reader.memoryBytes > DEFERRED_INPUT_BYTES_MAX) this.#pump();
+    else this.#deps.timeSlicer.defer(this.#pump, caller.fairShare);
+  }
+
   /** Runs `#pump` on the next tick, so that replies which complete together are sent in one write. */
   #schedulePump(): void {
     if (this.#isPumpScheduled) return;
@@ -277,10 +288,15 @@ export class RedisConnection implements SessionConnection {
    * slice is used up, or to yield to other connections.
    */
   #parseRequests(): boolean {
+    const bytesBefore = this.#requestBytes + this.#readerBytes;
+    let nextTimeCheck = this.#requestBytes;
     try {
-      while (this.#state === 'open') {
+      while (this.#state === 'open' && this.#reader.memoryBytes > 0) {
         if (this.#queued.length >= PIPELINE_COMMANDS_MAX || this.#requestBytes >= PIPELINE_BYTES_MAX) return true;
-        if (this.#reader.memoryBytes > 0 && this.#isOutOfTime) return true;
+        if (this.#requestBytes >= nextTimeCheck) {
+          if (this.#isOutOfTime) return true;
+          nextTimeCheck = this.#requestBytes + TIME_CHECK_BYTES;
+        }
         const isAuthenticated = this.session.caller !== undefined;
         // The previous request must run first, because it may be the AUTH that lifts the limits.
         if (!isAuthenticated && (this.#isYielding || this.#queued.length > 0)) return true;
@@ -290,15 +306,15 @@ export class RedisConnection implements SessionConnection {
         const parsed = this.#deps.dispatcher.lookUp(args);
         this.#queued.push(parsed);
         if (parsed.command?.ordering === 'write') this.#queuedWriteCount++;
-        this.#trackRequestBytes(parsed.memoryBytes);
+        this.#requestBytes += parsed.memoryBytes;
       }
       if (this.#socket.readableEnded && this.#state === 'open') this.#state = 'draining';
     } catch (error) {
       this.#protocolError = this.#errorToReply(error);
       if (this.#state === 'open') this.#state = 'draining';
     } finally {
-      this.trackMemory(this.#reader.memoryBytes - this.#readerBytes);
       this.#readerBytes = this.#reader.memoryBytes;
+      this.trackMemory(this.#requestBytes + this.#readerBytes - bytesBefore);
     }
     return false;
   }
@@ -487,7 +503,8 @@ export class RedisConnection implements SessionConnection {
 
   #complete(running: RunningCommand, reply: Reply): void {
     if (running.ordering !== undefined && --this.#inFlightCount === 0) this.#activeOrdering = undefined;
-    this.#trackRequestBytes(-running.memoryBytes);
+    this.#requestBytes -= running.memoryBytes;
+    this.trackMemory(-running.memoryBytes);
     this.#fillSlot(running, reply);
     this.#schedulePump();
   }
@@ -515,11 +532,6 @@ export class RedisConnection implements SessionConnection {
       this.trackMemory(-bytes);
       if (wasPaused || this.#state !== 'open') this.#schedulePump();
     });
-  }
-
-  #trackRequestBytes(bytes: number): void {
-    this.#requestBytes += bytes;
-    this.trackMemory(bytes);
   }
 
   #errorToReply(error: unknown): Reply | undefined {

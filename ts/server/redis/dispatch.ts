@@ -215,7 +215,8 @@ function validateCommand(session: Session, command: RedisCommand, args: Args): v
   if (args.length > NAMES_MAX && (command.keys?.(args) ?? args.slice(1)).length > NAMES_MAX)
     throwRedisError(`ERR a command can name at most ${NAMES_MAX} keys or channels; split it into smaller ones`);
   if (session.caller === undefined && !command.isAllowedBeforeAuth) throwRedisError(NO_AUTH);
-  const bytes = args.reduce((sum, arg) => sum + arg.length, 0);
+  let bytes = 0;
+  for (const arg of args) bytes += arg.length;
   const permissions = () => command.permissions(args, session.databaseOfNextCommand);
   const rejection = command.isExemptFromQuotas ? undefined : session.caller?.authorize(permissions, args, bytes);
   // Most commands loop over their arguments, and so does the check of their permissions.

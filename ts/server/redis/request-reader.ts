@@ -65,7 +65,8 @@ export class RequestReader {
     const keptBytes = this.#buffer.length - keepFrom;
     const length = keptBytes + chunk.length;
     if (keptBytes === 0) {
-      [this.#buffer, this.#spareCapacity] = [chunk, 0];
+      this.#buffer = chunk;
+      this.#spareCapacity = 0;
     } else if (chunk.length <= this.#spareCapacity) {
       this.#buffer = Buffer.from(this.#buffer.buffer, this.#buffer.byteOffset + keepFrom, length);
       this.#spareCapacity -= chunk.copy(this.#buffer, keptBytes);
@@ -131,7 +132,7 @@ export class RequestReader {
   #decode(): Args | 'too-large' {
     const args = this.#isTooLarge
       ? 'too-large'
-      : sliceArgs(this.#buffer, this.#memory, this.#requestStart, this.#validatedEnd);
+      : sliceArgs(this.#buffer, this.#memory, this.#requestStart);
     this.#requestStart = this.#validatedEnd;
     this.#argsRemaining = undefined;
     this.#isTooLarge = false;
@@ -172,17 +173,18 @@ export class RequestReader {
   }
 }
 
-/** Returns views of the arguments of the complete, validated request between `start` and `end`. */
-function sliceArgs(bytes: Buffer, memory: ArrayBufferLike, start: number, end: number): Args {
-  const args: Buffer[] = [];
+/** Returns views of the arguments of the complete, validated request at `start`. */
+function sliceArgs(bytes: Buffer, memory: ArrayBufferLike, start: number): Args {
+  const { byteOffset } = bytes;
   let offset = start;
-  while (bytes[offset] !== DOLLAR) offset++; // Skip the argument count.
-  while (offset < end) {
+  let count = 0;
+  while (bytes[++offset] !== CR) count = 10 * count + (bytes[offset] ?? 0) - ZERO;
+  const args = new Array<Buffer>(count);
+  for (let i = 0; i < count; i++) {
     let length = 0;
-    while (bytes[++offset] !== CR) length = 10 * length + (bytes[offset] ?? 0) - ZERO;
-    offset += 2;
-    args.push(new BufferView(memory, bytes.byteOffset + offset, length));
-    offset += length + 2;
+    for (offset += 3; bytes[offset] !== CR; offset++) length = 10 * length + (bytes[offset] ?? 0) - ZERO;
+    args[i] = new BufferView(memory, byteOffset + offset + 2, length);
+    offset += 2 + length;
   }
   return args;
 }

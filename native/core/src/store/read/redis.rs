@@ -12,12 +12,13 @@ use crate::store::StoreError;
 use crate::store::apply::redis::AclScope;
 use crate::store::encode::write_redis_result;
 
-/// No further command starts once a call has reached this cost, or its replies this size.
-const CALL_COST: usize = 1024 * 1024;
-const CALL_REPLY_BYTES: usize = 256 * 1024;
+/// No further command starts once a call has reached this cost, or its replies this size. Costs are in
+/// the unit of `apply/cost.rs`. The replies become a string, which V8 allocates slowly from 128 KiB.
+const CALL_COST_TARGET: usize = 1024 * 1024;
+const CALL_REPLY_BYTES_TARGET: usize = 96 * 1024;
 /// The cost limit of a call on a thread that must not block: a millisecond or two.
-const NONBLOCKING_COST_MAX: usize = 2 * CALL_COST;
-/// A larger listing is read in parts.
+const NONBLOCKING_COST_MAX: usize = 2 * CALL_COST_TARGET;
+/// A larger reply that lists a collection's items is read in parts.
 const WHOLE_LISTING_BYTES: usize = 1024 * 1024;
 const PART_BYTES: usize = 256 * 1024;
 const RESULT_HEADER_BYTES: usize = 17;
@@ -28,7 +29,7 @@ const RESULT_BYTES_MAX: usize = REPLY_BYTES_MAX - KEY_BYTES_MAX - 256;
 #[derive(Clone, Copy)]
 enum Next {
     /// Only another call, if there is such a command.
-    Nothing,
+    Continue,
     Parts {
         next_item: u32,
     },
@@ -41,7 +42,7 @@ enum Next {
 pub(super) fn read_replies(
     snapshot: &ReadSnapshot,
     source: RowSource<'_>,
-    (request, mut reads): (&ReadRequest<'_>, RedisReads<'_>),
+    (request, reads): (&ReadRequest<'_>, RedisReads<'_>),
     budget: &mut usize,
     out: &mut Vec<u8>,
 ) -> Result<bool, StoreError> {
@@ -55,14 +56,14 @@ pub(super) fn read_replies(
     let keys = SnapshotKeys::new(snapshot, source, scope, cost_max);
     write_redis_result(out, snapshot.revision(), |out| {
         let mut call = Call::begin(snapshot, keys, reads, out);
-        let outcome = call.run_commands(&mut reads);
+        let outcome = call.run_commands();
         *budget = budget.saturating_sub(call.cost());
         let next = match outcome {
             Ok(next) => next,
             Err(Interruption::Failed(error)) => return Err(error),
             Err(Interruption::NotInMemory) => return Ok(false),
-            // The command gets the whole budget and response when it is the first of a call.
-            Err(_) if call.completed > 0 => Next::Nothing,
+            // The interrupted command starts the next call, with the full cost and size limits.
+            Err(_) if call.completed > 0 => Next::Continue,
             Err(Interruption::OverBudget) if is_nonblocking => return Ok(false),
             Err(Interruption::OverBudget) => Next::HigherCostLimit,
             Err(Interruption::NeedsLog) => Next::Log,
@@ -76,7 +77,7 @@ pub(super) fn read_replies(
 pub(super) fn read_part(
     snapshot: &ReadSnapshot,
     key: &[u8],
-    mut reads: RedisReads<'_>,
+    reads: RedisReads<'_>,
 ) -> Result<(Vec<u8>, bool), StoreError> {
     let (mut out, mut words) = (Vec::new(), Vec::new());
     let keys = SnapshotKeys::new(
@@ -86,7 +87,7 @@ pub(super) fn read_part(
         reads.cost_max,
     );
     let mut call = Call::begin(snapshot, keys, reads, &mut out);
-    reads.take_command(&mut words)?;
+    call.reads.take_command(&mut words)?;
     let window = ReplyWindow {
         first_item: reads.first_item,
         bytes: PART_BYTES,
@@ -135,14 +136,14 @@ impl<'c> Call<'c> {
         }
     }
 
-    fn run_commands(&mut self, reads: &mut RedisReads<'_>) -> Result<Next, Interruption> {
+    fn run_commands(&mut self) -> Result<Next, Interruption> {
         let window = ReplyWindow {
             first_item: 0,
             bytes: WHOLE_LISTING_BYTES,
         };
         let mut words = Vec::new();
-        while self.keys.cost < CALL_COST && self.out.len() - self.start < CALL_REPLY_BYTES {
-            let has_command = reads.take_command(&mut words);
+        while self.keys.cost < CALL_COST_TARGET && self.out.len() - self.start < CALL_REPLY_BYTES_TARGET {
+            let has_command = self.reads.take_command(&mut words);
             if !has_command.map_err(|error| Interruption::Failed(error.into()))? {
                 break;
             }
@@ -154,7 +155,7 @@ impl<'c> Call<'c> {
                 reply => self.append(&reply)?,
             };
         }
-        Ok(Next::Nothing)
+        Ok(Next::Continue)
     }
 
     fn run(&mut self, words: &[&[u8]], window: ReplyWindow) -> Result<Reply, Interruption> {
@@ -195,7 +196,7 @@ impl<'c> Call<'c> {
         }
         self.completed += 1;
         self.error_replies += u32::from(matches!(reply, Reply::Error(_)));
-        Ok(Next::Nothing)
+        Ok(Next::Continue)
     }
 
     fn cost(&self) -> usize {
@@ -204,7 +205,7 @@ impl<'c> Call<'c> {
 
     fn finish(self, next: Next) {
         let (tag, next_item) = match next {
-            Next::Nothing => (0, 0),
+            Next::Continue => (0, 0),
             Next::Parts { next_item } => (1, next_item),
             Next::HigherCostLimit => (2, 0),
             Next::Log => (3, 0),
