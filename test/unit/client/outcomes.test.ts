@@ -12,8 +12,10 @@ import { getEventListeners } from 'node:events';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
 import { decodeBatchSummary, decodeCommands } from '../../../ts/proto/command-batch.js';
-import { frameBody } from '../../../ts/proto/frame.js';
+import { encodeFrame, FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
+import { BATCH_STATUS } from '../../../ts/proto/result-batch.js';
 import { assertMentions } from '../../support/messages.js';
+import { buildResultBatch } from '../../support/result-encoders.js';
 import { track } from './fake-transport.js';
 import { errorSummary, fixtureWithSession } from './outcome-helpers.js';
 
@@ -211,8 +213,6 @@ test('if stored results were discarded, a put returns its revision and other wri
   const put = track(kv.put('a', ''));
   const increment = track(kv.increment('n'));
   await clock.runUntilIdle();
-  const { buildResultBatch } = await import('../../support/result-encoders.js');
-  const { FRAME, encodeFrame, readFrameHeader } = await import('../../../ts/proto/frame.js');
   const request = readFrameHeader(transport.sent[0] ?? Buffer.alloc(16)).request;
   transport.deliver(
     encodeFrame(
@@ -220,8 +220,7 @@ test('if stored results were discarded, a put returns its revision and other wri
       /* group */ 1,
       request,
       /* deadlineMs */ 0,
-      // Status 3 is BATCH_STATUS.resultsDiscarded.
-      buildResultBatch({ status: 3, firstRevision: 40, count: 2, lastSequence: 2 }),
+      buildResultBatch({ status: BATCH_STATUS.resultsDiscarded, firstRevision: 40, count: 2, lastSequence: 2 }),
     ),
   );
   await clock.runUntilIdle();
@@ -229,6 +228,18 @@ test('if stored results were discarded, a put returns its revision and other wri
   assert.deepEqual(errorSummary(increment), ['ERAFT_OUTCOME_UNKNOWN', 'unknown', false]);
   // The message names the revision of the increment.
   assertMentions(String(increment.error), 41);
+});
+
+test('if the leader postpones the results of a write, the client resends it and gets them', async () => {
+  const { kv, transport, clock } = await fixtureWithSession();
+  transport.actionFor = (_frame, index) => (index === 0 ? 'hold' : 'respond');
+  const increment = track(kv.increment('n'));
+  await clock.runUntilIdle();
+  const { request } = readFrameHeader(transport.sent[0] as Uint8Array);
+  const body = buildResultBatch({ status: BATCH_STATUS.resultsPostponed });
+  transport.deliver(encodeFrame(FRAME.writeReply, /* group */ 1, request, /* deadlineMs */ 0, body));
+  await clock.advance(1_000);
+  assert.equal(increment.value?.value, 1);
 });
 
 test('a non-retryable error rejects only its own batch, and later batches succeed', async () => {
@@ -288,8 +299,6 @@ test('the abort listener is removed when the call settles', async () => {
 
 test('a failed transaction whose entries did not fit in the response is retried in its own batch', async () => {
   const { kv, transport, clock } = await fixtureWithSession();
-  const { buildResultBatch } = await import('../../support/result-encoders.js');
-  const { FRAME, encodeFrame, readFrameHeader } = await import('../../../ts/proto/frame.js');
   transport.actionFor = (_frame, index) => (index === 0 ? 'hold' : 'respond');
   const put = track(kv.put('a', '1'));
   // A failed transaction returns the current entry of each key whose condition failed.

@@ -1,0 +1,24 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { KiB, MiB } from '../../../ts/base/limits.js';
+import { PeerRequesters } from '../../../ts/kv/routing/peer-requesters.js';
+import { encodeFrame, FRAME } from '../../../ts/proto/frame.js';
+
+test('large replies to forwarded writes wait for a slow peer up to a limit, and none is left unanswered', () => {
+  const sent: { kind: number | undefined; onWritten: (() => void) | undefined }[] = [];
+  const send = (_node: number, _head: Uint8Array, [frame]: Uint8Array[], onWritten?: () => void) =>
+    sent.push({ kind: frame?.[0], onWritten }) > 0;
+  const turns = { requestNetworkFlush: () => undefined };
+  const requesters = new PeerRequesters({ turns, network: { send }, onCapacity: () => undefined } as never);
+  const sizes = [...Array<number>(10).fill(8 * MiB), 100 * KiB];
+  for (const [id, bytes] of sizes.entries()) {
+    const frame = encodeFrame(FRAME.writeReply, /* group */ 1, id, /* deadlineMs */ 0, new Uint8Array(bytes));
+    requesters.create(/* node */ 2, id).reply(frame);
+  }
+  assert.deepEqual(
+    sent.map(({ kind }) => kind),
+    [FRAME.writeReply, FRAME.error, FRAME.writeReply],
+  );
+  for (const { onWritten } of sent) onWritten?.();
+  assert.equal(sent.length, sizes.length);
+});
