@@ -51,7 +51,7 @@ test('on a split store, read-only scripts and transactions run one at a time', (
     const session = { transaction, store: {}, caller: { authorize: () => undefined } } as never;
     if (queuedLines.length > 0) transaction.open();
     for (const line of queuedLines) void dispatch(session, admit(session, parse(line)));
-    return dispatcher.orderingFor(session, parse(name), /* writes */ 'none');
+    return dispatcher.orderingFor(session, parse(name), /* writesToJoin */ 'none');
   };
   assert.deepEqual([orderingOf('evalsha_ro'), orderingOf('exec', 'get k', 'ttl k')], ['keyRead', 'exclusive']);
   assert.deepEqual([orderingOf('evalsha'), orderingOf('exec', 'get k', 'set k v')], ['write', 'write']);
@@ -126,4 +126,18 @@ redisTest('pipelined GETs return values that exceed one frame together', async (
     replies?.map(([, value]) => String(value).length),
     Array(6).fill(LIMITS.valueBytesMax),
   );
+});
+
+redisTest('a read has no size limit behind pipelined writes that fill its key from another', async ({ redis }) => {
+  const moves = {
+    lmove: Array(9).fill(['lmove', 'from', 'to', 'LEFT', 'LEFT']),
+    rpoplpush: Array(9).fill(['rpoplpush', 'from', 'to']),
+    rename: [['rename', 'from', 'to']],
+  };
+  for (const [name, commands] of Object.entries(moves)) {
+    await redis.del('to');
+    for (let i = 0; i < 9; i++) await redis.rpush('from', Buffer.alloc(1_000_000));
+    const [error, elements] = (await redis.pipeline(commands).lrange('to', 0, -1).exec())?.at(-1) ?? [];
+    assert.deepEqual([error, (elements as string[] | undefined)?.length], [null, 9], name);
+  }
 });

@@ -34,7 +34,7 @@ class Fixture {
   /** Starts `count` scripts together, each on its own connection. */
   async start(count: number, overrides: Partial<Execution<Result>> = {}): Promise<void> {
     const submit = (): Promise<Result> => new Promise((resolve, reject) => this.submitted.push({ resolve, reject }));
-    const execution = { group: 1, isCrossShard: false, bytes: 1, deadline: 1_000, submit, ...overrides };
+    const execution = { group: 1, kind: 'singleShard' as const, bytes: 1, deadline: 1_000, submit, ...overrides };
     const pause = (onClose: () => void) => {
       this.pauses.add(onClose);
       return () => void this.pauses.delete(onClose);
@@ -68,12 +68,15 @@ test('only scripts that share a log entry count as one batch', async () => {
     assert.equal(fixture.pauses.size, 2_000 - fixture.submitted.length);
     return fixture.submitted.length;
   };
-  assert.deepEqual(await Promise.all([{}, { isCrossShard: true }, { bytes: 500_000 }].map(submittedOf)), [256, 1, 2]);
+  assert.deepEqual(
+    await Promise.all([{}, { kind: 'crossShard' as const }, { bytes: 500_000 }].map(submittedOf)),
+    [256, 1, 2],
+  );
 });
 
 test('up to four batches are in flight while they are cheap, and one after an expensive batch', async () => {
   const fixture = new Fixture();
-  await fixture.start(100, { isCrossShard: true });
+  await fixture.start(100, { kind: 'crossShard' as const });
   const counts: number[] = [];
   for (const work of [1, 1, 1, SCRIPT_WORK_MAX, 1]) counts.push(await fixture.finish(work));
   assert.deepEqual(counts, [1, 2, 4, 4, 1]);
@@ -81,7 +84,7 @@ test('up to four batches are in flight while they are cheap, and one after an ex
 
 test('a script within one shard does not wait behind cross-shard transactions', async () => {
   const fixture = new Fixture();
-  await fixture.start(10, { isCrossShard: true });
+  await fixture.start(10, { kind: 'crossShard' as const });
   await fixture.start(1);
   assert.equal(fixture.submitted.length, 2);
 });
@@ -108,9 +111,9 @@ test('a batch whose outcome is unknown is charged one script budget', async () =
 
 test('a waiting script is not submitted after its deadline, or after its connection has closed', async () => {
   const fixture = new Fixture();
-  await fixture.start(2, { isCrossShard: true, deadline: 5_000 });
+  await fixture.start(2, { kind: 'crossShard' as const, deadline: 5_000 });
   for (const onClose of fixture.pauses) onClose();
-  await fixture.start(1, { isCrossShard: true });
+  await fixture.start(1, { kind: 'crossShard' as const });
   fixture.advance(2_000);
   assert.deepEqual([await fixture.finish(1), fixture.submitted.length], [1, 0]);
   assert.deepEqual(

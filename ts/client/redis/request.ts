@@ -25,8 +25,8 @@ export type CommandWords = readonly Buffer[];
 export interface Execution<Result> {
   /** The Raft group that executes it. */
   readonly group: number;
-  /** True if it is a cross-shard transaction, which may have a log entry of its own. */
-  readonly isCrossShard: boolean;
+  /** Only those of the kind `singleShard` share a log entry, and so a cost budget. A `read` has no entry. */
+  readonly kind: 'singleShard' | 'crossShard' | 'read';
   readonly bytes: number;
   /** The time after which it must not be submitted. */
   readonly deadline: number;

@@ -90,7 +90,7 @@ export class Submission implements SequencedRequest, RequestAttempt {
     this.#sequence.beginDelay(this);
     schedule({
       group,
-      isCrossShard: groups.some((other) => other !== group),
+      kind: groups.some((other) => other !== group) ? 'crossShard' : 'singleShard',
       bytes: commandsBytes(commands),
       deadline: this.#newDeadline(),
       submit: () => new Promise((resolve, reject) => this.#submit(commands, run, resolve, reject)),

@@ -30,8 +30,9 @@ export class Withdrawal implements RequestObserver {
     this.#isRequested = true;
     const write = this.#write;
     if (write === undefined || write.isSettled) return;
-    if (write.location?.mayStillApply !== true || write.location.tryRecall?.())
-      this.#pending.cancel(write, withdrawnError);
+    // Either no copy of the write is under way, or the local node confirms that it has not proposed it.
+    const isCertainlyNotProposed = write.location?.mayStillApply !== true || write.location.tryRecall?.();
+    if (isCertainlyNotProposed) this.#pending.cancel(write, withdrawnError);
   }
 }
 

@@ -121,9 +121,9 @@ export class BatchedReads implements CommandBatch {
       const stringReads = this.#reads.slice(0, CROSS_SHARD_COMMANDS_MAX);
       const end = stringReads.findIndex(({ command }) => command.readAcrossShards === undefined);
       const stringCount = end < 0 ? stringReads.length : end;
-      if (stringCount > count) return this.#fallBack(stringCount, output);
+      if (stringCount > count) return this.#runOnAnyShards(stringCount, output);
     }
-    if (request === undefined) return this.#fallBack(1, output);
+    if (request === undefined) return this.#runOnAnyShards(1, output);
     const replies = this.#session.store.reader.read(request.shard, request);
     return replies instanceof Promise
       ? this.#await(replies, request, output)
@@ -181,7 +181,7 @@ export class BatchedReads implements CommandBatch {
     if (request !== undefined && replies.next.type === 'parts') return this.#stream(request, output);
     if (request !== undefined && replies.next.type === 'higherCostLimit' && costMax < COST_MAX)
       return this.#readExpensive({ ...request, costMax: COST_MAX }, output);
-    return this.#fallBack(1, output);
+    return this.#runOnAnyShards(1, output);
   }
 
   #accept({ text, completed, errorCount, cost }: RedisReplies, output: BatchOutput): void {
@@ -196,7 +196,7 @@ export class BatchedReads implements CommandBatch {
   async #onError(cause: unknown, { shard, commands }: ShardRequest, output: BatchOutput): Promise<void> {
     const { reader } = this.#session.store;
     this.#deadline ??= reader.newDeadline();
-    await reader.recover(cause, shard, this.#deadline).catch((error) => {
+    await reader.waitForShardMapOrRethrow(cause, shard, this.#deadline).catch((error) => {
       this.#text += errorReplyOrThrow(error).repeat(commands.length);
       output.countErrors(this.#reads.splice(0, commands.length).length);
     });
@@ -207,12 +207,12 @@ export class BatchedReads implements CommandBatch {
     const submit = async () => {
       const replies = await reader.read(request.shard, request);
       this.#session.caller?.chargeWork(replies.cost);
+      // The script queue must see the charge before it starts more work, so `#accept` is left none to make.
       return { ...replies, cost: 0, work: replies.cost };
     };
-    // Like a cross-shard transaction, the read shares its budget with no other request.
     const execution = {
       group: request.shard.group,
-      isCrossShard: true,
+      kind: 'read' as const,
       bytes: 0,
       deadline: reader.newDeadline(),
       submit,
@@ -241,11 +241,11 @@ export class BatchedReads implements CommandBatch {
       release();
     }
     if (hasBegun) throw brokenReplyError('a part could not be read within the cost budget, or is malformed');
-    await this.#fallBack(1, output);
+    await this.#runOnAnyShards(1, output);
   }
 
-  /** Runs the first commands with one `getMany`, or a single one through the log. Both can span shards. */
-  async #fallBack(count: number, output: BatchOutput): Promise<void> {
+  /** Reads strings together (pipelined-reads.ts), or runs another command through the log. Both can span shards. */
+  async #runOnAnyShards(count: number, output: BatchOutput): Promise<void> {
     const session = this.#session;
     const run = async ({ command, replicated }: Read): Promise<Reply> =>
       await (command.readAcrossShards?.(session, replicated.args) ?? session.runReplicated(replicated));

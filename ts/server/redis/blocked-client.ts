@@ -22,7 +22,10 @@ import { isValidKey } from './store.js';
 import type { Waiter, WaitQueues } from './wait-queues.js';
 
 const KEYS_MAX = 1_024;
-/** All users share the node's watches. Beyond this many, a restricted user's command can wait only for a single key. */
+/**
+ * All users share the node's watches on changes, which are unrelated to WATCH. Beyond this many, a restricted user's
+ * command can wait only for a single key.
+ */
 const USER_WATCHES_MAX = 4_096;
 /** The estimated memory of the watch on one key, without the copies of the key. */
 const WATCH_BYTES = 4 * KiB;
@@ -123,7 +126,7 @@ export class BlockedClient implements Waiter {
       this.#withdrawalTimer?.cancel();
       endBlocking();
       for (const key of this.#keys.keys())
-        this.#queues.leave(key, this, this.#signalled.has(key) || this.#attempted.has(key));
+        this.#queues.leave(key, this, /* passesSignal */ this.#signalled.has(key) || this.#attempted.has(key));
     }
   }
 

@@ -250,7 +250,7 @@ export class Broker {
    */
   #comparableRevision({ key, revision }: RawChange): number | undefined {
     const { store, service } = this.#context;
-    return (store.hasOneShard && service.shardCount <= 1) || equalBytes(key, SMALLEST_KEY) ? revision : undefined;
+    return (store.knowsOnlyOneShard && service.shardCount <= 1) || equalBytes(key, SMALLEST_KEY) ? revision : undefined;
   }
 
   /** Disconnects the feed's subscribers, which is how Redis clients learn that they may have missed messages. */

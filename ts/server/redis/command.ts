@@ -11,7 +11,7 @@ import type { Session } from './session.js';
  * `exclusive` command never runs concurrently with another, and neither does a batch of the class `keyRead`
  * (batched-reads.ts). A number is the Raft group that has all declared keys.
  */
-export type OrderingClass = 'keyRead' | 'read' | 'write' | 'publish' | 'subscribe' | 'exclusive' | number;
+export type OrderingClass = 'keyRead' | 'sentinelQuery' | 'write' | 'publish' | 'subscribe' | 'exclusive' | number;
 
 /** How the listener executes a command. command-table.ts derives the fields that a handler omits. */
 export interface Handler {

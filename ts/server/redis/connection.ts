@@ -10,6 +10,7 @@
 // Tested:  test/integration/redis/commands.test.ts
 import type { Socket } from 'node:net';
 import type { Timer } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
 import { KiB, MiB } from '../../base/limits.js';
 import type { Holding, Pool } from '../../base/pool.js';
 import { authenticatedClientName } from '../../tls/identity.js';
@@ -22,8 +23,8 @@ import {
   batchFor,
   type Dispatcher,
   dispatch,
-  isBulkWrite,
   type KnownCommand,
+  mayGrowBeyondRequest,
   type ParsedCommand,
 } from './dispatch.js';
 import { COMMAND_TIMEOUT_MS, isOutage } from './outage.js';
@@ -36,8 +37,8 @@ import { fairShareThrottle } from './time-slicer.js';
 const PIPELINE_COMMANDS_MAX = 1_024;
 /** The limit on the memory of queued and running commands together, and separately on their size in the Raft log. */
 const PIPELINE_BYTES_MAX = 4 * MiB;
-/** The limit on commands of the class `read` in flight, each of which asks other nodes. */
-const CONCURRENT_READS_MAX = 16;
+/** The limit on Sentinel queries in flight, each of which asks other nodes. */
+const SENTINEL_QUERIES_MAX = 16;
 const DEFERRED_INPUT_BYTES_MAX = 2 * KiB;
 /** The parser reads the clock whenever it has produced requests with this much memory. */
 const TIME_CHECK_BYTES = 16 * KiB;
@@ -98,7 +99,7 @@ export class RedisConnection implements SessionConnection {
   #activeOrdering: OrderingClass | undefined;
   #inFlightCount = 0;
   /** True if a write in flight, such as RENAME or a script, may make a collection much larger than it was. */
-  #hasBulkWrite = false;
+  #hasUnboundedWrite = false;
   /** Set only during `#startQueued`. */
   #openBatch: OpenBatch | undefined;
   /** The first queued command, once it is known to be a read that has to wait for the writes in flight. */
@@ -346,13 +347,16 @@ export class RedisConnection implements SessionConnection {
     this.#runOpenBatch();
   }
 
-  /** Several reads after the last write wait for it, because they are faster outside the log. */
+  /**
+   * A read may join the writes in the log if another write is queued behind it, or if it is the last queued command.
+   * Otherwise it waits for them, because several reads are faster outside the log.
+   */
   #orderingOf(parsed: ParsedCommand, isLast: boolean): OrderingClass | undefined {
     if (parsed === this.#waitingRead) return 'keyRead';
-    const followsWrites = this.#activeOrdering === 'write' && (this.#queuedWriteCount > 0 || isLast);
-    const writes = this.#hasBulkWrite ? 'bulk' : 'small';
-    const ordering = this.#deps.dispatcher.orderingFor(this.session, parsed, followsWrites ? writes : 'none');
-    if (followsWrites && ordering === 'keyRead') this.#waitingRead = parsed;
+    const mayJoinWrites = this.#activeOrdering === 'write' && (this.#queuedWriteCount > 0 || isLast);
+    const writes = this.#hasUnboundedWrite ? 'unbounded' : 'small';
+    const ordering = this.#deps.dispatcher.orderingFor(this.session, parsed, mayJoinWrites ? writes : 'none');
+    if (mayJoinWrites && ordering === 'keyRead') this.#waitingRead = parsed;
     return ordering;
   }
 
@@ -370,7 +374,7 @@ export class RedisConnection implements SessionConnection {
     if (isFull || this.#isEnding || this.#pauses.size > 0) return false;
     if (this.#activeOrdering === undefined) return true;
     if (this.#activeOrdering === 'exclusive' || this.#activeOrdering === 'keyRead') return false;
-    if (this.#activeOrdering === 'read' && this.#inFlightCount >= CONCURRENT_READS_MAX) return false;
+    if (this.#activeOrdering === 'sentinelQuery' && this.#inFlightCount >= SENTINEL_QUERIES_MAX) return false;
     // A command without an ordering class, such as UNSUBSCRIBE or PING, does not use the store, so it may start at
     // once. It waits only for a running SUBSCRIBE, because it may depend on the subscriptions.
     return ordering === undefined ? this.#activeOrdering !== 'subscribe' : ordering === this.#activeOrdering;
@@ -383,7 +387,8 @@ export class RedisConnection implements SessionConnection {
     this.#deps.stats.commands++;
     try {
       const admitted = admit(this.session, parsed);
-      this.#hasBulkWrite = (this.#hasBulkWrite && this.#inFlightCount > 0) || isBulkWrite(admitted.command);
+      this.#hasUnboundedWrite =
+        (this.#hasUnboundedWrite && this.#inFlightCount > 0) || mayGrowBeyondRequest(admitted.command);
       const batch = this.#openBatch?.batch ?? batchFor(this.session, admitted, ordering);
       if (batch === undefined) this.#runAlone(admitted, ordering);
       else {
@@ -468,7 +473,7 @@ export class RedisConnection implements SessionConnection {
       else stallTimer = startTimer();
     };
     let stallTimer = startTimer();
-    return new Promise((resolve) => {
+    return new Promise((resolve, reject) => {
       this.#resumeBatch = () => {
         if (!this.isClosed && (isBacklogged() || this.#mustWait(fairShare))) return;
         if (!this.isClosed && timeSlicer.isExhausted) return timeSlicer.defer(this.#pump, fairShare);
@@ -476,8 +481,8 @@ export class RedisConnection implements SessionConnection {
         stallTimer?.cancel();
         // The client decides how long a batch lasts, so the batch must not outlast its rights.
         const { caller } = this.session;
-        if (caller?.isClosed || caller?.mayBeOutdated) this.destroy();
-        resolve(!this.isClosed);
+        if (this.isClosed || !(caller?.isClosed || caller?.mayBeOutdated)) resolve(!this.isClosed);
+        else reject(new EraftError('ERAFT_UNAVAILABLE', "the user's rights have changed, or cannot be confirmed"));
       };
       this.#resumeBatch();
     });

@@ -85,10 +85,14 @@ export class Dispatcher {
    * Returns the ordering class in which a command runs. Returns undefined if the command does not use the store, or is
    * only being queued by MULTI (`inMulti: 'runs'` marks the commands that are never queued).
    *
-   * @param writes - The writes in flight. A small read joins them in the log, and so gets their class, because waiting
-   *   for them would stall the pipeline.
+   * @param writesToJoin - The writes in flight that a read may follow into the log. A small read does so, and gets their
+   *   class, because waiting for them would stall the pipeline.
    */
-  orderingFor(session: Session, parsed: ParsedCommand, writes: 'none' | 'small' | 'bulk'): OrderingClass | undefined {
+  orderingFor(
+    session: Session,
+    parsed: ParsedCommand,
+    writesToJoin: 'none' | 'small' | 'unbounded',
+  ): OrderingClass | undefined {
     if (parsed.command === undefined) return undefined;
     const { transaction, database, store } = session;
     const { command, args } = parsed;
@@ -96,10 +100,12 @@ export class Dispatcher {
     if (command.ordering === 'keyRead') {
       if (transaction.isWatching && command.readsExpiry) return 'exclusive';
       // Reads through the log keep their order only if there is a single log.
-      if (writes === 'none' || this.#shardCount() > 1) return 'keyRead';
+      if (writesToJoin === 'none' || this.#shardCount() > 1) return 'keyRead';
       // A reply through the log cannot be streamed.
       const isNeverStreamed = command.combinable !== undefined || command.hasUndeclaredKeys;
-      return isNeverStreamed || (writes === 'small' && hasSmallReply(session, command, args)) ? 'write' : 'keyRead';
+      return isNeverStreamed || (writesToJoin === 'small' && hasSmallReply(session, command, args))
+        ? 'write'
+        : 'keyRead';
     }
     // Under WATCH, each command must check its watched keys before the next command starts. A transaction with local
     // commands must also finish before the next command starts.
@@ -110,25 +116,36 @@ export class Dispatcher {
     if (transaction.isReadOnly && this.#shardCount() > 1) return this.#shardClass(store, command, args, database);
     // A PUBLISH must not overtake earlier writes, because its message may announce them. With a single shard, the log
     // guarantees that order, so PUBLISH can run concurrently with writes.
-    if (command.ordering === 'publish' && store.hasOneShard && this.#shardCount() <= 1) return 'write';
+    if (command.ordering === 'publish' && store.knowsOnlyOneShard && this.#shardCount() <= 1) return 'write';
     return command.ordering;
   }
 
   /** Lets a command overlap only with others that use the same log. */
   #shardClass(store: RedisStore, command: RedisCommand, args: Args, database: number): OrderingClass {
-    // A new client learns the shards from its first response.
-    if (store.hasOneShard && this.#shardCount() > 1) return 'exclusive';
+    // The store's shard map is outdated until its first response.
+    if (store.knowsOnlyOneShard && this.#shardCount() > 1) return 'exclusive';
     const keys = storedKeys(database, command.keys?.(args) ?? []).filter(isValidKey);
     const [group, ...others] = keys.map((key) => store.groupOf(key));
     return group !== undefined && others.every((other) => other === group) ? group : 'exclusive';
   }
 }
 
-const BULK_WRITES = new Set(['copy', 'eval', 'evalsha', 'exec', 'move', 'rename', 'renamenx', 'sort']);
+const COPYING_WRITES = new Set([
+  'copy',
+  'eval',
+  'evalsha',
+  'exec',
+  'lmove',
+  'move',
+  'rename',
+  'renamenx',
+  'rpoplpush',
+  'sort',
+]);
 
-/** Returns true if a command can add more elements to a collection than its request contains. */
-export function isBulkWrite({ name }: RedisCommand): boolean {
-  return BULK_WRITES.has(name) || name.endsWith('store');
+/** Returns true if a command can add more data to a collection than its request contains. */
+export function mayGrowBeyondRequest({ name }: RedisCommand): boolean {
+  return COPYING_WRITES.has(name) || name.endsWith('store');
 }
 
 function hasSmallReply(session: Session, command: RedisCommand, args: Args): boolean {

@@ -103,13 +103,13 @@ class ScriptQueue {
     return result;
   }
 
-  #batchFor({ isCrossShard, bytes }: Execution<Work>): Batch | undefined {
-    const open = isCrossShard ? undefined : this.#openBatch;
+  #batchFor({ kind, bytes }: Execution<Work>): Batch | undefined {
+    const open = kind === 'singleShard' ? this.#openBatch : undefined;
     if (open !== undefined && open.scripts < BATCH_SCRIPTS_MAX && open.bytes + bytes <= BATCH_BYTES_MAX) return open;
     if (this.#batchesInFlight >= this.#window) return undefined;
     this.#batchesInFlight++;
     const batch = { scripts: 0, bytes: 0, unfinished: 0, work: 0, hasUnknownWork: false };
-    this.#openBatch = isCrossShard ? undefined : batch;
+    this.#openBatch = kind === 'singleShard' ? batch : undefined;
     // This runs before any script of the batch can finish.
     queueMicrotask(() => {
       if (this.#openBatch === batch) this.#openBatch = undefined;
@@ -144,8 +144,8 @@ export class ScriptQueues {
   }
 
   /** Cross-shard transactions have their own queue, because they may wait for another shard that is unavailable. */
-  get(fairShare: FairShare, { group, isCrossShard }: Pick<Execution<Work>, 'group' | 'isCrossShard'>): ScriptQueue {
-    const name = `${group} ${isCrossShard}`;
+  get(fairShare: FairShare, { group, kind }: Pick<Execution<Work>, 'group' | 'kind'>): ScriptQueue {
+    const name = `${group} ${kind === 'crossShard'}`;
     const queues = this.#byUser.get(fairShare) ?? new Map<string, ScriptQueue>();
     const queue = queues.get(name) ?? new ScriptQueue(fairShare, this.#clock);
     this.#byUser.set(fairShare, queues.set(name, queue));

@@ -117,7 +117,7 @@ function describeMaster({ name, master, others }: Topology, resp3: boolean): Rep
 /** Builds a SENTINEL subcommand. Its third word, if any, is the master name. */
 function topologyCommand(sentinel: Sentinel, reply: (topology: Topology, resp3: boolean) => Reply): Handler {
   return {
-    ordering: 'read',
+    ordering: 'sentinelQuery',
     run: async ({ resp3 }, args) =>
       reply(await sentinel.topology(args[2]?.toString('latin1', 0, NAME_BYTES_MAX)), resp3),
   };

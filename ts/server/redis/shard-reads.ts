@@ -104,7 +104,7 @@ export class ShardReads {
   }
 
   /** If `error` says that the shard has split, waits for the new shard map. Otherwise throws it. */
-  async recover(error: unknown, shard: Shard, deadline: number): Promise<void> {
+  async waitForShardMapOrRethrow(error: unknown, shard: Shard, deadline: number): Promise<void> {
     if (!EraftError.is(error) || error.code !== 'ERAFT_WRONG_SHARD') throw error;
     await this.#client.shardMap.waitForRefresh(shard, DESCRIPTION, deadline, /* signal */ undefined);
   }

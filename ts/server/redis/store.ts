@@ -45,7 +45,7 @@ export class RedisStore extends KeyValueClient {
     return (shardMap.onlyShard ?? shardMap.shardForKey(key)).group;
   }
 
-  get hasOneShard(): boolean {
+  get knowsOnlyOneShard(): boolean {
     return this.#extension.shardMap.onlyShard !== undefined;
   }
 

@@ -142,7 +142,9 @@ impl<'c> Call<'c> {
             bytes: WHOLE_LISTING_BYTES,
         };
         let mut words = Vec::new();
-        while self.keys.cost < CALL_COST_TARGET && self.out.len() - self.start < CALL_REPLY_BYTES_TARGET {
+        while self.keys.cost < CALL_COST_TARGET
+            && self.out.len() - self.start < CALL_REPLY_BYTES_TARGET
+        {
             let has_command = self.reads.take_command(&mut words);
             if !has_command.map_err(|error| Interruption::Failed(error.into()))? {
                 break;
