@@ -167,7 +167,7 @@ impl PointReader {
         if earliest_expiry.is_none_or(|expiry| expiry > condition.log_time_horizon) {
             let descriptor = self.published.descriptor(group);
             return descriptor
-                .is_some_and(|descriptor| request.keys().all(|key| is_readable(&descriptor, key)));
+                .is_some_and(|descriptor| request.keys().all(|key| descriptor.is_readable(key)));
         }
         let mut values = Vec::new();
         request.keys().all(|key| {
@@ -191,7 +191,7 @@ impl PointReader {
         }
         // The row cache missed, so take a new snapshot and try RocksDB's memtables and block cache.
         let snapshot = self.published.snapshot(group).ok();
-        let Some(snapshot) = snapshot.filter(|snapshot| is_readable(snapshot.descriptor(), key))
+        let Some(snapshot) = snapshot.filter(|snapshot| snapshot.descriptor().is_readable(key))
         else {
             return Ok(CachedRead::NotInMemory);
         };
@@ -228,7 +228,7 @@ impl PointReader {
         let (key, applied, sequence) = {
             let groups = self.published.lock();
             let state = groups.group_with_state(group);
-            let state = state.filter(|state| is_readable(&state.descriptor, key));
+            let state = state.filter(|state| state.descriptor.is_readable(key));
             let Some(state) = state.filter(|_| groups.pending_write.is_none()) else {
                 return Ok(None);
             };
@@ -242,10 +242,6 @@ impl PointReader {
         row.map(|row| append_cached_value(Some(row), &applied, condition, out))
             .transpose()
     }
-}
-
-pub(super) fn is_readable(descriptor: &RangeDescriptor, key: &[u8]) -> bool {
-    descriptor.key_range.contains_client_key(key) && !descriptor.txn_locks.is_locked(key)
 }
 
 fn stored_key(descriptor: &RangeDescriptor, key: &[u8]) -> Vec<u8> {

@@ -186,7 +186,7 @@ impl KeyAccess for SnapshotKeys<'_> {
                 return Ok(None);
             }
             readable.check(key)?;
-            if !super::point::is_readable(self.snapshot.descriptor(), key) {
+            if !self.snapshot.descriptor().is_readable(key) {
                 return self.needs_log();
             }
         }

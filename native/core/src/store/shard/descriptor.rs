@@ -28,6 +28,11 @@ pub(in crate::store) struct RangeDescriptor {
 }
 
 impl RangeDescriptor {
+    /// Returns true if the shard serves `key`, and no cross-shard transaction has locked it.
+    pub fn is_readable(&self, key: &[u8]) -> bool {
+        self.key_range.contains_client_key(key) && !self.txn_locks.is_locked(key)
+    }
+
     pub fn new(
         data_keyspace: Keyspace,
         group_keyspace: Keyspace,
