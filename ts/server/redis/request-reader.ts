@@ -130,9 +130,7 @@ export class RequestReader {
 
   /** Consumes the current request and returns its arguments. */
   #decode(): Args | 'too-large' {
-    const args = this.#isTooLarge
-      ? 'too-large'
-      : sliceArgs(this.#buffer, this.#memory, this.#requestStart);
+    const args = this.#isTooLarge ? 'too-large' : sliceArgs(this.#buffer, this.#memory, this.#requestStart);
     this.#requestStart = this.#validatedEnd;
     this.#argsRemaining = undefined;
     this.#isTooLarge = false;
