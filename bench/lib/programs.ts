@@ -7,7 +7,12 @@ import type { Workspace } from './workspace.js';
 
 const VALKEY = 'valkey-server=9.1.0';
 /** The conda-forge package of each program. */
-const PACKAGES = { 'valkey-server': VALKEY, 'valkey-benchmark': VALKEY, wrk: 'wrk=4.2.0' } as const;
+const PACKAGES = {
+  'valkey-server': VALKEY,
+  'valkey-benchmark': VALKEY,
+  'redis-server': 'redis-server=7.2.11',
+  wrk: 'wrk=4.2.0',
+} as const;
 
 /** Searches PATH and then `extraDirs` for a program. Returns its path, or undefined if it is not found. */
 export function findProgram(name: string, extraDirs: readonly string[] = []): string | undefined {

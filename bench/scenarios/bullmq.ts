@@ -3,7 +3,7 @@ import { Redis } from 'ioredis';
 import { startWorker } from '../lib/worker.js';
 import { type Context, defineScenario, type Measure, RATE } from '../runner/scenario.js';
 import { measureCpu, type Outcome } from '../systems/driver.js';
-import { type RedisServer, startEraftAsRedis, startValkey } from '../systems/redis-servers.js';
+import { type RedisServer, startCompetitor, startEraftAsRedis } from '../systems/redis-servers.js';
 
 const JOB_DATA = { text: 'x'.repeat(100) };
 
@@ -38,7 +38,7 @@ async function prepare(context: Context<'jobs'>, { port, roles }: RedisServer): 
 }
 
 export default defineScenario({
-  summary: 'BullMQ jobs on one node and on three, and on Valkey with appendfsync always',
+  summary: 'BullMQ jobs on one node and on three, and on Redis and Valkey with appendfsync always',
   rounds: 3,
   options: { jobs: { description: 'jobs in the warm-up and in each measurement', default: '10000', smoke: '100' } },
   cases: { '100 producers and workers': null },
@@ -46,5 +46,8 @@ export default defineScenario({
     '1 node': async (context) => prepare(context, await startEraftAsRedis(context, 1)),
     '3 nodes': async (context) => prepare(context, await startEraftAsRedis(context, 3)),
   },
-  competitors: { Valkey: async (context) => prepare(context, await startValkey(context)) },
+  competitors: {
+    Redis: async (context) => prepare(context, await startCompetitor(context, 'Redis')),
+    Valkey: async (context) => prepare(context, await startCompetitor(context, 'Valkey')),
+  },
 });

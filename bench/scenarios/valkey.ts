@@ -1,7 +1,7 @@
 import { waitUntilIdle } from '../lib/usage.js';
 import { type Context, defineScenario, keysOption, type Measure } from '../runner/scenario.js';
 import { measureCpu, RateEstimates } from '../systems/driver.js';
-import { type RedisServer, runValkeyBenchmark, startEraftAsRedis, startValkey } from '../systems/redis-servers.js';
+import { type RedisServer, runValkeyBenchmark, startCompetitor, startEraftAsRedis } from '../systems/redis-servers.js';
 
 /** Those of `valkey-benchmark`'s own tests, except that LPOP and LRANGE have their own lists, which are never empty. */
 const COMMANDS = {
@@ -61,5 +61,5 @@ export default defineScenario({
       ),
   ),
   systems: { eraft: async (context) => prepare(context, await startEraftAsRedis(context, 1)) },
-  competitors: { Valkey: async (context) => prepare(context, await startValkey(context)) },
+  competitors: { Valkey: async (context) => prepare(context, await startCompetitor(context, 'Valkey')) },
 });

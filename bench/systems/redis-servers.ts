@@ -13,19 +13,22 @@ export interface RedisServer {
 }
 
 /**
- * Starts Valkey with `appendfsync always`: it does one write and one fdatasync for all commands of an event-loop
- * iteration, before it replies to any of them. Rewriting of that file is disabled, which is the best case for Valkey.
+ * Starts Valkey or Redis with `appendfsync always`: it does one write and one fdatasync for all commands of an event-loop
+ * iteration, before it replies to any of them. Rewriting of that file is disabled, which is its best case.
  */
-export async function startValkey({ workspace, versions }: Context): Promise<RedisServer> {
-  const program = await requireProgram('valkey-server', workspace);
-  versions.Valkey = /\bv=(\S+)/.exec(await workspace.run(program, ['--version']))?.[1] ?? 'unknown';
+export async function startCompetitor(
+  { workspace, versions }: Context,
+  name: 'Valkey' | 'Redis',
+): Promise<RedisServer> {
+  const program = await requireProgram(name === 'Valkey' ? 'valkey-server' : 'redis-server', workspace);
+  versions[name] = /\bv=(\S+)/.exec(await workspace.run(program, ['--version']))?.[1] ?? 'unknown';
   const [port = 0] = await choosePorts(0, 1);
   const durability = { save: '', appendonly: 'yes', appendfsync: 'always', 'auto-aof-rewrite-percentage': 0 };
   const settings = { bind: '127.0.0.1', port, dir: workspace.child().dir, ...durability };
-  const flags = Object.entries(settings).flatMap(([name, value]) => [`--${name}`, String(value)]);
+  const flags = Object.entries(settings).flatMap(([flag, value]) => [`--${flag}`, String(value)]);
   const server = workspace.start(program, flags);
   await server.waitUntil(() => server.stdout.includes('Ready to accept connections'));
-  return { port, roles: { Valkey: [server.pid] } };
+  return { port, roles: { [name]: [server.pid] } };
 }
 
 /** Starts an eraft cluster, and returns the Redis listener of its leader. */

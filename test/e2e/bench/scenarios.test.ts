@@ -1,6 +1,6 @@
 // Runs every scenario with little data. A new file in bench/scenarios is covered without a change here.
 //
-// Needs: Linux, gcc, valkey-benchmark, valkey-server, wrk
+// Needs: Linux, gcc, redis-server, valkey-benchmark, valkey-server, wrk
 import assert from 'node:assert/strict';
 import { basename } from 'node:path';
 import { test } from 'node:test';
