@@ -154,3 +154,21 @@ redisTest('a pipeline that spans many turns gets all replies, in order', async (
     expectedReplies,
   );
 });
+
+redisTest('the commands of a client that closes without reading their replies still run', async ({ port, redis }) => {
+  const pipelines = [
+    ['MULTI', ...Array(500).fill('INCR n'), 'EXEC'],
+    Array(10).fill(['DBSIZE', 'INCR n']).flat(),
+    Array(10).fill(['INCR n', 'KEYS z*']).flat(),
+  ];
+  for (const lines of pipelines)
+    for (const close of ['destroy', 'resetAndDestroy'] as const) {
+      await redis.del('n');
+      const socket = connect(port, HOST);
+      socket.write(`${lines.join('\r\n')}\r\n`);
+      await once(socket, 'data');
+      socket[close]();
+      while (!(await redis.info('clients')).includes('connected_clients:1\r'));
+      assert.equal(Number(await redis.get('n')), lines.filter((line) => line === 'INCR n').length, lines[0]);
+    }
+});

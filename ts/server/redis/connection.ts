@@ -87,6 +87,9 @@ export class RedisConnection implements SessionConnection {
   readonly certificateName: string | undefined;
   /** True once the client has sent a blocking command, as the workers of a job queue do. */
   isConsumer = false;
+  /** Resolves once no command can start any more, which may be after the socket has closed. */
+  readonly closed: Promise<void>;
+  #resolveClosed: (() => void) | undefined;
   readonly #socket: Socket;
   readonly #deps: RedisConnectionDeps;
   /** The memory that this connection's requests, replies and subscriptions use. */
@@ -135,6 +138,9 @@ export class RedisConnection implements SessionConnection {
   constructor(socket: Socket, deps: RedisConnectionDeps) {
     this.certificateName = authenticatedClientName(socket);
     this.address = `${socket.remoteAddress}:${socket.remotePort}`;
+    this.closed = new Promise((resolve) => {
+      this.#resolveClosed = resolve;
+    });
     this.#socket = socket;
     this.#deps = deps;
     this.#mustWait = fairShareThrottle(deps.clock, this.#pump);
@@ -147,7 +153,7 @@ export class RedisConnection implements SessionConnection {
     limitTlsRecords(socket, deps.clock, () => this.session.caller !== undefined);
     socket.on('data', (chunk) => this.#onData(chunk));
     socket.on('end', () => this.#schedulePump());
-    socket.on('close', () => this.destroy());
+    socket.on('close', () => this.#onSocketClosed());
   }
 
   get isClosed(): boolean {
@@ -156,6 +162,10 @@ export class RedisConnection implements SessionConnection {
 
   get hasCommandsInFlight(): boolean {
     return this.#inFlightCount > 0;
+  }
+
+  get #hasInputEnded(): boolean {
+    return this.#socket.readableEnded || this.#socket.destroyed;
   }
 
   get #isEnding(): boolean {
@@ -231,11 +241,25 @@ export class RedisConnection implements SessionConnection {
     this.#replySlots.length = 0;
     this.#resumeBatch?.();
     this.#socket.destroy();
+    this.#resolveClosed?.();
+  }
+
+  /**
+   * A client that closes without reading its replies resets the connection. As in Redis, the commands that have arrived
+   * still run, except those behind a blocking command.
+   */
+  #onSocketClosed(): void {
+    const hasWork = this.#queued.length > 0 || this.#reader.memoryBytes > 0 || this.#activeOrdering === 'write';
+    if (!hasWork || this.#isEnding || this.#onHangUp !== undefined || this.session.caller === undefined) this.destroy();
+    else {
+      this.#destroyAfter(CLOSE_TIMEOUT_MS);
+      this.#schedulePump();
+    }
   }
 
   #destroyAfter(ms: number): void {
     const timer = this.#deps.clock.after(ms, () => this.destroy());
-    this.#socket.once('close', () => timer.cancel());
+    void this.closed.then(() => timer.cancel());
   }
 
   /**
@@ -271,17 +295,20 @@ export class RedisConnection implements SessionConnection {
     this.#startQueued();
     const needsAnotherSlice = (isParsingPaused || this.#queued.length > 0) && this.#deps.timeSlicer.isExhausted;
     if (needsAnotherSlice) this.#deps.timeSlicer.defer(this.#pump, this.session.caller?.fairShare);
-    if (this.#state !== 'open' || this.#socket.readableEnded) this.#onHangUp?.();
+    if (this.#state !== 'open' || this.#hasInputEnded) this.#onHangUp?.();
     // A paused socket does not report that the client has left, which a blocking command must know.
     const readsAhead = this.#onHangUp !== undefined && this.#readerBytes < PIPELINE_BYTES_MAX;
     if (isParsingPaused && !readsAhead) this.#socket.pause();
     else this.#socket.resume();
     this.#resumeBatch?.();
     const shouldClose = this.#isEnding || (this.#state === 'draining' && this.#queued.length === 0);
-    if (!shouldClose || this.#replySlots.length > 0 || this.#socket.writableLength > 0 || this.isClosed) return;
-    this.#state = 'ending';
-    this.#destroyAfter(LINGER_MS);
-    this.#socket.end(this.#protocolError ?? '', 'latin1');
+    if (!shouldClose || this.#replySlots.length > 0) return;
+    if (this.#socket.destroyed) this.destroy();
+    else if (this.#socket.writableLength === 0) {
+      this.#state = 'ending';
+      this.#destroyAfter(LINGER_MS);
+      this.#socket.end(this.#protocolError ?? '', 'latin1');
+    }
   };
 
   /**
@@ -309,7 +336,7 @@ export class RedisConnection implements SessionConnection {
         if (parsed.command?.ordering === 'write') this.#queuedWriteCount++;
         this.#requestBytes += parsed.memoryBytes;
       }
-      if (this.#socket.readableEnded && this.#state === 'open') this.#state = 'draining';
+      if (this.#hasInputEnded && this.#state === 'open') this.#state = 'draining';
     } catch (error) {
       this.#protocolError = this.#errorToReply(error);
       if (this.#state === 'open') this.#state = 'draining';

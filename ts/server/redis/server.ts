@@ -104,8 +104,7 @@ export class RedisServer {
   readonly memory: Pool;
   readonly #addresses: RedisAddresses;
   readonly #options: RedisServerOptions;
-  /** Each promise resolves when the socket has closed. */
-  readonly #connections = new Map<RedisConnection, Promise<unknown>>();
+  readonly #connections = new Set<RedisConnection>();
   readonly #server: Server;
   #port = 0;
   #tlsAcceptor: TlsAcceptor | undefined;
@@ -170,7 +169,7 @@ export class RedisServer {
     const broker = new Broker(context);
     const sentinel = new Sentinel(service, broker, masterName);
     const sessions = (): Session[] =>
-      [...this.#connections.keys()].filter(({ isClosed }) => !isClosed).map(({ session }) => session);
+      [...this.#connections].filter(({ isClosed }) => !isClosed).map(({ session }) => session);
     const now = (): number => service.unixMs() ?? unixMs();
     const commands = commandTable(context, now, broker, sentinel, sessions);
     const dispatcher = new Dispatcher(commands, () => service.shardCount);
@@ -219,7 +218,7 @@ export class RedisServer {
     this.#options.logger.warn('closing all Redis connections until this node reaches a quorum again; run eraft status');
     this.stats.dropped += this.#connections.size;
     // The commands in flight fail at once, and the replies before them are still sent.
-    for (const connection of this.#connections.keys()) connection.end();
+    for (const connection of this.#connections) connection.end();
     void this.#attached?.stores.closeAll();
   }
 
@@ -230,7 +229,7 @@ export class RedisServer {
     this.#attached?.service.setExtraStatusFields('redis', () => ({}));
     const closed = once(this.#server.close(), 'close');
     const drainTimer = this.#options.clock.after(this.#options.limits.drainMs, () => {
-      for (const connection of this.#connections.keys()) {
+      for (const connection of this.#connections) {
         if (connection.hasCommandsInFlight) connection.end();
         else connection.destroy();
       }
@@ -248,13 +247,13 @@ export class RedisServer {
    * last, because a client that loses its Sentinel subscription may abandon its commands in flight.
    */
   async #endConnections(): Promise<void> {
-    const consumers = [...this.#connections.keys()].filter(({ isConsumer }) => isConsumer);
+    const consumers = [...this.#connections].filter(({ isConsumer }) => isConsumer);
     for (const connection of consumers) connection.end();
     if (consumers.length > 0) await sleep(this.#options.keepAliveClock, CONSUMER_GRACE_MS);
-    const others = [...this.#connections].filter(([{ session }]) => session.subscriptions === 0);
-    for (const [connection] of others) connection.end();
-    await Promise.all(others.map(([, closed]) => closed));
-    for (const connection of this.#connections.keys()) connection.end();
+    const others = [...this.#connections].filter(({ session }) => session.subscriptions === 0);
+    for (const connection of others) connection.end();
+    await Promise.all(others.map(({ closed }) => closed));
+    for (const connection of this.#connections) connection.end();
   }
 
   #accept(socket: Socket): void {
@@ -272,9 +271,8 @@ export class RedisServer {
       return;
     }
     const connection = this.#attached.connect(socket);
-    const closed = new Promise((resolve) => socket.once('close', resolve));
-    this.stats.connections = this.#connections.set(connection, closed).size;
-    socket.on('close', () => {
+    this.stats.connections = this.#connections.add(connection).size;
+    void connection.closed.then(() => {
       this.#connections.delete(connection);
       this.stats.connections--;
     });
