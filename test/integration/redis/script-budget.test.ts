@@ -65,6 +65,7 @@ authNodeTest('each kind of request has the budget of its user, and the error nam
     restricted: 16 * MiB,
   });
   await assert.rejects(store.cluster.setCostBudgets({ restricted: MiB }), RangeError);
+  await assert.rejects(store.cluster.setCostBudgets({ restricted: 2048 * MiB }), { code: 'ERAFT_BAD_REQUEST' });
 });
 
 redisTest('a budget grants time, but no memory', async ({ store }) => {

@@ -98,7 +98,8 @@ export function bytes(min: number): OptionType<number> {
     placeholder: '<bytes>',
     parse(value) {
       const [, digits, unit = ''] = /^(\d+)\s*(KiB|MiB|GiB)?$/.exec(String(value)) ?? [];
-      const number = digits === undefined ? Number.NaN : Number(digits) * (UNITS[unit] ?? Number.NaN);
+      if (digits === undefined) throw new Error('must be a whole number of bytes, KiB, MiB or GiB, such as 64MiB');
+      const number = Number(digits) * (UNITS[unit] ?? Number.NaN);
       if (!Number.isSafeInteger(number) || number < min) {
         throw new Error(`must be a size of at least ${min} bytes, such as 67108864 or 64MiB`);
       }

@@ -230,6 +230,7 @@ export interface Cluster {
    *   for restricted users.
    * @returns Both budgets after the change.
    * @throws `RangeError` if a budget is out of range.
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if `restricted` is higher than the other budget.
    * @example
    * await client.cluster.setCostBudgets({ restricted: 256 * 2 ** 20 });
    */

@@ -8,10 +8,11 @@ import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
 import { describeToleranceLoss, faultToleranceOf } from '../../base/fault-tolerance.js';
 import { checkBuildSupportsLevel } from '../../base/feature-level.js';
+import { formatBytes } from '../../base/format.js';
 import { type Labels, mayVote } from '../../base/labels.js';
 import { chooseNewVoters, type MemberStep } from '../../placement/voters.js';
 import { NO_VERDICT, type Verdict } from '../../proto/consistency.js';
-import { pickCostBudgets } from '../../proto/cost-budgets.js';
+import { type CostBudgets, DEFAULT_COST_BUDGETS, pickCostBudgets } from '../../proto/cost-budgets.js';
 import {
   type GroupConf,
   isDiverged,
@@ -80,10 +81,8 @@ export function applyChange(conf: GroupConf, change: RequestedChange, view: Memb
       return conf.readLeaseMs === change.ms ? conf : { ...conf, readLeaseMs: change.ms };
     case 'backup':
       return isDeepStrictEqual(conf.backup, change.setting) ? conf : { ...conf, backup: change.setting };
-    case 'costBudgets': {
-      const costBudgets = { ...conf.costBudgets, ...pickCostBudgets(change) };
-      return isDeepStrictEqual(conf.costBudgets ?? {}, costBudgets) ? conf : { ...conf, costBudgets };
-    }
+    case 'costBudgets':
+      return applyCostBudgets(conf, pickCostBudgets(change));
     case 'limits':
       return applySplitLimits(conf, change);
     case 'place':
@@ -95,6 +94,17 @@ export function applyChange(conf: GroupConf, change: RequestedChange, view: Memb
         ? conf
         : { ...conf, verdict: change.verdict };
   }
+}
+
+function applyCostBudgets(conf: GroupConf, change: Partial<CostBudgets>): GroupConf {
+  const costBudgets = { ...conf.costBudgets, ...change };
+  const { unrestricted = DEFAULT_COST_BUDGETS.unrestricted } = costBudgets;
+  if (change.restricted !== undefined && change.restricted > unrestricted)
+    throw new EraftError(
+      'ERAFT_BAD_REQUEST',
+      `the cost budget of restricted users cannot exceed that of administrators, ${formatBytes(unrestricted)}. Raise that first`,
+    );
+  return isDeepStrictEqual(conf.costBudgets ?? {}, costBudgets) ? conf : { ...conf, costBudgets };
 }
 
 /** Returns `next`, unless its voters survive fewer failures than those of `conf` and the change is not forced. */
