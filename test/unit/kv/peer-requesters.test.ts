@@ -17,7 +17,7 @@ test('large replies to forwarded writes wait for a slow peer up to a limit, and 
   }
   assert.deepEqual(
     sent.map(({ kind }) => kind),
-    [FRAME.writeReply, FRAME.error, FRAME.writeReply],
+    [FRAME.writeReply, FRAME.error, FRAME.error],
   );
   for (const { onWritten } of sent) onWritten?.();
   assert.equal(sent.length, sizes.length);

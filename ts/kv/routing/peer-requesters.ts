@@ -18,8 +18,6 @@ import type { Requester, ResponseSink } from '../requester.js';
 const UNSENT_BYTES_MAX = 4 * MiB;
 /** Writes do not wait for `sendCapacity`, so this limits how many of their responses wait for room in the send queue. */
 const WAITING_BYTES_MAX = 64 * MiB;
-/** Beyond that limit, a write's response is sent at once if it has at most this size. */
-const UNPACED_RESPONSE_BYTES_MAX = 1 * MiB;
 /** The responses to the requests that wait for `sendCapacity`. */
 const READ_RESPONSES: ReadonlySet<number | undefined> = new Set([FRAME.readReply, FRAME.scanPage, FRAME.changes]);
 
@@ -80,9 +78,9 @@ class PeerSink implements ResponseSink {
     const { network, turns } = this.#deps;
     const isLarge = frame.length > SMALL_RESPONSE_BYTES;
     const isWriteReply = frame[0] === FRAME.writeReply;
-    const waits = isLarge && (isWriteReply ? this.#waitingBytes < WAITING_BYTES_MAX : READ_RESPONSES.has(frame[0]));
-    if (isWriteReply && !waits && frame.length > UNPACED_RESPONSE_BYTES_MAX) {
-      // The client resends the write. Its session has stored the results if they are those of Redis writes.
+    if (isLarge && isWriteReply && this.#waitingBytes >= WAITING_BYTES_MAX) {
+      // Sending it at once could displace Raft messages. The client resends the write, and gets the stored replies of
+      // Redis writes. Other results of this size are not stored, so their calls report an unknown outcome.
       const error = new EraftError('ERAFT_OUTCOME_UNKNOWN', 'the leader is busy with other large results');
       const { group, request } = readFrameHeader(frame);
       this.sendResponse(forwardId, encodeError(error, group, request));
@@ -91,7 +89,7 @@ class PeerSink implements ResponseSink {
     const copy = copySlice(frame, 0, frame.length);
     // The header format is shared with requests. A response has no deadline.
     const head = encodeForward(PEER_FRAME.forwardReply, { requestId: forwardId }, copy);
-    if (waits) this.#waiting.push({ head, copy });
+    if (isLarge && (isWriteReply || READ_RESPONSES.has(frame[0]))) this.#waiting.push({ head, copy });
     // The last argument is a callback for when the frame has left the send queue.
     else network.send(this.node, head, [copy], isLarge ? this.#deps.onCapacity : undefined);
     this.#sendWaiting();
