@@ -172,3 +172,17 @@ redisTest('the commands of a client that closes without reading their replies st
       assert.equal(Number(await redis.get('n')), lines.filter((line) => line === 'INCR n').length, lines[0]);
     }
 });
+
+redisTest('no pop starts for a client that has reset its connection', async ({ port, redis }) => {
+  await redis.rpush('jobs', 'job');
+  await redis.set('large', Buffer.alloc(MiB));
+  for (const pop of ['RPOP jobs', 'BRPOP jobs 0', 'LMPOP 1 jobs LEFT', 'MULTI\r\nLPOP jobs\r\nEXEC']) {
+    // The pop waits until the client has read these replies.
+    const socket = connect(port, HOST);
+    socket.write(`${'GET large\r\n'.repeat(64)}${pop}\r\nSET later 1\r\n`);
+    await once(socket, 'data');
+    socket.resetAndDestroy();
+    while (!(await redis.info('clients')).includes('connected_clients:1\r'));
+    assert.deepEqual([await redis.llen('jobs'), await redis.get('later')], [1, null], pop);
+  }
+});

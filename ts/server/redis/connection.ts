@@ -21,6 +21,7 @@ import type { RedisContext } from './context.js';
 import {
   admit,
   batchFor,
+  consumesElements,
   type Dispatcher,
   dispatch,
   type KnownCommand,
@@ -239,17 +240,18 @@ export class RedisConnection implements SessionConnection {
     this.session.close();
     for (const onClose of this.#pauses) onClose();
     this.#replySlots.length = 0;
-    this.#resumeBatch?.();
     this.#socket.destroy();
+    this.#resumeBatch?.();
     this.#resolveClosed?.();
   }
 
   /**
-   * A client that closes without reading its replies resets the connection. As in Redis, the commands that have arrived
-   * still run, except those behind a blocking command.
+   * A client that closes without reading its replies resets the connection. As in Redis, the writes that were received
+   * still run, up to the first pop or blocking command.
    */
   #onSocketClosed(): void {
-    const hasWork = this.#queued.length > 0 || this.#reader.memoryBytes > 0 || this.#activeOrdering === 'write';
+    const mayBeWriting = this.hasCommandsInFlight && this.#activeOrdering !== 'keyRead';
+    const hasWork = mayBeWriting || this.#queued.length > 0 || this.#reader.memoryBytes > 0;
     if (!hasWork || this.#isEnding || this.#onHangUp !== undefined || this.session.caller === undefined) this.destroy();
     else {
       this.#destroyAfter(CLOSE_TIMEOUT_MS);
@@ -367,7 +369,8 @@ export class RedisConnection implements SessionConnection {
         if (!this.#canStart(ordering) || (startedCount > 0 && this.#deps.timeSlicer.isExhausted)) break;
       }
       if (parsed.command?.ordering === 'write') this.#queuedWriteCount--;
-      this.#start(parsed, ordering);
+      if (this.#socket.destroyed && (ordering === 'keyRead' || consumesElements(parsed))) this.#skip(parsed);
+      else this.#start(parsed, ordering);
       startedCount++;
     }
     this.#queued.splice(0, startedCount);
@@ -405,6 +408,13 @@ export class RedisConnection implements SessionConnection {
     // A command without an ordering class, such as UNSUBSCRIBE or PING, does not use the store, so it may start at
     // once. It waits only for a running SUBSCRIBE, because it may depend on the subscriptions.
     return ordering === undefined ? this.#activeOrdering !== 'subscribe' : ordering === this.#activeOrdering;
+  }
+
+  /** Drops a command whose reply no client would receive. Later commands may depend on a pop, so they go too. */
+  #skip(parsed: ParsedCommand): void {
+    this.#runOpenBatch();
+    this.#complete(this.#begin(/* ordering */ undefined, parsed.memoryBytes), '');
+    if (consumesElements(parsed)) this.end();
   }
 
   /** Runs the command by itself, or adds it to a batch. An open batch must accept it. */
@@ -502,13 +512,14 @@ export class RedisConnection implements SessionConnection {
     let stallTimer = startTimer();
     return new Promise((resolve, reject) => {
       this.#resumeBatch = () => {
-        if (!this.isClosed && (isBacklogged() || this.#mustWait(fairShare))) return;
-        if (!this.isClosed && timeSlicer.isExhausted) return timeSlicer.defer(this.#pump, fairShare);
+        const isOpen = !this.#socket.destroyed;
+        if (isOpen && (isBacklogged() || this.#mustWait(fairShare))) return;
+        if (isOpen && timeSlicer.isExhausted) return timeSlicer.defer(this.#pump, fairShare);
         this.#resumeBatch = undefined;
         stallTimer?.cancel();
         // The client decides how long a batch lasts, so the batch must not outlast its rights.
         const { caller } = this.session;
-        if (this.isClosed || !(caller?.isClosed || caller?.mayBeOutdated)) resolve(!this.isClosed);
+        if (!isOpen || !(caller?.isClosed || caller?.mayBeOutdated)) resolve(isOpen);
         else reject(new EraftError('ERAFT_UNAVAILABLE', "the user's rights have changed, or cannot be confirmed"));
       };
       this.#resumeBatch();

@@ -148,6 +148,11 @@ export function mayGrowBeyondRequest({ name }: RedisCommand): boolean {
   return COPYING_WRITES.has(name) || name.endsWith('store');
 }
 
+/** Returns true for a command that takes an element for its client, or may wait for one. */
+export function consumesElements({ command }: ParsedCommand): boolean {
+  return command !== undefined && (command.mayBlock === true || command.name.includes('pop'));
+}
+
 function hasSmallReply(session: Session, command: RedisCommand, args: Args): boolean {
   const reads = new BatchedReads(session);
   reads.add(command, args);
