@@ -21,13 +21,10 @@ export const MACHINE_COUNT = 5;
 export const CALL_TIMEOUT_MS = 60_000;
 
 /** Small sizes, so that log compaction, snapshot transfers and cache eviction all happen within minutes. */
-const SIZE_FLAGS = Object.entries({
-  'segment-bytes': '9MiB',
-  'max-log-bytes': '84MiB',
-  'flush-log-bytes': '8MiB',
-  'memtable-bytes': '8MiB',
-  'cache-bytes': '16MiB',
-}).flatMap(([name, size]) => [`--${name}`, size]);
+const SIZE_FLAGS = [
+  '--max-log-bytes=84MiB',
+  '--tuning=segmentBytes=21MiB,flushLogBytes=8MiB,memtableBytes=8MiB,cacheBytes=16MiB',
+];
 
 /** A replacement node has the address of a lost one, so it refuses the peers that still dial the lost node. */
 const EXPECTED_ERROR = /refused a peer|a peer refused this node/;
