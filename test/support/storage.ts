@@ -36,7 +36,7 @@ const NO_HARD_STATES = new Float64Array(0);
 
 /** Small sizes that keep tests fast. A WAL segment is still large enough for the largest valid record. */
 export const SMALL_STORAGE_OPTIONS = {
-  segmentBytes: 16 * MiB,
+  segmentBytes: 21 * MiB,
   tailBytes: 1 * MiB,
   cacheBytes: 1 * MiB,
   memtableBytes: 4 * MiB,

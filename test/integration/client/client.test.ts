@@ -8,6 +8,7 @@ import { getEventListeners, once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
+import { LIMITS } from '../../../ts/base/limits.js';
 import { Client } from '../../../ts/client/client.js';
 import { encodeError, encodeWelcome, FEATURE } from '../../../ts/proto/connection-frames.js';
 import { encodeFrame, FRAME, readFrameHeader } from '../../../ts/proto/frame.js';
@@ -76,7 +77,7 @@ test('an oversized frame closes the connection before it is read', async () => {
   node.intercept = (_frame, socket) => {
     if (!first) return false;
     first = false;
-    socket.send(Buffer.alloc(5 * 1024 * 1024));
+    socket.send(Buffer.alloc(LIMITS.redisFrameBytesMax + 1));
     return true;
   };
   await client.put('k', 'v');
