@@ -280,11 +280,11 @@ fn duplicates_beyond_the_limit_of_a_record_get_their_results_later() {
     let batch = Session::open(db)
         .empty_batch(1)
         .delete_returning_previous(b"k");
-    db.apply(Batch::new().put(b"k", &vec![b'x'; 1 << 20]));
+    db.apply(Batch::new().put(b"k", &vec![b'x'; 60_000]));
     let original = db.apply(batch.clone());
-    let duplicates = db.apply_in_one_record(&vec![batch.clone(); 130]);
+    let duplicates = db.apply_in_one_record(&vec![batch.clone(); 2_400]);
     assert_eq!(duplicates[0].status, APPLIED);
-    assert_eq!(duplicates[129].status, RESULTS_POSTPONED);
+    assert_eq!(duplicates[2_399].status, RESULTS_POSTPONED);
     assert!(db.apply(batch).results == original.results);
 }
 
