@@ -1,6 +1,7 @@
 /** The tests of the Redis suite that eraft does not pass. Maps each reason to substrings of the test names. */
 export const DIFFERENCES: Readonly<Record<string, readonly string[]>> = {
   'values are limited to 1 MiB': ['Very big payload in GET/SET'],
+  'a deadline is stored as a duration, so it can differ by a millisecond or more': ['PEXPIRETIME returns absolute'],
   'a blocked client is served after the write, not atomically with it': [
     'Linked LMOVEs',
     'Circular BRPOPLPUSH',
