@@ -60,12 +60,13 @@ authNodeTest('each kind of request has the budget of its user, and the error nam
     await node.httpRequest(ROOT_TOKEN, `POST /v1/cluster/nodes?op=costBudgets&${budget}=${16 * MiB}`);
     for (const request of requests) await assert.rejects(request, setting);
   }
-  assert.deepEqual(await store.cluster.setCostBudgets({ restricted: 32 * MiB }), {
+  await store.cluster.setCostBudgets({ unrestricted: 32 * MiB, restricted: 32 * MiB });
+  assert.deepEqual(await store.cluster.setCostBudgets({ unrestricted: 16 * MiB }), {
     unrestricted: 16 * MiB,
     restricted: 16 * MiB,
   });
   await assert.rejects(store.cluster.setCostBudgets({ restricted: MiB }), RangeError);
-  await assert.rejects(store.cluster.setCostBudgets({ restricted: 2048 * MiB }), { code: 'ERAFT_BAD_REQUEST' });
+  await assert.rejects(store.cluster.setCostBudgets({ restricted: 32 * MiB }), { code: 'ERAFT_BAD_REQUEST' });
 });
 
 redisTest('a budget grants time, but no memory', async ({ store }) => {
