@@ -160,6 +160,7 @@ redisTest('the commands of a client that closes without reading their replies st
     ['MULTI', ...Array(500).fill('INCR n'), 'EXEC'],
     Array(10).fill(['DBSIZE', 'INCR n']).flat(),
     Array(10).fill(['INCR n', 'KEYS z*']).flat(),
+    ['PING', ...Array(500).fill('INCR n'), 'QUIT'],
   ];
   for (const lines of pipelines)
     for (const close of ['destroy', 'resetAndDestroy'] as const) {

@@ -119,6 +119,23 @@ test('a node that shuts down during a pause of the quorum still delivers a pop i
   assert.deepEqual(await harness.runUntilDone(reply), ['a', 'job']);
 });
 
+test('a node that shuts down does not wait for the commands of a reset connection', async () => {
+  for (const pipeline of ['incr a\r\n', 'incr a\r\ndbsize\r\nrpop b\r\n']) {
+    await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: '', serverLimits: { drainMs: 100 } });
+    const { sim } = harness;
+    const follower = (sim.leader() % 3) + 1;
+    const { socket } = harness.connectRedis(follower);
+    const resumesAt = sim.time.now() + 8_000;
+    pause(harness, othersOf(follower), 8_000);
+    socket.send(pipeline);
+    await harness.runFor(100);
+    socket.close();
+    await harness.runFor(100);
+    await harness.shutDown(follower);
+    assert.ok(sim.time.now() < resumesAt, pipeline);
+  }
+});
+
 test('an unavailable shard closes only the connections that need it, after their earlier replies', async () => {
   await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: 'm' });
   const shard = (await harness.fetchShards()).shards[0] ?? assert.fail();

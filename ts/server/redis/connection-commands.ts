@@ -268,7 +268,8 @@ function time(unixUs: number): Reply {
 export const CONNECTION_COMMANDS = {
   hello: { ordering: 'exclusive', run: hello },
   auth: { ordering: 'exclusive', ...okCommand((session, args) => authenticate(session, args.slice(1))) },
-  quit: okCommand(({ connection }) => connection.end()),
+  // QUIT waits for the earlier writes, because a reset after it would discard those that a shard has postponed.
+  quit: { ordering: 'exclusive', ...okCommand(({ connection }) => connection.end()) },
   reset: { ordering: 'exclusive', run: reset },
   ping: { run: ping },
   echo: { run: (_, args) => bulk(toByteString(args[1])) },

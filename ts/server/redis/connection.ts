@@ -130,6 +130,7 @@ export class RedisConnection implements SessionConnection {
   /** True while the client, which has not authenticated, waits for the next event-loop turn. */
   #isYielding = false;
   #hasRunRequest = false;
+  #hasSkippedPop = false;
   readonly #mustWait: ReturnType<typeof fairShareThrottle>;
   /** The `onClose` callback of each `pause` that is in effect. */
   readonly #pauses = new Set<() => void>();
@@ -216,8 +217,9 @@ export class RedisConnection implements SessionConnection {
     };
   }
 
-  /** Closes the connection after replying to the commands in flight. */
+  /** Closes the connection after replying to the commands in flight, or at once if the client has reset it. */
   end(): void {
+    if (this.#socket.destroyed) this.destroy();
     if (this.#isEnding) return;
     this.#state = 'ending';
     this.#onHangUp?.();
@@ -369,7 +371,8 @@ export class RedisConnection implements SessionConnection {
         if (!this.#canStart(ordering) || (startedCount > 0 && this.#deps.timeSlicer.isExhausted)) break;
       }
       if (parsed.command?.ordering === 'write') this.#queuedWriteCount--;
-      if (this.#socket.destroyed && (ordering === 'keyRead' || consumesElements(parsed))) this.#skip(parsed);
+      if (this.#socket.destroyed && (this.#hasSkippedPop || ordering === 'keyRead' || consumesElements(parsed)))
+        this.#skip(parsed);
       else this.#start(parsed, ordering);
       startedCount++;
     }
@@ -414,7 +417,7 @@ export class RedisConnection implements SessionConnection {
   #skip(parsed: ParsedCommand): void {
     this.#runOpenBatch();
     this.#complete(this.#begin(/* ordering */ undefined, parsed.memoryBytes), '');
-    if (consumesElements(parsed)) this.end();
+    this.#hasSkippedPop ||= consumesElements(parsed);
   }
 
   /** Runs the command by itself, or adds it to a batch. An open batch must accept it. */
