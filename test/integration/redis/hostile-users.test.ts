@@ -4,6 +4,7 @@ import { mock, test } from 'node:test';
 import type { Redis } from 'ioredis';
 import { MiB } from '../../../ts/base/limits.js';
 import { FairShare } from '../../../ts/kv/auth/quota.js';
+import { StreamSlots } from '../../../ts/server/redis/stream-slots.js';
 import { TimeSlicer } from '../../../ts/server/redis/time-slicer.js';
 import { type AuthNode, authNodeTest, createUserWithToken, ROOT_TOKEN } from '../../support/access-control.js';
 import { collectMessages, redisTest, sendInlineCommands } from '../../support/redis.js';
@@ -159,3 +160,17 @@ redisTest(
     assert.match(await sendInlineCommands(port, ...acrossShards), /\*3 \+OK \+OK \*1 \$1 z$/);
   },
 );
+
+test('the slow readers of one user, or of the administrators, leave stream slots to others', async () => {
+  const connection = { isClosed: false, pause: () => () => undefined };
+  const [eve, ada, admin] = [{ fairShare: {} }, { fairShare: {} }, {}];
+  for (const [slow, other] of [
+    [eve, ada],
+    [eve, admin],
+    [admin, ada],
+  ]) {
+    const slots = new StreamSlots();
+    for (let i = 0; i < 100; i++) void slots.acquire(slow, connection);
+    assert.notEqual(await Promise.race([slots.acquire(other, connection), 'waiting']), 'waiting');
+  }
+});

@@ -79,10 +79,10 @@ test('readers that stall are disconnected, which frees their snapshots for those
     socket.send('lrange list 0 -1\r\n');
   }
   await harness.runFor(1_000);
-  assert.equal(openSnapshots(harness), 24);
+  assert.equal(openSnapshots(harness), 18);
   assert.equal(await connect(harness, 1).send('llen list'), `:${ELEMENT_COUNT}\r\n`);
   await harness.runFor(31_000);
-  assert.equal(openSnapshots(harness), 2);
+  assert.equal(openSnapshots(harness), 8);
   await harness.runFor(31_000);
   assert.equal(openSnapshots(harness), 0);
 });

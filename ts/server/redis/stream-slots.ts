@@ -4,6 +4,8 @@ import type { PausableConnection } from './script-queue.js';
 
 /** Leaves most of a node's 64 read snapshots to scans. */
 const STREAMS_MAX = 24;
+/** Administrators count as one user, because the pool would otherwise let them take every slot. */
+const ADMINISTRATORS: Holder = { fairShare: {} };
 
 export class StreamSlots {
   readonly #pool = new Pool(STREAMS_MAX);
@@ -11,7 +13,8 @@ export class StreamSlots {
   readonly #waiting = new Set<() => void>();
 
   /** Resolves with the function that frees the slot. If the connection closes first, it resolves without a slot. */
-  acquire(holder: Holder | undefined, connection: PausableConnection): Promise<() => void> {
+  acquire(user: Holder | undefined, connection: PausableConnection): Promise<() => void> {
+    const holder = user?.fairShare ? user : ADMINISTRATORS;
     return new Promise((resolve) => {
       const giveUp = (): void => {
         this.#waiting.delete(tryTake);
@@ -32,7 +35,7 @@ export class StreamSlots {
     });
   }
 
-  #release(holder: Holder | undefined): void {
+  #release(holder: Holder): void {
     this.#pool.adjust(-1, holder);
     for (const tryTake of this.#waiting) tryTake();
   }
