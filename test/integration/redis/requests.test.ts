@@ -172,3 +172,11 @@ authNodeTest('the work of a query counts towards the quota, even if its reply is
   await assert.rejects(source.call('lrange', 'l', 0, -1), { code: 'ERAFT_FRAME_TOO_LARGE' });
   assert.match(await sendInlineCommands(node.redisPort, `auth ${token}`, 'get a'), /-TRYAGAIN/);
 });
+
+authNodeTest('NOPERM tells channels from keys', async (node) => {
+  const redis = node.redis(await createUserWithToken(node.store, 'ada', { write: ['my/'] }));
+  await assert.rejects(redis.publish('news', 'x'), /NOPERM.* channel "news"/);
+  await assert.rejects(redis.subscribe('news'), /NOPERM.* channel "news"/);
+  await assert.rejects(redis.psubscribe('news*'), /NOPERM.* channels/);
+  await assert.rejects(redis.subscribe('__keyspace@0__:a'), /NOPERM.* key "a"/);
+});

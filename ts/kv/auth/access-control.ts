@@ -54,6 +54,8 @@ export type Permission =
       readonly right: 'read' | 'write';
       readonly keys: KeyRange;
       readonly isStale?: boolean;
+      /** True if `keys` are the names of pub/sub channels. This affects only the error message. */
+      readonly isChannel?: boolean;
       /** The value of a `redis` command, which must start with the caller's own ACL scope. */
       readonly redisRequest?: Uint8Array;
     }
@@ -215,8 +217,6 @@ function unauthenticatedError(credentials: Credentials | undefined): EraftError 
 /** A key that is quoted in an error message is cut to this size. */
 const ERROR_KEY_BYTES_MAX = 100;
 const RIGHT_DESCRIPTIONS = {
-  read: 'read these keys',
-  write: 'write these keys',
   observe: 'see the state of the cluster',
   admin: 'administer the cluster',
 } as const;
@@ -310,15 +310,14 @@ export class Caller {
       );
     const missing = permissions.find((permission) => !this.isPermitted(permission));
     if (missing === undefined) return undefined;
-    const forbiddenError = new EraftError(
-      'ERAFT_FORBIDDEN',
-      `${this.name} may not ${RIGHT_DESCRIPTIONS[missing.right]}`,
-    );
+    const noun = 'keys' in missing && missing.isChannel ? 'channel' : 'key';
+    const action = 'keys' in missing ? `${missing.right} these ${noun}s` : RIGHT_DESCRIPTIONS[missing.right];
+    const forbiddenError = new EraftError('ERAFT_FORBIDDEN', `${this.name} may not ${action}`);
     this.#audit.logDenial(this.#actor, forbiddenError); // keys must not be logged, so the key is added only below
     if (!('keys' in missing && missing.keys instanceof SingleKeyRange)) return forbiddenError;
     const key = JSON.stringify(Buffer.from(missing.keys.first.subarray(0, ERROR_KEY_BYTES_MAX)).toString());
     const batchNote = permissions.length > 1 ? ', so the whole batch was rejected' : '';
-    return new EraftError('ERAFT_FORBIDDEN', `${this.name} may not ${missing.right} the key ${key}${batchNote}`);
+    return new EraftError('ERAFT_FORBIDDEN', `${this.name} may not ${missing.right} the ${noun} ${key}${batchNote}`);
   }
 
   /** Charges bytes that the node sends for the caller, such as a response, to the caller's quota. */

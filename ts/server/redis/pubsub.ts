@@ -2,7 +2,7 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
 import { resolveRange } from '../../client/range.js';
-import { keyPermission, type Permission } from '../../kv/auth/access-control.js';
+import { type Permission, SingleKeyRange } from '../../kv/auth/access-control.js';
 import { KEY_WORK } from '../../kv/auth/quota.js';
 import { type Broker, mayMatchKeyspaceEvents, SENTINEL_CHANNELS } from './broker.js';
 import { argAt, type Handler, type Handlers } from './command.js';
@@ -26,6 +26,10 @@ function namesOf(args: readonly Buffer[]): string[] {
   return args.slice(1).map(toByteString);
 }
 
+function channelPermission(right: 'read' | 'write', channel: Uint8Array): Permission {
+  return { right, keys: new SingleKeyRange(channel), isChannel: true };
+}
+
 /**
  * Returns the permissions that a subscription requires. The channels on which Redis Sentinel announces failovers
  * require none. A key's `__keyspace` channel requires read access to that key. Any other subscription that can receive
@@ -36,9 +40,10 @@ function subscriptionPermissions(kind: SubscriptionKind, name: string): Permissi
   const match = KEYSPACE_CHANNEL.exec(name);
   if (match === null && mayMatchKeyspaceEvents(kind, name)) return [READ_ALL];
   const key = match === null ? name : databasePrefix(Number(match[1])) + match[2];
-  if (kind === 'channel') return [keyPermission('read', fromLatin1(key))];
+  const isChannel = match === null;
+  if (kind === 'channel') return [{ right: 'read', keys: new SingleKeyRange(fromLatin1(key)), isChannel }];
   // A pattern requires access to all keys that start with its text before the first wildcard.
-  return [{ right: 'read', keys: resolveRange({ prefix: fromLatin1(literalPrefix(key)) }) }];
+  return [{ right: 'read', keys: resolveRange({ prefix: fromLatin1(literalPrefix(key)) }), isChannel }];
 }
 
 function subscribeCommand(broker: Broker, commandName: string, kind: SubscriptionKind): Handler {
@@ -86,7 +91,7 @@ export function pubsubCommands(broker: Broker, timeSlicer: TimeSlicer) {
     punsubscribe: unsubscribeCommand(broker, 'punsubscribe', 'pattern'),
     publish: {
       ordering: 'publish',
-      permissions: (args) => [keyPermission('write', argAt(args, 1))],
+      permissions: (args) => [channelPermission('write', argAt(args, 1))],
       // The message goes through the Raft log. `postProcess` then replaces the reply with the number of receivers on
       // this node.
       replicated: ({ caller }, args) => ({
@@ -97,7 +102,7 @@ export function pubsubCommands(broker: Broker, timeSlicer: TimeSlicer) {
     },
     'pubsub|numsub': {
       ordering: 'exclusive',
-      permissions: (args) => args.slice(2).map((channel) => keyPermission('read', channel)),
+      permissions: (args) => args.slice(2).map((channel) => channelPermission('read', channel)),
       async run(session, args) {
         const channels = args.slice(2).map(toByteString);
         const counts = await broker.numsub.count(channels, session);
