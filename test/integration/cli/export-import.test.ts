@@ -187,3 +187,11 @@ test('an import reads ahead by one window, and its position never passes a faile
   await assert.rejects(finished, failure);
   assert.deepEqual([importer.position, importer.keys], ['a', entries.length]);
 });
+
+transferTest('an RDB file is refused by name', async ({ run }) => {
+  for (const signature of ['REDIS0011', 'VALKEY080']) {
+    const { code, stderr } = await run(['import', '-'], Buffer.from(`${signature}\xfa\n\xff`, 'latin1'));
+    assert.equal(code, EXIT.failure);
+    assert.match(stderr, /RDB.*redis:/s);
+  }
+});

@@ -44,7 +44,7 @@ export class FileSource implements ImportSource {
   async *read(): AsyncGenerator<ImportBatch> {
     this.#input = this.#open();
     try {
-      for await (const lines of readLines(this.#input)) {
+      for await (const lines of readLines(rejectRdb(this.#input))) {
         for (const text of lines) {
           const entry = this.#parse(text);
           if (entry !== undefined && this.#isSelected(entry)) {
@@ -156,6 +156,20 @@ export class FileSource implements ImportSource {
       throw invalidInput(`the export is truncated after line ${lineCount}`, 'get a complete copy of the export');
     if (this.#firstLine > this.#nextLine)
       throw invalidValue('--resume', this.#firstLine, `the input ends at line ${lineCount}`);
+  }
+}
+
+/** Passes the input on, unless it starts with the signature of a Redis or Valkey dump. */
+async function* rejectRdb(input: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+  let isFirst = true;
+  for await (const chunk of input) {
+    if (isFirst && /^(REDIS|VALKEY)\d{3}/.test(chunk.toString('latin1', 0, 9)))
+      throw invalidInput(
+        'the input is an RDB file, but only JSON Lines can be imported from a file',
+        'load it into a standalone Redis or Valkey, and import from the redis:// URL of that server',
+      );
+    isFirst = false;
+    yield chunk;
   }
 }
 
