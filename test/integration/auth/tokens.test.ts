@@ -15,7 +15,12 @@ const TABLE: UserTable = {
 
 test('the expiry of a token is noticed even if the clock had passed it before and was set back', () => {
   let unixMs = 200;
-  const accounts = new Accounts(/* rootToken */ undefined, systemClock({ keepAlive: false }), () => unixMs);
+  const accounts = new Accounts(
+    /* rootToken */ undefined,
+    systemClock({ keepAlive: false }),
+    () => unixMs,
+    /* costBudget */ () => 0,
+  );
   accounts.setUsers(TABLE.users);
   accounts.pollTokenExpiry();
   unixMs = 0;

@@ -15,6 +15,7 @@ interface Result {
 
 class Fixture {
   now = 0;
+  costBudget = SCRIPT_WORK_MAX;
   readonly #timers: (() => void)[] = [];
   readonly #clock: Clock = {
     now: () => this.now,
@@ -24,7 +25,7 @@ class Fixture {
     },
     endOfTurn: () => undefined,
   };
-  readonly share = new FairShare(this.#clock);
+  readonly share = new FairShare(this.#clock, () => this.costBudget);
   readonly #queues = new ScriptQueues(this.#clock);
   readonly submitted: { resolve(result: Result): void; reject(error: unknown): void }[] = [];
   readonly errors: string[] = [];
@@ -99,14 +100,19 @@ test('waiting scripts start together once a batch has finished and its work is c
 });
 
 test('a batch whose outcome is unknown is charged one script budget', async () => {
-  const delayAfter = async (code: 'ERAFT_TIMEOUT' | 'ERAFT_UNAVAILABLE'): Promise<number> => {
+  const delayAfter = async (
+    code: 'ERAFT_TIMEOUT' | 'ERAFT_UNAVAILABLE',
+    costBudget = SCRIPT_WORK_MAX,
+  ): Promise<number> => {
     const fixture = new Fixture();
+    fixture.costBudget = costBudget;
     await fixture.start(100);
     for (const { reject } of fixture.submitted) reject(new EraftError(code, ''));
     await nextTurn();
     return Math.round(fixture.share.workDelayMs);
   };
   assert.deepEqual([await delayAfter('ERAFT_TIMEOUT'), await delayAfter('ERAFT_UNAVAILABLE')], [50, 0]);
+  assert.equal(await delayAfter('ERAFT_TIMEOUT', 4 * SCRIPT_WORK_MAX), 800);
 });
 
 test('a waiting script is not submitted after its deadline, or after its connection has closed', async () => {

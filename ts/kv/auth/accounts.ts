@@ -46,6 +46,7 @@ export class Accounts {
   /** A monotonic clock. `#unixMs` is the time on which the nodes agree, by which tokens expire. */
   readonly #clock: Clock;
   readonly #unixMs: () => number;
+  readonly #costBudget: () => number;
   /** The accounts by user name. Undefined until the user table has been loaded. */
   #byName: ReadonlyMap<string, Account> | undefined;
   /** Keyed by token hash, so that lookup timing reveals nothing about a token. */
@@ -58,7 +59,14 @@ export class Accounts {
   readonly #mayBeOutdated = (): boolean =>
     this.#maxAgeMs !== undefined && this.#clock.now() - this.#confirmedAt > this.#maxAgeMs;
 
-  constructor(rootToken: string | undefined, clock: Clock, unixMs: () => number, maxAgeMs?: number) {
+  constructor(
+    rootToken: string | undefined,
+    clock: Clock,
+    unixMs: () => number,
+    costBudget: () => number,
+    maxAgeMs?: number,
+  ) {
+    this.#costBudget = costBudget;
     this.#maxAgeMs = maxAgeMs;
     this.#rootHash = rootToken === undefined ? undefined : hashToken(rootToken);
     this.#clock = clock;
@@ -96,7 +104,7 @@ export class Accounts {
       const hasSameRights = previous !== undefined && JSON.stringify(previous.rights) === JSON.stringify(rights);
       const account = hasSameRights
         ? previous
-        : { ...createAccount(name, rights, this.#clock), mayBeOutdated: this.#mayBeOutdated };
+        : { ...createAccount(name, rights, this.#clock, this.#costBudget), mayBeOutdated: this.#mayBeOutdated };
       byName.set(name, account);
       for (const token of tokens) this.#byHash.set(token.hash, { account, token: toTokenInfo(token) });
     }
@@ -149,7 +157,7 @@ function whoamiOf({ name, rights }: Account, token: TokenInfo | null): Whoami {
   return { name, ...rights, authenticated: true, token };
 }
 
-function createAccount(name: string, rights: Rights, clock: Clock): Account {
+function createAccount(name: string, rights: Rights, clock: Clock, costBudget: () => number): Account {
   const { admin, monitor, limits } = rights;
   const aclScope = aclScopeOf(rights);
   const encodedScope = encodeLists([aclScope.read, aclScope.write]);
@@ -168,7 +176,7 @@ function createAccount(name: string, rights: Rights, clock: Clock): Account {
     permits: admin ? 'everything' : permits,
     aclScope,
     quota,
-    fairShare: admin ? undefined : new FairShare(clock),
+    fairShare: admin ? undefined : new FairShare(clock, costBudget),
   };
 }
 

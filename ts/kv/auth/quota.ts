@@ -81,10 +81,13 @@ export class Quota {
 /** One user's share of the state machine's time. The object also identifies the user in each `Pool`. */
 export class FairShare {
   readonly #clock: Clock;
+  readonly #costBudget: () => number;
   /** The time at which the user's share will have covered all work so far. */
   #workCoveredAt = 0;
 
-  constructor(clock: Clock) {
+  /** @param costBudget - Returns the cluster's current cost budget of restricted users. */
+  constructor(clock: Clock, costBudget = () => SCRIPT_WORK_MAX) {
+    this.#costBudget = costBudget;
     this.#clock = clock;
   }
 
@@ -95,5 +98,10 @@ export class FairShare {
 
   chargeWork(work: number): void {
     this.#workCoveredAt = Math.max(this.#workCoveredAt, this.#clock.now()) + work / WORK_PER_MS;
+  }
+
+  /** Charges a whole cost budget for each batch whose work will never be known. */
+  chargeUnknownWork(batchCount = 1): void {
+    this.chargeWork(batchCount * this.#costBudget());
   }
 }

@@ -1,5 +1,6 @@
 import { EraftError } from '../../base/errors.js';
 import type { WallClocks } from '../../multiraft/peers/wall-clocks.js';
+import { effectiveCostBudgets } from '../../proto/cost-budgets.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { isDiverged } from '../../proto/group-conf.js';
 import { encodeJson } from '../../proto/json-frames.js';
@@ -75,7 +76,8 @@ export class UserHandler {
     const { auth, rootToken, policy, maxAgeMs } = options;
     const { clock, logger } = deps;
     const unixMs = (): number => deps.wallClocks.now().earliest;
-    const accounts = auth ? new Accounts(rootToken, clock, unixMs, maxAgeMs) : undefined;
+    const costBudget = (): number => effectiveCostBudgets(deps.cluster.membership.conf.costBudgets).restricted;
+    const accounts = auth ? new Accounts(rootToken, clock, unixMs, costBudget, maxAgeMs) : undefined;
     this.access = new AccessControl(
       accounts === undefined ? (policy ?? ALLOW_ALL_POLICY) : this.#policyFor(accounts),
       new AuditLog(logger, clock, deps.recordEvent),

@@ -60,7 +60,7 @@ export class WorkMeter {
 
   /** The work of the requests in flight will never be known, so each frame is charged a whole budget. */
   onClose(): void {
-    this.#caller.fairShare?.chargeWork(this.#redisFrameCount * SCRIPT_WORK_MAX);
+    this.#caller.fairShare?.chargeUnknownWork(this.#redisFrameCount);
     this.#redisFrameCount = 0;
   }
 
@@ -78,7 +78,7 @@ export class WorkMeter {
       this.#countRedisFrames(-1);
       // A request that has timed out may still run.
       if (frame[0] === FRAME.error && decodeError(frameBody(frame)).outcome === 'unknown')
-        this.#caller.fairShare?.chargeWork(SCRIPT_WORK_MAX);
+        this.#caller.fairShare?.chargeUnknownWork();
     }
     if (kinds === undefined || frame[0] !== FRAME.writeReply) return;
     for (const [i, result] of decodeResultBatch(frameBody(frame)).results.entries())

@@ -121,7 +121,7 @@ class ScriptQueue {
     if (--batch.unfinished > 0) return;
     this.#batchesInFlight--;
     // A script that has timed out may still run. The quota is not charged, because the cause may be a leader failure.
-    if (batch.hasUnknownWork) this.#fairShare.chargeWork(SCRIPT_WORK_MAX);
+    if (batch.hasUnknownWork) this.#fairShare.chargeUnknownWork();
     const wasExpensive = batch.hasUnknownWork || batch.work >= EXPENSIVE_BATCH_WORK;
     this.#window = wasExpensive ? 1 : Math.min(this.#window + 1, BATCHES_IN_FLIGHT_MAX);
     this.#submitWaiting();
