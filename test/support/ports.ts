@@ -1,37 +1,50 @@
 // Allocates ports for test nodes that are restarted, and so need their port to stay free while they are down.
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
-import { createServer } from 'node:net';
+import { createServer, type Server } from 'node:net';
 
 const FIRST_PORT = 10_000;
-/** The size of each process's port range. Processes with nearby process ids get disjoint ranges. */
 const PORTS_PER_PROCESS = 128;
 
-let portsUsed = 0;
+let reservation: Promise<number> | undefined;
+let portsUsed = 1;
 
 /**
  * Returns a free port from this process's range, and never returns the same port twice. The range lies below the
  * ephemeral ports, so the OS cannot assign the port to an outgoing connection while its node is down.
  */
 export async function freePort(): Promise<number> {
-  const rangeCount = Math.floor((firstEphemeralPort() - FIRST_PORT) / PORTS_PER_PROCESS);
-  const rangeStart = FIRST_PORT + (process.pid % rangeCount) * PORTS_PER_PROCESS;
+  reservation ??= reserveRange();
+  const rangeStart = await reservation;
   while (portsUsed < PORTS_PER_PROCESS) {
     const port = rangeStart + portsUsed++;
-    if (await isFree(port)) return port;
+    const server = await tryListen(port);
+    if (server === undefined) continue;
+    await once(server.close(), 'close');
+    return port;
   }
   throw new Error(`no free port is left in the range that starts at ${rangeStart}`);
 }
 
-async function isFree(port: number): Promise<boolean> {
-  const server = createServer();
-  const free = new Promise<boolean>((resolve) => {
-    server.once('listening', () => resolve(true)).once('error', () => resolve(false));
+/** Returns the first port of a range. This process listens on it until it exits, so that no other test uses the range. */
+async function reserveRange(): Promise<number> {
+  const rangeCount = Math.floor((firstEphemeralPort() - FIRST_PORT) / PORTS_PER_PROCESS);
+  for (let attempt = 0; attempt < rangeCount; attempt++) {
+    const rangeStart = FIRST_PORT + ((process.pid + attempt) % rangeCount) * PORTS_PER_PROCESS;
+    const server = await tryListen(rangeStart);
+    if (server === undefined) continue;
+    server.unref();
+    return rangeStart;
+  }
+  throw new Error('all port ranges are in use');
+}
+
+function tryListen(port: number): Promise<Server | undefined> {
+  return new Promise((resolve) => {
+    const server = createServer((socket) => socket.destroy());
+    server.once('listening', () => resolve(server)).once('error', () => resolve(undefined));
+    server.listen({ port, host: '127.0.0.1', exclusive: true });
   });
-  server.listen({ port, host: '127.0.0.1', exclusive: true });
-  if (!(await free)) return false;
-  await once(server.close(), 'close');
-  return true;
 }
 
 /** Returns the start of the OS's ephemeral port range. */
