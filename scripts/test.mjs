@@ -36,6 +36,8 @@ const OPTIONS = {
   help: { type: 'boolean', short: 'h' },
 };
 
+const FAILURE_EXCERPT_CHARACTERS = 1_200;
+
 const print = (line) => process.stdout.write(`${line}\n`);
 const seconds = (ms) => `${(ms / 1000).toFixed(1)} s`;
 const sumOf = (pattern, output) => [...output.matchAll(pattern)].reduce((sum, [, count]) => sum + Number(count), 0);
@@ -154,7 +156,9 @@ class TestRun {
   /** A step that fails without a failed test, for example by crashing, counts as one failure. */
   #fail(title, text, failedTests = 0) {
     this.#failed += Math.max(failedTests, 1);
-    this.#failures.push(title);
+    // CI services keep only the end of a long log, so the summary repeats the start of the error.
+    const excerpt = text.trim().slice(0, FAILURE_EXCERPT_CHARACTERS);
+    this.#failures.push(this.#verbose ? title : `${title}\n${excerpt.replaceAll(/^/gm, '    ')}`);
     print(`\n--- FAILED: ${title}\n${text.trim()}\n`);
   }
 
