@@ -40,7 +40,9 @@ async function prepare(context: Context<'keys'>, { port, roles }: RedisServer): 
     });
     await supply(count);
     await waitUntilIdle(Object.values(roles).flat());
-    return measureCpu(roles, () => run(count));
+    const outcome = await measureCpu(roles, () => run(count));
+    estimates.update(JSON.stringify(load), outcome);
+    return outcome;
   };
 }
 

@@ -155,4 +155,9 @@ export class RateEstimates {
     }
     return Math.max(minimum, Math.round((this.#rates.get(name) as number) * seconds));
   }
+
+  /** Replaces an estimate by the rate of a full run. A trial with cold caches would make all runs too short. */
+  update(name: string, { figures }: Outcome): void {
+    this.#rates.set(name, figures[RATE] as number);
+  }
 }
