@@ -157,7 +157,7 @@ export class RateEstimates {
   }
 
   /** Replaces an estimate by the rate of a full run. A trial with cold caches would make all runs too short. */
-  update(name: string, { figures }: Outcome): void {
+  update(name: string, { figures }: Pick<Outcome, 'figures'>): void {
     this.#rates.set(name, figures[RATE] as number);
   }
 }
