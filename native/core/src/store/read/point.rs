@@ -73,10 +73,7 @@ impl PointReader {
         let start = out.len();
         let result = match request.redis {
             Some(reads) => {
-                let source = RowSource::Disk {
-                    cache: Some(&self.row_cache),
-                };
-                read_replies(snapshot, source, (&request, reads), &mut 0, out).map(drop)
+                read_replies(snapshot, RowSource::Disk, (&request, reads), &mut 0, out).map(drop)
             }
             None => read_from_disk(snapshot, &self.row_cache, &request, out),
         };

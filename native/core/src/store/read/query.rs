@@ -28,12 +28,8 @@ pub(super) fn run_query(
     query: &[u8],
 ) -> Result<Vec<u8>, StoreError> {
     // SAFETY: a query reads only a key that its scan may read.
-    let mut collection = SnapshotKeys::new(
-        snapshot,
-        RowSource::Disk { cache: None },
-        KeyScope::Only(key),
-        COST_MAX,
-    );
+    let mut collection =
+        SnapshotKeys::new(snapshot, RowSource::Disk, KeyScope::Only(key), COST_MAX);
     let words: Vec<&[u8]> = list_items(query).take(WORDS_MAX).collect();
     let mut request = Request {
         keys: &mut collection,

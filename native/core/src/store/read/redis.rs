@@ -82,7 +82,7 @@ pub(super) fn read_part(
     let (mut out, mut words) = (Vec::new(), Vec::new());
     let keys = SnapshotKeys::new(
         snapshot,
-        RowSource::Disk { cache: None },
+        RowSource::Disk,
         KeyScope::Only(key),
         reads.cost_max,
     );

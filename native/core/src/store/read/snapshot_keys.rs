@@ -21,8 +21,8 @@ pub(super) enum RowSource<'s> {
         cache: &'s RowCache,
         log_time_horizon: Option<u64>,
     },
-    /// RocksDB, which may access the disk, and the row cache unless the read is part of a scan.
-    Disk { cache: Option<&'s RowCache> },
+    /// RocksDB, which may access the disk.
+    Disk,
 }
 
 /// The keys that a command may read.
@@ -112,38 +112,38 @@ impl<'s> SnapshotKeys<'s> {
             self.row.extend_from_slice(pending.unwrap_or_default());
             return Ok(());
         }
-        self.load_stored().map_err(|reason| self.interrupt(reason))
+        let loaded = match self.source {
+            RowSource::Memory { cache, .. } => self.load_from_memory(cache),
+            RowSource::Disk => self.load_from_disk().map_err(Interruption::Failed),
+        };
+        loaded.map_err(|reason| self.interrupt(reason))
     }
 
-    fn load_stored(&mut self) -> Result<(), Interruption> {
+    fn load_from_disk(&mut self) -> Result<(), StoreError> {
+        let options = self.snapshot.disk_options();
+        let row = self.snapshot.database().get(&self.row_key, options)?;
+        self.row
+            .extend_from_slice(row.as_deref().unwrap_or_default());
+        Ok(())
+    }
+
+    fn load_from_memory(&mut self, cache: &RowCache) -> Result<(), Interruption> {
         let (snapshot, key) = (self.snapshot, &self.row_key[..]);
-        let cache = match self.source {
-            RowSource::Memory { cache, .. } => Some(cache),
-            RowSource::Disk { cache } => cache,
-        };
-        let lock_cache = || cache.and_then(|cache| Some((cache.hash(key), cache.try_lock()?)));
-        let sequence = snapshot.sequence_number();
-        if let Some((hash, cache)) = lock_cache()
+        let (hash, sequence) = (cache.hash(key), snapshot.sequence_number());
+        if let Some(cache) = cache.try_lock()
             && let Some(row) = cache.find(key, hash, sequence)
         {
             self.row.extend_from_slice(row);
             return Ok(());
         }
-        let database = snapshot.database();
-        let found = match self.source {
-            RowSource::Memory { .. } => incomplete_to_none(
-                database
-                    .db
-                    .get_pinned_opt(key, snapshot.cache_only_options()),
-            ),
-            RowSource::Disk { .. } => database.get(key, snapshot.disk_options()).map(Some),
-        };
+        let db = &snapshot.database().db;
+        let found = incomplete_to_none(db.get_pinned_opt(key, snapshot.cache_only_options()));
         if let Some(row) = found
             .map_err(Interruption::Failed)?
             .ok_or(Interruption::NotInMemory)?
         {
             self.row.extend_from_slice(&row);
-            if let Some((hash, mut cache)) = lock_cache() {
+            if let Some(mut cache) = cache.try_lock() {
                 cache.insert(key, hash, sequence, &row);
             }
         }
