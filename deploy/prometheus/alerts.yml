@@ -9,6 +9,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Prometheus cannot scrape any eraft node."
+          runbook_url: docs/how-to/operate/runbook.md#eraftunreachable
           remedy: >-
             Run `eraft doctor`. If the cluster is healthy, the Targets page of Prometheus shows why scraping fails:
             check the token, the certificate and the addresses.
@@ -19,6 +20,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is not responding."
+          runbook_url: docs/how-to/operate/runbook.md#eraftnodedown
           remedy: >-
             Restart the node and read its log. If its disk is lost, start a new node with --join and run `eraft node
             replace OLD NEW`. Do not stop another node until then.
@@ -29,6 +31,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has no known cluster leader."
+          runbook_url: docs/how-to/operate/runbook.md#eraftnoleader
           remedy: >-
             A majority of the voting nodes must be running and connected. `eraft status` lists the unreachable nodes:
             start them, or repair the network. Use `eraft recover` only if they are permanently lost.
@@ -39,6 +42,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $value }} shards on {{ $labels.instance }} have no leader."
+          runbook_url: docs/how-to/operate/runbook.md#eraftshardwithoutleader
           remedy: >-
             `eraft status` lists the affected shards and their nodes. Start the nodes that are unreachable.
 
@@ -48,6 +52,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} is running but not participating in the cluster: its role is {{ $labels.role }}."
+          runbook_url: docs/how-to/operate/runbook.md#eraftnodenotparticipating
           remedy: >-
             `eraft status` shows the reason. If the node has failed, check its disk and follow the error message. If the
             cluster does not recognize it, its data directory was emptied: let it join as a new node, then run `eraft
@@ -58,6 +63,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Shard {{ $labels.shard }} has different data on node {{ $labels.replica_node }} than on the other nodes."
+          runbook_url: docs/how-to/operate/runbook.md#eraftreplicadiverged
           remedy: >-
             That replica no longer serves requests, but may have returned wrong results earlier. Check the memory and
             the disk of the node, then run `eraft shard rebuild SHARD NODE`. It keeps the old data in a file.
@@ -67,6 +73,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The replicas of shard {{ $labels.shard }} have different data, and no quorum agrees."
+          runbook_url: docs/how-to/operate/runbook.md#eraftsharddisputed
           remedy: >-
             Start any nodes that are down, and run `eraft check`. If there is still no quorum, `eraft doctor` explains
             how to choose the data to keep.
@@ -79,6 +86,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The replicas of some shards have not been compared within the check interval."
+          runbook_url: docs/how-to/operate/runbook.md#eraftconsistencycheckoverdue
           remedy: >-
             Run `eraft check`. It names the replicas that cannot be compared: start their nodes, or remove them.
 
@@ -88,6 +96,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot make backups."
+          runbook_url: docs/how-to/operate/runbook.md#eraftbackupfailing
           remedy: >-
             Run `eraft doctor`. It shows the error of the target, or the shard that prevents restore points.
 
@@ -99,6 +108,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Recent writes are in no backup."
+          runbook_url: docs/how-to/operate/runbook.md#eraftbackupstale
           remedy: >-
             Run `eraft backup status`. If it shows no failure, an upload is still running: check the bandwidth to the
             target.
@@ -108,6 +118,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Backups have resumed, but a recent period cannot be restored."
+          runbook_url: docs/how-to/operate/runbook.md#eraftbackupgap
           remedy: >-
             Run `eraft backup status` to see the period. Look for an outage of the target at that time.
 
@@ -117,6 +128,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot reach node {{ $labels.peer }}."
+          runbook_url: docs/how-to/operate/runbook.md#eraftpeerunreachable
           remedy: >-
             `eraft status` shows the address and the reason. Check the host name, the firewall and the certificates of
             both nodes.
@@ -127,6 +139,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} observes frequent leader changes."
+          runbook_url: docs/how-to/operate/runbook.md#eraftfrequentleaderchanges
           remedy: >-
             Run `eraft doctor` to find pauses of machines, disks or the network. If the pauses cannot be avoided, raise
             --election-timeout-ms.
@@ -137,6 +150,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is lagging and has not caught up."
+          runbook_url: docs/how-to/operate/runbook.md#eraftnodebehind
           remedy: >-
             `eraft status` shows the progress of the node. Check its disk and network. If both have spare capacity,
             raise --snapshot-bytes-per-second-max and --catch-up-bytes-per-second-max.
@@ -146,6 +160,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The disk of {{ $labels.instance }} is full."
+          runbook_url: docs/how-to/operate/runbook.md#eraftdiskfull
           remedy: >-
             Free some space or enlarge the disk; `eraft snapshot` compacts the log. Do not delete files in the data
             directory. No restart is needed.
@@ -156,6 +171,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The disk of {{ $labels.instance }} has only {{ $value | humanizePercentage }} free space."
+          runbook_url: docs/how-to/operate/runbook.md#eraftdiskspacelow
           remedy: >-
             Enlarge the disk, delete keys, or lower --max-log-bytes. Provision three times the size of the data.
 
@@ -164,6 +180,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "An fsync on {{ $labels.instance }} has been pending for {{ $value | humanizeDuration }}."
+          runbook_url: docs/how-to/operate/runbook.md#eraftdiskstalled
           remedy: >-
             Check the device and the kernel log. If the disk does not recover, replace the node.
 
@@ -173,6 +190,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The p99 fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
+          runbook_url: docs/how-to/operate/runbook.md#eraftdiskslow
           remedy: >-
             Put the data directory on a local SSD, and move other workloads off that disk.
 
@@ -181,6 +199,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The Raft log of {{ $labels.instance }} is corrupt or was rolled back to an older copy."
+          runbook_url: docs/how-to/operate/runbook.md#eraftlogdamaged
           remedy: >-
             Keep all other nodes running until this node has repaired its log. Then check its disk.
 
@@ -190,6 +209,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The store of {{ $labels.instance }} is stalling writes."
+          runbook_url: docs/how-to/operate/runbook.md#eraftstorestalled
           remedy: >-
             RocksDB compaction cannot keep up with the write load. Give the node more cores or a faster disk, or raise
             --memory-bytes if it is below 1.5GiB.
@@ -200,6 +220,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The p99 write latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
+          runbook_url: docs/how-to/operate/runbook.md#eraftwritesslow
           remedy: >-
             Check the "Disk sync" and "Event loop" panels of the dashboard. If both look normal, check the network
             between the nodes.
@@ -210,6 +231,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is overloaded and rejects {{ $value | humanize }} requests per second."
+          runbook_url: docs/how-to/operate/runbook.md#eraftoverloaded
           remedy: >-
             The error that clients receive names the exceeded limit. Reduce the concurrency of the clients, raise that
             limit, or spread the load with `eraft shard split` and more nodes.
@@ -220,6 +242,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors."
+          runbook_url: docs/how-to/operate/runbook.md#eraftfiledescriptorslow
           remedy: >-
             Raise the limit (LimitNOFILE, ulimit -n), or find the client that does not close its connections.
 
@@ -228,6 +251,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires in less than 14 days."
+          runbook_url: docs/how-to/operate/runbook.md#eraftcertificateexpiressoon
           remedy: >-
             Create a new certificate with `eraft cert` or your own certificate authority, and replace the files. eraft
             reloads them without a restart.
@@ -237,6 +261,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires in less than 2 days, or has expired."
+          runbook_url: docs/how-to/operate/runbook.md#eraftcertificateexpires
           remedy: >-
             Replace the certificate files now: once the certificate expires, clients and nodes cannot connect. eraft
             reloads the files without a restart.
@@ -247,6 +272,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} failed to reload its TLS files and still uses the old ones."
+          runbook_url: docs/how-to/operate/runbook.md#eraftcertificatereloadfailed
           remedy: >-
             The log of the node shows the error. Correct the files before the node restarts.
 
@@ -256,6 +282,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The nodes run {{ $value }} different versions of eraft."
+          runbook_url: docs/how-to/operate/runbook.md#eraftversionsdiffer
           remedy: >-
             Finish the upgrade. `eraft status --json` shows the version of each node.
 
@@ -264,6 +291,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is dropping log lines."
+          runbook_url: docs/how-to/operate/runbook.md#eraftloglinesdropped
           remedy: >-
             Check the process that reads the standard error of the node, and the free space of the disk that it is
             written to.
