@@ -32,7 +32,7 @@ export interface StoreOptions extends NodeOptions {
    * holds a lease answers linearizable reads locally. Give all nodes the same value. It applies only if the cluster has
    * never had this setting; `cluster.setReadLease` changes it later. Default: the cluster's setting, initially off.
    *
-   * Leases assume that each node's clock runs at least 90 % as fast as any other's. A paused or migrated virtual
+   * Leases assume that each node's clock runs at least 80 % as fast as any other's. A paused or migrated virtual
    * machine whose clock stops violates this, and may serve stale reads. See docs/how-to/operate/read-leases.md.
    */
   readonly readLeaseMs?: number | undefined;

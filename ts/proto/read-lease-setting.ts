@@ -7,7 +7,7 @@ export const READ_LEASE_RANGE = `from ${READ_LEASE_MS_MIN} to ${READ_LEASE_MS_MA
 
 /** Shown wherever read leases are enabled. */
 export const CLOCK_ASSUMPTION =
-  "Read leases assume that each node's clock runs at least 90% as fast as any other's. A paused or migrated virtual machine whose clock stops violates this, and may serve stale reads";
+  "Read leases assume that each node's clock runs at least 80% as fast as any other's. A paused or migrated virtual machine whose clock stops violates this, and may serve stale reads";
 
 /** Returns whether `ms` is a valid lease duration, or zero, which turns leases off. */
 export function isReadLeaseSetting(ms: unknown): ms is number {

@@ -10,7 +10,7 @@
 /* In one tick, the holder's clock advances by HOLDER_TICK and all others by TICK. A faster holder only reads less. */
 #define TICK 10
 #ifndef HOLDER_TICK
-#define HOLDER_TICK 9
+#define HOLDER_TICK 8
 #endif
 #define SHORT_D 10
 #define LONG_D 20
@@ -98,7 +98,7 @@ inline tick() {
   electionWaitLeft = minus(electionWaitLeft, TICK);
   leaseLeft = minus(leaseLeft, HOLDER_TICK);
 #ifndef NO_RULE_2_FROM_REQUEST
-  requestAge = (isRequesting && requestAge < LONG_D * 9 / 10 -> requestAge + HOLDER_TICK : requestAge)
+  requestAge = (isRequesting && requestAge < LONG_D * 8 / 10 -> requestAge + HOLDER_TICK : requestAge)
 #endif
 }
 
@@ -248,7 +248,7 @@ inline useGrant() {
 #ifdef NO_RULE_2_MARGIN
   leaseLeft = max(leaseLeft, minus(grantD, requestAge));
 #else
-  leaseLeft = max(leaseLeft, minus(grantD * 9 / 10, requestAge));
+  leaseLeft = max(leaseLeft, minus(grantD * 8 / 10, requestAge));
 #endif
   forgetRequest(); dropMessage()
 }

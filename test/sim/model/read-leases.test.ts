@@ -11,7 +11,7 @@ import { makeTempDir } from '../../support/storage.js';
 /** Macros with which a model has a stale read. `ONLY_HOLDER`, `ONLY_D` and `ONLY_CONFIG` shorten the search. */
 const UNSAFE = {
   'lease-protocol': [
-    'HOLDER_TICK=8',
+    'HOLDER_TICK=7',
     'NO_RULE_1 ONLY_HOLDER=0 ONLY_D=SHORT_D ONLY_CONFIG=0',
     'NO_RULE_2_FROM_REQUEST',
     'NO_RULE_2_MARGIN',

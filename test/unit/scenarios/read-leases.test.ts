@@ -76,14 +76,14 @@ test('rule 2: a lease expires while its holder is suspended', async () => {
   cluster.assertNoStaleRead();
 });
 
-test('rule 2: a holder whose clock runs at 90 % serves no stale read', async () => {
-  await using cluster = await LeaseCluster.open(0.9);
+test('rule 2: a holder whose clock runs at 80 % serves no stale read', async () => {
+  await using cluster = await LeaseCluster.open(0.8);
   cluster.acquire(FOLLOWER);
   cluster.writeWithout(FOLLOWER);
 });
 
-test('negative control: a holder whose clock runs at 85 % serves a stale read, which the checkers detect', async () => {
-  await using cluster = await LeaseCluster.open(0.85);
+test('negative control: a holder whose clock runs at 75 % serves a stale read, which the checkers detect', async () => {
+  await using cluster = await LeaseCluster.open(0.75);
   cluster.acquire(FOLLOWER);
   cluster.isolate(FOLLOWER);
   cluster.checksInvariants = false;

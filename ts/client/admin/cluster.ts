@@ -240,7 +240,7 @@ export interface Cluster {
    * locally. In return, writes wait for every holder, and a failed node can delay them by one lease. Resolves when the
    * cluster has recorded the setting, which `status` reports. Each shard adopts it when it is next used.
    *
-   * Leases assume that each node's clock runs at least 90 % as fast as any other's. A paused or migrated virtual
+   * Leases assume that each node's clock runs at least 80 % as fast as any other's. A paused or migrated virtual
    * machine whose clock stops violates this, and may serve stale reads. See docs/how-to/operate/read-leases.md.
    *
    * @param ms - From 50 to 2,000 milliseconds; 500 is recommended. `null` turns leases off, as in a new cluster.
