@@ -13,15 +13,16 @@ interface Link {
 }
 
 /**
- * Detects links that break repeatedly. The count starts over when the peer's incarnation changes, because a restart is
- * not a link failure.
+ * Detects links that break repeatedly. All counts start over when any peer starts. A restart is not a link failure, and
+ * nodes compare their counts, which must therefore cover the same period: the node that has started has no history.
  */
 export class FlapDetector {
   readonly #links = new Map<number, Link>();
 
   onHello(node: number, incarnation: string, now: number): void {
-    if (this.#links.get(node)?.incarnation !== incarnation)
-      this.#links.set(node, { incarnation, firstSeenAt: now, disconnectTimes: [] });
+    if (this.#links.get(node)?.incarnation === incarnation) return;
+    for (const link of this.#links.values()) link.disconnectTimes = [];
+    this.#links.set(node, { incarnation, firstSeenAt: now, disconnectTimes: [] });
   }
 
   onDisconnected(node: number, now: number): void {

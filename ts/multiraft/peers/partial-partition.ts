@@ -105,7 +105,8 @@ export class PartitionDetector {
     this.#flapDetector.keepOnly(peers, now);
     this.#requestReconnects(peers.filter((node) => !connected.includes(node)));
     // A peer whose link breaks repeatedly (flaps) counts as unreachable even while it is connected.
-    const count = peers.length - connected.filter((node) => !this.#flapDetector.isFlapping(node, now)).length;
+    const flapping = connected.filter((node) => this.#flapDetector.isFlapping(node, now));
+    const count = this.#disconnectedPeers.length + flapping.length;
     for (const [node, { at }] of this.#unreachableCounts)
       if (now - at > REPORT_TTL_MS || !connected.includes(node) || metaReplica.confIndex !== this.#confIndex)
         this.#unreachableCounts.delete(node);
@@ -118,6 +119,7 @@ export class PartitionDetector {
         event: 'yielding-leadership',
         node: nodeId,
         unreachable: this.#disconnectedPeers,
+        flapping,
       });
     if ([...this.#unreachableCounts.values()].some((report) => report.count > 0))
       for (const node of connected)

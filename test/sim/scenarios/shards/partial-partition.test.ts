@@ -247,3 +247,20 @@ test('a link that breaks repeatedly counts as a partial partition, but a node th
   await harness.runFor(5_000);
   assert.equal(sim.leader(), c);
 });
+
+test('after one node has flapped, the restart of another does not make the healthy nodes give up leadership', async () => {
+  await using harness = await ShardedHarness.open({ seed: 15, nodes: 5, splits: '' });
+  const { sim } = harness;
+  const leader = sim.leader();
+  const [flapping = 0, restarted = 0, healthy = 0] = sim.ids.filter((id) => id !== leader);
+  for (let i = 0; i < 4; i++) {
+    for (const id of sim.ids) if (id !== flapping) sim.hub.disconnect(flapping, id);
+    sim.hub.heal();
+    await harness.runFor(3_000);
+  }
+  await harness.crash(restarted);
+  await harness.start(restarted);
+  await harness.runFor(8_000);
+  assert.equal(sim.leader(), leader);
+  assert.equal(sim.node(leader).multiRaft?.cluster.hasBrokenLink(healthy), false);
+});
