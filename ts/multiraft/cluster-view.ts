@@ -24,7 +24,7 @@ export type MembershipView = Readonly<
 >;
 
 export type LinkView = Readonly<
-  Pick<LinkMonitor, 'canReach' | 'relayTo' | 'hasSlowLink' | 'roundTripMs' | 'slowRoundTripMs' | 'fasterLeaders'>
+  Pick<LinkMonitor, 'canReach' | 'relayTo' | 'hasSlowLinkOrDisk' | 'ackTimeMs' | 'slowRoundTripMs' | 'fasterLeaders'>
 >;
 
 export interface RunState {

@@ -9,6 +9,7 @@ import { DiskHealthLog } from './disk-health.js';
 import type { NodeLeaseOptions } from './leases/read-leases.js';
 import { LogUsage } from './log/retention.js';
 import { BufferPool } from './log/staging.js';
+import { SyncTimer } from './log/sync-timer.js';
 import { WalBatch } from './log/wal-batch.js';
 import { Admission } from './membership/admission.js';
 import type { PeerView } from './membership/conf-entries.js';
@@ -82,6 +83,7 @@ export function createComponents(options: ComponentOptions) {
 /** Builds the components that all replicas share. */
 function createSharedComponents(options: ComponentOptions) {
   const { nodeId, storage, network, clock, logger, limits, times, busyPoller } = options;
+  const syncTimer = new SyncTimer(clock);
   const tags = new RequestTags();
   const controlMessages = new ControlMessageSender(network, clock);
   const isConnected = (node: number) => network.connected(node);
@@ -96,7 +98,8 @@ function createSharedComponents(options: ComponentOptions) {
     scheduler: new Scheduler(quiescence, clock, busyPoller, storage.poll()),
     timers: { apply: new CoalescingTimer(clock), commitNotice: new CoalescingTimer(clock) },
     outbox: new Outbox(network, storage.log, tags),
-    walBatch: new WalBatch(storage.log),
+    syncTimer,
+    walBatch: new WalBatch(storage.log, syncTimer),
     bufferPool: new BufferPool(),
     logUsage: new LogUsage(),
     diskHealthLog: new DiskHealthLog(nodeId, logger),

@@ -37,12 +37,13 @@ export class EventLoop {
 
   /** Processes what the storage engine has completed since the last turn. */
   #pollStorage(): void {
-    const { storage, scheduler, admission } = this.#components;
+    const { storage, scheduler, admission, syncTimer } = this.#components;
     const progress = storage.poll();
     if (progress.hasFailed) throw storage.failure() ?? new Error('the storage engine has failed');
     scheduler.onProgress(progress);
     if (progress.splitCount !== this.#splitCount) this.#onSplitsApplied(storage.takeSplitChildren());
     this.#splitCount = progress.splitCount;
+    syncTimer.onDurable(progress.durableSeq);
     admission.onDurable(progress.durableSeq);
     if (progress.responsesBytes > 0) this.#storageResponses.drain();
   }

@@ -82,7 +82,7 @@ export class CandidateNodes {
   /** The nodes that may receive more replicas, sorted by id. */
   readonly healthy: readonly CandidateNode[];
   readonly #byId: ReadonlyMap<number, CandidateNode>;
-  readonly #roundTripsMs: ReadonlyMap<number, PlanNode['roundTripsMs']>;
+  readonly #ackTimesMs: ReadonlyMap<number, PlanNode['ackTimesMs']>;
   readonly #minPenaltyByCount = new Map<number, number>();
   #cursor = 0; // The round-robin position of `bestAddition`.
 
@@ -104,13 +104,13 @@ export class CandidateNodes {
     });
     this.healthy = this.all.filter((candidate) => candidate.isHealthy);
     this.#byId = new Map(this.all.map((candidate) => [candidate.id, candidate]));
-    this.#roundTripsMs = new Map(uniqueNodes.map(({ id, roundTripsMs }) => [id, roundTripsMs]));
+    this.#ackTimesMs = new Map(uniqueNodes.map(({ id, ackTimesMs }) => [id, ackTimesMs]));
   }
 
-  /** Returns whether node `id` would give up the leadership of a shard with these voters because its links are slow. */
+  /** Returns whether node `id` would give up the leadership of a shard with these voters because it is slow. */
   isSlowLeader(id: number, voters: readonly number[]): boolean {
-    if (this.#roundTripsMs.get(id) === undefined) return false;
-    return fasterLeaders(id, voters, (from, to) => this.#roundTripsMs.get(from)?.[to]).length > 0;
+    if (this.#ackTimesMs.get(id) === undefined) return false;
+    return fasterLeaders(id, voters, (from, to) => this.#ackTimesMs.get(from)?.[to]).length > 0;
   }
 
   /** Returns the candidate nodes among `ids`, deduplicated and sorted by id. */

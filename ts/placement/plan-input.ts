@@ -16,8 +16,8 @@ export interface PlanNode {
   readonly isUnreachable?: boolean;
   /** True if the node cannot reach some other node. It still gets replicas, but is not chosen as a leader. */
   readonly isPartiallyPartitioned?: boolean;
-  /** The round-trip time to each other node, by node id. May be omitted while no link is slow (leader-latency.ts). */
-  readonly roundTripsMs?: Readonly<Record<number, number | undefined>> | undefined;
+  /** The time in which each node acknowledges this node's entries (leader-latency.ts). May be omitted if none is slow. */
+  readonly ackTimesMs?: Readonly<Record<number, number | undefined>> | undefined;
 }
 
 export interface PlanShard {

@@ -186,6 +186,8 @@ export type ControlMessage =
       readonly group: number;
       readonly sentAt: number;
       readonly links: readonly LinkReport[];
+      /** The time in which the sender's entries become durable. Absent until it has been measured for long enough. */
+      readonly syncMs?: number | undefined;
       readonly durablePosition?: DurablePosition | undefined;
     }
   | { readonly type: 'pong'; readonly group: number; readonly sentAt: number }
@@ -307,6 +309,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   ping: {
     sentAt: isNonNegativeInteger,
     links: isListOf(hasFields({ node: isUint32Id, roundTripMs: isOptional(isNonNegativeInteger) }), NODES_MAX),
+    syncMs: isOptional(isNonNegativeInteger),
     durablePosition: isOptional(hasFields({ group: isUint32Id, replica: isId, index: isNonNegativeInteger })),
   },
   pong: { sentAt: isNonNegativeInteger },

@@ -138,7 +138,7 @@ export class PlacementHandler {
     if (request.type === 'lead' && cluster.hasBrokenLink(request.node))
       return `${TIMEOUT_PREFIX}: node ${request.node} has, or recently had, a broken link to a peer. Run eraft doctor to find the link`;
     if (request.type === 'lead' && cluster.links.fasterLeaders(request.node, descriptor?.nodes ?? []).length > 0)
-      return `${TIMEOUT_PREFIX}: the network of node ${request.node} is, or recently was, too slow for a leader. Run eraft doctor`;
+      return `${TIMEOUT_PREFIX}: the network or disk of node ${request.node} is, or recently was, too slow for a leader. Run eraft doctor`;
     const nodes = request.type === 'move' ? request.nodes : [request.node];
     const obstacle = nodes.map((id) => this.#ineligibilityReason(id)).find((reason) => reason !== undefined);
     return obstacle === undefined
@@ -238,8 +238,8 @@ export class PlacementHandler {
         isHealthy: eligible.has(id),
         isUnreachable: !this.#isReachable(id),
         isPartiallyPartitioned: cluster.hasBrokenLink(id),
-        roundTripsMs: links.hasSlowLink
-          ? Object.fromEntries(ids.map((peer) => [peer, links.roundTripMs(id, peer)]))
+        ackTimesMs: links.hasSlowLinkOrDisk
+          ? Object.fromEntries(ids.map((peer) => [peer, links.ackTimeMs(id, peer)]))
           : undefined,
       };
     });

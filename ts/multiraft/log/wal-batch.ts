@@ -1,6 +1,7 @@
 import { EraftError } from '../../base/errors.js';
 import type { HardState } from '../../raft/index.js';
 import type { LogStore } from '../../storage/index.js';
+import type { SyncTimer } from './sync-timer.js';
 
 /** Group id, term, vote and commit index. */
 const HARD_STATE_FIELDS = 4;
@@ -31,13 +32,15 @@ export interface WalWrite {
  */
 export class WalBatch {
   readonly #log: Pick<LogStore, 'submit'>;
+  readonly #syncTimer: SyncTimer | undefined;
   readonly #hardStates = new Float64Array(GROUPS_MAX * HARD_STATE_FIELDS);
   readonly #records = new Uint8Array(BYTES_MAX);
   #recordBytes = 0;
   #writes: WalWrite[] = [];
 
-  constructor(log: Pick<LogStore, 'submit'>) {
+  constructor(log: Pick<LogStore, 'submit'>, syncTimer?: SyncTimer) {
     this.#log = log;
+    this.#syncTimer = syncTimer;
   }
 
   /** Includes `write` in the next `flush`, unless it is too large. */
@@ -76,6 +79,7 @@ export class WalBatch {
     try {
       const walSeq = this.#log.submit(records, 0, recordBytes, fields, used / HARD_STATE_FIELDS);
       for (const write of writes) write.walSeq = walSeq;
+      if (recordBytes > 0) this.#syncTimer?.onSubmitted(walSeq);
     } catch (error) {
       if (!EraftError.is(error) || error.code !== 'ERAFT_OVERLOADED') throw error;
     }

@@ -1,15 +1,16 @@
 // Measures the links between nodes. Every node pings its peers once per second, and each ping lists the sender's own
-// working links. So a node knows the links of all its peers, and can tell:
+// working links and the latency of its disk. So a node knows those of all its peers, and can tell:
 //
 // - which peer can relay requests to a node that is not reachable directly (ts/kv/routing/forwarder.ts);
-// - whether another voter would reach a quorum much sooner (slow-leader.ts).
+// - whether another voter would complete writes much sooner (slow-leader.ts).
 //
 // These measurements affect only routing and the choice of leaders, never the safety of Raft. Pings also carry the
 // durable positions by which a rollback is detected (ts/multiraft/membership/durable-position.ts).
-import { fasterLeaders, SLOW_LINK_MS } from '../../placement/leader-latency.js';
+import { fasterLeaders, SLOW_LATENCY_MS } from '../../placement/leader-latency.js';
 import type { ControlMessage, LinkReport } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
 import type { DurablePosition } from '../../proto/peer-hello.js';
+import type { SyncTimer } from '../log/sync-timer.js';
 import type { ControlMessageSender } from './control-messages.js';
 
 const PING_INTERVAL_MS = 1_000;
@@ -20,11 +21,11 @@ const SILENCE_MS = 3 * PING_INTERVAL_MS;
  * longer list it by then, so requests wait for a new leader instead of being relayed in vain.
  */
 const RELAY_AFTER_MS = 3 * PING_INTERVAL_MS;
-/** The round-trip time of a link is the lowest of this many samples, so that a short delay has no effect. */
+/** The latency of a link or disk is the lowest of this many samples, so that a short delay has no effect. */
 const SAMPLE_COUNT = 10;
 /**
- * How long a slow link is still reported as slow after it has recovered. A link may be slow only because it carries a
- * leader's traffic, and leadership would then move back and forth.
+ * How long a slow link or disk is still reported as slow after it has recovered. It may be slow only because it carries
+ * a leader's load, and leadership would then move back and forth.
  */
 const HOLD_DOWN_MS = 300_000;
 
@@ -33,6 +34,7 @@ export type LinkMessage = ControlMessage & { type: 'ping' | 'pong' };
 export interface LinkMonitorOptions {
   readonly nodeId: number;
   readonly controlMessages: Pick<ControlMessageSender, 'send'>;
+  readonly syncTimer: SyncTimer;
   /** Returns the ids of all nodes in the cluster. */
   readonly nodes: () => readonly number[];
   readonly isConnected: (node: number) => boolean;
@@ -42,31 +44,46 @@ export interface LinkMonitorOptions {
   readonly durablePosition: () => DurablePosition | undefined;
 }
 
+class Latency {
+  #samplesMs: number[] = [];
+  #slowest = { ms: 0, until: 0 };
+
+  /** Undefined until there are enough samples. */
+  get ms(): number | undefined {
+    return this.#samplesMs.length < SAMPLE_COUNT ? undefined : Math.min(...this.#samplesMs);
+  }
+
+  /** Like `ms`, but a slow value is kept for `HOLD_DOWN_MS`. */
+  heldMs(now: number): number | undefined {
+    return now < this.#slowest.until ? this.#slowest.ms : this.ms;
+  }
+
+  addSample(sampleMs: number, now: number): void {
+    this.#samplesMs = [...this.#samplesMs.slice(1 - SAMPLE_COUNT), Math.floor(sampleMs)];
+    const { ms = 0 } = this;
+    if (ms >= SLOW_LATENCY_MS) this.#slowest = { ms, until: now + HOLD_DOWN_MS };
+  }
+
+  clearSamples(): void {
+    this.#samplesMs = [];
+  }
+}
+
 /** The measurements of the link from this node to one peer. */
 class Link {
   /** The last time at which the peer was found connected, or at which monitoring began. */
   connectedAt: number;
   /** The links that the peer listed in its last ping. */
   peerLinks: readonly LinkReport[] = [];
+  peerSyncMs: number | undefined;
   /** The last position that the peer has reported. It outlasts the connection. */
   durablePosition: DurablePosition | undefined;
+  readonly roundTrip = new Latency();
   #lastPongAt: number;
-  #samplesMs: number[] = [];
-  #slowest = { ms: 0, until: 0 };
 
   constructor(now: number) {
     this.connectedAt = now;
     this.#lastPongAt = now;
-  }
-
-  /** Undefined until there are enough samples. */
-  get roundTripMs(): number | undefined {
-    return this.#samplesMs.length < SAMPLE_COUNT ? undefined : Math.min(...this.#samplesMs);
-  }
-
-  /** Like `roundTripMs`, but a slow value is kept for `HOLD_DOWN_MS`. */
-  heldRoundTripMs(now: number): number | undefined {
-    return now < this.#slowest.until ? this.#slowest.ms : this.roundTripMs;
   }
 
   isSilent(now: number, silenceMs = SILENCE_MS): boolean {
@@ -77,23 +94,21 @@ class Link {
     // A peer that was paused answers all pings at once. That is one delay, so it yields only one sample.
     const isBurst = now - this.#lastPongAt < PING_INTERVAL_MS / 2;
     this.#lastPongAt = now;
-    if (isBurst || sentAt > now) return;
-    this.#samplesMs = [...this.#samplesMs.slice(1 - SAMPLE_COUNT), Math.floor(now - sentAt)];
-    const { roundTripMs = 0 } = this;
-    if (roundTripMs >= SLOW_LINK_MS) this.#slowest = { ms: roundTripMs, until: now + HOLD_DOWN_MS };
+    if (!isBurst && sentAt <= now) this.roundTrip.addSample(now - sentAt, now);
   }
 
   onDisconnected(now: number): void {
     this.peerLinks = [];
-    this.#samplesMs = [];
+    this.roundTrip.clearSamples();
     this.#lastPongAt = now; // A new connection gets the full time for its first pong.
   }
 }
 
 export class LinkMonitor {
-  /** True if any link in the cluster is slow, or was so recently. */
-  hasSlowLink = false;
+  /** True if any link or disk in the cluster is slow, or was so recently. */
+  hasSlowLinkOrDisk = false;
   readonly #options: LinkMonitorOptions;
+  readonly #syncLatency = new Latency();
   #links = new Map<number, Link>();
   /** This node's working links, as listed in its last ping. */
   #ownLinks: readonly LinkReport[] = [];
@@ -121,19 +136,21 @@ export class LinkMonitor {
 
   /** Returns the current round-trip time to a peer if that link is slow, and otherwise undefined. */
   slowRoundTripMs(peer: number): number | undefined {
-    const ms = this.#links.get(peer)?.roundTripMs;
-    return ms !== undefined && ms >= SLOW_LINK_MS ? ms : undefined;
+    const ms = this.#links.get(peer)?.roundTrip.ms;
+    return ms !== undefined && ms >= SLOW_LATENCY_MS ? ms : undefined;
   }
 
-  /** Returns the round-trip time between any two nodes: the higher of the values that they have reported. */
-  roundTripMs(a: number, b: number): number | undefined {
-    const [forward, back] = [this.#reportedMs(a, b), this.#reportedMs(b, a)];
-    return forward === undefined ? back : Math.max(forward, back ?? 0);
+  /** An `AckTimeLookup` for any two nodes. It uses the higher of the round-trip times that they have reported. */
+  ackTimeMs(from: number, to: number): number | undefined {
+    if (from === to) return this.#syncMsOf(to);
+    const [forward, back] = [this.#reportedMs(from, to), this.#reportedMs(to, from)];
+    if (forward === undefined && back === undefined) return undefined;
+    return Math.max(forward ?? 0, back ?? 0) + this.#syncMsOf(to);
   }
 
   /** Returns the voters that would commit much sooner than `leader`, fastest first. */
   fasterLeaders(leader: number, voters: readonly number[]): number[] {
-    return fasterLeaders(leader, voters, (a, b) => this.roundTripMs(a, b));
+    return fasterLeaders(leader, voters, (from, to) => this.ackTimeMs(from, to));
   }
 
   durablePositionOf(peer: number): DurablePosition | undefined {
@@ -146,6 +163,7 @@ export class LinkMonitor {
     else {
       if (link !== undefined) {
         link.peerLinks = message.links;
+        link.peerSyncMs = message.syncMs;
         link.durablePosition = message.durablePosition ?? link.durablePosition;
       }
       this.#options.controlMessages.send(from, { type: 'pong', group: META_GROUP, sentAt: message.sentAt });
@@ -164,14 +182,26 @@ export class LinkMonitor {
       else link.onDisconnected(now);
     }
     const working = [...this.#links].filter(([peer, link]) => isConnected(peer) && !link.isSilent(now));
-    this.#ownLinks = working.map(([node, link]) => ({ node, roundTripMs: link.heldRoundTripMs(now) }));
-    this.hasSlowLink = [this.#ownLinks, ...working.map(([, { peerLinks }]) => peerLinks)].some((links) =>
-      links.some(({ roundTripMs = 0 }) => roundTripMs >= SLOW_LINK_MS),
-    );
+    this.#ownLinks = working.map(([node, link]) => ({ node, roundTripMs: link.roundTrip.heldMs(now) }));
+    const syncMs = this.#measureDisk(now);
+    const reports = [...this.#ownLinks, ...working.flatMap(([, { peerLinks }]) => peerLinks)];
+    this.hasSlowLinkOrDisk = reports.some(({ node, roundTripMs = 0 }) => roundTripMs + this.#syncMsOf(node) >= SLOW_LATENCY_MS);
     this.#chooseRelays(working, now);
     const ping = { sentAt: Math.floor(now), links: this.#ownLinks, durablePosition: this.#options.durablePosition() };
     for (const peer of peers.filter(isConnected))
-      controlMessages.send(peer, { type: 'ping', group: META_GROUP, ...ping });
+      controlMessages.send(peer, { type: 'ping', group: META_GROUP, ...ping, syncMs });
+  }
+
+  #measureDisk(now: number): number | undefined {
+    const sampleMs = this.#options.syncTimer.takeShortestMs();
+    if (sampleMs !== undefined) this.#syncLatency.addSample(sampleMs, now);
+    return this.#syncLatency.heldMs(now);
+  }
+
+  /** A disk that has not been measured counts as fast. */
+  #syncMsOf(node: number): number {
+    const isOwn = node === this.#options.nodeId;
+    return (isOwn ? this.#syncLatency.heldMs(this.#lastPingAt) : this.#links.get(node)?.peerSyncMs) ?? 0;
   }
 
   /** Always takes the first suitable peer, so that consecutive requests to a node take the same path. */

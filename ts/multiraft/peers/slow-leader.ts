@@ -11,23 +11,23 @@ import type { LinkMonitor } from './link-monitor.js';
 const CHECK_INTERVAL_MS = 3_000;
 
 const YIELD_WARNING =
-  'transferring leadership away from this node because its network is slow; run eraft doctor to see the round-trip times';
+  'transferring leadership away from this node because its network or disk is slow; run eraft doctor to see which';
 
 export interface SlowLeaderDetectorOptions {
   readonly nodeId: number;
   readonly logger: Logger;
-  readonly links: Pick<LinkMonitor, 'hasSlowLink' | 'fasterLeaders'>;
+  readonly links: Pick<LinkMonitor, 'hasSlowLinkOrDisk' | 'fasterLeaders'>;
   readonly hasBrokenLink: (node: number) => boolean;
   readonly replicas: () => readonly Replica[];
 }
 
-// SAFETY: a leader whose network is slow, but not so slow that its followers start an election.
+// SAFETY: a leader whose network or disk is slow, but not so slow that its followers start an election.
 // Claim:   leadership moves to a voter that reaches a quorum much sooner, and does not move back and forth.
 // Why:     each transfer divides the time to reach a quorum by at least four, and a slow link counts as slow for five
 //          more minutes. The placement controller applies the same rule. A voter that would itself give up leadership,
 //          because of its disk or a broken link, is not chosen.
 // Tested:  test/sim/scenarios/shards/slow-network.test.ts
-/** Gives up the leaderships for which this node's links are too slow. */
+/** Gives up the leaderships for which this node's links or disk are too slow. */
 export class SlowLeaderDetector {
   readonly #options: SlowLeaderDetectorOptions;
   /** The groups that this node led, and was too slow for, at the last check. */
@@ -45,7 +45,7 @@ export class SlowLeaderDetector {
     const previous = this.#slowGroups;
     this.#slowGroups = new Set();
     let transferCount = 0;
-    for (const replica of links.hasSlowLink ? replicas() : []) {
+    for (const replica of links.hasSlowLinkOrDisk ? replicas() : []) {
       const transferees = this.#fasterVoters(replica);
       if (transferees.length === 0) continue;
       this.#slowGroups.add(replica.groupId);

@@ -1,4 +1,4 @@
-// Links that are slow, but not so slow that followers start an election.
+// Links and disks that are slow, but not so slow that followers start an election.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { diagnose } from '../../../../ts/doctor/diagnose.js';
@@ -52,4 +52,34 @@ test('leadership stays where it is if one node is slow only briefly, or if all l
   await harness.runFor(20_000);
   assert.deepEqual(leaderships(harness), before);
   assert.deepEqual(await slowNetworkFindings(harness, 1), []);
+});
+
+async function writeFor(harness: ShardedHarness, ms: number): Promise<void> {
+  const { time } = harness.sim;
+  for (const end = time.now() + ms; time.now() < end; await harness.runFor(300))
+    await harness.runUntilDone(harness.textKv.put('1', 'x'));
+}
+
+function setSyncMs({ sim }: ShardedHarness, syncMs: (node: number) => number): void {
+  for (const id of sim.ids) sim.node(id).diskSlowdown = syncMs(id);
+}
+
+test('a node with a slow disk gives up all leaderships, and does not get them back', async () => {
+  await using harness = await ShardedHarness.open({ seed: 3, nodes: 3, splits: '37', spreadLeaders: true });
+  const slowNode = harness.sim.leader();
+  setSyncMs(harness, (node) => (node === slowNode ? 300 : 1));
+  await writeFor(harness, 25_000);
+  const settled = leaderships(harness);
+  assert.equal(settled.filter(({ node }) => node !== slowNode).length, 4, JSON.stringify(settled));
+  await writeFor(harness, 10_000);
+  assert.deepEqual(leaderships(harness), settled);
+});
+
+test('leadership stays where it is if every quorum has a slow disk', async () => {
+  await using harness = await ShardedHarness.open({ seed: 4, nodes: 3, splits: '' });
+  const before = leaderships(harness);
+  const fastNode = (harness.sim.leader() % 3) + 1;
+  setSyncMs(harness, (node) => (node === fastNode ? 1 : 300));
+  await writeFor(harness, 25_000);
+  assert.deepEqual(leaderships(harness), before);
 });
