@@ -110,8 +110,8 @@ export class ObservedStateMachine implements KvStateMachine {
     this.#inner.closeReadSnapshot(readSnapshot);
   }
 
-  getCached(group: number, key: Uint8Array, out: Uint8Array): Lookup {
-    return this.#inner.getCached(group, key, out);
+  getCached(group: number, key: Uint8Array, out: Uint8Array, dueCutoff?: number): Lookup {
+    return this.#inner.getCached(group, key, out, dueCutoff);
   }
 
   readRedis(...args: Parameters<KvStateMachine['readRedis']>): Lookup {

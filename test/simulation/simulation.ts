@@ -112,8 +112,8 @@ export interface ClusterHistory {
 const START_SPREAD_MS = 300;
 /** How long the simulator keeps splitting and moving shards in a recreated cluster. */
 const PLACEMENT_AFTER_RECREATION_MS = 5_000;
-/** The slowest clock then runs 90.5 % as fast as the fastest, just within what read leases assume. */
-const LEASE_DRIFT_MAX = 0.05;
+/** The slowest clock then runs 80.2 % as fast as the fastest, just within what read leases assume. */
+const LEASE_DRIFT_MAX = 0.11;
 
 /** Draws the speed of a node's clock, which is off by up to the fraction `drift`. */
 function drawClockRate({ drift, readLeaseMs }: RunOptions, prng: Prng): number {

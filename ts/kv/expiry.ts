@@ -16,10 +16,6 @@ const TIME_WRITE_INTERVAL_MS = 10_000;
 const PASS_DELAY_MS = 10;
 /** The delay after a pass that failed, for example because the disk is full. */
 const RETRY_DELAY_MS = 1_000;
-/** The longest time that reads wait for one write of log time. */
-export const READ_DELAY_MS_MAX = 100;
-/** If no read has arrived for this long, the event loop may have been blocked. */
-const READ_GAP_MS = 20;
 /**
  * The number of keys per batch of deletions doubles between these limits while batches are full. Other writes wait
  * while a batch is executed, so the upper limit is low.
@@ -30,7 +26,7 @@ const BATCH_KEYS_MAX = 512;
 const NEVER = Number.POSITIVE_INFINITY;
 
 /** Returns a write that changes no key. Its log entry only advances log time. */
-function logTimeFrame(group: number): Uint8Array {
+export function logTimeFrame(group: number): Uint8Array {
   return encodeSingleCommand(group, COMMAND.expire, /* key */ '');
 }
 
@@ -65,13 +61,8 @@ export class KeyExpiry {
    * not waiting.
    */
   #resumePassAtIndex = NEVER;
-  /** No pass starts before this time. This field and the next three use the node's clock, not log time. */
+  /** No pass starts before this time, which is on the node's clock, not log time. */
   #pauseUntil = Number.NEGATIVE_INFINITY;
-  #delayReadsUntil = Number.NEGATIVE_INFINITY;
-  /** When a read last found a key due. */
-  #lastReadAt = Number.NEGATIVE_INFINITY;
-  /** Reads wait until this time for the write of `refreshLogTime`. Null unless that write is in flight. */
-  #refreshDeadline: number | null = null;
   #batchKeys = BATCH_KEYS_MIN;
 
   constructor(deps: KeyExpiryDeps, replica: ReplicaHandle) {
@@ -91,47 +82,14 @@ export class KeyExpiry {
     if (this.#nextExpiryAt !== NEVER && this.#passCutoff === null) this.#schedule();
   }
 
-  /**
-   * Returns whether linearizable reads must wait briefly, so that they do not see a key that has just become due. The
-   * replica is woken when the wait ends.
-   */
-  shouldDelayReads(): boolean {
-    if (this.#nextExpiryAt === NEVER) return false;
-    const now = this.#deps.clock.now();
-    if (this.#nextExpiryAt <= this.#replica.logTime.now) {
-      if (this.#passCutoff === null) this.#schedule();
-      this.#lastReadAt = now;
-      // While a snapshot of several shards briefly pauses proposals, log time cannot be written. Keep the reads
-      // waiting.
-      if (this.#replica.isProposingPaused) this.#delayReadsUntil = now + READ_DELAY_MS_MAX;
-    }
-    return now < Math.max(this.#delayReadsUntil, this.#refreshDeadline ?? now);
-  }
-
-  /**
-   * True if a key is due and the event loop may have been blocked. The writes of a pass normally keep log time current,
-   * but they stall with the event loop.
-   */
-  get mayLogTimeLag(): boolean {
-    if (this.#nextExpiryAt === NEVER || this.#nextExpiryAt > this.#replica.logTime.now) return false;
-    return this.#deps.clock.now() - this.#lastReadAt >= READ_GAP_MS;
-  }
-
-  /**
-   * Writes log time if it may lag, and makes reads wait for that write. Call this only once for a read, or a busy event
-   * loop would renew the wait indefinitely.
-   */
-  refreshLogTime(): void {
-    if (!this.mayLogTimeLag || this.#refreshDeadline !== null || !this.#replica.isEstablishedLeader) return;
-    const { clock, client } = this.#deps;
-    // Without a pause, `shouldDelayReads` starts a pass, which writes log time. A long pause follows a failed write.
-    const pauseMs = this.#pauseUntil - clock.now();
-    if (this.#passCutoff === null && (pauseMs <= 0 || pauseMs > PASS_DELAY_MS)) return;
-    this.#refreshDeadline = clock.now() + READ_DELAY_MS_MAX;
-    client.send(logTimeFrame(this.#replica.groupId), FRAME.writeReply, () => {
-      this.#refreshDeadline = null;
-      this.#resumeReads();
-    });
+  /** The leader's current log time if a key may be due by then, and otherwise undefined. */
+  get dueCutoff(): number | undefined {
+    const replica = this.#replica;
+    // A new leader has not applied the entries of earlier terms yet, and does not know their TTLs.
+    if (!replica.isEstablishedLeader) return replica.logTime.now;
+    if (this.#nextExpiryAt === NEVER) return undefined;
+    const { now } = replica.logTime;
+    return this.#nextExpiryAt <= now ? now : undefined;
   }
 
   /** Writes to the log if any key has a TTL, so that the leader credits the time that the wall clocks gained. */
@@ -178,7 +136,6 @@ export class KeyExpiry {
   #startPass(time: number): void {
     this.#passCutoff = time;
     this.#batchKeys = BATCH_KEYS_MIN;
-    if (this.#nextExpiryAt <= time) this.#delayReadsUntil = this.#deps.clock.now() + READ_DELAY_MS_MAX;
     this.#writeLogTime();
   }
 
@@ -186,21 +143,14 @@ export class KeyExpiry {
     this.#writeAndApply(logTimeFrame(this.#replica.groupId));
   }
 
-  /** Applies the acknowledged writes without delay, and wakes the replica so that it serves the waiting reads. */
-  #resumeReads(): void {
-    if (this.#replica.isStopped) return;
-    this.#replica.applyNow();
-    this.#replica.schedule();
-  }
-
   #writeAndApply(frame: Uint8Array): void {
     const replica = this.#replica;
     this.#deps.client.send(frame, FRAME.writeReply, (response) => {
       if (replica.isStopped) return;
-      this.#delayReadsUntil = Number.NEGATIVE_INFINITY;
       if (EraftError.is(response)) this.#endPass(RETRY_DELAY_MS);
       else this.#resumePassAtIndex = replica.applyTarget;
-      this.#resumeReads();
+      replica.applyNow();
+      replica.schedule();
     });
   }
 

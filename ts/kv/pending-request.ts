@@ -61,6 +61,8 @@ export class PendingRequest {
   deletesRange = false;
   /** True for a request that changes membership, placement or users. */
   isAdminChange = false;
+  /** Decides whether the result that the local replica has read may be sent (reads/overdue-reads.ts). */
+  checkReadResult: ((frame: Uint8Array) => ResponseAction) | undefined;
   readonly #rejector: Rejector;
   #interceptor: ResponseInterceptor | undefined;
   #observer: ((frame: Uint8Array, isDelivered: boolean) => void) | undefined;

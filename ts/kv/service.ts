@@ -693,6 +693,7 @@ export class KvService implements MultiRaftService {
     const reads = new ReadQueue(
       {
         cluster,
+        client,
         bufferPool,
         log,
         stateMachine,

@@ -153,10 +153,16 @@ export class EntryReader {
     return readU64(this.#table.bytes, this.#entries.start + (this.#nextIndex - 1) * ENTRY_BYTES + 8);
   }
 
+  /** The log time at which the key expires, or undefined if it is permanent. */
+  get expiresAt(): number | undefined {
+    if ((this.#keyLengthAndFlags & HAS_TTL) === 0) return undefined;
+    return readU64(this.#table.bytes, this.#dataOffset - EXPIRY_BYTES);
+  }
+
   /** The remaining time to live, or undefined if the key is permanent. */
   get ttlMs(): number | undefined {
-    if ((this.#keyLengthAndFlags & HAS_TTL) === 0) return undefined;
-    return remainingTtlMs(readU64(this.#table.bytes, this.#dataOffset - EXPIRY_BYTES), this.#logTime);
+    const { expiresAt } = this;
+    return expiresAt === undefined ? undefined : remainingTtlMs(expiresAt, this.#logTime);
   }
 
   copyKey(): OwnedBytes {

@@ -40,7 +40,7 @@ export interface RedisReplies {
 const HEADER_BYTES = 38;
 const FLAGS_OFFSET = 32;
 const FLAG = { resp3: 1, scoped: 2, undeclaredKeys: 4 } as const;
-const RESULT_HEADER_BYTES = 17;
+const RESULT_HEADER_BYTES = 18;
 const NEXT_STEPS = ['continue', 'parts', 'higherCostLimit', 'log'] as const;
 const [READ_BATCH_SLOT, READ_RESULT_SLOT] = [7, 4];
 const [STAR, DOLLAR, ZERO, CR, LF] = [42, 36, 48, 13, 10];
@@ -158,6 +158,12 @@ export function readsUndeclaredKeys(readBatch: Uint8Array): boolean {
 export function decodeRedisCost(readResult: Uint8Array): number {
   const { start, count } = new TableReader(readResult).vector(READ_RESULT_SLOT, 1);
   return count < RESULT_HEADER_BYTES ? 0 : u32At(readResult, start + 8);
+}
+
+/** Returns true if a Redis command of a ReadResult has read a key that expires by the request's log time. */
+export function hasOverdueRedisKey(readResult: Uint8Array): boolean {
+  const { start, count } = new TableReader(readResult).vector(READ_RESULT_SLOT, 1);
+  return count >= RESULT_HEADER_BYTES && readResult[start + 16] !== 0;
 }
 
 /** @throws ERAFT_BAD_REQUEST */

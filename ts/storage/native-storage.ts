@@ -165,7 +165,7 @@ function bindStateMachine(native: BoundEngine): KvStateMachine {
     ...native,
     takeResults: (out, outStart) => toOutput(native.takeResults(out, outStart)),
     read: (...args) => toOutput(native.read(...args)),
-    getCached: (group, key, out) => toLookup(native.getCached(group, key, out)),
+    getCached: (group, key, out, dueCutoff) => toLookup(native.getCached(group, key, out, dueCutoff)),
     readRedis: (group, batch, freshness, out) => toLookup(native.readRedis(group, batch, FRESHNESS[freshness], out)),
     getLeased: bindGetLeased(native),
     clusterId: (group) => native.clusterId(group) ?? undefined,

@@ -134,8 +134,8 @@ export interface KvStateMachine {
   resolvePinnedLock(snapshotId: number, group: number, chunk: Uint8Array): void;
   /** Releases a cross-shard snapshot. Does nothing if the id is unknown or the storage is closed. */
   closeCrossShardSnapshot(snapshotId: number): void;
-  /** Copies a key's current value to `out` without disk I/O. */
-  getCached(group: number, key: Uint8Array, out: Uint8Array): Lookup;
+  /** Copies a key's current value to `out` without disk I/O. Misses if the key expires by the log time `dueCutoff`. */
+  getCached(group: number, key: Uint8Array, out: Uint8Array, dueCutoff?: number): Lookup;
   /**
    * Like `getCached`, but linearizable, on any thread. It also misses if the group has no usable
    * read lease, an unapplied entry may change the key, or the key is locked or may have expired.

@@ -1128,10 +1128,13 @@ impl Engine {
         group: u32,
         key: Uint8ArraySlice<'_>,
         mut out: Uint8ArraySlice<'_>,
+        due_cutoff: Option<f64>,
     ) -> Result<f64> {
         check_disjoint(&key, &out)?;
         let out = output_slice(&mut out, 0)?;
-        Ok(encode_lookup(self.handle.get_cached(group, &key, out)?))
+        let due_cutoff = due_cutoff.map(|time| time as u64); // saturates
+        let lookup = self.handle.get_cached(group, &key, out, due_cutoff)?;
+        Ok(encode_lookup(lookup))
     }
 
     /// Runs the Redis commands of a ReadBatch without disk I/O, on any thread, and returns a `Lookup`

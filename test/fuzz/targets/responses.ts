@@ -66,7 +66,7 @@ const readEntries = (reader: EntryReader) =>
   readAll(reader, (e) => [e.present ? e.revision : e.absenceToken, e.ttlMs, e.copyKey(), e.copyValue()]);
 
 /** Builds a watch response with two changes. Each is a 24-byte header, a one-byte key and a one-byte value. */
-const REDIS_REPLIES = Buffer.concat([Buffer.alloc(17, 1), Buffer.from(':1\r\n')]);
+const REDIS_REPLIES = Buffer.concat([Buffer.alloc(18, 1), Buffer.from(':1\r\n')]);
 
 function buildRedisResult(): Uint8Array {
   const builder = new Builder();

@@ -5,7 +5,6 @@ import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
 import { LIMITS, Store } from '../../../ts/index.js';
-import { READ_DELAY_MS_MAX } from '../../../ts/kv/expiry.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../../support/directories.js';
 import { freePort } from '../../support/ports.js';
 
@@ -94,10 +93,7 @@ describe('cached reads', { timeout: TEST_TIMEOUT_MS }, () => {
       await store.get('other0');
       await store.put('brief', 'x', { ttlMs: 50 });
       blockEventLoop(60);
-      const startedMs = performance.now();
-      const value = await store.get('brief');
-      // On a slow disk, the read stops waiting for the write that hides the key.
-      if (performance.now() - startedMs < READ_DELAY_MS_MAX) assert.equal(value, undefined);
+      assert.equal(await store.get('brief'), undefined);
     }));
 
   test('a read sees a cross-shard transaction as soon as it is acknowledged', () =>

@@ -11,6 +11,7 @@ import { FRAME, writeFrameHeader } from '../../proto/frame.js';
 import { CONSISTENCY, ReadKeyBuffer } from '../../proto/read-batch.js';
 import { encodeUsersScan } from '../../proto/system-frames.js';
 import { clientKeysOf, type TransactionLockInfo } from '../../storage/index.js';
+import { logTimeFrame } from '../expiry.js';
 import type { InternalClient } from '../internal-client.js';
 import type { NodeDeps } from '../node-deps.js';
 import {
@@ -98,16 +99,16 @@ export class SnapshotParticipant {
 
   /**
    * Checks, without blocking writes, that the group could join a snapshot promptly. Returns its key range and locks.
-   * The linearizable read in `#confirmLeadership` also waits until expired keys have been deleted, so that the snapshot
-   * does not contain them.
    */
   async probe(group: number): Promise<StepReply> {
     const leadership = this.#requireLeadership(group);
     const { replica } = leadership;
     const { lastIndex } = replica;
     await this.#confirmLeadership(leadership);
+    const mayHaveOverdueKeys = this.#deps.stateMachine.nextExpiry(group) <= replica.logTime.now;
+    const index = mayHaveOverdueKeys ? Math.max(lastIndex, await this.#advanceLogTime(leadership)) : lastIndex;
     const deadline = this.#deps.clock.now() + BARRIER_TIMEOUT_MS;
-    await this.#waitUntil(leadership, deadline, () => replica.appliedIndex >= lastIndex);
+    await this.#waitUntil(leadership, deadline, () => replica.appliedIndex >= index);
     const range = this.#rangeOf(group);
     return this.#reply({
       shards: range === undefined ? [] : [{ group, node: this.#deps.replicas.nodeId, ...range }],
@@ -286,6 +287,18 @@ export class SnapshotParticipant {
     await new Promise<void>((resolve, reject) =>
       this.#waits.add({ leadership, deadline, isSatisfied, resolve, reject }),
     );
+  }
+
+  /** Writes the entry that expires overdue keys (reads/overdue-reads.ts), and returns an index that includes it. */
+  async #advanceLogTime({ replica }: Leadership): Promise<number> {
+    try {
+      await this.#deps.client.request(logTimeFrame(replica.groupId), FRAME.writeReply, () => undefined);
+    } catch (error) {
+      // Backups must work while the disks are full.
+      if (!EraftError.is(error) || error.code !== 'ERAFT_DISK_FULL')
+        throw snapshotError(replica.groupId, 'could not commit the entry that expires its keys');
+    }
+    return replica.commitIndex;
   }
 
   /** Confirms with a ReadIndex round or a read lease that this node is still the shard's leader, in the same term. */

@@ -2,7 +2,7 @@
 // thread; read-routes.ts serves other threads.
 import type { Bytes } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
-import { decodeRedisResult, type RedisReplies, setRedisLogTime } from '../../proto/redis-reads.js';
+import { decodeRedisResult, hasOverdueRedisKey, type RedisReplies, setRedisLogTime } from '../../proto/redis-reads.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { LocalShard } from '../shard.js';
 import { checkLocalReadsAllowed, currentLogTime, isReadableSynchronously, isSoleVoter } from './local-reads.js';
@@ -71,6 +71,7 @@ export class CachedReads {
     } catch {
       return undefined;
     }
+    if (isLinearizable && hasOverdueRedisKey(this.#redisOutput)) return undefined;
     counters.reads++;
     counters.readKeys += keyCount;
     if (freshness === 'leased') counters.leaseReads += keyCount;
@@ -81,7 +82,9 @@ export class CachedReads {
   #lookUp(key: Bytes, isLinearizable: boolean): CachedValue {
     const shard = this.#reader.setKey(key) ? this.#shardOfKey() : undefined;
     if (shard === undefined || !isReadableSynchronously(shard.replica)) return null;
-    return this.#reader.read(shard.replica.groupId, /* needsLease */ isLinearizable && !canSkipReadIndex(shard));
+    const { groupId } = shard.replica;
+    if (!isLinearizable || !canSkipReadIndex(shard)) return this.#reader.read(groupId, /* needsLease */ isLinearizable);
+    return this.#reader.read(groupId, /* needsLease */ false, shard.expiry.dueCutoff);
   }
 
   /**
@@ -104,13 +107,11 @@ export class CachedReads {
 //          acknowledged writes or reports a miss. It also reports a miss for a locked key, and for a key that a split
 //          has moved.
 // Tested:  test/integration/embed/cached-reads.test.ts
-function canSkipReadIndex({ replica, expiry }: LocalShard): boolean {
+function canSkipReadIndex({ replica }: LocalShard): boolean {
   return (
     replica.isEstablishedLeader &&
     isSoleVoter(replica) &&
     // A learner, even one that was just removed, may have served a write that this replica has not executed yet.
-    replica.appliedIndex >= (replica.conf.members.size === 1 ? replica.confIndex : replica.commitIndex) &&
-    // If a key's TTL has run out but its deletion is not applied yet, the read must wait.
-    !(expiry.mayLogTimeLag || expiry.shouldDelayReads())
+    replica.appliedIndex >= (replica.conf.members.size === 1 ? replica.confIndex : replica.commitIndex)
   );
 }

@@ -173,12 +173,11 @@ export class ReadExecutor {
     writeFrameHeader(bytes, start - FRAME_HEADER_BYTES, kind, pending.group, pending.requestId, /* deadlineMs */ 0);
     const frame = bytes.subarray(start - FRAME_HEADER_BYTES, end);
     setLogTime(frame, currentLogTime(round.replica));
-    if (!round.isInvalid) pending.reply(frame);
-    else {
+    if (round.isInvalid) {
       // This closes any RocksDB snapshot that the scan pinned.
       pending.discard(frame);
       pending.rejectNotLeader();
-    }
+    } else if (pending.checkReadResult?.(frame) !== 'withhold') pending.reply(frame);
   }
 
   #onAsyncDone(pending: PendingRequest): void {

@@ -5,16 +5,19 @@ import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { frameBody } from '../../proto/frame.js';
 import { decodeReadKeys, type ReadSummary } from '../../proto/read-batch.js';
 import { readsUndeclaredKeys } from '../../proto/redis-reads.js';
+import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { KeyExpiry } from '../expiry.js';
+import type { InternalClient } from '../internal-client.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { LoadMeter } from '../split/load-meter.js';
 import { DeletionBacklog } from './deletion-backlog.js';
 import type { LeasedReads } from './leased-reads.js';
 import { checkLocalReadsAllowed } from './local-reads.js';
+import { OverdueReads } from './overdue-reads.js';
 import type { ReadExecutor } from './read-executor.js';
-import { ReadRound } from './read-round.js';
+import { type PendingScan, ReadRound } from './read-round.js';
 import { type RevisionWaits, readKeyCoverage, scanKeyCoverage } from './revision-waits.js';
 
 /**
@@ -27,6 +30,7 @@ const COMPARED_READ_BYTES_MAX = 64 * 1024;
 
 interface ReadQueueDeps extends NodeDeps<'cluster' | 'bufferPool' | 'log' | 'stateMachine' | 'counters'> {
   readonly executor: ReadExecutor;
+  readonly client: InternalClient;
   readonly readPool: Pool;
   /** The queues that the node processes in every turn, until they are idle. */
   readonly activeReads: Set<ReadQueue>;
@@ -55,9 +59,9 @@ interface ReadQueueDeps extends NodeDeps<'cluster' | 'bufferPool' | 'log' | 'sta
 export class ReadQueue {
   readonly #deps: ReadQueueDeps;
   readonly #replica: ReplicaHandle;
+  readonly #overdue: OverdueReads;
   readonly #awaitingReadIndex = new NumberMap<ReadRound>(); // keyed by read id
   #openRound: ReadRound | null = null; // the linearizable reads of this turn
-  #isOpenRoundDelayed = false; // whether it has already waited for key expiry
   #openStaleRound: ReadRound | null = null; // the stale reads of this turn, and those that a lease covers
   #confirmed: ReadRound[] = []; // waiting for apply, in index order
   #nextReadId = 1;
@@ -69,14 +73,14 @@ export class ReadQueue {
   constructor(deps: ReadQueueDeps, replica: ReplicaHandle) {
     this.#deps = deps;
     this.#replica = replica;
+    this.#overdue = new OverdueReads(replica, deps.client, () => this.#markActive());
   }
 
   /** True if no read is queued or waiting. */
   get isIdle(): boolean {
     const hasOpenRound = this.#openRound !== null || this.#openStaleRound !== null;
-    return (
-      !hasOpenRound && this.#awaitingReadIndex.size === 0 && !this.#awaitsApply && this.#deps.revisionWaits.isEmpty
-    );
+    const isWaiting = this.#awaitsApply || !this.#overdue.isEmpty || !this.#deps.revisionWaits.isEmpty;
+    return !hasOpenRound && this.#awaitingReadIndex.size === 0 && !isWaiting;
   }
 
   /** True if a linearizable read waits for committed entries to be applied. */
@@ -115,11 +119,8 @@ export class ReadQueue {
     if (linearizable) this.#deps.meter.onRead(body, keyCount);
     this.#deps.counters.reads++;
     this.#deps.counters.readKeys += keyCount;
-    if (linearizable) {
-      const round = this.#linearizableRound();
-      round.keyCount += keyCount;
-      this.#addToRound(round, body, pending);
-    } else if (this.#hasApplied(minRevision)) this.#addToRound(this.#staleRound(), body, pending);
+    if (linearizable) this.#addLinearizableRead(body, keyCount, pending);
+    else if (this.#hasApplied(minRevision)) this.#addToRound(this.#staleRound(), body, pending);
     else {
       const copy = copySlice(body, 0, body.length);
       // A split may move the keys to another shard while the read waits.
@@ -147,7 +148,7 @@ export class ReadQueue {
     if (linearizable) this.#deps.meter.onScan(body);
     this.#deps.counters.scans++;
     const scan = { pending, body: copySlice(body, 0, body.length), onSnapshotMissing };
-    if (linearizable) this.#linearizableRound().scans.push(scan);
+    if (linearizable) this.#addLinearizableScan(scan);
     else if (this.#hasApplied(minRevision)) this.#staleRound().scans.push(scan);
     else {
       const resume = (): void => void this.#staleRound().scans.push(scan);
@@ -156,16 +157,42 @@ export class ReadQueue {
     this.#markActive();
   }
 
+  #addLinearizableRead(body: Uint8Array, keyCount: number, pending: PendingRequest): void {
+    const round = this.#linearizableRound();
+    round.keyCount += keyCount;
+    this.#addToRound(round, body, pending);
+    const { dueCutoff } = this.#deps.expiry;
+    if (dueCutoff === undefined) return;
+    const copy = copySlice(body, 0, body.length);
+    this.#overdue.waitIfOverdue(pending, dueCutoff, () => {
+      this.#addToRound(this.#linearizableRound(), copy, pending);
+      this.#markActive();
+    });
+  }
+
+  #addLinearizableScan(scan: PendingScan): void {
+    const { pending, body } = scan;
+    const { dueCutoff } = this.#deps.expiry;
+    const enqueue = (): void => {
+      this.#linearizableRound().scans.push(scan);
+      this.#markActive();
+    };
+    if (dueCutoff === undefined) enqueue();
+    else if (decodeScanRequest(body).snapshot.type === 'open')
+      this.#overdue.wait({ pending, reason: 'snapshot', resume: enqueue });
+    else {
+      enqueue();
+      this.#overdue.waitIfOverdue(pending, dueCutoff, enqueue);
+    }
+  }
+
   /**
    * Issues one ReadIndex request for all linearizable reads of this turn. They wait instead if too many rounds are in
-   * flight, or while a key is due to expire but is still visible. A leader with a read lease needs no request.
+   * flight. A leader with a read lease needs no request.
    */
   requestReadIndex(): void {
     const round = this.#openRound;
     if (round === null || this.#awaitingReadIndex.size >= ROUNDS_MAX) return;
-    if (!this.#isOpenRoundDelayed) this.#deps.expiry.refreshLogTime();
-    this.#isOpenRoundDelayed = this.#deps.expiry.shouldDelayReads();
-    if (this.#isOpenRoundDelayed) return;
     this.#openRound = null;
     const replica = this.#replica;
     const readId = this.#nextReadId++;
@@ -211,6 +238,7 @@ export class ReadQueue {
   sweep(): void {
     this.#deps.revisionWaits.sweep();
     this.#deps.leasedReads.tick();
+    this.#overdue.tick();
   }
 
   /**
@@ -289,9 +317,9 @@ export class ReadQueue {
     for (const round of rounds) if (round !== null) this.#deps.executor.failRound(round, fail);
     this.#deps.revisionWaits.failAll(() => makeError(/* inDoubt */ false));
     this.#deps.leasedReads.failAll(fail);
+    this.#overdue.failAll(fail);
     this.#awaitingReadIndex.clear();
     this.#openRound = null;
-    this.#isOpenRoundDelayed = false;
     this.#openStaleRound = null;
     this.#confirmed = [];
   }

@@ -38,19 +38,19 @@ export class ValueLookup {
   }
 
   /** Reads the selected key: linearizably under the group's read lease, or else from the locally applied state. */
-  read(group: number, needsLease: boolean): CachedValue {
-    let lookup = this.#readIntoBuffer(group, needsLease);
+  read(group: number, needsLease: boolean, dueCutoff?: number): CachedValue {
+    let lookup = this.#readIntoBuffer(group, needsLease, dueCutoff);
     if (lookup.kind === 'tooSmall') {
       this.#valueBuffer = new Uint8Array(lookup.bytesNeeded);
-      lookup = this.#readIntoBuffer(group, needsLease);
+      lookup = this.#readIntoBuffer(group, needsLease, dueCutoff);
     }
     if (lookup.kind === 'written') return this.#valueBuffer.slice(0, lookup.bytes);
     return lookup.kind === 'absent' ? undefined : null;
   }
 
-  #readIntoBuffer(group: number, needsLease: boolean): Lookup {
+  #readIntoBuffer(group: number, needsLease: boolean, dueCutoff?: number): Lookup {
     return needsLease
       ? this.#stateMachine.getLeased(group, this.#key, this.#valueBuffer)
-      : this.#stateMachine.getCached(group, this.#key, this.#valueBuffer);
+      : this.#stateMachine.getCached(group, this.#key, this.#valueBuffer, dueCutoff);
   }
 }

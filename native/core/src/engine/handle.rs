@@ -618,12 +618,14 @@ impl EngineHandle {
     }
 
     /// Reads a value into `out` without disk I/O, from RocksDB's memtables and block cache. It
-    /// misses if the read would need the disk, or acknowledged writes are not applied yet.
+    /// misses if the read would need the disk, acknowledged writes are not applied yet, or the key
+    /// expires by the log time `due_cutoff`.
     pub fn get_cached(
         &self,
         group: u32,
         key: &[u8],
         out: &mut [u8],
+        due_cutoff: Option<u64>,
     ) -> Result<Lookup, EngineError> {
         self.with_healthy_core(|core| {
             if !core
@@ -632,7 +634,11 @@ impl EngineHandle {
             {
                 return Ok(Lookup::Miss);
             }
-            self.copy_cached(core, group, key, ReadCondition::default(), out)
+            let condition = ReadCondition {
+                log_time_horizon: due_cutoff.unwrap_or_default(),
+                ..ReadCondition::default()
+            };
+            self.copy_cached(core, group, key, condition, out)
         })
     }
 

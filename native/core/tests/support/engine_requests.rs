@@ -294,7 +294,7 @@ impl TestEngine {
         key: impl AsRef<[u8]>,
         buffer: &mut [u8],
     ) -> CacheLookup {
-        match self.get_cached(GROUP, key.as_ref(), buffer).unwrap() {
+        match self.get_cached(GROUP, key.as_ref(), buffer, None).unwrap() {
             Lookup::Found(Output::Written(length)) => CacheLookup::Found(buffer[..length].to_vec()),
             Lookup::Found(Output::NeedsBytes(bytes)) => CacheLookup::NeedsBufferOf(bytes),
             Lookup::Absent => CacheLookup::Absent,

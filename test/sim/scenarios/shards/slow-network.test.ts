@@ -60,14 +60,10 @@ async function writeFor(harness: ShardedHarness, ms: number): Promise<void> {
     await harness.runUntilDone(harness.textKv.put('1', 'x'));
 }
 
-function setSyncMs({ sim }: ShardedHarness, syncMs: (node: number) => number): void {
-  for (const id of sim.ids) sim.node(id).diskSlowdown = syncMs(id);
-}
-
 test('a node with a slow disk gives up all leaderships, and does not get them back', async () => {
-  await using harness = await ShardedHarness.open({ seed: 3, nodes: 3, splits: '37', spreadLeaders: true });
+  await using harness = await ShardedHarness.open({ seed: 3, nodes: 3, splits: '37', spreadLeaders: true, diskMs: () => 1 });
   const slowNode = harness.sim.leader();
-  setSyncMs(harness, (node) => (node === slowNode ? 300 : 1));
+  harness.sim.node(slowNode).diskSlowdown = 300;
   await writeFor(harness, 25_000);
   const settled = leaderships(harness);
   assert.equal(settled.filter(({ node }) => node !== slowNode).length, 4, JSON.stringify(settled));
@@ -76,10 +72,10 @@ test('a node with a slow disk gives up all leaderships, and does not get them ba
 });
 
 test('leadership stays where it is if every quorum has a slow disk', async () => {
-  await using harness = await ShardedHarness.open({ seed: 4, nodes: 3, splits: '' });
+  await using harness = await ShardedHarness.open({ seed: 4, nodes: 3, splits: '', diskMs: () => 1 });
   const before = leaderships(harness);
   const fastNode = (harness.sim.leader() % 3) + 1;
-  setSyncMs(harness, (node) => (node === fastNode ? 1 : 300));
+  for (const id of harness.sim.ids) if (id !== fastNode) harness.sim.node(id).diskSlowdown = 300;
   await writeFor(harness, 25_000);
   assert.deepEqual(leaderships(harness), before);
 });

@@ -21,7 +21,7 @@ const NONBLOCKING_COST_MAX: usize = 2 * CALL_COST_TARGET;
 /// A larger reply that lists a collection's items is read in parts.
 const WHOLE_LISTING_BYTES: usize = 1024 * 1024;
 const PART_BYTES: usize = 256 * 1024;
-const RESULT_HEADER_BYTES: usize = 17;
+const RESULT_HEADER_BYTES: usize = 18;
 /// Leaves room for the other fields of a `ReadResult` or `ScanPage`.
 const RESULT_BYTES_MAX: usize = REPLY_BYTES_MAX - KEY_BYTES_MAX - 256;
 
@@ -221,6 +221,8 @@ impl<'c> Call<'c> {
         for (index, field) in fields.into_iter().enumerate() {
             put_u32(self.out, self.start + 4 * index, field);
         }
-        self.out[self.start + RESULT_HEADER_BYTES - 1] = tag;
+        let header_end = self.start + RESULT_HEADER_BYTES;
+        self.out[header_end - 2] = u8::from(self.keys.has_read_overdue_key);
+        self.out[header_end - 1] = tag;
     }
 }

@@ -54,6 +54,7 @@ pub(super) struct SnapshotKeys<'s> {
     pub cost: usize,
     pub cost_max: usize,
     pub interruption: Option<Interruption>,
+    pub has_read_overdue_key: bool,
     /// The RocksDB key and the value of the row that was read last. An absent row is empty.
     row_key: Vec<u8>,
     row: Vec<u8>,
@@ -77,6 +78,7 @@ impl<'s> SnapshotKeys<'s> {
             cost: 0,
             cost_max,
             interruption: None,
+            has_read_overdue_key: false,
             row_key: Vec::with_capacity(64),
             row: Vec::new(),
         }
@@ -150,7 +152,7 @@ impl<'s> SnapshotKeys<'s> {
         Ok(())
     }
 
-    fn loaded_entry(&self) -> Result<Option<Entry>, Interruption> {
+    fn loaded_entry(&mut self) -> Result<Option<Entry>, Interruption> {
         if self.row.is_empty() {
             return Ok(None);
         }
@@ -169,6 +171,7 @@ impl<'s> SnapshotKeys<'s> {
         }
         // Only a log entry makes a key expire. One that is overdue until then has 1 ms left.
         let deadline = clock.deadline(stored.expiry);
+        self.has_read_overdue_key |= deadline.is_some_and(|deadline| deadline <= self.ttl_time);
         Ok(Some(Entry {
             value_type: stored.value_type,
             value: stored.bytes.to_vec(),

@@ -1,0 +1,70 @@
+// Reads of keys whose TTL has run out, while a frozen lease holder keeps the entry that expires them from committing.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+
+const LEASE_MS = 2_000;
+const TTL_MS = 300;
+
+type Read = (harness: ShardedHarness, leader: number, key: string) => Promise<boolean>;
+
+async function hasAny(entries: AsyncIterable<unknown>): Promise<boolean> {
+  for await (const _ of entries) return true;
+  return false;
+}
+
+function overRedis(command: (key: string) => string): Read {
+  return async (harness, leader, key) => {
+    const { socket, received } = harness.connectRedis(leader);
+    socket.send(`${command(key)}\r\n`);
+    await harness.runUntil(() => received.length > 0, 'the reply');
+    assert.match(received.join(''), /^:[01]\r\n$/);
+    return received.join('') === ':1\r\n';
+  };
+}
+
+function overClient(read: (kv: ShardedHarness['client'], key: string) => Promise<boolean>): Read {
+  return (harness, _, key) => harness.runUntilDone(read(harness.client, key));
+}
+
+/** Each returns whether it has found the key. */
+const READS: Record<string, Read> = {
+  get: overClient(async (kv, key) => (await kv.get(key)) !== undefined),
+  has: overClient((kv, key) => kv.has(key)),
+  scan: overClient((kv, prefix) => hasAny(kv.scan({ prefix }))),
+  'a snapshot scan': overClient((kv, prefix) => hasAny(kv.scan({ prefix, snapshot: true }))),
+  EXISTS: overRedis((key) => `exists ${key}`),
+  'a script that does not declare it': overRedis((key) => `eval_ro "return redis.call([[exists]], [[${key}]])" 1 x`),
+};
+
+for (const [name, read] of Object.entries(READS))
+  test(`an overdue key is not found by ${name}`, async () => {
+    await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: '' });
+    const { sim, client } = harness;
+    const leader = sim.leader();
+    const holder = (leader % 3) + 1;
+    await harness.runUntilDone(client.cluster.setReadLease(LEASE_MS));
+    await harness.runUntilDone(client.put('permanent', ''));
+    await harness.runFor(300);
+    await READS.EXISTS?.(harness, holder, 'permanent');
+    await harness.runFor(50);
+    await harness.runUntilDone(client.put('brief', '', { ttlMs: TTL_MS }));
+    sim.node(holder).clock?.suspend();
+    sim.hub.partition([holder], sim.ids.filter((id) => id !== holder));
+    const commitIndex = () => sim.node(leader).multiRaft?.metaReplica.commitIndex;
+    const before = commitIndex();
+    await harness.runFor(2 * TTL_MS);
+    if (name !== 'a snapshot scan') assert.equal(await read(harness, leader, 'permanent'), true);
+    assert.equal(commitIndex(), before, 'the read of another key has waited for an entry');
+    assert.equal(await read(harness, leader, 'brief'), false);
+    sim.node(holder).resume();
+  });
+
+test('a sole voter does not answer a Redis read of an overdue key from memory', async () => {
+  await using harness = await ShardedHarness.open({ seed: 2, nodes: 1, splits: '' });
+  await harness.runUntilDone(harness.client.put('brief', '', { ttlMs: TTL_MS }));
+  await harness.runFor(TTL_MS / 2);
+  harness.sim.node(1).diskSlowdown = 400;
+  await harness.runFor(TTL_MS / 2 + 20);
+  assert.equal(await READS.EXISTS?.(harness, 1, 'brief'), false);
+});
