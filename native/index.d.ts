@@ -414,7 +414,7 @@ export declare class Engine {
    * Reads a value into `out` without disk I/O, from RocksDB's memtables and block cache. Returns
    * a `Lookup`, which misses if the read needs the disk or acknowledged writes are unapplied.
    */
-  getCached(group: number, key: Uint8Array, out: Uint8Array): number
+  getCached(group: number, key: Uint8Array, out: Uint8Array, dueCutoff?: number | undefined | null): number
   /**
    * Runs the Redis commands of a ReadBatch without disk I/O, on any thread, and returns a `Lookup`
    * of the ReadResult. `freshness` is 0 for applied, 1 for acknowledged and 2 for leased.

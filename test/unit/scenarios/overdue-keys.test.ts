@@ -50,7 +50,10 @@ for (const [name, read] of Object.entries(READS))
     await harness.runFor(50);
     await harness.runUntilDone(client.put('brief', '', { ttlMs: TTL_MS }));
     sim.node(holder).clock?.suspend();
-    sim.hub.partition([holder], sim.ids.filter((id) => id !== holder));
+    sim.hub.partition(
+      [holder],
+      sim.ids.filter((id) => id !== holder),
+    );
     const commitIndex = () => sim.node(leader).multiRaft?.metaReplica.commitIndex;
     const before = commitIndex();
     await harness.runFor(2 * TTL_MS);

@@ -185,7 +185,9 @@ export class LinkMonitor {
     this.#ownLinks = working.map(([node, link]) => ({ node, roundTripMs: link.roundTrip.heldMs(now) }));
     const syncMs = this.#measureDisk(now);
     const reports = [...this.#ownLinks, ...working.flatMap(([, { peerLinks }]) => peerLinks)];
-    this.hasSlowLinkOrDisk = reports.some(({ node, roundTripMs = 0 }) => roundTripMs + this.#syncMsOf(node) >= SLOW_LATENCY_MS);
+    this.hasSlowLinkOrDisk = reports.some(
+      ({ node, roundTripMs = 0 }) => roundTripMs + this.#syncMsOf(node) >= SLOW_LATENCY_MS,
+    );
     this.#chooseRelays(working, now);
     const ping = { sentAt: Math.floor(now), links: this.#ownLinks, durablePosition: this.#options.durablePosition() };
     for (const peer of peers.filter(isConnected))

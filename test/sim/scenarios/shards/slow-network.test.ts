@@ -54,28 +54,32 @@ test('leadership stays where it is if one node is slow only briefly, or if all l
   assert.deepEqual(await slowNetworkFindings(harness, 1), []);
 });
 
-async function writeFor(harness: ShardedHarness, ms: number): Promise<void> {
-  const { time } = harness.sim;
-  for (const end = time.now() + ms; time.now() < end; await harness.runFor(300))
-    await harness.runUntilDone(harness.textKv.put('1', 'x'));
+/** Writes twice per second. Each write takes 400 ms on the disks of `slowNodes`. */
+async function writeFor(harness: ShardedHarness, ms: number, slowNodes: readonly number[]): Promise<void> {
+  const { sim } = harness;
+  for (const end = sim.time.now() + ms; sim.time.now() < end; await harness.runFor(100)) {
+    for (const id of slowNodes) sim.node(id).isDiskStalled = true;
+    const write = harness.textKv.put('1', 'x');
+    await harness.runFor(400);
+    for (const id of slowNodes) sim.node(id).isDiskStalled = false;
+    await harness.runUntilDone(write);
+  }
 }
 
 test('a node with a slow disk gives up all leaderships, and does not get them back', async () => {
-  await using harness = await ShardedHarness.open({ seed: 3, nodes: 3, splits: '37', spreadLeaders: true, diskMs: () => 1 });
+  await using harness = await ShardedHarness.open({ seed: 3, nodes: 3, splits: '37', spreadLeaders: true });
   const slowNode = harness.sim.leader();
-  harness.sim.node(slowNode).diskSlowdown = 300;
-  await writeFor(harness, 25_000);
+  await writeFor(harness, 25_000, [slowNode]);
   const settled = leaderships(harness);
   assert.equal(settled.filter(({ node }) => node !== slowNode).length, 4, JSON.stringify(settled));
-  await writeFor(harness, 10_000);
+  await writeFor(harness, 10_000, []);
   assert.deepEqual(leaderships(harness), settled);
 });
 
 test('leadership stays where it is if every quorum has a slow disk', async () => {
-  await using harness = await ShardedHarness.open({ seed: 4, nodes: 3, splits: '', diskMs: () => 1 });
+  await using harness = await ShardedHarness.open({ seed: 4, nodes: 3, splits: '' });
   const before = leaderships(harness);
-  const fastNode = (harness.sim.leader() % 3) + 1;
-  for (const id of harness.sim.ids) if (id !== fastNode) harness.sim.node(id).diskSlowdown = 300;
-  await writeFor(harness, 25_000);
+  const leader = harness.sim.leader();
+  await writeFor(harness, 25_000, [leader, (leader % 3) + 1]);
   assert.deepEqual(leaderships(harness), before);
 });

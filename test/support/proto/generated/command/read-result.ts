@@ -15,8 +15,9 @@ import { EntryHeader } from './entry-header.js';
  * redis: the replies to the first commands of `ReadBatch.redis`. There are no entries then.
  *
  * ```text
- * | completed commands u32 | error replies u32 | cost u32 | next item u32 | next u8 | replies in RESP |
+ * | completed commands u32 | error replies u32 | cost u32 | next item u32 | overdue u8 | next u8 | replies in RESP |
  *
+ * overdue: 1 if a command has read a key that expires by the request's log time.
  * next: what the next command needs. 0: nothing. 1: to be read in parts, by a scan, which continues at `next item`.
  *       2: a higher cost limit. 3: the log, because it uses another shard, a locked key or a list of keys, or because
  *       its reply is too large.
