@@ -45,6 +45,7 @@ export { codecs } from './client/codecs.js';
 export type * from './client/key-value.js';
 export type { Compaction } from './proto/backup-frames.js';
 export type { BackupOptions, BackupStatus } from './proto/continuous-backup.js';
+export type { ReplicationFault } from './proto/replication.js';
 export type { BlockedSplit, ExceededLimit } from './proto/splitting.js';
 export type { ShardStatus } from './proto/status.js';
 export type { ClientCerts, ClientTlsOptions, Pem } from './tls/options.js';

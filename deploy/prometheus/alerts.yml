@@ -36,15 +36,26 @@ groups:
             A majority of the voting nodes must be running and connected. `eraft status` lists the unreachable nodes:
             start them, or repair the network. Use `eraft recover` only if they are permanently lost.
 
-      - alert: EraftShardWithoutLeader
-        expr: eraft_shards_leaderless > 0
-        for: 2m
+      # Every node counts the shards of the whole cluster. The minimum ignores a node that is merely cut off.
+      - alert: EraftShardsUnavailable
+        expr: min by (job) (eraft_shards_unavailable) > 0
+        for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} shards on {{ $labels.instance }} have no leader."
-          runbook_url: docs/how-to/operate/runbook.md#eraftshardwithoutleader
+          summary: "At least {{ $value }} shards cannot accept writes."
+          runbook_url: docs/how-to/operate/runbook.md#eraftshardsunavailable
           remedy: >-
-            `eraft status` lists the affected shards and their nodes. Start the nodes that are unreachable.
+            `eraft doctor` names the cause. Start the nodes that are down, or repair their disks or the network.
+
+      - alert: EraftShardsUnderReplicated
+        expr: min by (job) (eraft_shards_under_replicated) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "At least {{ $value }} shards lack a working replica."
+          runbook_url: docs/how-to/operate/runbook.md#eraftshardsunderreplicated
+          remedy: >-
+            `eraft doctor` names the node. Stop no other node unless `eraft node safe-to-stop ID` allows it.
 
       - alert: EraftNodeNotParticipating
         expr: eraft_role{role=~"failed|identityMismatch"} == 1
@@ -235,6 +246,46 @@ groups:
           remedy: >-
             The error that clients receive names the exceeded limit. Reduce the concurrency of the clients, raise that
             limit, or spread the load with `eraft shard split` and more nodes.
+
+      - alert: EraftCrashLoop
+        expr: >-
+          changes(process_start_time_seconds[20m]) >= 3 and on (job, instance) last_over_time(eraft_build_info[20m])
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has restarted {{ $value }} times in 20 minutes."
+          runbook_url: docs/how-to/operate/runbook.md#eraftcrashloop
+          remedy: >-
+            Read the end of its log before a restart. If there is no error, look for an out-of-memory kill.
+
+      - alert: EraftMemoryLow
+        expr: process_resident_memory_bytes / eraft_memory_limit_bytes > 0.9
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the memory that it can get."
+          runbook_url: docs/how-to/operate/runbook.md#eraftmemorylow
+          remedy: >-
+            Give the node more memory, or lower --memory-bytes to half of the limit.
+
+      - alert: EraftMemoryOverBudget
+        expr: process_resident_memory_bytes / eraft_memory_budget_bytes > 2
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanize }} times its memory budget."
+          runbook_url: docs/how-to/operate/runbook.md#eraftmemoryoverbudget
+          remedy: >-
+            If the memory of `eraft serve` keeps growing, restart the node and report a bug.
+
+      - alert: EraftClockSkew
+        expr: abs(eraft_clock_timestamp_seconds - timestamp(eraft_clock_timestamp_seconds)) > 2
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clocks of {{ $labels.instance }} and Prometheus differ by {{ $value | humanizeDuration }}."
+          runbook_url: docs/how-to/operate/runbook.md#eraftclockskew
+          remedy: >-
+            `eraft doctor` compares the clocks of the nodes. Check the time daemon of the machine that differs.
 
       - alert: EraftFileDescriptorsLow
         expr: process_open_fds / process_max_fds > 0.7 and on (job, instance) eraft_build_info

@@ -195,6 +195,7 @@ export class LivenessPhase {
       await stepper.runUntil('the nodes to stop', () => victims.every(({ kvNode }) => kvNode === null));
     });
     await readiness.run();
+    await readiness.awaitOutageInMetrics();
   }
 
   /** Returns whether the key's shard is not lost, and the key is not locked for a transaction of a lost shard. */

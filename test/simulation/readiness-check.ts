@@ -4,6 +4,7 @@
 // The main workload cannot show this, because its clients leave a node that fails them. This check runs while the
 // network is healed, so a node can reach every node that is running.
 import { EraftError } from '../../ts/base/errors.js';
+import { countImpairedShards } from '../../ts/kv/status/availability.js';
 import { Prng } from '../../ts/simulation/prng.js';
 import { ignoreExpectedError, type WorkloadDeps } from './client-loops.js';
 import { sendOnce } from './http-client.js';
@@ -71,6 +72,20 @@ export class ReadinessCheck {
     await stepper.runFor(WATCH_START_MS);
     await during();
     for (const disconnect of disconnects) disconnect();
+  }
+
+  /** Waits until the metrics of every running node show an outage, if a shard has lost its quorum. */
+  async awaitOutageInMetrics(): Promise<void> {
+    const { nodes, stepper, isLost } = this.#deps;
+    const showsOutage = ({ running, multiRaft }: SimulatedNode): boolean =>
+      !running || multiRaft === null || countImpairedShards(multiRaft.cluster).shardsUnavailable > 0;
+    // A node that has lost data without noticing may still complete a quorum.
+    const mayBeAvailable = (): boolean =>
+      nodes().some(isLost) || this.#oneKeyPerShard().every((key) => this.#hasQuorum(key));
+    await stepper.runUntil(
+      'all nodes to count an unavailable shard',
+      () => mayBeAvailable() || nodes().every(showsOutage),
+    );
   }
 
   async #checkListener(node: SimulatedNode, listener: Listener): Promise<void> {

@@ -1,6 +1,6 @@
 // The limits that the operating system sets for this process, on open files and on memory.
 import { closeSync, openSync, readFileSync } from 'node:fs';
-import { devNull } from 'node:os';
+import { devNull, totalmem } from 'node:os';
 import { EraftError } from './errors.js';
 import { KiB } from './limits.js';
 
@@ -79,6 +79,11 @@ export function processMemoryLimit(): number {
   const unmapped = addressSpace - (readProcNumber('status', 'VmSize:') ?? 0) * KiB;
   // `constrainedMemory` returns zero or undefined if there is no limit.
   return Math.min(process.constrainedMemory() || Number.POSITIVE_INFINITY, Math.floor(unmapped / 2));
+}
+
+/** Returns the resident memory at which the kernel kills this process at the latest. */
+export function residentMemoryLimit(): number {
+  return Math.min(process.constrainedMemory() || Number.POSITIVE_INFINITY, totalmem());
 }
 
 /**

@@ -14,6 +14,7 @@ import type { Check, CheckInput, Finding, Probe, Severity } from './finding.js';
 import { checkGroups, checkNodes } from './groups.js';
 import { checkHttpBackends } from './http-backends.js';
 import { checkClocks, checkDisks, checkOpenFiles, checkVersions } from './machines.js';
+import { checkProcesses } from './processes.js';
 
 /** The order matters: findings of equal severity are listed in the order of their checks. */
 const CHECKS = {
@@ -25,6 +26,7 @@ const CHECKS = {
   addresses: checkAddresses,
   clocks: checkClocks,
   files: checkOpenFiles,
+  processes: checkProcesses,
   servers: checkHttpBackends,
   versions: checkVersions,
 } satisfies Record<string, Check>;

@@ -7,6 +7,8 @@ import { checkRedundancy } from './redundancy.js';
 
 /** The lag above which a replica is reported. Under load, a healthy replica lags by a few dozen entries. */
 export const LAG_ENTRIES_MAX = 1_000;
+/** A smaller lag, or a replica that does not hear from its leader, is reported after this time. */
+const BEHIND_MS_MAX = 10_000;
 /** The number of recent elections that is tolerated. A rolling restart of five nodes can cause this many. */
 const ELECTIONS_MAX = 5;
 
@@ -29,6 +31,7 @@ export const checkGroups: Check = function* ({ status, reachableNodes, nodesWith
   if (metaGroup.state === 'down') yield noQuorumFinding(metaGroup, nonMetaShards.length > 0);
   else if (metaGroup.state === 'leaderless') yield noLeaderFinding('the cluster');
   yield* checkShards(nonMetaShards);
+  if (status.hasUnknownShards) yield* checkUnknownShards(status.nodes);
   yield* checkRedundancy(status.nodes, metaGroup, nonMetaShards);
   // Use the minimum, because a node that was down also counts all the elections that it missed.
   const elections = Math.min(...nodesWithVitals.map(({ vitals }) => vitals.elections));
@@ -75,6 +78,18 @@ function noLeaderFinding(subject: string): Finding {
     explanation: 'a quorum of nodes responds, but no leader has been elected. Requests are waiting.',
     remedy:
       'An election takes a second or two. If this persists, start any nodes that are down, because a node under log repair does not vote. Then check that the nodes can reach each other and that their disks work.',
+  };
+}
+
+function* checkUnknownShards(nodes: readonly NodeStatus[]): Generator<Finding> {
+  const missing = idsOf(nodes.filter((node) => !isParticipating(node)));
+  if (missing.length === 0) return;
+  yield {
+    code: 'shards-down',
+    severity: 'critical',
+    summary: 'some keys are in shards of which no reachable node has a replica',
+    explanation: 'requests for those keys fail. The list of shards is incomplete until one of their nodes returns.',
+    remedy: restoreNodesRemedy(missing),
   };
 }
 
@@ -199,16 +214,22 @@ function unhealthyNodeFinding(node: NodeStatus): Finding {
   };
 }
 
-function* checkReplicationLag({ id, problem }: NodeStatus, allGroups: readonly GroupHealth[]): Generator<Finding> {
+function* checkReplicationLag(node: NodeStatus, allGroups: readonly GroupHealth[]): Generator<Finding> {
+  const { id, problem, replicationFault: fault } = node;
   const lags = allGroups
     .flatMap(({ nodes: voters, lags }) => (voters.includes(id) ? lags : [])) // learners are expected to lag
     .filter(({ node, entries, snapshot }) => node === id && (snapshot || entries > LAG_ENTRIES_MAX));
-  if (lags.length === 0) return;
+  const behindIds = fault?.kind === 'behind' && fault.durationMs > BEHIND_MS_MAX ? fault.groups : [];
+  const behind = allGroups.filter((group) => group.leader !== null && behindIds.includes(group.id));
+  if (lags.length === 0 && behind.length === 0) return;
   const entries = lags.reduce((sum, lag) => sum + lag.entries, 0);
   yield {
     code: 'node-behind',
     severity: 'warning',
-    summary: `node ${id} is ${formatCount(entries, 'entry', 'entries')} behind`,
+    summary:
+      lags.length > 0
+        ? `node ${id} is ${formatCount(entries, 'entry', 'entries')} behind`
+        : `node ${id} is behind in ${formatIdList('shard', idsOf(behind))}`,
     explanation: `${problem ?? 'it was unreachable for a while, or its disk or network cannot keep up with the write load'}.`,
     remedy:
       'Do not stop another node until this one has caught up. If the lag does not shrink, check its disk, or raise `--catch-up-bytes-per-second-max`.',

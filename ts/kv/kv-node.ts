@@ -23,6 +23,7 @@ import {
   type StorageEvents,
 } from './node-options.js';
 import { type KvNodeEvents, KvService } from './service.js';
+import { countImpairedShards } from './status/availability.js';
 import { Counters, type MetricsSnapshot } from './status/metrics.js';
 import { countLocalShards } from './status/shard-list.js';
 import { VitalSigns } from './status/vital-signs.js';
@@ -109,7 +110,7 @@ export class KvNode {
     // An injected clock means a simulation, where health measurements of the real machine would break determinism.
     this.#vitals = options.environment?.clock
       ? undefined
-      : new VitalSigns({ cluster, clock, counters, storage, dir: options.dir });
+      : new VitalSigns({ memoryBudgetBytes: this.memoryBytes, cluster, clock, counters, storage, dir: options.dir });
     const { events, certificates } = this;
     this.service = new KvService(
       {
@@ -243,10 +244,8 @@ export class KvNode {
       ...(isDown
         ? { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 }
         : countLocalShards(cluster, this.#storage.stateMachine)),
-      // A replica that has applied nothing is still waiting for its initial data, and is not counted.
-      shardsLeaderless: replicas.filter(
-        (replica) => replica.groupId !== META_GROUP && replica.appliedIndex > 0 && replica.leader === 0,
-      ).length,
+      ...countImpairedShards(cluster),
+      memoryLimitBytes: this.#vitals?.memoryLimitBytes,
       consistency: cluster.consistency,
       backup: this.service.backupStatus,
       logBytes,

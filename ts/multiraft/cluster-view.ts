@@ -3,6 +3,7 @@ import type { Labels } from '../base/labels.js';
 import type { ShardMapView } from '../placement/shard-map-cache.js';
 import type { ConsistencyReply, ConsistencyRequest } from '../proto/consistency.js';
 import type { ControlMessage, LoadReport } from '../proto/control-messages.js';
+import type { ReplicationFault } from '../proto/replication.js';
 import type { ConsistencyStatus } from '../proto/status.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { StorageProgress } from '../storage/index.js';
@@ -19,12 +20,31 @@ import type { SnapshotTraffic } from './snapshot/traffic.js';
 export type MembershipView = Readonly<
   Pick<
     Membership,
-    'id' | 'ids' | 'clusterId' | 'conf' | 'index' | 'state' | 'build' | 'directoryId' | 'directoryIdOf' | 'addressOf'
+    | 'id'
+    | 'ids'
+    | 'clusterId'
+    | 'conf'
+    | 'index'
+    | 'state'
+    | 'build'
+    | 'directoryId'
+    | 'directoryIdOf'
+    | 'addressOf'
+    | 'highestNodeId'
   >
 >;
 
 export type LinkView = Readonly<
-  Pick<LinkMonitor, 'canReach' | 'relayTo' | 'hasSlowLinkOrDisk' | 'ackTimeMs' | 'slowRoundTripMs' | 'fasterLeaders'>
+  Pick<
+    LinkMonitor,
+    | 'canReach'
+    | 'relayTo'
+    | 'hasSlowLinkOrDisk'
+    | 'ackTimeMs'
+    | 'slowRoundTripMs'
+    | 'fasterLeaders'
+    | 'replicationFaultOf'
+  >
 >;
 
 export interface RunState {
@@ -73,6 +93,11 @@ export class ClusterView {
     return this.#sources.peerTable.disconnectedFor(node);
   }
 
+  /** Returns how often this node has recently seen a peer restart. */
+  recentRestartsOf(node: number): number {
+    return this.#sources.peerTable.recentRestartsOf(node);
+  }
+
   /** Returns the labels, such as the zone, with which a node was configured. */
   labelsOf(node: number): Labels {
     return node === this.nodeId ? this.#sources.labels : this.#sources.peerTable.infoOf(node).labels;
@@ -114,6 +139,11 @@ export class ClusterView {
     return (
       this.problem || (receiver === undefined ? undefined : `shard ${receiver.groupId}: ${receiver.snapshotProgress}`)
     );
+  }
+
+  /** The reason why a quorum cannot count on this node, or undefined if it can. */
+  get replicationFault(): ReplicationFault | undefined {
+    return this.isStopped ? { kind: 'node', reason: 'has stopped' } : this.#sources.replicationMonitor.fault;
   }
 
   get consistency(): ConsistencyStatus {

@@ -23,6 +23,7 @@ import { SlowLeaderDetector } from './peers/slow-leader.js';
 import { WallClocks } from './peers/wall-clocks.js';
 import { raiseCommitToSnapshot } from './raft-recovery.js';
 import { Replica, type ReplicaInit } from './replica.js';
+import { ReplicationMonitor } from './replication-monitor.js';
 import { RequestTags } from './request-tags.js';
 import { Scheduler } from './scheduler.js';
 import { DescriptorBroadcast } from './shards/descriptor-broadcast.js';
@@ -62,8 +63,10 @@ export function createComponents(options: ComponentOptions) {
   };
   const partitionDetector = new PartitionDetector(deps);
   const hasBrokenLink = (node: number) => partitionDetector.hasBrokenLink(node);
+  const replicationMonitor = new ReplicationMonitor(deps);
   const links = new LinkMonitor({
     ...deps,
+    replicationFault: () => replicationMonitor.fault,
     onRelayChange: (node, hasRelay) => (hasRelay ? shardMap.onNodeReachable(node) : shardMap.onNodeUnreachable(node)),
     durablePosition: () => scheduler.durablePosition,
   });
@@ -72,6 +75,7 @@ export function createComponents(options: ComponentOptions) {
     ...deps,
     partitionDetector,
     links,
+    replicationMonitor,
     placementCommands: new PlacementCommandHandler(deps),
     descriptorBroadcast: new DescriptorBroadcast(deps),
     consistencyChecker: new ConsistencyChecker({ ...deps, checkIntervalMs, snapshots: storage.snapshots }),

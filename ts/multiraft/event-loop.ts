@@ -124,6 +124,7 @@ export class EventLoop {
       if (admission.isAdmitted) metaReplica.addSkippedTicks(skippedTicks);
       scheduler.tick(now, afterPause, admission.isAdmitted);
       lifecycle.tick(activeReplicas);
+      this.#components.replicationMonitor.tick(now);
       descriptorBroadcast.measureSizes(now, activeReplicas);
       for (const task of [descriptorBroadcast, partitionDetector, consistencyChecker, links, slowLeaderDetector])
         task.tick(now);

@@ -16,6 +16,7 @@ import {
 } from './json-validators.js';
 import { encodePeerFrame, PEER_FRAME } from './peer-frames.js';
 import type { DurablePosition } from './peer-hello.js';
+import { isReplicationFault, type ReplicationFault } from './replication.js';
 import { isOrigin, type ShardOrigin } from './splitting.js';
 import { malformed } from './table-reader.js';
 
@@ -188,6 +189,7 @@ export type ControlMessage =
       readonly links: readonly LinkReport[];
       /** The time in which the sender's entries become durable. Absent until it has been measured for long enough. */
       readonly syncMs?: number | undefined;
+      readonly replicationFault?: ReplicationFault | undefined;
       readonly durablePosition?: DurablePosition | undefined;
     }
   | { readonly type: 'pong'; readonly group: number; readonly sentAt: number }
@@ -310,6 +312,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
     sentAt: isNonNegativeInteger,
     links: isListOf(hasFields({ node: isUint32Id, roundTripMs: isOptional(isNonNegativeInteger) }), NODES_MAX),
     syncMs: isOptional(isNonNegativeInteger),
+    replicationFault: isOptional(isReplicationFault),
     durablePosition: isOptional(hasFields({ group: isUint32Id, replica: isId, index: isNonNegativeInteger })),
   },
   pong: { sentAt: isNonNegativeInteger },

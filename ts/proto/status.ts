@@ -6,6 +6,7 @@ import type { BackupStatus } from './continuous-backup.js';
 import type { CostBudgets } from './cost-budgets.js';
 import { readJson } from './json-frames.js';
 import { hasFields, isBoolean, isListOf, isNullable, isNumber, isOptional, isString } from './json-validators.js';
+import type { ReplicationFault } from './replication.js';
 import type { BlockedSplit, ShardOrigin, SplitLimits } from './splitting.js';
 import { malformed } from './table-reader.js';
 import type { ShardUsage, Vitals } from './vitals.js';
@@ -39,12 +40,16 @@ export interface PeerStatus {
   readonly address?: string | undefined;
   /** Whether the connections in both directions are established. */
   readonly connected: boolean;
+  /** Present if the peer is connected, but has not answered pings for three seconds. */
+  readonly isSilent?: true;
   /** The peer's directory id, as 16 hex digits. Null if none has been recorded yet. */
   readonly directoryId: string | null;
   /** The reason why one of the two nodes rejected the other's handshake, as `CODE: reason`. */
   readonly refused?: string;
   /** The reason why the last connection attempt failed. */
   readonly unreachable?: string;
+  /** How often the node has seen this peer restart in the last 20 minutes. Absent if it has not. */
+  readonly recentRestarts?: number;
   /** The lowest round-trip time to the peer in the last ten seconds. Present only if it is at least 250 ms. */
   readonly slowRoundTripMs?: number;
   /** The highest log index that is known to be durable on the peer. Only a leader reports it. */
@@ -87,11 +92,10 @@ export interface NodeStatus {
   readonly shardReplicas?: number;
   /** The number of shards that this node leads. */
   readonly shardsLed?: number;
-  /**
-   * The number of local replicas that have no leader or have not caught up. In a rolling restart, wait until this is
-   * zero before stopping the next node.
-   */
+  /** The number of local replicas that have no leader or have not caught up. */
   readonly shardsBehind?: number;
+  /** The reason why a quorum cannot count on this node. Absent if it can. */
+  readonly replicationFault?: ReplicationFault;
   /** The shards that this node leads and that exceed a split limit but cannot be split. At most 32 are listed. */
   readonly blockedSplits?: readonly BlockedSplit[];
   /**
@@ -224,6 +228,10 @@ export interface ClusterStatus {
   readonly shards?: readonly ShardStatus[];
   /** The total number of shards, including any that `shards` omits. */
   readonly shardCount?: number;
+  /** Present if some keys belong to shards that no reachable node knows, and that `shardCount` therefore omits. */
+  readonly hasUnknownShards?: true;
+  /** The id that the next joining node gets. */
+  readonly nextNodeId?: number;
   /** The active limits above which shards split automatically. */
   readonly splitLimits?: SplitLimits;
   /** The limits on the work of one Redis request. */

@@ -38,6 +38,10 @@ export interface Vitals {
   readonly cpuMs: number;
   /** The resident memory of the node's process, in bytes. Absent if it is unavailable. */
   readonly memoryBytes?: number | undefined;
+  /** The option `memoryBytes`. */
+  readonly memoryBudgetBytes?: number | undefined;
+  /** The memory limit of the node's container, or else the memory of its machine, in bytes. */
+  readonly memoryLimitBytes?: number | undefined;
   /** The number of commands that the node has proposed as a leader. */
   readonly writes: number;
   /** The number of keys and scan pages that the node has read. */

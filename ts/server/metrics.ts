@@ -148,9 +148,14 @@ function writeRaft(out: Exposition, metrics: MetricsSnapshot): void {
     metrics.shardsBehind,
   );
   out.gauge(
-    'eraft_shards_leaderless',
-    'Shards for which this node has no known leader, if the store has several shards',
-    metrics.shardsLeaderless,
+    'eraft_shards_unavailable',
+    'Shards of the whole cluster that have no leader, or no quorum that can store writes, as this node sees them',
+    metrics.shardsUnavailable,
+  );
+  out.gauge(
+    'eraft_shards_under_replicated',
+    'Shards of the whole cluster with a replica that is missing, unreachable, behind, diverged or on an unusable disk',
+    metrics.shardsUnderReplicated,
   );
   out.counter('eraft_leader_changes_total', 'Leader changes in all shards on this node', metrics.leaderChanges);
 }
@@ -322,6 +327,12 @@ function writeProcess(out: Exposition, metrics: MetricsSnapshot): void {
     'process_start_time_seconds',
     'Start time of the process, in seconds since the Unix epoch',
     performance.timeOrigin / 1e3,
+  );
+  out.gauge('eraft_clock_timestamp_seconds', 'Time on the wall clock of this node', Date.now() / 1e3);
+  out.gauge(
+    'eraft_memory_limit_bytes',
+    'Memory limit of the container, or else the memory of the machine',
+    metrics.memoryLimitBytes,
   );
   const { rss, heapTotal, heapUsed, external } = memoryUsage();
   out.gauge('process_resident_memory_bytes', 'Resident memory of the process', rss);

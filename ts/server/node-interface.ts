@@ -8,6 +8,7 @@ import type { Requester } from '../kv/requester.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 import type { FullClusterStatus, FullNodeStatus } from '../kv/status/status.js';
 import type { LeaderNotice } from '../proto/connection-frames.js';
+import type { StopVerdict } from '../proto/replication.js';
 import type { ShardMap } from '../proto/shard-map.js';
 import type { SnapshotFile } from '../storage/index.js';
 
@@ -24,6 +25,9 @@ export interface NodeView {
   readonly leader: NodeAddress | undefined;
   /** The reason why the node cannot serve its users. Undefined if it can. */
   readonly notReadyReason: string | undefined;
+  /** The reason why a quorum cannot count on the node. Undefined if it can. */
+  readonly notReplicatingReason: string | undefined;
+  safeToStop(id: number): Promise<StopVerdict>;
   readonly shardMap: ShardMap;
   readonly shardCount: number;
   readonly leaderNotice: LeaderNotice;

@@ -57,17 +57,90 @@ tests:
         eval_time: 2m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftShardWithoutLeader: fires for a leaderless shard, but not for a short election"
+  - name: "EraftShardsUnavailable: ignores a short election, and a node that is cut off"
     interval: 1m
     input_series:
-      - { series: 'eraft_shards_leaderless{job="eraft", instance="bad"}', values: "0 2x60" }
-      - { series: 'eraft_shards_leaderless{job="eraft", instance="good"}', values: "0 0 0 5 0x50" }
+      - { series: 'eraft_shards_unavailable{job="bad", instance="a"}', values: "0 2x9" }
+      - { series: 'eraft_shards_unavailable{job="good", instance="a"}', values: "0 0 5 0x9" }
+      - { series: 'eraft_shards_unavailable{job="good", instance="b"}', values: "9x9" }
     promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname="EraftShardWithoutLeader", alertstate="firing"})
-        eval_time: 2m
+      - expr: count by (job) (ALERTS{alertname="EraftShardsUnavailable", alertstate="firing"})
+        eval_time: 1m
         exp_samples: []
-      - expr: count by (instance) (ALERTS{alertname="EraftShardWithoutLeader", alertstate="firing"})
+      - expr: count by (job) (ALERTS{alertname="EraftShardsUnavailable", alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{ labels: '{job="bad"}', value: 1 }]
+
+  - name: "EraftShardsUnderReplicated: ignores a restart"
+    interval: 1m
+    input_series:
+      - { series: 'eraft_shards_under_replicated{job="bad", instance="a"}', values: "2x9" }
+      - { series: 'eraft_shards_under_replicated{job="good", instance="a"}', values: "0 0 0 5 5 5 0" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="EraftShardsUnderReplicated", alertstate="firing"})
+        eval_time: 4m
+        exp_samples: []
+      - expr: count by (job) (ALERTS{alertname="EraftShardsUnderReplicated", alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{ labels: '{job="bad"}', value: 1 }]
+
+  - name: "EraftCrashLoop: fires also while the node is down, but not for one restart"
+    interval: 1m
+    input_series:
+      - { series: 'process_start_time_seconds{job="eraft", instance="bad"}', values: "1 2 stale 3 4 stale" }
+      - { series: 'process_start_time_seconds{job="eraft", instance="good"}', values: "1 2x9" }
+      - { series: 'eraft_build_info{job="eraft", instance="bad"}', values: "1 1 stale 1 1 stale" }
+      - { series: 'eraft_build_info{job="eraft", instance="good"}', values: "1x9" }
+      - { series: 'process_start_time_seconds{job="other", instance="a"}', values: "1+1x9" }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="EraftCrashLoop", alertstate="firing"})
         eval_time: 3m
+        exp_samples: []
+      - expr: count by (instance) (ALERTS{alertname="EraftCrashLoop", alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
+
+  - name: "EraftMemoryLow: ignores a short peak"
+    interval: 1m
+    input_series:
+      - { series: 'process_resident_memory_bytes{job="eraft", instance="bad"}', values: "95x9" }
+      - { series: 'process_resident_memory_bytes{job="eraft", instance="good"}', values: "60 60 95 60" }
+      - { series: 'eraft_memory_limit_bytes{job="eraft", instance="bad"}', values: "100x9" }
+      - { series: 'eraft_memory_limit_bytes{job="eraft", instance="good"}', values: "100x9" }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="EraftMemoryLow", alertstate="firing"})
+        eval_time: 1m
+        exp_samples: []
+      - expr: count by (instance) (ALERTS{alertname="EraftMemoryLow", alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
+
+  - name: "EraftMemoryOverBudget: ignores the usual excess under load"
+    interval: 1m
+    input_series:
+      - { series: 'process_resident_memory_bytes{job="eraft", instance="bad"}', values: "210x20" }
+      - { series: 'process_resident_memory_bytes{job="eraft", instance="good"}', values: "125x20" }
+      - { series: 'eraft_memory_budget_bytes{job="eraft", instance="bad"}', values: "100x20" }
+      - { series: 'eraft_memory_budget_bytes{job="eraft", instance="good"}', values: "100x20" }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="EraftMemoryOverBudget", alertstate="firing"})
+        eval_time: 14m
+        exp_samples: []
+      - expr: count by (instance) (ALERTS{alertname="EraftMemoryOverBudget", alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
+
+  - name: "EraftClockSkew: ignores the duration of a scrape"
+    interval: 1m
+    input_series:
+      - { series: 'eraft_clock_timestamp_seconds{job="eraft", instance="bad"}', values: "-30+60x20" }
+      - { series: 'eraft_clock_timestamp_seconds{job="eraft", instance="good"}', values: "1+60x20" }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="EraftClockSkew", alertstate="firing"})
+        eval_time: 9m
+        exp_samples: []
+      - expr: count by (instance) (ALERTS{alertname="EraftClockSkew", alertstate="firing"})
+        eval_time: 10m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
   - name: "EraftNodeNotParticipating: fires for a failed node, but not for a follower"

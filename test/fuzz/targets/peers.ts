@@ -74,6 +74,7 @@ const CONTROL_MESSAGES: ControlMessage[] = [
   { type: 'place', group: 2, nodes: [1, 2], confIndex: 3 },
   { type: 'load', group: 1, utilizationPercent: 90, leaders: [{ group: 2, opsPerSecond: 100 }] },
   { type: 'digest', group: 1, sums: [5] },
+  { type: 'ping', group: 1, sentAt: 5, links: [], replicationFault: { kind: 'behind', groups: [2], durationMs: 9 } },
   { type: 'ping', group: 1, sentAt: 5, links: [{ node: 2, roundTripMs: 3 }, { node: 3 }] },
   { type: 'pong', group: 1, sentAt: 5 },
   { type: 'unreachableCount', group: 1, confIndex: 2, count: 1 },

@@ -97,8 +97,11 @@ for (const backend of HTTP_BACKENDS) {
             `${name} ${request}`,
           );
       }
-      for (const probe of ['GET /health', 'GET /ready'])
+      for (const probe of ['GET /health', 'GET /ready', 'GET /ready?strict=false'])
         assert.equal((await node.httpRequest(undefined, probe)).status, 200);
+      // The only node of a cluster is never safe to stop.
+      assert.equal((await node.httpRequest(valid.monitor, 'GET /v1/cluster/safe-to-stop')).status, 409);
+      assert.equal((await node.httpRequest(valid.writer, 'GET /v1/cluster/safe-to-stop')).status, 403);
       for (const token of invalid) await assert.rejects(node.client(token), UNAUTHENTICATED);
       assert.equal(await TestWebSocket.rejectedUpgradeStatus(node.port), 401);
       for (const [name, token] of Object.entries(valid)) {

@@ -105,6 +105,11 @@ export class FakeNode implements ServedNode, ServedService {
   }
 
   readonly reachesQuorum = true;
+  readonly notReplicatingReason = undefined;
+
+  safeToStop(id: number): ReturnType<ServedService['safeToStop']> {
+    return Promise.resolve({ id, safe: true });
+  }
 
   get canReachLeader(): boolean {
     return this.leader !== undefined;

@@ -6,6 +6,7 @@ import { formatTable, write, writeResult } from '../io.js';
 import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
 import { addClientCommand, type ChangeFlags, DEFAULT_TIMEOUT_MS, FORCE_FLAG } from './client-options.js';
 import { idArgument, oddCountArgument } from './number-options.js';
+import { safeToStop } from './safe-to-stop.js';
 
 const REDUCE_VOTERS_ADVICE = 'remove the extra nodes one at a time with eraft node remove --force';
 
@@ -74,4 +75,6 @@ export function addNodeCommand(program: CliCommand): void {
   addSubcommand('replace <id> <by>', replaceHelp, replace, CLUSTER_CHANGE_TIMEOUT_MS).option(...FORCE_FLAG);
   addSubcommand('lead <id>', 'transfer leadership to a node, which keeps it until it stops or is partitioned', lead);
   addSubcommand('voters <count>', votersHelp, setVoters, CLUSTER_CHANGE_TIMEOUT_MS);
+  const safeToStopHelp = 'check that every shard keeps a working quorum without a node; exits with 1 if not';
+  addClientCommand(nodeCommand, 'safe-to-stop <id>', safeToStopHelp).run(safeToStop);
 }

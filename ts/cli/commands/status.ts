@@ -225,6 +225,7 @@ export function describeOutage(status: ClusterStatus): string | undefined {
   const { metaGroup, shards } = assessGroups(status);
   const ids = shards.filter((shard) => shard !== metaGroup && shard.leader === null).map(({ id }) => id);
   if (ids.length > 0) return `no quorum or no leader in ${formatIdList('shard', ids)}`;
+  if (status.hasUnknownShards) return 'some keys are in shards that no reachable node knows';
   return metaGroup.leader === null ? 'the cluster has no quorum or no leader' : undefined;
 }
 

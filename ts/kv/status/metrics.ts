@@ -107,7 +107,7 @@ export interface PeerMetrics {
  * A command is one write operation. A frame is one request message of a client, and a batch is the commands, or the
  * reads, in one frame. One log entry holds several batches.
  */
-export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 'disk'> {
+export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'memoryLimitBytes' | 'files' | 'disk'> {
   /** This node's role, such as `'leader'` or `'follower'`. */
   readonly role: string;
   /** The current Raft term. */
@@ -128,10 +128,10 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   readonly shardsLed: number;
   /** The number of local replicas that have no known leader, or are still catching up with it. */
   readonly shardsBehind: number;
-  /**
-   * The number of shards whose replica on this node has no known leader. Always zero before the first shard split.
-   */
-  readonly shardsLeaderless: number;
+  /** The number of shards in the whole cluster that have no leader or no working quorum, as this node sees them. */
+  readonly shardsUnavailable: number;
+  /** The number of shards in the whole cluster that lack a working replica, whether or not they are available. */
+  readonly shardsUnderReplicated: number;
   /** The results of the consistency checks of the whole cluster, as this node knows them. */
   readonly consistency: ConsistencyStatus;
   /** The state of continuous backup, if it is on. A follower knows only the setting, and its own problem. */

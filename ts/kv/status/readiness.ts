@@ -1,4 +1,5 @@
 import type { Clock } from '../../base/clock.js';
+import { formatIdList } from '../../base/format.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ReplicaView } from '../../multiraft/replica-handle.js';
 import { META_GROUP } from '../../proto/frame.js';
@@ -41,7 +42,7 @@ interface CatchUp {
 }
 
 /**
- * Decides whether a load balancer should send clients to this node, and whether a rolling restart may continue.
+ * Decides whether a load balancer should send clients to this node.
  *
  * The node waits for its replicas to catch up only after it has started. Lag that arises later is ignored: the node can
  * still forward requests, and otherwise an overload could make all nodes unready at once and cause an outage. For the
@@ -70,6 +71,15 @@ export class Readiness {
     if (this.#laggingGroup !== undefined)
       return `this node is catching up with the leader of group ${this.#laggingGroup}`;
     return canServeUsers() ? undefined : 'this node has no current copy of the user accounts';
+  }
+
+  /** Returns the reason why a quorum cannot count on this node, so that no other node may stop. */
+  checkReplication(): string | undefined {
+    const { replicationFault: fault, replicas } = this.#deps.cluster;
+    if (fault?.kind === 'node') return `this node ${fault.reason}`;
+    if (fault !== undefined)
+      return `this node has not caught up with a leader in ${formatIdList('group', fault.groups)}`;
+    return replicas.some(({ isDiverged }) => isDiverged) ? 'a replica on this node has diverged' : undefined;
   }
 
   tick(): void {
@@ -102,6 +112,8 @@ export class Readiness {
     if (replica.leader === 0)
       return now - (catchUp.leaderlessSince ?? now) > LEADER_WAIT_TIMEOUTS * cluster.electionTimeoutMs;
     if (replica.role === 'leader') return replica.isEstablishedLeader;
+    // A replica on a full disk cannot catch up, and its node forwards the requests instead.
+    if (cluster.progress.diskFull) return true;
     // If a round took too long, the leader may have committed much more since.
     if (catchUp.round === undefined || now - catchUp.round.startedAt > ROUND_MS_MAX)
       catchUp.round = { index: replica.status().leaderCommit, startedAt: now };

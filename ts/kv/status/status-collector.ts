@@ -12,6 +12,7 @@ import type { PeerError } from '../../transport/peer-error.js';
 import type { InternalClient } from '../internal-client.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
+import { hasUnknownShards } from './availability.js';
 import { countLocalShards, listShards } from './shard-list.js';
 import type { ShardUsageMonitor } from './shard-usage.js';
 import {
@@ -71,7 +72,7 @@ export class StatusCollector {
   localStatus(): FullNodeStatus {
     const { cluster, stateMachine } = this.#deps;
     // The storage engine of a stopped node can no longer be queried.
-    const { nodeId, statusNote, isStopped } = cluster;
+    const { nodeId, statusNote, isStopped, replicationFault } = cluster;
     const replica = cluster.metaReplica;
     const { logBytes, storeBytes, diskFull } = cluster.progress;
     const snapshot = isStopped ? null : cluster.metaReplica.latestSnapshot;
@@ -96,6 +97,7 @@ export class StatusCollector {
       installing: cluster.replicas.some(({ isInstallingSnapshot }) => isInstallingSnapshot),
       diskFull,
       ...countLocalShards(cluster, stateMachine),
+      ...(replicationFault && { replicationFault }),
       directoryId: cluster.membership.directoryId,
       version: cluster.membership.build.version,
       featureLevelMax: highestLevel(cluster.membership.build.levels).number,
@@ -177,6 +179,8 @@ export class StatusCollector {
       nodes,
       learners,
       ...shards,
+      ...(hasUnknownShards(cluster) && { hasUnknownShards: true }),
+      nextNodeId: cluster.membership.highestNodeId + 1,
       splitLimits: effectiveSplitLimits(conf.splitLimits),
       costBudgets: effectiveCostBudgets(conf.costBudgets),
       readLeaseMs: conf.readLeaseMs || null,
@@ -193,13 +197,16 @@ export class StatusCollector {
       .map((id) => {
         const peerError = cluster.peers.get(id)?.error ?? null;
         const peerProgress = progress.get(id);
+        const recentRestarts = cluster.recentRestartsOf(id);
         const slowRoundTripMs = cluster.links.slowRoundTripMs(id);
         return {
           id,
           address: cluster.membership.addressOf(id),
           connected: network.connected(id),
+          ...(network.connected(id) && !cluster.links.canReach(id) && { isSilent: true as const }),
           directoryId: cluster.membership.directoryIdOf(id) ?? null,
           ...(slowRoundTripMs === undefined ? {} : { slowRoundTripMs }),
+          ...(recentRestarts > 0 && { recentRestarts }),
           ...(peerError === null ? {} : peerErrorFields(peerError)),
           ...(peerProgress && {
             match: peerProgress.match,

@@ -1,7 +1,7 @@
 // Measures the health data that `eraft doctor` and the web console evaluate. There is no timer: measurements are taken
 // only when a status is requested.
 import { readdir, readFile, statfs } from 'node:fs/promises';
-import { memoryUsage } from '../../base/process-limits.js';
+import { memoryUsage, residentMemoryLimit } from '../../base/process-limits.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { FollowerLag, Vitals } from '../../proto/vitals.js';
 import type { Storage } from '../../storage/index.js';
@@ -25,11 +25,13 @@ interface CounterSample {
 }
 
 interface VitalSignsDeps extends NodeDeps<'cluster' | 'clock' | 'counters'> {
+  readonly memoryBudgetBytes: number;
   readonly storage: Pick<Storage, 'stats'>;
   readonly dir: string;
 }
 
 export class VitalSigns {
+  readonly memoryLimitBytes = residentMemoryLimit();
   readonly #deps: VitalSignsDeps;
   readonly #startedAt: number;
   readonly #startedUnixMs = Date.now();
@@ -64,6 +66,8 @@ export class VitalSigns {
       uptimeMs: Math.round(sample.at - this.#startedAt),
       cpuMs: Math.round((user + system) / 1000),
       memoryBytes: memoryUsage().rss,
+      memoryBudgetBytes: this.#deps.memoryBudgetBytes,
+      memoryLimitBytes: this.memoryLimitBytes,
       writes: counters.proposedCommands,
       reads: counters.readKeys + counters.scans,
       // A histogram of the write latency, from proposal to response.

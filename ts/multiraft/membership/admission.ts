@@ -423,6 +423,7 @@ export class Admission {
       directoryId,
       levelMax,
       labels,
+      starts: this.#peerTable.startsAfterHello(peerHello.node, peerHello.incarnation),
       isRepairing: isLogDamaged,
       error: peerError,
     });

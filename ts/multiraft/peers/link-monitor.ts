@@ -10,6 +10,7 @@ import { fasterLeaders, SLOW_LATENCY_MS } from '../../placement/leader-latency.j
 import type { ControlMessage, LinkReport } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
 import type { DurablePosition } from '../../proto/peer-hello.js';
+import type { ReplicationFault } from '../../proto/replication.js';
 import type { SyncTimer } from '../log/sync-timer.js';
 import type { ControlMessageSender } from './control-messages.js';
 
@@ -42,6 +43,7 @@ export interface LinkMonitorOptions {
   readonly onRelayChange: (node: number, hasRelay: boolean) => void;
   /** Returns this node's durable position, or undefined if it has written no entry since it started. */
   readonly durablePosition: () => DurablePosition | undefined;
+  readonly replicationFault: () => ReplicationFault | undefined;
 }
 
 class Latency {
@@ -76,6 +78,8 @@ class Link {
   /** The links that the peer listed in its last ping. */
   peerLinks: readonly LinkReport[] = [];
   peerSyncMs: number | undefined;
+  /** The fault that the peer reported in its last ping. */
+  replicationFault: ReplicationFault | undefined;
   /** The last position that the peer has reported. It outlasts the connection. */
   durablePosition: DurablePosition | undefined;
   readonly roundTrip = new Latency();
@@ -100,6 +104,7 @@ class Link {
   onDisconnected(now: number): void {
     this.peerLinks = [];
     this.roundTrip.clearSamples();
+    this.replicationFault = undefined;
     this.#lastPongAt = now; // A new connection gets the full time for its first pong.
   }
 }
@@ -153,6 +158,10 @@ export class LinkMonitor {
     return fasterLeaders(leader, voters, (from, to) => this.ackTimeMs(from, to));
   }
 
+  replicationFaultOf(peer: number): ReplicationFault | undefined {
+    return this.#links.get(peer)?.replicationFault;
+  }
+
   durablePositionOf(peer: number): DurablePosition | undefined {
     return this.#links.get(peer)?.durablePosition;
   }
@@ -164,6 +173,7 @@ export class LinkMonitor {
       if (link !== undefined) {
         link.peerLinks = message.links;
         link.peerSyncMs = message.syncMs;
+        link.replicationFault = message.replicationFault;
         link.durablePosition = message.durablePosition ?? link.durablePosition;
       }
       this.#options.controlMessages.send(from, { type: 'pong', group: META_GROUP, sentAt: message.sentAt });
@@ -190,8 +200,9 @@ export class LinkMonitor {
     );
     this.#chooseRelays(working, now);
     const ping = { sentAt: Math.floor(now), links: this.#ownLinks, durablePosition: this.#options.durablePosition() };
+    const replicationFault = this.#options.replicationFault();
     for (const peer of peers.filter(isConnected))
-      controlMessages.send(peer, { type: 'ping', group: META_GROUP, ...ping, syncMs });
+      controlMessages.send(peer, { type: 'ping', group: META_GROUP, ...ping, syncMs, replicationFault });
   }
 
   #measureDisk(now: number): number | undefined {

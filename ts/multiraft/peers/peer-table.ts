@@ -4,9 +4,14 @@ import type { Labels } from '../../base/labels.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { PeerError } from '../../transport/peer-error.js';
 
+/** The window of the alert EraftCrashLoop. It holds three restarts at the longest backoff of Kubernetes. */
+const RESTART_WINDOW_MS = 20 * 60_000;
+const STARTS_MAX = 100;
+
 const UNKNOWN_PEER: PeerInfo = {
   labels: {},
   levelMax: 0,
+  starts: [],
   isRepairing: false,
   error: null,
 };
@@ -17,6 +22,8 @@ export interface PeerInfo {
   /** The peer's location, such as its machine and zone. */
   labels: Labels;
   directoryId?: string;
+  /** The peer's latest processes, oldest first, each with the time of its first hello. */
+  starts: readonly { readonly incarnation: string; readonly at: number }[];
   /** The highest feature level that the peer supports, or zero if it has not sent a hello. */
   levelMax: number;
   /** True while the peer is repairing a damaged log, and does not vote. */
@@ -55,6 +62,18 @@ export class PeerTable {
   disconnectedFor(node: ReplicaId): { readonly ms: number; readonly wasConnected: boolean } {
     const since = this.#disconnectedAt.get(node);
     return { ms: this.#clock.now() - (since ?? this.#startedAt), wasConnected: since !== undefined };
+  }
+
+  /** Returns the peer's `starts` after a hello from `incarnation`. */
+  startsAfterHello(node: ReplicaId, incarnation: string): PeerInfo['starts'] {
+    const { starts } = this.infoOf(node);
+    if (starts.some((start) => start.incarnation === incarnation)) return starts;
+    return [...starts, { incarnation, at: this.#clock.now() }].slice(-STARTS_MAX);
+  }
+
+  recentRestartsOf(node: ReplicaId): number {
+    const [, ...restarts] = this.infoOf(node).starts;
+    return restarts.filter(({ at }) => this.#clock.now() - at < RESTART_WINDOW_MS).length;
   }
 
   /** Returns the peers whose version does not support the given feature level. */

@@ -24,7 +24,7 @@ import type { HttpContext, RouteHandler } from './exchange.js';
 import { getMany } from './get-many.js';
 import { deleteKey, getKey, KEY_PATH, KEY_QUERY_PATH, postKey, putKey } from './key.js';
 import { acquireLock, LOCK_VALUE_BYTES_MAX, lockHolder, releaseLock, renewLock } from './lock.js';
-import { changeNodes, listNodes } from './nodes.js';
+import { changeNodes, listNodes, safeToStop } from './nodes.js';
 import { openApi } from './openapi.js';
 import { checkOrigin } from './origin.js';
 import { badRequest } from './parse.js';
@@ -195,7 +195,7 @@ export class HttpApi {
     }
     const context = this.#attached;
     const { service: node } = context;
-    if (request.path === '/ready') return ready(node); // readiness checks need no authentication
+    if (request.path === '/ready') return ready(node, request.query); // readiness checks need no authentication
     // If the credentials are revoked during the request, a read or watch is aborted. A write still gets its response.
     const onRevoked =
       isGet(request.method) || REVOCABLE_PATHS.has(request.path) ? () => response.destroy() : () => undefined;
@@ -302,12 +302,13 @@ export function buildRoutes({ httpRequestsMax, httpDownloadsMax }: ServerLimits)
     ['/v1/cluster/backup', route({ GET: backupStatus, POST: audited('backup', changeBackup) }, requests)],
     ['/v1/cluster/nodes', route({ GET: listNodes, POST: audited('nodes', changeNodes) }, requests)],
     ['/v1/cluster/shards', route({ GET: listShards, POST: audited('shards', changeShards) }, requests)],
+    ['/v1/cluster/safe-to-stop', route({ GET: safeToStop }, requests)],
     ['/v1/trend', route({ GET: trend }, requests)],
     ['/v1/events', route({ GET: listEvents }, requests)],
     ['/v1/status', route({ GET: status })],
     ['/v1/openapi.json', route({ GET: openApi }, requests)],
     ['/health', route({ GET: (_, { service }) => health(service) })],
-    ['/ready', route({ GET: (_, { service }) => ready(service) })],
+    ['/ready', route({ GET: ({ request }, { service }) => ready(service, request.query) })],
     ['/metrics', route({ GET: metrics })],
   ]);
 }

@@ -9,6 +9,13 @@ import { type Exchange, type HttpContext, requestTimeoutMs } from './exchange.js
 import { badRequest, Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 
+/** The status is 409 if the node is not safe to stop, so that a script cannot overlook the answer. */
+export async function safeToStop({ request }: Exchange, { service }: HttpContext): Promise<HttpResponse> {
+  const id = new Query(request.query, ['id']).integer('id', 1, UINT32_MAX) ?? service.nodeId;
+  const verdict = await service.safeToStop(id);
+  return jsonResponse(verdict.safe ? 200 : 409, verdict);
+}
+
 export async function listNodes({ request, signal }: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const timeoutMs = requestTimeoutMs(new Query(request.query, ['timeout']));
   return jsonResponse(200, await kv.cluster.nodes({ timeoutMs, signal }));

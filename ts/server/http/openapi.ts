@@ -375,7 +375,12 @@ function nodePaths(): Paths {
     returns: json(anyOf(nodes, object({ readLeaseMs: nullable(integer()) }), ref('CostBudgets'))),
     errors: [409],
   });
-  return { '/v1/cluster/nodes': { get, post } };
+  const safeToStop = operation('safeToStop', 'Check that every shard keeps a working quorum without a node', {
+    query: { id: described(ID, 'Default: the node that responds.') },
+    returns: json(ref('StopVerdict')),
+    responses: { 409: { description: 'The node is not safe to stop.', content: json(ref('StopVerdict')) } },
+  });
+  return { '/v1/cluster/nodes': { get, post }, '/v1/cluster/safe-to-stop': { get: safeToStop } };
 }
 
 function backupPaths(): Paths {
@@ -439,6 +444,7 @@ function statusPaths(): Paths {
   });
   const ready = operation('ready', 'Check that the node can serve', {
     isPublic: true,
+    query: { strict: described(STRING, 'Unless it is `false` or `0`, the node must also be able to replicate.') },
     returns: json(ref('Readiness')),
     responses: {
       503: { description: 'The node is not ready.', content: json(anyOf(ref('Readiness'), ref('Problem'))) },

@@ -51,6 +51,7 @@ export function requiredHttpPermissions({ request, body }: RequestWithBody): rea
       return [];
     case '/v1/cluster/backup':
     case '/v1/cluster/nodes':
+    case '/v1/cluster/safe-to-stop':
     case '/v1/cluster/shards':
     case '/v1/status':
     case '/v1/events':

@@ -14,9 +14,14 @@ export function health(node: NodeView | undefined): HttpResponse {
   return node?.role === 'failed' ? textResponse(503, 'failed\n') : textResponse(200, 'ok\n');
 }
 
-/** The readiness probe. It succeeds if the node can serve its users; see ts/kv/status/readiness.ts. */
-export function ready(node: NodeView): HttpResponse {
-  const { role, leader, notReadyReason: reason } = node;
+/**
+ * The readiness probe. It succeeds if the node can serve its users; see ts/kv/status/readiness.ts. With `strict`, the
+ * node must also be able to replicate. Other parameters are ignored, because load balancers may add their own.
+ */
+export function ready(node: NodeView, query: string): HttpResponse {
+  const { role, leader } = node;
+  const isStrict = !['false', '0', null].includes(new URLSearchParams(query).get('strict'));
+  const reason = node.notReadyReason ?? (isStrict ? node.notReplicatingReason : undefined);
   const body = { ready: reason === undefined, role, leader: leader?.id ?? null, reason };
   return body.ready ? jsonResponse(200, body) : jsonResponse(503, body, { 'Retry-After': '1' });
 }

@@ -224,6 +224,7 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
     const { workstation } = cluster;
     await cluster.machine(1).run(`cp ../eraft-admin/packages/* . && ${takeSnippet('tar -x')}`);
     await workstation.retryUntil(takeSnippet('eraft status'), /applied/);
+    await workstation.run(takeSnippet('safe-to-stop'));
     await workstation.run(takeSnippet('node lead'), /^2 \*/m);
     await workstation.run(takeSnippet('eraft backup'));
   },

@@ -118,7 +118,8 @@ export async function testPrometheus(sandbox: Sandbox, takeSnippet: TakeSnippet)
     'NodeBehind',
     'NodeDown',
     'PeerUnreachable',
-    'ShardWithoutLeader',
+    'ShardsUnavailable',
+    'ShardsUnderReplicated',
   ]);
   assert.doesNotMatch(await machine.run(`curl ${API}/rules`), /"health":"err"|error expanding/);
 }
