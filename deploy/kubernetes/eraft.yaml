@@ -1,7 +1,13 @@
 # Three nodes with TLS and access control, for Kubernetes 1.31 or newer. Requires a Secret named "eraft". See
 # docs/how-to/deploy/kubernetes.md.
 
-# Each pod has its own configuration file, because a pod that loses its volume must rejoin under a new node id.
+# join.sh stores the configuration files of pods that joined later here, so that applying this manifest again keeps them.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: eraft-joined
+---
+# The configuration files of the first three nodes. With mustExist, a pod refuses to start on an empty volume.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -9,16 +15,19 @@ metadata:
 data:
   eraft-1.toml: |
     id = 1
+    mustExist = true
     peers = "1=eraft-1.eraft:2470,2=eraft-2.eraft:2470,3=eraft-3.eraft:2470"
     tlsCert = "/etc/eraft/secrets/node-1.crt"
     tlsKey = "/etc/eraft/secrets/node-1.key"
   eraft-2.toml: |
     id = 2
+    mustExist = true
     peers = "1=eraft-1.eraft:2470,2=eraft-2.eraft:2470,3=eraft-3.eraft:2470"
     tlsCert = "/etc/eraft/secrets/node-2.crt"
     tlsKey = "/etc/eraft/secrets/node-2.key"
   eraft-3.toml: |
     id = 3
+    mustExist = true
     peers = "1=eraft-1.eraft:2470,2=eraft-2.eraft:2470,3=eraft-3.eraft:2470"
     tlsCert = "/etc/eraft/secrets/node-3.crt"
     tlsKey = "/etc/eraft/secrets/node-3.key"
@@ -29,7 +38,8 @@ metadata:
   name: eraft
 spec:
   clusterIP: None
-  # Nodes become ready only after they have connected to each other, so DNS must list them before that.
+  # Nodes become ready only after they have connected to each other, so DNS must list them before that. A pod
+  # that is unready because of a full disk must also stay reachable, for reads and deletions.
   publishNotReadyAddresses: true
   selector: { app.kubernetes.io/name: eraft }
   ports:
@@ -46,7 +56,7 @@ spec:
   ordinals: { start: 1 }
   # The first pod cannot become ready without the others. Rolling updates still proceed one pod at a time.
   podManagementPolicy: Parallel
-  # A ready node may still be catching up. Give it time before a rolling update stops the next pod.
+  # A node must stay ready for this long before a rolling update stops the next pod.
   minReadySeconds: 30
   selector:
     matchLabels: { app.kubernetes.io/name: eraft }
@@ -87,11 +97,17 @@ spec:
             # The fully qualified name resolves through the pod's /etc/hosts. DNS may still return the pod's previous
             # address.
             - --peer-listen=$(POD).eraft.$(NAMESPACE).svc.cluster.local:2470
+            - --label=zone=$(ZONE)
             - --auth
             - --root-token-file=/etc/eraft/secrets/root.token
           env:
             - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
+            # Kubernetes 1.35 and newer copy this label from the worker. Without it, the node has no zone.
+            - { name: ZONE, valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } } }
+            # This ConfigMap exists only during the first start of the cluster.
+            - name: ERAFT_MUST_EXIST
+              valueFrom: { configMapKeyRef: { name: eraft-bootstrap, key: mustExist, optional: true } }
             - { name: ERAFT_TLS_CA, value: /etc/eraft/secrets/ca.crt }
           ports:
             - { name: clients, containerPort: 2460 }
@@ -101,8 +117,9 @@ spec:
             httpGet: { scheme: HTTPS, port: clients, path: /health }
             timeoutSeconds: 5
             failureThreshold: 6
+          # The strict check fails on a node that cannot replicate, so the disruption budget protects the other pods.
           readinessProbe:
-            httpGet: { scheme: HTTPS, port: clients, path: /ready }
+            httpGet: { scheme: HTTPS, port: clients, path: "/ready?strict=true" }
             timeoutSeconds: 3
             periodSeconds: 5
           # No CPU limit, because a throttled leader delays every write.
@@ -118,7 +135,10 @@ spec:
             - { name: nodes, mountPath: /etc/eraft/nodes, readOnly: true }
             - { name: secrets, mountPath: /etc/eraft/secrets, readOnly: true }
       volumes:
-        - { name: nodes, configMap: { name: eraft } }
+        # A file of the second source replaces the one of the same name in the first.
+        - name: nodes
+          projected:
+            sources: [{ configMap: { name: eraft } }, { configMap: { name: eraft-joined } }]
         - { name: secrets, secret: { secretName: eraft, defaultMode: 0440 } }
   volumeClaimTemplates:
     - metadata:
@@ -137,7 +157,7 @@ spec:
   selector:
     matchLabels: { app.kubernetes.io/name: eraft }
 ---
-# Only eraft pods may connect to the peer port.
+# Only eraft pods may connect to the peer port. Applications and Prometheus need the label eraft-client=true.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -148,7 +168,11 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - ports: [{ port: 2460 }]
-    - ports: [{ port: 2470 }]
+      from:
+        - namespaceSelector: {}
+          podSelector:
+            matchLabels: { eraft-client: "true" }
+    - ports: [{ port: 2460 }, { port: 2470 }]
       from:
         - podSelector:
             matchLabels: { app.kubernetes.io/name: eraft }

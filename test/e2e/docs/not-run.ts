@@ -122,6 +122,12 @@ export const NOT_RUN: readonly SkippedCommand[] = [
     },
   },
   {
+    pattern: /^kubectl (?:create|delete) configmap ([\w-]+)(?: --from-literal=(\w+)=false)?$/,
+    reason: NEEDS_CONTAINERS,
+    check: (name, key = '') =>
+      assert.ok(readText(KUBERNETES).includes(`configMapKeyRef: { name: ${name}, key: ${key}`)),
+  },
+  {
     pattern: /^kubectl apply -f (\S+)$/,
     reason: NEEDS_CONTAINERS,
     check: (file) => assert.equal(file, KUBERNETES),

@@ -150,7 +150,9 @@ export const labels: OptionType<Labels> = {
   placeholder: '<name=value>',
   repeatable: true,
   parse(value) {
-    const parsed = Object.fromEntries(parsePairs(value, 'name=value'));
+    // Kubernetes passes an empty zone on a worker that has none.
+    const pairs = parsePairs(value, 'name=value').filter(([name, text]) => name !== 'zone' || text !== '');
+    const parsed = Object.fromEntries(pairs);
     const validationError = validateLabels(parsed);
     if (validationError !== undefined) throw new Error(validationError);
     return parsed;

@@ -2,7 +2,7 @@
 // with its environment, mounts, arguments and probes.
 import assert from 'node:assert/strict';
 import { parseAllDocuments } from 'yaml';
-import { readText } from '../../../support/sources.js';
+import { ROOT, readText } from '../../../support/sources.js';
 import type { Machine, Sandbox } from '../sandbox.js';
 import {
   addDeployMachine,
@@ -15,6 +15,7 @@ import {
 import type { TakeSnippet } from './doc-test.js';
 import { IMAGE } from './docker.js';
 
+// Of the two ConfigMaps, this takes the last one. The other is empty.
 const { ConfigMap, Service, StatefulSet } = Object.fromEntries(
   parseAllDocuments(readText('deploy/kubernetes/eraft.yaml')).map((object) => [object.get('kind'), object.toJS()]),
 );
@@ -37,10 +38,17 @@ async function installMounts(machine: Machine, files: Record<string, string>, se
 }
 
 async function setUpPod(machine: Machine, pod: string, address: string): Promise<DeployedNode> {
-  const fields: Record<string, string> = { 'metadata.name': pod, 'metadata.namespace': 'default' };
+  const fields: Record<string, string> = {
+    'metadata.name': pod,
+    'metadata.namespace': 'default',
+    // The worker of the second pod has no zone.
+    "metadata.labels['topology.kubernetes.io/zone']": pod === 'eraft-2' ? '' : `zone-of-${pod}`,
+  };
   await machine.run(`export ${shellQuote(IMAGE.variables)}`);
-  for (const { name, value, valueFrom } of CONTAINER.env)
-    await machine.run(`export ${name}=${value ?? fields[valueFrom.fieldRef.fieldPath]}`);
+  for (const { name, value, valueFrom } of CONTAINER.env) {
+    const bootstrapValue = valueFrom?.configMapKeyRef && 'false';
+    await machine.run(`export ${name}=${value ?? bootstrapValue ?? fields[valueFrom.fieldRef.fieldPath]}`);
+  }
   // Kubernetes expands `$(NAME)` in arguments. Turn each one into a shell variable outside the single quotes.
   const command = shellQuote([...IMAGE.entrypoint, ...CONTAINER.args]).replaceAll(/\$\((\w+)\)/g, `'"$$$1"'`);
   // The kubelet connects to the pod's IP address and does not verify the certificate.
@@ -49,6 +57,25 @@ async function setUpPod(machine: Machine, pod: string, address: string): Promise
       `curl -k ${scheme}://${address}:${findByName(CONTAINER.ports, port).containerPort}${path}`,
   );
   return { machine, name: `${pod}.${Service.metadata.name}.default.svc`, command, probes };
+}
+
+/** Runs `joinCommand` for the third pod, which has stopped and lost its volume. This function plays the kubelet. */
+async function rejoin(operator: Machine, pod: DeployedNode, joinCommand: string): Promise<void> {
+  // Without evidence that the volume is empty, the script changes nothing.
+  await operator.run(`! ${joinCommand} && test ! -e api/secret`, /delete-volume/);
+  await pod.machine.run(
+    `rm -r ${mountPathOf('data')} && ! ${pod.command} 2> api/log && cat api/log`,
+    /ERAFT_DATA_MISSING/,
+  );
+  const script = await operator.start(`${joinCommand} && echo succeeded`, /pod eraft-3 deleted/);
+  await installMounts(pod.machine, {}, 'api/secret/*');
+  await pod.machine.run(`cp api/configmap/* ${mountPathOf('nodes')}`);
+  await startNode(pod);
+  await script.waitForOutput(/succeeded/);
+  await waitUntilHealthy(pod);
+  // A second run finds nothing to do, and deletes no volume.
+  assert.doesNotMatch(await operator.run(`${joinCommand} delete-volume`), /deleted/);
+  await operator.run('cat api/configmap/eraft-3.toml', /mustExist = true.*node-4/s);
 }
 
 /** `takeSnippet(fragment)` returns the documentation's first unused code snippet that contains `fragment`. */
@@ -75,15 +102,16 @@ export async function testKubernetes(sandbox: Sandbox, takeSnippet: TakeSnippet)
   assert.ok(first && third);
   const takePodCommand = (fragment: string): string => takeSnippet(fragment).replace('kubectl exec eraft-1 --', '');
   await first.machine.retryUntil(takePodCommand('-- eraft status'), /leader/);
+  await first.machine.retryUntil(takePodCommand('safe-to-stop'));
+  // The operator deletes the ConfigMap eraft-bootstrap.
+  for (const { machine } of deployed) await machine.run('unset ERAFT_MUST_EXIST');
 
-  // The third pod loses its volume, and rejoins as node 4 to replace node 3.
   await processes[2]?.stop('KILL');
-  await third.machine.run(`rm -r ${mountPathOf('data')}`);
-  await operator.run(takeSnippet('cert node 4'));
-  await installMounts(third.machine, { 'eraft-3.toml': takeSnippet('join =') }, 'eraft-certs/node-4.*');
-  await startNode(third);
-  await waitUntilHealthy(third);
-  await first.machine.run(takePodCommand('node replace'));
+  await operator.run(`mkdir api && ln -s '${ROOT}/test/e2e/docs/pages/kubectl.sh' api/kubectl && PATH=$PWD/api:$PATH`);
+  const status = `kubectl exec eraft-1 -- eraft status --json --token-file ${mountPathOf('secrets')}/root.token`;
+  await operator.retryUntil(status, /zone-of-eraft-1/);
+  await rejoin(operator, third, takeSnippet('join.sh'));
+  await operator.retryUntil(`${status} | jq -c '[.nodes[].id]'`, /\[1,2,4]/);
 
   // The replacement is a voter, so it forms a quorum with node 2 when node 1 stops. When node 2 stops too, it still
   // passes its liveness probe (`probes[0]`), but fails its readiness probe (`probes[1]`).
