@@ -1,6 +1,7 @@
 // Injects disk and network faults into a node process through LD_PRELOAD. A fault is active while its flag file exists:
 //
 //   $ERAFT_DISK_FAULTS.stall  fsync and fdatasync block until the file is removed.
+//   $ERAFT_DISK_FAULTS.slow   fsync and fdatasync take 200 ms longer.
 //   $ERAFT_DISK_FAULTS.fail   fsync and fdatasync fail with EIO.
 //   $ERAFT_DISK_FAULTS.full   Calls that would allocate disk space fail with ENOSPC.
 //   $ERAFT_DISK_FAULTS.quota  Calls that would allocate disk space fail with EDQUOT.
@@ -35,6 +36,7 @@ static int is_fault_active(const char *kind) {
 static void wait_while_stalled(void) {
   struct timespec pause = {0, 2000000};
   while (is_fault_active("stall")) nanosleep(&pause, NULL);
+  if (is_fault_active("slow")) usleep(200000);
 }
 
 // Each inject_* function sets errno and returns 1 if the intercepted call must fail.

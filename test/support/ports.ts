@@ -4,33 +4,35 @@ import { readFileSync } from 'node:fs';
 import { createServer, type Server } from 'node:net';
 
 const FIRST_PORT = 10_000;
-const PORTS_PER_PROCESS = 128;
+const PORTS_PER_RANGE = 128;
 
 let reservation: Promise<number> | undefined;
 let portsUsed = 1;
 
 /**
- * Returns a free port from this process's range, and never returns the same port twice. The range lies below the
+ * Returns a free port from this process's ranges, and never returns the same port twice. The ranges lie below the
  * ephemeral ports, so the OS cannot assign the port to an outgoing connection while its node is down.
  */
 export async function freePort(): Promise<number> {
-  reservation ??= reserveRange();
-  const rangeStart = await reservation;
-  while (portsUsed < PORTS_PER_PROCESS) {
-    const port = rangeStart + portsUsed++;
+  for (;;) {
+    if (reservation === undefined || portsUsed === PORTS_PER_RANGE) {
+      reservation = reserveRange();
+      portsUsed = 1;
+    }
+    const offset = portsUsed++;
+    const port = (await reservation) + offset;
     const server = await tryListen(port);
     if (server === undefined) continue;
     await once(server.close(), 'close');
     return port;
   }
-  throw new Error(`no free port is left in the range that starts at ${rangeStart}`);
 }
 
 /** Returns the first port of a range. This process listens on it until it exits, so that no other test uses the range. */
 async function reserveRange(): Promise<number> {
-  const rangeCount = Math.floor((firstEphemeralPort() - FIRST_PORT) / PORTS_PER_PROCESS);
+  const rangeCount = Math.floor((firstEphemeralPort() - FIRST_PORT) / PORTS_PER_RANGE);
   for (let attempt = 0; attempt < rangeCount; attempt++) {
-    const rangeStart = FIRST_PORT + ((process.pid + attempt) % rangeCount) * PORTS_PER_PROCESS;
+    const rangeStart = FIRST_PORT + ((process.pid + attempt) % rangeCount) * PORTS_PER_RANGE;
     const server = await tryListen(rangeStart);
     if (server === undefined) continue;
     server.unref();

@@ -22,10 +22,10 @@ const START_ATTEMPTS_MAX = 20;
 const POLL_MS = 20;
 
 /**
- * `stall` blocks fsync, and `fail` makes it return EIO. `full` and `quota` make calls that allocate disk space fail
- * with ENOSPC and EDQUOT.
+ * `stall` blocks fsync, `slow` delays it, and `fail` makes it return EIO. `full` and `quota` make calls that allocate
+ * disk space fail with ENOSPC and EDQUOT.
  */
-type DiskFault = 'stall' | 'full' | 'quota' | 'fail';
+type DiskFault = 'stall' | 'slow' | 'full' | 'quota' | 'fail';
 
 interface NodeProcess {
   readonly id: number;
@@ -228,7 +228,7 @@ export class ProcessCluster {
     return child.exitCode;
   }
 
-  signal(id: number, signal: 'SIGSTOP' | 'SIGCONT'): void {
+  signal(id: number, signal: 'SIGSTOP' | 'SIGCONT' | 'SIGINT'): void {
     this.#runningProcess(id).kill(signal);
   }
 
