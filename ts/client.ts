@@ -20,6 +20,7 @@ export type {
   Cluster,
   ClusterEvent,
   Configuration,
+  Decommission,
   EventFilter,
   LeadOptions,
   NodeInfo,

@@ -25,6 +25,7 @@ export type {
   Cluster,
   ClusterEvent,
   Configuration,
+  Decommission,
   EventFilter,
   LeadOptions,
   NodeInfo,

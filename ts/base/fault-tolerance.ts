@@ -1,6 +1,7 @@
 // Computes which failures a Raft group survives. The doctor reports the result, and administrative requests that would
 // make it worse need confirmation.
-import { formatCount } from './format.js';
+import { EraftError } from './errors.js';
+import { formatCount, formatIdList } from './format.js';
 
 /** The node of one voter. A node without a label (absent or '') is a machine or a zone of its own. */
 export interface VoterLocation {
@@ -34,4 +35,17 @@ export function describeToleranceLoss(before: FaultTolerance, after: FaultTolera
     return `would survive ${formatCount(after.nodes, 'node failure')} instead of ${before.nodes}`;
   const label = (['machine', 'zone'] as const).find((name) => before[name] && !after[name]);
   return label && `would no longer survive the loss of a ${label}`;
+}
+
+/**
+ * Returns the error for a change that would reduce fault tolerance. Force cannot make up for a missing quorum, so that
+ * case has another code.
+ *
+ * @param down - The unreachable nodes among the voters after the change.
+ */
+export function toleranceLossError(loss: string, after: FaultTolerance, down: readonly number[]): EraftError {
+  const [nodes, verb] = [formatIdList('node', down), down.length === 1 ? 'is' : 'are'];
+  const advice = `Start ${nodes}. If a node is permanently lost, remove that one first: eraft node remove ${down[0]}`;
+  const message = down.length === 0 ? loss : `${loss}, while ${nodes} ${verb} unreachable. ${advice}`;
+  return new EraftError(after.nodes < 0 ? 'ERAFT_BAD_REQUEST' : 'ERAFT_NEEDS_FORCE', message);
 }

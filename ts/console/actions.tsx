@@ -117,6 +117,13 @@ export const removeNodeAction = (id: number, replacements: readonly number[]): C
   path: (form) => (form.get('by') ? `nodes?op=replace&id=${id}&by=${form.get('by')}` : `nodes?op=remove&id=${id}`),
 });
 
+export const cancelRemovalAction = (id: number): ClusterAction => ({
+  title: `Cancel the removal of node ${id}`,
+  description: 'The node stays in the cluster, and receives shards again.',
+  buttonLabel: 'Keep',
+  path: () => `nodes?op=cancelRemoval&id=${id}`,
+});
+
 export const splitShardAction = (): ClusterAction => ({
   title: 'Split a shard',
   description:

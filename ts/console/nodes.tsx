@@ -4,7 +4,7 @@ import { assessGroups, isParticipating } from '../doctor/group-health.js';
 import { LAG_ENTRIES_MAX } from '../doctor/groups.js';
 import type { ClusterStatus, NodeStatus } from '../proto/status.js';
 import type { FollowerLag } from '../proto/vitals.js';
-import { ActionButton, removeNodeAction, type StartAction, transferLeadershipAction } from './actions.js';
+import { ActionButton, cancelRemovalAction, removeNodeAction, type StartAction, transferLeadershipAction } from './actions.js';
 import { TableHead } from './components.js';
 import type { Usage } from './usage.js';
 
@@ -34,6 +34,7 @@ export function NodeTable({ status, usage, startAction }: ClusterViewProps) {
   const renderRow = (node: NodeStatus) => {
     const { id, address, reachable, role } = node;
     const isVoter = !learners.includes(id);
+    const removal = status.decommissioning?.find((other) => other.node === id);
     const [name, tone] = roleBadge(node, isVoter);
     return (
       <tr key={id}>
@@ -42,6 +43,7 @@ export function NodeTable({ status, usage, startAction }: ClusterViewProps) {
         </th>
         <td data-name="Role">
           <span class={`badge ${tone}`}>{name}</span>
+{removal && <span class="badge warning" title={removal.progress}>decommissioning</span>}
         </td>
         <td data-name="Lag">
           {isParticipating(node) && metaGroup.leader !== null && (
@@ -55,7 +57,7 @@ export function NodeTable({ status, usage, startAction }: ClusterViewProps) {
         ))}
         {showActions && (
           <td class="actions">
-            <ActionButton startAction={startAction} action={removeNodeAction(id, isVoter ? learners : [])} />
+            <ActionButton startAction={startAction} action={removal ? cancelRemovalAction(id) : removeNodeAction(id, isVoter ? learners : [])} />
             {isVoter && role === 'follower' && (
               <ActionButton startAction={startAction} action={transferLeadershipAction(id)} />
             )}

@@ -49,6 +49,7 @@ import { clientCertsOf } from '../tls/status.js';
 import type { TlsContext } from '../tls/tls.js';
 import type { JoinConnection } from '../transport/network.js';
 import { Autopilot } from './admin/autopilot.js';
+import type { Decommissioner } from './admin/decommissioner.js';
 import { LoadReporter } from './admin/load-reporter.js';
 import { MembershipHandler } from './admin/membership-handler.js';
 import { PlacementHandler } from './admin/placement-handler.js';
@@ -292,13 +293,13 @@ export class KvService implements MultiRaftService {
     );
     const autopilot = new Autopilot({ cluster, metaReplica, network, clock, logger, limits }, this.#placement);
     const usage = new ShardUsageMonitor({ shards, cluster, turns, tags, stateMachine, clock, logger });
-    this.#statusCollector = this.#createStatusCollector(splitter, users, usage);
+    this.#statusCollector = this.#createStatusCollector(splitter, users, usage, members.decommissioner);
     this.#readiness = new Readiness({ cluster, clock, canServeUsers: () => users.canServeUsers });
 
     this.#tickers = [
       loadReporter,
       this.#clusterEvents,
-      members,
+      members.decommissioner,
       backups,
       continuousBackup,
       crossShardSnapshots,
@@ -759,7 +760,7 @@ export class KvService implements MultiRaftService {
     });
   }
 
-  #createStatusCollector(splitter: AutoSplitter, users: UserHandler, usage: ShardUsageMonitor): StatusCollector {
+  #createStatusCollector(splitter: AutoSplitter, users: UserHandler, usage: ShardUsageMonitor, decommissioner: Decommissioner): StatusCollector {
     const { storage, network, certificates, vitals } = this.#deps;
     return new StatusCollector({
       cluster: this.#deps.cluster,
@@ -773,6 +774,7 @@ export class KvService implements MultiRaftService {
       hasAuth: this.#settings.users.auth,
       hasCertificateUsers: () => users.hasCertificateUsers,
       backupStatus: () => this.backupStatus,
+      removalProgress: (node) => decommissioner.progressOf(node),
       shardProblems: () => ({
         blockedSplits: splitter.blockedSplits,
         blockedTransactions: this.#localShards.blockedTransactions,

@@ -9,7 +9,7 @@ import { PlacementOverrides } from './overrides.js';
 import { PlacementRequests, type RequestCallback } from './requests.js';
 import { base64ToLatin1Key } from './split-rules.js';
 import type { SystemKeys } from './system-keys.js';
-import { assertRemovalKeepsTolerance } from './tolerance-check.js';
+import { assertRemovalKeepsTolerance, pauseUnsafeDrains } from './tolerance-check.js';
 import { type ClusterFacts, PlacementView } from './view.js';
 
 export interface PlacementControllerDeps extends ClusterFacts {
@@ -42,6 +42,8 @@ const RESEND_INTERVAL_MS = 1_000;
  * Tested:  test/unit/kv/placement.test.ts
  */
 export class PlacementController {
+  /** The decommissioning nodes that kept their replicas in the last plan, each with the reason. */
+  pausedDrains: ReadonlyMap<number, string> = new Map();
   readonly #deps: PlacementControllerDeps;
   readonly #history: LayoutHistory;
   readonly #overrides: PlacementOverrides;
@@ -153,6 +155,7 @@ export class PlacementController {
     if (this.hasPendingRequests) await this.#requests.advanceAll();
     if (!this.#deps.isSharded() || !this.#deps.shardMap.isComplete) return;
     await this.#removeObsoleteOverrides();
+    await this.#requests.advanceStoredSplits();
     await this.#balanceLoad(now);
     if (now - this.#lastPlan.at < RECONCILE_INTERVAL_MS) return;
     // Replan when an input has changed. Also replan periodically until converged, because commands can be lost.
@@ -223,8 +226,10 @@ export class PlacementController {
 
   /** Sends the commands that move the actual placement toward the plan. Returns true if none were needed. */
   #sendPlacementCommands(now: number): boolean {
-    const { nodes, shardMap, sendCommand } = this.#deps;
-    const commands = this.#moves.nextCommands(nodes(), shardMap.shards, this.#view.replicationFactor, now);
+    const { shardMap, sendCommand } = this.#deps;
+    const { nodes, reasons } = pauseUnsafeDrains(this.#view.planInput(shardMap.shards));
+    this.pausedDrains = reasons;
+    const commands = this.#moves.nextCommands(nodes, shardMap.shards, this.#view.replicationFactor, now);
     for (const command of commands) sendCommand(command);
     return commands.length === 0;
   }

@@ -85,6 +85,10 @@ class PerShardOverrides<T> {
     return this.#byGroup.get(group);
   }
 
+  get entries(): (readonly [group: number, override: T])[] {
+    return [...this.#byGroup];
+  }
+
   /** Stores a shard's override. Returns whether it changed. */
   async set(group: number, override: T): Promise<boolean> {
     const json = JSON.stringify(override);
@@ -131,6 +135,8 @@ export class PlacementOverrides {
   readonly pinnedNodes: PerShardOverrides<readonly number[]>;
   /** The node that should lead each shard whenever it can. */
   readonly preferredLeaders: PerShardOverrides<number>;
+  /** The keys of the requested splits that have not happened yet, by the id of the new shard. */
+  readonly pendingSplits: PerShardOverrides<string>;
   /** Set by the controller itself (leader-load.ts). */
   readonly leadersByLoad: PerShardOverrides<LoadAssignment>;
   readonly #writer: FencedWriter;
@@ -141,6 +147,7 @@ export class PlacementOverrides {
     this.pinnedNodes = new PerShardOverrides(this.#writer, 'pin/');
     this.preferredLeaders = new PerShardOverrides(this.#writer, 'leader/');
     this.leadersByLoad = new PerShardOverrides(this.#writer, 'load/');
+    this.pendingSplits = new PerShardOverrides(this.#writer, 'split/');
   }
 
   /** The number of replicas for unpinned shards, or undefined if no operator has set it. */
@@ -155,6 +162,7 @@ export class PlacementOverrides {
 
   async load(): Promise<void> {
     await this.#writer.fenceEarlierWrites();
+    await this.pendingSplits.load();
     await this.pinnedNodes.load();
     await this.preferredLeaders.load();
     await this.leadersByLoad.load();

@@ -10,6 +10,8 @@ export interface PlanNode {
   readonly zone: string;
   /** False if the node is being removed or is permanently lost. Its replicas are then moved to other nodes. */
   readonly remainsInCluster: boolean;
+  /** True if the node is decommissioning without force; see `pauseUnsafeDrains`. */
+  readonly drainsOnlyIfSafe?: boolean;
   /** Whether the node may receive more replicas. False if it is unreachable, or its disk was recently full or slow. */
   readonly isHealthy: boolean;
   /** True if the node is down or cut off. Such a node is also not healthy. */

@@ -54,7 +54,8 @@ export class PlacementRequests {
   /**
    * Queues a request. `done` is called once the request has taken effect or has failed.
    *
-   * @param isCallerWaiting - Returns false if the caller has gone, in which case the request is dropped.
+   * @param isCallerWaiting - Returns false if the caller has gone, in which case an operator's change is stored and
+   *   continues without the request.
    * @returns False if the queue is full, in which case `done` has been called.
    */
   add(request: PlacementRequest, isCallerWaiting: () => boolean, done: RequestCallback): boolean {
@@ -97,13 +98,30 @@ export class PlacementRequests {
     for (const pending of [...this.#queue]) await this.#processRequest(pending);
   }
 
+  /** Sends the commands for the stored splits, and forgets those that have happened or exceed the limit on shards. */
+  async advanceStoredSplits(): Promise<void> {
+    const { overrides, shardMap, shardsPerNodeMax, sendCommand } = this.#deps;
+    const ended = new Set<number>();
+    for (const [id, key] of overrides.pendingSplits.entries) {
+      const shard = shardMap.shardOf(key);
+      if (shard === undefined) continue;
+      if (shard.start === key || checkShardLimit(shard, shardMap.shards, shardsPerNodeMax) !== undefined) ended.add(id);
+      else sendCommand({ type: 'split', group: shard.group, id, key });
+    }
+    await overrides.pendingSplits.removeWhere((id) => ended.has(id));
+  }
+
   async #processRequest(pending: PendingRequest): Promise<void> {
-    const { isCallerWaiting, done } = pending;
+    const { request, isCallerWaiting, done } = pending;
     if (!this.#queue.has(pending)) return;
     let outcome: EraftError | WireConfiguration | null = null;
     try {
-      if (isCallerWaiting()) outcome = await this.#tryComplete(pending);
-      else this.#queue.delete(pending);
+      const isAbandoned = !isCallerWaiting();
+      const isOperatorChange = request.type !== 'shards' && request.type !== 'autoSplit';
+      // A split can be stored only once there are system keys, which the first step of the first split creates.
+      const canBeStored = request.type !== 'split' || (this.#deps.isSharded() && this.#deps.shardMap.isComplete);
+      if (!isAbandoned || isOperatorChange) outcome = await this.#tryComplete(pending);
+      if (isAbandoned && canBeStored) this.#queue.delete(pending);
     } catch (error) {
       if (!EraftError.is(error)) throw error;
       outcome = error;
@@ -269,7 +287,19 @@ export class PlacementRequests {
       throw new EraftError('ERAFT_BAD_REQUEST', `cannot split the shard: ${capacityError}`);
     pending.childGroupId ??= FIRST_SHARD + (await systemKeys.incrementCounter(GROUP_COUNTER_KEY));
     sendCommand({ type: 'split', group: shard.group, id: pending.childGroupId, key, ...splitOrigin(shard.group) });
+    // Most splits take milliseconds, and a caller that waits repeats its request to the next controller.
+    const mayOutlastCaller = shard.leader === undefined || !pending.isCallerWaiting();
+    if (autoSplit === undefined && mayOutlastCaller) await this.#storeSplit(pending.childGroupId, key);
     return false;
+  }
+
+  async #storeSplit(childGroupId: number, key: string): Promise<void> {
+    const { pendingSplits } = this.#deps.overrides;
+    const { entries } = pendingSplits;
+    if (entries.some(([, storedKey]) => storedKey === key)) return;
+    if (entries.length >= PENDING_REQUESTS_MAX)
+      throw new EraftError('ERAFT_OVERLOADED', `too many unfinished splits (limit ${PENDING_REQUESTS_MAX}). Retry later`);
+    await pendingSplits.set(childGroupId, key);
   }
 
   /** Pins the shard to the nodes `to`. Returns true once it has moved there. */

@@ -10,6 +10,7 @@ import { BACKUP_TARGET_LENGTH_MAX, type BackupSetting, isBackupSetting } from '.
 import { type CostBudgets, isCostBudgetOverrides, pickCostBudgets } from './cost-budgets.js';
 import { Backup as BackupTable } from './generated/conf/backup.js';
 import { ConfState as ConfTable } from './generated/conf/conf-state.js';
+import { Decommission as DecommissionTable } from './generated/conf/decommission.js';
 import { Member as MemberTable } from './generated/conf/member.js';
 import { Origin as OriginTable } from './generated/conf/origin.js';
 import { SplitLimit as SplitLimitTable } from './generated/conf/split-limit.js';
@@ -39,6 +40,14 @@ const VALID_ROLES: readonly number[] = [
   ROLE.learner | ROLE.outgoing,
 ];
 
+/** An operator's request to remove a node. The cluster stores it until the node is removed, or it is cancelled. */
+export interface Decommission {
+  /** The node that takes its place, if the operator has named one. */
+  readonly replacement?: number | undefined;
+  /** Whether the removal may reduce fault tolerance. */
+  readonly isForced: boolean;
+}
+
 /** One member of a group. */
 export interface Member {
   /** The id of the node's data directory, as 16 hex digits. Null if none has been recorded yet. */
@@ -48,6 +57,10 @@ export interface Member {
   readonly address?: string | undefined;
   /** Present from a node's join until a leader has seen it caught up (meta group only). */
   readonly isJoining?: true;
+  /** Present while the node is decommissioning (meta group only). */
+  readonly decommission?: Decommission | undefined;
+  /** Present from an operator's request to rebuild this replica until that rebuild has ended. */
+  readonly isRebuilding?: true | undefined;
 }
 
 /** A group's members and replicated settings. */
@@ -165,10 +178,22 @@ export function encodeGroupConf(conf: GroupConf): Uint8Array {
   return builder.asUint8Array().slice();
 }
 
-function createMember(builder: Builder, id: ReplicaId, { directoryId, role, address, isJoining }: Member): number {
-  const isStillJoining = isJoining === true && role === ROLE.learner; // a promotion ends the join
-  const addressOffset = optionalString(builder, address);
-  return MemberTable.createMember(builder, BigInt(id), optionalU64(directoryId), role, addressOffset, isStillJoining);
+function createMember(builder: Builder, id: ReplicaId, member: Member): number {
+  const { directoryId, role } = member;
+  const address = optionalString(builder, member.address);
+  const decommission = optionalOffset(member.decommission, ({ replacement = null, isForced }) =>
+    DecommissionTable.createDecommission(builder, replacement, isForced),
+  );
+  const encodedDirectoryId = optionalU64(directoryId);
+  MemberTable.startMember(builder);
+  MemberTable.addId(builder, BigInt(id));
+  if (encodedDirectoryId !== null) MemberTable.addDirectoryId(builder, encodedDirectoryId);
+  MemberTable.addRole(builder, role);
+  MemberTable.addAddress(builder, address);
+  MemberTable.addIsJoining(builder, member.isJoining === true && role === ROLE.learner); // a promotion ends the join
+  MemberTable.addDecommission(builder, decommission);
+  MemberTable.addIsRebuilding(builder, member.isRebuilding ?? false);
+  return MemberTable.endMember(builder);
 }
 
 /**
@@ -222,11 +247,16 @@ function readMembers(table: TableReader): GroupConf['members'] {
     if (!VALID_ROLES.includes(role) || (isJoining && role !== ROLE.learner))
       throw malformed(`member ${id} has invalid role ${role}`);
     const [directoryId, address] = [member.optional('hex', 1) ?? null, member.optionalString(3, ADDRESS_BYTES_MAX)];
-    members.set(id, { directoryId, role, ...(address !== undefined && { address }), ...(isJoining && { isJoining }) });
+    const [decommission, isRebuilding] = [member.table(5), member.bool(6)];
+    members.set(id, { directoryId, role, ...(address !== undefined && { address }), ...(isJoining && { isJoining }), ...(decommission && { decommission: readDecommission(decommission) }), ...(isRebuilding && { isRebuilding }) });
     previousId = id;
   }
   if (![...members.values()].some(({ role }) => (role & ROLE.voter) !== 0)) throw malformed('the group has no voter');
   return members;
+}
+
+function readDecommission(table: TableReader): Decommission {
+  return { replacement: table.optional('u32', 0), isForced: table.bool(1) };
 }
 
 function readSplitLimits(table: TableReader): Partial<SplitLimits> {
@@ -266,6 +296,10 @@ function readBackup(table: TableReader): BackupSetting {
 /** Returns whether a consistency check has found that the member's data differs from that of a quorum. */
 export function isDiverged({ verdict }: Pick<GroupConf, 'verdict'>, id: ReplicaId): boolean {
   return verdict?.diverged.includes(id) === true;
+}
+
+export function isDecommissioning({ members }: GroupConf, id: ReplicaId): boolean {
+  return members.get(id)?.decommission !== undefined;
 }
 
 /** Returns whether the replica was removed from the group. */

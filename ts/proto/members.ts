@@ -12,7 +12,7 @@ import {
   pickCostBudgets,
 } from './cost-budgets.js';
 import { FRAME, META_GROUP } from './frame.js';
-import { VOTERS_MAX } from './group-conf.js';
+import { type Decommission, VOTERS_MAX } from './group-conf.js';
 import { decodeJson, encodeJson } from './json-frames.js';
 import {
   hasFields,
@@ -52,6 +52,8 @@ export type MembershipChange =
   | ({ readonly type: 'remove'; readonly id: number } & Forceable)
   /** Replaces node `id` with node `by`. */
   | ({ readonly type: 'replace'; readonly id: number; readonly by: number } & Forceable)
+  /** Ends the decommissioning of node `id`, which stays a member. */
+  | { readonly type: 'cancelRemoval'; readonly id: number }
   /** Sets the target number of voters. */
   | { readonly type: 'voters'; readonly count: number }
   /** Sets the duration of read leases. Zero turns them off. */
@@ -77,7 +79,7 @@ export interface NodeInfo {
   readonly directoryId: string | null;
   /**
    * A `voter` counts towards the quorum. A `learner` receives all data, but does not vote or count towards the quorum.
-   * A `leaving` node is being removed.
+   * A `leaving` node is in the last step of its removal.
    */
   readonly role: 'voter' | 'learner' | 'leaving';
   /** The address for clients, as host:port. Null if it is not known yet. */
@@ -88,6 +90,8 @@ export interface NodeInfo {
   readonly connected: boolean;
   /** Whether this node is the leader. */
   readonly leader: boolean;
+  /** Present while the node is decommissioning: the cluster moves its shards away, and then removes it. */
+  readonly decommission?: Decommission | undefined;
 }
 
 export interface MembersReply {
@@ -128,6 +132,7 @@ const isNode = hasFields({
   peerAddress: isNullable(isString()),
   connected: isBoolean,
   leader: isBoolean,
+  decommission: isOptional(hasFields({ replacement: isOptional(isNonNegativeInteger), isForced: isBoolean })),
 });
 const isReply = hasFields({
   cluster: isString(),
@@ -183,7 +188,8 @@ export function decodeMembersRequest(body: Uint8Array): MembersRequest {
         levelMax: readInteger('levelMax', UINT32_MAX),
       };
     case 'lead':
-      return { type: 'lead', id: readInteger('id', UINT32_MAX) };
+    case 'cancelRemoval':
+      return { type: fields.type, id: readInteger('id', UINT32_MAX) };
     case 'remove':
       return { type: 'remove', id: readInteger('id', UINT32_MAX), ...readForce(fields) };
     case 'replace':

@@ -96,6 +96,8 @@ export interface NodeStatus {
   readonly shardsBehind?: number;
   /** The reason why a quorum cannot count on this node. Absent if it can. */
   readonly replicationFault?: ReplicationFault;
+  /** This node's view of {@link ClusterStatus.decommissioning}. */
+  readonly decommissioning?: ClusterStatus['decommissioning'];
   /** The shards that this node leads and that exceed a split limit but cannot be split. At most 32 are listed. */
   readonly blockedSplits?: readonly BlockedSplit[];
   /**
@@ -224,6 +226,13 @@ export interface ClusterStatus {
   readonly nodes: readonly NodeStatus[];
   /** The ids of the nodes that do not vote in the meta group. */
   readonly learners?: readonly number[];
+  /** The nodes whose removal is in progress. Absent if there are none. */
+  readonly decommissioning?: readonly {
+    /** The node id. */
+    readonly node: number;
+    /** What the removal waits for. Absent if the leader is unreachable. */
+    readonly progress?: string;
+  }[];
   /** The shards in key order. Absent before the first split. The list is truncated if there are very many shards. */
   readonly shards?: readonly ShardStatus[];
   /** The total number of shards, including any that `shards` omits. */

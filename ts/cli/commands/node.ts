@@ -20,9 +20,10 @@ function evenVotersWarning(voters: number): string {
 /** Formats the nodes, marking the leader with `*`. */
 function nodeTable(nodes: readonly NodeInfo[]): string {
   const rows = [['id', 'role', 'connected', 'client address', 'peer address']];
-  for (const { id, role, connected, address, peerAddress, leader, directoryId } of nodes) {
+  for (const { id, role, connected, address, peerAddress, leader, directoryId, decommission } of nodes) {
     const state = directoryId === null ? 'never started' : connected ? 'yes' : 'NO';
-    rows.push([leader ? `${id} *` : String(id), role, state, address || '-', peerAddress || '-']);
+    const roleText = decommission === undefined ? role : `${role}, decommissioning`;
+    rows.push([leader ? `${id} *` : String(id), roleText, state, address || '-', peerAddress || '-']);
   }
   return `${formatTable(rows).join('\n')}\n`;
 }
@@ -57,6 +58,10 @@ export function addNodeCommand(program: CliCommand): void {
     const [id, replacementId] = [idArgument('<id>', argument), idArgument('<by>', replacement)];
     return { execute: (client, { force }) => client.cluster.replace(id, replacementId, { force }) };
   };
+  const cancelRemoval: Subcommand = (argument) => {
+    const id = idArgument('<id>', argument);
+    return { execute: (client) => client.cluster.cancelRemoval(id) };
+  };
   const lead: Subcommand = (argument) => {
     const id = idArgument('<id>', argument);
     return { execute: (client) => client.cluster.lead(id) };
@@ -73,6 +78,7 @@ export function addNodeCommand(program: CliCommand): void {
   addSubcommand('list', 'list the nodes of the cluster', list);
   addSubcommand('remove <id>', removeHelp, remove, CLUSTER_CHANGE_TIMEOUT_MS).option(...FORCE_FLAG);
   addSubcommand('replace <id> <by>', replaceHelp, replace, CLUSTER_CHANGE_TIMEOUT_MS).option(...FORCE_FLAG);
+  addSubcommand('cancel-removal <id>', 'keep a node whose removal or replacement is in progress', cancelRemoval);
   addSubcommand('lead <id>', 'transfer leadership to a node, which keeps it until it stops or is partitioned', lead);
   addSubcommand('voters <count>', votersHelp, setVoters, CLUSTER_CHANGE_TIMEOUT_MS);
   const safeToStopHelp = 'check that every shard keeps a working quorum without a node; exits with 1 if not';

@@ -63,6 +63,8 @@ function statusWarnings(status: ClusterStatus): string[] {
     ...unsplitShardWarnings(status),
     ...blockedTransactionWarnings(status),
   ];
+  for (const { node, progress = 'it waits for a leader' } of status.decommissioning ?? [])
+    lines.push(`node ${node} is decommissioning: ${progress}`);
   for (const { id, problem, diskFull, tls, peers = [] } of nodes) {
     if (tls?.problem !== undefined)
       lines.push(`node ${id} could not reload its TLS files and still uses the old ones: ${tls.problem}`);

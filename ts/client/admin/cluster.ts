@@ -58,6 +58,7 @@ import { type Configuration, configurationFromWire } from './placement.js';
 
 export type { ReplicaCheck, ShardCheck } from '../../proto/consistency.js';
 export type { ClusterEvent, EventFilter } from '../../proto/events.js';
+export type { Decommission } from '../../proto/group-conf.js';
 export type { NodeInfo } from '../../proto/members.js';
 export type { ShardOrigin, SplitLimits } from '../../proto/splitting.js';
 export type { Rebuild } from './consistency.js';
@@ -104,17 +105,20 @@ export interface Cluster {
   nodes(options?: CallOptions): Promise<readonly NodeInfo[]>;
   /**
    * Removes a node from the cluster, after moving its shards to other nodes. The node's id can never be used again.
+   * The node is *decommissioning* until then, also if this call times out or the leader changes; see `cancelRemoval`.
    *
    * @param node - The id of the node to remove.
    * @param options.timeoutMs - Should allow for copying the node's data.
    * @returns The remaining nodes.
-   * @throws {@link EraftError} `ERAFT_TIMEOUT` if the removal does not finish in time. It may still complete.
+   * @throws {@link EraftError} `ERAFT_TIMEOUT` if the removal does not finish in time, or `ERAFT_BAD_REQUEST` if
+   *   it is cancelled or would leave no quorum.
    * @example
    * await client.cluster.remove(3, { timeoutMs: 600_000 });
    */
   remove(node: number, options?: ChangeOptions): Promise<readonly NodeInfo[]>;
   /**
    * Replaces one node with another, as soon as the replacement has received all data.
+   * Like `remove`, it continues after a timeout.
    *
    * @param node - The id of the node to remove.
    * @param by - The id of the replacement, which must already have joined the cluster.
@@ -125,6 +129,17 @@ export interface Cluster {
    * await client.cluster.replace(3, 4, { timeoutMs: 600_000 });
    */
   replace(node: number, by: number, options?: ChangeOptions): Promise<readonly NodeInfo[]>;
+  /**
+   * Cancels the removal or replacement of a node, which then receives shards again. Does nothing if the node is not
+   * decommissioning.
+   *
+   * @param node - The id of the node to keep.
+   * @returns The nodes after the change.
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the node has already been removed.
+   * @example
+   * await client.cluster.cancelRemoval(3);
+   */
+  cancelRemoval(node: number, options?: CallOptions): Promise<readonly NodeInfo[]>;
   /**
    * Transfers leadership of the meta group, which stores the cluster's metadata, to a node. The node leads until it
    * stops or is partitioned away. If the cluster has several shards, each of them keeps its own leader.
@@ -290,7 +305,7 @@ export interface Cluster {
   /**
    * Rebuilds a diverged replica: saves its data to a file on its node, replaces it with the data of the shard's leader,
    * and checks the shard again. A replica that has not diverged is left as it is. The shard stays available, but the
-   * replica acknowledges no writes while it receives the data. The rebuild stops if the call is aborted.
+   * replica acknowledges no writes while it receives the data. The rebuild continues if the call is aborted.
    *
    * @param shard - The shard's id; 1 for a cluster that has never been split.
    * @param node - The id of the node that has the replica.
@@ -362,6 +377,10 @@ export class ClusterAdmin implements Cluster {
       { type: 'replace', id: validatePositiveInteger(node, 'node'), by: validatePositiveInteger(by, 'by'), force },
       callOptions,
     );
+  }
+
+  async cancelRemoval(node: number, options?: CallOptions): Promise<readonly NodeInfo[]> {
+    return await this.#changeMembers({ type: 'cancelRemoval', id: validatePositiveInteger(node, 'node') }, options);
   }
 
   async lead(node: number, options?: LeadOptions): Promise<readonly NodeInfo[]> {

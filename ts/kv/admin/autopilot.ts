@@ -21,7 +21,7 @@ type AutopilotDeps = NodeDeps<'cluster' | 'metaReplica' | 'network' | 'clock' | 
 /**
  * Maintains the members of the meta group, like Consul's autopilot. It moves the vote of a lost voter to a learner,
  * spreads the votes over machines and zones, and removes learners whose join was abandoned. It runs on the meta group's
- * leader, makes one change at a time, and pauses while an operator's change is in progress. ts/placement/voters.ts
+ * leader, makes one change at a time, and pauses while an operator's change is queued. ts/placement/voters.ts
  * chooses the changes.
  */
 export class Autopilot {
@@ -70,7 +70,7 @@ export class Autopilot {
     const { cluster } = this.#deps;
     const { ids, id: leader } = cluster.membership;
     // A leader with a broken link reaches fewer peers than another node does, so a node that seems lost may be running.
-    if (this.#learners.size === 0 || this.#placement.isDrainingAnyNode || cluster.hasBrokenLink(leader))
+    if (this.#learners.size === 0 || cluster.hasBrokenLink(leader))
       return undefined;
     const members = ids.map((id) => this.#describe(id));
     return planMembers(members, leader);

@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
 import { frameBody } from '../../proto/frame.js';
 import { type GroupConf, isDiverged, ROLE } from '../../proto/group-conf.js';
@@ -15,22 +16,8 @@ import { CLUSTER_KIND_NAMES, clusterKindOf } from '../bootstrap-id.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
+import { Decommissioner } from './decommissioner.js';
 import type { PlacementHandler } from './placement-handler.js';
-
-type Removal = Extract<MembershipChange, { type: 'remove' | 'replace' }>;
-
-/**
- * The steps of a node's removal, after a dry run of the change:
- *
- * 1. `checking`: waits until it is known that no shard loses fault tolerance, and then starts to move the shards away.
- * 2. `draining`: waits until the node has no shards, and then proposes the change.
- */
-type RemovalStep = 'checking' | 'draining';
-
-interface RunningRemoval {
-  readonly request: Removal;
-  readonly pending: PendingRequest;
-}
 
 interface MembershipHandlerDeps extends NodeDeps<'cluster' | 'metaReplica' | 'network' | 'clock'> {
   readonly tls: TlsContext | undefined;
@@ -38,21 +25,21 @@ interface MembershipHandlerDeps extends NodeDeps<'cluster' | 'metaReplica' | 'ne
   readonly continuousBackup: Pick<ContinuousBackup, 'claim' | 'status'>;
 }
 
-/**
- * Handles requests to list or change the cluster's members. Runs on the leader of the meta group. A node is drained
- * before it is removed: all its shards move to other nodes.
- */
+/** Handles requests to list or change the cluster's members. Runs on the leader of the meta group. */
 export class MembershipHandler {
+  readonly decommissioner: Decommissioner;
   readonly #deps: MembershipHandlerDeps;
   readonly #placement: PlacementHandler;
   readonly #bootstrapId: string;
-  readonly #removals = new Map<RunningRemoval, RemovalStep>();
+  #latestBackupChange: MembershipChange | undefined;
 
   /** @param bootstrapId - Shows whether the cluster runs a key-value store or a custom state machine. */
   constructor(deps: MembershipHandlerDeps, placement: PlacementHandler, bootstrapId: string) {
     this.#deps = deps;
     this.#placement = placement;
     this.#bootstrapId = bootstrapId;
+    const reply = (pending: PendingRequest): void => this.#reply(pending, deps.cluster.membership.conf);
+    this.decommissioner = new Decommissioner({ ...deps, placement, reply });
   }
 
   /**
@@ -65,6 +52,7 @@ export class MembershipHandler {
     const { cluster, dispatcher, clock } = this.#deps;
     pending.isAdminChange = request.type !== 'list';
     if (!dispatcher.serveOrForward(frame, pending, cluster.metaReplica)) return;
+    if (request.type === 'backup') this.#latestBackupChange = request;
     if (request.type === 'lead' && request.id !== cluster.nodeId) {
       this.#transferLeadershipTo(request.id);
       dispatcher.enqueue(frame, pending, cluster.metaReplica); // The next leader responds.
@@ -83,11 +71,14 @@ export class MembershipHandler {
     const { clusterId } = cluster.membership;
     if (clusterId === undefined) throw new EraftError('ERAFT_UNAVAILABLE', 'the cluster has not formed yet. Retry');
     pending.timeoutReason = `the backup target has not responded to node ${cluster.nodeId}. Check its address`;
+    const { term } = cluster.metaReplica;
+    pending.markDispatched();
     continuousBackup
       .claim(target, clusterId)
       .then(() => {
-        if (pending.releaseIfAbandoned()) return;
-        if (cluster.metaReplica.role === 'leader') this.#change(request, pending);
+        if (!isDeepStrictEqual(request, this.#latestBackupChange))
+          throw new EraftError('ERAFT_BAD_REQUEST', 'superseded by a later change of the backup setting');
+        if (cluster.metaReplica.role === 'leader' && cluster.metaReplica.term === term) this.#change(request, pending);
         else pending.rejectNotLeader();
       })
       .catch((error: EraftError) => pending.reject(error));
@@ -111,10 +102,14 @@ export class MembershipHandler {
     // optional.
     if (request.type === 'join' && request.id === undefined && this.#deps.tls?.isOptional === false)
       throw new EraftError('ERAFT_TLS', 'cannot join without a node certificate. Create one with `eraft cert node`');
-    pending.timeoutReason = this.#changeTimeoutReason(this.#removesNode(request) ? request.id : undefined);
+    // A new leader's log may hold a removal that its committed configuration does not show yet.
+    if (request.type === 'cancelRemoval' && !cluster.metaReplica.isEstablishedLeader)
+      throw new EraftError('ERAFT_UNAVAILABLE', 'the new leader has not committed an entry yet. Retry');
+    pending.timeoutReason = this.#changeTimeoutReason();
     // From here on, a timeout must report that the change may have been applied.
     pending.markDispatched();
-    if (this.#removesNode(request)) this.#startRemoval(request, pending);
+    if (request.type === 'cancelRemoval') this.decommissioner.dropUnstored(request.id);
+    if (request.type === 'remove' || request.type === 'replace') this.decommissioner.request(request, pending);
     else this.#propose(request, pending);
   }
 
@@ -124,84 +119,17 @@ export class MembershipHandler {
     metaReplica.changes.request(
       // A join replaces an unreachable learner that has the same address, but only if that learner hosts no shards.
       request.type === 'join' ? { ...request, hostsShards } : request,
-      /* isWanted */ () => !pending.releaseIfAbandoned(),
+      // An operator's change continues without its caller. A node that has given up its join must not be added.
+      /* isWanted */ () => request.type !== 'join' || !pending.releaseIfAbandoned(),
       (outcome) => (EraftError.is(outcome) ? pending.reject(outcome) : this.#reply(pending, outcome)),
-      // The change may wait for a long time behind another one. A split in the meantime may place a new shard on the
-      // drained node, so check again that the node is empty.
-      /* isReady */ () => !this.#removesNode(request) || !hostsShards(request.id),
     );
     metaReplica.schedule();
   }
 
-  /** Returns whether the change takes a current member out of the cluster. */
-  #removesNode(request: MembershipChange): request is Removal {
-    const { members } = this.#deps.cluster.membership.conf;
-    return (request.type === 'remove' || request.type === 'replace') && members.has(request.id);
-  }
-
-  /** Validates first, so that a node is not drained for a change that is invalid or would lack a quorum. */
-  #startRemoval(request: Removal, pending: PendingRequest): void {
-    const { metaReplica } = this.#deps;
-    const isWanted = (): boolean => !pending.releaseIfAbandoned();
-    metaReplica.changes.dryRun(request, isWanted, (outcome) => {
-      if (EraftError.is(outcome)) pending.reject(outcome);
-      else this.#removals.set({ request, pending }, 'checking');
-    });
-    metaReplica.schedule();
-  }
-
-  /** Advances the removals. They wait for the placement controller, which also runs on ticks. */
-  tick(): void {
-    for (const [removal, step] of this.#removals) {
-      const next = this.#advanceRemoval(step, removal);
-      if (next === 'done') this.#removals.delete(removal);
-      else this.#removals.set(removal, next);
-    }
-  }
-
-  #advanceRemoval(step: RemovalStep, { request, pending }: RunningRemoval): RemovalStep | 'done' {
-    if (pending.releaseIfAbandoned()) return 'done';
-    // Only the leader moves shards, so a former leader rejects the request, which is then retried on the next one.
-    if (this.#deps.cluster.metaReplica.role !== 'leader') {
-      pending.rejectNotLeader();
-      return 'done';
-    }
-    const node = request.id;
-    if (step === 'checking') {
-      try {
-        const replacement = request.type === 'replace' ? request.by : undefined;
-        if (request.force !== true && !this.#placement.checkRemoval(node, replacement)) return 'checking';
-      } catch (error) {
-        if (!EraftError.is(error)) throw error;
-        pending.reject(error);
-        return 'done';
-      }
-      this.#placement.startDraining(node, /* isWanted */ () => !pending.releaseIfAbandoned());
-    }
-    if (!this.#placement.hostsShards(node)) {
-      pending.timeoutReason = this.#changeTimeoutReason(node);
-      this.#propose(request, pending);
-      return 'done';
-    }
-    pending.timeoutReason = this.#drainTimeoutReason(node);
-    return 'draining';
-  }
-
-  #drainTimeoutReason(node: number): string {
-    const { shards } = this.#deps.cluster.shardMap;
-    const leaderlessShardIds = shards
-      .filter(({ nodes, leader }) => leader === undefined && nodes.includes(node))
-      .map(({ group }) => group);
-    if (leaderlessShardIds.length === 0) return `shards are still moving off node ${node}. Retry`;
-    const reason = `shard ${leaderlessShardIds.join(', ')} has a replica on node ${node} and cannot move while most of its nodes are unreachable`;
-    return `${reason}. Start those nodes. If they are permanently lost, use eraft recover; data that only they held is lost`;
-  }
-
-  /** @param leavingNode - The node being removed, which does not have to be reachable. */
-  #changeTimeoutReason(leavingNode: number | undefined): string {
+  #changeTimeoutReason(): string {
     const { cluster, network } = this.#deps;
     const unreachable = cluster.membership.ids.filter(
-      (id) => id !== cluster.nodeId && id !== leavingNode && !network.connected(id),
+      (id) => id !== cluster.nodeId && !network.connected(id),
     );
     if (unreachable.length === 0) return 'a new voter must catch up with the leader first. Retry';
     const reason = `a quorum of the new voters must be running, but node ${unreachable.join(', ')} is unreachable`;
@@ -262,6 +190,7 @@ export class MembershipHandler {
       peerAddress: cluster.membership.addressOf(id) ?? null,
       connected: isLocalNode || network.connected(id),
       leader: id === cluster.metaReplica.leader,
+      decommission: members.get(id)?.decommission,
     };
   }
 }

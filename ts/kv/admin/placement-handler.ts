@@ -1,6 +1,9 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
+import { formatCount } from '../../base/format.js';
+import { storedRemoval } from '../../multiraft/membership/changes.js';
+import { isDecommissioning } from '../../proto/group-conf.js';
 import { mayVote } from '../../base/labels.js';
 import { PlacementController } from '../../placement/controller.js';
 import type { PlanNode } from '../../placement/plan-input.js';
@@ -29,15 +32,6 @@ const DISK_ADVICE = {
   degraded: 'was recently full or stalled. Wait ten minutes',
 } as const;
 
-/**
- * A node that is being drained of its shards, so that it can be removed. Draining stops when `isWanted` returns false,
- * which means that no request is waiting for the removal any more.
- */
-interface DrainingNode {
-  readonly node: number;
-  readonly isWanted: () => boolean;
-}
-
 interface PlacementHandlerDeps
   extends NodeDeps<'cluster' | 'turns' | 'stateMachine' | 'network' | 'clock' | 'logger' | 'limits'> {
   readonly loadReportIntervalMs: number;
@@ -52,7 +46,6 @@ interface PlacementHandlerDeps
 export class PlacementHandler {
   readonly #deps: PlacementHandlerDeps;
   readonly #controller: PlacementController;
-  #drainingNodes: readonly DrainingNode[] = [];
 
   constructor(
     deps: PlacementHandlerDeps,
@@ -82,11 +75,14 @@ export class PlacementHandler {
     const request = decodePlacementRequest(frameBody(frame));
     pending.isAdminChange = request.type !== 'shards';
     if (!this.#deps.dispatcher.serveOrForward(frame, pending, this.#deps.cluster.metaReplica)) return;
+    // From here on, the request may take effect even if it times out.
+    pending.markDispatched();
+    pending.timeoutReason = () => this.#timeoutReason(request);
     const splitKey = request.type === 'split' && !request.force ? base64ToLatin1Key(request.key) : '';
     if (!splitKey.includes(':')) this.#submit(request, pending);
     else
       this.#assertDividesNoQueue(splitKey)
-        .then(() => pending.releaseIfAbandoned() || this.#submit(request, pending))
+        .then(() => this.#submit(request, pending))
         .catch((error) => pending.reject(asEraftError(error)));
   }
 
@@ -107,9 +103,10 @@ export class PlacementHandler {
 
   #submit(request: PlacementRequest, pending: PendingRequest): void {
     const { group, requestId } = pending;
-    // From here on, the request may take effect even if it times out.
-    pending.markDispatched();
-    pending.timeoutReason = () => this.#timeoutReason(request);
+    if (this.#deps.cluster.metaReplica.role !== 'leader') {
+      pending.rejectNotLeader();
+      return;
+    }
     const isWanted = (): boolean => !pending.releaseIfAbandoned();
     this.#controller.submit(request, isWanted, (outcome) => {
       // The outcome is either the resulting placement of all shards, or an error.
@@ -155,7 +152,7 @@ export class PlacementHandler {
   #ineligibilityReason(id: number): string | undefined {
     const { cluster } = this.#deps;
     if (!this.#isReachable(id)) return `node ${id} is unreachable. Start it`;
-    if (this.#isDraining(id)) return `node ${id} is being removed. Cancel the removal`;
+    if (isDecommissioning(cluster.membership.conf, id)) return `node ${id} is decommissioning. Run eraft node cancel-removal ${id}`;
     if (!mayVote(cluster.labelsOf(id))) return `node ${id} has the label vote=never. Remove the label`;
     if (cluster.peers.get(id)?.isRepairing === true)
       return `node ${id} is repairing its log. Wait for the repair to finish`;
@@ -169,14 +166,6 @@ export class PlacementHandler {
     return id === this.#deps.cluster.nodeId || this.#deps.network.connected(id);
   }
 
-  #isDraining(id: number): boolean {
-    return this.#drainingNodes.some(({ node, isWanted }) => node === id && isWanted());
-  }
-
-  get isDrainingAnyNode(): boolean {
-    return this.#drainingNodes.length > 0;
-  }
-
   /** Returns whether any shard has a replica on `node`. */
   hostsShards(node: number): boolean {
     return this.#controller.isNodeInUse(node);
@@ -186,20 +175,28 @@ export class PlacementHandler {
    * Checks that no shard loses fault tolerance when `node` is removed. Returns false if that is not known yet.
    *
    * @param replacement - The node that takes its place. It may have joined so recently that it is not connected yet.
+   *   The check is then left to the drain, which pauses while it is unsafe.
    * @throws EraftError ERAFT_NEEDS_FORCE
    */
   checkRemoval(node: number, replacement?: number): boolean {
     if (!this.hostsShards(node)) return true;
-    return (replacement === undefined || this.#isReachable(replacement)) && this.#controller.checkRemoval(node);
+    return (replacement !== undefined && !this.#isReachable(replacement)) || this.#controller.checkRemoval(node);
   }
 
-  /** Moves all shards off `node`, and places no new ones on it, for as long as `isWanted` returns true. */
-  startDraining(node: number, isWanted: () => boolean): void {
-    this.#drainingNodes = [...this.#drainingNodes, { node, isWanted }];
+  /** Describes why a decommissioning node still has shards. */
+  describeDrain(node: number): string {
+    const { shards } = this.#deps.cluster.shardMap;
+    const hosted = shards.filter(({ nodes, learners }) => nodes.includes(node) || learners.includes(node));
+    const leaderless = hosted.find(({ leader }) => leader === undefined);
+    if (leaderless !== undefined) {
+      const reason = `shard ${leaderless.group} cannot move while most of its nodes are unreachable`;
+      return `${reason}. Start those nodes. If they are permanently lost, use eraft recover; data that only they held is lost`;
+    }
+    const risk = this.#controller.pausedDrains.get(node);
+    return risk === undefined ? `${formatCount(hosted.length, 'shard')} must still move` : `its removal is paused: ${risk}`;
   }
 
   tick(now: number): void {
-    this.#drainingNodes = this.#drainingNodes.filter(({ isWanted }) => isWanted());
     this.#controller.tick(now);
   }
 
@@ -229,12 +226,14 @@ export class PlacementHandler {
       const isLost = !this.#isReachable(id) && cluster.disconnectedFor(id).ms >= limits.replaceAfterMs;
       const shouldBeReplaced = canReplace && (isLost || !mayVote(cluster.labelsOf(id)));
       const { machine = '', zone = '' } = cluster.labelsOf(id);
-      const remainsInCluster = !shouldBeReplaced && !this.#isDraining(id);
+      const removal = storedRemoval(cluster.membership.conf, id);
+      const remainsInCluster = !shouldBeReplaced && removal === undefined;
       return {
         id,
         machine,
         zone,
         remainsInCluster,
+        drainsOnlyIfSafe: !shouldBeReplaced && removal?.force === false,
         isHealthy: eligible.has(id),
         isUnreachable: !this.#isReachable(id),
         isPartiallyPartitioned: cluster.hasBrokenLink(id),

@@ -3,7 +3,7 @@ import { decodeStatusReply, encodeStatusReply } from '../../proto/connection-fra
 import type { BackupStatus } from '../../proto/continuous-backup.js';
 import { effectiveCostBudgets } from '../../proto/cost-budgets.js';
 import { encodeFrame, FRAME, frameBody, META_GROUP } from '../../proto/frame.js';
-import { confStateOf } from '../../proto/group-conf.js';
+import { confStateOf, isDecommissioning } from '../../proto/group-conf.js';
 import { effectiveSplitLimits } from '../../proto/splitting.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import { mergeTlsStatus } from '../../tls/status.js';
@@ -37,6 +37,7 @@ interface StatusCollectorDeps extends NodeDeps<'cluster' | 'stateMachine' | 'net
   readonly hasAuth: boolean;
   readonly hasCertificateUsers: () => boolean;
   readonly backupStatus: () => BackupStatus | undefined;
+  readonly removalProgress: (node: number) => string;
   readonly shardProblems: () => Pick<FullNodeStatus, 'blockedSplits' | 'blockedTransactions'>;
 }
 
@@ -127,7 +128,17 @@ export class StatusCollector {
       ...(vitals && { vitals }),
       ...(withUsage && !isStopped && { shardUsage: this.#deps.usage.report() }),
       ...this.#backupFields(),
+      ...this.#decommissioningField(),
     };
+  }
+
+  #decommissioningField(): Pick<FullNodeStatus, 'decommissioning'> {
+    const { membership, metaReplica, isStopped } = this.#deps.cluster;
+    const isLeader = !isStopped && metaReplica.role === 'leader';
+    const decommissioning = membership.ids
+      .filter((node) => isDecommissioning(membership.conf, node))
+      .map((node) => ({ node, ...(isLeader && { progress: this.#deps.removalProgress(node) }) }));
+    return decommissioning.length > 0 ? { decommissioning } : {};
   }
 
   #backupFields(): Pick<FullNodeStatus, 'backup' | 'backupTargetProblem'> {
@@ -168,6 +179,7 @@ export class StatusCollector {
     const isSplit = cluster.shardMap.find(META_GROUP)?.system === true;
     const shards = isSplit ? listShards(cluster.shardMap) : {};
     const { learners } = confStateOf(conf);
+    const { decommissioning } = nodes.find(({ id, reachable }) => id === leader && reachable) ?? this.#decommissioningField();
     const unknownProgress = { ranges: [], gaps: [], problem: 'the leader, which makes the backups, is unavailable' };
     const backup =
       nodes.find(({ id }) => id === leader)?.backup ?? (conf.backup && { ...conf.backup, ...unknownProgress });
@@ -178,6 +190,7 @@ export class StatusCollector {
       featureLevel: conf.level.number,
       nodes,
       learners,
+      ...(decommissioning && { decommissioning }),
       ...shards,
       ...(hasUnknownShards(cluster) && { hasUnknownShards: true }),
       nextNodeId: cluster.membership.highestNodeId + 1,

@@ -24,6 +24,8 @@ import type { ControlMessageSender } from '../peers/control-messages.js';
 import type { Replica } from '../replica.js';
 import type { RequestTags } from '../request-tags.js';
 import type { Scheduler } from '../scheduler.js';
+import { nodeOf } from '../../proto/replica-ids.js';
+import { replicaOnNode } from '../shards/shard-members.js';
 import { LocalTasks } from './local-tasks.js';
 import { Procedure, type ProcedureOptions, type Steps } from './procedure.js';
 import { checkAgeMs } from './verdict.js';
@@ -38,7 +40,7 @@ const STARTUP_DELAY_MS = 600_000;
 const RETRY_DELAY_MS = 3_600_000;
 /** A node starts at most one background check in this time, because each one ends with a log entry. */
 const START_INTERVAL_MS = 1_000;
-/** An operator's request is cancelled if its client has not polled for this long. */
+/** An operator's check, or the result of a rebuild, is dropped if no client has polled for this long. */
 const ABANDONED_MS = 30_000;
 
 export interface ConsistencyCheckerOptions {
@@ -57,14 +59,17 @@ export interface ConsistencyCheckerOptions {
   readonly fail: (error: unknown) => void;
 }
 
+/** An operator's request. A rebuild that was stored under an earlier leader has no id. */
+type OperatorRequest = ConsistencyRequest | { type: 'rebuild'; node: number; id?: undefined; from?: undefined };
+
 /** A procedure on a group that this node leads. */
 interface Operation {
   readonly replica: Replica;
   readonly term: number;
   readonly procedure: Procedure;
   readonly steps: Steps<ShardCheck | undefined>;
-  /** The id of the operator's request, or undefined for a background check. */
-  readonly requestId: number | undefined;
+  /** Undefined for a background check. */
+  request: OperatorRequest | undefined;
   lastPolledAt: number;
   outcome?: ShardCheck | EraftError | undefined;
 }
@@ -78,6 +83,7 @@ export class ConsistencyChecker {
   /** The earliest time of each replica's next background check. */
   readonly #retryAt = new WeakMap<Replica, number>();
   #nextStartAt: number;
+  #nextResumeAt = 0;
   #lastTaskId = 0;
 
   constructor(options: ConsistencyCheckerOptions) {
@@ -122,14 +128,18 @@ export class ConsistencyChecker {
 
   /**
    * Starts an operator's request on the group that `replica` leads, or returns its progress. A request replaces a
-   * background check, and waits for the request of another operator.
+   * background check, and waits for the request of another operator. It joins a running rebuild of the same replica.
    *
    * @throws EraftError if the request has failed.
    */
   poll(replica: Replica, request: ConsistencyRequest): ConsistencyReply {
     let operation = this.#operations.get(replica.groupId);
-    if (operation?.requestId === undefined) operation = this.#start(replica, request);
-    if (operation.requestId !== request.id) return {};
+    if (operation?.request === undefined) operation = this.#start(replica, request);
+    if (operation.outcome === undefined && isSameRebuild(operation.request, request)) operation.request = request;
+    if (operation.request?.id !== request.id) {
+      this.#storeIfRebuild(replica, request);
+      return {};
+    }
     operation.lastPolledAt = this.#options.clock.now();
     this.#advance(operation);
     const { outcome, procedure } = operation;
@@ -147,15 +157,36 @@ export class ConsistencyChecker {
     this.#localTasks.tick(now);
     for (const operation of this.#operations.values()) {
       this.#advance(operation);
-      const { requestId, outcome, lastPolledAt } = operation;
-      if (requestId === undefined ? outcome !== undefined : now - lastPolledAt > ABANDONED_MS) this.#drop(operation);
+      const { request, outcome, lastPolledAt } = operation;
+      const isAwaited = request?.id !== undefined && now - lastPolledAt <= ABANDONED_MS;
+      if (!isAwaited && (outcome !== undefined || request?.type === 'check')) this.#drop(operation);
     }
+    if (now >= this.#nextResumeAt) this.#resumeRebuilds(now);
     if (now >= this.#nextStartAt) this.#startDueCheck(now);
   }
 
   stop(): void {
     this.#localTasks.stop();
     this.#operations.clear();
+  }
+
+  /** Stores a rebuild that has to wait for another operation, which may take longer than its caller waits. */
+  #storeIfRebuild(replica: Replica, request: ConsistencyRequest): void {
+    if (request.type !== 'rebuild' || request.from !== undefined || !replica.changes.isEmpty) return;
+    const change = { type: 'rebuild', replica: replicaOnNode(replica.conf, request.node), isRebuilding: true } as const;
+    replica.changes.request(change, /* isWanted */ () => true, /* done */ () => undefined);
+    replica.schedule();
+  }
+
+  /** Starts the stored rebuilds that are not running. */
+  #resumeRebuilds(now: number): void {
+    this.#nextResumeAt = now + START_INTERVAL_MS;
+    for (const replica of this.#options.scheduler.all) {
+      if (!replica.isEstablishedLeader || replica.isDiverged) continue;
+      for (const [member, { isRebuilding }] of replica.conf.members)
+        if (isRebuilding && this.#operations.get(replica.groupId)?.request === undefined)
+          this.#start(replica, { type: 'rebuild', node: nodeOf(member) });
+    }
   }
 
   /**
@@ -167,7 +198,7 @@ export class ConsistencyChecker {
     const { checkIntervalMs, scheduler, unixMs } = this.#options;
     this.#nextStartAt = now + this.#limitDelay(START_INTERVAL_MS);
     if (checkIntervalMs === 0) return;
-    if ([...this.#operations.values()].some(({ requestId }) => requestId === undefined)) return;
+    if ([...this.#operations.values()].some(({ request }) => request === undefined)) return;
     const nowUnixMs = unixMs();
     const [next] = [...scheduler.all]
       .filter((replica) => replica.isEstablishedLeader && !replica.isDiverged && !this.#operations.has(replica.groupId))
@@ -182,13 +213,13 @@ export class ConsistencyChecker {
     if (next !== undefined) this.#advance(this.#start(next.replica, /* request */ undefined));
   }
 
-  #start(replica: Replica, request: ConsistencyRequest | undefined): Operation {
+  #start(replica: Replica, request: OperatorRequest | undefined): Operation {
     const previous = this.#operations.get(replica.groupId);
     if (previous !== undefined) this.#drop(previous);
     const procedure = new Procedure(this.#procedureOptions, replica, /* isUrgent */ request !== undefined);
     const steps = request?.type === 'rebuild' ? procedure.rebuild(request.node, request.from) : procedure.check();
     const lastPolledAt = this.#options.clock.now();
-    const operation = { replica, term: replica.term, procedure, steps, requestId: request?.id, lastPolledAt };
+    const operation = { replica, term: replica.term, procedure, steps, request, lastPolledAt };
     this.#operations.set(replica.groupId, operation);
     return operation;
   }
@@ -218,4 +249,8 @@ export class ConsistencyChecker {
   #limitDelay(delayMs: number): number {
     return Math.min(delayMs, (this.#options.checkIntervalMs || Number.POSITIVE_INFINITY) / 8);
   }
+}
+
+function isSameRebuild(a: OperatorRequest | undefined, b: OperatorRequest): boolean {
+  return a?.type === 'rebuild' && b.type === 'rebuild' && a.node === b.node && a.from === b.from;
 }

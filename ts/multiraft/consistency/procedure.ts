@@ -4,11 +4,12 @@
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
-import { NO_VERDICT, type ShardCheck, type Verdict } from '../../proto/consistency.js';
+import { NO_VERDICT, type ShardCheck } from '../../proto/consistency.js';
 import type { ReplicaTaskReport, ReplicaTaskRequest, TaskStatus } from '../../proto/control-messages.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Replica } from '../replica.js';
+import type { RequestedChange } from '../membership/changes.js';
 import { replicaOnNode } from '../shards/shard-members.js';
 import { nextVerdict, outcomeOf } from './verdict.js';
 
@@ -103,17 +104,17 @@ export class Procedure {
     const check = { shard, outcome, index, diverged: verdict.diverged.map(nodeOf), replicas };
     const level = ({ consistent: 'debug', incomplete: 'warn', diverged: 'error', disputed: 'error' } as const)[outcome];
     this.#options.logger[level]('compared the replicas of a shard', { ...check });
-    return (yield* this.#record(verdict, isCurrent)) ? check : undefined;
+    return (yield* this.#record({ type: 'verdict', verdict }, isCurrent)) ? check : undefined;
   }
 
-  /** Commits the verdict, unless the configuration already has it. Returns false if the group has changed first. */
-  *#record(verdict: Verdict, isCurrent: () => boolean): Steps<boolean> {
+  /** Commits the change, unless the configuration already has it. Returns false if the group has changed first. */
+  *#record(change: RequestedChange, isCurrent: () => boolean): Steps<boolean> {
     let isRecorded: boolean | undefined;
     let isWanted = true;
     const done = (outcome: unknown): void => {
       isRecorded = !EraftError.is(outcome);
     };
-    this.#replica.changes.request({ type: 'verdict', verdict }, () => isWanted && isCurrent(), done);
+    this.#replica.changes.request(change, () => isWanted && isCurrent(), done);
     this.#replica.schedule();
     try {
       while (isRecorded === undefined && isCurrent()) yield;
@@ -138,6 +139,22 @@ export class Procedure {
    * @throws EraftError
    */
   *rebuild(node: number, from: number | undefined): Steps<ShardCheck> {
+    const replica = replicaOnNode(this.#replica.conf, node);
+    const setRebuilding = (isRebuilding: boolean) => this.#record({ type: 'rebuild', replica, isRebuilding }, () => true);
+    // The request is stored for the next leader, unless the operator trusts only this one.
+    if (from === undefined) yield* setRebuilding(true);
+    try {
+      const check = yield* this.#rebuild(node, from);
+      yield* setRebuilding(false);
+      return check;
+    } catch (error) {
+      this.#options.logger.warn('a rebuild has failed', { group: this.#replica.groupId, peer: node, error });
+      yield* setRebuilding(false);
+      throw error;
+    }
+  }
+
+  *#rebuild(node: number, from: number | undefined): Steps<ShardCheck> {
     const { conf, groupId: shard } = this.#replica;
     const [member, leader] = [replicaOnNode(conf, node), nodeOf(this.#replica.replicaId)];
     if (member === 0) throw new EraftError('ERAFT_BAD_REQUEST', `node ${node} has no replica of shard ${shard}`);

@@ -6,7 +6,7 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
-import { describeToleranceLoss, faultToleranceOf } from '../../base/fault-tolerance.js';
+import { describeToleranceLoss, faultToleranceOf, toleranceLossError } from '../../base/fault-tolerance.js';
 import { checkBuildSupportsLevel } from '../../base/feature-level.js';
 import { formatBytes } from '../../base/format.js';
 import { type Labels, mayVote } from '../../base/labels.js';
@@ -15,6 +15,7 @@ import { NO_VERDICT, type Verdict } from '../../proto/consistency.js';
 import { type CostBudgets, DEFAULT_COST_BUDGETS, pickCostBudgets } from '../../proto/cost-budgets.js';
 import {
   type GroupConf,
+  isDecommissioning,
   isDiverged,
   isJoint,
   isRemoved,
@@ -40,7 +41,23 @@ type JoinChange = Extract<MembershipChange, { type: 'join' }> & { readonly hosts
 /** Records the result of a consistency check, in any group. */
 type VerdictChange = { readonly type: 'verdict'; readonly verdict: Verdict };
 
-type RequestedChange =
+/** Records that a rebuild of a replica was requested or has ended, in any group. */
+type RebuildChange = { readonly type: 'rebuild'; readonly replica: ReplicaId; readonly isRebuilding: boolean };
+
+export type Removal = Extract<MembershipChange, { type: 'remove' | 'replace' }>;
+
+/** Accepts an operator's removal: makes it at once if that is possible, and stores it otherwise. */
+interface DecommissionChange {
+  readonly type: 'decommission';
+  readonly removal: Removal;
+  readonly hostsShards: () => boolean;
+  /** Throws if the shards forbid the removal. Returns false if that is not known yet. */
+  readonly checkShards: () => boolean;
+}
+
+export type RequestedChange =
+  | DecommissionChange
+  | RebuildChange
   | Exclude<MembershipChange, { type: 'join' }>
   | JoinChange
   | PlacementChange
@@ -70,9 +87,14 @@ export function applyChange(conf: GroupConf, change: RequestedChange, view: Memb
     case 'join':
       return applyJoin(conf, change, view);
     case 'remove':
-      return checkTolerance(conf, applyRemove(conf, change.id, view), change, view);
     case 'replace':
-      return checkTolerance(conf, applyReplace(conf, change.id, change.by, view), change, view);
+      return checkTolerance(conf, applyRemoval(conf, change, view), change, view);
+    case 'decommission':
+      return applyDecommission(conf, change, view);
+    case 'cancelRemoval':
+      return applyCancelRemoval(conf, change.id);
+    case 'rebuild':
+      return withMemberField(conf, change.replica, 'isRebuilding', change.isRebuilding || undefined);
     case 'moveVote':
       return applyVoteMove(conf, change.from, change.to, view);
     case 'voters':
@@ -107,24 +129,23 @@ function applyCostBudgets(conf: GroupConf, change: Partial<CostBudgets>): GroupC
   return isDeepStrictEqual(conf.costBudgets ?? {}, costBudgets) ? conf : { ...conf, costBudgets };
 }
 
-/** Returns `next`, unless its voters survive fewer failures than those of `conf` and the change is not forced. */
+/** Returns `next`, unless its voters have no quorum, or survive fewer failures and the change is not forced. */
 function checkTolerance(
   conf: GroupConf,
   next: GroupConf | null,
   { force }: Forceable,
   view: MemberView,
 ): GroupConf | null {
-  if (next === null || force === true) return next;
+  if (next === null || next === conf) return next;
   const toleranceOf = (of: GroupConf) =>
     faultToleranceOf(
       membersWithRole(of, ROLE.voter).map((id) => ({ ...view.labelsOf(id), isUp: view.isConnected(id) })),
     );
-  const loss = describeToleranceLoss(toleranceOf(conf), toleranceOf(next));
-  if (loss === undefined) return next;
-  throw new EraftError(
-    'ERAFT_NEEDS_FORCE',
-    `with the voters ${membersWithRole(next, ROLE.voter).join(', ')}, the cluster ${loss}`,
-  );
+  const [voters, after] = [membersWithRole(next, ROLE.voter), toleranceOf(next)];
+  const loss = describeToleranceLoss(toleranceOf(conf), after);
+  if (loss === undefined || (force === true && after.nodes >= 0)) return next;
+  const down = voters.filter((id) => !view.isConnected(id));
+  throw toleranceLossError(`with the voters ${voters.join(', ')}, the cluster ${loss}`, after, down);
 }
 
 /** Receives the resulting configuration, or the error that prevented the change. */
@@ -136,10 +157,6 @@ interface PendingChange {
   readonly change: RequestedChange;
   readonly isWanted: () => boolean;
   readonly done: ChangeCallback;
-  /** If true, the change is only validated. */
-  readonly isDryRun: boolean;
-  /** See `MembershipChanges.request`. */
-  readonly isReady?: () => boolean;
 }
 
 /** The leader's queue of membership changes, which run one at a time. Also promotes learners that have caught up. */
@@ -156,24 +173,9 @@ export class MembershipChanges {
    *
    * @param isWanted - Returns false if the requester has gone. The request is then dropped without a call to `done`,
    *   but a configuration that was already proposed is not undone.
-   * @param isReady - Called just before the change would start. Returning false postpones it.
    */
-  request(change: RequestedChange, isWanted: () => boolean, done: ChangeCallback, isReady = (): boolean => true): void {
-    this.#add({ change, isWanted, done, isReady, isDryRun: false });
-  }
-
-  /**
-   * Validates a change without making it. Calls `done` with the error, or else with the unchanged configuration. If
-   * Raft could not start the change yet (see `mayBegin` in `next`), `done` waits until it could. `done` must not call
-   * `request` synchronously.
-   */
-  dryRun(change: RequestedChange, isWanted: () => boolean, done: ChangeCallback): void {
-    this.#add({ change, isWanted, done, isDryRun: true });
-  }
-
-  #add(pending: PendingChange): void {
-    const { done } = pending;
-    if (this.#queue.length < PENDING_CHANGES_MAX) this.#queue.push(pending);
+  request(change: RequestedChange, isWanted: () => boolean, done: ChangeCallback): void {
+    if (this.#queue.length < PENDING_CHANGES_MAX) this.#queue.push({ change, isWanted, done });
     else
       done(
         new EraftError('ERAFT_OVERLOADED', `too many pending membership changes (the limit is ${PENDING_CHANGES_MAX})`),
@@ -203,8 +205,8 @@ export class MembershipChanges {
     this.#queue = this.#queue.filter((pending) => {
       if (toPropose !== null) return true;
       if (!pending.isWanted()) return false;
-      const result = tryChange(conf, pending, view, mayBegin);
-      if (result !== null && result !== conf && mayBegin(result) && pending.isReady?.() !== false) toPropose = result;
+      const result = tryChange(conf, pending, view);
+      if (result !== null && result !== conf && mayBegin(result)) toPropose = result;
       // Keep the request queued unless it has finished, which `tryChange` signals by returning `conf` itself.
       return result !== conf;
     });
@@ -246,17 +248,14 @@ function isSatisfied(conf: GroupConf, change: RequestedChange, view: MemberView)
 /** Like `applyChange`, but calls `done` and returns `conf` itself if the request has finished, successfully or not. */
 function tryChange(
   conf: GroupConf,
-  { change, done, isDryRun }: PendingChange,
+  { change, done }: PendingChange,
   view: MemberView,
-  mayBegin: (wanted: GroupConf) => boolean,
 ): GroupConf | null {
   try {
     const wanted = applyChange(conf, change, view);
     if (wanted !== null) assertKeepsGoodData(wanted);
-    if (isDryRun && wanted !== null && wanted !== conf && !mayBegin(wanted)) return null;
-    const result = isDryRun ? conf : wanted;
-    if (result === conf) done(conf);
-    return result;
+    if (wanted === conf) done(conf);
+    return wanted;
   } catch (error) {
     if (!EraftError.is(error)) throw error;
     done(error);
@@ -286,7 +285,7 @@ export function promoteLearners(conf: GroupConf, view: MemberView): GroupConf {
 }
 
 function promotableLearners(conf: GroupConf, view: MemberView): ReplicaId[] {
-  return membersWithRole(conf, ROLE.learner).filter((id) => view.isCaughtUp(id) && mayVote(view.labelsOf(id)));
+  return membersWithRole(conf, ROLE.learner).filter((id) => view.isCaughtUp(id) && mayVote(view.labelsOf(id)) && !isDecommissioning(conf, id));
 }
 
 /** Records that joining nodes have caught up, so that no later leader takes them for abandoned joins. */
@@ -402,6 +401,49 @@ function isAlreadyRemoved(conf: GroupConf, id: ReplicaId): boolean {
   throw new EraftError('ERAFT_BAD_REQUEST', `node ${id} has never been a member of this cluster; nothing was changed`);
 }
 
+function applyDecommission(conf: GroupConf, change: DecommissionChange, view: MemberView): GroupConf | null {
+  const { removal } = change;
+  const { id, force: isForced = false } = removal;
+  const replacement = removal.type === 'replace' ? removal.by : undefined;
+  const stored = conf.members.get(id)?.decommission;
+  if (stored !== undefined && stored.replacement === replacement && (stored.isForced || !isForced)) return conf;
+  const removed = applyChange(conf, removal, view);
+  if (removed === conf) return conf;
+  const successors = replacement === undefined ? [...conf.members.keys()].filter((other) => other !== id) : [replacement];
+  if (successors.every((other) => isDecommissioning(conf, other))) {
+    const reason = `node ${successors[0]} is decommissioning too. To keep it, run: eraft node cancel-removal ${successors[0]}`;
+    throw new EraftError('ERAFT_BAD_REQUEST', `nothing was changed, because ${reason}`);
+  }
+  if (removed !== null && !change.hostsShards()) return removed;
+  return isForced || change.checkShards() ? withMemberField(conf, id, 'decommission', { replacement, isForced }) : null;
+}
+
+function applyCancelRemoval(conf: GroupConf, id: ReplicaId): GroupConf {
+  if (!isAlreadyRemoved(conf, id)) return withMemberField(conf, id, 'decommission', undefined);
+  const advice = 'It can return only as a new node: empty its data directory, and start it with --join';
+  throw new EraftError('ERAFT_BAD_REQUEST', `node ${id} has already been removed. ${advice}`);
+}
+
+/**
+ * Returns the change that completes the decommissioning of node `id`, if it is decommissioning. If its replacement is
+ * leaving too, any node may take its place, but the operator has not accepted a loss of fault tolerance for that case.
+ */
+export function storedRemoval(conf: GroupConf, id: ReplicaId): Removal | undefined {
+  const stored = conf.members.get(id)?.decommission;
+  if (stored === undefined) return undefined;
+  const { replacement: by, isForced: force } = stored;
+  if (by === undefined) return { type: 'remove', id, force };
+  const isStaying = conf.members.has(by) && !isDecommissioning(conf, by);
+  return isStaying ? { type: 'replace', id, by, force } : { type: 'remove', id, force: false };
+}
+
+function applyRemoval(conf: GroupConf, removal: Removal, view: MemberView): GroupConf | null {
+  const { id } = removal;
+  const next = removal.type === 'remove' ? applyRemove(conf, id, view) : applyReplace(conf, id, removal.by, view);
+  if (next !== null) assertKeepsGoodData(next);
+  return next;
+}
+
 function applyRemove(conf: GroupConf, id: ReplicaId, view: MemberView): GroupConf | null {
   if (isAlreadyRemoved(conf, id)) return conf;
   const members = new Map(conf.members);
@@ -429,7 +471,8 @@ function applyReplace(conf: GroupConf, id: ReplicaId, replacementId: ReplicaId, 
   }
   if (isAlreadyRemoved(conf, id)) return conf;
   const oldMember = conf.members.get(id);
-  const problem = view.isConnected(id) ? checkReplaceArguments(conf, id, replacementId, view) : undefined;
+  const isAccepted = oldMember?.decommission?.replacement === replacementId;
+  const problem = view.isConnected(id) && !isAccepted ? checkReplaceArguments(conf, id, replacementId, view) : undefined;
   if (problem !== undefined) throw new EraftError('ERAFT_BAD_REQUEST', `nothing was changed, because node ${problem}`);
   if (oldMember?.role !== ROLE.voter || replacement.role === ROLE.voter) return applyRemove(conf, id, view);
   if (!mayVote(view.labelsOf(replacementId))) {
@@ -486,6 +529,13 @@ function withChangedMembers(conf: GroupConf, members: ReadonlyMap<ReplicaId, Mem
     throw new EraftError('ERAFT_UNAVAILABLE', reason);
   }
   return { ...conf, members, nextId: Math.max(conf.nextId ?? 0, ...[...conf.members.keys()].map((id) => id + 1)) };
+}
+
+/** Returns `conf` itself if the field already has this value, or if `id` is not a member. */
+function withMemberField<K extends keyof Member>(conf: GroupConf, id: ReplicaId, field: K, value: Member[K]): GroupConf {
+  const member = conf.members.get(id);
+  if (member === undefined || member[field] === value) return conf;
+  return { ...conf, members: new Map(conf.members).set(id, { ...member, [field]: value }) };
 }
 
 function withRoles(conf: GroupConf, roles: ReadonlyMap<ReplicaId, number>): GroupConf {

@@ -122,7 +122,7 @@ function clusterSchemas(): Fields {
       peerAddress: nullable(STRING),
       connected: BOOLEAN,
       leader: BOOLEAN,
-    }),
+    }, { decommission: object({ isForced: BOOLEAN }, { replacement: id }) }),
     NodeStatus: object(
       { id, reachable: BOOLEAN, role: STRING },
       {
@@ -158,6 +158,7 @@ function clusterSchemas(): Fields {
       { clusterId: nullable(STRING), leader, nodes: list(ref('NodeStatus')) },
       {
         answeredBy: id,
+        decommissioning: list(object({ node: id }, { progress: STRING })),
         shards: list(ref('Shard')),
         splitLimits: ref('SplitLimits'),
         costBudgets: ref('CostBudgets'),

@@ -25,6 +25,7 @@ export async function listNodes({ request, signal }: Exchange, { kv }: HttpConte
  * Performs the change that the `op` parameter names:
  * - `remove` removes node `id`.
  * - `replace` replaces node `id` with node `by`.
+ * - `cancelRemoval` keeps node `id`, whose removal or replacement is in progress.
  * - `lead` transfers leadership to node `id`.
  * - `voters` sets the number of voters to `count`.
  * - `readLease` sets the duration of read leases to `ms`, which may be `off`.
@@ -53,6 +54,8 @@ export async function changeNodes({ request, signal }: Exchange, { kv }: HttpCon
       return jsonResponse(200, await cluster.remove(nodeIdParameter('id'), changeOptions));
     case 'replace':
       return jsonResponse(200, await cluster.replace(nodeIdParameter('id'), nodeIdParameter('by'), changeOptions));
+    case 'cancelRemoval':
+      return jsonResponse(200, await cluster.cancelRemoval(nodeIdParameter('id'), options));
     case 'lead':
       return jsonResponse(200, await cluster.lead(nodeIdParameter('id'), options));
     case 'voters':
@@ -69,6 +72,6 @@ export async function changeNodes({ request, signal }: Exchange, { kv }: HttpCon
       return jsonResponse(200, await cluster.setCostBudgets(budgets, options));
     }
     default:
-      throw badRequest('op must be remove, replace, lead, voters, readLease or costBudgets');
+      throw badRequest('op must be remove, replace, cancelRemoval, lead, voters, readLease or costBudgets');
   }
 }

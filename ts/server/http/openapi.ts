@@ -369,8 +369,8 @@ function nodePaths(): Paths {
   const get = operation('listNodes', 'List the nodes', { query: TIMEOUT, returns: json(nodes) });
   const post = operation('changeNodes', 'Change the membership, the leader, read leases or cost budgets', {
     description:
-      'The parameters are `remove(id)`, `replace(id, by)`, `lead(id)`, `voters(count)`, `readLease(ms)` and `costBudgets(unrestricted, restricted)`.',
-    requiredQuery: { op: choice('remove', 'replace', 'lead', 'voters', 'readLease', 'costBudgets') },
+      'The parameters are `remove(id)`, `replace(id, by)`, `cancelRemoval(id)`, `lead(id)`, `voters(count)`, `readLease(ms)` and `costBudgets(unrestricted, restricted)`.',
+    requiredQuery: { op: choice('remove', 'replace', 'cancelRemoval', 'lead', 'voters', 'readLease', 'costBudgets') },
     query: { id: ID, by: ID, count: ODD_COUNT, ms, unrestricted: budget, restricted: budget, force: FORCE, ...TIMEOUT },
     returns: json(anyOf(nodes, object({ readLeaseMs: nullable(integer()) }), ref('CostBudgets'))),
     errors: [409],

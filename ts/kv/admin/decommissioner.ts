@@ -1,0 +1,160 @@
+import { isDeepStrictEqual } from 'node:util';
+import { EraftError } from '../../base/errors.js';
+import { applyChange, type MemberView, type Removal, storedRemoval } from '../../multiraft/membership/changes.js';
+import { isDecommissioning, isJoint } from '../../proto/group-conf.js';
+import type { NodeDeps } from '../node-deps.js';
+import type { PendingRequest } from '../pending-request.js';
+import type { PlacementHandler } from './placement-handler.js';
+
+/** A request has at least this long to be stored, even if its caller has stopped waiting. */
+const ACCEPT_MS = 1_000;
+
+interface RemovalRequest {
+  readonly node: number;
+  readonly pending: PendingRequest;
+  readonly acceptUntil: number;
+  isStored: boolean;
+}
+
+interface DecommissionerDeps extends NodeDeps<'cluster' | 'metaReplica' | 'network' | 'clock'> {
+  readonly placement: PlacementHandler;
+  /** Responds with the current members. */
+  readonly reply: (pending: PendingRequest) => void;
+}
+
+// SAFETY: a removal outlasts its request, its leader, and the conditions under which it was accepted.
+// Claim:   an accepted removal ends only when the node is removed or the operator cancels. It removes no node that has a
+//          replica of a shard, and unless it is forced, none of its steps reduces fault tolerance.
+// Why:     the request is stored in the meta group's configuration, from which every leader derives the next step. The
+//          shards are checked again before each plan (`pauseUnsafeDrains`), and the voters before the last step.
+// Assumes: a node gets the stored request with every configuration: from the log, from a snapshot, and when it joins.
+// Tested:  test/sim/scenarios/shards/long-operations.test.ts, and the simulator's check RemovalIsRemembered
+/**
+ * Removes nodes. Runs on the leader of the meta group, in three steps:
+ *
+ * 1. `request` validates the removal, and stores it. From then on the node is *decommissioning*.
+ * 2. The placement controller moves the node's shards away.
+ * 3. `tick` removes the node from the configuration.
+ */
+export class Decommissioner {
+  readonly #deps: DecommissionerDeps;
+  readonly #view: MemberView;
+  readonly #requests = new Set<RemovalRequest>();
+  /** The nodes whose last step is queued. */
+  readonly #finishing = new Set<number>();
+
+  constructor(deps: DecommissionerDeps) {
+    const { cluster, network } = deps;
+    this.#deps = deps;
+    this.#view = {
+      isConnected: (id) => id === cluster.nodeId || network.connected(id),
+      isCaughtUp: (id) => cluster.metaReplica.isCaughtUp(id),
+      labelsOf: (id) => cluster.labelsOf(id),
+    };
+  }
+
+  /** Responds to `pending` when the node has been removed, or when the removal is refused or cancelled. */
+  request(removal: Removal, pending: PendingRequest): void {
+    const { metaReplica, placement, clock } = this.#deps;
+    const node = removal.id;
+    const request = { node, pending, acceptUntil: clock.now() + ACCEPT_MS, isStored: false };
+    let isChecked = false;
+    const checkShards = (): boolean => {
+      isChecked ||= placement.checkRemoval(node, removal.type === 'replace' ? removal.by : undefined);
+      return isChecked;
+    };
+    const change = { type: 'decommission', removal, hostsShards: () => placement.hostsShards(node), checkShards } as const;
+    pending.timeoutReason = () => this.#timeoutReason(request);
+    this.#requests.add(request);
+    metaReplica.changes.request(change, () => this.#requests.has(request), (outcome) => {
+      if (EraftError.is(outcome)) pending.reject(outcome);
+      else request.isStored = true;
+      this.#settleRequests();
+    });
+    metaReplica.schedule();
+  }
+
+  /** Fails the requests for `node` that are not stored yet, so that none of them undoes a cancellation. */
+  dropUnstored(node: number): void {
+    for (const request of this.#requests) {
+      if (request.node !== node || request.isStored) continue;
+      this.#requests.delete(request);
+      request.pending.reject(cancelledError(node));
+    }
+  }
+
+  tick(): void {
+    const { metaReplica, membership } = this.#deps.cluster;
+    this.#settleRequests();
+    if (!metaReplica.isEstablishedLeader) return;
+    for (const node of membership.conf.members.keys()) {
+      const removal = storedRemoval(membership.conf, node);
+      if (removal !== undefined && !this.#finishing.has(node) && this.#isReady(removal)) this.#finish(removal);
+    }
+  }
+
+  /** Describes what the removal of a decommissioning node waits for. Only the leader knows that. */
+  progressOf(node: number): string {
+    const { cluster, placement } = this.#deps;
+    if (placement.hostsShards(node)) return placement.describeDrain(node);
+    const removal = storedRemoval(cluster.membership.conf, node);
+    return (removal && this.#voterObstacleTo(removal)) ?? 'its removal waits for a quorum of the remaining voters';
+  }
+
+  #finish(removal: Removal): void {
+    const { metaReplica } = this.#deps;
+    // The change may wait behind a cancellation, or behind a split that places a new shard on the node.
+    const isWanted = (): boolean => {
+      if (this.#isReady(removal)) return true;
+      this.#finishing.delete(removal.id);
+      return false;
+    };
+    this.#finishing.add(removal.id);
+    metaReplica.changes.request(removal, isWanted, () => {
+      this.#finishing.delete(removal.id);
+      this.#settleRequests();
+    });
+    metaReplica.schedule();
+  }
+
+  #isReady(removal: Removal): boolean {
+    const { cluster, placement } = this.#deps;
+    const { conf } = cluster.membership;
+    if (isJoint(conf) || !isDeepStrictEqual(storedRemoval(conf, removal.id), removal)) return false;
+    return !placement.hostsShards(removal.id) && this.#voterObstacleTo(removal) === undefined;
+  }
+
+  #voterObstacleTo(removal: Removal): string | undefined {
+    const { conf } = this.#deps.cluster.membership;
+    try {
+      if (isJoint(conf) || applyChange(conf, removal, this.#view) !== null) return undefined;
+      const successor = removal.type === 'replace' ? `node ${removal.by}` : 'a learner';
+      return `${successor} must be running and caught up before it can take over the vote`;
+    } catch (error) {
+      if (!EraftError.is(error)) throw error;
+      return `its removal is paused: ${error.message}`;
+    }
+  }
+
+  #settleRequests(): void {
+    const { cluster, clock, reply } = this.#deps;
+    const { conf } = cluster.membership;
+    for (const request of this.#requests) {
+      const { node, pending, isStored, acceptUntil } = request;
+      if (isStored && !conf.members.has(node)) reply(pending);
+      else if (isStored && !isDecommissioning(conf, node)) pending.reject(cancelledError(node));
+      else if (cluster.metaReplica.role !== 'leader') pending.rejectNotLeader(); // The client asks the next leader.
+      if (pending.releaseIfAbandoned() && (isStored || clock.now() >= acceptUntil)) this.#requests.delete(request);
+    }
+  }
+
+  #timeoutReason({ node, isStored }: RemovalRequest): string {
+    if (!isStored) return `the cluster has not confirmed the removal of node ${node} yet. Check eraft status, and retry`;
+    const advice = `The removal continues, unless you run: eraft node cancel-removal ${node}`;
+    return `node ${node} is still decommissioning: ${this.progressOf(node)}. ${advice}`;
+  }
+}
+
+function cancelledError(node: number): EraftError {
+  return new EraftError('ERAFT_BAD_REQUEST', `the removal of node ${node} was cancelled`);
+}
