@@ -80,12 +80,12 @@ export class Cluster implements AsyncDisposable {
   /** Destroys all nodes and their disks, and creates a new initial cluster on the original machines. */
   async recreate(): Promise<void> {
     for (const node of this.#nodes) await node.crash();
-    for (const node of this.#nodes) this.decommission(node);
+    for (const node of this.#nodes) this.discard(node);
     this.#nodes = this.#environment.ids.map((id) => new SimulatedNode(id, ++this.#nodesCreated, this.#environment));
   }
 
   /** Permanently removes a stopped node and frees its disk. */
-  decommission(node: SimulatedNode): void {
+  discard(node: SimulatedNode): void {
     this.#nodes = this.#nodes.filter((other) => other !== node);
     node.free();
   }

@@ -151,7 +151,7 @@ export class FaultBudget {
     });
   }
 
-  /** Returns whether the node's disk was wiped, or the node was decommissioned. */
+  /** Returns whether the node's disk was wiped, or the node was discarded. */
   isDiskGone(nodeId: number): boolean {
     return !this.#cluster.nodes.some(({ id, wiped }) => id === nodeId && !wiped);
   }

@@ -47,7 +47,7 @@ export class ProcessSupervisor {
     if (!this.#mayStart(node)) return;
     if (node.isJoiningNode && node.wiped) {
       // The node's disk was wiped, so it would join as a new node. Remove it, so that a later join can use its machine.
-      enqueueTask(() => this.decommission(node));
+      enqueueTask(() => this.discard(node));
       return;
     }
     trace.recordEvent(`the node on machine ${node.machineId} starts`);
@@ -90,7 +90,7 @@ export class ProcessSupervisor {
     if (node.bitRot !== '' && code === 'ERAFT_DATA_DAMAGED') return;
     // The join was cancelled, or the node was removed before it learned that it had joined.
     if (node.isJoiningNode && (code === 'ERAFT_UNAVAILABLE' || code === 'ERAFT_DATA_MISMATCH')) {
-      await this.decommission(node);
+      await this.discard(node);
       return;
     }
     if (!this.expectedFailures.isExpectedOpenError(node, error)) {
@@ -136,9 +136,9 @@ export class ProcessSupervisor {
   }
 
   /** Stops the node permanently. */
-  async decommission(node: SimulatedNode): Promise<void> {
+  async discard(node: SimulatedNode): Promise<void> {
     await node.crash();
-    this.#deps.cluster.decommission(node);
+    this.#deps.cluster.discard(node);
   }
 
   /** Restarts a node that has failed. Reports a violation unless an injected fault explains the failure. */

@@ -306,7 +306,8 @@ export class Simulation implements SimulationContext {
         this.checker.addNodes(node);
         this.#supervisor.start(node);
       },
-      decommission: (node) => this.#supervisor.decommission(node),
+      discard: (node) => this.#supervisor.discard(node),
+      fail: (invariant, message) => this.checker.fail(invariant, message),
       trace: (text) => this.trace.recordEvent(text),
     };
   }

@@ -197,6 +197,7 @@ export const CLIENT_FRAMES: Target = {
       },
       { type: 'replace', id: 1, by: 2 },
       { type: 'remove', id: 1 },
+      { type: 'cancelRemoval', id: 1 },
       { type: 'lead', id: 1 },
       { type: 'voters', count: 3 },
     ),

@@ -10,6 +10,7 @@ import type { Prng } from '../../../ts/simulation/prng.js';
 import { drawFaultDuration, type SimulationContext } from '../faults/context.js';
 import type { SimulatedNode } from '../node.js';
 import { sendMembershipRequest } from './admin-requests.js';
+import { followRemoval } from './unfinished-removal.js';
 import { JoiningNodes } from './joining-nodes.js';
 
 /** The number of machines that are available in addition to the initial ones. */
@@ -26,14 +27,15 @@ export interface MembershipChangerDeps {
   readonly meanIntervalMs: number;
   readonly startNode: (node: SimulatedNode) => void;
   /** Stops the node permanently. */
-  readonly decommission: (node: SimulatedNode) => Promise<void>;
+  readonly discard: (node: SimulatedNode) => Promise<void>;
+  readonly fail: (invariant: string, message: string) => void;
   readonly trace: (text: string) => void;
 }
 
 export class MembershipChanger {
   readonly joiningNodes: JoiningNodes;
   readonly #deps: MembershipChangerDeps;
-  /** The number of requests that await a response. */
+  /** The number of requests that await a response, or whose removal is still in progress. */
   #inFlight = 0;
   #isStopped = false;
 
@@ -80,7 +82,7 @@ export class MembershipChanger {
     const { prng } = this.#deps;
     // A joining node has id 0 until it is added.
     const removedNodes = this.#deps.sim.cluster.nodes.filter(({ id }) => id !== 0 && isRemoved(conf, id));
-    if (removedNodes.length > 0 && prng.chance(0.5)) this.#restartOrDecommission(prng.pick(removedNodes));
+    if (removedNodes.length > 0 && prng.chance(0.5)) this.#restartOrDiscard(prng.pick(removedNodes));
     else if (this.#findFreeMachine() !== 0 && prng.chance(0.4)) this.addNode();
     else if (this.#inFlight === 0) this.#send(this.#drawRequest(conf));
   }
@@ -106,16 +108,16 @@ export class MembershipChanger {
     return true;
   }
 
-  /** Restarts a removed node with its old disk, or decommissions it to free its machine. */
-  #restartOrDecommission(node: SimulatedNode): void {
-    const { prng, sim, decommission, trace } = this.#deps;
+  /** Restarts a removed node with its old disk, or discards it to free its machine. */
+  #restartOrDiscard(node: SimulatedNode): void {
+    const { prng, sim, discard, trace } = this.#deps;
     if (prng.chance(0.3)) {
       // 'power' is a power failure, and 'process' a graceful stop.
       sim.killAndRestart(node, prng.pick(['power', 'process']), drawFaultDuration(sim));
       return;
     }
-    trace(`node ${node.id} is decommissioned`);
-    sim.enqueueTask(() => decommission(node));
+    trace(`node ${node.id} is discarded`);
+    sim.enqueueTask(() => discard(node));
   }
 
   /**
@@ -157,11 +159,15 @@ export class MembershipChanger {
     if (request === null) return;
     this.#inFlight++;
     this.#deps.trace(`membership request: ${JSON.stringify(request)}`);
+    const timeoutMs = this.#deps.prng.pick([20, 2_000, 2_000]);
     sendMembershipRequest(this.#deps.sim, request, (response) => {
-      this.#inFlight--;
       const result = response?.kind === 'error' ? response.error.code : (response?.kind ?? 'no response');
       this.#deps.trace(`${JSON.stringify(request)}: ${result}`);
+      const done = (): void => void this.#inFlight--;
+      const isRemoval = request.type === 'remove' || request.type === 'replace';
+      if (isRemoval && result !== 'members' && result !== 'ERAFT_BAD_REQUEST') followRemoval(this.#deps, request.id, done);
+      else done();
       if (response?.kind === 'members') this.#deps.sim.report({ event: 'membership-changed', what: request.type });
-    });
+    }, timeoutMs);
   }
 }

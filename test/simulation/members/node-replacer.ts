@@ -39,7 +39,7 @@ export class NodeReplacer {
   }
 
   /**
-   * Whether all wiped nodes are decommissioned (stopped permanently) and, where possible, removed from the membership.
+   * Whether all wiped nodes are discarded (stopped permanently) and, where possible, removed from the membership.
    * A lost node may remain a member only if it is a voter of a *lost shard*, one that has permanently lost its quorum,
    * because it then cannot be removed. Even then, all other shards must have moved off it. `faultBudget` tracks which
    * disks and shards are lost.
@@ -53,18 +53,18 @@ export class NodeReplacer {
     );
   }
 
-  /** Returns the members whose disk was wiped or that were decommissioned. */
+  /** Returns the members whose disk was wiped or that were discarded. */
   #lostMembersOf({ members }: GroupConf): number[] {
     return [...members.keys()].filter((id) => this.#deps.sim.faultBudget.isDiskGone(id));
   }
 
   #poll(): void {
-    const { sim, decommission, trace, prng } = this.#deps;
+    const { sim, discard, trace, prng } = this.#deps;
     // A node whose startup is in progress (`startup` is not null) is left for a later poll.
     const wipedNode = sim.nodes.find((node) => node.wiped && node.startup === null);
     if (wipedNode !== undefined) {
-      trace(`node ${wipedNode.id} is decommissioned because its disk was wiped`);
-      sim.enqueueTask(() => decommission(wipedNode));
+      trace(`node ${wipedNode.id} is discarded because its disk was wiped`);
+      sim.enqueueTask(() => discard(wipedNode));
       return;
     }
     const conf = committedConf(sim);

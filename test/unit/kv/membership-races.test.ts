@@ -162,9 +162,12 @@ test('a new leader does not make a membership change whose quorum needs a member
   sim.run(5_000);
   transferLeadership(sim, leader);
   sim.runUntil(() => sim.leader() === liveFollower, 'the live follower to become leader');
+  sim.runUntil(() => raft(sim, liveFollower).commit === raft(sim, liveFollower).lastIndex, 'its first commit');
+  const voters = [crashedFollower, liveFollower];
+  assert.equal(raft(sim, liveFollower).planConfChange({ voters, learners: [] }), 'no-quorum');
   assert.equal(
     errorCodeOrKind(client.call(liveFollower, membersFrame({ type: 'remove', id: leader }, 3_000))),
-    'ERAFT_TIMEOUT',
+    'ERAFT_BAD_REQUEST',
   );
   write(sim, client, sim.waitForLeader());
 });

@@ -184,7 +184,7 @@ test('a node that is being replaced receives no replicas while its replacement i
   assert.ok(await hasNoReplicas());
 });
 
-test('when a replacement times out, the drained node receives replicas again', async () => {
+test('when a replacement that has timed out is cancelled, the drained node receives replicas again', async () => {
   await using sim = await Simulation.start({ seed: 914, ids: [1, 2, 3] });
   const client = new FrameClient(sim);
   const leader = sim.waitForLeader();
@@ -200,6 +200,7 @@ test('when a replacement times out, the drained node receives replicas again', a
   assert.ok(!(await hasAllShards()));
   await runUntilAsync(sim, () => client.responses.has(request), 'the replacement to time out');
   assert.equal(errorCodeOrKind(client.responses.get(request) ?? { kind: 'other', frame: 0 }), 'ERAFT_TIMEOUT');
+  assert.equal(errorCodeOrKind(client.call(leader, membersFrame({ type: 'cancelRemoval', id: leavingNode }))), 'members');
   await runForAsync(sim, 10_000);
   assert.ok(await hasAllShards());
 });

@@ -86,7 +86,7 @@ test('a node removal that would leave no quorum fails and moves no replica', asy
   await assert.rejects(
     harness.runUntilDone(harness.cluster.remove(3, { timeoutMs: 6_000, force: true })),
     // The message must name nodes 4 and 5. Its numbers are then masked, and it is compared with the golden file.
-    goldenError('removal without a majority', 'ERAFT_TIMEOUT', { mentions: [4, 5], mask: maskNumbers }),
+    goldenError('removal without a majority', 'ERAFT_BAD_REQUEST', { mentions: [4, 5], mask: maskNumbers }),
   );
   assert.equal(await replicasOnNode3(), before);
 });

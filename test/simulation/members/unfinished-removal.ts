@@ -1,0 +1,57 @@
+// Simulates an administrator whose request to remove a node has ended without a result. The request is never repeated.
+//
+// RemovalIsRemembered: once a committed configuration shows that the node is decommissioning, every later one does so
+// too or lacks the node, until the administrator cancels. After the faults are healed, a removal that nothing prevents
+// is not cancelled, so the run's liveness check fails unless the cluster finishes it.
+import { type GroupConf, isDecommissioning } from '../../../ts/proto/group-conf.js';
+import type { Prng } from '../../../ts/simulation/prng.js';
+import type { SimulationContext } from '../faults/context.js';
+import { sendMembershipRequest } from './admin-requests.js';
+
+const POLL_MS = 250;
+
+interface Deps {
+  readonly sim: SimulationContext;
+  readonly prng: Prng;
+  readonly fail: (invariant: string, message: string) => void;
+  readonly trace: (text: string) => void;
+}
+
+/** Calls `done` when node `id` has been removed, or its removal has been cancelled. */
+export function followRemoval({ sim, prng, fail, trace }: Deps, id: number, done: () => void): void {
+  let storedAtIndex = Number.POSITIVE_INFINITY;
+  const finish = (how: string): void => {
+    trace(`the removal of node ${id} has ended: ${how}`);
+    sim.report({ event: 'removal-ended', how, wasStored: Number.isFinite(storedAtIndex) });
+    done();
+  };
+  const cancel = (): void =>
+    sendMembershipRequest(sim, { type: 'cancelRemoval', id }, (response) => {
+      if (response?.kind === 'members') finish('cancelled');
+      else if (response?.kind === 'error' && response.error.code === 'ERAFT_BAD_REQUEST') finish('removed');
+      else sim.schedule(POLL_MS, cancel);
+    });
+  const poll = (): void => {
+    const leader = sim.cluster.leader();
+    const membership = leader === 0 ? undefined : sim.cluster.node(leader).multiRaft?.membership;
+    if (membership === undefined) sim.schedule(POLL_MS, poll);
+    else if (!membership.conf.members.has(id)) finish('removed');
+    else {
+      const { conf, index } = membership;
+      const isStored = isDecommissioning(conf, id);
+      if (isStored) storedAtIndex = Math.min(storedAtIndex, index);
+      else if (index >= storedAtIndex) fail('RemovalIsRemembered', `leader ${leader} does not remove node ${id}`);
+      if (sim.isHealed ? isStored && canFinish(sim, conf, id) : prng.chance(0.85)) sim.schedule(POLL_MS, poll);
+      else cancel();
+    }
+  };
+  poll();
+}
+
+/** Shards are left out, because a disk that has failed gets no replicas for longer than a run lasts. */
+function canFinish({ faultBudget }: SimulationContext, { members }: GroupConf, id: number): boolean {
+  const usable = faultBudget.intactNodes.filter((node) => node.running && node.labels.vote !== 'never');
+  const replacement = members.get(id)?.decommission?.replacement ?? id;
+  if (members.size === 1 || !members.has(replacement) || faultBudget.mayHostLiveShard(id)) return false;
+  return [...members.keys()].every((member) => usable.some((node) => node.id === member));
+}
