@@ -9,6 +9,7 @@ eraft=$1
 shift
 work=$(mktemp -d)
 server=
+export ERAFT_DRAIN_PERIOD_MS=0
 cd "$work"
 
 clean_up() {

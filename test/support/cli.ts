@@ -20,11 +20,11 @@ export interface RunOptions {
 
 /**
  * Returns the environment of the test run plus `extra`, without the `ERAFT_*` variables that the CLI would read as
- * options.
+ * options. Nodes skip their drain period.
  */
 export function cleanEnvironment(extra: Readonly<Record<string, string>> = {}): NodeJS.ProcessEnv {
   const inherited = Object.entries(process.env).filter(([name]) => !/^ERAFT_(?!UWS_MODULE$)/.test(name));
-  return { ...Object.fromEntries(inherited), ...extra };
+  return { ...Object.fromEntries(inherited), ERAFT_DRAIN_PERIOD_MS: '0', ...extra };
 }
 
 export async function eraft(args: readonly string[], options: RunOptions = {}): Promise<CliResult> {

@@ -289,7 +289,7 @@ export class ProcessCluster {
   }
 
   #environment(id: number): NodeJS.ProcessEnv {
-    const env = { ...process.env, ...this.#options.env };
+    const env = { ...process.env, ERAFT_DRAIN_PERIOD_MS: '0', ...this.#options.env };
     if (!this.#options.faultyDisks) return env;
     return { ...env, LD_PRELOAD: this.#faultLibraryPath, ERAFT_DISK_FAULTS: this.#faultFilePrefix(id) };
   }

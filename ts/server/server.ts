@@ -197,6 +197,11 @@ export class Server implements AsyncDisposable {
     responses.onRelease = () => service.resumeReads();
   }
 
+  /** Makes /ready fail, so that load balancers stop using this node. All other requests are still served. */
+  startDrainPeriod(): void {
+    this.#http.isDraining = true;
+  }
+
   /**
    * Shuts down gracefully, before the node closes. Clients are still served during the leadership transfer, and then
    * get time to move to the new leader one by one. Disconnecting them all at once would delay the new leader's first

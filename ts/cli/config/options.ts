@@ -114,6 +114,11 @@ const NETWORK_OPTIONS = {
     'The HTTP backend: uWebSockets.js, or `ws` on node:http. `auto` uses uWebSockets.js if it is installed and supports the TLS settings.',
     'auto',
   ),
+  drainPeriodMs: option(
+    integer(0, '<ms>'),
+    'After SIGTERM, the node reports that it is not ready and keeps serving for this long, so that load balancers can stop using it. SIGINT skips the period.',
+    5_000,
+  ),
   connectionsMax: option(
     integer(1),
     'Maximum open WebSocket connections. Further ones receive HTTP 503. Twice as many sockets may be open, and as many Redis connections, but at least 10000. A low limit on open files lowers these limits.',

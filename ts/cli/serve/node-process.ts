@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs';
 import { Socket } from 'node:net';
 import { join, resolve } from 'node:path';
 import type { Readable } from 'node:stream';
+import { setTimeout as delay } from 'node:timers/promises';
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import { VERSION } from '../../base/version.js';
@@ -24,10 +25,14 @@ import { setHeapGrowth } from './v8.js';
 import { waitUntilHostResolves } from './wait-for-dns.js';
 
 /**
- * The shutdown deadline. It allows for draining the server and flushing the store. After it the process exits abruptly,
- * which is safe because acknowledged writes are in the WAL.
+ * The shutdown deadline, which is below the ten seconds that Docker allows. After it the process exits abruptly, which
+ * is safe because acknowledged writes are in the WAL.
  */
-const STOP_TIMEOUT_MS = 30_000;
+const STOP_TIMEOUT_MS = 9_500;
+/** A longer drain period extends the deadline, so that this much remains to transfer leadership and flush the store. */
+const CLOSE_MS_MIN = 4_500;
+/** How much of that time the requests in flight may take. */
+const IN_FLIGHT_MS = 2_000;
 
 /**
  * Runs a node until it receives a stop signal, `supervisorPipe` closes, or the node fails in a way that a restart may
@@ -54,7 +59,8 @@ export async function runNode(
   if (!(await waitUntilHostResolves(config.listen.host, logger, stopRequest))) return EXIT.ok;
   // Busy polling is off by default on a single CPU or under a CPU quota, where it would take time from requests.
   const pollMicros = config.pollMicros ?? (loadOsScheduler().hasSpareCpus() ? SERVE_POLL_MICROS : 0);
-  const { server, node } = await startNode({ ...config, limits: { ...config.limits, pollMicros } }, logger);
+  const limits = { drainMs: IN_FLIGHT_MS, ...config.limits, pollMicros };
+  const { server, node } = await startNode({ ...config, limits }, logger);
   context.node = node.id;
   trimHeapPeriodically(config.electionTimeoutMs).catch((error) =>
     logger.warn('cannot return freed memory to the operating system', { error }),
@@ -88,16 +94,29 @@ export async function runNode(
   } else {
     logger.info(`stopping: ${stopCause}`);
   }
+  const shouldDrain = stopCause === 'SIGTERM' && supervisorPipe === undefined && !node.service.isStopped;
+  await shutDown({ server, node }, shouldDrain ? config.drainPeriodMs : 0, logger);
+  return typeof stopCause === 'string' ? EXIT.ok : EXIT.failure;
+}
+
+async function shutDown({ server, node }: RunningNode, drainPeriodMs: number, logger: Logger): Promise<void> {
+  server.startDrainPeriod();
+  if (drainPeriodMs > 0) {
+    const interrupt = new AbortController();
+    process.once('SIGINT', () => interrupt.abort());
+    logger.info(`reporting not ready, and serving for another ${drainPeriodMs} ms`, { event: 'draining' });
+    await delay(drainPeriodMs, undefined, { signal: interrupt.signal }).catch(() => undefined);
+  }
+  const timeoutMs = Math.max(STOP_TIMEOUT_MS - drainPeriodMs, CLOSE_MS_MIN);
   const forceExitTimer = setTimeout(() => {
-    logger.warn(`shutdown did not finish within ${STOP_TIMEOUT_MS} ms; exiting now. No acknowledged write is lost`);
+    logger.warn(`shutdown did not finish within ${timeoutMs} ms; exiting now. No acknowledged write is lost`);
     process.exit(EXIT.failure);
-  }, STOP_TIMEOUT_MS);
+  }, timeoutMs);
   // Transfers leadership to other nodes before the listeners close.
   await server.transferAndClose(node);
   await node.close();
   clearTimeout(forceExitTimer);
   logger.info('stopped', { event: 'stopped' });
-  return typeof stopCause === 'string' ? EXIT.ok : EXIT.failure;
 }
 
 /**
@@ -170,7 +189,7 @@ function createJoinCallback(
 }
 
 /**
- * Resolves with the reason for the first stop request. Later signals are ignored, because shutdown has its own
+ * Resolves with the reason for the first stop request. Later signals do not end the process, because shutdown has its own
  * deadline.
  */
 function waitForStopRequest(supervisorPipe: Readable | undefined): Promise<string> {

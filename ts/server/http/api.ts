@@ -29,7 +29,7 @@ import { openApi } from './openapi.js';
 import { checkOrigin } from './origin.js';
 import { badRequest } from './parse.js';
 import { requiredHttpPermissions } from './permissions.js';
-import { health, metrics, ready, status, trend } from './probes.js';
+import { health, metrics, ready, status, stopping, trend } from './probes.js';
 import { errorResponse, HttpProblem, type HttpResponse } from './problem.js';
 import { scan, scanPage } from './scan.js';
 import { changeShards, listShards } from './shards.js';
@@ -78,6 +78,8 @@ const REPEATABLE_HANDLERS = new Set<RouteHandler>([putKey, deleteKey, postKey, t
 
 export class HttpApi {
   readonly stats: HttpStats = { requests: 0, inFlight: new DrainCounter(), rejected: 0 };
+  /** True during the drain period. Each response then closes its connection, so that its client moves elsewhere. */
+  isDraining = false;
   readonly #server: ServerContext;
   readonly #isLoopbackOnly: boolean;
   readonly #routes: ReadonlyMap<string, Route>;
@@ -164,7 +166,7 @@ export class HttpApi {
     if (result !== undefined && response.started) response.destroy();
     const unsent = response.started || response.aborted ? undefined : result;
     if (unsent !== undefined) {
-      const closeHeader = this.#closing.signal.aborted ? { Connection: 'close' } : {};
+      const closeHeader = this.isDraining || this.#closing.signal.aborted ? { Connection: 'close' } : {};
       response.send(unsent.status, { ...unsent.headers, ...closeHeader }, unsent.body);
     }
     const pool = request.isAuthenticated ? this.#server.pools.responses : this.#server.pools.anonymousResponses;
@@ -195,6 +197,7 @@ export class HttpApi {
     }
     const context = this.#attached;
     const { service: node } = context;
+    if (request.path === '/ready' && this.isDraining) return stopping(node);
     if (request.path === '/ready') return ready(node, request.query); // readiness checks need no authentication
     // If the credentials are revoked during the request, a read or watch is aborted. A write still gets its response.
     const onRevoked =

@@ -26,6 +26,12 @@ export function ready(node: NodeView, query: string): HttpResponse {
   return body.ready ? jsonResponse(200, body) : jsonResponse(503, body, { 'Retry-After': '1' });
 }
 
+/** The response to every readiness probe during the drain period. */
+export function stopping({ role, leader }: NodeView): HttpResponse {
+  const body = { ready: false, role, leader: leader?.id ?? null, reason: 'this node is stopping' };
+  return jsonResponse(503, body, { 'Retry-After': '1' });
+}
+
 export function metrics(_: Exchange, { readMetrics }: HttpContext): HttpResponse {
   const body = readMetrics();
   return { status: 200, headers: { 'Content-Type': 'text/plain; version=0.0.4; charset=utf-8' }, body };
