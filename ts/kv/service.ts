@@ -145,6 +145,7 @@ export class KvService implements MultiRaftService {
   readonly nodeId: ReplicaId;
   /** Listeners must authorize each request with this object, because `handle` does not check access. */
   readonly access: AccessControl;
+  readonly setRootToken: UserHandler['setRootToken'];
   /** Creates Raft snapshots on request. */
   readonly snapshots: SnapshotProvider;
   readonly eventLog: EventLog;
@@ -271,6 +272,7 @@ export class KvService implements MultiRaftService {
       settings.users,
     );
     this.access = users.access;
+    this.setRootToken = (token) => users.setRootToken(token);
     this.snapshots = snapshots;
     const backupDeps = { cluster, stateMachine, clock, wallClocks, random, client, userStore, snapshots, coordinator };
     this.backupSource = new BackupSource(backupDeps);

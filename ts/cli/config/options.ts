@@ -131,7 +131,7 @@ const SECURITY_OPTIONS = {
   auth: option(flag, 'Enable access control: clients must authenticate with a token or a certificate.', false),
   rootTokenFile: option(
     path,
-    'With `auth`, a file that contains the root token: at least 32 random characters. This token grants all permissions on this node.',
+    'With `auth`, a file that contains the root token: at least 32 random characters. This token grants all permissions on this node. The file is reloaded when it changes.',
   ),
   rootToken: option(secret, 'The root token itself, as an alternative to `rootTokenFile`.'),
   joinTokenFile: option(path, 'A file that contains an administrator token, used for `join`. Default: the root token.'),

@@ -21,6 +21,7 @@ import { escapeForTerminal } from '../io.js';
 import { type LogContext, openLogger } from '../logging.js';
 import { stopSignals } from '../signals.js';
 import { trimHeapPeriodically } from './heap-trimming.js';
+import { watchRootTokenFile } from './root-token-file.js';
 import { setHeapGrowth } from './v8.js';
 import { waitUntilHostResolves } from './wait-for-dns.js';
 
@@ -156,6 +157,9 @@ async function startNode(config: ServeConfig, logger: Logger): Promise<RunningNo
       logger,
     });
     server.serve(node);
+    const { rootTokenFile, rootToken } = config;
+    if (rootTokenFile !== undefined && rootToken !== undefined)
+      void watchRootTokenFile(rootTokenFile, rootToken, node.service.setRootToken, logger);
     return { server, node };
   } catch (error) {
     await server.close();

@@ -42,7 +42,7 @@ export class Accounts {
   /** True if any user may authenticate with a certificate. */
   hasCertificateUsers = false;
   /** The hash of the root token, which is set in the node's options and grants all rights. */
-  readonly #rootHash: string | undefined;
+  #rootHash: string | undefined;
   /** A monotonic clock. `#unixMs` is the time on which the nodes agree, by which tokens expire. */
   readonly #clock: Clock;
   readonly #unixMs: () => number;
@@ -96,6 +96,10 @@ export class Accounts {
     return EraftError.is(identity) || user === '' || user === identity?.name ? identity : undefined;
   };
 
+  setRootToken(token: string): void {
+    this.#rootHash = hashToken(token);
+  }
+
   setUsers(users: readonly StoredUser[]): void {
     const byName = new Map<string, Account>();
     this.#byHash.clear();
@@ -128,7 +132,7 @@ export class Accounts {
   }
 
   #identityForTokenHash(hash: string): Identity | EraftError | undefined {
-    if (hash === this.#rootHash) return ROOT_IDENTITY;
+    if (hash === this.#rootHash) return { ...ROOT_IDENTITY, isStillValid: () => hash === this.#rootHash };
     const found = this.#byHash.get(hash);
     if (found === undefined) return undefined;
     const { account, token } = found;

@@ -92,6 +92,12 @@ export class UserHandler {
     return this.#accounts?.isUsable ?? true;
   }
 
+  /** Replaces the root token, and closes the connections that use the previous one. */
+  setRootToken(token: string): void {
+    this.#accounts?.setRootToken(token);
+    this.access.revalidateCallers();
+  }
+
   get hasCertificateUsers(): boolean {
     return this.#accounts?.hasCertificateUsers ?? false;
   }
