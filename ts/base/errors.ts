@@ -169,7 +169,7 @@ export const ERRORS = {
   ERAFT_IO: { wire: 45, retryable: false, outcome: 'none' },
   /** The address to listen on is already in use. */
   ERAFT_PORT_IN_USE: { wire: 46, retryable: false, outcome: 'none' },
-  /** The node's data directory was emptied or replaced. The node must not vote without its earlier data. */
+  /** The node is not a member: it was removed, or its data directory was emptied or replaced. */
   ERAFT_IDENTITY_MISMATCH: { wire: 47, retryable: false, outcome: 'none' },
   /** The node is running twice: another process uses a copy of its data directory. */
   ERAFT_DUPLICATE_NODE: { wire: 49, retryable: false, outcome: 'none' },

@@ -14,6 +14,7 @@ import { currentLogTime } from './reads/local-reads.js';
 import type { ReadExecutor } from './reads/read-executor.js';
 import type { ReadQueue } from './reads/read-queue.js';
 import type { ScanHandler } from './reads/scan-handler.js';
+import { isEmbedded } from './requester.js';
 import type { LeaderDispatcher } from './routing/leader-dispatcher.js';
 import type { LocalShard } from './shard.js';
 import type { ResultDispatcher } from './write-pipeline.js';
@@ -100,6 +101,11 @@ export class LocalShards {
     const request = decodeChangeRequest(frameBody(frame), pending.group);
     const clusterId = cluster.membership.clusterId;
     if (clusterId === undefined) throw new EraftError('ERAFT_UNAVAILABLE', 'the cluster has not formed yet');
+    // Clients of a listener move to another node, but the application that embeds this one would wait forever.
+    if (isEmbedded(pending.requester) && cluster.membershipState === 'removed') {
+      const message = `node ${cluster.nodeId} was removed from the cluster, and receives no changes. Close this store, and watch on a member`;
+      throw new EraftError('ERAFT_IDENTITY_MISMATCH', message);
+    }
     if (request.cluster !== undefined && request.cluster !== clusterId) {
       const message = 'the cursor belongs to another cluster, or predates a restore. Start a new watch';
       throw new EraftError('ERAFT_HISTORY_LOST', message);

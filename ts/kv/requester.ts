@@ -38,3 +38,8 @@ export interface ResponseSink {
 export function holderOf(requester: Requester): object {
   return requester.caller?.fairShare ?? requester;
 }
+
+/** Returns whether the requester is the application that embeds this node, in any thread or process. */
+export function isEmbedded({ caller, forwardId, isInternal, isShared }: Requester): boolean {
+  return caller === undefined && forwardId === undefined && !isInternal && !isShared;
+}

@@ -1,9 +1,12 @@
+import { isRemoved } from '../proto/group-conf.js';
 import type { SplitChild } from '../storage/index.js';
 import type { Components } from './components.js';
 import type { MultiRaftService } from './dependencies.js';
 import type { Replica } from './replica.js';
 import { StorageResponses } from './request-tags.js';
 import type { Tick } from './tick-pacer.js';
+
+const FORGET_INTERVAL_MS = 5_000;
 
 /** The main loop of a node: the order of the steps in a turn, which `Scheduler` starts, and in a tick. */
 export class EventLoop {
@@ -12,6 +15,7 @@ export class EventLoop {
   readonly #storageResponses: StorageResponses;
   /** The number of groups that splits have created, as of the last turn. */
   #splitCount = 0;
+  #nextForgetAt = 0;
 
   constructor(components: Components, service: MultiRaftService) {
     this.#components = components;
@@ -129,11 +133,21 @@ export class EventLoop {
       for (const task of [descriptorBroadcast, partitionDetector, consistencyChecker, links, slowLeaderDetector])
         task.tick(now);
       wallClocks.tick();
+      if (now >= this.#nextForgetAt) this.#forgetRemovedPeers(now);
       this.#service.onTick(now);
     } catch (error) {
       fail(error);
     }
     scheduler.requestTurn();
+  }
+
+  /** Runs periodically, because a replica that lags may still address a peer after its removal. */
+  #forgetRemovedPeers(now: number): void {
+    const { nodeId, admission, peerTable, outbox, quiescence, scheduler } = this.#components;
+    this.#nextForgetAt = now + FORGET_INTERVAL_MS;
+    const isRemovedPeer = (node: number): boolean => node !== nodeId && isRemoved(admission.membership.conf, node);
+    for (const part of [admission, peerTable, outbox, quiescence]) part.forgetNodes(isRemovedPeer);
+    for (const replica of scheduler.all) replica.forgetRemovedMembers();
   }
 
   #onSplitsApplied(children: readonly SplitChild[]): void {

@@ -200,6 +200,10 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#leases = this.#createLeases();
   }
 
+  forgetRemovedMembers(): void {
+    this.#commitPiggyback.forgetFollowers((id) => !this.latestConf.includes(id));
+  }
+
   #createLeases(): ReadLeases {
     const { leases, clock, random, scheduler } = this.#options;
     return new ReadLeases({

@@ -12,6 +12,7 @@ import {
 } from '../proto/peer-hello.js';
 import type { NodeId } from './address.js';
 
+const END_TIMEOUT_MS = 2_000;
 /**
  * The events of a connection. `onClosed` is called exactly once, last. Its reason is empty if the other side closed
  * normally.
@@ -203,6 +204,8 @@ export class TcpConnection {
     this.#closeReason ||= reason;
     this.flush();
     this.socket.destroySoon();
+    // A frozen peer never reads the queued frames, which would then stay in memory.
+    this.socket.setTimeout(END_TIMEOUT_MS, () => this.socket.destroy());
     this.#finish();
   }
 

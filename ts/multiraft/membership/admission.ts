@@ -356,6 +356,10 @@ export class Admission {
     return true;
   }
 
+  forgetNodes(isRemoved: (id: number) => boolean): void {
+    for (const part of [this.membership, this.#incarnations, this.#repair]) part.forgetNodes(isRemoved);
+  }
+
   onMetaMessage(message: Message): void {
     this.#repair.onMessage(message);
   }

@@ -1,4 +1,5 @@
 // Detects that a node's data directory was replaced by an older copy.
+import { deleteKeys } from '../../base/objects.js';
 import { type DirectoryId, KNOWN_INCARNATIONS_MAX, type PeerHello } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { IncarnationStore } from '../../storage/index.js';
@@ -149,6 +150,10 @@ export class Incarnations {
     if (unknown.length === 0) return;
     for (const reported of unknown) this.#recovered.add(reported);
     this.#save();
+  }
+
+  forgetNodes(isRemoved: (id: number) => boolean): void {
+    deleteKeys(isRemoved, this.#peers, this.#reportedByPeer, this.#confirmedToPeer);
   }
 
   #save(): void {

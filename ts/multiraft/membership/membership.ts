@@ -1,6 +1,7 @@
 // The nodes of the cluster, as this node knows them. Nodes learn each other's directory ids from their hellos. A leader
 // *publishes* them by proposing a configuration entry that contains them.
 
+import { deleteKeys } from '../../base/objects.js';
 import type { Build } from '../../base/feature-level.js';
 import {
   decodeGroupConf,
@@ -262,6 +263,11 @@ export class Membership {
   onBecomeLeader(): void {
     this.#publishedDirectoryIds.clear();
     this.#mustRepublishConf = this.#repairingPeers.size > 0;
+  }
+
+  forgetNodes(isRemoved: (id: number) => boolean): void {
+    deleteKeys(isRemoved, this.#durableDirectoryIds, this.#initializedPeers, this.#publishedDirectoryIds);
+deleteKeys(isRemoved, this.#confirmations, this.#repairingPeers);
   }
 
   onConfProposed(): void {

@@ -1,3 +1,4 @@
+import { deleteKeys } from '../../base/objects.js';
 import type { PeerHello } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 
@@ -116,6 +117,11 @@ export class RecoveryQuorum {
   #peersUnawareOfRemoval(id: ReplicaId): ReplicaId[] {
     const unaware = [...this.#viewOfIntactPeer].filter(([, view]) => !isRemovedIn(view, id));
     return unaware.map(([peer]) => peer).filter((peer) => !this.#removed.has(peer));
+  }
+
+  /** Drops the hellos of removed peers. Their ids, terms and voters are kept, because a later repair counts them. */
+  forgetNodes(isRemoved: (id: number) => boolean): void {
+    deleteKeys((id) => isRemoved(id) && this.#removed.has(id), this.#viewOfIntactPeer);
   }
 
   get highestTerm(): number {

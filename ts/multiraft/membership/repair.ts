@@ -103,6 +103,10 @@ export class LogRepair {
     return this.#phase !== 'intact' && !hadHeard && this.#recoveryQuorum.hasHeardIntactQuorum;
   }
 
+  forgetNodes(isRemoved: (id: number) => boolean): void {
+    this.#recoveryQuorum.forgetNodes(isRemoved);
+  }
+
   /** Returns the fields of this node's hello that a peer's repair relies on. */
   helloFields(currentTerm: number): Pick<PeerHello, 'term' | 'isLogDamaged' | 'hasHeardIntactQuorum'> {
     if (this.#phase === 'intact') return { term: currentTerm, isLogDamaged: false, hasHeardIntactQuorum: false };

@@ -1,3 +1,4 @@
+import { deleteKeys } from '../../base/objects.js';
 import type { Heartbeat, Message, ReplicaId } from '../../raft/messages.js';
 import type { CoalescingTimer } from '../coalescing-timer.js';
 
@@ -77,6 +78,10 @@ export class CommitPiggyback {
       follower.delayed = null;
     }
     return due;
+  }
+
+  forgetFollowers(isRemoved: (id: number) => boolean): void {
+    deleteKeys(isRemoved, this.#followers);
   }
 
   stop(): void {

@@ -1,3 +1,4 @@
+import { deleteKeys } from '../../base/objects.js';
 import { LIMITS } from '../../base/limits.js';
 import {
   encodeRaftFrame,
@@ -102,6 +103,10 @@ export class Outbox {
     for (const node of this.#nodesToFlush) this.#send(node, this.#queueFor(node));
     this.#nodesToFlush.clear();
     return true;
+  }
+
+  forgetNodes(isRemoved: (id: number) => boolean): void {
+    deleteKeys(isRemoved, this.#queues);
   }
 
   #queueFor(node: number): PeerQueue {

@@ -1,3 +1,4 @@
+import { deleteKeys } from '../../base/objects.js';
 import type { Clock } from '../../base/clock.js';
 import type { FeatureLevel } from '../../base/feature-level.js';
 import type { Labels } from '../../base/labels.js';
@@ -49,6 +50,10 @@ export class PeerTable {
 
   infoOf(node: ReplicaId): PeerInfo {
     return this.peers.get(node) ?? UNKNOWN_PEER;
+  }
+
+  forgetNodes(isRemoved: (id: number) => boolean): void {
+    deleteKeys(isRemoved, this.peers, this.#disconnectedAt);
   }
 
   onConnected(node: ReplicaId, connected: boolean): void {

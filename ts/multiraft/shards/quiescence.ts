@@ -1,5 +1,6 @@
 // Idle groups quiesce, as in CockroachDB, so that a node can host many groups. The leader sends `quiesce`, and each
 // follower agrees with `quiesced`.
+import { deleteKeys } from '../../base/objects.js';
 import type { Clock } from '../../base/clock.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
 import { nodeOf } from '../../proto/replica-ids.js';
@@ -126,6 +127,10 @@ export class Quiescence {
   remove(replica: Replica): void {
     this.unquiesce(replica);
     this.activeReplicas.delete(replica);
+  }
+
+  forgetNodes(isRemoved: (id: number) => boolean): void {
+    deleteKeys(isRemoved, this.#quiescentByPeer, this.#lastSeenAt);
   }
 
   /** Records that traffic has arrived from `node`. */

@@ -185,6 +185,7 @@ export class SnapshotSender {
 
   /** Starts, continues and times out transfers. Called each time the replica is processed, and thus on each tick. */
   advance(): void {
+    for (const [to, at] of this.#retryAt) if (at <= this.#options.clock.now()) this.#retryAt.delete(to);
     this.logRetention.update(this.#options.raft, this.#options.limits.trailingLogBytes);
     if (this.#transfers.size === 0) return;
     for (const transfer of [...this.#transfers.values()]) {
