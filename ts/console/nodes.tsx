@@ -4,7 +4,13 @@ import { assessGroups, isParticipating } from '../doctor/group-health.js';
 import { LAG_ENTRIES_MAX } from '../doctor/groups.js';
 import type { ClusterStatus, NodeStatus } from '../proto/status.js';
 import type { FollowerLag } from '../proto/vitals.js';
-import { ActionButton, cancelRemovalAction, removeNodeAction, type StartAction, transferLeadershipAction } from './actions.js';
+import {
+  ActionButton,
+  cancelRemovalAction,
+  removeNodeAction,
+  type StartAction,
+  transferLeadershipAction,
+} from './actions.js';
 import { TableHead } from './components.js';
 import type { Usage } from './usage.js';
 
@@ -43,7 +49,11 @@ export function NodeTable({ status, usage, startAction }: ClusterViewProps) {
         </th>
         <td data-name="Role">
           <span class={`badge ${tone}`}>{name}</span>
-{removal && <span class="badge warning" title={removal.progress}>decommissioning</span>}
+          {removal && (
+            <span class="badge warning" title={removal.progress}>
+              decommissioning
+            </span>
+          )}
         </td>
         <td data-name="Lag">
           {isParticipating(node) && metaGroup.leader !== null && (
@@ -57,7 +67,10 @@ export function NodeTable({ status, usage, startAction }: ClusterViewProps) {
         ))}
         {showActions && (
           <td class="actions">
-            <ActionButton startAction={startAction} action={removal ? cancelRemovalAction(id) : removeNodeAction(id, isVoter ? learners : [])} />
+            <ActionButton
+              startAction={startAction}
+              action={removal ? cancelRemovalAction(id) : removeNodeAction(id, isVoter ? learners : [])}
+            />
             {isVoter && role === 'follower' && (
               <ActionButton startAction={startAction} action={transferLeadershipAction(id)} />
             )}

@@ -151,7 +151,12 @@ export function toJoinResult(
     );
   const members = nodes.map((node): readonly [number, Member] => [
     node.id,
-    { directoryId: node.directoryId, role: ROLES[node.role], address: node.peerAddress ?? undefined, decommission: node.decommission },
+    {
+      directoryId: node.directoryId,
+      role: ROLES[node.role],
+      address: node.peerAddress ?? undefined,
+      decommission: node.decommission,
+    },
   ]);
   return {
     id: ownNode.id,

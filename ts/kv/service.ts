@@ -762,7 +762,12 @@ export class KvService implements MultiRaftService {
     });
   }
 
-  #createStatusCollector(splitter: AutoSplitter, users: UserHandler, usage: ShardUsageMonitor, decommissioner: Decommissioner): StatusCollector {
+  #createStatusCollector(
+    splitter: AutoSplitter,
+    users: UserHandler,
+    usage: ShardUsageMonitor,
+    decommissioner: Decommissioner,
+  ): StatusCollector {
     const { storage, network, certificates, vitals } = this.#deps;
     return new StatusCollector({
       cluster: this.#deps.cluster,

@@ -108,7 +108,7 @@ export interface ReplicaHandle extends ReplicaView {
   // ---- For the leader
 
   /** The queue of requested membership changes. */
-  readonly changes: Pick<MembershipChanges, 'request' | 'dryRun' | 'failAll' | 'isEmpty'>;
+  readonly changes: Pick<MembershipChanges, 'request' | 'failAll' | 'isEmpty'>;
   /** Starts a leadership transfer, by default to the best follower. Returns false if it cannot take over now. */
   transferLeadership(transferee?: ReplicaId): boolean;
 }

@@ -298,7 +298,10 @@ export class PlacementRequests {
     const { entries } = pendingSplits;
     if (entries.some(([, storedKey]) => storedKey === key)) return;
     if (entries.length >= PENDING_REQUESTS_MAX)
-      throw new EraftError('ERAFT_OVERLOADED', `too many unfinished splits (limit ${PENDING_REQUESTS_MAX}). Retry later`);
+      throw new EraftError(
+        'ERAFT_OVERLOADED',
+        `too many unfinished splits (limit ${PENDING_REQUESTS_MAX}). Retry later`,
+      );
     await pendingSplits.set(childGroupId, key);
   }
 

@@ -32,7 +32,9 @@ export function assertToleranceKept(before: PlanInput, changes: Partial<PlanInpu
       describeToleranceLoss(toleranceOf(), after) &&
       describeToleranceLoss(toleranceOf(withoutChange.get(group)), after);
     if (loss === undefined) return [];
-    return [{ text: `shard ${group} ${loss}`, after, down: (withChange.get(group) ?? current).filter((id) => !isUp(id)) }];
+    return [
+      { text: `shard ${group} ${loss}`, after, down: (withChange.get(group) ?? current).filter((id) => !isUp(id)) },
+    ];
   });
   const worst = losses.find(({ after }) => after.nodes < 0) ?? losses[0];
   if (worst === undefined) return;

@@ -248,7 +248,14 @@ function readMembers(table: TableReader): GroupConf['members'] {
       throw malformed(`member ${id} has invalid role ${role}`);
     const [directoryId, address] = [member.optional('hex', 1) ?? null, member.optionalString(3, ADDRESS_BYTES_MAX)];
     const [decommission, isRebuilding] = [member.table(5), member.bool(6)];
-    members.set(id, { directoryId, role, ...(address !== undefined && { address }), ...(isJoining && { isJoining }), ...(decommission && { decommission: readDecommission(decommission) }), ...(isRebuilding && { isRebuilding }) });
+    members.set(id, {
+      directoryId,
+      role,
+      ...(address !== undefined && { address }),
+      ...(isJoining && { isJoining }),
+      ...(decommission && { decommission: readDecommission(decommission) }),
+      ...(isRebuilding && { isRebuilding }),
+    });
     previousId = id;
   }
   if (![...members.values()].some(({ role }) => (role & ROLE.voter) !== 0)) throw malformed('the group has no voter');

@@ -134,7 +134,13 @@ export class Sandbox implements AsyncDisposable {
   #spawn(executable: string, ...args: string[]): ChildProcessWithoutNullStreams {
     const PATH = `${this.#projectDir}/node_modules/.bin:${dirname(process.execPath)}:${process.env.PATH}:/usr/sbin:/sbin`;
     const npm = { npm_config_update_notifier: 'false', npm_config_offline: 'true' };
-    const env = { PATH, HOME: this.#dir, ERAFT_DRAIN_PERIOD_MS: '0', ERAFT_UWS_MODULE: process.env.ERAFT_UWS_MODULE, ...npm };
+    const env = {
+      PATH,
+      HOME: this.#dir,
+      ERAFT_DRAIN_PERIOD_MS: '0',
+      ERAFT_UWS_MODULE: process.env.ERAFT_UWS_MODULE,
+      ...npm,
+    };
     // Detach the process, so that bash's job control cannot take over the terminal.
     return spawn(executable, args, { env, detached: true });
   }

@@ -1,6 +1,6 @@
 // Tests access control through the command line. The root token is a secret in a node's configuration that grants every
 // permission. The tokens of users are stored in the cluster, as hashes.
-import { eventually } from '../../support/eventually.js';
+
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -9,6 +9,7 @@ import { hashToken } from '../../../ts/proto/users.js';
 import { ROOT_TOKEN } from '../../support/access-control.js';
 import { eraft } from '../../support/cli.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../../support/directories.js';
+import { eventually } from '../../support/eventually.js';
 import { goldenFile } from '../../support/golden.js';
 import { assertMentions, cellsOf } from '../../support/messages.js';
 import { freePort } from '../../support/ports.js';
@@ -96,23 +97,35 @@ test('neither --print-config nor an error message reveals a token', { timeout: T
   }),
 );
 
-test('a changed root token file revokes the old token without a restart, unless it is invalid', { timeout: TEST_TIMEOUT_MS }, () =>
-  withTempDir(async (dir) => {
-    const [port, tokenFile, newToken] = [await freePort(), join(dir, 'root'), `another-${ROOT_TOKEN}`];
-    const get = (path: string, token: string) => fetch(`http://127.0.0.1:${port}/v1/${path}`, { headers: { authorization: `Bearer ${token}` } });
-    const statuses = () => Promise.all([ROOT_TOKEN, newToken].map(async (token) => (await get('kv/a', token)).status));
-    writeFileSync(tokenFile, ROOT_TOKEN);
-    const server = await ServerProcess.start(join(dir, 'data'), port, await freePort(), '--auth', '--root-token-file', tokenFile);
-    try {
-      writeFileSync(tokenFile, 'short');
-      await server.waitForLog(/root-token-unusable/);
-      await eventually(async () => assert.deepEqual(await statuses(), [404, 401]));
-      const watch = await get('watch?prefix=a', ROOT_TOKEN);
-      writeFileSync(tokenFile, `${newToken}\n`);
-      await assert.rejects(watch.text());
-      assert.deepEqual(await statuses(), [401, 404]);
-    } finally {
-      await server.stop();
-    }
-  }),
+test(
+  'a changed root token file revokes the old token without a restart, unless it is invalid',
+  { timeout: TEST_TIMEOUT_MS },
+  () =>
+    withTempDir(async (dir) => {
+      const [port, tokenFile, newToken] = [await freePort(), join(dir, 'root'), `another-${ROOT_TOKEN}`];
+      const get = (path: string, token: string) =>
+        fetch(`http://127.0.0.1:${port}/v1/${path}`, { headers: { authorization: `Bearer ${token}` } });
+      const statuses = () =>
+        Promise.all([ROOT_TOKEN, newToken].map(async (token) => (await get('kv/a', token)).status));
+      writeFileSync(tokenFile, ROOT_TOKEN);
+      const server = await ServerProcess.start(
+        join(dir, 'data'),
+        port,
+        await freePort(),
+        '--auth',
+        '--root-token-file',
+        tokenFile,
+      );
+      try {
+        writeFileSync(tokenFile, 'short');
+        await server.waitForLog(/root-token-unusable/);
+        await eventually(async () => assert.deepEqual(await statuses(), [404, 401]));
+        const watch = await get('watch?prefix=a', ROOT_TOKEN);
+        writeFileSync(tokenFile, `${newToken}\n`);
+        await assert.rejects(watch.text());
+        assert.deepEqual(await statuses(), [401, 404]);
+      } finally {
+        await server.stop();
+      }
+    }),
 );

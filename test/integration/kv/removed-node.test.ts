@@ -11,7 +11,11 @@ import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 import { requestPlacement, runForAsync } from '../../support/simulated/shards.js';
 import { FrameClient, Simulation } from '../../support/simulated/simulation.js';
 
-for (const [name, removed, splits] of [['leader', 1, ''], ['follower', 3, ''], ['node with shards', 3, '5']] as const) {
+for (const [name, removed, splits] of [
+  ['leader', 1, ''],
+  ['follower', 3, ''],
+  ['node with shards', 3, '5'],
+] as const) {
   test(`an embedded watch on a removed ${name} ends with an error, and a client's watch continues`, async () => {
     await using harness = await ShardedHarness.open({ seed: 6310, nodes: 3, splits });
     const { sim, cluster, client } = harness;
@@ -47,7 +51,9 @@ function trackCollections(key: number) {
     return add.call(this, added);
   };
   return {
-    sitesThatKeepKey: () => [...new Set(found.filter(({ collection }) => collection.deref()?.has(key)).map(({ site }) => site))],
+    sitesThatKeepKey: () => [
+      ...new Set(found.filter(({ collection }) => collection.deref()?.has(key)).map(({ site }) => site)),
+    ],
     [Symbol.dispose]() {
       Map.prototype.set = set;
       Set.prototype.add = add;
@@ -59,7 +65,10 @@ test('no map or set of a node keeps a removed peer, except those on which log re
   const peer = 7_777;
   using tracker = trackCollections(peer);
   // The members of a configuration and the simulated network are not state that a node keeps about its peers.
-  const sites = () => tracker.sitesThatKeepKey().filter((site) => /\/ts\/(kv|multiraft|placement|raft)\//.test(site) && !site.includes('recovery-quorum'));
+  const sites = () =>
+    tracker
+      .sitesThatKeepKey()
+      .filter((site) => /\/ts\/(kv|multiraft|placement|raft)\//.test(site) && !site.includes('recovery-quorum'));
   await using sim = await Simulation.start({ seed: 6311, ids: [1, 2, peer] });
   await requestPlacement(sim, sim.waitForLeader(), { type: 'split', key: btoa('m') });
   await runForAsync(sim, 3_000);

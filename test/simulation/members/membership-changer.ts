@@ -10,8 +10,8 @@ import type { Prng } from '../../../ts/simulation/prng.js';
 import { drawFaultDuration, type SimulationContext } from '../faults/context.js';
 import type { SimulatedNode } from '../node.js';
 import { sendMembershipRequest } from './admin-requests.js';
-import { followRemoval } from './unfinished-removal.js';
 import { JoiningNodes } from './joining-nodes.js';
+import { followRemoval } from './unfinished-removal.js';
 
 /** The number of machines that are available in addition to the initial ones. */
 export const SPARE_MACHINES = 2;
@@ -160,14 +160,20 @@ export class MembershipChanger {
     this.#inFlight++;
     this.#deps.trace(`membership request: ${JSON.stringify(request)}`);
     const timeoutMs = this.#deps.prng.pick([20, 2_000, 2_000]);
-    sendMembershipRequest(this.#deps.sim, request, (response) => {
-      const result = response?.kind === 'error' ? response.error.code : (response?.kind ?? 'no response');
-      this.#deps.trace(`${JSON.stringify(request)}: ${result}`);
-      const done = (): void => void this.#inFlight--;
-      const isRemoval = request.type === 'remove' || request.type === 'replace';
-      if (isRemoval && result !== 'members' && result !== 'ERAFT_BAD_REQUEST') followRemoval(this.#deps, request.id, done);
-      else done();
-      if (response?.kind === 'members') this.#deps.sim.report({ event: 'membership-changed', what: request.type });
-    }, timeoutMs);
+    sendMembershipRequest(
+      this.#deps.sim,
+      request,
+      (response) => {
+        const result = response?.kind === 'error' ? response.error.code : (response?.kind ?? 'no response');
+        this.#deps.trace(`${JSON.stringify(request)}: ${result}`);
+        const done = (): void => void this.#inFlight--;
+        const isRemoval = request.type === 'remove' || request.type === 'replace';
+        if (isRemoval && result !== 'members' && result !== 'ERAFT_BAD_REQUEST')
+          followRemoval(this.#deps, request.id, done);
+        else done();
+        if (response?.kind === 'members') this.#deps.sim.report({ event: 'membership-changed', what: request.type });
+      },
+      timeoutMs,
+    );
   }
 }

@@ -200,7 +200,10 @@ test('when a replacement that has timed out is cancelled, the drained node recei
   assert.ok(!(await hasAllShards()));
   await runUntilAsync(sim, () => client.responses.has(request), 'the replacement to time out');
   assert.equal(errorCodeOrKind(client.responses.get(request) ?? { kind: 'other', frame: 0 }), 'ERAFT_TIMEOUT');
-  assert.equal(errorCodeOrKind(client.call(leader, membersFrame({ type: 'cancelRemoval', id: leavingNode }))), 'members');
+  assert.equal(
+    errorCodeOrKind(client.call(leader, membersFrame({ type: 'cancelRemoval', id: leavingNode }))),
+    'members',
+  );
   await runForAsync(sim, 10_000);
   assert.ok(await hasAllShards());
 });

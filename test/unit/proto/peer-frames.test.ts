@@ -270,7 +270,17 @@ test('a peer hello and a group configuration decode to the encoded values', () =
     members: new Map([
       [1, { directoryId: '00000000000000ff', role: ROLE.voter, address: 'one:2470' }],
       [2, { directoryId: 'ffffffffffffffff', role: ROLE.voter | ROLE.outgoing }],
-      [3, { directoryId: null, role: ROLE.learner, address: '[::1]:2470', isJoining: true, isRebuilding: true, decommission: { replacement: 1, isForced: true } }],
+      [
+        3,
+        {
+          directoryId: null,
+          role: ROLE.learner,
+          address: '[::1]:2470',
+          isJoining: true,
+          isRebuilding: true,
+          decommission: { replacement: 1, isForced: true },
+        },
+      ],
     ]),
     nextId: 9,
     voters: 5,

@@ -13,7 +13,12 @@ const POLL_INTERVAL_MS = 1_000;
 const FILE_BYTES_MAX = 4 * KiB;
 
 /** Calls `onChange` with each new token, for the life of the process. An unusable file leaves the token as it is. */
-export async function watchRootTokenFile(path: string, initial: string, onChange: (token: string) => void, logger: Logger): Promise<void> {
+export async function watchRootTokenFile(
+  path: string,
+  initial: string,
+  onChange: (token: string) => void,
+  logger: Logger,
+): Promise<void> {
   // A pipe can be read only once, and opening it again may block.
   if ((await stat(path).catch(() => undefined))?.isFile() === false) return;
   let [current, lastRead] = [initial, initial];
@@ -34,7 +39,10 @@ export async function watchRootTokenFile(path: string, initial: string, onChange
     } catch (error) {
       const reason = errorMessage(error);
       if (reason !== lastProblem)
-        logger.warn('cannot reload the root token; the previous one stays valid', { event: 'root-token-unusable', reason });
+        logger.warn('cannot reload the root token; the previous one stays valid', {
+          event: 'root-token-unusable',
+          reason,
+        });
       lastProblem = reason;
     }
   }

@@ -70,8 +70,7 @@ export class Autopilot {
     const { cluster } = this.#deps;
     const { ids, id: leader } = cluster.membership;
     // A leader with a broken link reaches fewer peers than another node does, so a node that seems lost may be running.
-    if (this.#learners.size === 0 || cluster.hasBrokenLink(leader))
-      return undefined;
+    if (this.#learners.size === 0 || cluster.hasBrokenLink(leader)) return undefined;
     const members = ids.map((id) => this.#describe(id));
     return planMembers(members, leader);
   }

@@ -63,14 +63,23 @@ export class Decommissioner {
       isChecked ||= placement.checkRemoval(node, removal.type === 'replace' ? removal.by : undefined);
       return isChecked;
     };
-    const change = { type: 'decommission', removal, hostsShards: () => placement.hostsShards(node), checkShards } as const;
+    const change = {
+      type: 'decommission',
+      removal,
+      hostsShards: () => placement.hostsShards(node),
+      checkShards,
+    } as const;
     pending.timeoutReason = () => this.#timeoutReason(request);
     this.#requests.add(request);
-    metaReplica.changes.request(change, () => this.#requests.has(request), (outcome) => {
-      if (EraftError.is(outcome)) pending.reject(outcome);
-      else request.isStored = true;
-      this.#settleRequests();
-    });
+    metaReplica.changes.request(
+      change,
+      () => this.#requests.has(request),
+      (outcome) => {
+        if (EraftError.is(outcome)) pending.reject(outcome);
+        else request.isStored = true;
+        this.#settleRequests();
+      },
+    );
     metaReplica.schedule();
   }
 
@@ -149,7 +158,8 @@ export class Decommissioner {
   }
 
   #timeoutReason({ node, isStored }: RemovalRequest): string {
-    if (!isStored) return `the cluster has not confirmed the removal of node ${node} yet. Check eraft status, and retry`;
+    if (!isStored)
+      return `the cluster has not confirmed the removal of node ${node} yet. Check eraft status, and retry`;
     const advice = `The removal continues, unless you run: eraft node cancel-removal ${node}`;
     return `node ${node} is still decommissioning: ${this.progressOf(node)}. ${advice}`;
   }

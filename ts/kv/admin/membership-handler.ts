@@ -128,9 +128,7 @@ export class MembershipHandler {
 
   #changeTimeoutReason(): string {
     const { cluster, network } = this.#deps;
-    const unreachable = cluster.membership.ids.filter(
-      (id) => id !== cluster.nodeId && !network.connected(id),
-    );
+    const unreachable = cluster.membership.ids.filter((id) => id !== cluster.nodeId && !network.connected(id));
     if (unreachable.length === 0) return 'a new voter must catch up with the leader first. Retry';
     const reason = `a quorum of the new voters must be running, but node ${unreachable.join(', ')} is unreachable`;
     return `${reason}. If it is permanently lost, remove it first (eraft node remove ${unreachable[0]})`;

@@ -1,16 +1,16 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import { formatKey } from '../../base/format-key.js';
 import { formatCount } from '../../base/format.js';
-import { storedRemoval } from '../../multiraft/membership/changes.js';
-import { isDecommissioning } from '../../proto/group-conf.js';
+import { formatKey } from '../../base/format-key.js';
 import { mayVote } from '../../base/labels.js';
+import { storedRemoval } from '../../multiraft/membership/changes.js';
 import { PlacementController } from '../../placement/controller.js';
 import type { PlanNode } from '../../placement/plan-input.js';
 import type { ShardMapCache } from '../../placement/shard-map-cache.js';
 import { base64ToLatin1Key } from '../../placement/split-rules.js';
 import type { ControlMessage, LoadReport } from '../../proto/control-messages.js';
 import { frameBody, META_GROUP } from '../../proto/frame.js';
+import { isDecommissioning } from '../../proto/group-conf.js';
 import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../../proto/placement.js';
 import type { InternalClient } from '../internal-client.js';
 import type { NodeDeps } from '../node-deps.js';
@@ -152,7 +152,8 @@ export class PlacementHandler {
   #ineligibilityReason(id: number): string | undefined {
     const { cluster } = this.#deps;
     if (!this.#isReachable(id)) return `node ${id} is unreachable. Start it`;
-    if (isDecommissioning(cluster.membership.conf, id)) return `node ${id} is decommissioning. Run eraft node cancel-removal ${id}`;
+    if (isDecommissioning(cluster.membership.conf, id))
+      return `node ${id} is decommissioning. Run eraft node cancel-removal ${id}`;
     if (!mayVote(cluster.labelsOf(id))) return `node ${id} has the label vote=never. Remove the label`;
     if (cluster.peers.get(id)?.isRepairing === true)
       return `node ${id} is repairing its log. Wait for the repair to finish`;
@@ -193,7 +194,9 @@ export class PlacementHandler {
       return `${reason}. Start those nodes. If they are permanently lost, use eraft recover; data that only they held is lost`;
     }
     const risk = this.#controller.pausedDrains.get(node);
-    return risk === undefined ? `${formatCount(hosted.length, 'shard')} must still move` : `its removal is paused: ${risk}`;
+    return risk === undefined
+      ? `${formatCount(hosted.length, 'shard')} must still move`
+      : `its removal is paused: ${risk}`;
   }
 
   tick(now: number): void {

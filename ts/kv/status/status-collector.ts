@@ -179,7 +179,8 @@ export class StatusCollector {
     const isSplit = cluster.shardMap.find(META_GROUP)?.system === true;
     const shards = isSplit ? listShards(cluster.shardMap) : {};
     const { learners } = confStateOf(conf);
-    const { decommissioning } = nodes.find(({ id, reachable }) => id === leader && reachable) ?? this.#decommissioningField();
+    const { decommissioning } =
+      nodes.find(({ id, reachable }) => id === leader && reachable) ?? this.#decommissioningField();
     const unknownProgress = { ranges: [], gaps: [], problem: 'the leader, which makes the backups, is unavailable' };
     const backup =
       nodes.find(({ id }) => id === leader)?.backup ?? (conf.backup && { ...conf.backup, ...unknownProgress });

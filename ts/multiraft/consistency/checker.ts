@@ -17,6 +17,7 @@ import {
 } from '../../proto/consistency.js';
 import type { ReplicaTaskReport, ReplicaTaskRequest } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
+import { nodeOf } from '../../proto/replica-ids.js';
 import type { ConsistencyStatus } from '../../proto/status.js';
 import type { SnapshotStore } from '../../storage/index.js';
 import type { Network } from '../../transport/network.js';
@@ -24,7 +25,6 @@ import type { ControlMessageSender } from '../peers/control-messages.js';
 import type { Replica } from '../replica.js';
 import type { RequestTags } from '../request-tags.js';
 import type { Scheduler } from '../scheduler.js';
-import { nodeOf } from '../../proto/replica-ids.js';
 import { replicaOnNode } from '../shards/shard-members.js';
 import { LocalTasks } from './local-tasks.js';
 import { Procedure, type ProcedureOptions, type Steps } from './procedure.js';
@@ -174,7 +174,11 @@ export class ConsistencyChecker {
   #storeIfRebuild(replica: Replica, request: ConsistencyRequest): void {
     if (request.type !== 'rebuild' || request.from !== undefined || !replica.changes.isEmpty) return;
     const change = { type: 'rebuild', replica: replicaOnNode(replica.conf, request.node), isRebuilding: true } as const;
-    replica.changes.request(change, /* isWanted */ () => true, /* done */ () => undefined);
+    replica.changes.request(
+      change,
+      /* isWanted */ () => true,
+      /* done */ () => undefined,
+    );
     replica.schedule();
   }
 

@@ -8,8 +8,8 @@ import { NO_VERDICT, type ShardCheck } from '../../proto/consistency.js';
 import type { ReplicaTaskReport, ReplicaTaskRequest, TaskStatus } from '../../proto/control-messages.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import type { Replica } from '../replica.js';
 import type { RequestedChange } from '../membership/changes.js';
+import type { Replica } from '../replica.js';
 import { replicaOnNode } from '../shards/shard-members.js';
 import { nextVerdict, outcomeOf } from './verdict.js';
 
@@ -140,7 +140,8 @@ export class Procedure {
    */
   *rebuild(node: number, from: number | undefined): Steps<ShardCheck> {
     const replica = replicaOnNode(this.#replica.conf, node);
-    const setRebuilding = (isRebuilding: boolean) => this.#record({ type: 'rebuild', replica, isRebuilding }, () => true);
+    const setRebuilding = (isRebuilding: boolean) =>
+      this.#record({ type: 'rebuild', replica, isRebuilding }, () => true);
     // The request is stored for the next leader, unless the operator trusts only this one.
     if (from === undefined) yield* setRebuilding(true);
     try {

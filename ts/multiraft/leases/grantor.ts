@@ -1,6 +1,7 @@
 // The leader's side of read leases. The numbered rules are in docs/internals/read-leases.md.
-import { deleteKeys } from '../../base/objects.js';
+
 import type { Clock, Timer } from '../../base/clock.js';
+import { deleteKeys } from '../../base/objects.js';
 import type { LeaseMessage, LeaseRequest, LeaseReturn } from '../../proto/control-messages.js';
 import type { GroupConf } from '../../proto/group-conf.js';
 import type { Message, ReplicaId } from '../../raft/messages.js';
@@ -98,7 +99,8 @@ export class LeaseGrantor {
    * only after the member's lease has ended (rules 3 and 7).
    */
   releaseRemoved({ members }: GroupConf): void {
-    if (this.#backoffUntil.size + this.#returned.size > 0) deleteKeys((id) => !members.has(id) && !this.#options.raft.conf.includes(id), this.#backoffUntil, this.#returned);
+    if (this.#backoffUntil.size + this.#returned.size > 0)
+      deleteKeys((id) => !members.has(id) && !this.#options.raft.conf.includes(id), this.#backoffUntil, this.#returned);
     if (this.hasHolders) this.#release((lease) => lease.holderId !== undefined && !members.has(lease.member));
   }
 

@@ -246,11 +246,7 @@ function isSatisfied(conf: GroupConf, change: RequestedChange, view: MemberView)
 }
 
 /** Like `applyChange`, but calls `done` and returns `conf` itself if the request has finished, successfully or not. */
-function tryChange(
-  conf: GroupConf,
-  { change, done }: PendingChange,
-  view: MemberView,
-): GroupConf | null {
+function tryChange(conf: GroupConf, { change, done }: PendingChange, view: MemberView): GroupConf | null {
   try {
     const wanted = applyChange(conf, change, view);
     if (wanted !== null) assertKeepsGoodData(wanted);
@@ -285,7 +281,9 @@ export function promoteLearners(conf: GroupConf, view: MemberView): GroupConf {
 }
 
 function promotableLearners(conf: GroupConf, view: MemberView): ReplicaId[] {
-  return membersWithRole(conf, ROLE.learner).filter((id) => view.isCaughtUp(id) && mayVote(view.labelsOf(id)) && !isDecommissioning(conf, id));
+  return membersWithRole(conf, ROLE.learner).filter(
+    (id) => view.isCaughtUp(id) && mayVote(view.labelsOf(id)) && !isDecommissioning(conf, id),
+  );
 }
 
 /** Records that joining nodes have caught up, so that no later leader takes them for abandoned joins. */
@@ -409,7 +407,8 @@ function applyDecommission(conf: GroupConf, change: DecommissionChange, view: Me
   if (stored !== undefined && stored.replacement === replacement && (stored.isForced || !isForced)) return conf;
   const removed = applyChange(conf, removal, view);
   if (removed === conf) return conf;
-  const successors = replacement === undefined ? [...conf.members.keys()].filter((other) => other !== id) : [replacement];
+  const successors =
+    replacement === undefined ? [...conf.members.keys()].filter((other) => other !== id) : [replacement];
   if (successors.every((other) => isDecommissioning(conf, other))) {
     const reason = `node ${successors[0]} is decommissioning too. To keep it, run: eraft node cancel-removal ${successors[0]}`;
     throw new EraftError('ERAFT_BAD_REQUEST', `nothing was changed, because ${reason}`);
@@ -472,7 +471,8 @@ function applyReplace(conf: GroupConf, id: ReplicaId, replacementId: ReplicaId, 
   if (isAlreadyRemoved(conf, id)) return conf;
   const oldMember = conf.members.get(id);
   const isAccepted = oldMember?.decommission?.replacement === replacementId;
-  const problem = view.isConnected(id) && !isAccepted ? checkReplaceArguments(conf, id, replacementId, view) : undefined;
+  const problem =
+    view.isConnected(id) && !isAccepted ? checkReplaceArguments(conf, id, replacementId, view) : undefined;
   if (problem !== undefined) throw new EraftError('ERAFT_BAD_REQUEST', `nothing was changed, because node ${problem}`);
   if (oldMember?.role !== ROLE.voter || replacement.role === ROLE.voter) return applyRemove(conf, id, view);
   if (!mayVote(view.labelsOf(replacementId))) {
@@ -532,7 +532,12 @@ function withChangedMembers(conf: GroupConf, members: ReadonlyMap<ReplicaId, Mem
 }
 
 /** Returns `conf` itself if the field already has this value, or if `id` is not a member. */
-function withMemberField<K extends keyof Member>(conf: GroupConf, id: ReplicaId, field: K, value: Member[K]): GroupConf {
+function withMemberField<K extends keyof Member>(
+  conf: GroupConf,
+  id: ReplicaId,
+  field: K,
+  value: Member[K],
+): GroupConf {
   const member = conf.members.get(id);
   if (member === undefined || member[field] === value) return conf;
   return { ...conf, members: new Map(conf.members).set(id, { ...member, [field]: value }) };

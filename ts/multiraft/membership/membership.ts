@@ -1,8 +1,8 @@
 // The nodes of the cluster, as this node knows them. Nodes learn each other's directory ids from their hellos. A leader
 // *publishes* them by proposing a configuration entry that contains them.
 
-import { deleteKeys } from '../../base/objects.js';
 import type { Build } from '../../base/feature-level.js';
+import { deleteKeys } from '../../base/objects.js';
 import {
   decodeGroupConf,
   encodeGroupConf,
@@ -267,7 +267,7 @@ export class Membership {
 
   forgetNodes(isRemoved: (id: number) => boolean): void {
     deleteKeys(isRemoved, this.#durableDirectoryIds, this.#initializedPeers, this.#publishedDirectoryIds);
-deleteKeys(isRemoved, this.#confirmations, this.#repairingPeers);
+    deleteKeys(isRemoved, this.#confirmations, this.#repairingPeers);
   }
 
   onConfProposed(): void {

@@ -1,5 +1,5 @@
-import { deleteKeys } from '../../base/objects.js';
 import { LIMITS } from '../../base/limits.js';
+import { deleteKeys } from '../../base/objects.js';
 import {
   encodeRaftFrame,
   type OutgoingMessage,

@@ -1,7 +1,7 @@
-import { deleteKeys } from '../../base/objects.js';
 import type { Clock } from '../../base/clock.js';
 import type { FeatureLevel } from '../../base/feature-level.js';
 import type { Labels } from '../../base/labels.js';
+import { deleteKeys } from '../../base/objects.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { PeerError } from '../../transport/peer-error.js';
 

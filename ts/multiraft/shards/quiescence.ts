@@ -1,7 +1,8 @@
 // Idle groups quiesce, as in CockroachDB, so that a node can host many groups. The leader sends `quiesce`, and each
 // follower agrees with `quiesced`.
-import { deleteKeys } from '../../base/objects.js';
+
 import type { Clock } from '../../base/clock.js';
+import { deleteKeys } from '../../base/objects.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { Message } from '../../raft/messages.js';

@@ -114,15 +114,18 @@ function clusterSchemas(): Fields {
   const sample = nullable(NUMBER);
   const sizes = { logBytes: integer(), storeBytes: integer() };
   return {
-    Node: object({
-      id,
-      directoryId: nullable(STRING),
-      role: choice('voter', 'learner', 'leaving'),
-      address: nullable(STRING),
-      peerAddress: nullable(STRING),
-      connected: BOOLEAN,
-      leader: BOOLEAN,
-    }, { decommission: object({ isForced: BOOLEAN }, { replacement: id }) }),
+    Node: object(
+      {
+        id,
+        directoryId: nullable(STRING),
+        role: choice('voter', 'learner', 'leaving'),
+        address: nullable(STRING),
+        peerAddress: nullable(STRING),
+        connected: BOOLEAN,
+        leader: BOOLEAN,
+      },
+      { decommission: object({ isForced: BOOLEAN }, { replacement: id }) },
+    ),
     NodeStatus: object(
       { id, reachable: BOOLEAN, role: STRING },
       {

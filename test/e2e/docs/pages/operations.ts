@@ -187,7 +187,8 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
     await cluster.join(4, 5);
     await cluster.workstation.run(takeSnippet('voters 5'));
     await cluster.waitForVoters(5);
-    for (const fragment of ['voters 3', 'cancel-removal 5', 'remove 5', 'remove 4']) await cluster.workstation.run(takeSnippet(fragment));
+    for (const fragment of ['voters 3', 'cancel-removal 5', 'remove 5', 'remove 4'])
+      await cluster.workstation.run(takeSnippet(fragment));
     await cluster.workstation.run('eraft node list | grep -c 2470', /^3$/m);
     await cluster.assertDataIntact();
   },

@@ -71,17 +71,42 @@ interface Operation {
 /** Every method needs a row, or a reason why it has none. */
 const OPERATIONS: Record<keyof Cluster, Operation | 'changes nothing' | 'is one write' | 'is repeated by its node'> = {
   remove: { delay: makeShardLeaderless, start: (c) => c.remove(3, SHORT), isDone: (h) => !confOf(h).members.has(3) },
-  replace: { delay: makeShardLeaderless, start: (c) => c.replace(3, 4, SHORT), isDone: (h) => !confOf(h).members.has(3) },
+  replace: {
+    delay: makeShardLeaderless,
+    start: (c) => c.replace(3, 4, SHORT),
+    isDone: (h) => !confOf(h).members.has(3),
+  },
   split: { delay: makeShardLeaderless, start: (c) => c.split('3', SHORT), isDone: (h) => shardOf(h).end === '3' },
-  move: { delay: makeShardLeaderless, start: (c) => c.move(SHARD, [1, 2, 4], SHORT), isDone: (h) => nodesOf(h) === '1,2,4' },
-  lead: { delay: makeShardLeaderless, start: (c) => c.lead(3, { ...SHORT, shard: SHARD }), isDone: (h) => shardOf(h).leader === 3 },
-  rebuild: { delay: divergeAndStall, start: (c) => c.rebuild(SHARD, 3, SHORT), isDone: (h) => shardOf(h).verdict?.diverged.length === 0 },
+  move: {
+    delay: makeShardLeaderless,
+    start: (c) => c.move(SHARD, [1, 2, 4], SHORT),
+    isDone: (h) => nodesOf(h) === '1,2,4',
+  },
+  lead: {
+    delay: makeShardLeaderless,
+    start: (c) => c.lead(3, { ...SHORT, shard: SHARD }),
+    isDone: (h) => shardOf(h).leader === 3,
+  },
+  rebuild: {
+    delay: divergeAndStall,
+    start: (c) => c.rebuild(SHARD, 3, SHORT),
+    isDone: (h) => shardOf(h).verdict?.diverged.length === 0,
+  },
   setVoters: { start: (c) => c.setVoters(5, SHORT), isDone: (h) => confOf(h).voters === 5 },
   setReadLease: { start: (c) => c.setReadLease(500, SHORT), isDone: (h) => confOf(h).readLeaseMs === 500 },
-  setSplitLimits: { start: (c) => c.setSplitLimits({ load: 777 }, SHORT), isDone: (h) => confOf(h).splitLimits?.load === 777 },
-  setCostBudgets: { start: (c) => c.setCostBudgets({ restricted: 2 ** 25 }, SHORT), isDone: (h) => confOf(h).costBudgets?.restricted === 2 ** 25 },
+  setSplitLimits: {
+    start: (c) => c.setSplitLimits({ load: 777 }, SHORT),
+    isDone: (h) => confOf(h).splitLimits?.load === 777,
+  },
+  setCostBudgets: {
+    start: (c) => c.setCostBudgets({ restricted: 2 ** 25 }, SHORT),
+    isDone: (h) => confOf(h).costBudgets?.restricted === 2 ** 25,
+  },
   setBackup: { start: (c) => c.setBackup({ target: '/memory' }, SHORT), isDone: (h) => confOf(h).backup !== undefined },
-  setReplicas: { start: (c) => c.setReplicas(5, SHORT), isDone: (h) => raftOf(h).shardMap.shardOf('7')?.nodes.length === 4 },
+  setReplicas: {
+    start: (c) => c.setReplicas(5, SHORT),
+    isDone: (h) => raftOf(h).shardMap.shardOf('7')?.nodes.length === 4,
+  },
   release: 'is one write',
   cancelRemoval: 'is one write',
   join: 'is repeated by its node',

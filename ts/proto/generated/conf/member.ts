@@ -4,6 +4,9 @@
 
 import * as flatbuffers from 'flatbuffers';
 
+import { Decommission } from './decommission.js';
+
+
 export class Member {
   bb: flatbuffers.ByteBuffer|null = null;
   bb_pos = 0;
@@ -49,8 +52,18 @@ isJoining():boolean {
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
+decommission(obj?:Decommission):Decommission|null {
+  const offset = this.bb!.__offset(this.bb_pos, 14);
+  return offset ? (obj || new Decommission()).__init(this.bb!.__indirect(this.bb_pos + offset), this.bb!) : null;
+}
+
+isRebuilding():boolean {
+  const offset = this.bb!.__offset(this.bb_pos, 16);
+  return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
+}
+
 static startMember(builder:flatbuffers.Builder) {
-  builder.startObject(5);
+  builder.startObject(7);
 }
 
 static addId(builder:flatbuffers.Builder, id:bigint) {
@@ -73,19 +86,17 @@ static addIsJoining(builder:flatbuffers.Builder, isJoining:boolean) {
   builder.addFieldInt8(4, +isJoining, +false);
 }
 
+static addDecommission(builder:flatbuffers.Builder, decommissionOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(5, decommissionOffset, 0);
+}
+
+static addIsRebuilding(builder:flatbuffers.Builder, isRebuilding:boolean) {
+  builder.addFieldInt8(6, +isRebuilding, +false);
+}
+
 static endMember(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createMember(builder:flatbuffers.Builder, id:bigint, directoryId:bigint|null, role:number, addressOffset:flatbuffers.Offset, isJoining:boolean):flatbuffers.Offset {
-  Member.startMember(builder);
-  Member.addId(builder, id);
-  if (directoryId !== null)
-    Member.addDirectoryId(builder, directoryId);
-  Member.addRole(builder, role);
-  Member.addAddress(builder, addressOffset);
-  Member.addIsJoining(builder, isJoining);
-  return Member.endMember(builder);
-}
 }
