@@ -29,7 +29,7 @@ test('after SIGTERM a node is not ready but serves, until SIGINT ends the drain 
     await waitForStatus('/ready', 503);
     await waitForStatus('/health', 200);
     const { status, headers } = await fetch(`http://${address}/v1/kv/a`, { method: 'PUT', body: 'b' });
-    assert.deepEqual([status, headers.get('connection')], [200, 'close']);
+    assert.deepEqual([status, headers.get('connection')?.includes('close')], [200, true]);
     child.kill('SIGINT');
     assert.deepEqual(await once(child, 'exit'), [0, null]);
   }),

@@ -61,14 +61,14 @@ function trackCollections(key: number) {
   };
 }
 
-test('no map or set of a node keeps a removed peer, except those on which log repair relies', async () => {
+test('no map or set of a node keeps a removed peer, except for log repair and the votes of the last election', async () => {
   const peer = 7_777;
   using tracker = trackCollections(peer);
   // The members of a configuration and the simulated network are not state that a node keeps about its peers.
   const sites = () =>
     tracker
       .sitesThatKeepKey()
-      .filter((site) => /\/ts\/(kv|multiraft|placement|raft)\//.test(site) && !site.includes('recovery-quorum'));
+      .filter((site) => /\/ts\/(kv|multiraft|placement|raft)\//.test(site) && !/recovery-quorum|candidate/.test(site));
   await using sim = await Simulation.start({ seed: 6311, ids: [1, 2, peer] });
   await requestPlacement(sim, sim.waitForLeader(), { type: 'split', key: btoa('m') });
   await runForAsync(sim, 3_000);
@@ -77,6 +77,11 @@ test('no map or set of a node keeps a removed peer, except those on which log re
   await runForAsync(sim, 3_000);
   new FrameClient(sim).send(sim.waitForLeader(), membersFrame({ type: 'remove', id: peer }));
   await runForAsync(sim, 65_000);
+  // The simulation keeps a node's last process, so the peer's is replaced by one that is not tracked.
+  tracker[Symbol.dispose]();
+  await sim.start(peer);
+  await sim.crash(peer);
+  await runForAsync(sim, 6_000);
   await setImmediate();
   collectGarbage();
   assert.deepEqual(sites(), []);

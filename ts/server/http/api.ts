@@ -3,7 +3,7 @@
 
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import { LIMITS, MiB } from '../../base/limits.js';
+import { KiB, LIMITS, MiB } from '../../base/limits.js';
 import { Pool } from '../../base/pool.js';
 import { HTTP_CHANNEL } from '../../base/tracing.js';
 import type { Caller } from '../../kv/auth/access-control.js';
@@ -78,7 +78,7 @@ const REPEATABLE_HANDLERS = new Set<RouteHandler>([putKey, deleteKey, postKey, t
 
 export class HttpApi {
   readonly stats: HttpStats = { requests: 0, inFlight: new DrainCounter(), rejected: 0 };
-  /** True during the drain period. Each response then closes its connection, so that its client moves elsewhere. */
+  /** True during the drain period. Responses then close their connections, so that clients move elsewhere. */
   isDraining = false;
   readonly #server: ServerContext;
   readonly #isLoopbackOnly: boolean;
@@ -166,7 +166,9 @@ export class HttpApi {
     if (result !== undefined && response.started) response.destroy();
     const unsent = response.started || response.aborted ? undefined : result;
     if (unsent !== undefined) {
-      const closeHeader = this.isDraining || this.#closing.signal.aborted ? { Connection: 'close' } : {};
+      // The uWebSockets.js backend sends a last response without backpressure, so that must be a small one.
+      const isLast = this.isDraining && unsent.body.length <= 16 * KiB;
+      const closeHeader = isLast || this.#closing.signal.aborted ? { Connection: 'close' } : {};
       response.send(unsent.status, { ...unsent.headers, ...closeHeader }, unsent.body);
     }
     const pool = request.isAuthenticated ? this.#server.pools.responses : this.#server.pools.anonymousResponses;

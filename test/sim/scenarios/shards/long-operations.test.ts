@@ -175,11 +175,17 @@ test('a node of the initial cluster learns of a removal from a snapshot', async 
   await harness.runUntilDone(cluster.lead(1));
   await harness.runUntilDone(cluster.move(SHARD, [5], { force: true }));
   await harness.crash(4, 5);
+  await harness.runUntilDone(cluster.nodes());
   await assert.rejects(harness.runUntilDone(cluster.remove(5, { ...SHORT, force: true })), TIMEOUT);
+  assert.ok(isDecommissioning(confOf(harness, 1), 5));
   await harness.runUntilDone(sim.kvNode(1).service.snapshots.compact());
   await harness.start(4);
   await harness.runUntil(() => sim.kvNode(4).metrics().snapshotsInstalled > 0, 'a snapshot', 10_000);
-  await harness.runFor(500);
+  await harness.runUntil(
+    () => raftOf(harness, 4).membership.index >= raftOf(harness, 1).membership.index,
+    'the configuration',
+    10_000,
+  );
   assert.ok(isDecommissioning(confOf(harness, 4), 5));
 });
 
