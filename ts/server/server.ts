@@ -21,7 +21,7 @@ import type { KeyValue } from '../client/key-value.js';
 import { KeyValueClient } from '../client/key-value-client.js';
 import { LocalTransport } from '../client/local-transport.js';
 import { SOCKET_PATH } from '../client/transport/endpoints.js';
-import type { HttpBackendStatus } from '../proto/status.js';
+import type { HttpBackendStatus, NodeStatus } from '../proto/status.js';
 import type { TlsContext } from '../tls/tls.js';
 import { formatHostPort, isLoopback } from '../transport/address.js';
 import type { BackendHandlers, HttpBackend } from './backends/backend.js';
@@ -46,6 +46,9 @@ export type { ServedNode } from './node-interface.js';
  * ts/client/transport/network-transport.ts).
  */
 const CLIENT_MIGRATION_MS = 300;
+
+/** A node in its drain period is about to stop, so the decision to stop another one must not count on it. */
+const STOPPING: Partial<NodeStatus> = { replicationFault: { kind: 'node', reason: 'is stopping' } };
 
 /** Replacements for the server's clocks, randomness and sockets, with which the simulator runs it in virtual time. */
 export interface ServerEnvironment {
@@ -188,7 +191,10 @@ export class Server implements AsyncDisposable {
     const trendRecorder = new TrendRecorder(service, clock, logger);
     this.#trendRecorder = trendRecorder;
     const selectWriter = writerSelector(kv, new IdempotentWriter(service, limits, clock));
-    service.setExtraStatusFields('http', () => ({ httpBackend: this.httpBackend }));
+    service.setExtraStatusFields('http', () => ({
+      httpBackend: this.httpBackend,
+      ...(this.#http.isDraining && STOPPING),
+    }));
     this.#removeStatus = () => service.setExtraStatusFields('http', () => ({}));
     this.#http.attach({ service, kv, openClient, selectWriter, clock, trendRecorder, readMetrics });
     this.#hub.attach(service);

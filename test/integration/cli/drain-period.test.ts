@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { type TestContext, test } from 'node:test';
+import type { ClusterStatus } from '../../../ts/proto/status.js';
 import { CLI_PATH, cleanEnvironment } from '../../support/cli.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../../support/directories.js';
 import { eventually } from '../../support/eventually.js';
@@ -30,6 +31,8 @@ test('after SIGTERM a node is not ready but serves, until SIGINT ends the drain 
     await waitForStatus('/health', 200);
     const { status, headers } = await fetch(`http://${address}/v1/kv/a`, { method: 'PUT', body: 'b' });
     assert.deepEqual([status, headers.get('connection')?.includes('close')], [200, true]);
+    const { nodes } = (await (await fetch(`http://${address}/v1/status`)).json()) as ClusterStatus;
+    assert.equal(nodes[0]?.replicationFault?.kind, 'node');
     child.kill('SIGINT');
     assert.deepEqual(await once(child, 'exit'), [0, null]);
   }),
