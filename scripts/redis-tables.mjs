@@ -34,6 +34,7 @@ const FLAG_FIELDS = {
   right: (right) => [`right: '${right}'`],
   multi: (behaviour) => [`inMulti: '${behaviour}'`],
   'undeclared-keys': () => ['hasUndeclaredKeys: true'],
+  'adds-nothing': () => ['addsNothing: true'],
   blocking: () => ['mayBlock: true'],
   combinable: (reply = 'short') => [`combinable: '${reply}'`],
   internal: () => ['isInternal: true'],
@@ -124,6 +125,8 @@ pub struct Spec {
     pub name: &'static str,
     pub is_read_only: bool,
     pub is_allowed_in_scripts: bool,
+    /// True for a write that only removes data or changes a TTL.
+    pub adds_nothing: bool,
     /// True if a scan may run the command on one collection, outside the log.
     pub is_query: bool,
     /// Binds the words after the first to the command's arguments. Fails if their number is wrong.
@@ -149,7 +152,7 @@ function rustSpec({ name, names, args, family, effect, flags, isAllowedInScripts
   return block(
     `static ${rustConstant(name)}: Spec = Spec {`,
     [
-      `    name: "${name}", is_read_only: ${effect === 'read'}, is_allowed_in_scripts: ${isAllowedInScripts}, is_query: ${flags.has('query')},`,
+      `    name: "${name}", is_read_only: ${effect === 'read'}, is_allowed_in_scripts: ${isAllowedInScripts}, adds_nothing: ${flags.has('adds-nothing')}, is_query: ${flags.has('query')},`,
       `    bind: |args| match args { [${pattern}]${guard} => Some(${command}), _ => None },`,
     ],
     '};',

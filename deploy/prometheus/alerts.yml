@@ -173,15 +173,15 @@ groups:
           summary: "The disk of {{ $labels.instance }} is full."
           runbook_url: docs/how-to/operate/runbook.md#eraftdiskfull
           remedy: >-
-            Free some space or enlarge the disk; `eraft snapshot` compacts the log. Do not delete files in the data
+            Delete keys, remove other files, or enlarge the disk. Do not delete files in the data
             directory. No restart is needed.
 
       - alert: EraftDiskSpaceLow
-        expr: eraft_disk_available_bytes / eraft_disk_size_bytes < 0.15
+        expr: eraft_disk_room_bytes / eraft_disk_size_bytes < 0.15
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The disk of {{ $labels.instance }} has only {{ $value | humanizePercentage }} free space."
+          summary: "The disk of {{ $labels.instance }} has only {{ $value | humanizePercentage }} left for new data."
           runbook_url: docs/how-to/operate/runbook.md#eraftdiskspacelow
           remedy: >-
             Enlarge the disk, delete keys, or lower --max-log-bytes. Provision three times the size of the data.

@@ -5,6 +5,7 @@
 // - A rollback replaces the data directory with an older copy. Each start of a node has a random id, its incarnation,
 //   which is saved in the directory. Peers remember these ids, so the node can notice that its directory lacks one.
 // - A wipe replaces the disk with an empty one.
+
 import { Incarnations } from '../../ts/multiraft/membership/incarnations.js';
 import { deleteMemoryDisk, type Storage } from '../../ts/storage/index.js';
 import {
@@ -15,6 +16,7 @@ import {
   setMemoryDiskCapacity,
 } from '../support/memory-disks.js';
 import type { ReplicaTracker } from './replica-tracker.js';
+import type { DiskSpace } from './storage-observer.js';
 
 /** A saved copy of a data directory. */
 interface DirectoryCopy {
@@ -30,6 +32,8 @@ export abstract class SimulatedDisk {
   /** Whether the disk was replaced with an empty one. */
   wiped = false;
   isCapacityLimited = false;
+  /** What the storage reports while the disk is nearly full. */
+  diskSpace: DiskSpace | undefined;
   /** Describes where bits were flipped in acknowledged data. Empty if there is no undetected bit rot. */
   bitRot = '';
   /** Whether the log was corrupted or rolled back, and log repair has not finished. */

@@ -110,6 +110,7 @@ export class LivenessPhase {
     const { supervisor } = this.#deps;
     node.isDiskStalled = false;
     node.diskSlowdown = 1;
+    node.diskSpace = undefined;
     node.limitCapacity(-1); // unlimited
     node.failStore(/* writes */ 0, /* flushes */ 0); // cancels pending RocksDB failures
     node.resume();

@@ -252,6 +252,7 @@ export class SimulatedNode extends SimulatedDisk {
     const storage = new ObservedStorage(inner, this.tracker, {
       onRecords: (records, start, end) => observer.onRecords?.(records, start, end),
       updateClock: () => inner.setNow(this.#leaseClockMs),
+      diskSpace: () => this.diskSpace,
       onWorkQueued: () => this.#wakeDisk(),
     });
     this.storage = storage;

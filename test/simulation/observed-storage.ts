@@ -91,7 +91,7 @@ export class ObservedStorage implements Storage {
     this.#tracker.onDurable(progress.durableSeq, progress.durableHardStateSeq);
     // Detects snapshot installations that have finished.
     this.snapshots.pollInstalls(this.#inner.stateMachine);
-    return progress;
+    return Object.assign(progress, this.#observer.diskSpace());
   }
 
   failure(): EraftError | undefined {

@@ -3,7 +3,7 @@
 // them and checks that the cluster recovers.
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
 import { Prng } from '../../ts/simulation/prng.js';
-import { FAULTS, type FaultName, OPT_IN_FAULTS, SHUTDOWN_FAULTS } from './faults/names.js';
+import { FAULTS, type FaultName, OPT_IN_FAULTS, SHUTDOWN_FAULTS, SPACE_FAULTS } from './faults/names.js';
 
 export interface RunOptions {
   readonly seed: number;
@@ -164,7 +164,7 @@ export function drawOptions(seed: number): RunOptions {
   return {
     seed,
     nodes: prng.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]),
-    faults: addShutdowns(drawFaults(prng), new Prng(seed, 'shutdowns')),
+    faults: addIndependentFaults(drawFaults(prng), new Prng(seed, 'shutdowns')),
     // Runs with shards are shorter, because they have several times as many events per second.
     safetyMs: Math.round(prng.between(14_000, 30_000) * (placementEveryMs > 0 ? 0.6 : 1)),
     faultEveryMs: Math.round(prng.between(250, 1_200)),
@@ -225,8 +225,10 @@ function drawFaults(prng: Prng): FaultName[] {
   return prng.subset(FAULTS, prng.between(0.2, 0.7));
 }
 
-function addShutdowns(faults: readonly FaultName[], prng: Prng): FaultName[] {
-  return faults.length === 0 ? [] : [...faults, ...prng.subset(SHUTDOWN_FAULTS, 0.5)];
+function addIndependentFaults(faults: readonly FaultName[], prng: Prng): FaultName[] {
+  return faults.length === 0
+    ? []
+    : [...faults, ...prng.subset(SHUTDOWN_FAULTS, 0.5), ...prng.subset(SPACE_FAULTS, 0.3)];
 }
 
 function drawWorkloads(prng: Prng) {
@@ -320,7 +322,7 @@ function drawLimits(prng: Prng) {
   };
 }
 
-const ALL_FAULTS: readonly string[] = [...FAULTS, ...SHUTDOWN_FAULTS, ...OPT_IN_FAULTS];
+const ALL_FAULTS: readonly string[] = [...FAULTS, ...SHUTDOWN_FAULTS, ...SPACE_FAULTS, ...OPT_IN_FAULTS];
 
 /**
  * Returns `options` with each `name=value` setting applied. Lists are comma-separated.

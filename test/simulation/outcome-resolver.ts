@@ -12,7 +12,13 @@
 //
 // A record is an encoded log entry. It holds client batches, each a list of commands. Each command receives the next
 // number of a counter, its revision. The byte offsets used here are those of docs/internals/log-format.md.
-import { COMMAND, type DecodedCommand, decodeBatchSummary, decodeCommands } from '../../ts/proto/command-batch.js';
+import {
+  COMMAND,
+  COMMAND_FLAG,
+  type DecodedCommand,
+  decodeBatchSummary,
+  decodeCommands,
+} from '../../ts/proto/command-batch.js';
 import { RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
 import { decodeSecret } from '../support/batch-secret.js';
 import { batchId } from './disk-image.js';
@@ -167,7 +173,12 @@ function* replayRecord(
       const isRedis = command.kind === COMMAND.redis;
       const partCount = command.kind === COMMAND.transact || isRedis ? command.parts : 0;
       // The log does not show whether a Redis command took effect, because a script may use undeclared keys.
-      if (isAccepted && !isRedis && locks.apply(command, revision, context))
+      if (
+        isAccepted &&
+        !isRedis &&
+        (command.flags & COMMAND_FLAG.refused) === 0 &&
+        locks.apply(command, revision, context)
+      )
         yield* commands
           .slice(commandIndex, commandIndex + 1 + partCount)
           .map((part) => ({ ...part, revision, batch, clocks, time: u64(view, 32) + clocks.downtime }));

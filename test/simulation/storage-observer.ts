@@ -1,3 +1,7 @@
+import type { StorageProgress } from '../../ts/storage/index.js';
+
+export type DiskSpace = Pick<StorageProgress, 'roomBytes' | 'isReserveLow'> & { readonly reserveBytes?: number };
+
 /** Receives notifications from the wrappers around a simulated node's storage engine (observed-storage.ts). */
 export interface StorageObserver {
   /**
@@ -9,4 +13,6 @@ export interface StorageObserver {
   onWorkQueued(): void;
   /** Sets the engine's clock to the node's lease clock. Called before each call that reads it. */
   updateClock(): void;
+  /** Returns the values that replace those of the in-memory disk, which always has room. */
+  diskSpace(): DiskSpace | undefined;
 }

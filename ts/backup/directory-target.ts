@@ -15,9 +15,9 @@ const ABANDONED_AFTER_MS = 15 * 60_000;
 const SYNC_INTERVAL_BYTES = 8 * 2 ** 20;
 const CONCURRENT_STATS = 64;
 
-/** The space that backups leave free: a tenth of the file system, at least 256 MiB and at most 2 GiB. */
+/** The space that backups leave free. It exceeds the reserve of a node on the same disk, whose writes must continue. */
 function defaultReserveBytes(totalBytes: number): number {
-  return Math.min(Math.max(totalBytes / 10, 2 ** 28), 2 ** 31);
+  return Math.max(Math.min(0.3 * totalBytes, 3 * 2 ** 30 + totalBytes / 100), 2 ** 28);
 }
 
 /** Stores each object as a file that only its owner can read. The first `put` creates the directory. */

@@ -41,8 +41,8 @@ export const ERRORS = {
    */
   ERAFT_OVERLOADED: { wire: 3, retryable: true, outcome: 'not-applied' },
   /**
-   * The disks of too many nodes are full, or the leader's disk is full and no other node can lead. The message names
-   * the nodes. Reads still work.
+   * The write adds data, and fewer than a quorum of its shard's nodes have disk space beyond their reserve. Reads and
+   * deletions still work. If the reserve is used up too, all writes fail, and the message names the nodes.
    */
   ERAFT_DISK_FULL: { wire: 4, retryable: true, outcome: 'not-applied' },
   /** The write was sent, but no response arrived within `timeoutMs`. */
@@ -341,4 +341,11 @@ export function errorCodeFromWire(wire: number): ErrorCode | undefined {
 
 export function errorMessage(thrown: unknown): string {
   return thrown instanceof Error ? thrown.message : String(thrown);
+}
+
+export function noRoomError(): EraftError {
+  return new EraftError(
+    'ERAFT_DISK_FULL',
+    'the write adds data, but too few nodes have disk space; nothing was changed. Delete keys, or enlarge the disks',
+  );
 }

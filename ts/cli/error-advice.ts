@@ -6,7 +6,7 @@ export const ADVICE: Readonly<Record<ErrorCode, string>> = {
   ERAFT_UNAVAILABLE:
     'retry. If the error persists, run eraft status: a majority of the nodes must be running and connected to each other, and all nodes when the cluster first starts',
   ERAFT_OVERLOADED: 'retry later, with fewer concurrent requests',
-  ERAFT_DISK_FULL: 'free some disk space. Writes then resume without a restart',
+  ERAFT_DISK_FULL: 'delete keys or free some disk space. Writes then resume without a restart',
   ERAFT_TIMEOUT: 'the write may have been applied: read the key before you retry',
   ERAFT_READ_TIMEOUT: 'retry the request',
   ERAFT_OUTCOME_UNKNOWN: 'the write may have been applied: read the key before you retry',

@@ -203,6 +203,7 @@ class LockAcquisition {
     for (let sentAt = this.#deps.clock.now(); sentAt < deadline; sentAt = this.#deps.clock.now()) {
       const requestDeadline = Math.min(deadline, sentAt + Math.max(this.#ttlMs, this.#deps.timeoutMs));
       const result = await this.#trySubmit(COMMAND.lock, idAndValue, requestDeadline);
+      if (EraftError.is(result) && result.code === 'ERAFT_DISK_FULL') throw result;
       if (EraftError.is(result)) lastError = result;
       else if (result.type === 'changeLogEnd') {
         isTaken = true;

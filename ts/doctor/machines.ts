@@ -20,8 +20,7 @@ const FILE_LIMIT_MIN = 8_192;
 /** The share of the file limit above which a warning is given. A server stops accepting connections at 75%. */
 const FILE_USAGE_RATIO_MAX = 0.7;
 
-const FREE_SPACE_REMEDY =
-  'Free some space, or enlarge the disk. `eraft snapshot` compacts the log. No restart is needed.';
+const FREE_SPACE_REMEDY = 'Delete keys, remove other files, or enlarge the disk. No restart is needed.';
 
 export const checkDisks: Check = function* ({ status, reachableNodes, nodesWithVitals }) {
   const fullNodeIds = idsOf(reachableNodes.filter(({ diskFull }) => diskFull === true));
@@ -38,8 +37,8 @@ export const checkDisks: Check = function* ({ status, reachableNodes, nodesWithV
       severity: stopsWrites ? 'critical' : 'warning',
       summary: `the disk is full on ${formatIdList('node', fullNodeIds)}`,
       explanation: stopsWrites
-        ? 'too few nodes have free space to form a quorum, so writes fail. Reads still work.'
-        : 'the other nodes keep serving, but new writes have fewer copies.',
+        ? 'too few nodes have free space to form a quorum, so writes that add data fail. Reads and deletions still work.'
+        : 'the other nodes keep serving, but a full node falls behind once it has used up its reserve.',
       remedy: FREE_SPACE_REMEDY,
     };
   }
@@ -67,7 +66,7 @@ function* checkDisk({ id, storeBytes = 0, vitals }: CheckInput['nodesWithVitals'
       remedy: 'Put `--data-dir` on a local SSD that no other busy program uses.',
     };
   }
-  if (disk !== undefined && disk.freeBytes < Math.max(storeBytes, Math.min(FREE_BYTES_MIN, disk.bytes / 4))) {
+  if (disk !== undefined && disk.freeBytes < Math.max(storeBytes, Math.min(FREE_BYTES_MIN, disk.bytes / 3))) {
     yield {
       code: 'disk-low',
       severity: 'warning',

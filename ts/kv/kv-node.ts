@@ -230,7 +230,7 @@ export class KvNode {
     this.service.readRoutes.sync();
     const { cluster } = this.#multiRaft;
     const { entryCounts, replicas, metaReplica: meta } = cluster;
-    const { logBytes, storeBytes, queuedBytes, diskFull, syncPendingMicros } = cluster.progress;
+    const { logBytes, storeBytes, queuedBytes, roomBytes, syncPendingMicros } = cluster.progress;
     const { commitSeconds, batchCommands, rejected, ...counts } = this.#counters;
     const isDown = this.#closing !== null || cluster.failure !== null;
     return {
@@ -251,7 +251,8 @@ export class KvNode {
       logBytes,
       storeBytes,
       queuedBytes,
-      diskFull: diskFull ? 1 : 0,
+      diskFull: roomBytes === 0 ? 1 : 0,
+      roomBytes,
       logDamaged: cluster.isRepairingLog ? 1 : 0,
       syncPendingSeconds: syncPendingMicros / 1e6,
       busyPollSeconds: (this.#busyPoller?.polledMs ?? 0) / 1e3,

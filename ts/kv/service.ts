@@ -72,6 +72,7 @@ import type { RecordEvent } from './events/event.js';
 import { EventLog } from './events/event-log.js';
 import { RequestEvents } from './events/request-events.js';
 import { KeyExpiry } from './expiry.js';
+import { GrowthLimiter } from './growth.js';
 import { InternalClient } from './internal-client.js';
 import { LocalShards } from './local-shards.js';
 import { BlockedRequests } from './locks/blocked-requests.js';
@@ -399,6 +400,10 @@ export class KvService implements MultiRaftService {
     return this.#leaders.canReachAnyLeader;
   }
 
+  get isAnyDiskFull(): boolean {
+    return this.#deps.cluster.links.leastRoomBytes === 0;
+  }
+
   /** True if this node is in contact with the quorum of a shard that holds client keys. */
   get reachesQuorum(): boolean {
     return !this.isStopped && this.#readiness.reachesQuorum();
@@ -685,7 +690,7 @@ export class KvService implements MultiRaftService {
     const meter = new LoadMeter(random);
     const costBudgets = () => effectiveCostBudgets(cluster.membership.conf.costBudgets);
     const writes = new LeaderWritePipeline(
-      { log, clock, counters, costBudgets, proposalPool, txnStepPool },
+      { log, clock, counters, costBudgets, proposalPool, txnStepPool, growth: new GrowthLimiter(cluster, replica) },
       replica,
       meter,
     );

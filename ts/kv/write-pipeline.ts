@@ -1,20 +1,26 @@
-import { EraftError } from '../base/errors.js';
+import { EraftError, noRoomError } from '../base/errors.js';
+import { KiB, MiB } from '../base/limits.js';
 import type { Pool } from '../base/pool.js';
 import { isOutOfDescriptors } from '../base/process-limits.js';
 import { isUnhealthy } from '../multiraft/disk-health.js';
 import type { PendingRecord } from '../multiraft/log/staging.js';
 import type { ReplicaHandle } from '../multiraft/replica-handle.js';
-import { COMMAND, countRangeConditions, hasCommandKind } from '../proto/command-batch.js';
+import { COMMAND, countRangeConditions, decodeBatchSummary, hasCommandKind } from '../proto/command-batch.js';
 import type { CostBudgets } from '../proto/cost-budgets.js';
 import { FRAME, FRAME_HEADER_BYTES, frameBody, writeFrameHeader } from '../proto/frame.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { type KvStateMachine, ResultCursor } from '../storage/index.js';
+import type { GrowthLimiter } from './growth.js';
 import type { NodeDeps } from './node-deps.js';
 import type { PendingRequest } from './pending-request.js';
 import type { LoadMeter } from './split/load-meter.js';
 
 const RANGE_DELETION = [COMMAND.deleteRange];
+/** The size of the writes that may be in flight however little room the disks have. */
+const IN_FLIGHT_BYTES_MIN = 2 * MiB;
+/** A frame of this size, such as a lock renewal, does not wait for the writes in flight. */
+const SMALL_FRAME_BYTES = 1 * KiB;
 
 /** A log entry that this replica proposed, and the requests that wait for its results. */
 interface ProposedEntry {
@@ -27,6 +33,7 @@ interface ProposedEntry {
 export interface WritePipelineDeps extends NodeDeps<'log' | 'clock' | 'counters'> {
   readonly proposalPool: Pool;
   readonly txnStepPool: Pool;
+  readonly growth: Pick<GrowthLimiter, 'hasRoomFor' | 'restrict'>;
   /** Returns the cluster's setting, as this node knows it. */
   readonly costBudgets: () => CostBudgets;
 }
@@ -61,7 +68,8 @@ export class LeaderWritePipeline {
     const pool = pending.isTxnStep ? this.#deps.txnStepPool : this.#deps.proposalPool;
     const commandCount = this.admit(frame, pending, pool);
     if (commandCount === undefined) return false;
-    const body = frameBody(frame);
+    const body = this.#withoutRefusedData(frameBody(frame), pending);
+    if (body === undefined) return false;
     pending.deletesRange = hasCommandKind(body, RANGE_DELETION);
     this.#replica.proposeBatch(body, this.#deps.costBudgets(), commandCount, countRangeConditions(body));
     // Requests are matched to batches by position, so a request whose batch the replica did not take must not be added.
@@ -74,12 +82,36 @@ export class LeaderWritePipeline {
     return true;
   }
 
+  /** Returns undefined if it rejected the request. Without a session, no later batch depends on this one. */
+  #withoutRefusedData(body: Uint8Array, pending: PendingRequest): Uint8Array | undefined {
+    const restricted = this.#deps.growth.restrict(body);
+    if (!restricted?.hasRefusal) return restricted?.body ?? body;
+    if (decodeBatchSummary(body).session === undefined) {
+      pending.reject(noRoomError());
+      return undefined;
+    }
+    const { rejected } = this.#deps.counters;
+    rejected.ERAFT_DISK_FULL = (rejected.ERAFT_DISK_FULL ?? 0) + 1;
+    return restricted.body;
+  }
+
+  /** The measured room does not reflect the writes in flight, which will take space in both the log and the store. */
+  #burstError(pending: PendingRequest, frame: Uint8Array): EraftError | null {
+    const { proposalPool, growth } = this.#deps;
+    if (pending.isTxnStep || frame.length <= SMALL_FRAME_BYTES) return null;
+    if (growth.hasRoomFor(4 * (proposalPool.used - IN_FLIGHT_BYTES_MIN))) return null;
+    return new EraftError('ERAFT_OVERLOADED', 'the pending writes may need all remaining disk space. Retry later');
+  }
+
   /**
    * Validates a write, and charges it to `pool`. Returns the number of revisions that it takes, or undefined if it
    * rejected the request.
    */
   admit(frame: Uint8Array, pending: PendingRequest, pool: Pool): number | undefined {
-    const error = diskFullError(this.#replica.blockingFullDisks) ?? overloadError(pool, pending, frame);
+    const error =
+      diskFullError(this.#replica.blockingFullDisks) ??
+      overloadError(pool, pending, frame) ??
+      this.#burstError(pending, frame);
     if (error !== null) {
       pending.reject(error);
       return undefined;
@@ -251,7 +283,10 @@ function diskFullError(replicaIds: readonly ReplicaId[]): EraftError | null {
   const fullNodes = replicaIds.map(nodeOf);
   const subject =
     fullNodes.length === 1 ? `the disk of node ${fullNodes[0]} is` : `the disks of nodes ${fullNodes.join(', ')} are`;
-  return new EraftError('ERAFT_DISK_FULL', `${subject} full. Writes are rejected until disk space is freed`);
+  return new EraftError(
+    'ERAFT_DISK_FULL',
+    `${subject} full, including the reserve for deletions. Remove other files, or enlarge the disk`,
+  );
 }
 
 function overloadError(pool: Pool, pending: PendingRequest, frame: Uint8Array): EraftError | null {

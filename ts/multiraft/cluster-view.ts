@@ -44,6 +44,8 @@ export type LinkView = Readonly<
     | 'slowRoundTripMs'
     | 'fasterLeaders'
     | 'replicationFaultOf'
+    | 'roomBytesOf'
+    | 'leastRoomBytes'
   >
 >;
 

@@ -5,7 +5,7 @@ import { nodeOf } from '../proto/replica-ids.js';
 import { CoalescingTimer } from './coalescing-timer.js';
 import { ConsistencyChecker } from './consistency/checker.js';
 import type { MultiRaftOptions } from './dependencies.js';
-import { DiskHealthLog } from './disk-health.js';
+import { DiskHealthLog, shouldFallBehind } from './disk-health.js';
 import type { NodeLeaseOptions } from './leases/read-leases.js';
 import { LogUsage } from './log/retention.js';
 import { BufferPool } from './log/staging.js';
@@ -22,7 +22,7 @@ import { PeerTable } from './peers/peer-table.js';
 import { SlowLeaderDetector } from './peers/slow-leader.js';
 import { WallClocks } from './peers/wall-clocks.js';
 import { raiseCommitToSnapshot } from './raft-recovery.js';
-import { Replica, type ReplicaInit } from './replica.js';
+import { Replica, type ReplicaInit, type ReplicaOptions } from './replica.js';
 import { ReplicationMonitor } from './replication-monitor.js';
 import { RequestTags } from './request-tags.js';
 import { Scheduler } from './scheduler.js';
@@ -47,7 +47,11 @@ export type Components = Readonly<ReturnType<typeof createComponents>>;
 export function createComponents(options: ComponentOptions) {
   const shared = createSharedComponents(options);
   const { storage, limits, scheduler, shardMap, isConnected } = shared;
-  const createReplica = replicaFactory(shared, () => admission);
+  const createReplica = replicaFactory(
+    shared,
+    () => admission,
+    () => links,
+  );
   const admission: Admission = new Admission({ ...shared, createReplica });
   const { metaReplica, membership } = admission;
   scheduler.add(metaReplica);
@@ -64,11 +68,12 @@ export function createComponents(options: ComponentOptions) {
   const partitionDetector = new PartitionDetector(deps);
   const hasBrokenLink = (node: number) => partitionDetector.hasBrokenLink(node);
   const replicationMonitor = new ReplicationMonitor(deps);
-  const links = new LinkMonitor({
+  const links: LinkMonitor = new LinkMonitor({
     ...deps,
     replicationFault: () => replicationMonitor.fault,
     onRelayChange: (node, hasRelay) => (hasRelay ? shardMap.onNodeReachable(node) : shardMap.onNodeUnreachable(node)),
     durablePosition: () => scheduler.durablePosition,
+    roomBytes: () => scheduler.progress.roomBytes,
   });
   const { checkIntervalMs } = limits;
   return {
@@ -116,7 +121,11 @@ function createSharedComponents(options: ComponentOptions) {
 }
 
 /** @param admission - A function, because `Admission` itself creates the first replica. */
-function replicaFactory(shared: ReturnType<typeof createSharedComponents>, admission: () => Admission) {
+function replicaFactory(
+  shared: ReturnType<typeof createSharedComponents>,
+  admission: () => Admission,
+  links: () => LinkMonitor,
+) {
   const { nodeId, storage, snapshotFiles, tags, scheduler, controlMessages, peerTable, isConnected } = shared;
   const { requestNetworkFlush } = scheduler;
   const peers: PeerView = {
@@ -134,7 +143,14 @@ function replicaFactory(shared: ReturnType<typeof createSharedComponents>, admis
       scheduler.requestTurn();
     },
   };
-  const options = { ...shared, peers, leases };
+  const options: ReplicaOptions = {
+    ...shared,
+    peers,
+    leases,
+    // System keys take little space, and include the revocations.
+    shouldFallBehind: (groupId, raft, isFallingBehind) =>
+      shared.shardMap.find(groupId)?.system !== true && shouldFallBehind(raft, links(), isFallingBehind),
+  };
   return (init: ReplicaInit): Replica => {
     const files = snapshotFiles(init.groupId, tags);
     const createSnapshotManager = (target: SnapshotTarget) =>

@@ -1,9 +1,12 @@
 import type { Clock } from '../base/clock.js';
 import type { Logger } from '../base/logger.js';
 import { isOutOfDescriptors } from '../base/process-limits.js';
+import { nodeOf } from '../proto/replica-ids.js';
 import type { Health } from '../raft/messages.js';
 import type { RaftNode } from '../raft/raft-node.js';
+import type { StorageProgress } from '../storage/index.js';
 import type { PendingWrites } from './log/log-tail.js';
+import type { LinkMonitor } from './peers/link-monitor.js';
 
 /** How long a replica stays `degraded` after its disk was full or stalled. */
 const DEGRADED_MS = 600_000;
@@ -32,11 +35,32 @@ export function isUnhealthy(health: Health): health is 'full' | 'stalled' {
   return health === 'full' || health === 'stalled';
 }
 
+/**
+ * Returns whether a replica whose node is low on its reserve should take no more entries. A shard that can grow without
+ * this node would otherwise use up the space that the node's other shards need for their deletions.
+ *
+ * SAFETY: falling behind does not cost a shard its quorum.
+ * Claim:   the reachable voters that take entries are a quorum, if all reachable voters are.
+ * Why:     a replica stops only while the voters with room are a quorum. Without such a quorum, it stays behind only
+ *          while every voter is reachable and a quorum of them has committed entries that it lacks.
+ * Tested:  test/sim/scenarios/disk-space.test.ts, and the simulator's fault no-room
+ */
+export function shouldFallBehind(
+  { conf, leader, leaderCommit, lastIndex }: RaftNode,
+  links: Pick<LinkMonitor, 'canReach' | 'roomBytesOf'>,
+  isFallingBehind: boolean,
+): boolean {
+  const isReachable = (voter: number): boolean => links.canReach(nodeOf(voter));
+  if (conf.voteResult((voter) => isReachable(voter) && links.roomBytesOf(nodeOf(voter)) > 0) === 'won') return true;
+  return isFallingBehind && leader !== 0 && leaderCommit > lastIndex && conf.allVoters.every(isReachable);
+}
+
 /** Logs each change of disk health once per node, however many replicas detect it. */
 export class DiskHealthLog {
   readonly #nodeId: number;
   readonly #logger: Logger;
   readonly #unhealthyGroups = new Map<number, 'full' | 'stalled'>();
+  #hasRoom = true;
 
   constructor(nodeId: number, logger: Logger) {
     this.#nodeId = nodeId;
@@ -50,6 +74,14 @@ export class DiskHealthLog {
     if (alreadyLogged) return;
     const warning = WARNINGS[isOutOfDescriptors() ? 'descriptors' : health];
     this.#logger.warn(warning, { node: this.#nodeId, health, pendingMs });
+  }
+
+  onRoom({ roomBytes, reserveBytes, diskFull }: StorageProgress): void {
+    if (diskFull || this.#hasRoom === roomBytes > 0) return;
+    this.#hasRoom = roomBytes > 0;
+    const fields = { node: this.#nodeId, reserveBytes };
+    if (this.#hasRoom) this.#logger.info('the disk has room for new data again', fields);
+    else this.#logger.warn('the disk is full except for its reserve; delete keys, or enlarge the disk', fields);
   }
 
   onHealthy(groupId: number): void {

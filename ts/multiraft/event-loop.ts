@@ -134,6 +134,7 @@ export class EventLoop {
         task.tick(now);
       wallClocks.tick();
       if (now >= this.#nextForgetAt) this.#forgetRemovedPeers(now);
+      this.#components.diskHealthLog.onRoom(scheduler.progress);
       this.#service.onTick(now);
     } catch (error) {
       fail(error);

@@ -15,7 +15,7 @@ import type { Append, Health, Message, ReplicaId } from '../raft/messages.js';
 import type { ProgressStatus } from '../raft/progress.js';
 import { RaftNode } from '../raft/raft-node.js';
 import type { Ready, Role } from '../raft/ready.js';
-import type { GroupRecovery, StorageProgress } from '../storage/index.js';
+import type { CompactionResult, GroupRecovery, StorageProgress } from '../storage/index.js';
 import type { CoalescingTimer } from './coalescing-timer.js';
 import { type DiskHealthLog, DiskHealthMonitor, isUnhealthy } from './disk-health.js';
 import type { LeaseHolder } from './leases/holder.js';
@@ -73,6 +73,7 @@ export interface ReplicaOptions extends LogCompactorOptions {
   readonly bufferPool: BufferPool;
   readonly laggingFollowers: LaggingFollowers;
   readonly diskHealthLog: DiskHealthLog;
+  readonly shouldFallBehind: (groupId: number, raft: RaftNode, isFallingBehind: boolean) => boolean;
 }
 
 type SnapshotManagerFactory = (target: SnapshotTarget) => SnapshotManager;
@@ -142,6 +143,8 @@ export class Replica implements ReplicaHandle, AppendSource {
   #listener: ReplicaListener | null = null;
   readonly #wantsResults = (from: number, to: number): boolean => this.#listener?.wantsResults(from, to) ?? false;
   #isStopped = false;
+  /** True while the replica takes no entries, in order to preserve the disk's reserve. */
+  #isFallingBehind = false;
   /** The value of `isDiverged` in the previous turn. */
   #wasDiverged = false;
   /** The number of `pauseProposing` calls that are still in effect. */
@@ -645,6 +648,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   receive(incoming: IncomingMessage, tail: Uint8Array): Message | null {
     // While the WAL's queue is full, drop any message that carries records.
     if (this.#blockedReady !== null && incoming.end > incoming.start) return null;
+    if (this.#isFallingBehind && incoming.end > incoming.start) return null;
     const hasPrevEntry = incoming.message.type === 'append' && this.#hasPrevEntry(incoming.message);
     const message = this.#logTail.receive(incoming, tail, hasPrevEntry);
     const problem = this.#raft.validateMessage(message);
@@ -713,7 +717,9 @@ export class Replica implements ReplicaHandle, AppendSource {
    * @param isAdmitted - False if this node may not participate in the cluster. The Raft core then does not tick.
    */
   tick(now: number, afterPause: boolean, progress: StorageProgress, isAdmitted: boolean): void {
-    if (!afterPause) this.#diskHealth.update(now, progress.diskFull);
+    this.#isFallingBehind =
+      progress.isReserveLow && this.#options.shouldFallBehind(this.groupId, this.#raft, this.#isFallingBehind);
+    if (!afterPause) this.#diskHealth.update(now, progress.diskFull || this.#isFallingBehind);
     if (isAdmitted) this.#raft.tick(afterPause);
     this.changes.tick();
     this.#compactor.maybeCompact(now, progress, /* isQuiescent */ false, this.#snapshots);
@@ -948,19 +954,19 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   /**
-   * Creates a snapshot and requests compaction of the log, except for the newest entries. Rejects with an `EraftError`
-   * if the snapshot cannot be created.
+   * Creates a snapshot if the disk has room for it, and requests compaction of the log, except for the newest entries.
+   * Rejects with an `EraftError` if the snapshot fails for another reason.
    */
-  compact(): Promise<SnapshotInfo> {
+  compact(): Promise<CompactionResult> {
     if (this.isDiverged) return Promise.reject(this.divergedError());
     return new Promise((resolve, reject) => {
       this.snapshots.create((error, info) => {
-        if (info === null) {
+        if (info === null && error?.code !== 'ERAFT_DISK_FULL') {
           reject(error);
           return;
         }
         this.#compactor.request();
-        resolve(info);
+        resolve(info ?? { index: this.appliedIndex, term: this.termAt(this.appliedIndex), bytes: 0 });
       });
     });
   }

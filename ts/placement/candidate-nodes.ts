@@ -96,7 +96,7 @@ export class CandidateNodes {
         id,
         index,
         isHealthy,
-        canLead: isHealthy && !isPartiallyPartitioned,
+        canLead: isHealthy && !isPartiallyPartitioned && node.roomBytes !== 0,
         ...locate(node),
         replicaCount: 0,
         leaderCount: 0,

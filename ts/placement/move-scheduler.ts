@@ -5,7 +5,7 @@ import type { ControlMessage, ShardDescriptor } from '../proto/control-messages.
 import { areSameNodes } from '../proto/placement.js';
 import { assignmentsAfterSplits } from './leader-load.js';
 import type { PlacementOverrides } from './overrides.js';
-import { planPlacement } from './plan.js';
+import { type Plan, planPlacement } from './plan.js';
 import type { PlanNode } from './plan-input.js';
 
 const CONCURRENT_MOVES_MAX = 2;
@@ -61,7 +61,9 @@ export class MoveScheduler {
         diverged: verdict?.diverged,
       };
     });
-    const { placements, leaders } = planPlacement(nodes, planShards, replicationFactor);
+    const { placements, leaders } = planWithinRoom(nodes, shards, (usable) =>
+      planPlacement(usable, planShards, replicationFactor),
+    );
     this.#startMoves(placements, nodes, shards, nowMs);
     const commands: ControlMessage[] = [];
     for (const { group, confIndex, learners, nodes: currentNodes } of shards) {
@@ -107,4 +109,30 @@ export class MoveScheduler {
         this.#activeMoves.set(group, { to, startedAt: nowMs });
     }
   }
+}
+
+/** A new replica needs room for its snapshot and for its rows. A learner may already have stored both. */
+export function hasRoomForShard(
+  { id, roomBytes = Number.POSITIVE_INFINITY }: Pick<PlanNode, 'id' | 'roomBytes'>,
+  { nodes, learners, bytes }: ShardDescriptor,
+): boolean {
+  return nodes.includes(id) || roomBytes > (learners.includes(id) ? 0 : 2 * bytes);
+}
+
+/**
+ * Plans again without the nodes that would receive a shard for which they have no room. Other full nodes still count as
+ * healthy, so that balancing can move replicas off them.
+ */
+function planWithinRoom(
+  nodes: readonly PlanNode[],
+  shards: readonly ShardDescriptor[],
+  planFor: (nodes: readonly PlanNode[]) => Plan,
+): Plan {
+  const plan = planFor(nodes);
+  const isOverfilled = (node: PlanNode): boolean =>
+    node.isHealthy &&
+    shards.some((shard) => plan.placements.get(shard.group)?.includes(node.id) && !hasRoomForShard(node, shard));
+  if (!nodes.some(isOverfilled)) return plan;
+  const usable = nodes.map((node) => (isOverfilled(node) ? { ...node, isHealthy: false } : node));
+  return planWithinRoom(usable, shards, planFor);
 }

@@ -14,9 +14,11 @@
 // ```
 
 import { randomBytes } from 'node:crypto';
+import { ByteBuffer as FlatBuffer } from 'flatbuffers';
 import type { Bytes } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
 import { FRAME, FRAME_HEADER_BYTES, META_GROUP, writeFrameHeader } from './frame.js';
+import { CommandBatch } from './generated/command/command-batch.js';
 import { assertLittleEndian, ByteBuffer, Uint32Buffer } from './growable-buffers.js';
 import { putU32, u16At, u32At } from './integers.js';
 import { malformed, readI64, TableReader } from './table-reader.js';
@@ -75,6 +77,8 @@ export const COMMAND_FLAG = {
   hasPredecessor: 1 << 8,
   preamble: 1 << 9,
   restricted: 1 << 11,
+  refused: 1 << 12,
+  noGrowth: 1 << 13,
 } as const;
 /** The flag of a deleteRange that has a limit. Only this codec sets and reads it. */
 const LIMITED = 1 << 10;
@@ -338,6 +342,15 @@ export function encodeCommands(group: number, commands: readonly Command[]): Buf
   buffer.copyData(frame, writeFrameDataOffset(headerCount), 0, dataBytes);
   stampRequest(frame, FRAME.write, /* requestId */ 0, /* deadlineMs */ 0, group);
   return frame;
+}
+
+/** Returns a batch of client keys that has the session fields of the valid batch `body`, and other commands. */
+export function replaceCommands(body: Uint8Array, commands: readonly Command[]): Uint8Array {
+  const batch = encodeCommands(META_GROUP, commands).subarray(FRAME_HEADER_BYTES);
+  const original = CommandBatch.getRootAsCommandBatch(new FlatBuffer(body));
+  const fields = [original.session(), original.sequence(), original.acknowledged(), original.secret()];
+  for (const [i, field] of fields.entries()) batch.writeBigUInt64LE(field, 24 + 8 * i);
+  return batch;
 }
 
 /** Encodes a write frame that has one command and no session. */

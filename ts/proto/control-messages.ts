@@ -190,6 +190,8 @@ export type ControlMessage =
       /** The time in which the sender's entries become durable. Absent until it has been measured for long enough. */
       readonly syncMs?: number | undefined;
       readonly replicationFault?: ReplicationFault | undefined;
+      /** The free space of the sender's disk beyond its reserve. */
+      readonly roomBytes: number;
       readonly durablePosition?: DurablePosition | undefined;
     }
   | { readonly type: 'pong'; readonly group: number; readonly sentAt: number }
@@ -310,6 +312,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   reconnect: {},
   ping: {
     sentAt: isNonNegativeInteger,
+    roomBytes: isNonNegativeInteger,
     links: isListOf(hasFields({ node: isUint32Id, roundTripMs: isOptional(isNonNegativeInteger) }), NODES_MAX),
     syncMs: isOptional(isNonNegativeInteger),
     replicationFault: isOptional(isReplicationFault),

@@ -23,6 +23,7 @@ export interface RedisCommandSpec {
   /** The behaviour between MULTI and EXEC: run at once, or fail. By default the command is queued. */
   readonly inMulti?: 'runs' | 'refused';
   readonly hasUndeclaredKeys?: true;
+  readonly addsNothing?: true;
   readonly mayBlock?: true;
   /** The longest reply that the command has without optional arguments, if a pipeline may combine it. */
   readonly combinable?: 'short' | 'value';

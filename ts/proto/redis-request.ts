@@ -1,6 +1,6 @@
 // Encodes the value of a `redis` command, which proto/command.fbs describes: a list of an optional ACL scope, a
 // preamble, and the Redis commands. Each item of a list has a u32 length.
-import { putU32 } from './integers.js';
+import { putU32, u32At } from './integers.js';
 import { prefixToBytes, type Rights } from './users.js';
 
 type List = readonly Uint8Array[];
@@ -45,4 +45,10 @@ export function encodeLists(lists: readonly List[]): Buffer {
     putU32(out, start, offset - start - 4);
   }
   return out;
+}
+
+/** Yields the items of an encoded list. The last one is truncated if the list is malformed. */
+export function* listItems(list: Uint8Array): Generator<Uint8Array, void> {
+  for (let offset = 0; offset + 4 <= list.length; offset += 4 + u32At(list, offset))
+    yield list.subarray(offset + 4, offset + 4 + u32At(list, offset));
 }

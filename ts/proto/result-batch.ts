@@ -61,6 +61,7 @@ export const REJECTIONS = [
   'staleTerm',
   'revisionBehind',
   'chunkOutOfOrder',
+  'diskFull',
 ] as const;
 export type Rejection = (typeof REJECTIONS)[number];
 

@@ -86,7 +86,7 @@ export interface NodeStatus {
   readonly snapshotIndex?: number;
   /** True while the node installs a snapshot. */
   readonly installing?: boolean;
-  /** True if the node's disk is full. */
+  /** True if the node's disk has no room for new data. */
   readonly diskFull?: boolean;
   /** The number of shards that have a replica on this node. */
   readonly shardReplicas?: number;

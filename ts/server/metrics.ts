@@ -243,7 +243,8 @@ function writeStorage(out: Exposition, metrics: MetricsSnapshot): void {
     'Free space on the file system that holds the data directory',
     metrics.disk?.freeBytes,
   );
-  out.gauge('eraft_disk_full', '1 while writes are rejected because the disk is full', metrics.diskFull);
+  out.gauge('eraft_disk_room_bytes', 'Free space beyond the reserve, which new data may use', metrics.roomBytes);
+  out.gauge('eraft_disk_full', '1 while the disk has no room for new data', metrics.diskFull);
   const syncPendingHelp = 'Time that the current WAL sync has been running, or 0 if none is in progress';
   out.gauge('eraft_log_sync_pending_seconds', syncPendingHelp, metrics.syncPendingSeconds);
   out.histogram('eraft_log_sync_duration_seconds', 'Duration of WAL syncs', syncDurationBuckets(metrics.storage));

@@ -10,7 +10,7 @@ import type { FullClusterStatus, FullNodeStatus } from '../kv/status/status.js';
 import type { LeaderNotice } from '../proto/connection-frames.js';
 import type { StopVerdict } from '../proto/replication.js';
 import type { ShardMap } from '../proto/shard-map.js';
-import type { SnapshotFile } from '../storage/index.js';
+import type { CompactionResult } from '../storage/index.js';
 
 export interface NodeFrameHandler {
   /** True once the node has closed or failed. */
@@ -35,6 +35,8 @@ export interface NodeView {
   readonly canReachLeader: boolean;
   /** True if this node is in contact with the quorum of a shard that holds client keys. */
   readonly reachesQuorum: boolean;
+  /** True if some node has no room for new data. */
+  readonly isAnyDiskFull: boolean;
   /** Returns true if the store has several shards and the shard of `key` has no leader. */
   isShardLeaderless(key: Bytes): boolean;
   /** Returns a function that unsubscribes `listener`. */
@@ -60,7 +62,7 @@ export interface ServedService extends NodeFrameHandler, NodeView {
   /** Sets the function that returns a listener's additional fields for the node's status. */
   setExtraStatusFields(listener: 'http' | 'redis', fields: () => object): void;
   /** `compact` creates a snapshot at the applied index, and compacts the log up to it. */
-  readonly snapshots: { compact(): Promise<Pick<SnapshotFile, 'id' | 'index' | 'term' | 'bytes'>> };
+  readonly snapshots: { compact(): Promise<CompactionResult> };
   /**
    * Streams a backup that contains every write acknowledged before the call. The caller must exhaust the generator or
    * call its `return`.

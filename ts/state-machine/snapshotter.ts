@@ -97,11 +97,18 @@ export class Snapshotter {
     // `hasApplied(0)` is false only while the state is being restored, or after the applier has stopped.
     if (!applier.hasApplied(0))
       throw new EraftError('ERAFT_UNAVAILABLE', 'cannot take a snapshot while this node is catching up. Retry later');
-    const { bytes, writes } = await applier.captureSnapshot((pieces) => this.#writeChunks(id, pieces));
-    await Promise.all(writes);
-    const snapshot = { ...applied, id, bytes };
-    await journalStore.setCurrentSnapshot(snapshot);
-    this.#currentSnapshot = snapshot;
+    try {
+      const { bytes, writes } = await applier.captureSnapshot((pieces) => this.#writeChunks(id, pieces));
+      await Promise.all(writes);
+      const snapshot = { ...applied, id, bytes };
+      await journalStore.setCurrentSnapshot(snapshot);
+      this.#currentSnapshot = snapshot;
+    } catch (error) {
+      // These chunks may have taken the last room, and the next snapshot could not begin in order to drop them.
+      if (EraftError.is(error) && error.code === 'ERAFT_DISK_FULL')
+        await journalStore.dropChunks(id, id + 1, chunkBytes);
+      throw error;
+    }
     await journalStore.dropChunks(0, id, chunkBytes);
     // Keep the batches after the previous snapshot, so that a slightly lagging node needs no restore.
     await journalStore.dropBatchesUpTo(previous);

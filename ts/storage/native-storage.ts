@@ -18,7 +18,7 @@ import type { Storage } from './storage.js';
 type BoundEngine = Omit<Engine, 'token'>;
 
 /** The number of values that the addon's `poll` writes. `bindPoll` shows their order. */
-const PROGRESS_FIELD_COUNT = 13;
+const PROGRESS_FIELD_COUNT = 16;
 
 /**
  * Opens a data directory, or initializes it if it is empty. Reads the WAL and opens RocksDB on background threads.
@@ -133,6 +133,9 @@ function bindPoll(engine: Engine): Storage['poll'] {
       flushCount: values[10] as number,
       durableHardStateSeq: values[11] as number,
       splitCount: values[12] as number,
+      roomBytes: values[13] as number,
+      reserveBytes: values[14] as number,
+      isReserveLow: values[15] !== 0,
     };
   };
 }

@@ -123,3 +123,6 @@ export interface SnapshotStore {
    */
   install(group: number, index: number, term: number, tag: number, conf?: Uint8Array): void;
 }
+
+/** The result of a requested log compaction. It has no `id` if the disk had no room for a snapshot. */
+export type CompactionResult = Pick<SnapshotFile, 'index' | 'term' | 'bytes'> & { readonly id?: string };

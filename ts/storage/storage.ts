@@ -61,8 +61,14 @@ export interface StorageProgress {
   durableHardStateSeq: number;
   /** True once the storage has failed or is closed. `Storage.failure` has the error. */
   hasFailed: boolean;
-  /** While this is true, the caller must not accept new writes. */
+  /** While this is true, the caller must not accept any writes, not even deletions. */
   diskFull: boolean;
+  /** The free space that is kept for deletions and compactions. */
+  reserveBytes: number;
+  /** True once half of the reserve is used. */
+  isReserveLow: boolean;
+  /** The free space beyond the reserve, which new data may use. Zero while `diskFull` is set. */
+  roomBytes: number;
   /** The duration so far of the fsync in progress, or zero if there is none. */
   syncPendingMicros: number;
   /** The size of the command results that are queued for `KvStateMachine.takeResults`. */

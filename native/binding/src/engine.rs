@@ -235,8 +235,8 @@ impl Engine {
 
     /// Enables the next `onProgress` call, and writes these numbers into `out`: durableSeq,
     /// hasFailed, diskFull, syncPendingMicros, resultsBytes, responsesBytes, logBytes, storeBytes,
-    /// queuedBytes, applyCount, flushCount, durableHardStateSeq, splitCount. See `StorageProgress`
-    /// in ts/storage/storage.ts.
+    /// queuedBytes, applyCount, flushCount, durableHardStateSeq, splitCount, roomBytes,
+    /// reserveBytes, isReserveLow. See `StorageProgress` in ts/storage/storage.ts.
     #[napi(catch_unwind)]
     pub fn poll(&self, mut out: Float64ArraySlice<'_>) -> Result<()> {
         let progress: Progress = self.handle.poll();
@@ -254,6 +254,9 @@ impl Engine {
             to_js_number(progress.flush_count),
             to_js_number(progress.durable_hard_state_seq),
             to_js_number(progress.split_count),
+            to_js_number(progress.room_bytes),
+            to_js_number(progress.reserve_bytes),
+            f64::from(u8::from(progress.is_reserve_low)),
         ];
         // SAFETY: see `convert::output_slice`. This call takes no other buffer.
         let target = unsafe { out.as_mut() }.first_chunk_mut();

@@ -32,6 +32,7 @@ pub(super) fn dispatch(
     let Some(command) = (spec.bind)(args) else {
         return command_error(WRONG_ARITY);
     };
+    request.keys.begin_command(spec);
     let uses_stored_keys = match command {
         Command::Database(_) => true,
         // Even database 0 must not list the keys of the others.

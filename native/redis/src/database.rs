@@ -8,7 +8,7 @@ use super::collection::copy_value;
 use super::generated::DatabaseCommand;
 use super::keyspace::flush;
 use super::{
-    Entry, Event, KeyAccess, RedisError, RedisResult, Reply, ReplyWindow, Request, ValueType,
+    Entry, Event, KeyAccess, RedisError, RedisResult, Reply, ReplyWindow, Request, Spec, ValueType,
     command_error,
 };
 
@@ -130,6 +130,10 @@ impl DatabaseView<'_> {
 // Every method must be forwarded: the trait's default would ignore an override in `stored`.
 #[deny(clippy::missing_trait_methods)]
 impl KeyAccess for DatabaseView<'_> {
+    fn begin_command(&mut self, spec: &Spec) {
+        self.stored.begin_command(spec);
+    }
+
     fn on_flush(&mut self) {
         self.stored.on_flush();
     }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::arguments::validate_key_value;
-use super::{Event, RedisError, RedisResult, Reply, ValueType};
+use super::{Event, RedisError, RedisResult, Reply, Spec, ValueType};
 
 /// Selects one part of a reply that lists the items of a collection.
 #[derive(Clone, Copy)]
@@ -29,6 +29,8 @@ pub struct Entry {
 
 /// A request's access to the stored keys.
 pub trait KeyAccess {
+    /// Called before each command, also within a script.
+    fn begin_command(&mut self, _spec: &Spec) {}
     /// Called after FLUSHDB or FLUSHALL has deleted all keys.
     fn on_flush(&mut self) {}
     /// Makes a command that lists a collection reply with `Reply::Part`. Must be `None` in a script.

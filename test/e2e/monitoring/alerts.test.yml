@@ -215,8 +215,8 @@ tests:
   - name: "EraftDiskSpaceLow: fires for lasting low space, but not during a compaction"
     interval: 1m
     input_series:
-      - { series: 'eraft_disk_available_bytes{job="eraft", instance="bad"}', values: "14x20" }
-      - { series: 'eraft_disk_available_bytes{job="eraft", instance="good"}', values: "50x5 10x5 50x9" }
+      - { series: 'eraft_disk_room_bytes{job="eraft", instance="bad"}', values: "14x20" }
+      - { series: 'eraft_disk_room_bytes{job="eraft", instance="good"}', values: "50x5 10x5 50x9" }
       - { series: 'eraft_disk_size_bytes{job="eraft", instance="bad"}', values: "100x20" }
       - { series: 'eraft_disk_size_bytes{job="eraft", instance="good"}', values: "100x20" }
     promql_expr_test:

@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict';
 import { appendFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { setTimeout } from 'node:timers/promises';
 import { EraftError } from '../../../ts/base/errors.js';
 import { Store } from '../../../ts/embed/store.js';
 
@@ -48,12 +49,13 @@ for (const n of [0, written >> 1, written - 1]) {
   assert.equal(value, VALUE, `key ${n} of ${written}`);
 }
 rmSync(fillerFile);
-for (let attempt = 1; ; attempt++) {
+for (;;) {
   try {
     await store.put('again', 'yes', { timeoutMs: 10_000 });
     break;
   } catch (error) {
-    assert.ok(EraftError.is(error) && error.retryable && attempt < 5, String(error));
+    assert.ok(EraftError.is(error) && error.retryable, String(error));
+    await setTimeout(50);
   }
 }
 process.stdout.write('ok\n');

@@ -1,4 +1,4 @@
-// Tests a disk that another program fills. Acknowledged writes stay readable, and writes resume when space is freed.
+// Tests a store on a disk that fills. Acknowledged writes stay readable, and writes resume when space is freed.
 //
 // Needs: Linux, user namespaces
 import assert from 'node:assert/strict';
@@ -10,17 +10,32 @@ import { test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 
-const CHILD = fileURLToPath(new URL('./disk-full-child.js', import.meta.url));
-
-test('reads succeed while the disk is full, and writes resume after space is freed', async () => {
+async function runOnSmallDisk(child: string, scenario = ''): Promise<void> {
   const disk = mkdtempSync(join(tmpdir(), 'eraft-disk-'));
   // The tmpfs is mounted in a private namespace, so it disappears when the process exits.
-  const command = 'mount -t tmpfs -o size=200m tmpfs "$1" && exec "$2" --enable-source-maps "$3" "$1"';
+  const command = 'mount -t tmpfs -o size=200m tmpfs "$1" && exec "$2" --enable-source-maps "$3" "$1" "$4"';
   try {
-    const args = ['-rm', 'bash', '-c', command, 'bash', disk, process.execPath, CHILD];
+    const args = [
+      '-rm',
+      'bash',
+      '-c',
+      command,
+      'bash',
+      disk,
+      process.execPath,
+      fileURLToPath(new URL(child, import.meta.url)),
+      scenario,
+    ];
     const { stdout } = await promisify(execFile)('unshare', args, { timeout: 100_000 });
     assert.equal(stdout, 'ok\n');
   } finally {
     rmSync(disk, { recursive: true });
   }
-});
+}
+
+test('reads succeed while the disk is full, and writes resume after space is freed', () =>
+  runOnSmallDisk('./disk-full-child.js'));
+
+for (const scenario of ['scattered', 'collection', 'restart', 'other file'])
+  test(`writes resume after a deletion on a full disk: ${scenario}`, () =>
+    runOnSmallDisk('./disk-reserve-child.js', scenario));

@@ -105,6 +105,7 @@ export class FakeNode implements ServedNode, ServedService {
   }
 
   readonly reachesQuorum = true;
+  readonly isAnyDiskFull = false;
   readonly notReplicatingReason = undefined;
 
   safeToStop(id: number): ReturnType<ServedService['safeToStop']> {

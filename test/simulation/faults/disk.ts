@@ -74,6 +74,22 @@ export const fullDisk: Fault = (sim) => {
   return `the disk of node ${victim.id} is full for ${ms.toFixed(0)} ms`;
 };
 
+/** The nodes regain their room at different times, so that successive leaders disagree about it. */
+export const noRoom: Fault = (sim) => {
+  const victims = sim.prng.chance(0.4) ? sim.nodes : pickVictims(sim);
+  for (const victim of victims) {
+    victim.diskSpace = {
+      roomBytes: 0,
+      isReserveLow: sim.prng.chance(0.3),
+      reserveBytes: sim.prng.pick([2 ** 14, 2 ** 28]),
+    };
+    sim.schedule(drawFaultDuration(sim), () => {
+      victim.diskSpace = undefined;
+    });
+  }
+  return victims.length === 0 ? null : `only the reserve is free on nodes ${idsOf(victims)}`;
+};
+
 export const powerLoss: Fault = (sim) => failUpcomingOperation(sim, 'power-loss');
 
 /** Picks an eligible node. Returns null 70% of the time, to keep destructive faults rare. */

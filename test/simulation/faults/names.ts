@@ -40,10 +40,13 @@ export const SHUTDOWN_FAULTS = [
   'rolling-restart', // all nodes shut down and restart, one after the other
 ] as const;
 
+/** Drawn independently too. On some or all disks, only the reserve is free, so writes that add data may be refused. */
+export const SPACE_FAULTS = ['no-room'] as const;
+
 /** Deliberate attacks and interventions, which are never drawn. Enable them with `--set faults=…`. */
 export const OPT_IN_FAULTS = [
   'guess-session', // an attacker guesses a client's session id and writes into the session
   'force-snapshot', // a leader makes a follower install a snapshot, as when it rebuilds a diverged replica
 ] as const;
 
-export type FaultName = (typeof FAULTS | typeof SHUTDOWN_FAULTS | typeof OPT_IN_FAULTS)[number];
+export type FaultName = (typeof FAULTS | typeof SHUTDOWN_FAULTS | typeof SPACE_FAULTS | typeof OPT_IN_FAULTS)[number];

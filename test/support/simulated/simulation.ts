@@ -145,7 +145,7 @@ export function fillDisk(simulation: Simulation, id: number): () => void {
   const { storage } = simulation.node(id);
   if (storage === null) throw new Error(`node ${id} is not running`);
   const poll = storage.poll.bind(storage);
-  storage.poll = () => Object.assign(poll(), { diskFull: true });
+  storage.poll = () => Object.assign(poll(), { diskFull: true, roomBytes: 0 });
   return () => {
     storage.poll = poll;
   };

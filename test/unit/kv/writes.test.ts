@@ -52,6 +52,7 @@ function setUp(proposeBatch = (): void => undefined): {
     clock: { now: () => 0 },
     counters: new Counters(),
     costBudgets: () => DEFAULT_COST_BUDGETS,
+    growth: { hasRoomFor: () => true, restrict: () => undefined },
     log: { verifyBatch: () => 1 },
     proposalPool: requestPool(100_000, 10),
   } as unknown as WritePipelineDeps;

@@ -16,6 +16,7 @@ import { backupTotals } from './inspect.js';
 
 /** Formats one node's result of `client.compact()`, which takes a snapshot and then compacts the log. */
 function formatCompaction({ node, state, index, bytes, problem }: Compaction): string {
+  if (state === 'done' && bytes === 0) return `node ${node}: compacted the log; the disk has no room for a snapshot`;
   if (state === 'done') return `node ${node}: snapshot at index ${index}, ${bytes} bytes`;
   if (state === 'failed') return `node ${node}: snapshot failed: ${problem}`;
   return `node ${node}: unreachable, no snapshot was taken`;

@@ -71,8 +71,7 @@ function statusWarnings(status: ClusterStatus): string[] {
     if (tls?.optional)
       lines.push(`node ${id}: TLS is optional, and is not used by ${formatCount(tls.plainConnections, 'connection')}`);
     if (problem !== undefined) lines.push(`node ${id}: ${problem}`);
-    if (diskFull === true)
-      lines.push(`node ${id}: the disk is full; leadership moves to a node with free space, if there is one`);
+    if (diskFull === true) lines.push(`node ${id}: the disk is full; delete keys, or enlarge the disk`);
     for (const { id: peer, replicationState, beyondRetention, refused, unreachable } of peers) {
       if (refused !== undefined) lines.push(`node ${id} and node ${peer}: ${refused}`);
       if (unreachable !== undefined) lines.push(`node ${id} cannot reach node ${peer}: ${unreachable}`);

@@ -138,6 +138,7 @@ function toEraftError({ code, message }: RedisError, outcome: Outcome): EraftErr
   // The specific codes promise that nothing was changed.
   if (outcome !== 'not-applied') return rejection(message, outcome);
   if (code === 'WRONGTYPE') return new EraftError('ERAFT_WRONG_TYPE', message);
+  if (code === 'OOM') return new EraftError('ERAFT_DISK_FULL', message);
   if (code === 'NOPERM') return new EraftError('ERAFT_FORBIDDEN', message);
   return new EraftError(code === 'TRYAGAIN' ? 'ERAFT_OVERLOADED' : 'ERAFT_REDIS', message, { outcome });
 }

@@ -1,5 +1,5 @@
 // The state of one write call, and how the results of a batch become the return values of its calls.
-import { EraftError, type Outcome } from '../../base/errors.js';
+import { EraftError, noRoomError, type Outcome } from '../../base/errors.js';
 import { COMMAND, type Command } from '../../proto/command-batch.js';
 import { type CommandResult, type OperationOutcome, type ResultEntry, rejectionOf } from '../../proto/result-batch.js';
 import { Call, type CallLocation, type PendingCalls } from '../call.js';
@@ -140,6 +140,8 @@ export function errorOf(result: CommandResult, operation: string): EraftError {
         `${subject}: the result would be too large (limits: 2^53 - 1 for a number, 1 MiB for a value)${crossShardCause}; nothing was changed`,
       );
     }
+    case 'diskFull':
+      return noRoomError();
     case 'retryLater':
       return new EraftError(
         'ERAFT_OVERLOADED',

@@ -5,6 +5,7 @@ import { formatKey } from '../../base/format-key.js';
 import { mayVote } from '../../base/labels.js';
 import { storedRemoval } from '../../multiraft/membership/changes.js';
 import { PlacementController } from '../../placement/controller.js';
+import { hasRoomForShard } from '../../placement/move-scheduler.js';
 import type { PlanNode } from '../../placement/plan-input.js';
 import type { ShardMapCache } from '../../placement/shard-map-cache.js';
 import { base64ToLatin1Key } from '../../placement/split-rules.js';
@@ -137,6 +138,12 @@ export class PlacementHandler {
     if (request.type === 'lead' && cluster.links.fasterLeaders(request.node, descriptor?.nodes ?? []).length > 0)
       return `${TIMEOUT_PREFIX}: the network or disk of node ${request.node} is, or recently was, too slow for a leader. Run eraft doctor`;
     const nodes = request.type === 'move' ? request.nodes : [request.node];
+    const full = nodes.find((id) => {
+      const roomBytes = cluster.links.roomBytesOf(id);
+      return request.type === 'lead' ? roomBytes === 0 : descriptor && !hasRoomForShard({ id, roomBytes }, descriptor);
+    });
+    if (full !== undefined)
+      return `${TIMEOUT_PREFIX}: the disk of node ${full} is too full for shard ${shard}. Free some disk space, or choose another node`;
     const obstacle = nodes.map((id) => this.#ineligibilityReason(id)).find((reason) => reason !== undefined);
     return obstacle === undefined
       ? `${TIMEOUT_PREFIX}. Retry`
@@ -238,6 +245,8 @@ export class PlacementHandler {
         remainsInCluster,
         drainsOnlyIfSafe: !shouldBeReplaced && removal?.force === false,
         isHealthy: eligible.has(id),
+        // Rounded, because each change causes a new plan.
+        roomBytes: Number(links.roomBytesOf(id).toPrecision(2)),
         isUnreachable: !this.#isReachable(id),
         isPartiallyPartitioned: cluster.hasBrokenLink(id),
         ackTimesMs: links.hasSlowLinkOrDisk

@@ -1,6 +1,7 @@
 import { EraftError } from '../../base/errors.js';
-import type { Callback, SnapshotFiles, SnapshotInfo } from '../../multiraft/snapshot/files.js';
+import type { Callback, SnapshotFiles } from '../../multiraft/snapshot/files.js';
 import { META_GROUP } from '../../proto/frame.js';
+import type { CompactionResult } from '../../storage/index.js';
 
 /** The part of `MultiRaft` that backups and compaction requests use. */
 export interface SnapshotProvider {
@@ -11,7 +12,7 @@ export interface SnapshotProvider {
    * Takes a snapshot of each replica on this node, and compacts its log except for the most recent entries. Returns the
    * snapshot info of the meta group, with `bytes` set to the total size of all snapshots.
    */
-  compact(): Promise<SnapshotInfo>;
+  compact(): Promise<CompactionResult>;
 }
 
 /**

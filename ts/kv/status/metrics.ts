@@ -142,7 +142,9 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'memoryLim
   readonly storeBytes: number;
   /** The log bytes that are not yet durable. */
   readonly queuedBytes: number;
-  /** 1 while the disk is full. */
+  /** The free disk space beyond the reserve. */
+  readonly roomBytes: number;
+  /** 1 while the disk has no room for new data. */
   readonly diskFull: 0 | 1;
   /** 1 while the node is repairing a corrupt log and does not vote. */
   readonly logDamaged: 0 | 1;

@@ -113,7 +113,7 @@ export class Readiness {
       return now - (catchUp.leaderlessSince ?? now) > LEADER_WAIT_TIMEOUTS * cluster.electionTimeoutMs;
     if (replica.role === 'leader') return replica.isEstablishedLeader;
     // A replica on a full disk cannot catch up, and its node forwards the requests instead.
-    if (cluster.progress.diskFull) return true;
+    if (cluster.progress.roomBytes === 0) return true;
     // If a round took too long, the leader may have committed much more since.
     if (catchUp.round === undefined || now - catchUp.round.startedAt > ROUND_MS_MAX)
       catchUp.round = { index: replica.status().leaderCommit, startedAt: now };

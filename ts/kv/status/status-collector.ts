@@ -75,7 +75,7 @@ export class StatusCollector {
     // The storage engine of a stopped node can no longer be queried.
     const { nodeId, statusNote, isStopped, replicationFault } = cluster;
     const replica = cluster.metaReplica;
-    const { logBytes, storeBytes, diskFull } = cluster.progress;
+    const { logBytes, storeBytes, roomBytes } = cluster.progress;
     const snapshot = isStopped ? null : cluster.metaReplica.latestSnapshot;
     const labels = cluster.labelsOf(nodeId);
     return {
@@ -96,7 +96,7 @@ export class StatusCollector {
       snapshotBytes: snapshot?.bytes ?? 0,
       snapshotIndex: snapshot?.index ?? 0,
       installing: cluster.replicas.some(({ isInstallingSnapshot }) => isInstallingSnapshot),
-      diskFull,
+      diskFull: roomBytes === 0,
       ...countLocalShards(cluster, stateMachine),
       ...(replicationFault && { replicationFault }),
       directoryId: cluster.membership.directoryId,

@@ -13,7 +13,7 @@ const FLUSH_INTERVAL_MS = 1_000;
  */
 const CHECK_INTERVAL_MS = 250;
 
-type DiskState = Pick<StorageProgress, 'logBytes' | 'diskFull' | 'flushCount'>;
+type DiskState = Pick<StorageProgress, 'logBytes' | 'diskFull' | 'flushCount' | 'roomBytes' | 'reserveBytes'>;
 
 /** Used while there is no `SnapshotManager`: no snapshot needs log entries kept, or the log's size limit raised. */
 const NO_SNAPSHOT_RETENTION = { retainAfterIndex: Number.POSITIVE_INFINITY, logLimitFactor: 1 };
@@ -66,7 +66,7 @@ export class LogCompactor {
     const { log, stateMachine } = storage;
     const raft = this.#raft;
     if (raft.installing || (!diskFull && now - this.#lastCheckAt < CHECK_INTERVAL_MS)) return;
-    if (isQuiescent && !this.#needsCheck(disk)) return;
+    if (isQuiescent && !this.#needsCheck(disk) && !this.#isCrowdingDisk(disk)) return;
     this.#lastCheckAt = now;
     this.#lastFlushCount = disk.flushCount;
     // The storage engine compacts in the background. Tell the Raft core how far the engine has got with earlier
@@ -77,13 +77,14 @@ export class LogCompactor {
     const flushedIndex = stateMachine.flushedIndex(this.#groupId);
     const isRequested = this.#requestedIndex > 0;
     const { retainAfterIndex, logLimitFactor } = snapshots;
+    const isCrowding = this.#isCrowdingDisk(disk);
     const target = compactionIndex({
       raft,
       total: nodeUsage,
-      limits,
+      limits: isCrowding ? { ...limits, maxLogBytes: Math.min(limits.maxLogBytes, disk.reserveBytes / 4) } : limits,
       flushedIndex,
       retainAfterIndex,
-      logLimitFactor: diskFull ? 1 : logLimitFactor,
+      logLimitFactor: diskFull || isCrowding ? 1 : logLimitFactor,
       isRequested,
     });
     // `compact` wakes a background thread, so a quiescent replica calls it only if the target has advanced.
@@ -91,7 +92,7 @@ export class LogCompactor {
       log.compact(this.#groupId, target);
     this.#compactionTarget = Math.max(this.#compactionTarget, target);
     if (flushedIndex >= this.#requestedIndex) this.#requestedIndex = 0;
-    const isTooLong = Math.max(logBytes, nodeUsage.bytes) > limits.maxLogBytes;
+    const isTooLong = isCrowding || Math.max(logBytes, nodeUsage.bytes) > limits.maxLogBytes;
     if (!isTooLong && !isRequested) return;
     if (now - nodeUsage.lastFlushRequestAt < FLUSH_INTERVAL_MS || flushedIndex >= this.#applier.applied) return;
     nodeUsage.lastFlushRequestAt = now;
@@ -110,6 +111,11 @@ export class LogCompactor {
     const isCompactionPending = this.#requestedIndex > 0 || this.#compactionTarget >= this.#raft.firstIndex;
     const isLowOnSpace = diskFull || Math.max(logBytes, nodeUsage.bytes) > limits.maxLogBytes;
     return isCompactionPending || isLowOnSpace || flushCount !== this.#lastFlushCount;
+  }
+
+  /** Returns true if the entries that are kept for lagging members are about to take the last room for new data. */
+  #isCrowdingDisk({ roomBytes, reserveBytes }: DiskState): boolean {
+    return roomBytes < reserveBytes / 4 && this.#options.logUsage.bytes > reserveBytes / 4;
   }
 
   #updateUsage(bytes: number): void {

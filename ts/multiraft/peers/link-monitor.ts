@@ -5,7 +5,8 @@
 // - whether another voter would complete writes much sooner (slow-leader.ts).
 //
 // These measurements affect only routing and the choice of leaders, never the safety of Raft. Pings also carry the
-// durable positions by which a rollback is detected (ts/multiraft/membership/durable-position.ts).
+// durable positions by which a rollback is detected (ts/multiraft/membership/durable-position.ts), and the room on the
+// sender's disk (ts/kv/growth.ts).
 import { fasterLeaders, SLOW_LATENCY_MS } from '../../placement/leader-latency.js';
 import type { ControlMessage, LinkReport } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
@@ -44,6 +45,7 @@ export interface LinkMonitorOptions {
   /** Returns this node's durable position, or undefined if it has written no entry since it started. */
   readonly durablePosition: () => DurablePosition | undefined;
   readonly replicationFault: () => ReplicationFault | undefined;
+  readonly roomBytes: () => number;
 }
 
 class Latency {
@@ -83,6 +85,8 @@ class Link {
   /** The last position that the peer has reported. It outlasts the connection. */
   durablePosition: DurablePosition | undefined;
   readonly roundTrip = new Latency();
+  /** A peer is assumed to have room until it reports otherwise. */
+  roomBytes = Number.POSITIVE_INFINITY;
   #lastPongAt: number;
 
   constructor(now: number) {
@@ -120,6 +124,8 @@ export class LinkMonitor {
   /** For each disconnected node that a peer can reach, that peer. */
   #relays = new Map<number, number>();
   #lastPingAt = Number.NEGATIVE_INFINITY;
+  #reportedRoomBytes = 0;
+  #leastPeerRoomBytes = Number.POSITIVE_INFINITY;
 
   constructor(options: LinkMonitorOptions) {
     this.#options = options;
@@ -162,6 +168,16 @@ export class LinkMonitor {
     return this.#links.get(peer)?.replicationFault;
   }
 
+  roomBytesOf(node: number): number {
+    if (node === this.#options.nodeId) return this.#options.roomBytes();
+    return this.#links.get(node)?.roomBytes ?? Number.POSITIVE_INFINITY;
+  }
+
+  /** The room on the fullest disk of the cluster. */
+  get leastRoomBytes(): number {
+    return Math.min(this.#leastPeerRoomBytes, this.#options.roomBytes());
+  }
+
   durablePositionOf(peer: number): DurablePosition | undefined {
     return this.#links.get(peer)?.durablePosition;
   }
@@ -174,15 +190,20 @@ export class LinkMonitor {
         link.peerLinks = message.links;
         link.peerSyncMs = message.syncMs;
         link.replicationFault = message.replicationFault;
+        link.roomBytes = message.roomBytes;
+        this.#leastPeerRoomBytes = Math.min(this.#leastPeerRoomBytes, link.roomBytes);
         link.durablePosition = message.durablePosition ?? link.durablePosition;
       }
       this.#options.controlMessages.send(from, { type: 'pong', group: META_GROUP, sentAt: message.sentAt });
     }
   }
 
-  /** Evaluates the links and pings the peers, once per interval. */
+  /** Evaluates the links and pings the peers, once per interval, and whenever the room has halved or doubled. */
   tick(now: number): void {
-    if (now - this.#lastPingAt < PING_INTERVAL_MS) return;
+    const roomBytes = this.#options.roomBytes();
+    const isRoomSimilar = roomBytes <= 2 * this.#reportedRoomBytes && this.#reportedRoomBytes <= 2 * roomBytes;
+    if (now - this.#lastPingAt < PING_INTERVAL_MS && isRoomSimilar) return;
+    this.#reportedRoomBytes = roomBytes;
     this.#lastPingAt = now;
     const { nodeId, nodes, isConnected, controlMessages } = this.#options;
     const peers = nodes().filter((node) => node !== nodeId);
@@ -191,6 +212,7 @@ export class LinkMonitor {
       if (isConnected(peer)) link.connectedAt = now;
       else link.onDisconnected(now);
     }
+    this.#leastPeerRoomBytes = Math.min(...peers.map((peer) => this.roomBytesOf(peer)));
     const working = [...this.#links].filter(([peer, link]) => isConnected(peer) && !link.isSilent(now));
     this.#ownLinks = working.map(([node, link]) => ({ node, roundTripMs: link.roundTrip.heldMs(now) }));
     const syncMs = this.#measureDisk(now);
@@ -202,7 +224,7 @@ export class LinkMonitor {
     const ping = { sentAt: Math.floor(now), links: this.#ownLinks, durablePosition: this.#options.durablePosition() };
     const replicationFault = this.#options.replicationFault();
     for (const peer of peers.filter(isConnected))
-      controlMessages.send(peer, { type: 'ping', group: META_GROUP, ...ping, syncMs, replicationFault });
+      controlMessages.send(peer, { type: 'ping', group: META_GROUP, ...ping, syncMs, roomBytes, replicationFault });
   }
 
   #measureDisk(now: number): number | undefined {

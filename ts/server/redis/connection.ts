@@ -429,7 +429,8 @@ export class RedisConnection implements SessionConnection {
       const admitted = admit(this.session, parsed);
       this.#hasUnboundedWrite =
         (this.#hasUnboundedWrite && this.#inFlightCount > 0) || mayGrowBeyondRequest(admitted.command);
-      const batch = this.#openBatch?.batch ?? batchFor(this.session, admitted, ordering);
+      const batch =
+        this.#openBatch?.batch ?? batchFor(this.session, admitted, ordering, this.#deps.service.isAnyDiskFull);
       if (batch === undefined) this.#runAlone(admitted, ordering);
       else {
         batch.add(admitted.command, admitted.args);

@@ -7,7 +7,7 @@ import type { TimeSlicer } from './time-slicer.js';
 
 /** What the connections and commands of one Redis listener share. */
 export interface RedisContext {
-  readonly service: StatusSource;
+  readonly service: StatusSource & { readonly isAnyDiskFull: boolean };
   /** The client for the listener's own requests, such as watches. Commands use `Session.store`. */
   readonly store: RedisStore;
   readonly stats: RedisStats;

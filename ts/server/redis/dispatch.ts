@@ -164,8 +164,11 @@ export function batchFor(
   session: Session,
   { command, args }: KnownCommand,
   ordering: OrderingClass | undefined,
+  isAnyDiskFull: boolean,
 ): CommandBatch | undefined {
   if (ordering === 'keyRead') return new BatchedReads(session);
+  // A combined request is refused as a whole, along with its deletions and reads.
+  if (isAnyDiskFull) return undefined;
   return ordering === 'write' && isCombinable(command, args) ? new CombinedCommands(session) : undefined;
 }
 

@@ -23,6 +23,8 @@ const CHECK_INTERVAL_MS = 500;
 export function isOutage(error: unknown): boolean {
   if (error instanceof RedisError) return error.code === 'TRYAGAIN';
   if (!EraftError.is(error) || error instanceof QuotaError) return false;
+  // Like Redis at its memory limit, keep the connection, on which the client can still read and delete.
+  if (error.code === 'ERAFT_DISK_FULL' && error.outcome === 'not-applied') return false;
   return error.outcome === 'unknown' || error.retryable || isNodeFailure(error);
 }
 

@@ -75,6 +75,7 @@ export function errorReplyOrThrow(error: unknown): Reply {
 
 function errorPrefix({ code, retryable }: EraftError): string {
   if (code === 'ERAFT_FORBIDDEN') return 'NOPERM';
+  if (code === 'ERAFT_DISK_FULL') return 'OOM';
   return retryable ? 'TRYAGAIN' : 'ERR';
 }
 

@@ -67,6 +67,7 @@ export interface RedisAddresses {
 interface RedisService extends FrameService, StatusSource {
   readonly access: AccessControl;
   readonly reachesQuorum: boolean;
+  readonly isAnyDiskFull: boolean;
   /** Without it, every read is sent as a request. */
   readonly cachedReads?: LocalReads;
   /** `address` is where the node serves WebSocket and HTTP clients. */

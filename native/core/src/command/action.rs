@@ -13,6 +13,8 @@ pub struct Command<'a> {
     pub key: &'a [u8],
     /// The number of sub-commands that follow. Only transactions and Redis requests have any.
     pub sub_command_count: u16,
+    /// True if the leader has removed the command's values, because too few disks have room.
+    pub is_refused: bool,
     pub action: Action<'a>,
 }
 
@@ -165,6 +167,8 @@ pub struct RedisRequest<'a> {
     pub received_at_us: Option<u64>,
     /// True if earlier requests of the same run were in flight when this one was sent.
     pub has_predecessor: bool,
+    /// False if the leader found that too few disks have room.
+    pub may_add_data: bool,
     pub resp3: bool,
     /// True if a change to a watched key cancels the commands, as in Redis's EXEC.
     pub if_unchanged: bool,

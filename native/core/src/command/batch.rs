@@ -202,7 +202,7 @@ fn check_commands(batch: &mut BatchView<'_>, secret: u64) -> Result<(), BatchErr
         batch.count += u32::from(!matches!(command.action, Action::Events { .. }));
         batch.has_implied_results &= match command.action {
             Action::Operation(operation, returns) => {
-                operation.is_blind() && returns == Returns::Default
+                operation.is_blind() && returns == Returns::Default && !command.is_refused
             }
             action => matches!(action, Action::Register | Action::Events { .. }),
         };
@@ -263,7 +263,9 @@ fn check_sub_commands(parent: &Command<'_>, rest: &mut Commands<'_>) -> Result<u
         let Some(header) = rest.next_header() else {
             return malformed("a command has fewer sub-commands than its header declares");
         };
-        match header.decode(&mut rest.data)?.action {
+        let command = header.decode(&mut rest.data)?;
+        match command.action {
+            _ if command.is_refused => return malformed("a sub-command is marked as refused"),
             _ if header.is_cross_shard() => return malformed("a sub-command is cross-shard"),
             Action::Uses { .. } | Action::Unchanged { .. } if is_redis => {}
             Action::Condition(_) if has_seen_operation => {

@@ -65,6 +65,8 @@ pub mod flag {
     pub const PREAMBLE: u32 = 1 << 9;
     pub const LIMITED: u32 = 1 << 10;
     pub const RESTRICTED: u32 = 1 << 11;
+    pub const REFUSED: u32 = 1 << 12;
+    pub const NO_GROWTH: u32 = 1 << 13;
 }
 
 /// The size of an encoded `CommandHeader`.
@@ -109,6 +111,15 @@ impl Header {
         self.flags & flag::CROSS_SHARD != 0
     }
 
+    #[inline]
+    fn may_add_data(&self) -> bool {
+        use kind::*;
+        matches!(
+            self.kind,
+            PUT | APPEND | INCREMENT | TRANSACT | LOCK | REDIS | JOURNAL
+        )
+    }
+
     /// Decodes the command, and removes its key and value from the front of `data`.
     #[inline]
     pub fn decode<'a>(&self, data: &mut &'a [u8]) -> Result<Command<'a>, BatchError> {
@@ -127,6 +138,7 @@ impl Header {
         let command = Command {
             key: fields.take_key(self.kind)?,
             sub_command_count: self.sub_command_count,
+            is_refused: self.may_add_data() && fields.flag(flag::REFUSED),
             action: fields.take_action(self.kind)?,
         };
         if self.reserved != 0 || !fields.is_empty() {
@@ -336,6 +348,7 @@ impl<'a> Fields<'a> {
             has_preamble: self.flag(flag::PREAMBLE),
             received_at_us: self.optional()?,
             has_predecessor: self.flag(flag::HAS_PREDECESSOR),
+            may_add_data: !self.flag(flag::NO_GROWTH),
             resp3: self.flag(flag::RESP3),
             if_unchanged: self.flag(flag::IF_UNCHANGED),
         })

@@ -97,6 +97,7 @@ impl Core {
             subscribers.clone(),
             options.memory_disk.is_some(),
             opened.reserved_bytes,
+            store.status().bytes,
         ));
         let split_children = Arc::new(SplitChildren::new(
             store.clone(),
@@ -142,6 +143,7 @@ impl Core {
                 store: store.clone(),
                 groups: groups.clone(),
                 snapshots: snapshots.clone(),
+                disk_space: disk_space.clone(),
                 bootstrap_id: identity.bootstrap_id,
                 directory_id: identity.directory_id,
                 id_seed: [options.entropy_u64(8), options.entropy_u64(0)],
@@ -160,7 +162,12 @@ impl Core {
                 incarnations: incarnations.clone(),
                 bootstrap_id: identity.bootstrap_id,
             },
-            Receivers::new(dir.clone(), store.clone(), snapshots.clone()),
+            Receivers::new(
+                dir.clone(),
+                store.clone(),
+                snapshots.clone(),
+                disk_space.clone(),
+            ),
         );
         Core {
             applier: Applier {
@@ -197,7 +204,6 @@ impl Core {
                 health: health.clone(),
                 flush_retry: Default::default(),
                 incarnations_retry: Default::default(),
-                store_bytes: Default::default(),
             },
             snapshot_worker: Mutex::new(snapshot_worker),
             reclaim_signal,

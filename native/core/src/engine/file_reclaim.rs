@@ -47,8 +47,9 @@ pub(crate) fn run(dir: &Path, disk_space: &DiskSpace, health: &Health, signal: &
             reclaimer.scan();
         }
         let is_truncating = reclaimer.shrinker.shrink_next_chunk();
-        // On a full disk, close all queued files, which frees their space at once.
-        if disk_space.is_store_full() {
+        // On a nearly full disk, close all files, which frees their space at once.
+        if disk_space.is_store_full() || disk_space.is_nearly_full() {
+            reclaimer.open_files.clear();
             reclaimer.shrinker.keep_newest(0);
         }
         let pause = match is_truncating {

@@ -169,6 +169,10 @@ pub struct Progress {
     /// True once the engine has failed or is closed. `EngineHandle::failure` has the error.
     pub has_failed: bool,
     pub disk_full: bool,
+    /// The free space beyond the reserve (see `reserve.rs`). Zero while `disk_full` is set.
+    pub room_bytes: u64,
+    pub reserve_bytes: u64,
+    pub is_reserve_low: bool,
     /// How long the fsync in progress has been running. Zero if there is none.
     pub sync_pending_micros: u64,
     /// The bytes waiting for `take_results`.
@@ -292,16 +296,21 @@ impl EngineHandle {
         self.completions.arm();
         let progress = self.with_core(|core| {
             let wal_progress = core.wal.progress();
+            let disk_full = wal_progress.disk_full || core.disk_space.is_full();
+            let budget = core.disk_space.budget();
             Progress {
                 durable_seq: wal_progress.durable_seq,
                 durable_hard_state_seq: wal_progress.durable_votes_seq,
                 has_failed: core.health.failure().is_some(),
-                disk_full: wal_progress.disk_full || core.disk_space.is_full(),
+                disk_full,
+                room_bytes: if disk_full { 0 } else { budget.room_bytes },
+                reserve_bytes: budget.reserve_bytes,
+                is_reserve_low: budget.is_reserve_low,
                 sync_pending_micros: wal_progress.sync_pending_micros,
                 results_bytes: self.completions.results_bytes() as u64,
                 responses_bytes: self.completions.responses_bytes() as u64,
                 log_bytes: wal_progress.bytes,
-                store_bytes: core.maintainer.store_bytes.load(Ordering::Relaxed),
+                store_bytes: core.disk_space.store_bytes.load(Ordering::Relaxed),
                 queued_bytes: wal_progress.queued_bytes as u64,
                 apply_count: core.groups.apply_count.load(Ordering::Acquire),
                 flush_count: core.maintenance.flush_count.load(Ordering::Relaxed),

@@ -137,10 +137,14 @@ impl MaintenanceScheduler {
         self.written_bytes_at_space_check
             .store(written, Ordering::Relaxed);
         let flusher = &self.store.flusher;
-        if flusher.largest_memtable_bytes() >= self.jittered_threshold(self.memtable_bytes) {
+        let memtable_bytes = self
+            .memtable_bytes
+            .min(self.disk_space.budget().file_bytes_max);
+        if flusher.largest_memtable_bytes() >= self.jittered_threshold(memtable_bytes) {
             self.request_flush();
         }
-        if self.disk_space.check(flusher.unflushed_bytes()) {
+        // A nearly full disk needs the more exact measurement of the maintenance thread.
+        if self.disk_space.is_nearly_full() || self.disk_space.measure(flusher.unflushed_bytes()) {
             self.requests.lock().check_space = true;
             self.wake.notify_all();
         }
@@ -169,7 +173,10 @@ impl MaintenanceScheduler {
             .unflushed_log_bytes
             .fetch_add(bytes as u64, Ordering::Relaxed)
             + bytes as u64;
-        if unflushed >= self.jittered_threshold(self.flush_log_bytes) {
+        let bytes_max = self
+            .flush_log_bytes
+            .min(4 * self.disk_space.budget().file_bytes_max);
+        if unflushed >= self.jittered_threshold(bytes_max) {
             self.unflushed_log_bytes.store(0, Ordering::Relaxed);
             self.request_flush();
         }
@@ -240,8 +247,6 @@ pub(crate) struct Maintainer {
     ///          the tests with a full disk in tests/engine/remove.rs and install_failures.rs.
     pub flush_retry: RetryTimer,
     pub incarnations_retry: RetryTimer,
-    /// The store's size on disk at the last run.
-    pub store_bytes: AtomicU64,
 }
 
 impl Maintainer {
@@ -255,10 +260,7 @@ impl Maintainer {
                 if requests.write_incarnations {
                     self.write_incarnations();
                 }
-                let is_emergency_flush = self
-                    .disk_space
-                    .release_reserve_if_low(self.store.flusher.unflushed_bytes());
-                let flush = requests.flush || is_emergency_flush;
+                let flush = self.check_space() || requests.flush;
                 let reclaim = self.store.reclaimer.lock().is_due(self.clock.ms(), flush);
                 self.run_once(flush || reclaim);
                 if reclaim && !self.health.stopped() {
@@ -267,10 +269,29 @@ impl Maintainer {
                 if last_log_write.is_log_idle(self.wal.durable_seq(), self.clock.ms()) {
                     self.wal.delete_extra_spare();
                 }
+                self.measure_compactions();
                 self.disk_space
-                    .refill_reserve(self.store.flusher.unflushed_bytes());
+                    .refill_file(self.store.flusher.unflushed_bytes());
             }
         }
+    }
+
+    fn measure_compactions(&self) {
+        let is_needed = self.disk_space.is_nearly_full();
+        let space = is_needed.then(|| self.store.compaction_space());
+        *self.disk_space.compaction_space.lock() = space.unwrap_or_default();
+    }
+
+    /// Measures the disk, and starts to free space if it has no room. Returns true if the store
+    /// must be flushed now.
+    fn check_space(&self) -> bool {
+        self.measure_compactions();
+        self.disk_space
+            .measure(self.store.flusher.unflushed_bytes());
+        let mut reclaimer = self.store.reclaimer.lock();
+        reclaimer.set_urgent(!self.disk_space.has_room());
+        self.disk_space
+            .release_file_if_needed(reclaimer.has_garbage())
     }
 
     /// Runs the requested maintenance in stepped mode. Returns false if none was requested.
@@ -331,12 +352,15 @@ impl Maintainer {
         let flushed = |group| self.store.flushed_index(group);
         // Deletes Raft snapshots that have long been unused, if their index is at most the group's
         // flushed index.
-        self.snapshots.drop_idle(self.clock.ms(), &flushed);
+        let has_room = self.disk_space.has_room();
+        self.snapshots
+            .drop_idle(self.clock.ms(), has_room, &flushed);
         // deletes rows that no group owns; a failure is retried next run
         let _ = self.store.collect_garbage();
         // Adjusts RocksDB's own compactions, which are unrelated to log compaction.
         self.store.adjust_compactions();
-        self.store_bytes
+        self.disk_space
+            .store_bytes
             .store(self.store.status().bytes, Ordering::Relaxed);
         if flush {
             self.subscribers.wake_all();

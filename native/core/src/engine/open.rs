@@ -29,7 +29,7 @@ use super::os_error::{log_error, store_open_error};
 use super::snapshots::catalog::Catalog;
 use super::{dir_swap, reconcile, repair, reserve};
 use crate::store::{AppliedPosition, MemoryDisk, Store, StoreLimits, StoreOptions};
-use crate::sys::FileSystem;
+use crate::sys::{FileSystem, Space};
 use crate::wal::{Damage, GroupState, Wal, WalOptions};
 
 /// The first WAL segment is small, so that a nearly empty store uses little disk space.
@@ -211,7 +211,11 @@ pub(super) fn open_store(
     let path = dir.join(STORE_DIR);
     let limits = StoreLimits::default();
     let sessions_max = in_memory_disk.as_ref().map(MemoryDisk::sessions_max);
+    let space = memory_disk_name.map_or_else(|| Space::of(dir), |_| Space::UNLIMITED);
     let store_options = StoreOptions {
+        table_file_bytes: StoreOptions::default()
+            .table_file_bytes
+            .min(space.file_bytes_max()),
         cache_bytes: options.cache_bytes,
         memtable_bytes: options.memtable_bytes,
         compression: options.compression,

@@ -1,22 +1,20 @@
-//! The reserve file: a ballast file that is deleted to free space when the disk is full, so that
-//! the node can still start and flush.
+//! The *reserve* is the free space that a node keeps for deletions, flushes and compactions. Its
+//! *room* is the free space beyond that. See docs/internals/disk-space.md.
 //!
-//! Opening a data directory needs some space, for RocksDB's manifest and a new WAL segment. Without
-//! that space, a cluster with full disks could not elect a leader after a restart, or serve reads.
-//! The file is therefore deleted at the start of `Engine::open`, and created again at the end, as
-//! large as space allows.
+//! Another program may fill the disk, so the *reserve file* occupies a part of the reserve until it
+//! is needed. Opening a data directory needs some space too, for RocksDB's manifest and a new WAL
+//! segment. The file is therefore deleted at the start of `Engine::open`, and created again at the
+//! end, as large as space allows.
 //!
 //! SAFETY: reads keep working while the disks of a cluster are full.
 //! Claim:   committed entries are still applied, so linearizable reads complete.
 //! Why:     applying needs only memory until RocksDB must flush a full memtable; if that flush
-//!          fails, RocksDB rejects all writes. In normal operation, the reserve is therefore kept
-//!          as large as the unflushed data. When the disk runs low (`is_space_low`), the reserve is
-//!          released for one last flush, and the node rejects new client writes until the reserve
-//!          is back. That flush empties the memtable, which leaves room for the entries that were
-//!          already proposed.
+//!          fails, RocksDB rejects all writes. In normal operation, the reserve file is therefore
+//!          kept as large as the unflushed data, and is released once the reserve is low. While
+//!          a flush still does not fit, the node rejects all writes.
 //! Limits: another process may take the released space before the flush, and the memtable may
-//! briefly outgrow the reserve.
-//! Tested:  test/e2e/cluster/disk.test.ts, which reads while the disk is full.
+//! briefly outgrow the reserve file.
+//! Tested:  test/e2e/cluster/disk.test.ts, test/integration/embed/disk-full.test.ts
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -27,16 +25,34 @@ use parking_lot::Mutex;
 
 use super::completions::Subscribers;
 use super::data_dir::DataDir;
-use crate::sys::{self, FileSystem, OpenMode};
+use super::error::{EngineError, ErrorCode};
+use crate::store::CompactionSpace;
+use crate::sys::{self, FileSystem, OpenMode, Space};
 use crate::wal::Wal;
 
+const MIB: u64 = 1024 * 1024;
+
 pub(super) const RESERVE_FILE: &str = "reserve";
-/// The size of the reserve while little data is unflushed: the space needed to open the data
+/// The size of the reserve file while little data is unflushed: the space needed to open the data
 /// directory.
 pub(super) const BASE_RESERVE_BYTES: u64 = 1024 * 1024;
 /// If even this size does not fit, `reserve_up_to` creates no file.
 const SMALLEST_ATTEMPT_BYTES: u64 = 64 * 1024;
-const GROWTH_STEP_BYTES: u64 = 4 * 1024 * 1024;
+const GROWTH_STEP_BYTES: u64 = 4 * MIB;
+/// A smaller snapshot needs no room, so that a group can regain the quorum for its deletions.
+const SMALL_SNAPSHOT_BYTES: u64 = 64 * 1024;
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Budget {
+    pub reserve_bytes: u64,
+    pub room_bytes: u64,
+    /// True once half of the reserve is used.
+    pub is_reserve_low: bool,
+    /// See `Space::file_bytes_max`.
+    pub file_bytes_max: u64,
+    free_bytes: u64,
+    unflushed_bytes: u64,
+}
 
 /// Tracks whether the store is short of disk space, and manages the reserve file.
 pub(crate) struct DiskSpace {
@@ -45,9 +61,15 @@ pub(crate) struct DiskSpace {
     subscribers: Arc<Subscribers>,
     is_in_memory: bool,
     /// The current size of the reserve file.
-    reserved_bytes: AtomicU64,
-    /// True if the disk has too little space for the reserve file's target size.
-    is_reserve_below_target: AtomicBool,
+    file_bytes: AtomicU64,
+    /// The store's size on disk at the last maintenance run.
+    pub store_bytes: AtomicU64,
+    /// Tracked only while `is_nearly_full`.
+    pub compaction_space: Mutex<CompactionSpace>,
+    /// The result of the last `measure`.
+    budget: Mutex<Budget>,
+    /// True if the reserve file could not grow although the disk has room, as under a quota.
+    is_allocation_failing: AtomicBool,
     /// True while the store cannot write because the disk is full. Applying entries is retried.
     store_full: AtomicBool,
     /// Keeps concurrent changes of `store_full` from reaching the WAL in the opposite order.
@@ -60,18 +82,24 @@ impl DiskSpace {
         wal: Arc<Wal>,
         subscribers: Arc<Subscribers>,
         is_in_memory: bool,
-        reserved_bytes: u64,
+        file_bytes: u64,
+        store_bytes: u64,
     ) -> Self {
-        Self {
+        let disk_space = Self {
             dir,
             wal,
             subscribers,
             is_in_memory,
-            reserved_bytes: AtomicU64::new(reserved_bytes),
-            is_reserve_below_target: Default::default(),
+            file_bytes: AtomicU64::new(file_bytes),
+            store_bytes: AtomicU64::new(store_bytes),
+            compaction_space: Default::default(),
+            budget: Default::default(),
+            is_allocation_failing: Default::default(),
             store_full: Default::default(),
             store_full_update: Default::default(),
-        }
+        };
+        disk_space.measure(/* unflushed_bytes */ 0);
+        disk_space
     }
 
     /// Records whether the store is out of disk space. While it is, the WAL releases its
@@ -87,76 +115,136 @@ impl DiskSpace {
         self.store_full.load(Ordering::Relaxed)
     }
 
-    /// Returns true if the node must reject new writes.
+    /// Returns true if the node must reject all writes, even deletions.
     pub fn is_full(&self) -> bool {
-        self.is_store_full() || self.is_reserve_below_target.load(Ordering::Relaxed)
+        let budget = self.budget();
+        self.is_store_full()
+            || self.is_allocation_failing.load(Ordering::Relaxed)
+            || budget.unflushed_bytes > budget.free_bytes.max(BASE_RESERVE_BYTES)
     }
 
-    /// Marks the disk as full if it has no space for a flush. Returns true if the reserve file must
-    /// be released or grown.
-    pub fn check(&self, unflushed_bytes: u64) -> bool {
-        let is_low = is_space_low(self.dir.path(), unflushed_bytes);
-        if is_low {
-            self.is_reserve_below_target.store(true, Ordering::Relaxed);
+    pub fn budget(&self) -> Budget {
+        *self.budget.lock()
+    }
+
+    pub fn has_room(&self) -> bool {
+        self.budget().room_bytes > 0
+    }
+
+    pub fn is_nearly_full(&self) -> bool {
+        let budget = self.budget();
+        budget.room_bytes < 2 * budget.reserve_bytes
+    }
+
+    fn space(&self) -> Space {
+        match self.is_in_memory {
+            true => Space::UNLIMITED,
+            false => Space::of(self.dir.path()),
         }
-        is_low || self.reserved_bytes.load(Ordering::Relaxed) < target_bytes(unflushed_bytes)
     }
 
-    /// Deletes the reserve file if the disk is running out of space. Returns true if it did, in
-    /// which case the store must be flushed now.
-    pub fn release_reserve_if_low(&self, unflushed_bytes: u64) -> bool {
-        // A reserve file of only the base size is never deleted here, because the next start needs
-        // that space.
-        let is_low = self.reserved_bytes.load(Ordering::Relaxed) > BASE_RESERVE_BYTES
-            && is_space_low(self.dir.path(), unflushed_bytes);
-        if is_low {
-            release(self.dir.fs(), self.dir.path());
-            self.reserved_bytes.store(0, Ordering::Relaxed);
-            self.is_reserve_below_target.store(true, Ordering::Relaxed);
+    /// Updates the budget. Returns true if the reserve file may have to be released or grown.
+    pub fn measure(&self, unflushed_bytes: u64) -> bool {
+        let space = self.space();
+        let file_bytes = self.file_bytes.load(Ordering::Relaxed);
+        let free_bytes = space.free_bytes.min(Space::UNLIMITED.free_bytes);
+        let reserve_bytes =
+            reserve_for(space.total_bytes, self.store_bytes.load(Ordering::Relaxed));
+        // A running compaction uses the reserve, not the room. A backlog may need more than that.
+        let compaction = *self.compaction_space.lock();
+        let kept_bytes = reserve_bytes.max(compaction.needed_bytes + reserve_bytes / 3);
+        let usable_bytes = (free_bytes + file_bytes + compaction.used_bytes.min(kept_bytes))
+            .saturating_sub(unflushed_bytes);
+        let room_bytes = usable_bytes.saturating_sub(kept_bytes);
+        // The margin keeps writes from stopping and resuming with each flush.
+        let has_room = self.has_room() || room_bytes > reserve_bytes / 32;
+        *self.budget.lock() = Budget {
+            reserve_bytes,
+            room_bytes: if has_room { room_bytes } else { 0 },
+            is_reserve_low: usable_bytes < reserve_bytes / 2,
+            file_bytes_max: space.file_bytes_max(),
+            free_bytes,
+            unflushed_bytes,
+        };
+        self.wal
+            .limit_segments((4 * space.file_bytes_max()).min(free_bytes / 8));
+        !self.has_room() || file_bytes < self.file_target_bytes()
+    }
+
+    /// Fails unless `temporary_bytes` leave a quarter of the reserve, and `lasting_bytes` of them
+    /// fit into the room. A snapshot may use the reserve, because it moves a shard off a full disk.
+    pub fn check_snapshot(
+        &self,
+        temporary_bytes: u64,
+        lasting_bytes: u64,
+    ) -> Result<(), EngineError> {
+        let budget = self.budget();
+        let free_bytes = self.space().free_bytes;
+        let kept_bytes = budget.unflushed_bytes + budget.reserve_bytes / 4;
+        let fits = temporary_bytes <= free_bytes.saturating_sub(kept_bytes)
+            && lasting_bytes <= budget.room_bytes;
+        if fits || temporary_bytes < SMALL_SNAPSHOT_BYTES {
+            return Ok(());
         }
-        is_low
+        let [needed, free, reserve] =
+            [temporary_bytes, free_bytes, budget.reserve_bytes].map(|bytes| bytes.div_ceil(MIB));
+        let message = format!(
+            "the snapshot needs {needed} MiB more, but the disk has {free} MiB free and a reserve of {reserve} MiB. Delete keys, or enlarge the disk"
+        );
+        Err(EngineError::new(ErrorCode::DiskFull, message))
     }
 
-    /// Grows the reserve file to its target size, as far as free space allows.
-    pub fn refill_reserve(&self, unflushed_bytes: u64) {
-        let target = match self.is_in_memory {
-            false => target_bytes(unflushed_bytes),
-            true => BASE_RESERVE_BYTES,
-        };
-        let is_short = if self.reserved_bytes.load(Ordering::Relaxed) < target {
-            let reserved = reserve_up_to(self.dir.fs(), self.dir.path(), target);
-            self.reserved_bytes.store(reserved, Ordering::Relaxed);
-            reserved < target
-        } else if self.is_reserve_below_target.load(Ordering::Relaxed) {
-            // `check` found too little space, but that may have changed since.
-            is_space_low(self.dir.path(), unflushed_bytes)
-        } else {
-            return;
-        };
-        let was_short = self
-            .is_reserve_below_target
-            .swap(is_short, Ordering::Relaxed);
-        if was_short != is_short {
+    /// Shrinks the reserve file if its space is needed. Returns true if it did, in which case the
+    /// store must be flushed now.
+    pub fn release_file_if_needed(&self, has_garbage: bool) -> bool {
+        let is_needed = self.budget().is_reserve_low || has_garbage;
+        let can_shrink = self.file_bytes.load(Ordering::Relaxed) > BASE_RESERVE_BYTES;
+        let should_release = is_needed && can_shrink && !self.has_room();
+        if should_release {
+            self.resize_file(BASE_RESERVE_BYTES); // the next start needs this much
+        }
+        should_release
+    }
+
+    /// Grows the reserve file to its target size, if the disk has room.
+    pub fn refill_file(&self, unflushed_bytes: u64) {
+        let was_full = self.is_full();
+        let should_grow = self.measure(unflushed_bytes) && self.has_room();
+        let is_short = should_grow && !self.resize_file(self.file_target_bytes());
+        self.is_allocation_failing
+            .store(is_short, Ordering::Relaxed);
+        if was_full != self.is_full() {
             self.subscribers.wake_all();
         }
     }
-}
 
-/// Returns the target size of the reserve when RocksDB's memtables hold `unflushed_bytes`. Above
-/// the base size, it is rounded up and one `GROWTH_STEP_BYTES` is added, to leave room for further
-/// writes.
-fn target_bytes(unflushed_bytes: u64) -> u64 {
-    match unflushed_bytes {
-        0..BASE_RESERVE_BYTES => BASE_RESERVE_BYTES,
-        _ => unflushed_bytes.next_multiple_of(GROWTH_STEP_BYTES) + GROWTH_STEP_BYTES,
+    /// Returns false if the file has become smaller than `target`.
+    fn resize_file(&self, target: u64) -> bool {
+        let bytes = reserve_up_to(self.dir.fs(), self.dir.path(), target);
+        self.file_bytes.store(bytes, Ordering::Relaxed);
+        bytes == target
+    }
+
+    /// The reserve file holds the space for a flush, or for a small compaction if that is more.
+    fn file_target_bytes(&self) -> u64 {
+        let budget = self.budget();
+        let compaction_bytes = (self.store_bytes.load(Ordering::Relaxed) / 8).min(32 * MIB);
+        let bytes = budget.unflushed_bytes.max(compaction_bytes);
+        if bytes < BASE_RESERVE_BYTES || self.is_in_memory {
+            return BASE_RESERVE_BYTES;
+        }
+        let bytes_max = (budget.reserve_bytes / 4).next_multiple_of(MIB);
+        (bytes.next_multiple_of(GROWTH_STEP_BYTES) + GROWTH_STEP_BYTES).min(bytes_max)
     }
 }
 
-/// Returns true if the free space, not counting the reserve, is too small to flush the memtables.
-/// Always false while they hold less than `BASE_RESERVE_BYTES`.
-fn is_space_low(dir: &Path, unflushed_bytes: u64) -> bool {
-    unflushed_bytes >= BASE_RESERVE_BYTES
-        && sys::free_bytes(dir).is_some_and(|free| free < unflushed_bytes)
+/// The reserve is a quarter of a small disk, and 2 GiB plus 1% of a large one. No compaction writes
+/// more than the whole store, so a small store needs less. ts/backup/directory-target.ts must leave
+/// more than this free.
+fn reserve_for(disk_bytes: u64, store_bytes: u64) -> u64 {
+    (disk_bytes / 4)
+        .min(2048 * MIB + disk_bytes / 100)
+        .min(256 * MIB + store_bytes)
 }
 
 /// Deletes the reserve file to free its space.
@@ -212,7 +300,7 @@ mod tests {
 
     const MORE_THAN_ANY_DISK_BYTES: u64 = 1 << 62;
 
-    /// Uses the real file system, because `is_space_low` asks the operating system.
+    /// Uses the real file system, because `measure` asks the operating system.
     fn disk_space_with_base_reserve(path: &Path) -> DiskSpace {
         let fs: Arc<dyn FileSystem> = Arc::new(RealFileSystem);
         let options = WalOptions {
@@ -235,6 +323,7 @@ mod tests {
             Arc::default(),
             /* is_in_memory */ false,
             BASE_RESERVE_BYTES,
+            /* store_bytes */ 0,
         )
     }
 
@@ -242,10 +331,10 @@ mod tests {
     fn the_disk_is_no_longer_full_if_space_returns_before_the_reserve_is_released() {
         let dir = tempfile::tempdir().unwrap();
         let disk_space = disk_space_with_base_reserve(dir.path());
-        assert!(disk_space.check(MORE_THAN_ANY_DISK_BYTES));
+        assert!(disk_space.measure(MORE_THAN_ANY_DISK_BYTES));
         assert!(disk_space.is_full());
 
-        disk_space.refill_reserve(0);
+        disk_space.refill_file(0);
         assert!(!disk_space.is_full());
     }
 }

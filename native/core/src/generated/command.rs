@@ -71,6 +71,8 @@ extern crate alloc;
 ///  9 preamble        the request has a preamble.
 /// 10 limited         delete at most `limit` keys. Otherwise all, up to LIMITS.deleteRangeKeysMax.
 /// 11 restricted      the request has the cost budget of restricted users. `aclScoped` implies this.
+/// 12 refused         the command is rejected with diskFull (top-level commands of kinds 1, 2, 4, 6, 11, 14 and 32).
+/// 13 noGrowth        the Redis request is rolled back if it adds data. The leader sets this flag and `refused`.
 /// ```
 ///
 /// parts: the number of sub-commands that directly follow, for transact (at least 1) and redis.
@@ -415,7 +417,7 @@ impl<'a> CommandHeader {
 ///
 /// reason: 0 notANumber, 1 overLimit, 2 retryLater (a later log entry may succeed), 3 wrongType (the key holds a
 ///         collection), 4 malformedPayload, 5 keyLocked, 6 tooManyLocks, 7 wrongLock, 8 staleTerm, 9 revisionBehind,
-///         10 chunkOutOfOrder.
+///         10 chunkOutOfOrder, 11 diskFull.
 /// flags:  bit 0: the value is omitted because the reply would be too large. `value_length` is still its length.
 ///         bits 1 to 3: the entry's type, as in EntryHeader.
 ///         bit 4: a watched key has changed. Bit 5: the request ran FLUSHDB or FLUSHALL. Both are for redisReplies.
@@ -1327,7 +1329,7 @@ pub enum ResultBatchOffset {}
 /// last_sequence: the session's last applied sequence after this batch. It is absent without a session, and for
 ///                batch status 1 and 4.
 /// results: empty for batch status 1 to 5 and 9, and if every command is a register, or a put or delete without `previous`
-///          and `keepTtl`.
+///          or `keepTtl` that is not refused.
 /// ```
 pub struct ResultBatch<'a> {
   pub _tab: ::flatbuffers::Table<'a>,

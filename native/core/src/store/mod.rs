@@ -49,7 +49,7 @@ pub use backup::rows::{BackupPosition, IncrementReader, KIND_INCREMENT, Predeces
 pub use db::inspect::{StoredGroup, inspect_store};
 pub use db::memory_disk::MemoryDisk;
 pub use db::options::{Compression, StoreLimits, StoreOptions};
-pub use db::status::StoreStatus;
+pub use db::status::{CompactionSpace, StoreStatus};
 pub use error::StoreError;
 pub use expiry::clock::RealTime;
 pub(crate) use keyed_hash::KeyedHasher;

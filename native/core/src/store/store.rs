@@ -267,6 +267,11 @@ impl Store {
         self.database.adjust_compactions();
     }
 
+    /// Lists the store's directory.
+    pub fn compaction_space(&self) -> super::CompactionSpace {
+        self.database.compaction_space()
+    }
+
     /// Returns statistics for metrics. Takes a few microseconds.
     pub fn status(&self) -> StoreStatus {
         StoreStatus {

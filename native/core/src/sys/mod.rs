@@ -19,7 +19,7 @@ pub use file_system::{
     DIRECT_ALIGN, File, FileSystem, Lock, OpenMode, is_resource_exhaustion, read_exact_at,
     read_file, write_all_at, write_file_durably,
 };
-pub(crate) use file_system::{free_bytes, unless_missing};
+pub(crate) use file_system::{Space, unless_missing};
 pub use memory::MemoryFileSystem;
 pub use memory_state::{Fault, Prng};
 pub(crate) use permissions::{

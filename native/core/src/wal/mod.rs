@@ -309,6 +309,11 @@ impl Wal {
         self.shared.wake_preallocator.notify_all();
     }
 
+    /// Stops segments from growing beyond about `bytes`, unless a record needs more.
+    pub fn limit_segments(&self, bytes: u64) {
+        self.shared.state.lock().segment_bytes_max = Some(bytes);
+    }
+
     /// Deletes the smaller spare file if there are two. The second one only saves work while the
     /// WAL grows quickly. Blocks.
     pub fn delete_extra_spare(&self) {

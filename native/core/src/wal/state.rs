@@ -128,6 +128,8 @@ pub struct State {
     /// True while the store is out of disk space. The WAL then frees space for it by deleting all
     /// spares except a small one.
     pub store_disk_full: bool,
+    /// Keeps new segments small on a small or nearly full disk.
+    pub segment_bytes_max: Option<u64>,
     /// True if no spare can be prepared because the disk is full.
     pub disk_full: bool,
     /// True if the last write to a segment failed with an error that may pass, such as `ENOSPC` or
@@ -309,6 +311,7 @@ impl State {
         let preferred_bytes = self
             .segments_bytes()
             .saturating_sub(self.recovered_unused_bytes + options.growth_threshold_bytes)
+            .min(self.segment_bytes_max.unwrap_or(u64::MAX))
             .max(first_segment_bytes)
             .max(self.min_segment_bytes());
         preferred_bytes

@@ -184,8 +184,11 @@ fn unknown_kinds_and_inapplicable_fields_are_rejected() {
 fn a_flag_is_accepted_only_by_the_kinds_that_it_applies_to() {
     use flag::*;
     let commands = [
-        (command_on_key(kind::PUT), PREVIOUS | KEEP_TTL | CROSS_SHARD),
-        (command_on_key(kind::APPEND), CROSS_SHARD),
+        (
+            command_on_key(kind::PUT),
+            PREVIOUS | KEEP_TTL | CROSS_SHARD | REFUSED,
+        ),
+        (command_on_key(kind::APPEND), CROSS_SHARD | REFUSED),
         (command_on_key(kind::DELETE), PREVIOUS | CROSS_SHARD),
         (command_on_key(kind::TOUCH), CROSS_SHARD),
         (command_on_key(kind::DELETE_RANGE), LIMITED),
@@ -198,7 +201,9 @@ fn a_flag_is_accepted_only_by_the_kinds_that_it_applies_to() {
                 | CROSS_SHARD
                 | HAS_PREDECESSOR
                 | PREAMBLE
-                | RESTRICTED,
+                | RESTRICTED
+                | REFUSED
+                | NO_GROWTH,
         ),
     ];
     for (command, allowed) in commands {

@@ -64,6 +64,8 @@ import * as flatbuffers from 'flatbuffers';
  *  9 preamble        the request has a preamble.
  * 10 limited         delete at most `limit` keys. Otherwise all, up to LIMITS.deleteRangeKeysMax.
  * 11 restricted      the request has the cost budget of restricted users. `aclScoped` implies this.
+ * 12 refused         the command is rejected with diskFull (top-level commands of kinds 1, 2, 4, 6, 11, 14 and 32).
+ * 13 noGrowth        the Redis request is rolled back if it adds data. The leader sets this flag and `refused`.
  * ```
  *
  * parts: the number of sub-commands that directly follow, for transact (at least 1) and redis.

@@ -15,6 +15,8 @@ use crate::sys::FileSystem;
 
 /// An unused snapshot is kept this long, in case another follower needs it.
 const IDLE_MS: u64 = 60_000;
+/// The same on a disk without room: just long enough for the transfer to begin.
+const IDLE_WITHOUT_ROOM_MS: u64 = 2_000;
 
 /// The metadata of a complete snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -163,10 +165,15 @@ impl Catalog {
     /// `flushed(group)`, the applied index that is durable in RocksDB. Without this, an idle group
     /// would keep its snapshot forever, because its log is not compacted any further. Returns true
     /// if any were dropped.
-    pub fn drop_idle(&mut self, now_ms: u64, flushed: &dyn Fn(u32) -> u64) -> bool {
+    pub fn drop_idle(&mut self, now_ms: u64, has_room: bool, flushed: &dyn Fn(u32) -> u64) -> bool {
+        let idle_ms = if has_room {
+            IDLE_MS
+        } else {
+            IDLE_WITHOUT_ROOM_MS
+        };
         self.drop_if(|entry| {
             let is_idle = entry.hold_count == 0
-                && now_ms >= *entry.idle_since.get_or_insert(now_ms) + IDLE_MS;
+                && now_ms >= *entry.idle_since.get_or_insert(now_ms) + idle_ms;
             let header = entry.reader.header();
             is_idle && header.index <= flushed(header.group)
         })

@@ -20,7 +20,10 @@ use crate::engine::data_dir::DataDir;
 use crate::engine::error::EngineError;
 use crate::engine::groups::Groups;
 use crate::engine::os_error::io_error;
-use crate::snapshot::{Header, Reader, SnapshotId, SnapshotKind, Writer, snapshot_name};
+use crate::engine::reserve::DiskSpace;
+use crate::snapshot::{
+    CHUNK_TARGET_BYTES, Header, Reader, SnapshotId, SnapshotKind, Writer, snapshot_name,
+};
 use crate::store::{Export, KeyRange, Store};
 
 pub(super) struct CreateTask {
@@ -44,6 +47,7 @@ pub(crate) struct Creator {
     pub store: Arc<Store>,
     pub groups: Arc<Groups>,
     pub snapshots: Arc<SnapshotManager>,
+    pub disk_space: Arc<DiskSpace>,
     pub bootstrap_id: [u8; 16],
     pub directory_id: u64,
     /// Random numbers, new at each start.
@@ -58,7 +62,10 @@ impl Creator {
         responder: Responder,
     ) -> Option<(Box<CreateTask>, Responder)> {
         match write_next_chunk(&mut task) {
-            Ok(false) => return Some((task, responder)),
+            Ok(false) => match self.check_space(task.purpose, CHUNK_TARGET_BYTES as u64) {
+                Ok(()) => return Some((task, responder)),
+                Err(error) => self.cancel(*task, responder, error),
+            },
             Ok(true) if task.purpose == Purpose::Archive => {
                 responder.respond(self.finish_archive(*task))
             }
@@ -66,6 +73,15 @@ impl Creator {
             Err(error) => self.cancel(*task, responder, error),
         }
         None
+    }
+
+    fn check_space(&self, purpose: Purpose, bytes: u64) -> Result<(), EngineError> {
+        let lasting_bytes = if purpose == Purpose::Archive {
+            bytes
+        } else {
+            0
+        };
+        self.disk_space.check_snapshot(bytes, lasting_bytes)
     }
 
     /// Ends the task with `error`, and deletes its temporary file.
@@ -90,6 +106,8 @@ impl Creator {
         if purpose == Purpose::Replication && latest == Some(header.index) {
             return Ok(None);
         }
+        let size = self.store.key_range_and_size(group);
+        self.check_space(purpose, size.map_or(0, |(_, bytes)| bytes))?;
         create_snapshot_dir(&self.dir)?;
         let path = snapshot_path(self.dir.path(), (group, header.index, header.term));
         // An unfinished archive is in the snapshot directory too, where startup finds and deletes

@@ -159,7 +159,10 @@ pub(super) fn advance_install(
             }
             lifecycle.maintenance.on_store_write();
             let rows = reader.rows().flatten();
-            let bytes = rows.map(|(key, value)| key.len() + value.len()).sum();
+            let bytes: usize = rows.map(|(key, value)| key.len() + value.len()).sum();
+            lifecycle
+                .disk_space
+                .check_snapshot(bytes as u64, /* lasting_bytes */ 0)?;
             *stage = match is_last {
                 true => Stage::SuspendApply,
                 false => Stage::ReadPart,

@@ -171,8 +171,8 @@ impl SnapshotManager {
 
     /// Deletes the snapshots that have long been unused and that the store has caught up with.
     /// `flushed` returns a group's applied index that is durable in RocksDB.
-    pub fn drop_idle(&self, now_ms: u64, flushed: &dyn Fn(u32) -> u64) {
-        if self.catalog.lock().drop_idle(now_ms, flushed) {
+    pub fn drop_idle(&self, now_ms: u64, has_room: bool, flushed: &dyn Fn(u32) -> u64) {
+        if self.catalog.lock().drop_idle(now_ms, has_room, flushed) {
             self.jobs.push(Job::DeleteFiles);
         }
     }

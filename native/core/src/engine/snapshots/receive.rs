@@ -17,6 +17,7 @@ use super::manager::SnapshotManager;
 use crate::engine::data_dir::DataDir;
 use crate::engine::error::EngineError;
 use crate::engine::os_error::io_error;
+use crate::engine::reserve::DiskSpace;
 use crate::snapshot::{Announcement, Reader, Receiver, SnapshotError, snapshot_key_from_name};
 use crate::store::{Store, is_valid_row};
 
@@ -28,15 +29,22 @@ pub(crate) struct Receivers {
     dir: DataDir,
     store: Arc<Store>,
     snapshots: Arc<SnapshotManager>,
+    disk_space: Arc<DiskSpace>,
     by_group: BTreeMap<u32, Receiver>,
 }
 
 impl Receivers {
-    pub fn new(dir: DataDir, store: Arc<Store>, snapshots: Arc<SnapshotManager>) -> Self {
+    pub fn new(
+        dir: DataDir,
+        store: Arc<Store>,
+        snapshots: Arc<SnapshotManager>,
+        disk_space: Arc<DiskSpace>,
+    ) -> Self {
         Self {
             dir,
             store,
             snapshots,
+            disk_space,
             by_group: Default::default(),
         }
     }
@@ -68,6 +76,11 @@ impl Receivers {
                 announcement.index
             )));
         }
+        // The file and its rows exist together. The rows of a new replica replace nothing.
+        let lasting_bytes = if applied == 0 { announcement.bytes } else { 0 };
+        self.disk_space
+            .check_snapshot(announcement.bytes.saturating_mul(2), lasting_bytes)
+            .inspect_err(|_| self.cancel(group))?;
         self.by_group.remove(&group);
         self.snapshots.receiving.lock().remove(&group);
         create_snapshot_dir(&self.dir)?;
@@ -125,6 +138,9 @@ impl Receivers {
         part_number: u32,
         bytes: &[u8],
     ) -> Result<NextPartNumber, EngineError> {
+        self.disk_space
+            .check_snapshot(bytes.len() as u64, /* lasting_bytes */ 0)
+            .inspect_err(|_| self.cancel(group))?;
         let Some(mut receiver) = self.by_group.remove(&group) else {
             return Err(EngineError::bad_request("no snapshot is being received"));
         };

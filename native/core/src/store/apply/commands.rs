@@ -80,6 +80,7 @@ impl<'a> CommandDispatcher<'a> {
                 false => this.execute_and_report(&command, sub_commands, revision),
             };
             match &command.action {
+                action if command.is_refused => self.report_refusal(action),
                 Action::Redis(request) => {
                     self.execute_in_run(request, halted_runs.as_mut(), execute)?
                 }
@@ -98,6 +99,15 @@ impl<'a> CommandDispatcher<'a> {
             halted_runs.save(self.data.group_rows);
         }
         Ok(())
+    }
+
+    /// A client takes a put whose result was discarded for a success, so its refusal is stored.
+    #[cold]
+    fn report_refusal(&mut self, action: &Action<'_>) {
+        if matches!(action, Action::Operation(operation, _) if operation.is_blind()) {
+            self.results.store_up_to(usize::MAX);
+        }
+        self.results.push(&Outcome::Rejected(Rejection::DiskFull));
     }
 
     /// Executes a Redis request unless its run is halted, and halts the run if it is postponed.

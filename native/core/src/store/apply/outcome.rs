@@ -22,6 +22,8 @@ pub(in crate::store) enum Rejection {
     RetryLater = 2,
     /// The command needs a string, but its key holds a collection.
     WrongType = 3,
+    /// The leader has refused the command, because too few disks have room for it.
+    DiskFull = 11,
     // The remaining reasons concern the steps of two-phase commit.
     MalformedPayload = 4,
     KeyLocked = 5,

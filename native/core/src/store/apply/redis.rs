@@ -14,7 +14,7 @@ use std::ops::Range;
 
 use eraft_redis::{
     Abort, BUDGET_EXCEEDED, Entry, Event, KeyAccess, MEMORY_EXCEEDED, RedisError, RedisResult,
-    Request, ValueType,
+    Request, Spec, ValueType,
 };
 use sha2::{Digest, Sha256};
 
@@ -65,6 +65,13 @@ const FORBIDDEN: RedisError = RedisError::Abort(
     "NOPERM the script or transaction reaches for a key or channel beyond the rights of this user; nothing was changed",
 );
 
+const DISK_FULL: RedisError = RedisError::Abort(
+    "OOM the request adds data, but too few nodes have disk space; nothing was changed. Delete keys, or enlarge the disks (ERAFT_DISK_FULL)",
+);
+/// A script that may not add data can still overwrite this much in place, and announce a change
+/// with a message of this size. Libraries do that to renew and release their locks.
+const OVERWRITE_BYTES_MAX: usize = 1024;
+
 const REPLIES_TOO_LARGE: &str =
     "ERR the reply would be larger than 8 MiB; nothing was changed. Ask for less";
 
@@ -108,6 +115,8 @@ pub(super) struct RedisExecutor<'b, 'a> {
     /// is executed again, or the group stops applying its log.
     store_error: Option<StoreError>,
     has_flushed: bool,
+    /// True if the current Redis command must not make the data larger.
+    is_growth_refused: bool,
     listing_count: usize,
     /// True if another request has kept this one from listing keys, so that it must be postponed.
     is_listing_blocked: bool,
@@ -148,6 +157,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
             imported_pages: ImportedPages::default(),
             store_error: None,
             has_flushed: false,
+            is_growth_refused: false,
             listing_count: 0,
             is_listing_blocked: false,
         }
@@ -258,6 +268,15 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
             self.data.budget.retain(KEY_COST + 2 * key.len());
             self.data.overlay.delete(key, self.revision);
         }
+    }
+
+    /// Aborts the request if it may not replace `old_bytes` with `new_bytes`. That depends only on
+    /// the log and the data, never on this replica's disk.
+    fn check_growth(&self, old_bytes: Option<usize>, new_bytes: usize) -> RedisResult<()> {
+        let fits = old_bytes.is_some_and(|old| new_bytes <= old.min(OVERWRITE_BYTES_MAX));
+        (fits || !self.is_growth_refused)
+            .then_some(())
+            .ok_or(DISK_FULL)
     }
 
     /// Charges for data that stays in memory until the request ends.
@@ -378,6 +397,10 @@ pub(super) fn estimate_redis_cost(command: &Command<'_>) -> usize {
 }
 
 impl KeyAccess for RedisExecutor<'_, '_> {
+    fn begin_command(&mut self, spec: &Spec) {
+        self.is_growth_refused = !self.request.may_add_data && !spec.adds_nothing;
+    }
+
     fn on_flush(&mut self) {
         self.has_flushed = true;
     }
@@ -469,6 +492,10 @@ impl KeyAccess for RedisExecutor<'_, '_> {
     ) -> RedisResult<()> {
         self.writable.check(key)?;
         self.use_key(key);
+        if self.is_growth_refused {
+            let old_bytes = self.get(key)?.map(|entry| entry.value.len());
+            self.check_growth(old_bytes, value.len())?;
+        }
         self.charge_retained(KEY_COST + key.len() + value.len())?;
         self.data.overlay.put(key, self.revision, value);
         self.data
@@ -509,6 +536,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
     }
 
     fn put_page(&mut self, key: &[u8], number: u64, bytes: &[u8]) -> RedisResult<()> {
+        self.check_growth(Some(0), bytes.len())?;
         self.data
             .budget
             .retain(SLOT_OVERHEAD_BYTES + EDIT_BYTES + 2 * (key.len() + bytes.len()));
@@ -526,6 +554,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
         range: Range<usize>,
         bytes: &[u8],
     ) -> RedisResult<()> {
+        self.check_growth(Some(range.len()), bytes.len())?;
         self.data
             .budget
             .retain(EDIT_BYTES + key.len() + range.len() + 2 * bytes.len());
@@ -587,6 +616,10 @@ impl KeyAccess for RedisExecutor<'_, '_> {
 
     fn publish(&mut self, channel: &[u8], message: &[u8]) -> RedisResult<()> {
         self.writable.check(channel)?;
+        self.check_growth(
+            self.has_written().then_some(OVERWRITE_BYTES_MAX),
+            message.len(),
+        )?;
         // The change log stores the routing key with each message.
         self.charge_retained(
             MESSAGE_COST + self.routing_key.len() + channel.len() + message.len(),

@@ -42,10 +42,10 @@ pub(in crate::store) struct CompactionUrgency(Arc<AtomicBool>);
 
 impl CompactionUrgency {
     /// Recomputes the flag from the number of level-0 files, and sets it if that number is
-    /// unavailable. Takes a few microseconds.
-    pub fn update(&self, db: &DB, family: &ColumnFamily) {
-        let is_urgent =
-            level0_file_count(db, family).is_none_or(|files| files >= L0_UNTHROTTLE_TRIGGER);
+    /// unavailable. With little free space, a backlog could become too large to compact.
+    pub fn update(&self, db: &DB, family: &ColumnFamily, is_space_short: bool) {
+        let is_urgent = is_space_short
+            || level0_file_count(db, family).is_none_or(|files| files >= L0_UNTHROTTLE_TRIGGER);
         self.0.store(is_urgent, Ordering::Relaxed);
     }
 }

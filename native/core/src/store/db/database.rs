@@ -3,11 +3,12 @@
 //! is disabled, because the Raft log restores unflushed writes after a crash.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rocksdb::{
     Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, DEFAULT_COLUMN_FAMILY_NAME,
-    ErrorKind, FlushOptions, InfoLogger, LogLevel, Options, Range, ReadOptions, ReadTier, Snapshot,
-    WriteBatch, WriteOptions, properties,
+    ErrorKind, FlushOptions, InfoLogger, IteratorMode, LiveFile, LogLevel, Options, Range,
+    ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions, properties,
 };
 
 use super::change_log_family::{self, BlobGcSwitch, CHANGE_LOG_FAMILY};
@@ -17,12 +18,13 @@ use super::keys::{
     change_log_page_range, group_prefix, is_change_log_page, keyspace_begin, keyspace_end,
     metadata_row_range,
 };
-use super::options::{DELETIONS_WINDOW, TABLE_FILE_BYTES};
+use super::options::DELETIONS_WINDOW;
 use super::rows::Rows;
+use super::status::CompactionSpace;
 use super::write_batch::WriteBatchBuilder;
 use crate::store::{MemoryDisk, StoreError, StoreOptions};
 use crate::sys;
-use crate::sys::{FileSystem, RealFileSystem};
+use crate::sys::{FileSystem, RealFileSystem, Space};
 
 /// The format version of keys and values. See docs/internals/log-format.md.
 pub const FORMAT_VERSION: u32 = 10;
@@ -31,9 +33,11 @@ const FLUSH_OVERHEAD_BYTES: u64 = 256 * 1024;
 /// Deleted ranges smaller than this do not trigger a compaction. Their disk space is reclaimed by
 /// the next regular one.
 pub(super) const RECLAIM_BYTES_MIN: u64 = 4 * 1024 * 1024;
-/// RocksDB compacts a large range in parts of at most 25 table files, and deletes the input files
-/// after each part.
-const COMPACTION_BYTES_MAX: u64 = 25 * TABLE_FILE_BYTES;
+/// RocksDB compacts a large range in parts of at most this many table files, and deletes the input
+/// files after each part.
+const COMPACTION_FILES_MAX: u64 = 25;
+/// With space for this many table files, any compaction fits.
+const AMPLE_SPACE_FILES: u64 = 192;
 /// Tests use an in-memory disk with background compactions disabled, to be deterministic. There,
 /// `flush` runs a compaction itself when there are this many level-0 files.
 const MEMORY_L0_FILES_MAX: i32 = 4;
@@ -46,6 +50,9 @@ pub(in crate::store) struct Database {
     /// A shared flag that, while set, lifts the rate limit on compactions.
     compaction_urgency: CompactionUrgency,
     blob_gc: BlobGcSwitch,
+    /// True while RocksDB's own compactions are off, because one might fill the disk.
+    are_compactions_paused: AtomicBool,
+    table_file_bytes: u64,
     block_cache: Cache,
     block_cache_bytes: usize,
     write_options: WriteOptions,
@@ -91,6 +98,8 @@ impl Database {
             db: DB::open_cf_descriptors(&database_options, path, families)?,
             compaction_urgency,
             blob_gc: BlobGcSwitch::default(),
+            are_compactions_paused: AtomicBool::new(false),
+            table_file_bytes: options.table_file_bytes,
             block_cache: rocksdb_options.block_cache,
             block_cache_bytes: options.block_cache_bytes(),
             write_options: write_options(/* no_slowdown */ false),
@@ -251,17 +260,32 @@ impl Database {
 
     /// Implements `Store::adjust_compactions`.
     pub fn adjust_compactions(&self) {
+        let store_bytes = self.int_property(properties::LIVE_SST_FILES_SIZE);
+        let ample_bytes = (4 * store_bytes).min(AMPLE_SPACE_FILES * self.table_file_bytes);
+        let is_space_short = self.memory_disk.is_none() && !self.has_free_bytes(ample_bytes);
         self.compaction_urgency
-            .update(&self.db, self.default_family());
+            .update(&self.db, self.default_family(), is_space_short);
+        // After a compaction has filled the disk, RocksDB refuses even those that would free space.
+        let should_pause = is_space_short && !self.has_disk_space_to_compact(u64::MAX, 0);
+        if self
+            .are_compactions_paused
+            .swap(should_pause, Ordering::Relaxed)
+            != should_pause
+        {
+            // The option changes even if the OPTIONS file cannot be written.
+            let _ = self
+                .db
+                .set_options(&[("disable_auto_compactions", &should_pause.to_string())]);
+        }
         self.blob_gc
             .update(&self.db, RECLAIM_BYTES_MIN, |live_bytes| {
-                let needed = live_bytes + self.unflushed_bytes() + TABLE_FILE_BYTES;
+                let needed = live_bytes + self.unflushed_bytes() + self.table_file_bytes;
                 self.memory_disk.is_some() || self.has_free_bytes(needed)
             });
     }
 
     fn has_free_bytes(&self, needed: u64) -> bool {
-        sys::free_bytes(self.db.path()).is_none_or(|free| free >= needed)
+        Space::of(self.db.path()).free_bytes >= needed
     }
 
     /// Returns the size of the table files and blob files.
@@ -279,14 +303,69 @@ impl Database {
         self.has_free_bytes(needed)
     }
 
-    /// Returns true if the disk has room for a flush, and for compacting a range with `live_bytes`
-    /// of live rows. Always false for an in-memory disk, which `flush` compacts.
-    pub(super) fn has_disk_space_to_compact(&self, live_bytes: u64) -> bool {
-        // The files at both ends of the range are rewritten in full.
-        let output_bytes = live_bytes.min(COMPACTION_BYTES_MAX) + 2 * TABLE_FILE_BYTES;
+    /// Returns true if the disk has space for a flush, and for compacting a range with `live_bytes`
+    /// of live rows and `garbage_bytes` of deleted ones. Always false for an in-memory disk, which
+    /// `flush` compacts.
+    pub(super) fn has_disk_space_to_compact(&self, live_bytes: u64, garbage_bytes: u64) -> bool {
+        let fits = |bytes| self.has_free_bytes(bytes + self.unflushed_bytes());
         let store_bytes = self.int_property(properties::LIVE_SST_FILES_SIZE);
-        let needed = output_bytes.min(store_bytes) + self.unflushed_bytes();
-        self.memory_disk.is_none() && self.has_free_bytes(needed)
+        // The files at both ends of the range are rewritten in full.
+        let part_bytes = live_bytes.min(COMPACTION_FILES_MAX * self.table_file_bytes)
+            + 2 * self.table_file_bytes;
+        self.memory_disk.is_none()
+            && (fits(store_bytes.saturating_sub(garbage_bytes))
+                || fits(part_bytes.max(self.top_level_bytes())))
+    }
+
+    /// Implements `Store::compaction_space`.
+    pub fn compaction_space(&self) -> CompactionSpace {
+        let entries = std::fs::read_dir(self.db.path())
+            .into_iter()
+            .flatten()
+            .flatten();
+        let tables = entries.filter(|entry| entry.path().extension().is_some_and(|it| it == "sst"));
+        let bytes: u64 = tables
+            .filter_map(|entry| Some(entry.metadata().ok()?.len()))
+            .sum();
+        CompactionSpace {
+            used_bytes: bytes.saturating_sub(self.summed_property(properties::LIVE_SST_FILES_SIZE)),
+            needed_bytes: self.top_level_bytes(),
+        }
+    }
+
+    /// Returns true if a copy of all live rows fits on the disk. Reads at most that much of them.
+    pub(super) fn has_disk_space_for_live_rows(&self) -> bool {
+        let mut options = ReadOptions::default();
+        options.fill_cache(false);
+        options.set_max_skippable_internal_keys(10_000_000); // closing the store waits for this
+        let mut rows = self.db.iterator_opt(IteratorMode::Start, options);
+        let free_bytes = Space::of(self.db.path()).free_bytes;
+        let left = rows.try_fold(free_bytes, |left, row| {
+            let (key, value) = row.ok()?;
+            left.checked_sub((key.len() + value.len()) as u64)
+        });
+        left.is_some_and(|left| left > self.unflushed_bytes() + FLUSH_OVERHEAD_BYTES)
+    }
+
+    /// Returns the size of level 0 and of the level below it, which are merged in one step.
+    fn top_level_bytes(&self) -> u64 {
+        let base_level = self.int_property(properties::BASE_LEVEL) as i32;
+        let top_files = self.table_files().filter(|file| file.level <= base_level);
+        top_files.map(|file| file.size as u64).sum()
+    }
+
+    fn table_files(&self) -> impl Iterator<Item = LiveFile> {
+        let files = self.db.live_files().unwrap_or_default().into_iter();
+        files.filter(|file| file.column_family_name == DEFAULT_COLUMN_FAMILY_NAME)
+    }
+
+    /// Returns the end of a range from `first` that is one part of a compaction, or `None` if the
+    /// rest of the store is no larger.
+    pub(super) fn end_of_part(&self, first: &[u8]) -> Option<Vec<u8>> {
+        let ends = self.table_files().filter_map(|file| file.end_key);
+        let mut ends: Vec<_> = ends.filter(|end| &end[..] > first).collect();
+        ends.sort_unstable();
+        ends.into_iter().nth(COMPACTION_FILES_MAX as usize)
     }
 
     /// Returns the uncompressed size of a row in the table files, ignoring the memtables. Returns

@@ -14,9 +14,6 @@ use crate::store::{MemoryDisk, StoreError};
 
 const MIB: u64 = 1024 * 1024;
 
-/// The size of the table files that a compaction writes.
-pub(super) const TABLE_FILE_BYTES: u64 = 64 * MIB;
-
 /// The size of a sliding window over the entries of a table file. RocksDB compacts the file early
 /// if a window has too many tombstones. A scan has to skip each tombstone, which is slow for a
 /// queue that is consumed from its head.
@@ -75,6 +72,8 @@ pub struct StoreOptions {
     /// The memtable size at which eraft starts a flush. RocksDB's own limit is a fallback at twice
     /// this size, so the next memtable may grow that large during the flush.
     pub memtable_bytes: usize,
+    /// The size of the table files that a compaction writes. The levels scale with it.
+    pub table_file_bytes: u64,
     pub compression: Compression,
     pub max_open_files: i32,
     /// The number of RocksDB threads for flushes and compactions. All stores of the process share
@@ -93,6 +92,7 @@ impl Default for StoreOptions {
         StoreOptions {
             cache_bytes: 256 * MIB as usize,
             memtable_bytes: 64 * MIB as usize,
+            table_file_bytes: 64 * MIB,
             compression: Compression::Lz4,
             max_open_files: 1024,
             background_jobs: 2,
@@ -222,8 +222,8 @@ impl StoreOptions {
         options.set_level_zero_file_num_compaction_trigger(L0_COMPACTION_TRIGGER);
         options.set_level_zero_slowdown_writes_trigger(L0_SLOWDOWN_TRIGGER);
         options.set_level_zero_stop_writes_trigger(L0_STOP_TRIGGER);
-        options.set_max_bytes_for_level_base(512 * MIB);
-        options.set_target_file_size_base(TABLE_FILE_BYTES);
+        options.set_max_bytes_for_level_base(8 * self.table_file_bytes);
+        options.set_target_file_size_base(self.table_file_bytes);
         options.set_compression_type(self.compression_type());
     }
 

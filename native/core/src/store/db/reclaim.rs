@@ -7,6 +7,10 @@
 //!
 //! A deletion does not read its row. The writer therefore keeps a sample of the deleted keys, and
 //! the maintenance thread looks them up in the table files before their tombstones are flushed.
+//!
+//! While the disk has no room, reclaiming is *urgent*: much less garbage is worth a compaction. The
+//! whole store is also *swept* once, in parts, for the garbage that no sample shows: overwritten
+//! values, and deletions from before a restart.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,6 +30,7 @@ const GARBAGE_KEYS_MAX: usize = 256;
 const MEASURE_INTERVAL_MS: u64 = 1_000;
 /// A key range is compacted once at least `1 / GARBAGE_DIVISOR` of its disk space is garbage.
 const GARBAGE_DIVISOR: u64 = 4;
+const URGENT_GARBAGE_DIVISOR: u64 = 128;
 /// The delay before a compaction, so that one compaction covers a series of deletions.
 const START_DELAY_MS: u64 = 5_000;
 /// The pause after a compaction, as a multiple of its duration.
@@ -72,6 +77,11 @@ pub struct Reclaimer {
     /// The thread of the running compaction. It returns the compaction's duration.
     compaction: Option<JoinHandle<Duration>>,
     paused_until_ms: u64,
+    is_urgent: bool,
+    /// The key at which the sweep continues. `None` once it is complete.
+    sweep_from: Option<Vec<u8>>,
+    /// True if rows may have been deleted since the live ones were last counted.
+    is_count_due: bool,
 }
 
 impl Reclaimer {
@@ -87,7 +97,26 @@ impl Reclaimer {
             measure_at_ms: 0,
             compaction: None,
             paused_until_ms: 0,
+            is_urgent: false,
+            sweep_from: None,
+            is_count_due: true,
         }
+    }
+
+    pub fn set_urgent(&mut self, is_urgent: bool) {
+        if is_urgent && !self.is_urgent {
+            self.sweep_from.get_or_insert_default();
+        }
+        self.is_urgent = is_urgent;
+    }
+
+    pub fn has_garbage(&self) -> bool {
+        total_bytes(&self.garbage) >= RECLAIM_BYTES_MIN
+    }
+
+    fn has_space_to_sweep(&self) -> bool {
+        self.database
+            .has_disk_space_to_compact(u64::MAX, /* garbage_bytes */ 0)
     }
 
     /// Adds the rows that the sampled deletions hide to `garbage`.
@@ -119,8 +148,14 @@ impl Reclaimer {
         }
         let range_bytes = self.database.disk_bytes_in_range(&first.key, &last.key);
         let live_bytes = range_bytes.saturating_sub(bytes);
-        if bytes >= range_bytes / GARBAGE_DIVISOR
-            && self.database.has_disk_space_to_compact(live_bytes)
+        let divisor = match self.is_urgent {
+            true => URGENT_GARBAGE_DIVISOR,
+            false => GARBAGE_DIVISOR,
+        };
+        if bytes >= range_bytes / divisor
+            && self
+                .database
+                .has_disk_space_to_compact(live_bytes, bytes.min(range_bytes))
         {
             return Some(part);
         }
@@ -140,6 +175,7 @@ impl Reclaimer {
         self.measure_at_ms = now_ms + MEASURE_INTERVAL_MS;
         let sample = std::mem::take(&mut *self.sample.lock());
         self.measure(&sample);
+        self.is_count_due |= sample.count > 0;
         if let Some(finished) = self.compaction.take_if(|thread| thread.is_finished()) {
             let pause = finished.join().unwrap_or_default() * PAUSE_FACTOR;
             self.paused_until_ms = now_ms + pause.as_millis() as u64;
@@ -153,21 +189,37 @@ impl Reclaimer {
         };
         let part = self.find_part_to_compact(0..self.garbage.len());
         self.planned = part.map(|part| (part, due_at_ms));
-        self.planned.is_some() && now_ms >= due_at_ms.max(self.paused_until_ms)
+        match self.planned {
+            Some(_) => self.is_urgent || now_ms >= due_at_ms.max(self.paused_until_ms),
+            None if !self.is_urgent || now_ms < self.paused_until_ms => false,
+            None if self.has_space_to_sweep() => self.sweep_from.is_some(),
+            None => self.is_count_due,
+        }
     }
 
-    /// Starts to compact the key range of the garbage in the background.
+    /// Starts to compact the key range of the garbage, or the next part of the sweep.
     pub fn start(&mut self) {
-        let Some((part, _)) = self.planned.take() else {
+        // Without the space for one part, a sweep can still succeed if nearly all rows are deleted.
+        let needs_count = self.planned.is_none() && !self.has_space_to_sweep();
+        let (first, last) = if let Some((part, _)) = self.planned.take() {
+            let mut keys = self.garbage.drain(part).map(|garbage| garbage.key);
+            (keys.next(), keys.next_back())
+        } else if needs_count {
+            self.is_count_due = false;
+            (None, None)
+        } else if let Some(first) = self.sweep_from.take() {
+            self.sweep_from = self.database.end_of_part(&first);
+            (Some(first), self.sweep_from.clone())
+        } else {
             return;
         };
-        let mut keys = self.garbage.drain(part).map(|garbage| garbage.key);
-        let (first, last) = (keys.next(), keys.next_back());
         let database = self.database.clone();
         // The call blocks until RocksDB has finished, and the maintenance thread must not wait.
         let compact = move || {
             let started = Instant::now();
-            database.db.compact_range(first, last);
+            if !needs_count || database.has_disk_space_for_live_rows() {
+                database.db.compact_range(first, last);
+            }
             started.elapsed()
         };
         // If no thread can be started, the space is left to the next compaction.

@@ -26,6 +26,15 @@ pub struct StoreStatus {
     pub idempotency_bytes: u64,
 }
 
+/// The temporary disk space of compactions.
+#[derive(Clone, Copy, Default)]
+pub struct CompactionSpace {
+    /// The size of the table files that are still being written, or are about to be deleted.
+    pub used_bytes: u64,
+    /// What the next compaction of level 0 may write. It grows while compactions fall behind.
+    pub needed_bytes: u64,
+}
+
 /// Returns the statistics that come from RocksDB.
 pub(in crate::store) fn status(database: &Database) -> StoreStatus {
     let read_property = |name: &rocksdb::properties::PropName| database.int_property(name);

@@ -36,7 +36,7 @@ import * as flatbuffers from 'flatbuffers';
  *
  * reason: 0 notANumber, 1 overLimit, 2 retryLater (a later log entry may succeed), 3 wrongType (the key holds a
  *         collection), 4 malformedPayload, 5 keyLocked, 6 tooManyLocks, 7 wrongLock, 8 staleTerm, 9 revisionBehind,
- *         10 chunkOutOfOrder.
+ *         10 chunkOutOfOrder, 11 diskFull.
  * flags:  bit 0: the value is omitted because the reply would be too large. `value_length` is still its length.
  *         bits 1 to 3: the entry's type, as in EntryHeader.
  *         bit 4: a watched key has changed. Bit 5: the request ran FLUSHDB or FLUSHALL. Both are for redisReplies.

@@ -27,7 +27,7 @@ import { CommandResult } from './command-result.js';
  * last_sequence: the session's last applied sequence after this batch. It is absent without a session, and for
  *                batch status 1 and 4.
  * results: empty for batch status 1 to 5 and 9, and if every command is a register, or a put or delete without `previous`
- *          and `keepTtl`.
+ *          or `keepTtl` that is not refused.
  * ```
  */
 export class ResultBatch {

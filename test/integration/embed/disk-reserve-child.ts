@@ -1,0 +1,57 @@
+// A child process of disk-full.test.ts. It fills a small disk through a store, deletes data, and writes again.
+import assert from 'node:assert/strict';
+import { createHash, randomBytes } from 'node:crypto';
+import { statfsSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout } from 'node:timers/promises';
+import { EraftError } from '../../../ts/base/errors.js';
+import { Store } from '../../../ts/embed/store.js';
+
+const VALUE_BYTES = 50_000;
+const [disk = '', scenario = ''] = process.argv.slice(2);
+const dir = join(disk, 'store');
+let store = await Store.open({ dir });
+
+/** Scattered keys make each compaction overlap the whole store. */
+const keyOf = (n: number): string => createHash('sha1').update(`${n}`).digest('hex');
+const range = (length: number): number[] => Array.from({ length }, (_, n) => n);
+
+async function tryWrite(n: number): Promise<boolean> {
+  const value = randomBytes(VALUE_BYTES);
+  try {
+    await (scenario === 'collection' ? store.redis('HSET', 'hash', keyOf(n), value) : store.put(keyOf(n), value));
+    return true;
+  } catch (error) {
+    if (EraftError.is(error) && error.code === 'ERAFT_DISK_FULL') return false;
+    throw error;
+  }
+}
+
+function freeBytes(): number {
+  const { bavail, bsize } = statfsSync(disk);
+  return bavail * bsize;
+}
+
+let count = 0;
+while ((await Promise.all(range(16).map(() => tryWrite(count++)))).every(Boolean));
+const deleteHalf = () => Promise.all(range(count / 2).map((n) => store.delete(keyOf(2 * n))));
+const REMEDIES: Record<string, () => Promise<unknown>> = {
+  scattered: deleteHalf,
+  collection: () => store.redis('DEL', 'hash'),
+  async restart() {
+    await deleteHalf();
+    await store.close();
+    store = await Store.open({ dir });
+  },
+  async 'other file'() {
+    // RocksDB does not resume a compaction that has run out of space, so wait until none is running.
+    for (let previous = -1; previous !== freeBytes(); await setTimeout(1_500)) previous = freeBytes();
+    assert.throws(() => writeFileSync(join(disk, 'filler'), Buffer.alloc(2 * freeBytes())), { code: 'ENOSPC' });
+    await store.deleteRange({ gte: '0' });
+  },
+};
+assert.equal((await store.compact())[0]?.state, 'done');
+await (REMEDIES[scenario] ?? assert.fail(scenario))();
+for (const n of range(count / 4)) while (!(await tryWrite(count + n))) await setTimeout(50);
+await store.close();
+process.stdout.write('ok\n');

@@ -1,0 +1,109 @@
+// Keeps new data out of the log while too few disks have room for it (docs/internals/disk-space.md).
+//
+// A client's deletions and lock renewals share batches and a session with its other writes, so rejecting a whole batch
+// would block them. Instead, the leader removes the values of each command that adds data, and marks it as refused.
+//
+// SAFETY: two copies of a batch may differ in the log, because only one of them was refused.
+// Claim:   each write takes effect at most once, and its client learns the true outcome.
+// Why:     the copies have the same session, sequence number and keys. A shard therefore accepts or rejects them alike,
+//          executes only the first, and answers the others with its results. Apply reads the marks, never free space.
+// Tested:  test/sim/scenarios/disk-space.test.ts, and the simulator's fault no-room
+import { toLatin1 } from '../base/bytes.js';
+import type { ClusterView } from '../multiraft/cluster-view.js';
+import type { ReplicaView } from '../multiraft/replica-handle.js';
+import {
+  COMMAND,
+  COMMAND_FLAG,
+  type DecodedCommand,
+  decodeBatchKind,
+  decodeCommands,
+  replaceCommands,
+} from '../proto/command-batch.js';
+import { FRAME } from '../proto/frame.js';
+import { redisCommandSpec } from '../proto/redis-commands.js';
+import { listItems } from '../proto/redis-request.js';
+import { nodeOf } from '../proto/replica-ids.js';
+import { isSystemRequest } from '../proto/system-frames.js';
+
+const LOCK_REQUEST_ID_BYTES = 16;
+/** The kinds whose keys may receive data. */
+const GROWING_KINDS: ReadonlySet<number> = new Set([
+  COMMAND.put,
+  COMMAND.append,
+  COMMAND.increment,
+  COMMAND.lock,
+  COMMAND.journal,
+  COMMAND.redis,
+  COMMAND.uses,
+]);
+
+export class GrowthLimiter {
+  readonly #cluster: Pick<ClusterView, 'links' | 'shardMap'>;
+  readonly #replica: Pick<ReplicaView, 'latestConf'>;
+
+  constructor(cluster: Pick<ClusterView, 'links' | 'shardMap'>, replica: Pick<ReplicaView, 'latestConf'>) {
+    this.#cluster = cluster;
+    this.#replica = replica;
+  }
+
+  /** Returns false if a lack of room keeps the shard's reachable voters from storing `bytes` on a quorum. */
+  hasRoomFor(bytes: number): boolean {
+    if (bytes <= this.#cluster.links.leastRoomBytes) return true;
+    const { voters, outgoing } = this.#replica.latestConf;
+    return [voters, outgoing].every((members) => this.#hasQuorumWithRoom(members.map(nodeOf), bytes));
+  }
+
+  /** Returns what to propose instead of the valid batch `body`, or undefined if it may be proposed as it is. */
+  restrict(body: Uint8Array): { readonly body: Uint8Array; readonly hasRefusal: boolean } | undefined {
+    if (this.#cluster.links.leastRoomBytes > 0 || isSystemRequest(FRAME.write, body)) return undefined;
+    const hasRoom = this.hasRoomFor(1);
+    if (hasRoom && decodeBatchKind(body) !== 'crossShard') return undefined;
+    const lacksRoom = ({ kind, key }: DecodedCommand): boolean =>
+      GROWING_KINDS.has(kind) && !(hasRoom && this.#hasRoomAt(key));
+    const commands = decodeCommands(body);
+    let marks = 0;
+    for (let start = 0, end = 0; start < commands.length; start = end) {
+      const first = commands[start] as DecodedCommand;
+      end = start + 1 + first.parts;
+      const parts = commands.slice(start, end);
+      if (!parts.some(lacksRoom)) continue;
+      const isRefused = first.kind !== COMMAND.redis || hasGrowingRedisCommand(first);
+      if (isRefused) for (const [i, part] of parts.entries()) commands[start + i] = withoutData(part);
+      const mark = isRefused ? COMMAND_FLAG.refused : COMMAND_FLAG.noGrowth;
+      commands[start] = { ...(commands[start] as DecodedCommand), flags: first.flags | mark };
+      marks |= mark;
+    }
+    if (marks === 0) return undefined;
+    return { body: replaceCommands(body, commands), hasRefusal: (marks & COMMAND_FLAG.refused) !== 0 };
+  }
+
+  /** A participant cannot refuse the writes of a committed transaction, so the coordinator checks for it. */
+  #hasRoomAt(key: Uint8Array): boolean {
+    return this.#hasQuorumWithRoom(this.#cluster.shardMap.shardOf(toLatin1(key))?.nodes ?? [], 1);
+  }
+
+  /** Also true if no reachable node lacks room, because full disks are then not the reason for a failure. */
+  #hasQuorumWithRoom(nodes: readonly number[], bytes: number): boolean {
+    const { links } = this.#cluster;
+    const reachable = nodes.filter((node) => links.canReach(node));
+    const count = reachable.filter((node) => links.roomBytesOf(node) >= bytes).length;
+    return count === reachable.length || 2 * count > nodes.length;
+  }
+}
+
+function withoutData(command: DecodedCommand): DecodedCommand {
+  if (!GROWING_KINDS.has(command.kind) && command.kind !== COMMAND.valueIs) return command;
+  return { ...command, value: command.value.subarray(0, command.kind === COMMAND.lock ? LOCK_REQUEST_ID_BYTES : 0) };
+}
+
+/** Scripts and SORT do not count, because only their execution shows what they write. */
+function hasGrowingRedisCommand({ flags, value }: DecodedCommand): boolean {
+  let itemsToSkip = (flags & COMMAND_FLAG.aclScoped ? 2 : 0) + (flags & COMMAND_FLAG.preamble ? 1 : 0);
+  for (const words of listItems(value)) {
+    if (itemsToSkip-- > 0) continue;
+    const [name, subcommand = new Uint8Array()] = listItems(words);
+    const spec = name && redisCommandSpec([name, subcommand]);
+    if (!(spec?.isReadOnly || spec?.addsNothing || spec?.hasUndeclaredKeys)) return true;
+  }
+  return false;
+}
