@@ -328,6 +328,20 @@ mod tests {
     }
 
     #[test]
+    fn a_snapshot_may_use_a_part_of_the_reserve_but_not_keep_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk_space = disk_space_with_base_reserve(dir.path());
+        disk_space.budget.lock().room_bytes = 0;
+        assert!(disk_space.check_snapshot(MIB, 0).is_ok());
+        assert!(disk_space.check_snapshot(MIB, MIB).is_err());
+        assert!(
+            disk_space
+                .check_snapshot(MORE_THAN_ANY_DISK_BYTES, 0)
+                .is_err()
+        );
+    }
+
+    #[test]
     fn the_disk_is_no_longer_full_if_space_returns_before_the_reserve_is_released() {
         let dir = tempfile::tempdir().unwrap();
         let disk_space = disk_space_with_base_reserve(dir.path());

@@ -269,7 +269,7 @@ impl Store {
 
     /// Lists the store's directory.
     pub fn compaction_space(&self) -> super::CompactionSpace {
-        self.database.compaction_space()
+        super::db::status::compaction_space(&self.database)
     }
 
     /// Returns statistics for metrics. Takes a few microseconds.

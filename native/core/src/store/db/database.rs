@@ -20,7 +20,6 @@ use super::keys::{
 };
 use super::options::DELETIONS_WINDOW;
 use super::rows::Rows;
-use super::status::CompactionSpace;
 use super::write_batch::WriteBatchBuilder;
 use crate::store::{MemoryDisk, StoreError, StoreOptions};
 use crate::sys;
@@ -317,22 +316,6 @@ impl Database {
                 || fits(part_bytes.max(self.top_level_bytes())))
     }
 
-    /// Implements `Store::compaction_space`.
-    pub fn compaction_space(&self) -> CompactionSpace {
-        let entries = std::fs::read_dir(self.db.path())
-            .into_iter()
-            .flatten()
-            .flatten();
-        let tables = entries.filter(|entry| entry.path().extension().is_some_and(|it| it == "sst"));
-        let bytes: u64 = tables
-            .filter_map(|entry| Some(entry.metadata().ok()?.len()))
-            .sum();
-        CompactionSpace {
-            used_bytes: bytes.saturating_sub(self.summed_property(properties::LIVE_SST_FILES_SIZE)),
-            needed_bytes: self.top_level_bytes(),
-        }
-    }
-
     /// Returns true if a copy of all live rows fits on the disk. Reads at most that much of them.
     pub(super) fn has_disk_space_for_live_rows(&self) -> bool {
         let mut options = ReadOptions::default();
@@ -348,7 +331,7 @@ impl Database {
     }
 
     /// Returns the size of level 0 and of the level below it, which are merged in one step.
-    fn top_level_bytes(&self) -> u64 {
+    pub(super) fn top_level_bytes(&self) -> u64 {
         let base_level = self.int_property(properties::BASE_LEVEL) as i32;
         let top_files = self.table_files().filter(|file| file.level <= base_level);
         top_files.map(|file| file.size as u64).sum()

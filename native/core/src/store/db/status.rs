@@ -50,3 +50,18 @@ pub(in crate::store) fn status(database: &Database) -> StoreStatus {
         ..StoreStatus::default()
     }
 }
+
+pub(in crate::store) fn compaction_space(database: &Database) -> CompactionSpace {
+    let entries = std::fs::read_dir(database.db.path())
+        .into_iter()
+        .flatten()
+        .flatten();
+    let tables = entries.filter(|entry| entry.path().extension().is_some_and(|it| it == "sst"));
+    let bytes: u64 = tables
+        .filter_map(|entry| Some(entry.metadata().ok()?.len()))
+        .sum();
+    CompactionSpace {
+        used_bytes: bytes.saturating_sub(database.summed_property(properties::LIVE_SST_FILES_SIZE)),
+        needed_bytes: database.top_level_bytes(),
+    }
+}
