@@ -59,7 +59,7 @@ export class ReplicationMonitor {
     const { admission, scheduler, quiescence } = this.#options;
     if (admission.isRepairing) return 'is repairing its log';
     if (!admission.isParticipating) return 'does not participate in the cluster';
-    if (scheduler.progress.diskFull) return 'has a full disk';
+    if (scheduler.progress.roomBytes === 0) return 'has a full disk';
     for (const replica of quiescence.activeReplicas) if (replica.isDiskUnhealthy) return 'has a stalled disk';
     return undefined;
   }
