@@ -283,3 +283,14 @@ test('the cost budget changes during a rolling restart, and stops only some scri
   const { events } = await run(3, 'budgetWorkload=true', ...settings);
   for (const isStopped of [true, false]) assertHappened(events, { event: 'expensive-script', isStopped });
 });
+
+test('a removal whose request has timed out is stored, and finishes while nodes crash', async () => {
+  const settings = ['nodes=5', 'faults=crash', 'faultEveryMs=1500', 'safetyMs=5000', 'recreateCluster=false'];
+  const expected = { event: 'removal-ended', how: 'removed', wasStored: true };
+  const events: RunEvent[] = [];
+  for (let seed = 1; seed < 12 && !events.some((actual) => matches(actual, expected)); seed++)
+    events.push(
+      ...(await run(seed, ...settings, 'membershipEveryMs=100', 'placementEveryMs=500', 'thinkMs=500')).events,
+    );
+  assertHappened(events, expected);
+});
