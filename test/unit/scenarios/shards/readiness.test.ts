@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ShardedHarness } from '../../../support/simulated/sharded-harness.js';
+import { fillDisk } from '../../../support/simulated/simulation.js';
 
 const isReady = ({ sim }: ShardedHarness, id: number): boolean => sim.kvNode(id).service.notReadyReason === undefined;
 
@@ -76,4 +77,19 @@ test('a follower is not ready while its disk is stalled', async () => {
   await harness.runUntil(() => !isReady(harness, follower), 'the follower to be unready');
   sim.node(follower).isDiskStalled = false;
   await harness.runUntil(() => isReady(harness, follower), 'the follower to be ready again');
+});
+
+test('a node that restarts with a full disk is ready, and serves reads and deletions, without catching up', async () => {
+  await using harness = await ShardedHarness.open({ seed: 2, nodes: 3, splits: '5' });
+  await harness.crash(3);
+  await harness.runUntilDone(harness.textKv.put('9', 'new'));
+  await harness.start(3);
+  fillDisk(harness.sim, 3);
+  harness.sim.node(3).isDiskStalled = true;
+  await harness.runUntil(() => isReady(harness, 3), 'node 3 to be ready', 10_000);
+  assert.notEqual(harness.sim.kvNode(3).service.notReplicatingReason, undefined);
+  const { socket, received } = harness.connectRedis(3);
+  socket.send('GET 9\r\nDEL 9\r\n');
+  await harness.runUntil(() => received.join('') === '$3\r\nnew\r\n:1\r\n', 'the replies', 10_000);
+  harness.sim.node(3).isDiskStalled = false;
 });
