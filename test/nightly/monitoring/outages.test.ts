@@ -4,7 +4,8 @@
 // Needs: Linux, gcc, prlimit, prometheus
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { cpSync, mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { randomBytes } from 'node:crypto';
+import { cpSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
 import type { Client } from '../../../ts/client.js';
@@ -130,14 +131,42 @@ const OUTAGES: Readonly<Record<string, Outage>> = {
       await whileStopped(setup, (dataDir) => cpSync(dataDir, copy, { recursive: true }));
       await setup.cluster.kill(2);
       await setup.client.put(KEY, 'lost by node 3');
-      await whileStopped(setup, (dataDir) => {
-        rmSync(dataDir, { recursive: true });
-        renameSync(copy, dataDir);
-      });
+      await whileStopped(setup, (dataDir) => replaceDirectory(dataDir, copy));
     },
     alerts: ['LogDamaged', 'NoLeader', 'ShardsUnavailable'],
     finding: 'node-unhealthy',
     probes: [503, 503],
+  },
+  'a disk has lost synced writes, and its node formed a quorum with a lagging one': {
+    async inject({ cluster, client, dir }) {
+      await cluster.kill(2);
+      cluster.signal(3, 'SIGSTOP');
+      cpSync(cluster.dataDir(3), join(dir, 'copy'), { recursive: true });
+      cluster.signal(3, 'SIGCONT');
+      // The shard and the meta group both lose entries.
+      for (const name of ['a', 'b', 'c']) await Promise.all([client.put(KEY, name), client.users.add(name, {})]);
+      for (const id of [1, 3]) await cluster.kill(id);
+      replaceDirectory(cluster.dataDir(3), join(dir, 'copy'));
+      for (const id of [2, 3]) await cluster.start(id);
+      await cluster.leader();
+      await (await cluster.client(cluster.endpoints, { timeoutMs: 60_000 })).put(KEY, 'conflict');
+      await cluster.start(1);
+    },
+    alerts: ['CommittedEntriesLost', 'NoLeader', 'ShardsUnderReplicated'],
+    finding: 'committed-entries-lost',
+    mayNode1Stop: true,
+  },
+  'a table file is corrupt, and no peer has its keys': {
+    async inject(setup) {
+      const { client, shard } = setup;
+      const keys = Array.from({ length: 500 }, (_, i) => `${KEY}${i}`);
+      await client.cluster.move(shard, [3], { force: true });
+      await Promise.all(keys.map((key) => client.put(key, randomBytes(2_000))));
+      await whileStopped(setup, (dataDir) => flipBitInLargestTable(join(dataDir, 'store')));
+      await assert.rejects(client.getMany(keys, { timeoutMs: 20_000 }));
+    },
+    alerts: ['StoreDamaged', 'ShardsUnavailable'],
+    finding: 'store-damaged',
   },
   'a replica has diverged': {
     async inject(setup) {
@@ -233,6 +262,19 @@ async function whileStopped({ cluster }: Setup, change: (dataDir: string) => unk
   await cluster.waitForExit(3);
   await change(cluster.dataDir(3));
   await cluster.start(3);
+}
+
+function replaceDirectory(dir: string, replacement: string): void {
+  rmSync(dir, { recursive: true });
+  renameSync(replacement, dir);
+}
+
+function flipBitInLargestTable(dir: string): void {
+  const tables = readdirSync(dir).flatMap((name) => (/\.(sst|blob)$/.test(name) ? join(dir, name) : []));
+  const [path = ''] = tables.sort((a, b) => statSync(b).size - statSync(a).size);
+  const bytes = readFileSync(path);
+  bytes.writeUInt8(bytes.readUInt8(bytes.length >> 1) ^ 1, bytes.length >> 1);
+  writeFileSync(path, bytes);
 }
 
 /** Restarts node 3 in a process that first runs `code`. */
