@@ -54,6 +54,11 @@ export declare class Engine {
    */
   static injectStoreFailures(name: string, writes: number, flushes: number): void
   /**
+   * Damages the store on an in-memory disk. `place` is "manifest", "compaction", or "keys" for
+   * the keys with `prefix`. Without it, the damage is undone.
+   */
+  static injectStoreDamage(name: string, place: string | undefined | null, prefix: string): void
+  /**
    * Limits the number of client sessions per group, for stores that are later opened on an
    * in-memory disk. All nodes of a cluster must use the same limit.
    */
@@ -157,6 +162,16 @@ export declare class Engine {
   removeReplica(group: number, replicaId: number, tag: number): void
   /** Returns the tombstones of all removed replicas. Allocates. */
   tombstones(): Array<EngineTombstone>
+  /** Returns a number that changes whenever `damageJson` does. */
+  damageVersion(): number
+  /** Returns the `DamageRecord`. */
+  damageJson(): string
+  /** Adds to `DamageRecord.conflicts`. */
+  recordConflict(group: number, description: string): void
+  /** Starts to read all rows of a group that has state. */
+  scrub(group: number, tag: number): void
+  /** Starts to replace the store with an empty one. */
+  discardStore(tag: number): void
   /**
    * Validates the CommandBatch in bytes[start..end). Returns its number of commands, not
    * counting sub-commands such as those of a transaction. Throws if the batch is invalid.

@@ -202,7 +202,8 @@ export class DiskImage {
    * the snapshot covers.
    */
   beginInstall(prefix: readonly EntryHeader[]): void {
-    this.#pendingSnapshot = [...prefix];
+    // A log that has the snapshot's last entry is kept.
+    if (this.log[prefix.length - 1]?.term !== prefix.at(-1)?.term) this.#pendingSnapshot = [...prefix];
   }
 
   /** Replaces the log with the entries that the installed snapshot covers. */

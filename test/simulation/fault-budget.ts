@@ -79,6 +79,7 @@ export class FaultBudget {
     const conf = this.stableConf;
     if (conf === null || !conf.includes(node.id) || this.isLost(node)) return false;
     const members = this.membersOf(conf);
+    if (members.some(({ hasDamagedStore }) => hasDamagedStore)) return false;
     const intactNodes = members.filter((member) => !this.isLost(member));
     const lostCount = conf.allVoters.length + conf.learners.length - intactNodes.length;
     // A new node has its identity confirmed by its peers, and may need any one of them for that. No disk may therefore

@@ -22,7 +22,7 @@ import {
   type StorageTuning,
 } from '../../ts/storage/index.js';
 import type { MemoryHub, MemoryNetwork } from '../../ts/transport/memory-network.js';
-import { setMemoryDiskSessionLimit } from '../support/memory-disks.js';
+import { injectStoreDamage, type StoreDamage, setMemoryDiskSessionLimit } from '../support/memory-disks.js';
 import { parseBitRot, SimulatedDisk } from './disk.js';
 import { ObservedStorage } from './observed-storage.js';
 import { type ReplicaObserver, ReplicaTracker } from './replica-tracker.js';
@@ -96,6 +96,8 @@ export class SimulatedNode extends SimulatedDisk {
   hasBeenMember = false;
   /** Set by a test that has changed this node's data (`Storage.alterValue`), so that its replicas may diverge. */
   hasAlteredData = false;
+  /** True from `damageStore` until the node has rebuilt its store. */
+  hasDamagedStore = false;
   readonly logLines: string[] = [];
   /** Follows this node's replicas for the invariant checks. */
   override readonly tracker: ReplicaTracker;
@@ -298,6 +300,12 @@ export class SimulatedNode extends SimulatedDisk {
     this.storage = null;
   }
 
+  /** Injects damage, which lasts until the node discards its store. Undefined undoes it. */
+  damageStore(damage: StoreDamage | undefined): void {
+    this.hasDamagedStore = damage !== undefined;
+    injectStoreDamage(this.memoryName, damage);
+  }
+
   override limitCapacity(bytes: number): void {
     super.limitCapacity(bytes);
     this.#wakeDisk();
@@ -340,6 +348,7 @@ export class SimulatedNode extends SimulatedDisk {
       (message: string, fields: Readonly<Record<string, unknown>> = {}) => {
         const text = `${this.#environment.time.now().toFixed(1)} ${level} ${message} ${JSON.stringify(fields, errorsAsMessages)}`;
         this.logLines.push(text);
+        if (fields.event === 'store-rebuilt') this.hasDamagedStore = false;
         if (this.logLines.length > LOG_LINES_MAX) this.logLines.shift();
         this.#environment.observer.onLog?.(this, text, fields);
       };

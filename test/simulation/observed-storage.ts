@@ -4,6 +4,7 @@
 
 import type { EraftError } from '../../ts/base/errors.js';
 import type {
+  DamageStore,
   DiskFault,
   DurableLog,
   GroupRecovery,
@@ -32,6 +33,7 @@ export class ObservedStorage implements Storage {
   readonly stateMachine: KvStateMachine;
   readonly snapshots: ObservedSnapshots;
   readonly leases: ObservedLeases;
+  readonly damage: DamageStore;
   readonly #inner: Storage;
   readonly #tracker: ReplicaTracker;
   readonly #observer: StorageObserver;
@@ -42,6 +44,18 @@ export class ObservedStorage implements Storage {
     this.#tracker = tracker;
     this.#observer = observer;
     this.leases = new ObservedLeases(inner.leases, observer);
+    const queuesWork =
+      <A extends unknown[]>(call: (...args: A) => void) =>
+      (...args: A): void => {
+        call(...args);
+        observer.onWorkQueued();
+      };
+    this.damage = {
+      record: inner.damage.record,
+      recordConflict: queuesWork(inner.damage.recordConflict),
+      scrub: queuesWork(inner.damage.scrub),
+      discardStore: queuesWork(inner.damage.discardStore),
+    };
     this.log = new ObservedLog(inner.log, tracker, observer);
     this.stateMachine = new ObservedStateMachine(inner.stateMachine, observer);
     this.snapshots = new ObservedSnapshots(inner.snapshots, tracker, this.#callbacks, observer);

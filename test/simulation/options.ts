@@ -3,7 +3,7 @@
 // them and checks that the cluster recovers.
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
 import { Prng } from '../../ts/simulation/prng.js';
-import { FAULTS, type FaultName, OPT_IN_FAULTS, SHUTDOWN_FAULTS, SPACE_FAULTS } from './faults/names.js';
+import { DAMAGE_FAULTS, FAULTS, type FaultName, OPT_IN_FAULTS, SHUTDOWN_FAULTS, SPACE_FAULTS } from './faults/names.js';
 
 export interface RunOptions {
   readonly seed: number;
@@ -228,7 +228,12 @@ function drawFaults(prng: Prng): FaultName[] {
 function addIndependentFaults(faults: readonly FaultName[], prng: Prng): FaultName[] {
   return faults.length === 0
     ? []
-    : [...faults, ...prng.subset(SHUTDOWN_FAULTS, 0.5), ...prng.subset(SPACE_FAULTS, 0.3)];
+    : [
+        ...faults,
+        ...prng.subset(SHUTDOWN_FAULTS, 0.5),
+        ...prng.subset(SPACE_FAULTS, 0.3),
+        ...prng.subset(DAMAGE_FAULTS, 0.25),
+      ];
 }
 
 function drawWorkloads(prng: Prng) {
@@ -322,7 +327,13 @@ function drawLimits(prng: Prng) {
   };
 }
 
-const ALL_FAULTS: readonly string[] = [...FAULTS, ...SHUTDOWN_FAULTS, ...SPACE_FAULTS, ...OPT_IN_FAULTS];
+const ALL_FAULTS: readonly string[] = [
+  ...FAULTS,
+  ...SHUTDOWN_FAULTS,
+  ...SPACE_FAULTS,
+  ...DAMAGE_FAULTS,
+  ...OPT_IN_FAULTS,
+];
 
 /**
  * Returns `options` with each `name=value` setting applied. Lists are comma-separated.

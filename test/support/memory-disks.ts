@@ -60,3 +60,12 @@ export function setMemoryDiskSessionLimit(name: string, sessions: number): void 
 export function corruptMemoryDisk(name: string, seed: number): string | undefined {
   return callNative(() => loadAddon().Engine.corruptMemoryDisk(name, seed)) ?? undefined;
 }
+
+/** Where a corrupt file is met: when the store is opened, by a compaction, or by any read of keys with a prefix. */
+export type StoreDamage = 'manifest' | 'compaction' | { readonly prefix: string };
+
+/** Makes the store on an in-memory disk behave as if a file were corrupt. Undefined undoes that. */
+export function injectStoreDamage(name: string, damage: StoreDamage | undefined): void {
+  const [place, prefix] = typeof damage === 'object' ? ['keys', damage.prefix] : [damage, ''];
+  callNative(() => loadAddon().Engine.injectStoreDamage(name, place, prefix));
+}

@@ -159,8 +159,8 @@ export const ERRORS = {
   ERAFT_DATA_LOCKED: { wire: 41, retryable: false, outcome: 'none' },
   /** The data directory belongs to another cluster or node. */
   ERAFT_DATA_MISMATCH: { wire: 42, retryable: false, outcome: 'none' },
-  /** The data on disk is corrupt. The message names the file and the position. */
-  ERAFT_DATA_DAMAGED: { wire: 43, retryable: false, outcome: 'none' },
+  /** The data on disk is corrupt, and no intact replica is available. `eraft doctor` or the message says where. */
+  ERAFT_DATA_DAMAGED: { wire: 43, retryable: false, outcome: 'varies' },
   /** The data has a format that this version of eraft does not read. Use the version that wrote it. */
   ERAFT_DATA_VERSION: { wire: 44, retryable: false, outcome: 'none' },
   /** The data directory contains no store, although one is required, for example by `mustExist`. */

@@ -24,6 +24,7 @@ const TONES: Readonly<Record<string, string>> = {
   backup: 'note',
   'range-deletion': 'warning',
   flush: 'warning',
+  damage: 'warning',
 } satisfies Record<(typeof EVENT_TYPES)[number], string>;
 
 interface LoadedEvents {

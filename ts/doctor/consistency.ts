@@ -1,12 +1,18 @@
 // The doctor's report on the consistency checks.
 import { formatCount, formatDuration, formatIdList } from '../base/format.js';
 import type { ConsistencyStatus, Mismatch } from '../proto/status.js';
+import { damageFindings } from './damage.js';
 import type { Check, Finding } from './finding.js';
 
 /** A faulty node can make every shard diverge. Only this many are reported individually. */
 const MISMATCHES_LISTED_MAX = 16;
 
-export const checkConsistency: Check = function* ({ status: { consistency, clusterId }, nodesWithVitals }) {
+export const checkConsistency: Check = function* ({
+  status: { consistency, clusterId },
+  reachableNodes,
+  nodesWithVitals,
+}) {
+  for (const { id, damage } of reachableNodes) if (damage !== undefined) yield* damageFindings(id, damage);
   if (consistency === undefined || clusterId === null) return undefined;
   const { mismatches, ageMs, intervalMs } = consistency;
   yield* mismatchFindings(consistency);

@@ -96,6 +96,9 @@ function validateDataDir(storage: Storage, { build, join, peerCount, address }: 
   }
   // Without a stored configuration, the options tell whether the node is alone.
   const isOnlyVoter = conf === null ? join === undefined && peerCount === 0 : otherVoters.length === 0;
+  const { reason: storeDamage, missing } = storage.damage.record();
+  if (missing.length > 0 && isOnlyVoter && (conf?.members.size ?? 1) === 1)
+    return new EraftError('ERAFT_DATA_DAMAGED', storeDamage ?? 'the damaged store was not rebuilt. Restore a backup');
   const corruption = groups.find((candidate) => candidate.damaged !== undefined)?.damaged;
   if (corruption === undefined || !isOnlyVoter) return null;
   const learners = conf === null ? [] : confStateOf(conf).learners;

@@ -104,7 +104,7 @@ export class KeyExpiry {
    */
   get isDowntimePending(): boolean {
     const { role, groupId } = this.#replica;
-    if (role === 'follower' || !mayHaveDowntimePending(this.#replica)) return false;
+    if (role === 'follower' || !this.#replica.damage.canApply || !mayHaveDowntimePending(this.#replica)) return false;
     return this.#deps.stateMachine.nextExpiry(groupId) !== NEVER;
   }
 

@@ -176,8 +176,8 @@ export class LocalShards {
   /** Returns the shard if its local data may be read. Otherwise the dispatcher takes the request. */
   #readableOrForward(frame: Uint8Array, pending: PendingRequest): LocalShard | undefined {
     const shard = this.#localOrForward(frame, pending);
-    if (shard === undefined || !shard.replica.isDiverged) return shard;
-    // This call never lets a diverged replica serve.
+    if (shard === undefined || !shard.replica.isQuarantined) return shard;
+    // This call never lets a quarantined replica serve.
     this.#deps.dispatcher.serveOrForward(frame, pending, shard.replica);
     return undefined;
   }
@@ -195,6 +195,7 @@ export class LocalShards {
    * reads of the meta group always stay on this node: backups and access control use them to examine the local replica.
    */
   #isUsable(replica: ReplicaHandle, frame: Uint8Array): boolean {
+    if (replica.damage.state.kind === 'conflict') return false; // it knows no leader
     const isCutOff = this.#deps.dispatcher.isCutOffFromLeader(replica);
     return replica.groupId === META_GROUP ? !isCutOff || isStaleRead(frame) : !isCutOff && replica.appliedIndex > 0;
   }

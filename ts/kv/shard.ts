@@ -82,9 +82,16 @@ export class LocalShard implements ReplicaListener {
   }
 
   /** Sends the waiting reads and watches to another replica. `LeaderWritePipeline` withholds the results of writes. */
-  onDiverged(): void {
+  onQuarantined(): void {
     for (const component of [this.reads, this.#changeFeed]) component?.failAll(() => this.leaderHints.notLeaderError());
     this.#changeFeed = null;
+  }
+
+  onApplyStopped(): void {
+    const message = 'the data of the replica that was handling the write is damaged. The write may have been applied';
+    this.writes.failAll((inDoubt) =>
+      inDoubt ? new EraftError('ERAFT_OUTCOME_UNKNOWN', message) : this.replica.damage.writeError(),
+    );
   }
 
   onProposed(index: number, term: number, record: PendingRecord): void {

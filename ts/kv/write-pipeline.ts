@@ -108,6 +108,12 @@ export class LeaderWritePipeline {
    * rejected the request.
    */
   admit(frame: Uint8Array, pending: PendingRequest, pool: Pool): number | undefined {
+    const { damage } = this.#replica;
+    // The node's own writes continue while they can be applied, so that keys still expire.
+    if (!(pending.requester.isInternal ? damage.canApply : damage.isIntact)) {
+      pending.reject(damage.writeError());
+      return undefined;
+    }
     const error =
       diskFullError(this.#replica.blockingFullDisks) ??
       overloadError(pool, pending, frame) ??

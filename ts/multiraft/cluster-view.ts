@@ -4,7 +4,7 @@ import type { ShardMapView } from '../placement/shard-map-cache.js';
 import type { ConsistencyReply, ConsistencyRequest } from '../proto/consistency.js';
 import type { ControlMessage, LoadReport } from '../proto/control-messages.js';
 import type { ReplicationFault } from '../proto/replication.js';
-import type { ConsistencyStatus } from '../proto/status.js';
+import type { ConsistencyStatus, DamageStatus } from '../proto/status.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { StorageProgress } from '../storage/index.js';
 import type { Components } from './components.js';
@@ -125,9 +125,7 @@ export class ClusterView {
   get problem(): string | undefined {
     if (this.failure !== null) return this.failure.message;
     const { admission, lifecycle } = this.#sources;
-    return (
-      admission.warning || describeLogConflict(this.replicas) || lifecycle.problem || this.metaReplica.snapshotProgress
-    );
+    return admission.warning || lifecycle.problem || this.metaReplica.snapshotProgress;
   }
 
   /**
@@ -146,6 +144,15 @@ export class ClusterView {
   /** The reason why a quorum cannot count on this node, or undefined if it can. */
   get replicationFault(): ReplicationFault | undefined {
     return this.isStopped ? { kind: 'node', reason: 'has stopped' } : this.#sources.replicationMonitor.fault;
+  }
+
+  get damage(): DamageStatus | undefined {
+    return this.#sources.storeRepair.status;
+  }
+
+  /** The number of damaged stores that this process has discarded. */
+  get storeRebuilds(): number {
+    return this.#sources.storeRepair.discardCount;
   }
 
   get consistency(): ConsistencyStatus {
@@ -185,13 +192,6 @@ export class ClusterView {
   get failure(): EraftError | null {
     return this.#runState.failure;
   }
-}
-
-/** Returns a warning if a leader's log contradicts that of a replica, which Raft rules out. */
-function describeLogConflict(replicas: readonly ReplicaView[]): string | undefined {
-  const replica = replicas.find(({ logConflict }) => logConflict !== undefined);
-  if (replica === undefined) return undefined;
-  return `the leader of shard ${replica.groupId} contradicts this node's log: ${replica.logConflict}. If another node was started from an older copy of its data directory, acknowledged writes may now exist only here. Keep this node's data directory, and see eraft recover --dry-run`;
 }
 
 /** The administrative operations that the service can ask of the Raft layer. */

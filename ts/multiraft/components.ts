@@ -4,6 +4,7 @@ import { ShardMapCache } from '../placement/shard-map-cache.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import { CoalescingTimer } from './coalescing-timer.js';
 import { ConsistencyChecker } from './consistency/checker.js';
+import { StoreRepair } from './damage/store-repair.js';
 import type { MultiRaftOptions } from './dependencies.js';
 import { DiskHealthLog, shouldFallBehind } from './disk-health.js';
 import type { NodeLeaseOptions } from './leases/read-leases.js';
@@ -76,6 +77,7 @@ export function createComponents(options: ComponentOptions) {
     roomBytes: () => scheduler.progress.roomBytes,
   });
   const { checkIntervalMs } = limits;
+  const lifecycle = new ReplicaLifecycle(deps);
   return {
     ...deps,
     partitionDetector,
@@ -85,7 +87,8 @@ export function createComponents(options: ComponentOptions) {
     descriptorBroadcast: new DescriptorBroadcast(deps),
     consistencyChecker: new ConsistencyChecker({ ...deps, checkIntervalMs, snapshots: storage.snapshots }),
     slowLeaderDetector: new SlowLeaderDetector({ ...deps, links, hasBrokenLink }),
-    lifecycle: new ReplicaLifecycle(deps),
+    lifecycle,
+    storeRepair: new StoreRepair({ ...deps, hasLostReplicas: () => lifecycle.hasLostReplicas }),
   };
 }
 

@@ -20,7 +20,9 @@ export class EventLoop {
   constructor(components: Components, service: MultiRaftService) {
     this.#components = components;
     this.#service = service;
-    this.#storageResponses = new StorageResponses(components.storage, components.tags);
+    this.#storageResponses = new StorageResponses(components.storage, components.tags, () =>
+      components.storeRepair.poll(),
+    );
   }
 
   turn(): void {
@@ -129,6 +131,7 @@ export class EventLoop {
       scheduler.tick(now, afterPause, admission.isAdmitted);
       lifecycle.tick(activeReplicas);
       this.#components.replicationMonitor.tick(now);
+      this.#components.storeRepair.tick(now);
       descriptorBroadcast.measureSizes(now, activeReplicas);
       for (const task of [descriptorBroadcast, partitionDetector, consistencyChecker, links, slowLeaderDetector])
         task.tick(now);

@@ -18,6 +18,7 @@
 // - ts/multiraft/snapshot: creating, sending, receiving and installing snapshots
 // - ts/multiraft/shards: replica lifecycle, splits, quiescence and shard descriptors
 // - ts/multiraft/consistency: comparing the replicas of a group, and rebuilding those that have diverged
+// - ts/multiraft/damage: rebuilding a damaged store from peers
 //
 // Start reading at `EventLoop.turn`, which shows the order of all steps.
 
@@ -242,6 +243,7 @@ export class MultiRaft implements TurnRequests, NodeCommands {
 
   #onReplicaAdded(replica: Replica): void {
     this.#scheduler.add(replica);
+    this.#components.storeRepair.onReplicaAdded(replica);
     if (this.#service !== null) replica.setListener(this.#service.onReplicaAdded(replica));
   }
 

@@ -15,7 +15,8 @@ export function initialRaftState(recovery: GroupRecovery, confs: InitialState['c
     termRuns: toTermRunPairs(recovery.termRuns),
     sizes: recovery.sizes,
     confs,
-    appliedIndex: recovery.appliedIndex,
+    // The applied index is zero if the state was lost with a damaged store.
+    appliedIndex: Math.max(recovery.appliedIndex, recovery.compactedIndex),
   };
 }
 

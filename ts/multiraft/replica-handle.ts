@@ -8,6 +8,7 @@ import type { RaftConfiguration } from '../raft/configuration.js';
 import type { Health, ReplicaId } from '../raft/messages.js';
 import type { ProgressStatus } from '../raft/progress.js';
 import type { Role } from '../raft/ready.js';
+import type { ReplicaDamage } from './damage/replica-damage.js';
 import type { PendingRecord } from './log/staging.js';
 import type { MembershipChanges } from './membership/changes.js';
 import type { SnapshotInfo } from './snapshot/files.js';
@@ -35,8 +36,6 @@ export interface ReplicaView {
   /** The progress of an incoming snapshot, for the node's status. Undefined if no snapshot is being received. */
   readonly snapshotProgress: string | undefined;
   readonly latestSnapshot: SnapshotInfo | null;
-  /** Why the leader's last append or snapshot message was invalid. Undefined if it was valid. */
-  readonly logConflict: string | undefined;
   /** The voters and learners at the end of the log, committed or not. */
   readonly latestConf: RaftConfiguration;
   /** The voters with full disks, if they prevent this leader from committing. */
@@ -54,8 +53,11 @@ export interface ReplicaView {
    * leave the node.
    */
   readonly isDiverged: boolean;
-  /** The error for a request that only this replica's data could serve, while `isDiverged` is true. */
-  divergedError(): EraftError;
+  /** True if the replica serves nothing and hands over its leadership, because it has diverged or is damaged. */
+  readonly isQuarantined: boolean;
+  /** The error for a request that only this replica's data could serve, while `isQuarantined` is true. */
+  quarantineError(): EraftError;
+  readonly damage: Readonly<Pick<ReplicaDamage, 'state' | 'isIntact' | 'canApply' | 'readError' | 'writeError'>>;
   /** The revision of the last command in the log, committed or not. */
   readonly lastRevision: number;
   readonly logTime: { readonly last: number; readonly now: number };
@@ -151,6 +153,8 @@ export interface ReplicaListener {
   wantsResults(from: number, to: number): boolean;
   /** Called in each turn of the replica, after committed entries were passed to the state machine. */
   onApplied(): void;
-  /** Called when `ReplicaHandle.isDiverged` has become true. */
-  onDiverged(): void;
+  /** Called when `ReplicaHandle.isQuarantined` has become true. */
+  onQuarantined(): void;
+  /** Called when damage has stopped the replica from applying entries, so that the pending results will not come. */
+  onApplyStopped(): void;
 }

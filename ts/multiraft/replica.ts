@@ -1,7 +1,7 @@
 import type { Clock, Random } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { type FeatureLevel, toBuildInfo } from '../base/feature-level.js';
-import type { LeaseMessage } from '../proto/control-messages.js';
+import type { DamageNotice, LeaseMessage } from '../proto/control-messages.js';
 import type { CostBudgets } from '../proto/cost-budgets.js';
 import { META_GROUP } from '../proto/frame.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
@@ -15,8 +15,9 @@ import type { Append, Health, Message, ReplicaId } from '../raft/messages.js';
 import type { ProgressStatus } from '../raft/progress.js';
 import { RaftNode } from '../raft/raft-node.js';
 import type { Ready, Role } from '../raft/ready.js';
-import type { CompactionResult, GroupRecovery, StorageProgress } from '../storage/index.js';
+import type { CompactionResult, GroupRecovery, Storage, StorageProgress } from '../storage/index.js';
 import type { CoalescingTimer } from './coalescing-timer.js';
+import { type DataState, ReplicaDamage } from './damage/replica-damage.js';
 import { type DiskHealthLog, DiskHealthMonitor, isUnhealthy } from './disk-health.js';
 import type { LeaseHolder } from './leases/holder.js';
 import { type NodeLeaseOptions, ReadLeases } from './leases/read-leases.js';
@@ -38,6 +39,7 @@ import { TermGuard } from './peers/term-guard.js';
 import type { WallClocks } from './peers/wall-clocks.js';
 import { initialRaftState } from './raft-recovery.js';
 import type { ReplicaHandle, ReplicaListener, ReplicaStatus } from './replica-handle.js';
+import { replicaOnNode } from './shards/shard-members.js';
 import { SplitTracker } from './shards/splits.js';
 import type { SnapshotInfo } from './snapshot/files.js';
 import type { SnapshotManager, SnapshotTarget } from './snapshot/manager.js';
@@ -60,6 +62,7 @@ export interface ReplicaTimers {
 }
 
 export interface ReplicaOptions extends LogCompactorOptions {
+  readonly storage: Pick<Storage, 'log' | 'stateMachine' | 'damage'>;
   readonly clock: Clock;
   readonly random: Random;
   readonly times: RaftTimeouts;
@@ -118,7 +121,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   readonly #raft: RaftNode;
   readonly #applier: Applier;
   readonly #proposals: Proposals;
-  #logConflict: string | undefined;
+  readonly damage: ReplicaDamage;
   /** The WAL writes that are not durable yet, each with the messages that wait for it. */
   readonly #pendingWrites = new PendingWrites();
   readonly #splits = new SplitTracker();
@@ -139,14 +142,15 @@ export class Replica implements ReplicaHandle, AppendSource {
   readonly #compactor: LogCompactor;
   readonly #diskHealth: DiskHealthMonitor;
   readonly #termGuard: TermGuard;
-  readonly #initialCounts: EntryCounts;
+  readonly #initialCounts: { readonly committed: number; applied: number };
   #listener: ReplicaListener | null = null;
   readonly #wantsResults = (from: number, to: number): boolean => this.#listener?.wantsResults(from, to) ?? false;
   #isStopped = false;
   /** True while the replica takes no entries, in order to preserve the disk's reserve. */
   #isFallingBehind = false;
-  /** The value of `isDiverged` in the previous turn. */
+  /** The values of `isDiverged` and `isQuarantined` in the previous turn. */
   #wasDiverged = false;
+  #wasQuarantined = false;
   /** The number of `pauseProposing` calls that are still in effect. */
   #pauseCount = 0;
   /** A `Ready` that waits for the WAL batch to be flushed, or for space in the WAL's submission queue. */
@@ -172,7 +176,8 @@ export class Replica implements ReplicaHandle, AppendSource {
     const tickMs = times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
     this.#commitPiggyback = new CommitPiggyback(timers.commitNotice, tickMs, () => scheduler.scheduleQuietly(this));
     const initialState = initialRaftState(recovery, confEntries.initialConfs(recovery.lastIndex));
-    const raft = new RaftNode(this.#raftConfig(tickMs, confEntries), initialState);
+    const raft = new RaftNode(this.#raftConfig(tickMs), initialState);
+    this.damage = new ReplicaDamage({ ...peers, groupId, raft, clock, isDiverged: (id) => confEntries.isDiverged(id) });
     const schedule = () => this.schedule();
     const applier = new Applier(storage.stateMachine, groupId, recovery.appliedIndex, limits, schedule, timers.apply);
     this.#confEntries = confEntries;
@@ -193,6 +198,7 @@ export class Replica implements ReplicaHandle, AppendSource {
       confEntries,
       membership,
       wallClocks,
+      damage: this.damage,
     });
     this.#createSnapshotManager = this.#bindSnapshotTarget(init, createSnapshotManager);
     this.#compactor = new LogCompactor(options, groupId, raft, applier);
@@ -225,7 +231,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     });
   }
 
-  #raftConfig(tickMs: number, confEntries: ConfEntries): RaftConfig {
+  #raftConfig(tickMs: number): RaftConfig {
     const { limits, times, random, laggingFollowers } = this.#options;
     const electionTicks = Math.ceil(times.electionTimeoutMs / tickMs);
     return {
@@ -242,7 +248,7 @@ export class Replica implements ReplicaHandle, AppendSource {
       catchUpBytesPerTick: Math.max(1, Math.floor((limits.catchUpBytesPerSecondMax * tickMs) / 1_000)),
       laggingGroupCount: laggingFollowers.laggingGroupCount,
       commitLimit: (quorumIndex) => this.#leases.commitLimit(quorumIndex),
-      mayBeTransferee: (member) => !confEntries.isDiverged(member),
+      mayBeTransferee: (member) => this.damage.mayBeTransferee(member),
       // A shard starts with data from a split, which is not in its log, so a replica with an empty log must not
       // campaign.
       needsInitialState: this.groupId !== META_GROUP,
@@ -371,7 +377,12 @@ export class Replica implements ReplicaHandle, AppendSource {
     return this.#confEntries.isDiverged(this.#membership.id);
   }
 
-  divergedError(): EraftError {
+  get isQuarantined(): boolean {
+    return this.isDiverged || !this.damage.mayServe;
+  }
+
+  quarantineError(): EraftError {
+    if (!this.isDiverged) return this.damage.readError();
     const { groupId: shard } = this;
     const node = this.#nodeId;
     return new EraftError(
@@ -450,6 +461,7 @@ export class Replica implements ReplicaHandle, AppendSource {
       this.#pendingWrites.isEmpty &&
       this.#proposals.isEmpty &&
       !this.#raft.hasReady() &&
+      this.damage.isIntact &&
       !this.isDiskUnhealthy
     );
   }
@@ -601,7 +613,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   setVotingEnabled(enabled: boolean, minTerm = 0): void {
-    this.#raft.setVotingEnabled(enabled, minTerm);
+    this.#raft.setVotingEnabled(enabled && !this.#hasConflict, minTerm);
     this.lease.endIfInvalid();
   }
 
@@ -649,12 +661,11 @@ export class Replica implements ReplicaHandle, AppendSource {
     // While the WAL's queue is full, drop any message that carries records.
     if (this.#blockedReady !== null && incoming.end > incoming.start) return null;
     if (this.#isFallingBehind && incoming.end > incoming.start) return null;
+    if (this.#hasConflict || this.#isBacklogFull(incoming) || this.#stopIfContradicted(incoming.message)) return null;
     const hasPrevEntry = incoming.message.type === 'append' && this.#hasPrevEntry(incoming.message);
     const message = this.#logTail.receive(incoming, tail, hasPrevEntry);
+    if (this.#stopIfContradicted(message)) return null;
     const problem = this.#raft.validateMessage(message);
-    if ((message.type === 'append' || message.type === 'snapshot') && message.term >= this.#raft.term)
-      this.#logConflict = problem;
-    else if (this.#raft.role === 'leader') this.#logConflict = undefined;
     if (problem !== undefined)
       throw malformed(`invalid ${message.type} message from node ${nodeOf(message.from)}: ${problem}`);
     // A new leader's first entry needs the wall clocks of a quorum, so a vote counts only if that clock is known.
@@ -717,6 +728,7 @@ export class Replica implements ReplicaHandle, AppendSource {
    * @param isAdmitted - False if this node may not participate in the cluster. The Raft core then does not tick.
    */
   tick(now: number, afterPause: boolean, progress: StorageProgress, isAdmitted: boolean): void {
+    if (this.#hasConflict) return;
     this.#isFallingBehind =
       progress.isReserveLow && this.#options.shouldFallBehind(this.groupId, this.#raft, this.#isFallingBehind);
     if (!afterPause) this.#diskHealth.update(now, progress.diskFull || this.#isFallingBehind);
@@ -860,22 +872,23 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   /** Passes committed entries to the state machine. */
   apply(): void {
-    if (this.isDiverged || this.#wasDiverged) this.#handleDivergence();
+    if (this.isQuarantined || this.#wasQuarantined) this.#handleQuarantine();
     if (this.#applier.run(this.#wantsResults)) this.#raft.onApplied(this.#applier.applied);
     this.#listener?.onApplied();
     this.#appliedObserver?.(this.#applier.applied);
   }
 
-  /** Reports a change of `isDiverged`, and makes a diverged leader transfer leadership as soon as a follower can lead. */
-  #handleDivergence(): void {
-    if (this.isDiverged && this.#raft.role === 'leader' && this.#raft.transferee === 0) this.#raft.transferLeadership();
+  /** Reports a change of the quarantine, and makes a quarantined leader hand over as soon as a follower can lead. */
+  #handleQuarantine(): void {
+    const { isQuarantined } = this;
+    if (isQuarantined && this.#raft.role === 'leader' && this.#raft.transferee === 0) this.#raft.transferLeadership();
+    if (isQuarantined && !this.#wasQuarantined) this.#listener?.onQuarantined();
+    this.#wasQuarantined = isQuarantined;
     if (this.isDiverged === this.#wasDiverged) return;
     this.#wasDiverged = this.isDiverged;
     const { logger } = this.#options;
-    if (this.isDiverged) {
-      logger.error(this.divergedError().message, { node: this.#nodeId, group: this.groupId });
-      this.#listener?.onDiverged();
-    } else logger.info('the replica agrees with a quorum again', { node: this.#nodeId, group: this.groupId });
+    if (this.isDiverged) logger.error(this.quarantineError().message, { node: this.#nodeId, group: this.groupId });
+    else logger.info('the replica agrees with a quorum again', { node: this.#nodeId, group: this.groupId });
   }
 
   /** Releases this turn's buffers, unless a blocked `Ready` still needs them. */
@@ -883,6 +896,80 @@ export class Replica implements ReplicaHandle, AppendSource {
     if (this.#blockedReady !== null) return;
     this.#logTail.endTurn();
     this.#proposals.clear();
+  }
+
+  // ---- Damaged data
+
+  setDataState(state: DataState): void {
+    const { state: previous, canApply: couldApply } = this.damage;
+    this.damage.state = state;
+    if (state.kind === previous.kind) return;
+    if (state.kind === 'missing') {
+      this.#initialCounts.applied -= this.#applier.applied;
+      this.#applier.onStateLost();
+    } else if (state.kind === 'conflict') {
+      this.setVotingEnabled(false);
+      this.#raft.campaign(); // without the right to vote, this only forgets the leader
+    }
+    if (couldApply && !this.damage.canApply) this.#listener?.onApplyStopped();
+    this.schedule();
+  }
+
+  onDamageNotice(node: number, notice: DamageNotice): void {
+    const member = replicaOnNode(this.conf, node);
+    if (member === 0) return;
+    this.damage.onNotice(node, notice);
+    if (this.#requestedSnapshotIndex(member) !== undefined) this.snapshots.sendOnRequest(member);
+    this.schedule();
+  }
+
+  /** Returns the lowest index of the snapshot that a member asks for, if this replica can create one. */
+  #requestedSnapshotIndex(member: ReplicaId): number | undefined {
+    const index = this.damage.noticeOf(member)?.snapshotIndexMin;
+    return index !== undefined && Math.max(index, this.confIndex) <= this.appliedIndex ? index : undefined;
+  }
+
+  /**
+   * A replica that applies nothing cannot compact its log, so it eventually stops taking entries. It always takes the
+   * first one of a term, without which the leader might commit nothing, and so could not supply a snapshot.
+   */
+  #isBacklogFull({ message, start, end }: IncomingMessage): boolean {
+    if (this.damage.canApply || end === start || this.termAt(this.lastIndex) !== message.term) return false;
+    return this.#options.logUsage.bytes > 2 * this.#options.limits.maxLogBytes;
+  }
+
+  get #hasConflict(): boolean {
+    return this.damage.state.kind === 'conflict';
+  }
+
+  /** The index of this leader's first entry in its term. Undefined on other replicas. */
+  get termStartIndex(): number | undefined {
+    const { term, index } = this.#proposer.noopEntry;
+    return this.role === 'leader' && term === this.term ? index : undefined;
+  }
+
+  #stopIfContradicted(m: Message): boolean {
+    if (m.type !== 'append' && m.type !== 'snapshot') return false;
+    this.checkLeaderEntry(m.from, m.term, m.index, m.logTerm);
+    if (m.type === 'append' && m.index < this.commitIndex)
+      for (const { index, term } of m.entries) this.checkLeaderEntry(m.from, m.term, index, term);
+    return this.#hasConflict;
+  }
+
+  // SAFETY: a leader lacks committed entries, because a disk has lost synced writes. Raft assumes that none does.
+  // Claim:   a replica that notices this keeps its entries and its state, which may be the only copy of those writes.
+  // Why:     from then on it drops all Raft messages, so it neither truncates its log nor installs a snapshot. It is
+  //          not deleted when its group removes it, and the conflict is stored, so that a restart changes nothing.
+  // Tested:  test/sim/scenarios/store-damage.test.ts
+  /** Stops this replica if the entry (`index`, `term`) in the log of `leader` contradicts a committed one. */
+  checkLeaderEntry(leader: ReplicaId, leaderTerm: number, index: number, term: number): void {
+    if (this.#hasConflict || !this.#raft.hasLostCommitted(leader, leaderTerm, index, term)) return;
+    const { groupId: group, commitIndex } = this;
+    const description = `entry ${index} has term ${term} on node ${nodeOf(leader)}, but node ${this.#nodeId} has committed other entries, up to entry ${commitIndex} of term ${this.termAt(commitIndex)}`;
+    const fields = { event: 'committed-entries-lost', group, description };
+    this.#options.logger.error('the leader has lost committed entries; this replica stops and keeps its data', fields);
+    this.#options.storage.damage.recordConflict(group, description);
+    this.setDataState({ kind: 'conflict', description });
   }
 
   // ---- AppendSource: called by the outbox
@@ -919,10 +1006,15 @@ export class Replica implements ReplicaHandle, AppendSource {
         raft: this.#raft,
         applier: this.#applier,
         confIndex: () => this.confIndex,
-        isDiverged: () => this.isDiverged,
+        isQuarantined: () => this.isQuarantined,
         confForSnapshot,
+        isStoreDamaged: () => this.#options.storage.damage.record().reason !== null,
+        restoreIndexMin: () => this.damage.snapshotIndexMin,
+        requestedIndex: (member) => this.#requestedSnapshotIndex(member),
         onInstalled: (info, conf) => {
-          onSnapshotConfSaved(info.index, conf);
+          // A log that continues after the snapshot may have supplied a later configuration.
+          if (this.confIndex <= info.index || this.termAt(info.index) !== info.term)
+            onSnapshotConfSaved(info.index, conf);
           this.#onSnapshotInstalled(info);
           this.schedule();
         },
@@ -934,10 +1026,6 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#snapshots?.advance();
   }
 
-  get logConflict(): string | undefined {
-    return this.#logConflict;
-  }
-
   get snapshotProgress(): string | undefined {
     return this.#snapshots?.statusNote;
   }
@@ -946,9 +1034,10 @@ export class Replica implements ReplicaHandle, AppendSource {
     return this.snapshots.latest;
   }
 
-  /** Resets the replica after a snapshot has replaced its state machine and log. */
+  /** Resets the replica after a snapshot has replaced its state machine. A log that has its last entry is kept. */
   #onSnapshotInstalled({ index, term, time, nextRevision }: SnapshotInfo): void {
-    this.#logTail.resetTo({ index, term, time, nextRevision });
+    if (this.termAt(index) !== term) this.#logTail.resetTo({ index, term, time, nextRevision });
+    if (this.damage.state.kind === 'missing') this.damage.state = { kind: 'intact' };
     this.#applier.resetTo(index);
     this.#raft.onInstalled(index, confStateOf(this.#membership.conf));
   }
@@ -958,7 +1047,7 @@ export class Replica implements ReplicaHandle, AppendSource {
    * Rejects with an `EraftError` if the snapshot fails for another reason.
    */
   compact(): Promise<CompactionResult> {
-    if (this.isDiverged) return Promise.reject(this.divergedError());
+    if (this.isQuarantined) return Promise.reject(this.quarantineError());
     return new Promise((resolve, reject) => {
       this.snapshots.create((error, info) => {
         if (info === null && error?.code !== 'ERAFT_DISK_FULL') {

@@ -60,7 +60,10 @@ export class ReplicationMonitor {
     if (admission.isRepairing) return 'is repairing its log';
     if (!admission.isParticipating) return 'does not participate in the cluster';
     if (scheduler.progress.roomBytes === 0) return 'has a full disk';
-    for (const replica of quiescence.activeReplicas) if (replica.isDiskUnhealthy) return 'has a stalled disk';
+    for (const replica of quiescence.activeReplicas) {
+      if (replica.isDiskUnhealthy) return 'has a stalled disk';
+      if (!replica.damage.isIntact) return 'has damaged data';
+    }
     return undefined;
   }
 

@@ -59,9 +59,12 @@ const RETAINED_BYTES_MAX = 8 * 1024 * 1024;
 export class StorageResponses {
   readonly #storage: Pick<Storage, 'takeResponses'>;
   readonly #tags: RequestTags;
+  readonly #onError: () => void;
   #buffer = new Uint8Array(INITIAL_BUFFER_BYTES);
 
-  constructor(storage: Pick<Storage, 'takeResponses'>, tags: RequestTags) {
+  /** @param onError - Called before a handler receives an error. */
+  constructor(storage: Pick<Storage, 'takeResponses'>, tags: RequestTags, onError: () => void) {
+    this.#onError = onError;
     this.#storage = storage;
     this.#tags = tags;
   }
@@ -89,6 +92,7 @@ export class StorageResponses {
       const start = offset + RESPONSE_HEADER_BYTES;
       if (status === 0) handler?.(undefined, buffer, start, start + length);
       else {
+        this.#onError();
         const message = Buffer.from(buffer.buffer, start, length).toString();
         handler?.(new EraftError(errorCodeFromWire(status) ?? 'ERAFT_FAILED', message), buffer, start, start);
       }

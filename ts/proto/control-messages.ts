@@ -134,7 +134,32 @@ export interface LeaseReturn extends LeaseHolderFields {
 
 export type LeaseMessage = LeaseRequest | LeaseGrant | LeaseReturn;
 
+/** To the other members: the sender's replica is not intact (docs/internals/store-repair.md). */
+export interface DamageNotice {
+  readonly type: 'damageNotice';
+  readonly group: number;
+  /** True if the replica can still serve some keys. */
+  readonly hasState: boolean;
+  /** Asks the receiver to read all its data, once for each id. */
+  readonly verifyId?: number | undefined;
+  /** Asks the receiver for a snapshot at this index or later. */
+  readonly snapshotIndexMin?: number | undefined;
+}
+
+/** The response of a replica that can supply a snapshot at `index`. */
+export interface DamageReply {
+  readonly type: 'damageReply';
+  readonly group: number;
+  readonly index: number;
+  /** The notice's `verifyId`, once the node has found its data intact. */
+  readonly verifiedId?: number | undefined;
+}
+
 export type ControlMessage =
+  | DamageNotice
+  | DamageReply
+  /** From a leader to a node that has just connected: the first entry of its term is at `index`. */
+  | { readonly type: 'termStart'; readonly group: number; readonly term: number; readonly index: number }
   | LeaseMessage
   | LoadReport
   | ReplicaTaskRequest
@@ -294,6 +319,9 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   leaseRequest: LEASE_REQUEST_FIELDS,
   leaseGrant: { ...LEASE_REQUEST_FIELDS, durationMs: isUint32Id, index: isId, logTimeHorizon: isNonNegativeInteger },
   leaseReturn: LEASE_HOLDER_FIELDS,
+  damageNotice: { hasState: isBoolean, verifyId: isOptional(isNonNegativeInteger), snapshotIndexMin: isOptional(isId) },
+  damageReply: { index: isId, verifiedId: isOptional(isNonNegativeInteger) },
+  termStart: { term: isId, index: isId },
   replicaMissing: {},
   replicaCreated: {},
   createReplica: {

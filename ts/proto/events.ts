@@ -24,6 +24,7 @@ export const EVENT_TYPES = [
   'backup',
   'range-deletion',
   'flush',
+  'damage',
 ] as const;
 export type EventType = (typeof EVENT_TYPES)[number] | `backup-${string}`;
 

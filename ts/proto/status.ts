@@ -98,6 +98,8 @@ export interface NodeStatus {
   readonly replicationFault?: ReplicationFault;
   /** This node's view of {@link ClusterStatus.decommissioning}. */
   readonly decommissioning?: ClusterStatus['decommissioning'];
+  /** Absent if the node knows of no damage to its data. */
+  readonly damage?: DamageStatus;
   /** The shards that this node leads and that exceed a split limit but cannot be split. At most 32 are listed. */
   readonly blockedSplits?: readonly BlockedSplit[];
   /**
@@ -269,3 +271,16 @@ const isClusterStatus = hasFields({
   leader: isNullable(isNumber),
   nodes: isListOf(hasFields({ id: isNumber, address: isOptional(isString()), reachable: isBoolean, role: isString() })),
 });
+
+/** Damage to a node's data. Each list has at most 32 items. */
+export interface DamageStatus {
+  /** Present while the node has a damaged store. `ranges` describes the unreadable keys that it has located so far. */
+  readonly store?: {
+    readonly reason: string;
+    readonly ranges: readonly { readonly shard: number; readonly keys: string }[];
+  };
+  /** The number of replicas that wait for their data from a peer. */
+  readonly missingReplicas: number;
+  /** The replicas that have stopped, because their leader contradicts their committed entries. */
+  readonly conflicts: readonly { readonly shard: number; readonly description: string }[];
+}

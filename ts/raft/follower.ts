@@ -116,6 +116,10 @@ export class FollowerState {
     return this.#install !== null;
   }
 
+  beginInstall(index: number, term: number): void {
+    this.#install = { snapshot: Object.freeze({ index, term }), isRequested: false };
+  }
+
   /** Returns whether the next Ready should request a snapshot installation. */
   hasPendingInstall(termDurable: boolean): boolean {
     return this.#install?.isRequested === false && termDurable;
@@ -129,7 +133,11 @@ export class FollowerState {
 
   onInstalled(index: number, conf: ConfState): void {
     const { term } = this.#finishInstall(index);
-    this.#log.restore(index, term, conf);
+    if (this.#log.matchesTerm(index, term)) {
+      // Only the state machine was replaced (`RaftNode.restoreState`).
+      this.#log.applyTo(index);
+      this.#log.compactTo(index);
+    } else this.#log.restore(index, term, conf);
     // The snapshot's last entry is committed, so it matches every later leader's log.
     this.#matchIndex = Math.max(this.#matchIndex, index);
     this.#ackPending = this.#leader !== 0;
@@ -176,8 +184,7 @@ export class FollowerState {
   #dispatch(m: LeaderMessage, health: Health): AppendReply | null {
     if (m.type === 'append' && !this.installing) return this.#onAppend(m, health);
     if (m.type !== 'snapshot' || this.installing) this.#onHeartbeat(m);
-    else if (this.#onSnapshot(m))
-      this.#install = { snapshot: Object.freeze({ index: m.index, term: m.logTerm }), isRequested: false };
+    else if (this.#onSnapshot(m)) this.beginInstall(m.index, m.logTerm);
     return null;
   }
 
@@ -328,7 +335,7 @@ export class FollowerState {
 const INDEX_MAX = 2 ** 50;
 
 // SAFETY: an impostor or a defective peer can send messages that no correct Raft replica would send.
-// Claim:   such a message never triggers an assertion, so it cannot stop this replica.
+// Claim:   such a message never triggers an assertion, so it cannot stop this node.
 // Why:     every condition that the handlers assert about a message is checked first, against the same log, and the
 //          multi-Raft layer steps only messages that pass. The assertions then catch only local bugs.
 // Assumes: the entries of an append are consecutive, and their terms neither decrease nor exceed the sender's term

@@ -140,6 +140,12 @@ export class RaftLog {
     return term > this.lastTerm || (term === this.lastTerm && index >= this.#last);
   }
 
+  /** Returns whether a log with the entry (`index`, `term`) must lack one of this log's committed entries. */
+  contradictsCommitted(index: number, term: number): boolean {
+    if (index > this.#commit) return term < this.termAt(this.#commit);
+    return index < this.#compacted ? term > this.termAt(this.#compacted) : term !== this.termAt(index);
+  }
+
   /** Returns the highest index <= `index` whose term is <= `term`, or `compacted - 1` if there is none. */
   findConflictByTerm(index: number, term: number): number {
     if (index < this.#compacted) return this.#compacted - 1;

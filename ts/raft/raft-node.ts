@@ -181,6 +181,30 @@ export class RaftNode {
     }
   }
 
+  /**
+   * Returns whether `leader` has lost committed entries, given that its log in `leaderTerm` has the entry (`index`,
+   * `term`). A leader of an earlier term may lack them legitimately.
+   */
+  hasLostCommitted(leader: ReplicaId, leaderTerm: number, index: number, term: number): boolean {
+    const mayLead = leaderTerm > this.term || (leaderTerm === this.term && (this.#leader || leader) === leader);
+    return mayLead && index > 0 && term > 0 && term <= leaderTerm && this.#log.contradictsCommitted(index, term);
+  }
+
+  // SAFETY: a replica that has lost its state machine installs a snapshot that no leader has announced.
+  // Claim:   it loses no entry that it has acknowledged and that can still be committed.
+  // Why:     if the log has the snapshot's last entry, only the entries up to that one are dropped, as in a compaction.
+  //          Otherwise this is an ordinary installation (`FollowerState.#onSnapshot`).
+  // Assumes: the snapshot's last entry was committed in the current term or earlier.
+  // Tested:  test/sim/scenarios/store-damage.test.ts
+  /** Requests the installation of `snapshot` in a later Ready, unless its last entry is still being written. */
+  restoreState({ index, term }: SnapshotPosition): void {
+    if (this.installing) return;
+    if (this.#role !== 'follower') this.#becomeFollower(this.term, 0);
+    const isInLog = this.#log.matchesTerm(index, term);
+    if (isInLog) this.#log.commitTo(index);
+    if (isInLog ? index <= this.#applyUpTo : index > this.commit) this.#followerState.beginInstall(index, term);
+  }
+
   /** Processes a message from another replica of the group. Messages may be reordered or duplicated. */
   step(m: Message): void {
     invariant(m.to === this.id, 'a message must be addressed to this replica: recipient, id', m.to, this.id);

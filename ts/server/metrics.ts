@@ -237,6 +237,13 @@ function writeStorage(out: Exposition, metrics: MetricsSnapshot): void {
   out.counter('eraft_snapshot_received_bytes_total', 'Bytes of snapshots received', metrics.snapshotReceivedBytes);
   out.gauge('eraft_log_queued_bytes', 'Log bytes that are not yet durable', metrics.queuedBytes);
   out.gauge('eraft_log_damaged', '1 while a corrupted log prevents this node from voting', metrics.logDamaged);
+  out.gauge('eraft_store_damaged', '1 while this node has a damaged store', metrics.storeDamaged);
+  out.counter('eraft_store_rebuilds_total', 'Damaged stores discarded for a rebuild from peers', metrics.storeRebuilds);
+  out.gauge(
+    'eraft_committed_entries_lost',
+    '1 if a leader contradicts committed entries',
+    metrics.committedEntriesLost,
+  );
   out.gauge('eraft_disk_size_bytes', 'Size of the file system that holds the data directory', metrics.disk?.bytes);
   out.gauge(
     'eraft_disk_available_bytes',

@@ -8,6 +8,7 @@
 //
 // Start with storage.ts, then read log-store.ts, state-machine.ts and snapshot-store.ts.
 
+export type { DamageRecord, DamageStore } from './damage-store.js';
 export type { IncarnationStore } from './incarnation-store.js';
 export type { LeaseStore } from './lease-store.js';
 export {

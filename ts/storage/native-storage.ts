@@ -4,6 +4,7 @@
 // operations such as disk reads.
 
 import type { EraftError } from '../base/errors.js';
+import type { DamageRecord, DamageStore } from './damage-store.js';
 import type { IncarnationStore } from './incarnation-store.js';
 import type { LeaseStore } from './lease-store.js';
 import type { LogStore } from './log-store.js';
@@ -88,6 +89,7 @@ function bindStorage(engine: Engine, callback: { disable(): void }): Storage {
     stateMachine: bindStateMachine(native),
     snapshots: bindSnapshots(native),
     leases: bindLeases(native),
+    damage: bindDamage(native),
     incarnations: bindIncarnations(native),
     token: engine.token,
     identity: native.identity(),
@@ -217,6 +219,18 @@ function bindLeases(native: BoundEngine): LeaseStore {
     isUsable: native.isLeaseUsable,
     checkRead: (group, batch) => toLeaseCheck(native.checkLeasedRead(group, batch)),
     readCount: native.leaseReadCount,
+  };
+}
+
+function bindDamage(native: BoundEngine): DamageStore {
+  let cached: { readonly version: number; readonly record: DamageRecord } | undefined;
+  return {
+    ...native,
+    record() {
+      const version = native.damageVersion();
+      if (cached?.version !== version) cached = { version, record: JSON.parse(native.damageJson()) };
+      return cached.record;
+    },
   };
 }
 

@@ -113,6 +113,8 @@ export interface StorageOptions extends Overrides<StorageTuning> {
   /**
    * Whether to open a directory with a corrupt WAL, instead of failing with `ERAFT_DATA_DAMAGED`. Default: false.
    *
+   * A store that is too damaged to open is then accepted too; see `DamageRecord.missing`.
+   *
    * The log is recovered up to the corruption. The remainder is set aside in the directory, and nothing is deleted.
    * `GroupRecovery.damaged` describes what may be missing. It is reported on every start until `Storage.setRepaired` is
    * called. Until then, the replica must neither vote nor acknowledge entries.

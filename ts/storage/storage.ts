@@ -1,6 +1,7 @@
 // The interface through which the higher layers use a data directory: the WAL, state machine and snapshots of all Raft
 // groups on one node. native-storage.ts implements it with the Rust storage engine.
 import type { EraftError } from '../base/errors.js';
+import type { DamageStore } from './damage-store.js';
 import type { IncarnationStore } from './incarnation-store.js';
 import type { LeaseStore } from './lease-store.js';
 import type { LogStore } from './log-store.js';
@@ -97,6 +98,7 @@ export interface Storage {
   readonly stateMachine: KvStateMachine;
   readonly snapshots: SnapshotStore;
   readonly leases: LeaseStore;
+  readonly damage: DamageStore;
   readonly incarnations: IncarnationStore;
   readonly identity: StorageIdentity;
   /** Identifies this storage within the process, so that another thread can pass it to `attachStorage`. */

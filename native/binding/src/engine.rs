@@ -11,7 +11,7 @@ use eraft_core::engine::{
 };
 use eraft_core::record::{self, Header};
 use eraft_core::snapshot::{Announcement, SnapshotId};
-use eraft_core::store::{Deadlines, Store, StoreError};
+use eraft_core::store::{Deadlines, InjectedDamage, Scrub, Store, StoreError};
 use eraft_core::sys::Fault;
 use eraft_core::wal::HardState;
 use napi::Env;
@@ -138,6 +138,18 @@ impl Engine {
         let store = engine::memory_store(&name)?;
         store.fail_next_writes(writes);
         store.fail_next_flushes(flushes);
+        Ok(())
+    }
+
+    /// Damages the store on an in-memory disk. `place` is "manifest", "compaction", or "keys" for
+    /// the keys with `prefix`. Without it, the damage is undone.
+    #[napi(catch_unwind)]
+    pub fn inject_store_damage(name: String, place: Option<String>, prefix: String) -> Result<()> {
+        engine::memory_store(&name)?.inject_damage(place.map(|place| match &*place {
+            "manifest" => InjectedDamage::Manifest,
+            "compaction" => InjectedDamage::Compaction,
+            _ => InjectedDamage::Keys(prefix.into_bytes()),
+        }));
         Ok(())
     }
 
@@ -391,6 +403,45 @@ impl Engine {
                 replica_id: to_js_number(replica_id),
             });
         Ok(tombstones.collect())
+    }
+}
+
+// The `Engine` methods for damaged data. `DamageStore` in ts/storage/damage-store.ts has the details.
+
+#[napi]
+impl Engine {
+    /// Returns a number that changes whenever `damageJson` does.
+    #[napi(catch_unwind)]
+    pub fn damage_version(&self) -> Result<u32> {
+        Ok(self.handle.damage_version()?)
+    }
+
+    /// Returns the `DamageRecord`.
+    #[napi(catch_unwind)]
+    pub fn damage_json(&self) -> Result<String> {
+        Ok(self.handle.damage_json()?)
+    }
+
+    /// Adds to `DamageRecord.conflicts`.
+    #[napi(catch_unwind)]
+    pub fn record_conflict(&self, group: u32, description: String) -> Result<()> {
+        Ok(self.handle.record_conflict(group, description)?)
+    }
+
+    /// Starts to read all rows of a group that has state.
+    #[napi(catch_unwind)]
+    pub fn scrub(&self, group: u32, tag: u32) -> Result<()> {
+        let pin = |store: &Store| store.read_snapshot(group).ok_or(StoreError::WrongShard);
+        let scrub = Box::new(Scrub::new(self.handle.try_with_store(pin)?));
+        Ok(self.handle.submit_read(ReadRequest::Scrub(scrub), tag)?)
+    }
+
+    /// Starts to replace the store with an empty one.
+    #[napi(catch_unwind)]
+    pub fn discard_store(&self, tag: u32) -> Result<()> {
+        Ok(self
+            .handle
+            .submit_snapshot_request(SnapshotRequest::DiscardStore, tag)?)
     }
 }
 

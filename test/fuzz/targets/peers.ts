@@ -103,6 +103,9 @@ const CONTROL_MESSAGES: ControlMessage[] = [
   { type: 'clock', group: 1, sentAtMonotonicMs: 2, sentAtUnixMs: 3, unixMs: 4 },
   { type: 'quiesce', group: 2, term: 1, index: 2 },
   { type: 'split', group: 2, id: 3, key: 'm' },
+  { type: 'damageNotice', group: 2, hasState: false, verifyId: 3, snapshotIndexMin: 4 },
+  { type: 'damageReply', group: 2, index: 4, verifiedId: 3 },
+  { type: 'termStart', group: 2, term: 1, index: 2 },
 ];
 
 /** Rewrites the sequence number and checksum of every frame in place, so that mutated frames get past those checks. */

@@ -226,7 +226,7 @@ test('a replica has no read route while it is diverged, may have downtime pendin
     publisher.sync();
     return published.at(-1)?.groups[0];
   };
-  for (const state of [{ isDiverged: true }, { isEstablishedLeader: false }, { isStopped: true }])
+  for (const state of [{ isQuarantined: true }, { isEstablishedLeader: false }, { isStopped: true }])
     assert.deepEqual([routeWith({}), routeWith(state), routeWith({})], [META_GROUP, undefined, META_GROUP]);
   cluster.membership.state = 'identityMismatch';
   assert.equal(routeWith({}), undefined);

@@ -30,7 +30,7 @@ import { clockJump, crash, crashWhenBusy, lagPastCompaction, pause, setWallClock
 import { restartForwarder } from './restart-forwarder.js';
 import { guessSession } from './session-attack.js';
 import { rollingRestart, shutdown } from './shutdown.js';
-import { failedFlush, failedStoreWrite } from './store.js';
+import { damageStore, failedFlush, failedStoreWrite } from './store.js';
 
 export const FAULT_INJECTORS: Readonly<Record<FaultName, Fault>> = {
   crash,
@@ -59,6 +59,7 @@ export const FAULT_INJECTORS: Readonly<Record<FaultName, Fault>> = {
   'no-room': noRoom,
   'store-write': failedStoreWrite,
   'store-flush': failedFlush,
+  'store-damage': damageStore,
   'power-loss': powerLoss,
   'wipe-disk': wipeDisk,
   'bit-rot': bitRot,

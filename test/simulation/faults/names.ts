@@ -43,10 +43,19 @@ export const SHUTDOWN_FAULTS = [
 /** Drawn independently too. On some or all disks, only the reserve is free, so writes that add data may be refused. */
 export const SPACE_FAULTS = ['no-room'] as const;
 
+/** Drawn independently too. A file of RocksDB is corrupt, so the node rebuilds its store from its peers. */
+export const DAMAGE_FAULTS = ['store-damage'] as const;
+
 /** Deliberate attacks and interventions, which are never drawn. Enable them with `--set faults=…`. */
 export const OPT_IN_FAULTS = [
   'guess-session', // an attacker guesses a client's session id and writes into the session
   'force-snapshot', // a leader makes a follower install a snapshot, as when it rebuilds a diverged replica
 ] as const;
 
-export type FaultName = (typeof FAULTS | typeof SHUTDOWN_FAULTS | typeof SPACE_FAULTS | typeof OPT_IN_FAULTS)[number];
+export type FaultName = (
+  | typeof FAULTS
+  | typeof SHUTDOWN_FAULTS
+  | typeof SPACE_FAULTS
+  | typeof DAMAGE_FAULTS
+  | typeof OPT_IN_FAULTS
+)[number];

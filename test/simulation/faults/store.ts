@@ -23,3 +23,13 @@ function failStoreOperations(sim: SimulationContext, writes: number, flushes: nu
 export const failedStoreWrite: Fault = (sim) =>
   failStoreOperations(sim, sim.prng.pick(FAILED_WRITE_COUNTS), /* flushes */ 0);
 export const failedFlush: Fault = (sim) => failStoreOperations(sim, /* writes */ 0, /* flushes */ 1);
+
+/** Damages one store at a time, and only while every group has an intact replica elsewhere. */
+export const damageStore: Fault = (sim) => {
+  const victim = pickPreferringLeader(sim);
+  if (victim === null || !sim.faultBudget.canLoseDisk(victim)) return null;
+  const damage = sim.prng.pick(['manifest', 'compaction', { prefix: '' }, { prefix: '' }] as const);
+  victim.damageStore(damage);
+  if (damage === 'manifest') sim.killAndRestart(victim, 'power', drawFaultDuration(sim));
+  return `the store of node ${victim.id} is damaged: ${JSON.stringify(damage)}`;
+};

@@ -21,14 +21,15 @@ export class IndexOrder implements Invariant {
     if (runningReplica === null) return;
     const { firstIndex, commit, lastIndex } = runningReplica.inspect().raft;
     const { applied, target } = runningReplica.inspect().applier;
-    if (firstIndex - 1 <= applied && applied <= commit && target <= commit && commit <= lastIndex) return;
+    const continuesState = runningReplica.damage.state.kind === 'missing' ? applied === 0 : firstIndex - 1 <= applied;
+    if (continuesState && applied <= commit && target <= commit && commit <= lastIndex) return;
     const indexes = `compacted ${firstIndex - 1}, applied ${applied} (target ${target}), commit ${commit}, last ${lastIndex}`;
     this.#context.fail('IndexOrder', `the indexes of replica ${id} are out of order: ${indexes}`);
   }
 
   /** Checks the flushed index. Called only periodically, because it is too expensive to run after every event. */
   deepCheck({ id, group, node: { storage } }: TrackedReplica): void {
-    if (storage === null) return;
+    if (storage === null || storage.damage.record().missing.includes(group)) return;
     const compacted = storage.log.compactedIndex(group);
     const flushed = storage.stateMachine.flushedIndex(group);
     if (compacted <= flushed || this.#canReplaySplit(compacted, storage.log)) return;

@@ -27,8 +27,10 @@ export class Monotone implements Invariant {
     if (runningReplica === null) return;
     const { raft } = runningReplica.inspect();
     const { term, commit, firstIndex } = raft;
-    const { applied } = runningReplica.inspect().applier;
     const previous = this.#previous.get(raft);
+    // The snapshot that replaces a lost state must not be older than that state.
+    const isMissing = runningReplica.damage.state.kind === 'missing';
+    const applied = isMissing ? (previous?.applied ?? 0) : runningReplica.appliedIndex;
     if (previous === undefined) {
       this.#previous.set(raft, { term, commit, applied, firstIndex });
       return;

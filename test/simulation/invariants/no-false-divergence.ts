@@ -15,7 +15,10 @@ export class NoFalseDivergence implements Invariant {
     this.#context = context;
   }
 
-  afterEvent({ id, runningReplica }: TrackedReplica): void {
+  afterEvent({ id, node: { hasAlteredData }, runningReplica }: TrackedReplica): void {
+    const state = runningReplica?.damage.state;
+    if (state?.kind === 'conflict' && !hasAlteredData)
+      this.#context.fail('NoFalseDivergence', `replica ${id} stopped: ${state.description}`);
     const verdict = runningReplica?.conf.verdict;
     if (verdict === undefined || (verdict.diverged.length === 0 && !verdict.isDisputed)) return;
     const { replicas } = this.#context;

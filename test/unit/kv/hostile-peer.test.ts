@@ -108,16 +108,16 @@ test('when unauthenticated peers claim that a node was removed, the node shows t
   assert.equal(sim.kvNode(target).service.status().problem, undefined);
 });
 
-test('an append that contradicts a committed entry shows in the status, until a valid one arrives', async () => {
+test('an append that contradicts a committed entry stops only that replica', async () => {
   await using sim = await Simulation.start({ seed: 110 });
   const from = sim.waitForLeader();
   const to = sim.ids.find((id) => id !== from) ?? 0;
   sim.run(500);
+  sim.node(to).hasAlteredData = true;
   const term = (sim.node(to).raft?.term ?? 0) + 1;
   const leaderFields = { session: 1, commit: 0, compactionLimit: 0, round: 0 };
   deliver(sim, { type: 'append', from, to, term, ...leaderFields, index: 1, logTerm: term, entries: [], last: 1 });
-  assert.notEqual(sim.kvNode(to).service.status().problem, undefined);
-  new FrameClient(sim).call(from, putFrame([{ key: 'k', value: 'v' }]));
+  assert.equal(errorCodeOrKind(new FrameClient(sim).call(to, putFrame([{ key: 'k', value: 'v' }]))), 'written');
   sim.run(500);
-  assert.equal(sim.kvNode(to).service.status().problem, undefined);
+  assert.equal(sim.kvNode(to).service.status().damage?.conflicts.length, 1);
 });

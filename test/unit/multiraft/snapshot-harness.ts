@@ -80,8 +80,9 @@ export class SnapshotHarness {
         onSnapshotFailed: (id) => this.failedFollowers.push(id),
       },
       // The log index of the current Raft configuration.
-      isDiverged: () => false,
+      isQuarantined: () => false,
       confIndex: () => 0,
+      requestedIndex: () => undefined,
       files: this.files,
       network: this.network(1),
       clock: this.clock,
@@ -110,6 +111,8 @@ export class SnapshotHarness {
     const options = { group: 1, raft, files, network: this.network(id), clock: this.clock, logger: SILENT_LOGGER };
     const receiver = new SnapshotReceiver({
       ...options,
+      isStoreDamaged: () => false,
+      restoreIndexMin: () => Number.POSITIVE_INFINITY,
       snapshotTraffic: this.traffic,
       requestNetworkFlush: () => undefined,
     });

@@ -331,6 +331,12 @@ export class ReadPipeline extends Pipeline implements CallLocation {
       this.turn.scheduleEnd();
       return;
     }
+    if (error.code === 'ERAFT_DATA_DAMAGED' && batch.calls.length > 1) {
+      this.#rebatchBlockedReads(batch);
+      this.recordAnswer(this.turn.now());
+      this.turn.scheduleEnd();
+      return;
+    }
     this.lastError = error;
     const allowsStaleData = batch.params.consistency === CONSISTENCY.stale && batch.params.snapshotId === undefined;
     // Execution continues below: `ERAFT_KEY_LOCKED` is retryable, so the new batches are sent after the backoff.
@@ -347,7 +353,7 @@ export class ReadPipeline extends Pipeline implements CallLocation {
   }
 
   /**
-   * Splits a batch into up to eight smaller ones after a cross-shard transaction has locked one of its keys, so that
+   * Splits a batch into up to eight smaller ones after one of its keys was found locked or damaged, so that
    * unaffected reads can proceed. If the batch is a single read that allows stale data, it is retried as linearizable:
    * the leader delays a linearizable read until the key is unlocked, instead of rejecting it.
    */

@@ -501,11 +501,20 @@ export class WritePipeline extends Pipeline {
       this.#sessions.current = result;
       this.recordAnswer(this.turn.now());
       this.#onProgress();
+    } else if (result !== 'lost' && isDamagedShard(result)) {
+      this.recordAnswer(this.turn.now());
+      for (const { call } of this.#queue.drain()) this.#deps.pending.reject(call, result);
+      this.turn.scheduleEnd();
     } else if (result !== 'lost') {
       this.lastError = result;
       this.retryLater(result);
     }
   }
+}
+
+/** Returns true if a shard refuses writes because it has no intact replica. */
+function isDamagedShard({ code, outcome }: EraftError): boolean {
+  return code === 'ERAFT_DATA_DAMAGED' && outcome === 'not-applied';
 }
 
 /**

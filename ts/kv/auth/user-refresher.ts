@@ -84,8 +84,8 @@ export class UserRefresher {
   async #waitUntilFlushed(revision: number, shouldGiveUp: () => boolean): Promise<boolean> {
     const { turns, cluster } = this.#deps;
     while (this.#stored.revision < revision || !this.#isStoredFlushed) {
-      // The store of a diverged replica is not read, so waiting would not help.
-      if (shouldGiveUp() || cluster.isStopped || cluster.metaReplica.isDiverged) return false;
+      // The store of a quarantined replica is not read, so waiting would not help.
+      if (shouldGiveUp() || cluster.isStopped || cluster.metaReplica.isQuarantined) return false;
       // A poll causes a turn, so only `tick` repeats one that has failed.
       if (!this.#isPollingLocal && !this.#hasLocalPollFailed) this.#pollLocal().catch(ignore);
       await new Promise<void>((resolve) => turns.afterNextTurn(resolve));

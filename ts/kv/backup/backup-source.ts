@@ -72,7 +72,7 @@ export class BackupSource {
    * @throws EraftError (rejects) ERAFT_SNAPSHOT_LOST if a node becomes unreachable before its shards have been read.
    */
   async *streamAll(shouldRetry: () => boolean, onShard: OnWaitingFor = () => undefined): ByteStream {
-    if (this.#deps.cluster.metaReplica.isDiverged) {
+    if (this.#deps.cluster.metaReplica.isQuarantined) {
       yield* this.#streamWithRetry(() => this.#streamFromLeader(), shouldRetry);
       return;
     }
@@ -181,11 +181,11 @@ export class BackupSource {
     return streamSnapshot(this.#deps.snapshots, group, snapshotId, content);
   }
 
-  /** Relays a whole backup from the leader of the meta group, because the local replica of that group has diverged. */
+  /** Relays a whole backup from the leader of the meta group, because the local replica of that group is quarantined. */
   #streamFromLeader(): ByteStream {
     const { metaReplica } = this.#deps.cluster;
     const { leader, role } = metaReplica;
-    if (leader === 0 || role === 'leader') throw metaReplica.divergedError();
+    if (leader === 0 || role === 'leader') throw metaReplica.quarantineError();
     return this.#streamRemoteShard(metaReplica.groupId, leader);
   }
 

@@ -7,7 +7,7 @@ import type { CompactionResult } from '../../storage/index.js';
 export interface SnapshotProvider {
   /** Returns undefined if the group has no replica on this node. */
   snapshotsOf(group: number): { readonly files: SnapshotFiles } | undefined;
-  find(group: number): { readonly isDiverged: boolean } | undefined;
+  find(group: number): { readonly isQuarantined: boolean } | undefined;
   /**
    * Takes a snapshot of each replica on this node, and compacts its log except for the most recent entries. Returns the
    * snapshot info of the meta group, with `bytes` set to the total size of all snapshots.
@@ -37,11 +37,13 @@ export async function* streamSnapshot(
   const streamId = await fromCallback<number>((done) => files.openStream(done, { snapshotId, group, content }));
   try {
     for (;;) {
-      const bytes = await fromCallback<Uint8Array>((done) => files.readStream(streamId, done));
-      if (provider.find(group)?.isDiverged)
+      const bytes = await fromCallback<Uint8Array>((done) => files.readStream(streamId, done)).catch((error) => {
+        if (!provider.find(group)?.isQuarantined) throw error;
+      });
+      if (bytes === undefined || provider.find(group)?.isQuarantined)
         throw new EraftError(
           'ERAFT_SNAPSHOT_LOST',
-          `the replica of shard ${group} that this backup was reading has diverged. Start a new backup`,
+          `the replica of shard ${group} that this backup was reading is damaged or has diverged. Start a new backup`,
         );
       if (bytes.length === 0) return;
       yield bytes;

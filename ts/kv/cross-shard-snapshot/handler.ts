@@ -162,8 +162,10 @@ export class CrossShardSnapshotHandler {
     // storage engine would report ERAFT_WRONG_SHARD, although no shard has split.
     if (!this.#deps.participant.canRead(id, pending.group))
       throw snapshotLostError(`node ${node} does not hold shard ${pending.group} of this cross-shard snapshot`);
-    if (this.#deps.cluster.find(pending.group)?.isDiverged)
-      throw snapshotLostError(`the replica on node ${node} that holds part of this cross-shard snapshot has diverged`);
+    if (this.#deps.cluster.find(pending.group)?.isQuarantined)
+      throw snapshotLostError(
+        `the replica on node ${node} that holds part of this cross-shard snapshot is damaged or has diverged`,
+      );
     // The storage engine finds the data by snapshot id and key, and ignores the group. So queue the read on the meta
     // group, which every node has. A minimum revision of -1 means that the read does not wait for any write.
     const reads = this.#deps.shards.get(META_GROUP)?.reads;

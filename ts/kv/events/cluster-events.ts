@@ -18,6 +18,8 @@ export class ClusterEvents {
   /** The members, each with the time at which this process first saw it. */
   readonly #members = new Map<number, number>();
   readonly #unreachable = new Set<number>();
+  #isRepairingStore = false;
+  #hasConflict = false;
 
   constructor(cluster: ClusterView, network: Pick<Network, 'connected'>, record: RecordEvent, now: number) {
     this.#cluster = cluster;
@@ -45,7 +47,20 @@ export class ClusterEvents {
 
   tick(now: number): void {
     this.#checkMembers(now);
+    this.#checkDamage();
     for (const [node, since] of this.#members) if (node !== this.#cluster.nodeId) this.#checkPeer(node, now - since);
+  }
+
+  #checkDamage(): void {
+    const { nodeId, damage } = this.#cluster;
+    const record = (text: string) => this.#record({ type: 'damage', message: `node ${nodeId} ${text}` });
+    const isRepairing = damage !== undefined && (damage.store !== undefined || damage.missingReplicas > 0);
+    if (isRepairing !== this.#isRepairingStore)
+      record(isRepairing ? 'has a damaged store' : 'has rebuilt its store from its peers');
+    this.#isRepairingStore = isRepairing;
+    const conflict = damage?.conflicts[0];
+    if (conflict && !this.#hasConflict) record(`has committed entries that shard ${conflict.shard} has lost`);
+    this.#hasConflict = conflict !== undefined;
   }
 
   /** Every node follows the membership, but only the leader records its changes. */

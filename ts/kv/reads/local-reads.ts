@@ -22,12 +22,12 @@ export function checkLocalReadsAllowed(cluster: ClusterView): EraftError | null 
  * SAFETY: a synchronous read bypasses the read queue.
  * Claim:   it returns neither data that a consistency check has rejected, nor a key that expired while its only
  *          voter was down.
- * Why:     a diverged replica is refused. So is a sole voter that has not added its downtime yet, even while no key has
+ * Why:     a quarantined replica is refused. So is a sole voter that has not added its downtime yet, even while no key has
  *          a TTL: replaying the log can create one, and another thread would see it before this one does.
  * Tested:  test/integration/embed/worker.test.ts, test/sim/scenarios/downtime.test.ts
  */
 export function isReadableSynchronously(replica: ReplicaHandle): boolean {
-  return !replica.isStopped && !replica.isDiverged && !mayHaveDowntimePending(replica);
+  return !replica.isStopped && !replica.isQuarantined && !mayHaveDowntimePending(replica);
 }
 
 /** Returns true until a sole voter has applied its no-op entry, which adds the node's downtime to the expiry clock. */

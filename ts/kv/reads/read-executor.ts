@@ -167,6 +167,7 @@ export class ReadExecutor {
     if (error !== undefined) {
       if (round.isInvalid)
         pending.rejectNotLeader(); // the storage error is meaningless if the replica is gone
+      else if (error.code === 'ERAFT_DATA_DAMAGED') pending.reject(this.#damageError(pending, error));
       else pending.reject(error);
       return;
     }
@@ -178,6 +179,12 @@ export class ReadExecutor {
       pending.discard(frame);
       pending.rejectNotLeader();
     } else if (pending.checkReadResult?.(frame) !== 'withhold') pending.reply(frame);
+  }
+
+  /** A malformed row, unlike a damaged file, is not routed around. */
+  #damageError({ group }: PendingRequest, error: EraftError): EraftError {
+    const { damage } = this.#deps.cluster.find(group) ?? this.#deps.cluster.metaReplica;
+    return damage.isIntact ? error : damage.readError();
   }
 
   #onAsyncDone(pending: PendingRequest): void {

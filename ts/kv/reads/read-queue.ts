@@ -249,6 +249,7 @@ export class ReadQueue {
     const replica = this.#replica;
     this.#deps.leasedReads.resumeReady();
     this.#serveStale();
+    if (!replica.damage.canApply) this.#stopWaitingForApply();
     // A round is invalid if the replica has stopped or lost its leadership. Pass it on at once, for the executor to
     // reject: a leader that stepped down because of a disk problem may never apply the round's index.
     for (let round = this.#confirmed[0]; round !== undefined; round = this.#confirmed[0]) {
@@ -263,6 +264,21 @@ export class ReadQueue {
     if (!replica.hasEntriesToApply) return false;
     replica.applyNow();
     return true;
+  }
+
+  // SAFETY: damage has stopped the replica, so it will never apply the read index.
+  // Claim:   a read that is served anyway sees every write that any client has observed.
+  // Why:     the replica has been its group's only member since an entry that it has applied, so only this node can
+  //          have revealed a later entry. It has revealed none after `revealedIndex`.
+  // Tested:  test/sim/scenarios/store-damage.test.ts
+  #stopWaitingForApply(): void {
+    const { damage, conf, confIndex, appliedIndex } = this.#replica;
+    const revealedIndex = damage.state.kind === 'stopped' ? damage.state.revealedIndex : undefined;
+    for (const round of this.#confirmed.splice(0)) {
+      if (revealedIndex !== undefined && conf.members.size === 1) round.readIndex = Math.max(revealedIndex, confIndex);
+      if (round.readIndex <= appliedIndex) this.#confirmed.push(round);
+      else this.#deps.executor.failRound(round, (pending) => pending.reject(damage.readError()));
+    }
   }
 
   /**

@@ -48,10 +48,12 @@ export class ReadRound {
     this.term = term;
   }
 
-  /** True if the replica has stopped, or has lost the leadership on which the round relies. */
+  /** True if the replica has stopped, or has lost its state or the leadership on which the round relies. */
   get isInvalid(): boolean {
-    const { role, term, isStopped } = this.replica;
-    return isStopped || (this.term !== 0 && (role !== 'leader' || term !== this.term));
+    const { role, term, isStopped, damage } = this.replica;
+    return (
+      isStopped || damage.state.kind === 'missing' || (this.term !== 0 && (role !== 'leader' || term !== this.term))
+    );
   }
 
   addRead(body: Uint8Array, tag: number, pending: PendingRequest): void {

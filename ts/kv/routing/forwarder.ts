@@ -183,7 +183,8 @@ export class Forwarder {
  */
 function translatePeerError(frame: Uint8Array, peer: ReplicaId, pending: PendingRequest): Uint8Array {
   const { code, message, outcome } = decodeError(frameBody(frame));
-  if (!NODE_FAILURE_CODES.has(code)) return frame;
+  const hasNoIntactReplica = code === 'ERAFT_DATA_DAMAGED' && outcome === 'not-applied';
+  if (!NODE_FAILURE_CODES.has(code) || hasNoIntactReplica) return frame;
   const error = new EraftError(
     pending.mayBeApplied && outcome !== 'not-applied' ? 'ERAFT_OUTCOME_UNKNOWN' : 'ERAFT_UNAVAILABLE',
     `the request was forwarded to node ${peer}, which reported: ${message}`,

@@ -53,8 +53,8 @@ export class LeaderDispatcher {
    */
   serveOrForward(frame: Uint8Array, pending: PendingRequest, replica: ReplicaView): boolean {
     const isLeader = replica.role === 'leader';
-    // A diverged leader serves nothing. The request waits for the follower that is about to take over.
-    const isHandingOver = replica.transferee !== 0 || (isLeader && replica.isDiverged);
+    // A quarantined leader serves nothing. The request waits for the follower that is about to take over.
+    const isHandingOver = replica.transferee !== 0 || (isLeader && replica.isQuarantined);
     if (isHandingOver || this.#wouldOvertake(pending, replica)) this.enqueue(frame, pending, replica);
     else if (isLeader) return true;
     else this.forward(frame, pending, replica);

@@ -12,9 +12,9 @@ import type { Network } from '../../transport/network.js';
  */
 export function explainNoLeader(cluster: ClusterView, network: Network, replica: ReplicaView): string | undefined {
   const { nodeId } = cluster;
-  const { groupId: group, leader, latestConf: conf, isDiverged } = replica;
-  if (isDiverged && replica.role === 'leader')
-    return `shard ${group} is led by node ${nodeId}, whose data has diverged, and no other replica can take over yet. Start the unreachable nodes`;
+  const { groupId: group, leader, latestConf: conf, isQuarantined } = replica;
+  if (isQuarantined && replica.role === 'leader')
+    return `shard ${group} is led by node ${nodeId}, whose data is damaged or has diverged, and no other replica can take over yet. Start the unreachable nodes`;
   if (leader !== 0) return undefined;
   if (cluster.problem !== undefined) return `this node has no leader: ${cluster.problem}`;
   const isReachable = (id: ReplicaId): boolean => nodeOf(id) === nodeId || network.connected(nodeOf(id));

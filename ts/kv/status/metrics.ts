@@ -148,6 +148,12 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'memoryLim
   readonly diskFull: 0 | 1;
   /** 1 while the node is repairing a corrupt log and does not vote. */
   readonly logDamaged: 0 | 1;
+  /** 1 while the node has a damaged store that it has not yet replaced. */
+  readonly storeDamaged: 0 | 1;
+  /** The number of damaged stores that the node has discarded, to rebuild them from its peers. */
+  readonly storeRebuilds: number;
+  /** 1 if a replica has stopped because its leader contradicts its committed entries. */
+  readonly committedEntriesLost: 0 | 1;
   /** How long the WAL fsync in progress has been running. */
   readonly syncPendingSeconds: number;
   /** Cumulative: the time that the event loop has spent spinning instead of sleeping. */

@@ -73,7 +73,7 @@ export class StatusCollector {
   localStatus(): FullNodeStatus {
     const { cluster, stateMachine } = this.#deps;
     // The storage engine of a stopped node can no longer be queried.
-    const { nodeId, statusNote, isStopped, replicationFault } = cluster;
+    const { nodeId, statusNote, isStopped, replicationFault, damage } = cluster;
     const replica = cluster.metaReplica;
     const { logBytes, storeBytes, roomBytes } = cluster.progress;
     const snapshot = isStopped ? null : cluster.metaReplica.latestSnapshot;
@@ -104,6 +104,7 @@ export class StatusCollector {
       featureLevelMax: highestLevel(cluster.membership.build.levels).number,
       ...(Object.keys(labels).length > 0 && { labels }),
       ...(statusNote !== undefined && { problem: statusNote }),
+      ...(damage && { damage }),
       ...mergeTlsStatus(this.#deps.certificates),
       ...(this.#deps.hasAuth && { auth: true }),
       ...(this.#deps.hasCertificateUsers() && { hasCertificateUsers: true }),

@@ -186,7 +186,7 @@ export class ConsistencyChecker {
   #resumeRebuilds(now: number): void {
     this.#nextResumeAt = now + START_INTERVAL_MS;
     for (const replica of this.#options.scheduler.all) {
-      if (!replica.isEstablishedLeader || replica.isDiverged) continue;
+      if (!replica.isEstablishedLeader || replica.isQuarantined) continue;
       for (const [member, { isRebuilding }] of replica.conf.members)
         if (isRebuilding && this.#operations.get(replica.groupId)?.request === undefined)
           this.#start(replica, { type: 'rebuild', node: nodeOf(member) });
@@ -205,7 +205,9 @@ export class ConsistencyChecker {
     if ([...this.#operations.values()].some(({ request }) => request === undefined)) return;
     const nowUnixMs = unixMs();
     const [next] = [...scheduler.all]
-      .filter((replica) => replica.isEstablishedLeader && !replica.isDiverged && !this.#operations.has(replica.groupId))
+      .filter(
+        (replica) => replica.isEstablishedLeader && !replica.isQuarantined && !this.#operations.has(replica.groupId),
+      )
       .filter((replica) => replica.blockingFullDisks.length === 0) // otherwise the verdict could not commit
       .map((replica) => ({
         replica,

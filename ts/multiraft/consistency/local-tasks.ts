@@ -67,8 +67,9 @@ export class LocalTasks {
     const { group, term, id } = request;
     const report = { type: 'replicaTaskReport', group, term, id, status: { kind: 'running' } } as const;
     const replica = this.#options.scheduler.find(group);
-    if (replica === undefined) {
-      this.#options.sendReport(leaderNode, { ...report, status: failed('the node has not created its replica yet') });
+    if (replica?.damage.isIntact !== true) {
+      const problem = replica ? 'its data is damaged; see eraft doctor' : 'the node has not created its replica yet';
+      this.#options.sendReport(leaderNode, { ...report, status: failed(problem) });
       return;
     }
     let task = this.#tasks.get(group);

@@ -164,7 +164,12 @@ export class Procedure {
       throw rebuildError(shard, node, `node ${leader} leads the shard. Make node ${from} the leader, and try again`);
     const check = yield* this.check();
     // A leader that this check has marked transfers its leadership, and the next leader starts again.
-    while (this.#replica.isDiverged) yield;
+    while (this.#replica.isQuarantined) yield;
+    if (this.#replica.damage.noticeOf(member) !== undefined) {
+      // The node replaces its damaged store by itself.
+      while (this.#replica.damage.noticeOf(member) !== undefined) yield;
+      return yield* this.check();
+    }
     if (check.outcome !== 'disputed' && !check.diverged.includes(node)) return check;
     if (from === undefined && !isConfirmed(check, leader))
       throw rebuildError(

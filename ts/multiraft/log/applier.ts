@@ -46,6 +46,7 @@ export class Applier {
   /** True after `requestApply`. The storage engine then starts the write at once, not together with other groups. */
   #isUrgent = false;
   #paused = false;
+  #hasLostState = false;
   /** See `stopAt`. */
   #stop: { readonly index: number; readonly onReached: () => void } | undefined;
   readonly #timer: CoalescingTimer;
@@ -133,11 +134,19 @@ export class Applier {
 
   /** Resumes after a snapshot installation that failed without changing the state machine. */
   resume(): void {
-    this.#paused = false;
+    this.#paused = this.#hasLostState;
+  }
+
+  /** Applies nothing until `resetTo`, because the state machine is empty. */
+  onStateLost(): void {
+    this.resetTo(0);
+    this.#paused = true;
+    this.#hasLostState = true;
   }
 
   /** Resumes after a snapshot at `index` has replaced the state machine. */
   resetTo(index: number): void {
+    this.#hasLostState = false;
     this.#paused = false;
     this.#applyDue = false;
     this.#unappliedBytes = 0;

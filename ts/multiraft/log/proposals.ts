@@ -165,6 +165,7 @@ interface ProposerOptions {
   readonly confEntries: ConfEntries;
   readonly membership: GroupMembers;
   readonly wallClocks: WallClocks;
+  readonly damage: { readonly canApply: boolean };
 }
 
 /** Creates all entries that a leader appends: client commands, no-op entries, configuration changes, and splits. */
@@ -255,7 +256,9 @@ export class Proposer {
 
   /** Proposes the next membership configuration, if one is needed. Only one can be uncommitted at a time. */
   proposeConf(): void {
-    const { raft, proposals, confEntries } = this.#options;
+    const { raft, proposals, confEntries, damage, membership } = this.#options;
+    // A configuration that a sole member cannot apply would end its linearizable reads (kv/reads/read-queue.ts).
+    if (!damage.canApply && membership.conf.members.size === 1) return;
     const next = confEntries.nextProposal(raft, this.#areSplitsComplete());
     if (next === null) return;
     const record = proposals.internalRecord(next.payload);

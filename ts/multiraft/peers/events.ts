@@ -11,6 +11,7 @@ import type { Components } from '../components.js';
 import type { MultiRaftService } from '../dependencies.js';
 import { hasLostPosition } from '../membership/durable-position.js';
 import type { QuiesceMessage } from '../shards/quiescence.js';
+import { replicaOnNode } from '../shards/shard-members.js';
 import type { TickPacer } from '../tick-pacer.js';
 
 export interface LocalNode {
@@ -76,6 +77,7 @@ export class PeerEvents implements NetworkHandler {
       // Compare shard maps with the peer, to receive missed updates.
       descriptorBroadcast.onConnected(node);
       this.#options.wallClocks.onConnected(node);
+      this.#announceTerms(node);
     } else {
       shardMap.onNodeUnreachable(node);
       partitionDetector.onDisconnected(node, this.#options.clock.now());
@@ -84,6 +86,21 @@ export class PeerEvents implements NetworkHandler {
     peerTable.onConnected(node, connected);
     service.onConnected(node, connected);
     scheduler.scheduleAll();
+  }
+
+  /**
+   * Lets a returning node check its committed entries against each leader on this node. Appends do not suffice for
+   * that, because a follower whose log is longer than the leader's, or needs a snapshot, is sent none.
+   */
+  #announceTerms(node: number): void {
+    for (const { groupId: group, term, termStartIndex: index, conf } of this.#options.scheduler.all)
+      if (index !== undefined && replicaOnNode(conf, node) !== 0)
+        this.#options.controlMessages.send(node, { type: 'termStart', group, term, index });
+  }
+
+  #onTermStart(from: number, { group, term, index }: ControlMessage & { type: 'termStart' }): void {
+    const replica = this.#options.scheduler.find(group);
+    replica?.checkLeaderEntry(replicaOnNode(replica.conf, from) || from, term, index, term);
   }
 
   onPeerError(node: number, peerError: PeerError | null): void {
@@ -175,6 +192,9 @@ export class PeerEvents implements NetworkHandler {
       else if (message.type === 'ping' || message.type === 'pong')
         links.onControlMessage(from, message, this.#options.clock.now());
       else if (!isParticipating) continue;
+      else if (message.type === 'termStart') this.#onTermStart(from, message);
+      else if (message.type === 'damageNotice' || message.type === 'damageReply')
+        this.#options.storeRepair.onControlMessage(from, message);
       else if (message.type === 'replicaTask' || message.type === 'replicaTaskReport')
         this.#options.consistencyChecker.onControlMessage(from, message);
       else if (message.type === 'quiesce' || message.type === 'quiesced' || message.type === 'unquiesce')

@@ -24,7 +24,7 @@ export interface ReplicaLifecycleOptions {
   readonly build: Build;
   readonly storage: Pick<
     Storage,
-    'log' | 'stateMachine' | 'recoveredGroups' | 'tombstones' | 'hasUnreportedSplitChild' | 'removeReplica'
+    'log' | 'stateMachine' | 'damage' | 'recoveredGroups' | 'tombstones' | 'hasUnreportedSplitChild' | 'removeReplica'
   >;
   readonly tags: RequestTags;
   readonly clock: Clock;
@@ -118,6 +118,10 @@ export class ReplicaLifecycle {
   /** A warning about replicas that may have lost data, or undefined if there are none. */
   get problem(): string | undefined {
     return this.#lostReplicas.warning;
+  }
+
+  get hasLostReplicas(): boolean {
+    return this.#lostReplicas.warning !== undefined;
   }
 
   /** Stops all shard replicas and marks them as lost. Called when this node suspects a data loss. */
@@ -315,7 +319,8 @@ export class ReplicaLifecycle {
     // Never create an empty replica for a group that already has state here, as it does after a split.
     if (stateMachine.keyRange(group) !== null) return;
     const groupConf = decodeGroupConf(Buffer.from(conf, 'base64'));
-    const isTombstoned = replicaId <= (this.#tombstones.get(group) ?? 0);
+    const isTombstoned =
+      replicaId <= (this.#tombstones.get(group) ?? 0) || (isVoter && this.#mayLackTombstone(groupConf, index));
     if (isTombstoned || (isVoter && !this.#mayInheritId(inheritedFrom(groupConf), replicaId))) {
       this.#options.controlMessages.sendThrottled(from, { type: 'replicaLost', group, replica: replicaId });
       return;
@@ -355,6 +360,7 @@ export class ReplicaLifecycle {
 
   #stopAndDelete({ localReplica, members }: HostedReplica): void {
     const { groupId: group } = localReplica;
+    if (localReplica.damage.state.kind === 'conflict') return;
     this.#options.logger.info('removing a shard replica', { node: this.#options.nodeId, group });
     this.#stopReplica(localReplica);
     this.#deleteReplica(group, members.id);
@@ -369,8 +375,9 @@ export class ReplicaLifecycle {
   #deleteReplica(group: number, replicaId: ReplicaId): void {
     const { storage, tags } = this.#options;
     this.#deleting.add(group);
+    if (group in storage.damage.record().conflicts) return; // it may have the only copy of acknowledged writes
     const tag = tags.register((error) => {
-      // Deletion fails while a snapshot of the group is being installed, or if the disk is full.
+      // Deletion fails while a snapshot of the group is being installed, the disk is full or the store is damaged.
       if (error !== undefined) {
         this.#deletionsToRetry.push([group, replicaId]);
         return;
@@ -401,6 +408,16 @@ export class ReplicaLifecycle {
     const { scheduler, admission } = this.#options;
     if (parent === undefined) return false;
     return scheduler.find(parent)?.replicaId === replicaId && !(parent === META_GROUP && admission.isRepairing);
+  }
+
+  // SAFETY: the tombstones are lost with a damaged store.
+  // Claim:   no removed voter is created again.
+  // Why:     a voter is created only with the configuration of its split, once the local parent has passed that split.
+  //          The split of a forgotten voter was therefore in the parent's log when the store was lost.
+  // Tested:  test/sim/scenarios/store-damage.test.ts
+  #mayLackTombstone(conf: GroupConf, splitIndex: number): boolean {
+    const parent = inheritedFrom(conf);
+    return parent !== undefined && splitIndex <= (this.#options.storage.damage.record().discardedAt[parent] ?? 0);
   }
 
   /**

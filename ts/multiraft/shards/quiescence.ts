@@ -114,7 +114,7 @@ export class Quiescence {
   afterTurn(replica: Replica): void {
     const { role, leader } = replica;
     const hasNewWork = role === 'leader' && this.#quiescentSince.has(replica) && !replica.canQuiesce;
-    if (leader === 0 || replica.isDiskUnhealthy || hasNewWork) this.unquiesce(replica);
+    if (leader === 0 || replica.isDiskUnhealthy || !replica.damage.isIntact || hasNewWork) this.unquiesce(replica);
   }
 
   unquiesce(replica: Replica): void {

@@ -9,8 +9,8 @@ import type { Network } from '../../transport/network.js';
 import type { Applier } from '../log/applier.js';
 import type { NodeLimits } from '../options.js';
 import type { Callback, SnapshotFiles, SnapshotInfo } from './files.js';
-import { SnapshotReceiver } from './receiver.js';
-import { SnapshotSender } from './sender.js';
+import { SnapshotReceiver, type SnapshotReceiverOptions } from './receiver.js';
+import { SnapshotSender, type SnapshotSenderOptions } from './sender.js';
 import type { SnapshotTraffic } from './traffic.js';
 
 /** The delay before a failed snapshot creation is retried. */
@@ -47,15 +47,17 @@ export interface SnapshotManagerOptions {
 }
 
 /** The replica whose snapshots are managed. */
-export interface SnapshotTarget {
+export interface SnapshotTarget
+  extends Pick<SnapshotSenderOptions, 'requestedIndex'>,
+    Pick<SnapshotReceiverOptions, 'isStoreDamaged' | 'restoreIndexMin'> {
   /** The id of the replica's Raft group. */
   readonly group: number;
   readonly raft: RaftNode;
   readonly applier: Applier;
   /** Returns the log index of the current configuration. */
   readonly confIndex: () => number;
-  /** Returns whether the local replica has diverged, so that its data must not reach another replica. */
-  readonly isDiverged: () => boolean;
+  /** Returns whether the local replica is quarantined, so that its data must not reach another replica. */
+  readonly isQuarantined: () => boolean;
   /**
    * Takes the encoded Raft configuration `conf` of a snapshot, and returns the configuration to save when installing
    * it. The result adds details about the members that this node knows and the snapshot lacks.
@@ -123,6 +125,11 @@ export class SnapshotManager {
     this.#sender.enqueue(follower);
   }
 
+  /** Like `sendTo`, for a request that is repeated, and so must not restart the transfer. */
+  sendOnRequest(member: ReplicaId): void {
+    if (!this.#sender.isSendingTo(member)) this.#sender.enqueue(member);
+  }
+
   onDisconnected(nodeId: number): void {
     this.#sender.onDisconnected(nodeId);
   }
@@ -172,12 +179,15 @@ export class SnapshotManager {
   /** Advances the pending installation and all transfers. Called each time the replica is processed. */
   advance(): void {
     const position = this.#pendingInstall;
-    if (position !== null && this.#target.applier.pendingBatches === 0) {
+    // A damaged store may never finish its batches. It refuses the installation.
+    if (position !== null && (this.#target.applier.pendingBatches === 0 || this.#target.isStoreDamaged())) {
       this.#pendingInstall = null;
       this.#startInstall(position);
     }
     this.#sender.advance();
     this.#receiver.discardObsolete();
+    const { restorable } = this.#receiver;
+    if (restorable !== null) this.#target.raft.restoreState(restorable);
   }
 
   /** Stops all transfers. The other nodes are not notified, so their side of each transfer times out. */

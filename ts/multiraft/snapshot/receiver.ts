@@ -24,6 +24,9 @@ export interface SnapshotReceiverOptions {
   readonly group: number;
   readonly raft: Pick<RaftNode, 'term' | 'leader' | 'commit' | 'installing' | 'termAt'>;
   readonly files: SnapshotFiles;
+  readonly isStoreDamaged: () => boolean;
+  /** See `ReplicaDamage.snapshotIndexMin`. Such a snapshot may come from any member, and may be behind the log. */
+  readonly restoreIndexMin: () => number;
   /** The node's counters of snapshot bytes. */
   readonly snapshotTraffic: SnapshotTraffic;
   readonly network: Network;
@@ -146,8 +149,15 @@ export class SnapshotReceiver {
   discardObsolete(): void {
     const { commit, installing } = this.#options.raft;
     if (installing) return;
-    if (this.#pinned !== null && this.#pinned.index <= commit) this.#unpin();
-    if (this.#incoming !== null && this.#incoming.offer.index <= commit) this.#incoming = null;
+    const obsoleteUpTo = Math.min(commit, this.#options.restoreIndexMin() - 1);
+    if (this.#pinned !== null && this.#pinned.index <= obsoleteUpTo) this.#unpin();
+    if (this.#incoming !== null && this.#incoming.offer.index <= obsoleteUpTo) this.#incoming = null;
+  }
+
+  /** The received snapshot, if it can now replace a state that was lost. */
+  get restorable(): SnapshotInfo | null {
+    const { restoreIndexMin, clock } = this.#options;
+    return (this.#pinned?.index ?? 0) >= restoreIndexMin() && clock.now() >= this.#retryAt ? this.#pinned : null;
   }
 
   /** The progress of the incoming snapshot, for the node's status. Undefined if there is none. */
@@ -171,9 +181,12 @@ export class SnapshotReceiver {
    */
   #checkOffer(from: number, { term, index }: SnapshotOffer): { code: ErrorCode; reason: string } | undefined {
     const { raft } = this.#options;
-    if (term !== raft.term || nodeOf(raft.leader) !== from)
+    if (this.#options.isStoreDamaged())
+      return { code: 'ERAFT_DATA_DAMAGED', reason: "the follower's store is damaged" };
+    const restoresState = index >= this.#options.restoreIndexMin();
+    if (term !== raft.term || (nodeOf(raft.leader) !== from && !restoresState))
       return { code: 'ERAFT_NOT_LEADER', reason: 'the follower has a different term or leader' };
-    if (index <= raft.commit)
+    if (index <= raft.commit && !restoresState)
       return { code: 'ERAFT_BAD_REQUEST', reason: `the follower has already committed index ${raft.commit}` };
     return raft.installing ? { code: 'ERAFT_OVERLOADED', reason: 'another snapshot is being installed' } : undefined;
   }

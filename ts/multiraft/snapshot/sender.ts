@@ -50,8 +50,10 @@ export interface SnapshotSenderOptions {
   readonly requestSnapshot: () => void;
   /** Returns the log index of the current configuration. */
   readonly confIndex: () => number;
-  /** Returns whether the local replica has diverged, so that its data must not reach another replica. */
-  readonly isDiverged: () => boolean;
+  /** Returns whether the local replica is quarantined, so that its data must not reach another replica. */
+  readonly isQuarantined: () => boolean;
+  /** Returns the lowest index of the snapshot that a member without state asks for. Any replica may be asked. */
+  readonly requestedIndex: (member: ReplicaId) => number | undefined;
   /** Must be called after a frame was queued. */
   readonly requestNetworkFlush: () => void;
 }
@@ -116,6 +118,10 @@ export class SnapshotSender {
       if (snapshot !== null) lowest = Math.min(lowest, snapshot.index);
     }
     return lowest;
+  }
+
+  isSendingTo(member: ReplicaId): boolean {
+    return this.#transfers.has(member);
   }
 
   /** Queues a transfer to a follower, replacing any earlier one. */
@@ -189,15 +195,16 @@ export class SnapshotSender {
     this.logRetention.update(this.#options.raft, this.#options.limits.trailingLogBytes);
     if (this.#transfers.size === 0) return;
     for (const transfer of [...this.#transfers.values()]) {
-      if (!this.#options.raft.needsSnapshot(transfer.to)) this.#end(transfer);
-      else if (this.#options.isDiverged()) this.#suspend(transfer);
+      const isRequested = transfer.phase !== 'delivered' && this.#options.requestedIndex(transfer.to) !== undefined;
+      if (!this.#options.raft.needsSnapshot(transfer.to) && !isRequested) this.#end(transfer);
+      else if (this.#options.isQuarantined()) this.#suspend(transfer);
       else this.#advanceTransfer(transfer);
     }
   }
 
   /** Keeps a transfer queued, so that it sends nothing until it ends with this replica's leadership. */
   #suspend(transfer: Transfer): void {
-    if (transfer.phase === 'delivered') this.#fail(transfer, 'this replica has diverged');
+    if (transfer.phase === 'delivered') this.#fail(transfer, 'this replica is quarantined');
     else this.#setPhase(transfer, 'queued');
   }
 
@@ -228,7 +235,7 @@ export class SnapshotSender {
     // The log must still have all entries after the snapshot, and the snapshot must include the current configuration.
     // An older configuration may omit the receiver, which would then conclude that it is not a member.
     const minIndex = Math.max(raft.firstIndex - 1, this.#options.confIndex(), raft.forcedSnapshotIndex(transfer.to));
-    if (latest === null || latest.index < minIndex) {
+    if (latest === null || latest.index < Math.max(minIndex, this.#options.requestedIndex(transfer.to) ?? 0)) {
       this.#unpin(transfer);
       // Until the new snapshot exists, keep the last `trailingLogBytes` of the log for this follower.
       this.logRetention.onAwaitingSnapshot(transfer.to, latest?.index ?? 0, raft.suffixStart(limits.trailingLogBytes));
@@ -291,6 +298,7 @@ export class SnapshotSender {
     this.#setPhase(transfer, 'delivered');
     this.#options.snapshotTraffic.sent += 1;
     this.#options.logger.info('a follower has received the whole snapshot', { ...this.#logFields(transfer.to), index });
+    if (!this.#options.raft.needsSnapshot(transfer.to)) return; // the member has asked for it, and installs it by itself
     if (!this.#options.raft.offerSnapshot(transfer.to, { index, term }))
       this.#fail(transfer, 'the log was compacted past the snapshot during the transfer');
   }

@@ -56,6 +56,8 @@ export class BatchedReads implements CommandBatch {
   #text: Reply = '';
   /** Limits the retries after a split. Progress clears it. */
   #deadline: number | undefined;
+  /** Lowered to 1 when a key is damaged, so that only its command fails. */
+  #commandsMax = COMMANDS_MAX;
 
   constructor(session: Session) {
     this.#session = session;
@@ -131,7 +133,7 @@ export class BatchedReads implements CommandBatch {
   }
 
   /** Returns the first commands that one shard can read. Undefined if the very first spans shards or is too large. */
-  #nextRequest(commandsMax = COMMANDS_MAX): ShardRequest | undefined {
+  #nextRequest(commandsMax = this.#commandsMax): ShardRequest | undefined {
     const { store, caller, database, resp3 } = this.#session;
     const [commands, keys]: [Args[], Buffer[]] = [[], []];
     let shard: Shard | undefined;
@@ -194,6 +196,10 @@ export class BatchedReads implements CommandBatch {
   }
 
   async #onError(cause: unknown, { shard, commands }: ShardRequest, output: BatchOutput): Promise<void> {
+    if (commands.length > 1 && cause instanceof EraftError && cause.code === 'ERAFT_DATA_DAMAGED') {
+      this.#commandsMax = 1;
+      return;
+    }
     const { reader } = this.#session.store;
     this.#deadline ??= reader.newDeadline();
     await reader.waitForShardMapOrRethrow(cause, shard, this.#deadline).catch((error) => {

@@ -65,6 +65,7 @@ export class PipelinedReads {
     } catch (error) {
       const mayRetry = allKeys.length > 1 && !this.#connection.isClosed;
       if (mayRetry && hasCode(error, 'ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO_LARGE')) await this.#readHalves(reads);
+      else if (mayRetry && reads.length > 1 && hasCode(error, 'ERAFT_DATA_DAMAGED')) await this.#readHalves(reads);
       else if (mayRetry && reads.length > 1 && hasCode(error, ...UNAVAILABLE_CODES))
         await this.#readAvailable(reads, error);
       else for (const { reject } of reads) reject(error);

@@ -49,9 +49,10 @@ use super::maintenance::MaintenanceScheduler;
 use super::os_error;
 use super::reserve::DiskSpace;
 use super::split::SplitChildren;
+use super::store_slot::StoreSlot;
 use crate::panics::catch_panic;
 use crate::record;
-use crate::store::{AppliedPosition, ApplyMode, CallLimits, Store, StoreError};
+use crate::store::{AppliedPosition, ApplyMode, CallLimits, StoreError};
 use crate::wal::{Chunk, Wal, WalError};
 
 /// Limit on the total size of all groups' unwritten apply batches. At the limit, execution waits
@@ -113,7 +114,7 @@ enum ApplyError {
 pub(crate) struct Applier {
     pub apply_queue: Arc<ApplyQueue>,
     pub wal: Arc<Wal>,
-    pub store: Arc<Store>,
+    pub store: Arc<StoreSlot>,
     pub groups: Arc<Groups>,
     pub split_children: Arc<SplitChildren>,
     pub maintenance: Arc<MaintenanceScheduler>,
@@ -234,7 +235,7 @@ impl Applier {
         if job.to <= job.group.executed.load(Ordering::Acquire) {
             return true;
         }
-        if !self.fits_inline(job) {
+        if !self.fits_inline(job) || self.store.damage.is_apply_stopped(job.group.id) {
             return false;
         }
         self.execute_step(job, Runner::Inline)
@@ -264,10 +265,19 @@ impl Applier {
     /// `UNWRITTEN_BYTES_MAX`. That batch must be written before execution continues.
     fn group_to_write_first(&self) -> Option<u32> {
         let unwritable = self.apply_queue.unwritable_groups();
-        let is_full =
-            self.store.apply_states.open_bytes_excluding(&unwritable) >= UNWRITTEN_BYTES_MAX;
+        let is_full = self
+            .store
+            .get()
+            .apply_states
+            .open_bytes_excluding(&unwritable)
+            >= UNWRITTEN_BYTES_MAX;
         is_full
-            .then(|| self.store.apply_states.largest_group_excluding(&unwritable))
+            .then(|| {
+                self.store
+                    .get()
+                    .apply_states
+                    .largest_group_excluding(&unwritable)
+            })
             .flatten()
     }
 
@@ -290,7 +300,8 @@ impl Applier {
         let Some(_permit) = self.apply_queue.try_write_permit(group.id) else {
             return false;
         };
-        self.store.apply_states.open_bytes(group.id) <= self.inline_bytes_max
+        !self.store.damage.is_apply_stopped(group.id)
+            && self.store.get().apply_states.open_bytes(group.id) <= self.inline_bytes_max
             && self
                 .write_all(std::slice::from_ref(group), /* non_blocking */ true)
                 .is_ok()
@@ -349,6 +360,10 @@ impl Applier {
     /// Writes the executed entries of all `pending` groups in one RocksDB write. Returns false if
     /// that failed.
     fn write_pending(&self, pending: Vec<PendingWrite>) -> bool {
+        let damage = &self.store.damage;
+        if damage.record().is_read_only {
+            return true;
+        }
         let groups: Vec<_> = pending.iter().map(|write| write.group.clone()).collect();
         let Err(failure) = self.write_all(&groups, /* non_blocking */ false) else {
             pending.iter().for_each(|write| write.completions.wake());
@@ -357,6 +372,7 @@ impl Applier {
         let mut attempts = pending.iter().map(|write| write.attempts).fold(0, u32::max);
         match self.check_retry(failure, &mut attempts) {
             Ok(()) => self.apply_queue.push_failed_writes(pending, attempts),
+            Err(error) if damage.report(&error, |record| record.is_read_only = true) => {}
             Err(error) => self.health.fail(error),
         }
         false
@@ -365,6 +381,9 @@ impl Applier {
     /// Executes one step of the job and requeues the remainder. Returns false if it must be retried
     /// later.
     fn execute_job(&self, mut job: ExecuteJob, runner: Runner, may_wait: bool) -> bool {
+        if self.store.damage.is_apply_stopped(job.group.id) {
+            return true;
+        }
         // Backpressure: produce no more results until the JavaScript thread has consumed earlier
         // ones.
         if job.want_results && may_wait {
@@ -402,10 +421,24 @@ impl Applier {
                     self.apply_queue.push_remainder(job);
                     return false;
                 }
-                Err(error) => self.health.fail(error),
+                Err(error) => self.stop_group_or_engine(&job, error),
             },
         }
         true
+    }
+
+    /// An entry that needs a damaged row stops only its group. The entry has no result and no
+    /// effect here, and the earlier ones are still written.
+    fn stop_group_or_engine(&self, job: &ExecuteJob, error: EngineError) {
+        let group = &job.group;
+        let revealed = group.progress().executed.max(group.recovered_index);
+        let damage = &self.store.damage;
+        match damage.report(&error, |record| {
+            _ = record.stopped.insert(group.id, revealed)
+        }) {
+            true => self.apply_queue.push_urgent_write(job.pending_write()),
+            false => self.health.fail(error),
+        }
     }
 
     /// Executes up to `EXECUTE_BYTES_MAX` of the job, queues the commands' results for the
@@ -431,7 +464,7 @@ impl Applier {
         group.executed.store(executed.index, Ordering::Release);
         // Write a shard split immediately. Until it is written, the group that was split
         // cannot execute further entries, and the new group cannot serve requests.
-        if self.store.apply_states.has_pending_split(group.id) {
+        if self.store.get().apply_states.has_pending_split(group.id) {
             self.apply_queue.push_urgent_write(job.pending_write());
         }
         Ok(executed.index >= job.to)
@@ -442,11 +475,11 @@ impl Applier {
     fn write_all(&self, groups: &[Arc<Group>], non_blocking: bool) -> Result<(), ApplyError> {
         let ids: Vec<u32> = groups.iter().map(|group| group.id).collect();
         let failed = |cause| write_failed(&ids, cause);
-        catch_panic(|| self.store.write_all(&ids, non_blocking))
+        catch_panic(|| self.store.get().write_all(&ids, non_blocking))
             .map_err(|panic| ApplyError::Fatal(failed(EngineError::new(ErrorCode::Failed, panic))))?
             .map_err(|error| classify_store_error(error, failed))?;
         // Scans slow down while many deletions are in the memtables.
-        if self.store.flusher.has_many_deletions() {
+        if self.store.get().flusher.has_many_deletions() {
             self.maintenance.request_flush();
         }
         self.disk_space.set_store_full(false);
@@ -458,7 +491,7 @@ impl Applier {
             .start_and_report()
             .map_err(ApplyError::Fatal)?;
         for group in groups {
-            let applied = self.store.applied(group.id);
+            let applied = self.store.get().applied(group.id);
             group.revision.store(applied.revision, Ordering::Release);
             group.applied.store(applied.index, Ordering::Release);
         }
@@ -516,6 +549,7 @@ impl Applier {
             .inspect(|record| log_bytes += record.bytes().len());
         let (executed, cost) = self
             .store
+            .get()
             .execute_within(runner.call_limits(), group, &mut records, mode, results)
             .map_err(|error| {
                 classify_store_error(error, |cause| apply_failed(group, from, &cause.message))
@@ -541,6 +575,7 @@ fn classify_store_error(
         StoreError::Busy => ApplyError::Busy,
         StoreError::DiskFull { .. } => ApplyError::DiskFull,
         StoreError::Io { .. } => ApplyError::Transient(fatal_error(error.into())),
+        damaged if damaged.is_file_damaged() => ApplyError::Fatal(damaged.into()),
         other => ApplyError::Fatal(fatal_error(other.into())),
     }
 }

@@ -122,6 +122,13 @@ impl ApplyQueue {
         self.wake_expensive.notify_all();
     }
 
+    /// Returns true if no work is queued or running.
+    pub fn is_idle(&self) -> bool {
+        let state = self.state.lock();
+        let is_running = state.is_writing() || !state.executing.is_empty();
+        !is_running && state.jobs.is_empty() && state.pending_writes.is_empty()
+    }
+
     pub fn clear(&self) {
         let mut state = self.state.lock();
         state.awaiting_expensive.clear();

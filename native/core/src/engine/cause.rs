@@ -43,6 +43,8 @@ pub enum Cause {
     ApplyFailed { group: u32, index: u64 },
     /// Writing or syncing the log failed.
     LogWriteFailed,
+    /// A file of the store is corrupt or unreadable.
+    StoreDamaged,
     /// A write to the store failed on every retry.
     StoreWriteFailed,
     /// Flushing the store failed.

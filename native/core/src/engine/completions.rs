@@ -13,6 +13,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::{Condvar, Mutex, RwLock};
 
+use super::damage::DamageFile;
 use super::error::{EngineError, ErrorCode};
 use crate::bytes::u32_at;
 
@@ -66,6 +67,8 @@ struct ResponseQueue {
 #[derive(Default)]
 pub struct CompletionQueues {
     notify: Option<Notify>,
+    /// Sees the error of each request, so that damage is noticed whichever request meets it.
+    damage: Option<Arc<DamageFile>>,
     /// True if the next `wake` calls `notify`.
     armed: AtomicBool,
     results: Mutex<VecDeque<GroupResults>>,
@@ -101,13 +104,15 @@ impl Purpose {
 }
 
 impl CompletionQueues {
-    pub fn new(
+    pub(crate) fn new(
         notify: Option<Notify>,
+        damage: Arc<DamageFile>,
         results_bytes_max: usize,
         responses_bytes_max: usize,
     ) -> CompletionQueues {
         CompletionQueues {
             notify,
+            damage: Some(damage),
             armed: AtomicBool::new(true),
             results_bytes_max,
             responses_bytes_max,
@@ -246,7 +251,14 @@ impl CompletionQueues {
 
     /// Responds with `error` to a request that was not admitted.
     pub fn reject(&self, tag: u32, error: &EngineError) {
+        self.report_damage(error);
         self.push_response(encode_response(tag, |_| Err(error.clone())), None);
+    }
+
+    fn report_damage(&self, error: &EngineError) {
+        if let Some(damage) = &self.damage {
+            damage.report(error, |_| ());
+        }
     }
 
     /// Blocks until the untaken responses are below the byte limit or `should_stop` returns true. A
@@ -344,7 +356,9 @@ pub struct Responder {
 impl Responder {
     /// Responds with the payload that `write` appends to its argument, or with its error.
     pub fn respond_with(self, write: impl FnOnce(&mut Vec<u8>) -> Result<(), EngineError>) {
-        let response = encode_response(self.tag, write);
+        let response = encode_response(self.tag, |out| {
+            write(out).inspect_err(|error| self.completions.report_damage(error))
+        });
         self.completions
             .push_response(response, Some(self.reserved_bytes));
     }

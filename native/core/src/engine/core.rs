@@ -33,7 +33,7 @@ use super::snapshots::receive::Receivers;
 use super::snapshots::task::ReplicaLifecycle;
 use super::snapshots::worker::SnapshotWorker;
 use super::split::SplitChildren;
-use crate::store::Store;
+use super::store_slot::StoreSlot;
 use crate::wal::Wal;
 
 /// The components of an open engine, from the threads down to the files.
@@ -59,7 +59,7 @@ pub(crate) struct Core {
     pub maintenance: Arc<MaintenanceScheduler>,
     pub snapshots: Arc<SnapshotManager>,
     pub wal: Arc<Wal>,
-    pub store: Arc<Store>,
+    pub store: Arc<StoreSlot>,
     /// Must be the last field, so that the directory is unlocked only after the WAL and the store
     /// are closed. For the same reason, no component may outlive this struct.
     pub lock: DirLock,
@@ -97,7 +97,7 @@ impl Core {
             subscribers.clone(),
             options.memory_disk.is_some(),
             opened.reserved_bytes,
-            store.status().bytes,
+            store.get().status().bytes,
         ));
         let split_children = Arc::new(SplitChildren::new(
             store.clone(),
@@ -280,9 +280,9 @@ impl Core {
             // Write each group's executed entries to RocksDB, then flush it. Errors are ignored:
             // the next start replays the missing entries from the log.
             for group in self.groups.ids() {
-                let _ = self.store.write(group, /* no_slowdown */ false);
+                let _ = self.store.get().write(group, /* no_slowdown */ false);
             }
-            let _ = self.store.flush();
+            let _ = self.store.get().flush();
         }
         let _ = self.wal.close(); // the shutdown marker helps recovery but is not required
     }

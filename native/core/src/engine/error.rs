@@ -185,7 +185,10 @@ impl From<StoreError> for EngineError {
             _ => None,
         };
         let code = ErrorCode::from_wire_code(error.error_code());
-        Self::new(code, error.to_string()).with_errno(errno)
+        Self {
+            cause: error.is_file_damaged().then_some(Cause::StoreDamaged),
+            ..Self::new(code, error.to_string()).with_errno(errno)
+        }
     }
 }
 

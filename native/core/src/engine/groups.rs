@@ -24,6 +24,8 @@ pub(crate) struct Group {
     /// The index up to which the Raft layer allows log compaction. Compaction also stops at the
     /// last index that RocksDB has flushed to disk.
     pub compactable_index: AtomicU64,
+    /// The last index of the log at startup. An earlier process may have executed up to there.
+    pub recovered_index: u64,
     durable: Mutex<DurableTracker>,
     /// (index, encoded Raft configuration) pairs in ascending order: the latest applied
     /// configuration, followed by those not yet applied.
@@ -58,6 +60,7 @@ impl Group {
             applied: AtomicU64::new(applied),
             revision: AtomicU64::new(revision),
             compactable_index: AtomicU64::new(0),
+            recovered_index: durable,
             durable: Mutex::new(DurableTracker {
                 index: durable,
                 in_flight: Default::default(),
@@ -171,6 +174,20 @@ impl Groups {
         let empty = || Arc::new(Group::new(id, 0, 0, 0));
         self.get(id)
             .unwrap_or_else(|| self.by_id.write().entry(id).or_insert_with(empty).clone())
+    }
+
+    /// Called when the store was discarded.
+    pub fn clear_applied(&self) {
+        for group in self.by_id.read().values() {
+            for counter in [
+                &group.results_queued,
+                &group.executed,
+                &group.applied,
+                &group.revision,
+            ] {
+                counter.store(0, Ordering::Release);
+            }
+        }
     }
 
     pub fn remove(&self, id: u32) {

@@ -202,7 +202,12 @@ impl EngineHandle {
             let notify = notify.filter(|_| !core.options.stepped);
             let results_max = core.options.results_bytes_max;
             let responses_max = core.options.responses_bytes_max;
-            let completions = Arc::new(CompletionQueues::new(notify, results_max, responses_max));
+            let completions = Arc::new(CompletionQueues::new(
+                notify,
+                core.store.damage.clone(),
+                results_max,
+                responses_max,
+            ));
             core.subscribers.add(&completions);
             completions
         })?;
@@ -328,8 +333,27 @@ impl EngineHandle {
             .unwrap_or_else(Some)
     }
 
+    /// Returns a number that changes whenever `damage_json` does.
+    pub fn damage_version(&self) -> Result<u32, EngineError> {
+        self.with_core(|core| core.store.damage.version())
+    }
+
+    pub fn damage_json(&self) -> Result<String, EngineError> {
+        self.with_core(|core| core.store.damage.to_json())
+    }
+
+    /// Records, in the background, that a leader has contradicted the group's committed entries.
+    pub fn record_conflict(&self, group: u32, description: String) -> Result<(), EngineError> {
+        self.with_core(|core| {
+            core.store
+                .damage
+                .update(|record| _ = record.conflicts.insert(group, description));
+            core.maintenance.request_flush();
+        })
+    }
+
     pub fn stats(&self) -> Result<(WalStatus, StoreStatus), EngineError> {
-        self.with_core(|core| (core.wal.status(), core.store.status()))
+        self.with_core(|core| (core.wal.status(), core.store.get().status()))
     }
 
     /// Runs one unit of work in stepped mode. Tries the WAL, apply, reads, snapshots and
@@ -698,8 +722,14 @@ impl EngineHandle {
                 }
                 Freshness::Leased => return None,
             };
-            let (snapshot, reads) = (core.store.read_snapshot(group)?, (&request, request.redis?));
-            let (reader, condition) = (&core.store.reader, lease.map(|(condition, _)| condition));
+            let (snapshot, reads) = (
+                core.store.get().read_snapshot(group)?,
+                (&request, request.redis?),
+            );
+            let (reader, condition) = (
+                &core.store.get().reader,
+                lease.map(|(condition, _)| condition),
+            );
             let mut scratch = self.scratch.lock();
             scratch.clear();
             let is_served =
@@ -720,7 +750,7 @@ impl EngineHandle {
     ) -> Result<Lookup, EngineError> {
         let mut scratch = self.scratch.lock();
         scratch.clear();
-        let reader = &core.store.reader;
+        let reader = &core.store.get().reader;
         let found = reader.get_cached_if(group, key, condition, &mut scratch)?;
         Ok(match found {
             CachedRead::Absent => Lookup::Absent,
@@ -746,7 +776,7 @@ impl EngineHandle {
     /// Runs a call that concerns only the store and cannot fail, also after the engine has failed.
     /// It must not execute or write log entries, which requires a permit of the apply queue.
     pub fn with_store<R>(&self, call: impl FnOnce(&Store) -> R) -> Result<R, EngineError> {
-        self.with_core(|core| call(&core.store))
+        self.with_core(|core| call(&core.store.get()))
     }
 
     /// Like `with_store`, for a call that can fail. Refused once the engine has failed.
@@ -754,7 +784,7 @@ impl EngineHandle {
         &self,
         call: impl FnOnce(&Store) -> Result<R, StoreError>,
     ) -> Result<R, EngineError> {
-        self.with_healthy_core(|core| Ok(call(&core.store)?))
+        self.with_healthy_core(|core| Ok(call(&core.store.get())?))
     }
 
     /// Starts a flush of the store in the background.
@@ -812,10 +842,13 @@ impl EngineHandle {
                 .leases
                 .condition(group, request.keys())
                 .filter(|_| request.is_plain())?;
-            if core.store.applied(group).index < condition.applied_index_min {
+            if core.store.get().applied(group).index < condition.applied_index_min {
                 return Some(LeaseCheck::AfterApplying(condition.applied_index_min));
             }
-            let (reader, expiry) = (&core.store.reader, core.store.earliest_expiry(group));
+            let (reader, expiry) = (
+                &core.store.get().reader,
+                core.store.get().earliest_expiry(group),
+            );
             reader
                 .is_readable_under_lease(group, &request, condition, expiry)
                 .then_some(LeaseCheck::Ready)

@@ -29,7 +29,8 @@ use super::options::Options;
 use super::os_error;
 use super::reserve::DiskSpace;
 use super::snapshots::manager::SnapshotManager;
-use crate::store::{Store, StoreError};
+use super::store_slot::StoreSlot;
+use crate::store::StoreError;
 use crate::wal::Wal;
 
 /// How often maintenance runs without a request. Polling is needed to notice the flushes that
@@ -40,7 +41,7 @@ const LOG_IDLE_MS: u64 = 10_000;
 
 /// Decides when maintenance is due, from what the other threads request and report.
 pub(crate) struct MaintenanceScheduler {
-    store: Arc<Store>,
+    store: Arc<StoreSlot>,
     disk_space: Arc<DiskSpace>,
     memtable_bytes: u64,
     flush_log_bytes: u64,
@@ -74,7 +75,7 @@ const SPACE_CHECK_BYTES: u64 = 1024 * 1024;
 const COST_PER_LOG_BYTE: usize = 16;
 
 impl MaintenanceScheduler {
-    pub fn new(store: Arc<Store>, disk_space: Arc<DiskSpace>, options: &Options) -> Self {
+    pub fn new(store: Arc<StoreSlot>, disk_space: Arc<DiskSpace>, options: &Options) -> Self {
         Self {
             store,
             disk_space,
@@ -128,7 +129,7 @@ impl MaintenanceScheduler {
     /// Called after each store write. Requests a flush if the memtables are large, and checks that
     /// the disk still has space for a flush.
     pub fn on_store_write(&self) {
-        let written = self.store.flusher.written_bytes();
+        let written = self.store.get().flusher.written_bytes();
         let last_checked = self.written_bytes_at_space_check.load(Ordering::Relaxed);
         let checked_recently = (last_checked..last_checked + SPACE_CHECK_BYTES).contains(&written);
         if checked_recently || self.is_in_memory {
@@ -136,7 +137,7 @@ impl MaintenanceScheduler {
         }
         self.written_bytes_at_space_check
             .store(written, Ordering::Relaxed);
-        let flusher = &self.store.flusher;
+        let flusher = &self.store.get().flusher;
         let memtable_bytes = self
             .memtable_bytes
             .min(self.disk_space.budget().file_bytes_max);
@@ -225,7 +226,7 @@ impl RetryTimer {
 /// The maintenance thread.
 pub(crate) struct Maintainer {
     pub scheduler: Arc<MaintenanceScheduler>,
-    pub store: Arc<Store>,
+    pub store: Arc<StoreSlot>,
     pub wal: Arc<Wal>,
     pub groups: Arc<Groups>,
     pub snapshots: Arc<SnapshotManager>,
@@ -261,24 +262,30 @@ impl Maintainer {
                     self.write_incarnations();
                 }
                 let flush = self.check_space() || requests.flush;
-                let reclaim = self.store.reclaimer.lock().is_due(self.clock.ms(), flush);
+                let reclaim = !self.store.damage.is_store_damaged()
+                    && self
+                        .store
+                        .get()
+                        .reclaimer
+                        .lock()
+                        .is_due(self.clock.ms(), flush);
                 self.run_once(flush || reclaim);
                 if reclaim && !self.health.stopped() {
-                    self.store.reclaimer.lock().start();
+                    self.store.get().reclaimer.lock().start();
                 }
                 if last_log_write.is_log_idle(self.wal.durable_seq(), self.clock.ms()) {
                     self.wal.delete_extra_spare();
                 }
                 self.measure_compactions();
                 self.disk_space
-                    .refill_file(self.store.flusher.unflushed_bytes());
+                    .refill_file(self.store.get().flusher.unflushed_bytes());
             }
         }
     }
 
     fn measure_compactions(&self) {
         let is_needed = self.disk_space.is_nearly_full();
-        let space = is_needed.then(|| self.store.compaction_space());
+        let space = is_needed.then(|| self.store.get().compaction_space());
         *self.disk_space.compaction_space.lock() = space.unwrap_or_default();
     }
 
@@ -287,8 +294,9 @@ impl Maintainer {
     fn check_space(&self) -> bool {
         self.measure_compactions();
         self.disk_space
-            .measure(self.store.flusher.unflushed_bytes());
-        let mut reclaimer = self.store.reclaimer.lock();
+            .measure(self.store.get().flusher.unflushed_bytes());
+        let store = self.store.get();
+        let mut reclaimer = store.reclaimer.lock();
         reclaimer.set_urgent(!self.disk_space.has_room());
         self.disk_space
             .release_file_if_needed(reclaimer.has_garbage())
@@ -314,7 +322,7 @@ impl Maintainer {
         }
         let mut requests = self.scheduler.take_requests();
         requests.flush |= self.flush_retry.is_due(&self.clock);
-        requests.flush |= self.store.flusher.poll_deletions(self.clock.ms());
+        requests.flush |= self.store.get().flusher.poll_deletions(self.clock.ms());
         requests.write_incarnations |= self.incarnations_retry.is_due(&self.clock);
         requests
     }
@@ -325,12 +333,13 @@ impl Maintainer {
             return self.health.fail(error);
         }
         let outcome = if flush {
-            self.store.flush()
+            self.store.get().flush()
         } else {
             // Picks up the flushes that RocksDB has started on its own.
-            self.store.flusher.reload_flushed_indexes_if_stale()
+            self.store.get().flusher.reload_flushed_indexes_if_stale()
         };
-        match outcome {
+        let damage = &self.store.damage;
+        match outcome.and_then(|()| self.store.get().check_compactions()) {
             Ok(()) if flush => {
                 self.flush_retry.cancel();
                 self.disk_space.set_store_full(false);
@@ -341,30 +350,54 @@ impl Maintainer {
                 self.flush_retry.start(&self.clock);
                 self.disk_space.set_store_full(true);
             }
+            Err(error)
+                if damage.report(&error.clone().into(), |record| record.is_read_only = true) => {}
             Err(error) => {
                 let data_impact = "no acknowledged write was lost";
                 let error = os_error::node_stopped("flush the store", error.into(), data_impact);
                 return self.health.fail(error.with_cause(Cause::StoreFlushFailed));
             }
         };
+        self.tend_damage();
         self.compact_logs();
-        self.store.scanner.expire_scan_snapshots(self.clock.ms());
-        let flushed = |group| self.store.flushed_index(group);
+        self.store
+            .get()
+            .scanner
+            .expire_scan_snapshots(self.clock.ms());
+        let flushed = |group| self.store.get().flushed_index(group);
         // Deletes Raft snapshots that have long been unused, if their index is at most the group's
         // flushed index.
         let has_room = self.disk_space.has_room();
         self.snapshots
             .drop_idle(self.clock.ms(), has_room, &flushed);
         // deletes rows that no group owns; a failure is retried next run
-        let _ = self.store.collect_garbage();
+        let _ = self.store.get().collect_garbage();
         // Adjusts RocksDB's own compactions, which are unrelated to log compaction.
-        self.store.adjust_compactions();
+        self.store.get().adjust_compactions();
         self.disk_space
             .store_bytes
-            .store(self.store.status().bytes, Ordering::Relaxed);
+            .store(self.store.get().status().bytes, Ordering::Relaxed);
         if flush {
             self.subscribers.wake_all();
         }
+    }
+
+    /// Saves the record of damage. A failure is retried in the next run.
+    fn tend_damage(&self) {
+        let (store, damage) = (self.store.get(), &self.store.damage);
+        damage.update(|record| {
+            if record.reason.is_none() {
+                record.missing.retain(|group| store.is_discarded(*group));
+            }
+        });
+        let is_damaged_but_writable = {
+            let record = damage.record();
+            record.reason.is_some() && !record.is_read_only
+        };
+        if is_damaged_but_writable {
+            store.stop_compactions();
+        }
+        let _ = damage.save();
     }
 
     /// Compacts the logs of the groups with a pending request, without visiting the other groups,
@@ -376,7 +409,7 @@ impl Maintainer {
                 continue;
             };
             let target = group.compactable_index.load(Ordering::Relaxed);
-            let to = target.min(self.store.flushed_index(id));
+            let to = target.min(self.store.get().flushed_index(id));
             if to > 0 {
                 self.wal.compact(id, to);
             }
@@ -385,7 +418,7 @@ impl Maintainer {
             }
         }
         // Stops receiving Raft snapshots that the applied state already covers.
-        let applied = |group| self.store.applied(group).index;
+        let applied = |group| self.store.get().applied(group).index;
         self.snapshots.cancel_obsolete_receives(&applied);
         // Deletes unused snapshots that are older than the start of their group's log.
         let compacted = |group| self.wal.compacted_index(group);
@@ -402,8 +435,9 @@ impl Maintainer {
         }
     }
 
-    /// Writes any pending change of the incarnations file when the engine closes.
+    /// Writes any pending change of the incarnations and damage files when the engine closes.
     pub fn on_close(&self) {
+        let _ = self.store.damage.save(); // otherwise the damage is found again
         if self.scheduler.take_requests().write_incarnations || self.incarnations_retry.cancel() {
             self.write_incarnations();
         }

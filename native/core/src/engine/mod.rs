@@ -25,6 +25,7 @@ mod cause;
 mod clock;
 mod completions;
 mod core;
+mod damage;
 mod data_dir;
 mod dir_swap;
 mod durable;
@@ -53,6 +54,7 @@ mod reserve;
 mod restore;
 mod snapshots;
 mod split;
+mod store_slot;
 mod unsafe_recovery;
 
 pub use self::backup_chain::BackupChain;

@@ -13,6 +13,7 @@ use rustc_hash::FxHashSet;
 use super::cause::Cause;
 use super::clock::Clock;
 use super::completions::Subscribers;
+use super::damage::DamageFile;
 use super::data_dir::{self, DataDir, DirWatch, LOG_DIR, STORE_DIR};
 use super::error::EngineError;
 use super::groups::{Group, Groups, META_GROUP};
@@ -27,6 +28,7 @@ use super::memory_disk::{self, memory_store};
 use super::options::Options;
 use super::os_error::{log_error, store_open_error};
 use super::snapshots::catalog::Catalog;
+use super::store_slot::{StoreFiles, StoreSlot};
 use super::{dir_swap, reconcile, repair, reserve};
 use crate::store::{AppliedPosition, MemoryDisk, Store, StoreLimits, StoreOptions};
 use crate::sys::{FileSystem, Space};
@@ -61,7 +63,7 @@ pub(crate) struct OpenedDir {
     /// The size of the reserve file.
     pub reserved_bytes: u64,
     pub wal: Wal,
-    pub store: Store,
+    pub store: StoreSlot,
     pub lock: DirLock,
 }
 
@@ -106,13 +108,29 @@ fn open_locked(
 ) -> Result<(OpenedDir, Vec<GroupRecovery>), EngineError> {
     let dir = options.dir.clone();
     let identity = load_or_create_identity(&*fs, &dir, options)?;
-    let store = open_store(&dir, options, &identity)?;
+    let damage = DamageFile::load(DataDir::new(fs.clone(), dir.clone()))?;
+    let files = store_files(&dir, options, &identity)?;
+    let is_repairable =
+        |error: &EngineError| options.repair && error.cause == Some(Cause::StoreDamaged);
+    let store = match files.recover(&damage) {
+        Err(error) if !is_repairable(&error) => return Err(error),
+        store => store,
+    };
     // Records this start, so that peers can detect a rollback to an older copy of the directory.
     let incarnations = begin_incarnation(&*fs, &dir, options)?;
-    let open_wal = || open_log(&fs, &dir, options, clock, subscribers, &store);
+    let open_wal = |store: &Store| open_log(&fs, &dir, options, clock, subscribers, store);
     // Also completes operations that a crash has interrupted.
-    let (wal, mut logs) =
-        reconcile::open_and_reconcile(&*fs, &dir, &store, options.stepped, &open_wal)?;
+    let reconciled = store.and_then(|store| {
+        let open_wal = || open_wal(&store);
+        let wal = reconcile::open_and_reconcile(&*fs, &dir, &store, options.stepped, &open_wal)?;
+        Ok((store, wal))
+    });
+    let (store, (wal, mut logs)) = match reconciled {
+        Err(error) if is_repairable(&error) => {
+            open_without_store(&files, &damage, &error, &open_wal)?
+        }
+        reconciled => reconciled?,
+    };
     // If corruption has left a log inconsistent with the store, make the log start after the
     // store's flushed index. Returns the groups whose log ended before that index.
     let groups_with_store_ahead =
@@ -138,10 +156,27 @@ fn open_locked(
         catalog,
         reserved_bytes: 0,
         wal,
-        store,
+        store: StoreSlot::new(store, files, damage),
         lock,
     };
     Ok((opened, recovered))
+}
+
+/// Opens only the WAL, after `error` has shown that the store is damaged. Its files stay as they are.
+fn open_without_store(
+    files: &StoreFiles,
+    damage: &DamageFile,
+    error: &EngineError,
+    open_wal: &dyn Fn(&Store) -> Result<reconcile::OpenedWal, EngineError>,
+) -> Result<(Store, reconcile::OpenedWal), EngineError> {
+    let store = files.open_placeholder()?;
+    let (wal, logs) = open_wal(&store)?;
+    damage.report(error, |record| {
+        record.is_read_only = true;
+        record.add_missing(logs.iter().map(|log| (log.group, log.last_index)));
+        store.mark_discarded(&record.missing);
+    });
+    Ok((store, (wal, logs)))
 }
 
 fn group_from_recovery(recovered: &GroupRecovery) -> Group {
@@ -206,6 +241,17 @@ pub(super) fn open_store(
     options: &Options,
     identity: &Identity,
 ) -> Result<Store, EngineError> {
+    let files = store_files(dir, options, identity)?;
+    files
+        .open(|_| ())
+        .map_err(|e| store_open_error(&files.path, e))
+}
+
+fn store_files(
+    dir: &Path,
+    options: &Options,
+    identity: &Identity,
+) -> Result<StoreFiles, EngineError> {
     let memory_disk_name = options.memory_disk.as_deref();
     let in_memory_disk = memory_disk_name.map(memory_store).transpose()?;
     let path = dir.join(STORE_DIR);
@@ -232,12 +278,15 @@ pub(super) fn open_store(
         },
         ..StoreOptions::default()
     };
-    // Identifies the store's owner, so that a store from another data directory is rejected.
     let mut owner = Vec::with_capacity(28);
     owner.extend_from_slice(&identity.bootstrap_id);
     owner.extend_from_slice(&identity.node_id.to_le_bytes());
     owner.extend_from_slice(&identity.directory_id.to_le_bytes());
-    Store::open(&path, &owner, store_options).map_err(|e| store_open_error(&path, e))
+    Ok(StoreFiles {
+        path,
+        owner,
+        options: store_options,
+    })
 }
 
 /// Checks that each group's index in the store lies between the log's compacted and last indexes
@@ -264,7 +313,7 @@ fn check_log_matches_store(
         .map(|log| {
             let (group, flushed) = (log.group, store.flushed_index(log.group));
             let applied = store.applied(group);
-            if applied.index < log.compacted_index {
+            if applied.index < log.compacted_index && !store.is_discarded(group) {
                 return Err(incomplete_dir_error(
                     dir,
                     Cause::StoreBehindLog {

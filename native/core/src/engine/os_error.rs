@@ -136,7 +136,7 @@ pub(super) fn store_open_error(path: &Path, error: StoreError) -> EngineError {
         }
         StoreError::IdentityMismatch => Some("use the log and the store of the same node"),
         StoreError::Corrupted { .. } => Some(
-            "in a cluster, replace this node (eraft node replace); otherwise, restore a backup",
+            "a member of a cluster replaces damaged files from its peers; otherwise, restore a backup",
         ),
         _ => None,
     };
@@ -155,5 +155,8 @@ fn open_error(name: &str, path: &Path, error: EngineError, advice: Option<&str>)
     };
     let summary = format!("cannot open the {name} in {}", path.display());
     let data_impact = "no acknowledged write was affected";
-    EngineError::detailed(code, &summary, &error.message, remedy, data_impact)
+    EngineError {
+        cause: error.cause,
+        ..EngineError::detailed(code, &summary, &error.message, remedy, data_impact)
+    }
 }

@@ -12,9 +12,10 @@ use super::error::EngineError;
 use super::health::Health;
 use super::job_queue::JobQueue;
 use super::snapshots::manager::SnapshotManager;
+use super::store_slot::StoreSlot;
 use crate::bytes::u32_at;
 use crate::snapshot::SnapshotId;
-use crate::store::{ReadSnapshot, Store, StoreError, find_unreferenced_pages};
+use crate::store::{ReadSnapshot, Scrub, ScrubStep, StoreError, find_unreferenced_pages};
 use crate::wal::Wal;
 
 /// A request to the read threads.
@@ -46,6 +47,9 @@ pub enum ReadRequest {
         to: u64,
         bytes_max: usize,
     },
+    /// Reads a whole group. The response is empty if it is intact. Otherwise it has the affected
+    /// keys: `{ length of the first key u32, first key, end key }`.
+    Scrub(Box<Scrub>),
     /// One part of a Raft snapshot file.
     SnapshotPart { id: SnapshotId, part_number: u32 },
 }
@@ -60,7 +64,7 @@ const INLINE_READ_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 pub(crate) struct ReadPool {
     pub jobs: Arc<JobQueue<(ReadRequest, Responder)>>,
-    pub store: Arc<Store>,
+    pub store: Arc<StoreSlot>,
     pub wal: Arc<Wal>,
     pub snapshots: Arc<SnapshotManager>,
     pub clock: Clock,
@@ -77,16 +81,16 @@ impl ReadPool {
             ReadRequest::Scan { request, .. } | ReadRequest::Changes { request, .. } => {
                 request.len()
             }
-            ReadRequest::Expired { .. } => 0,
+            ReadRequest::Expired { .. } | ReadRequest::Scrub(_) => 0,
             ReadRequest::UnreferencedPages { cursor, .. } => cursor.len(),
             ReadRequest::MeasureSize { start_key, .. } => start_key.len(),
             ReadRequest::LogEntries { bytes_max, .. } => *bytes_max,
             ReadRequest::SnapshotPart { id, .. } => self.snapshots.average_part_bytes(id),
         };
         let purpose = match request {
-            ReadRequest::LogEntries { .. } | ReadRequest::SnapshotPart { .. } => {
-                Purpose::Replication
-            }
+            ReadRequest::LogEntries { .. }
+            | ReadRequest::SnapshotPart { .. }
+            | ReadRequest::Scrub(_) => Purpose::Replication,
             _ => Purpose::Client,
         };
         if let Some(responder) = completions.admit(tag, bytes, purpose) {
@@ -105,7 +109,7 @@ impl ReadPool {
         completions: &Arc<CompletionQueues>,
     ) -> Result<Output, EngineError> {
         // `None` if the group has no state on this node.
-        let snapshot = self.store.read_snapshot(group);
+        let snapshot = self.store.get().read_snapshot(group);
         scratch.clear();
         let mut later_responses = Vec::new();
         let mut largest_response = FRAME_HEADER_BYTES;
@@ -128,7 +132,7 @@ impl ReadPool {
             let outcome = match &snapshot {
                 None => Err(StoreError::WrongShard),
                 Some(snapshot) => {
-                    let outcome = self.store.reader.read_cached_within(
+                    let outcome = self.store.get().reader.read_cached_within(
                         snapshot,
                         batch,
                         &mut read_budget,
@@ -179,7 +183,7 @@ impl ReadPool {
             responder
                 .completions
                 .wait_for_responses_capacity(&|| self.health.stopped());
-            responder.respond_with(|out| self.serve(request, out));
+            self.advance(request, responder);
         }
     }
 
@@ -189,12 +193,28 @@ impl ReadPool {
         let Some((request, responder)) = self.jobs.pop() else {
             return false;
         };
-        responder.respond_with(|out| self.serve(request, out));
+        self.advance(request, responder);
         true
     }
 
+    /// A scrub returns to the end of the queue after each step, so that it delays no read for long.
+    fn advance(&self, request: ReadRequest, responder: Responder) {
+        let ReadRequest::Scrub(mut scrub) = request else {
+            return responder.respond_with(|out| self.serve(request, out));
+        };
+        match scrub.advance() {
+            Ok(ScrubStep::Unfinished) => self.jobs.push((ReadRequest::Scrub(scrub), responder)),
+            Ok(ScrubStep::Damaged(keys, error)) => {
+                self.store.damage.report(&error.into(), |_| ());
+                let length = (keys.start.len() as u32).to_le_bytes();
+                responder.respond(Ok([&length[..], &keys.start, &keys.end].concat()));
+            }
+            ended => responder.respond(ended.map(|_| []).map_err(EngineError::from)),
+        }
+    }
+
     fn serve(&self, request: ReadRequest, out: &mut Vec<u8>) -> Result<(), EngineError> {
-        let store = &self.store;
+        let store = self.store.get();
         match request {
             ReadRequest::Read { snapshot, batch } => {
                 store.reader.read(&snapshot, &batch, out)?;
@@ -227,6 +247,7 @@ impl ReadPool {
             } => {
                 out.extend(self.wal.read(group, from, to, bytes_max)?);
             }
+            ReadRequest::Scrub(_) => unreachable!("`advance` handles a scrub"),
             ReadRequest::SnapshotPart { id, part_number } => {
                 self.snapshots.read_part(&id, part_number, out)?
             }

@@ -119,7 +119,7 @@ fn rebuild_split_child(
     // A log can be replayed if it starts at index 1, or if the store has state for its group.
     let is_replayable =
         |log: &GroupState| log.compacted_index == 0 || store.applied(log.group).index > 0;
-    if is_replayable(child) {
+    if is_replayable(child) || store.is_discarded(child.group) {
         return Ok(false);
     }
     let Some(parent) = logs.iter().find(|log| contains_split(wal, log, child)) else {

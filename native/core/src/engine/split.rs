@@ -11,12 +11,13 @@ use super::error::EngineError;
 use super::groups::Groups;
 use super::os_error;
 use super::snapshots::log_base::submit_log_base;
-use crate::store::{SplitChild, Store};
+use super::store_slot::StoreSlot;
+use crate::store::SplitChild;
 use crate::wal::{HardState, Wal, WalError};
 
 /// The groups that splits have created. `count` is their total since the engine was opened.
 pub(crate) struct SplitChildren {
-    store: Arc<Store>,
+    store: Arc<StoreSlot>,
     wal: Arc<Wal>,
     groups: Arc<Groups>,
     subscribers: Arc<Subscribers>,
@@ -27,7 +28,7 @@ pub(crate) struct SplitChildren {
 
 impl SplitChildren {
     pub fn new(
-        store: Arc<Store>,
+        store: Arc<StoreSlot>,
         wal: Arc<Wal>,
         groups: Arc<Groups>,
         subscribers: Arc<Subscribers>,
@@ -54,7 +55,7 @@ impl SplitChildren {
     /// range always learns of the child.
     pub(super) fn has_unreported_child(&self) -> bool {
         let unreported = self.unreported.lock();
-        !unreported.is_empty() || self.store.has_split_children()
+        !unreported.is_empty() || self.store.get().has_split_children()
     }
 
     /// Takes the new split children from the store, starts their logs and queues them for the
@@ -68,10 +69,10 @@ impl SplitChildren {
         // Hold the lock throughout, so that `has_unreported_child` always finds a child either in
         // the store or in this list.
         let mut unreported = self.unreported.lock();
-        for child in self.store.take_split_children() {
+        for child in self.store.get().take_split_children() {
             let started = self.start_child_log(&child);
             // `child.applied` is the position of the split entry in the parent's log.
-            let is_superseded = self.store.applied(child.group).index > child.applied.index;
+            let is_superseded = self.store.get().applied(child.group).index > child.applied.index;
             match started {
                 // The WAL rejects the base as outdated, because the child has since installed a
                 // snapshot or been removed.

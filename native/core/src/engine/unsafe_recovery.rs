@@ -20,7 +20,7 @@ use std::path::PathBuf;
 
 use super::core::Core;
 use super::dir_swap;
-use super::error::EngineError;
+use super::error::{EngineError, ErrorCode};
 use super::groups::META_GROUP;
 use super::handle::Engine;
 use super::options::Options;
@@ -82,9 +82,13 @@ fn recover(
     if identity.uninitialized && exists(core.dir.fs(), &old_data_dir)? {
         return Ok(old_data_dir); // nothing left to do
     }
-    let groups = core.store.groups();
+    if !core.store.damage.record().missing.is_empty() {
+        let message = "this node's store was damaged, and has not been rebuilt; use another surviving node or a backup";
+        return Err(EngineError::new(ErrorCode::DataDamaged, message));
+    }
+    let groups = core.store.get().groups();
     // The new cluster continues from the highest index, term and revision of any shard.
-    let applied = groups.iter().map(|group| core.store.applied(*group));
+    let applied = groups.iter().map(|group| core.store.get().applied(*group));
     let applied = applied
         .reduce(AppliedPosition::max_with)
         .unwrap_or_default();
@@ -130,15 +134,22 @@ fn shards(core: &Core, snapshots: &[SnapshotId]) -> Result<Vec<SurvivingShard>, 
             received_snapshot: Some(reader),
         });
     }
-    let mut groups = core.store.groups();
+    let mut groups = core.store.get().groups();
     if !groups.contains(&META_GROUP) {
         groups.push(META_GROUP); // its data may be entirely in the log
     }
     groups.retain(|group| shards.iter().all(|shard| shard.group != *group));
-    shards.extend(groups.into_iter().map(|group| SurvivingShard {
-        group,
-        key_range: core.store.key_range_and_size(group).unwrap_or_default().0,
-        received_snapshot: None,
+    shards.extend(groups.into_iter().map(|group| {
+        SurvivingShard {
+            group,
+            key_range: core
+                .store
+                .get()
+                .key_range_and_size(group)
+                .unwrap_or_default()
+                .0,
+            received_snapshot: None,
+        }
     }));
     shards.sort_by(|a, b| (&a.key_range.start, a.group).cmp(&(&b.key_range.start, b.group)));
     Ok(shards)
@@ -175,7 +186,7 @@ fn copy_applied_state(
 ) -> Result<(), EngineError> {
     let activate =
         |key_range, applied| Ok(store.install_state(group, staged, key_range, applied, None)?);
-    let Some(mut export) = core.store.export(group) else {
+    let Some(mut export) = core.store.get().export(group) else {
         let (key_range, applied) = (KeyRange::default(), AppliedPosition::default());
         return activate(key_range, applied); // all data is in the log
     };

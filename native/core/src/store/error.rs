@@ -20,7 +20,12 @@ pub enum StoreError {
     )]
     UnsupportedFormat { found: u32, known: u32 },
     #[error("the store is corrupted: {reason}")]
-    Corrupted { reason: String },
+    Corrupted {
+        reason: String,
+        /// False if a row is malformed although its checksum is right. A bug could cause that on
+        /// all replicas at once, so it does not make the node replace its store.
+        is_file_damaged: bool,
+    },
     #[error("the disk is full: {reason}")]
     DiskFull { reason: String },
     #[error("cannot read or write the store: {reason}")]
@@ -74,9 +79,21 @@ impl StoreError {
         }
     }
 
+    pub fn is_file_damaged(&self) -> bool {
+        matches!(self, StoreError::Corrupted { is_file_damaged, .. } if *is_file_damaged)
+    }
+
+    pub(super) fn damaged_file(reason: String) -> StoreError {
+        StoreError::Corrupted {
+            reason,
+            is_file_damaged: true,
+        }
+    }
+
     pub(super) fn corrupted(reason: &str) -> StoreError {
         StoreError::Corrupted {
             reason: reason.to_owned(),
+            is_file_damaged: false,
         }
     }
 
@@ -111,8 +128,10 @@ fn classify(kind: rocksdb::ErrorKind, reason: String) -> StoreError {
     match (kind, errno) {
         (_, Some(libc::ENOSPC)) => StoreError::DiskFull { reason },
         (rocksdb::ErrorKind::Corruption, None | Some(libc::ENOENT)) => {
-            StoreError::Corrupted { reason }
+            StoreError::damaged_file(reason)
         }
+        // A bad sector.
+        (_, Some(libc::EIO)) if reason.contains("While pread") => StoreError::damaged_file(reason),
         // Removes RocksDB's own diagnosis, which surrounds the real cause.
         (rocksdb::ErrorKind::Corruption, Some(_)) => {
             let cause = reason.trim_start_matches("Corruption: ");

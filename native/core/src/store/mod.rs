@@ -47,7 +47,7 @@ pub use backup::export::{IncrementExport, backup_position};
 pub use backup::replay::BackupReplay;
 pub use backup::rows::{BackupPosition, IncrementReader, KIND_INCREMENT, Predecessor};
 pub use db::inspect::{StoredGroup, inspect_store};
-pub use db::memory_disk::MemoryDisk;
+pub use db::memory_disk::{InjectedDamage, MemoryDisk};
 pub use db::options::{Compression, StoreLimits, StoreOptions};
 pub use db::status::{CompactionSpace, StoreStatus};
 pub use error::StoreError;
@@ -62,8 +62,9 @@ pub use shard::log_base::LogBase;
 pub use shard::merge::Deadlines;
 pub use shard::position::AppliedPosition;
 pub use shard::replace::{StagedState, is_valid_row};
+pub use shard::scrub::{Scrub, ScrubStep};
 pub use shard::split::SplitChild;
-pub use store::Store;
+pub use store::{ClosingStore, Store};
 pub use txn::lock_table::TxnLockInfo;
 
 /// The private decoders that `native/fuzz` tests.

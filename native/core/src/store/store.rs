@@ -24,8 +24,9 @@
 //! Lock order: `writer` (held for a whole write), then the group's lock in `apply_states` (held for
 //! a call of `execute`), then `published` (held briefly).
 
+use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use parking_lot::Mutex;
 
@@ -92,6 +93,16 @@ pub struct Store {
     deletion_sample: Arc<Mutex<DeletionSample>>,
     limits: StoreLimits,
     page_cache_bytes: usize,
+    compactions_stopped: Once,
+}
+
+/// The database of a dropped store. Dropping this when it is unused closes the files.
+pub struct ClosingStore(Arc<Database>);
+
+impl ClosingStore {
+    pub fn is_unused(&self) -> bool {
+        Arc::strong_count(&self.0) == 1
+    }
 }
 
 #[derive(Default)]
@@ -160,6 +171,7 @@ impl Store {
             deletion_sample,
             limits: options.limits,
             page_cache_bytes: options.cache_bytes / 2,
+            compactions_stopped: Once::new(),
         })
     }
 
@@ -814,6 +826,55 @@ impl Store {
         let tombstones = published.tombstones.iter();
         let unfinished = tombstones.filter(|(_, tombstone)| tombstone.is_removal_in_progress);
         unfinished.map(|(group, _)| *group).collect()
+    }
+
+    // Damaged files.
+
+    /// Fails if a compaction has met a damaged file.
+    pub fn check_compactions(&self) -> Result<(), StoreError> {
+        self.database.check_compactions()
+    }
+
+    /// Keeps a damaged store writable: once a compaction meets the damage, RocksDB refuses writes.
+    pub fn stop_compactions(&self) {
+        self.compactions_stopped.call_once(|| {
+            for family in self.database.families() {
+                // An error means only that RocksDB could not save its options in a file.
+                let _ = self
+                    .database
+                    .db
+                    .set_options_cf(family, &[("disable_auto_compactions", "true")]);
+            }
+        });
+    }
+
+    /// Reads all rows of all groups, up to the first error.
+    pub fn is_readable(&self) -> bool {
+        let mut exports = self.groups().into_iter().filter_map(|id| self.export(id));
+        exports.all(|mut export| export.visit_rows(&mut |_, _| false).is_ok())
+    }
+
+    pub fn begin_close(&self) -> ClosingStore {
+        ClosingStore(self.database.clone())
+    }
+
+    /// Durably deletes the files of a closed store.
+    pub fn destroy(path: &Path, options: &StoreOptions) -> Result<(), StoreError> {
+        Database::destroy(path, options)
+    }
+
+    /// Notes that these groups had state in an earlier store, so that no split creates them again.
+    /// Ignores those that have since been installed or removed.
+    pub fn mark_discarded(&self, groups: &BTreeSet<u32>) {
+        let mut published = self.published.lock();
+        let groups = groups.iter().copied();
+        published.discarded = groups
+            .filter(|id| !published.has_or_had_replica(*id))
+            .collect();
+    }
+
+    pub fn is_discarded(&self, group: u32) -> bool {
+        self.published.lock().discarded.contains(&group)
     }
 
     /// Fault injection: flips a bit of a key's value, durably and without a log entry. Returns

@@ -21,10 +21,11 @@ use crate::engine::error::EngineError;
 use crate::engine::groups::Groups;
 use crate::engine::os_error::io_error;
 use crate::engine::reserve::DiskSpace;
+use crate::engine::store_slot::StoreSlot;
 use crate::snapshot::{
     CHUNK_TARGET_BYTES, Header, Reader, SnapshotId, SnapshotKind, Writer, snapshot_name,
 };
-use crate::store::{Export, KeyRange, Store};
+use crate::store::{Export, KeyRange};
 
 pub(super) struct CreateTask {
     export: Export,
@@ -44,7 +45,7 @@ pub(super) enum Purpose {
 /// Creates snapshots of the store.
 pub(crate) struct Creator {
     pub dir: DataDir,
-    pub store: Arc<Store>,
+    pub store: Arc<StoreSlot>,
     pub groups: Arc<Groups>,
     pub snapshots: Arc<SnapshotManager>,
     pub disk_space: Arc<DiskSpace>,
@@ -106,7 +107,7 @@ impl Creator {
         if purpose == Purpose::Replication && latest == Some(header.index) {
             return Ok(None);
         }
-        let size = self.store.key_range_and_size(group);
+        let size = self.store.get().key_range_and_size(group);
         self.check_space(purpose, size.map_or(0, |(_, bytes)| bytes))?;
         create_snapshot_dir(&self.dir)?;
         let path = snapshot_path(self.dir.path(), (group, header.index, header.term));
@@ -144,11 +145,11 @@ impl Creator {
         cross_shard_snapshot_id: Option<u64>,
     ) -> Result<Export, EngineError> {
         if let Some(id) = cross_shard_snapshot_id {
-            let export = self.store.cross_shard.export(id, group);
+            let export = self.store.get().cross_shard.export(id, group);
             return export.ok_or_else(backup_aborted);
         }
         let message = "cannot create a snapshot: the group has not applied any entries";
-        let export = self.store.export(group);
+        let export = self.store.get().export(group);
         export.ok_or_else(|| EngineError::bad_request(message))
     }
 

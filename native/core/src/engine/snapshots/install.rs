@@ -90,7 +90,7 @@ pub(super) fn prepare_install(
             ..LogBase::after(&applied_position_of(header), conf)
         },
         reader,
-        staged: lifecycle.store.create_staged_state(),
+        staged: lifecycle.store.get().create_staged_state(),
         stage: Stage::ReadPart,
     })
 }
@@ -153,6 +153,7 @@ pub(super) fn advance_install(
             // `flatten` would skip a truncated row, but verification has ruled that out.
             let added = lifecycle
                 .store
+                .get()
                 .add_rows(staged, &mut reader.rows().flatten());
             if let Err(error) = added {
                 return retry_if_disk_full(&lifecycle.disk_space, error);
@@ -182,6 +183,7 @@ pub(super) fn advance_install(
             let activated =
                 lifecycle
                     .store
+                    .get()
                     .install_state(group, staged, key_range, applied, Some(base));
             if let Err(error) = activated {
                 return retry_if_disk_full(&lifecycle.disk_space, error);
@@ -200,7 +202,7 @@ pub(super) fn advance_install(
             }
             // If this fails, startup finds the saved base and sees that the log has already
             // been rebased.
-            let _ = lifecycle.store.delete_log_base(group);
+            let _ = lifecycle.store.get().delete_log_base(group);
             complete(lifecycle, group, base, reader.header());
             return Ok(None);
         }
@@ -226,11 +228,18 @@ fn complete(lifecycle: &ReplicaLifecycle, group: u32, base: &LogBase, header: &H
 
 /// Ends an install for which `advance_install` has failed.
 pub(super) fn abort_install(lifecycle: &ReplicaLifecycle, task: InstallTask, error: EngineError) {
+    let is_read_only = lifecycle
+        .store
+        .damage
+        .report(&error, |record| record.is_read_only = true);
     lifecycle.apply_queue.resume(task.group);
     match task.stage {
         Stage::ReadPart | Stage::WriteRows { .. } | Stage::SuspendApply => {
-            lifecycle.store.discard_staged_state(task.staged)
+            lifecycle.store.get().discard_staged_state(task.staged)
         }
+        // Nothing more is written to this store. If the new state has reached its files, startup
+        // completes the install, which keeps the entries that follow the snapshot.
+        Stage::Activate if is_read_only => {}
         // The new state may already be current, so stop the engine.
         _ => lifecycle.health.fail(install_error(&task.base, error)),
     }

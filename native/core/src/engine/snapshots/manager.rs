@@ -55,6 +55,8 @@ pub enum SnapshotRequest {
     /// Permanently removes the group's replica. Records a tombstone for the replica ids up to
     /// `replica_id`. The caller must not use the group until the response arrives.
     RemoveReplica { group: u32, replica_id: u64 },
+    /// Replaces the damaged store with an empty one.
+    DiscardStore,
 }
 
 /// A short piece of work for the snapshot thread. Longer work is a `Task`, which a `Request` job

@@ -23,6 +23,7 @@
 pub(super) mod backup;
 pub(super) mod catalog;
 pub(super) mod create;
+mod discard;
 pub(super) mod files;
 pub(super) mod install;
 pub(super) mod log_base;

@@ -18,8 +18,9 @@ use crate::engine::data_dir::DataDir;
 use crate::engine::error::EngineError;
 use crate::engine::os_error::io_error;
 use crate::engine::reserve::DiskSpace;
+use crate::engine::store_slot::StoreSlot;
 use crate::snapshot::{Announcement, Reader, Receiver, SnapshotError, snapshot_key_from_name};
-use crate::store::{Store, is_valid_row};
+use crate::store::is_valid_row;
 
 /// The number of the next part to send, encoded as the response payload.
 type NextPartNumber = [u8; 4];
@@ -27,7 +28,7 @@ type NextPartNumber = [u8; 4];
 /// The snapshot that each group is receiving from a peer.
 pub(crate) struct Receivers {
     dir: DataDir,
-    store: Arc<Store>,
+    store: Arc<StoreSlot>,
     snapshots: Arc<SnapshotManager>,
     disk_space: Arc<DiskSpace>,
     by_group: BTreeMap<u32, Receiver>,
@@ -36,7 +37,7 @@ pub(crate) struct Receivers {
 impl Receivers {
     pub fn new(
         dir: DataDir,
-        store: Arc<Store>,
+        store: Arc<StoreSlot>,
         snapshots: Arc<SnapshotManager>,
         disk_space: Arc<DiskSpace>,
     ) -> Self {
@@ -69,7 +70,7 @@ impl Receivers {
                 )),
             };
         }
-        let applied = self.store.applied(group).index;
+        let applied = self.store.get().applied(group).index;
         if announcement.index <= applied {
             return Err(EngineError::bad_request(format!(
                 "the snapshot at index {} is obsolete: index {applied} is already applied",

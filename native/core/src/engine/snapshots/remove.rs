@@ -57,7 +57,7 @@ pub(super) fn advance_removal(
             Stage::RemoveState
         }
         Stage::RemoveState => {
-            if let Err(error) = lifecycle.store.remove(group, task.replica_id) {
+            if let Err(error) = lifecycle.store.get().remove(group, task.replica_id) {
                 return retry_if_disk_full(&lifecycle.disk_space, error);
             }
             // `remove` also wrote the executed entries of other groups to RocksDB. If one of
@@ -80,7 +80,7 @@ pub(super) fn advance_removal(
             Stage::Finish
         }
         Stage::Finish => {
-            if let Err(error) = lifecycle.store.finish_removal(group) {
+            if let Err(error) = lifecycle.store.get().finish_removal(group) {
                 return retry_if_disk_full(&lifecycle.disk_space, error);
             }
             lifecycle.groups.remove(group);
@@ -95,7 +95,7 @@ pub(super) fn advance_removal(
 
 /// Deletes all of the group's snapshots. This is safe even if the removal never completes,
 /// because the store and the log hold all of the group's data.
-fn drop_snapshots(
+pub(super) fn drop_snapshots(
     lifecycle: &ReplicaLifecycle,
     receivers: &mut Receivers,
     group: u32,
@@ -107,8 +107,16 @@ fn drop_snapshots(
     remove_snapshot_files(lifecycle.dir.fs(), lifecycle.dir.path(), group)
 }
 
-/// Stops the engine after `advance_removal` has failed.
+/// Stops the engine after `advance_removal` has failed. If the store is damaged, the caller instead
+/// repeats the removal once the store is replaced.
 pub(super) fn abort_removal(lifecycle: &ReplicaLifecycle, task: RemoveTask, error: EngineError) {
+    if lifecycle
+        .store
+        .damage
+        .report(&error, |record| record.is_read_only = true)
+    {
+        return lifecycle.apply_queue.resume(task.group);
+    }
     let action = format!("remove the replica of group {}", task.group);
     let data_impact = "the other replicas have the data, and the removal resumes at startup";
     lifecycle

@@ -12,14 +12,15 @@ use crate::engine::incarnations::IncarnationsFile;
 use crate::engine::maintenance::MaintenanceScheduler;
 use crate::engine::reserve::DiskSpace;
 use crate::engine::split::SplitChildren;
-use crate::store::{Store, StoreError};
+use crate::engine::store_slot::StoreSlot;
+use crate::store::StoreError;
 use crate::wal::Wal;
 
 /// Replaces a replica's state and log as a whole: with a snapshot (`install.rs`), or with nothing
 /// (`remove.rs`). Both suspend apply, change the store, and then change the log.
 pub(crate) struct ReplicaLifecycle {
     pub dir: DataDir,
-    pub store: Arc<Store>,
+    pub store: Arc<StoreSlot>,
     pub wal: Arc<Wal>,
     pub groups: Arc<Groups>,
     pub snapshots: Arc<SnapshotManager>,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::create::{CreateTask, Creator, Purpose};
+use super::discard::{DiscardTask, advance_discard};
 use super::install::{InstallTask, abort_install, advance_install, prepare_install};
 use super::manager::{Job, SnapshotManager, SnapshotRequest};
 use super::receive::Receivers;
@@ -38,14 +39,16 @@ enum Task {
     Create(Box<CreateTask>),
     Install(Box<InstallTask>),
     Remove(RemoveTask),
+    Discard(DiscardTask),
 }
 
 impl Task {
-    fn group(&self) -> u32 {
+    fn concerns(&self, group: u32) -> bool {
         match self {
-            Task::Create(task) => task.header.group,
-            Task::Install(task) => task.group,
-            Task::Remove(task) => task.group,
+            Task::Create(task) => task.header.group == group,
+            Task::Install(task) => task.group == group,
+            Task::Remove(task) => task.group == group,
+            Task::Discard(_) => true,
         }
     }
 }
@@ -181,6 +184,11 @@ impl SnapshotWorker {
                     Err(error)
                 }
             },
+            Task::Discard(mut task) => {
+                self.streams = Streams::default(); // they keep the old store open
+                advance_discard(lifecycle, &mut self.receivers, &mut task)
+                    .map(|outcome| outcome.zip(Some(Task::Discard(task))))
+            }
             Task::Remove(mut task) => {
                 match advance_removal(lifecycle, &mut self.receivers, &mut task) {
                     Ok(outcome) => Ok(outcome.zip(Some(Task::Remove(task)))),
@@ -227,6 +235,10 @@ impl SnapshotWorker {
             SnapshotRequest::RemoveReplica { group, replica_id } => {
                 self.begin_removal(group, replica_id).map(Some)
             }
+            SnapshotRequest::DiscardStore if self.tasks.is_empty() => {
+                Ok(Some(Task::Discard(DiscardTask::StopApply)))
+            }
+            SnapshotRequest::DiscardStore => Err(busy_error("a snapshot operation is in progress")),
             SnapshotRequest::AdvanceDigest(digest) => {
                 let digest = digest.advance().map_err(EngineError::from);
                 return responder.respond(digest.map(Option::unwrap_or_default));
@@ -324,10 +336,15 @@ impl SnapshotWorker {
 
     fn task_of(&self, group: u32) -> Option<&Task> {
         let mut tasks = self.tasks.iter().map(|(task, _)| task);
-        tasks.find(|task| task.group() == group)
+        tasks.find(|task| task.concerns(group))
     }
 
     fn reject_if_replacing_state(&self, group: u32) -> Result<(), EngineError> {
+        if self.lifecycle.store.damage.is_store_damaged() {
+            return Err(busy_error(
+                "the store is damaged, and must be replaced first",
+            ));
+        }
         match self.task_of(group) {
             None | Some(Task::Create(_)) => Ok(()),
             Some(_) => Err(busy_error(
@@ -337,7 +354,7 @@ impl SnapshotWorker {
     }
 
     fn cancel_create(&mut self, group: u32, reason: &str) {
-        let is_create = |task: &Task| matches!(task, Task::Create(_)) && task.group() == group;
+        let is_create = |task: &Task| matches!(task, Task::Create(_)) && task.concerns(group);
         let position = self.tasks.iter().position(|(task, _)| is_create(task));
         if let Some((Task::Create(task), responder)) = position.and_then(|at| self.tasks.remove(at))
         {

@@ -21,7 +21,7 @@ use super::keys::{
 use super::options::DELETIONS_WINDOW;
 use super::rows::Rows;
 use super::write_batch::WriteBatchBuilder;
-use crate::store::{MemoryDisk, StoreError, StoreOptions};
+use crate::store::{InjectedDamage, MemoryDisk, StoreError, StoreOptions};
 use crate::sys;
 use crate::sys::{FileSystem, RealFileSystem, Space};
 
@@ -63,7 +63,7 @@ pub(in crate::store) struct Database {
     /// Options for reads that skip the memtables, and so see what would survive a crash.
     flushed_only_options: ReadOptions,
     /// The in-memory file system of tests and the simulator. `None` on a real disk.
-    memory_disk: Option<MemoryDisk>,
+    pub memory_disk: Option<MemoryDisk>,
 }
 
 impl Database {
@@ -84,7 +84,9 @@ impl Database {
             .as_ref()
             .map(|memory_disk| memory_disk.resolve_path(path));
         let path = memory_path.as_deref().unwrap_or(path);
-        if memory_path.is_none() {
+        if let Some(disk) = &options.memory_disk {
+            disk.check_damage(|damage| *damage == InjectedDamage::Manifest)?;
+        } else {
             // if this fails, opening RocksDB below reports the error
             let _ = RealFileSystem.create_dir(path);
             // Opening for writing replaces the manifest and adds missing column families. The
@@ -111,6 +113,47 @@ impl Database {
         database.restrict_permissions();
         database.check_or_write_identity(identity)?;
         Ok(database)
+    }
+
+    /// Implements `Store::destroy`. The directory stays, because it may be a mount point.
+    pub fn destroy(path: &Path, options: &StoreOptions) -> Result<(), StoreError> {
+        if let Some(disk) = &options.memory_disk {
+            let mut options = Options::default();
+            options.set_env(&disk.env);
+            disk.inject_damage(None);
+            return Ok(DB::destroy(&options, disk.resolve_path(path))?);
+        }
+        let delete_files = || {
+            let files = RealFileSystem
+                .list(path)?
+                .into_iter()
+                .map(|name| path.join(name));
+            files
+                .filter(|file| !file.is_dir())
+                .try_for_each(std::fs::remove_file)?;
+            RealFileSystem.sync_dir(path)
+        };
+        delete_files().map_err(|error| StoreError::Io {
+            reason: error.to_string(),
+            errno: error.raw_os_error(),
+        })
+    }
+
+    /// A damaged block is never in the block cache, so a read from memory must miss such a row.
+    pub fn has_injected_damage(&self, row_key: &[u8]) -> bool {
+        let disk = self.memory_disk.as_ref();
+        disk.is_some_and(|disk| disk.check_row(row_key).is_err())
+    }
+
+    /// Implements `Store::check_compactions`. RocksDB reveals a background error only to a write.
+    pub fn check_compactions(&self) -> Result<(), StoreError> {
+        if self.int_property(properties::BACKGROUND_ERRORS) == 0 {
+            return Ok(());
+        }
+        match self.write(WriteBatch::default(), /* no_slowdown */ true) {
+            Err(error) if error.is_file_damaged() => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Sets the block cache to `bytes` less than its configured size, which another cache is using.
@@ -205,6 +248,9 @@ impl Database {
         key: &[u8],
         options: &ReadOptions,
     ) -> Result<Option<DBPinnableSlice<'_>>, StoreError> {
+        if let Some(disk) = &self.memory_disk {
+            disk.check_row(key)?;
+        }
         match self.db.get_pinned_cf_opt(self.family_of(key), key, options) {
             Err(error) if error.kind() == ErrorKind::Incomplete => Err(StoreError::Busy),
             found => Ok(found?),

@@ -4,10 +4,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
+use parking_lot::Mutex;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{DB, Env, Options};
 
 use super::change_log_family::CHANGE_LOG_FAMILY;
+use super::keys::{KEYSPACE_ID_BYTES, KIND_DATA};
 use crate::command::limits;
 use crate::store::StoreError;
 
@@ -24,10 +26,22 @@ pub struct MemoryDisk {
     copy_count: Arc<AtomicU32>,
     write_failures_left: Arc<AtomicU32>,
     flush_failures_left: Arc<AtomicU32>,
+    damage: Arc<Mutex<Option<InjectedDamage>>>,
     quota: Arc<DiskQuota>,
     /// The limit on client sessions per Raft group, which tests lower in order to reach it. It is
     /// not a property of the disk, but travels with it to every store that a test opens.
     sessions_max: Arc<AtomicUsize>,
+}
+
+/// Stands in for a corrupt file, until the store is destroyed.
+#[derive(PartialEq)]
+pub enum InjectedDamage {
+    /// The client keys with this prefix cannot be read.
+    Keys(Vec<u8>),
+    /// A compaction has met the damage, so RocksDB refuses writes and flushes.
+    Compaction,
+    /// The store does not open.
+    Manifest,
 }
 
 /// The capacity for RocksDB's table (SST) files in bytes, and whether the last flush exceeded it.
@@ -53,6 +67,7 @@ impl MemoryDisk {
             copy_count,
             write_failures_left: Arc::default(),
             flush_failures_left: Arc::default(),
+            damage: Arc::default(),
             quota: Arc::new(DiskQuota {
                 capacity: AtomicU64::new(u64::MAX),
                 full: AtomicBool::new(false),
@@ -118,14 +133,37 @@ impl MemoryDisk {
         self.flush_failures_left.store(count, Ordering::Relaxed);
     }
 
+    pub fn inject_damage(&self, damage: Option<InjectedDamage>) {
+        *self.damage.lock() = damage;
+    }
+
+    pub(in crate::store) fn check_damage(
+        &self,
+        is_hit: impl Fn(&InjectedDamage) -> bool,
+    ) -> Result<(), StoreError> {
+        match self.damage.lock().as_ref().is_some_and(is_hit) {
+            true => Err(StoreError::damaged_file("injected damage".to_owned())),
+            false => Ok(()),
+        }
+    }
+
+    pub(in crate::store) fn check_row(&self, row_key: &[u8]) -> Result<(), StoreError> {
+        self.check_damage(|damage| match (damage, row_key.get(KEYSPACE_ID_BYTES..)) {
+            (InjectedDamage::Keys(prefix), Some([KIND_DATA, key @ ..])) => key.starts_with(prefix),
+            _ => false,
+        })
+    }
+
     /// Fails if a write failure is injected, or the last flush ran out of space.
     pub(super) fn check_write(&self) -> Result<(), StoreError> {
+        self.check_damage(|damage| *damage == InjectedDamage::Compaction)?;
         consume_failure(&self.write_failures_left)?;
         self.check_space()
     }
 
     /// Fails if a flush failure is injected, or table files of `bytes` would exceed the capacity.
     pub(super) fn check_flush(&self, bytes: u64) -> Result<(), StoreError> {
+        self.check_damage(|damage| *damage == InjectedDamage::Compaction)?;
         consume_failure(&self.flush_failures_left)?;
         let full = bytes > self.quota.capacity.load(Ordering::Relaxed);
         self.quota.full.store(full, Ordering::Relaxed);

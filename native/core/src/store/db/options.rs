@@ -84,6 +84,8 @@ pub struct StoreOptions {
     /// The seed for the ids of the snapshots that scans pin. It must be random for each start, so
     /// that an id from another node or an earlier start does not match a snapshot here.
     pub snapshot_id_seed: u64,
+    /// False for a damaged store. See `Store::stop_compactions`.
+    pub compacts: bool,
     pub limits: StoreLimits,
 }
 
@@ -98,6 +100,7 @@ impl Default for StoreOptions {
             background_jobs: 2,
             memory_disk: None,
             snapshot_id_seed: 0,
+            compacts: true,
             limits: StoreLimits::default(),
         }
     }
@@ -139,6 +142,7 @@ impl StoreOptions {
             // synchronously instead.
             options.set_disable_auto_compactions(true);
         } else {
+            options.set_disable_auto_compactions(!self.compacts);
             // This filter drops nothing. It throttles compactions by sleeping.
             options.set_compaction_filter_factory(urgency.clone());
             options.add_compact_on_deletion_collector_factory(
@@ -181,7 +185,7 @@ impl StoreOptions {
     fn change_log_options(&self, table_options: &BlockBasedOptions) -> Options {
         let mut options = Options::default();
         self.configure_write_buffers(&mut options);
-        options.set_disable_auto_compactions(self.memory_disk.is_some());
+        options.set_disable_auto_compactions(self.memory_disk.is_some() || !self.compacts);
         // Level-0 files accumulate here too while the default family occupies the compaction thread.
         options.set_level_zero_slowdown_writes_trigger(L0_SLOWDOWN_TRIGGER);
         options.set_level_zero_stop_writes_trigger(L0_STOP_TRIGGER);

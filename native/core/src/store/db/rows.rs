@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, btree_map};
 use rocksdb::{DB, DBRawIterator, ReadOptions};
 
 use super::keys::RowRange;
-use crate::store::StoreError;
+use crate::store::{MemoryDisk, StoreError};
 
 /// Maps RocksDB keys to their values. `None` deletes the row.
 pub(in crate::store) type PendingRows = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
@@ -29,6 +29,8 @@ pub(in crate::store) struct Rows<'s> {
     later_pending: PendingRange<'s>,
     reverse: bool,
     has_started: bool,
+    /// The source of injected read errors.
+    pub memory_disk: Option<&'s MemoryDisk>,
 }
 
 impl<'s> Rows<'s> {
@@ -45,6 +47,7 @@ impl<'s> Rows<'s> {
             later_pending: pending,
             reverse,
             has_started: false,
+            memory_disk: None,
         };
         rows.advance_pending();
         rows
@@ -77,6 +80,9 @@ impl<'s> Rows<'s> {
         let row = self.stored.item();
         if row.is_none() {
             self.stored.status()?;
+        }
+        if let (Some(disk), Some((key, _))) = (self.memory_disk, row) {
+            disk.check_row(key)?;
         }
         Ok(row)
     }

@@ -454,6 +454,9 @@ impl<'o> ReadResponse<'o> {
     /// as absent and without a token, which matches no other round.
     fn add(&mut self, key: &[u8], row: Option<&[u8]>) -> Result<Option<WrittenEntry>, StoreError> {
         let snapshot = self.snapshot;
+        if let Some(disk) = &snapshot.database().memory_disk {
+            disk.check_row(&stored_key(snapshot.descriptor(), key))?;
+        }
         if self.token_source.is_some() && snapshot.descriptor().txn_locks.is_locked(key) {
             self.writer.push_absent(/* absence_token */ None);
             return Ok(None);

@@ -241,7 +241,9 @@ impl ReadSnapshot {
         let family = self.database().family_of(&from);
         options.set_iterate_range(from..end);
         let stored = self.database().db.raw_iterator_cf_opt(family, options);
-        Rows::new(stored, pending.unwrap_or_default(), reverse)
+        let mut rows = Rows::new(stored, pending.unwrap_or_default(), reverse);
+        rows.memory_disk = self.database().memory_disk.as_ref();
+        rows
     }
 
     pub(in crate::store) fn database(&self) -> &Database {

@@ -138,6 +138,9 @@ impl<'s> SnapshotKeys<'s> {
             self.row.extend_from_slice(row);
             return Ok(());
         }
+        if snapshot.database().has_injected_damage(key) {
+            return Err(Interruption::NotInMemory);
+        }
         let db = &snapshot.database().db;
         let found = incomplete_to_none(db.get_pinned_opt(key, snapshot.cache_only_options()));
         if let Some(row) = found

@@ -11,4 +11,5 @@ pub(super) mod merge;
 pub(super) mod position;
 pub(super) mod published;
 pub(super) mod replace;
+pub(super) mod scrub;
 pub(super) mod split;

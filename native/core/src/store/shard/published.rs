@@ -93,6 +93,8 @@ pub(in crate::store) struct PublishedState {
     pub groups: FxHashMap<u32, PublishedGroup>,
     /// Marks the groups whose replica was removed from this node.
     pub tombstones: FxHashMap<u32, Tombstone>,
+    /// The groups whose state was lost with an earlier, damaged store, and has not been replaced.
+    pub discarded: FxHashSet<u32>,
     /// The groups that shard splits have created on this node. They wait here until the caller
     /// collects them with `Store::take_split_children`.
     pub split_children: Vec<SplitChild>,
@@ -170,6 +172,7 @@ impl PublishedState {
         descriptor: Arc<RangeDescriptor>,
         applied: AppliedPosition,
     ) {
+        self.discarded.remove(&group);
         // The installed state supersedes one from a split that the caller has yet to collect.
         self.split_children.retain(|child| child.group != group);
         let published_group = PublishedGroup {
@@ -184,6 +187,7 @@ impl PublishedState {
 
     /// Replaces the group with its tombstone, which must be flushed, and discards its rows.
     pub fn remove(&mut self, group: u32, tombstone: Tombstone) {
+        self.discarded.remove(&group);
         self.tombstones.insert(group, tombstone);
         self.unflushed_groups.remove(&group);
         // If a split has just created this group, it must no longer be reported as new.
@@ -194,7 +198,9 @@ impl PublishedState {
     }
 
     pub fn has_or_had_replica(&self, group: u32) -> bool {
-        self.group_with_state(group).is_some() || self.tombstones.contains_key(&group)
+        self.group_with_state(group).is_some()
+            || self.tombstones.contains_key(&group)
+            || self.discarded.contains(&group)
     }
 
     /// Registers a group that has no state yet, before its first log entry is executed. Returns its
