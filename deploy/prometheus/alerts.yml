@@ -214,6 +214,34 @@ groups:
           remedy: >-
             Keep all other nodes running until this node has repaired its log. Then check its disk.
 
+      - alert: EraftStoreDamaged
+        expr: eraft_store_damaged == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "The store of {{ $labels.instance }} is corrupt and has not been rebuilt."
+          runbook_url: docs/how-to/operate/runbook.md#eraftstoredamaged
+          remedy: >-
+            Start any nodes that are down, and delete nothing. If no replica is intact, restore a backup.
+
+      - alert: EraftStoreRebuilt
+        expr: increase(eraft_store_rebuilds_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has discarded a corrupt store, to rebuild it from its peers."
+          runbook_url: docs/how-to/operate/runbook.md#eraftstorerebuilt
+          remedy: >-
+            Keep all other nodes running until the rebuild has finished. Then check the disk.
+
+      - alert: EraftCommittedEntriesLost
+        expr: eraft_committed_entries_lost > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has committed entries that its leader has lost."
+          runbook_url: docs/how-to/operate/runbook.md#eraftcommittedentrieslost
+          remedy: >-
+            Stop this node and copy its data directory, which may have the only copy of acknowledged writes.
+
       - alert: EraftStoreStalled
         expr: avg_over_time(eraft_store_stalled[10m]) > 0.3
         for: 5m

@@ -279,6 +279,45 @@ tests:
         eval_time: 1m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
+  - name: "EraftStoreDamaged: fires unless the rebuild begins soon"
+    interval: 1m
+    input_series:
+      - { series: 'eraft_store_damaged{job="eraft", instance="bad"}', values: "0 1 1 1" }
+      - { series: 'eraft_store_damaged{job="eraft", instance="good"}', values: "0 1 0 0" }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="EraftStoreDamaged", alertstate="firing"})
+        eval_time: 2m
+        exp_samples: []
+      - expr: count by (instance) (ALERTS{alertname="EraftStoreDamaged", alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
+
+  - name: "EraftStoreRebuilt: fires immediately"
+    interval: 1m
+    input_series:
+      - { series: 'eraft_store_rebuilds_total{job="eraft", instance="bad"}', values: "0 1 1 1" }
+      - { series: 'eraft_store_rebuilds_total{job="eraft", instance="good"}', values: "0 0 0 0" }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="EraftStoreRebuilt", alertstate="firing"})
+        eval_time: 0m
+        exp_samples: []
+      - expr: count by (instance) (ALERTS{alertname="EraftStoreRebuilt", alertstate="firing"})
+        eval_time: 1m
+        exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
+
+  - name: "EraftCommittedEntriesLost: fires immediately"
+    interval: 1m
+    input_series:
+      - { series: 'eraft_committed_entries_lost{job="eraft", instance="bad"}', values: "0 1 1 1" }
+      - { series: 'eraft_committed_entries_lost{job="eraft", instance="good"}', values: "0 0 0 0" }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="EraftCommittedEntriesLost", alertstate="firing"})
+        eval_time: 0m
+        exp_samples: []
+      - expr: count by (instance) (ALERTS{alertname="EraftCommittedEntriesLost", alertstate="firing"})
+        eval_time: 1m
+        exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
+
   - name: "EraftStoreStalled: fires for repeated stalls, but not for a single one"
     interval: 1m
     input_series:
