@@ -244,6 +244,11 @@ test('a queue of Redis collections works during restarts and splits, and is dete
   assert.ok(log === (await runOnce()).log);
 });
 
+test('a damaged store is rebuilt from its peers', async () => {
+  const { events } = await run(2, 'nodes=3', 'faults=store-damage', 'faultEveryMs=300');
+  assertHappened(events, { event: 'store-rebuilt' });
+});
+
 test('a failed store write or flush stops the node, which then restarts', async () => {
   const settings = ['nodes=3', 'faults=store-write,store-flush', 'flushLogBytes=4096', 'faultEveryMs=300'];
   const { events } = await run(2, ...settings);

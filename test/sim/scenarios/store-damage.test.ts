@@ -1,0 +1,297 @@
+// Damaged stores, and committed entries that a leader lacks. See docs/internals/store-repair.md.
+import assert from 'node:assert/strict';
+import { mock, test } from 'node:test';
+import { diagnose } from '../../../ts/doctor/diagnose.js';
+import { stampRequest } from '../../../ts/proto/command-batch.js';
+import { encodeControlMessages } from '../../../ts/proto/control-messages.js';
+import { FRAME, META_GROUP } from '../../../ts/proto/frame.js';
+import { encodeGroupConf } from '../../../ts/proto/group-conf.js';
+import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
+import type { StoreDamage } from '../../support/memory-disks.js';
+import { SMALL_LOG } from '../../support/scenarios/shards/small-log.js';
+import { readFrame } from '../../support/simulated/frames.js';
+import { ShardedHarness, type ShardedHarnessOptions } from '../../support/simulated/sharded-harness.js';
+import { FrameClient, type Simulation } from '../../support/simulated/simulation.js';
+
+const KEY_2 = { prefix: '2' };
+const DAMAGED = { code: 'ERAFT_DATA_DAMAGED' };
+const REPAIR_TIMEOUT_MS = 20_000;
+/** Far longer than a repair takes. */
+const LONG_WAIT_MS = 5_000;
+
+/** Node 1 leads all shards. The keys 1, 2, 3 and 7 have the value '5', and are in no cache. */
+async function open(seed: number, options: Partial<ShardedHarnessOptions> = {}): Promise<ShardedHarness> {
+  const harness = await ShardedHarness.open({ seed, nodes: 3, splits: '', ...options });
+  const { sim, cluster } = harness;
+  for (const key of '1237') await harness.runUntilDone(harness.textKv.put(key, '5'));
+  await harness.runFor(200);
+  for (const { storage } of sim.nodes) storage?.stateMachine.flush();
+  await harness.runFor(200);
+  await restart(harness, ...sim.ids);
+  for (const { id } of (await harness.fetchShards()).shards)
+    await harness.runUntilDone(cluster.lead(1, options.splits ? { shard: id } : {}));
+  return harness;
+}
+
+async function restart(harness: ShardedHarness, ...nodes: number[]): Promise<void> {
+  await harness.crash(...nodes);
+  await harness.start(...nodes);
+}
+
+const damageOf = ({ sim }: ShardedHarness, node: number) => sim.kvNode(node).service.status().damage;
+const get = (harness: ShardedHarness, key: string) => harness.runUntilDone(harness.textKv.get(key));
+
+function replicaOf({ sim }: ShardedHarness, node: number, group = META_GROUP) {
+  return sim.node(node).multiRaft?.find(group) ?? assert.fail(`node ${node} has no replica of group ${group}`);
+}
+
+const groupOfKey2 = (sim: Simulation) => sim.node(1).multiRaft?.shardMap.shardOf('2')?.group;
+
+/** Reads key 2 through one particular node, and retries once, as a client would. */
+function staleRead({ sim }: ShardedHarness, node: number) {
+  const frame = readFrame(['2'], { stale: true });
+  stampRequest(frame, FRAME.read, /* requestId */ 1, /* deadlineMs */ 5_000, groupOfKey2(sim));
+  const call = () => new FrameClient(sim).call(node, Buffer.from(frame));
+  const response = call();
+  return response.kind === 'error' && response.error.retryable ? call() : response;
+}
+
+/** Damages key 2 on a node, and lets the node notice it. */
+function damageAndRead(harness: ShardedHarness, node: number): void {
+  harness.sim.node(node).damageStore(KEY_2);
+  staleRead(harness, node);
+}
+
+async function findings(harness: ShardedHarness): Promise<string[]> {
+  const status = await harness.runUntilDone(harness.client.status());
+  return diagnose(status).findings.map(({ severity, code }) => `${severity} ${code}`);
+}
+
+async function assertRebuilt(harness: ShardedHarness): Promise<void> {
+  const isIntact = () => harness.sim.nodes.every((node) => !node.hasDamagedStore);
+  await harness.runUntil(isIntact, 'all stores to be rebuilt', REPAIR_TIMEOUT_MS);
+  await harness.runUntilDone(harness.textKv.increment('2'));
+  for (const { outcome } of await harness.runUntilDone(harness.cluster.check())) assert.equal(outcome, 'consistent');
+  for (const id of harness.sim.ids) assert.equal(damageOf(harness, id), undefined);
+}
+
+async function drain<T>(items: AsyncIterable<T>): Promise<T[]> {
+  const result: T[] = [];
+  for await (const item of items) result.push(item);
+  return result;
+}
+
+type Encounter = (harness: ShardedHarness) => Promise<unknown>;
+const increment: Encounter = async (h) => assert.equal((await h.runUntilDone(h.textKv.increment('2'))).value, 6);
+
+const ENCOUNTERS: Record<string, [StoreDamage, Encounter]> = {
+  'a get': [KEY_2, async (h) => assert.equal(await get(h, '2'), '5')],
+  'a stale get': [KEY_2, async (h) => assert.deepEqual(staleRead(h, 1), staleRead(h, 2))],
+  'a scan': [KEY_2, async (h) => assert.equal((await h.runUntilDone(drain(h.textKv.scan()))).length, 4)],
+  'a Redis read': [
+    KEY_2,
+    async (h) => assert.deepEqual(await h.runUntilDone(h.redisClient(1).send([['STRLEN', '2']])), [1]),
+  ],
+  'an entry that reads': [KEY_2, increment],
+  'a write after a failed compaction': ['compaction', increment],
+  'a flush': ['compaction', async (h) => h.sim.node(1).storage?.stateMachine.flush()],
+  'a snapshot': [KEY_2, (h) => h.runUntilDone(assert.rejects(replicaOf(h, 1, groupOfKey2(h.sim)).compact()))],
+  'a backup': [
+    KEY_2,
+    async (h) => {
+      const backup = () => drain(h.sim.kvNode(1).service.backup(() => true));
+      assert.ok(Buffer.concat(await h.runUntilDone(backup().catch(backup))).length > 0);
+    },
+  ],
+  'a consistency check': [KEY_2, (h) => h.runUntilDone(h.cluster.check())],
+  'a start': ['manifest', (h) => restart(h, 1)],
+};
+
+for (const [name, [damage, encounter]] of Object.entries(ENCOUNTERS))
+  for (const splits of ['', '5'])
+    test(`a leader rebuilds its store after ${name} meets damage; ${splits.length + 1} shards`, async () => {
+      await using harness = await open(7301, { splits });
+      harness.sim.node(1).damageStore(damage);
+      await encounter(harness);
+      await assertRebuilt(harness);
+    });
+
+test('the background check finds damage that nothing reads, and events record the repair', async () => {
+  await using harness = await open(7302, { options: { recordsEvents: true, limits: { checkIntervalMs: 5_000 } } });
+  harness.sim.node(3).damageStore(KEY_2);
+  await assertRebuilt(harness);
+  await harness.runFor(3_000);
+  assert.equal((await harness.runUntilDone(harness.cluster.events({ type: 'damage' }))).length, 2);
+});
+
+test('shard rebuild returns when the damaged node has been rebuilt', async () => {
+  await using harness = await open(7303);
+  harness.sim.node(3).damageStore(KEY_2);
+  assert.equal((await harness.runUntilDone(harness.cluster.rebuild(1, 3))).check.outcome, 'consistent');
+});
+
+test('a damaged node keeps voting, so one intact peer suffices', async () => {
+  await using harness = await open(7304, { splits: '5' });
+  await harness.crash(3);
+  harness.sim.node(1).damageStore(KEY_2);
+  await increment(harness);
+  await harness.runUntil(() => !harness.sim.node(1).hasDamagedStore, 'the rebuild', REPAIR_TIMEOUT_MS);
+  await harness.start(3);
+  await assertRebuilt(harness);
+});
+
+test('a write survives if only the log of the node without a store has it', async () => {
+  await using harness = await open(7305);
+  await harness.crash(3);
+  await increment(harness);
+  await harness.crash(1, 2);
+  harness.sim.node(1).damageStore('manifest');
+  await harness.start(1, 3);
+  assert.equal(await get(harness, '2'), '6');
+});
+
+test('nothing is discarded while the only reachable peer is damaged too, even if it has not noticed', async () => {
+  await using harness = await open(7306);
+  const { sim } = harness;
+  await harness.crash(3);
+  const discards = [1, 2].map((id) => mock.method(sim.node(id).storage?.damage ?? assert.fail(), 'discardStore'));
+  sim.node(2).damageStore({ prefix: '7' });
+  damageAndRead(harness, 1);
+  await harness.runFor(LONG_WAIT_MS);
+  for (const discard of discards) assert.equal(discard.mock.callCount(), 0);
+  assert.equal(await get(harness, '3'), '5');
+  await assert.rejects(harness.runUntilDone(harness.textKv.put('3', 'x')), DAMAGED);
+  await harness.start(3);
+  await assertRebuilt(harness);
+});
+
+test('a rebuild survives a power loss after any step', async () => {
+  for (let steps = 0, isDone = false; !isDone; steps++) {
+    await using harness = await open(7307, { splits: '5' });
+    const node = harness.sim.node(2);
+    damageAndRead(harness, 2);
+    const states = new Set<string>();
+    const hasAdvanced = () => {
+      const isInstalling = [1, 2, 3].map((group) => replicaOf(harness, 2, group).isInstallingSnapshot);
+      states.add(JSON.stringify([node.storage?.damage.record(), damageOf(harness, 2), isInstalling]));
+      return states.size > steps || !node.hasDamagedStore;
+    };
+    harness.sim.runUntil(hasAdvanced, 'the next step');
+    isDone = !node.hasDamagedStore;
+    await restart(harness, 2);
+    await harness.runUntil(() => replicaOf(harness, 2).leader !== 0, 'node 2 to connect');
+    assert.deepEqual(staleRead(harness, 2), staleRead(harness, 1));
+    await harness.runUntilDone(harness.cluster.check()); // finds the damage again if its record was not durable
+    await harness.runUntil(() => damageOf(harness, 2) === undefined, 'the rebuild', REPAIR_TIMEOUT_MS);
+    node.hasDamagedStore = false; // the crash may have preceded the log line that clears this
+    await assertRebuilt(harness);
+  }
+});
+
+test('a store is rebuilt while clients write and a shard splits', async () => {
+  await using harness = await open(7308, { splits: '5', options: SMALL_LOG });
+  const node = harness.sim.node(1);
+  node.damageStore(KEY_2);
+  const write = async () => {
+    for (let value = 6; node.hasDamagedStore; value++) assert.equal((await harness.textKv.increment('2')).value, value);
+  };
+  await harness.runUntilDone(Promise.all([write(), harness.cluster.split('3', { force: true })]));
+  await assertRebuilt(harness);
+});
+
+test('a snapshot that is older than the lost state does not replace it', async () => {
+  await using harness = await open(7309);
+  await harness.runUntilDone(replicaOf(harness, 1).compact());
+  await increment(harness);
+  await harness.runFor(200);
+  harness.sim.node(2).damageStore({ prefix: '7' });
+  await harness.runUntilDone(harness.cluster.check());
+  await assertRebuilt(harness); // the invariant Monotone checks the applied index
+});
+
+test('a removed voter is not created again, although its tombstone was lost with the store', async () => {
+  await using harness = await open(7313);
+  const node = harness.sim.node(3);
+  const split = harness.cluster.split('5', { force: true });
+  await harness.runUntil(() => node.multiRaft?.find(3) !== undefined, 'the split');
+  const { conf, confIndex: index, replicaId: replica } = replicaOf(harness, 3, 3);
+  const encodedConf = Buffer.from(encodeGroupConf(conf)).toString('base64');
+  const [delayed = assert.fail()] = encodeControlMessages([
+    { type: 'createReplica', group: 3, replica, isVoter: true, index, conf: encodedConf, start: '5' },
+  ]);
+  await harness.runUntilDone(split);
+  await harness.runUntilDone(harness.cluster.move(3, [1, 2], { force: true }));
+  await harness.runUntil(() => node.storage?.tombstones().length === 1, 'the removal');
+  damageAndRead(harness, 3);
+  await assertRebuilt(harness);
+  await restart(harness, 3);
+  await harness.runFor(1_000);
+  node.peerEvents?.onFrame(1, PEER_FRAME.controlMessages, delayed.subarray(PEER_PREFIX_BYTES), new Uint8Array(0));
+  assert.ok(node.multiRaft?.find(3) === undefined);
+});
+
+test('a single node serves the readable keys, refuses writes and names the range, also after a restart', async () => {
+  await using harness = await open(7310, { nodes: 1 });
+  await harness.runFor(1_000); // lets the node finish changing its configuration
+  harness.sim.node(1).damageStore(KEY_2);
+  await assert.rejects(harness.runUntilDone(harness.textKv.increment('2', 1, { timeoutMs: 2_000 })), {
+    outcome: 'unknown',
+  });
+  for (let run = 0; run < 2; run++) {
+    await harness.runFor(LONG_WAIT_MS);
+    const reads = [harness.textKv.get('1'), assert.rejects(harness.textKv.get('2'), DAMAGED), harness.textKv.get('3')];
+    assert.deepEqual(await harness.runUntilDone(Promise.all(reads)), ['5', undefined, '5']);
+    const replies = await harness.runUntilDone(harness.redisClient(1).send([...'123'].map((key) => ['STRLEN', key])));
+    assert.deepEqual(
+      replies.map((reply) => reply === 1),
+      [true, false, true],
+    );
+    await assert.rejects(harness.runUntilDone(harness.textKv.put('3', 'x')), DAMAGED);
+    assert.match(damageOf(harness, 1)?.store?.ranges[0]?.keys ?? '', /1.*3/);
+    assert.ok((await findings(harness)).includes('critical store-damaged'));
+    await restart(harness, 1);
+  }
+  // The error was never the entry's result. It is applied once the disk returns the right bytes again.
+  harness.sim.node(1).damageStore(undefined);
+  await restart(harness, 1);
+  assert.equal(await get(harness, '2'), '6');
+  await assertRebuilt(harness);
+});
+
+test('a replica that has stopped applying does not hide a write that another one has acknowledged', async () => {
+  await using harness = await open(7311);
+  for (const id of [2, 3]) harness.sim.node(id).damageStore(KEY_2);
+  await increment(harness);
+  await harness.runUntilDone(harness.textKv.put('3', 'new'));
+  await harness.crash(1);
+  await harness.runFor(LONG_WAIT_MS);
+  await assert.rejects(get(harness, '3'), DAMAGED);
+  await harness.start(1);
+  await assertRebuilt(harness);
+});
+
+for (const [splits, group] of [
+  ['', META_GROUP],
+  ['5', 2],
+] as const)
+  test(`a replica of group ${group} stops and keeps its data if a leader contradicts a committed entry`, async () => {
+    await using harness = await open(7312, { splits, options: SMALL_LOG });
+    await harness.runFor(200);
+    harness.sim.node(3).hasAlteredData = true;
+    const { term, commitIndex, lastIndex } = replicaOf(harness, 3, group);
+    replicaOf(harness, 3, group).checkLeaderEntry(
+      replicaOf(harness, 1, group).replicaId,
+      term + 1,
+      commitIndex,
+      term + 1,
+    );
+    for (let run = 0; run < 2; run++) {
+      for (const key of '27') await harness.runUntilDone(harness.textKv.increment(key));
+      await harness.runUntilDone(replicaOf(harness, 1, group).compact());
+      await harness.runFor(LONG_WAIT_MS);
+      assert.equal(replicaOf(harness, 3, group).lastIndex, lastIndex);
+      assert.deepEqual(staleRead(harness, 3), staleRead(harness, 1));
+      assert.ok((await findings(harness)).includes('critical committed-entries-lost'));
+      await restart(harness, 3);
+    }
+  });
