@@ -30,6 +30,7 @@ async function open(seed: number, options: Partial<ShardedHarnessOptions> = {}):
   await restart(harness, ...sim.ids);
   for (const { id } of (await harness.fetchShards()).shards)
     await harness.runUntilDone(cluster.lead(1, options.splits ? { shard: id } : {}));
+  await harness.runFor(200); // lets the nodes finish changing the configuration
   return harness;
 }
 
@@ -232,7 +233,6 @@ test('a removed voter is not created again, although its tombstone was lost with
 
 test('a single node serves the readable keys, refuses writes and names the range, also after a restart', async () => {
   await using harness = await open(7310, { nodes: 1 });
-  await harness.runFor(1_000); // lets the node finish changing its configuration
   harness.sim.node(1).damageStore(KEY_2);
   await assert.rejects(harness.runUntilDone(harness.textKv.increment('2', 1, { timeoutMs: 2_000 })), {
     outcome: 'unknown',

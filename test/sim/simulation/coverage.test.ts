@@ -245,7 +245,7 @@ test('a queue of Redis collections works during restarts and splits, and is dete
 });
 
 test('a damaged store is rebuilt from its peers', async () => {
-  const { events } = await run(2, 'nodes=3', 'faults=store-damage', 'faultEveryMs=300');
+  const { events } = await run(2, 'nodes=3', 'faults=store-damage', 'faultEveryMs=300', 'safetyMs=3000');
   assertHappened(events, { event: 'store-rebuilt' });
 });
 
