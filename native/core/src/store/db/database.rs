@@ -26,7 +26,7 @@ use crate::sys;
 use crate::sys::{FileSystem, RealFileSystem, Space};
 
 /// The format version of keys and values. See docs/internals/log-format.md.
-pub const FORMAT_VERSION: u32 = 10;
+pub const FORMAT_VERSION: u32 = 11;
 /// An upper estimate of the bytes that a flush writes in addition to keys and values.
 const FLUSH_OVERHEAD_BYTES: u64 = 256 * 1024;
 /// Deleted ranges smaller than this do not trigger a compaction. Their disk space is reclaimed by
