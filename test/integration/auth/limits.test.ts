@@ -39,6 +39,12 @@ test('work beyond a fair share delays a user in proportion, and idle time earns 
   assert.equal(delayAfter(0), 0);
 });
 
+test('the requests that an outage leaves unanswered delay their user by seconds, however many they are', () => {
+  const share = new FairShare({ ...systemClock({ keepAlive: false }), now: () => HOUR_MS });
+  for (const batchCount of [1_000, 1, 1_000]) share.chargeUnknownWork(batchCount);
+  assert.equal(Math.round(share.workDelayMs / 1_000), 5);
+});
+
 /** Uses up the cost budget of a script, but does so quickly. */
 const EXPENSIVE_SCRIPT = "local s = ('x'):rep(1e4) while true do s = s .. s end";
 

@@ -20,6 +20,8 @@ export const SCRIPT_WORK_MAX = 64 * MiB;
 const WORK_PER_MS = (256 * MiB) / 1000;
 /** A user may be ahead of that share by this much. */
 const WORK_BURST_MS = 200;
+/** Beyond this delay, unknown work is not charged, because an outage leaves the work of many requests unknown. */
+const UNKNOWN_WORK_DELAY_MS = 5_000;
 
 /** The user has reached one of its own limits, whatever the load of the node. */
 export class QuotaError extends EraftError {
@@ -102,6 +104,7 @@ export class FairShare {
 
   /** Charges a whole cost budget for each batch whose work will never be known. */
   chargeUnknownWork(batchCount = 1): void {
-    this.chargeWork(batchCount * this.#costBudget());
+    for (let i = 0; i < batchCount && this.workDelayMs < UNKNOWN_WORK_DELAY_MS; i++)
+      this.chargeWork(this.#costBudget());
   }
 }
