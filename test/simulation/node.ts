@@ -98,6 +98,7 @@ export class SimulatedNode extends SimulatedDisk {
   hasAlteredData = false;
   /** True from `damageStore` until the node has rebuilt its store. */
   hasDamagedStore = false;
+  wasStoreEverDamaged = false;
   readonly logLines: string[] = [];
   /** Follows this node's replicas for the invariant checks. */
   override readonly tracker: ReplicaTracker;
@@ -303,6 +304,7 @@ export class SimulatedNode extends SimulatedDisk {
   /** Injects damage, which lasts until the node discards its store. Undefined undoes it. */
   damageStore(damage: StoreDamage | undefined): void {
     this.hasDamagedStore = damage !== undefined;
+    this.wasStoreEverDamaged = true;
     injectStoreDamage(this.memoryName, damage);
   }
 

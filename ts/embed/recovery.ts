@@ -19,7 +19,7 @@ import { inspectSurvivor, lastLogWriteTime, restoreLogWriteTime, type Survivor }
 /** The subdirectory that holds the copy in which a corrupted log is inspected. */
 const COPY_DIR = 'recovery-inspection';
 /** The parts of a data directory that hold the node's state. */
-const COPIED_NAMES = ['identity', 'incarnations', 'log', 'store', 'snapshots'];
+const COPIED_NAMES = ['identity', 'incarnations', 'damage', 'log', 'store', 'snapshots'];
 
 /** Options for {@link Store.recover}. */
 export interface RecoverOptions {
@@ -80,6 +80,13 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
 
 /** Describes an open directory, and finds the data from which the new cluster would be created. */
 async function inspect(storage: Storage, dir: string, lastWritten: Date | null) {
+  const { missing, reason } = storage.damage.record();
+  if (missing.length > 0)
+    throw new EraftError('ERAFT_DATA_DAMAGED', {
+      summary: `cannot recover ${dir}`,
+      reason: reason === null ? 'its damaged store was discarded, and is not rebuilt yet' : 'its store is damaged',
+      advice: 'use another surviving node, or restore a backup',
+    });
   // `recoveredGroups` returns each group's state as loaded from disk. The name refers to ordinary crash recovery.
   const metaGroupState = storage.recoveredGroups().find((candidate) => candidate.group === META_GROUP);
   if (metaGroupState === undefined) throw noDataError(dir);

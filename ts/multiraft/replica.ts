@@ -169,7 +169,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#membership = membership;
     const { clusterLeaseMs } = options.leases;
     const confEntries = new ConfEntries(
-      { membership, changes, peers, clusterLeaseMs, onConfCommitted },
+      { membership, changes, peers, clusterLeaseMs, onConfCommitted, isDamaged: (id) => this.damage.affects(id) },
       recovery.confRecords,
     );
     const proposals = new Proposals(bufferPool);
@@ -908,6 +908,11 @@ export class Replica implements ReplicaHandle, AppendSource {
       this.#initialCounts.applied -= this.#applier.applied;
       this.#applier.onStateLost();
     } else if (state.kind === 'conflict') {
+      const fields = { event: 'committed-entries-lost', group: this.groupId, description: state.description };
+      this.#options.logger.error(
+        'the leader has lost committed entries; this replica stops and keeps its data',
+        fields,
+      );
       this.setVotingEnabled(false);
       this.#raft.campaign(); // without the right to vote, this only forgets the leader
     }
@@ -966,8 +971,6 @@ export class Replica implements ReplicaHandle, AppendSource {
     if (this.#hasConflict || !this.#raft.hasLostCommitted(leader, leaderTerm, index, term)) return;
     const { groupId: group, commitIndex } = this;
     const description = `entry ${index} has term ${term} on node ${nodeOf(leader)}, but node ${this.#nodeId} has committed other entries, up to entry ${commitIndex} of term ${this.termAt(commitIndex)}`;
-    const fields = { event: 'committed-entries-lost', group, description };
-    this.#options.logger.error('the leader has lost committed entries; this replica stops and keeps its data', fields);
     this.#options.storage.damage.recordConflict(group, description);
     this.setDataState({ kind: 'conflict', description });
   }

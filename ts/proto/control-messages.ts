@@ -153,6 +153,8 @@ export interface DamageReply {
   readonly index: number;
   /** The notice's `verifyId`, once the node has found its data intact. */
   readonly verifiedId?: number | undefined;
+  /** Set if the replica is damaged too, or has failed to create its last snapshot, as on a full disk. */
+  readonly isImpaired?: boolean | undefined;
 }
 
 export type ControlMessage =
@@ -320,7 +322,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   leaseGrant: { ...LEASE_REQUEST_FIELDS, durationMs: isUint32Id, index: isId, logTimeHorizon: isNonNegativeInteger },
   leaseReturn: LEASE_HOLDER_FIELDS,
   damageNotice: { hasState: isBoolean, verifyId: isOptional(isNonNegativeInteger), snapshotIndexMin: isOptional(isId) },
-  damageReply: { index: isId, verifiedId: isOptional(isNonNegativeInteger) },
+  damageReply: { index: isId, verifiedId: isOptional(isNonNegativeInteger), isImpaired: isOptional(isBoolean) },
   termStart: { term: isId, index: isId },
   replicaMissing: {},
   replicaCreated: {},

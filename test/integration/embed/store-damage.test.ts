@@ -1,7 +1,7 @@
 // Damages the real files of embedded stores. test/sim/scenarios/store-damage.test.ts covers the protocol.
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
-import { readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises';
+import { readdir, readFile, rename, rm, stat, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { Store } from '../../../ts/index.js';
@@ -45,11 +45,19 @@ const flipBit: Damage = async (path, offset) => {
 const damageTable = (dir: string, damage: Damage) =>
   damageFiles(dir, /\.sst$/, valueFor(DAMAGED_KEY).subarray(100, 132), damage);
 
+const damageNamed = (name: RegExp, damage: Damage) => (dir: string) => damageFiles(dir, name, Buffer.alloc(0), damage);
+const remove: Damage = (path) => rm(path);
+
 const DAMAGES: Record<string, (dir: string) => Promise<void>> = {
   'a flipped bit in a table': (dir) => damageTable(dir, flipBit),
   'a truncated table': (dir) => damageTable(dir, truncate),
-  'a missing table': (dir) => damageTable(dir, (path) => rm(path)),
+  'a missing table': (dir) => damageTable(dir, remove),
   'a flipped bit in the manifest': (dir) => damageFiles(dir, /MANIFEST/, Buffer.from('Comparator'), flipBit),
+  'a missing manifest': damageNamed(/MANIFEST/, remove),
+  'a truncated manifest': damageNamed(/MANIFEST/, async (path) => truncate(path, (await stat(path)).size >> 1)),
+  'a missing CURRENT': damageNamed(/CURRENT/, remove),
+  'a flipped bit in CURRENT': damageNamed(/CURRENT/, flipBit),
+  'a deleted store directory': (dir) => rm(join(dir, 'store'), { recursive: true }),
 };
 
 test('a store with damaged files is rebuilt from its peers', { timeout: TEST_TIMEOUT_MS }, () =>
@@ -64,7 +72,7 @@ test('a store with damaged files is rebuilt from its peers', { timeout: TEST_TIM
       await damage(cluster.dataDir(1));
       const rebuilt = cluster.waitForLog('store-rebuilt');
       await cluster.open(1);
-      await assertReadable(cluster.store(1), KEYS, 'stale');
+      await assertReadable(cluster.store(1), [DAMAGED_KEY], 'stale');
       await rebuilt;
       assert.equal((await cluster.store(1).cluster.check())[0]?.outcome, 'consistent', name);
     }
@@ -88,5 +96,27 @@ test('a single store serves its other keys after a compaction has met damage', {
     await assertReadable(store, [...KEYS.slice(0, 50), ...KEYS.slice(-50)], 'linearizable');
     await assert.rejects(store.get(DAMAGED_KEY), DAMAGED);
     await assert.rejects(store.put('a', 'y'), DAMAGED);
+  }),
+);
+
+test('a single store that lacks a file deletes nothing, and opens once it is back', { timeout: TEST_TIMEOUT_MS }, () =>
+  withTempDir(async (dir) => {
+    const options = { dir, thread: 'caller', listen: `127.0.0.1:${await freePort()}` } as const;
+    {
+      await using store = await Store.open(options);
+      await fill(store);
+    }
+    for (const name of [/CURRENT/, /MANIFEST/, /\.sst$/]) {
+      const files = await readdir(join(dir, 'store'));
+      const path = join(dir, 'store', files.find((file) => name.test(file)) ?? assert.fail());
+      await rename(path, join(dir, 'moved'));
+      await assert.rejects(Store.open(options), DAMAGED);
+      await assert.rejects(Store.recover({ dir, force: true, confirm: () => true }), DAMAGED);
+      await rename(join(dir, 'moved'), path);
+      assert.deepEqual(await readdir(join(dir, 'store')), files);
+      assert.ok(!(await readdir(dir)).includes('damage'));
+      await using store = await Store.open(options);
+      await assertReadable(store, [DAMAGED_KEY], 'linearizable');
+    }
   }),
 );

@@ -1,6 +1,7 @@
 // Damaged stores, and committed entries that a leader lacks. See docs/internals/store-repair.md.
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
+import { EraftError } from '../../../ts/base/errors.js';
 import { diagnose } from '../../../ts/doctor/diagnose.js';
 import { stampRequest } from '../../../ts/proto/command-batch.js';
 import { encodeControlMessages } from '../../../ts/proto/control-messages.js';
@@ -295,3 +296,130 @@ for (const [splits, group] of [
       await restart(harness, 3);
     }
   });
+
+/** What the quorum that has lost 20 entries does before the node that has them returns. */
+const HISTORIES = {
+  'a few writes': ['write'],
+  'a short compacted log and an election': ['write', 'compact', 'elect'],
+  'many writes and an election': ['writeMany', 'elect'],
+  'many writes and a compaction': ['writeMany', 'compact'],
+  'an early snapshot and a late election': ['write', 'compact', 'writeMany', 'elect'],
+  'elections and a compaction': ['writeMany', 'elect', 'writeMany', 'compact', 'elect'],
+} as const;
+
+for (const [name, history] of Object.entries(HISTORIES))
+  for (const splits of name === 'elections and a compaction' ? ['', '5'] : [''])
+    test(`lost synced writes are reported and kept after ${name}; ${splits.length + 1} shards`, async () => {
+      await using harness = await open(7314, { splits, options: SMALL_LOG });
+      const { sim } = harness;
+      const group = groupOfKey2(sim);
+      const write = async (count: number, bytes: number) => {
+        // A new client, because the session of an earlier one is ahead of the log that has lost writes.
+        const client = await harness.connect({ timeoutMs: LONG_WAIT_MS });
+        for (let i = 0; i < count; i++) await harness.runUntilDone(client.put('2', 'x'.repeat(bytes)));
+        await harness.runFor(200);
+      };
+      const steps = {
+        write: () => write(12, 8_000),
+        writeMany: () => write(30, 1_000),
+        elect: () => restart(harness, 2, 3).then(() => write(1, 1)),
+        async compact() {
+          await harness.runFor(LONG_WAIT_MS);
+          for (const id of [2, 3]) await harness.runUntilDone(replicaOf(harness, id, group).compact());
+          await harness.runFor(2_000);
+        },
+      };
+      sim.ignoreViolations();
+      await harness.crash(2, 3);
+      sim.node(2).copyDirectory();
+      await harness.start(2);
+      await write(20, 1);
+      await harness.crash(1, 2);
+      sim.node(2).rollBack();
+      await harness.start(2, 3);
+      for (const step of history) await steps[step]();
+      // Only the log has lost writes, so node 2 does not notice a rollback.
+      mock.method(sim.node(2).storage?.incarnations ?? assert.fail(), 'has', () => true);
+      await harness.start(1);
+      const { lastIndex } = replicaOf(harness, 1, group);
+      await harness.runFor(LONG_WAIT_MS);
+      assert.equal(replicaOf(harness, 1, group).damage.state.kind, 'conflict');
+      assert.equal(replicaOf(harness, 1, group).lastIndex, lastIndex);
+      // Unsafe recovery would prefer a received snapshot to the replica's own data.
+      assert.equal(replicaOf(harness, 1, group).latestSnapshot, null);
+      assert.ok((await findings(harness)).includes('critical committed-entries-lost'));
+    });
+
+/** Makes a node fail to create snapshots of the shard of key 2, until the result is restored. */
+function failSnapshots(harness: ShardedHarness, node: number) {
+  const { files } = replicaOf(harness, node, groupOfKey2(harness.sim)).snapshots;
+  const create: typeof files.create = (done) =>
+    void harness.sleep(1).then(() => done(new EraftError('ERAFT_DISK_FULL', 'injected'), null));
+  return mock.method(files, 'create', create).mock;
+}
+
+test('a store is rebuilt from a follower if the leader has no room for a snapshot', async () => {
+  await using harness = await open(7315);
+  failSnapshots(harness, 1);
+  damageAndRead(harness, 3);
+  await assertRebuilt(harness);
+});
+
+const SHRINKS: Record<string, [splits: string, (harness: ShardedHarness) => Promise<unknown>]> = {
+  'a move': ['5', ({ cluster }) => cluster.move(2, [3], { force: true, timeoutMs: LONG_WAIT_MS })],
+  'a removal': [
+    '',
+    async ({ cluster }) => {
+      for (const id of [2, 1]) await cluster.remove(id, { force: true, timeoutMs: LONG_WAIT_MS });
+    },
+  ],
+};
+
+for (const [name, [splits, shrink]] of Object.entries(SHRINKS))
+  test(`${name} does not delete the last intact replica while another one is being rebuilt`, async () => {
+    await using harness = await open(7316, { splits });
+    const failures = [1, 2].map((id) => failSnapshots(harness, id));
+    damageAndRead(harness, 3);
+    await harness.runFor(1_000);
+    await harness.runUntilDone(assert.rejects(shrink(harness)));
+    for (const failure of failures) failure.restore();
+    await harness.runUntil(() => !harness.sim.node(3).hasDamagedStore, 'the rebuild', REPAIR_TIMEOUT_MS);
+    assert.equal(await get(harness, '2'), '5');
+  });
+
+test('a node fails the strict readiness check from the damage until the end of its rebuild', async () => {
+  await using harness = await open(7317, { splits: '5' });
+  await harness.runFor(LONG_WAIT_MS); // lets the shards quiesce
+  const { service } = harness.sim.kvNode(3);
+  const probes = () => [service.notReadyReason === undefined, service.notReplicatingReason === undefined];
+  assert.deepEqual(probes(), [true, true]);
+  const failures = [1, 2].map((id) => failSnapshots(harness, id));
+  damageAndRead(harness, 3);
+  for (let ms = 0; ms < 3_000; ms += 20) {
+    assert.deepEqual(probes(), [true, false]);
+    await harness.runFor(20);
+  }
+  for (const failure of failures) failure.restore();
+  await assertRebuilt(harness);
+  await harness.runFor(LONG_WAIT_MS);
+  assert.deepEqual(probes(), [true, true]);
+});
+
+for (const splits of ['', '5'])
+  test(`a node whose log and store are both damaged repairs both; ${splits.length + 1} shards`, async () => {
+    await using harness = await open(7318, { splits });
+    await harness.crash(3);
+    assert.notEqual(harness.sim.node(3).injectBitRot(1), '');
+    harness.sim.node(3).damageStore('manifest');
+    await harness.start(3);
+    const { service } = harness.sim.kvNode(3);
+    await harness.runUntil(() => service.notReplicatingReason === undefined, 'both repairs', REPAIR_TIMEOUT_MS);
+    await harness.waitForStablePlacement();
+    await assertRebuilt(harness);
+  });
+
+test('the background check finds damage on a single node', async () => {
+  await using harness = await open(7319, { nodes: 1, options: { limits: { checkIntervalMs: 5_000 } } });
+  harness.sim.node(1).damageStore(KEY_2);
+  await harness.runUntil(() => damageOf(harness, 1) !== undefined, 'the check', REPAIR_TIMEOUT_MS);
+});

@@ -58,6 +58,11 @@ export class Simulation extends Cluster {
     return node;
   }
 
+  /** For scenarios outside the fault model, in which Raft's guarantees do not hold. */
+  ignoreViolations(): void {
+    this.#invariants.fail = () => undefined;
+  }
+
   /** A hash of all delivered frames and responses, with their order and times. Used to check determinism. */
   get traceHash(): string {
     return this.#trace.copy().digest('hex');

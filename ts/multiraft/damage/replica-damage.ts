@@ -50,6 +50,10 @@ export class ReplicaDamage {
     return notice && this.#options.clock.now() - notice.receivedAt < NOTICE_LIFETIME_MS ? notice : undefined;
   }
 
+  affects(member: ReplicaId): boolean {
+    return member === this.#options.raft.id ? !this.isIntact : this.noticeOf(member) !== undefined;
+  }
+
   get isIntact(): boolean {
     return this.state.kind === 'intact';
   }

@@ -57,10 +57,8 @@ export class StoreRepair {
 
   /** Must be called before the replica's first turn. */
   onReplicaAdded(replica: Replica): void {
-    const { missing, conflicts } = this.#options.storage.damage.record();
-    const description = conflicts[replica.groupId];
+    const { missing } = this.#options.storage.damage.record();
     if (this.#phase.kind === 'discarding' || missing.includes(replica.groupId)) loseState(replica);
-    if (description !== undefined) replica.setDataState({ kind: 'conflict', description });
     this.#updateDataState(replica);
   }
 
@@ -121,6 +119,8 @@ export class StoreRepair {
   }
 
   #updateDataState(replica: Replica): void {
+    const description = this.#record.conflicts[replica.groupId];
+    if (description !== undefined) replica.setDataState({ kind: 'conflict', description });
     // A snapshot may have been installed just before the damage was found.
     if (replica.damage.hasUsableState) replica.setDataState(dataStateOf(this.#record, replica.groupId));
   }
@@ -138,8 +138,8 @@ export class StoreRepair {
     const isReplaceable = (replica: Replica): boolean => {
       const index = Math.max(replica.status().firstIndex - 1, storage.stateMachine.flushedIndex(replica.groupId));
       const isConfirmed = this.#repliesTo(replica).some((reply) => reply.verifiedId === id && reply.index >= index);
-      // Without a leader, the peer may never reach the end of this log. A replica with a conflict has no leader.
-      return isConfirmed && replica.leader !== 0;
+      // Without a leader, the peer may never reach the end of this log.
+      return isConfirmed && replica.leader !== 0 && replica.damage.state.kind !== 'conflict';
     };
     const isSettled = !hasLostReplicas() && !replicas().some((replica) => replica.isInstallingSnapshot);
     return isSettled && replicas().filter(hasHadState).every(isReplaceable);
@@ -175,13 +175,13 @@ export class StoreRepair {
     }
   }
 
-  /** Prefers intact peers, and among them the leader, because it may be sending a snapshot anyway. */
+  /** Prefers peers that can create a snapshot, and among them the leader, because it may be sending a snapshot anyway. */
   #snapshotSource(replica: Replica): number | undefined {
     if (this.#phase.kind !== 'rebuilding' || replica.isInstallingSnapshot) return undefined;
     const { damage, leader } = replica;
-    const rank = (node: number) => (damage.noticeOf(node) !== undefined ? 2 : Number(node !== nodeOf(leader)));
+    const rank = ({ node, isImpaired }: ReceivedReply) => (isImpaired ? 2 : Number(node !== nodeOf(leader)));
     const replies = this.#repliesTo(replica).filter(({ index }) => index >= damage.snapshotIndexMin);
-    return replies.map(({ node }) => node).sort((a, b) => rank(a) - rank(b) || a - b)[0];
+    return replies.sort((a, b) => rank(a) - rank(b) || a.node - b.node)[0]?.node;
   }
 
   #repliesTo(replica: Replica): readonly ReceivedReply[] {
@@ -208,7 +208,8 @@ export class StoreRepair {
     // In a dispute, the damaged replica may be the one that has the right data.
     const isVerified = verifyId !== undefined && conf.verdict?.isDisputed !== true && this.#verify(node, verifyId);
     const verifiedId = isVerified ? verifyId : undefined;
-    this.#options.controlMessages.send(node, { type: 'damageReply', group, index, verifiedId });
+    const isImpaired = !replica.damage.isIntact || replica.snapshots.hasCreationFailed || undefined;
+    this.#options.controlMessages.send(node, { type: 'damageReply', group, index, verifiedId, isImpaired });
   }
 
   /**

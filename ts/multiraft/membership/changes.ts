@@ -70,6 +70,8 @@ export interface MemberView {
   isConnected(id: ReplicaId): boolean;
   /** Returns whether the member has all or nearly all of the leader's log. */
   isCaughtUp(id: ReplicaId): boolean;
+  /** Returns whether the member reports damaged or missing data. Its log may still be caught up. */
+  isDamaged?(id: ReplicaId): boolean;
   /** Returns the labels of the member's node. Empty if that node has not connected to this process yet. */
   labelsOf(id: ReplicaId): Labels;
 }
@@ -250,6 +252,7 @@ function tryChange(conf: GroupConf, { change, done }: PendingChange, view: Membe
   try {
     const wanted = applyChange(conf, change, view);
     if (wanted !== null) assertKeepsGoodData(wanted);
+    if (wanted !== null) assertKeepsIntactReplica(conf, wanted, view);
     if (wanted === conf) done(conf);
     return wanted;
   } catch (error) {
@@ -267,6 +270,22 @@ function assertKeepsGoodData(conf: GroupConf): void {
     'ERAFT_BAD_REQUEST',
     `nothing was changed, because only diverged replicas would vote (node ${voters.map(nodeOf).join(', ')}). Run eraft doctor, and rebuild them first`,
   );
+}
+
+// SAFETY: a replica acknowledges entries even if its store is damaged or was discarded.
+// Claim:   no membership change deletes the replica from which it must be rebuilt.
+// Why:     while a remaining voter reports damage, an undamaged member leaves only if an intact voter is connected.
+// Tested:  test/sim/scenarios/store-damage.test.ts
+function assertKeepsIntactReplica(conf: GroupConf, next: GroupConf, view: MemberView): void {
+  const voters = membersWithRole(next, ROLE.voter);
+  const damaged = voters.filter((id) => view.isDamaged?.(id));
+  const isIntact = (id: ReplicaId) => !view.isDamaged?.(id) && !isDiverged(conf, id);
+  if (damaged.length === 0 || voters.some((id) => isIntact(id) && view.isConnected(id))) return;
+  if ([...conf.members.keys()].some((id) => isIntact(id) && !next.members.has(id)))
+    throw new EraftError(
+      'ERAFT_BAD_REQUEST',
+      `nothing was changed, because only damaged replicas would be available (node ${damaged.map(nodeOf).join(', ')}). Run eraft doctor, and let them be rebuilt first`,
+    );
 }
 
 /** Promotes caught-up learners if the group has too few voters. The resulting number of voters is always odd. */

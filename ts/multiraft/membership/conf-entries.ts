@@ -30,6 +30,7 @@ export interface ConfEntriesOptions {
   /** The queue of requested membership changes. */
   readonly changes: MembershipChanges;
   readonly peers: PeerView;
+  readonly isDamaged: (id: ReplicaId) => boolean;
   /** Returns the cluster's `GroupConf.readLeaseMs`, which a shard's leader copies. */
   readonly clusterLeaseMs: () => number | undefined;
   /**
@@ -138,6 +139,7 @@ export class ConfEntries {
     return {
       isConnected: (id) => id === raft.id || isConnected(id),
       isCaughtUp: (id) => raft.isCaughtUp(id),
+      isDamaged: this.#options.isDamaged,
       labelsOf,
     };
   }

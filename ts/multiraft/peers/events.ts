@@ -231,6 +231,9 @@ export class PeerEvents implements NetworkHandler {
     const { scheduler, quiescence } = this.#options;
     const replica = scheduler.find(frame.group);
     if (replica === undefined || !this.#options.admission.isParticipating) return;
+    // An offer that is behind the commit index is refused, so neither its rows nor Raft's message would be checked.
+    if ('offer' in frame && from === nodeOf(replica.leader))
+      replica.checkLeaderEntry(replica.leader, frame.offer.term, frame.offer.index, frame.offer.logTerm);
     replica.snapshots.onFrame(from, frame, tail);
     quiescence.unquiesce(replica);
     // Process the replica in the turn that `onFrame` requests.

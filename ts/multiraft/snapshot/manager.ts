@@ -75,6 +75,8 @@ interface CreateRequest {
 
 /** Creates, sends, receives and installs the snapshots of one replica. */
 export class SnapshotManager {
+  /** True if the latest attempt to create a snapshot has failed. */
+  hasCreationFailed = false;
   readonly #sender: SnapshotSender;
   readonly #receiver: SnapshotReceiver;
   readonly files: SnapshotFiles;
@@ -242,6 +244,7 @@ export class SnapshotManager {
     this.#creatingFromIndex = appliedIndex;
     this.#options.files.create((error, info) => {
       this.#isCreating = false;
+      this.hasCreationFailed = info === null;
       this.#creatingFromIndex = Number.POSITIVE_INFINITY;
       const { clock, logger } = this.#options;
       if (info === null) {

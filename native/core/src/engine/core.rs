@@ -164,6 +164,7 @@ impl Core {
             },
             Receivers::new(
                 dir.clone(),
+                wal.clone(),
                 store.clone(),
                 snapshots.clone(),
                 disk_space.clone(),

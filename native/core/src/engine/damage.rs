@@ -147,6 +147,11 @@ impl DamageFile {
         record.is_read_only || record.stopped.contains_key(&group)
     }
 
+    /// Leaves the file as it is until the record changes again.
+    pub fn skip_save(&self) {
+        self.saved.lock().clone_from(&self.record());
+    }
+
     /// Writes the file if the record has changed.
     pub fn save(&self) -> Result<(), EngineError> {
         let mut saved = self.saved.lock();

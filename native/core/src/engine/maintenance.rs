@@ -373,7 +373,9 @@ impl Maintainer {
         // deletes rows that no group owns; a failure is retried next run
         let _ = self.store.get().collect_garbage();
         // Adjusts RocksDB's own compactions, which are unrelated to log compaction.
-        self.store.get().adjust_compactions();
+        if !damage.is_store_damaged() {
+            self.store.get().adjust_compactions();
+        }
         self.disk_space
             .store_bytes
             .store(self.store.get().status().bytes, Ordering::Relaxed);

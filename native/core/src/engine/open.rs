@@ -30,7 +30,7 @@ use super::os_error::{log_error, store_open_error};
 use super::snapshots::catalog::Catalog;
 use super::store_slot::{StoreFiles, StoreSlot};
 use super::{dir_swap, reconcile, repair, reserve};
-use crate::store::{AppliedPosition, MemoryDisk, Store, StoreLimits, StoreOptions};
+use crate::store::{AppliedPosition, MemoryDisk, Store, StoreError, StoreLimits, StoreOptions};
 use crate::sys::{FileSystem, Space};
 use crate::wal::{Damage, GroupState, Wal, WalOptions};
 
@@ -123,6 +123,13 @@ fn open_locked(
     let reconciled = store.and_then(|store| {
         let open_wal = || open_wal(&store);
         let wal = reconcile::open_and_reconcile(&*fs, &dir, &store, options.stepped, &open_wal)?;
+        // RocksDB opens an emptied directory, or a truncated manifest, as an older state.
+        let is_outdated = |log: &GroupState| log.damage.is_none() && is_behind(&store, log);
+        if options.repair && wal.1.iter().any(is_outdated) {
+            let reason = "it ends before the log starts, so files were deleted or truncated";
+            let error = StoreError::damaged_file(reason.to_owned());
+            return Err(store_open_error(&files.path, error));
+        }
         Ok((store, wal))
     });
     let (store, (wal, mut logs)) = match reconciled {
@@ -176,7 +183,13 @@ fn open_without_store(
         record.add_missing(logs.iter().map(|log| (log.group, log.last_index)));
         store.mark_discarded(&record.missing);
     });
+    // The next start finds the damage again. If the files are back by then, no state is missing.
+    damage.skip_save();
     Ok((store, (wal, logs)))
+}
+
+fn is_behind(store: &Store, log: &GroupState) -> bool {
+    store.applied(log.group).index < log.compacted_index && !store.is_discarded(log.group)
 }
 
 fn group_from_recovery(recovered: &GroupRecovery) -> Group {
@@ -313,7 +326,7 @@ fn check_log_matches_store(
         .map(|log| {
             let (group, flushed) = (log.group, store.flushed_index(log.group));
             let applied = store.applied(group);
-            if applied.index < log.compacted_index && !store.is_discarded(group) {
+            if is_behind(store, &log) {
                 return Err(incomplete_dir_error(
                     dir,
                     Cause::StoreBehindLog {

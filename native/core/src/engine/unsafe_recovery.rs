@@ -20,7 +20,7 @@ use std::path::PathBuf;
 
 use super::core::Core;
 use super::dir_swap;
-use super::error::{EngineError, ErrorCode};
+use super::error::EngineError;
 use super::groups::META_GROUP;
 use super::handle::Engine;
 use super::options::Options;
@@ -81,10 +81,6 @@ fn recover(
     // set aside, and is `uninitialized` until its node first votes.
     if identity.uninitialized && exists(core.dir.fs(), &old_data_dir)? {
         return Ok(old_data_dir); // nothing left to do
-    }
-    if !core.store.damage.record().missing.is_empty() {
-        let message = "this node's store was damaged, and has not been rebuilt; use another surviving node or a backup";
-        return Err(EngineError::new(ErrorCode::DataDamaged, message));
     }
     let groups = core.store.get().groups();
     // The new cluster continues from the highest index, term and revision of any shard.

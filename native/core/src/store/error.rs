@@ -83,7 +83,7 @@ impl StoreError {
         matches!(self, StoreError::Corrupted { is_file_damaged, .. } if *is_file_damaged)
     }
 
-    pub(super) fn damaged_file(reason: String) -> StoreError {
+    pub(crate) fn damaged_file(reason: String) -> StoreError {
         StoreError::Corrupted {
             reason,
             is_file_damaged: true,
@@ -125,13 +125,21 @@ fn classify(kind: rocksdb::ErrorKind, reason: String) -> StoreError {
         Some((reason.rfind(description)?, description.len(), errno))
     };
     let errno = (1..=ERRNO_MAX).filter_map(find).max().map(|found| found.2);
+    const READS: [&str; 5] = [
+        "While pread",
+        "for random read",
+        "for sequentially reading",
+        "reading file sequentially",
+        "stat a file for size",
+    ];
+    let is_read = READS.iter().any(|operation| reason.contains(operation));
     match (kind, errno) {
         (_, Some(libc::ENOSPC)) => StoreError::DiskFull { reason },
         (rocksdb::ErrorKind::Corruption, None | Some(libc::ENOENT)) => {
             StoreError::damaged_file(reason)
         }
-        // A bad sector.
-        (_, Some(libc::EIO)) if reason.contains("While pread") => StoreError::damaged_file(reason),
+        // A bad sector, or a file that the store refers to is gone.
+        (_, Some(libc::EIO | libc::ENOENT)) if is_read => StoreError::damaged_file(reason),
         // Removes RocksDB's own diagnosis, which surrounds the real cause.
         (rocksdb::ErrorKind::Corruption, Some(_)) => {
             let cause = reason.trim_start_matches("Corruption: ");

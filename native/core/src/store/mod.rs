@@ -43,6 +43,7 @@ mod watch;
 pub use apply::cost::CallLimits;
 pub use apply::executor::ApplyMode;
 pub use apply::page_reclamation::find_unreferenced_pages;
+pub use apply::term_history::row_contradicts_entry;
 pub use backup::export::{IncrementExport, backup_position};
 pub use backup::replay::BackupReplay;
 pub use backup::rows::{BackupPosition, IncrementReader, KIND_INCREMENT, Predecessor};

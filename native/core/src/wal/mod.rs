@@ -374,6 +374,14 @@ impl Wal {
         self.group(group).map_or(0, |log| log.last_index)
     }
 
+    /// Returns the index and term of the last entry that is durably marked as committed.
+    pub fn last_committed(&self, group: u32) -> Option<(u64, u64)> {
+        let state = self.shared.state.lock();
+        let log = state.groups.get(&group)?;
+        let index = log.persisted.hard_state.commit;
+        Some((index, log.term_at(index)?))
+    }
+
     /// Returns sizes and fsync statistics.
     pub fn status(&self) -> WalStatus {
         self.shared.status()

@@ -156,7 +156,10 @@ fn create_store_with_sst_files(dir: &Path) {
 #[test]
 fn corrupted_files_fail_the_open_and_are_not_repaired() {
     type Corrupt = fn(&Path);
-    let corruptions: [(&str, Corrupt); 4] = [
+    let corruptions: [(&str, Corrupt); 5] = [
+        ("CURRENT is missing", |dir| {
+            fs::remove_file(dir.join("CURRENT")).unwrap()
+        }),
         ("CURRENT names a missing manifest", |dir| {
             fs::write(dir.join("CURRENT"), "MANIFEST-999999\n").unwrap()
         }),
@@ -179,8 +182,6 @@ fn corrupted_files_fail_the_open_and_are_not_repaired() {
         corrupt(dir.path());
         match open(dir.path()) {
             Err(StoreError::Corrupted { .. }) => {}
-            // RocksDB reports a missing manifest as an I/O error.
-            Err(StoreError::Io { .. }) if name == "CURRENT names a missing manifest" => {}
             other => panic!("{name}: {:?}", other.err()),
         }
     }

@@ -20,7 +20,8 @@ use crate::engine::os_error::io_error;
 use crate::engine::reserve::DiskSpace;
 use crate::engine::store_slot::StoreSlot;
 use crate::snapshot::{Announcement, Reader, Receiver, SnapshotError, snapshot_key_from_name};
-use crate::store::is_valid_row;
+use crate::store::{is_valid_row, row_contradicts_entry};
+use crate::wal::Wal;
 
 /// The number of the next part to send, encoded as the response payload.
 type NextPartNumber = [u8; 4];
@@ -28,6 +29,7 @@ type NextPartNumber = [u8; 4];
 /// The snapshot that each group is receiving from a peer.
 pub(crate) struct Receivers {
     dir: DataDir,
+    wal: Arc<Wal>,
     store: Arc<StoreSlot>,
     snapshots: Arc<SnapshotManager>,
     disk_space: Arc<DiskSpace>,
@@ -37,12 +39,14 @@ pub(crate) struct Receivers {
 impl Receivers {
     pub fn new(
         dir: DataDir,
+        wal: Arc<Wal>,
         store: Arc<StoreSlot>,
         snapshots: Arc<SnapshotManager>,
         disk_space: Arc<DiskSpace>,
     ) -> Self {
         Self {
             dir,
+            wal,
             store,
             snapshots,
             disk_space,
@@ -93,11 +97,35 @@ impl Receivers {
             &path,
             &partial_path,
             announcement,
-            &mut |(key, value)| is_valid_row(key, value),
+            &mut self.row_check(group),
         )?;
         let transfer = (announcement.index, partial_path);
         self.snapshots.receiving.lock().insert(group, transfer);
         self.finish_or_keep(group, receiver)
+    }
+
+    /// Returns the check that each received row must pass.
+    ///
+    /// SAFETY: a leader may lack committed entries, and may have compacted the log that shows it.
+    /// Claim:   its snapshot does not replace those entries, unless 256 terms have passed.
+    /// Why:     the snapshot has a row for the term that began in their place. That row fails this
+    ///          check, so the file is never complete, and the recorded conflict stops the replica.
+    /// Tested:  test/sim/scenarios/store-damage.test.ts
+    fn row_check(&self, group: u32) -> impl FnMut((&[u8], &[u8])) -> bool {
+        let applied = self.store.get().applied(group);
+        let committed = self.wal.last_committed(group).unwrap_or_default();
+        let (index, term) = committed.max((applied.index, applied.term));
+        move |(key, value)| {
+            if !row_contradicts_entry(key, value, (index, term)) {
+                return is_valid_row(key, value);
+            }
+            let text =
+                format!("the leader's snapshot lacks committed entry {index} of term {term}");
+            self.store
+                .damage
+                .update(|record| _ = record.conflicts.insert(group, text));
+            false
+        }
     }
 
     /// Stops receiving the group's snapshot and deletes the partial file.
@@ -146,9 +174,8 @@ impl Receivers {
             return Err(EngineError::bad_request("no snapshot is being received"));
         };
         let fs = self.dir.fs();
-        match receiver.receive_part(fs, part_number, bytes, &mut |(key, value)| {
-            is_valid_row(key, value)
-        }) {
+        let received = receiver.receive_part(fs, part_number, bytes, &mut self.row_check(group));
+        match received {
             Ok(()) => self.finish_or_keep(group, receiver),
             Err(error) => {
                 // After an unexpected or corrupt part, the transfer can continue. After a disk

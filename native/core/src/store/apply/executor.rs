@@ -22,6 +22,7 @@ use super::sessions::{
 };
 use super::staged_data::StagedData;
 use super::stored_rows::StoredRows;
+use super::term_history::record_term;
 use crate::bytes::{nonzero, put_u32};
 use crate::command::{BatchView, Idempotency, SessionHeader, batches, parse_batch};
 use crate::panics::catch_panic;
@@ -261,6 +262,7 @@ impl<'a> Executor<'a> {
             put_u32(out, start + 16, batch_count);
             put_u32(out, start + 20, remaining_bytes);
         }
+        record_term(&mut self.state.group_rows, &self.state.applied, header.term);
         self.state.applied = AppliedPosition {
             index: header.index,
             term: header.term,

@@ -26,4 +26,5 @@ pub(super) mod scripts;
 pub(super) mod sessions;
 pub(super) mod staged_data;
 pub(super) mod stored_rows;
+pub(super) mod term_history;
 pub(super) mod users;

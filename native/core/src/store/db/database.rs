@@ -91,8 +91,12 @@ impl Database {
             let _ = RealFileSystem.create_dir(path);
             // Opening for writing replaces the manifest and adds missing column families. The
             // version of eraft that wrote a refused store might then be unable to read it.
+            let files = RealFileSystem.list(path).unwrap_or_default();
             if path.join("CURRENT").exists() {
                 check_identity(&open_read_only(path, database_options.clone())?, identity)?;
+            } else if files.iter().any(|name| name.ends_with(".sst")) {
+                // RocksDB would create a new database, and delete the tables.
+                return Err(StoreError::damaged_file("CURRENT is missing".to_owned()));
             }
         }
         let database = Database {
@@ -123,6 +127,7 @@ impl Database {
             disk.inject_damage(None);
             return Ok(DB::destroy(&options, disk.resolve_path(path))?);
         }
+        let _ = RealFileSystem.create_dir(path); // an operator may have deleted it
         let delete_files = || {
             let files = RealFileSystem
                 .list(path)?

@@ -29,6 +29,7 @@
 //!              "sd", "ss" digest                 stored Lua scripts (`apply/scripts.rs`)
 //!              "p" session u64                   halted runs (`apply/halted_runs.rs`)
 //!              "a" key id u128                   an absent key under WATCH (`apply/absent_keys.rs`)
+//!              "term" slot u8                    where a term began (`apply/term_history.rs`)
 //!              "time"                            the last reply to TIME (`apply/script_clock.rs`)
 //!              "users"                           the cluster's user accounts, as a value (above)
 //!              "w"                               bounds of the change log, which serves watches

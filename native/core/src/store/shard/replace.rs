@@ -10,6 +10,7 @@ use crate::store::apply::idempotency::is_valid_idempotency_row;
 use crate::store::apply::script_clock::is_valid_clock_row;
 use crate::store::apply::scripts::is_valid_script_row;
 use crate::store::apply::sessions::is_valid_session;
+use crate::store::apply::term_history::term_row_fields;
 use crate::store::db::keys::{
     CHANGE_LOG_HEAD_BYTES, CHANGE_LOG_HEAD_TAG, CHANGE_LOG_PAGE_BYTES, CHANGE_LOG_PAGE_TAG,
     KIND_DATA, KIND_GROUP, KIND_PAGE, KIND_TIMER, SESSION_RESULT_TAG, SESSION_ROW_TAG, USERS_KEY,
@@ -56,6 +57,7 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
                 || is_valid_clock_row(suffix, value)
                 || is_valid_absent_key_row(suffix, value)
                 || is_valid_halted_runs_row(suffix, value)
+                || term_row_fields(suffix, value).is_some()
         }
         [KIND_DATA, suffix @ ..] => is_valid_key(suffix) && is_valid_value(value),
         [KIND_TIMER, suffix @ ..] => {
