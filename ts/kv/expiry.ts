@@ -30,6 +30,11 @@ export function logTimeFrame(group: number): Uint8Array {
   return encodeSingleCommand(group, COMMAND.expire, /* key */ '');
 }
 
+/** Returns whether a write of log time has failed for a reason that only an operator can remove. */
+export function isLogUnwritable(error: unknown): boolean {
+  return EraftError.is(error) && (error.code === 'ERAFT_DISK_FULL' || error.code === 'ERAFT_DATA_DAMAGED');
+}
+
 interface KeyExpiryDeps extends NodeDeps<'tags' | 'stateMachine' | 'clock'> {
   readonly client: InternalClient;
 }

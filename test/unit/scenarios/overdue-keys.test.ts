@@ -13,13 +13,13 @@ async function hasAny(entries: AsyncIterable<unknown>): Promise<boolean> {
   return false;
 }
 
-function overRedis(command: (key: string) => string): Read {
+function overRedis(command: (key: string) => string, replyIfAbsent = ':0\r\n'): Read {
   return async (harness, leader, key) => {
     const { socket, received } = harness.connectRedis(leader);
     socket.send(`${command(key)}\r\n`);
     await harness.runUntil(() => received.length > 0, 'the reply');
-    assert.match(received.join(''), /^:[01]\r\n$/);
-    return received.join('') === ':1\r\n';
+    assert.doesNotMatch(received.join(''), /^-/);
+    return received.join('') !== replyIfAbsent;
   };
 }
 
@@ -33,6 +33,18 @@ const READS: Record<string, Read> = {
   has: overClient((kv, key) => kv.has(key)),
   scan: overClient((kv, prefix) => hasAny(kv.scan({ prefix }))),
   'a snapshot scan': overClient((kv, prefix) => hasAny(kv.scan({ prefix, snapshot: true }))),
+  'the second page of a snapshot scan': overClient(async (kv, key) => {
+    for await (const entry of kv.scan({ snapshot: true, reverse: true, pageSize: 1 }))
+      if (Buffer.from(entry.key).toString() === key) return true;
+    return false;
+  }),
+  getMany: overClient(async (kv, key) => (await kv.getMany(['permanent', key]))[1] !== undefined),
+  GET: overRedis((key) => `get ${key}`, '$-1\r\n'),
+  MGET: overRedis((key) => `mget ${key} x`, '*2\r\n$-1\r\n$-1\r\n'),
+  PTTL: overRedis((key) => `pttl ${key}`, ':-2\r\n'),
+  TYPE: overRedis((key) => `type ${key}`, '+none\r\n'),
+  KEYS: overRedis((key) => `keys ${key}*`, '*0\r\n'),
+  'a follower': (harness, leader, key) => overRedis(() => `exists ${key}`)(harness, ((leader + 1) % 3) + 1, key),
   EXISTS: overRedis((key) => `exists ${key}`),
   'a script that does not declare it': overRedis((key) => `eval_ro "return redis.call([[exists]], [[${key}]])" 1 x`),
 };
@@ -57,7 +69,7 @@ for (const [name, read] of Object.entries(READS))
     const commitIndex = () => sim.node(leader).multiRaft?.metaReplica.commitIndex;
     const before = commitIndex();
     await harness.runFor(2 * TTL_MS);
-    if (name !== 'a snapshot scan') assert.equal(await read(harness, leader, 'permanent'), true);
+    if (name !== 'the second page of a snapshot scan') assert.equal(await read(harness, leader, 'permanent'), true);
     assert.equal(commitIndex(), before, 'the read of another key has waited for an entry');
     assert.equal(await read(harness, leader, 'brief'), false);
     sim.node(holder).resume();

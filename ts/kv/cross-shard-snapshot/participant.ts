@@ -11,7 +11,7 @@ import { FRAME, writeFrameHeader } from '../../proto/frame.js';
 import { CONSISTENCY, ReadKeyBuffer } from '../../proto/read-batch.js';
 import { encodeUsersScan } from '../../proto/system-frames.js';
 import { clientKeysOf, type TransactionLockInfo } from '../../storage/index.js';
-import { logTimeFrame } from '../expiry.js';
+import { isLogUnwritable, logTimeFrame } from '../expiry.js';
 import type { InternalClient } from '../internal-client.js';
 import type { NodeDeps } from '../node-deps.js';
 import {
@@ -294,8 +294,8 @@ export class SnapshotParticipant {
     try {
       await this.#deps.client.request(logTimeFrame(replica.groupId), FRAME.writeReply, () => undefined);
     } catch (error) {
-      // Backups must work while the disks are full.
-      if (!EraftError.is(error) || error.code !== 'ERAFT_DISK_FULL')
+      // Backups must work while the disks are full or damaged.
+      if (!isLogUnwritable(error))
         throw snapshotError(replica.groupId, 'could not commit the entry that expires its keys');
     }
     return replica.commitIndex;

@@ -5,7 +5,7 @@ import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeReadResult } from '../../proto/read-batch.js';
 import { hasOverdueRedisKey } from '../../proto/redis-reads.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
-import { logTimeFrame } from '../expiry.js';
+import { isLogUnwritable, logTimeFrame } from '../expiry.js';
 import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
 
@@ -13,8 +13,7 @@ const TIMEOUT_REASON = "a key's TTL has run out, and the leader could not commit
 
 interface WaitingRead {
   readonly pending: PendingRequest;
-  /** `snapshot`: the read opens a read snapshot, and it is unknown whether any of its pages has an overdue key. */
-  readonly reason: 'overdueKey' | 'snapshot';
+  readonly opensSnapshot: boolean;
   /** Queues the read for a new ReadIndex round. */
   readonly resume: () => void;
 }
@@ -24,7 +23,8 @@ interface WaitingRead {
 // Why:     a result with such a key is withheld. The read runs again once an entry that was proposed after that has
 //          committed, and the log time of that entry expires the key on all replicas. Reads without such a key do not
 //          wait. Hiding the key instead would be wrong, because a later leader's log time may be earlier.
-// Limit:   while full disks prevent the entry, a read snapshot is opened without it, so that exports still work.
+// Limit:   a read snapshot with several pages waits, because any of them may have such a key. While full disks or
+//          damage prevent the entry, it is opened without it, so that exports still work.
 // Tested:  test/unit/scenarios/overdue-keys.test.ts
 /** Holds the linearizable reads of one group that need log time to advance, and writes the entries that advance it. */
 export class OverdueReads {
@@ -46,16 +46,19 @@ export class OverdueReads {
   }
 
   /** Makes the read wait if its result turns out to have a key that expires by the log time `cutoff`. */
-  waitIfOverdue(pending: PendingRequest, cutoff: number, resume: () => void): void {
+  waitIfOverdue(read: WaitingRead, cutoff: number): void {
+    const { pending, opensSnapshot } = read;
     pending.checkReadResult = (frame) => {
       pending.checkReadResult = undefined;
-      if (!hasOverdueKey(frame, cutoff)) return 'send';
-      this.wait({ pending, reason: 'overdueKey', resume });
+      const hasUnseenKeys = opensSnapshot && decodeScanPage(frameBody(frame)).more;
+      if (!hasUnseenKeys && !hasOverdueKey(frame, cutoff)) return 'send';
+      pending.discard(frame);
+      this.#wait(read);
       return 'withhold';
     };
   }
 
-  wait(read: WaitingRead): void {
+  #wait(read: WaitingRead): void {
     read.pending.timeoutReason = TIMEOUT_REASON;
     this.#awaitingNextWrite.push(read);
     this.#onWaiting();
@@ -90,9 +93,9 @@ export class OverdueReads {
     });
   }
 
-  #onWriteFailed(read: WaitingRead, { code, message }: EraftError): void {
-    read.pending.timeoutReason = `${TIMEOUT_REASON}: ${message}`;
-    if (read.reason === 'snapshot' && code === 'ERAFT_DISK_FULL') read.resume();
+  #onWriteFailed(read: WaitingRead, error: EraftError): void {
+    read.pending.timeoutReason = `${TIMEOUT_REASON}: ${error.message}`;
+    if (read.opensSnapshot && isLogUnwritable(error)) read.resume();
     else this.#awaitingNextWrite.push(read);
   }
 }

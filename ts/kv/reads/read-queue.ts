@@ -164,10 +164,11 @@ export class ReadQueue {
     const { dueCutoff } = this.#deps.expiry;
     if (dueCutoff === undefined) return;
     const copy = copySlice(body, 0, body.length);
-    this.#overdue.waitIfOverdue(pending, dueCutoff, () => {
+    const resume = (): void => {
       this.#addToRound(this.#linearizableRound(), copy, pending);
       this.#markActive();
-    });
+    };
+    this.#overdue.waitIfOverdue({ pending, opensSnapshot: false, resume }, dueCutoff);
   }
 
   #addLinearizableScan(scan: PendingScan): void {
@@ -177,13 +178,12 @@ export class ReadQueue {
       this.#linearizableRound().scans.push(scan);
       this.#markActive();
     };
-    if (dueCutoff === undefined) enqueue();
-    else if (decodeScanRequest(body).snapshot.type === 'open')
-      this.#overdue.wait({ pending, reason: 'snapshot', resume: enqueue });
-    else {
-      enqueue();
-      this.#overdue.waitIfOverdue(pending, dueCutoff, enqueue);
-    }
+    enqueue();
+    if (dueCutoff === undefined) return;
+    const { snapshot, redis } = decodeScanRequest(body);
+    // A Redis reply is read in parts only after an ordinary read of its key, which has waited if necessary.
+    if (redis === undefined)
+      this.#overdue.waitIfOverdue({ pending, opensSnapshot: snapshot.type === 'open', resume: enqueue }, dueCutoff);
   }
 
   /**

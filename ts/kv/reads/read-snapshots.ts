@@ -98,7 +98,8 @@ export class ReadSnapshotTracker {
    * its client has disconnected.
    */
   #onReply(pending: PendingRequest, requested: ScanSnapshot, frame: Uint8Array, isDelivered: boolean): void {
-    this.#opening.delete(pending);
+    // A request whose result was discarded may run again.
+    if (isDelivered || pending.releaseIfAbandoned()) this.#opening.delete(pending);
     if (frame[0] !== FRAME.scanPage) return;
     const { snapshotId } = decodeScanPage(frameBody(frame));
     if (snapshotId === undefined) {
