@@ -566,11 +566,12 @@ export class Replica implements ReplicaHandle, AppendSource {
     key: Uint8Array,
     childGroupId: number,
     origin: ShardOrigin = { from: this.groupId, by: 'manual' },
+    firstSplitKey?: string,
   ): string | undefined {
     const blocker = this.#proposer.splitBlocker();
     if (blocker !== undefined || this.#blockedReady !== null) return blocker ?? 'the WAL write queue is full';
     this.processReady(); // appends a new leader's no-op entry, which must precede the split
-    const refusal = this.#proposer.proposeSplit(key, childGroupId, origin);
+    const refusal = this.#proposer.proposeSplit(key, childGroupId, origin, firstSplitKey);
     if (refusal === undefined) this.schedule();
     return refusal;
   }

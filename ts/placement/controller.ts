@@ -18,6 +18,8 @@ export interface PlacementControllerDeps extends ClusterFacts {
   readonly isLeader: () => boolean;
   /** Sends a command, such as a split, a move or a leader change, to the leader of the group that it names. */
   readonly sendCommand: (command: ControlMessage) => void;
+  /** Returns `GroupConf.firstSplitKey` of the first shard, which starts with a replica on every node. */
+  readonly firstSplitKey: () => string | undefined;
   /** Requests a call to `tick` soon. */
   readonly scheduleTick: () => void;
   /** How often each node reports its load. */
@@ -155,6 +157,7 @@ export class PlacementController {
     if (this.hasPendingRequests) await this.#requests.advanceAll();
     if (!this.#deps.isSharded() || !this.#deps.shardMap.isComplete) return;
     await this.#removeObsoleteOverrides();
+    await this.#requests.resumeFirstSplit(this.#deps.firstSplitKey());
     await this.#requests.advanceStoredSplits();
     await this.#balanceLoad(now);
     if (now - this.#lastPlan.at < RECONCILE_INTERVAL_MS) return;

@@ -98,6 +98,16 @@ export class PlacementRequests {
     for (const pending of [...this.#queue]) await this.#processRequest(pending);
   }
 
+  /** Stores the second step of the first split, if an earlier controller has performed only the first. */
+  async resumeFirstSplit(key: string | undefined): Promise<void> {
+    const { overrides, shardMap, shardsPerNodeMax, systemKeys } = this.#deps;
+    if (key === undefined || overrides.pendingSplits.entries.length > 0) return;
+    const shard = shardMap.shardOf(key);
+    if (shard === undefined || shard.start === key || checkShardLimit(shard, shardMap.shards, shardsPerNodeMax)) return;
+    if ([...this.#queue].some(({ request }) => request.type === 'split')) return;
+    await this.#storeSplit(FIRST_SHARD + (await systemKeys.incrementCounter(GROUP_COUNTER_KEY)), key);
+  }
+
   /** Sends the commands for the stored splits, and forgets those that have happened or exceed the limit on shards. */
   async advanceStoredSplits(): Promise<void> {
     const { overrides, shardMap, shardsPerNodeMax, sendCommand } = this.#deps;
@@ -276,8 +286,9 @@ export class PlacementRequests {
         origin: { from, by: autoSplit.by, limit: autoSplit.limit },
       };
     if (!this.#deps.isSharded()) {
+      const cause = splitOrigin(META_GROUP) ?? { firstSplitKey: key };
       // Splitting at the empty key gives all user keys to the first shard.
-      sendCommand({ type: 'split', group: META_GROUP, id: FIRST_SHARD, key: '', ...splitOrigin(META_GROUP) });
+      sendCommand({ type: 'split', group: META_GROUP, id: FIRST_SHARD, key: '', ...cause });
       return false;
     }
     const shard = shardMap.shardOf(key);

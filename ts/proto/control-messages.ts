@@ -241,6 +241,8 @@ export type ControlMessage =
       readonly key: string;
       readonly end?: string | undefined;
       readonly origin?: ShardOrigin;
+      /** See `GroupConf.firstSplitKey`. */
+      readonly firstSplitKey?: string;
     }
   /**
    * To a leader: place the shard on exactly these nodes, provided that its configuration is still the one at log index
@@ -368,7 +370,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   },
   digest: { sums: isSumList },
   unreachableCount: { confIndex: isNonNegativeInteger, count: isNonNegativeInteger },
-  split: { id: isUint32Id, key: isKey, end: isOptional(isKey), origin: isOptional(isOrigin) },
+  split: { id: isUint32Id, key: isKey, end: isOptional(isKey), origin: isOptional(isOrigin), firstSplitKey: isOptional(isKey) },
   place: { nodes: isNodeList, confIndex: isNonNegativeInteger },
   transferLeadership: { node: isUint32Id },
 };

@@ -1,18 +1,21 @@
 // Codec for a Raft group's configuration, which is the payload of a configuration entry (ConfState in proto/conf.fbs).
 
 import { Builder } from 'flatbuffers';
+import { fromLatin1, toLatin1 } from '../base/bytes.js';
 import { errorMessage } from '../base/errors.js';
 import type { FeatureLevel } from '../base/feature-level.js';
 import { BUILD } from '../base/version.js';
 import type { ConfState, ReplicaId } from '../raft/messages.js';
 import type { Verdict } from './consistency.js';
 import { BACKUP_TARGET_LENGTH_MAX, type BackupSetting, isBackupSetting } from './continuous-backup.js';
+import { TASK_TEXT_LENGTH_MAX } from './control-messages.js';
 import { type CostBudgets, isCostBudgetOverrides, pickCostBudgets } from './cost-budgets.js';
 import { Backup as BackupTable } from './generated/conf/backup.js';
 import { ConfState as ConfTable } from './generated/conf/conf-state.js';
 import { Decommission as DecommissionTable } from './generated/conf/decommission.js';
 import { Member as MemberTable } from './generated/conf/member.js';
 import { Origin as OriginTable } from './generated/conf/origin.js';
+import { Rebuild as RebuildTable } from './generated/conf/rebuild.js';
 import { SplitLimit as SplitLimitTable } from './generated/conf/split-limit.js';
 import { Verdict as VerdictTable } from './generated/conf/verdict.js';
 import { optionalOffset, optionalString, optionalU64 } from './optional-fields.js';
@@ -48,6 +51,14 @@ export interface Decommission {
   readonly isForced: boolean;
 }
 
+/** An operator's request to rebuild a replica. The group stores it until the rebuild has succeeded. */
+export interface StoredRebuild {
+  /** The node whose data the operator trusts. */
+  readonly from: number | undefined;
+  /** The file with the replica's old data, so that a further attempt does not write another one. */
+  readonly archive: string | undefined;
+}
+
 /** One member of a group. */
 export interface Member {
   /** The id of the node's data directory, as 16 hex digits. Null if none has been recorded yet. */
@@ -59,8 +70,7 @@ export interface Member {
   readonly isJoining?: true;
   /** Present while the node is decommissioning (meta group only). */
   readonly decommission?: Decommission | undefined;
-  /** Present from an operator's request to rebuild this replica until that rebuild has ended. */
-  readonly isRebuilding?: true | undefined;
+  readonly rebuild?: StoredRebuild | undefined;
 }
 
 /** A group's members and replicated settings. */
@@ -86,6 +96,11 @@ export interface GroupConf {
   readonly costBudgets?: Partial<CostBudgets> | undefined;
   /** The split that created this group. Absent for the meta group. */
   readonly origin?: ShardOrigin | undefined;
+  /**
+   * The key of the operator's split that created the first shard, with one character per byte. Until then, there were
+   * no system keys to store that request in. It is never cleared, because shards do not merge.
+   */
+  readonly firstSplitKey?: string | undefined;
   /** The result of the group's consistency checks. Absent until there is one. */
   readonly verdict?: Verdict | undefined;
   /** The duration of read leases, or zero if they are off. Absent if it was never set. Shards copy the meta group's. */
@@ -158,6 +173,7 @@ export function encodeGroupConf(conf: GroupConf): Uint8Array {
   const backup = optionalOffset(conf.backup, ({ target, fullEveryMs, retentionMs }) =>
     BackupTable.createBackup(builder, builder.createString(target), BigInt(fullEveryMs), BigInt(retentionMs)),
   );
+  const firstSplitKey = optionalOffset(conf.firstSplitKey, (key) => builder.createByteVector(fromLatin1(key)));
   ConfTable.startConfState(builder);
   ConfTable.addMembers(builder, members);
   if (conf.nextId !== undefined) ConfTable.addNextId(builder, BigInt(conf.nextId));
@@ -174,6 +190,7 @@ export function encodeGroupConf(conf: GroupConf): Uint8Array {
   const { unrestricted, restricted } = conf.costBudgets ?? {};
   if (unrestricted !== undefined) ConfTable.addCostBudget(builder, BigInt(unrestricted));
   if (restricted !== undefined) ConfTable.addRestrictedCostBudget(builder, BigInt(restricted));
+  ConfTable.addFirstSplitKey(builder, firstSplitKey);
   builder.finish(ConfTable.endConfState(builder));
   return builder.asUint8Array().slice();
 }
@@ -184,6 +201,9 @@ function createMember(builder: Builder, id: ReplicaId, member: Member): number {
   const decommission = optionalOffset(member.decommission, ({ replacement = null, isForced }) =>
     DecommissionTable.createDecommission(builder, replacement, isForced),
   );
+  const rebuild = optionalOffset(member.rebuild, ({ from = null, archive }) =>
+    RebuildTable.createRebuild(builder, from, optionalString(builder, archive)),
+  );
   const encodedDirectoryId = optionalU64(directoryId);
   MemberTable.startMember(builder);
   MemberTable.addId(builder, BigInt(id));
@@ -192,7 +212,7 @@ function createMember(builder: Builder, id: ReplicaId, member: Member): number {
   MemberTable.addAddress(builder, address);
   MemberTable.addIsJoining(builder, member.isJoining === true && role === ROLE.learner); // a promotion ends the join
   MemberTable.addDecommission(builder, decommission);
-  MemberTable.addIsRebuilding(builder, member.isRebuilding ?? false);
+  MemberTable.addRebuild(builder, rebuild);
   return MemberTable.endMember(builder);
 }
 
@@ -232,6 +252,7 @@ function parseGroupConf(bytes: Uint8Array): GroupConf {
     ...(verdict && { verdict: readVerdict(verdict, members) }),
     ...(readLeaseMs !== undefined && { readLeaseMs }),
     ...(backup && { backup: readBackup(backup) }),
+    ...(table.has(14) && { firstSplitKey: toLatin1(table.byteVector(14)) }),
   };
 }
 
@@ -247,14 +268,14 @@ function readMembers(table: TableReader): GroupConf['members'] {
     if (!VALID_ROLES.includes(role) || (isJoining && role !== ROLE.learner))
       throw malformed(`member ${id} has invalid role ${role}`);
     const [directoryId, address] = [member.optional('hex', 1) ?? null, member.optionalString(3, ADDRESS_BYTES_MAX)];
-    const [decommission, isRebuilding] = [member.table(5), member.bool(6)];
+    const [decommission, rebuild] = [member.table(5), member.table(6)];
     members.set(id, {
       directoryId,
       role,
       ...(address !== undefined && { address }),
       ...(isJoining && { isJoining }),
       ...(decommission && { decommission: readDecommission(decommission) }),
-      ...(isRebuilding && { isRebuilding }),
+      ...(rebuild && { rebuild: readRebuild(rebuild) }),
     });
     previousId = id;
   }
@@ -264,6 +285,10 @@ function readMembers(table: TableReader): GroupConf['members'] {
 
 function readDecommission(table: TableReader): Decommission {
   return { replacement: table.optional('u32', 0), isForced: table.bool(1) };
+}
+
+function readRebuild(table: TableReader): StoredRebuild {
+  return { from: table.optional('u32', 0), archive: table.optionalString(1, 3 * TASK_TEXT_LENGTH_MAX) };
 }
 
 function readSplitLimits(table: TableReader): Partial<SplitLimits> {

@@ -257,7 +257,7 @@ test('if no quorum agrees, all replicas keep serving, and only the operator choo
   assert.equal(await harness.runUntilDone(textKv.get('7')), 'b');
 });
 
-test('a rebuild from a trusted node fails when another node becomes the leader', async () => {
+test('a rebuild from a trusted node waits for that node when another becomes the leader', async () => {
   await using harness = await open(7115);
   const { sim, cluster } = harness;
   await harness.runUntilDone(cluster.lead(1));
@@ -268,9 +268,11 @@ test('a rebuild from a trusted node fails when another node becomes the leader',
   await harness.runUntil(() => sim.node(3).raft?.lastIndex === sim.node(1).raft?.lastIndex, 'the no-op entry');
   await harness.crash(1);
   await harness.runUntil(() => sim.leader() === 3, 'node 3 to lead');
-  await harness.start(1);
   await harness.runUntilDone(rebuilding);
   assert.deepEqual(await check(harness), ['1 disputed']);
+  await harness.start(1);
+  await harness.runUntil(() => replicaOf(harness, 3).isDiverged, 'nodes 1 and 2 to agree', 60_000);
+  assert.deepEqual(await check(harness), ['1 diverged 3']);
 });
 
 test('a rebuild does not copy the data of a leader that has diverged since the last check', async () => {
@@ -330,7 +332,7 @@ test('a diverged learner is given no vote until it is rebuilt', async () => {
   await harness.runUntil(() => voters() === '1,2,4', 'node 4 to vote');
 });
 
-test('a rebuild is cancelled when the shard needs the replica for its quorum', async () => {
+test('a rebuild stops when the shard needs the replica for its quorum, and is repeated with the same archive', async () => {
   await using harness = await open(7109);
   const { sim, cluster } = harness;
   await harness.runUntilDone(cluster.lead(1));
@@ -342,6 +344,9 @@ test('a rebuild is cancelled when the shard needs the replica for its quorum', a
   sim.node(2).isDiskStalled = true;
   await assert.rejects(harness.runUntilDone(rebuilding), { code: 'ERAFT_BAD_REQUEST' });
   await harness.runUntilDone(harness.textKv.put('k', 'v', { timeoutMs: 2_000 }));
+  sim.node(2).isDiskStalled = false;
+  await harness.runUntil(() => replicaOf(harness, 1).conf.members.get(3)?.rebuild === undefined, 'a retry', 30_000);
+  assert.deepEqual([await check(harness), archives.mock.callCount()], [['1 consistent'], 1]);
 });
 
 test('a replica that learns of a check after it has passed the index is not compared', async () => {

@@ -42,6 +42,7 @@ function setUpController(targetNodes: Readonly<Record<number, number>>) {
     shardsPerNodeMax: 100,
     metaGroupConf: () => initialConf([1, 2, 3]),
     isSharded: () => true,
+    firstSplitKey: () => undefined,
     isLeader: () => true,
     nodes: () => nodes,
     sendCommand: (command) => commands.push(command),

@@ -277,7 +277,7 @@ test('a peer hello and a group configuration decode to the encoded values', () =
           role: ROLE.learner,
           address: '[::1]:2470',
           isJoining: true,
-          isRebuilding: true,
+          rebuild: { from: 2, archive: 'diverged/a.snap' },
           decommission: { replacement: 1, isForced: true },
         },
       ],
@@ -293,6 +293,7 @@ test('a peer hello and a group configuration decode to the encoded values', () =
   assert.deepEqual(decodeGroupConf(padded), conf);
   const settings: Partial<GroupConf>[] = [
     { readLeaseMs: 0 },
+    { firstSplitKey: '\0\xff' },
     { readLeaseMs: 500 },
     { costBudgets: { restricted: 2 ** 24 } },
     { costBudgets: { unrestricted: 2 ** 32, restricted: 2 ** 30 } },

@@ -305,11 +305,12 @@ export interface Cluster {
   /**
    * Rebuilds a diverged replica: saves its data to a file on its node, replaces it with the data of the shard's leader,
    * and checks the shard again. A replica that has not diverged is left as it is. The shard stays available, but the
-   * replica acknowledges no writes while it receives the data. The rebuild continues if the call is aborted.
+   * replica acknowledges no writes while it receives the data. The cluster repeats a valid request until it succeeds,
+   * even if this call fails or is aborted.
    *
    * @param shard - The shard's id; 1 for a cluster that has never been split.
    * @param node - The id of the node that has the replica.
-   * @param options.from - The id of the node whose data you trust. It must lead the shard throughout the rebuild.
+   * @param options.from - The id of the node whose data you trust. It must lead the shard when you call this.
    *   Without it, a check must first show that another replica has the same data as the leader.
    * @param options.timeoutMs - The deadline of the whole rebuild. Without it, the call waits while the nodes respond.
    * @returns The file with the old data, and the result of the check.

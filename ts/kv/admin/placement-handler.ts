@@ -7,7 +7,7 @@ import { storedRemoval } from '../../multiraft/membership/changes.js';
 import { PlacementController } from '../../placement/controller.js';
 import { hasRoomForShard } from '../../placement/move-scheduler.js';
 import type { PlanNode } from '../../placement/plan-input.js';
-import type { ShardMapCache } from '../../placement/shard-map-cache.js';
+import { FIRST_SHARD, type ShardMapCache } from '../../placement/shard-map-cache.js';
 import { base64ToLatin1Key } from '../../placement/split-rules.js';
 import type { ControlMessage, LoadReport } from '../../proto/control-messages.js';
 import { frameBody, META_GROUP } from '../../proto/frame.js';
@@ -62,6 +62,7 @@ export class PlacementHandler {
       metaGroupConf: () => cluster.membership.conf,
       shardsPerNodeMax: Math.min(SHARDS_PER_NODE_MAX, Math.floor(segmentBytes / 8 / GROUP_STATE_BYTES)),
       isSharded: () => stateMachine.keyRange(META_GROUP)?.system === true,
+      firstSplitKey: () => cluster.find(FIRST_SHARD)?.conf.firstSplitKey,
       isLeader: () => cluster.metaReplica.isEstablishedLeader,
       nodes: () => this.#describeNodes(),
       sendCommand,

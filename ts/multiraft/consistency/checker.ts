@@ -25,9 +25,8 @@ import type { ControlMessageSender } from '../peers/control-messages.js';
 import type { Replica } from '../replica.js';
 import type { RequestTags } from '../request-tags.js';
 import type { Scheduler } from '../scheduler.js';
-import { replicaOnNode } from '../shards/shard-members.js';
 import { LocalTasks } from './local-tasks.js';
-import { Procedure, type ProcedureOptions, type Steps } from './procedure.js';
+import { Procedure, type ProcedureOptions, rebuildChange, type Steps } from './procedure.js';
 import { checkAgeMs } from './verdict.js';
 
 /** A check is due after this part of `checkIntervalMs`. The remainder is the time that it has to complete. */
@@ -38,6 +37,8 @@ const DUE_FRACTION = 0.75;
  */
 const STARTUP_DELAY_MS = 600_000;
 const RETRY_DELAY_MS = 3_600_000;
+/** The delay between the attempts of a rebuild doubles from this to `RETRY_DELAY_MS`, because each reads all data. */
+const REBUILD_DELAY_MS = 5_000;
 /** A node starts at most one background check in this time, because each one ends with a log entry. */
 const START_INTERVAL_MS = 1_000;
 /** An operator's check, or the result of a rebuild, is dropped if no client has polled for this long. */
@@ -59,8 +60,8 @@ export interface ConsistencyCheckerOptions {
   readonly fail: (error: unknown) => void;
 }
 
-/** An operator's request. A rebuild that was stored under an earlier leader has no id. */
-type OperatorRequest = ConsistencyRequest | { type: 'rebuild'; node: number; id?: undefined; from?: undefined };
+/** An operator's request. A stored rebuild that the leader has resumed has no id. */
+type OperatorRequest = ConsistencyRequest | { type: 'rebuild'; node: number; id?: undefined; from: number | undefined };
 
 /** A procedure on a group that this node leads. */
 interface Operation {
@@ -82,6 +83,7 @@ export class ConsistencyChecker {
   readonly #operations = new Map<number, Operation>();
   /** The earliest time of each replica's next background check. */
   readonly #retryAt = new WeakMap<Replica, number>();
+  readonly #rebuildBackoff = new WeakMap<Replica, { readonly attempts: number; readonly until: number }>();
   #nextStartAt: number;
   #nextResumeAt = 0;
   #lastTaskId = 0;
@@ -172,24 +174,28 @@ export class ConsistencyChecker {
 
   /** Stores a rebuild that has to wait for another operation, which may take longer than its caller waits. */
   #storeIfRebuild(replica: Replica, request: ConsistencyRequest): void {
-    if (request.type !== 'rebuild' || request.from !== undefined || !replica.changes.isEmpty) return;
-    const change = { type: 'rebuild', replica: replicaOnNode(replica.conf, request.node), isRebuilding: true } as const;
+    if (request.type !== 'rebuild' || !replica.changes.isEmpty) return;
     replica.changes.request(
-      change,
+      rebuildChange(replica, request.node, request.from),
       /* isWanted */ () => true,
       /* done */ () => undefined,
     );
     replica.schedule();
   }
 
-  /** Starts the stored rebuilds that are not running. */
+  /** Starts the stored rebuilds that are not running. Those of one group take turns. */
   #resumeRebuilds(now: number): void {
     this.#nextResumeAt = now + START_INTERVAL_MS;
     for (const replica of this.#options.scheduler.all) {
       if (!replica.isEstablishedLeader || replica.isQuarantined) continue;
-      for (const [member, { isRebuilding }] of replica.conf.members)
-        if (isRebuilding && this.#operations.get(replica.groupId)?.request === undefined)
-          this.#start(replica, { type: 'rebuild', node: nodeOf(member) });
+      if (this.#operations.get(replica.groupId)?.request !== undefined) continue;
+      const stored = [...replica.conf.members].filter(([, { rebuild }]) => rebuild !== undefined);
+      if (stored.length === 0) this.#rebuildBackoff.delete(replica);
+      const { attempts = 0, until = now } = this.#rebuildBackoff.get(replica) ?? {};
+      const reachable = stored.filter(([member]) => this.#procedureOptions.isConnected(nodeOf(member)));
+      const [member, { rebuild } = {}] = reachable.at(attempts % reachable.length) ?? [];
+      if (member !== undefined && now >= until)
+        this.#start(replica, { type: 'rebuild', node: nodeOf(member), from: rebuild?.from });
     }
   }
 
@@ -225,6 +231,11 @@ export class ConsistencyChecker {
     const procedure = new Procedure(this.#procedureOptions, replica, /* isUrgent */ request !== undefined);
     const steps = request?.type === 'rebuild' ? procedure.rebuild(request.node, request.from) : procedure.check();
     const lastPolledAt = this.#options.clock.now();
+    if (request?.type === 'rebuild') {
+      const { attempts = 0 } = this.#rebuildBackoff.get(replica) ?? {};
+      const until = lastPolledAt + Math.min(REBUILD_DELAY_MS * 2 ** attempts, RETRY_DELAY_MS);
+      this.#rebuildBackoff.set(replica, { attempts: attempts + 1, until });
+    }
     const operation = { replica, term: replica.term, procedure, steps, request, lastPolledAt };
     this.#operations.set(replica.groupId, operation);
     return operation;
@@ -243,6 +254,7 @@ export class ConsistencyChecker {
       } catch (error) {
         if (!(error instanceof EraftError) || error.code !== 'ERAFT_BAD_REQUEST') throw error;
         operation.outcome = error;
+        this.#options.logger.warn('a rebuild has failed', { group: replica.groupId, error });
       }
     }
   }

@@ -6,6 +6,7 @@ import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import { NO_VERDICT, type ShardCheck } from '../../proto/consistency.js';
 import type { ReplicaTaskReport, ReplicaTaskRequest, TaskStatus } from '../../proto/control-messages.js';
+import type { StoredRebuild } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { RequestedChange } from '../membership/changes.js';
@@ -133,35 +134,23 @@ export class Procedure {
   /**
    * Checks the group, keeps the data of the replica on `node` in a file, replaces it with a snapshot of the leader's,
    * and checks the group again. Only that check returns the replica to service. A replica that has not diverged is left
-   * as it is.
+   * as it is. The request stays in the configuration until it succeeds, so that `ConsistencyChecker` repeats it.
    *
    * @param from - The node whose data the operator trusts, although no other replica may confirm it. It must lead.
    * @throws EraftError
    */
   *rebuild(node: number, from: number | undefined): Steps<ShardCheck> {
-    const replica = replicaOnNode(this.#replica.conf, node);
-    const setRebuilding = (isRebuilding: boolean) =>
-      this.#record({ type: 'rebuild', replica, isRebuilding }, () => true);
-    // The request is stored for the next leader, unless the operator trusts only this one.
-    if (from === undefined) yield* setRebuilding(true);
-    try {
-      const check = yield* this.#rebuild(node, from);
-      yield* setRebuilding(false);
-      return check;
-    } catch (error) {
-      this.#options.logger.warn('a rebuild has failed', { group: this.#replica.groupId, peer: node, error });
-      yield* setRebuilding(false);
-      throw error;
-    }
+    const change = rebuildChange(this.#replica, node, from);
+    const store = (rebuild: StoredRebuild | undefined) => this.#record({ ...change, rebuild }, () => true);
+    this.archive = change.rebuild.archive;
+    yield* store(change.rebuild);
+    const check = yield* this.#rebuild(change.replica, from);
+    yield* store(undefined);
+    return check;
   }
 
-  *#rebuild(node: number, from: number | undefined): Steps<ShardCheck> {
-    const { conf, groupId: shard } = this.#replica;
-    const [member, leader] = [replicaOnNode(conf, node), nodeOf(this.#replica.replicaId)];
-    if (member === 0) throw new EraftError('ERAFT_BAD_REQUEST', `node ${node} has no replica of shard ${shard}`);
-    if (from === node) throw rebuildError(shard, node, 'a replica cannot be rebuilt from itself');
-    if (from !== undefined && from !== leader)
-      throw rebuildError(shard, node, `node ${leader} leads the shard. Make node ${from} the leader, and try again`);
+  *#rebuild(member: ReplicaId, from: number | undefined): Steps<ShardCheck> {
+    const [shard, node, leader] = [this.#replica.groupId, nodeOf(member), nodeOf(this.#replica.replicaId)];
     const check = yield* this.check();
     // A leader that this check has marked transfers its leadership, and the next leader starts again.
     while (this.#replica.isQuarantined) yield;
@@ -171,16 +160,25 @@ export class Procedure {
       return yield* this.check();
     }
     if (check.outcome !== 'disputed' && !check.diverged.includes(node)) return check;
+    if (from !== undefined && from !== leader) {
+      // If the transfer succeeds, this procedure is dropped, and the trusted node starts again.
+      if (!check.diverged.includes(from)) this.#replica.transferLeadership(replicaOnNode(this.#replica.conf, from));
+      for (this.#replica.schedule(); this.#replica.transferee !== 0; ) yield;
+      throw rebuildError(shard, node, `the trusted node ${from} cannot take over the leadership. Run eraft doctor`);
+    }
     if (from === undefined && !isConfirmed(check, leader))
       throw rebuildError(
         shard,
         node,
         `the other replicas do not confirm the data of the leader, node ${leader}. Start the nodes that are down. If that does not help, make the node that you trust the leader, and name it with --from`,
       );
-    const [task] = yield* this.#runTasks('archive', [member], /* index */ 0, () => true);
-    if (task?.status.kind !== 'archived')
-      throw rebuildError(shard, node, `its old data cannot be kept: ${problemOf(task?.status)}`);
-    this.archive = task.status.path;
+    if (this.archive === undefined) {
+      const [task] = yield* this.#runTasks('archive', [member], /* index */ 0, () => true);
+      if (task?.status.kind !== 'archived')
+        throw rebuildError(shard, node, `its old data cannot be kept: ${problemOf(task?.status)}`);
+      this.archive = task.status.path;
+      yield* this.#record({ type: 'rebuild', replica: member, rebuild: { from, archive: this.archive } }, () => true);
+    }
     this.#options.logger.warn('rebuilding a replica', { group: shard, peer: node, archive: this.archive });
     yield* this.#replaceState(member);
     return yield* this.check();
@@ -260,7 +258,24 @@ function isConfirmed({ outcome, diverged, replicas }: ShardCheck, node: number):
   return replicas.some((other) => other.node !== node && other.digest === digest && !diverged.includes(other.node));
 }
 
-/** The code is not retryable, because a client's automatic retry would write another archive each time. */
+/**
+ * Returns the change that stores an operator's rebuild.
+ *
+ * @throws EraftError if the request is invalid.
+ */
+export function rebuildChange({ conf, groupId, replicaId }: Replica, node: number, from: number | undefined) {
+  const [replica, leader] = [replicaOnNode(conf, node), nodeOf(replicaId)];
+  const stored = conf.members.get(replica)?.rebuild;
+  const refusal = (reason: string) => new EraftError('ERAFT_BAD_REQUEST', reason);
+  if (replica === 0) throw refusal(`node ${node} has no replica of shard ${groupId}`);
+  if (from === node) throw refusal('a replica cannot be rebuilt from itself');
+  if (![undefined, leader, stored?.from].includes(from))
+    throw refusal(`node ${leader} leads shard ${groupId}. Make node ${from} the leader, and try again`);
+  return { type: 'rebuild', replica, rebuild: { from, archive: stored?.archive } } as const;
+}
+
+/** The code is not retryable, because the leader repeats the rebuild itself, with longer delays than a client. */
 function rebuildError(shard: number, node: number, reason: string): EraftError {
-  return new EraftError('ERAFT_BAD_REQUEST', `cannot rebuild shard ${shard} on node ${node} now: ${reason}`);
+  const message = `cannot rebuild shard ${shard} on node ${node} now: ${reason}. The cluster will try again`;
+  return new EraftError('ERAFT_BAD_REQUEST', message);
 }

@@ -288,9 +288,9 @@ export class Proposer {
    * Proposes a split at `key`. `origin` describes the cause of the split.
    * @returns Undefined if the split was appended to the log, or otherwise the reason why it was rejected.
    */
-  proposeSplit(key: Uint8Array, childGroupId: number, origin: ShardOrigin): string | undefined {
+  proposeSplit(key: Uint8Array, childGroupId: number, origin: ShardOrigin, firstSplitKey?: string): string | undefined {
     const { raft, proposals, splits, membership } = this.#options;
-    const conf = encodeGroupConf(childConf(membership.conf, origin));
+    const conf = encodeGroupConf(childConf(membership.conf, origin, firstSplitKey));
     const record = proposals.internalRecord(encodeSplit({ group: childGroupId, key, conf }));
     const proposed = raft.propose(paddedSizeOf(record));
     if ('rejected' in proposed) return 'too many log entries are waiting for a quorum';

@@ -42,7 +42,7 @@ type JoinChange = Extract<MembershipChange, { type: 'join' }> & { readonly hosts
 type VerdictChange = { readonly type: 'verdict'; readonly verdict: Verdict };
 
 /** Records that a rebuild of a replica was requested or has ended, in any group. */
-type RebuildChange = { readonly type: 'rebuild'; readonly replica: ReplicaId; readonly isRebuilding: boolean };
+type RebuildChange = { readonly type: 'rebuild'; readonly replica: ReplicaId; readonly rebuild: Member['rebuild'] };
 
 export type Removal = Extract<MembershipChange, { type: 'remove' | 'replace' }>;
 
@@ -96,7 +96,7 @@ export function applyChange(conf: GroupConf, change: RequestedChange, view: Memb
     case 'cancelRemoval':
       return applyCancelRemoval(conf, change.id);
     case 'rebuild':
-      return withMemberField(conf, change.replica, 'isRebuilding', change.isRebuilding || undefined);
+      return withMemberField(conf, change.replica, 'rebuild', change.rebuild);
     case 'moveVote':
       return applyVoteMove(conf, change.from, change.to, view);
     case 'voters':
@@ -347,7 +347,7 @@ function applyPlacement(conf: GroupConf, nodes: readonly number[], view: MemberV
   // anything.
   const connectedCount = replicas.filter((id) => view.isConnected(id)).length;
   if (!ready || 2 * connectedCount <= replicas.length) return null;
-  const members = replicas.map((id) => [id, { directoryId: null, role: ROLE.voter }] as const);
+  const members = replicas.map((id) => [id, { ...conf.members.get(id), directoryId: null, role: ROLE.voter }] as const);
   return { ...conf, members: new Map(members), voters: replicas.length };
 }
 
@@ -558,7 +558,7 @@ function withMemberField<K extends keyof Member>(
   value: Member[K],
 ): GroupConf {
   const member = conf.members.get(id);
-  if (member === undefined || member[field] === value) return conf;
+  if (member === undefined || isDeepStrictEqual(member[field], value)) return conf;
   return { ...conf, members: new Map(conf.members).set(id, { ...member, [field]: value }) };
 }
 

@@ -358,8 +358,8 @@ export class Membership {
     if (conf.nextId !== undefined) return conf;
     const members = [...this.#conf.members].map(([id, member]): readonly [ReplicaId, Member] => {
       const directoryId = member.directoryId ?? conf.members.get(id)?.directoryId ?? null;
-      const { decommission, isRebuilding } = conf.members.get(id) ?? {};
-      return [id, { ...member, directoryId, decommission, isRebuilding }];
+      const { decommission, rebuild } = conf.members.get(id) ?? {};
+      return [id, { ...member, directoryId, decommission, rebuild }];
     });
     // Cluster-wide settings come from the snapshot. Here `voters` is a count: how many voters the cluster should have.
     const { voters, level, splitLimits, costBudgets, verdict, readLeaseMs, backup } = conf;

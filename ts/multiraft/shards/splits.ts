@@ -63,13 +63,13 @@ export class SplitTracker {
 /**
  * Returns the first configuration of a split child. Its members have the same ids and roles as in `conf`, the parent's
  * configuration. Node details (data directory ids and addresses) and the thresholds for automatic splits are cleared,
- * because only the meta group stores them. The verdict of the consistency checks is kept, because each replica of the
+ * because only the meta group stores them. The verdict and the stored rebuilds are kept, because each replica of the
  * child starts with the data of the parent's replica.
  *
  * @param origin - Records which shard was split, and why.
  */
-export function childConf(conf: GroupConf, origin: ShardOrigin): GroupConf {
-  const members = [...conf.members].map(([id, { role }]) => [id, { directoryId: null, role }] as const);
+export function childConf(conf: GroupConf, origin: ShardOrigin, firstSplitKey: string | undefined): GroupConf {
+  const members = [...conf.members].map(([id, { role, rebuild }]) => [id, { directoryId: null, role, rebuild }] as const);
   return {
     ...conf,
     backup: undefined,
@@ -79,6 +79,7 @@ export function childConf(conf: GroupConf, origin: ShardOrigin): GroupConf {
     nextId: Math.max(conf.nextId ?? 0, makeReplicaId(/* node */ 0, /* ordinal */ 1)),
     isInherited: true,
     origin,
+    firstSplitKey,
     splitLimits: undefined,
     costBudgets: undefined,
   };

@@ -153,6 +153,28 @@ test('the first split finishes although its request times out after its first st
   await harness.runUntil(() => raftOf(harness).shardMap.shards.length === 2, 'the split', 10_000);
 });
 
+test('the first split finishes although its leader fails between its two steps', async () => {
+  await using harness = await ShardedHarness.open({ seed: 6305, nodes: 3, splits: '' });
+  await harness.runUntilDone(harness.cluster.lead(1));
+  const { lastIndex } = raftOf(harness).metaReplica;
+  const splitting = assert.rejects(harness.cluster.split('5', { timeoutMs: 50 }));
+  await harness.runUntil(() => raftOf(harness).metaReplica.lastIndex > lastIndex, 'the first step');
+  await harness.crash(1);
+  await harness.runUntilDone(splitting);
+  await harness.runUntil(() => raftOf(harness).shardMap.shardOf('5')?.start === '5', 'the split', 20_000);
+});
+
+test('a rebuild whose node is down also repairs the shards that are split off before it returns', async () => {
+  await using harness = await open();
+  (await divergeAndStall(harness))();
+  await harness.crash(3);
+  await assert.rejects(harness.runUntilDone(harness.cluster.rebuild(SHARD, 3)), { code: 'ERAFT_BAD_REQUEST' });
+  await harness.runUntilDone(harness.cluster.split('1', { force: true }));
+  await harness.start(3);
+  const isRepaired = (key: string) => raftOf(harness).shardMap.shardOf(key)?.verdict?.diverged.length === 0;
+  await harness.runUntil(() => ['0', '2'].every(isRepaired), 'both rebuilds', 60_000);
+});
+
 test('a decommissioning node shows in the status and on a new node, until a cancellation fails the waiting call', async () => {
   await using harness = await open();
   const { cluster } = harness;
