@@ -63,7 +63,7 @@ function trackCollections(key: number) {
   };
 }
 
-test('no map or set of a node keeps a removed peer, except for log repair and the votes of the last election', async () => {
+test('no map or set of a node keeps a removed peer, except for the votes of the last election', async () => {
   const peer = 7_777;
   using tracker = trackCollections(peer);
   // The members of a configuration and the simulated network are not state that a node keeps about its peers.

@@ -65,8 +65,9 @@ type Voters = Pick<PeerHello, 'voters' | 'outgoing'>;
  */
 export class RecoveryQuorum {
   readonly #nodeId: ReplicaId;
-  /** The highest term of each peer that has responded. */
-  readonly #terms = new Map<ReplicaId, number>();
+  /** The peers whose terms count, and the highest of those terms. */
+  readonly #responded = new Set<ReplicaId>();
+  #highestTerm = 0;
   /** The latest configuration that each peer has reported while its log was intact. */
   readonly #confOfIntactPeer = new Map<ReplicaId, Voters>();
   #hasHeardIntactQuorum = false;
@@ -93,10 +94,13 @@ export class RecoveryQuorum {
   onHello(hello: PeerHello): void {
     const { node, term, isLogDamaged, voters, outgoing } = hello;
     this.#mergeMembers(hello);
+    // A lagging peer may list a member whose removal other peers have reported before.
+    for (const view of this.#viewOfIntactPeer.values()) this.#mergeMembers(view);
     if (hello.isUninitialized || isLogDamaged) this.#viewOfIntactPeer.delete(node);
     else this.#viewOfIntactPeer.set(node, hello);
     if (hello.isUninitialized || (isLogDamaged && !hello.hasHeardIntactQuorum)) return;
-    this.#terms.set(node, Math.max(term, this.#terms.get(node) ?? 0));
+    this.#responded.add(node);
+    this.#highestTerm = Math.max(term, this.#highestTerm);
     if (isLogDamaged) return;
     this.#confOfIntactPeer.set(node, { voters, outgoing });
     this.#hasHeardIntactQuorum ||= containsIntactQuorum(this.#confOfIntactPeer);
@@ -119,13 +123,18 @@ export class RecoveryQuorum {
     return unaware.map(([peer]) => peer).filter((peer) => !this.#removed.has(peer));
   }
 
-  /** Drops the hellos of removed peers. Their ids, terms and voters are kept, because a later repair counts them. */
+  /**
+   * Forgets the removed peers that no repair would wait for. This is safe because a restart forgets them too: the
+   * members that this node remembers no longer include them.
+   */
   forgetNodes(isRemoved: (id: number) => boolean): void {
-    deleteKeys((id) => isRemoved(id) && this.#removed.has(id), this.#viewOfIntactPeer);
+    const ids = [...this.#removed].filter((id) => isRemoved(id) && this.#peersUnawareOfRemoval(id).length === 0);
+    const collections = [this.#members, this.#removed, this.#responded, this.#confOfIntactPeer, this.#viewOfIntactPeer];
+    deleteKeys((id: number) => ids.includes(id), ...collections);
   }
 
   get highestTerm(): number {
-    return Math.max(0, ...this.#terms.values());
+    return this.#highestTerm;
   }
 
   get allResponded(): boolean {
@@ -152,7 +161,7 @@ export class RecoveryQuorum {
   }
 
   get #awaitedPeers(): readonly ReplicaId[] {
-    const responded = this.#hasHeardIntactQuorum ? this.#terms : this.#confOfIntactPeer;
+    const responded = this.#hasHeardIntactQuorum ? this.#responded : this.#confOfIntactPeer;
     const silent = [...this.#members].filter((id) => id !== this.#nodeId && !responded.has(id));
     const awaited = silent.flatMap((id) => (this.#removed.has(id) ? this.#peersUnawareOfRemoval(id) : id));
     return [...new Set(awaited)].sort((a, b) => a - b);

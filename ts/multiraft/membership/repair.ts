@@ -104,7 +104,7 @@ export class LogRepair {
   }
 
   forgetNodes(isRemoved: (id: number) => boolean): void {
-    this.#recoveryQuorum.forgetNodes(isRemoved);
+    if (!this.isCollectingTerms) this.#recoveryQuorum.forgetNodes(isRemoved);
   }
 
   /** Returns the fields of this node's hello that a peer's repair relies on. */
