@@ -144,6 +144,17 @@ groups:
             `eraft status` shows the address and the reason. Check the host name, the firewall and the certificates of
             both nodes.
 
+      # If all links are slow, the nodes are merely far apart.
+      - alert: EraftNetworkSlow
+        expr: avg by (job, peer) (eraft_peer_slow) > 0.5 and on (job) min by (job) (eraft_peer_slow) == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The network of node {{ $labels.peer }} is slow."
+          runbook_url: docs/how-to/operate/runbook.md#eraftnetworkslow
+          remedy: >-
+            `eraft doctor` shows the round-trip time. Check the network interface and the load of that node's machine.
+
       - alert: EraftFrequentLeaderChanges
         expr: increase(eraft_leader_changes_total[15m]) > 4 * (eraft_shard_replicas + 1)
         for: 5m

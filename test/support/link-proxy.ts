@@ -9,6 +9,7 @@ export class LinkProxy {
   readonly #sockets = new Set<net.Socket>();
   #isPartitioned = false;
   #isBlackholed = false;
+  #delayMs = 0;
 
   private constructor(server: net.Server) {
     this.#server = server;
@@ -44,6 +45,12 @@ export class LinkProxy {
     for (const socket of this.#sockets) socket.unpipe().resume();
   }
 
+  /** Closes the open connections, and delays the data of later ones by `ms` in each direction. */
+  delay(ms: number): void {
+    this.#delayMs = ms;
+    for (const socket of this.#sockets) socket.destroy();
+  }
+
   /** Accepts new connections again. Connections that were blackholed do not resume. */
   heal(): void {
     this.#isPartitioned = false;
@@ -72,7 +79,8 @@ export class LinkProxy {
         this.#sockets.delete(source);
         if (!this.#isBlackholed) destination.destroy();
       });
-      source.pipe(destination);
+      if (this.#delayMs === 0) source.pipe(destination);
+      else source.on('data', (chunk) => setTimeout(() => destination.write(chunk), this.#delayMs));
     }
   }
 }

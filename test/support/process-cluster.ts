@@ -237,6 +237,11 @@ export class ProcessCluster {
     for (const [name, link] of this.#links) if (name.split('-').includes(String(id))) link.partition();
   }
 
+  /** Delays the traffic between the node and its peers by `ms` in each direction. */
+  delayNetwork(id: number, ms: number): void {
+    for (const [name, link] of this.#links) if (name.split('-').includes(String(id))) link.delay(ms);
+  }
+
   /** Drops all traffic on connections from `from` to `to`. Connections in the opposite direction still work. */
   blockOneWay(from: number, to: number): void {
     this.#links.get(`${from}-${to}`)?.blackhole();

@@ -130,6 +130,15 @@ export const checkNodes: Check = function* (input) {
     else if (isUnhealthy(node, status.clusterId !== null)) yield unhealthyNodeFinding(node);
     else yield* checkReplicationLag(node, allGroups);
   }
+  for (const { node, progress = 'it waits for a leader', isPaused } of status.decommissioning ?? []) {
+    yield {
+      code: 'node-decommissioning',
+      severity: isPaused ? 'warning' : 'note',
+      summary: `the removal of node ${node} is ${isPaused ? 'paused' : 'in progress'}`,
+      explanation: `${progress}.`,
+      remedy: `Keep its data until it is removed. To keep the node, run \`eraft node cancel-removal ${node}\`.`,
+    };
+  }
   const nodesWithoutAuth = reachableNodes.filter(({ auth, address }) => auth !== true && address !== undefined);
   if (nodesWithoutAuth.length > 0 && reachableNodes.some(({ auth }) => auth)) {
     yield {

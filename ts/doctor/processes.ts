@@ -1,13 +1,24 @@
-// The doctor's check for crash loops and for memory. The thresholds are those of deploy/prometheus/alerts.yml.
+// The doctor's check for crash loops, memory and overload. The thresholds are those of deploy/prometheus/alerts.yml.
 import { formatBytes } from '../base/format.js';
 import type { Check, CheckInput, Finding } from './finding.js';
 
 const CRASH_LOOP_RESTARTS = 3;
+const OVERLOADS_PER_MINUTE_MAX = 60;
 const MEMORY_LIMIT_RATIO_MAX = 0.9;
 const MEMORY_BUDGET_RATIO_MAX = 2;
 
 export const checkProcesses: Check = function* ({ status, reachableNodes, nodesWithVitals }) {
   for (const node of nodesWithVitals) yield* checkMemory(node);
+  for (const { id, recentOverloads = 0 } of reachableNodes) {
+    if (recentOverloads <= OVERLOADS_PER_MINUTE_MAX) continue;
+    yield {
+      code: 'overloaded',
+      severity: 'warning',
+      summary: `node ${id} has rejected ${recentOverloads} requests in the last minute`,
+      explanation: 'they exceeded a limit, which the error that the clients receive names.',
+      remedy: 'Reduce the concurrency of the clients, raise that limit, or spread the load over more shards and nodes.',
+    };
+  }
   const peerReports = reachableNodes.flatMap(({ peers = [] }) => peers);
   for (const { id } of status.nodes) {
     const restarts = Math.max(...peerReports.filter((peer) => peer.id === id).map((peer) => peer.recentRestarts ?? 0));

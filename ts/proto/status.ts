@@ -121,6 +121,8 @@ export interface NodeStatus {
   readonly redisAddress?: string;
   /** The library that serves HTTP and WebSocket clients. Absent if the node has no listener for them. */
   readonly httpBackend?: HttpBackendStatus;
+  /** The requests that the node has rejected with `ERAFT_OVERLOADED` in about the last minute. Absent if none. */
+  readonly recentOverloads?: number;
   /** The state of the node's certificates. Absent if TLS is disabled. */
   readonly tls?: TlsStatus;
   /** Present if access control is enabled. */
@@ -234,6 +236,8 @@ export interface ClusterStatus {
     readonly node: number;
     /** What the removal waits for. Absent if the leader is unreachable. */
     readonly progress?: string;
+    /** True if the removal cannot proceed until a node is started or added. Absent if the leader is unreachable. */
+    readonly isPaused?: boolean;
   }[];
   /** The shards in key order. Absent before the first split. The list is truncated if there are very many shards. */
   readonly shards?: readonly ShardStatus[];

@@ -52,7 +52,7 @@ export function renderMetrics(
   writeConsistency(out, metrics.consistency);
   writeBackup(out, metrics.backup);
   writeRequests(out, metrics);
-  writeRejections(out, metrics, connections, http);
+  writeRejections(out, countRejections(metrics, connections, http));
   writeStorage(out, metrics);
   writeServer(out, connections, http);
   writeMemory(out, metrics.memoryBudgetBytes, [...metrics.pools, ...pools]);
@@ -170,6 +170,8 @@ function writePeers(out: Exposition, peers: MetricsSnapshot['peers']): void {
     );
   const connected = peers.map((peer): Sample => [{ peer: peer.id }, peer.connected ? 1 : 0]);
   out.labeled('eraft_peer_connected', '1 while the peer is connected', 'gauge', connected);
+  const slow = peers.map((peer): Sample => [{ peer: peer.id }, peer.isSlow ? 1 : 0]);
+  out.labeled('eraft_peer_slow', '1 while round trips to the peer take 250 ms or more', 'gauge', slow);
   counter('eraft_peer_sent_bytes_total', 'Bytes sent to the peer', (peer) => peer.sentBytes);
   counter('eraft_peer_received_bytes_total', 'Bytes received from the peer', (peer) => peer.receivedBytes);
   const droppedHelp = 'Messages to the peer that were dropped because it was disconnected or its queue was full';
@@ -209,16 +211,15 @@ function writeRequests(out: Exposition, metrics: MetricsSnapshot): void {
   out.histogram('eraft_batch_commands', 'Commands per log entry', metrics.batchCommands);
 }
 
-function writeRejections(
-  out: Exposition,
-  metrics: MetricsSnapshot,
-  connections: ConnectionStats,
-  http: HttpStats,
-): void {
+export function countRejections(metrics: MetricsSnapshot, connections: ConnectionStats, http: HttpStats) {
   const counts = new Map<string, number>(Object.entries({ ...INITIAL_REJECTIONS, ...metrics.rejected }));
   // `http.rejected` counts only responses with status 429, which corresponds to ERAFT_OVERLOADED.
   for (const [code, count] of [...connections.rejected, ['ERAFT_OVERLOADED', http.rejected] as const])
     counts.set(code, (counts.get(code) ?? 0) + count);
+  return counts;
+}
+
+function writeRejections(out: Exposition, counts: ReadonlyMap<string, number>): void {
   const samples = [...counts].map(([code, count]): Sample => [{ code }, count]);
   out.labeled('eraft_rejected_requests_total', 'Rejected requests, by error code', 'counter', samples);
 }

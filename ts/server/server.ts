@@ -32,7 +32,7 @@ import { createServerPools, sendCapacityOf } from './flow-control.js';
 import { HttpApi } from './http/api.js';
 import { IdempotentWriter, writerSelector } from './http/idempotent-writer.js';
 import { resolveServerLimits, type ServerLimits } from './limits.js';
-import { renderMetrics } from './metrics.js';
+import { countRejections, renderMetrics } from './metrics.js';
 import type { ServedNode } from './node-interface.js';
 import type { RedisAddresses, RedisServer } from './redis/server.js';
 import { TrendRecorder } from './trend-recorder.js';
@@ -188,11 +188,14 @@ export class Server implements AsyncDisposable {
         usageOf({ ...pools, ...(this.#redis && { redis: this.#redis.memory }) }),
         logger,
       );
-    const trendRecorder = new TrendRecorder(service, clock, logger);
+    const countOverloads = (): number =>
+      countRejections(node.metrics(), this.#hub.stats, this.#http.stats).get('ERAFT_OVERLOADED') ?? 0;
+    const trendRecorder = new TrendRecorder(service, clock, logger, countOverloads);
     this.#trendRecorder = trendRecorder;
     const selectWriter = writerSelector(kv, new IdempotentWriter(service, limits, clock));
     service.setExtraStatusFields('http', () => ({
       httpBackend: this.httpBackend,
+      ...(trendRecorder.recentOverloads > 0 && { recentOverloads: trendRecorder.recentOverloads }),
       ...(this.#http.isDraining && STOPPING),
     }));
     this.#removeStatus = () => service.setExtraStatusFields('http', () => ({}));

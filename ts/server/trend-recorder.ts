@@ -6,20 +6,31 @@ import { appendTrendPoints, computeTrendPoint, SAMPLE_INTERVAL_MS, type TrendPoi
 import type { NodeStatus } from '../proto/status.js';
 import type { NodeView } from './node-interface.js';
 
+const SAMPLES_PER_MINUTE = 60_000 / SAMPLE_INTERVAL_MS;
+
 export class TrendRecorder {
   /** One point per sampling interval, with the rates and latencies of that interval. Oldest first. */
   points: readonly TrendPoint[] = [];
   readonly #node: NodeView;
   readonly #clock: Clock;
   readonly #logger: Logger;
+  readonly #countOverloads: () => number;
+  /** The results of `#countOverloads` in the last minute, oldest first. */
+  #overloadCounts: readonly number[] = [];
   #previousStatuses: readonly NodeStatus[] = [];
   #timer: Timer | undefined;
 
-  constructor(node: NodeView, clock: Clock, logger: Logger) {
+  constructor(node: NodeView, clock: Clock, logger: Logger, countOverloads: () => number) {
+    this.#countOverloads = countOverloads;
     this.#node = node;
     this.#clock = clock;
     this.#logger = logger;
     this.#tick();
+  }
+
+  /** See `NodeStatus.recentOverloads`. */
+  get recentOverloads(): number {
+    return (this.#overloadCounts.at(-1) ?? 0) - (this.#overloadCounts[0] ?? 0);
   }
 
   stop(): void {
@@ -34,6 +45,7 @@ export class TrendRecorder {
   }
 
   async #record(): Promise<void> {
+    this.#overloadCounts = [...this.#overloadCounts.slice(-SAMPLES_PER_MINUTE), this.#countOverloads()];
     const statuses = await this.#node.nodeStatuses();
     const previous = this.#previousStatuses;
     this.#previousStatuses = statuses;

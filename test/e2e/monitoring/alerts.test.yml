@@ -158,6 +158,18 @@ tests:
         eval_time: 2m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
+  - name: "EraftNetworkSlow: names the node to which most links are slow, unless all are"
+    interval: 1m
+    input_series:
+      - { series: 'eraft_peer_slow{job="eraft", instance="1", peer="3"}', values: "1x20" }
+      - { series: 'eraft_peer_slow{job="eraft", instance="1", peer="2"}', values: "0x20" }
+      - { series: 'eraft_peer_slow{job="eraft", instance="3", peer="2"}', values: "1x20" }
+      - { series: 'eraft_peer_slow{job="distant", instance="1", peer="2"}', values: "1x20" }
+    promql_expr_test:
+      - expr: count by (peer) (ALERTS{alertname="EraftNetworkSlow", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{ labels: '{peer="3"}', value: 1 }]
+
   - name: "EraftPeerUnreachable: fires for a lasting disconnect, but not for a peer's restart"
     interval: 1m
     input_series:

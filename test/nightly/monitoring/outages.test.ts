@@ -11,6 +11,7 @@ import { describe, test } from 'node:test';
 import type { Client } from '../../../ts/client.js';
 import type { Diagnosis } from '../../../ts/doctor/diagnose.js';
 import { openStorage } from '../../../ts/storage/index.js';
+import { issueNodeCert, pemPathsIn, writePemFiles } from '../../support/certificates.js';
 import { eraft } from '../../support/cli.js';
 import { withTempDir } from '../../support/directories.js';
 import { eventually } from '../../support/eventually.js';
@@ -35,6 +36,8 @@ interface Outage {
   /** The statuses of `/ready` and `/ready?strict` on node 3. */
   readonly probes?: readonly [number, number];
   readonly mayNode1Stop?: true;
+  /** Gives the nodes certificates. TLS stays optional, so that the test's clients need none. */
+  readonly hasTls?: true;
 }
 
 const KEY = 'z';
@@ -85,6 +88,42 @@ const OUTAGES: Readonly<Record<string, Outage>> = {
     alerts: ['PeerUnreachable'],
     finding: 'link-broken',
     probes: [200, 200],
+  },
+  'the network of a node is slow': {
+    inject: ({ cluster }) => cluster.delayNetwork(3, 150),
+    alerts: ['NetworkSlow'],
+    finding: 'network-slow',
+    probes: [200, 200],
+    mayNode1Stop: true,
+  },
+  'a node is overloaded': {
+    async inject({ cluster, client }) {
+      // Far more requests wait for a lock than the node admits.
+      await client.lock('held');
+      const url = `http://${cluster.endpoints[2]}/v1/lock?key=held&wait=3000&ttl=1000`;
+      const statuses = await Promise.all(Array.from({ length: 800 }, async () => (await fetch(url, { method: 'POST' })).status));
+      assert.ok(statuses.includes(429), `${[...new Set(statuses)]}`);
+    },
+    alerts: ['Overloaded'],
+    finding: 'overloaded',
+    probes: [200, 200],
+    mayNode1Stop: true,
+  },
+  'a certificate was not renewed': {
+    hasTls: true,
+    inject: ({ dir }) => writeCertificate(dir, 3, /* days */ 1),
+    alerts: ['CertificateExpiresSoon', 'CertificateExpires'],
+    finding: 'certificate-expiry',
+    probes: [200, 200],
+    mayNode1Stop: true,
+  },
+  'a certificate was replaced without its key': {
+    hasTls: true,
+    inject: async ({ dir }) => writePemFiles(join(dir, 'tls-3'), { cert: (await issueNodeCert(3)).cert }),
+    alerts: ['CertificateReloadFailed'],
+    finding: 'certificate-reload-failed',
+    probes: [200, 200],
+    mayNode1Stop: true,
   },
   'a disk is full': {
     inject: (setup) => fillDisks(setup, [3]),
@@ -240,6 +279,15 @@ const OUTAGES: Readonly<Record<string, Outage>> = {
   },
 };
 
+async function writeCertificate(dir: string, id: number, days: number): Promise<void> {
+  await writePemFiles(join(dir, `tls-${id}`), await issueNodeCert(id, { days }));
+}
+
+function tlsFlags(dir: string, id: number): string[] {
+  const { ca, cert, key } = pemPathsIn(join(dir, `tls-${id}`));
+  return ['--tls-optional', '--tls-ca', ca, '--tls-cert', cert, '--tls-key', key];
+}
+
 async function loseShard({ cluster, client, shard }: Setup): Promise<void> {
   await client.cluster.move(shard, [3], { force: true });
   await cluster.kill(3);
@@ -302,7 +350,7 @@ async function alertsOf({ prometheus }: Setup, matchers = ''): Promise<string[]>
 
 async function assertHealthy(setup: Setup): Promise<void> {
   const { cluster, prometheus } = setup;
-  const isOurs = (name: string): boolean => !MACHINE_DEPENDENT.test(name);
+  const isOurs = (name: string): boolean => !MACHINE_DEPENDENT.test(name) && name !== 'tls-partial';
   assert.equal((await prometheus.select('sum_over_time(up[1m]) >= 3')).length, 3);
   assert.deepEqual((await alertsOf(setup)).filter(isOurs), []);
   assert.deepEqual((await findingsOf(cluster)).filter(isOurs), []);
@@ -327,7 +375,9 @@ async function assertReported(setup: Setup, { alerts, finding, probes, mayNode1S
 
 async function testOutage(outage: Outage, dir: string): Promise<void> {
   const flags = ['--memory-bytes', '256MiB', '--poll-micros', '0'];
-  const cluster = await ProcessCluster.start({ faultyDisks: true, partitionable: true, flags });
+  if (outage.hasTls) for (const id of [1, 2, 3]) await writeCertificate(dir, id, /* days */ 90);
+  const flagsOf = (id: number) => (outage.hasTls ? tlsFlags(dir, id) : []);
+  const cluster = await ProcessCluster.start({ faultyDisks: true, partitionable: true, flags, flagsOf });
   try {
     await using prometheus = await startPrometheus(dir, cluster.endpoints);
     const client = await cluster.client(cluster.endpoints, { timeoutMs: 60_000 });

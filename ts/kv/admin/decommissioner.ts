@@ -1,10 +1,10 @@
 import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
 import { applyChange, type MemberView, type Removal, storedRemoval } from '../../multiraft/membership/changes.js';
-import { isDecommissioning, isJoint } from '../../proto/group-conf.js';
+import { confStateOf, isDecommissioning, isJoint } from '../../proto/group-conf.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
-import type { PlacementHandler } from './placement-handler.js';
+import type { PlacementHandler, RemovalProgress } from './placement-handler.js';
 
 /** A request has at least this long to be stored, even if its caller has stopped waiting. */
 const ACCEPT_MS = 1_000;
@@ -103,11 +103,12 @@ export class Decommissioner {
   }
 
   /** Describes what the removal of a decommissioning node waits for. Only the leader knows that. */
-  progressOf(node: number): string {
+  progressOf(node: number): RemovalProgress {
     const { cluster, placement } = this.#deps;
     if (placement.hostsShards(node)) return placement.describeDrain(node);
     const removal = storedRemoval(cluster.membership.conf, node);
-    return (removal && this.#voterObstacleTo(removal)) ?? 'its removal waits for a quorum of the remaining voters';
+    const progress = 'its removal waits for a quorum of the remaining voters';
+    return (removal && this.#voterObstacleTo(removal)) ?? { progress, isPaused: false };
   }
 
   #finish(removal: Removal): void {
@@ -133,15 +134,17 @@ export class Decommissioner {
     return !placement.hostsShards(removal.id) && this.#voterObstacleTo(removal) === undefined;
   }
 
-  #voterObstacleTo(removal: Removal): string | undefined {
+  #voterObstacleTo(removal: Removal): RemovalProgress | undefined {
     const { conf } = this.#deps.cluster.membership;
     try {
       if (isJoint(conf) || applyChange(conf, removal, this.#view) !== null) return undefined;
       const successor = removal.type === 'replace' ? `node ${removal.by}` : 'a learner';
-      return `${successor} must be running and caught up before it can take over the vote`;
+      const candidates = removal.type === 'replace' ? [removal.by] : confStateOf(conf).learners;
+      const isPaused = !candidates.some(this.#view.isConnected);
+      return { progress: `${successor} must be running and caught up before it can take over the vote`, isPaused };
     } catch (error) {
       if (!EraftError.is(error)) throw error;
-      return `its removal is paused: ${error.message}`;
+      return { progress: `its removal is paused: ${error.message}`, isPaused: true };
     }
   }
 
@@ -161,7 +164,7 @@ export class Decommissioner {
     if (!isStored)
       return `the cluster has not confirmed the removal of node ${node} yet. Check eraft status, and retry`;
     const advice = `The removal continues, unless you run: eraft node cancel-removal ${node}`;
-    return `node ${node} is still decommissioning: ${this.progressOf(node)}. ${advice}`;
+    return `node ${node} is still decommissioning: ${this.progressOf(node).progress}. ${advice}`;
   }
 }
 

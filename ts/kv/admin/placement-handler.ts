@@ -33,6 +33,9 @@ const DISK_ADVICE = {
   degraded: 'was recently full or stalled. Wait ten minutes',
 } as const;
 
+/** See `ClusterStatus.decommissioning`. */
+export type RemovalProgress = { readonly progress: string; readonly isPaused: boolean };
+
 interface PlacementHandlerDeps
   extends NodeDeps<'cluster' | 'turns' | 'stateMachine' | 'network' | 'clock' | 'logger' | 'limits'> {
   readonly loadReportIntervalMs: number;
@@ -193,18 +196,19 @@ export class PlacementHandler {
   }
 
   /** Describes why a decommissioning node still has shards. */
-  describeDrain(node: number): string {
+  describeDrain(node: number): RemovalProgress {
     const { shards } = this.#deps.cluster.shardMap;
     const hosted = shards.filter(({ nodes, learners }) => nodes.includes(node) || learners.includes(node));
     const leaderless = hosted.find(({ leader }) => leader === undefined);
     if (leaderless !== undefined) {
       const reason = `shard ${leaderless.group} cannot move while most of its nodes are unreachable`;
-      return `${reason}. Start those nodes. If they are permanently lost, use eraft recover; data that only they held is lost`;
+      const progress = `${reason}. Start those nodes. If they are permanently lost, use eraft recover; data that only they held is lost`;
+      return { progress, isPaused: true };
     }
     const risk = this.#controller.pausedDrains.get(node);
     return risk === undefined
-      ? `${formatCount(hosted.length, 'shard')} must still move`
-      : `its removal is paused: ${risk}`;
+      ? { progress: `${formatCount(hosted.length, 'shard')} must still move`, isPaused: false }
+      : { progress: `its removal is paused: ${risk}`, isPaused: true };
   }
 
   tick(now: number): void {

@@ -94,6 +94,8 @@ export interface PeerMetrics {
   readonly receivedBytes: number;
   /** The messages that were dropped because the peer was disconnected or its queue was full. */
   readonly droppedMessages: number;
+  /** True while round trips to the peer take 250 ms or more. */
+  readonly isSlow: boolean;
   /** The malformed frames received from the peer. */
   readonly invalidFrames: number;
   /** The connections with the peer that this node refused during the handshake. */

@@ -37,7 +37,7 @@ interface StatusCollectorDeps extends NodeDeps<'cluster' | 'stateMachine' | 'net
   readonly hasAuth: boolean;
   readonly hasCertificateUsers: () => boolean;
   readonly backupStatus: () => BackupStatus | undefined;
-  readonly removalProgress: (node: number) => string;
+  readonly removalProgress: (node: number) => { readonly progress: string; readonly isPaused: boolean };
   readonly shardProblems: () => Pick<FullNodeStatus, 'blockedSplits' | 'blockedTransactions'>;
 }
 
@@ -138,7 +138,7 @@ export class StatusCollector {
     const isLeader = !isStopped && metaReplica.role === 'leader';
     const decommissioning = membership.ids
       .filter((node) => isDecommissioning(membership.conf, node))
-      .map((node) => ({ node, ...(isLeader && { progress: this.#deps.removalProgress(node) }) }));
+      .map((node) => ({ node, ...(isLeader && this.#deps.removalProgress(node)) }));
     return decommissioning.length > 0 ? { decommissioning } : {};
   }
 

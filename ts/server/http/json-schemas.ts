@@ -161,7 +161,7 @@ function clusterSchemas(): Fields {
       { clusterId: nullable(STRING), leader, nodes: list(ref('NodeStatus')) },
       {
         answeredBy: id,
-        decommissioning: list(object({ node: id }, { progress: STRING })),
+        decommissioning: list(object({ node: id }, { progress: STRING, isPaused: BOOLEAN })),
         shards: list(ref('Shard')),
         splitLimits: ref('SplitLimits'),
         costBudgets: ref('CostBudgets'),

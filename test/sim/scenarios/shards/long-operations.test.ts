@@ -209,6 +209,7 @@ test('a removal without force pauses while the node that should take over is dow
   resume();
   await harness.runFor(8_000);
   assert.equal(nodesOf(harness), '1,2,3');
+  assert.equal((await statusOf(harness)).decommissioning?.[0]?.isPaused, true);
   await harness.start(4);
   await harness.runUntil(() => !confOf(harness).members.has(3), 'the removal', 30_000);
   await assert.rejects(harness.runUntilDone(harness.cluster.cancelRemoval(3)), { code: 'ERAFT_BAD_REQUEST' });
