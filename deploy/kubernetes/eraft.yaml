@@ -121,7 +121,7 @@ spec:
           readinessProbe:
             httpGet: { scheme: HTTPS, port: clients, path: "/ready?strict=true" }
             timeoutSeconds: 3
-            periodSeconds: 5
+            periodSeconds: 2
           # No CPU limit, because a throttled leader delays every write.
           resources:
             requests: { cpu: "1", memory: 2Gi }

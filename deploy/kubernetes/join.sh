@@ -8,9 +8,10 @@ fail() {
   exit 1
 }
 
-[[ $* =~ ^eraft-[0-9]+( delete-volume)?$ ]] || fail 'usage: [NAMESPACE=default] join.sh POD [delete-volume]'
+[[ $* =~ ^eraft-[0-9]+( delete-volume [0-9]+)?$ ]] || fail 'usage: [NAMESPACE=default] join.sh POD [delete-volume NODE_ID]'
 pod=$1
-delete_volume=${2:-}
+# The node whose volume may be deleted. Naming it keeps a second run from deleting the volume of its successor.
+discarded=${3:-}
 namespace=${NAMESPACE:-default}
 domain=eraft.$namespace.svc
 secrets=/etc/eraft/secrets
@@ -28,13 +29,13 @@ retry() {
   return 1
 }
 
-# Sets `new` to the connected member at the pod's address, and `old` to the disconnected ones.
+# Sets `new` to the connected member at the pod's address, unless it is discarded, and `old` to the other ones.
 read_members() {
-  local members
+  local members stays=".connected and .id != ${discarded:-0}"
   members=$(admin node list --json | jq --arg host "$pod." '.[] | select(.peerAddress // "" | startswith($host))') ||
     return
-  new=$(jq 'select(.connected) | .id' <<<"$members")
-  old=$(jq 'select(.connected | not) | .id' <<<"$members")
+  new=$(jq "select($stays) | .id" <<<"$members")
+  old=$(jq "select($stays | not) | .id" <<<"$members")
 }
 
 has_joined() { read_members && [[ $new ]]; }
@@ -57,33 +58,37 @@ tlsKey = "$secrets/node-$1.key"
 END
 }
 
-check_old_nodes() {
-  local id
-  for id in $old; do
-    [[ $delete_volume || $(kube logs "$pod" --tail 20) == *ERAFT_DATA_MISSING* ]] ||
-      fail "$pod does not report an empty volume, so node $id may still have its data. If it is lost, add delete-volume"
-    retry 5 admin node safe-to-stop "$id" || fail "the cluster cannot do without node $id. Repair the other nodes first"
-  done
+# Fails unless node $1 may take over the pod's volume, which belongs to the newest of the old nodes.
+check_volume() {
+  local owner=${old##*$'\n'}
+  if [[ $discarded ]]; then
+    [[ $discarded == "$owner" ]] || fail "$pod is not node $discarded. Check eraft node list"
+    retry 5 admin node safe-to-stop "$owner" || fail "the cluster cannot do without node $owner. Repair the other nodes first"
+  # An interrupted run has already seen the empty volume.
+  elif [[ $owner && $(kube get configmap eraft-joined --output json | jq ".data[\"$pod.toml\"]") != *"node-$1.crt"* ]]; then
+    [[ $(kube logs "$pod" --tail 20) == *ERAFT_DATA_MISSING* ]] ||
+      fail "$pod does not report an empty volume, so node $owner may still have its data. If it is lost, add: delete-volume $owner"
+  fi
 }
 
 start_new_node() {
   local id
   id=$(admin status --json | jq --exit-status .nextNodeId)
+  check_volume "$id"
+  # If the operator has forgotten this ConfigMap, it would override mustExist.
+  kube delete configmap eraft-bootstrap --ignore-not-found
   eraft cert node "$id" "$pod.$domain" --force
   jq --null-input --arg name "node-$id" --rawfile crt "eraft-certs/node-$id.crt" --rawfile key "eraft-certs/node-$id.key" \
     '{stringData: {"\($name).crt": $crt, "\($name).key": $key}}' | patch secret eraft
   configure "$id" false
-  [[ -z $delete_volume ]] || kube delete persistentvolumeclaim "data-$pod" --ignore-not-found --wait=false
+  [[ -z $discarded ]] || kube delete persistentvolumeclaim "data-$pod" --ignore-not-found --wait=false
   kube delete pod "$pod" --ignore-not-found --timeout 2m
   echo "Waiting for $pod to join as node $id"
   retry 150 has_joined || fail "$pod has not joined. Check its events and its log, then run this command again"
 }
 
 find_peer
-if [[ -z $new ]]; then
-  check_old_nodes
-  start_new_node
-fi
+[[ $new ]] || start_new_node
 # The first three nodes never joined, and keep the configuration in the manifest.
 ((new <= 3)) || configure "$new" true
 for id in $old; do admin node replace "$id" "$new"; done

@@ -3,7 +3,11 @@
 set -euo pipefail
 [[ $1 != --namespace ]] || shift 2
 case $1 in
-  get) echo eraft-{1,2,3} ;;
+  get)
+    if [[ $2 == pods ]]; then echo eraft-{1,2,3}; else
+      jq -n --arg text "$(cat api/configmap/eraft-3.toml 2>/dev/null)" '{data: {"eraft-3.toml": $text}}'
+    fi
+    ;;
   logs) cat api/log ;;
   delete) echo "$2 $3 deleted" ;;
   exec)

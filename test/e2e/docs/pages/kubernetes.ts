@@ -67,6 +67,10 @@ async function rejoin(operator: Machine, pod: DeployedNode, joinCommand: string)
     `rm -r ${mountPathOf('data')} && ! ${pod.command} 2> api/log && cat api/log`,
     /ERAFT_DATA_MISSING/,
   );
+  await operator.run(`! ${joinCommand} delete-volume 2 && test ! -e api/secret`, /not node 2/);
+  // The first run is interrupted after it has restarted the pod, whose log is then gone.
+  await (await operator.start(joinCommand, /pod eraft-3 deleted/)).stop('KILL');
+  await operator.run('rm api/log');
   const script = await operator.start(`${joinCommand} && echo succeeded`, /pod eraft-3 deleted/);
   await installMounts(pod.machine, {}, 'api/secret/*');
   await pod.machine.run(`cp api/configmap/* ${mountPathOf('nodes')}`);
@@ -74,8 +78,10 @@ async function rejoin(operator: Machine, pod: DeployedNode, joinCommand: string)
   await script.waitForOutput(/succeeded/);
   await waitUntilHealthy(pod);
   // A second run finds nothing to do, and deletes no volume.
-  assert.doesNotMatch(await operator.run(`${joinCommand} delete-volume`), /deleted/);
+  assert.doesNotMatch(await operator.run(`${joinCommand} delete-volume 3`), /deleted/);
   await operator.run('cat api/configmap/eraft-3.toml', /mustExist = true.*node-4/s);
+  // The volume of a running node is deleted only if the operator names that node.
+  await (await operator.start(`${joinCommand} delete-volume 4`, /data-eraft-3 deleted/)).stop('KILL');
 }
 
 /** `takeSnippet(fragment)` returns the documentation's first unused code snippet that contains `fragment`. */
