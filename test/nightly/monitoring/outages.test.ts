@@ -100,7 +100,7 @@ const OUTAGES: Readonly<Record<string, Outage>> = {
     async inject({ cluster, client }) {
       // Far more requests wait for a lock than the node admits.
       await client.lock('held');
-      const url = `http://${cluster.endpoints[2]}/v1/lock?key=held&wait=3000&ttl=1000`;
+      const url = `http://${cluster.endpoints[2]}/v1/lock/acquire?key=held&wait=true&timeout=3000`;
       const statuses = await Promise.all(Array.from({ length: 800 }, async () => (await fetch(url, { method: 'POST' })).status));
       assert.ok(statuses.includes(429), `${[...new Set(statuses)]}`);
     },

@@ -259,6 +259,21 @@ test('a single node serves the readable keys, refuses writes and names the range
   await assertRebuilt(harness);
 });
 
+test('a node that has stopped applying opens read snapshots, although it cannot expire a key', async () => {
+  await using harness = await open(7330, { nodes: 1 });
+  const { textKv } = harness;
+  await harness.runUntilDone(textKv.put('0', 'brief', { ttlMs: 1_000 }));
+  harness.sim.node(1).damageStore(KEY_2);
+  await assert.rejects(harness.runUntilDone(textKv.increment('2', 1, { timeoutMs: 2_000 })));
+  await harness.runFor(LONG_WAIT_MS);
+  const keys: string[] = [];
+  const scan = async () => {
+    for await (const { key } of textKv.scan({ gte: '3', snapshot: true, pageBytes: 1 })) keys.push(key);
+  };
+  await harness.runUntilDone(scan());
+  assert.deepEqual(keys, ['3', '7']);
+});
+
 test('a replica that has stopped applying does not hide a write that another one has acknowledged', async () => {
   await using harness = await open(7311);
   for (const id of [2, 3]) harness.sim.node(id).damageStore(KEY_2);

@@ -34,7 +34,7 @@ const READS: Record<string, Read> = {
   scan: overClient((kv, prefix) => hasAny(kv.scan({ prefix }))),
   'a snapshot scan': overClient((kv, prefix) => hasAny(kv.scan({ prefix, snapshot: true }))),
   'the second page of a snapshot scan': overClient(async (kv, key) => {
-    for await (const entry of kv.scan({ snapshot: true, reverse: true, pageSize: 1 }))
+    for await (const entry of kv.scan({ snapshot: true, reverse: true, pageBytes: 1 }))
       if (Buffer.from(entry.key).toString() === key) return true;
     return false;
   }),

@@ -162,8 +162,10 @@ export class Procedure {
     if (check.outcome !== 'disputed' && !check.diverged.includes(node)) return check;
     if (from !== undefined && from !== leader) {
       // If the transfer succeeds, this procedure is dropped, and the trusted node starts again.
-      if (!check.diverged.includes(from)) this.#replica.transferLeadership(replicaOnNode(this.#replica.conf, from));
-      for (this.#replica.schedule(); this.#replica.transferee !== 0; ) yield;
+      const trusted = replicaOnNode(this.#replica.conf, from);
+      if (trusted !== 0 && !check.diverged.includes(from)) this.#replica.transferLeadership(trusted);
+      this.#replica.schedule();
+      while (this.#replica.transferee !== 0) yield;
       throw rebuildError(shard, node, `the trusted node ${from} cannot take over the leadership. Run eraft doctor`);
     }
     if (from === undefined && !isConfirmed(check, leader))
