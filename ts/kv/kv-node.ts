@@ -272,7 +272,11 @@ export class KvNode {
       batchCommands: batchCommands.snapshot(),
       peers: this.#network
         .counters()
-        .map(({ dropped, queuedBytes: _, ...peer }) => ({ ...peer, droppedMessages: dropped, isSlow: cluster.links.slowRoundTripMs(peer.id) !== undefined })),
+        .map(({ dropped, queuedBytes: _, ...peer }) => ({
+          ...peer,
+          droppedMessages: dropped,
+          isSlow: cluster.links.slowRoundTripMs(peer.id) !== undefined,
+        })),
       ...cluster.snapshotCounts(isDown ? null : meta.latestSnapshot),
       snapshotInstalling: replicas.some((replica) => replica.isInstallingSnapshot) ? 1 : 0,
       storage: isDown ? undefined : this.#storage.stats(),

@@ -370,7 +370,13 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   },
   digest: { sums: isSumList },
   unreachableCount: { confIndex: isNonNegativeInteger, count: isNonNegativeInteger },
-  split: { id: isUint32Id, key: isKey, end: isOptional(isKey), origin: isOptional(isOrigin), firstSplitKey: isOptional(isKey) },
+  split: {
+    id: isUint32Id,
+    key: isKey,
+    end: isOptional(isKey),
+    origin: isOptional(isOrigin),
+    firstSplitKey: isOptional(isKey),
+  },
   place: { nodes: isNodeList, confIndex: isNonNegativeInteger },
   transferLeadership: { node: isUint32Id },
 };

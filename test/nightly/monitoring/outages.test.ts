@@ -101,7 +101,9 @@ const OUTAGES: Readonly<Record<string, Outage>> = {
       // Far more requests wait for a lock than the node admits.
       await client.lock('held');
       const url = `http://${cluster.endpoints[2]}/v1/lock/acquire?key=held&wait=true&timeout=3000`;
-      const statuses = await Promise.all(Array.from({ length: 800 }, async () => (await fetch(url, { method: 'POST' })).status));
+      const statuses = await Promise.all(
+        Array.from({ length: 800 }, async () => (await fetch(url, { method: 'POST' })).status),
+      );
       assert.ok(statuses.includes(429), `${[...new Set(statuses)]}`);
     },
     alerts: ['Overloaded'],

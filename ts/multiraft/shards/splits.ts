@@ -69,7 +69,9 @@ export class SplitTracker {
  * @param origin - Records which shard was split, and why.
  */
 export function childConf(conf: GroupConf, origin: ShardOrigin, firstSplitKey: string | undefined): GroupConf {
-  const members = [...conf.members].map(([id, { role, rebuild }]) => [id, { directoryId: null, role, rebuild }] as const);
+  const members = [...conf.members].map(
+    ([id, { role, rebuild }]) => [id, { directoryId: null, role, rebuild }] as const,
+  );
   return {
     ...conf,
     backup: undefined,

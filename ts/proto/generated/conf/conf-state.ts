@@ -109,8 +109,23 @@ restrictedCostBudget():bigint|null {
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : null;
 }
 
+firstSplitKey(index: number):number|null {
+  const offset = this.bb!.__offset(this.bb_pos, 32);
+  return offset ? this.bb!.readUint8(this.bb!.__vector(this.bb_pos + offset) + index) : 0;
+}
+
+firstSplitKeyLength():number {
+  const offset = this.bb!.__offset(this.bb_pos, 32);
+  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
+}
+
+firstSplitKeyArray():Uint8Array|null {
+  const offset = this.bb!.__offset(this.bb_pos, 32);
+  return offset ? new Uint8Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
+}
+
 static startConfState(builder:flatbuffers.Builder) {
-  builder.startObject(14);
+  builder.startObject(15);
 }
 
 static addMembers(builder:flatbuffers.Builder, membersOffset:flatbuffers.Offset) {
@@ -179,6 +194,22 @@ static addCostBudget(builder:flatbuffers.Builder, costBudget:bigint) {
 
 static addRestrictedCostBudget(builder:flatbuffers.Builder, restrictedCostBudget:bigint) {
   builder.addFieldInt64(13, restrictedCostBudget, null);
+}
+
+static addFirstSplitKey(builder:flatbuffers.Builder, firstSplitKeyOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(14, firstSplitKeyOffset, 0);
+}
+
+static createFirstSplitKeyVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset {
+  builder.startVector(1, data.length, 1);
+  for (let i = data.length - 1; i >= 0; i--) {
+    builder.addInt8(data[i]!);
+  }
+  return builder.endVector();
+}
+
+static startFirstSplitKeyVector(builder:flatbuffers.Builder, numElems:number) {
+  builder.startVector(1, numElems, 1);
 }
 
 static endConfState(builder:flatbuffers.Builder):flatbuffers.Offset {

@@ -5,6 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 import { Decommission } from './decommission.js';
+import { Rebuild } from './rebuild.js';
 
 
 export class Member {
@@ -57,9 +58,9 @@ decommission(obj?:Decommission):Decommission|null {
   return offset ? (obj || new Decommission()).__init(this.bb!.__indirect(this.bb_pos + offset), this.bb!) : null;
 }
 
-isRebuilding():boolean {
+rebuild(obj?:Rebuild):Rebuild|null {
   const offset = this.bb!.__offset(this.bb_pos, 16);
-  return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
+  return offset ? (obj || new Rebuild()).__init(this.bb!.__indirect(this.bb_pos + offset), this.bb!) : null;
 }
 
 static startMember(builder:flatbuffers.Builder) {
@@ -90,8 +91,8 @@ static addDecommission(builder:flatbuffers.Builder, decommissionOffset:flatbuffe
   builder.addFieldOffset(5, decommissionOffset, 0);
 }
 
-static addIsRebuilding(builder:flatbuffers.Builder, isRebuilding:boolean) {
-  builder.addFieldInt8(6, +isRebuilding, +false);
+static addRebuild(builder:flatbuffers.Builder, rebuildOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(6, rebuildOffset, 0);
 }
 
 static endMember(builder:flatbuffers.Builder):flatbuffers.Offset {
