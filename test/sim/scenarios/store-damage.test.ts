@@ -198,6 +198,7 @@ test('a store is rebuilt while clients write and a shard splits', async () => {
     for (let value = 6; node.hasDamagedStore; value++) assert.equal((await harness.textKv.increment('2')).value, value);
   };
   await harness.runUntilDone(Promise.all([write(), harness.cluster.split('3', { force: true })]));
+  await harness.runFor(LONG_WAIT_MS); // if a snapshot has skipped the split, the new shard's replica arrives later
   await assertRebuilt(harness);
 });
 

@@ -7,6 +7,8 @@ import type { RaftNode } from '../../raft/raft-node.js';
 
 /** Damage notices and their replies are repeated, and count for this long. */
 export const NOTICE_LIFETIME_MS = 2_000;
+/** For this long after a start, an intact peer may merely not have connected yet. */
+const CONNECT_WAIT_MS = 5_000;
 
 export type DataState =
   | { readonly kind: 'intact' }
@@ -32,11 +34,13 @@ export class ReplicaDamage {
   /** Changed through `Replica.setDataState`. */
   state: DataState = { kind: 'intact' };
   readonly #options: ReplicaDamageOptions;
+  readonly #startedAt: number;
   /** The last notice from each node. Created on first use. */
   #notices: Map<number, DamageNotice & { readonly receivedAt: number }> | undefined;
 
   constructor(options: ReplicaDamageOptions) {
     this.#options = options;
+    this.#startedAt = options.clock.now();
   }
 
   onNotice(node: number, notice: DamageNotice): void {
@@ -96,14 +100,18 @@ export class ReplicaDamage {
 
   /** Returns the error for a read that the damage has prevented. It is retryable if another replica can serve it. */
   readError(): EraftError {
-    return this.#error('cannot read the requested keys', this.#hasIntactVoter || !this.hasUsableState);
+    const isConnecting = !this.#hasQuorum && this.#options.clock.now() - this.#startedAt < CONNECT_WAIT_MS;
+    return this.#error('cannot read the requested keys', isConnecting || this.#hasIntactVoter || !this.hasUsableState);
   }
 
   /** A leader without a quorum cannot know that no intact replica is serving the shard. */
   writeError(): EraftError {
+    return this.#error('accepts no writes', !this.#hasQuorum || !this.mayServe);
+  }
+
+  get #hasQuorum(): boolean {
     const { raft, isConnected } = this.#options;
-    const hasQuorum = raft.conf.voteResult((id) => id === raft.id || isConnected(id)) === 'won';
-    return this.#error('accepts no writes', !hasQuorum || !this.mayServe);
+    return raft.conf.voteResult((id) => id === raft.id || isConnected(id)) === 'won';
   }
 
   #error(effect: string, isRetryable: boolean): EraftError {
