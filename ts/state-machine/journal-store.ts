@@ -95,6 +95,11 @@ export class JournalStore extends KeyValueClient {
     return (await this.put('w', '', INTERNAL_CALL)).revision;
   }
 
+  /** Fences off the writes of all snapshots that were started so far, and resolves with a number above their ids. */
+  async abortSnapshots(): Promise<number> {
+    return (await this.delete('w', INTERNAL_CALL)).revision;
+  }
+
   putChunk(id: number, chunkIndex: number, chunk: Uint8Array): Promise<void> {
     return this.#writeIfCurrentSnapshot(id, { put: encodeKey('c', id, chunkIndex), value: chunk });
   }

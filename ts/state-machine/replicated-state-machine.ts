@@ -265,7 +265,7 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
    *
    * @throws {@link EraftError} `ERAFT_SNAPSHOT_LOST` if another node starts a snapshot concurrently, or
    *   `ERAFT_UNAVAILABLE` if this node is catching up. An error that the state machine's `snapshot` throws is passed
-   *   through.
+   *   through. `ERAFT_DISK_FULL` follows the deletion of the commands that the last snapshot includes, so retry.
    * @example
    * await counter.snapshot();
    */

@@ -13,6 +13,7 @@ export const CHUNKS_IN_FLIGHT_MAX = 4;
  */
 const CHUNKS_BUFFERED_MAX = 256;
 const RETRY_MS = 2_000;
+const RETRY_MS_MAX = 300_000;
 /** How long the state machine may take to produce the pieces for one chunk. `apply` is blocked during that time. */
 const STALL_TIMEOUT_MS = 60_000;
 
@@ -28,7 +29,7 @@ export interface SnapshotterOptions {
 //          the current id only increases, and the snapshot that is current just after a new one starts is the one that
 //          it will replace. A snapshot that is not ahead of that predecessor is abandoned, so the current position
 //          only increases too. Only two things are deleted: chunks of snapshots that can never be current again, and
-//          batches that the predecessor includes. Both deletions are safe however late they are applied.
+//          batches that a current snapshot includes. Both deletions are safe however late they are applied.
 // Assumes: `JournalStore.setCurrentSnapshot` is a conditional write.
 // Tested:  test/sim/state-machine/simulation.test.ts; test/unit/state-machine/snapshots.test.ts.
 /**
@@ -44,6 +45,7 @@ export class Snapshotter {
    */
   #currentSnapshot: JournalSnapshot = NO_SNAPSHOT;
   #inProgress: Promise<void> | null = null;
+  #retryMs = RETRY_MS;
   #retryAt = Number.NEGATIVE_INFINITY;
 
   constructor(journalStore: JournalStore, applier: JournalApplier, options: SnapshotterOptions) {
@@ -65,7 +67,9 @@ export class Snapshotter {
   startIfDue(onFailed: (error: unknown) => void): void {
     if (this.#inProgress !== null || !this.#isDue || this.#options.clock.now() < this.#retryAt) return;
     this.#start(() => this.#isDue).catch((error: unknown) => {
-      this.#retryAt = this.#options.clock.now() + RETRY_MS;
+      this.#retryAt = this.#options.clock.now() + this.#retryMs;
+      // Each attempt fills the disks again, and commands are refused until its chunks are gone.
+      this.#retryMs = isDiskFull(error) ? Math.min(2 * this.#retryMs, RETRY_MS_MAX) : RETRY_MS;
       onFailed(error);
     });
   }
@@ -78,10 +82,25 @@ export class Snapshotter {
   }
 
   #start(isNeeded: () => boolean): Promise<void> {
-    this.#inProgress = this.#takeSnapshot(isNeeded).finally(() => {
-      this.#inProgress = null;
-    });
+    this.#inProgress = this.#takeSnapshot(isNeeded)
+      .catch(async (error: unknown) => {
+        if (isDiskFull(error)) await this.#freeSpace();
+        throw error;
+      })
+      .finally(() => {
+        this.#inProgress = null;
+      });
     return this.#inProgress;
+  }
+
+  /** Deletes all but the current snapshot and the batches after it. Adds no data, so that it works on full disks. */
+  async #freeSpace(): Promise<void> {
+    const [journalStore, { chunkBytes }] = [this.#journalStore, this.#options];
+    const endId = await journalStore.abortSnapshots();
+    const current = await journalStore.readCurrentSnapshot('linearizable');
+    if (current.id > 0) await journalStore.dropChunks(0, current.id, chunkBytes);
+    if (current.id + 1 < endId) await journalStore.dropChunks(current.id + 1, endId, chunkBytes);
+    await journalStore.dropBatchesUpTo(current);
   }
 
   async #takeSnapshot(isNeeded: () => boolean): Promise<void> {
@@ -97,18 +116,12 @@ export class Snapshotter {
     // `hasApplied(0)` is false only while the state is being restored, or after the applier has stopped.
     if (!applier.hasApplied(0))
       throw new EraftError('ERAFT_UNAVAILABLE', 'cannot take a snapshot while this node is catching up. Retry later');
-    try {
-      const { bytes, writes } = await applier.captureSnapshot((pieces) => this.#writeChunks(id, pieces));
-      await Promise.all(writes);
-      const snapshot = { ...applied, id, bytes };
-      await journalStore.setCurrentSnapshot(snapshot);
-      this.#currentSnapshot = snapshot;
-    } catch (error) {
-      // These chunks may have taken the last room, and the next snapshot could not begin in order to drop them.
-      if (EraftError.is(error) && error.code === 'ERAFT_DISK_FULL')
-        await journalStore.dropChunks(id, id + 1, chunkBytes);
-      throw error;
-    }
+    const { bytes, writes } = await applier.captureSnapshot((pieces) => this.#writeChunks(id, pieces));
+    await Promise.all(writes);
+    const snapshot = { ...applied, id, bytes };
+    await journalStore.setCurrentSnapshot(snapshot);
+    this.#currentSnapshot = snapshot;
+    this.#retryMs = RETRY_MS;
     await journalStore.dropChunks(0, id, chunkBytes);
     // Keep the batches after the previous snapshot, so that a slightly lagging node needs no restore.
     await journalStore.dropBatchesUpTo(previous);
@@ -163,4 +176,8 @@ export class Snapshotter {
     }
     return { bytes, writes };
   }
+}
+
+function isDiskFull(error: unknown): boolean {
+  return EraftError.is(error) && error.code === 'ERAFT_DISK_FULL';
 }
