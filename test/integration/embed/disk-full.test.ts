@@ -1,14 +1,20 @@
 // Tests a store on a disk that fills. Acknowledged writes stay readable, and writes resume when space is freed.
 //
-// Needs: Linux, user namespaces
+// Needs: Linux, user namespaces, gcc
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { test } from 'node:test';
+import { after, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
+import { buildFaultLibrary } from '../../support/process-cluster.js';
+
+const faultsDir = mkdtempSync(join(tmpdir(), 'eraft-faults-'));
+const faultLibrary = join(faultsDir, 'disk-faults.so');
+buildFaultLibrary(faultLibrary);
+after(() => rmSync(faultsDir, { recursive: true }));
 
 async function runOnSmallDisk(child: string, scenario = ''): Promise<void> {
   const disk = mkdtempSync(join(tmpdir(), 'eraft-disk-'));
@@ -26,7 +32,8 @@ async function runOnSmallDisk(child: string, scenario = ''): Promise<void> {
       fileURLToPath(new URL(child, import.meta.url)),
       scenario,
     ];
-    const { stdout } = await promisify(execFile)('unshare', args, { timeout: 100_000 });
+    const env = { ...process.env, LD_PRELOAD: faultLibrary, ERAFT_DISK_FAULTS: join(faultsDir, scenario) };
+    const { stdout } = await promisify(execFile)('unshare', args, { env, timeout: 100_000 });
     assert.equal(stdout, 'ok\n');
   } finally {
     rmSync(disk, { recursive: true });
@@ -36,6 +43,9 @@ async function runOnSmallDisk(child: string, scenario = ''): Promise<void> {
 test('reads succeed while the disk is full, and writes resume after space is freed', () =>
   runOnSmallDisk('./disk-full-child.js'));
 
-for (const scenario of ['scattered', 'collection', 'restart', 'other file'])
+for (const scenario of ['refused writes', 'collection', 'restart', 'other file', 'failed compaction', 'quota'])
   test(`writes resume after a deletion on a full disk: ${scenario}`, () =>
     runOnSmallDisk('./disk-reserve-child.js', scenario));
+
+test('a replicated state machine on a full disk accepts commands again after a snapshot was requested', () =>
+  runOnSmallDisk('./disk-journal-child.js'));

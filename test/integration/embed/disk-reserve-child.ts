@@ -1,7 +1,7 @@
 // A child process of disk-full.test.ts. It fills a small disk through a store, deletes data, and writes again.
 import assert from 'node:assert/strict';
 import { createHash, randomBytes } from 'node:crypto';
-import { statfsSync, writeFileSync } from 'node:fs';
+import { existsSync, statfsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { EraftError } from '../../../ts/base/errors.js';
@@ -10,6 +10,9 @@ import { Store } from '../../../ts/embed/store.js';
 const VALUE_BYTES = 50_000;
 const [disk = '', scenario = ''] = process.argv.slice(2);
 const dir = join(disk, 'store');
+const { ERAFT_DISK_FAULTS } = process.env;
+const faultFlag = (name: string): string => `${ERAFT_DISK_FAULTS}.${name}`;
+if (scenario === 'quota') writeFileSync(faultFlag('hidden'), '');
 let store = await Store.open({ dir });
 
 /** Scattered keys make each compaction overlap the whole store. */
@@ -36,7 +39,21 @@ let count = 0;
 while ((await Promise.all(range(16).map(() => tryWrite(count++)))).every(Boolean));
 const deleteHalf = () => Promise.all(range(count / 2).map((n) => store.delete(keyOf(2 * n))));
 const REMEDIES: Record<string, () => Promise<unknown>> = {
-  scattered: deleteHalf,
+  quota: deleteHalf,
+  async 'refused writes'() {
+    // Their keys pass through the log, and add up to more than the reserve.
+    for (let refused = 0; refused < 60_000; ) {
+      const writes = range(1_000).map(() => store.put(randomBytes(500).toString('hex'), ''));
+      refused += (await Promise.allSettled(writes)).filter(({ status }) => status === 'rejected').length;
+      await store.delete('absent');
+    }
+    await deleteHalf();
+  },
+  async 'failed compaction'() {
+    writeFileSync(faultFlag('compaction'), '');
+    await deleteHalf();
+    while (existsSync(faultFlag('compaction'))) await setTimeout(50);
+  },
   collection: () => store.redis('DEL', 'hash'),
   async restart() {
     await deleteHalf();
@@ -44,7 +61,7 @@ const REMEDIES: Record<string, () => Promise<unknown>> = {
     store = await Store.open({ dir });
   },
   async 'other file'() {
-    // RocksDB does not resume a compaction that has run out of space, so wait until none is running.
+    // The store releases its reserve file to a flush, and the filler must not take that space too.
     for (let previous = -1; previous !== freeBytes(); await setTimeout(1_500)) previous = freeBytes();
     assert.throws(() => writeFileSync(join(disk, 'filler'), Buffer.alloc(2 * freeBytes())), { code: 'ENOSPC' });
     await store.deleteRange({ gte: '0' });

@@ -96,6 +96,7 @@ impl Core {
             wal.clone(),
             subscribers.clone(),
             options.memory_disk.is_some(),
+            store.files.options.quota.clone(),
             opened.reserved_bytes,
             store.get().status().bytes,
         ));

@@ -27,7 +27,7 @@ use super::health::Health;
 use super::incarnations::IncarnationsFile;
 use super::options::Options;
 use super::os_error;
-use super::reserve::DiskSpace;
+use super::reserve::{DiskSpace, LastProbe};
 use super::snapshots::manager::SnapshotManager;
 use super::store_slot::StoreSlot;
 use crate::store::StoreError;
@@ -254,6 +254,7 @@ impl Maintainer {
     /// Body of the maintenance thread. Returns when the engine stops.
     pub fn run(&self) {
         let mut last_log_write = LastLogWrite::default();
+        let mut last_probe = LastProbe::default();
         while !self.health.stopped() {
             self.scheduler.wait_for_request(&self.health);
             let requests = self.take_due_work();
@@ -261,6 +262,8 @@ impl Maintainer {
                 if requests.write_incarnations {
                     self.write_incarnations();
                 }
+                self.disk_space
+                    .probe_quota(&mut last_probe, self.clock.ms());
                 let flush = self.check_space() || requests.flush;
                 let reclaim = !self.store.damage.is_store_damaged()
                     && self

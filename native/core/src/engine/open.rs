@@ -276,7 +276,10 @@ fn store_files(
             .table_file_bytes
             .min(space.file_bytes_max()),
         cache_bytes: options.cache_bytes,
-        memtable_bytes: options.memtable_bytes,
+        // After a flush has run out of space, RocksDB resumes only once twice this much is free.
+        memtable_bytes: options
+            .memtable_bytes
+            .min(4 * space.file_bytes_max() as usize),
         compression: options.compression,
         max_open_files: options.store_files_max,
         memory_disk: in_memory_disk,

@@ -27,7 +27,7 @@ use super::completions::Subscribers;
 use super::data_dir::DataDir;
 use super::error::{EngineError, ErrorCode};
 use crate::store::CompactionSpace;
-use crate::sys::{self, FileSystem, OpenMode, Space};
+use crate::sys::{self, FileSystem, OpenMode, Quota, Space};
 use crate::wal::Wal;
 
 const MIB: u64 = 1024 * 1024;
@@ -41,6 +41,16 @@ const SMALLEST_ATTEMPT_BYTES: u64 = 64 * 1024;
 const GROWTH_STEP_BYTES: u64 = 4 * MIB;
 /// A smaller snapshot needs no room, so that a group can regain the quorum for its deletions.
 const SMALL_SNAPSHOT_BYTES: u64 = 64 * 1024;
+const PROBE_BYTES_MIN: u64 = 256 * MIB;
+/// How often a known quota is measured again, because it may have been raised.
+const PROBE_INTERVAL_MS: u64 = 5_000;
+
+/// The size of the data directory and the time, when `DiskSpace::probe_quota` last ran.
+#[derive(Default)]
+pub(crate) struct LastProbe {
+    used_bytes: u64,
+    at_ms: u64,
+}
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Budget {
@@ -60,6 +70,7 @@ pub(crate) struct DiskSpace {
     wal: Arc<Wal>,
     subscribers: Arc<Subscribers>,
     is_in_memory: bool,
+    quota: Quota,
     /// The current size of the reserve file.
     file_bytes: AtomicU64,
     /// The store's size on disk at the last maintenance run.
@@ -68,7 +79,7 @@ pub(crate) struct DiskSpace {
     pub compaction_space: Mutex<CompactionSpace>,
     /// The result of the last `measure`.
     budget: Mutex<Budget>,
-    /// True if the reserve file could not grow although the disk has room, as under a quota.
+    /// True if the reserve file could not grow although the disk has room.
     is_allocation_failing: AtomicBool,
     /// True while the store cannot write because the disk is full. Applying entries is retried.
     store_full: AtomicBool,
@@ -82,6 +93,7 @@ impl DiskSpace {
         wal: Arc<Wal>,
         subscribers: Arc<Subscribers>,
         is_in_memory: bool,
+        quota: Quota,
         file_bytes: u64,
         store_bytes: u64,
     ) -> Self {
@@ -90,6 +102,7 @@ impl DiskSpace {
             wal,
             subscribers,
             is_in_memory,
+            quota,
             file_bytes: AtomicU64::new(file_bytes),
             store_bytes: AtomicU64::new(store_bytes),
             compaction_space: Default::default(),
@@ -133,13 +146,40 @@ impl DiskSpace {
 
     pub fn is_nearly_full(&self) -> bool {
         let budget = self.budget();
-        budget.room_bytes < 2 * budget.reserve_bytes
+        budget.room_bytes < 2 * budget.reserve_bytes || self.quota.is_known()
     }
 
     fn space(&self) -> Space {
         match self.is_in_memory {
             true => Space::UNLIMITED,
-            false => Space::of(self.dir.path()),
+            false => self.quota.space_of(self.dir.path()),
+        }
+    }
+
+    /// Looks ahead for a quota as the data directory grows, so that one is found while a reserve is
+    /// still left. Must not run during a flush, from which it could take the last space.
+    pub fn probe_quota(&self, last: &mut LastProbe, at_ms: u64) {
+        let (log, budget) = (self.wal.progress(), self.budget());
+        let used_bytes =
+            self.store_bytes.load(Ordering::Relaxed) + log.bytes + 2 * budget.unflushed_bytes;
+        let bytes = used_bytes.clamp(PROBE_BYTES_MIN, 2048 * MIB);
+        let was_known = self.quota.is_known();
+        let is_compacting = self.compaction_space.lock().used_bytes > 0;
+        let is_due = match was_known {
+            true => at_ms >= last.at_ms + PROBE_INTERVAL_MS && !is_compacting,
+            false => used_bytes > last.used_bytes + (used_bytes.min(bytes) / 2).max(16 * MIB),
+        };
+        if self.is_in_memory || !(is_due || log.disk_full || self.is_full()) {
+            return;
+        }
+        *last = LastProbe { used_bytes, at_ms };
+        let dir = self.dir.path();
+        let open = |mode| self.dir.fs().open(&dir.join(RESERVE_FILE), mode);
+        let bytes = bytes.min(Space::of(dir).free_bytes / 4);
+        let file = open(OpenMode::Write).or_else(|_| open(OpenMode::Create));
+        let _ = file.and_then(|file| self.quota.probe(dir, &*file, bytes)); // the next probe retries
+        if self.quota.is_known() && !was_known {
+            self.resize_file(BASE_RESERVE_BYTES); // it was sized for the whole disk
         }
     }
 
@@ -322,6 +362,7 @@ mod tests {
             Arc::new(wal),
             Arc::default(),
             /* is_in_memory */ false,
+            Quota::default(),
             BASE_RESERVE_BYTES,
             /* store_bytes */ 0,
         )

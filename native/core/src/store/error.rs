@@ -116,7 +116,7 @@ impl From<rocksdb::Error> for StoreError {
 /// parsed from the text. The kind is not enough, because RocksDB reports corruption whenever it
 /// cannot open a table file, even for lack of permission or file descriptors. That is corruption
 /// only if the file is missing.
-fn classify(kind: rocksdb::ErrorKind, reason: String) -> StoreError {
+pub(super) fn classify(kind: rocksdb::ErrorKind, reason: String) -> StoreError {
     const ERRNO_MAX: i32 = 133; // the highest on Linux
     let find = |errno| {
         let text = std::io::Error::from_raw_os_error(errno).to_string();

@@ -12,6 +12,7 @@ mod file_system;
 mod memory;
 mod memory_state;
 mod permissions;
+mod quota;
 mod real;
 
 pub(crate) use file_shrinker::{FileShrinker, IO_CHUNK_BYTES};
@@ -25,4 +26,5 @@ pub use memory_state::{Fault, Prng};
 pub(crate) use permissions::{
     effective_user, find_file_of_other_user, make_private, owner_locked_out, restrict_to_owner,
 };
+pub use quota::Quota;
 pub use real::RealFileSystem;

@@ -23,7 +23,7 @@ use super::rows::Rows;
 use super::write_batch::WriteBatchBuilder;
 use crate::store::{InjectedDamage, MemoryDisk, StoreError, StoreOptions};
 use crate::sys;
-use crate::sys::{FileSystem, RealFileSystem, Space};
+use crate::sys::{FileSystem, Quota, RealFileSystem};
 
 /// The format version of keys and values. See docs/internals/log-format.md.
 pub const FORMAT_VERSION: u32 = 11;
@@ -52,6 +52,7 @@ pub(in crate::store) struct Database {
     /// True while RocksDB's own compactions are off, because one might fill the disk.
     are_compactions_paused: AtomicBool,
     table_file_bytes: u64,
+    quota: Quota,
     block_cache: Cache,
     block_cache_bytes: usize,
     write_options: WriteOptions,
@@ -105,6 +106,7 @@ impl Database {
             blob_gc: BlobGcSwitch::default(),
             are_compactions_paused: AtomicBool::new(false),
             table_file_bytes: options.table_file_bytes,
+            quota: options.quota.clone(),
             block_cache: rocksdb_options.block_cache,
             block_cache_bytes: options.block_cache_bytes(),
             write_options: write_options(/* no_slowdown */ false),
@@ -315,7 +317,6 @@ impl Database {
         let is_space_short = self.memory_disk.is_none() && !self.has_free_bytes(ample_bytes);
         self.compaction_urgency
             .update(&self.db, self.default_family(), is_space_short);
-        // After a compaction has filled the disk, RocksDB refuses even those that would free space.
         let should_pause = is_space_short && !self.has_disk_space_to_compact(u64::MAX, 0);
         if self
             .are_compactions_paused
@@ -335,7 +336,7 @@ impl Database {
     }
 
     fn has_free_bytes(&self, needed: u64) -> bool {
-        Space::of(self.db.path()).free_bytes >= needed
+        self.quota.space_of(self.db.path()).free_bytes >= needed
     }
 
     /// Returns the size of the table files and blob files.
@@ -373,7 +374,7 @@ impl Database {
         options.fill_cache(false);
         options.set_max_skippable_internal_keys(10_000_000); // closing the store waits for this
         let mut rows = self.db.iterator_opt(IteratorMode::Start, options);
-        let free_bytes = Space::of(self.db.path()).free_bytes;
+        let free_bytes = self.quota.space_of(self.db.path()).free_bytes;
         let left = rows.try_fold(free_bytes, |left, row| {
             let (key, value) = row.ok()?;
             left.checked_sub((key.len() + value.len()) as u64)

@@ -11,6 +11,7 @@ use super::compaction_throttle::{
 };
 use crate::command::limits;
 use crate::store::{MemoryDisk, StoreError};
+use crate::sys::Quota;
 
 const MIB: u64 = 1024 * 1024;
 
@@ -74,6 +75,7 @@ pub struct StoreOptions {
     pub memtable_bytes: usize,
     /// The size of the table files that a compaction writes. The levels scale with it.
     pub table_file_bytes: u64,
+    pub quota: Quota,
     pub compression: Compression,
     pub max_open_files: i32,
     /// The number of RocksDB threads for flushes and compactions. All stores of the process share
@@ -95,6 +97,7 @@ impl Default for StoreOptions {
             cache_bytes: 256 * MIB as usize,
             memtable_bytes: 64 * MIB as usize,
             table_file_bytes: 64 * MIB,
+            quota: Quota::default(),
             compression: Compression::Lz4,
             max_open_files: 1024,
             background_jobs: 2,
@@ -143,6 +146,7 @@ impl StoreOptions {
             options.set_disable_auto_compactions(true);
         } else {
             options.set_disable_auto_compactions(!self.compacts);
+            super::compaction_errors::ignore_lack_of_space(&mut options);
             // This filter drops nothing. It throttles compactions by sleeping.
             options.set_compaction_filter_factory(urgency.clone());
             options.add_compact_on_deletion_collector_factory(

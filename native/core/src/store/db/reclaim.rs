@@ -19,6 +19,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rocksdb::properties::BACKGROUND_ERRORS;
 
 use super::database::{Database, RECLAIM_BYTES_MIN};
 
@@ -80,8 +81,8 @@ pub struct Reclaimer {
     is_urgent: bool,
     /// The key at which the sweep continues. `None` once it is complete.
     sweep_from: Option<Vec<u8>>,
-    /// True if rows may have been deleted since the live ones were last counted.
-    is_count_due: bool,
+    /// The number of RocksDB's failed compactions and flushes, as last seen.
+    failure_count: u64,
 }
 
 impl Reclaimer {
@@ -99,7 +100,7 @@ impl Reclaimer {
             paused_until_ms: 0,
             is_urgent: false,
             sweep_from: None,
-            is_count_due: true,
+            failure_count: 0,
         }
     }
 
@@ -175,7 +176,11 @@ impl Reclaimer {
         self.measure_at_ms = now_ms + MEASURE_INTERVAL_MS;
         let sample = std::mem::take(&mut *self.sample.lock());
         self.measure(&sample);
-        self.is_count_due |= sample.count > 0;
+        // The garbage of a failed compaction is no longer listed, so only a sweep can find it.
+        let failure_count = self.database.int_property(BACKGROUND_ERRORS);
+        if std::mem::replace(&mut self.failure_count, failure_count) != failure_count {
+            self.sweep_from = Some(Vec::new());
+        }
         if let Some(finished) = self.compaction.take_if(|thread| thread.is_finished()) {
             let pause = finished.join().unwrap_or_default() * PAUSE_FACTOR;
             self.paused_until_ms = now_ms + pause.as_millis() as u64;
@@ -193,7 +198,10 @@ impl Reclaimer {
             Some(_) => self.is_urgent || now_ms >= due_at_ms.max(self.paused_until_ms),
             None if !self.is_urgent || now_ms < self.paused_until_ms => false,
             None if self.has_space_to_sweep() => self.sweep_from.is_some(),
-            None => self.is_count_due,
+            None => {
+                self.start(); // needs no flush, which would add a table file each time
+                false
+            }
         }
     }
 
@@ -205,7 +213,6 @@ impl Reclaimer {
             let mut keys = self.garbage.drain(part).map(|garbage| garbage.key);
             (keys.next(), keys.next_back())
         } else if needs_count {
-            self.is_count_due = false;
             (None, None)
         } else if let Some(first) = self.sweep_from.take() {
             self.sweep_from = self.database.end_of_part(&first);

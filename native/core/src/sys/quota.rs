@@ -1,0 +1,59 @@
+//! User and group quotas, which `statvfs` leaves out of the free space. Querying them differs by
+//! file system, and sandboxes forbid it, so they are found by allocating space for a moment.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::file_system::{File, Space, is_resource_exhaustion};
+
+const PRECISION_BYTES: u64 = 64 * 1024;
+
+/// A directory and the most that it can hold, while a probe reaches that. Clones share the value.
+#[derive(Clone, Default)]
+pub struct Quota(Arc<Mutex<Option<(PathBuf, u64)>>>);
+
+impl Quota {
+    pub(crate) fn is_known(&self) -> bool {
+        self.0.lock().is_some()
+    }
+
+    /// Like `Space::of`, within the quota. Lists the directory if one is known.
+    pub(crate) fn space_of(&self, path: &Path) -> Space {
+        let (mut space, known) = (Space::of(path), self.0.lock().clone());
+        if let Some((dir, bytes)) = known {
+            space.total_bytes = space.total_bytes.min(bytes);
+            space.free_bytes = space.free_bytes.min(bytes.saturating_sub(used_bytes(&dir)));
+        }
+        space
+    }
+
+    /// Extends `file` in `dir` by as much of `bytes` as the quota allows, and truncates it again.
+    pub(crate) fn probe(&self, dir: &Path, file: &dyn File, mut bytes: u64) -> std::io::Result<()> {
+        let length = file.len()?;
+        let error = file.allocate(length + bytes).err();
+        // The addon reports `EDQUOT` as `ENOSPC`, so only the free space tells them apart.
+        let is_exceeded = error.is_some_and(|error| is_resource_exhaustion(&error))
+            && Space::of(dir).free_bytes > 2 * bytes + PRECISION_BYTES;
+        while is_exceeded && bytes > PRECISION_BYTES {
+            bytes /= 2;
+            let _ = file.len().and_then(|end| file.allocate(end + bytes));
+        }
+        let extended = file.len().unwrap_or(length);
+        file.set_len(length)?;
+        let known = is_exceeded.then(|| (dir.to_owned(), used_bytes(dir) + extended - length));
+        *self.0.lock() = known;
+        Ok(())
+    }
+}
+
+fn used_bytes(dir: &Path) -> u64 {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let sizes = entries.map(|entry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => used_bytes(&entry.path()),
+        metadata => metadata.map_or(0, |metadata| 512 * metadata.blocks()),
+    });
+    sizes.sum()
+}
