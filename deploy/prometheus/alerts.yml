@@ -239,7 +239,7 @@ groups:
         expr: increase(eraft_store_rebuilds_total[1h]) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has discarded a corrupt store, to rebuild it from its peers."
+          summary: "{{ $labels.instance }} has discarded its store, to rebuild it from its peers."
           runbook_url: docs/how-to/operate/runbook.md#eraftstorerebuilt
           remedy: >-
             Keep all other nodes running until the rebuild has finished. Then check the disk.

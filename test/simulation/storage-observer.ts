@@ -1,6 +1,6 @@
 import type { StorageProgress } from '../../ts/storage/index.js';
 
-export type DiskSpace = Pick<StorageProgress, 'roomBytes' | 'isReserveLow'> & { readonly reserveBytes?: number };
+export type DiskSpace = Pick<StorageProgress, 'roomBytes' | 'isReserveLow'> & Partial<StorageProgress>;
 
 /** Receives notifications from the wrappers around a simulated node's storage engine (observed-storage.ts). */
 export interface StorageObserver {

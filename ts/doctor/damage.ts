@@ -28,7 +28,7 @@ export function* damageFindings(id: number, { store, missingReplicas, conflicts 
     yield {
       code: 'store-rebuilding',
       severity: 'warning',
-      summary: `node ${id} is rebuilding its damaged store from its peers`,
+      summary: `node ${id} is rebuilding its store from its peers`,
       explanation: `it is waiting for the data of ${formatCount(missingReplicas, 'replica')}, and forwards requests until then.`,
       remedy: `Keep all other nodes running. Check the disk of node ${id}.`,
     };

@@ -4,6 +4,7 @@ import { ShardMapCache } from '../placement/shard-map-cache.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import { CoalescingTimer } from './coalescing-timer.js';
 import { ConsistencyChecker } from './consistency/checker.js';
+import { StaleStoreDetector } from './damage/stale-store.js';
 import { StoreRepair } from './damage/store-repair.js';
 import type { MultiRaftOptions } from './dependencies.js';
 import { DiskHealthLog, shouldFallBehind } from './disk-health.js';
@@ -77,6 +78,7 @@ export function createComponents(options: ComponentOptions) {
     roomBytes: () => scheduler.progress.roomBytes,
   });
   const { checkIntervalMs } = limits;
+  const staleStore = new StaleStoreDetector({ ...deps, links, progress: () => scheduler.progress });
   const lifecycle = new ReplicaLifecycle(deps);
   return {
     ...deps,
@@ -88,7 +90,7 @@ export function createComponents(options: ComponentOptions) {
     consistencyChecker: new ConsistencyChecker({ ...deps, checkIntervalMs, snapshots: storage.snapshots }),
     slowLeaderDetector: new SlowLeaderDetector({ ...deps, links, hasBrokenLink }),
     lifecycle,
-    storeRepair: new StoreRepair({ ...deps, hasLostReplicas: () => lifecycle.hasLostReplicas }),
+    storeRepair: new StoreRepair({ ...deps, staleStore, hasLostReplicas: () => lifecycle.hasLostReplicas }),
   };
 }
 
@@ -131,6 +133,7 @@ function replicaFactory(
 ) {
   const { nodeId, storage, snapshotFiles, tags, scheduler, controlMessages, peerTable, isConnected } = shared;
   const { requestNetworkFlush } = scheduler;
+  const roomBytesOf = (node: number) => links().roomBytesOf(node);
   const peers: PeerView = {
     isConnected: (member) => isConnected(nodeOf(member)),
     levelMaxOf: (member) => (isConnected(nodeOf(member)) ? peerTable.infoOf(nodeOf(member)).levelMax : 0),
@@ -150,6 +153,7 @@ function replicaFactory(
     ...shared,
     peers,
     leases,
+    roomBytesOf,
     // System keys take little space, and include the revocations.
     shouldFallBehind: (groupId, raft, isFallingBehind) =>
       shared.shardMap.find(groupId)?.system !== true && shouldFallBehind(raft, links(), isFallingBehind),
@@ -157,7 +161,7 @@ function replicaFactory(
   return (init: ReplicaInit): Replica => {
     const files = snapshotFiles(init.groupId, tags);
     const createSnapshotManager = (target: SnapshotTarget) =>
-      new SnapshotManager(target, { ...shared, files, requestNetworkFlush });
+      new SnapshotManager(target, { ...shared, files, requestNetworkFlush, roomBytesOf });
     // Everything in the latest snapshot is committed, even if the commit index on disk is lower.
     const recovery = raiseCommitToSnapshot(init.recovery, files.latest());
     return new Replica(options, { ...init, recovery }, createSnapshotManager);

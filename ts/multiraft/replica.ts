@@ -76,6 +76,7 @@ export interface ReplicaOptions extends LogCompactorOptions {
   readonly bufferPool: BufferPool;
   readonly laggingFollowers: LaggingFollowers;
   readonly diskHealthLog: DiskHealthLog;
+  readonly roomBytesOf: (node: number) => number;
   readonly shouldFallBehind: (groupId: number, raft: RaftNode, isFallingBehind: boolean) => boolean;
 }
 
@@ -337,6 +338,15 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   get latestConf(): RaftConfiguration {
     return this.#raft.conf;
+  }
+
+  get lacksSpaceToCatchUp(): boolean {
+    return this.lastIndex > 0 && this.#isBehind && (this.#isFallingBehind || this.#snapshots?.lacksSpace === true);
+  }
+
+  /** True if the other members have committed entries without this one. */
+  get #isBehind(): boolean {
+    return this.#raft.leaderCommit > this.lastIndex;
   }
 
   get blockingFullDisks(): readonly ReplicaId[] {
@@ -941,6 +951,9 @@ export class Replica implements ReplicaHandle, AppendSource {
    */
   #isBacklogFull({ message, start, end }: IncomingMessage): boolean {
     if (this.damage.canApply || end === start || this.termAt(this.lastIndex) !== message.term) return false;
+    // Entries that the snapshot will replace must not take the space that it needs.
+    const isCrowding = this.#options.logUsage.bytes > this.#options.roomBytesOf(this.#nodeId) / 32;
+    if (isCrowding && this.#isBehind && !this.damage.hasUsableState) return true;
     return this.#options.logUsage.bytes > 2 * this.#options.limits.maxLogBytes;
   }
 

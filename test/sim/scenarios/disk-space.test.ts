@@ -128,6 +128,7 @@ test('a Redis client gets OOM for additions, while the rest of its pipeline runs
   };
   await send('HSET h a 1 b 2');
   await setSpace(harness, harness.sim.ids, NO_ROOM);
+  assert.notEqual((await send('SCRIPT LOAD return'))[0], 'OOM');
   assert.deepEqual(await send('SET k v', 'HSET h c 3', 'HDEL h a', 'HLEN h'), ['OOM', 'OOM', 1, 1]);
   assert.deepEqual((await send('MULTI', 'DEL h', 'SET k v', 'EXEC', 'HLEN h')).slice(3), ['OOM', 1]);
   assert.deepEqual((await send('WATCH h', 'MULTI', 'DEL h', 'EXEC', 'FLUSHALL')).slice(3), [[1], 'OK']);
@@ -171,6 +172,27 @@ test('a replica that is low on its reserve falls behind until a quorum needs it,
   await harness.runFor(1_000);
   assert.deepEqual(sim.node(3).storage?.digest(1), sim.node(2).storage?.digest(1));
 });
+
+for (const [condition, storeBytes, fullPeers, rebuilds] of [
+  ['replaces its store if the current data would fit', 1_000 * MiB, [], 1],
+  ['keeps its store if other files fill the disk', 1 * MiB, [], 0],
+  ['keeps its store while too few peers have room', 1_000 * MiB, [2], 0],
+] as const)
+  test(`a node that has no space to catch up ${condition}`, async () => {
+    await using harness = await ShardedHarness.open({ seed: 6307, nodes: 3, splits: 'm' });
+    const { textKv: kv, sim } = harness;
+    await harness.runUntilDone(Promise.all([kv.put('a', 'v'), kv.put('z', 'v')]));
+    sim.node(3).diskSpace = { ...LOW_RESERVE, storeBytes };
+    await harness.runFor(3_000);
+    await harness.runUntilDone(kv.delete('a'));
+    await setSpace(harness, fullPeers, NO_ROOM);
+    await harness.runFor(15_000);
+    assert.equal(sim.kvNode(3).metrics().storeRebuilds, rebuilds);
+    await setSpace(harness, sim.ids, undefined);
+    await harness.runFor(3_000);
+    for (const { id } of (await harness.fetchShards()).shards)
+      assert.deepEqual(sim.node(3).storage?.digest(id), sim.node(1).storage?.digest(id));
+  });
 
 test('a transaction cannot add data to a full shard through a coordinator that has room', async () => {
   await using harness = await ShardedHarness.open({ seed: 6305, nodes: 5, splits: 'm' });

@@ -31,6 +31,7 @@ export class SnapshotHarness {
   /** Followers for which the sender reported a failed transfer. */
   readonly failedFollowers: number[] = [];
   readonly disconnected = new Set<number>();
+  followerRoomBytes = 0;
   readonly queueFull = new Set<number>(); // Peers whose send queue rejects frames.
   readonly receivers = new Map<number, SnapshotReceiver>();
   readonly followerFiles = new Map<number, MemorySnapshotFiles>();
@@ -82,6 +83,8 @@ export class SnapshotHarness {
       // The log index of the current Raft configuration.
       isQuarantined: () => false,
       confIndex: () => 0,
+      applier: { applied: 44 },
+      roomBytesOf: () => this.followerRoomBytes,
       requestedIndex: () => undefined,
       files: this.files,
       network: this.network(1),

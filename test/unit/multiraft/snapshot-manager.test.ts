@@ -71,6 +71,7 @@ class Fixture {
         network: network as unknown as Network,
         clock: this.clock,
         random: () => 0,
+        roomBytesOf: () => 0,
         logger: SILENT_LOGGER,
         limits: DEFAULT_NODE_LIMITS,
         snapshotTraffic: new SnapshotTraffic(/* bytesPerSecondMax */ 1_000, this.clock.now()),

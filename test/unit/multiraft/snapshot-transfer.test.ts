@@ -9,7 +9,7 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
 import type { SnapshotReceiver } from '../../../ts/multiraft/snapshot/receiver.js';
-import { decodeSnapshotAck } from '../../../ts/proto/snapshot-frames.js';
+import { decodeSnapshotAck, decodeSnapshotOffer } from '../../../ts/proto/snapshot-frames.js';
 import { diskWithSnapshot, emptyDisk, type MemorySnapshotFiles, type SnapshotDisk } from './memory-snapshots.js';
 import { SnapshotHarness } from './snapshot-harness.js';
 
@@ -168,6 +168,21 @@ describe('snapshot transfer', () => {
     harness.time.runTo(1_500);
     harness.run();
     assert.deepEqual(harness.completedFollowers, [2]);
+  });
+
+  test('a large snapshot for which the follower has no space is released, and a newer one follows once it has room', () => {
+    const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 40, 100_000));
+    harness.requestSnapshotFor(2);
+    harness.sender.advance();
+    const { transferId } = decodeSnapshotOffer(harness.inFlight.shift()?.head ?? assert.fail());
+    harness.sender.onResponse(2, { kind: 'rejected', group: 1, transferId, code: 'ERAFT_DISK_FULL', reason: '' });
+    harness.requestSnapshotFor(2);
+    harness.time.runTo(3_000);
+    harness.run();
+    assert.deepEqual([harness.allSent.length, harness.snapshotRequests], [1, 0]);
+    harness.followerRoomBytes = 1;
+    harness.sender.advance();
+    assert.deepEqual([harness.allSent.length, harness.snapshotRequests], [1, 1]);
   });
 
   test('if the log was compacted past the latest snapshot, the sender requests a new one instead of offering it', () => {

@@ -55,8 +55,8 @@ export class ClusterEvents {
     const { nodeId, damage } = this.#cluster;
     const record = (text: string) => this.#record({ type: 'damage', message: `node ${nodeId} ${text}` });
     const isRepairing = damage !== undefined && (damage.store !== undefined || damage.missingReplicas > 0);
-    if (isRepairing !== this.#isRepairingStore)
-      record(isRepairing ? 'has a damaged store' : 'has rebuilt its store from its peers');
+    const problem = damage?.store ? 'has a damaged store' : 'has discarded its store';
+    if (isRepairing !== this.#isRepairingStore) record(isRepairing ? problem : 'has rebuilt its store from its peers');
     this.#isRepairingStore = isRepairing;
     const conflict = damage?.conflicts[0];
     if (conflict && !this.#hasConflict) record(`has committed entries that shard ${conflict.shard} has lost`);

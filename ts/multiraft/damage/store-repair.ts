@@ -10,6 +10,7 @@ import type { ControlMessageSender } from '../peers/control-messages.js';
 import type { Replica } from '../replica.js';
 import { type DataState, NOTICE_LIFETIME_MS } from './replica-damage.js';
 import { Scrubber, type ScrubberOptions } from './scrubber.js';
+import type { StaleStoreDetector } from './stale-store.js';
 
 const NOTICE_INTERVAL_MS = NOTICE_LIFETIME_MS / 4;
 /** A node that is still asked to confirm its data after this time reads it again. */
@@ -22,13 +23,14 @@ interface StoreRepairOptions extends ScrubberOptions {
   readonly random: Random;
   readonly controlMessages: ControlMessageSender;
   readonly find: (group: number) => Replica | undefined;
+  readonly staleStore: StaleStoreDetector;
   readonly hasLostReplicas: () => boolean;
 }
 
 type Phase =
   | { readonly kind: 'intact' }
   /** Peers are asked to verify their data. `id` distinguishes this request from earlier ones. */
-  | { readonly kind: 'confirming'; readonly id: number }
+  | { readonly kind: 'confirming'; readonly id: number; readonly cause: 'damaged' | 'stale' }
   | { readonly kind: 'discarding'; isSubmitted: boolean }
   | { readonly kind: 'rebuilding' };
 
@@ -79,12 +81,20 @@ export class StoreRepair {
     return this.#phase.kind !== 'intact' || Object.keys(this.#record.conflicts).length > 0;
   }
 
+  #checkStaleness(now: number): void {
+    const { staleStore, random } = this.#options;
+    const isStale = staleStore.isStale(now, this.discardCount);
+    if (isStale && !this.#hasDamage) this.#phase = { kind: 'confirming', id: randomInitialId(random), cause: 'stale' };
+    if (!isStale && this.#phase.kind === 'confirming' && this.#phase.cause === 'stale')
+      this.#phase = { kind: 'intact' };
+  }
+
   /** Takes note of the damage that the storage engine has found. */
   poll(): void {
     const { storage, replicas, logger, random } = this.#options;
     if (this.#phase.kind === 'discarding') return;
     const record = storage.damage.record();
-    const isNewDamage = record.reason !== null && this.#phase.kind !== 'confirming';
+    const isNewDamage = record.reason !== null && (this.#phase.kind !== 'confirming' || this.#phase.cause === 'stale');
     if (record === this.#record && !isNewDamage) return;
     this.#record = record;
     if (isNewDamage) {
@@ -92,7 +102,7 @@ export class StoreRepair {
         event: 'store-damaged',
         reason: record.reason,
       });
-      this.#phase = { kind: 'confirming', id: randomInitialId(random) };
+      this.#phase = { kind: 'confirming', id: randomInitialId(random), cause: 'damaged' };
       this.#scrubber.restart();
     }
     // After a restart, the entries that were applied so far might need the damaged rows.
@@ -105,8 +115,11 @@ export class StoreRepair {
     const { replicas, logger } = this.#options;
     this.poll();
     this.#scrubber.advance();
+    this.#checkStaleness(now);
     if (this.#phase.kind === 'confirming' && this.#mayDiscard(this.#phase.id)) {
-      logger.warn('discarding the damaged store, because peers have all its data', { event: 'store-discarded' });
+      logger.warn(`discarding the ${this.#phase.cause} store, because peers have all its data`, {
+        event: 'store-discarded',
+      });
       this.#phase = { kind: 'discarding', isSubmitted: false };
       for (const replica of replicas()) loseState(replica);
     }
@@ -165,7 +178,7 @@ export class StoreRepair {
     for (const replica of replicas()) {
       this.#updateDataState(replica);
       const { damage, groupId: group } = replica;
-      if (damage.isIntact) continue;
+      if (damage.isIntact && verifyId === undefined) continue;
       const source = this.#snapshotSource(replica);
       for (const node of replica.knownMembers.members.map(nodeOf)) {
         const snapshotIndexMin = node === source ? damage.snapshotIndexMin : undefined;
@@ -217,7 +230,7 @@ export class StoreRepair {
    * names would not suffice, because the peer may not have applied their latest splits.
    */
   #verify(node: number, id: number): boolean {
-    if (this.#record.reason !== null) return false;
+    if (this.#record.reason !== null || this.#phase.kind === 'confirming') return false;
     const now = this.#options.clock.now();
     const isOutdated = now - (this.#scrubber.finishedAt ?? now) > SCRUB_LIFETIME_MS;
     if (this.#verifyIds.get(node) !== id || isOutdated) this.#scrubber.restart();

@@ -31,7 +31,7 @@ const RECOVERABLE_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'ERAFT_SNAPSHOT_LOST',
 ]);
 
-export interface SnapshotManagerOptions {
+export interface SnapshotManagerOptions extends Pick<SnapshotSenderOptions, 'roomBytesOf'> {
   readonly files: SnapshotFiles;
   readonly network: Network;
   readonly clock: Clock;
@@ -121,6 +121,11 @@ export class SnapshotManager {
 
   get statusNote(): string | undefined {
     return this.#receiver.statusNote;
+  }
+
+  /** True if the replica still needs a snapshot for which its disk had no space. */
+  get lacksSpace(): boolean {
+    return (this.#receiver.indexWithoutSpace ?? 0) > this.#target.raft.commit;
   }
 
   sendTo(follower: ReplicaId): void {

@@ -64,6 +64,8 @@ interface IncomingTransfer {
  * Tested:  test/unit/multiraft/snapshot-transfer.test.ts
  */
 export class SnapshotReceiver {
+  /** The index of the last offered snapshot, if the disk had no space for it. */
+  indexWithoutSpace: number | undefined;
   readonly #options: SnapshotReceiverOptions;
   #incoming: IncomingTransfer | null = null;
   // A completely received snapshot, protected from deletion until it is installed or obsolete.
@@ -94,6 +96,7 @@ export class SnapshotReceiver {
     const incoming: IncomingTransfer = { from, offer, nextChunk: undefined, pendingChunks: 0 };
     this.#incoming = incoming;
     this.#options.files.receive({ index, term, id, chunks: chunkCount, bytes }, (error, nextChunk) => {
+      this.indexWithoutSpace = error?.code === 'ERAFT_DISK_FULL' ? index : undefined;
       if (nextChunk === null || this.#incoming !== incoming) {
         this.#abandon(incoming, error);
         return;

@@ -20,6 +20,8 @@ const RESPONSE_TIMEOUT_MS = 3_000;
 const OFFERS_MAX = 10; // a transfer fails after this many unanswered offers in a row
 /** The delay before a failed transfer is retried. */
 const RETRY_MS = 1_000;
+/** Sets the delay after a follower had no space for a snapshot, during which this node deletes its own copy. */
+const REFUSED_BYTES_PER_MS = 1_000;
 
 export interface SnapshotSenderOptions {
   readonly group: number;
@@ -54,6 +56,8 @@ export interface SnapshotSenderOptions {
   readonly isQuarantined: () => boolean;
   /** Returns the lowest index of the snapshot that a member without state asks for. Any replica may be asked. */
   readonly requestedIndex: (member: ReplicaId) => number | undefined;
+  readonly applier: { readonly applied: number };
+  readonly roomBytesOf: (node: number) => number;
   /** Must be called after a frame was queued. */
   readonly requestNetworkFlush: () => void;
 }
@@ -99,6 +103,8 @@ export class SnapshotSender {
   readonly #options: SnapshotSenderOptions;
   readonly #transfers = new Map<ReplicaId, Transfer>();
   readonly #retryAt = new Map<ReplicaId, number>();
+  /** The last snapshot for which each node had no space, and its room at that time. */
+  readonly #refusals = new Map<number, { index: number; roomBytes: number; retryAt: number }>();
   #lastTransferId: number;
 
   constructor(options: SnapshotSenderOptions) {
@@ -168,7 +174,16 @@ export class SnapshotSender {
     if (ack.kind === 'missing' && phase === 'delivered')
       this.#fail(transfer, 'the follower does not have this snapshot');
     if (ack.kind === 'missing' || ack.transferId !== transfer.id) return;
+    this.#refusals.delete(from);
     if (ack.kind === 'rejected') {
+      const { clock, roomBytesOf } = this.#options;
+      const delayMs = snapshot.bytes / REFUSED_BYTES_PER_MS;
+      if (ack.code === 'ERAFT_DISK_FULL' && delayMs > RETRY_MS)
+        this.#refusals.set(from, {
+          index: snapshot.index,
+          roomBytes: roomBytesOf(from),
+          retryAt: clock.now() + delayMs,
+        });
       this.#fail(transfer, `${ack.code}: ${ack.reason}`);
       return;
     }
@@ -227,15 +242,22 @@ export class SnapshotSender {
   }
 
   #start(transfer: Transfer): void {
-    const { raft, files, network, limits, clock, requestSnapshot } = this.#options;
+    const { raft, files, network, limits, clock, requestSnapshot, roomBytesOf, applier } = this.#options;
     if (clock.now() < (this.#retryAt.get(transfer.to) ?? 0)) return;
     if (!network.connected(nodeOf(transfer.to)) || this.#options.snapshotTraffic.streams >= limits.snapshotStreamsMax)
       return;
+    const refusal = this.#refusals.get(nodeOf(transfer.to));
+    if (refusal && clock.now() < refusal.retryAt && roomBytesOf(nodeOf(transfer.to)) <= 2 * refusal.roomBytes) return;
+    // Keys may have been deleted since the refusal, so that a newer snapshot fits.
+    const retryIndex = refusal ? Math.min(refusal.index + 1, applier.applied) : 0;
     const latest = files.latest();
     // The log must still have all entries after the snapshot, and the snapshot must include the current configuration.
     // An older configuration may omit the receiver, which would then conclude that it is not a member.
     const minIndex = Math.max(raft.firstIndex - 1, this.#options.confIndex(), raft.forcedSnapshotIndex(transfer.to));
-    if (latest === null || latest.index < Math.max(minIndex, this.#options.requestedIndex(transfer.to) ?? 0)) {
+    if (
+      latest === null ||
+      latest.index < Math.max(minIndex, retryIndex, this.#options.requestedIndex(transfer.to) ?? 0)
+    ) {
       this.#unpin(transfer);
       // Until the new snapshot exists, keep the last `trailingLogBytes` of the log for this follower.
       this.logRetention.onAwaitingSnapshot(transfer.to, latest?.index ?? 0, raft.suffixStart(limits.trailingLogBytes));
