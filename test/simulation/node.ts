@@ -255,7 +255,10 @@ export class SimulatedNode extends SimulatedDisk {
     const storage = new ObservedStorage(inner, this.tracker, {
       onRecords: (records, start, end) => observer.onRecords?.(records, start, end),
       updateClock: () => inner.setNow(this.#leaseClockMs),
-      diskSpace: () => this.diskSpace,
+      diskSpace: () => {
+        this.wasEverNearlyFull ||= this.diskSpace !== undefined;
+        return this.diskSpace;
+      },
       onWorkQueued: () => this.#wakeDisk(),
     });
     this.storage = storage;

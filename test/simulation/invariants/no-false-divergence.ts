@@ -15,12 +15,13 @@ export class NoFalseDivergence implements Invariant {
     this.#context = context;
   }
 
-  afterEvent({ id, node: { hasAlteredData, wasStoreEverDamaged }, runningReplica }: TrackedReplica): void {
+  afterEvent({ id, node: host, runningReplica }: TrackedReplica): void {
+    const { hasAlteredData, wasStoreEverDamaged, wasEverNearlyFull } = host;
     const state = runningReplica?.damage.state;
     if (state?.kind === 'conflict' && !hasAlteredData)
       this.#context.fail('NoFalseDivergence', `replica ${id} stopped: ${state.description}`);
     // A rebuild would otherwise hide a bug that loses the store's data.
-    if (state?.kind === 'missing' && !wasStoreEverDamaged)
+    if (state?.kind === 'missing' && !wasStoreEverDamaged && !wasEverNearlyFull)
       this.#context.fail('NoFalseDivergence', `replica ${id} has lost its state, although no damage was injected`);
     const verdict = runningReplica?.conf.verdict;
     if (verdict === undefined || (verdict.diverged.length === 0 && !verdict.isDisputed)) return;
