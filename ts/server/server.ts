@@ -46,6 +46,8 @@ export type { ServedNode } from './node-interface.js';
  * ts/client/transport/network-transport.ts).
  */
 const CLIENT_MIGRATION_MS = 300;
+/** The time for calls that outlast their HTTP request, such as the one that removes a waiter from a lock. */
+const CLEANUP_MS = 500;
 
 /** A node in its drain period is about to stop, so the decision to stop another one must not count on it. */
 const STOPPING: Partial<NodeStatus> = { replicationFault: { kind: 'node', reason: 'is stopping' } };
@@ -236,7 +238,7 @@ export class Server implements AsyncDisposable {
     this.#trendRecorder?.stop();
     this.#backend?.stopListening();
     await Promise.all([this.#hub.close(), this.#http.close(), this.#redis?.close()]);
-    await this.#kv?.close();
+    await this.#kv?.close({ timeoutMs: CLEANUP_MS });
     await this.#backend?.close();
   }
 }

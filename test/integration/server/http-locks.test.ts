@@ -82,7 +82,7 @@ for (const backend of HTTP_BACKENDS) {
         const { id } = await acquire();
         for (const [end, code] of [
           [() => post(server.port, `release?key=l&id=${id}`), undefined],
-          [() => server.close(), 'ERAFT_ABORTED'],
+          [() => server.close(), 'ERAFT_UNAVAILABLE'],
         ] as const) {
           const waiters = [acquire(), acquire()];
           assert.equal((await Promise.race(waiters)).code, 'ERAFT_OVERLOADED');

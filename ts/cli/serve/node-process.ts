@@ -111,6 +111,8 @@ async function shutDown({ server, node }: RunningNode, drainPeriodMs: number, lo
   const timeoutMs = Math.max(STOP_TIMEOUT_MS - drainPeriodMs, CLOSE_MS_MIN);
   const forceExitTimer = setTimeout(() => {
     logger.warn(`shutdown did not finish within ${timeoutMs} ms; exiting now. No acknowledged write is lost`);
+    // After the exit listeners have written the log, Node would wait for any thread that a stalled disk blocks.
+    process.on('exit', () => process.kill(process.pid, 'SIGKILL'));
     process.exit(EXIT.failure);
   }, timeoutMs);
   // Transfers leadership to other nodes before the listeners close.

@@ -10,6 +10,7 @@
 // Assumes: the clocks drift by less than a fifth of the TTL during `validMs`, and the client is not paused.
 // Tested:  test/integration/server/http-locks.test.ts
 import { toJsonBytes } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
 import { onAbort } from '../../client/abort.js';
 import { KeyValueClient } from '../../client/key-value-client.js';
@@ -55,6 +56,9 @@ export async function acquireLock(exchange: Exchange, { kv, closing }: HttpConte
   try {
     const { id, ttlMs, token, validMs } = await locksOf(kv).acquireDetached(name, options);
     return jsonResponse(200, { id: `${Buffer.from(id).toString('hex')}-${ttlMs}`, token, validMs });
+  } catch (error) {
+    if (!closing.aborted || !EraftError.is(error) || error.code !== 'ERAFT_ABORTED') throw error;
+    throw new EraftError('ERAFT_UNAVAILABLE', 'the server is shutting down; acquire the lock on another node');
   } finally {
     for (const removeListener of listenerRemovers) removeListener();
   }
