@@ -37,9 +37,9 @@ export const checkDisks: Check = function* ({ status, reachableNodes, nodesWithV
       severity: stopsWrites ? 'critical' : 'warning',
       summary: `the disk is full on ${formatIdList('node', fullNodeIds)}`,
       explanation: stopsWrites
-        ? 'too few nodes have free space to form a quorum, so writes that add data fail. Reads and deletions still work.'
+        ? 'too few nodes have free space to form a quorum, so writes that add data fail. Reads work, and so do deletions while the reserve lasts.'
         : 'the other nodes keep serving, but a full node falls behind once it has used up its reserve.',
-      remedy: FREE_SPACE_REMEDY,
+      remedy: `${FREE_SPACE_REMEDY} If \`df\` shows free space, check the inodes (\`df -i\`) and any quota.`,
     };
   }
   for (const node of nodesWithVitals) if (!fullNodeIds.includes(node.id)) yield* checkDisk(node);
