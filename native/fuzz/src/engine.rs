@@ -1,19 +1,22 @@
-//! Fuzzers for the data directory's small metadata files (identity.rs, incarnations.rs),
+//! Fuzzers for the data directory's small metadata files (identity.rs, incarnations.rs, damage.rs),
 //! hexadecimal ids, snapshot file names and backup requests (stream.rs). Each returns true if its
 //! input was accepted. Checksums are corrected first, so that mutated input reaches the decoder.
 
 use std::path::Path;
 
-use eraft_core::engine::{ErrorCode, Hex, Identity, Incarnations, StreamContent, parse_id};
+use eraft_core::engine::{
+    DamageRecord, ErrorCode, Hex, Identity, Incarnations, StreamContent, parse_id,
+};
 use eraft_core::snapshot::{snapshot_key_from_name, snapshot_name};
 
 use crate::decoder::{Decoder, Samples, Target, fix_trailing_checksum, text_samples};
 
-/// One fuzz target, which covers five decoders. Each has a name, a function that returns valid
+/// One fuzz target, which covers six decoders. Each has a name, a function that returns valid
 /// sample inputs, and a function that checks one input.
 pub(crate) const FILES: Target = &[
     Decoder::new("identity", sample_identities, fuzz_identity),
     Decoder::new("incarnations", sample_incarnations, fuzz_incarnations),
+    Decoder::new("damage", sample_damage, fuzz_damage),
     Decoder::new(
         "stream-content",
         || vec![vec![1; 9], vec![2; 41], vec![3]],
@@ -84,6 +87,17 @@ fn sample_identities() -> Samples {
         .encode()
         .into(),
     ]
+}
+
+fn fuzz_damage(bytes: &mut [u8]) -> bool {
+    fix_trailing_checksum(bytes);
+    DamageRecord::decode(bytes).is_some()
+}
+
+fn sample_damage() -> Samples {
+    let json = br#"{"reason":"checksum mismatch","stopped":{"1":7},"isDiscarding":true,
+        "missing":[1,2],"discardedAt":{"2":9},"conflicts":{"3":"entry 4 has another term"}}"#;
+    vec![[&json[..], &[0; 4]].concat()]
 }
 
 fn sample_incarnations() -> Samples {

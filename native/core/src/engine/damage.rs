@@ -21,7 +21,7 @@ pub(super) const DAMAGE_FILE: &str = "damage";
 
 /// `DamageRecord` in ts/storage/damage-store.ts documents the fields. Maps are keyed by group.
 #[derive(Clone, Default, PartialEq)]
-pub(crate) struct DamageRecord {
+pub struct DamageRecord {
     pub reason: Option<String>,
     pub is_read_only: bool,
     pub stopped: BTreeMap<u32, u64>,
@@ -57,7 +57,7 @@ impl DamageRecord {
         })
     }
 
-    fn decode(bytes: &[u8]) -> Option<DamageRecord> {
+    pub fn decode(bytes: &[u8]) -> Option<DamageRecord> {
         let (body, checksum) = bytes.split_last_chunk()?;
         (crc32c::crc32c(body) == u32::from_le_bytes(*checksum)).then_some(())?;
         let fields: Value = serde_json::from_slice(body).ok()?;

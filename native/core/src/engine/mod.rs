@@ -61,6 +61,7 @@ pub use self::backup_chain::BackupChain;
 pub use self::bit_rot::inject_bit_rot;
 pub use self::cause::{BackupDefect, Cause};
 pub use self::completions::{Notify, Output, RESPONSE_HEADER_BYTES, RESULT_HEADER_BYTES};
+pub use self::damage::DamageRecord;
 pub use self::data_dir::{IDENTITY_FILE, LOCK_FILE, RESTORING_FILE};
 pub use self::dir_swap::{OLD_DATA_DIR, complete_dir_swap};
 pub use self::error::{EngineError, ErrorCode};
