@@ -3,7 +3,10 @@ import { formatCount, formatIdList } from '../base/format.js';
 import type { DamageStatus } from '../proto/status.js';
 import type { Finding } from './finding.js';
 
-export function* damageFindings(id: number, { store, missingReplicas, conflicts }: DamageStatus): Generator<Finding> {
+export function* damageFindings(
+  id: number,
+  { store, replicasWithoutState, conflicts }: DamageStatus,
+): Generator<Finding> {
   if (conflicts.length > 0) {
     const shards = conflicts.map(({ shard }) => shard);
     yield {
@@ -24,12 +27,12 @@ export function* damageFindings(id: number, { store, missingReplicas, conflicts 
       remedy:
         'Start any nodes that are down, and delete nothing. If there is no intact replica, restore a backup. See EraftStoreDamaged in the runbook.',
     };
-  } else if (missingReplicas > 0) {
+  } else if (replicasWithoutState > 0) {
     yield {
       code: 'store-rebuilding',
       severity: 'warning',
       summary: `node ${id} is rebuilding its store from its peers`,
-      explanation: `it is waiting for the data of ${formatCount(missingReplicas, 'replica')}, and forwards requests until then.`,
+      explanation: `it is waiting for the data of ${formatCount(replicasWithoutState, 'replica')}, and forwards requests until then.`,
       remedy: `Keep all other nodes running. Check the disk of node ${id}.`,
     };
   }

@@ -41,7 +41,7 @@ import type { LoadReport } from '../proto/control-messages.js';
 import { effectiveCostBudgets } from '../proto/cost-budgets.js';
 import { FRAME, frameBody, META_GROUP } from '../proto/frame.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
-import type { StopVerdict } from '../proto/replication.js';
+import type { StopSafety } from '../proto/replication.js';
 import { encodeShardMap, type ShardMap } from '../proto/shard-map.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Storage } from '../storage/index.js';
@@ -102,7 +102,7 @@ import { Router } from './routing/router.js';
 import { LocalShard } from './shard.js';
 import { LoadMeter } from './split/load-meter.js';
 import { AutoSplitter } from './split/splitter.js';
-import { judgeStop } from './status/availability.js';
+import { checkSafeToStop } from './status/availability.js';
 import type { Counters } from './status/metrics.js';
 import { Readiness } from './status/readiness.js';
 import { ShardUsageMonitor } from './status/shard-usage.js';
@@ -420,8 +420,8 @@ export class KvService implements MultiRaftService {
   }
 
   /** Asks all nodes for their state, and decides whether every group keeps a working quorum without node `id`. */
-  async safeToStop(id: number): Promise<StopVerdict> {
-    return judgeStop(this.#deps.cluster, await this.nodeStatuses(), id);
+  async safeToStop(id: number): Promise<StopSafety> {
+    return checkSafeToStop(this.#deps.cluster, await this.nodeStatuses(), id);
   }
 
   /** This node's copy, which may lack the latest splits. */

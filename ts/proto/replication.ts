@@ -26,7 +26,7 @@ export const isReplicationFault = isTaggedUnion({
 });
 
 /** The answer to whether every shard keeps a working quorum if node `id` stops now. */
-export type StopVerdict =
+export type StopSafety =
   | { readonly id: number; readonly safe: true }
   | {
       readonly id: number;

@@ -284,7 +284,7 @@ export interface DamageStatus {
     readonly ranges: readonly { readonly shard: number; readonly keys: string }[];
   };
   /** The number of replicas that wait for their data from a peer. */
-  readonly missingReplicas: number;
+  readonly replicasWithoutState: number;
   /** The replicas that have stopped, because their leader contradicts their committed entries. */
   readonly conflicts: readonly { readonly shard: number; readonly description: string }[];
 }

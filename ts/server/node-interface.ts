@@ -8,7 +8,7 @@ import type { Requester } from '../kv/requester.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 import type { FullClusterStatus, FullNodeStatus } from '../kv/status/status.js';
 import type { LeaderNotice } from '../proto/connection-frames.js';
-import type { StopVerdict } from '../proto/replication.js';
+import type { StopSafety } from '../proto/replication.js';
 import type { ShardMap } from '../proto/shard-map.js';
 import type { CompactionResult } from '../storage/index.js';
 
@@ -27,7 +27,7 @@ export interface NodeView {
   readonly notReadyReason: string | undefined;
   /** The reason why a quorum cannot count on the node. Undefined if it can. */
   readonly notReplicatingReason: string | undefined;
-  safeToStop(id: number): Promise<StopVerdict>;
+  safeToStop(id: number): Promise<StopSafety>;
   readonly shardMap: ShardMap;
   readonly shardCount: number;
   readonly leaderNotice: LeaderNotice;

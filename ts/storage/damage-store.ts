@@ -14,7 +14,7 @@ export interface DamageRecord {
   /** The groups that have a log, but whose state was lost with a damaged store. A snapshot must replace it. */
   readonly missing: readonly number[];
   /** The last index of each group's log when a store, and with it the tombstones of removed replicas, was lost. */
-  readonly discardedAt: ByGroup<number>;
+  readonly lastIndexAtDiscard: ByGroup<number>;
   /** The groups whose committed entries a leader has contradicted, each with a description. */
   readonly conflicts: ByGroup<string>;
 }

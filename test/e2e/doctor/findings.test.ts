@@ -181,14 +181,14 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ['warning backup-target-unusable', diagnoseBackup({}, { backupTargetProblem: 'no' })],
   ['ok backup-gap', diagnoseBackup({ gaps: [{ fromMs: 1, toMs: 2 }] })],
   ['warning check-overdue', diagnoseConsistency({ ageMs: 2_000 })],
-  ['warning store-rebuilding', diagnoseWith({ damage: { missingReplicas: 1, conflicts: [] } })],
+  ['warning store-rebuilding', diagnoseWith({ damage: { replicasWithoutState: 1, conflicts: [] } })],
   [
     'critical store-damaged',
-    diagnoseWith({ damage: { store: { reason: 'no', ranges: [] }, missingReplicas: 0, conflicts: [] } }),
+    diagnoseWith({ damage: { store: { reason: 'no', ranges: [] }, replicasWithoutState: 0, conflicts: [] } }),
   ],
   [
     'critical committed-entries-lost',
-    diagnoseWith({ damage: { missingReplicas: 0, conflicts: [{ shard: 2, description: 'no' }] } }),
+    diagnoseWith({ damage: { replicasWithoutState: 0, conflicts: [{ shard: 2, description: 'no' }] } }),
   ],
   ['critical replica-diverged', diagnoseConsistency({ mismatches: [{ shard: 2, diverged: [3], isDisputed: false }] })],
   ['critical replicas-disputed', diagnoseConsistency({ mismatches: [{ shard: 2, diverged: [], isDisputed: true }] })],

@@ -2,7 +2,7 @@
 import { EraftError } from '../../base/errors.js';
 import { describeNetworkError } from '../../base/network-errors.js';
 import { decodeHttpError } from '../../proto/http-error.js';
-import type { StopVerdict } from '../../proto/replication.js';
+import type { StopSafety } from '../../proto/replication.js';
 import { describeTlsError } from '../../tls/error-messages.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
@@ -10,7 +10,7 @@ import { type Io, writeResult } from '../io.js';
 import { type ClientFlags, explainConnectError, resolveConnection, resolveEndpoints } from './client-options.js';
 import { idArgument } from './number-options.js';
 
-async function fetchVerdict(endpoint: string, id: number, options: HttpGetOptions): Promise<StopVerdict | EraftError> {
+async function fetchVerdict(endpoint: string, id: number, options: HttpGetOptions): Promise<StopSafety | EraftError> {
   const { httpGet } = await import('../http-get.js');
   try {
     const { status, body } = await httpGet(endpoint, `/v1/cluster/safe-to-stop?id=${id}`, options);
@@ -29,9 +29,9 @@ export async function safeToStop(argument: string, flags: ClientFlags, io: Io): 
   const options = resolveConnection(flags, io);
   const answers = await Promise.all(resolveEndpoints(flags, io).map((endpoint) => fetchVerdict(endpoint, id, options)));
   // A node that is cut off blames all others, so the node that sees the fewest problems knows best.
-  const rank = (verdict: StopVerdict): number => (verdict.safe ? -1 : verdict.waitFor.length);
+  const rank = (verdict: StopSafety): number => (verdict.safe ? -1 : verdict.waitFor.length);
   const [verdict] = answers
-    .filter((answer): answer is StopVerdict => !EraftError.is(answer))
+    .filter((answer): answer is StopSafety => !EraftError.is(answer))
     .sort((a, b) => rank(a) - rank(b));
   if (verdict === undefined) throw explainConnectError(answers[0]);
   const text = verdict.safe ? `node ${id} is safe to stop\n` : `node ${id} is NOT safe to stop: ${verdict.reason}\n`;

@@ -7,12 +7,12 @@ import type { PendingRequest } from '../pending-request.js';
 import type { PlacementHandler, RemovalProgress } from './placement-handler.js';
 
 /** A request has at least this long to be stored, even if its caller has stopped waiting. */
-const ACCEPT_MS = 1_000;
+const STORE_GRACE_MS = 1_000;
 
 interface RemovalRequest {
   readonly node: number;
   readonly pending: PendingRequest;
-  readonly acceptUntil: number;
+  readonly graceEndsAt: number;
   isStored: boolean;
 }
 
@@ -57,7 +57,7 @@ export class Decommissioner {
   request(removal: Removal, pending: PendingRequest): void {
     const { metaReplica, placement, clock } = this.#deps;
     const node = removal.id;
-    const request = { node, pending, acceptUntil: clock.now() + ACCEPT_MS, isStored: false };
+    const request = { node, pending, graceEndsAt: clock.now() + STORE_GRACE_MS, isStored: false };
     let isChecked = false;
     const checkShards = (): boolean => {
       isChecked ||= placement.checkRemoval(node, removal.type === 'replace' ? removal.by : undefined);
@@ -152,11 +152,11 @@ export class Decommissioner {
     const { cluster, clock, reply } = this.#deps;
     const { conf } = cluster.membership;
     for (const request of this.#requests) {
-      const { node, pending, isStored, acceptUntil } = request;
+      const { node, pending, isStored, graceEndsAt } = request;
       if (isStored && !conf.members.has(node)) reply(pending);
       else if (isStored && !isDecommissioning(conf, node)) pending.reject(cancelledError(node));
       else if (cluster.metaReplica.role !== 'leader') pending.rejectNotLeader(); // The client asks the next leader.
-      if (pending.releaseIfAbandoned() && (isStored || clock.now() >= acceptUntil)) this.#requests.delete(request);
+      if (pending.releaseIfAbandoned() && (isStored || clock.now() >= graceEndsAt)) this.#requests.delete(request);
     }
   }
 

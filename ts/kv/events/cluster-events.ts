@@ -54,7 +54,7 @@ export class ClusterEvents {
   #checkDamage(): void {
     const { nodeId, damage } = this.#cluster;
     const record = (text: string) => this.#record({ type: 'damage', message: `node ${nodeId} ${text}` });
-    const isRepairing = damage !== undefined && (damage.store !== undefined || damage.missingReplicas > 0);
+    const isRepairing = damage !== undefined && (damage.store !== undefined || damage.replicasWithoutState > 0);
     const problem = damage?.store ? 'has a damaged store' : 'has discarded its store';
     if (isRepairing !== this.#isRepairingStore) record(isRepairing ? problem : 'has rebuilt its store from its peers');
     this.#isRepairingStore = isRepairing;

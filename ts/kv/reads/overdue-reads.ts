@@ -27,7 +27,7 @@ interface WaitingRead {
 //          damage prevent the entry, it is opened without it, so that exports still work.
 // Tested:  test/unit/scenarios/overdue-keys.test.ts
 /** Holds the linearizable reads of one group that need log time to advance, and writes the entries that advance it. */
-export class OverdueReads {
+export class ReadsAwaitingExpiry {
   readonly #replica: ReplicaHandle;
   readonly #client: InternalClient;
   readonly #onWaiting: () => void;

@@ -15,7 +15,7 @@ import type { LoadMeter } from '../split/load-meter.js';
 import { DeletionBacklog } from './deletion-backlog.js';
 import type { LeasedReads } from './leased-reads.js';
 import { checkLocalReadsAllowed } from './local-reads.js';
-import { OverdueReads } from './overdue-reads.js';
+import { ReadsAwaitingExpiry } from './overdue-reads.js';
 import type { ReadExecutor } from './read-executor.js';
 import { type PendingScan, ReadRound } from './read-round.js';
 import { type RevisionWaits, readKeyCoverage, scanKeyCoverage } from './revision-waits.js';
@@ -59,7 +59,7 @@ interface ReadQueueDeps extends NodeDeps<'cluster' | 'bufferPool' | 'log' | 'sta
 export class ReadQueue {
   readonly #deps: ReadQueueDeps;
   readonly #replica: ReplicaHandle;
-  readonly #overdue: OverdueReads;
+  readonly #overdue: ReadsAwaitingExpiry;
   readonly #awaitingReadIndex = new NumberMap<ReadRound>(); // keyed by read id
   #openRound: ReadRound | null = null; // the linearizable reads of this turn
   #openStaleRound: ReadRound | null = null; // the stale reads of this turn, and those that a lease covers
@@ -73,7 +73,7 @@ export class ReadQueue {
   constructor(deps: ReadQueueDeps, replica: ReplicaHandle) {
     this.#deps = deps;
     this.#replica = replica;
-    this.#overdue = new OverdueReads(replica, deps.client, () => this.#markActive());
+    this.#overdue = new ReadsAwaitingExpiry(replica, deps.client, () => this.#markActive());
   }
 
   /** True if no read is queued or waiting. */
@@ -269,13 +269,14 @@ export class ReadQueue {
   // SAFETY: damage has stopped the replica, so it will never apply the read index.
   // Claim:   a read that is served anyway sees every write that any client has observed.
   // Why:     the replica has been its group's only member since an entry that it has applied, so only this node can
-  //          have revealed a later entry. It has revealed none after `revealedIndex`.
+  //          have revealed a later entry. It has revealed none after `lastObservableIndex`.
   // Tested:  test/sim/scenarios/store-damage.test.ts
   #stopWaitingForApply(): void {
     const { damage, conf, confIndex, appliedIndex } = this.#replica;
-    const revealedIndex = damage.state.kind === 'stopped' ? damage.state.revealedIndex : undefined;
+    const lastObservableIndex = damage.state.kind === 'stopped' ? damage.state.lastObservableIndex : undefined;
     for (const round of this.#confirmed.splice(0)) {
-      if (revealedIndex !== undefined && conf.members.size === 1) round.readIndex = Math.max(revealedIndex, confIndex);
+      if (lastObservableIndex !== undefined && conf.members.size === 1)
+        round.readIndex = Math.max(lastObservableIndex, confIndex);
       if (round.readIndex <= appliedIndex) this.#confirmed.push(round);
       else this.#deps.executor.failRound(round, (pending) => pending.reject(damage.readError()));
     }

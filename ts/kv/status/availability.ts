@@ -5,7 +5,7 @@ import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ShardDescriptor } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
 import { confStateOf } from '../../proto/group-conf.js';
-import type { ReplicationFault, StopVerdict } from '../../proto/replication.js';
+import type { ReplicationFault, StopSafety } from '../../proto/replication.js';
 import type { NodeStatus } from '../../proto/status.js';
 import type { MetricsSnapshot } from './metrics.js';
 
@@ -65,8 +65,8 @@ export function countImpairedShards(
 }
 
 /** Decides whether node `id` may stop, from the current `statuses` of all nodes. In doubt, it may not. */
-export function judgeStop(cluster: ClusterView, statuses: readonly NodeStatus[], id: number): StopVerdict {
-  const refuse = (reason: string, waitFor: readonly number[] = []): StopVerdict => ({
+export function checkSafeToStop(cluster: ClusterView, statuses: readonly NodeStatus[], id: number): StopSafety {
+  const refuse = (reason: string, waitFor: readonly number[] = []): StopSafety => ({
     id,
     safe: false,
     reason,

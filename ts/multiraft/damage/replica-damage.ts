@@ -15,7 +15,7 @@ export type DataState =
   /** The node's store has a damaged file. The replica still applies entries. */
   | { readonly kind: 'damaged' }
   /** The replica cannot apply its next entry. See `DamageRecord.stopped` for the index, which may be unknown. */
-  | { readonly kind: 'stopped'; readonly revealedIndex: number | undefined }
+  | { readonly kind: 'stopped'; readonly lastObservableIndex: number | undefined }
   /** The replica has only its log, which ended at `lastIndex` when the state was lost. */
   | { readonly kind: 'missing'; readonly lastIndex: number }
   /** A leader has contradicted committed entries. The replica takes no part in its group. */

@@ -72,7 +72,7 @@ export class StoreRepair {
     const listedConflicts = Object.entries(conflicts).slice(0, SHARDS_LISTED_MAX);
     return {
       ...(reason !== null && { store: { reason, ranges: ranges.slice(0, SHARDS_LISTED_MAX) } }),
-      missingReplicas: this.#options.replicas().filter(isMissing).length,
+      replicasWithoutState: this.#options.replicas().filter(isMissing).length,
       conflicts: listedConflicts.map(([shard, description = '']) => ({ shard: Number(shard), description })),
     };
   }
@@ -143,7 +143,8 @@ export class StoreRepair {
   // Why:     for each replica, a peer has read its own whole store since this damage was found, and reports a state
   //          from which this node's log continues: the log is never compacted past the flushed index (safety rule 5).
   //          Terms, votes and entries are in the WAL, which is kept. A damaged node confirms nothing, so of several
-  //          nodes that are damaged at once, the last one to notice it is not confirmed by the others.
+  //          nodes that are damaged at once, the last one to notice it is not confirmed by the others, and keeps
+  //          its store.
   // Assumes: that peer's data survives until it has sent a snapshot.
   // Tested:  test/sim/scenarios/store-damage.test.ts
   #mayDiscard(id: number): boolean {
@@ -241,7 +242,9 @@ export class StoreRepair {
 
 function dataStateOf({ reason, isReadOnly, stopped }: DamageRecord, group: number): DataState {
   if (reason === null) return { kind: 'intact' };
-  return isReadOnly || group in stopped ? { kind: 'stopped', revealedIndex: stopped[group] } : { kind: 'damaged' };
+  return isReadOnly || group in stopped
+    ? { kind: 'stopped', lastObservableIndex: stopped[group] }
+    : { kind: 'damaged' };
 }
 
 /** A new shard replica has an empty log until its first snapshot. */

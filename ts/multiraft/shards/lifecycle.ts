@@ -417,7 +417,9 @@ export class ReplicaLifecycle {
   // Tested:  test/sim/scenarios/store-damage.test.ts
   #mayLackTombstone(conf: GroupConf, splitIndex: number): boolean {
     const parent = inheritedFrom(conf);
-    return parent !== undefined && splitIndex <= (this.#options.storage.damage.record().discardedAt[parent] ?? 0);
+    return (
+      parent !== undefined && splitIndex <= (this.#options.storage.damage.record().lastIndexAtDiscard[parent] ?? 0)
+    );
   }
 
   /**

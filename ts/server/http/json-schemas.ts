@@ -169,7 +169,7 @@ function clusterSchemas(): Fields {
         backup: ref('BackupStatus'),
       },
     ),
-    StopVerdict: object({ id, safe: BOOLEAN }, { reason: STRING, waitFor: list(id) }),
+    StopSafety: object({ id, safe: BOOLEAN }, { reason: STRING, waitFor: list(id) }),
     Readiness: object({ ready: BOOLEAN, role: STRING, leader }, { reason: STRING }),
     ClusterEvent: object(
       { id: integer(1), timeMs: integer(), type: STRING, message: STRING },

@@ -377,8 +377,8 @@ function nodePaths(): Paths {
   });
   const safeToStop = operation('safeToStop', 'Check that every shard keeps a working quorum without a node', {
     query: { id: described(ID, 'Default: the node that responds.') },
-    returns: json(ref('StopVerdict')),
-    responses: { 409: { description: 'The node is not safe to stop.', content: json(ref('StopVerdict')) } },
+    returns: json(ref('StopSafety')),
+    responses: { 409: { description: 'The node is not safe to stop.', content: json(ref('StopSafety')) } },
   });
   return { '/v1/cluster/nodes': { get, post }, '/v1/cluster/safe-to-stop': { get: safeToStop } };
 }

@@ -27,7 +27,7 @@ pub struct DamageRecord {
     pub stopped: BTreeMap<u32, u64>,
     pub is_discarding: bool,
     pub missing: BTreeSet<u32>,
-    pub discarded_at: BTreeMap<u32, u64>,
+    pub last_index_at_discard: BTreeMap<u32, u64>,
     pub conflicts: BTreeMap<u32, String>,
 }
 
@@ -44,7 +44,7 @@ impl DamageRecord {
         self.missing.insert(META_GROUP);
         for (group, last_index) in logs.into_iter().filter(|(_, last_index)| *last_index > 0) {
             self.missing.insert(group);
-            let index = self.discarded_at.entry(group).or_default();
+            let index = self.last_index_at_discard.entry(group).or_default();
             *index = last_index.max(*index);
         }
     }
@@ -53,7 +53,7 @@ impl DamageRecord {
         json!({
             "reason": self.reason, "isReadOnly": self.is_read_only, "stopped": self.stopped,
             "isDiscarding": self.is_discarding, "missing": self.missing,
-            "discardedAt": self.discarded_at, "conflicts": self.conflicts,
+            "lastIndexAtDiscard": self.last_index_at_discard, "conflicts": self.conflicts,
         })
     }
 
@@ -68,7 +68,7 @@ impl DamageRecord {
             stopped: from_value(field("stopped")).ok()?,
             is_discarding: from_value(field("isDiscarding")).ok()?,
             missing: from_value(field("missing")).ok()?,
-            discarded_at: from_value(field("discardedAt")).ok()?,
+            last_index_at_discard: from_value(field("lastIndexAtDiscard")).ok()?,
             conflicts: from_value(field("conflicts")).ok()?,
         })
     }

@@ -91,7 +91,7 @@ pub(crate) fn open(
     }
     let mut opened = open_locked(options, clock, subscribers, fs.clone(), lock);
     if is_formatted || opened.is_ok() {
-        let reserved = reserve::reserve_up_to(&*fs, &dir, reserve::BASE_RESERVE_BYTES);
+        let reserved = reserve::recreate_reserve_file(&*fs, &dir, reserve::RESERVE_FILE_BASE_BYTES);
         if let Ok((opened, _)) = &mut opened {
             opened.reserved_bytes = reserved;
         }

@@ -35,8 +35,8 @@ const MIB: u64 = 1024 * 1024;
 pub(super) const RESERVE_FILE: &str = "reserve";
 /// The size of the reserve file while little data is unflushed: the space needed to open the data
 /// directory.
-pub(super) const BASE_RESERVE_BYTES: u64 = 1024 * 1024;
-/// If even this size does not fit, `reserve_up_to` creates no file.
+pub(super) const RESERVE_FILE_BASE_BYTES: u64 = 1024 * 1024;
+/// If even this size does not fit, `recreate_reserve_file` creates no file.
 const SMALLEST_ATTEMPT_BYTES: u64 = 64 * 1024;
 const GROWTH_STEP_BYTES: u64 = 4 * MIB;
 /// A smaller snapshot needs no room, so that a group can regain the quorum for its deletions.
@@ -133,7 +133,7 @@ impl DiskSpace {
         let budget = self.budget();
         self.is_store_full()
             || self.is_allocation_failing.load(Ordering::Relaxed)
-            || budget.unflushed_bytes > budget.free_bytes.max(BASE_RESERVE_BYTES)
+            || budget.unflushed_bytes > budget.free_bytes.max(RESERVE_FILE_BASE_BYTES)
     }
 
     pub fn budget(&self) -> Budget {
@@ -179,7 +179,7 @@ impl DiskSpace {
         let file = open(OpenMode::Write).or_else(|_| open(OpenMode::Create));
         let _ = file.and_then(|file| self.quota.probe(dir, &*file, bytes)); // the next probe retries
         if self.quota.is_known() && !was_known {
-            self.resize_file(BASE_RESERVE_BYTES); // it was sized for the whole disk
+            self.resize_file(RESERVE_FILE_BASE_BYTES); // it was sized for the whole disk
         }
     }
 
@@ -238,10 +238,10 @@ impl DiskSpace {
     /// store must be flushed now.
     pub fn release_file_if_needed(&self, has_garbage: bool) -> bool {
         let is_needed = self.budget().is_reserve_low || has_garbage;
-        let can_shrink = self.file_bytes.load(Ordering::Relaxed) > BASE_RESERVE_BYTES;
+        let can_shrink = self.file_bytes.load(Ordering::Relaxed) > RESERVE_FILE_BASE_BYTES;
         let should_release = is_needed && can_shrink && !self.has_room();
         if should_release {
-            self.resize_file(BASE_RESERVE_BYTES); // the next start needs this much
+            self.resize_file(RESERVE_FILE_BASE_BYTES); // the next start needs this much
         }
         should_release
     }
@@ -260,7 +260,7 @@ impl DiskSpace {
 
     /// Returns false if the file has become smaller than `target`.
     fn resize_file(&self, target: u64) -> bool {
-        let bytes = reserve_up_to(self.dir.fs(), self.dir.path(), target);
+        let bytes = recreate_reserve_file(self.dir.fs(), self.dir.path(), target);
         self.file_bytes.store(bytes, Ordering::Relaxed);
         bytes == target
     }
@@ -270,8 +270,8 @@ impl DiskSpace {
         let budget = self.budget();
         let compaction_bytes = (self.store_bytes.load(Ordering::Relaxed) / 8).min(32 * MIB);
         let bytes = budget.unflushed_bytes.max(compaction_bytes);
-        if bytes < BASE_RESERVE_BYTES || self.is_in_memory {
-            return BASE_RESERVE_BYTES;
+        if bytes < RESERVE_FILE_BASE_BYTES || self.is_in_memory {
+            return RESERVE_FILE_BASE_BYTES;
         }
         let bytes_max = (budget.reserve_bytes / 4).next_multiple_of(MIB);
         (bytes.next_multiple_of(GROWTH_STEP_BYTES) + GROWTH_STEP_BYTES).min(bytes_max)
@@ -296,7 +296,7 @@ pub(super) fn release(fs: &dyn FileSystem, dir: &Path) {
 
 /// Creates the reserve file with `target` bytes, halving the size until it fits. Returns the bytes
 /// reserved, which may be 0. Never fails, because the reserve is best effort.
-pub(crate) fn reserve_up_to(fs: &dyn FileSystem, dir: &Path, target: u64) -> u64 {
+pub(crate) fn recreate_reserve_file(fs: &dyn FileSystem, dir: &Path, target: u64) -> u64 {
     let mut bytes = target;
     while bytes >= SMALLEST_ATTEMPT_BYTES {
         release(fs, dir);
@@ -316,9 +316,9 @@ fn allocate(fs: &dyn FileSystem, dir: &Path, bytes: u64) -> io::Result<()> {
     if offset < bytes {
         // `allocate` succeeded without extending the file, so this file system does not support
         // preallocation. Write zeros instead.
-        let zeros = vec![0; BASE_RESERVE_BYTES as usize];
+        let zeros = vec![0; RESERVE_FILE_BASE_BYTES as usize];
         while offset < bytes {
-            let length = BASE_RESERVE_BYTES.min(bytes - offset);
+            let length = RESERVE_FILE_BASE_BYTES.min(bytes - offset);
             sys::write_all_at(
                 &*file,
                 offset,
@@ -363,7 +363,7 @@ mod tests {
             Arc::default(),
             /* is_in_memory */ false,
             Quota::default(),
-            BASE_RESERVE_BYTES,
+            RESERVE_FILE_BASE_BYTES,
             /* store_bytes */ 0,
         )
     }
