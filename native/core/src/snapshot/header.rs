@@ -13,7 +13,7 @@ use crate::command::limits::KEY_BYTES_MAX;
 
 pub use crate::record::CONF_BYTES_MAX;
 
-pub const VERSION: u32 = 7;
+pub const VERSION: u32 = 8;
 
 /// The size of the fields before `conf`.
 pub(super) const HEADER_FIXED_BYTES: usize = 160;

@@ -13,7 +13,7 @@ const FILE: &str = "/snapshots/a.snap";
 /// The writer fills this file, and renames it to `FILE` when it finishes.
 const TEMP_FILE: &str = "/snapshots/a.tmp";
 
-const FORMAT_VERSION: u32 = 7;
+const FORMAT_VERSION: u32 = 8;
 /// The writer's size limit for a chunk, which it states in the file's header.
 const CHUNK_BYTES_MAX: u32 = 2 << 20;
 const LZ4_COMPRESSION: u32 = 1;
