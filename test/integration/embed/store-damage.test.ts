@@ -79,6 +79,24 @@ test('a store with damaged files is rebuilt from its peers', { timeout: TEST_TIM
   }),
 );
 
+test('a consistency check finds damage to a table whose rows are all cached', { timeout: TEST_TIMEOUT_MS }, () =>
+  withTempDir(async (dir) => {
+    const address = async () => `127.0.0.1:${await freePort()}`;
+    await using cluster = new StoreCluster(dir, { 1: await address(), 2: await address(), 3: await address() });
+    await cluster.open(1, 2, 3);
+    await fill(cluster.store(1));
+    for (const damage of [flipBit, remove]) {
+      await cluster.store(1).cluster.check();
+      await cluster.close(1);
+      await cluster.open(1);
+      await assertReadable(cluster.store(1), KEYS, 'stale');
+      await cluster.store(1).put('connected', '', PATIENT);
+      await damageTable(cluster.dataDir(1), damage);
+      await Promise.all([cluster.waitForLog('store-rebuilt'), cluster.store(2).cluster.check()]);
+    }
+  }),
+);
+
 test('a single store serves its other keys after a compaction has met damage', { timeout: TEST_TIMEOUT_MS }, () =>
   withTempDir(async (dir) => {
     {

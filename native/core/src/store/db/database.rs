@@ -12,6 +12,7 @@ use rocksdb::{
 };
 
 use super::change_log_family::{self, BlobGcSwitch, CHANGE_LOG_FAMILY};
+use super::checksums::ChecksumVerifier;
 use super::compaction_throttle::{CompactionUrgency, level0_file_count};
 use super::keys::{
     IDENTITY_KEY, METADATA_PREFIX, PREFIX_BYTES, Prefix, RowRange, change_log_page_key,
@@ -49,6 +50,7 @@ pub(in crate::store) struct Database {
     /// A shared flag that, while set, lifts the rate limit on compactions.
     compaction_urgency: CompactionUrgency,
     blob_gc: BlobGcSwitch,
+    checksums: ChecksumVerifier,
     /// True while RocksDB's own compactions are off, because one might fill the disk.
     are_compactions_paused: AtomicBool,
     table_file_bytes: u64,
@@ -104,6 +106,7 @@ impl Database {
             db: DB::open_cf_descriptors(&database_options, path, families)?,
             compaction_urgency,
             blob_gc: BlobGcSwitch::default(),
+            checksums: ChecksumVerifier::default(),
             are_compactions_paused: AtomicBool::new(false),
             table_file_bytes: options.table_file_bytes,
             quota: options.quota.clone(),
@@ -424,6 +427,14 @@ impl Database {
                 _ => self.family_property(family, properties::CUR_SIZE_ALL_MEM_TABLES),
             }
         })
+    }
+
+    /// Looks for damage that the block cache hides. May take seconds.
+    pub fn verify_files(&self) -> Result<(), StoreError> {
+        match self.memory_disk {
+            None => self.checksums.verify(&self.db, self.file_bytes()),
+            Some(_) => Ok(()),
+        }
     }
 
     /// Returns RocksDB's super version number, which changes with each flush. The call is cheap.

@@ -2,6 +2,7 @@
 //! compactions. Start reading at `keys.rs`.
 
 pub(super) mod change_log_family;
+mod checksums;
 mod compaction_errors;
 pub(super) mod compaction_throttle;
 pub(super) mod database;

@@ -92,6 +92,9 @@ impl IncrementalDigest {
             cost += key.len() + value.len() + ROW_COST_BYTES;
             cost >= STEP_BYTES
         })?;
+        if is_done {
+            export.verify_files()?;
+        }
         Ok(is_done.then(|| format!("{:08x}{:016x}", hasher.crc32c, hasher.fnv)))
     }
 }

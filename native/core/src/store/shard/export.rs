@@ -17,6 +17,10 @@ pub struct Export {
 }
 
 impl Export {
+    pub(in crate::store) fn verify_files(&self) -> Result<(), StoreError> {
+        self.snapshot.database().verify_files()
+    }
+
     pub(in crate::store) fn new(snapshot: ReadSnapshot) -> Export {
         let [group_rows, data_rows, timers, collection_pages] = snapshot.descriptor().row_ranges();
         // The pages are in another column family, so reading `group_rows` does not return them.
