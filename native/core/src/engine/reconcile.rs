@@ -89,8 +89,11 @@ fn finish_removals(
 ) -> Result<bool, EngineError> {
     let in_progress = store.unfinished_removals();
     let removed = store.removed_replicas();
+    // With an intact WAL, it is the store that is outdated, and the log's term and vote must stay.
+    let is_wal_damaged = logs.iter().any(|log| log.damage.is_some());
     let is_leftover = |log: &GroupState| {
-        log.last_index > 0
+        is_wal_damaged
+            && log.last_index > 0
             && store.applied(log.group).index == 0
             && removed.iter().any(|(group, _)| *group == log.group)
     };

@@ -42,7 +42,7 @@ const GROWTH_STEP_BYTES: u64 = 4 * MIB;
 /// A smaller snapshot needs no room, so that a group can regain the quorum for its deletions.
 const SMALL_SNAPSHOT_BYTES: u64 = 64 * 1024;
 const PROBE_BYTES_MIN: u64 = 256 * MIB;
-/// How often a known quota is measured again, because it may have been raised.
+/// How often a node without room measures its quota again, because it may have been raised.
 const PROBE_INTERVAL_MS: u64 = 5_000;
 
 /// The size of the data directory and the time, when `DiskSpace::probe_quota` last ran.
@@ -165,11 +165,18 @@ impl DiskSpace {
         let bytes = used_bytes.clamp(PROBE_BYTES_MIN, 2048 * MIB);
         let was_known = self.quota.is_known();
         let is_compacting = self.compaction_space.lock().used_bytes > 0;
+        let has_failed = log.disk_full || self.is_full();
+        let step_bytes = (used_bytes.min(bytes) / 2).max(16 * MIB);
         let is_due = match was_known {
-            true => at_ms >= last.at_ms + PROBE_INTERVAL_MS && !is_compacting,
-            false => used_bytes > last.used_bytes + (used_bytes.min(bytes) / 2).max(16 * MIB),
+            // A probe that reaches the quota can fail concurrent writes, so it needs a reason.
+            true => {
+                (has_failed || !self.has_room())
+                    && !is_compacting
+                    && at_ms >= last.at_ms + PROBE_INTERVAL_MS
+            }
+            false => has_failed || used_bytes > last.used_bytes + step_bytes,
         };
-        if self.is_in_memory || !(is_due || log.disk_full || self.is_full()) {
+        if self.is_in_memory || !is_due {
             return;
         }
         *last = LastProbe { used_bytes, at_ms };
