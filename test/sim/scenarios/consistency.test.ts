@@ -257,7 +257,7 @@ test('if no quorum agrees, all replicas keep serving, and only the operator choo
   assert.equal(await harness.runUntilDone(textKv.get('7')), 'b');
 });
 
-test('a rebuild from a trusted node waits for that node when another becomes the leader', async () => {
+test('a rebuild from a trusted node fails when that node is down, and does not resume by itself', async () => {
   await using harness = await open(7115);
   const { sim, cluster } = harness;
   await harness.runUntilDone(cluster.lead(1));
@@ -271,8 +271,8 @@ test('a rebuild from a trusted node waits for that node when another becomes the
   await harness.runUntilDone(rebuilding);
   assert.deepEqual(await check(harness), ['1 disputed']);
   await harness.start(1);
-  await harness.runUntil(() => replicaOf(harness, 3).isDiverged, 'nodes 1 and 2 to agree', 60_000);
-  assert.deepEqual(await check(harness), ['1 diverged 3']);
+  await harness.runFor(30_000);
+  assert.deepEqual(await check(harness), ['1 disputed']);
 });
 
 test('a rebuild does not copy the data of a leader that has diverged since the last check', async () => {

@@ -137,6 +137,7 @@ export class Procedure {
    * as it is. The request stays in the configuration until it succeeds, so that `ConsistencyChecker` repeats it.
    *
    * @param from - The node whose data the operator trusts, although no other replica may confirm it. It must lead.
+   *   Such a request survives a leader change, but is not repeated after an error.
    * @throws EraftError
    */
   *rebuild(node: number, from: number | undefined): Steps<ShardCheck> {
@@ -144,9 +145,15 @@ export class Procedure {
     const store = (rebuild: StoredRebuild | undefined) => this.#record({ ...change, rebuild }, () => true);
     this.archive = change.rebuild.archive;
     yield* store(change.rebuild);
-    const check = yield* this.#rebuild(change.replica, from);
-    yield* store(undefined);
-    return check;
+    try {
+      const check = yield* this.#rebuild(change.replica, from);
+      yield* store(undefined);
+      return check;
+    } catch (error) {
+      // After an error, the operator may decide to trust another node. A retry would then overwrite that node's data.
+      if (from !== undefined && EraftError.is(error)) yield* store(undefined);
+      throw error;
+    }
   }
 
   *#rebuild(member: ReplicaId, from: number | undefined): Steps<ShardCheck> {
