@@ -24,7 +24,7 @@ interface ReplicationMonitorOptions {
  */
 export class ReplicationMonitor {
   readonly #options: ReplicationMonitorOptions;
-  /** The leader's commit index at the previous check, for the active replicas that had a leader then. */
+  /** The leader's commit index at the previous check, for the replicas that had a leader then. */
   readonly #targets = new WeakMap<ReplicaView, number>();
   #behind: { readonly groups: readonly number[]; readonly since: number } | undefined;
   #checkedAt: number | undefined;
@@ -74,6 +74,7 @@ export class ReplicationMonitor {
     const target = this.#targets.get(replica);
     this.#targets.delete(replica);
     if (replica.leader === 0 || replica.isInstallingSnapshot) return false;
+    this.#targets.set(replica, replica.commitIndex);
     if (!this.#options.quiescence.activeReplicas.has(replica)) return true;
     const { leaderCommit, durableIndex } = replica.status();
     this.#targets.set(replica, leaderCommit);
