@@ -953,7 +953,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     if (this.damage.canApply || end === start || this.termAt(this.lastIndex) !== message.term) return false;
     // Entries that the snapshot will replace must not take the space that it needs.
     const isCrowding = this.#options.logUsage.bytes > this.#options.roomBytesOf(this.#nodeId) / 32;
-    if (isCrowding && this.#isBehind && !this.damage.hasUsableState) return true;
+    if (isCrowding && this.#isBehind && !this.damage.hasUsableState && this.damage.hasQuorumWithoutSelf) return true;
     return this.#options.logUsage.bytes > 2 * this.#options.limits.maxLogBytes;
   }
 

@@ -75,6 +75,16 @@ export class ReplicaDamage {
     return this.isIntact || (this.hasUsableState && !this.#hasIntactVoter);
   }
 
+  /** False for a member that is damaged, has diverged, or is about to discard its store. */
+  isUsableSource(member: ReplicaId): boolean {
+    return !this.affects(member) && !this.#options.isDiverged(member);
+  }
+
+  get hasQuorumWithoutSelf(): boolean {
+    const { raft, isConnected } = this.#options;
+    return raft.conf.voteResult((id) => id !== raft.id && isConnected(id)) === 'won';
+  }
+
   mayBeTransferee(member: ReplicaId): boolean {
     const notice = this.noticeOf(member);
     return !this.#options.isDiverged(member) && (notice === undefined || (notice.hasState && !this.hasUsableState));

@@ -51,8 +51,10 @@ export class StaleStoreDetector {
     const fits = (bytes: number, room: number) => bytes + Math.max(0, largest - reserveBytes / 2) < room;
     const usedReserveMax = roomBytes > 0 ? 0 : reserveBytes / (isReserveLow ? 1 : 2);
     const canSupply = (node: number) => node !== nodeId && links.canReach(node) && fits(0, links.roomBytesOf(node));
-    const isDispensable = ({ latestConf: { voters, outgoing }, lastIndex }: Replica) =>
-      lastIndex === 0 || (outgoing.length === 0 && 2 * voters.map(nodeOf).filter(canSupply).length > voters.length);
+    const isDispensable = ({ latestConf: { voters, outgoing }, lastIndex, damage }: Replica): boolean => {
+      const intact = voters.filter((id) => damage.isUsableSource(id) && canSupply(nodeOf(id)));
+      return lastIndex === 0 || (outgoing.length === 0 && 2 * intact.length > voters.length);
+    };
     return fits(total, storeBytes + roomBytes - usedReserveMax) && replicas().every(isDispensable) ? total : undefined;
   }
 }

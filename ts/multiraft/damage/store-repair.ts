@@ -8,6 +8,7 @@ import type { DamageStatus } from '../../proto/status.js';
 import type { DamageRecord, Storage } from '../../storage/index.js';
 import type { ControlMessageSender } from '../peers/control-messages.js';
 import type { Replica } from '../replica.js';
+import { replicaOnNode } from '../shards/shard-members.js';
 import { type DataState, NOTICE_LIFETIME_MS } from './replica-damage.js';
 import { Scrubber, type ScrubberOptions } from './scrubber.js';
 import type { StaleStoreDetector } from './stale-store.js';
@@ -219,8 +220,10 @@ export class StoreRepair {
     const { groupId: group, appliedIndex: index, conf } = replica;
     if (replica.isQuarantined || index === 0) return;
     const { verifyId } = notice;
-    // In a dispute, the damaged replica may be the one that has the right data.
-    const isVerified = verifyId !== undefined && conf.verdict?.isDisputed !== true && this.#verify(node, verifyId);
+    // In a dispute, the damaged replica may be the one that has the right data, so the operator has to choose.
+    const isChosen = conf.members.get(replicaOnNode(conf, node))?.rebuild?.from === this.#options.nodeId;
+    const isTrusted = isChosen || conf.verdict?.isDisputed !== true;
+    const isVerified = verifyId !== undefined && isTrusted && this.#verify(node, verifyId);
     const verifiedId = isVerified ? verifyId : undefined;
     const isImpaired = !replica.damage.isIntact || replica.snapshots.hasCreationFailed || undefined;
     this.#options.controlMessages.send(node, { type: 'damageReply', group, index, verifiedId, isImpaired });
