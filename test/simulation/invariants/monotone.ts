@@ -30,7 +30,7 @@ export class Monotone implements Invariant {
     const previous = this.#previous.get(raft);
     // The snapshot that replaces a lost state must not be older than that state.
     const isMissing = runningReplica.damage.state.kind === 'missing';
-    const applied = isMissing ? (previous?.applied ?? 0) : runningReplica.appliedIndex;
+    const applied = isMissing ? (previous?.applied ?? 0) : runningReplica.inspect().applier.applied;
     if (previous === undefined) {
       this.#previous.set(raft, { term, commit, applied, firstIndex });
       return;

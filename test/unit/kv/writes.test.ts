@@ -59,6 +59,7 @@ function setUp(proposeBatch = (): void => undefined): {
   const replica = {
     proposeBatch,
     blockingFullDisks: [],
+    damage: { isIntact: true },
     commitIndex: 0,
     status: () => ({ durableIndex: 0 }),
   } as unknown as Replica;

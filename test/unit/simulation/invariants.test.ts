@@ -58,7 +58,7 @@ class FakeReplica {
   };
   /** `target` is the index up to which the replica has been told to apply entries. */
   readonly applier = { applied: 0, target: 0 };
-  readonly runningReplica = { inspect: () => this, conf: {} };
+  readonly runningReplica = { inspect: () => this, conf: {}, damage: { state: { kind: 'intact' } } };
   readonly multiRaft = { membership: { clusterId: '' }, cluster: { isRepairingLog: false } };
   readonly node = {
     repairing: false,
