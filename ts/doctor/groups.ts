@@ -197,7 +197,7 @@ function unreachableNodeFinding({ id }: NodeStatus, { reachableNodes }: CheckInp
 const REMEDY_BY_ROLE: Partial<Record<NodeRole, string>> = {
   failed: 'Read the log of the node and check its disk, then restart it.',
   identityMismatch:
-    'Put the original data directory of the node back, or start it with an empty directory and `--join`.',
+    'Put the original data directory back, never a copy. If it is lost, start a node with a new id and `--join`, and run `eraft node replace`.',
   removed: 'Stop the node and delete its data directory.',
   uninitialized:
     'Start the other nodes, and check `--peers`. If this node has lost its data, start it with an empty directory and `--join`.',

@@ -39,10 +39,11 @@ export const checkDisks: Check = function* ({ status, reachableNodes, nodesWithV
       explanation: stopsWrites
         ? 'too few nodes have free space to form a quorum, so writes that add data fail. Reads work, and so do deletions while the reserve lasts.'
         : 'the other nodes keep serving, but a full node falls behind once it has used up its reserve.',
-      remedy: `${FREE_SPACE_REMEDY} If \`df\` shows free space, check the inodes (\`df -i\`) and any quota.`,
+      remedy: `${FREE_SPACE_REMEDY} eraft reserves up to a quarter of a disk. If \`df\` shows more free space, check the inodes (\`df -i\`) and any quota.`,
     };
   }
   for (const node of nodesWithVitals) if (!fullNodeIds.includes(node.id)) yield* checkDisk(node);
+  if (fullNodeIds.length > 0) return `full on ${formatIdList('node', fullNodeIds)}`;
   const syncTimes = nodesWithVitals.filter(({ vitals }) => vitals.syncs > 0).map(({ vitals }) => vitals.syncMs);
   return syncTimes.length === 0 ? undefined : `slowest disk takes ${formatDuration(Math.max(...syncTimes))} per fsync`;
 };

@@ -270,13 +270,11 @@ export class KvNode {
       ...this.service.gauges,
       commitSeconds: commitSeconds.snapshot(),
       batchCommands: batchCommands.snapshot(),
-      peers: this.#network
-        .counters()
-        .map(({ dropped, queuedBytes: _, ...peer }) => ({
-          ...peer,
-          droppedMessages: dropped,
-          isSlow: cluster.links.slowRoundTripMs(peer.id) !== undefined,
-        })),
+      peers: this.#network.counters().map(({ dropped, queuedBytes: _, ...peer }) => ({
+        ...peer,
+        droppedMessages: dropped,
+        isSlow: cluster.links.slowRoundTripMs(peer.id) !== undefined,
+      })),
       ...cluster.snapshotCounts(isDown ? null : meta.latestSnapshot),
       snapshotInstalling: replicas.some((replica) => replica.isInstallingSnapshot) ? 1 : 0,
       storage: isDown ? undefined : this.#storage.stats(),

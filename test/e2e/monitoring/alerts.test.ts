@@ -36,6 +36,7 @@ test('each alert has a test case, and a remedy whose commands and options exist'
 
 test('each alert links to its own section of the runbook, which has no other sections', () => {
   const runbook = 'docs/how-to/operate/runbook.md';
-  for (const { alert, annotations } of RULES) assert.equal(annotations.runbook_url, `${runbook}#${alert.toLowerCase()}`);
+  for (const { alert, annotations } of RULES)
+    assert.equal(annotations.runbook_url, `${runbook}#${alert.toLowerCase()}`);
   assert.deepEqual(new Set(readText(runbook).match(/(?<=^### ).*/gm)), new Set(RULES.map(({ alert }) => alert)));
 });

@@ -242,6 +242,6 @@ async function status(flags: ClientFlags, io: Io): Promise<ExitCode> {
 }
 
 export function addStatusCommand(program: CliCommand): void {
-  const summary = 'show the role and replication progress of every node; exits with 1 if a shard is unavailable';
+  const summary = 'show the role and replication progress of every node; exits with 1 if a shard has no leader';
   addClientCommand(program, 'status', summary).run(status);
 }

@@ -58,7 +58,7 @@ const NODE_OPTIONS = {
   ),
   join: option(
     text,
-    'Client addresses of a running cluster to join, as host:port,… Used only while `dataDir` is empty. Requires `peerListen`.',
+    'Peer or client addresses of a running cluster to join, as host:port,… Used only while `dataDir` is empty. Requires `peerListen`.',
   ),
   clusterName: option(
     text,

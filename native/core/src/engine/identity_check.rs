@@ -123,7 +123,7 @@ pub(super) fn no_store_error(dir: &Path) -> EngineError {
         ErrorCode::DataMissing,
         &format!("there is no store in {}", dir.display()),
         "the data directory is missing or empty, but an existing store is required",
-        "check the path and that its file system is mounted; omit mustExist (--must-exist) to create a new store",
+        "check the path and that its file system is mounted; if a member of a cluster has lost its data, follow docs/how-to/operate/replace-node.md; omit mustExist (--must-exist) only to create a new store",
         "nothing was created",
     )
 }

@@ -136,7 +136,7 @@ pub(super) fn store_open_error(path: &Path, error: StoreError) -> EngineError {
         }
         StoreError::IdentityMismatch => Some("use the log and the store of the same node"),
         StoreError::Corrupted { .. } => Some(
-            "a member of a cluster replaces damaged files from its peers; otherwise, restore a backup",
+            "for a member of a cluster, start it and run eraft check, which rebuilds it from its peers; otherwise, restore a backup",
         ),
         _ => None,
     };
