@@ -194,6 +194,22 @@ for (const [condition, storeBytes, fullPeers, rebuilds] of [
       assert.deepEqual(sim.node(3).storage?.digest(id), sim.node(1).storage?.digest(id));
   });
 
+test('a node that has no space to catch up keeps its store while a peer has diverged', async () => {
+  await using harness = await ShardedHarness.open({ seed: 6308, nodes: 3, splits: '' });
+  const { textKv: kv, sim } = harness;
+  await harness.runUntilDone(Promise.all([kv.put('a', 'v'), kv.put('z', 'v')]));
+  await harness.runFor(2_000);
+  sim.node(2).hasAlteredData = true;
+  assert.ok(sim.node(2).storage?.alterValue(1, 'z'));
+  await harness.runUntilDone(harness.cluster.check());
+  sim.node(3).diskSpace = { ...LOW_RESERVE, storeBytes: 1_000 * MiB };
+  await harness.runFor(3_000);
+  await harness.runUntilDone(kv.delete('a'));
+  await harness.runFor(15_000);
+  assert.equal(sim.node(3).multiRaft?.find(1)?.lacksSpaceToCatchUp, true);
+  assert.equal(sim.kvNode(3).metrics().storeRebuilds, 0);
+});
+
 test('a transaction cannot add data to a full shard through a coordinator that has room', async () => {
   await using harness = await ShardedHarness.open({ seed: 6305, nodes: 5, splits: 'm' });
   const { textKv: kv, cluster } = harness;

@@ -80,7 +80,13 @@ const OUTAGES: readonly Outage[] = [
   ['all nodes of a shard are down', (harness) => harness.crash(3, 4, 5), SHARD_IS_GONE],
   [
     'no running node has ever heard of a shard',
-    (harness) => harness.crash(1, 2, 3, 4, 5).then(() => harness.start(1, 2)),
+    async (harness) => {
+      // Without the flush, the nodes would learn of the shard by applying its split again.
+      for (const { storage } of harness.sim.nodes) storage?.stateMachine.flush();
+      await harness.runFor(15_000);
+      await harness.crash(1, 2, 3, 4, 5);
+      await harness.start(1, 2);
+    },
     SHARD_IS_GONE,
   ],
 ];
