@@ -3,7 +3,7 @@
 //   unit, sim          virtual time or no time at all, so they cannot fail because the machine is busy
 //   smoke              real processes; `npm test` runs it after the unit tests
 //   integration, e2e   real time, sockets and processes
-//   nightly            long tables of outages, and tests that download and run the libraries of other languages
+//   nightly            tests that take several minutes, or that download the libraries of other languages
 //
 // The steps of a tier run one after another, so a test in real time never shares the cores with a compiler.
 import { readdirSync, readFileSync } from 'node:fs';

@@ -5,9 +5,9 @@ import assert from 'node:assert/strict';
 import { basename } from 'node:path';
 import { test } from 'node:test';
 import { gatesOf, type Scenario } from '../../../bench/runner/scenario.js';
+import { canSetLimits } from '../../e2e/bench/limits.js';
+import { runBench } from '../../e2e/bench/run-bench.js';
 import { listFiles } from '../../support/sources.js';
-import { canSetLimits } from './limits.js';
-import { runBench } from './run-bench.js';
 
 /** The other competitors would have to be compiled first. */
 const WITH_COMPETITORS = ['valkey', 'bullmq'];
