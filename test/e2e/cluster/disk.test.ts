@@ -6,6 +6,7 @@ import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'no
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/client.js';
+import { eventually } from '../../support/eventually.js';
 import { ProcessCluster } from '../../support/process-cluster.js';
 
 async function withCluster(
@@ -55,14 +56,14 @@ test('on ENOSPC or EDQUOT, writes fail with ERAFT_DISK_FULL, reads still work, a
     assert.equal(rejection.retryable, true);
     assert.equal(await client.as('utf8', 'utf8').get('before'), 'here');
     for (const id of cluster.ids) cluster.setDiskFault(id, faultOf(id), false);
-    for (;;) {
-      try {
-        await client.put('after', 'again', { timeoutMs: 3_000 });
-        break;
-      } catch (error) {
-        assert.ok(EraftError.is(error) && error.code === 'ERAFT_DISK_FULL', String(error));
-      }
-    }
+    await eventually(async () => {
+      const { nodes } = await client.status();
+      assert.deepEqual(
+        nodes.map(({ diskFull }) => diskFull),
+        [false, false, false],
+      );
+      await client.put('after', 'again');
+    });
     assert.equal(await client.as('utf8', 'utf8').get('after'), 'again');
   });
 });

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { createHash, randomBytes } from 'node:crypto';
 import { existsSync, statfsSync, writeFileSync } from 'node:fs';
+import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { EraftError } from '../../../ts/base/errors.js';
@@ -62,8 +63,7 @@ const REMEDIES: Record<string, () => Promise<unknown>> = {
   },
   async 'other file'() {
     // The store releases its reserve file to a flush, and the filler must not take that space too.
-    for (let previous = -1; previous !== freeBytes(); await setTimeout(1_500)) previous = freeBytes();
-    assert.throws(() => writeFileSync(join(disk, 'filler'), Buffer.alloc(2 * freeBytes())), { code: 'ENOSPC' });
+    await writeFile(join(disk, 'filler'), Buffer.alloc(freeBytes())).catch(({ code }) => assert.equal(code, 'ENOSPC'));
     await store.deleteRange({ gte: '0' });
   },
 };

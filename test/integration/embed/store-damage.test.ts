@@ -138,3 +138,28 @@ test('a single store that lacks a file deletes nothing, and opens once it is bac
     }
   }),
 );
+
+test('a single store with a truncated manifest keeps its tables', { timeout: TEST_TIMEOUT_MS }, () =>
+  withTempDir(async (dir) => {
+    let emptyManifestBytes = 0;
+    {
+      await using store = await Store.open({ dir, thread: 'caller' });
+      await damageFiles(dir, /MANIFEST/, Buffer.alloc(0), async (path) => {
+        emptyManifestBytes = (await stat(path)).size;
+      });
+      await fill(store);
+      // The store is damaged only if the log no longer has the entries to repeat.
+      while ((await readdir(join(dir, 'log'))).includes('0000000000000001.log')) {
+        await store.put('filler', Buffer.alloc(1_000_000));
+        await store.compact();
+      }
+    }
+    await damageNamed(/MANIFEST/, (path) => truncate(path, emptyManifestBytes))(dir);
+    for (const attempt of ['first', 'second']) {
+      await assert.rejects(Store.open({ dir, thread: 'caller' }), DAMAGED);
+      let copies = 0;
+      await damageTable(dir, async () => void copies++);
+      assert.ok(copies > 0, attempt);
+    }
+  }),
+);

@@ -15,7 +15,7 @@ use super::clock::Clock;
 use super::completions::Subscribers;
 use super::damage::DamageFile;
 use super::data_dir::{self, DataDir, DirWatch, LOG_DIR, STORE_DIR};
-use super::error::EngineError;
+use super::error::{EngineError, ErrorCode};
 use super::groups::{Group, Groups, META_GROUP};
 use super::identity::Identity;
 use super::identity_check::{
@@ -30,7 +30,9 @@ use super::os_error::{log_error, store_open_error};
 use super::snapshots::catalog::Catalog;
 use super::store_slot::{StoreFiles, StoreSlot};
 use super::{dir_swap, reconcile, repair, reserve};
-use crate::store::{AppliedPosition, MemoryDisk, Store, StoreError, StoreLimits, StoreOptions};
+use crate::store::{
+    AppliedPosition, MemoryDisk, Store, StoreError, StoreLimits, StoreOptions, unlisted_tables,
+};
 use crate::sys::{FileSystem, Space};
 use crate::wal::{Damage, GroupState, Wal, WalOptions};
 
@@ -89,12 +91,34 @@ pub(crate) fn open(
     if is_formatted {
         reserve::release(&*fs, &dir);
     }
-    let mut opened = open_locked(options, clock, subscribers, fs.clone(), lock);
+    let open_dir = || open_locked(options, clock, subscribers, fs.clone(), lock);
+    let mut opened = match is_formatted && options.memory_disk.is_none() {
+        true => preserving_tables(&dir.join(STORE_DIR), open_dir),
+        false => open_dir(),
+    };
     if is_formatted || opened.is_ok() {
         let reserved = reserve::recreate_reserve_file(&*fs, &dir, reserve::RESERVE_FILE_BASE_BYTES);
         if let Ok((opened, _)) = &mut opened {
             opened.reserved_bytes = reserved;
         }
+    }
+    opened
+}
+
+fn preserving_tables(
+    store_dir: &Path,
+    open_dir: impl FnOnce() -> Result<(OpenedDir, Vec<GroupRecovery>), EngineError>,
+) -> Result<(OpenedDir, Vec<GroupRecovery>), EngineError> {
+    unlisted_tables::link_all(store_dir);
+    let opened = open_dir();
+    let may_be_needed = match &opened {
+        Ok((opened, _)) => opened.store.damage.is_store_damaged(),
+        // The output of an interrupted compaction may be what fills the disk.
+        Err(error) => error.code != ErrorCode::DiskFull,
+    };
+    match may_be_needed {
+        true => unlisted_tables::keep_deleted(store_dir),
+        false => unlisted_tables::remove_all(store_dir),
     }
     opened
 }

@@ -209,6 +209,15 @@ impl ReadPool {
                 let length = (keys.start.len() as u32).to_le_bytes();
                 responder.respond(Ok([&length[..], &keys.start, &keys.end].concat()));
             }
+            // A peer discards its store on this result, so it must not rest on cached blocks.
+            Ok(ScrubStep::Intact) if !self.store.damage.is_store_damaged() => {
+                responder.respond(
+                    match self.store.get().verify_files().map_err(EngineError::from) {
+                        Err(error) if !self.store.damage.report(&error, |_| ()) => Err(error),
+                        _ => Ok([]),
+                    },
+                );
+            }
             ended => responder.respond(ended.map(|_| []).map_err(EngineError::from)),
         }
     }

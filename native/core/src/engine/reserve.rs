@@ -81,6 +81,8 @@ pub(crate) struct DiskSpace {
     budget: Mutex<Budget>,
     /// True if the reserve file could not grow although the disk has room.
     is_allocation_failing: AtomicBool,
+    /// True if a snapshot did not fit since the last `probe_quota`.
+    was_snapshot_refused: AtomicBool,
     /// True while the store cannot write because the disk is full. Applying entries is retried.
     store_full: AtomicBool,
     /// Keeps concurrent changes of `store_full` from reaching the WAL in the opposite order.
@@ -108,6 +110,7 @@ impl DiskSpace {
             compaction_space: Default::default(),
             budget: Default::default(),
             is_allocation_failing: Default::default(),
+            was_snapshot_refused: Default::default(),
             store_full: Default::default(),
             store_full_update: Default::default(),
         };
@@ -164,13 +167,15 @@ impl DiskSpace {
             self.store_bytes.load(Ordering::Relaxed) + log.bytes + 2 * budget.unflushed_bytes;
         let bytes = used_bytes.clamp(PROBE_BYTES_MIN, 2048 * MIB);
         let was_known = self.quota.is_known();
-        let is_compacting = self.compaction_space.lock().used_bytes > 0;
+        let is_compacting = self.compaction_space.lock().is_running;
         let has_failed = log.disk_full || self.is_full();
         let step_bytes = (used_bytes.min(bytes) / 2).max(16 * MIB);
         let is_due = match was_known {
             // A probe that reaches the quota can fail concurrent writes, so it needs a reason.
             true => {
-                (has_failed || !self.has_room())
+                (has_failed
+                    || !self.has_room()
+                    || self.was_snapshot_refused.load(Ordering::Relaxed))
                     && !is_compacting
                     && at_ms >= last.at_ms + PROBE_INTERVAL_MS
             }
@@ -179,6 +184,7 @@ impl DiskSpace {
         if self.is_in_memory || !is_due {
             return;
         }
+        self.was_snapshot_refused.store(false, Ordering::Relaxed);
         *last = LastProbe { used_bytes, at_ms };
         let dir = self.dir.path();
         let open = |mode| self.dir.fs().open(&dir.join(RESERVE_FILE), mode);
@@ -233,6 +239,7 @@ impl DiskSpace {
         if fits || temporary_bytes < SMALL_SNAPSHOT_BYTES {
             return Ok(());
         }
+        self.was_snapshot_refused.store(true, Ordering::Relaxed);
         let [needed, free, reserve] =
             [temporary_bytes, free_bytes, budget.reserve_bytes].map(|bytes| bytes.div_ceil(MIB));
         let message = format!(

@@ -51,6 +51,7 @@ pub use db::inspect::{StoredGroup, inspect_store};
 pub use db::memory_disk::{InjectedDamage, MemoryDisk};
 pub use db::options::{Compression, StoreLimits, StoreOptions};
 pub use db::status::{CompactionSpace, StoreStatus};
+pub(crate) use db::unlisted_tables;
 pub use error::StoreError;
 pub use expiry::clock::RealTime;
 pub(crate) use keyed_hash::KeyedHasher;

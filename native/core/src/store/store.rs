@@ -852,6 +852,12 @@ impl Store {
     pub fn is_readable(&self) -> bool {
         let mut exports = self.groups().into_iter().filter_map(|id| self.export(id));
         exports.all(|mut export| export.visit_rows(&mut |_, _| false).is_ok())
+            && self.verify_files().is_ok()
+    }
+
+    /// Looks for damage that reading the rows does not show. May take seconds.
+    pub fn verify_files(&self) -> Result<(), StoreError> {
+        self.database.verify_files()
     }
 
     pub fn begin_close(&self) -> ClosingStore {

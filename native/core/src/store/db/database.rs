@@ -133,6 +133,7 @@ impl Database {
             return Ok(DB::destroy(&options, disk.resolve_path(path))?);
         }
         let _ = RealFileSystem.create_dir(path); // an operator may have deleted it
+        super::unlisted_tables::remove_all(path);
         let delete_files = || {
             let files = RealFileSystem
                 .list(path)?
@@ -155,12 +156,12 @@ impl Database {
         disk.is_some_and(|disk| disk.check_row(row_key).is_err())
     }
 
-    /// Implements `Store::check_compactions`. RocksDB reveals a background error only to a write.
+    /// Implements `Store::check_compactions`.
     pub fn check_compactions(&self) -> Result<(), StoreError> {
         if self.int_property(properties::BACKGROUND_ERRORS) == 0 {
             return Ok(());
         }
-        match self.write(WriteBatch::default(), /* no_slowdown */ true) {
+        match self.check_not_stopped() {
             Err(error) if error.is_file_damaged() => Err(error),
             _ => Ok(()),
         }
@@ -294,6 +295,8 @@ impl Database {
         } else if !self.has_disk_space_for(written_bytes) {
             let reason = "not enough free space to flush the memtables".to_owned();
             return Err(StoreError::DiskFull { reason });
+        } else {
+            self.check_not_stopped()?;
         }
         let mut options = FlushOptions::default();
         options.set_wait(true);
@@ -302,6 +305,18 @@ impl Database {
             self.compact_memory_disk();
         }
         Ok(())
+    }
+
+    /// Fails while a background error has stopped RocksDB, which only a write reveals.
+    ///
+    /// Check this before requesting any background work. RocksDB recovers from a full disk only once
+    /// none is queued, and a flush that is requested meanwhile stays queued for a second. Retries
+    /// would therefore prevent the recovery.
+    pub(super) fn check_not_stopped(&self) -> Result<(), StoreError> {
+        match self.write(WriteBatch::default(), /* no_slowdown */ true) {
+            Err(StoreError::Busy) => Ok(()),
+            outcome => outcome,
+        }
     }
 
     fn compact_memory_disk(&self) {

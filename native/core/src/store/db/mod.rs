@@ -17,5 +17,6 @@ pub(super) mod orphans;
 pub(super) mod reclaim;
 pub(super) mod rows;
 pub(super) mod status;
+pub(crate) mod unlisted_tables;
 pub(super) mod value;
 pub(super) mod write_batch;

@@ -224,7 +224,8 @@ impl Reclaimer {
         // The call blocks until RocksDB has finished, and the maintenance thread must not wait.
         let compact = move || {
             let started = Instant::now();
-            if !needs_count || database.has_disk_space_for_live_rows() {
+            let has_space = || !needs_count || database.has_disk_space_for_live_rows();
+            if database.check_not_stopped().is_ok() && has_space() {
                 database.db.compact_range(first, last);
             }
             started.elapsed()

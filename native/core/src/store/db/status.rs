@@ -33,6 +33,8 @@ pub struct CompactionSpace {
     pub used_bytes: u64,
     /// What the next compaction of level 0 may write. It grows while compactions fall behind.
     pub needed_bytes: u64,
+    /// `used_bytes` does not show this, because it also counts files that await deletion.
+    pub is_running: bool,
 }
 
 /// Returns the statistics that come from RocksDB.
@@ -63,5 +65,6 @@ pub(in crate::store) fn compaction_space(database: &Database) -> CompactionSpace
     CompactionSpace {
         used_bytes: bytes.saturating_sub(database.summed_property(properties::LIVE_SST_FILES_SIZE)),
         needed_bytes: database.top_level_bytes(),
+        is_running: database.int_property(properties::NUM_RUNNING_COMPACTIONS) > 0,
     }
 }
