@@ -140,6 +140,8 @@ export interface DamageNotice {
   readonly group: number;
   /** True if the replica can still serve some keys. */
   readonly hasState: boolean;
+  /** True if the sender will not replace this replica's data, because it has committed entries that a leader lacks. */
+  readonly hasConflict?: boolean | undefined;
   /** Asks the receiver to read all its data, once for each id. */
   readonly verifyId?: number | undefined;
   /** Asks the receiver for a snapshot at this index or later. */
@@ -219,6 +221,7 @@ export type ControlMessage =
       readonly replicationFault?: ReplicationFault | undefined;
       /** The free space of the sender's disk beyond its reserve. */
       readonly roomBytes: number;
+      readonly isReserveLow?: boolean;
       readonly durablePosition?: DurablePosition | undefined;
     }
   | { readonly type: 'pong'; readonly group: number; readonly sentAt: number }
@@ -323,7 +326,12 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   leaseRequest: LEASE_REQUEST_FIELDS,
   leaseGrant: { ...LEASE_REQUEST_FIELDS, durationMs: isUint32Id, index: isId, logTimeHorizon: isNonNegativeInteger },
   leaseReturn: LEASE_HOLDER_FIELDS,
-  damageNotice: { hasState: isBoolean, verifyId: isOptional(isNonNegativeInteger), snapshotIndexMin: isOptional(isId) },
+  damageNotice: {
+    hasState: isBoolean,
+    hasConflict: isOptional(isBoolean),
+    verifyId: isOptional(isNonNegativeInteger),
+    snapshotIndexMin: isOptional(isId),
+  },
   damageReply: { index: isId, verifiedId: isOptional(isNonNegativeInteger), isImpaired: isOptional(isBoolean) },
   termStart: { term: isId, index: isId },
   replicaMissing: {},
@@ -345,6 +353,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   ping: {
     sentAt: isNonNegativeInteger,
     roomBytes: isNonNegativeInteger,
+    isReserveLow: isOptional(isBoolean),
     links: isListOf(hasFields({ node: isUint32Id, roundTripMs: isOptional(isNonNegativeInteger) }), NODES_MAX),
     syncMs: isOptional(isNonNegativeInteger),
     replicationFault: isOptional(isReplicationFault),

@@ -132,19 +132,23 @@ test('shard rebuild returns when the damaged node has been rebuilt', async () =>
   assert.equal((await harness.runUntilDone(harness.cluster.rebuild(1, 3))).check.outcome, 'consistent');
 });
 
-test('in a dispute, a damaged store is kept until the operator names the node to rebuild it from', async () => {
-  await using harness = await open(6390);
-  for (const id of [2, 3]) {
-    harness.sim.node(id).hasAlteredData = true;
-    harness.sim.node(id).storage?.alterValue(META_GROUP, id === 2 ? '1' : '7');
-  }
-  assert.equal((await harness.runUntilDone(harness.cluster.check()))[0]?.outcome, 'disputed');
-  damageAndRead(harness, 2);
-  await harness.runFor(LONG_WAIT_MS);
-  assert.equal(replicaOf(harness, 2).damage.state.kind, 'damaged');
-  const { check } = await harness.runUntilDone(harness.cluster.rebuild(META_GROUP, 2, { from: 1 }));
-  assert.deepEqual([check.diverged, damageOf(harness, 2)], [[3], undefined]);
-});
+for (const leader of [1, 3])
+  test(`in a dispute, a damaged store is kept until the operator names its source, and node ${leader} leads next`, async () => {
+    await using harness = await open(6390);
+    for (const id of [2, 3]) {
+      harness.sim.node(id).hasAlteredData = true;
+      harness.sim.node(id).storage?.alterValue(META_GROUP, id === 2 ? '1' : '7');
+    }
+    assert.equal((await harness.runUntilDone(harness.cluster.check()))[0]?.outcome, 'disputed');
+    damageAndRead(harness, 2);
+    await harness.runFor(LONG_WAIT_MS);
+    assert.equal(replicaOf(harness, 2).damage.state.kind, 'damaged');
+    const rebuilt = harness.cluster.rebuild(META_GROUP, 2, { from: 1 });
+    await harness.runFor(50);
+    if (leader === 3) replicaOf(harness, 1).transferLeadership(replicaOf(harness, 3).replicaId);
+    const { check } = await harness.runUntilDone(rebuilt);
+    assert.deepEqual([check.diverged, damageOf(harness, 2)], [[3], undefined]);
+  });
 
 test('a damaged node keeps voting, so one intact peer suffices', async () => {
   await using harness = await open(7304, { splits: '5' });
@@ -378,6 +382,9 @@ for (const [name, history] of Object.entries(HISTORIES))
       // Unsafe recovery would prefer a received snapshot to the replica's own data.
       assert.equal(replicaOf(harness, 1, group).latestSnapshot, null);
       assert.ok((await findings(harness)).includes('critical committed-entries-lost'));
+      await assert.rejects(harness.runUntilDone(harness.cluster.rebuild(group ?? META_GROUP, 1)), {
+        code: 'ERAFT_BAD_REQUEST',
+      });
     });
 
 /** Makes a node fail to create snapshots of the shard of key 2, until the result is restored. */

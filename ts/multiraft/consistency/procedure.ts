@@ -150,8 +150,11 @@ export class Procedure {
       yield* store(undefined);
       return check;
     } catch (error) {
+      if (!EraftError.is(error)) throw error;
+      if (from === undefined && !this.#replica.damage.noticeOf(change.replica)?.hasConflict)
+        throw new EraftError(error.code, `${error.message}. The cluster will try again`);
       // After an error, the operator may decide to trust another node. A retry would then overwrite that node's data.
-      if (from !== undefined && EraftError.is(error)) yield* store(undefined);
+      yield* store(undefined);
       throw error;
     }
   }
@@ -161,13 +164,8 @@ export class Procedure {
     const check = yield* this.check();
     // A leader that this check has marked transfers its leadership, and the next leader starts again.
     while (this.#replica.isQuarantined) yield;
-    if (this.#replica.damage.noticeOf(member) !== undefined) {
-      // The node replaces its damaged store by itself.
-      while (this.#replica.damage.noticeOf(member) !== undefined) yield;
-      return yield* this.check();
-    }
-    if (check.outcome !== 'disputed' && !check.diverged.includes(node)) return check;
-    if (from !== undefined && from !== leader) {
+    const isSuspect = check.outcome === 'disputed' || check.diverged.includes(node);
+    if (isSuspect && from !== undefined && from !== leader) {
       // If the transfer succeeds, this procedure is dropped, and the trusted node starts again.
       const trusted = replicaOnNode(this.#replica.conf, from);
       if (trusted !== 0 && !check.diverged.includes(from)) this.#replica.transferLeadership(trusted);
@@ -175,6 +173,8 @@ export class Procedure {
       while (this.#replica.transferee !== 0) yield;
       throw rebuildError(shard, node, `the trusted node ${from} cannot take over the leadership. Run eraft doctor`);
     }
+    if (this.#replica.damage.noticeOf(member) !== undefined) return yield* this.#awaitStoreRepair(member);
+    if (!isSuspect) return check;
     if (from === undefined && !isConfirmed(check, leader))
       throw rebuildError(
         shard,
@@ -191,6 +191,20 @@ export class Procedure {
     this.#options.logger.warn('rebuilding a replica', { group: shard, peer: node, archive: this.archive });
     yield* this.#replaceState(member);
     return yield* this.check();
+  }
+
+  /** A node replaces its damaged store by itself. */
+  *#awaitStoreRepair(member: ReplicaId): Steps<ShardCheck> {
+    const [{ damage, groupId: shard }, node] = [this.#replica, nodeOf(member)];
+    for (let notice = damage.noticeOf(member); notice !== undefined; notice = damage.noticeOf(member)) {
+      if (notice.hasConflict)
+        throw rebuildError(shard, node, 'it may hold the only copy of lost writes. Run eraft doctor');
+      yield;
+    }
+    // The notices also end if the node stops.
+    const check = yield* this.check();
+    if (check.replicas.some((replica) => replica.node === node && replica.digest !== undefined)) return check;
+    throw rebuildError(shard, node, 'the node has not finished replacing its store. Check that it is running');
   }
 
   /** Sends the member a snapshot, and waits until it is installed. The member acknowledges no entries until then. */
@@ -285,6 +299,6 @@ export function rebuildChange({ conf, groupId, replicaId }: Replica, node: numbe
 
 /** The code is not retryable, because the leader repeats the rebuild itself, with longer delays than a client. */
 function rebuildError(shard: number, node: number, reason: string): EraftError {
-  const message = `cannot rebuild shard ${shard} on node ${node} now: ${reason}. The cluster will try again`;
+  const message = `cannot rebuild shard ${shard} on node ${node} now: ${reason}`;
   return new EraftError('ERAFT_BAD_REQUEST', message);
 }

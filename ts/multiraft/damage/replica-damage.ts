@@ -82,7 +82,9 @@ export class ReplicaDamage {
 
   get hasQuorumWithoutSelf(): boolean {
     const { raft, isConnected } = this.#options;
-    return raft.conf.voteResult((id) => id !== raft.id && isConnected(id)) === 'won';
+    return (
+      raft.conf.voteResult((id) => id !== raft.id && isConnected(id) && this.noticeOf(id)?.hasState !== false) === 'won'
+    );
   }
 
   mayBeTransferee(member: ReplicaId): boolean {

@@ -79,7 +79,11 @@ export class StoreRepair {
   }
 
   get #hasDamage(): boolean {
-    return this.#phase.kind !== 'intact' || Object.keys(this.#record.conflicts).length > 0;
+    return this.#phase.kind !== 'intact' || this.#hasConflicts;
+  }
+
+  get #hasConflicts(): boolean {
+    return Object.keys(this.#record.conflicts).length > 0;
   }
 
   #checkStaleness(now: number): void {
@@ -182,9 +186,11 @@ export class StoreRepair {
       const { damage, groupId: group } = replica;
       if (damage.isIntact && verifyId === undefined) continue;
       const source = this.#snapshotSource(replica);
+      const hasConflict =
+        damage.state.kind === 'conflict' || (verifyId !== undefined && this.#hasConflicts) || undefined;
       for (const node of replica.knownMembers.members.map(nodeOf)) {
         const snapshotIndexMin = node === source ? damage.snapshotIndexMin : undefined;
-        const notice = { group, hasState: damage.hasUsableState, verifyId, snapshotIndexMin };
+        const notice = { group, hasState: damage.hasUsableState, hasConflict, verifyId, snapshotIndexMin };
         if (node !== nodeId) controlMessages.send(node, { type: 'damageNotice', ...notice });
       }
     }
@@ -222,8 +228,8 @@ export class StoreRepair {
     const { verifyId } = notice;
     // In a dispute, the damaged replica may be the one that has the right data, so the operator has to choose.
     const isChosen = conf.members.get(replicaOnNode(conf, node))?.rebuild?.from === this.#options.nodeId;
-    const isTrusted = isChosen || conf.verdict?.isDisputed !== true;
-    const isVerified = verifyId !== undefined && isTrusted && this.#verify(node, verifyId);
+    if (conf.verdict?.isDisputed === true && !isChosen) return;
+    const isVerified = verifyId !== undefined && this.#verify(node, verifyId);
     const verifiedId = isVerified ? verifyId : undefined;
     const isImpaired = !replica.damage.isIntact || replica.snapshots.hasCreationFailed || undefined;
     this.#options.controlMessages.send(node, { type: 'damageReply', group, index, verifiedId, isImpaired });
