@@ -62,6 +62,7 @@ export async function runNode(
   const pollMicros = config.pollMicros ?? (loadOsScheduler().hasSpareCpus() ? SERVE_POLL_MICROS : 0);
   const limits = { drainMs: IN_FLIGHT_MS, ...config.limits, pollMicros };
   const { server, node } = await startNode({ ...config, limits }, logger);
+  const wasStoppedDuringStart = (await Promise.race([stopRequest, undefined])) !== undefined;
   context.node = node.id;
   trimHeapPeriodically(config.electionTimeoutMs).catch((error) =>
     logger.warn('cannot return freed memory to the operating system', { error }),
@@ -95,7 +96,8 @@ export async function runNode(
   } else {
     logger.info(`stopping: ${stopCause}`);
   }
-  const shouldDrain = stopCause === 'SIGTERM' && supervisorPipe === undefined && !node.service.isStopped;
+  const mayHaveClients = !wasStoppedDuringStart && !node.service.isStopped;
+  const shouldDrain = stopCause === 'SIGTERM' && supervisorPipe === undefined && mayHaveClients;
   await shutDown({ server, node }, shouldDrain ? config.drainPeriodMs : 0, logger);
   return typeof stopCause === 'string' ? EXIT.ok : EXIT.failure;
 }
@@ -105,6 +107,7 @@ async function shutDown({ server, node }: RunningNode, drainPeriodMs: number, lo
   if (drainPeriodMs > 0) {
     const interrupt = new AbortController();
     process.once('SIGINT', () => interrupt.abort());
+    node.events.once('failed', () => interrupt.abort());
     logger.info(`reporting not ready, and serving for another ${drainPeriodMs} ms`, { event: 'draining' });
     await delay(drainPeriodMs, undefined, { signal: interrupt.signal }).catch(() => undefined);
   }
@@ -112,7 +115,10 @@ async function shutDown({ server, node }: RunningNode, drainPeriodMs: number, lo
   const forceExitTimer = setTimeout(() => {
     logger.warn(`shutdown did not finish within ${timeoutMs} ms; exiting now. No acknowledged write is lost`);
     // After the exit listeners have written the log, Node would wait for any thread that a stalled disk blocks.
-    process.on('exit', () => process.kill(process.pid, 'SIGKILL'));
+    process.on('exit', () => {
+      process.kill(process.pid, 'SIGKILL');
+      process.abort(); // the first process of a container cannot kill itself
+    });
     process.exit(EXIT.failure);
   }, timeoutMs);
   // Transfers leadership to other nodes before the listeners close.
