@@ -34,8 +34,8 @@ export abstract class SimulatedDisk {
   isCapacityLimited = false;
   /** What the storage reports while the disk is nearly full. */
   diskSpace: DiskSpace | undefined;
-  /** True once `diskSpace` was reported, after which the node may replace a stale store. */
-  wasEverNearlyFull = false;
+  /** True once the node has chosen to discard its store after its disk was nearly full. */
+  hasDiscardedForSpace = false;
   /** Describes where bits were flipped in acknowledged data. Empty if there is no undetected bit rot. */
   bitRot = '';
   /** Whether the log was corrupted or rolled back, and log repair has not finished. */

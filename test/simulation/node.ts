@@ -252,12 +252,16 @@ export class SimulatedNode extends SimulatedDisk {
     // random ids from `entropy`.
     const inner = await openStorage({ ...options, mode: 'stepped', memoryDisk: this.memoryName, entropy });
     this.onOpened(inner);
+    let wasNearlyFull = false;
     const storage = new ObservedStorage(inner, this.tracker, {
       onRecords: (records, start, end) => observer.onRecords?.(records, start, end),
       updateClock: () => inner.setNow(this.#leaseClockMs),
       diskSpace: () => {
-        this.wasEverNearlyFull ||= this.diskSpace !== undefined;
+        wasNearlyFull ||= this.diskSpace !== undefined;
         return this.diskSpace;
+      },
+      onStoreDiscarded: () => {
+        this.hasDiscardedForSpace ||= wasNearlyFull;
       },
       onWorkQueued: () => this.#wakeDisk(),
     });

@@ -54,7 +54,10 @@ export class ObservedStorage implements Storage {
       record: inner.damage.record,
       recordConflict: queuesWork(inner.damage.recordConflict),
       scrub: queuesWork(inner.damage.scrub),
-      discardStore: queuesWork(inner.damage.discardStore),
+      discardStore: queuesWork((tag) => {
+        observer.onStoreDiscarded();
+        inner.damage.discardStore(tag);
+      }),
     };
     this.log = new ObservedLog(inner.log, tracker, observer);
     this.stateMachine = new ObservedStateMachine(inner.stateMachine, observer);

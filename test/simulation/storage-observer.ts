@@ -11,6 +11,7 @@ export interface StorageObserver {
   onRecords(records: Uint8Array, start: number, end: number): void;
   /** Called when the simulated disk has new work. */
   onWorkQueued(): void;
+  onStoreDiscarded(): void;
   /** Sets the engine's clock to the node's lease clock. Called before each call that reads it. */
   updateClock(): void;
   /** Returns the values that replace those of the in-memory disk, which always has room. */

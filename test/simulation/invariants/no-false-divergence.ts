@@ -16,12 +16,12 @@ export class NoFalseDivergence implements Invariant {
   }
 
   afterEvent({ id, node: host, runningReplica }: TrackedReplica): void {
-    const { hasAlteredData, wasStoreEverDamaged, wasEverNearlyFull } = host;
+    const { hasAlteredData, wasStoreEverDamaged, hasDiscardedForSpace } = host;
     const state = runningReplica?.damage.state;
     if (state?.kind === 'conflict' && !hasAlteredData)
       this.#context.fail('NoFalseDivergence', `replica ${id} stopped: ${state.description}`);
     // A rebuild would otherwise hide a bug that loses the store's data.
-    if (state?.kind === 'missing' && !wasStoreEverDamaged && !wasEverNearlyFull)
+    if (state?.kind === 'missing' && !wasStoreEverDamaged && !hasDiscardedForSpace)
       this.#context.fail('NoFalseDivergence', `replica ${id} has lost its state, although no damage was injected`);
     const verdict = runningReplica?.conf.verdict;
     if (verdict === undefined || (verdict.diverged.length === 0 && !verdict.isDisputed)) return;
