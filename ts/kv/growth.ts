@@ -37,20 +37,28 @@ const GROWING_KINDS: ReadonlySet<number> = new Set([
   COMMAND.uses,
 ]);
 
+/** Selects commands that add data in order to free more. They may use the first half of the reserve. */
+export type ReservePolicy = (command: DecodedCommand) => boolean;
+
 export class GrowthLimiter {
   readonly #cluster: Pick<ClusterView, 'links' | 'shardMap'>;
   readonly #replica: Pick<ReplicaView, 'latestConf'>;
+  readonly #mayUseReserve: ReservePolicy;
 
-  constructor(cluster: Pick<ClusterView, 'links' | 'shardMap'>, replica: Pick<ReplicaView, 'latestConf'>) {
+  constructor(
+    cluster: Pick<ClusterView, 'links' | 'shardMap'>,
+    replica: Pick<ReplicaView, 'latestConf'>,
+    mayUseReserve: ReservePolicy,
+  ) {
     this.#cluster = cluster;
     this.#replica = replica;
+    this.#mayUseReserve = mayUseReserve;
   }
 
   /** Returns false if a lack of room keeps the shard's reachable voters from storing `bytes` on a quorum. */
   hasRoomFor(bytes: number): boolean {
-    if (bytes <= this.#cluster.links.leastRoomBytes) return true;
-    const { voters, outgoing } = this.#replica.latestConf;
-    return [voters, outgoing].every((members) => this.#hasQuorumWithRoom(members.map(nodeOf), bytes));
+    const { links } = this.#cluster;
+    return bytes <= links.leastRoomBytes || this.#hasVoterQuorum((node) => links.roomBytesOf(node) >= bytes);
   }
 
   /** Returns what to propose instead of the valid batch `body`, or undefined if it may be proposed as it is. */
@@ -67,6 +75,7 @@ export class GrowthLimiter {
       end = start + 1 + first.parts;
       const parts = commands.slice(start, end);
       if (!parts.some(lacksRoom)) continue;
+      if (this.#mayUseReserve(first) && this.#hasReserve()) continue;
       const isRefused = first.kind !== COMMAND.redis || hasGrowingRedisCommand(first);
       if (isRefused) for (const [i, part] of parts.entries()) commands[start + i] = withoutData(part);
       const mark = isRefused ? COMMAND_FLAG.refused : COMMAND_FLAG.noGrowth;
@@ -79,14 +88,23 @@ export class GrowthLimiter {
 
   /** A participant cannot refuse the writes of a committed transaction, so the coordinator checks for it. */
   #hasRoomAt(key: Uint8Array): boolean {
-    return this.#hasQuorumWithRoom(this.#cluster.shardMap.shardOf(toLatin1(key))?.nodes ?? [], 1);
+    const { links, shardMap } = this.#cluster;
+    return this.#hasQuorum(shardMap.shardOf(toLatin1(key))?.nodes ?? [], (node) => links.roomBytesOf(node) > 0);
   }
 
-  /** Also true if no reachable node lacks room, because full disks are then not the reason for a failure. */
-  #hasQuorumWithRoom(nodes: readonly number[], bytes: number): boolean {
-    const { links } = this.#cluster;
-    const reachable = nodes.filter((node) => links.canReach(node));
-    const count = reachable.filter((node) => links.roomBytesOf(node) >= bytes).length;
+  #hasReserve(): boolean {
+    return this.#hasVoterQuorum((node) => !this.#cluster.links.isReserveLowOn(node));
+  }
+
+  #hasVoterQuorum(hasSpace: (node: number) => boolean): boolean {
+    const { voters, outgoing } = this.#replica.latestConf;
+    return [voters, outgoing].every((members) => this.#hasQuorum(members.map(nodeOf), hasSpace));
+  }
+
+  /** Also true if no reachable node lacks space, because full disks are then not the reason for a failure. */
+  #hasQuorum(nodes: readonly number[], hasSpace: (node: number) => boolean): boolean {
+    const reachable = nodes.filter((node) => this.#cluster.links.canReach(node));
+    const count = reachable.filter(hasSpace).length;
     return count === reachable.length || 2 * count > nodes.length;
   }
 }

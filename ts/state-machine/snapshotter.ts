@@ -39,6 +39,7 @@ export interface SnapshotterOptions {
 export class Snapshotter {
   readonly #journalStore: JournalStore;
   readonly #applier: JournalApplier;
+  readonly #isAnyDiskFull: () => boolean;
   readonly #options: SnapshotterOptions;
   /**
    * The current snapshot's metadata as it was last read or written. Another node may have written a newer one since.
@@ -48,9 +49,15 @@ export class Snapshotter {
   #retryMs = RETRY_MS;
   #retryAt = Number.NEGATIVE_INFINITY;
 
-  constructor(journalStore: JournalStore, applier: JournalApplier, options: SnapshotterOptions) {
+  constructor(
+    journalStore: JournalStore,
+    applier: JournalApplier,
+    isAnyDiskFull: () => boolean,
+    options: SnapshotterOptions,
+  ) {
     this.#journalStore = journalStore;
     this.#applier = applier;
+    this.#isAnyDiskFull = isAnyDiskFull;
     this.#options = options;
   }
 
@@ -83,6 +90,7 @@ export class Snapshotter {
 
   #start(isNeeded: () => boolean): Promise<void> {
     this.#inProgress = this.#takeSnapshot(isNeeded)
+      .then(() => (this.#isAnyDiskFull() ? this.#journalStore.dropBatchesUpTo(this.#currentSnapshot) : undefined))
       .catch(async (error: unknown) => {
         if (isDiskFull(error)) await this.#freeSpace();
         throw error;

@@ -198,8 +198,8 @@ export class PlacementHandler {
   /** Describes why a decommissioning node still has shards. */
   describeDrain(node: number): RemovalProgress {
     const { shards } = this.#deps.cluster.shardMap;
-    const hosted = shards.filter(({ nodes, learners }) => nodes.includes(node) || learners.includes(node));
-    const leaderless = hosted.find(({ leader }) => leader === undefined);
+    const remaining = shards.filter(({ nodes, learners }) => nodes.includes(node) || learners.includes(node));
+    const leaderless = remaining.find(({ leader }) => leader === undefined);
     if (leaderless !== undefined) {
       const reason = `shard ${leaderless.group} cannot move while most of its nodes are unreachable`;
       const progress = `${reason}. Start those nodes. If they are permanently lost, use eraft recover; data that only they held is lost`;
@@ -207,7 +207,7 @@ export class PlacementHandler {
     }
     const risk = this.#controller.pausedDrains.get(node);
     return risk === undefined
-      ? { progress: `${formatCount(hosted.length, 'shard')} must still move`, isPaused: false }
+      ? { progress: `${formatCount(remaining.length, 'shard')} must still move`, isPaused: false }
       : { progress: `its removal is paused: ${risk}`, isPaused: true };
   }
 
