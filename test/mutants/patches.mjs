@@ -5,6 +5,7 @@
 //   Bug:     what the mutant breaks
 //   Source:  where such a bug was seen
 //   Tests:   the test files that must detect it; without this field, the simulator must
+//   Name:    a part of the name of the test that detected it last time, which is tried first
 //   With:    options for the simulator, if the usual runs rarely reach the bug
 //   Seed:    the simulator seed that detected it last time, which is tried first
 import { spawnSync } from 'node:child_process';
@@ -33,6 +34,7 @@ function readMutant(name) {
     diff,
     bug: field('Bug'),
     tests: (field('Tests')?.split(' ') ?? []).map((test) => `test/${test}.test.ts`),
+    testName: field('Name'),
     settings: field('With')?.split(' ') ?? [],
     seed: field('Seed') && Number(field('Seed')),
     files: [...diff.matchAll(/^\+\+\+ b\/(.+)$/gm)].map(([, path]) => path),
@@ -108,8 +110,9 @@ function write(name, header, diff) {
   writeFileSync(pathOf(name), `${header}\n\n${diff}`);
 }
 
-export function recordSeed({ name, header, diff }, seed) {
-  write(name, `${header.replace(/\nSeed: .*/, '')}\nSeed: ${seed}`, diff);
+export function recordKill({ name, header, diff }, { seed, testName }) {
+  const field = seed ? `Seed: ${seed}` : `Name: ${testName}`;
+  write(name, `${header.replace(/\n(Seed|Name): .*/, '')}\n${field}`, diff);
 }
 
 /** Saves the unstaged changes of ts/ and native/ as the diff of a mutant, and keeps its header if it has one. */

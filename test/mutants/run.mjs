@@ -9,14 +9,14 @@ import { parseArgs } from 'node:util';
 import { Failure, forEachConcurrently, run, runAsScript, runPackage } from '../../scripts/lib/commands.mjs';
 import { ADDON, compiledPath, LIBRARY, ROOT, TARGET } from '../../scripts/lib/paths.mjs';
 import { buildForTests, environmentOf, levelFor, runsInVirtualTime } from '../tiers.mjs';
-import { mutatedSources, readMutants, recordSeed, refreshMutant, saveMutant } from './patches.mjs';
+import { mutatedSources, readMutants, recordKill, refreshMutant, saveMutant } from './patches.mjs';
 
 const USAGE = `usage: npm run test:mutants -- [PATTERN...] [options]
 
   PATTERN      run the mutants whose name contains it (default: all)
   --seeds N    simulator seeds that a mutant may survive before it fails (default: 200)
   --jobs N     mutants that run at the same time (default: one for each core)
-  --record     write the seed that detects a mutant into its header, where the next run tries it first
+  --record     write the seed or test that detects a mutant into its header, where the next run tries it first
   --list       print the mutants
   --refresh    update the mutants that no longer apply, by merging them with the changes to the sources
   --save NAME  save the unstaged changes of ts/ and native/ as the mutant NAME
@@ -116,8 +116,10 @@ async function findFailure(args, options) {
   }
 }
 
-function runTests(source, cwd, ...options) {
-  const args = ['--test-reporter=tap', ...options, compiledPath(source)];
+/** @param name - Runs only the tests whose name contains this text. */
+function runTests(source, cwd, name) {
+  const filter = name === undefined ? [] : [`--test-name-pattern=${name.replaceAll(/[^\w ]/g, '\\$&')}`];
+  const args = ['--test-reporter=tap', ...filter, compiledPath(source)];
   return findFailure(args, { cwd, failOn: FAILED_TEST, timeout: TEST_WATCHDOG_MS, env: environmentOf(source) });
 }
 
@@ -129,15 +131,15 @@ function baseline(key, work) {
   return baselines.get(key);
 }
 
-async function killWithTests({ tests }, cwd) {
-  for (const test of tests) {
-    const [, name] = (await runTests(test, cwd)) ?? [];
-    if (name === undefined) continue;
-    // The same test must pass without the mutant.
-    const filter = `--test-name-pattern=${name.replaceAll(/\\(.)/g, '$1').replaceAll(/[^\w ]/g, '\\$&')}`;
-    if (await baseline(`${test} ${name}`, () => runTests(test, ROOT, filter)))
-      throw new Failure(`${test} also fails without the mutant: ${name}`);
-    return { by: `${test}: ${name}` };
+async function killWithTests({ tests, testName }, cwd) {
+  for (const filter of new Set([testName, undefined])) {
+    for (const test of tests) {
+      const name = (await runTests(test, cwd, filter))?.[1].replaceAll(/\\(.)/g, '$1');
+      if (name === undefined) continue;
+      if (await baseline(`${test} ${name}`, () => runTests(test, ROOT, name)))
+        throw new Failure(`${test} also fails without the mutant: ${name}`);
+      return { testName: name, by: `${test}: ${name}` };
+    }
   }
 }
 
@@ -173,7 +175,7 @@ async function runMutants(mutants, { seeds, jobs, record }) {
       const kill = await copies[worker].with(mutant, attempt);
       if (!kill) return print(`SURVIVED  ${mutant.name}: ${mutant.bug}`);
       killed++;
-      if (record && kill.seed) recordSeed(mutant, kill.seed);
+      if (record) recordKill(mutant, kill);
       print(
         `killed    ${mutant.name} (${Math.round((performance.now() - started) / 1000)} s) by ${kill.by.slice(0, 160)}`,
       );
