@@ -22,8 +22,6 @@ const WORK_PER_MS = (256 * MiB) / 1000;
 const WORK_BURST_MS = 200;
 /** Beyond this delay, unknown work is not charged, because an outage leaves the work of many requests unknown. */
 const UNKNOWN_WORK_DELAY_MS = 5_000;
-/** A large cost budget raises that limit to this many budgets, which covers the batches that are admitted together. */
-const UNKNOWN_BATCHES_MAX = 8;
 
 /** The user has reached one of its own limits, whatever the load of the node. */
 export class QuotaError extends EraftError {
@@ -106,7 +104,7 @@ export class FairShare {
 
   /** Charges a whole cost budget for each batch whose work will never be known. */
   chargeUnknownWork(batchCount = 1): void {
-    const delayMsMax = Math.max(UNKNOWN_WORK_DELAY_MS, (UNKNOWN_BATCHES_MAX * this.#costBudget()) / WORK_PER_MS);
-    for (let i = 0; i < batchCount && this.workDelayMs < delayMsMax; i++) this.chargeWork(this.#costBudget());
+    for (let i = 0; i < batchCount && this.workDelayMs < UNKNOWN_WORK_DELAY_MS; i++)
+      this.chargeWork(this.#costBudget());
   }
 }
