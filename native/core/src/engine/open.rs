@@ -109,16 +109,17 @@ fn preserving_tables(
     store_dir: &Path,
     open_dir: impl FnOnce() -> Result<(OpenedDir, Vec<GroupRecovery>), EngineError>,
 ) -> Result<(OpenedDir, Vec<GroupRecovery>), EngineError> {
-    unlisted_tables::link_all(store_dir);
+    let links = unlisted_tables::link_all(store_dir);
     let opened = open_dir();
-    let may_be_needed = match &opened {
-        Ok((opened, _)) => opened.store.damage.is_store_damaged(),
-        // The output of an interrupted compaction may be what fills the disk.
-        Err(error) => error.code != ErrorCode::DiskFull,
-    };
-    match may_be_needed {
-        true => unlisted_tables::keep_deleted(store_dir),
-        false => unlisted_tables::remove_all(store_dir),
+    match &opened {
+        Ok((dir, _)) if !dir.store.damage.is_store_damaged() => {
+            unlisted_tables::remove_all(store_dir)
+        }
+        // The output of an interrupted compaction may fill the disk, and must not fail the next start.
+        Err(error) if error.code != ErrorCode::DataDamaged => {
+            unlisted_tables::unlink(store_dir, links)
+        }
+        _ => unlisted_tables::keep_deleted(store_dir),
     }
     opened
 }

@@ -209,7 +209,9 @@ impl ReadPool {
                 let length = (keys.start.len() as u32).to_le_bytes();
                 responder.respond(Ok([&length[..], &keys.start, &keys.end].concat()));
             }
-            // A peer discards its store on this result, so it must not rest on cached blocks.
+            // A peer discards its store on this result, so also look for damage that the cache hides,
+            // within the limits in `checksums.rs`. It has no key range, so it is only recorded. The
+            // caller checks that record before it confirms anything.
             Ok(ScrubStep::Intact) if !self.store.damage.is_store_damaged() => {
                 responder.respond(
                     match self.store.get().verify_files().map_err(EngineError::from) {

@@ -207,6 +207,9 @@ impl Reclaimer {
 
     /// Starts to compact the key range of the garbage, or the next part of the sweep.
     pub fn start(&mut self) {
+        if self.database.check_not_stopped().is_err() {
+            return;
+        }
         // Without the space for one part, a sweep can still succeed if nearly all rows are deleted.
         let needs_count = self.planned.is_none() && !self.has_space_to_sweep();
         let (first, last) = if let Some((part, _)) = self.planned.take() {
@@ -224,8 +227,7 @@ impl Reclaimer {
         // The call blocks until RocksDB has finished, and the maintenance thread must not wait.
         let compact = move || {
             let started = Instant::now();
-            let has_space = || !needs_count || database.has_disk_space_for_live_rows();
-            if database.check_not_stopped().is_ok() && has_space() {
+            if !needs_count || database.has_disk_space_for_live_rows() {
                 database.db.compact_range(first, last);
             }
             started.elapsed()

@@ -7,17 +7,28 @@
 
 use std::fs::{self, DirBuilder, DirEntry};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const DIR: &str = "unlisted";
 
-/// Call this before the store is opened.
-pub fn link_all(store: &Path) {
+/// Call this before the store is opened. Returns the new links.
+pub fn link_all(store: &Path) -> Vec<PathBuf> {
+    keep_deleted(store); // an earlier start may have crashed
     let dir = store.join(DIR);
     let _ = DirBuilder::new().mode(0o700).create(&dir);
-    for table in tables_in(store) {
-        let _ = fs::hard_link(table.path(), dir.join(table.file_name()));
+    let link = |table: DirEntry| {
+        let path = dir.join(table.file_name());
+        fs::hard_link(table.path(), &path).is_ok().then_some(path)
+    };
+    tables_in(store).filter_map(link).collect()
+}
+
+/// Undoes `link_all`. The tables that earlier starts have kept remain.
+pub fn unlink(store: &Path, links: Vec<PathBuf>) {
+    for link in links {
+        let _ = fs::remove_file(link);
     }
+    let _ = fs::remove_dir(store.join(DIR));
 }
 
 /// Keeps only the tables that RocksDB has deleted.
