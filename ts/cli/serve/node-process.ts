@@ -62,6 +62,7 @@ export async function runNode(
   const pollMicros = config.pollMicros ?? (loadOsScheduler().hasSpareCpus() ? SERVE_POLL_MICROS : 0);
   const limits = { drainMs: IN_FLIGHT_MS, ...config.limits, pollMicros };
   const { server, node } = await startNode({ ...config, limits }, logger);
+  // The request wins this race only if it has already arrived.
   const wasStoppedDuringStart = (await Promise.race([stopRequest, undefined])) !== undefined;
   context.node = node.id;
   trimHeapPeriodically(config.electionTimeoutMs).catch((error) =>

@@ -154,6 +154,7 @@ export class Procedure {
       if (from === undefined && !this.#replica.damage.noticeOf(change.replica)?.hasConflict)
         throw new EraftError(error.code, `${error.message}. The cluster will try again`);
       // After an error, the operator may decide to trust another node. A retry would then overwrite that node's data.
+      // A conflict ends only when the operator acts, so a retry would be useless.
       yield* store(undefined);
       throw error;
     }
@@ -198,13 +199,13 @@ export class Procedure {
     const [{ damage, groupId: shard }, node] = [this.#replica, nodeOf(member)];
     for (let notice = damage.noticeOf(member); notice !== undefined; notice = damage.noticeOf(member)) {
       if (notice.hasConflict)
-        throw rebuildError(shard, node, 'it may hold the only copy of lost writes. Run eraft doctor');
+        throw rebuildError(shard, node, 'that node may hold the only copy of lost writes. Run eraft doctor');
       yield;
     }
     // The notices also end if the node stops.
     const check = yield* this.check();
     if (check.replicas.some((replica) => replica.node === node && replica.digest !== undefined)) return check;
-    throw rebuildError(shard, node, 'the node has not finished replacing its store. Check that it is running');
+    throw rebuildError(shard, node, 'the node has not finished replacing its store. Start it, and repeat this request');
   }
 
   /** Sends the member a snapshot, and waits until it is installed. The member acknowledges no entries until then. */
