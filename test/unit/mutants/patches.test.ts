@@ -40,7 +40,11 @@ test('every mutant has a complete header, changes only the product, and applies'
   const mutants = readMutants();
   assert.ok(mutants.length >= 30, `${mutants.length} mutants`);
   for (const { name, header, tests, files } of mutants) {
-    assert.match(header, /^Bug: \S.*\.\nSource: \S.*(\nTests: .+|(\nWith: \S+=\S*( \S+=\S*)*)?(\nSeed: \d+)?)$/, name);
+    assert.match(
+      header,
+      /^Bug: \S.*\.\nSource: \S.*(\nTests: .+(\nName: .+)?|(\nWith: \S+=\S*( \S+=\S*)*)?(\nSeed: \d+)?)$/,
+      name,
+    );
     for (const file of tests) assert.ok(existsSync(join(ROOT, file)), `${name} names ${file}, which does not exist`);
     for (const file of files) assert.match(file, /^(ts|native)\//, name);
   }
