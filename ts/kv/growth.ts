@@ -41,12 +41,14 @@ const GROWING_KINDS: ReadonlySet<number> = new Set([
 export type ReservePolicy = (command: DecodedCommand) => boolean;
 
 export class GrowthLimiter {
-  readonly #cluster: Pick<ClusterView, 'links' | 'shardMap'>;
+  readonly #cluster: Pick<ClusterView, 'links' | 'shardMap' | 'progress'>;
   readonly #replica: Pick<ReplicaView, 'latestConf'>;
   readonly #mayUseReserve: ReservePolicy;
+  /** The size of the journal writes that this leader has accepted since the room ran out. */
+  #journalBytesInReserve = 0;
 
   constructor(
-    cluster: Pick<ClusterView, 'links' | 'shardMap'>,
+    cluster: Pick<ClusterView, 'links' | 'shardMap' | 'progress'>,
     replica: Pick<ReplicaView, 'latestConf'>,
     mayUseReserve: ReservePolicy,
   ) {
@@ -63,8 +65,9 @@ export class GrowthLimiter {
 
   /** Returns what to propose instead of the valid batch `body`, or undefined if it may be proposed as it is. */
   restrict(body: Uint8Array): { readonly body: Uint8Array; readonly hasRefusal: boolean } | undefined {
-    if (this.#cluster.links.leastRoomBytes > 0 || isSystemRequest(FRAME.write, body)) return undefined;
     const hasRoom = this.hasRoomFor(1);
+    if (hasRoom) this.#journalBytesInReserve = 0;
+    if (this.#cluster.links.leastRoomBytes > 0 || isSystemRequest(FRAME.write, body)) return undefined;
     if (hasRoom && decodeBatchKind(body) !== 'crossShard') return undefined;
     const lacksRoom = ({ kind, key }: DecodedCommand): boolean =>
       GROWING_KINDS.has(kind) && !(hasRoom && this.#hasRoomAt(key));
@@ -75,7 +78,7 @@ export class GrowthLimiter {
       end = start + 1 + first.parts;
       const parts = commands.slice(start, end);
       if (!parts.some(lacksRoom)) continue;
-      if (this.#mayUseReserve(first) && this.#hasReserve()) continue;
+      if (this.#mayUseReserve(first) && this.#takeReserve(first)) continue;
       const isRefused = first.kind !== COMMAND.redis || hasGrowingRedisCommand(first);
       if (isRefused) for (const [i, part] of parts.entries()) commands[start + i] = withoutData(part);
       const mark = isRefused ? COMMAND_FLAG.refused : COMMAND_FLAG.noGrowth;
@@ -92,8 +95,14 @@ export class GrowthLimiter {
     return this.#hasQuorum(shardMap.shardOf(toLatin1(key))?.nodes ?? [], (node) => links.roomBytesOf(node) > 0);
   }
 
-  #hasReserve(): boolean {
-    return this.#hasVoterQuorum((node) => !this.#cluster.links.isReserveLowOn(node));
+  #takeReserve({ kind, value }: DecodedCommand): boolean {
+    const { links, progress } = this.#cluster;
+    if (!this.#hasVoterQuorum((node) => !links.isReserveLowOn(node))) return false;
+    if (kind !== COMMAND.journal) return true;
+    // A journal must leave space for the snapshot that replaces it.
+    if (this.#journalBytesInReserve + value.length > progress.reserveBytes / 16) return false;
+    this.#journalBytesInReserve += value.length;
+    return true;
   }
 
   #hasVoterQuorum(hasSpace: (node: number) => boolean): boolean {

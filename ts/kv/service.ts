@@ -402,6 +402,12 @@ export class KvService implements MultiRaftService {
     return this.#leaders.canReachAnyLeader;
   }
 
+  /** True if the meta group refuses new data, because too few of its disks have room. */
+  get lacksRoom(): boolean {
+    const { cluster } = this.#deps;
+    return !new GrowthLimiter(cluster, cluster.metaReplica, this.mayUseReserve).hasRoomFor(1);
+  }
+
   get isAnyDiskFull(): boolean {
     return this.#deps.cluster.links.leastRoomBytes === 0;
   }

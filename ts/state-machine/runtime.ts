@@ -72,7 +72,7 @@ export class StateMachineRuntime {
     this.#waiters = new ApplyWaiters(keepAliveClock, (position) => this.#applier.hasApplied(position));
     const onSent = (settled: Promise<void>): void => void this.#calls.track(settled);
     this.#proposer = new JournalProposer(this.journalStore, this.#waiters, clock, /* proposerId */ random(), onSent);
-    this.#snapshotter = new Snapshotter(this.journalStore, this.#applier, () => service.isAnyDiskFull, options);
+    this.#snapshotter = new Snapshotter(this.journalStore, this.#applier, () => service.lacksRoom, options);
     // Every other write belongs to a snapshot, without which the journal cannot be deleted.
     service.mayUseReserve = ({ kind, value }) => kind !== COMMAND.journal || batchMayUseReserve(value);
     const { events } = this.#applier;

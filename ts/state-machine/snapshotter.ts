@@ -39,7 +39,7 @@ export interface SnapshotterOptions {
 export class Snapshotter {
   readonly #journalStore: JournalStore;
   readonly #applier: JournalApplier;
-  readonly #isAnyDiskFull: () => boolean;
+  readonly #lacksRoom: () => boolean;
   readonly #options: SnapshotterOptions;
   /**
    * The current snapshot's metadata as it was last read or written. Another node may have written a newer one since.
@@ -52,12 +52,12 @@ export class Snapshotter {
   constructor(
     journalStore: JournalStore,
     applier: JournalApplier,
-    isAnyDiskFull: () => boolean,
+    lacksRoom: () => boolean,
     options: SnapshotterOptions,
   ) {
     this.#journalStore = journalStore;
     this.#applier = applier;
-    this.#isAnyDiskFull = isAnyDiskFull;
+    this.#lacksRoom = lacksRoom;
     this.#options = options;
   }
 
@@ -90,7 +90,8 @@ export class Snapshotter {
 
   #start(isNeeded: () => boolean): Promise<void> {
     this.#inProgress = this.#takeSnapshot(isNeeded)
-      .then(() => (this.#isAnyDiskFull() ? this.#journalStore.dropBatchesUpTo(this.#currentSnapshot) : undefined))
+      // Full disks cannot spare the batches that are otherwise kept for lagging nodes.
+      .then(() => (this.#lacksRoom() ? this.#journalStore.dropBatchesUpTo(this.#currentSnapshot) : undefined))
       .catch(async (error: unknown) => {
         if (isDiskFull(error)) await this.#freeSpace();
         throw error;

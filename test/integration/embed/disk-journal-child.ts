@@ -35,6 +35,7 @@ const tryPropose = () => hasSpaceFor(node.propose(randomBytes(PIECE_BYTES)));
 while (await tryPropose());
 assert.equal(await hasSpaceFor(node.snapshot()), false);
 while (!(await hasSpaceFor(node.propose('clear', { useReserve: true })))) await setTimeout(200);
+while (await hasSpaceFor(node.propose(randomBytes(PIECE_BYTES / 2), { useReserve: true })));
 while (!(await hasSpaceFor(node.snapshot()))) await setTimeout(200);
 for (let i = 0; i < 50; i++) while (!(await tryPropose())) await setTimeout(50);
 await node.close();
