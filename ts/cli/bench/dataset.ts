@@ -9,7 +9,7 @@
 //          and describes its keys in a separate record, for a later holder of the lock.
 // Assumes: no other client creates such keys while a record exists or a run is alive. Requests are not fenced, so a
 //          paused run still sends some after it resumes, until it has read the record.
-// Tested:  test/integration/cli/bench-safety.test.ts
+// Tested:  test/nightly/cli/bench-safety.test.ts
 import { randomUUID } from 'node:crypto';
 import { hostname } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';

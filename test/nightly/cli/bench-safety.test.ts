@@ -9,13 +9,13 @@ import { describeCluster, observeServers } from '../../../ts/cli/bench/servers.j
 import { splitPoints } from '../../../ts/cli/cluster/split.js';
 import { EXIT } from '../../../ts/cli/exit.js';
 import { Client } from '../../../ts/client.js';
+import { Session, serveStore } from '../../integration/cli/session.js';
 import { authNodeTest, createUserWithToken } from '../../support/access-control.js';
 import { eraft } from '../../support/cli.js';
 import { withTempDir } from '../../support/directories.js';
 import { eventually } from '../../support/eventually.js';
 import { freePort } from '../../support/ports.js';
 import { ServerProcess } from '../../support/server-process.js';
-import { Session, serveStore } from './session.js';
 
 const { kv, env } = await serveStore();
 /** The last occurrence of an option wins, so a test can override these. */

@@ -7,8 +7,7 @@ import type { RunResult } from '../../simulation/run-seed.js';
 import { Summary } from '../../simulation/summary.js';
 import { consecutiveSeeds } from '../../support/seeds.js';
 
-/** The nightly tier runs new seeds for half an hour. */
-const SEEDS = 16;
+const SEEDS = 40;
 const FAILURES_MAX = 5;
 
 test(`${SEEDS} simulated clusters keep every invariant under faults, and recover`, async (t) => {

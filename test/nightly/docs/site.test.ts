@@ -7,9 +7,9 @@ import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
+import { PAGES } from '../../e2e/docs/snippets.js';
 import { createPageVisitor } from '../../support/browser.js';
 import { listFiles, ROOT, readText } from '../../support/sources.js';
-import { PAGES } from './snippets.js';
 
 const SITE = pathToFileURL(join(ROOT, 'build/site/')).href;
 /** The list items of the table of contents, docs/README.md: `- [title](link)` or `1. [title](link)`. */
