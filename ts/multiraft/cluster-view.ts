@@ -45,7 +45,6 @@ export type LinkView = Readonly<
     | 'fasterLeaders'
     | 'replicationFaultOf'
     | 'roomBytesOf'
-    | 'isReserveLowOn'
     | 'leastRoomBytes'
   >
 >;

@@ -7,8 +7,7 @@
 // ```
 //
 // The proposer id is chosen at random when a node is opened, and `sequence` counts that proposer's batches. Both are
-// doubles. When a node applies a batch, they identify the local callers that await its results. `sequence` is
-// negated if the batch may use the disk reserve.
+// doubles. When a node applies a batch, they identify the local callers that await its results.
 import type { Bytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
@@ -49,10 +48,6 @@ export class BatchWriter {
     this.#end = HEADER_BYTES;
     return batch;
   }
-}
-
-export function batchMayUseReserve({ buffer, byteOffset, length }: Uint8Array): boolean {
-  return length >= HEADER_BYTES && new DataView(buffer, byteOffset).getFloat64(8, LITTLE_ENDIAN) < 0;
 }
 
 /** @throws ERAFT_DATA_DAMAGED */

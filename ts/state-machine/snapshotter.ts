@@ -39,7 +39,6 @@ export interface SnapshotterOptions {
 export class Snapshotter {
   readonly #journalStore: JournalStore;
   readonly #applier: JournalApplier;
-  readonly #lacksRoom: () => boolean;
   readonly #options: SnapshotterOptions;
   /**
    * The current snapshot's metadata as it was last read or written. Another node may have written a newer one since.
@@ -49,15 +48,9 @@ export class Snapshotter {
   #retryMs = RETRY_MS;
   #retryAt = Number.NEGATIVE_INFINITY;
 
-  constructor(
-    journalStore: JournalStore,
-    applier: JournalApplier,
-    lacksRoom: () => boolean,
-    options: SnapshotterOptions,
-  ) {
+  constructor(journalStore: JournalStore, applier: JournalApplier, options: SnapshotterOptions) {
     this.#journalStore = journalStore;
     this.#applier = applier;
-    this.#lacksRoom = lacksRoom;
     this.#options = options;
   }
 
@@ -90,8 +83,6 @@ export class Snapshotter {
 
   #start(isNeeded: () => boolean): Promise<void> {
     this.#inProgress = this.#takeSnapshot(isNeeded)
-      // Full disks cannot spare the batches that are otherwise kept for lagging nodes.
-      .then(() => (this.#lacksRoom() ? this.#journalStore.dropBatchesUpTo(this.#currentSnapshot) : undefined))
       .catch(async (error: unknown) => {
         if (isDiskFull(error)) await this.#freeSpace();
         throw error;

@@ -69,15 +69,6 @@ export interface StateMachine<Result = unknown, Query = unknown, QueryResult = u
   readonly concurrentSnapshot?: boolean;
 }
 
-/** Options for `ReplicatedStateMachine.propose`. */
-export interface ProposeOptions extends CallOptions {
-  /**
-   * Accepts the command on full disks too, up to a sixteenth of their reserve. Set it on commands that shrink the
-   * state, and then call `snapshot()` to free the space. Default: false.
-   */
-  useReserve?: boolean;
-}
-
 /** Options for `ReplicatedStateMachine.query`. */
 export interface QueryOptions extends CallOptions {
   /**

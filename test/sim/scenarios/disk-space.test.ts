@@ -210,18 +210,6 @@ test('a node that has no space to catch up keeps its store while a peer has dive
   assert.equal(sim.kvNode(3).metrics().storeRebuilds, 0);
 });
 
-test('a write that may use the reserve is accepted only while a quorum has half of it left', async () => {
-  await using harness = await ShardedHarness.open({ seed: 6309, nodes: 3, splits: '' });
-  const { textKv: kv, sim } = harness;
-  for (const id of sim.ids) sim.kvNode(id).service.mayUseReserve = ({ key }) => key.length === 1;
-  await harness.runUntilDone(harness.cluster.lead(1));
-  await setSpace(harness, sim.ids, NO_ROOM);
-  await assert.rejects(harness.runUntilDone(kv.put('other', 'v')), DISK_FULL);
-  await harness.runUntilDone(kv.put('a', 'v'));
-  await setSpace(harness, [2, 3], LOW_RESERVE);
-  await assert.rejects(harness.runUntilDone(kv.put('b', 'v')), DISK_FULL);
-});
-
 test('a transaction cannot add data to a full shard through a coordinator that has room', async () => {
   await using harness = await ShardedHarness.open({ seed: 6305, nodes: 5, splits: 'm' });
   const { textKv: kv, cluster } = harness;
