@@ -3,6 +3,7 @@
 //! the engine's entry points see it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
@@ -36,6 +37,10 @@ use super::split::SplitChildren;
 use super::store_slot::StoreSlot;
 use crate::wal::Wal;
 
+/// In stepped mode, the workers take turns once the engine has been busy for this many steps. Each
+/// stands for a thread, so constant writes must not starve reads and snapshots.
+const PRIORITY_STEPS_MAX: usize = 32;
+
 /// The components of an open engine, from the threads down to the files.
 pub(crate) struct Core {
     pub applier: Applier,
@@ -45,6 +50,8 @@ pub(crate) struct Core {
     /// Locked by the snapshot thread for as long as it runs.
     snapshot_worker: Mutex<SnapshotWorker>,
     reclaim_signal: Arc<JobQueue<()>>,
+    /// The calls of `step` since it last found no work.
+    busy_steps: AtomicUsize,
     pub options: Options,
     pub identity: Mutex<Identity>,
     pub dir: DataDir,
@@ -191,6 +198,7 @@ impl Core {
                 clock: clock.clone(),
                 health: health.clone(),
             },
+            busy_steps: AtomicUsize::new(0),
             leases: Leases::new(clock.clone(), options.entropy_u64(24)),
             maintainer: Maintainer {
                 scheduler: maintenance.clone(),
@@ -264,11 +272,20 @@ impl Core {
 
     /// Does one unit of the threads' work in stepped mode. Returns false if there is none.
     pub fn step(&self) -> bool {
-        self.wal.step()
-            || self.applier.step()
-            || self.reads.step()
-            || self.snapshot_worker.lock().step()
-            || self.maintainer.step()
+        let workers: [&dyn Fn() -> bool; 5] = [
+            &|| self.wal.step(),
+            &|| self.applier.step(),
+            &|| self.reads.step(),
+            &|| self.snapshot_worker.lock().step(),
+            &|| self.maintainer.step(),
+        ];
+        let busy_steps = self.busy_steps.fetch_add(1, Ordering::Relaxed);
+        let first = busy_steps.saturating_sub(PRIORITY_STEPS_MAX);
+        let did_work = (first..first + workers.len()).any(|i| workers[i % workers.len()]());
+        if !did_work {
+            self.busy_steps.store(0, Ordering::Relaxed);
+        }
+        did_work
     }
 
     /// Closes the components once the threads have ended. See `Engine::close`.

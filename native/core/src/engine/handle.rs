@@ -357,7 +357,8 @@ impl EngineHandle {
     }
 
     /// Runs one unit of work in stepped mode. Tries the WAL, apply, reads, snapshots and
-    /// maintenance, in that order. Returns false if all are idle.
+    /// maintenance: in that order, or in turns while the engine stays busy. Returns false if all
+    /// are idle.
     pub fn step(&self) -> Result<bool, EngineError> {
         self.with_core(|core| {
             if !core.options.stepped {
