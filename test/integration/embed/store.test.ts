@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { describe, test } from 'node:test';
 import { EraftError, type KeyValue, LIMITS, Store } from '../../../ts/index.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../../support/directories.js';
+import { eventually } from '../../support/eventually.js';
 import { goldenFile } from '../../support/golden.js';
 import { assertMentions, goldenErrors } from '../../support/messages.js';
 import { freePort } from '../../support/ports.js';
@@ -295,17 +296,24 @@ describe('store lifecycle', { timeout: TEST_TIMEOUT_MS }, () => {
       const peers = Object.fromEntries(ports.map((port, i) => [i + 1, `127.0.0.1:${port}`]));
       await using store = await Store.open({ dir, id: 1, peers });
       const callOptions = { timeoutMs: 1_000 };
-      const results = await Promise.allSettled([
-        store.ready(callOptions),
-        store.put('a', '1', callOptions),
-        store.get('a', callOptions),
-      ]);
-      for (const [i, call] of ['ready', 'put', 'get'].entries()) {
-        const { message } = (results[i] as PromiseRejectedResult).reason;
-        assertMentions(message, ...Object.values(peers).slice(1));
+      const calls = {
+        ready: () => store.ready(callOptions),
+        put: () => store.put('a', '1', callOptions),
+        get: () => store.get('a', callOptions),
+      };
+      for (const [name, call] of Object.entries(calls)) {
+        // On a busy machine, the node's explanation can arrive after a call has timed out. The next call reports it.
+        const message = await eventually(async () => {
+          const message: string = await call().then(
+            () => '',
+            (error) => error.message,
+          );
+          assertMentions(message, ...Object.values(peers).slice(1));
+          return message;
+        });
         // The message says in parentheses why each peer is unreachable. That depends on timing, so it is masked.
         assertGolden(
-          `${call} without peers`,
+          `${name} without peers`,
           message.replaceAll(/\(127\.0\.0\.1:(?:[^()]|\([^()]*\))*\)/g, '(<peer>)'),
         );
       }
