@@ -70,7 +70,7 @@ export {
   type ReplicatedStateMachineEvents,
   type ReplicatedStateMachineOptions,
 } from './state-machine/replicated-state-machine.js';
-export type { QueryOptions, StateMachine } from './state-machine/state-machine.js';
+export type { ProposeOptions, QueryOptions, StateMachine } from './state-machine/state-machine.js';
 export type { StorageStats } from './storage/index.js';
 export type { ClientCerts, Pem, TlsOptions } from './tls/options.js';
 export type { TlsStatus } from './tls/status.js';

@@ -37,26 +37,37 @@ const GROWING_KINDS: ReadonlySet<number> = new Set([
   COMMAND.uses,
 ]);
 
-export class GrowthLimiter {
-  readonly #cluster: Pick<ClusterView, 'links' | 'shardMap'>;
-  readonly #replica: Pick<ReplicaView, 'latestConf'>;
+/** Selects commands that add data in order to free more. They may use the first half of the reserve. */
+export type ReservePolicy = (command: DecodedCommand) => boolean;
 
-  constructor(cluster: Pick<ClusterView, 'links' | 'shardMap'>, replica: Pick<ReplicaView, 'latestConf'>) {
+export class GrowthLimiter {
+  readonly #cluster: Pick<ClusterView, 'links' | 'shardMap' | 'progress'>;
+  readonly #replica: Pick<ReplicaView, 'latestConf'>;
+  readonly #mayUseReserve: ReservePolicy;
+  /** The size of the journal writes that this leader has accepted since the room ran out. */
+  #journalBytesInReserve = 0;
+
+  constructor(
+    cluster: Pick<ClusterView, 'links' | 'shardMap' | 'progress'>,
+    replica: Pick<ReplicaView, 'latestConf'>,
+    mayUseReserve: ReservePolicy,
+  ) {
     this.#cluster = cluster;
     this.#replica = replica;
+    this.#mayUseReserve = mayUseReserve;
   }
 
   /** Returns false if a lack of room keeps the shard's reachable voters from storing `bytes` on a quorum. */
   hasRoomFor(bytes: number): boolean {
-    if (bytes <= this.#cluster.links.leastRoomBytes) return true;
-    const { voters, outgoing } = this.#replica.latestConf;
-    return [voters, outgoing].every((members) => this.#hasQuorumWithRoom(members.map(nodeOf), bytes));
+    const { links } = this.#cluster;
+    return bytes <= links.leastRoomBytes || this.#hasVoterQuorum((node) => links.roomBytesOf(node) >= bytes);
   }
 
   /** Returns what to propose instead of the valid batch `body`, or undefined if it may be proposed as it is. */
   restrict(body: Uint8Array): { readonly body: Uint8Array; readonly hasRefusal: boolean } | undefined {
-    if (this.#cluster.links.leastRoomBytes > 0 || isSystemRequest(FRAME.write, body)) return undefined;
     const hasRoom = this.hasRoomFor(1);
+    if (hasRoom) this.#journalBytesInReserve = 0;
+    if (this.#cluster.links.leastRoomBytes > 0 || isSystemRequest(FRAME.write, body)) return undefined;
     if (hasRoom && decodeBatchKind(body) !== 'crossShard') return undefined;
     const lacksRoom = ({ kind, key }: DecodedCommand): boolean =>
       GROWING_KINDS.has(kind) && !(hasRoom && this.#hasRoomAt(key));
@@ -67,6 +78,7 @@ export class GrowthLimiter {
       end = start + 1 + first.parts;
       const parts = commands.slice(start, end);
       if (!parts.some(lacksRoom)) continue;
+      if (this.#mayUseReserve(first) && this.#takeReserve(first)) continue;
       const isRefused = first.kind !== COMMAND.redis || hasGrowingRedisCommand(first);
       if (isRefused) for (const [i, part] of parts.entries()) commands[start + i] = withoutData(part);
       const mark = isRefused ? COMMAND_FLAG.refused : COMMAND_FLAG.noGrowth;
@@ -79,14 +91,29 @@ export class GrowthLimiter {
 
   /** A participant cannot refuse the writes of a committed transaction, so the coordinator checks for it. */
   #hasRoomAt(key: Uint8Array): boolean {
-    return this.#hasQuorumWithRoom(this.#cluster.shardMap.shardOf(toLatin1(key))?.nodes ?? [], 1);
+    const { links, shardMap } = this.#cluster;
+    return this.#hasQuorum(shardMap.shardOf(toLatin1(key))?.nodes ?? [], (node) => links.roomBytesOf(node) > 0);
   }
 
-  /** Also true if no reachable node lacks room, because full disks are then not the reason for a failure. */
-  #hasQuorumWithRoom(nodes: readonly number[], bytes: number): boolean {
-    const { links } = this.#cluster;
-    const reachable = nodes.filter((node) => links.canReach(node));
-    const count = reachable.filter((node) => links.roomBytesOf(node) >= bytes).length;
+  #takeReserve({ kind, value }: DecodedCommand): boolean {
+    const { links, progress } = this.#cluster;
+    if (!this.#hasVoterQuorum((node) => !links.isReserveLowOn(node))) return false;
+    if (kind !== COMMAND.journal) return true;
+    // A journal must leave space for the snapshot that replaces it.
+    if (this.#journalBytesInReserve + value.length > progress.reserveBytes / 16) return false;
+    this.#journalBytesInReserve += value.length;
+    return true;
+  }
+
+  #hasVoterQuorum(hasSpace: (node: number) => boolean): boolean {
+    const { voters, outgoing } = this.#replica.latestConf;
+    return [voters, outgoing].every((members) => this.#hasQuorum(members.map(nodeOf), hasSpace));
+  }
+
+  /** Also true if no reachable node lacks space, because full disks are then not the reason for a failure. */
+  #hasQuorum(nodes: readonly number[], hasSpace: (node: number) => boolean): boolean {
+    const reachable = nodes.filter((node) => this.#cluster.links.canReach(node));
+    const count = reachable.filter(hasSpace).length;
     return count === reachable.length || 2 * count > nodes.length;
   }
 }

@@ -72,7 +72,7 @@ import type { RecordEvent } from './events/event.js';
 import { EventLog } from './events/event-log.js';
 import { RequestEvents } from './events/request-events.js';
 import { KeyExpiry } from './expiry.js';
-import { GrowthLimiter } from './growth.js';
+import { GrowthLimiter, type ReservePolicy } from './growth.js';
 import { InternalClient } from './internal-client.js';
 import { LocalShards } from './local-shards.js';
 import { BlockedRequests } from './locks/blocked-requests.js';
@@ -143,6 +143,8 @@ interface KvServiceDeps
  * clients call it from above, and the Raft layer from below.
  */
 export class KvService implements MultiRaftService {
+  /** Set this only on a node without client ports, because any client could use up the reserve. */
+  mayUseReserve: ReservePolicy = () => false;
   readonly nodeId: ReplicaId;
   /** Listeners must authorize each request with this object, because `handle` does not check access. */
   readonly access: AccessControl;
@@ -398,6 +400,17 @@ export class KvService implements MultiRaftService {
   /** True if this node can reach the leader of any group. Shards keep serving while the meta group has no leader. */
   get canReachLeader(): boolean {
     return this.#leaders.canReachAnyLeader;
+  }
+
+  /** True if the meta group refuses new data, because too few of its disks have room. */
+  get lacksRoom(): boolean {
+    const { cluster } = this.#deps;
+    return !new GrowthLimiter(cluster, cluster.metaReplica, this.mayUseReserve).hasRoomFor(1);
+  }
+
+  /** The free space that this node keeps for deletions. */
+  get reserveBytes(): number {
+    return this.#deps.cluster.progress.reserveBytes;
   }
 
   get isAnyDiskFull(): boolean {
@@ -689,8 +702,9 @@ export class KvService implements MultiRaftService {
     const executor = this.#readExecutor;
     const meter = new LoadMeter(random);
     const costBudgets = () => effectiveCostBudgets(cluster.membership.conf.costBudgets);
+    const growth = new GrowthLimiter(cluster, replica, (command) => this.mayUseReserve(command));
     const writes = new LeaderWritePipeline(
-      { log, clock, counters, costBudgets, proposalPool, txnStepPool, growth: new GrowthLimiter(cluster, replica) },
+      { log, clock, counters, costBudgets, proposalPool, txnStepPool, growth },
       replica,
       meter,
     );

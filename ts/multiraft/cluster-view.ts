@@ -45,6 +45,7 @@ export type LinkView = Readonly<
     | 'fasterLeaders'
     | 'replicationFaultOf'
     | 'roomBytesOf'
+    | 'isReserveLowOn'
     | 'leastRoomBytes'
   >
 >;

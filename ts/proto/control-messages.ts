@@ -221,6 +221,7 @@ export type ControlMessage =
       readonly replicationFault?: ReplicationFault | undefined;
       /** The free space of the sender's disk beyond its reserve. */
       readonly roomBytes: number;
+      readonly isReserveLow?: boolean;
       readonly durablePosition?: DurablePosition | undefined;
     }
   | { readonly type: 'pong'; readonly group: number; readonly sentAt: number }
@@ -352,6 +353,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   ping: {
     sentAt: isNonNegativeInteger,
     roomBytes: isNonNegativeInteger,
+    isReserveLow: isOptional(isBoolean),
     links: isListOf(hasFields({ node: isUint32Id, roundTripMs: isOptional(isNonNegativeInteger) }), NODES_MAX),
     syncMs: isOptional(isNonNegativeInteger),
     replicationFault: isOptional(isReplicationFault),

@@ -2,16 +2,21 @@
 // (journal-store.ts). Numbers are little-endian.
 //
 // ```text
-// 0             8          16
-// | proposer id | sequence | length u32 | command … | length u32 | command … |
+// 0                 8              14          16
+// | proposer id f64 | sequence u48 | flags u16 | length u32 | command … | length u32 | command … |
 // ```
 //
-// The proposer id is chosen at random when a node is opened, and `sequence` counts that proposer's batches. Both are
-// doubles. When a node applies a batch, they identify the local callers that await its results.
+// The proposer id is chosen at random when a node is opened, and `sequence` counts that proposer's batches. When a node
+// applies a batch, they identify the local callers that await its results. Only the leader reads the flags, before it
+// proposes the batch.
 import type { Bytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 
+const SEQUENCE_OFFSET = 8;
+const SEQUENCE_BYTES = 6;
+const FLAGS_OFFSET = 14;
+const USE_RESERVE_FLAG = 1;
 const HEADER_BYTES = 16;
 const LENGTH_BYTES = 4;
 const LITTLE_ENDIAN = true;
@@ -41,13 +46,18 @@ export class BatchWriter {
   }
 
   /** Returns the encoded batch, which is valid until the next call of `add`. */
-  finish(proposerId: number, sequence: number): Uint8Array {
+  finish(proposerId: number, sequence: number, useReserve = false): Uint8Array {
     const batch = this.#buffer.subarray(0, this.#end);
     batch.writeDoubleLE(proposerId, 0);
-    batch.writeDoubleLE(sequence, 8);
+    batch.writeUIntLE(sequence, SEQUENCE_OFFSET, SEQUENCE_BYTES);
+    batch.writeUInt16LE(useReserve ? USE_RESERVE_FLAG : 0, FLAGS_OFFSET);
     this.#end = HEADER_BYTES;
     return batch;
   }
+}
+
+export function batchMayUseReserve(batch: Uint8Array): boolean {
+  return ((batch[FLAGS_OFFSET] ?? 0) & USE_RESERVE_FLAG) !== 0;
 }
 
 /** @throws ERAFT_DATA_DAMAGED */
@@ -63,5 +73,6 @@ export function decodeBatch({ buffer, byteOffset, length }: Uint8Array): Journal
   }
   if (offset !== length)
     throw new EraftError('ERAFT_DATA_DAMAGED', 'a journal batch is truncated. Restore the data from a backup');
-  return { proposerId: view.getFloat64(0, LITTLE_ENDIAN), sequence: view.getFloat64(8, LITTLE_ENDIAN), commands };
+  const sequence = Buffer.from(buffer, byteOffset, length).readUIntLE(SEQUENCE_OFFSET, SEQUENCE_BYTES);
+  return { proposerId: view.getFloat64(0, LITTLE_ENDIAN), sequence, commands };
 }

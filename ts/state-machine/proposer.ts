@@ -12,10 +12,15 @@ const PROPOSALS_MAX = 131_072;
 /** The limit on commands per batch, and so per call of `apply`, which blocks the event loop. */
 const BATCH_COMMANDS_MAX = 4_096;
 
-/** The callers that await the commands of one batch. They share a timeout and an abort signal. */
-interface PendingBatch {
+/** The options that all commands of a batch share. */
+interface BatchOptions {
   readonly timeoutMs: number;
   readonly signal: AbortSignal | undefined;
+  readonly useReserve: boolean;
+}
+
+/** The callers that await the commands of one batch. */
+interface PendingBatch extends BatchOptions {
   readonly resolvers: ((result: unknown) => void)[];
 }
 
@@ -59,7 +64,7 @@ export class JournalProposer {
   }
 
   /** @throws ERAFT_VALUE_TOO_LARGE, ERAFT_OVERLOADED */
-  add(command: Bytes, timeoutMs: number, signal: AbortSignal | undefined, resolve: (result: unknown) => void): void {
+  add(command: Bytes, { timeoutMs, signal, useReserve }: BatchOptions, resolve: (result: unknown) => void): void {
     const bytes = byteLength(command);
     if (bytes > COMMAND_BYTES_MAX) {
       const message = `the command has ${bytes} bytes; the limit is ${COMMAND_BYTES_MAX}`;
@@ -70,10 +75,11 @@ export class JournalProposer {
         'ERAFT_OVERLOADED',
         `${this.#pendingCount} proposals are pending; the limit is ${PROPOSALS_MAX}. Retry later`,
       );
-    if (this.#openBatch?.timeoutMs !== timeoutMs || this.#openBatch.signal !== signal || !this.#writer.fits(bytes))
-      this.flush();
+    const open = this.#openBatch;
+    const hasSameOptions = open?.timeoutMs === timeoutMs && open.signal === signal && open.useReserve === useReserve;
+    if (!hasSameOptions || !this.#writer.fits(bytes)) this.flush();
     this.#writer.add(command, bytes);
-    this.#openBatch ??= { timeoutMs, signal, resolvers: [] };
+    this.#openBatch ??= { timeoutMs, signal, useReserve, resolvers: [] };
     this.#pendingCount += 1;
     if (this.#openBatch.resolvers.push(resolve) === BATCH_COMMANDS_MAX) this.flush();
     else this.#turn.scheduleEnd();
@@ -98,10 +104,8 @@ export class JournalProposer {
     const deadline = this.#turn.now() + timeoutMs;
     this.#sent.add(sequence, batch);
     try {
-      const position = await this.#journalStore.add(this.#writer.finish(this.#proposerId, sequence), {
-        timeoutMs,
-        signal,
-      });
+      const bytes = this.#writer.finish(this.#proposerId, sequence, batch.useReserve);
+      const position = await this.#journalStore.add(bytes, { timeoutMs, signal });
       await this.#waiters.whenApplied(position, { deadline, signal, outcome: 'unknown' }, () => undefined);
       // Normally `onResults` has removed the batch by now. If it has not, a restored snapshot skipped the batch.
       if (!this.#sent.has(sequence)) return;

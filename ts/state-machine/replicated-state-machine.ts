@@ -18,7 +18,7 @@ import type { StoreEvents } from '../embed/store.js';
 import { KvNode } from '../kv/kv-node.js';
 import type { NodeRole } from '../kv/status/status.js';
 import { StateMachineRuntime } from './runtime.js';
-import { assertStateMachine, type QueryOptions, type StateMachine } from './state-machine.js';
+import { assertStateMachine, type ProposeOptions, type QueryOptions, type StateMachine } from './state-machine.js';
 
 /** Options for {@link ReplicatedStateMachine.open}: those of `Store.open` except `shared`, and the two below. */
 export interface ReplicatedStateMachineOptions<Result = unknown, Query = unknown, QueryResult = unknown>
@@ -220,11 +220,13 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
    *
    * @param command - Bytes, or a string that is encoded as UTF-8. At most 1,048,556 bytes.
    * @param options.timeoutMs - The timeout in milliseconds. Default: the `timeoutMs` given to `open`, or 5,000.
+   * @param options.useReserve - Accepts a command that shrinks the state even on full disks. Default: false.
    * @returns The result that the local `apply` returned, once the command is durable on a quorum and applied on this
    *   node.
    * @throws {@link EraftError} whose `outcome` is `'not-applied'` or `'unknown'`. Calling again after `'unknown'` may
    *   apply the command twice. The codes include:
    * - `ERAFT_VALUE_TOO_LARGE` if the command exceeds the size limit.
+   * - `ERAFT_DISK_FULL` if the disks of a quorum are full. Shrink the state with `useReserve`, and call `snapshot()`.
    * - `ERAFT_OVERLOADED` if 131,072 proposals are already pending.
    * - `ERAFT_UNAVAILABLE` or `ERAFT_TIMEOUT` on timeout.
    * - `ERAFT_OUTCOME_UNKNOWN` if this node caught up from a snapshot, and so never computed the result.
@@ -232,7 +234,7 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
    * @example
    * const sum = await counter.propose('5');
    */
-  propose(command: Bytes, options?: CallOptions): Promise<Result> {
+  propose(command: Bytes, options?: ProposeOptions): Promise<Result> {
     return traced('ReplicatedStateMachine', 'propose', /* key */ undefined, () =>
       this.#runtime.propose(command, options),
     ) as Promise<Result>;
@@ -265,7 +267,7 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
    *
    * @throws {@link EraftError} `ERAFT_SNAPSHOT_LOST` if another node starts a snapshot concurrently, or
    *   `ERAFT_UNAVAILABLE` if this node is catching up. An error that the state machine's `snapshot` throws is passed
-   *   through. `ERAFT_DISK_FULL` follows the deletion of the commands that the last snapshot includes, so retry.
+   *   through. `ERAFT_DISK_FULL` means that the state does not fit on the disks: shrink it, and retry.
    * @example
    * await counter.snapshot();
    */

@@ -11,17 +11,18 @@ import { assertBytes, type Bytes } from '../base/bytes.js';
 import type { Clock, Random } from '../base/clock.js';
 import { EraftError, errorMessage, type Outcome } from '../base/errors.js';
 import { UnsettledPromises } from '../base/unsettled-promises.js';
-import type { CallOptions } from '../client/key-value.js';
 import { LocalTransport } from '../client/local-transport.js';
 import { assertOptionsObject, resolveReadMode, validateSignal, validateTimeout } from '../client/options.js';
 import type { KvNode } from '../kv/kv-node.js';
+import { COMMAND } from '../proto/command-batch.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
 import { JournalApplier } from './applier.js';
 import { ApplyWaiters } from './apply-waiters.js';
+import { batchMayUseReserve } from './batch.js';
 import { JournalStore } from './journal-store.js';
 import { JournalProposer } from './proposer.js';
 import { Snapshotter, type SnapshotterOptions } from './snapshotter.js';
-import type { QueryOptions, StateMachine } from './state-machine.js';
+import type { ProposeOptions, QueryOptions, StateMachine } from './state-machine.js';
 
 const CALLS_MAX = 131_072;
 
@@ -71,7 +72,9 @@ export class StateMachineRuntime {
     this.#waiters = new ApplyWaiters(keepAliveClock, (position) => this.#applier.hasApplied(position));
     const onSent = (settled: Promise<void>): void => void this.#calls.track(settled);
     this.#proposer = new JournalProposer(this.journalStore, this.#waiters, clock, /* proposerId */ random(), onSent);
-    this.#snapshotter = new Snapshotter(this.journalStore, this.#applier, options);
+    this.#snapshotter = new Snapshotter(this.journalStore, this.#applier, service, options);
+    // Every other write belongs to a snapshot, without which the journal cannot be deleted.
+    service.mayUseReserve = ({ kind, value }) => kind !== COMMAND.journal || batchMayUseReserve(value);
     const { events } = this.#applier;
     events.on('results', (batch, results) => this.#proposer.onResults(batch, results));
     events.on('progress', () => {
@@ -86,13 +89,14 @@ export class StateMachineRuntime {
     this.#applier.wake();
   }
 
-  propose(command: Bytes, options?: CallOptions): Promise<unknown> {
+  propose(command: Bytes, options?: ProposeOptions): Promise<unknown> {
     return new Promise((resolve) => {
       if (!(command instanceof Uint8Array)) assertBytes(command, 'command');
       assertOptionsObject(options);
       if (this.#createRejection !== null) throw this.#createRejection('not-applied');
       const timeoutMs = validateTimeout(options?.timeoutMs, this.#options.timeoutMs);
-      this.#proposer.add(command, timeoutMs, validateSignal(options), resolve);
+      const useReserve = options?.useReserve === true;
+      this.#proposer.add(command, { timeoutMs, signal: validateSignal(options), useReserve }, resolve);
     });
   }
 

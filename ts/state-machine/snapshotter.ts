@@ -1,6 +1,6 @@
-import type { Bytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
+import { MiB } from '../base/limits.js';
 import type { JournalApplier } from './applier.js';
 import { type JournalSnapshot, type JournalStore, NO_SNAPSHOT } from './journal-store.js';
 import { packChunks } from './snapshot-framing.js';
@@ -16,6 +16,18 @@ const RETRY_MS = 2_000;
 const RETRY_MS_MAX = 300_000;
 /** How long the state machine may take to produce the pieces for one chunk. `apply` is blocked during that time. */
 const STALL_TIMEOUT_MS = 60_000;
+/**
+ * The part of the disk reserve that a snapshot may take. It is stored in the Raft log too, and the compaction that
+ * frees the space afterwards needs the rest.
+ */
+const RESERVE_FRACTION = 1 / 8;
+
+/** See docs/internals/disk-space.md. */
+export interface DiskSpace {
+  /** True if too few disks have space beyond their reserve. */
+  readonly lacksRoom: boolean;
+  readonly reserveBytes: number;
+}
 
 export interface SnapshotterOptions {
   readonly snapshotAfterBytes: number;
@@ -39,6 +51,7 @@ export interface SnapshotterOptions {
 export class Snapshotter {
   readonly #journalStore: JournalStore;
   readonly #applier: JournalApplier;
+  readonly #space: DiskSpace;
   readonly #options: SnapshotterOptions;
   /**
    * The current snapshot's metadata as it was last read or written. Another node may have written a newer one since.
@@ -48,9 +61,10 @@ export class Snapshotter {
   #retryMs = RETRY_MS;
   #retryAt = Number.NEGATIVE_INFINITY;
 
-  constructor(journalStore: JournalStore, applier: JournalApplier, options: SnapshotterOptions) {
+  constructor(journalStore: JournalStore, applier: JournalApplier, space: DiskSpace, options: SnapshotterOptions) {
     this.#journalStore = journalStore;
     this.#applier = applier;
+    this.#space = space;
     this.#options = options;
   }
 
@@ -83,6 +97,8 @@ export class Snapshotter {
 
   #start(isNeeded: () => boolean): Promise<void> {
     this.#inProgress = this.#takeSnapshot(isNeeded)
+      // Full disks cannot spare the batches that are otherwise kept for lagging nodes.
+      .then(() => (this.#space.lacksRoom ? this.#journalStore.dropBatchesUpTo(this.#currentSnapshot) : undefined))
       .catch(async (error: unknown) => {
         if (isDiskFull(error)) await this.#freeSpace();
         throw error;
@@ -107,16 +123,15 @@ export class Snapshotter {
     const [journalStore, applier, chunkBytes] = [this.#journalStore, this.#applier, this.#options.chunkBytes];
     this.#currentSnapshot = await journalStore.readCurrentSnapshot('linearizable');
     if (!isNeeded()) return;
+    // An attempt that fails halfway would take the space that a smaller snapshot needs later.
+    if (this.#space.lacksRoom) await this.#capture((chunks) => this.#assertChunksFit(chunks));
     const id = await journalStore.beginSnapshot();
     // Read again: `beginSnapshot` has fenced off earlier snapshots, so none of them can still become current.
     const previous = await journalStore.readCurrentSnapshot('linearizable');
     await journalStore.dropChunks(previous.id + 1, id, chunkBytes); // left over from incomplete snapshots
     const { applied } = applier;
     if (applied.position <= previous.position) return;
-    // `hasApplied(0)` is false only while the state is being restored, or after the applier has stopped.
-    if (!applier.hasApplied(0))
-      throw new EraftError('ERAFT_UNAVAILABLE', 'cannot take a snapshot while this node is catching up. Retry later');
-    const { bytes, writes } = await applier.captureSnapshot((pieces) => this.#writeChunks(id, pieces));
+    const { bytes, writes } = await this.#capture((chunks) => this.#writeChunks(id, chunks));
     await Promise.all(writes);
     const snapshot = { ...applied, id, bytes };
     await journalStore.setCurrentSnapshot(snapshot);
@@ -125,6 +140,38 @@ export class Snapshotter {
     await journalStore.dropChunks(0, id, chunkBytes);
     // Keep the batches after the previous snapshot, so that a slightly lagging node needs no restore.
     await journalStore.dropBatchesUpTo(previous);
+  }
+
+  /** Calls the state machine's `snapshot` synchronously, and passes the result to `consume` as chunks. */
+  #capture<T>(consume: (chunks: AsyncIterable<Uint8Array>) => Promise<T>): Promise<T> {
+    // `hasApplied(0)` is false only while the state is being restored, or after the applier has stopped.
+    if (!this.#applier.hasApplied(0))
+      throw new EraftError('ERAFT_UNAVAILABLE', 'cannot take a snapshot while this node is catching up. Retry later');
+    const { chunkBytes } = this.#options;
+    return this.#applier.captureSnapshot((pieces) => consume(this.#withStallTimeout(packChunks(pieces, chunkBytes))));
+  }
+
+  /** Reads a snapshot without writing it. */
+  async #assertChunksFit(chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    let bytes = 0;
+    for await (const chunk of chunks) {
+      bytes += chunk.length;
+      this.#assertFits(bytes);
+      await this.#yieldToHeartbeats();
+    }
+  }
+
+  #assertFits(snapshotBytes: number): void {
+    const bytesMax = this.#space.reserveBytes * RESERVE_FRACTION;
+    if (snapshotBytes <= bytesMax || !this.#space.lacksRoom) return;
+    throw new EraftError(
+      'ERAFT_DISK_FULL',
+      `the disks are full, and the snapshot exceeds the ${(bytesMax / MiB).toFixed(1)} MiB that it may take from their reserve. Shrink the state with propose(command, { useReserve: true }) and call snapshot(), or enlarge the disks`,
+    );
+  }
+
+  #yieldToHeartbeats(): Promise<void> {
+    return new Promise((resolve) => this.#options.clock.endOfTurn(resolve));
   }
 
   async *#withStallTimeout(chunks: AsyncGenerator<Uint8Array>): AsyncGenerator<Uint8Array> {
@@ -147,32 +194,32 @@ export class Snapshotter {
   }
 
   /**
-   * Writes the pieces as chunks. Resolves as soon as the last piece was read, with the writes that may still be in
-   * flight.
+   * Writes the chunks. Resolves as soon as the last one was read, with the writes that may still be in flight.
    */
   async #writeChunks(
     id: number,
-    pieces: Iterable<Bytes> | AsyncIterable<Bytes>,
+    chunks: AsyncIterable<Uint8Array>,
   ): Promise<{ bytes: number; writes: Promise<void>[] }> {
     const writes: Promise<void>[] = [];
     let failedWrite: Promise<void> | undefined;
     let [count, bytes] = [0, 0];
-    for await (const chunk of this.#withStallTimeout(packChunks(pieces, this.#options.chunkBytes))) {
+    for await (const chunk of chunks) {
       // Awaiting a failed write throws its error.
       if (failedWrite !== undefined) await failedWrite;
       const chunkIndex = count++;
       bytes += chunk.length;
+      const bytesWithChunk = bytes;
       // Start each write when the one that is `CHUNKS_IN_FLIGHT_MAX` places earlier has finished.
-      const write = Promise.resolve(writes.at(-CHUNKS_IN_FLIGHT_MAX)).then(() =>
-        this.#journalStore.putChunk(id, chunkIndex, chunk),
-      );
+      const write = Promise.resolve(writes.at(-CHUNKS_IN_FLIGHT_MAX)).then(() => {
+        this.#assertFits(bytesWithChunk);
+        return this.#journalStore.putChunk(id, chunkIndex, chunk);
+      });
       write.catch(() => {
         failedWrite ??= write;
       });
       writes.push(write);
       if (writes.length > CHUNKS_BUFFERED_MAX) await writes.shift();
-      // yield, so that heartbeats are sent.
-      await new Promise<void>((resolve) => this.#options.clock.endOfTurn(resolve));
+      await this.#yieldToHeartbeats();
     }
     return { bytes, writes };
   }

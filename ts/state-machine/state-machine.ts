@@ -48,7 +48,8 @@ export interface StateMachine<Result = unknown, Query = unknown, QueryResult = u
   query(query: Query): QueryResult;
   /**
    * Serializes the whole state. `apply` is paused until the last piece has been read, unless `concurrentSnapshot` is
-   * set. If this method throws or stalls for a minute, the snapshot fails and is retried later.
+   * set. If this method throws or stalls for a minute, the snapshot fails and is retried later. On full disks it is
+   * called twice, first to measure the snapshot.
    *
    * @returns Strings or byte arrays of any size, as an array, a generator or a stream.
    */
@@ -67,6 +68,15 @@ export interface StateMachine<Result = unknown, Query = unknown, QueryResult = u
    * immutable version of the state before it returns. Note that a generator's body runs only later. Default: false.
    */
   readonly concurrentSnapshot?: boolean;
+}
+
+/** Options for `ReplicatedStateMachine.propose`. */
+export interface ProposeOptions extends CallOptions {
+  /**
+   * Accepts the command on full disks too, up to a sixteenth of their reserve. Set it on commands that shrink the
+   * state, and then call `snapshot()` to free the space. Default: false.
+   */
+  useReserve?: boolean;
 }
 
 /** Options for `ReplicatedStateMachine.query`. */

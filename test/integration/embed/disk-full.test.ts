@@ -47,5 +47,7 @@ for (const scenario of ['refused writes', 'collection', 'restart', 'other file',
   test(`writes resume after a deletion on a full disk: ${scenario}`, () =>
     runOnSmallDisk('./disk-reserve-child.js', scenario));
 
-test('a replicated state machine on a full disk accepts commands again after a snapshot was requested', () =>
+test('writes resume after a quota was raised', () => runOnSmallDisk('./disk-reserve-child.js', 'raised quota'));
+
+test('a replicated state machine whose state has filled the disk can shrink it, and accepts commands again', () =>
   runOnSmallDisk('./disk-journal-child.js'));

@@ -5,13 +5,20 @@ import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { ReplicatedStateMachine } from '../../../ts/state-machine/replicated-state-machine.js';
 
+const PIECE_BYTES = 500_000;
+/** Each large command adds a piece to the state, and a small one clears it. */
+let pieces: Uint8Array[] = [];
 const node = await ReplicatedStateMachine.open({
   dir: join(process.argv[2] ?? '', 'state'),
   snapshotAfterBytes: 2 ** 30,
   stateMachine: {
-    apply: (commands) => commands.map(() => 0),
+    apply: (commands) =>
+      commands.map((command) => {
+        pieces = command.length === PIECE_BYTES ? [...pieces, command.slice()] : [];
+        return 0;
+      }),
     query: () => 0,
-    snapshot: () => [],
+    snapshot: () => pieces,
     restore: () => Promise.resolve(),
   },
 });
@@ -23,11 +30,13 @@ const hasSpaceFor = (call: Promise<unknown>): Promise<boolean> =>
       return false;
     },
   );
-const tryPropose = () => hasSpaceFor(node.propose(randomBytes(500_000)));
+const tryPropose = () => hasSpaceFor(node.propose(randomBytes(PIECE_BYTES)));
 
-for (let i = 0; i < 150; i++) await tryPropose();
-await node.snapshot();
 while (await tryPropose());
+// Refused snapshots must not use up the reserve.
+for (let i = 0; i < 10; i++) assert.equal(await hasSpaceFor(node.snapshot()), false);
+while (!(await hasSpaceFor(node.propose('clear', { useReserve: true })))) await setTimeout(200);
+while (await hasSpaceFor(node.propose(randomBytes(PIECE_BYTES / 2), { useReserve: true })));
 while (!(await hasSpaceFor(node.snapshot()))) await setTimeout(200);
 for (let i = 0; i < 50; i++) while (!(await tryPropose())) await setTimeout(50);
 await node.close();

@@ -1,5 +1,6 @@
-// A child process of disk-full.test.ts. It fills a small disk through a store, deletes data, and writes again.
+// A child process of disk-full.test.ts. It fills a small disk through a store, frees space, and writes again.
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
 import { existsSync, statfsSync, writeFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
@@ -13,7 +14,7 @@ const [disk = '', scenario = ''] = process.argv.slice(2);
 const dir = join(disk, 'store');
 const { ERAFT_DISK_FAULTS } = process.env;
 const faultFlag = (name: string): string => `${ERAFT_DISK_FAULTS}.${name}`;
-if (scenario === 'quota') writeFileSync(faultFlag('hidden'), '');
+if (scenario.endsWith('quota')) writeFileSync(faultFlag('hidden'), '');
 let store = await Store.open({ dir });
 
 /** Scattered keys make each compaction overlap the whole store. */
@@ -41,6 +42,7 @@ while ((await Promise.all(range(16).map(() => tryWrite(count++)))).every(Boolean
 const deleteHalf = () => Promise.all(range(count / 2).map((n) => store.delete(keyOf(2 * n))));
 const REMEDIES: Record<string, () => Promise<unknown>> = {
   quota: deleteHalf,
+  'raised quota': async () => execFileSync('mount', ['--options-source=disable', '-o', 'remount,size=400m', disk]),
   async 'refused writes'() {
     // Their keys pass through the log, and add up to more than the reserve.
     for (let refused = 0; refused < 60_000; ) {

@@ -1,19 +1,23 @@
 // Clusters whose disks have only their reserve left. test/integration/embed/disk-full.test.ts fills real disks.
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
-import { MiB } from '../../../ts/base/limits.js';
+import { mock, test } from 'node:test';
+import { KiB, MiB } from '../../../ts/base/limits.js';
 import { PUBLIC_REDIS_COMMANDS } from '../../../ts/proto/redis-commands.js';
 import { IdempotentWriter } from '../../../ts/server/http/idempotent-writer.js';
 import { DEFAULT_SERVER_LIMITS } from '../../../ts/server/limits.js';
+import { Prng } from '../../../ts/simulation/prng.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
+import { StateMachineRuntime } from '../../../ts/state-machine/runtime.js';
+import type { DiskSpace } from '../../simulation/storage-observer.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+import { ListStateMachine } from '../../support/state-machine/state-machines.js';
 
 const DISK_FULL = { code: 'ERAFT_DISK_FULL', outcome: 'not-applied' };
 const NO_ROOM = { roomBytes: 0, isReserveLow: false };
 const LOW_RESERVE = { roomBytes: 0, isReserveLow: true };
 const ROOT_TOKEN = 'the-root-token-of-all-these-tests';
 
-async function setSpace(harness: ShardedHarness, ids: readonly number[], space: typeof NO_ROOM | undefined) {
+async function setSpace(harness: ShardedHarness, ids: readonly number[], space: DiskSpace | undefined) {
   for (const id of ids) harness.sim.node(id).diskSpace = space;
   await harness.runFor(1_500);
 }
@@ -22,6 +26,23 @@ function writeIdempotently({ sim }: ShardedHarness, operation: { put: string; va
   const writer = new IdempotentWriter(sim.kvNode(1).service, DEFAULT_SERVER_LIMITS, new ProcessClock(sim.time));
   const request = { user: 'root', key: JSON.stringify(operation), endpoint: '' };
   return writer.write(request, { operations: [operation], when: [] }, 5_000);
+}
+
+/** Runs a list on the node's store. The command 'clear' empties it. */
+function startStateMachine({ sim }: ShardedHarness, id: number): StateMachineRuntime {
+  const stateMachine = new ListStateMachine();
+  const append = stateMachine.apply.bind(stateMachine);
+  stateMachine.apply = (commands) => {
+    const results = append(commands);
+    stateMachine.items.splice(0, stateMachine.items.lastIndexOf('clear') + 1);
+    return results;
+  };
+  const clock = new ProcessClock(sim.time);
+  return new StateMachineRuntime(sim.kvNode(id), {
+    ...{ stateMachine, clock, keepAliveClock: clock, random: new Prng(id, 'state machine').next },
+    ...{ timeoutMs: 5_000, snapshotAfterBytes: MiB, chunkBytes: KiB },
+    ...{ onFailed: assert.ifError, onSnapshotFailed: assert.ifError },
+  });
 }
 
 /** Runs commands such as 'del a' in one script. */
@@ -209,6 +230,43 @@ test('a node that has no space to catch up keeps its store while a peer has dive
   assert.equal(sim.node(3).multiRaft?.find(1)?.lacksSpaceToCatchUp, true);
   assert.equal(sim.kvNode(3).metrics().storeRebuilds, 0);
 });
+
+test('a write that may use the reserve is accepted only while a quorum has half of it left', async () => {
+  await using harness = await ShardedHarness.open({ seed: 6309, nodes: 3, splits: '' });
+  const { textKv: kv, sim } = harness;
+  for (const id of sim.ids) sim.kvNode(id).service.mayUseReserve = ({ key }) => key.length === 1;
+  await harness.runUntilDone(harness.cluster.lead(1));
+  await setSpace(harness, sim.ids, NO_ROOM);
+  await assert.rejects(harness.runUntilDone(kv.put('other', 'v')), DISK_FULL);
+  await harness.runUntilDone(kv.put('a', 'v'));
+  await setSpace(harness, [2, 3], LOW_RESERVE);
+  await assert.rejects(harness.runUntilDone(kv.put('b', 'v')), DISK_FULL);
+});
+
+for (const proposer of [1, 2])
+  test(`on full disks, node ${proposer} writes the snapshot of a state machine only once that fits`, async () => {
+    await using harness = await ShardedHarness.open({ seed: 6310, nodes: 3, splits: '' });
+    const { sim } = harness;
+    await harness.runUntilDone(harness.cluster.lead(1));
+    const runtimes = sim.ids.map((id) => startStateMachine(harness, id));
+    const runtime = runtimes[proposer - 1] as StateMachineRuntime;
+    const storedKeys = async (prefix: string) =>
+      (await harness.runUntilDone(harness.textKv.scan({ prefix }).page())).entries.length;
+    for (let i = 0; i < 10; i++) await harness.runUntilDone(runtime.propose('x'.repeat(1_000)));
+    await setSpace(harness, sim.ids, { ...NO_ROOM, reserveBytes: 32 * KiB });
+    await assert.rejects(harness.runUntilDone(runtime.propose('x')), DISK_FULL);
+
+    const putChunk = mock.method(runtime.journalStore, 'putChunk');
+    await assert.rejects(harness.runUntilDone(runtime.snapshot()), DISK_FULL);
+    assert.equal(putChunk.mock.callCount(), 0);
+
+    await harness.runUntilDone(runtime.propose('clear', { useReserve: true }));
+    await assert.rejects(harness.runUntilDone(runtime.propose('x'.repeat(3_000), { useReserve: true })), DISK_FULL);
+    await harness.runUntilDone(runtime.propose('kept', { useReserve: true }));
+    await harness.runUntilDone(runtime.snapshot());
+    assert.deepEqual([await storedKeys('j\0'), await storedKeys('c')], [0, 1]);
+    for (const each of runtimes) assert.deepEqual(await harness.runUntilDone(each.query(null)), ['kept']);
+  });
 
 test('a transaction cannot add data to a full shard through a coordinator that has room', async () => {
   await using harness = await ShardedHarness.open({ seed: 6305, nodes: 5, splits: 'm' });

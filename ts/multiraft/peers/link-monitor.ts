@@ -46,6 +46,7 @@ export interface LinkMonitorOptions {
   readonly durablePosition: () => DurablePosition | undefined;
   readonly replicationFault: () => ReplicationFault | undefined;
   readonly roomBytes: () => number;
+  readonly isReserveLow: () => boolean;
 }
 
 class Latency {
@@ -87,6 +88,7 @@ class Link {
   readonly roundTrip = new Latency();
   /** A peer is assumed to have room until it reports otherwise. */
   roomBytes = Number.POSITIVE_INFINITY;
+  isReserveLow = false;
   #lastPongAt: number;
 
   constructor(now: number) {
@@ -124,7 +126,7 @@ export class LinkMonitor {
   /** For each disconnected node that a peer can reach, that peer. */
   #relays = new Map<number, number>();
   #lastPingAt = Number.NEGATIVE_INFINITY;
-  #reportedRoomBytes = 0;
+  #reportedSpace = { roomBytes: 0, isReserveLow: false };
   #leastPeerRoomBytes = Number.POSITIVE_INFINITY;
 
   constructor(options: LinkMonitorOptions) {
@@ -173,6 +175,10 @@ export class LinkMonitor {
     return this.#links.get(node)?.roomBytes ?? Number.POSITIVE_INFINITY;
   }
 
+  isReserveLowOn(node: number): boolean {
+    return node === this.#options.nodeId ? this.#options.isReserveLow() : this.#links.get(node)?.isReserveLow === true;
+  }
+
   /** The room on the fullest disk of the cluster. */
   get leastRoomBytes(): number {
     return Math.min(this.#leastPeerRoomBytes, this.#options.roomBytes());
@@ -191,6 +197,7 @@ export class LinkMonitor {
         link.peerSyncMs = message.syncMs;
         link.replicationFault = message.replicationFault;
         link.roomBytes = message.roomBytes;
+        link.isReserveLow = message.isReserveLow === true;
         this.#leastPeerRoomBytes = Math.min(this.#leastPeerRoomBytes, link.roomBytes);
         link.durablePosition = message.durablePosition ?? link.durablePosition;
       }
@@ -198,12 +205,13 @@ export class LinkMonitor {
     }
   }
 
-  /** Evaluates the links and pings the peers, once per interval, and whenever the room has halved or doubled. */
+  /** Evaluates the links and pings the peers, once per interval, and whenever the disk space has changed much. */
   tick(now: number): void {
-    const roomBytes = this.#options.roomBytes();
-    const isRoomSimilar = roomBytes <= 2 * this.#reportedRoomBytes && this.#reportedRoomBytes <= 2 * roomBytes;
-    if (now - this.#lastPingAt < PING_INTERVAL_MS && isRoomSimilar) return;
-    this.#reportedRoomBytes = roomBytes;
+    const [roomBytes, isReserveLow] = [this.#options.roomBytes(), this.#options.isReserveLow()];
+    const reported = this.#reportedSpace;
+    const isRoomSimilar = roomBytes <= 2 * reported.roomBytes && reported.roomBytes <= 2 * roomBytes;
+    if (now - this.#lastPingAt < PING_INTERVAL_MS && isRoomSimilar && isReserveLow === reported.isReserveLow) return;
+    this.#reportedSpace = { roomBytes, isReserveLow };
     this.#lastPingAt = now;
     const { nodeId, nodes, isConnected, controlMessages } = this.#options;
     const peers = nodes().filter((node) => node !== nodeId);
@@ -222,9 +230,10 @@ export class LinkMonitor {
     );
     this.#chooseRelays(working, now);
     const ping = { sentAt: Math.floor(now), links: this.#ownLinks, durablePosition: this.#options.durablePosition() };
+    const disk = { syncMs, roomBytes, ...(isReserveLow && { isReserveLow }) };
     const replicationFault = this.#options.replicationFault();
     for (const peer of peers.filter(isConnected))
-      controlMessages.send(peer, { type: 'ping', group: META_GROUP, ...ping, syncMs, roomBytes, replicationFault });
+      controlMessages.send(peer, { type: 'ping', group: META_GROUP, ...ping, ...disk, replicationFault });
   }
 
   #measureDisk(now: number): number | undefined {
