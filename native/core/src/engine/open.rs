@@ -116,7 +116,7 @@ fn preserving_tables(
             unlisted_tables::remove_all(store_dir)
         }
         // The output of an interrupted compaction may fill the disk, and must not fail the next start.
-        Err(error) if error.code != ErrorCode::DataDamaged => {
+        Err(error) if error.code == ErrorCode::DiskFull => {
             unlisted_tables::unlink(store_dir, links)
         }
         _ => unlisted_tables::keep_deleted(store_dir),
