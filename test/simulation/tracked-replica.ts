@@ -50,7 +50,8 @@ export class TrackedReplica {
     const { multiRaft } = this.node;
     if (multiRaft === null || this.isRemoved) return null;
     if (this.group === META_GROUP) return multiRaft.metaReplica;
-    if (this.#multiRaft !== multiRaft) this.#runningReplica = null;
+    // A replica that may have lost data is stopped long before its removal starts.
+    if (this.#multiRaft !== multiRaft || this.#runningReplica?.isStopped) this.#runningReplica = null;
     this.#multiRaft = multiRaft;
     this.#runningReplica ??= multiRaft.replicas.find(({ groupId }) => groupId === this.group) ?? null;
     return this.#runningReplica;
