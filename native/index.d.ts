@@ -110,7 +110,8 @@ export declare class Engine {
    * Enables the next `onProgress` call, and writes these numbers into `out`: durableSeq,
    * hasFailed, diskFull, syncPendingMicros, resultsBytes, responsesBytes, logBytes, storeBytes,
    * queuedBytes, applyCount, flushCount, durableHardStateSeq, splitCount, roomBytes,
-   * reserveBytes, isReserveLow. See `StorageProgress` in ts/storage/storage.ts.
+   * reserveBytes, isReserveLow, reserveLeftBytes. See `StorageProgress` in
+   * ts/storage/storage.ts.
    */
   poll(out: Float64Array): void
   /** Throws the failure that `poll` reports, if there is one. */

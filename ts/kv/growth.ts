@@ -3,7 +3,7 @@
 // A client's deletions and lock renewals share batches and a session with its other writes, so rejecting a whole batch
 // would block them. Instead, the leader removes the values of each command that adds data, and marks it as refused.
 //
-// SAFETY: two copies of a batch may differ in the log, because only one of them was refused.
+// SAFETY: a client that retries a batch may put two copies into the log, of which only one is refused.
 // Claim:   each write takes effect at most once, and its client learns the true outcome.
 // Why:     the copies have the same session, sequence number and keys. A shard therefore accepts or rejects them alike,
 //          executes only the first, and answers the others with its results. Apply reads the marks, never free space.
@@ -37,37 +37,44 @@ const GROWING_KINDS: ReadonlySet<number> = new Set([
   COMMAND.uses,
 ]);
 
-/** Selects commands that add data in order to free more. They may use the first half of the reserve. */
-export type ReservePolicy = (command: DecodedCommand) => boolean;
+/**
+ * Admits commands that add data in order to free more, such as a snapshot that replaces older data. Returns the share
+ * of the reserve, from 0 to 1, that may be in use when the command is accepted. With 0, the command needs room.
+ */
+export type ReservePolicy = (command: DecodedCommand) => number;
 
 export class GrowthLimiter {
-  readonly #cluster: Pick<ClusterView, 'links' | 'shardMap' | 'progress'>;
+  readonly #cluster: Pick<ClusterView, 'links' | 'shardMap'>;
   readonly #replica: Pick<ReplicaView, 'latestConf'>;
-  readonly #mayUseReserve: ReservePolicy;
-  /** The size of the journal writes that this leader has accepted since the room ran out. */
-  #journalBytesInReserve = 0;
+  readonly #reservePolicy: ReservePolicy;
 
   constructor(
-    cluster: Pick<ClusterView, 'links' | 'shardMap' | 'progress'>,
+    cluster: Pick<ClusterView, 'links' | 'shardMap'>,
     replica: Pick<ReplicaView, 'latestConf'>,
-    mayUseReserve: ReservePolicy,
+    reservePolicy: ReservePolicy,
   ) {
     this.#cluster = cluster;
     this.#replica = replica;
-    this.#mayUseReserve = mayUseReserve;
+    this.#reservePolicy = reservePolicy;
   }
 
-  /** Returns false if a lack of room keeps the shard's reachable voters from storing `bytes` on a quorum. */
+  /** Returns true if a quorum of the shard's voters has room for `bytes`, or if all reachable voters have. */
   hasRoomFor(bytes: number): boolean {
     const { links } = this.#cluster;
-    return bytes <= links.leastRoomBytes || this.#hasVoterQuorum((node) => links.roomBytesOf(node) >= bytes);
+    return bytes <= links.leastRoomBytes || this.#doVotersHaveSpace((node) => links.roomBytesOf(node) >= bytes);
+  }
+
+  /** The free part of the reserve that a quorum of the voters has at least. Infinity if they have room. */
+  get reserveLeftBytes(): number {
+    const leftOn = (node: number) => this.#cluster.links.reserveOf(node)?.leftBytes ?? Number.POSITIVE_INFINITY;
+    const candidates = this.#replica.latestConf.allVoters.map((id) => leftOn(nodeOf(id)));
+    return Math.max(0, ...candidates.filter((bytes) => this.#doVotersHaveSpace((node) => leftOn(node) >= bytes)));
   }
 
   /** Returns what to propose instead of the valid batch `body`, or undefined if it may be proposed as it is. */
   restrict(body: Uint8Array): { readonly body: Uint8Array; readonly hasRefusal: boolean } | undefined {
-    const hasRoom = this.hasRoomFor(1);
-    if (hasRoom) this.#journalBytesInReserve = 0;
     if (this.#cluster.links.leastRoomBytes > 0 || isSystemRequest(FRAME.write, body)) return undefined;
+    const hasRoom = this.hasRoomFor(1);
     if (hasRoom && decodeBatchKind(body) !== 'crossShard') return undefined;
     const lacksRoom = ({ kind, key }: DecodedCommand): boolean =>
       GROWING_KINDS.has(kind) && !(hasRoom && this.#hasRoomAt(key));
@@ -77,8 +84,7 @@ export class GrowthLimiter {
       const first = commands[start] as DecodedCommand;
       end = start + 1 + first.parts;
       const parts = commands.slice(start, end);
-      if (!parts.some(lacksRoom)) continue;
-      if (this.#mayUseReserve(first) && this.#takeReserve(first)) continue;
+      if (!parts.some(lacksRoom) || this.#mayUseReserve(first)) continue;
       const isRefused = first.kind !== COMMAND.redis || hasGrowingRedisCommand(first);
       if (isRefused) for (const [i, part] of parts.entries()) commands[start + i] = withoutData(part);
       const mark = isRefused ? COMMAND_FLAG.refused : COMMAND_FLAG.noGrowth;
@@ -92,26 +98,25 @@ export class GrowthLimiter {
   /** A participant cannot refuse the writes of a committed transaction, so the coordinator checks for it. */
   #hasRoomAt(key: Uint8Array): boolean {
     const { links, shardMap } = this.#cluster;
-    return this.#hasQuorum(shardMap.shardOf(toLatin1(key))?.nodes ?? [], (node) => links.roomBytesOf(node) > 0);
+    return this.#doNodesHaveSpace(shardMap.shardOf(toLatin1(key))?.nodes ?? [], (node) => links.roomBytesOf(node) > 0);
   }
 
-  #takeReserve({ kind, value }: DecodedCommand): boolean {
-    const { links, progress } = this.#cluster;
-    if (!this.#hasVoterQuorum((node) => !links.isReserveLowOn(node))) return false;
-    if (kind !== COMMAND.journal) return true;
-    // A journal must leave space for the snapshot that replaces it.
-    if (this.#journalBytesInReserve + value.length > progress.reserveBytes / 16) return false;
-    this.#journalBytesInReserve += value.length;
-    return true;
+  #mayUseReserve(command: DecodedCommand): boolean {
+    const share = this.#reservePolicy(command);
+    const hasEnoughLeft = (node: number): boolean => {
+      const reserve = this.#cluster.links.reserveOf(node);
+      return reserve === undefined || reserve.leftBytes >= (1 - share) * reserve.bytes;
+    };
+    return share > 0 && this.#doVotersHaveSpace(hasEnoughLeft);
   }
 
-  #hasVoterQuorum(hasSpace: (node: number) => boolean): boolean {
+  #doVotersHaveSpace(hasSpace: (node: number) => boolean): boolean {
     const { voters, outgoing } = this.#replica.latestConf;
-    return [voters, outgoing].every((members) => this.#hasQuorum(members.map(nodeOf), hasSpace));
+    return [voters, outgoing].every((members) => this.#doNodesHaveSpace(members.map(nodeOf), hasSpace));
   }
 
-  /** Also true if no reachable node lacks space, because full disks are then not the reason for a failure. */
-  #hasQuorum(nodes: readonly number[], hasSpace: (node: number) => boolean): boolean {
+  /** True if a quorum has space. Also true if all reachable nodes have, because space is then not the problem. */
+  #doNodesHaveSpace(nodes: readonly number[], hasSpace: (node: number) => boolean): boolean {
     const reachable = nodes.filter((node) => this.#cluster.links.canReach(node));
     const count = reachable.filter(hasSpace).length;
     return count === reachable.length || 2 * count > nodes.length;
@@ -125,6 +130,7 @@ function withoutData(command: DecodedCommand): DecodedCommand {
 
 /** Scripts and SORT do not count, because only their execution shows what they write. */
 function hasGrowingRedisCommand({ flags, value }: DecodedCommand): boolean {
+  // The commands follow an ACL scope of two items and a preamble, if the flags announce them.
   let itemsToSkip = (flags & COMMAND_FLAG.aclScoped ? 2 : 0) + (flags & COMMAND_FLAG.preamble ? 1 : 0);
   for (const words of listItems(value)) {
     if (itemsToSkip-- > 0) continue;

@@ -144,7 +144,7 @@ interface KvServiceDeps
  */
 export class KvService implements MultiRaftService {
   /** Set this only on a node without client ports, because any client could use up the reserve. */
-  mayUseReserve: ReservePolicy = () => false;
+  reservePolicy: ReservePolicy = () => 0;
   readonly nodeId: ReplicaId;
   /** Listeners must authorize each request with this object, because `handle` does not check access. */
   readonly access: AccessControl;
@@ -402,15 +402,10 @@ export class KvService implements MultiRaftService {
     return this.#leaders.canReachAnyLeader;
   }
 
-  /** True if the meta group refuses new data, because too few of its disks have room. */
-  get lacksRoom(): boolean {
+  /** The free part of the disk reserve on a quorum of the meta group. Infinity while that group accepts new data. */
+  get reserveLeftBytes(): number {
     const { cluster } = this.#deps;
-    return !new GrowthLimiter(cluster, cluster.metaReplica, this.mayUseReserve).hasRoomFor(1);
-  }
-
-  /** The free space that this node keeps for deletions. */
-  get reserveBytes(): number {
-    return this.#deps.cluster.progress.reserveBytes;
+    return new GrowthLimiter(cluster, cluster.metaReplica, this.reservePolicy).reserveLeftBytes;
   }
 
   get isAnyDiskFull(): boolean {
@@ -702,7 +697,7 @@ export class KvService implements MultiRaftService {
     const executor = this.#readExecutor;
     const meter = new LoadMeter(random);
     const costBudgets = () => effectiveCostBudgets(cluster.membership.conf.costBudgets);
-    const growth = new GrowthLimiter(cluster, replica, (command) => this.mayUseReserve(command));
+    const growth = new GrowthLimiter(cluster, replica, (command) => this.reservePolicy(command));
     const writes = new LeaderWritePipeline(
       { log, clock, counters, costBudgets, proposalPool, txnStepPool, growth },
       replica,

@@ -45,7 +45,7 @@ export type LinkView = Readonly<
     | 'fasterLeaders'
     | 'replicationFaultOf'
     | 'roomBytesOf'
-    | 'isReserveLowOn'
+    | 'reserveOf'
     | 'leastRoomBytes'
   >
 >;

@@ -76,7 +76,7 @@ export function createComponents(options: ComponentOptions) {
     onRelayChange: (node, hasRelay) => (hasRelay ? shardMap.onNodeReachable(node) : shardMap.onNodeUnreachable(node)),
     durablePosition: () => scheduler.durablePosition,
     roomBytes: () => scheduler.progress.roomBytes,
-    isReserveLow: () => scheduler.progress.isReserveLow,
+    reserve: () => ({ bytes: scheduler.progress.reserveBytes, leftBytes: scheduler.progress.reserveLeftBytes }),
   });
   const { checkIntervalMs } = limits;
   const staleStore = new StaleStoreDetector({ ...deps, links, progress: () => scheduler.progress });

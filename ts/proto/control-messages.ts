@@ -159,6 +159,12 @@ export interface DamageReply {
   readonly isImpaired?: boolean | undefined;
 }
 
+/** The disk space that a node keeps for deletions, and the part of it that is still free. */
+export interface DiskReserve {
+  readonly bytes: number;
+  readonly leftBytes: number;
+}
+
 export type ControlMessage =
   | DamageNotice
   | DamageReply
@@ -221,7 +227,8 @@ export type ControlMessage =
       readonly replicationFault?: ReplicationFault | undefined;
       /** The free space of the sender's disk beyond its reserve. */
       readonly roomBytes: number;
-      readonly isReserveLow?: boolean;
+      /** Present only while the sender has no room. */
+      readonly reserve?: DiskReserve | undefined;
       readonly durablePosition?: DurablePosition | undefined;
     }
   | { readonly type: 'pong'; readonly group: number; readonly sentAt: number }
@@ -353,7 +360,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   ping: {
     sentAt: isNonNegativeInteger,
     roomBytes: isNonNegativeInteger,
-    isReserveLow: isOptional(isBoolean),
+    reserve: isOptional(hasFields({ bytes: isNonNegativeInteger, leftBytes: isNonNegativeInteger })),
     links: isListOf(hasFields({ node: isUint32Id, roundTripMs: isOptional(isNonNegativeInteger) }), NODES_MAX),
     syncMs: isOptional(isNonNegativeInteger),
     replicationFault: isOptional(isReplicationFault),

@@ -113,9 +113,10 @@ export class JournalStore extends KeyValueClient {
     return this.#deleteInSteps(encodeKey('c', first), encodeKey('c', end), chunkBytes);
   }
 
-  dropBatchesUpTo({ position, journalBytes }: JournalPoint): Promise<void> {
+  /** Keeps the batch at the point itself, from which a lagging node learns that it has missed the earlier ones. */
+  dropBatchesBefore({ position, journalBytes }: JournalPoint): Promise<void> {
     // The last argument estimates the average size of a batch.
-    return this.#deleteInSteps(encodeKey('j', 0), encodeKey('j', position + 1), journalBytes / (position + 1));
+    return this.#deleteInSteps(encodeKey('j', 0), encodeKey('j', position), journalBytes / (position + 1));
   }
 
   async #writeIfCurrentSnapshot(id: number, operation: Operation): Promise<void> {

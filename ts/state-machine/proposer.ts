@@ -112,7 +112,8 @@ export class JournalProposer {
       const reason = 'this node lagged so far that it caught up from a snapshot';
       throw new EraftError('ERAFT_OUTCOME_UNKNOWN', `the command was applied, but its result is lost: ${reason}`);
     } catch (error) {
-      for (const resolve of this.#takeResolvers(sequence)) resolve(Promise.reject(error));
+      const reason = withDiskFullAdvice(error, batch);
+      for (const resolve of this.#takeResolvers(sequence)) resolve(Promise.reject(reason));
     }
   }
 
@@ -121,4 +122,13 @@ export class JournalProposer {
     this.#pendingCount -= resolvers.length;
     return resolvers;
   }
+}
+
+/** The store advises deleting keys, which an application's state machine cannot do. */
+function withDiskFullAdvice(error: unknown, { useReserve }: BatchOptions): unknown {
+  if (!EraftError.is(error) || error.code !== 'ERAFT_DISK_FULL') return error;
+  const message = useReserve
+    ? 'the disks are full, and commands may take no more of their reserve. Call snapshot(), or enlarge the disks'
+    : 'the disks are full. Shrink the state with propose(command, { useReserve: true }) and call snapshot(), or enlarge the disks';
+  return new EraftError(error.code, message, { cause: error, outcome: error.outcome });
 }

@@ -14,7 +14,7 @@ import { UnsettledPromises } from '../base/unsettled-promises.js';
 import { LocalTransport } from '../client/local-transport.js';
 import { assertOptionsObject, resolveReadMode, validateSignal, validateTimeout } from '../client/options.js';
 import type { KvNode } from '../kv/kv-node.js';
-import { COMMAND } from '../proto/command-batch.js';
+import { COMMAND, type DecodedCommand } from '../proto/command-batch.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
 import { JournalApplier } from './applier.js';
 import { ApplyWaiters } from './apply-waiters.js';
@@ -25,6 +25,8 @@ import { Snapshotter, type SnapshotterOptions } from './snapshotter.js';
 import type { ProposeOptions, QueryOptions, StateMachine } from './state-machine.js';
 
 const CALLS_MAX = 131_072;
+/** Commands may use this share of the disk reserve. The rest is for the snapshot that replaces them. */
+const COMMANDS_SHARE_OF_RESERVE = 1 / 4;
 
 export interface RuntimeOptions extends SnapshotterOptions {
   readonly stateMachine: StateMachine;
@@ -72,9 +74,8 @@ export class StateMachineRuntime {
     this.#waiters = new ApplyWaiters(keepAliveClock, (position) => this.#applier.hasApplied(position));
     const onSent = (settled: Promise<void>): void => void this.#calls.track(settled);
     this.#proposer = new JournalProposer(this.journalStore, this.#waiters, clock, /* proposerId */ random(), onSent);
-    this.#snapshotter = new Snapshotter(this.journalStore, this.#applier, service, options);
-    // Every other write belongs to a snapshot, without which the journal cannot be deleted.
-    service.mayUseReserve = ({ kind, value }) => kind !== COMMAND.journal || batchMayUseReserve(value);
+    this.#snapshotter = new Snapshotter(this.journalStore, this.#applier, () => service.reserveLeftBytes, options);
+    service.reservePolicy = reserveShareOf;
     const { events } = this.#applier;
     events.on('results', (batch, results) => this.#proposer.onResults(batch, results));
     events.on('progress', () => {
@@ -167,4 +168,10 @@ export class StateMachineRuntime {
     this.#transport.end(this.#createRejection(undefined));
     this.#options.onFailed(this.#createRejection(undefined));
   }
+}
+
+function reserveShareOf({ kind, value }: DecodedCommand): number {
+  // Every other write belongs to a snapshot, whose size the `Snapshotter` limits.
+  if (kind !== COMMAND.journal) return 1;
+  return batchMayUseReserve(value) ? COMMANDS_SHARE_OF_RESERVE : 0;
 }

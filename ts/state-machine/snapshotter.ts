@@ -17,17 +17,10 @@ const RETRY_MS_MAX = 300_000;
 /** How long the state machine may take to produce the pieces for one chunk. `apply` is blocked during that time. */
 const STALL_TIMEOUT_MS = 60_000;
 /**
- * The part of the disk reserve that a snapshot may take. It is stored in the Raft log too, and the compaction that
- * frees the space afterwards needs the rest.
+ * On full disks, a snapshot may take this share of what is left of the disk reserve (docs/internals/disk-space.md). The
+ * Raft log holds a second copy of the snapshot, and the compaction that frees the space needs the rest.
  */
-const RESERVE_FRACTION = 1 / 8;
-
-/** See docs/internals/disk-space.md. */
-export interface DiskSpace {
-  /** True if too few disks have space beyond their reserve. */
-  readonly lacksRoom: boolean;
-  readonly reserveBytes: number;
-}
+const SNAPSHOT_SHARE_OF_RESERVE = 1 / 4;
 
 export interface SnapshotterOptions {
   readonly snapshotAfterBytes: number;
@@ -35,7 +28,7 @@ export interface SnapshotterOptions {
   readonly clock: Clock;
 }
 
-// SAFETY: deletions are replicated, so no node keeps a copy of deleted data.
+// SAFETY: deletions are replicated, so data that is deleted too early is lost on every node.
 // Claim:   at every log index, the current snapshot is complete, and all batches after it exist.
 // Why:     a snapshot becomes current only after all its chunks are written, and only if no newer one was started. So
 //          the current id only increases, and the snapshot that is current just after a new one starts is the one that
@@ -51,7 +44,7 @@ export interface SnapshotterOptions {
 export class Snapshotter {
   readonly #journalStore: JournalStore;
   readonly #applier: JournalApplier;
-  readonly #space: DiskSpace;
+  readonly #reserveLeftBytes: () => number;
   readonly #options: SnapshotterOptions;
   /**
    * The current snapshot's metadata as it was last read or written. Another node may have written a newer one since.
@@ -61,10 +54,16 @@ export class Snapshotter {
   #retryMs = RETRY_MS;
   #retryAt = Number.NEGATIVE_INFINITY;
 
-  constructor(journalStore: JournalStore, applier: JournalApplier, space: DiskSpace, options: SnapshotterOptions) {
+  /** @param reserveLeftBytes - Returns the free part of the disk reserve, or Infinity unless the disks are full. */
+  constructor(
+    journalStore: JournalStore,
+    applier: JournalApplier,
+    reserveLeftBytes: () => number,
+    options: SnapshotterOptions,
+  ) {
     this.#journalStore = journalStore;
     this.#applier = applier;
-    this.#space = space;
+    this.#reserveLeftBytes = reserveLeftBytes;
     this.#options = options;
   }
 
@@ -77,12 +76,16 @@ export class Snapshotter {
     return bytesSinceSnapshot >= Math.max(this.#options.snapshotAfterBytes, this.#currentSnapshot.bytes);
   }
 
+  get #areDisksFull(): boolean {
+    return Number.isFinite(this.#reserveLeftBytes());
+  }
+
   /** Starts a snapshot if one is due and none is in progress. */
   startIfDue(onFailed: (error: unknown) => void): void {
     if (this.#inProgress !== null || !this.#isDue || this.#options.clock.now() < this.#retryAt) return;
     this.#start(() => this.#isDue).catch((error: unknown) => {
       this.#retryAt = this.#options.clock.now() + this.#retryMs;
-      // Each attempt fills the disks again, and commands are refused until its chunks are gone.
+      // An attempt may fill the disks again, and commands are then refused until its chunks are gone.
       this.#retryMs = isDiskFull(error) ? Math.min(2 * this.#retryMs, RETRY_MS_MAX) : RETRY_MS;
       onFailed(error);
     });
@@ -97,8 +100,8 @@ export class Snapshotter {
 
   #start(isNeeded: () => boolean): Promise<void> {
     this.#inProgress = this.#takeSnapshot(isNeeded)
-      // Full disks cannot spare the batches that are otherwise kept for lagging nodes.
-      .then(() => (this.#space.lacksRoom ? this.#journalStore.dropBatchesUpTo(this.#currentSnapshot) : undefined))
+      // On full disks, also delete the batches that `#takeSnapshot` keeps for lagging nodes.
+      .then(() => (this.#areDisksFull ? this.#journalStore.dropBatchesBefore(this.#currentSnapshot) : undefined))
       .catch(async (error: unknown) => {
         if (isDiskFull(error)) await this.#freeSpace();
         throw error;
@@ -116,22 +119,22 @@ export class Snapshotter {
     const current = await journalStore.readCurrentSnapshot('linearizable');
     if (current.id > 0) await journalStore.dropChunks(0, current.id, chunkBytes);
     if (current.id + 1 < endId) await journalStore.dropChunks(current.id + 1, endId, chunkBytes);
-    await journalStore.dropBatchesUpTo(current);
+    await journalStore.dropBatchesBefore(current);
   }
 
   async #takeSnapshot(isNeeded: () => boolean): Promise<void> {
     const [journalStore, applier, chunkBytes] = [this.#journalStore, this.#applier, this.#options.chunkBytes];
     this.#currentSnapshot = await journalStore.readCurrentSnapshot('linearizable');
     if (!isNeeded()) return;
-    // An attempt that fails halfway would take the space that a smaller snapshot needs later.
-    if (this.#space.lacksRoom) await this.#capture((chunks) => this.#assertChunksFit(chunks));
+    // A snapshot that started with room may take nothing from the reserve, because its size is unknown.
+    const reserveBytesMax = this.#areDisksFull ? await this.#measureAgainstReserve() : 0;
     const id = await journalStore.beginSnapshot();
     // Read again: `beginSnapshot` has fenced off earlier snapshots, so none of them can still become current.
     const previous = await journalStore.readCurrentSnapshot('linearizable');
     await journalStore.dropChunks(previous.id + 1, id, chunkBytes); // left over from incomplete snapshots
     const { applied } = applier;
     if (applied.position <= previous.position) return;
-    const { bytes, writes } = await this.#capture((chunks) => this.#writeChunks(id, chunks));
+    const { bytes, writes } = await this.#capture((chunks) => this.#writeChunks(id, chunks, reserveBytesMax));
     await Promise.all(writes);
     const snapshot = { ...applied, id, bytes };
     await journalStore.setCurrentSnapshot(snapshot);
@@ -139,7 +142,7 @@ export class Snapshotter {
     this.#retryMs = RETRY_MS;
     await journalStore.dropChunks(0, id, chunkBytes);
     // Keep the batches after the previous snapshot, so that a slightly lagging node needs no restore.
-    await journalStore.dropBatchesUpTo(previous);
+    await journalStore.dropBatchesBefore(previous);
   }
 
   /** Calls the state machine's `snapshot` synchronously, and passes the result to `consume` as chunks. */
@@ -151,23 +154,23 @@ export class Snapshotter {
     return this.#applier.captureSnapshot((pieces) => consume(this.#withStallTimeout(packChunks(pieces, chunkBytes))));
   }
 
-  /** Reads a snapshot without writing it. */
-  async #assertChunksFit(chunks: AsyncIterable<Uint8Array>): Promise<void> {
-    let bytes = 0;
-    for await (const chunk of chunks) {
-      bytes += chunk.length;
-      this.#assertFits(bytes);
-      await this.#yieldToHeartbeats();
-    }
-  }
-
-  #assertFits(snapshotBytes: number): void {
-    const bytesMax = this.#space.reserveBytes * RESERVE_FRACTION;
-    if (snapshotBytes <= bytesMax || !this.#space.lacksRoom) return;
-    throw new EraftError(
-      'ERAFT_DISK_FULL',
-      `the disks are full, and the snapshot exceeds the ${(bytesMax / MiB).toFixed(1)} MiB that it may take from their reserve. Shrink the state with propose(command, { useReserve: true }) and call snapshot(), or enlarge the disks`,
-    );
+  /**
+   * Reads a snapshot without writing it, because one that failed halfway would waste the space that a smaller one needs
+   * later. Returns how many bytes the snapshot may take from the reserve.
+   *
+   * @throws ERAFT_DISK_FULL if it is larger.
+   */
+  async #measureAgainstReserve(): Promise<number> {
+    const bytesMax = this.#reserveLeftBytes() * SNAPSHOT_SHARE_OF_RESERVE;
+    await this.#capture(async (chunks) => {
+      let bytes = 0;
+      for await (const chunk of chunks) {
+        bytes += chunk.length;
+        if (bytes > bytesMax) throw diskFullError(`exceeds the ${(bytesMax / MiB).toFixed(1)} MiB that it may take`);
+        await this.#yieldToHeartbeats();
+      }
+    });
+    return bytesMax;
   }
 
   #yieldToHeartbeats(): Promise<void> {
@@ -199,6 +202,7 @@ export class Snapshotter {
   async #writeChunks(
     id: number,
     chunks: AsyncIterable<Uint8Array>,
+    reserveBytesMax: number,
   ): Promise<{ bytes: number; writes: Promise<void>[] }> {
     const writes: Promise<void>[] = [];
     let failedWrite: Promise<void> | undefined;
@@ -208,10 +212,10 @@ export class Snapshotter {
       if (failedWrite !== undefined) await failedWrite;
       const chunkIndex = count++;
       bytes += chunk.length;
-      const bytesWithChunk = bytes;
+      const needsRoom = bytes > reserveBytesMax;
       // Start each write when the one that is `CHUNKS_IN_FLIGHT_MAX` places earlier has finished.
       const write = Promise.resolve(writes.at(-CHUNKS_IN_FLIGHT_MAX)).then(() => {
-        this.#assertFits(bytesWithChunk);
+        if (needsRoom && this.#areDisksFull) throw diskFullError('does not fit');
         return this.#journalStore.putChunk(id, chunkIndex, chunk);
       });
       write.catch(() => {
@@ -223,6 +227,11 @@ export class Snapshotter {
     }
     return { bytes, writes };
   }
+}
+
+function diskFullError(problem: string): EraftError {
+  const advice = 'Shrink the state with propose(command, { useReserve: true }) and retry, or enlarge the disks';
+  return new EraftError('ERAFT_DISK_FULL', `the disks are full, and the snapshot ${problem}. ${advice}`);
 }
 
 function isDiskFull(error: unknown): boolean {

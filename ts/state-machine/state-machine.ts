@@ -73,7 +73,7 @@ export interface StateMachine<Result = unknown, Query = unknown, QueryResult = u
 /** Options for `ReplicatedStateMachine.propose`. */
 export interface ProposeOptions extends CallOptions {
   /**
-   * Accepts the command on full disks too, up to a sixteenth of their reserve. Set it on commands that shrink the
+   * Accepts the command on full disks too, until a quarter of their reserve is used. Set it on commands that shrink the
    * state, and then call `snapshot()` to free the space. Default: false.
    */
   useReserve?: boolean;

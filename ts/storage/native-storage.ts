@@ -19,7 +19,7 @@ import type { Storage } from './storage.js';
 type BoundEngine = Omit<Engine, 'token'>;
 
 /** The number of values that the addon's `poll` writes. `bindPoll` shows their order. */
-const PROGRESS_FIELD_COUNT = 16;
+const PROGRESS_FIELD_COUNT = 17;
 
 /**
  * Opens a data directory, or initializes it if it is empty. Reads the WAL and opens RocksDB on background threads.
@@ -138,6 +138,7 @@ function bindPoll(engine: Engine): Storage['poll'] {
       roomBytes: values[13] as number,
       reserveBytes: values[14] as number,
       isReserveLow: values[15] !== 0,
+      reserveLeftBytes: values[16] as number,
     };
   };
 }

@@ -66,6 +66,8 @@ export interface StorageProgress {
   diskFull: boolean;
   /** The free space that is kept for deletions and compactions. */
   reserveBytes: number;
+  /** The part of the reserve that is still free. */
+  reserveLeftBytes: number;
   /** True once half of the reserve is used. */
   isReserveLow: boolean;
   /** The free space beyond the reserve, which new data may use. Zero while `diskFull` is set. */

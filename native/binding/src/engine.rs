@@ -248,7 +248,8 @@ impl Engine {
     /// Enables the next `onProgress` call, and writes these numbers into `out`: durableSeq,
     /// hasFailed, diskFull, syncPendingMicros, resultsBytes, responsesBytes, logBytes, storeBytes,
     /// queuedBytes, applyCount, flushCount, durableHardStateSeq, splitCount, roomBytes,
-    /// reserveBytes, isReserveLow. See `StorageProgress` in ts/storage/storage.ts.
+    /// reserveBytes, isReserveLow, reserveLeftBytes. See `StorageProgress` in
+    /// ts/storage/storage.ts.
     #[napi(catch_unwind)]
     pub fn poll(&self, mut out: Float64ArraySlice<'_>) -> Result<()> {
         let progress: Progress = self.handle.poll();
@@ -269,6 +270,7 @@ impl Engine {
             to_js_number(progress.room_bytes),
             to_js_number(progress.reserve_bytes),
             f64::from(u8::from(progress.is_reserve_low)),
+            to_js_number(progress.reserve_left_bytes),
         ];
         // SAFETY: see `convert::output_slice`. This call takes no other buffer.
         let target = unsafe { out.as_mut() }.first_chunk_mut();

@@ -15,6 +15,7 @@ import { ListStateMachine } from '../../support/state-machine/state-machines.js'
 const DISK_FULL = { code: 'ERAFT_DISK_FULL', outcome: 'not-applied' };
 const NO_ROOM = { roomBytes: 0, isReserveLow: false };
 const LOW_RESERVE = { roomBytes: 0, isReserveLow: true };
+const reserveOf = (reserveBytes: number, reserveLeftBytes: number) => ({ ...NO_ROOM, reserveBytes, reserveLeftBytes });
 const ROOT_TOKEN = 'the-root-token-of-all-these-tests';
 
 async function setSpace(harness: ShardedHarness, ids: readonly number[], space: DiskSpace | undefined) {
@@ -231,42 +232,63 @@ test('a node that has no space to catch up keeps its store while a peer has dive
   assert.equal(sim.kvNode(3).metrics().storeRebuilds, 0);
 });
 
-test('a write that may use the reserve is accepted only while a quorum has half of it left', async () => {
+test('a write that may use a share of the reserve is accepted only while a quorum has the rest left', async () => {
   await using harness = await ShardedHarness.open({ seed: 6309, nodes: 3, splits: '' });
   const { textKv: kv, sim } = harness;
-  for (const id of sim.ids) sim.kvNode(id).service.mayUseReserve = ({ key }) => key.length === 1;
+  for (const id of sim.ids) sim.kvNode(id).service.reservePolicy = ({ key }) => (key.length === 1 ? 1 / 4 : 0);
   await harness.runUntilDone(harness.cluster.lead(1));
-  await setSpace(harness, sim.ids, NO_ROOM);
+  await setSpace(harness, sim.ids, reserveOf(32 * KiB, 32 * KiB));
   await assert.rejects(harness.runUntilDone(kv.put('other', 'v')), DISK_FULL);
+  await setSpace(harness, [2], reserveOf(32 * KiB, 20 * KiB));
   await harness.runUntilDone(kv.put('a', 'v'));
-  await setSpace(harness, [2, 3], LOW_RESERVE);
+  await setSpace(harness, [3], reserveOf(32 * KiB, 20 * KiB));
   await assert.rejects(harness.runUntilDone(kv.put('b', 'v')), DISK_FULL);
 });
 
 for (const proposer of [1, 2])
   test(`on full disks, node ${proposer} writes the snapshot of a state machine only once that fits`, async () => {
     await using harness = await ShardedHarness.open({ seed: 6310, nodes: 3, splits: '' });
-    const { sim } = harness;
     await harness.runUntilDone(harness.cluster.lead(1));
-    const runtimes = sim.ids.map((id) => startStateMachine(harness, id));
-    const runtime = runtimes[proposer - 1] as StateMachineRuntime;
+    const runtime = harness.sim.ids.map((id) => startStateMachine(harness, id))[proposer - 1] ?? assert.fail();
     const storedKeys = async (prefix: string) =>
-      (await harness.runUntilDone(harness.textKv.scan({ prefix }).page())).entries.length;
+      (await harness.runUntilDone(runtime.journalStore.scan({ prefix }).page())).entries.length;
     for (let i = 0; i < 10; i++) await harness.runUntilDone(runtime.propose('x'.repeat(1_000)));
-    await setSpace(harness, sim.ids, { ...NO_ROOM, reserveBytes: 32 * KiB });
+    // The leader's large reserve must not decide what the others have to store.
+    await setSpace(harness, [1], reserveOf(MiB, MiB));
+    await setSpace(harness, [2, 3], reserveOf(32 * KiB, 32 * KiB));
     await assert.rejects(harness.runUntilDone(runtime.propose('x')), DISK_FULL);
 
     const putChunk = mock.method(runtime.journalStore, 'putChunk');
     await assert.rejects(harness.runUntilDone(runtime.snapshot()), DISK_FULL);
     assert.equal(putChunk.mock.callCount(), 0);
 
-    await harness.runUntilDone(runtime.propose('clear', { useReserve: true }));
-    await assert.rejects(harness.runUntilDone(runtime.propose('x'.repeat(3_000), { useReserve: true })), DISK_FULL);
-    await harness.runUntilDone(runtime.propose('kept', { useReserve: true }));
+    for (const command of ['clear', 'kept']) await harness.runUntilDone(runtime.propose(command, { useReserve: true }));
+    await setSpace(harness, [2, 3], { ...reserveOf(32 * KiB, 8 * KiB), isReserveLow: true });
+    await assert.rejects(harness.runUntilDone(runtime.propose('x', { useReserve: true })), DISK_FULL);
     await harness.runUntilDone(runtime.snapshot());
-    assert.deepEqual([await storedKeys('j\0'), await storedKeys('c')], [0, 1]);
-    for (const each of runtimes) assert.deepEqual(await harness.runUntilDone(each.query(null)), ['kept']);
+    assert.deepEqual([await storedKeys('j\0'), await storedKeys('c')], [1, 1]);
+    assert.deepEqual(await harness.runUntilDone(runtime.query(null)), ['kept']);
   });
+
+test('a state machine that lags behind a snapshot taken on full disks restores it without a further command', async () => {
+  await using harness = await ShardedHarness.open({ seed: 6311, nodes: 3, splits: '' });
+  const { sim } = harness;
+  await harness.runUntilDone(harness.cluster.lead(1));
+  const [leader, follower] = [startStateMachine(harness, 1), startStateMachine(harness, 3)];
+  await harness.runUntilDone(leader.propose('old'));
+  assert.deepEqual(await harness.runUntilDone(follower.query(null)), ['old']);
+  // The follower's state machine sees no batches until they have been deleted.
+  const batches = mock.method(follower.journalStore, 'batches', async function* () {
+    yield [];
+  });
+  await setSpace(harness, sim.ids, reserveOf(32 * KiB, 32 * KiB));
+  for (const command of ['clear', 'kept']) await harness.runUntilDone(leader.propose(command, { useReserve: true }));
+  await harness.runUntilDone(leader.snapshot());
+  await harness.runFor(500);
+  batches.mock.restore();
+  await harness.runUntilDone(harness.textKv.delete('absent')); // makes the follower look at its journal again
+  assert.deepEqual(await harness.runUntilDone(follower.query(null)), ['kept']);
+});
 
 test('a transaction cannot add data to a full shard through a coordinator that has room', async () => {
   await using harness = await ShardedHarness.open({ seed: 6305, nodes: 5, splits: 'm' });

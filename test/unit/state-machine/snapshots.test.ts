@@ -116,8 +116,9 @@ test('only the latest snapshot and the commands since the previous snapshot are 
   let keyPrefixes = '';
   for await (const { key } of journalStore.scan()) keyPrefixes += String.fromCharCode(key[0] ?? 0);
   // The first letters of the keys: c is a snapshot chunk, h the snapshot's head (metadata), j the last journal
-  // position, j again one batch of commands, and w the key that says which snapshot may be written.
-  assert.equal(keyPrefixes, 'chjjw');
+  // position, j again the last batch of each of the last two snapshots, and w the key that says which snapshot may be
+  // written.
+  assert.equal(keyPrefixes, 'chjjjw');
 
   const head = await journalStore.readCurrentSnapshot('stale');
   // Deletes the chunks of all snapshots up to the current one.

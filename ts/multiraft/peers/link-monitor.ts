@@ -8,7 +8,7 @@
 // durable positions by which a rollback is detected (ts/multiraft/membership/durable-position.ts), and the room on the
 // sender's disk (ts/kv/growth.ts).
 import { fasterLeaders, SLOW_LATENCY_MS } from '../../placement/leader-latency.js';
-import type { ControlMessage, LinkReport } from '../../proto/control-messages.js';
+import type { ControlMessage, DiskReserve, LinkReport } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
 import type { DurablePosition } from '../../proto/peer-hello.js';
 import type { ReplicationFault } from '../../proto/replication.js';
@@ -46,7 +46,7 @@ export interface LinkMonitorOptions {
   readonly durablePosition: () => DurablePosition | undefined;
   readonly replicationFault: () => ReplicationFault | undefined;
   readonly roomBytes: () => number;
-  readonly isReserveLow: () => boolean;
+  readonly reserve: () => DiskReserve;
 }
 
 class Latency {
@@ -88,7 +88,7 @@ class Link {
   readonly roundTrip = new Latency();
   /** A peer is assumed to have room until it reports otherwise. */
   roomBytes = Number.POSITIVE_INFINITY;
-  isReserveLow = false;
+  reserve: DiskReserve | undefined;
   #lastPongAt: number;
 
   constructor(now: number) {
@@ -126,7 +126,7 @@ export class LinkMonitor {
   /** For each disconnected node that a peer can reach, that peer. */
   #relays = new Map<number, number>();
   #lastPingAt = Number.NEGATIVE_INFINITY;
-  #reportedSpace = { roomBytes: 0, isReserveLow: false };
+  #reportedSpace = { roomBytes: 0, reserveLeftBytes: 0 };
   #leastPeerRoomBytes = Number.POSITIVE_INFINITY;
 
   constructor(options: LinkMonitorOptions) {
@@ -175,8 +175,11 @@ export class LinkMonitor {
     return this.#links.get(node)?.roomBytes ?? Number.POSITIVE_INFINITY;
   }
 
-  isReserveLowOn(node: number): boolean {
-    return node === this.#options.nodeId ? this.#options.isReserveLow() : this.#links.get(node)?.isReserveLow === true;
+  /** Returns undefined while the node has room, and so has not started to use its reserve. */
+  reserveOf(node: number): DiskReserve | undefined {
+    const { nodeId, roomBytes, reserve } = this.#options;
+    if (node !== nodeId) return this.#links.get(node)?.reserve;
+    return roomBytes() === 0 ? reserve() : undefined;
   }
 
   /** The room on the fullest disk of the cluster. */
@@ -197,7 +200,7 @@ export class LinkMonitor {
         link.peerSyncMs = message.syncMs;
         link.replicationFault = message.replicationFault;
         link.roomBytes = message.roomBytes;
-        link.isReserveLow = message.isReserveLow === true;
+        link.reserve = message.reserve;
         this.#leastPeerRoomBytes = Math.min(this.#leastPeerRoomBytes, link.roomBytes);
         link.durablePosition = message.durablePosition ?? link.durablePosition;
       }
@@ -207,11 +210,9 @@ export class LinkMonitor {
 
   /** Evaluates the links and pings the peers, once per interval, and whenever the disk space has changed much. */
   tick(now: number): void {
-    const [roomBytes, isReserveLow] = [this.#options.roomBytes(), this.#options.isReserveLow()];
-    const reported = this.#reportedSpace;
-    const isRoomSimilar = roomBytes <= 2 * reported.roomBytes && reported.roomBytes <= 2 * roomBytes;
-    if (now - this.#lastPingAt < PING_INTERVAL_MS && isRoomSimilar && isReserveLow === reported.isReserveLow) return;
-    this.#reportedSpace = { roomBytes, isReserveLow };
+    const [roomBytes, reserve] = [this.#options.roomBytes(), this.reserveOf(this.#options.nodeId)];
+    if (now - this.#lastPingAt < PING_INTERVAL_MS && this.#isSpaceAsReported(roomBytes, reserve)) return;
+    this.#reportedSpace = { roomBytes, reserveLeftBytes: reserve?.leftBytes ?? 0 };
     this.#lastPingAt = now;
     const { nodeId, nodes, isConnected, controlMessages } = this.#options;
     const peers = nodes().filter((node) => node !== nodeId);
@@ -230,10 +231,17 @@ export class LinkMonitor {
     );
     this.#chooseRelays(working, now);
     const ping = { sentAt: Math.floor(now), links: this.#ownLinks, durablePosition: this.#options.durablePosition() };
-    const disk = { syncMs, roomBytes, ...(isReserveLow && { isReserveLow }) };
+    const disk = { syncMs, roomBytes, ...(reserve && { reserve }) };
     const replicationFault = this.#options.replicationFault();
     for (const peer of peers.filter(isConnected))
       controlMessages.send(peer, { type: 'ping', group: META_GROUP, ...ping, ...disk, replicationFault });
+  }
+
+  /** False once the room has halved or doubled, or the free part of the reserve has changed by a sixteenth of it. */
+  #isSpaceAsReported(roomBytes: number, reserve: DiskReserve | undefined): boolean {
+    const reported = this.#reportedSpace;
+    if (roomBytes > 2 * reported.roomBytes || reported.roomBytes > 2 * roomBytes) return false;
+    return reserve === undefined || Math.abs(reserve.leftBytes - reported.reserveLeftBytes) <= reserve.bytes / 16;
   }
 
   #measureDisk(now: number): number | undefined {

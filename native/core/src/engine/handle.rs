@@ -172,6 +172,7 @@ pub struct Progress {
     /// The free space beyond the reserve (see `reserve.rs`). Zero while `disk_full` is set.
     pub room_bytes: u64,
     pub reserve_bytes: u64,
+    pub reserve_left_bytes: u64,
     pub is_reserve_low: bool,
     /// How long the fsync in progress has been running. Zero if there is none.
     pub sync_pending_micros: u64,
@@ -310,6 +311,7 @@ impl EngineHandle {
                 disk_full,
                 room_bytes: if disk_full { 0 } else { budget.room_bytes },
                 reserve_bytes: budget.reserve_bytes,
+                reserve_left_bytes: budget.reserve_left_bytes,
                 is_reserve_low: budget.is_reserve_low,
                 sync_pending_micros: wal_progress.sync_pending_micros,
                 results_bytes: self.completions.results_bytes() as u64,

@@ -56,6 +56,8 @@ pub(crate) struct LastProbe {
 pub(crate) struct Budget {
     pub reserve_bytes: u64,
     pub room_bytes: u64,
+    /// The part of the reserve that is still free.
+    pub reserve_left_bytes: u64,
     /// True once half of the reserve is used.
     pub is_reserve_low: bool,
     /// See `Space::file_bytes_max`.
@@ -214,6 +216,7 @@ impl DiskSpace {
         *self.budget.lock() = Budget {
             reserve_bytes,
             room_bytes: if has_room { room_bytes } else { 0 },
+            reserve_left_bytes: usable_bytes.min(reserve_bytes),
             is_reserve_low: usable_bytes < reserve_bytes / 2,
             file_bytes_max: space.file_bytes_max(),
             free_bytes,
