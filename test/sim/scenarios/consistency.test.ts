@@ -275,6 +275,21 @@ test('a rebuild from a trusted node fails when that node is down, and does not r
   assert.deepEqual(await check(harness), ['1 disputed']);
 });
 
+test('a rebuild copies the data of the trusted node, although another node has taken over the leadership', async () => {
+  await using harness = await open(7119);
+  const { sim, cluster } = harness;
+  await harness.runUntilDone(cluster.lead(1));
+  alter(harness, 2, '2');
+  alter(harness, 3, '7');
+  const lastIndex = sim.node(1).raft?.lastIndex ?? assert.fail();
+  const rebuilding = cluster.rebuild(1, 2, { from: 1 });
+  await harness.runUntil(() => replicaOf(harness, 1).commitIndex > lastIndex, 'the stored request');
+  replicaOf(harness, 1).transferLeadership(3);
+  await harness.runUntil(() => sim.leader() === 3, 'node 3 to lead');
+  await harness.runUntilDone(rebuilding);
+  assert.deepEqual(await check(harness), ['1 diverged 3']);
+});
+
 test('a rebuild does not copy the data of a leader that has diverged since the last check', async () => {
   for (const nodes of [3, 5]) {
     await using harness = await open(7116, { nodes });

@@ -21,7 +21,7 @@ test('the tombstones of a mass expiry are flushed once, after the last key is de
   await using harness = await ShardedHarness.open({ seed: 1, nodes: 1, splits: '', options });
   const kv = harness.textKv;
   // Each key leaves two tombstones, and 32,768 tombstones justify a flush.
-  const keys = Array.from({ length: 24_000 }, (_, i) => `k${i}`);
+  const keys = Array.from({ length: 48_000 }, (_, i) => `k${i}`);
   await harness.runUntilDone(Promise.all(keys.map((key) => kv.put(key, '', { ttlMs: 2_000 }))));
   const storage = storageOf(harness, 1);
   const { flushCount } = storage.poll();
