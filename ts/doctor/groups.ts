@@ -164,7 +164,19 @@ export const checkNodes: Check = function* (input) {
 };
 
 function unreachableNodeFinding({ id }: NodeStatus, { reachableNodes }: CheckInput, metaGroup: GroupHealth): Finding {
-  const peerReports = reachableNodes.flatMap(({ peers = [] }) => peers).filter((peer) => peer.id === id);
+  const allReports = reachableNodes.flatMap(({ peers = [] }) => peers);
+  const peerReports = allReports.filter((peer) => peer.id === id);
+  const address = peerReports.find((peer) => peer.address !== undefined)?.address;
+  const successor = address && allReports.find((peer) => peer.id !== id && peer.connected && peer.address === address);
+  if (successor) {
+    return {
+      code: 'node-unreachable',
+      severity: 'warning',
+      summary: `node ${id} is unreachable`,
+      explanation: `node ${successor.id} now runs at its address, ${address}.`,
+      remedy: `If node ${id} is permanently lost, run \`eraft node replace ${id} ${successor.id}\`. Otherwise start it at another address.`,
+    };
+  }
   const rejectionReason = peerReports.find((peer) => peer.refused !== undefined)?.refused;
   if (rejectionReason !== undefined) {
     return {

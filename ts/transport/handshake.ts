@@ -38,8 +38,10 @@ export function validateHello(local: LocalIdentity, hello: PeerHello, dialledId:
   const { node } = hello;
   const clusterMismatch = checkCluster(local, hello);
   if (clusterMismatch !== null) return clusterMismatch;
-  if (node === local.nodeId) {
-    const isItself = hello.directoryId === local.directoryId;
+  const isItself = node === local.nodeId && hello.directoryId === local.directoryId;
+  // A node that has taken over the address of a lost member dials itself. The check of `hello.to` explains that.
+  const hasDialledOwnAddress = isItself && dialledId === null && hello.to !== node;
+  if (node === local.nodeId && !hasDialledOwnAddress) {
     if (isItself && dialledId !== null && dialledId !== node)
       return refusal('ERAFT_CONFIG', `the address of node ${dialledId} leads back to this node (${node})`);
     const problem = isItself ? 'this node has connected to itself' : 'another node has the same id';

@@ -6,6 +6,7 @@ import { type Diagnosis, diagnose, EMPTY_STATUS } from '../../../ts/doctor/diagn
 import { appendTrendPoints, computeTrendPoint, type TrendPoint } from '../../../ts/doctor/trend.js';
 import type { ClusterStatus, ConsistencyStatus, NodeStatus, ShardStatus } from '../../../ts/proto/status.js';
 import type { Vitals } from '../../../ts/proto/vitals.js';
+import { assertMentions } from '../../support/messages.js';
 import { listFiles, readText } from '../../support/sources.js';
 
 /**
@@ -256,4 +257,11 @@ test('the trend keeps one hour of points, and stays ordered when the clock is se
     points.map(({ timeMs }) => timeMs / 1000),
     [3_600, 3_605, 3_607],
   );
+});
+
+test('the doctor advises replacing a node whose address another node has taken over', () => {
+  const [old] = peer({ refused: 'no' }).peers;
+  assert.ok(old);
+  const peers = [old, { id: 4, address: old.address, connected: true, directoryId: null }];
+  assertMentions(JSON.stringify(diagnoseWith(UNREACHABLE, { peers })), 'eraft node replace 1 4');
 });

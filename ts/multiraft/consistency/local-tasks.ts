@@ -68,7 +68,9 @@ export class LocalTasks {
     const report = { type: 'replicaTaskReport', group, term, id, status: { kind: 'running' } } as const;
     const replica = this.#options.scheduler.find(group);
     if (replica?.damage.isIntact !== true) {
-      const problem = replica ? 'its data is damaged; see eraft doctor' : 'the node has not created its replica yet';
+      const problem = replica
+        ? 'its data is damaged; see eraft events for its repair, and eraft doctor if that is stuck'
+        : 'the node has not created its replica yet';
       this.#options.sendReport(leaderNode, { ...report, status: failed(problem) });
       return;
     }
