@@ -39,6 +39,7 @@ const SERVE_MS = 3_000;
 const CATCH_UP_ENTRIES_MIN = 200;
 /** If `appendBytesMax` exceeds this, replicas must catch up within one timeout. */
 const TINY_APPEND_BYTES = 500;
+const TINY_APPEND_WAIT_MS = 15_000;
 
 export interface LivenessPhaseDeps {
   readonly options: RunOptions;
@@ -125,7 +126,7 @@ export class LivenessPhase {
   async awaitRecovery(): Promise<void> {
     const { workloadRunner, cluster, stepper, membershipChanger, nodeReplacer, placementChanger, keys } = this.#deps;
     await stepper.runUntil('a leader', () => cluster.leader() !== 0);
-    await stepper.runUntil('all membership changes and joins to finish', () => membershipChanger.isIdle);
+    await this.#awaitMembershipChangesUnderLoad();
     await stepper.runUntil('all split and move requests to finish', () => placementChanger.isIdle);
     if (this.#hasShards)
       await stepper.runUntil('the replacement of all nodes with wiped disks', () => nodeReplacer.isDone);
@@ -140,6 +141,11 @@ export class LivenessPhase {
       stepper,
       /* noShardLost */ this.#deps.checker().groups.every(({ group }) => !this.#deps.faultBudget().isShardLost(group)),
     );
+    await this.#awaitCatchUp(
+      'a new member to catch up',
+      () => membershipChanger.isIdle || this.#hasMetaGroupConverged(),
+    );
+    await stepper.runUntil('the remaining membership changes to finish', () => membershipChanger.isIdle);
     if (this.#mustRepairFinish)
       await stepper.runUntil('log repair to finish', () => !this.#members.some(({ repairing }) => repairing));
     await stepper.runUntil(
@@ -312,6 +318,20 @@ export class LivenessPhase {
       const required = this.#appliedTowards(targets) + CATCH_UP_ENTRIES_MIN;
       await this.#deps.stepper.runUntil(description, () => isDone() || this.#appliedTowards(targets) >= required);
     }
+  }
+
+  /**
+   * With tiny appends, a leader reads one entry from its disk at a time, which can be slower than the clients write. A
+   * replacement can then catch up only after they have stopped.
+   */
+  #awaitMembershipChangesUnderLoad(): Promise<void> {
+    const { cluster, stepper, membershipChanger, options } = this.#deps;
+    const end =
+      options.appendBytesMax > TINY_APPEND_BYTES ? Number.POSITIVE_INFINITY : cluster.time.now() + TINY_APPEND_WAIT_MS;
+    return stepper.runUntil(
+      'all membership changes and joins to finish',
+      () => membershipChanger.isIdle || cluster.time.now() > end,
+    );
   }
 
   /** Entries beyond a group's target do not count, so that new writes cannot hide a stalled replica. */
