@@ -100,12 +100,12 @@ export class PlacementRequests {
 
   /** Stores the second step of the first split, if an earlier controller has performed only the first. */
   async resumeFirstSplit(key: string | undefined): Promise<void> {
-    const { overrides, shardMap, shardsPerNodeMax, systemKeys } = this.#deps;
+    const { overrides, shardMap, shardsPerNodeMax } = this.#deps;
     if (key === undefined || overrides.pendingSplits.entries.length > 0) return;
     const shard = shardMap.shardOf(key);
     if (shard === undefined || shard.start === key || checkShardLimit(shard, shardMap.shards, shardsPerNodeMax)) return;
     if ([...this.#queue].some(({ request }) => request.type === 'split')) return;
-    await this.#storeSplit(FIRST_SHARD + (await systemKeys.incrementCounter(GROUP_COUNTER_KEY)), key);
+    await this.#storeSplit(await this.#childGroupId(shard), key);
   }
 
   /** Sends the commands for the stored splits, and forgets those that have happened or exceed the limit on shards. */
@@ -115,8 +115,16 @@ export class PlacementRequests {
     for (const [id, key] of overrides.pendingSplits.entries) {
       const shard = shardMap.shardOf(key);
       if (shard === undefined) continue;
-      if (shard.start === key || checkShardLimit(shard, shardMap.shards, shardsPerNodeMax) !== undefined) ended.add(id);
-      else sendCommand({ type: 'split', group: shard.group, id, key });
+      if (shard.start === key || checkShardLimit(shard, shardMap.shards, shardsPerNodeMax) !== undefined) {
+        ended.add(id);
+        continue;
+      }
+      const childGroupId = await this.#childGroupId(shard, id);
+      if (childGroupId !== id) {
+        await overrides.pendingSplits.set(childGroupId, key);
+        ended.add(id);
+      }
+      sendCommand({ type: 'split', group: shard.group, id: childGroupId, key });
     }
     await overrides.pendingSplits.removeWhere((id) => ended.has(id));
   }
@@ -278,7 +286,7 @@ export class PlacementRequests {
    * @param autoSplit - The request that triggered an automatic split. Omitted for a manual split.
    */
   async #split(pending: PendingRequest, key: string, autoSplit?: AutoSplitRequest): Promise<boolean> {
-    const { shardMap, sendCommand, systemKeys, shardsPerNodeMax } = this.#deps;
+    const { shardMap, sendCommand, shardsPerNodeMax } = this.#deps;
     // An automatic split also carries the end key that the shard had at the request, and the limit that it exceeded.
     const splitOrigin = (from: number) =>
       autoSplit && {
@@ -296,12 +304,22 @@ export class PlacementRequests {
     const capacityError = checkShardLimit(shard, shardMap.shards, shardsPerNodeMax);
     if (capacityError !== undefined)
       throw new EraftError('ERAFT_BAD_REQUEST', `cannot split the shard: ${capacityError}`);
-    pending.childGroupId ??= FIRST_SHARD + (await systemKeys.incrementCounter(GROUP_COUNTER_KEY));
+    pending.childGroupId = await this.#childGroupId(shard, pending.childGroupId);
     sendCommand({ type: 'split', group: shard.group, id: pending.childGroupId, key, ...splitOrigin(shard.group) });
     // Most splits take milliseconds, and a caller that waits repeats its request to the next controller.
     const mayOutlastCaller = shard.leader === undefined || !pending.isCallerWaiting();
     if (autoSplit === undefined && mayOutlastCaller) await this.#storeSplit(pending.childGroupId, key);
     return false;
+  }
+
+  /**
+   * Returns the id for a shard that is split off `parent`. It must exceed the parent's, because nodes rely on that order
+   * to tell which splits they may still apply (`ReplicaLifecycle`). The id of an earlier attempt is too low if a later
+   * split has since moved the key to a newer shard.
+   */
+  async #childGroupId(parent: ShardDescriptor, earlierId?: number): Promise<number> {
+    if (earlierId !== undefined && earlierId > parent.group) return earlierId;
+    return FIRST_SHARD + (await this.#deps.systemKeys.incrementCounter(GROUP_COUNTER_KEY));
   }
 
   async #storeSplit(childGroupId: number, key: string): Promise<void> {

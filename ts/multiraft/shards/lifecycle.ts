@@ -451,6 +451,7 @@ export class ReplicaLifecycle {
   // - A local group has no state yet and may be an ancestor. The snapshot that it receives may precede the split.
   // - A local group has no state yet and may be a descendant. The new group's log may contain the split that creates
   //   it.
+  // Assumes: a child's group id exceeds its parent's (ts/placement/requests.ts).
   // Tested:  test/unit/kv/split-races.test.ts
   /**
    * Returns whether a split that involves `group` may still be applied on this node.

@@ -144,6 +144,25 @@ test('settings take effect although their requests time out behind another chang
   for (const { name, isDone } of settings) await harness.runUntil(() => isDone(harness), name, 10_000);
 });
 
+for (const [kind, callOptions] of [
+  ['waiting', { timeoutMs: 30_000 }],
+  ['stored', SHORT],
+] as const)
+  test(`a ${kind} split that a later one overtakes creates a shard with a higher id than its parent`, async () => {
+    await using harness = await ShardedHarness.open({ seed: 6306, nodes: 1, splits: '5' });
+    const multiRaft = harness.sim.node(1).multiRaft ?? assert.fail();
+    const shardAt = (key: string) => multiRaft.shardMap.shardOf(key) ?? assert.fail();
+    const parent = multiRaft.replicas.find(({ groupId }) => groupId === shardAt('8').group) ?? assert.fail();
+    const split = parent.split.bind(parent);
+    parent.split = (key, ...rest) => (Buffer.from(key).toString() === '8' ? undefined : split(key, ...rest));
+    const delayed = harness.cluster.split('8', callOptions).catch(() => undefined);
+    await harness.runFor(3_000);
+    await harness.runUntilDone(harness.cluster.split('7'));
+    await harness.runUntil(() => shardAt('8').start === '8', 'the delayed split', 10_000);
+    await harness.runUntilDone(delayed);
+    assert.ok(shardAt('8').group > shardAt('7').group);
+  });
+
 test('the first split finishes although its request times out after its first step', async () => {
   await using harness = await ShardedHarness.open({ seed: 6302, nodes: 3, splits: '' });
   const unblock = blockGroup(harness, META);
