@@ -90,9 +90,13 @@ test('a read waits for a command that changes keys which it does not name', asyn
 
 test('a read does not return a key that has expired during the deletion', async () => {
   await using sim = await Simulation.start({ seed: 4 });
-  const { send, finishDeletion } = startDeletion(sim, /* ttlMsOfA */ 2_000);
+  const { leader, send, finishDeletion } = startDeletion(sim, /* ttlMsOfA */ 2_000);
   sim.run(2_000);
+  send(putFrame([{ key: 'z', value: 'advances log time' }]));
+  const lastIndex = sim.node(leader).raft?.lastIndex;
   const read = send(readFrame(['a']));
+  // A read that had seen the key would have been withheld, and would have written an entry to expire it.
+  assert.equal(sim.node(leader).raft?.lastIndex, lastIndex);
   finishDeletion();
   assert.deepEqual(read(), [undefined]);
 });
