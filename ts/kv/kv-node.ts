@@ -251,7 +251,7 @@ export class KvNode {
       logBytes,
       storeBytes,
       queuedBytes,
-      diskFull: roomBytes === 0 ? 1 : 0,
+      diskFull: cluster.isDiskFull ? 1 : 0,
       roomBytes,
       logDamaged: cluster.isRepairingLog ? 1 : 0,
       storeDamaged: cluster.damage?.store ? 1 : 0,

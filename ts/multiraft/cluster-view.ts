@@ -147,6 +147,12 @@ export class ClusterView {
     return this.isStopped ? { kind: 'node', reason: 'has stopped' } : this.#sources.replicationMonitor.fault;
   }
 
+  /** True if the disk has no room for new data, or too little for the snapshot that must replace a discarded store. */
+  get isDiskFull(): boolean {
+    if (this.progress.roomBytes === 0) return true;
+    return this.replicas.some((replica) => !replica.damage.isIntact && replica.lacksSpaceToCatchUp);
+  }
+
   get damage(): DamageStatus | undefined {
     return this.#sources.storeRepair.status;
   }

@@ -58,6 +58,8 @@ export interface ReplicaView {
   /** The error for a request that only this replica's data could serve, while `isQuarantined` is true. */
   quarantineError(): EraftError;
   readonly damage: Readonly<Pick<ReplicaDamage, 'state' | 'isIntact' | 'canApply' | 'readError' | 'writeError'>>;
+  /** True if the replica is behind, and its disk cannot hold the entries or the snapshot that it needs. */
+  readonly lacksSpaceToCatchUp: boolean;
   /** The revision of the last command in the log, committed or not. */
   readonly lastRevision: number;
   readonly logTime: { readonly last: number; readonly now: number };

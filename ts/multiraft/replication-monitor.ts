@@ -62,7 +62,7 @@ export class ReplicationMonitor {
     if (scheduler.progress.roomBytes === 0) return 'has a full disk';
     for (const replica of quiescence.activeReplicas) {
       if (replica.isDiskUnhealthy) return 'has a stalled disk';
-      if (!replica.damage.isIntact) return 'has damaged data';
+      if (!replica.damage.isIntact) return replica.lacksSpaceToCatchUp ? 'has a full disk' : 'has damaged data';
     }
     return undefined;
   }

@@ -75,7 +75,7 @@ export class StatusCollector {
     // The storage engine of a stopped node can no longer be queried.
     const { nodeId, statusNote, isStopped, replicationFault, damage } = cluster;
     const replica = cluster.metaReplica;
-    const { logBytes, storeBytes, roomBytes } = cluster.progress;
+    const { logBytes, storeBytes } = cluster.progress;
     const snapshot = isStopped ? null : cluster.metaReplica.latestSnapshot;
     const labels = cluster.labelsOf(nodeId);
     return {
@@ -96,7 +96,7 @@ export class StatusCollector {
       snapshotBytes: snapshot?.bytes ?? 0,
       snapshotIndex: snapshot?.index ?? 0,
       installing: cluster.replicas.some(({ isInstallingSnapshot }) => isInstallingSnapshot),
-      diskFull: roomBytes === 0,
+      diskFull: cluster.isDiskFull,
       ...countLocalShards(cluster, stateMachine),
       ...(replicationFault && { replicationFault }),
       directoryId: cluster.membership.directoryId,
