@@ -106,8 +106,9 @@ function validateDataDir(storage: Storage, { build, join, peerCount, address }: 
     learners.length === 0
       ? ['no other node has the missing entries', 'Restore a backup, or continue with the remaining data']
       : [
-          'there is no other voter that could repair it',
-          `Node ${learners.join(', ')} has a copy: continue with its data directory (eraft recover), or with the data that remains here`,
+          'the remaining log names no other voter that could repair it',
+          // The lost entries may have promoted the learners. A recovery would then start a second cluster.
+          `Node ${learners.join(', ')} has a copy. If eraft status shows a leader there, replace this node. Otherwise continue with that node's data directory (eraft recover), or with the data that remains here`,
         ];
   const problem = `the log of node ${nodeId} is corrupt: ${corruption.description}, and ${reason}`;
   return new EraftError('ERAFT_DATA_DAMAGED', `${problem}. ${advice} (eraft recover --force)`);
