@@ -168,7 +168,8 @@ function unreachableNodeFinding({ id }: NodeStatus, { reachableNodes }: CheckInp
   const peerReports = allReports.filter((peer) => peer.id === id);
   const address = peerReports.find((peer) => peer.address !== undefined)?.address;
   const successor = address && allReports.find((peer) => peer.id !== id && peer.connected && peer.address === address);
-  if (successor) {
+  // A replacement needs a quorum.
+  if (successor && metaGroup.state !== 'down') {
     return {
       code: 'node-unreachable',
       severity: 'warning',

@@ -128,7 +128,7 @@ export class JournalProposer {
 function withDiskFullAdvice(error: unknown, { useReserve }: BatchOptions): unknown {
   if (!EraftError.is(error) || error.code !== 'ERAFT_DISK_FULL') return error;
   const message = useReserve
-    ? 'the disks are full, and commands may take no more of their reserve. Call snapshot(), or enlarge the disks'
+    ? 'the disks are full, and commands may take no more of their reserve. Call snapshot(), remove other files, or enlarge the disks'
     : 'the disks are full. Shrink the state with propose(command, { useReserve: true }) and call snapshot(), or enlarge the disks';
   return new EraftError(error.code, message, { cause: error, outcome: error.outcome });
 }

@@ -230,7 +230,8 @@ export class Snapshotter {
 }
 
 function diskFullError(problem: string): EraftError {
-  const advice = 'Shrink the state with propose(command, { useReserve: true }) and retry, or enlarge the disks';
+  const advice =
+    'Shrink the state with propose(command, { useReserve: true }) and retry, remove other files, or enlarge the disks';
   return new EraftError('ERAFT_DISK_FULL', `the disks are full, and the snapshot ${problem}. ${advice}`);
 }
 
