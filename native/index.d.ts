@@ -110,8 +110,8 @@ export declare class Engine {
    * Enables the next `onProgress` call, and writes these numbers into `out`: durableSeq,
    * hasFailed, diskFull, syncPendingMicros, resultsBytes, responsesBytes, logBytes, storeBytes,
    * queuedBytes, applyCount, flushCount, durableHardStateSeq, splitCount, roomBytes,
-   * reserveBytes, isReserveLow, reserveLeftBytes. See `StorageProgress` in
-   * ts/storage/storage.ts.
+   * reserveBytes, isReserveLow, reserveLeftBytes, compactionBacklog, isApplyReadingDisk. See
+   * `StorageProgress` in ts/storage/storage.ts.
    */
   poll(out: Float64Array): void
   /** Throws the failure that `poll` reports, if there is one. */
@@ -236,10 +236,10 @@ export declare class Engine {
   /** Returns the index just before the first entry that the log still holds. */
   compactedIndex(group: number): number
   /**
-   * Creates a snapshot of the applied state in the background. An empty response with `tag`
-   * arrives when it is durable, or immediately if the latest snapshot is up to date.
+   * Opens a stream of the applied state for another replica. The response with `tag` is { stream
+   * id u32, zero u32, estimated bytes u64, first chunk }. `readStream` returns the other chunks.
    */
-  createSnapshot(group: number, tag: number): void
+  openSnapshot(group: number, tag: number): void
   /**
    * Writes the applied state to a snapshot file that is kept for the operator. The response with
    * `tag` is the file's path within the data directory.
@@ -264,37 +264,23 @@ export declare class Engine {
    * (ts/proto/backup-content.ts).
    */
   openStream(group: number, crossShardId: number | undefined | null, tag: number, content: Uint8Array): void
-  /** Requests the stream's next bytes, which arrive with `tag`. An empty response marks the end. */
+  /** Requests the stream's next chunk, which arrives with `tag`. An empty response marks the end. */
   readStream(stream: number, tag: number): void
   /** Closes a stream. An open stream keeps RocksDB from discarding overwritten data. */
   closeStream(stream: number): void
   /**
-   * Returns the snapshot that the group created or received most recently, or null if there is
-   * none. Allocates a JavaScript object.
+   * Starts to receive a snapshot that needs about `bytes` on disk. The response with `tag` is
+   * empty.
    */
-  latestSnapshot(group: number): EngineSnapshot | null
+  receiveSnapshot(group: number, index: number, term: number, id: string, bytes: number, tag: number): void
   /**
-   * Protects a snapshot from deletion until a matching `releaseSnapshot`. Holds are counted.
-   * Returns false if the snapshot no longer exists.
+   * Copies the next chunk of the snapshot that the group is receiving. The chunk is verified
+   * before it is stored. The response with `tag` is empty, or is the first chunk if the snapshot
+   * is now complete.
    */
-  holdSnapshot(id: string): boolean
-  releaseSnapshot(id: string): void
-  /**
-   * Reads one chunk of a snapshot and verifies its checksum. The bytes arrive through
-   * `takeResponses` with `tag`.
-   */
-  readSnapshot(id: string, chunk: number, tag: number): void
-  /**
-   * Starts or resumes receiving a snapshot. The response with `tag` is the number of the next
-   * chunk that this node needs, as a u32. It equals `chunks` once the snapshot is complete and
-   * durable.
-   */
-  receiveSnapshot(group: number, index: number, term: number, id: string, chunks: number, bytes: number, tag: number): void
-  /**
-   * Copies buffer[start..end) as one chunk of the snapshot that the group is receiving. The
-   * chunk is verified before it is written. Responds like `receiveSnapshot`.
-   */
-  receiveChunk(group: number, chunk: number, buffer: Uint8Array, start: number, end: number, tag: number): void
+  receiveChunk(group: number, chunk: Uint8Array, tag: number): void
+  /** Deletes what the group has received and not installed. */
+  cancelReceive(group: number): void
   /**
    * Replaces the group's log and state with a received snapshot. An empty response with `tag`
    * arrives when the install is durable. If `conf` is given, it is recorded as of `index`,
@@ -319,14 +305,12 @@ export declare class Engine {
    * of that node's open engine. The new directory replaces the old one at the next start.
    * Resolves with the path at which the old one will be kept.
    *
-   * `snapshots` lists the ids of the engine's snapshots that are ahead of their group's log, and
-   * so hold newer data. The fields of `options` that name a directory or identify a node and its
-   * cluster are ignored.
+   * The fields of `options` that name a directory or identify a node and its cluster are ignored.
    *
    * Rejects with ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO or
    * ERAFT_DISK_FULL; nothing is changed then.
    */
-  static recover(token: number, snapshots: Array<string>, conf: Uint8Array, options: EngineOptions): Promise<string>
+  static recover(token: number, conf: Uint8Array, options: EngineOptions): Promise<string>
   /**
    * Describes a snapshot, a log directory or a data directory as a JSON object, without changing
    * it.
@@ -359,7 +343,7 @@ export declare class Engine {
   /**
    * Takes the results of executed entries, in log order. Each entry has the header { index u64,
    * term u64, batches u32, bytes u32, group u32, zero u32 }, followed for each batch by { length
-   * u32, zero u32, ResultBatch, padding to 8 }. Only whole entries are written. Returns an
+   * u32, micros u32, ResultBatch, padding to 8 }. Only whole entries are written. Returns an
    * `Output`.
    */
   takeResults(out: Uint8Array, outStart: number): number
@@ -367,9 +351,9 @@ export declare class Engine {
    * Runs ReadBatches on one read snapshot. Both buffer[start..end) and `out` hold frames of {
    * length u32, tag u32, bytes, padding to 8 }. Serves batches in order until `out` is full, and
    * returns an `Output`. An empty output frame means that the response arrives later
-   * through `takeResponses`, from the same read snapshot.
+   * through `takeResponses`, from the same read snapshot. With `isMemoryOnly`, there is none.
    */
-  read(group: number, buffer: Uint8Array, start: number, end: number, out: Uint8Array, outStart: number): number
+  read(group: number, buffer: Uint8Array, start: number, end: number, out: Uint8Array, outStart: number, isMemoryOnly?: boolean | undefined | null): number
   /**
    * Requests one page for the ScanRequest in buffer[start..end). The ScanPage arrives through
    * `takeResponses` with `tag`.
@@ -702,32 +686,6 @@ export interface EngineOptions {
   readSnapshotsMax: number
   /** A scan's RocksDB snapshot is released after this time without use. */
   readSnapshotIdleMs: number
-}
-
-/** A complete snapshot in the data directory. */
-export interface EngineSnapshot {
-  /** A random id, as 32 hexadecimal digits. */
-  id: string
-  index: number
-  term: number
-  /**
-   * The number of chunks to transfer. The file's header and trailer count as one chunk each.
-   * (The core crate calls these units *parts*.)
-   */
-  chunks: number
-  /** The size of the whole file. */
-  bytes: number
-  /** The log time at the last entry included, in milliseconds. */
-  time: number
-  /** The lowest revision that the next entry may use. */
-  nextRevision: number
-  /** The encoded Raft configuration, if one was saved. */
-  conf?: Uint8Array
-  /** The key range is `start..end`. An empty bound is unbounded. */
-  start: Uint8Array
-  end: Uint8Array
-  /** True if the range holds system keys instead of client keys. */
-  system: boolean
 }
 
 /** A group that a split has created on this node. */

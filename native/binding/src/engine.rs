@@ -6,11 +6,11 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use eraft_core::engine::{
-    self, Engine as CoreEngine, EngineError, EngineHandle, Freshness, Hex, Lookup, Progress,
-    ReadRequest, SnapshotRequest, parse_id,
+    self, Announcement, Engine as CoreEngine, EngineError, EngineHandle, Freshness, Hex, Lookup,
+    Progress, ReadRequest, SnapshotRequest, parse_id,
 };
 use eraft_core::record::{self, Header};
-use eraft_core::snapshot::{Announcement, SnapshotId};
+use eraft_core::snapshot::SnapshotId;
 use eraft_core::store::{Deadlines, InjectedDamage, Scrub, Store, StoreError};
 use eraft_core::sys::Fault;
 use eraft_core::wal::HardState;
@@ -23,8 +23,8 @@ use crate::convert::{
     encode_output, input_slice, output_slice, to_js_number, to_u64,
 };
 use crate::objects::{
-    EngineDescriptor, EngineDigest, EngineDurable, EngineGroup, EngineIdentity, EngineSnapshot,
-    EngineSplitChild, EngineStats, EngineTombstone, EngineTxnLock,
+    EngineDescriptor, EngineDigest, EngineDurable, EngineGroup, EngineIdentity, EngineSplitChild,
+    EngineStats, EngineTombstone, EngineTxnLock,
 };
 use crate::options::EngineOptions;
 use crate::tasks::{Blocking, to_notify};
@@ -248,8 +248,8 @@ impl Engine {
     /// Enables the next `onProgress` call, and writes these numbers into `out`: durableSeq,
     /// hasFailed, diskFull, syncPendingMicros, resultsBytes, responsesBytes, logBytes, storeBytes,
     /// queuedBytes, applyCount, flushCount, durableHardStateSeq, splitCount, roomBytes,
-    /// reserveBytes, isReserveLow, reserveLeftBytes. See `StorageProgress` in
-    /// ts/storage/storage.ts.
+    /// reserveBytes, isReserveLow, reserveLeftBytes, compactionBacklog, isApplyReadingDisk. See
+    /// `StorageProgress` in ts/storage/storage.ts.
     #[napi(catch_unwind)]
     pub fn poll(&self, mut out: Float64ArraySlice<'_>) -> Result<()> {
         let progress: Progress = self.handle.poll();
@@ -271,6 +271,8 @@ impl Engine {
             to_js_number(progress.reserve_bytes),
             f64::from(u8::from(progress.is_reserve_low)),
             to_js_number(progress.reserve_left_bytes),
+            to_js_number(progress.compaction_backlog_permille) / 1000.0,
+            f64::from(u8::from(progress.is_apply_reading_disk)),
         ];
         // SAFETY: see `convert::output_slice`. This call takes no other buffer.
         let target = unsafe { out.as_mut() }.first_chunk_mut();
@@ -679,11 +681,11 @@ fn parse_snapshot_id(text: &str) -> Result<SnapshotId> {
 
 #[napi]
 impl Engine {
-    /// Creates a snapshot of the applied state in the background. An empty response with `tag`
-    /// arrives when it is durable, or immediately if the latest snapshot is up to date.
+    /// Opens a stream of the applied state for another replica. The response with `tag` is { stream
+    /// id u32, zero u32, estimated bytes u64, first chunk }. `readStream` returns the other chunks.
     #[napi(catch_unwind)]
-    pub fn create_snapshot(&self, group: u32, tag: u32) -> Result<()> {
-        let request = SnapshotRequest::Create { group };
+    pub fn open_snapshot(&self, group: u32, tag: u32) -> Result<()> {
+        let request = SnapshotRequest::OpenSnapshot { group };
         Ok(self.handle.submit_snapshot_request(request, tag)?)
     }
 
@@ -745,7 +747,7 @@ impl Engine {
         Ok(self.handle.submit_snapshot_request(request, tag)?)
     }
 
-    /// Requests the stream's next bytes, which arrive with `tag`. An empty response marks the end.
+    /// Requests the stream's next chunk, which arrives with `tag`. An empty response marks the end.
     #[napi(catch_unwind)]
     pub fn read_stream(&self, stream: u32, tag: u32) -> Result<()> {
         let request = SnapshotRequest::ReadStream { stream_id: stream };
@@ -754,53 +756,19 @@ impl Engine {
 
     /// Closes a stream. An open stream keeps RocksDB from discarding overwritten data.
     #[napi(catch_unwind)]
-    pub fn close_stream(&self, stream: u32) -> Result<()> {
-        Ok(self.handle.close_stream(stream)?)
+    pub fn close_stream(&self, stream: u32) {
+        self.handle.close_stream(stream);
     }
 
-    /// Returns the snapshot that the group created or received most recently, or null if there is
-    /// none. Allocates a JavaScript object.
+    /// Starts to receive a snapshot that needs about `bytes` on disk. The response with `tag` is
+    /// empty.
     #[napi(catch_unwind)]
-    pub fn latest_snapshot(&self, group: u32) -> Result<Option<EngineSnapshot>> {
-        let latest = self.handle.latest_snapshot(group)?;
-        Ok(latest.map(EngineSnapshot::from))
-    }
-
-    /// Protects a snapshot from deletion until a matching `releaseSnapshot`. Holds are counted.
-    /// Returns false if the snapshot no longer exists.
-    #[napi(catch_unwind)]
-    pub fn hold_snapshot(&self, id: String) -> Result<bool> {
-        Ok(self.handle.hold_snapshot(&parse_snapshot_id(&id)?)?)
-    }
-
-    #[napi(catch_unwind)]
-    pub fn release_snapshot(&self, id: String) -> Result<()> {
-        Ok(self.handle.release_snapshot(&parse_snapshot_id(&id)?)?)
-    }
-
-    /// Reads one chunk of a snapshot and verifies its checksum. The bytes arrive through
-    /// `takeResponses` with `tag`.
-    #[napi(catch_unwind)]
-    pub fn read_snapshot(&self, id: String, chunk: u32, tag: u32) -> Result<()> {
-        let request = ReadRequest::SnapshotPart {
-            id: parse_snapshot_id(&id)?,
-            part_number: chunk,
-        };
-        Ok(self.handle.submit_read(request, tag)?)
-    }
-
-    /// Starts or resumes receiving a snapshot. The response with `tag` is the number of the next
-    /// chunk that this node needs, as a u32. It equals `chunks` once the snapshot is complete and
-    /// durable.
-    #[napi(catch_unwind)]
-    #[allow(clippy::too_many_arguments)] // passing an object would be slower
     pub fn receive_snapshot(
         &self,
         group: u32,
         index: f64,
         term: f64,
         id: String,
-        chunks: u32,
         bytes: f64,
         tag: u32,
     ) -> Result<()> {
@@ -808,7 +776,6 @@ impl Engine {
             index: to_u64("index", index)?,
             term: to_u64("term", term)?,
             id: parse_snapshot_id(&id)?,
-            part_count: chunks,
             bytes: to_u64("bytes", bytes)?,
         };
         let request = SnapshotRequest::BeginReceive {
@@ -818,25 +785,20 @@ impl Engine {
         Ok(self.handle.submit_snapshot_request(request, tag)?)
     }
 
-    /// Copies buffer[start..end) as one chunk of the snapshot that the group is receiving. The
-    /// chunk is verified before it is written. Responds like `receiveSnapshot`.
+    /// Copies the next chunk of the snapshot that the group is receiving. The chunk is verified
+    /// before it is stored. The response with `tag` is empty, or is the first chunk if the snapshot
+    /// is now complete.
     #[napi(catch_unwind)]
-    #[allow(clippy::too_many_arguments)] // passing an object would be slower
-    pub fn receive_chunk(
-        &self,
-        group: u32,
-        chunk: u32,
-        buffer: Uint8ArraySlice<'_>,
-        start: u32,
-        end: u32,
-        tag: u32,
-    ) -> Result<()> {
-        let request = SnapshotRequest::ReceivePart {
-            group,
-            part_number: chunk,
-            bytes: input_slice(&buffer, start, end)?.to_vec(),
-        };
+    pub fn receive_chunk(&self, group: u32, chunk: Uint8ArraySlice<'_>, tag: u32) -> Result<()> {
+        let bytes = chunk.to_vec();
+        let request = SnapshotRequest::ReceivePart { group, bytes };
         Ok(self.handle.submit_snapshot_request(request, tag)?)
+    }
+
+    /// Deletes what the group has received and not installed.
+    #[napi(catch_unwind)]
+    pub fn cancel_receive(&self, group: u32) {
+        self.handle.cancel_receive(group);
     }
 
     /// Replaces the group's log and state with a received snapshot. An empty response with `tag`
@@ -915,26 +877,21 @@ impl Engine {
     /// of that node's open engine. The new directory replaces the old one at the next start.
     /// Resolves with the path at which the old one will be kept.
     ///
-    /// `snapshots` lists the ids of the engine's snapshots that are ahead of their group's log, and
-    /// so hold newer data. The fields of `options` that name a directory or identify a node and its
-    /// cluster are ignored.
+    /// The fields of `options` that name a directory or identify a node and its cluster are ignored.
     ///
     /// Rejects with ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO or
     /// ERAFT_DISK_FULL; nothing is changed then.
     #[napi(catch_unwind, ts_return_type = "Promise<string>")]
     pub fn recover(
         token: u32,
-        snapshots: Vec<String>,
         conf: Uint8ArraySlice<'_>,
         options: EngineOptions,
     ) -> Result<AsyncTask<Blocking<String>>> {
-        let snapshots = snapshots.iter().map(|id| parse_snapshot_id(id));
-        let snapshots = snapshots.collect::<Result<Vec<_>>>()?;
         let conf = conf.to_vec();
         let options = options.into_core()?;
         Ok(Blocking::spawn(move || {
             let survivor = CoreEngine::find(token).ok_or_else(EngineError::closed)?;
-            let old_data_dir = engine::recover_data_dir(&survivor, &snapshots, conf, options)?;
+            let old_data_dir = engine::recover_data_dir(&survivor, conf, options)?;
             Ok(old_data_dir.display().to_string())
         }))
     }
@@ -989,7 +946,7 @@ impl Engine {
 
     /// Takes the results of executed entries, in log order. Each entry has the header { index u64,
     /// term u64, batches u32, bytes u32, group u32, zero u32 }, followed for each batch by { length
-    /// u32, zero u32, ResultBatch, padding to 8 }. Only whole entries are written. Returns an
+    /// u32, micros u32, ResultBatch, padding to 8 }. Only whole entries are written. Returns an
     /// `Output`.
     #[napi(catch_unwind)]
     pub fn take_results(&self, mut out: Uint8ArraySlice<'_>, out_start: u32) -> Result<f64> {
@@ -1000,8 +957,9 @@ impl Engine {
     /// Runs ReadBatches on one read snapshot. Both buffer[start..end) and `out` hold frames of {
     /// length u32, tag u32, bytes, padding to 8 }. Serves batches in order until `out` is full, and
     /// returns an `Output`. An empty output frame means that the response arrives later
-    /// through `takeResponses`, from the same read snapshot.
+    /// through `takeResponses`, from the same read snapshot. With `isMemoryOnly`, there is none.
     #[napi(catch_unwind)]
+    #[allow(clippy::too_many_arguments)] // passing an object would be slower
     pub fn read(
         &self,
         group: u32,
@@ -1010,13 +968,15 @@ impl Engine {
         end: u32,
         mut out: Uint8ArraySlice<'_>,
         out_start: u32,
+        is_memory_only: Option<bool>,
     ) -> Result<f64> {
         check_disjoint(&buffer, &out)?;
-        let outcome = self.handle.read(
-            group,
-            input_slice(&buffer, start, end)?,
-            output_slice(&mut out, out_start)?,
-        );
+        let frames = input_slice(&buffer, start, end)?;
+        let out = output_slice(&mut out, out_start)?;
+        let outcome = match is_memory_only {
+            Some(true) => self.handle.read_from_memory(group, frames, out),
+            _ => self.handle.read(group, frames, out),
+        };
         Ok(encode_output(outcome?))
     }
 

@@ -1,6 +1,6 @@
 //! The JavaScript objects that infrequent calls return.
 
-use eraft_core::engine::{GroupRecovery, Hex, Identity, SnapshotInfo};
+use eraft_core::engine::{GroupRecovery, Hex, Identity};
 use eraft_core::store::{KeyRange, SplitChild, StoreStatus, TxnLockInfo};
 use eraft_core::wal::{DurableGroup, SYNC_BUCKET_MICROS, Vote, WalStatus};
 use napi::bindgen_prelude::{Float64Array, Uint8Array, Uint32Array};
@@ -329,47 +329,4 @@ pub struct EngineTombstone {
     /// The removed replica's id. This is not a node id: each replica that is added to a group gets
     /// a higher id than the earlier ones. The tombstone also applies to all lower ids.
     pub replica_id: f64,
-}
-
-/// A complete snapshot in the data directory.
-#[napi(object)]
-pub struct EngineSnapshot {
-    /// A random id, as 32 hexadecimal digits.
-    pub id: String,
-    pub index: f64,
-    pub term: f64,
-    /// The number of chunks to transfer. The file's header and trailer count as one chunk each.
-    /// (The core crate calls these units *parts*.)
-    pub chunks: u32,
-    /// The size of the whole file.
-    pub bytes: f64,
-    /// The log time at the last entry included, in milliseconds.
-    pub time: f64,
-    /// The lowest revision that the next entry may use.
-    pub next_revision: f64,
-    /// The encoded Raft configuration, if one was saved.
-    pub conf: Option<Uint8Array>,
-    /// The key range is `start..end`. An empty bound is unbounded.
-    pub start: Uint8Array,
-    pub end: Uint8Array,
-    /// True if the range holds system keys instead of client keys.
-    pub system: bool,
-}
-
-impl From<SnapshotInfo> for EngineSnapshot {
-    fn from(info: SnapshotInfo) -> EngineSnapshot {
-        EngineSnapshot {
-            start: Uint8Array::new(info.key_range.start),
-            end: Uint8Array::new(info.key_range.end),
-            system: info.key_range.system,
-            id: Hex(&info.id).to_string(),
-            index: to_js_number(info.index),
-            term: to_js_number(info.term),
-            chunks: info.part_count,
-            bytes: to_js_number(info.bytes),
-            time: to_js_number(info.time),
-            next_revision: to_js_number(info.next_revision),
-            conf: info.conf.map(|(_, conf)| Uint8Array::new(conf)),
-        }
-    }
 }

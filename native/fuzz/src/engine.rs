@@ -1,5 +1,5 @@
 //! Fuzzers for the data directory's small metadata files (identity.rs, incarnations.rs, damage.rs),
-//! hexadecimal ids, snapshot file names and backup requests (stream.rs). Each returns true if its
+//! hexadecimal ids and backup requests (stream.rs). Each returns true if its
 //! input was accepted. Checksums are corrected first, so that mutated input reaches the decoder.
 
 use std::path::Path;
@@ -7,11 +7,10 @@ use std::path::Path;
 use eraft_core::engine::{
     DamageRecord, ErrorCode, Hex, Identity, Incarnations, StreamContent, parse_id,
 };
-use eraft_core::snapshot::{snapshot_key_from_name, snapshot_name};
 
 use crate::decoder::{Decoder, Samples, Target, fix_trailing_checksum, text_samples};
 
-/// One fuzz target, which covers six decoders. Each has a name, a function that returns valid
+/// One fuzz target, which covers five decoders. Each has a name, a function that returns valid
 /// sample inputs, and a function that checks one input.
 pub(crate) const FILES: Target = &[
     Decoder::new("identity", sample_identities, fuzz_identity),
@@ -29,17 +28,6 @@ pub(crate) const FILES: Target = &[
             let text = String::from_utf8_lossy(bytes);
             parse_id::<16>(&text)
                 .map(|id| assert!(text.eq_ignore_ascii_case(&Hex(&id).to_string())))
-                .is_some()
-        },
-    ),
-    Decoder::new(
-        "snapshot-name",
-        // A snapshot is named after its (group, index, term).
-        || vec![snapshot_name((1, 0xabc, 3)).into()],
-        |bytes| {
-            let text = String::from_utf8_lossy(bytes);
-            snapshot_key_from_name(&text)
-                .map(|key| assert!(text.eq_ignore_ascii_case(&snapshot_name(key))))
                 .is_some()
         },
     ),

@@ -11,10 +11,8 @@
 
 use std::path::Path;
 
-use eraft_core::snapshot::internals::{
-    CHUNK_HEADER_BYTES, Verifier, chunk_checksum, is_trailer, part_bytes,
-};
-use eraft_core::snapshot::{Encoder, Header, Reader, SnapshotError};
+use eraft_core::snapshot::internals::{CHUNK_HEADER_BYTES, chunk_checksum, is_trailer, part_bytes};
+use eraft_core::snapshot::{Encoder, Header, Reader, SnapshotError, Verifier};
 use eraft_core::sys::{FileSystem, MemoryFileSystem, write_file_durably};
 
 use crate::decoder::{Decoder, Samples, fix_checksum, fix_trailing_checksum};

@@ -35,6 +35,7 @@
 //!          executed before the call.
 //! Tested:  tests/engine/execute.rs.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -42,6 +43,7 @@ use std::time::Duration;
 use super::apply_queue::{ApplyQueue, ExecuteJob, PendingWrite, Work};
 use super::cause::Cause;
 use super::completions::CompletionQueues;
+use super::entry_prefetch::EntryPrefetcher;
 use super::error::{EngineError, ErrorCode};
 use super::groups::{Group, Groups};
 use super::health::Health;
@@ -52,7 +54,7 @@ use super::split::SplitChildren;
 use super::store_slot::StoreSlot;
 use crate::panics::catch_panic;
 use crate::record;
-use crate::store::{AppliedPosition, ApplyMode, CallLimits, StoreError};
+use crate::store::{AppliedPosition, ApplyMode, CallLimits, ExecutionObserver, StoreError};
 use crate::wal::{Chunk, Wal, WalError};
 
 /// Limit on the total size of all groups' unwritten apply batches. At the limit, execution waits
@@ -73,6 +75,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Maximum log bytes executed in one call. Bounds how long other threads wait for the store's lock
 /// on the group.
 const EXECUTE_BYTES_MAX: usize = 1024 * 1024;
+/// A call that keeps missing the cache has more of its entries prefetched after this many misses.
+const MISSES_PER_PREFETCH: u32 = 64;
 /// The number of consecutive transient errors after which the storage engine stops. A full disk
 /// does not count.
 const ATTEMPTS_MAX: u32 = 5;
@@ -120,6 +124,7 @@ pub(crate) struct Applier {
     pub maintenance: Arc<MaintenanceScheduler>,
     pub disk_space: Arc<DiskSpace>,
     pub health: Arc<Health>,
+    pub prefetcher: EntryPrefetcher,
     pub inline_bytes_max: usize,
 }
 
@@ -541,6 +546,13 @@ impl Applier {
             wants_results: job.want_results,
             no_slowdown: runner == Runner::Inline,
         };
+        self.prefetcher.prefetch_next_entries(&job.group);
+        let execution = Execution {
+            prefetcher: &self.prefetcher,
+            job,
+            chunks: &chunks,
+            miss_count: Cell::new(0),
+        };
         let mut log_bytes = 0;
         let mut records = chunks
             .iter()
@@ -550,7 +562,13 @@ impl Applier {
         let (executed, cost) = self
             .store
             .get()
-            .execute_within(runner.call_limits(), group, &mut records, mode, results)
+            .execute_within(
+                (runner.call_limits(), &execution),
+                group,
+                &mut records,
+                mode,
+                results,
+            )
             .map_err(|error| {
                 classify_store_error(error, |cause| apply_failed(group, from, &cause.message))
             })?;
@@ -564,6 +582,30 @@ impl Applier {
         }
         self.maintenance.on_executed(log_bytes, cost);
         Ok(executed)
+    }
+}
+
+/// One call that executes the entries in `chunks`.
+struct Execution<'a> {
+    prefetcher: &'a EntryPrefetcher,
+    job: &'a ExecuteJob,
+    chunks: &'a [Chunk],
+    miss_count: Cell<u32>,
+}
+
+impl ExecutionObserver for Execution<'_> {
+    fn on_cache_miss(&self) {
+        let count = self.miss_count.replace(self.miss_count.get() + 1);
+        if count.is_multiple_of(MISSES_PER_PREFETCH) {
+            self.prefetcher.on_cache_miss(&self.job.group, self.chunks);
+        }
+    }
+
+    fn now_micros(&self) -> u64 {
+        match self.job.want_results {
+            true => self.prefetcher.clock.micros(),
+            false => 0,
+        }
     }
 }
 

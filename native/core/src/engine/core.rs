@@ -14,6 +14,7 @@ use super::apply_queue::ApplyQueue;
 use super::clock::Clock;
 use super::completions::Subscribers;
 use super::data_dir::DataDir;
+use super::entry_prefetch::EntryPrefetcher;
 use super::error::{EngineError, ErrorCode};
 use super::file_reclaim;
 use super::groups::Groups;
@@ -26,11 +27,11 @@ use super::lock::DirLock;
 use super::maintenance::{Maintainer, MaintenanceScheduler};
 use super::open::{GroupRecovery, OpenedDir};
 use super::options::Options;
+use super::prefetch::PrefetchPool;
 use super::reads::ReadPool;
 use super::reserve::DiskSpace;
-use super::snapshots::create::Creator;
-use super::snapshots::manager::SnapshotManager;
-use super::snapshots::receive::Receivers;
+use super::snapshots::export::Exporter;
+use super::snapshots::requests::Job;
 use super::snapshots::task::ReplicaLifecycle;
 use super::snapshots::worker::SnapshotWorker;
 use super::split::SplitChildren;
@@ -64,7 +65,7 @@ pub(crate) struct Core {
     pub split_children: Arc<SplitChildren>,
     pub apply_queue: Arc<ApplyQueue>,
     pub maintenance: Arc<MaintenanceScheduler>,
-    pub snapshots: Arc<SnapshotManager>,
+    pub snapshot_jobs: Arc<JobQueue<Job>>,
     pub wal: Arc<Wal>,
     pub store: Arc<StoreSlot>,
     /// Must be the last field, so that the directory is unlocked only after the WAL and the store
@@ -117,22 +118,25 @@ impl Core {
         // What the threads wait on.
         let apply_queue = Arc::new(ApplyQueue::default());
         let read_queue = Arc::new(JobQueue::new());
+        let prefetch = Arc::new(PrefetchPool::new(options.cache_bytes, !options.stepped));
         let maintenance = Arc::new(MaintenanceScheduler::new(
             store.clone(),
             disk_space.clone(),
             &options,
         ));
-        let snapshot_queue = Arc::new(JobQueue::new());
+        let snapshot_jobs = Arc::new(JobQueue::new());
         let reclaim_signal = Arc::new(JobQueue::new());
         let wake_all_threads = {
             let (apply_queue, read_queue) = (apply_queue.clone(), read_queue.clone());
-            let (maintenance, snapshot_queue) = (maintenance.clone(), snapshot_queue.clone());
+            let (maintenance, snapshot_jobs) = (maintenance.clone(), snapshot_jobs.clone());
             let (reclaim_signal, subscribers) = (reclaim_signal.clone(), subscribers.clone());
+            let prefetch = prefetch.clone();
             move || {
                 apply_queue.wake_all_threads();
                 read_queue.wake_all();
+                prefetch.wake_all();
                 maintenance.wake_thread();
-                snapshot_queue.wake_all();
+                snapshot_jobs.wake_all();
                 reclaim_signal.wake_all();
                 subscribers.for_each(|queues| {
                     // Wake the threads that wait for queue space, and then the JavaScript thread.
@@ -143,15 +147,12 @@ impl Core {
         };
         let health = Arc::new(Health::new(wal.clone(), Box::new(wake_all_threads)));
 
-        let snapshots = SnapshotManager::new(dir.clone(), opened.catalog, snapshot_queue);
-        let snapshots = Arc::new(snapshots);
         let snapshot_worker = SnapshotWorker::new(
-            Creator {
-                dir: dir.clone(),
+            snapshot_jobs.clone(),
+            Exporter {
                 store: store.clone(),
                 groups: groups.clone(),
-                snapshots: snapshots.clone(),
-                disk_space: disk_space.clone(),
+                started_count: 0,
                 bootstrap_id: identity.bootstrap_id,
                 directory_id: identity.directory_id,
                 id_seed: [options.entropy_u64(8), options.entropy_u64(0)],
@@ -161,7 +162,6 @@ impl Core {
                 store: store.clone(),
                 wal: wal.clone(),
                 groups: groups.clone(),
-                snapshots: snapshots.clone(),
                 apply_queue: apply_queue.clone(),
                 split_children: split_children.clone(),
                 maintenance: maintenance.clone(),
@@ -170,13 +170,6 @@ impl Core {
                 incarnations: incarnations.clone(),
                 bootstrap_id: identity.bootstrap_id,
             },
-            Receivers::new(
-                dir.clone(),
-                wal.clone(),
-                store.clone(),
-                snapshots.clone(),
-                disk_space.clone(),
-            ),
         );
         Core {
             applier: Applier {
@@ -188,13 +181,21 @@ impl Core {
                 maintenance: maintenance.clone(),
                 disk_space: disk_space.clone(),
                 health: health.clone(),
+                prefetcher: EntryPrefetcher {
+                    pool: prefetch.clone(),
+                    store: store.clone(),
+                    wal: wal.clone(),
+                    clock: clock.clone(),
+                    active_until_ms: Default::default(),
+                    pending_rows: Default::default(),
+                },
                 inline_bytes_max: options.inline_bytes_max,
             },
             reads: ReadPool {
                 jobs: read_queue,
                 store: store.clone(),
                 wal: wal.clone(),
-                snapshots: snapshots.clone(),
+                prefetch,
                 clock: clock.clone(),
                 health: health.clone(),
             },
@@ -205,7 +206,6 @@ impl Core {
                 store: store.clone(),
                 wal: wal.clone(),
                 groups: groups.clone(),
-                snapshots: snapshots.clone(),
                 incarnations: incarnations.clone(),
                 disk_space: disk_space.clone(),
                 dir_watch: opened.dir_watch,
@@ -229,7 +229,7 @@ impl Core {
             split_children,
             apply_queue,
             maintenance,
-            snapshots,
+            snapshot_jobs,
             wal,
             store,
             lock: opened.lock,
@@ -245,6 +245,7 @@ impl Core {
             self.spawn("expensive", |core| {
                 core.applier.run(Runner::ExpensiveThread)
             })?,
+            self.spawn("prefetch", |core| core.reads.prefetch.run(&core.health))?,
             self.spawn("maint", |core| core.maintainer.run())?,
             self.spawn("snapshot", |core| core.snapshot_worker.lock().run())?,
         ];
@@ -292,6 +293,7 @@ impl Core {
     pub fn close(&self, flush: bool) {
         self.maintainer.on_close();
         // Queued reads hold RocksDB snapshots, which keep the store open.
+        self.reads.prefetch.clear();
         self.reads.jobs.clear();
         self.apply_queue.clear();
         self.snapshot_worker.lock().clear();

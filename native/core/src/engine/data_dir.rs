@@ -15,7 +15,6 @@ use crate::sys::FileSystem;
 
 pub(super) const LOG_DIR: &str = "log";
 pub(super) const STORE_DIR: &str = "store";
-pub(super) const SNAPSHOT_DIR: &str = "snapshots";
 pub const IDENTITY_FILE: &str = "identity";
 pub const LOCK_FILE: &str = "LOCK";
 /// The marker file that exists while a restore is in progress.

@@ -24,7 +24,7 @@
 use std::path::{Path, PathBuf};
 
 use super::damage::DAMAGE_FILE;
-use super::data_dir::{IDENTITY_FILE, LOG_DIR, RESTORING_FILE, SNAPSHOT_DIR, STORE_DIR};
+use super::data_dir::{IDENTITY_FILE, LOG_DIR, RESTORING_FILE, STORE_DIR};
 use super::error::{EngineError, ErrorCode};
 use super::incarnations::INCARNATIONS_FILE;
 use super::os_error::{exists, io_error, unless_missing};
@@ -37,10 +37,9 @@ const COMMITTED_DIR: &str = "recovered";
 pub const OLD_DATA_DIR: &str = "before-recovery";
 
 /// The files and subdirectories that the swap moves before the identity file.
-const NODE_FILES: [&str; 7] = [
+const NODE_FILES: [&str; 6] = [
     LOG_DIR,
     STORE_DIR,
-    SNAPSHOT_DIR,
     INCARNATIONS_FILE,
     DAMAGE_FILE,
     RESERVE_FILE,

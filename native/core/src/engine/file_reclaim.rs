@@ -1,16 +1,15 @@
 //! Frees the space of large deleted files gradually.
 //!
-//! RocksDB deletes 64 MiB files after each compaction, and old snapshots are deleted too. Freeing
-//! that much at once stalls the file system (see `sys/file_shrinker.rs`). A background thread, the
-//! *reclaim thread*, therefore keeps large files open, so that deleting one only unlinks it. The
-//! thread then truncates the file in small steps.
+//! RocksDB deletes 64 MiB files after each compaction. Freeing that much at once stalls the file
+//! system (see `sys/file_shrinker.rs`). A background thread, the *reclaim thread*, therefore keeps
+//! large files open, so that deleting one only unlinks it. The thread then truncates the file in
+//! small steps.
 //!
 //! SAFETY: a file that is in use is never truncated.
 //! Claim:   only files without any link are truncated.
 //! Why:     an unlinked file can never be linked or opened again, and the engine unlinks a file
 //!          only after its last reader has finished: RocksDB keeps a file while a version or an
-//!          iterator references it, and `snapshots/catalog.rs` keeps a snapshot file while it is
-//!          read.
+//!          iterator references it.
 //! Limits: another process that still has the file open does see it truncated.
 //! Assumes: WAL segments are not handled here (see `wal/prealloc.rs`).
 //! Tested:  the test below.
@@ -21,7 +20,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::data_dir::{SNAPSHOT_DIR, STORE_DIR};
+use super::data_dir::STORE_DIR;
 use super::health::Health;
 use super::job_queue::JobQueue;
 use super::reserve::DiskSpace;
@@ -41,7 +40,7 @@ const QUEUED_FILES_MAX: usize = 32;
 /// Body of the reclaim thread. Returns when the engine stops. The remaining files are then closed,
 /// which frees their space at once. `signal` carries no jobs: it only ends the last pause.
 pub(crate) fn run(dir: &Path, disk_space: &DiskSpace, health: &Health, signal: &JobQueue<()>) {
-    let mut reclaimer = FileReclaimer::new(vec![dir.join(STORE_DIR), dir.join(SNAPSHOT_DIR)]);
+    let mut reclaimer = FileReclaimer::new(dir.join(STORE_DIR));
     while !health.stopped() {
         if reclaimer.shrinker.is_empty() {
             reclaimer.scan();
@@ -61,7 +60,7 @@ pub(crate) fn run(dir: &Path, disk_space: &DiskSpace, health: &Health, signal: &
 }
 
 struct FileReclaimer {
-    dirs: Vec<PathBuf>,
+    dir: PathBuf,
     /// The large files that are held open until they are unlinked.
     open_files: HashMap<PathBuf, File>,
     /// The queue of unlinked files that are being truncated.
@@ -69,9 +68,9 @@ struct FileReclaimer {
 }
 
 impl FileReclaimer {
-    fn new(dirs: Vec<PathBuf>) -> FileReclaimer {
+    fn new(dir: PathBuf) -> FileReclaimer {
         FileReclaimer {
-            dirs,
+            dir,
             open_files: HashMap::new(),
             shrinker: FileShrinker::new(File::set_len),
         }
@@ -89,13 +88,11 @@ impl FileReclaimer {
             self.shrinker.push(file, bytes);
         }
         self.shrinker.keep_newest(QUEUED_FILES_MAX);
-        for dir in self.dirs.clone() {
-            self.open_large_files(&dir);
-        }
+        self.open_large_files();
     }
 
-    fn open_large_files(&mut self, dir: &Path) {
-        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+    fn open_large_files(&mut self) {
+        for entry in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
             let path = entry.path();
             let Ok(metadata) = entry.metadata() else {
                 continue;
@@ -136,7 +133,7 @@ mod tests {
             ["000001.sst", "000002.sst", "link"].map(|n| dir.path().join(n));
         create_file(&large_file, LARGE_FILE_BYTES);
         create_file(&small, LARGE_FILE_BYTES - 1);
-        let mut reclaimer = FileReclaimer::new(vec![dir.path().into(), dir.path().join("missing")]);
+        let mut reclaimer = FileReclaimer::new(dir.path().into());
         reclaimer.scan();
         assert_eq!(
             reclaimer.open_files.keys().collect::<Vec<_>>(),

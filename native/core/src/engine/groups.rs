@@ -15,6 +15,8 @@ pub(crate) struct Group {
     pub id: u32,
     /// The last index executed, whether or not it has been written to RocksDB.
     pub executed: AtomicU64,
+    /// The last index whose rows were prefetched. Only a hint: the entry may since have been replaced.
+    pub prefetched: AtomicU64,
     /// The last index whose command results were queued for delivery to JavaScript.
     pub results_queued: AtomicU64,
     /// The last index written to RocksDB, and so visible to reads.
@@ -56,6 +58,7 @@ impl Group {
         Group {
             id,
             executed: AtomicU64::new(applied),
+            prefetched: AtomicU64::new(0),
             results_queued: AtomicU64::new(applied),
             applied: AtomicU64::new(applied),
             revision: AtomicU64::new(revision),

@@ -20,11 +20,10 @@ use super::open::GroupRecovery;
 use super::options::{Options, validate_options};
 use super::os_error::write_error;
 use super::reads::ReadRequest;
-use super::snapshots::catalog::SnapshotInfo;
-use super::snapshots::manager::{Job, SnapshotRequest};
+use super::snapshots::requests::{Job, SnapshotRequest};
 use crate::command::parse_read;
 use crate::record;
-use crate::snapshot::{PART_BYTES_MAX, SnapshotId};
+use crate::snapshot::PART_BYTES_MAX;
 use crate::store::{CachedRead, ReadCondition, SplitChild, Store, StoreError, StoreStatus};
 use crate::sys::Fault;
 use crate::wal::{Batch, DurableGroup, HardState, WalError, WalStatus};
@@ -193,6 +192,10 @@ pub struct Progress {
     pub flush_count: u64,
     /// The number of Raft groups that shard splits have created since the engine was opened.
     pub split_count: u64,
+    /// How far RocksDB's compactions are behind, in thousandths of the most that is tolerated.
+    pub compaction_backlog_permille: u64,
+    /// True if executing entries has recently needed rows from the disk.
+    pub is_apply_reading_disk: bool,
 }
 
 impl EngineHandle {
@@ -240,7 +243,7 @@ impl EngineHandle {
                 if self.has_started_lease.load(Ordering::SeqCst) {
                     core.leases.end_all();
                 }
-                core.snapshots.jobs.push(Job::CloseAbandonedStreams);
+                core.snapshot_jobs.push(Job::CloseAbandonedStreams);
             });
         }
     }
@@ -322,6 +325,11 @@ impl EngineHandle {
                 apply_count: core.groups.apply_count.load(Ordering::Acquire),
                 flush_count: core.maintenance.flush_count.load(Ordering::Relaxed),
                 split_count: core.split_children.count.load(Ordering::Acquire),
+                compaction_backlog_permille: match core.store.damage.is_store_damaged() {
+                    true => 0, // its compactions are stopped
+                    false => (core.store.get().compaction_backlog() * 1000.0) as u64,
+                },
+                is_apply_reading_disk: core.applier.prefetcher.is_active(),
             }
         });
         progress.unwrap_or(Progress {
@@ -429,6 +437,7 @@ impl EngineHandle {
             core.leases.on_submitted(records);
             for (group, last) in last_indexes {
                 group.record_submission(wal_seq, last);
+                core.applier.prefetcher.prefetch_next_entries(&group);
                 // The result is unused. This call also drops the group's entries for submissions
                 // that are now durable, so that they do not accumulate.
                 group.durable_index(progress.durable_seq);
@@ -628,16 +637,32 @@ impl EngineHandle {
     ///
     /// Both `frames` and `out` are sequences of `{ length u32, tag u32, bytes, padding to 8 }`.
     pub fn read(&self, group: u32, frames: &[u8], out: &mut [u8]) -> Result<Output, EngineError> {
+        self.read_frames(group, frames, out, Some(&self.completions))
+    }
+
+    /// Like `read`, but a batch that gets an empty frame has no later response.
+    pub fn read_from_memory(
+        &self,
+        group: u32,
+        frames: &[u8],
+        out: &mut [u8],
+    ) -> Result<Output, EngineError> {
+        self.read_frames(group, frames, out, None)
+    }
+
+    fn read_frames(
+        &self,
+        group: u32,
+        frames: &[u8],
+        out: &mut [u8],
+        completions: Option<&Arc<CompletionQueues>>,
+    ) -> Result<Output, EngineError> {
         self.with_healthy_core(|core| {
             core.applier
                 .expose_acknowledged_writes(group, &self.completions);
-            core.reads.read_frames(
-                group,
-                frames,
-                out,
-                &mut self.scratch.lock(),
-                &self.completions,
-            )
+            let scratch = &mut self.scratch.lock();
+            core.reads
+                .read_frames(group, frames, out, scratch, completions)
         })
     }
 
@@ -869,29 +894,21 @@ impl EngineHandle {
 
 /// The snapshot methods of `EngineHandle`.
 impl EngineHandle {
-    /// Closes the stream and releases the RocksDB view from which it reads.
-    pub fn close_stream(&self, stream_id: u32) -> Result<(), EngineError> {
-        self.with_core(|core| core.snapshots.jobs.push(Job::CloseStream(stream_id)))
+    /// Closes the stream and releases the RocksDB view from which it reads. Does nothing once the
+    /// engine is closed, which has released all of them.
+    pub fn close_stream(&self, stream_id: u32) {
+        let _ = self.with_core(|core| core.snapshot_jobs.push(Job::CloseStream(stream_id)));
+    }
+
+    /// Deletes the rows of the snapshot that the group is receiving, or has received and not
+    /// installed. If the engine is closed, its next start does that.
+    pub fn cancel_receive(&self, group: u32) {
+        let _ = self.with_core(|core| core.snapshot_jobs.push(Job::CancelReceive(group)));
     }
 
     /// Returns true if the last process that opened the data directory did not close it.
     pub fn follows_crash(&self) -> Result<bool, EngineError> {
         self.with_core(|core| core.lock.was_abandoned())
-    }
-
-    /// Returns the group's most recently completed snapshot.
-    pub fn latest_snapshot(&self, group: u32) -> Result<Option<SnapshotInfo>, EngineError> {
-        self.with_core(|core| core.snapshots.latest_info(group))
-    }
-
-    /// Protects a snapshot from deletion until a matching `release_snapshot`. Holds are counted.
-    /// Returns false if the snapshot no longer exists.
-    pub fn hold_snapshot(&self, id: &SnapshotId) -> Result<bool, EngineError> {
-        self.with_core(|core| core.snapshots.hold(id))
-    }
-
-    pub fn release_snapshot(&self, id: &SnapshotId) -> Result<(), EngineError> {
-        self.with_core(|core| core.snapshots.update_catalog(|catalog| catalog.release(id)))
     }
 
     /// Queues a request for the snapshot thread. Its response arrives with `tag`, once any change
@@ -909,7 +926,7 @@ impl EngineHandle {
             ));
         }
         self.with_healthy_core(|core| {
-            core.snapshots.submit(request, tag, &self.completions);
+            request.submit(&core.snapshot_jobs, tag, &self.completions);
             Ok(())
         })
     }

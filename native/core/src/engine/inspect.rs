@@ -4,12 +4,12 @@
 use std::fmt::{self, Display};
 use std::path::Path;
 
-use super::data_dir::{IDENTITY_FILE, LOG_DIR, SNAPSHOT_DIR, STORE_DIR};
+use super::data_dir::{IDENTITY_FILE, LOG_DIR, STORE_DIR};
 use super::error::{EngineError, ErrorCode};
 use super::identity::{Hex, Identity};
-use super::os_error::{exists, io_error, list_dir, log_error, store_open_error};
+use super::os_error::{exists, io_error, log_error, store_open_error};
 use super::snapshots::backup::find_backup_defect;
-use crate::snapshot::{Reader, snapshot_key_from_name};
+use crate::snapshot::Reader;
 use crate::store::{IncrementReader, inspect_store, is_valid_row};
 use crate::sys::{FileSystem, RealFileSystem};
 use crate::wal::{GroupState, inspect_log};
@@ -209,7 +209,6 @@ fn inspect_data_dir(fs: &dyn FileSystem, dir: &Path) -> Result<JsonObject, Engin
         object.raw_field("log", inspect_wal(fs, &log_dir)?);
     }
     object.raw_field("store", store_json(&dir.join(STORE_DIR))?);
-    object.raw_field("snapshots", snapshots_json(fs, &dir.join(SNAPSHOT_DIR))?);
     Ok(object)
 }
 
@@ -236,15 +235,4 @@ fn store_json(path: &Path) -> Result<String, EngineError> {
             .raw_field("bytes", group_info.bytes);
         object
     })))
-}
-
-fn snapshots_json(fs: &dyn FileSystem, path: &Path) -> Result<String, EngineError> {
-    let mut snapshots = Vec::new();
-    for name in list_dir(fs, path)? {
-        if snapshot_key_from_name(&name).is_some() {
-            let mut reader = Reader::open_single(fs, &path.join(name))?;
-            snapshots.push(inspect_snapshot(&mut reader)?);
-        }
-    }
-    Ok(json_array(snapshots))
 }

@@ -28,7 +28,6 @@ use super::incarnations::IncarnationsFile;
 use super::options::Options;
 use super::os_error;
 use super::reserve::{DiskSpace, LastProbe};
-use super::snapshots::manager::SnapshotManager;
 use super::store_slot::StoreSlot;
 use crate::store::StoreError;
 use crate::wal::Wal;
@@ -113,7 +112,7 @@ impl MaintenanceScheduler {
         self.wake.notify_all();
     }
 
-    /// Schedules compaction of the group's log, and cleanup of obsolete snapshots.
+    /// Schedules compaction of the group's log, and the deletion of rows that no group owns.
     pub fn request_compaction(&self, group: u32) {
         self.groups_to_compact.lock().insert(group);
         self.requests.lock().compact = true;
@@ -229,7 +228,6 @@ pub(crate) struct Maintainer {
     pub store: Arc<StoreSlot>,
     pub wal: Arc<Wal>,
     pub groups: Arc<Groups>,
-    pub snapshots: Arc<SnapshotManager>,
     pub incarnations: Arc<IncarnationsFile>,
     pub disk_space: Arc<DiskSpace>,
     pub dir_watch: DirWatch,
@@ -367,17 +365,11 @@ impl Maintainer {
             .get()
             .scanner
             .expire_scan_snapshots(self.clock.ms());
-        let flushed = |group| self.store.get().flushed_index(group);
-        // Deletes Raft snapshots that have long been unused, if their index is at most the group's
-        // flushed index.
-        let has_room = self.disk_space.has_room();
-        self.snapshots
-            .drop_idle(self.clock.ms(), has_room, &flushed);
         // deletes rows that no group owns; a failure is retried next run
         let _ = self.store.get().collect_garbage();
         // Adjusts RocksDB's own compactions, which are unrelated to log compaction.
         if !damage.is_store_damaged() {
-            self.store.get().adjust_compactions();
+            self.store.get().adjust_compactions(self.clock.ms());
         }
         self.disk_space
             .store_bytes
@@ -405,8 +397,7 @@ impl Maintainer {
         let _ = damage.save();
     }
 
-    /// Compacts the logs of the groups with a pending request, without visiting the other groups,
-    /// and drops obsolete snapshots.
+    /// Compacts the logs of the groups with a pending request, without visiting the other groups.
     fn compact_logs(&self) {
         let groups = std::mem::take(&mut *self.scheduler.groups_to_compact.lock());
         for id in groups {
@@ -422,12 +413,6 @@ impl Maintainer {
                 self.scheduler.groups_to_compact.lock().insert(id);
             }
         }
-        // Stops receiving Raft snapshots that the applied state already covers.
-        let applied = |group| self.store.get().applied(group).index;
-        self.snapshots.cancel_obsolete_receives(&applied);
-        // Deletes unused snapshots that are older than the start of their group's log.
-        let compacted = |group| self.wal.compacted_index(group);
-        self.snapshots.drop_compacted(&compacted);
     }
 
     /// Writes the incarnations file. It holds any suspicion of a rollback, which a restart must not

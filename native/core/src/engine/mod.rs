@@ -10,9 +10,9 @@
 //! May import: `bytes`, `wal`, `store`, `snapshot`, `command`, `record`, `sys`.
 //!
 //! There is one thread each for the WAL, apply, expensive log entries, maintenance, snapshots and
-//! reclaiming the space of deleted files, plus a pool of read threads. A panic in any of them does
-//! not end the process. It *fails* the engine, whose calls then return errors. In stepped mode, the
-//! caller drives all work through `EngineHandle::step`.
+//! reclaiming the space of deleted files, plus the read and prefetch threads. A panic in any of
+//! them does not end the process. It *fails* the engine, whose calls then return errors. In stepped
+//! mode, the caller drives all work through `EngineHandle::step`.
 //!
 //! Start reading at `EngineHandle`, which `native/binding` calls. `core.rs` shows the components
 //! behind it, and which of them each one uses.
@@ -29,6 +29,7 @@ mod damage;
 mod data_dir;
 mod dir_swap;
 mod durable;
+mod entry_prefetch;
 mod error;
 mod file_reclaim;
 mod groups;
@@ -46,6 +47,7 @@ mod memory_disk;
 mod open;
 mod options;
 mod os_error;
+mod prefetch;
 mod reads;
 mod reconcile;
 mod repair;
@@ -79,7 +81,7 @@ pub use self::open::GroupRecovery;
 pub use self::options::{Compression, Options};
 pub use self::reads::ReadRequest;
 pub use self::restore::{Locks, restore_data_dir};
-pub use self::snapshots::catalog::SnapshotInfo;
-pub use self::snapshots::manager::SnapshotRequest;
+pub use self::snapshots::receive::Announcement;
+pub use self::snapshots::requests::SnapshotRequest;
 pub use self::snapshots::stream::StreamContent;
 pub use self::unsafe_recovery::recover_data_dir;

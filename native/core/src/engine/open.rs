@@ -27,7 +27,7 @@ use super::lock::DirLock;
 use super::memory_disk::{self, memory_store};
 use super::options::Options;
 use super::os_error::{log_error, store_open_error};
-use super::snapshots::catalog::Catalog;
+use super::snapshots::archive::remove_unfinished_archives;
 use super::store_slot::{StoreFiles, StoreSlot};
 use super::{dir_swap, reconcile, repair, reserve};
 use crate::store::{
@@ -61,7 +61,6 @@ pub(crate) struct OpenedDir {
     pub identity: Identity,
     pub incarnations: Incarnations,
     pub groups: Groups,
-    pub catalog: Catalog,
     /// The size of the reserve file.
     pub reserved_bytes: u64,
     pub wal: Wal,
@@ -147,7 +146,7 @@ fn open_locked(
     // Also completes operations that a crash has interrupted.
     let reconciled = store.and_then(|store| {
         let open_wal = || open_wal(&store);
-        let wal = reconcile::open_and_reconcile(&*fs, &dir, &store, options.stepped, &open_wal)?;
+        let wal = reconcile::open_and_reconcile(&dir, &store, options.stepped, &open_wal)?;
         // RocksDB opens an emptied directory, or a truncated manifest, as an older state.
         let is_outdated = |log: &GroupState| log.damage.is_none() && is_behind(&store, log);
         if options.repair && wal.1.iter().any(is_outdated) {
@@ -178,14 +177,13 @@ fn open_locked(
             });
         }
     }
-    let catalog = Catalog::load(&*fs, &dir, &|group| store.applied(group).index)?;
+    remove_unfinished_archives(&*fs, &dir)?;
     let opened = OpenedDir {
         dir_watch: DirWatch::capture(fs.clone(), &dir),
         dir: DataDir::new(fs, dir),
         identity,
         incarnations,
         groups: Groups::new(recovered.iter().map(group_from_recovery)),
-        catalog,
         reserved_bytes: 0,
         wal,
         store: StoreSlot::new(store, files, damage),
@@ -319,6 +317,9 @@ fn store_files(
         },
         ..StoreOptions::default()
     };
+    // The number of cores respects a container's CPU quota.
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let store_options = store_options.with_compaction_threads_for(cores as u64, space.total_bytes);
     let mut owner = Vec::with_capacity(28);
     owner.extend_from_slice(&identity.bootstrap_id);
     owner.extend_from_slice(&identity.node_id.to_le_bytes());

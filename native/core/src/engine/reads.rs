@@ -1,5 +1,5 @@
 //! The read thread pool, for reads that may wait for the disk: point reads that miss the cache,
-//! scans, log entries and parts of snapshot files.
+//! scans and log entries. The rows of point reads are first loaded in parallel (see `prefetch.rs`).
 //!
 //! Requests complete in any order. Each response carries the tag of its request, an id that the
 //! caller chose.
@@ -11,10 +11,9 @@ use super::completions::{CompletionQueues, Output, Purpose, Responder};
 use super::error::EngineError;
 use super::health::Health;
 use super::job_queue::JobQueue;
-use super::snapshots::manager::SnapshotManager;
+use super::prefetch::PrefetchPool;
 use super::store_slot::StoreSlot;
 use crate::bytes::u32_at;
-use crate::snapshot::SnapshotId;
 use crate::store::{ReadSnapshot, Scrub, ScrubStep, StoreError, find_unreferenced_pages};
 use crate::wal::Wal;
 
@@ -50,8 +49,6 @@ pub enum ReadRequest {
     /// Reads a whole group. The response is empty if it is intact. Otherwise it has the affected
     /// keys: `{ length of the first key u32, first key, end key }`.
     Scrub(Box<Scrub>),
-    /// One part of a Raft snapshot file.
-    SnapshotPart { id: SnapshotId, part_number: u32 },
 }
 
 /// A frame starts with `{ length u32, tag u32 }`. The payload follows, padded to a multiple of 8
@@ -66,7 +63,7 @@ pub(crate) struct ReadPool {
     pub jobs: Arc<JobQueue<(ReadRequest, Responder)>>,
     pub store: Arc<StoreSlot>,
     pub wal: Arc<Wal>,
-    pub snapshots: Arc<SnapshotManager>,
+    pub prefetch: Arc<PrefetchPool>,
     pub clock: Clock,
     pub health: Arc<Health>,
 }
@@ -75,7 +72,7 @@ impl ReadPool {
     /// Queues a request. If too many are pending, responds with ERAFT_OVERLOADED instead.
     pub fn submit(&self, request: ReadRequest, tag: u32, completions: &Arc<CompletionQueues>) {
         // The bytes that count against the caller's memory limit while the request is in flight:
-        // its own size, or the expected response size for log entries and snapshot parts.
+        // its own size, or the expected response size for log entries.
         let bytes = match &request {
             ReadRequest::Read { batch, .. } => batch.len(),
             ReadRequest::Scan { request, .. } | ReadRequest::Changes { request, .. } => {
@@ -85,28 +82,35 @@ impl ReadPool {
             ReadRequest::UnreferencedPages { cursor, .. } => cursor.len(),
             ReadRequest::MeasureSize { start_key, .. } => start_key.len(),
             ReadRequest::LogEntries { bytes_max, .. } => *bytes_max,
-            ReadRequest::SnapshotPart { id, .. } => self.snapshots.average_part_bytes(id),
         };
         let purpose = match request {
-            ReadRequest::LogEntries { .. }
-            | ReadRequest::SnapshotPart { .. }
-            | ReadRequest::Scrub(_) => Purpose::Replication,
+            ReadRequest::LogEntries { .. } | ReadRequest::Scrub(_) => Purpose::Replication,
             _ => Purpose::Client,
         };
-        if let Some(responder) = completions.admit(tag, bytes, purpose) {
-            self.jobs.push((request, responder));
-        }
+        let Some(responder) = completions.admit(tag, bytes, purpose) else {
+            return;
+        };
+        let rows = match &request {
+            ReadRequest::Read { snapshot, batch } if self.prefetch.is_enabled() => {
+                self.store.get().prefetcher.rows_of_read(snapshot, batch)
+            }
+            _ => Vec::new(),
+        };
+        let jobs = self.jobs.clone();
+        self.prefetch
+            .submit(rows, move || jobs.push((request, responder)));
     }
 
     /// Serves point reads from memory on the caller's thread, and queues those that need the disk.
-    /// See `EngineHandle::read`. `scratch` is a reusable buffer.
+    /// See `EngineHandle::read`. `scratch` is a reusable buffer. Without `completions`, nothing is
+    /// queued.
     pub fn read_frames(
         &self,
         group: u32,
         mut frames: &[u8],
         out: &mut [u8],
         scratch: &mut Vec<u8>,
-        completions: &Arc<CompletionQueues>,
+        completions: Option<&Arc<CompletionQueues>>,
     ) -> Result<Output, EngineError> {
         // `None` if the group has no state on this node.
         let snapshot = self.store.get().read_snapshot(group);
@@ -161,6 +165,9 @@ impl ReadPool {
         }
         out[..scratch.len()].copy_from_slice(scratch);
         for (tag, batch) in later_responses {
+            let Some(completions) = completions else {
+                break;
+            };
             match batch {
                 Err(error) => completions.reject(tag, &error),
                 Ok((snapshot, batch)) => {
@@ -259,9 +266,6 @@ impl ReadPool {
                 out.extend(self.wal.read(group, from, to, bytes_max)?);
             }
             ReadRequest::Scrub(_) => unreachable!("`advance` handles a scrub"),
-            ReadRequest::SnapshotPart { id, part_number } => {
-                self.snapshots.read_part(&id, part_number, out)?
-            }
         }
         Ok(())
     }

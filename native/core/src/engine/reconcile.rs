@@ -21,12 +21,10 @@ use super::durable::await_durable;
 use super::error::EngineError;
 use super::os_error::{log_error, startup_error};
 use super::replay::replay;
-use super::snapshots::files::remove_snapshot_files;
 use super::snapshots::log_base::apply_pending_log_bases;
 use crate::command::Split;
 use crate::record::{self, KIND_SPLIT};
 use crate::store::Store;
-use crate::sys::FileSystem;
 use crate::wal::{GroupState, Wal, WalError};
 
 /// An open WAL and the recovered log state of each group.
@@ -37,7 +35,6 @@ type AwaitDurable<'a> = dyn Fn(Result<u64, WalError>) -> Result<(), EngineError>
 
 /// Opens the WAL with `open_wal` and completes all interrupted operations. Blocks.
 pub(super) fn open_and_reconcile(
-    fs: &dyn FileSystem,
     dir: &Path,
     store: &Store,
     stepped: bool,
@@ -53,7 +50,7 @@ pub(super) fn open_and_reconcile(
             // `apply_pending_log_bases` makes each log begin at the position that a snapshot
             // install or a split saved in the store. Both calls return true if they changed the
             // WAL. `|` rather than `||`, because both must run.
-            finish_removals(fs, dir, (store, &wal), &logs, &wait_durable)?
+            finish_removals(store, &wal, &logs, &wait_durable)?
                 | apply_pending_log_bases(store, &wal, &logs, &wait_durable)?
         };
         // Reopen the WAL, because `logs` no longer describes it.
@@ -74,16 +71,15 @@ pub(super) fn open_and_reconcile(
     }
 }
 
-/// Deletes the logs and snapshot files of removed replicas. Returns true if there were any.
+/// Deletes the logs of removed replicas. Returns true if there were any.
 ///
 /// Besides unfinished removals, this covers *leftovers*: log entries of a removed group that has no
 /// state in the store. WAL corruption can make such entries reappear. A replica that was created
 /// again after the removal is never taken for a leftover, because it either has state in the store
 /// or has no entries.
 fn finish_removals(
-    fs: &dyn FileSystem,
-    dir: &Path,
-    (store, wal): (&Store, &Wal),
+    store: &Store,
+    wal: &Wal,
     logs: &[GroupState],
     wait_durable: &AwaitDurable<'_>,
 ) -> Result<bool, EngineError> {
@@ -105,7 +101,6 @@ fn finish_removals(
         wait_durable(wal.remove_group(*group))?;
         // Forget any corruption that was recorded for the group's log.
         wal.clear_removed_group_damage(*group)?;
-        remove_snapshot_files(fs, dir, *group)?;
         store.finish_removal(*group)?;
     }
     Ok(!groups.is_empty())

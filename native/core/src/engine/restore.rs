@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use super::backup_chain::BackupChain;
 use super::data_dir::{
-    IDENTITY_FILE, LOCK_FILE, LOG_DIR, RESTORING_FILE, SNAPSHOT_DIR, STORE_DIR, create_dir_durably,
+    IDENTITY_FILE, LOCK_FILE, LOG_DIR, RESTORING_FILE, STORE_DIR, create_dir_durably,
     remove_restore_marker,
 };
 use super::error::{EngineError, ErrorCode};
@@ -202,12 +202,7 @@ fn start_new_history(store: &Store, conf: Vec<u8>) -> Result<(), EngineError> {
 /// Lists the files in the data directory and its known subdirectories, except for the lock file.
 fn list_files(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<PathBuf>, EngineError> {
     let mut found = Vec::new();
-    for directory in [
-        dir.to_path_buf(),
-        dir.join(LOG_DIR),
-        dir.join(STORE_DIR),
-        dir.join(SNAPSHOT_DIR),
-    ] {
+    for directory in [dir.to_path_buf(), dir.join(LOG_DIR), dir.join(STORE_DIR)] {
         let names = list_dir(fs, &directory)?;
         found.extend(names.iter().map(|name| directory.join(name)));
     }

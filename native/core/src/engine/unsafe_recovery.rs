@@ -6,8 +6,6 @@
 //!          to the end of its log.
 //! Why:     the applied state is copied, and all later entries are applied on top of it, even if
 //!          they are not known to be committed. The lost quorum may have committed any of them.
-//! Assumes: the caller lists every snapshot that was received but not installed and that is ahead
-//!          of its group's log.
 //! Tested:  tests/engine/unsafe_recovery.rs; test/integration/cli/recover.test.ts.
 //!
 //! SAFETY: the survivor remains a valid member of the old cluster until the directory swap.
@@ -26,9 +24,7 @@ use super::handle::Engine;
 use super::options::Options;
 use super::os_error::exists;
 use super::replay::replay;
-use super::restore::{self, check_restorable, create_cluster_dir};
-use super::snapshots::log_base::key_range_of;
-use crate::snapshot::{Reader, SnapshotId};
+use super::restore::{check_restorable, create_cluster_dir};
 use crate::store::{AppliedPosition, Deadlines, KeyRange, StagedState, Store};
 
 /// The bytes of rows that are copied in one write.
@@ -39,14 +35,12 @@ const COPY_BATCH_BYTES: usize = 4 * 1024 * 1024;
 /// cluster. The new directory replaces the survivor's at the next start. Returns the path at which
 /// the old data will be kept. Blocks.
 ///
-/// `snapshots` lists the survivor's snapshots that are ahead of their group's log. The `dir`,
-/// `node_id` and `bootstrap_id` of `options` are ignored.
+/// The `dir`, `node_id` and `bootstrap_id` of `options` are ignored.
 ///
 /// @throws ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO, ERAFT_DISK_FULL; nothing
 ///   is changed then
 pub fn recover_data_dir(
     engine: &Engine,
-    snapshots: &[SnapshotId],
     conf: Vec<u8>,
     options: Options,
 ) -> Result<PathBuf, EngineError> {
@@ -56,7 +50,7 @@ pub fn recover_data_dir(
                 "an in-memory disk cannot be recovered",
             ));
         }
-        recover(core, snapshots, conf, options)
+        recover(core, conf, options)
     })?
 }
 
@@ -64,17 +58,10 @@ pub fn recover_data_dir(
 struct SurvivingShard {
     group: u32,
     key_range: KeyRange,
-    /// A snapshot from the leader that is not installed yet, and is ahead of the shard's log.
-    received_snapshot: Option<Reader>,
 }
 
 /// `core` is the open data directory of the surviving node.
-fn recover(
-    core: &Core,
-    snapshots: &[SnapshotId],
-    conf: Vec<u8>,
-    options: Options,
-) -> Result<PathBuf, EngineError> {
+fn recover(core: &Core, conf: Vec<u8>, options: Options) -> Result<PathBuf, EngineError> {
     let identity = *core.identity.lock();
     let old_data_dir = core.dir.path().join(dir_swap::OLD_DATA_DIR);
     // Detect a repeated recovery. A directory that an earlier recovery built has the old data
@@ -103,7 +90,7 @@ fn recover(
     origin_id[..8].fill(0);
     create_cluster_dir(options, (node_id, bootstrap_id), origin_id, |store| {
         let merged = store.create_staged_state();
-        for shard in &mut shards(core, snapshots)? {
+        for shard in &shards(core) {
             recover_shard(core, store, &merged, shard)?;
         }
         store.merge_shards(META_GROUP, &merged, Deadlines::Absolute)?;
@@ -117,38 +104,22 @@ fn recover(
 /// Lists the shards in key order. Two shards have the same start key if the older one (the
 /// lower group id) has not applied the split that handed its keys to the newer one. The older
 /// one comes first, so that the newer one overwrites its data.
-fn shards(core: &Core, snapshots: &[SnapshotId]) -> Result<Vec<SurvivingShard>, EngineError> {
-    let mut shards = Vec::new();
-    for id in snapshots {
-        let Some(found) = core.snapshots.find(id) else {
-            return Err(EngineError::bad_request("the snapshot does not exist"));
-        };
-        let reader = Reader::open_single(core.dir.fs(), found.path())?;
-        shards.push(SurvivingShard {
-            group: reader.header().group,
-            key_range: key_range_of(reader.header()),
-            received_snapshot: Some(reader),
-        });
-    }
+fn shards(core: &Core) -> Vec<SurvivingShard> {
     let mut groups = core.store.get().groups();
     if !groups.contains(&META_GROUP) {
         groups.push(META_GROUP); // its data may be entirely in the log
     }
-    groups.retain(|group| shards.iter().all(|shard| shard.group != *group));
-    shards.extend(groups.into_iter().map(|group| {
-        SurvivingShard {
-            group,
-            key_range: core
-                .store
-                .get()
-                .key_range_and_size(group)
-                .unwrap_or_default()
-                .0,
-            received_snapshot: None,
-        }
-    }));
+    let shard_of = |group| {
+        let (key_range, _) = core
+            .store
+            .get()
+            .key_range_and_size(group)
+            .unwrap_or_default();
+        SurvivingShard { group, key_range }
+    };
+    let mut shards: Vec<_> = groups.into_iter().map(shard_of).collect();
     shards.sort_by(|a, b| (&a.key_range.start, a.group).cmp(&(&b.key_range.start, b.group)));
-    Ok(shards)
+    shards
 }
 
 /// Copies the shard into the new directory's `store` under the same group id, and replays the rest
@@ -158,15 +129,12 @@ fn recover_shard(
     core: &Core,
     store: &Store,
     merged: &StagedState,
-    shard: &mut SurvivingShard,
+    shard: &SurvivingShard,
 ) -> Result<(), EngineError> {
     // `staged` shares the keyspace of `merged`, so client keys that are written to it also belong
     // to `merged`. Only the meta group's own rows, such as the user accounts, are kept.
     let staged =
         store.stage_shard_for_merge(merged, &shard.key_range, shard.group == META_GROUP)?;
-    if let Some(reader) = &mut shard.received_snapshot {
-        return restore::load_snapshot(store, shard.group, &staged, reader);
-    }
     copy_applied_state(core, store, shard.group, &staged)?;
     let group = core.groups.get_or_create(shard.group);
     let last_index = group.durable_index(core.wal.durable_seq());

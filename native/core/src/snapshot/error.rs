@@ -1,4 +1,4 @@
-//! The errors of reading, writing and receiving snapshot files.
+//! The errors of reading and writing snapshots.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,8 +20,7 @@ pub enum SnapshotError {
         found: u32,
         supported: u32,
     },
-    /// The caller's input is invalid. For example, it asks for a part that the snapshot does not
-    /// have, or passes received data that does not match what the sender announced.
+    /// The caller's input is invalid.
     #[error("{reason}")]
     Rejected { reason: String },
     #[error("cannot use the snapshot {}: {reason}", file.display())]

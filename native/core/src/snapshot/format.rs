@@ -202,27 +202,7 @@ pub fn is_trailer(bytes: &[u8]) -> bool {
 /// The (group, index, term) of a snapshot.
 pub type SnapshotKey = (u32, u64, u64);
 
-/// Returns the snapshot's file name. It is built from numbers only, so a peer cannot influence the
-/// path.
+/// Returns the file name of an archive.
 pub fn snapshot_name((group, index, term): SnapshotKey) -> String {
     format!("{group:08x}-{index:016x}-{term:016x}.snap")
-}
-
-/// The inverse of `snapshot_name`. The name must end in `.snap`.
-pub fn snapshot_key_from_name(name: &str) -> Option<SnapshotKey> {
-    let mut hex_fields = name.strip_suffix(".snap")?.split('-');
-    let mut next_hex_number = |length: usize| {
-        let digits = hex_fields.next()?;
-        let is_valid = digits.len() == length && digits.bytes().all(|b| b.is_ascii_hexdigit());
-        is_valid
-            .then(|| u64::from_str_radix(digits, 16).ok())
-            .flatten()
-    };
-    // The arguments are the numbers of hex digits.
-    let key = (
-        next_hex_number(8)? as u32,
-        next_hex_number(16)?,
-        next_hex_number(16)?,
-    );
-    hex_fields.next().is_none().then_some(key)
 }

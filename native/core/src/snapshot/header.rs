@@ -26,7 +26,7 @@ const HEADER_BYTES_MAX: usize =
     HEADER_FIXED_BYTES + CONF_BYTES_MAX + 2 * KEY_BYTES_MAX + HEADER_SUFFIX_BYTES;
 const HEADER_MAGIC: [u8; 8] = *b"ERAFTSNP";
 
-/// A random id that distinguishes snapshot files, even those with the same index and term.
+/// A random id that distinguishes snapshots, even those with the same index and term.
 pub type SnapshotId = [u8; 16];
 
 /// What a snapshot is for. `created_at_ms` is the Unix time at which the backup was made.

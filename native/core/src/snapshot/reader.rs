@@ -16,8 +16,6 @@ pub struct Reader {
     file: Arc<dyn File>,
     path: PathBuf,
     header: Header,
-    /// The maximum uncompressed chunk size that the header declares.
-    raw_bytes_max: usize,
     summary: Summary,
     /// The offset of each part, followed by the end offset of the last one.
     offsets: Vec<u64>,
@@ -28,23 +26,10 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Opens a file that holds exactly one snapshot. Reads the header, the trailer and each chunk's
-    /// header.
+    /// Opens a backup file, which holds one or more concatenated snapshots.
+    /// Reads each one's header, trailer and chunk headers.
     ///
     /// Errors: `Damaged`, `Version` (unsupported format version), `Io`.
-    pub fn open_single(fs: &dyn FileSystem, path: &Path) -> Result<Reader, SnapshotError> {
-        let (file, length) = open_file_with_length(fs, path)?;
-        let reader = Reader::open_at(&file, path, /* from */ 0, length)?;
-        if reader.end() < length {
-            let error = (0, "extra data after the trailer");
-            return Err(SnapshotError::damaged(path, reader.end(), error));
-        }
-        Ok(reader)
-    }
-
-    /// Opens a backup file, which holds one or more concatenated snapshots.
-    ///
-    /// Errors: the same as `open`.
     pub fn open_all(fs: &dyn FileSystem, path: &Path) -> Result<Vec<Reader>, SnapshotError> {
         let (file, length) = open_file_with_length(fs, path)?;
         let mut readers = vec![Reader::open_at(&file, path, /* from */ 0, length)?];
@@ -86,7 +71,6 @@ impl Reader {
             file: file.clone(),
             path: path.to_path_buf(),
             header,
-            raw_bytes_max,
             summary,
             offsets,
             verifier: Verifier::new(path, from),
@@ -108,11 +92,6 @@ impl Reader {
         &self.path
     }
 
-    /// Returns the number of parts, including the header and the trailer.
-    pub fn part_count(&self) -> u32 {
-        self.offsets.len() as u32 - 1
-    }
-
     /// Returns the total size of all parts.
     pub fn bytes(&self) -> u64 {
         self.end() - self.offsets[0]
@@ -123,40 +102,11 @@ impl Reader {
         self.offsets[self.offsets.len() - 1]
     }
 
-    /// Verifies the checksum of one part and appends its stored bytes to `out`.
-    ///
-    /// Errors: `Rejected` if there is no such part, `Damaged`, `Io`. On an error `out` is
-    /// unchanged.
-    pub fn read_part(&self, part_number: u32, out: &mut Vec<u8>) -> Result<(), SnapshotError> {
-        let start = out.len();
-        let part_number = part_number as usize;
-        let read = self.read_unverified(part_number, out).and_then(|()| {
-            let part = &out[start..];
-            let verified = match part_number {
-                0 => {
-                    let decoded = Header::decode(part, &self.path).map(drop);
-                    return decoded.map_err(|error| error.offset_by(self.offsets[0]));
-                }
-                // The last part is the trailer. `offsets` has one element more than there are
-                // parts.
-                last if last == self.offsets.len() - 2 => Trailer::decode(part).map(drop),
-                _ => ChunkHeader::decode_verified(part, self.raw_bytes_max).map(drop),
-            };
-            verified.map_err(|error| {
-                SnapshotError::damaged(&self.path, self.offsets[part_number], error)
-            })
-        });
-        if read.is_err() {
-            out.truncate(start);
-        }
-        read
-    }
-
     fn read_unverified(&self, part_number: usize, out: &mut Vec<u8>) -> Result<(), SnapshotError> {
         let Some(&[from, to]) = self.offsets.get(part_number..part_number + 2) else {
             return Err(SnapshotError::rejected(format!(
                 "part {part_number} does not exist: the snapshot has {} parts",
-                self.part_count()
+                self.offsets.len() - 1
             )));
         };
         let start = out.len();

@@ -1,18 +1,26 @@
 //! Writes a snapshot file row by row.
 
-use std::path::Path;
+use std::io::IoSlice;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::SnapshotError;
 use super::encoder::Encoder;
 use super::format::Summary;
 use super::header::Header;
-use super::partial_file::PartialFile;
-use crate::sys::{self, FileSystem, OpenMode};
+use crate::sys::{self, File, FileSystem, OpenMode};
+
+/// The file is synced whenever this many bytes are unsynced. One large sync at the end would delay
+/// WAL syncs on the same device.
+const SYNC_BYTES: u64 = 8 * 1024 * 1024;
 
 /// A snapshot file that is being written. It has a temporary name until `finish`.
 pub struct Writer {
-    file: PartialFile,
+    file: Arc<dyn File>,
+    temp_path: PathBuf,
+    path: PathBuf,
     written_bytes: u64,
+    synced_bytes: u64,
     /// Buffers the rows of the current chunk, and produces the bytes of the header, the chunks and
     /// the trailer.
     encoder: Encoder,
@@ -37,15 +45,18 @@ impl Writer {
             .open(temp_path, OpenMode::Create)
             .map_err(SnapshotError::io("create", temp_path))?;
         let mut writer = Writer {
-            file: PartialFile::new(file, temp_path, path),
+            file,
+            temp_path: temp_path.to_path_buf(),
+            path: path.to_path_buf(),
             written_bytes: 0,
+            synced_bytes: 0,
             encoder,
             chunk_buffer: Vec::new(),
         };
         match writer.write(&encoded_header) {
             Ok(()) => Ok(writer),
             Err(error) => {
-                writer.abandon(fs);
+                let _ = fs.remove(temp_path); // otherwise it is deleted at the next start
                 Err(error)
             }
         }
@@ -79,25 +90,31 @@ impl Writer {
     ///          returns.
     /// Assumes: renames are atomic (`sys`); a failed sync is never retried, and the file is
     ///          abandoned.
-    /// Tested:  tests/snapshot/create_crash.rs and tests/snapshot/receive.rs, at every file
-    ///          operation.
+    /// Tested:  tests/snapshot/archive.rs, at every file operation.
     pub fn finish(self, fs: &dyn FileSystem) -> Result<Summary, SnapshotError> {
         // `tail` receives the last chunk, if rows are still buffered, and the trailer.
         let mut tail = Vec::new();
         let summary = self.encoder.finish(&mut tail);
-        self.file.write_at(self.written_bytes, &tail)?;
-        self.file.finish(fs)?;
+        let (from, to) = (&self.temp_path, &self.path);
+        sys::write_all_at(&*self.file, self.written_bytes, &mut [IoSlice::new(&tail)])
+            .map_err(SnapshotError::io("write", from))?;
+        self.file.sync().map_err(SnapshotError::io("sync", from))?;
+        fs.rename(from, to)
+            .map_err(SnapshotError::io("rename", from))?;
+        let dir = to.parent().expect("a snapshot path has a parent directory");
+        fs.sync_dir(dir).map_err(SnapshotError::io("sync", dir))?;
         Ok(summary)
     }
 
-    /// Deletes the temporary file. If that fails, it is deleted when the node next starts.
-    pub fn abandon(self, fs: &dyn FileSystem) {
-        let _ = fs.remove(&self.file.path);
-    }
-
     fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
-        self.file.write_at(self.written_bytes, bytes)?;
+        let path = &self.temp_path;
+        sys::write_all_at(&*self.file, self.written_bytes, &mut [IoSlice::new(bytes)])
+            .map_err(SnapshotError::io("write", path))?;
         self.written_bytes += bytes.len() as u64;
-        self.file.sync_if_due(self.written_bytes)
+        if self.written_bytes - self.synced_bytes >= SYNC_BYTES {
+            self.file.sync().map_err(SnapshotError::io("sync", path))?;
+            self.synced_bytes = self.written_bytes;
+        }
+        Ok(())
     }
 }

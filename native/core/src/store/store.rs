@@ -34,7 +34,7 @@ use super::apply::apply_state::{ApplyState, ApplyStates, ClosedBatch};
 use super::apply::cost::CallLimits;
 use super::apply::executor::Executor;
 use super::apply::overlay::{Overlay, Value};
-use super::apply::stored_rows::StoredRows;
+use super::apply::stored_rows::{ExecutionObserver, StoredRows};
 use super::backup::replay::BackupReplay;
 use super::db::database::{Database, read_group_rows};
 use super::db::flush::Flusher;
@@ -43,6 +43,7 @@ use super::db::keys::{
     parse_log_base_key, state_key, tombstone_key,
 };
 use super::db::keyspace::Garbage;
+use super::db::large_rows::with_bodies;
 use super::db::options::StoreLimits;
 use super::db::reclaim::{DeletionSample, Reclaimer};
 use super::db::status::{StoreStatus, status};
@@ -52,6 +53,7 @@ use super::expiry::expiry_search;
 use super::expiry::timer::NEVER;
 use super::read::cross_shard_snapshots::CrossShardSnapshots;
 use super::read::point::PointReader;
+use super::read::prefetch::Prefetcher;
 use super::read::row_cache::RowCache;
 use super::read::scan::Scanner;
 use super::read::scan_snapshots::ScanSnapshots;
@@ -77,6 +79,7 @@ use crate::record::RecordView;
 pub struct Store {
     pub reader: PointReader,
     pub scanner: Scanner,
+    pub prefetcher: Prefetcher,
     pub cross_shard: Arc<CrossShardSnapshots>,
     pub digests: Digests,
     pub flusher: Flusher,
@@ -159,6 +162,7 @@ impl Store {
                 pinned: Mutex::new(ScanSnapshots::new(seed, options.limits)),
                 cross_shard: cross_shard.clone(),
             },
+            prefetcher: Prefetcher::new(database.clone(), published.clone()),
             cross_shard,
             digests: Digests::new(published.clone()),
             flusher: Flusher::new(database.clone(), published.clone()),
@@ -221,7 +225,7 @@ impl Store {
             false => CallLimits::RELAXED,
         };
         Ok(self
-            .execute_within(limits, group, records, mode, results)?
+            .execute_within((limits, &()), group, records, mode, results)?
             .0)
     }
 
@@ -229,7 +233,7 @@ impl Store {
     /// work (see `cost.rs`).
     pub fn execute_within<'r>(
         &self,
-        limits: CallLimits,
+        (limits, observer): (CallLimits, &dyn ExecutionObserver),
         group: u32,
         records: &mut dyn Iterator<Item = RecordView<'r>>,
         mode: ApplyMode,
@@ -244,7 +248,8 @@ impl Store {
             return Err(StoreError::Busy);
         }
         let is_written = state.closed_index <= self.applied(group).index;
-        let stored = StoredRows::new(is_written.then_some(&self.database), mode.no_slowdown);
+        let database = is_written.then_some(&*self.database);
+        let stored = StoredRows::new(database, mode.no_slowdown, observer);
         let timers_start = state.timers.writes().len();
         let executor = Executor::new(group, state, stored, mode, &self.limits, limits);
         let result = executor.execute(records, results);
@@ -272,11 +277,16 @@ impl Store {
         self.write(group, mode.no_slowdown)
     }
 
-    /// Compactions are normally throttled. This lets them run at full speed while RocksDB has too
-    /// many level-0 files. It also has them free the space of old change log pages when that is
+    /// Compactions are normally throttled. This lets them run at full speed while they have a
+    /// backlog. It also has them free the space of old change log pages when that is
     /// due. Call this about once per second. May write to disk.
-    pub fn adjust_compactions(&self) {
-        self.database.adjust_compactions();
+    pub fn adjust_compactions(&self, now_ms: u64) {
+        self.database.adjust_compactions(now_ms);
+    }
+
+    /// Returns how far compactions are behind, from 0 to 1, as of `adjust_compactions`.
+    pub fn compaction_backlog(&self) -> f64 {
+        self.database.backlog()
     }
 
     /// Lists the store's directory.
@@ -386,8 +396,10 @@ impl Store {
     ///          write at a time. Snapshots are taken under the `published` lock.
     /// Tested:  the assertion below; `tests/store/concurrent.rs`, read snapshots during writes.
     fn write_to_rocksdb(&self, writer: &mut Writer, no_slowdown: bool) -> Result<(), StoreError> {
-        let (closed, batch) = (&writer.closed_batches, &mut writer.write_batch);
-        let visible_from = self.database.db.latest_sequence_number() + u64::from(batch.count());
+        let (closed, batch) = (&writer.closed_batches, &writer.write_batch);
+        let replaced_rows = self.database.replaced_large_rows(batch, no_slowdown);
+        let encoded = batch.finish(replaced_rows.iter().copied());
+        let visible_from = self.database.db.latest_sequence_number() + encoded.len() as u64;
         self.published.lock().pending_write = Some(PendingWrite {
             visible_from,
             groups: closed.iter().map(ClosedBatch::state_after_write).collect(),
@@ -395,7 +407,7 @@ impl Store {
         // Invalidates the cached rows of the keys that `batch` writes.
         self.row_cache
             .record_writes(batch.overlay_keys(), visible_from);
-        let result = self.database.write(batch.finish(), no_slowdown);
+        let result = self.database.write(encoded, no_slowdown);
         if result.is_err() {
             self.published.lock().pending_write = None;
         }
@@ -413,9 +425,11 @@ impl Store {
             self.flusher
                 .count_timers((timers.len() - deleted) as u32, deleted as u32);
         }
-        if batch.deletions() > 0 {
+        if batch.deletions() > 0 || !replaced_rows.is_empty() {
             let mut sample = self.deletion_sample.lock();
-            batch.deleted_keys().for_each(|key| sample.add(key));
+            let overwritten = batch.put_keys().filter(|key| replaced_rows.contains(key));
+            let obsolete = batch.deleted_keys().chain(overwritten);
+            obsolete.for_each(|key| sample.add(key));
         }
         self.flusher.count_write(batch);
         Ok(())
@@ -486,8 +500,9 @@ impl Store {
         let key_range = descriptor.key_range.clone();
         let rocksdb_key_prefix = descriptor.data_keyspace.id();
         let [data, _, pages] = client_row_ranges(rocksdb_key_prefix, &key_range);
-        let sizes = [data, pages].map(|(from, end)| self.database.disk_bytes_in_range(&from, &end));
-        Some((key_range, sizes.iter().sum()))
+        let ranges = [data, pages].into_iter().flat_map(with_bodies);
+        let sizes = ranges.map(|(from, end)| self.database.disk_bytes_in_range(&from, &end));
+        Some((key_range, sizes.sum()))
     }
 
     /// Returns a log time before which no key of the group expires, including keys that are not yet
@@ -562,7 +577,7 @@ impl Store {
             batch.put(&prefix, suffix, /* value_header */ &[], value);
         }
         self.flusher.count_write(&batch);
-        self.database.write(batch.finish(), /* no_slowdown */ false)
+        self.database.write_rows(&mut batch)
     }
 
     /// Returns a writer of backups into `staged`. Nothing else may be writing to the store.
@@ -661,7 +676,7 @@ impl Store {
         let _writer = self.writer.lock();
         let mut batch = WriteBatchBuilder::started();
         batch.delete(&METADATA_PREFIX, &log_base_key(group));
-        self.database.write(batch.finish(), /* no_slowdown */ false)
+        self.database.write_rows(&mut batch)
     }
 
     /// Deletes rows that no group owns any more, unless readers still need them. Cheap if there are
@@ -900,7 +915,7 @@ impl Store {
         *row.last_mut().expect("the value is not empty") ^= 1;
         let mut batch = WriteBatchBuilder::started();
         batch.put(&prefix, key, /* value_header */ &[], &row);
-        let visible_from = self.database.db.latest_sequence_number() + 1;
+        let visible_from = self.database.db.latest_sequence_number() + u64::from(batch.count());
         self.row_cache
             .record_writes([&[&prefix[..], key].concat()[..]], visible_from);
         self.write_durably(batch)?;

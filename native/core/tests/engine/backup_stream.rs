@@ -1,16 +1,17 @@
 //! A backup stream yields the state at the time it was opened, in the format of a Raft snapshot
-//! file. It is independent of any snapshot file that the engine is creating.
+//! file. It is independent of any archive that the engine is creating.
 //!
 //! The engine has no background threads here. Each call of `step` does one unit of their work, such
 //! as one RocksDB write, and returns whether it made progress. `start_request` only queues a
 //! request, while `request_and_wait` also calls `step` until there is no work left.
 
 use eraft_core::engine::{EngineError, ErrorCode};
+use eraft_core::snapshot::snapshot_name;
 
 use crate::support::batches::GROUP;
 use crate::support::data_dirs::DataDir;
 use crate::support::engines::error_code;
-use crate::support::snapshot_files::{parse_snapshot, snapshot_file_name};
+use crate::support::snapshot_files::parse_snapshot;
 use crate::support::test_engine::{TestEngine, incompressible_bytes, key, put};
 
 /// The engine's fixed limit.
@@ -60,10 +61,10 @@ fn read_to_end(engine: &TestEngine, stream: u32) -> Vec<u8> {
 #[test]
 fn a_stream_contains_the_state_at_the_time_it_was_opened() {
     let mut engine = engine_with_large_entries(20);
-    engine.start_snapshot_creation();
+    engine.start_archive();
     assert!(engine.step().unwrap());
-    let is_snapshot_file_complete = engine.has_response();
-    assert!(!is_snapshot_file_complete);
+    let is_archive_complete = engine.has_response();
+    assert!(!is_archive_complete);
 
     apply_large_entries(&mut engine, 1);
     let stream_at_index_21 = open_stream(&engine).unwrap();
@@ -75,14 +76,8 @@ fn a_stream_contains_the_state_at_the_time_it_was_opened() {
 
     assert_eq!(parse_snapshot(&backup_at_index_21).header.index, 21);
     assert_eq!(parse_snapshot(&backup_at_index_41).header.index, 41);
-    // The engine has finished the snapshot file while it served the streams.
-    let snapshot = engine.latest_snapshot(GROUP).unwrap().unwrap();
-    assert_eq!(snapshot.index, 20);
-    assert_eq!(
-        engine.dir.snapshot_files(),
-        [snapshot_file_name(&snapshot)],
-        "streams write no files"
-    );
+    // The engine has finished the archive while it served the streams.
+    assert_eq!(engine.dir.archive_files(), [snapshot_name((GROUP, 20, 1))]);
 }
 
 #[test]
@@ -99,8 +94,13 @@ fn streams_are_limited_in_number_and_released_when_closed() {
     let streams = open_streams(&engine, OPEN_STREAMS_MAX);
     assert_eq!(error_code(open_stream(&engine)), ErrorCode::Overloaded);
 
+    assert!(
+        engine.try_open_snapshot(GROUP).is_ok(),
+        "backups must not keep a replica from catching up"
+    );
+
     let closed_stream = streams[3];
-    engine.close_stream(closed_stream).unwrap();
+    engine.close_stream(closed_stream);
     assert!(open_stream(&engine).is_ok());
     // Closing the stream has released the RocksDB snapshot from which it read.
     assert_eq!(
@@ -131,17 +131,17 @@ fn open_streams_do_not_block_a_shutdown() {
     engine.close_without_flush();
 }
 
-/// A follower may be waiting for the snapshot, and a backup can take hours.
+/// A backup can take hours. Installs and removals take their turns like the archive here.
 #[test]
-fn a_busy_backup_stream_does_not_starve_snapshot_creation() {
+fn a_busy_backup_stream_does_not_starve_an_archive() {
     let engine = engine_with_large_entries(20);
     let stream = open_stream(&engine).unwrap();
-    engine.start_snapshot_creation();
-    // A stream read is waiting at every step, so the snapshot completes only if the two take turns.
-    let more_steps_than_the_snapshot_needs = 30;
-    for _ in 0..more_steps_than_the_snapshot_needs {
+    engine.start_archive();
+    // A stream read is waiting at every step, so the archive completes only if the two take turns.
+    let more_steps_than_the_archive_needs = 30;
+    for _ in 0..more_steps_than_the_archive_needs {
         engine.start_request(|request_id| engine.read_stream(stream, request_id));
         engine.step().unwrap();
     }
-    assert!(engine.latest_snapshot(GROUP).unwrap().is_some());
+    assert_eq!(engine.dir.archive_files(), [snapshot_name((GROUP, 20, 1))]);
 }

@@ -51,20 +51,18 @@ fn snapshot_at_index(leader: &TestEngine, group: u32, index: u64) -> Snapshot {
 fn snapshots_of_two_groups_with_equal_index_and_term_do_not_collide() {
     let leader = TestEngine::in_memory();
     let snapshots = [GROUP, OTHER_GROUP].map(|group| snapshot_at_index(&leader, group, 5));
-    assert_eq!(snapshots[0].info.index, snapshots[1].info.index);
-    assert_eq!(snapshots[0].info.term, snapshots[1].info.term);
+    assert_eq!(snapshots[0].header.index, snapshots[1].header.index);
+    assert_eq!(snapshots[0].header.term, snapshots[1].header.term);
 
-    // A snapshot is announced, and then sent in parts numbered from 0. The follower answers each
-    // message with the number of the next missing part.
+    // The two transfers alternate.
     let follower = empty_follower();
     for snapshot in &snapshots {
-        assert_eq!(follower.receive_announcement(snapshot), Ok(0));
-        assert_eq!(follower.receive_one_part(snapshot, 0), Ok(1));
+        follower.receive_announcement(snapshot).unwrap();
     }
-    let follower = follower.restart();
-    for snapshot in &snapshots {
-        let resumed_at_part = follower.receive_whole_snapshot(snapshot);
-        assert_eq!(resumed_at_part, 1);
+    for number in 0..snapshots[0].parts.len() {
+        for snapshot in &snapshots {
+            follower.receive_one_part(snapshot, number).unwrap();
+        }
     }
     for snapshot in &snapshots {
         follower.start_install(snapshot);
@@ -107,7 +105,7 @@ fn a_snapshot_install_suspends_apply_only_for_its_own_group() {
     follower.apply_whole_log();
 
     assert!(
-        follower.last_log_index() > 3,
+        follower.last_log_index() > 2,
         "several entries were executed before the installation ended"
     );
     assert_eq!(
@@ -149,7 +147,7 @@ fn an_installing_group_with_many_unapplied_bytes_does_not_block_others() {
     }
     follower.receive_whole_snapshot(&snapshot);
     follower.start_install(&snapshot);
-    let steps_into_the_installation = 5;
+    let steps_into_the_installation = 2;
     for _ in 0..steps_into_the_installation {
         assert!(follower.step().unwrap(), "the installation is under way");
     }

@@ -29,7 +29,7 @@ fn data_dir_and_snapshot_path() -> (DataDir, PathBuf) {
     let (conf_index, raft_conf) = (4, [0x41, 0x42]);
     engine.save_conf(GROUP, conf_index, &raft_conf).unwrap();
     engine.run_until_idle(); // Writes the configuration to the WAL.
-    let snapshot = dir.snapshot_path(&engine.create_snapshot_and_wait());
+    let snapshot = engine.archive_and_wait();
     engine.run_store_flush();
     engine.append_durably(put("a", "1"));
     engine.close_without_flush();
@@ -98,7 +98,6 @@ fn inspect_reports_the_contents_without_changing_any_file() {
             // An empty "start" and "end" mean that the group serves all keys. "system" would mark
             // the group that holds the cluster's metadata.
             r#""start":"","end":"","system":false,"keys":9,"sessions":1,"#,
-            r#""snapshots":[{"kind":"snapshot","#,
         ],
     );
     assert_eq!(contents_of_all_files(dir.path()), files_before);
@@ -114,11 +113,6 @@ fn inspect_rejects_damaged_unrelated_and_missing_paths() {
     let not_a_data_dir = dir.path().parent().unwrap();
 
     assert_eq!(error_code(inspect_files(&snapshot)), ErrorCode::DataDamaged);
-    // Inspecting the data directory also reads the damaged snapshot in it.
-    assert_eq!(
-        error_code(inspect_files(dir.path())),
-        ErrorCode::DataDamaged
-    );
     assert_eq!(error_code(inspect_files(not_a_data_dir)), ErrorCode::Config);
     assert_eq!(
         error_code(inspect_files(&dir.join("missing"))),

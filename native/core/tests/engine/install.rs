@@ -46,10 +46,6 @@ fn an_install_replaces_the_keys_and_the_log() {
     assert_eq!(follower.flushed_index(), LEADER_LAST_INDEX);
     assert_eq!(follower.revision(GROUP), Ok(LEADER_LAST_INDEX));
     assert_eq!(follower.compacted_index(GROUP), Ok(LEADER_LAST_INDEX));
-    assert_eq!(
-        follower.latest_snapshot(GROUP),
-        leader.latest_snapshot(GROUP)
-    );
 }
 
 /// A client session numbers its batches of commands, so that a resent batch has no second effect.
@@ -97,7 +93,7 @@ fn after_an_install_and_a_restart_the_log_starts_at_the_snapshot() {
 #[test]
 fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
     let leader = leader();
-    let snapshot_time = leader.create_snapshot_and_wait().time;
+    let snapshot_time = leader.export_snapshot().header.time;
     let mut logs_truncated_to_the_snapshot = 0;
     // The seed selects the unsynced writes that a power loss drops, and the place to corrupt.
     for seed in 0..40 {
@@ -218,7 +214,7 @@ fn reads_during_an_install_see_the_old_or_the_new_state() {
         }
     }
     assert!(
-        reads_of_old_state > 2,
+        reads_of_old_state > 1,
         "the installation takes several steps"
     );
     assert!(reads_of_new_state > 0);
@@ -242,21 +238,22 @@ fn a_scan_that_began_before_an_install_still_sees_the_old_state() {
     assert_eq!(follower.get(KEY_ONLY_ON_LEADER).unwrap(), "new");
 }
 
-/// The installation cancels a snapshot creation that is under way, and rejects later snapshot
+/// The installation cancels an archive that is under way, and rejects later snapshot
 /// requests, both with `Overloaded`. A request to apply old entries must not change the installed
 /// state.
 #[test]
 fn an_install_rejects_other_snapshot_requests_and_ignores_old_entries() {
-    // An installation first verifies the snapshot file, and then stops applying log entries.
-    const STEPS_UNTIL_APPLY_IS_SUSPENDED: u32 = 8;
+    // One step for each of the four queued requests, and one that suspends apply.
+    const STEPS_UNTIL_APPLY_IS_SUSPENDED: u32 = 5;
     let (leader, follower) = (leader(), outdated_follower());
     let snapshot = leader.export_snapshot();
     follower.receive_whole_snapshot(&snapshot);
-    let earlier_creation = follower.start_snapshot_creation();
-    follower.step().unwrap(); // Begins the creation, but does not finish it.
+    let earlier_archive = follower.start_archive();
+    follower.step().unwrap(); // Begins the archive, but does not finish it.
 
     let install = follower.start_install(&snapshot);
-    let later_creation = follower.start_snapshot_creation();
+    let later_archive = follower.start_archive();
+    let stream = follower.start_request(|id| follower.open_snapshot(GROUP, id));
     let second_install = follower.start_install(&snapshot);
     follower.run_steps(STEPS_UNTIL_APPLY_IS_SUSPENDED);
     // Asks to apply the follower's old log, and to keep the commands' results for the clients.
@@ -266,8 +263,9 @@ fn an_install_rejects_other_snapshot_requests_and_ignores_old_entries() {
     assert_eq!(
         follower.take_request_outcomes(),
         [
-            (earlier_creation, Err(ErrorCode::Overloaded)),
-            (later_creation, Err(ErrorCode::Overloaded)),
+            (earlier_archive, Err(ErrorCode::Overloaded)),
+            (later_archive, Err(ErrorCode::Overloaded)),
+            (stream, Err(ErrorCode::Overloaded)),
             (second_install, Err(ErrorCode::Overloaded)),
             (install, Ok(())),
         ]

@@ -5,8 +5,7 @@
 //! entries, and a follower starts with 6 other applied entries.
 //!
 //! A transfer starts with an *announcement* that describes the snapshot, and continues with the
-//! numbered *parts* of its file. The follower answers each with the number of the next part that
-//! it needs. Parts are numbered from 0.
+//! *parts*. `snapshot/receive.rs` has more tests of that stage.
 //!
 //! The engine has no background threads here. Each call of `step` does one unit of their work, such
 //! as one RocksDB write, and returns whether it made progress. `run_until_idle` and
@@ -19,7 +18,6 @@ use crate::support::engines::{assert_error, error_code};
 use crate::support::install_fixtures::{
     KEY_ONLY_ON_FOLLOWER, LEADER_TERM, follower_with_entries_of_term, leader, outdated_follower,
 };
-use crate::support::snapshot_files::snapshot_file_name;
 use crate::support::test_engine::ResultMode::DiscardResults;
 use crate::support::test_engine::{TestEngine, key, put, value};
 
@@ -44,7 +42,7 @@ fn assert_applies_new_entries(follower: &mut TestEngine) {
 #[test]
 fn a_snapshot_not_newer_than_the_applied_index_is_rejected() {
     let snapshot = leader().export_snapshot();
-    for applied_index in [snapshot.info.index, snapshot.info.index + 1] {
+    for applied_index in [snapshot.header.index, snapshot.header.index + 1] {
         let catch_up = |follower: &mut TestEngine| {
             append_entries_up_to(follower, applied_index);
             follower.apply_whole_log();
@@ -59,6 +57,7 @@ fn a_snapshot_not_newer_than_the_applied_index_is_rejected() {
 
         // This follower catches up only after it has received the snapshot.
         let mut follower = follower_that_can_catch_up();
+        let keyspace_count = follower.keyspace_count();
         follower.receive_whole_snapshot(&snapshot);
         catch_up(&mut follower);
         let state_before = follower.state_hash();
@@ -67,20 +66,22 @@ fn a_snapshot_not_newer_than_the_applied_index_is_rejected() {
             ErrorCode::BadRequest
         );
         assert_eq!(follower.state_hash(), state_before);
+        assert_eq!(follower.keyspace_count(), keyspace_count);
         assert_applies_new_entries(&mut follower);
     }
 }
 
 #[test]
-fn a_snapshot_is_rejected_if_the_applied_index_reaches_it_during_verification() {
+fn a_snapshot_is_rejected_if_the_applied_index_reaches_it_before_apply_is_suspended() {
     let snapshot = leader().export_snapshot();
-    let index = snapshot.info.index;
+    let index = snapshot.header.index;
     let mut follower = follower_that_can_catch_up();
+    let keyspace_count = follower.keyspace_count();
     follower.receive_whole_snapshot(&snapshot);
     append_entries_up_to(&mut follower, index);
 
     let install = follower.start_install(&snapshot);
-    // An installation begins by verifying the snapshot file, and entries can be applied meanwhile.
+    // The first step only accepts the request. Entries can be applied until the second.
     follower.step().unwrap();
     follower.start_apply_up_to(index, DiscardResults);
 
@@ -89,6 +90,7 @@ fn a_snapshot_is_rejected_if_the_applied_index_reaches_it_during_verification() 
         ErrorCode::BadRequest
     );
     assert_eq!(follower.applied_index(), index);
+    assert_eq!(follower.keyspace_count(), keyspace_count);
     assert_eq!(follower.get(key(index)), Some(value(index)));
     assert_applies_new_entries(&mut follower);
 }
@@ -99,21 +101,20 @@ fn a_missing_or_corrupted_snapshot_is_rejected_without_changing_state() {
     let state_before = follower.state_hash();
     assert_eq!(
         error_code(follower.install(&snapshot)),
-        ErrorCode::Io,
-        "the snapshot file has not been received"
+        ErrorCode::SnapshotLost,
+        "the snapshot has not been received"
     );
 
-    let length = snapshot.file_bytes().len();
-    let arbitrary_offsets = [30, 200, length - 60, length - 1];
-    for offset in arbitrary_offsets {
-        follower.receive_whole_snapshot(&snapshot);
-        follower
-            .dir
-            .flip_bit(&follower.dir.snapshot_path(&snapshot.info), offset);
+    for number in 0..snapshot.parts.len() {
+        let mut corrupted = snapshot.clone();
+        corrupted.parts[number][30] ^= 1;
+        assert_eq!(
+            error_code(follower.receive_parts(&corrupted, number + 1)),
+            ErrorCode::DataDamaged
+        );
         assert_eq!(
             error_code(follower.install(&snapshot)),
-            ErrorCode::DataDamaged,
-            "byte {offset}"
+            ErrorCode::SnapshotLost
         );
         assert_eq!(follower.state_hash(), state_before);
     }
@@ -128,11 +129,14 @@ fn a_snapshot_of_another_cluster_is_rejected() {
         .with_node_id(follower_id)
         .in_another_cluster()
         .open();
-    node_of_another_cluster.receive_whole_snapshot(&snapshot);
 
     assert_eq!(
-        error_code(node_of_another_cluster.install(&snapshot)),
+        error_code(node_of_another_cluster.receive_parts(&snapshot, 1)),
         ErrorCode::DataMismatch
+    );
+    assert_eq!(
+        error_code(node_of_another_cluster.install(&snapshot)),
+        ErrorCode::SnapshotLost
     );
     assert_eq!(node_of_another_cluster.applied_index(), 0);
 }
@@ -145,39 +149,15 @@ fn an_out_of_order_or_unannounced_part_is_rejected() {
         ErrorCode::BadRequest
     );
 
-    assert_eq!(follower.receive_announcement(&snapshot), Ok(0));
+    follower.receive_announcement(&snapshot).unwrap();
     assert_eq!(
         error_code(follower.receive_one_part(&snapshot, 1)),
+        ErrorCode::DataDamaged
+    );
+    // The error has ended the transfer.
+    assert_eq!(
+        error_code(follower.receive_one_part(&snapshot, 0)),
         ErrorCode::BadRequest
-    );
-    assert_eq!(follower.receive_one_part(&snapshot, 0), Ok(1));
-}
-
-#[test]
-fn a_transfer_resumes_after_a_restart_until_another_snapshot_is_announced() {
-    let (snapshot, follower) = (leader().export_snapshot(), outdated_follower());
-    follower.receive_announcement(&snapshot).unwrap();
-    follower.receive_one_part(&snapshot, 0).unwrap();
-
-    let follower = follower.restart();
-    assert_eq!(follower.receive_announcement(&snapshot), Ok(1));
-
-    let mut newer = snapshot.clone();
-    newer.info.id = [1; 16];
-    newer.info.index += 1;
-    assert_eq!(follower.receive_announcement(&newer), Ok(0));
-    // Only the partly received file of the newer snapshot remains.
-    assert_eq!(
-        follower.dir.snapshot_files(),
-        [snapshot_file_name(&newer.info) + ".part"]
-    );
-
-    // The first snapshot can still be transferred again.
-    follower.receive_whole_snapshot(&snapshot);
-    assert_eq!(
-        follower.receive_announcement(&snapshot),
-        Ok(snapshot.info.part_count),
-        "no part is missing"
     );
 }
 
@@ -188,7 +168,7 @@ fn an_install_on_a_full_disk_waits_and_the_old_state_stays_readable() {
     follower.receive_whole_snapshot(&snapshot);
     assert_ne!(follower.state_hash(), leader.state_hash());
 
-    // Only RocksDB runs out of space. The WAL and the snapshot file are on another disk.
+    // Only RocksDB runs out of space. The WAL is on another disk.
     follower.dir.fill_store_disk();
     let install = follower.start_install(&snapshot);
     follower.run_until_idle();
@@ -203,21 +183,24 @@ fn an_install_on_a_full_disk_waits_and_the_old_state_stays_readable() {
     assert_eq!(follower.state_hash(), leader.state_hash());
 }
 
-/// The failed write comes before the store switches to the snapshot's state. The flush makes that
-/// switch durable, so after it fails, a restart may find either state.
+/// The failed write only stages rows. The flush makes the switch to the snapshot's state
+/// durable, so after it fails, a restart may find either state.
 #[test]
-fn a_failed_write_aborts_an_install_but_a_failed_flush_fails_the_engine() {
+fn a_failed_write_aborts_a_transfer_but_a_failed_flush_fails_the_engine() {
     let (leader, mut follower) = (leader(), outdated_follower());
     let snapshot = leader.export_snapshot();
-    follower.receive_whole_snapshot(&snapshot);
     let state_before = follower.state_hash();
 
     follower.dir.fail_next_store_writes(1);
-    assert_eq!(error_code(follower.install(&snapshot)), ErrorCode::Io);
+    assert_eq!(
+        error_code(follower.receive_parts(&snapshot, 2)),
+        ErrorCode::Io
+    );
     assert_eq!(follower.state_hash(), state_before);
     assert!(!follower.has_failed());
     assert_applies_new_entries(&mut follower);
 
+    follower.receive_whole_snapshot(&snapshot);
     follower.start_install(&snapshot);
     follower.dir.fail_next_store_flush();
     while !follower.has_failed() {
@@ -267,20 +250,15 @@ fn an_install_waits_for_an_apply_that_is_blocked_by_a_full_disk() {
 }
 
 #[test]
-fn an_aborted_install_does_not_leave_the_disk_reported_as_full() {
+fn an_aborted_transfer_does_not_leave_the_disk_reported_as_full() {
     let (snapshot, follower) = (leader().export_snapshot(), outdated_follower());
-    follower.receive_whole_snapshot(&snapshot);
     follower.dir.fill_store_disk();
     // Like a flush that RocksDB starts itself, this one fails without the engine noticing.
     assert!(follower.with_store(|store| store.flush()).unwrap().is_err());
-    let install = follower.start_install(&snapshot);
-    follower.run_until_idle();
-    assert!(follower.poll().disk_full);
-
-    follower.dir.fail_next_store_writes(1);
-    assert_eq!(error_code(follower.await_response(install)), ErrorCode::Io);
-    follower.set_clock_ms_and_run(1_000);
-    assert!(follower.poll().disk_full, "no space has been freed yet");
+    assert_eq!(
+        error_code(follower.receive_parts(&snapshot, 2)),
+        ErrorCode::DiskFull
+    );
 
     follower.dir.free_store_disk();
     follower.set_clock_ms_and_run(2_000);

@@ -16,6 +16,7 @@ mod lock;
 mod memory_disk;
 mod merge;
 mod open;
+mod prefetch;
 mod reads;
 mod remove;
 mod repair;

@@ -39,8 +39,6 @@ fn finish_scenario(scenario: &mut SplitScenario, engine: &TestEngine) {
 fn engine_with_three_groups(scenario: &mut SplitScenario) -> TestEngine {
     let engine = DataDir::in_memory_with_small_buffers().open();
     finish_scenario(scenario, &engine);
-    // Exporting leaves a snapshot file on disk, which the removal must delete too.
-    engine.export_snapshot_for_group(REMOVED_GROUP);
     engine
 }
 
@@ -61,7 +59,6 @@ fn only_tombstone_remains(engine: &TestEngine) -> bool {
     engine.tombstones().unwrap() == [(REMOVED_GROUP, REPLICA_ID)]
         && !is_replica_in_rocksdb(engine)
         && engine.durable_log(REMOVED_GROUP).unwrap().last_index == 0
-        && engine.latest_snapshot(REMOVED_GROUP).unwrap().is_none()
 }
 
 /// `scenario` records a hash of each group's state when it first applies an entry. Each group must
@@ -184,7 +181,7 @@ fn assert_atomic_under_fault(mut scenario: SplitScenario, fault: Fault) {
         .dir
         .count_file_operations(|| remove(&engine).unwrap());
     assert!(
-        operation_count > 5,
+        operation_count > 1,
         "too few operations to test: {operation_count}"
     );
     engine.cut_power(/* seed */ 0);
@@ -272,14 +269,13 @@ fn requests_for_a_group_that_is_being_removed_are_rejected() {
     let engine = engine_with_three_groups(&mut SplitScenario::without_flushes());
     let removal = start_removal(&engine);
     let second_removal = start_removal(&engine);
-    let snapshot =
-        engine.start_request(|request_id| engine.create_snapshot(REMOVED_GROUP, request_id));
+    let archive = engine.start_request(|request_id| engine.archive(REMOVED_GROUP, request_id));
     engine.run_until_idle();
 
     let outcomes = BTreeMap::from_iter(engine.take_request_outcomes());
     assert_eq!(outcomes[&removal], Ok(()));
     assert_eq!(outcomes[&second_removal], Err(ErrorCode::Overloaded));
-    assert_eq!(outcomes[&snapshot], Err(ErrorCode::Overloaded));
+    assert_eq!(outcomes[&archive], Err(ErrorCode::Overloaded));
     assert!(!engine.has_failed());
     assert!(only_tombstone_remains(&engine));
 }

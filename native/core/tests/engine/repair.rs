@@ -207,7 +207,7 @@ fn a_replica_that_lost_its_whole_log_can_create_a_snapshot_of_its_applied_state(
         let log = checked_recovered_state(&engine).log;
         assert_eq!(log.damage, None);
         assert!(!has_entries(&log));
-        let snapshot = engine.create_snapshot_and_wait();
+        let snapshot = engine.export_snapshot().header;
         assert_eq!(snapshot.index, ENTRIES);
         assert_eq!(snapshot.time, START_TIME + ENTRIES);
     }

@@ -104,7 +104,7 @@ fn a_restored_directory_accepts_writes_and_creates_snapshots() {
     engine.append_and_apply(put(key(1), "new"));
 
     assert_eq!(engine.get(key(1)).unwrap(), "new");
-    assert_eq!(engine.create_snapshot_and_wait().index, BACKUP_INDEX + 1);
+    assert_eq!(engine.export_snapshot().header.index, BACKUP_INDEX + 1);
 }
 
 #[test]

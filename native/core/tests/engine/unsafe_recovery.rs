@@ -113,23 +113,17 @@ fn recovery_preserves_the_old_data_even_if_it_is_repeated() {
 }
 
 #[test]
-fn recovery_uses_a_snapshot_that_was_received_but_not_installed() {
+fn recovery_ignores_a_snapshot_that_was_received_but_not_installed() {
     // The old cluster's leader is ahead of the survivor, and has set `KEY_ONLY_ON_LEADER` to "new".
     let (snapshot, survivor) = (leader().export_snapshot(), surviving_node());
     survivor.receive_whole_snapshot(&snapshot);
 
-    survivor
-        .recover_unsafely_with_snapshots(&[snapshot.info.id])
-        .unwrap();
+    survivor.recover_unsafely().unwrap();
     let engine = survivor.restart();
 
-    assert_eq!(
-        engine.get_allowing_disk_io(KEY_ONLY_ON_LEADER).unwrap(),
-        "new"
-    );
-    let log = &engine.recovered_state().log;
-    assert_eq!(log.last_index, snapshot.info.index);
-    assert_eq!(log.hard_state.term, snapshot.info.term);
+    assert_whole_log_is_applied(&engine);
+    assert_eq!(engine.get_allowing_disk_io(KEY_ONLY_ON_LEADER), None);
+    assert_eq!(engine.recovered_state().log.last_index, LAST_INDEX);
 }
 
 /// A file system that allows a number of changes and fails all later ones, as if the process had

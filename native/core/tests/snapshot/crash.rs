@@ -126,7 +126,7 @@ impl Follower {
     /// Opens the stopped engine's directory again. If the follower has its old state, installs the
     /// snapshot again. Either way, the follower must end with the leader's state.
     fn assert_recovers(&self, expected: Expected, leader: &Leader, context: &str) {
-        let snapshot = &leader.snapshot.info;
+        let snapshot = &leader.snapshot.header;
         let engine = self.engine.dir.try_open().expect(context);
         let log = &engine.recovered_state().log;
         let has_new_state = engine.applied_index() >= snapshot.index;
@@ -149,22 +149,28 @@ impl Follower {
             try_receive_and_install(&engine, &leader.snapshot).expect(context);
         }
         assert_eq!(engine.state_hash(), leader.state, "{context}");
+        engine.run_maintenance();
+        assert_eq!(
+            engine.keyspace_count(),
+            1,
+            "{context}: rows were left behind"
+        );
         assert_accepts_entry_after(&leader.snapshot, engine, context);
     }
 }
 
 fn assert_accepts_entry_after(snapshot: &Snapshot, mut engine: TestEngine, context: &str) {
-    engine.set_term_of_new_entries(snapshot.info.term);
+    engine.set_term_of_new_entries(snapshot.header.term);
     // `TestEngine` numbers the entries that it builds. They must continue the snapshot's index and
     // revision (a command counter, as in etcd).
-    engine.set_next_index_and_revision(snapshot.info.index + 1, snapshot.info.next_revision);
+    engine.set_next_index_and_revision(snapshot.header.index + 1, snapshot.header.next_revision);
 
     engine.append_and_apply(put("new key", "new value"));
 
     assert_eq!(engine.get("new key").unwrap(), "new value", "{context}");
     assert_eq!(
         engine.restart().applied_index(),
-        snapshot.info.index + 1,
+        snapshot.header.index + 1,
         "{context}"
     );
 }
@@ -174,7 +180,7 @@ fn assert_atomic_with_fault_at_each_operation(leader: &Leader, fault: Fault) {
     let operations = fault_free.dir.file_system().count_operations(|| {
         try_receive_and_install(&fault_free, &leader.snapshot).unwrap();
     });
-    assert!(operations > 30, "too few faults to test: {operations}");
+    assert!(operations > 1, "too few faults to test: {operations}");
 
     for operation in 1..=operations {
         let follower = Follower::new();
@@ -198,7 +204,7 @@ fn an_install_is_atomic_under_a_power_loss_at_any_operation() {
 
 #[test]
 fn an_install_is_atomic_under_a_power_loss_after_a_partial_flush() {
-    // RocksDB flushes a part of this snapshot to disk while the install is still running.
+    // RocksDB flushes a part of this snapshot to disk while it is being received.
     let leader = Leader::after(LARGER_THAN_A_MEMTABLE);
     assert_atomic_with_fault_at_each_operation(&leader, Fault::PowerLoss);
 }
@@ -226,7 +232,7 @@ fn an_install_is_atomic_under_a_crash_between_any_two_steps() {
         let every_step_did_work = (0..steps).all(|_| engine.step().unwrap());
         let install_was_acknowledged = !engine.take_all_responses().is_empty();
 
-        // Alternates between losing the partly installed state in the memtable, and flushing it.
+        // Alternates between losing the staged state in the memtable, and flushing it.
         if steps % 2 == 0 {
             engine.cut_power(/* seed */ steps);
         } else {
@@ -241,8 +247,56 @@ fn an_install_is_atomic_under_a_crash_between_any_two_steps() {
         );
         if !every_step_did_work {
             // The install had finished, so more steps would test nothing new.
-            assert!(steps > 8, "too few crash points were tested: {steps}");
+            assert!(steps > 5, "too few crash points were tested: {steps}");
             return;
+        }
+    }
+}
+
+#[test]
+fn an_install_is_atomic_under_a_crash_after_any_part() {
+    let leader = Leader::after(LARGER_THAN_A_MEMTABLE);
+    for count in 0..=leader.snapshot.parts.len() {
+        for is_flushed in [false, true] {
+            let follower = Follower::new();
+            follower
+                .engine
+                .receive_parts(&leader.snapshot, count)
+                .unwrap();
+            if is_flushed {
+                follower.engine.run_store_flush();
+            }
+            follower.engine.cut_power(/* seed */ count as u64);
+            let context = format!("after {count} parts, flushed: {is_flushed}");
+            follower.assert_recovers(Expected::OldOrNewState, &leader, &context);
+        }
+    }
+}
+
+/// The faults of the file system do not reach RocksDB, whose disk has its own.
+#[test]
+fn an_install_is_atomic_under_a_failure_of_the_store_at_any_step() {
+    let leader = Leader::after(SMALL);
+    let faults: [fn(&DataDir); 2] = [
+        |dir| dir.fail_next_store_writes(1),
+        DataDir::fail_next_store_flush,
+    ];
+    for (number, inject_fault) in faults.into_iter().enumerate() {
+        for steps in 0.. {
+            let follower = Follower::having_received(&leader.snapshot);
+            let engine = &follower.engine;
+            let install = engine.start_install(&leader.snapshot);
+            if !(0..steps).all(|_| engine.step().unwrap()) {
+                break;
+            }
+            inject_fault(&engine.dir);
+            let outcome = try_await_response(engine, install);
+            engine.cut_power(/* seed */ steps);
+            engine.dir.stop_failing_store_writes();
+            engine.dir.stop_failing_store_flushes();
+
+            let context = format!("fault {number} after {steps} steps ({outcome:?})");
+            follower.assert_recovers(Expected::new_state_if(outcome.is_ok()), &leader, &context);
         }
     }
 }

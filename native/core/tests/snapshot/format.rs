@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use eraft_core::snapshot::{Header, Reader, SnapshotError, SnapshotKind, Summary, Writer};
+use eraft_core::snapshot::{Encoder, Header, Reader, SnapshotError, SnapshotKind, Summary, Writer};
 use eraft_core::sys::{FileSystem, MemoryFileSystem};
 
 use crate::support::disks::TestDisk;
@@ -163,18 +163,22 @@ fn verify_and_read(file: &[u8]) -> Result<Contents, SnapshotError> {
     })
 }
 
-fn open_reader(file: &[u8]) -> Reader {
-    // `open_single` expects exactly one snapshot in the file.
-    Reader::open_single(&disk_with(file), Path::new(FILE)).unwrap()
+/// Returns the parts that a stream would send for the file of `write_three_chunks`.
+fn encode_three_chunks(header: &Header, nine_rows: &[Row]) -> Vec<Vec<u8>> {
+    let mut parts = vec![Vec::new(); 5];
+    let mut encoder = Encoder::begin(header, &mut parts[0]).unwrap();
+    for (rows, part) in nine_rows.chunks(3).zip(&mut parts[1..]) {
+        for row in rows {
+            encoder.add_row(&row.key, &row.value);
+        }
+        encoder.end_chunk(part);
+    }
+    encoder.finish(&mut parts[4]);
+    parts
 }
 
-fn split_into_parts(file: &[u8]) -> Vec<Vec<u8>> {
-    let reader = open_reader(file);
-    let mut parts = vec![Vec::new(); reader.part_count() as usize];
-    for (number, part) in (0..).zip(&mut parts) {
-        reader.read_part(number, part).unwrap();
-    }
-    parts
+fn sample_parts() -> Vec<Vec<u8>> {
+    encode_three_chunks(&sample_header(), &rows_with_noise(9, /* noise_bytes */ 10))
 }
 
 #[track_caller]
@@ -209,20 +213,7 @@ fn a_written_snapshot_reads_back_unchanged() {
 
 #[test]
 fn a_file_consists_of_exactly_its_parts() {
-    let file = sample_file();
-    let reader = open_reader(&file);
-
-    let mut concatenated = Vec::new();
-    for number in 0..reader.part_count() {
-        reader.read_part(number, &mut concatenated).unwrap(); // Appends the part.
-    }
-
-    assert_eq!(concatenated, file);
-    let beyond_last_part = reader.read_part(reader.part_count(), &mut concatenated);
-    assert!(matches!(
-        beyond_last_part,
-        Err(SnapshotError::Rejected { .. })
-    ));
+    assert_eq!(sample_parts().concat(), sample_file());
 }
 
 #[test]
@@ -341,14 +332,14 @@ fn truncation_and_trailing_bytes_are_detected() {
     for length in 0..file.len() {
         assert_corrupted(&file[..length], &format!("truncated to {length} bytes"));
     }
-    for suffix in [&[0; 8][..], &file, b"x"] {
+    for suffix in [&[0; 8][..], &file[..file.len() - 8], b"x"] {
         assert_corrupted(&[&file[..], suffix].concat(), "trailing bytes");
     }
 }
 
 #[test]
 fn missing_repeated_or_reordered_parts_are_detected() {
-    let parts = split_into_parts(&sample_file());
+    let parts = sample_parts();
     let [header, first, second, third, trailer] = &parts[..] else {
         panic!("expected three chunks")
     };
@@ -368,9 +359,9 @@ fn a_part_of_another_snapshot_is_detected() {
         ..sample_header()
     };
     // With another id and longer values, every part differs from that of `sample_file`.
-    let other_file = write_three_chunks(&other_header, &rows_with_noise(9, /* noise_bytes */ 11));
-    for (number, foreign_part) in split_into_parts(&other_file).into_iter().enumerate() {
-        let mut parts = split_into_parts(&sample_file());
+    let other_parts = encode_three_chunks(&other_header, &rows_with_noise(9, /* noise_bytes */ 11));
+    for (number, foreign_part) in other_parts.into_iter().enumerate() {
+        let mut parts = sample_parts();
         parts[number] = foreign_part;
         assert_corrupted(&parts.concat(), &format!("part {number}"));
     }
@@ -412,7 +403,7 @@ fn each_kind_and_each_absent_field_is_read_back() {
             ..sample_header()
         };
         let disk = disk_with(&write_file(&header, &[]));
-        let reader = Reader::open_single(&disk, Path::new(FILE)).unwrap();
+        let reader = Reader::open_all(&disk, Path::new(FILE)).unwrap().remove(0);
         assert_eq!(*reader.header(), header);
     }
 }

@@ -1,6 +1,6 @@
-//! Snapshot files: format, transfer and crashes.
+//! Snapshots: format, transfer, archives and crashes.
 
+mod archive;
 mod crash;
-mod create_crash;
 mod format;
 mod receive;

@@ -1,408 +1,310 @@
 //! Receiving a Raft snapshot. The sender first sends an *announcement* (the snapshot's id, log
-//! position and size), and then the file in *parts*: the header, the chunks of key-value rows, and
-//! the trailer. Each part is verified before it is written, an interrupted transfer resumes, and
-//! the file gets its final name only when it is complete. Parts are numbered from 0.
-//!
-//! The receiver rejects input with one of two errors: `Damaged` for invalid bytes, and `Rejected`
-//! for an announcement or part that does not fit the transfer.
+//! position and size), and then the *parts*: the header, the chunks of rows, and the trailer. The
+//! receiver verifies each part, and *stages* its rows in a new keyspace. A transfer that ends
+//! without an install must leave the old state, and no staged rows.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use eraft_core::snapshot::{Announcement, Header, Reader, Receiver, SnapshotError, Writer};
-use eraft_core::sys::{Fault, FileSystem, MemoryFileSystem};
+use eraft_core::engine::ErrorCode;
+use eraft_core::snapshot::{Encoder, Header, SnapshotKind};
 
-use crate::support::disks::TestDisk;
-use crate::support::snapshot_files::verify;
+use crate::support::batches::GROUP;
+use crate::support::data_dirs::DataDir;
+use crate::support::engines::error_code;
+use crate::support::install_fixtures::{Snapshot, leader, outdated_follower};
+use crate::support::stores::{Row, data_row};
+use crate::support::test_engine::TestEngine;
 
-const DIR: &str = "/snapshots";
-const FILE: &str = "/snapshots/a.snap";
-const PARTIAL_FILE: &str = "/snapshots/a.snap.part";
-/// A header, five chunks and a trailer.
-const PART_COUNT: u32 = 7;
-const LAST_PART: u32 = PART_COUNT - 1;
+/// A header, three chunks and a trailer.
+const PART_COUNT: usize = 5;
 /// The size of every part is a multiple of this, so a size that is off by this much looks valid.
 const ALIGNMENT: usize = 8;
 
-fn empty_disk() -> MemoryFileSystem {
-    let disk = MemoryFileSystem::new();
-    disk.create_dir(Path::new(DIR)).unwrap();
-    disk
+/// Returns a snapshot with one chunk per row.
+fn encode(header: Header, rows: &[Row]) -> Snapshot {
+    let mut parts = vec![Vec::new(); rows.len() + 2];
+    let mut encoder = Encoder::begin(&header, &mut parts[0]).unwrap();
+    for ((key, value), part) in rows.iter().zip(&mut parts[1..]) {
+        encoder.add_row(key, value);
+        encoder.end_chunk(part);
+    }
+    encoder.finish(&mut parts[rows.len() + 1]);
+    Snapshot {
+        header,
+        estimated_bytes: 0,
+        parts,
+    }
 }
 
-/// The receiver and `verify` ask a callback whether each row is valid.
-fn accept_any_row(_key_and_value: (&[u8], &[u8])) -> bool {
-    true
+fn snapshot_with_id(id: u8) -> Snapshot {
+    let header = Header {
+        id: [id; 16],
+        ..leader().export_snapshot().header
+    };
+    // The second row is stored in two parts.
+    let rows = [(b"a", 10), (b"b", 20_000), (b"c", 10)];
+    encode(
+        header,
+        &rows.map(|(key, bytes)| data_row(key, &vec![id; bytes], 1)),
+    )
 }
 
-fn has_complete_file(disk: &MemoryFileSystem) -> bool {
-    disk.paths().contains(&PathBuf::from(FILE))
+struct Follower {
+    engine: TestEngine,
+    old_state: (u64, String),
+    old_keyspace_count: usize,
 }
 
-fn verify_complete_file(disk: &MemoryFileSystem) -> Result<(), SnapshotError> {
-    verify(disk, Path::new(FILE), &mut accept_any_row).map(drop)
-}
-
-struct Snapshot {
-    announcement: Announcement,
-    parts: Vec<Vec<u8>>,
-}
-
-impl Snapshot {
-    fn with_id(id: u8) -> Snapshot {
-        // Makes the keys look like the store's RocksDB keys for client data.
-        const DATA_KEY_PREFIX: [u8; 3] = [3, 0, 0];
-        let header = Header {
-            id: [id; 16],
-            index: 9,
-            term: 2,
-            // The store's command counter. The default of 0 would make the header invalid.
-            next_revision: 1,
-            ..Header::default()
-        };
-        let disk = empty_disk();
-        let (path, temp_path) = (Path::new(FILE), Path::new(PARTIAL_FILE));
-        let mut writer = Writer::begin(&disk, path, temp_path, &header).unwrap();
-        for key in ["key1", "key2", "key3", "key4", "key5"] {
-            writer.add_row(&[&DATA_KEY_PREFIX, key.as_bytes()].concat(), &[id; 700]);
-            writer.end_chunk().unwrap();
+impl Follower {
+    fn new() -> Follower {
+        let engine = outdated_follower();
+        Follower {
+            old_state: engine.state_hash(),
+            old_keyspace_count: engine.keyspace_count(),
+            engine,
         }
-        writer.finish(&disk).unwrap();
-
-        // The file holds a single snapshot. (A backup file may hold several.)
-        let reader = Reader::open_single(&disk, path).unwrap();
-        let mut parts = vec![Vec::new(); PART_COUNT as usize];
-        for (number, part) in (0..).zip(&mut parts) {
-            reader.read_part(number, part).unwrap();
-        }
-        let announcement = Announcement {
-            index: header.index,
-            term: header.term,
-            id: header.id,
-            part_count: reader.part_count(),
-            bytes: reader.bytes(),
-        };
-        Snapshot {
-            announcement,
-            parts,
-        }
-    }
-
-    fn part(&self, number: u32) -> &[u8] {
-        &self.parts[number as usize]
-    }
-}
-
-struct Transfer {
-    disk: MemoryFileSystem,
-    receiver: Receiver,
-}
-
-impl Transfer {
-    fn begin_or_resume(
-        disk: &MemoryFileSystem,
-        announcement: Announcement,
-    ) -> Result<Transfer, SnapshotError> {
-        let (path, partial_path) = (Path::new(FILE), Path::new(PARTIAL_FILE));
-        let receiver =
-            Receiver::begin(disk, path, partial_path, announcement, &mut accept_any_row)?;
-        Ok(Transfer {
-            disk: disk.clone(),
-            receiver,
-        })
-    }
-
-    fn on_empty_disk(snapshot: &Snapshot) -> Transfer {
-        Transfer::begin_or_resume(&empty_disk(), snapshot.announcement).unwrap()
-    }
-
-    fn restart_receiver_and_announce(self, snapshot: &Snapshot) -> Transfer {
-        drop(self.receiver);
-        Transfer::begin_or_resume(&self.disk, snapshot.announcement).unwrap()
-    }
-
-    fn send(&mut self, number: u32, part: &[u8]) -> Result<(), SnapshotError> {
-        self.receiver
-            .receive_part(&self.disk, number, part, &mut accept_any_row)
-    }
-
-    fn send_parts_before(&mut self, end: u32, snapshot: &Snapshot) -> Result<(), SnapshotError> {
-        while self.receiver.next_part() < end {
-            let number = self.receiver.next_part();
-            self.send(number, snapshot.part(number))?;
-        }
-        Ok(())
-    }
-
-    fn send_remaining_parts(&mut self, snapshot: &Snapshot) -> Result<(), SnapshotError> {
-        self.send_parts_before(PART_COUNT, snapshot)
     }
 
     #[track_caller]
-    fn assert_send_fails_without_effect(&mut self, number: u32, part: &[u8]) {
-        let next_part = self.receiver.next_part();
-        let partial_file = self.disk.read_file(PARTIAL_FILE);
-
-        let outcome = self.send(number, part);
-
-        assert!(
-            matches!(
-                outcome,
-                Err(SnapshotError::Rejected { .. } | SnapshotError::Damaged { .. })
-            ),
-            "part {number}: {outcome:?}"
+    fn assert_transfer_left_nothing(&self, snapshot: &Snapshot) {
+        assert_eq!(
+            error_code(self.engine.install(snapshot)),
+            ErrorCode::SnapshotLost
         );
-        assert_eq!(self.receiver.next_part(), next_part);
-        assert_eq!(self.disk.read_file(PARTIAL_FILE), partial_file);
+        assert_eq!(self.engine.state_hash(), self.old_state);
+        assert_eq!(self.engine.keyspace_count(), self.old_keyspace_count);
+    }
+
+    /// Sends the parts before `number`, and then `wrong_part` in place of the next one.
+    #[track_caller]
+    fn assert_rejects(&self, snapshot: &Snapshot, number: usize, wrong_part: &[u8]) {
+        let engine = &self.engine;
+        engine.receive_parts(snapshot, number).unwrap();
+        let outcome = engine.request_and_wait(|id| engine.receive_part(GROUP, wrong_part, id));
+        assert_eq!(error_code(outcome), ErrorCode::DataDamaged);
+        self.assert_transfer_left_nothing(snapshot);
     }
 }
 
 #[test]
-fn parts_received_in_order_form_the_file() {
-    let snapshot = Snapshot::with_id(1);
-    let mut transfer = Transfer::on_empty_disk(&snapshot);
+fn parts_received_in_order_are_staged_until_the_install() {
+    let (snapshot, follower) = (snapshot_with_id(1), Follower::new());
+    let engine = &follower.engine;
+    engine.receive_announcement(&snapshot).unwrap();
+    for number in 0..PART_COUNT - 1 {
+        assert_eq!(engine.receive_one_part(&snapshot, number), Ok(Vec::new()));
+        assert_eq!(
+            error_code(engine.install(&snapshot)),
+            ErrorCode::SnapshotLost
+        );
+    }
+    let encoded_header = engine.receive_one_part(&snapshot, PART_COUNT - 1).unwrap();
+    assert_eq!(encoded_header, snapshot.parts[0]);
+    assert_eq!(engine.state_hash(), follower.old_state);
+    assert_eq!(engine.keyspace_count(), follower.old_keyspace_count + 1);
 
-    transfer.send_parts_before(LAST_PART, &snapshot).unwrap();
-    assert!(!transfer.receiver.is_done());
-    assert_eq!(transfer.disk.paths(), [Path::new(PARTIAL_FILE)]);
-
-    transfer.send_remaining_parts(&snapshot).unwrap();
-    assert!(transfer.receiver.is_done());
-    assert_eq!(transfer.disk.paths(), [Path::new(FILE)]);
-    assert_eq!(transfer.disk.read_file(FILE), snapshot.parts.concat());
+    engine.install(&snapshot).unwrap();
+    assert_eq!(
+        engine.read_allowing_disk_io(&["b"]).values(),
+        [Some(vec![1; 20_000])]
+    );
+    assert_eq!(engine.keyspace_count(), 1);
 }
 
 #[test]
-fn an_unexpected_part_is_rejected_without_effect() {
-    let snapshot = Snapshot::with_id(1);
-    let mut transfer = Transfer::on_empty_disk(&snapshot);
-    let other_snapshot = Snapshot::with_id(2);
-    transfer.assert_send_fails_without_effect(0, other_snapshot.part(0));
-    // Part 1 is valid, but part 0 must come first.
-    transfer.assert_send_fails_without_effect(1, snapshot.part(1));
-
-    for number in 0..PART_COUNT {
-        let wrong_number = number + 1;
-        let wrong_part = snapshot.part(wrong_number % PART_COUNT);
-        transfer.assert_send_fails_without_effect(wrong_number, snapshot.part(number));
-        transfer.assert_send_fails_without_effect(number, wrong_part);
-        transfer.send(number, snapshot.part(number)).unwrap();
-    }
-
-    assert!(transfer.receiver.is_done());
-    let extra_part = transfer.send(LAST_PART + 1, snapshot.part(LAST_PART));
+fn a_transfer_writes_no_file_on_either_side() {
+    let (leader, follower) = (leader(), outdated_follower());
+    let operations = leader.dir.count_file_operations(|| {
+        let snapshot = leader.export_snapshot();
+        let receive = || follower.receive_whole_snapshot(&snapshot);
+        assert_eq!(follower.dir.count_file_operations(receive), 0);
+        follower.install(&snapshot).unwrap();
+    });
+    assert_eq!(operations, 0);
+    let is_snapshot_file = |path: &Path| path.to_str().unwrap().contains("snap");
     assert!(
-        matches!(extra_part, Err(SnapshotError::Rejected { .. })),
-        "{extra_part:?}"
+        !follower
+            .dir
+            .file_system()
+            .paths()
+            .iter()
+            .any(|path| is_snapshot_file(path))
     );
 }
 
 #[test]
-fn a_corrupted_part_is_rejected_without_effect() {
-    let snapshot = Snapshot::with_id(1);
-    let mut transfer = Transfer::on_empty_disk(&snapshot);
-    for (number, part) in (0..).zip(&snapshot.parts) {
-        let (shortened, extended) = (
-            &part[..part.len() - ALIGNMENT],
-            [&part[..], &[0; ALIGNMENT]].concat(),
-        );
-        transfer.assert_send_fails_without_effect(number, shortened);
-        transfer.assert_send_fails_without_effect(number, &extended);
-        transfer.assert_send_fails_without_effect(number, b"");
-        for offset in 0..part.len() {
+fn a_missing_repeated_or_reordered_part_ends_the_transfer() {
+    let (snapshot, follower) = (snapshot_with_id(1), Follower::new());
+    for expected in 0..=PART_COUNT {
+        for sent in (0..PART_COUNT).filter(|sent| *sent != expected) {
+            follower.assert_rejects(&snapshot, expected, &snapshot.parts[sent]);
+        }
+    }
+    follower.engine.receive_and_install(&snapshot);
+}
+
+#[test]
+fn a_corrupted_or_truncated_part_ends_the_transfer() {
+    let (snapshot, follower) = (snapshot_with_id(1), Follower::new());
+    for (number, part) in snapshot.parts.iter().enumerate() {
+        follower.assert_rejects(&snapshot, number, &part[..part.len() - ALIGNMENT]);
+        follower.assert_rejects(&snapshot, number, &[&part[..], &[0; ALIGNMENT]].concat());
+        follower.assert_rejects(&snapshot, number, b"");
+        // `format.rs` flips every byte.
+        for offset in (0..part.len()).step_by(13) {
             let mut flipped = part.clone();
             flipped[offset] ^= 1;
-            transfer.assert_send_fails_without_effect(number, &flipped);
+            follower.assert_rejects(&snapshot, number, &flipped);
         }
-        transfer.send(number, part).unwrap();
     }
-    assert!(transfer.receiver.is_done());
+    follower.engine.receive_and_install(&snapshot);
+}
+
+#[test]
+fn a_chunk_of_another_snapshot_is_detected_at_the_trailer() {
+    let (mut snapshot, follower) = (snapshot_with_id(1), Follower::new());
+    snapshot.parts[2] = snapshot_with_id(2).parts.remove(2);
+    follower.assert_rejects(&snapshot, PART_COUNT - 1, &snapshot.parts[PART_COUNT - 1]);
 }
 
 #[test]
 fn a_chunk_with_an_invalid_row_is_rejected() {
-    let snapshot = Snapshot::with_id(1);
-    let mut transfer = Transfer::on_empty_disk(&snapshot);
-    transfer.send(0, snapshot.part(0)).unwrap();
-    let Transfer { disk, mut receiver } = transfer;
-
-    let mut is_valid_row = |_: (&[u8], &[u8])| false;
-    let outcome = receiver.receive_part(&disk, 1, snapshot.part(1), &mut is_valid_row);
-
-    assert!(
-        matches!(outcome, Err(SnapshotError::Damaged { .. })),
-        "{outcome:?}"
-    );
-}
-
-#[test]
-fn an_impossible_announcement_is_rejected() {
-    let valid = Snapshot::with_id(1).announcement;
-    for impossible in [
-        // Even an empty snapshot has a header and a trailer.
-        Announcement {
-            part_count: 1,
-            ..valid
-        },
-        Announcement {
-            bytes: u64::MAX,
-            ..valid
-        },
-    ] {
-        let outcome = Transfer::begin_or_resume(&empty_disk(), impossible);
-        assert!(matches!(outcome, Err(SnapshotError::Rejected { .. })));
+    let (valid_key, valid_value) = data_row(b"b", b"1", 1);
+    // The store keeps the bodies of large rows under such keys.
+    let body_key = vec![valid_key[0] | 0x80, b'b'];
+    for invalid in [(valid_key, Vec::new()), (body_key, valid_value)] {
+        let snapshot = encode(
+            snapshot_with_id(1).header,
+            &[data_row(b"a", b"1", 1), invalid],
+        );
+        Follower::new().assert_rejects(&snapshot, 2, &snapshot.parts[2]);
     }
 }
 
 #[test]
 fn a_transfer_fails_if_the_parts_do_not_match_the_announcement() {
-    let snapshot = Snapshot::with_id(1);
-    let falsifications: [fn(&mut Announcement); 6] = [
-        |announced| announced.part_count -= 1,
-        |announced| announced.part_count += 1,
-        |announced| announced.bytes += ALIGNMENT as u64,
-        |announced| announced.bytes -= ALIGNMENT as u64,
-        |announced| announced.index -= 1,
-        |announced| announced.term -= 1,
+    let (snapshot, follower) = (snapshot_with_id(1), Follower::new());
+    let falsifications: [fn(&mut Header); 5] = [
+        |header| header.index -= 1,
+        |header| header.term -= 1,
+        |header| header.group += 1,
+        |header| header.id[0] += 1,
+        |header| header.kind = SnapshotKind::FullBackup { created_at_ms: 1 },
     ];
     for falsify in falsifications {
-        let mut wrong = snapshot.announcement;
-        falsify(&mut wrong);
-        let mut transfer = Transfer::begin_or_resume(&empty_disk(), wrong).unwrap();
-
-        let outcome = transfer.send_remaining_parts(&snapshot);
-
-        assert!(
-            outcome.is_err() && !transfer.receiver.is_done(),
-            "{wrong:?}"
+        let mut header = snapshot.header.clone();
+        falsify(&mut header);
+        let wrong = Snapshot {
+            parts: encode(header, &[]).parts,
+            ..snapshot.clone()
+        };
+        assert_eq!(
+            error_code(follower.engine.receive_parts(&wrong, 1)),
+            ErrorCode::BadRequest
         );
-        assert!(!has_complete_file(&transfer.disk), "{wrong:?}");
+        follower.assert_transfer_left_nothing(&snapshot);
     }
 }
 
 #[test]
-fn a_transfer_resumes_after_the_parts_already_stored() {
-    let snapshot = Snapshot::with_id(1);
-    for stored_parts in 0..PART_COUNT {
-        let mut transfer = Transfer::on_empty_disk(&snapshot);
-        transfer.send_parts_before(stored_parts, &snapshot).unwrap();
-
-        let mut resumed = transfer.restart_receiver_and_announce(&snapshot);
-
-        assert_eq!(resumed.receiver.next_part(), stored_parts);
-        resumed.send_remaining_parts(&snapshot).unwrap();
-        verify_complete_file(&resumed.disk).unwrap();
+fn a_cancelled_transfer_deletes_the_staged_rows() {
+    let (snapshot, follower) = (snapshot_with_id(1), Follower::new());
+    for count in 0..=PART_COUNT {
+        follower.engine.receive_parts(&snapshot, count).unwrap();
+        follower.engine.cancel_receive(GROUP);
+        follower.assert_transfer_left_nothing(&snapshot);
     }
 }
 
 #[test]
-fn a_partial_file_of_another_snapshot_is_discarded() {
-    let (old, new) = (Snapshot::with_id(1), Snapshot::with_id(2));
-    let mut transfer = Transfer::on_empty_disk(&old);
-    transfer.send_parts_before(4, &old).unwrap();
+fn a_restart_during_a_transfer_deletes_the_staged_rows() {
+    let snapshot = snapshot_with_id(1);
+    for count in 2..=PART_COUNT {
+        let mut follower = Follower::new();
+        follower.engine.receive_parts(&snapshot, count).unwrap();
+        follower.engine.run_store_flush();
+        follower.engine = follower.engine.restart_after_power_loss(count as u64);
+        follower.engine.run_maintenance();
 
-    let mut transfer = transfer.restart_receiver_and_announce(&new);
-
-    assert_eq!(transfer.receiver.next_part(), 0);
-    transfer.send_remaining_parts(&new).unwrap();
-    assert_eq!(transfer.disk.read_file(FILE), new.parts.concat());
+        follower.assert_transfer_left_nothing(&snapshot);
+        follower.engine.receive_and_install(&snapshot);
+    }
 }
 
 #[test]
-fn a_transfer_stops_on_a_full_disk_and_resumes_when_space_is_free() {
-    let snapshot = Snapshot::with_id(1);
-    let mut transfer = Transfer::on_empty_disk(&snapshot);
-    // The 152-byte header fits, but the whole file does not.
-    let room_for_only_the_first_parts = 300;
-    transfer
-        .disk
-        .set_capacity(Some(room_for_only_the_first_parts));
-    let outcome = transfer.send_remaining_parts(&snapshot);
-    assert!(
-        matches!(outcome, Err(SnapshotError::DiskFull { .. })),
-        "{outcome:?}"
+fn a_new_announcement_deletes_the_rows_of_the_previous_transfer() {
+    let (old, new, follower) = (snapshot_with_id(1), snapshot_with_id(2), Follower::new());
+    follower.engine.receive_whole_snapshot(&old);
+    follower.engine.receive_announcement(&new).unwrap();
+    follower.assert_transfer_left_nothing(&old);
+
+    follower.engine.receive_and_install(&new);
+    assert_eq!(
+        follower.engine.read_allowing_disk_io(&["a"]).values(),
+        [Some(vec![2; 10])]
+    );
+}
+
+#[test]
+fn removing_the_replica_deletes_the_staged_rows() {
+    let (snapshot, engine) = (snapshot_with_id(1), outdated_follower());
+    engine.receive_whole_snapshot(&snapshot);
+    engine
+        .request_and_wait(|id| engine.remove_group(GROUP, /* replica_id */ 1, id))
+        .unwrap();
+    assert_eq!(
+        error_code(engine.install(&snapshot)),
+        ErrorCode::SnapshotLost
+    );
+    assert_eq!(engine.keyspace_count(), 0);
+}
+
+#[test]
+fn a_failed_write_ends_the_transfer() {
+    let (snapshot, follower) = (snapshot_with_id(1), Follower::new());
+    follower.engine.receive_parts(&snapshot, 2).unwrap();
+    follower.engine.dir.fail_next_store_writes(1);
+    assert_eq!(
+        error_code(follower.engine.receive_one_part(&snapshot, 2)),
+        ErrorCode::Io
+    );
+    follower.assert_transfer_left_nothing(&snapshot);
+    follower.engine.receive_and_install(&snapshot);
+}
+
+#[test]
+fn a_transfer_stops_on_a_full_disk_and_can_be_repeated_when_space_is_free() {
+    let (snapshot, follower) = (snapshot_with_id(1), Follower::new());
+    let engine = &follower.engine;
+    engine.receive_parts(&snapshot, 2).unwrap();
+    engine.dir.fill_store_disk();
+    engine.run_store_flush(); // RocksDB rejects writes once a flush has failed.
+    assert_eq!(
+        error_code(engine.receive_one_part(&snapshot, 2)),
+        ErrorCode::DiskFull
     );
 
-    transfer.disk.set_capacity(None);
-    let mut resumed = transfer.restart_receiver_and_announce(&snapshot);
-
-    assert!(resumed.receiver.next_part() > 0, "stored parts are kept");
-    resumed.send_remaining_parts(&snapshot).unwrap();
-    verify_complete_file(&resumed.disk).unwrap();
-}
-
-/// Receives the missing parts of the snapshot, and restarts the receiver halfway, so that injected
-/// faults also hit the code that resumes a transfer.
-fn receive_with_restart(disk: &MemoryFileSystem, snapshot: &Snapshot) -> Result<(), SnapshotError> {
-    let mut transfer = Transfer::begin_or_resume(disk, snapshot.announcement)?;
-    if transfer.receiver.is_done() {
-        return Ok(()); // An earlier, interrupted call had already stored every part.
-    }
-    transfer.send_parts_before(3, snapshot)?;
-    drop(transfer);
-    Transfer::begin_or_resume(disk, snapshot.announcement)?.send_remaining_parts(snapshot)
-}
-
-fn count_disk_operations(snapshot: &Snapshot) -> u64 {
-    let disk = empty_disk();
-    disk.count_operations(|| receive_with_restart(&disk, snapshot).unwrap())
+    engine.dir.free_store_disk();
+    engine.set_clock_ms_and_run(10_000);
+    follower.assert_transfer_left_nothing(&snapshot);
+    engine.receive_and_install(&snapshot);
 }
 
 #[test]
-fn a_transfer_resumes_after_a_power_loss_at_any_disk_operation() {
-    let snapshot = Snapshot::with_id(1);
-    for operation in 1..=count_disk_operations(&snapshot) {
-        // A seed decides which unsynced writes survive. Each operation gets its own seeds.
-        let first_seed = operation * 100;
-        for seed in first_seed..first_seed + 6 {
-            let context = format!("operation {operation}, seed {seed}");
-            let disk = empty_disk();
-            // This operation and all later ones fail. Unsynced writes are discarded below.
-            disk.fail_nth_next_operation(operation, Fault::PowerLoss);
-            let _interrupted = receive_with_restart(&disk, &snapshot);
-
-            let disk = disk.after_power_loss_with_seed(seed);
-            // The power may have failed before or after the file got its final name.
-            if has_complete_file(&disk) {
-                verify_complete_file(&disk).expect(&context);
-            }
-
-            receive_with_restart(&disk, &snapshot).expect(&context);
-            // Once the transfer has succeeded, the file must survive another power loss.
-            verify_complete_file(&disk.after_power_loss_with_seed(seed)).expect(&context);
-        }
-    }
-}
-
-/// A failed sync loses a random subset of the unsynced writes. The simulated disk seeds that choice
-/// with the number of operations so far, so this function varies it by listing a directory `seed`
-/// times.
-fn empty_disk_with_seed(seed: u64) -> MemoryFileSystem {
-    let disk = empty_disk();
-    for _ in 0..seed {
-        disk.list(Path::new(DIR)).unwrap();
-    }
-    disk
-}
-
-/// The bytes of a failed sync may never reach the disk, although they are still readable from the
-/// page cache and a later sync succeeds. To hit every sync, the test fails each operation in turn.
-#[test]
-fn data_from_a_failed_sync_is_not_trusted_on_resume() {
-    let snapshot = Snapshot::with_id(1);
-    for operation in 1..=count_disk_operations(&snapshot) {
-        for failed_sync_seed in 0..8 {
-            let context = format!("operation {operation}, seed {failed_sync_seed}");
-            let disk = empty_disk_with_seed(failed_sync_seed);
-            disk.fail_nth_next_operation(operation, Fault::Error);
-            if receive_with_restart(&disk, &snapshot).is_ok() {
-                continue; // The receiver tolerated the error, so there is nothing to resume.
-            }
-
-            receive_with_restart(&disk, &snapshot).expect(&context);
-
-            let power_loss_seed = operation;
-            let disk = disk.after_power_loss_with_seed(power_loss_seed);
-            verify_complete_file(&disk).expect(&context);
-        }
-    }
+fn a_snapshot_that_exceeds_the_free_space_is_refused_at_its_announcement() {
+    let engine = DataDir::on_real_disk().with_node_id(2).open();
+    let snapshot = snapshot_with_id(1);
+    let huge = Snapshot {
+        estimated_bytes: 1 << 60,
+        ..snapshot.clone()
+    };
+    assert_eq!(
+        error_code(engine.receive_announcement(&huge)),
+        ErrorCode::DiskFull
+    );
+    assert_eq!(
+        error_code(engine.receive_one_part(&huge, 0)),
+        ErrorCode::BadRequest
+    );
+    engine.receive_and_install(&snapshot);
 }

@@ -43,7 +43,7 @@ fn blob_files(dir: &Path) -> BTreeSet<PathBuf> {
 }
 
 fn compact_pages(store: &Store) {
-    store.adjust_compactions();
+    store.adjust_compactions(/* now_ms */ 0);
     let family = store.raw_db().cf_handle(CHANGE_LOG_FAMILY).unwrap();
     store
         .raw_db()
@@ -150,7 +150,7 @@ fn a_few_live_pages_do_not_keep_a_large_file() {
 
     shards.delete_unowned_rows();
     wait_until(|| {
-        shards.store().adjust_compactions();
+        shards.store().adjust_compactions(/* now_ms */ 0);
         shards.store().status().bytes < MIB && blob_files(dir.path()).len() == 1
     });
     let changes = Watcher::from_start(CHILD).next_changes(&shards);

@@ -83,7 +83,7 @@ impl DiskStore {
 }
 
 #[cfg(target_os = "linux")]
-fn bytes_read_by_this_thread() -> u64 {
+pub(super) fn bytes_read_by_this_thread() -> u64 {
     let io = std::fs::read_to_string("/proc/thread-self/io").unwrap();
     let count = io.lines().find_map(|line| line.strip_prefix("rchar: "));
     count.unwrap().parse().unwrap()
@@ -133,7 +133,8 @@ fn background_compaction_preserves_the_state() {
         db.apply(overwrites_and_deletes(round));
         db.store.flush().unwrap();
         // A running node calls this periodically, to speed up compactions that fall behind.
-        db.store.adjust_compactions();
+        db.store
+            .adjust_compactions(/* now_ms */ round as u64 * 1000);
     }
     let before = db.flush_and_checksum();
     db.wait_for_compaction();

@@ -100,7 +100,7 @@ fn keys_and_values_have_their_documented_form() {
     ]);
     let rows = apply_and_dump(dir.path(), &[revisions_1_and_2, revisions_3_and_4]);
 
-    let identity = bytes![/* format version */ le32(11), IDENTITY];
+    let identity = bytes![/* format version */ le32(12), IDENTITY];
     let group = bytes![
         [2],                     // Encoding version.
         le32(GROUP_KEYSPACE_ID), // Keyspace of the data rows.

@@ -208,7 +208,13 @@ impl DataDir {
             .fail_next_flushes(1);
     }
 
-    /// Leaves RocksDB no space for a flush. The WAL and Raft snapshots are not affected.
+    pub fn stop_failing_store_flushes(&self) {
+        engine::memory_store(self.disk_name())
+            .unwrap()
+            .fail_next_flushes(0);
+    }
+
+    /// Leaves RocksDB no space for a flush. The WAL and archives are not affected.
     pub fn fill_store_disk(&self) {
         engine::memory_store(self.disk_name())
             .unwrap()

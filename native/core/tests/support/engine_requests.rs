@@ -12,10 +12,9 @@ use std::ops::RangeInclusive;
 
 use eraft_core::command::ScanSource;
 use eraft_core::engine::{
-    EngineError, EngineHandle, ErrorCode, Lookup, Output, RESPONSE_HEADER_BYTES,
+    Announcement, EngineError, EngineHandle, ErrorCode, Lookup, Output, RESPONSE_HEADER_BYTES,
     RESULT_HEADER_BYTES, ReadRequest, SnapshotRequest,
 };
-use eraft_core::snapshot::{Announcement, SnapshotId};
 
 use super::batches::{
     Entry as KeyValue, GROUP, Page, Reply, ScanRequest, decode_read_result, decode_reply,
@@ -28,8 +27,6 @@ use super::test_engine::TestEngine;
 pub const READ_HEADER_BYTES: usize = 8;
 /// Each read, answer, reply and response is padded to a multiple of this many bytes.
 const ALIGNMENT: usize = 8;
-/// The body of a response that only reports success.
-pub const EMPTY_BODY: Vec<u8> = Vec::new();
 
 pub struct EntryResult {
     pub index: u64,
@@ -162,7 +159,7 @@ fn decode_next_response(bytes: &mut &[u8]) -> Response {
 
 /// Sends concatenated read requests, and returns one answer for each.
 pub fn send_reads(handle: &EngineHandle, group: u32, requests: &[u8]) -> Vec<ReadAnswer> {
-    let mut buffer = vec![0; 16 * 1024];
+    let mut buffer = vec![0; 64 * 1024];
     let Output::Written(length) = handle.read(group, requests, &mut buffer).unwrap() else {
         panic!("the buffer is too small")
     };
@@ -362,12 +359,12 @@ impl TestEngine {
         )
     }
 
-    pub fn read_snapshot_part(&self, &id: &SnapshotId, part_number: u32, tag: u32) -> Submitted {
-        self.submit_read(ReadRequest::SnapshotPart { id, part_number }, tag)
+    pub fn open_snapshot(&self, group: u32, tag: u32) -> Submitted {
+        self.submit_snapshot_request(SnapshotRequest::OpenSnapshot { group }, tag)
     }
 
-    pub fn create_snapshot(&self, group: u32, tag: u32) -> Submitted {
-        self.submit_snapshot_request(SnapshotRequest::Create { group }, tag)
+    pub fn archive(&self, group: u32, tag: u32) -> Submitted {
+        self.submit_snapshot_request(SnapshotRequest::Archive { group }, tag)
     }
 
     pub fn open_stream(
@@ -400,11 +397,10 @@ impl TestEngine {
         )
     }
 
-    pub fn receive_part(&self, group: u32, part_number: u32, bytes: &[u8], tag: u32) -> Submitted {
+    pub fn receive_part(&self, group: u32, bytes: &[u8], tag: u32) -> Submitted {
         self.submit_snapshot_request(
             SnapshotRequest::ReceivePart {
                 group,
-                part_number,
                 bytes: bytes.to_vec(),
             },
             tag,

@@ -1,18 +1,22 @@
 //! A leader, several followers, and methods that send a Raft snapshot from one to another. No Raft
 //! code runs: each node is only a storage engine, which is a WAL and a RocksDB store. A snapshot
-//! file is sent in numbered *parts*, after an *announcement* that describes it.
+//! is sent in *parts*, after an *announcement* that describes it.
 //!
 //! A client *session* numbers its requests, so that a resent request takes effect only once.
 //! Sessions are part of the state in a snapshot.
 
-use eraft_core::engine::{EngineError, SnapshotInfo};
-use eraft_core::snapshot::Announcement;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use eraft_core::engine::{Announcement, EngineError};
+use eraft_core::snapshot::Header;
+use eraft_core::store::internals::KEYSPACE_ID_BYTES;
 use eraft_core::wal::HardState;
 
 use super::batches::{Batch, GROUP, Reply};
 use super::data_dirs::DataDir;
 use super::engines::u32_at;
-use super::snapshots::{announcement, create_snapshot_for_group, read_parts};
+use super::snapshot_files::parse_snapshot;
 use super::test_engine::ResultMode::KeepResults;
 use super::test_engine::{TestEngine, key, put, value};
 
@@ -91,17 +95,51 @@ pub fn outdated_follower() -> TestEngine {
 
 #[derive(Clone)]
 pub struct Snapshot {
-    pub info: SnapshotInfo,
+    pub header: Header,
+    pub estimated_bytes: u64,
+    /// The header, the chunks and the trailer.
     pub parts: Vec<Vec<u8>>,
 }
 
 impl Snapshot {
     pub fn announcement(&self) -> Announcement {
-        announcement(&self.info)
+        Announcement {
+            index: self.header.index,
+            term: self.header.term,
+            id: self.header.id,
+            bytes: self.estimated_bytes,
+        }
     }
 
     pub fn file_bytes(&self) -> Vec<u8> {
         self.parts.concat()
+    }
+}
+
+/// A snapshot stream, of which only the header has been read.
+pub struct OpenSnapshot {
+    pub stream_id: u32,
+    estimated_bytes: u64,
+    header: Vec<u8>,
+}
+
+impl OpenSnapshot {
+    /// Reads the remaining parts and closes the stream. `before_part` runs before each read.
+    pub fn read_to_end(self, engine: &TestEngine, mut before_part: impl FnMut()) -> Snapshot {
+        let read_part = || {
+            before_part();
+            engine
+                .request_and_wait(|id| engine.read_stream(self.stream_id, id))
+                .unwrap()
+        };
+        let mut parts = vec![self.header];
+        parts.extend(std::iter::repeat_with(read_part).take_while(|part| !part.is_empty()));
+        engine.close_stream(self.stream_id);
+        Snapshot {
+            header: parse_snapshot(&parts.concat()).header,
+            estimated_bytes: self.estimated_bytes,
+            parts,
+        }
     }
 }
 
@@ -115,59 +153,78 @@ impl TestEngine {
     }
 
     /// Only queues the request. Pass the returned id to `await_response` to get the outcome.
-    pub fn start_snapshot_creation(&self) -> u32 {
-        self.start_request(|request_id| self.create_snapshot(GROUP, request_id))
+    pub fn start_archive(&self) -> u32 {
+        self.start_request(|request_id| self.archive(GROUP, request_id))
     }
 
-    pub fn create_snapshot_and_wait(&self) -> SnapshotInfo {
-        create_snapshot_for_group(self, GROUP)
+    /// Returns the path of the new archive.
+    pub fn archive_and_wait(&self) -> PathBuf {
+        let path = self.await_response(self.start_archive()).unwrap();
+        self.dir.join(String::from_utf8(path).unwrap())
     }
 
-    /// Creates a snapshot, and reads all of its parts.
+    pub fn try_open_snapshot(&self, group: u32) -> Result<OpenSnapshot, EngineError> {
+        let response = self.request_and_wait(|id| self.open_snapshot(group, id))?;
+        Ok(OpenSnapshot {
+            stream_id: u32_at(&response, 0),
+            estimated_bytes: u64::from_le_bytes(*response[8..].first_chunk().unwrap()),
+            header: response[16..].to_vec(),
+        })
+    }
+
+    /// Counts the keyspaces that have rows, apart from that of the store's metadata. A snapshot is
+    /// received into a keyspace of its own.
+    pub fn keyspace_count(&self) -> usize {
+        let keyspaces = self.with_store(|store| {
+            let rows = store.raw_db().iterator(rocksdb::IteratorMode::Start);
+            BTreeSet::from_iter(rows.map(|row| row.unwrap().0[..KEYSPACE_ID_BYTES].to_vec()))
+        });
+        keyspaces.unwrap().len() - 1
+    }
+
+    /// Opens a snapshot, and reads all of its parts.
     pub fn export_snapshot(&self) -> Snapshot {
         self.export_snapshot_for_group(GROUP)
     }
 
     pub fn export_snapshot_for_group(&self, group: u32) -> Snapshot {
-        let info = create_snapshot_for_group(self, group);
-        Snapshot {
-            parts: read_parts(self, &info),
-            info,
-        }
+        self.try_open_snapshot(group)
+            .unwrap()
+            .read_to_end(self, || ())
     }
 
-    /// Returns the number of the part that this engine needs next.
-    pub fn receive_announcement(&self, snapshot: &Snapshot) -> Result<u32, EngineError> {
-        let response = self.request_and_wait(|request_id| {
-            self.receive_snapshot(snapshot.info.group, snapshot.announcement(), request_id)
-        })?;
-        Ok(u32_at(&response, /* offset */ 0))
+    pub fn receive_announcement(&self, snapshot: &Snapshot) -> Result<(), EngineError> {
+        let (group, announcement) = (snapshot.header.group, snapshot.announcement());
+        self.request_and_wait(|id| self.receive_snapshot(group, announcement, id))
+            .map(drop)
     }
 
-    /// Returns the number of the part that this engine needs next.
-    pub fn receive_one_part(&self, snapshot: &Snapshot, number: u32) -> Result<u32, EngineError> {
-        let part = &snapshot.parts[number as usize];
-        let response = self.request_and_wait(|request_id| {
-            self.receive_part(snapshot.info.group, number, part, request_id)
-        })?;
-        Ok(u32_at(&response, /* offset */ 0))
+    /// Returns the encoded header if the snapshot is now complete, and no bytes otherwise.
+    pub fn receive_one_part(
+        &self,
+        snapshot: &Snapshot,
+        number: usize,
+    ) -> Result<Vec<u8>, EngineError> {
+        let (group, part) = (snapshot.header.group, &snapshot.parts[number]);
+        self.request_and_wait(|id| self.receive_part(group, part, id))
     }
 
-    /// Receives all missing parts, without installing the snapshot. Returns the number of the first
-    /// part that was missing.
-    pub fn receive_whole_snapshot(&self, snapshot: &Snapshot) -> u32 {
-        let first_missing = self.receive_announcement(snapshot).unwrap();
-        for number in first_missing..snapshot.info.part_count {
-            assert_eq!(self.receive_one_part(snapshot, number), Ok(number + 1));
-        }
-        first_missing
+    /// Receives the announcement and the first `count` parts.
+    pub fn receive_parts(&self, snapshot: &Snapshot, count: usize) -> Result<(), EngineError> {
+        self.receive_announcement(snapshot)?;
+        (0..count).try_for_each(|number| self.receive_one_part(snapshot, number).map(drop))
+    }
+
+    /// Receives all parts, without installing the snapshot.
+    pub fn receive_whole_snapshot(&self, snapshot: &Snapshot) {
+        self.receive_parts(snapshot, snapshot.parts.len()).unwrap();
     }
 
     /// Only queues the request. Pass the returned id to `await_response` to get the outcome.
     pub fn start_install(&self, snapshot: &Snapshot) -> u32 {
-        let SnapshotInfo {
+        let Header {
             group, index, term, ..
-        } = snapshot.info;
+        } = snapshot.header;
         // `None` keeps the Raft configuration that is in the snapshot.
         let replacement_conf = None;
         self.start_request(|request_id| {

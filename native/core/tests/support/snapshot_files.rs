@@ -3,15 +3,12 @@
 //! - *Restore* creates a data directory from a backup, which has the format of a snapshot file.
 //! - *Unsafe recovery* creates a data directory from a surviving node's data, without a quorum.
 
-use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 
-use eraft_core::engine::{
-    BackupChain, EngineError, Locks, SnapshotInfo, recover_data_dir, restore_data_dir,
-};
-use eraft_core::snapshot::{Header, Reader, SnapshotError, SnapshotId, Summary, snapshot_name};
+use eraft_core::engine::{BackupChain, EngineError, Locks, recover_data_dir, restore_data_dir};
+use eraft_core::snapshot::{Header, Reader, SnapshotError, Summary};
 use eraft_core::store::Deadlines;
-use eraft_core::sys::{self, FileSystem, MemoryFileSystem, OpenMode};
+use eraft_core::sys::{self, FileSystem, MemoryFileSystem};
 
 use super::data_dirs::DataDir;
 use super::test_engine::TestEngine;
@@ -20,27 +17,12 @@ pub const BACKUP_PATH: &str = "/backup/file";
 /// The Raft configuration of a restored or recovered cluster. The engine does not interpret it.
 pub const NEW_RAFT_CONF: &[u8] = b"new members";
 
-pub fn snapshot_file_name(info: &SnapshotInfo) -> String {
-    snapshot_name((info.group, info.index, info.term))
-}
-
 impl DataDir {
-    pub fn snapshot_path(&self, info: &SnapshotInfo) -> PathBuf {
-        self.join("snapshots").join(snapshot_file_name(info))
-    }
-
-    /// Returns the file names in the snapshot directory, or none if that directory is missing.
-    pub fn snapshot_files(&self) -> Vec<String> {
+    /// Returns the file names in the directory of archives, or none if that directory is missing.
+    pub fn archive_files(&self) -> Vec<String> {
         self.file_system()
-            .list(&self.join("snapshots"))
+            .list(&self.join("diverged"))
             .unwrap_or_default()
-    }
-
-    pub fn flip_bit(&self, path: &Path, byte_offset: usize) {
-        let mut bytes = sys::read_file(&*self.file_system(), path).unwrap();
-        bytes[byte_offset] ^= 1;
-        let file = self.file_system().open(path, OpenMode::Write).unwrap();
-        sys::write_all_at(&*file, 0, &mut [IoSlice::new(&bytes)]).unwrap();
     }
 
     /// Writes `backup` to `BACKUP_PATH`, on the same disk as the data directory.
@@ -74,24 +56,10 @@ impl TestEngine {
     /// Builds the data directory of a new cluster from this node's data. The new directory replaces
     /// the old one at the next start. Returns the path at which the old data will be kept.
     pub fn recover_unsafely(&self) -> Result<PathBuf, EngineError> {
-        self.recover_unsafely_with_snapshots(&[])
-    }
-
-    /// Like `recover_unsafely`, but includes the data of snapshots that the node has received but
-    /// not installed.
-    pub fn recover_unsafely_with_snapshots(
-        &self,
-        received_snapshots: &[SnapshotId],
-    ) -> Result<PathBuf, EngineError> {
         // With the old seed, the new directory would repeat the old one's random ids.
         let different_seed = 9;
         let options = self.dir.with_random_seed(different_seed).options;
-        recover_data_dir(
-            self.engine(),
-            received_snapshots,
-            NEW_RAFT_CONF.to_vec(),
-            options,
-        )
+        recover_data_dir(self.engine(), NEW_RAFT_CONF.to_vec(), options)
     }
 }
 
@@ -128,7 +96,9 @@ pub fn verify(
     path: &Path,
     is_valid_row: &mut dyn FnMut(eraft_core::snapshot::Row<'_>) -> bool,
 ) -> Result<(Header, Summary), SnapshotError> {
-    let mut reader = Reader::open_single(fs, path)?;
+    let mut readers = Reader::open_all(fs, path)?;
+    assert_eq!(readers.len(), 1);
+    let mut reader = readers.remove(0);
     reader.verify_all(is_valid_row)?;
     Ok((reader.header().clone(), reader.summary()))
 }

@@ -1,12 +1,10 @@
-//! Creates and transfers Raft snapshots between storage engines (each a WAL and a RocksDB store).
-//! The engines have no threads: each call of `step` does one unit of background work, and returns
-//! whether it made progress. A snapshot file is sent in numbered *parts*, after an *announcement*
-//! that describes it.
+//! Transfers Raft snapshots between storage engines (each a WAL and a RocksDB store). The engines
+//! have no threads: each call of `step` does one unit of background work, and returns whether it
+//! made progress. A snapshot is sent in *parts*, after an *announcement* that describes it.
 
-use eraft_core::engine::{EngineError, SnapshotInfo};
-use eraft_core::snapshot::Announcement;
+use eraft_core::engine::EngineError;
+use eraft_core::snapshot::Header;
 
-use super::engines::u32_at;
 use super::install_fixtures::Snapshot;
 use super::test_engine::{TestEngine, incompressible_bytes, key, put, value};
 
@@ -27,33 +25,6 @@ impl Workload {
         }
         engine.apply_whole_log();
     }
-}
-
-/// Creates a snapshot of the group's applied state.
-pub fn create_snapshot_for_group(engine: &TestEngine, group: u32) -> SnapshotInfo {
-    let response = engine.request_and_wait(|request_id| engine.create_snapshot(group, request_id));
-    assert!(response.unwrap().is_empty(), "expected an empty body");
-    engine.latest_snapshot(group).unwrap().expect("created")
-}
-
-pub fn announcement(info: &SnapshotInfo) -> Announcement {
-    Announcement {
-        index: info.index,
-        term: info.term,
-        id: info.id,
-        part_count: info.part_count,
-        bytes: info.bytes,
-    }
-}
-
-pub fn read_parts(engine: &TestEngine, info: &SnapshotInfo) -> Vec<Vec<u8>> {
-    let read_part = |number| {
-        engine
-            .request_and_wait(|request_id| engine.read_snapshot_part(&info.id, number, request_id))
-    };
-    (0..info.part_count)
-        .map(|number| read_part(number).unwrap())
-        .collect()
 }
 
 /// Runs the engine, and returns the body of the response to a request. Returns an error if either
@@ -85,22 +56,14 @@ pub fn try_receive_and_install(
 ) -> Result<(), EngineError> {
     // Only one request is pending at a time, so all can use the same id.
     const REQUEST_ID: u32 = 1;
-    let SnapshotInfo {
-        group,
-        index,
-        term,
-        part_count,
-        ..
-    } = snapshot.info;
-    // The engine answers the announcement and each part with the number of the part it needs next.
-    let await_next_part_number =
-        || try_await_response(engine, REQUEST_ID).map(|body| u32_at(&body, /* offset */ 0));
-
+    let Header {
+        group, index, term, ..
+    } = snapshot.header;
     engine.receive_snapshot(group, snapshot.announcement(), REQUEST_ID)?;
-    let mut next = await_next_part_number()?;
-    while next < part_count {
-        engine.receive_part(group, next, &snapshot.parts[next as usize], REQUEST_ID)?;
-        next = await_next_part_number()?;
+    try_await_response(engine, REQUEST_ID)?;
+    for part in &snapshot.parts {
+        engine.receive_part(group, part, REQUEST_ID)?;
+        try_await_response(engine, REQUEST_ID)?;
     }
 
     // Without a replacement, the engine takes the Raft membership from the snapshot.

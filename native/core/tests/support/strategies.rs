@@ -75,7 +75,11 @@ pub fn value() -> impl Strategy<Value = Vec<u8>> {
     // `Increment` rejects "", "01" and "text" as non-numbers. The long number is one below the
     // largest result that it allows.
     const VALUES: &[&str] = &["", "0", "7", "-3", "9007199254740990", "01", "text"];
-    prop::sample::select(VALUES).prop_map(|text| text.as_bytes().to_vec())
+    prop_oneof![
+        12 => prop::sample::select(VALUES).prop_map(|text| text.as_bytes().to_vec()),
+        // The store keeps a value of this size apart from its key.
+        1 => Just(vec![b'L'; 16 * 1024]),
+    ]
 }
 
 /// A command that may also appear inside a transaction.

@@ -473,6 +473,12 @@ impl TestEngine {
         self.run_until_idle();
     }
 
+    /// Runs the maintenance that an engine with threads does once per second, which deletes the
+    /// rows that no group owns. A stepped engine does it only on a request, such as for a flush.
+    pub fn run_maintenance(&self) {
+        self.run_store_flush();
+    }
+
     pub fn set_clock_ms_and_run(&self, now_ms: u64) {
         self.set_now(now_ms).unwrap();
         self.run_until_idle();

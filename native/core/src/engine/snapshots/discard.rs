@@ -11,7 +11,6 @@
 //! Tested:  test/sim/scenarios/store-damage.test.ts, with a power loss after each step.
 
 use super::receive::Receivers;
-use super::remove::drop_snapshots;
 use super::task::{ReplicaLifecycle, StepOutcome};
 use crate::engine::damage::DamageRecord;
 use crate::engine::error::{EngineError, ErrorCode};
@@ -99,9 +98,7 @@ fn record_discard(
 ) -> Result<(), EngineError> {
     let mut groups = lifecycle.groups.ids();
     groups.sort_unstable();
-    for group in &groups {
-        drop_snapshots(lifecycle, receivers, *group)?;
-    }
+    *receivers = Receivers::default(); // their rows are in the damaged store
     let logs = groups
         .into_iter()
         .map(|group| (group, lifecycle.wal.last_index(group)));

@@ -3,7 +3,7 @@
 //! SAFETY: an install is all or nothing, even on power loss.
 //! Claim:   after opening, the group has either its old state and old log, or the snapshot's state
 //!          and a log that starts after it.
-//! Why:     the snapshot is loaded into a new keyspace and fully verified on the way. One store
+//! Why:     the snapshot was received into a new keyspace, and fully verified on the way. One store
 //!          write then makes that keyspace current and saves the new log base. Once that write is
 //!          durable, the log is rebased; once the rebase is durable, the saved base is deleted. If
 //!          startup finds a saved base, it repeats the rebase, which is idempotent. Nothing is
@@ -20,26 +20,24 @@
 //!          once apply is suspended.
 //! Tested:  tests/engine/install_failures.rs:
 //!          `a_snapshot_not_newer_than_the_applied_index_is_rejected`,
-//!          `a_snapshot_is_rejected_if_the_applied_index_reaches_it_during_verification`.
+//!          `a_snapshot_is_rejected_if_the_applied_index_reaches_it_before_apply_is_suspended`.
 
-use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use super::files::snapshot_path;
 use super::log_base::{applied_position_of, key_range_of, submit_log_base};
-use super::manager::is_unreadable;
+use super::receive::Receivers;
 use super::task::{ReplicaLifecycle, StepOutcome, retry_if_disk_full};
 use crate::engine::cause::Cause;
 use crate::engine::error::{EngineError, ErrorCode};
 use crate::engine::os_error::node_stopped;
-use crate::snapshot::{CONF_BYTES_MAX, Header, Reader, SnapshotError, SnapshotKey};
-use crate::store::{LogBase, StagedState, is_valid_row};
+use crate::snapshot::{CONF_BYTES_MAX, Header, SnapshotKey};
+use crate::store::{LogBase, StagedState};
 
 pub(super) struct InstallTask {
     pub(super) group: u32,
     /// The snapshot's last entry and configuration, from which the log will restart.
     base: LogBase,
-    reader: Reader,
+    header: Header,
     /// The new keyspace, which is invisible until `Stage::Activate`.
     staged: StagedState,
     stage: Stage,
@@ -47,12 +45,6 @@ pub(super) struct InstallTask {
 
 /// The next step of an install, in order.
 enum Stage {
-    /// Reads and verifies the next part, and continues with `WriteRows` in the same step.
-    ReadPart,
-    /// Writes the rows of the part that was read. `is_last` is true if that is the trailer.
-    WriteRows {
-        is_last: bool,
-    },
     /// Waits for the group's running and queued apply work to finish, then suspends apply.
     SuspendApply,
     /// Makes the new state current. A failure from here on stops the engine.
@@ -67,47 +59,37 @@ enum Stage {
 /// snapshot.
 pub(super) fn prepare_install(
     lifecycle: &ReplicaLifecycle,
-    key: SnapshotKey,
+    receivers: &mut Receivers,
+    (group, index, term): SnapshotKey,
     conf: Option<(u64, Vec<u8>)>,
 ) -> Result<InstallTask, EngineError> {
-    let (group, index, _) = key;
-    reject_if_stale(lifecycle, group, index)?;
-    let path = snapshot_path(lifecycle.dir.path(), key);
-    let reader = Reader::open_single(lifecycle.dir.fs(), &path)
-        .map_err(|error| handle_read_error(lifecycle, key, error))?;
-    let header = reader.header();
-    let conf = conf.or_else(|| header.conf.clone());
+    if let Err(error) = reject_if_stale(lifecycle, group, index) {
+        // The applied index never decreases, so these rows can never be installed.
+        if let Some((_, staged)) = receivers.take_complete(group, (index, term)) {
+            lifecycle.discard_staged_state(group, staged);
+        }
+        return Err(error);
+    }
     if matches!(&conf, Some((at, bytes)) if bytes.len() > CONF_BYTES_MAX || *at > index) {
         return Err(EngineError::bad_request(
             "invalid snapshot configuration: it is too large, or its index is after the snapshot's",
         ));
     }
-    check_header(header, key, lifecycle.bootstrap_id, &path)?;
+    let Some((header, staged)) = receivers.take_complete(group, (index, term)) else {
+        let message = format!("the snapshot at index {index} has not been received completely");
+        return Err(EngineError::new(ErrorCode::SnapshotLost, message));
+    };
+    let conf = conf.or_else(|| header.conf.clone());
     Ok(InstallTask {
         group,
         base: LogBase {
             next_revision: header.next_revision,
-            ..LogBase::after(&applied_position_of(header), conf)
+            ..LogBase::after(&applied_position_of(&header), conf)
         },
-        reader,
-        staged: lifecycle.store.get().create_staged_state(),
-        stage: Stage::ReadPart,
+        header,
+        staged,
+        stage: Stage::SuspendApply,
     })
-}
-
-/// If the snapshot file is unreadable, drops it from the catalog of this node's snapshots, so
-/// that a new one is requested. Returns `error` as an `EngineError`.
-fn handle_read_error(
-    lifecycle: &ReplicaLifecycle,
-    key: SnapshotKey,
-    error: SnapshotError,
-) -> EngineError {
-    if is_unreadable(&error) {
-        lifecycle
-            .snapshots
-            .update_catalog(|catalog| catalog.drop_damaged_by_key(key));
-    }
-    error.into()
 }
 
 fn reject_if_stale(
@@ -135,41 +117,12 @@ pub(super) fn advance_install(
     let InstallTask {
         group,
         base,
-        reader,
+        header,
         staged,
         stage,
     } = task;
     let group = *group;
     let next = match stage {
-        Stage::ReadPart => {
-            let key = (group, base.index, base.term);
-            let is_last = reader
-                .verify_next(&mut |(key, value)| is_valid_row(key, value))
-                .map_err(|error| handle_read_error(lifecycle, key, error))?;
-            *stage = Stage::WriteRows { is_last };
-            return advance_install(lifecycle, task);
-        }
-        Stage::WriteRows { is_last } => {
-            // `flatten` would skip a truncated row, but verification has ruled that out.
-            let added = lifecycle
-                .store
-                .get()
-                .add_rows(staged, &mut reader.rows().flatten());
-            if let Err(error) = added {
-                return retry_if_disk_full(&lifecycle.disk_space, error);
-            }
-            lifecycle.maintenance.on_store_write();
-            let rows = reader.rows().flatten();
-            let bytes: usize = rows.map(|(key, value)| key.len() + value.len()).sum();
-            lifecycle
-                .disk_space
-                .check_snapshot(bytes as u64, /* lasting_bytes */ 0)?;
-            *stage = match is_last {
-                true => Stage::SuspendApply,
-                false => Stage::ReadPart,
-            };
-            return Ok(Some(StepOutcome::Wrote(bytes)));
-        }
         Stage::SuspendApply => {
             if !lifecycle.apply_queue.suspend(group) {
                 return Ok(Some(StepOutcome::RetryLater));
@@ -178,7 +131,6 @@ pub(super) fn advance_install(
             Stage::Activate
         }
         Stage::Activate => {
-            let header = reader.header();
             let (key_range, applied) = (key_range_of(header), applied_position_of(header));
             let activated =
                 lifecycle
@@ -203,7 +155,7 @@ pub(super) fn advance_install(
             // If this fails, startup finds the saved base and sees that the log has already
             // been rebased.
             let _ = lifecycle.store.get().delete_log_base(group);
-            complete(lifecycle, group, base, reader.header());
+            complete(lifecycle, group, base, header);
             return Ok(None);
         }
     };
@@ -234,34 +186,13 @@ pub(super) fn abort_install(lifecycle: &ReplicaLifecycle, task: InstallTask, err
         .report(&error, |record| record.is_read_only = true);
     lifecycle.apply_queue.resume(task.group);
     match task.stage {
-        Stage::ReadPart | Stage::WriteRows { .. } | Stage::SuspendApply => {
-            lifecycle.store.get().discard_staged_state(task.staged)
-        }
+        Stage::SuspendApply => lifecycle.discard_staged_state(task.group, task.staged),
         // Nothing more is written to this store. If the new state has reached its files, startup
         // completes the install, which keeps the entries that follow the snapshot.
         Stage::Activate if is_read_only => {}
         // The new state may already be current, so stop the engine.
         _ => lifecycle.health.fail(install_error(&task.base, error)),
     }
-}
-
-/// Checks that the header matches the requested snapshot and this node's cluster.
-fn check_header(
-    header: &Header,
-    expected: SnapshotKey,
-    bootstrap_id: [u8; 16],
-    path: &Path,
-) -> Result<(), EngineError> {
-    let path = path.display();
-    if header.key() != expected {
-        let message = format!("the header of {path} does not match its file name");
-        return Err(EngineError::new(ErrorCode::DataDamaged, message));
-    }
-    if header.bootstrap_id != bootstrap_id {
-        let message = format!("{path} is a snapshot of another cluster");
-        return Err(EngineError::new(ErrorCode::DataMismatch, message));
-    }
-    Ok(())
 }
 
 fn install_error(base: &LogBase, error: EngineError) -> EngineError {

@@ -1,9 +1,7 @@
-//! Permanently removes a replica from this node: its snapshots, its state in the store and its log.
+//! Permanently removes a replica from this node: its state in the store and its log.
 //! The removal runs as a task of the snapshot thread, so that it cannot overlap with a snapshot
 //! install. `store/store.rs` explains the order of the steps.
 
-use super::files::remove_snapshot_files;
-use super::receive::Receivers;
 use super::task::{ReplicaLifecycle, StepOutcome, retry_if_disk_full};
 use crate::engine::error::EngineError;
 use crate::engine::os_error::node_stopped;
@@ -17,8 +15,7 @@ pub(super) struct RemoveTask {
 
 /// The next step of a removal, in order.
 enum Stage {
-    /// Waits until no entries of the group are being applied, and stops further ones. Then deletes
-    /// the group's snapshots.
+    /// Waits until no entries of the group are being applied, and stops further ones.
     SuspendApply,
     /// Removes the group from the store. This cannot be undone.
     RemoveState,
@@ -42,7 +39,6 @@ impl RemoveTask {
 /// Runs the current stage. Returns `None` when the removal is complete.
 pub(super) fn advance_removal(
     lifecycle: &ReplicaLifecycle,
-    receivers: &mut Receivers,
     task: &mut RemoveTask,
 ) -> Result<Option<StepOutcome>, EngineError> {
     let group = task.group;
@@ -50,12 +46,7 @@ pub(super) fn advance_removal(
         Stage::SuspendApply if !lifecycle.apply_queue.suspend(group) => {
             return Ok(Some(StepOutcome::RetryLater));
         }
-        Stage::SuspendApply => {
-            // Delete snapshots first: they may have filled the disk, and the later steps need
-            // space.
-            drop_snapshots(lifecycle, receivers, group)?;
-            Stage::RemoveState
-        }
+        Stage::SuspendApply => Stage::RemoveState,
         Stage::RemoveState => {
             if let Err(error) = lifecycle.store.get().remove(group, task.replica_id) {
                 return retry_if_disk_full(&lifecycle.disk_space, error);
@@ -75,8 +66,6 @@ pub(super) fn advance_removal(
             // WAL corruption, and the suspicion that the data directory is an older copy.
             lifecycle.wal.clear_removed_group_damage(group)?;
             lifecycle.incarnations.clear_rollback_suspicion(group)?;
-            // Again, because a snapshot may have been received since the first stage.
-            drop_snapshots(lifecycle, receivers, group)?;
             Stage::Finish
         }
         Stage::Finish => {
@@ -85,26 +74,12 @@ pub(super) fn advance_removal(
             }
             lifecycle.groups.remove(group);
             lifecycle.apply_queue.remove_group(group);
-            // Requested only because compaction also cleans up obsolete snapshots.
+            // Requested only because maintenance also deletes the group's rows.
             lifecycle.maintenance.request_compaction(group);
             return Ok(None);
         }
     };
     Ok(Some(StepOutcome::Progress))
-}
-
-/// Deletes all of the group's snapshots. This is safe even if the removal never completes,
-/// because the store and the log hold all of the group's data.
-pub(super) fn drop_snapshots(
-    lifecycle: &ReplicaLifecycle,
-    receivers: &mut Receivers,
-    group: u32,
-) -> Result<(), EngineError> {
-    receivers.cancel(group);
-    lifecycle
-        .snapshots
-        .update_catalog_now(|catalog| catalog.drop_group(group));
-    remove_snapshot_files(lifecycle.dir.fs(), lifecycle.dir.path(), group)
 }
 
 /// Stops the engine after `advance_removal` has failed. If the store is damaged, the caller instead

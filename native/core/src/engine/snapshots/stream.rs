@@ -1,26 +1,28 @@
-//! Streams a Raft snapshot of one group to a client that takes a backup. Nothing is written to
-//! disk, so a backup needs no space and starts immediately, regardless of the store's size. The
-//! rows come from an `Export`, an iterator over a RocksDB snapshot.
+//! Streams a snapshot of one group to another replica, or to a client that takes a backup. Nothing
+//! is written to disk, so a stream needs no space and starts immediately, regardless of the store's
+//! size. The rows come from an `Export`, an iterator over a RocksDB snapshot.
 //!
 //! SAFETY: a backup contains everything that was applied when it was requested.
 //! Claim:   it is the state at one point in time, no earlier than the request.
 //! Why:     each stream reads a RocksDB snapshot that was taken for this backup, either when it
 //!          opens or, if the backup covers several shards, just before it. An older one is never
 //!          reused.
-//! Assumes: the rows and the applied index come from the same RocksDB snapshot (see `create.rs`).
+//! Assumes: the rows and the applied index come from the same RocksDB snapshot (see `export.rs`).
 //! Tested:  tests/engine/snapshot.rs, `a_stream_contains_the_state_at_the_time_it_was_opened`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::task::busy_error;
 use crate::bytes::u64_at;
 use crate::engine::completions::CompletionQueues;
 use crate::engine::error::{EngineError, ErrorCode};
 use crate::snapshot::{Encoder, Header, SnapshotKind};
 use crate::store::{Export, IncrementExport, Predecessor, backup_position};
 
-/// Maximum number of open streams. Each one keeps RocksDB from discarding overwritten data.
-const STREAMS_MAX: usize = 8;
+/// The most open streams for backups. Each one keeps RocksDB from discarding overwritten data. The
+/// Raft layer limits the streams for replicas.
+const BACKUP_STREAMS_MAX: usize = 8;
 
 /// What a stream reads from a group. `time_ms` is the Unix time that the backup records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,13 +67,13 @@ enum RowSource {
     Changed(IncrementExport),
 }
 
-/// Appends the first bytes of a stream to `out`, and returns the source of the others.
+/// Appends the first bytes of a stream to `out`, and returns the part that follows them.
 fn begin(
     content: StreamContent,
     header: Header,
     export: Export,
     out: &mut Vec<u8>,
-) -> Result<Option<(RowSource, Encoder)>, EngineError> {
+) -> Result<NextPart, EngineError> {
     let (rows, kind) = match content {
         StreamContent::Snapshot => (RowSource::All(export), SnapshotKind::Raft),
         StreamContent::FullBackup { time_ms } => (
@@ -92,91 +94,125 @@ fn begin(
             let position = [at.index, at.change_log, at.idempotency_queue];
             out.extend(position.map(u64::to_le_bytes).concat());
             out.push(is_recording.into());
-            return Ok(None);
+            return Ok(NextPart::End);
         }
     };
     let encoder = Encoder::begin(&Header { kind, ..header }, out)?;
-    Ok(Some((rows, encoder)))
+    Ok(NextPart::Chunk(rows, encoder))
+}
+
+/// The next part of a stream.
+enum NextPart {
+    /// The encoded header, and what follows it.
+    Header(Vec<u8>, Box<NextPart>),
+    Chunk(RowSource, Encoder),
+    Trailer(Encoder),
+    End,
+}
+
+impl NextPart {
+    /// Appends this part to `out`, and returns the one after it.
+    fn read(self, out: &mut Vec<u8>) -> Result<NextPart, EngineError> {
+        match self {
+            NextPart::Header(bytes, next) => {
+                out.extend(bytes);
+                Ok(*next)
+            }
+            NextPart::Chunk(mut source, mut encoder) => {
+                // `add_row` returns true when the chunk is full, which pauses `visit_rows`.
+                let mut add_row = |key: &[u8], value: &[u8]| encoder.add_row(key, value);
+                let is_done = match &mut source {
+                    RowSource::All(rows) => rows.visit_rows(&mut add_row)?,
+                    RowSource::Changed(rows) => rows.visit_rows(&mut add_row)?,
+                };
+                let start = out.len();
+                encoder.end_chunk(out);
+                match is_done {
+                    true if out.len() == start => NextPart::Trailer(encoder).read(out),
+                    true => Ok(NextPart::Trailer(encoder)),
+                    false => Ok(NextPart::Chunk(source, encoder)),
+                }
+            }
+            NextPart::Trailer(encoder) => {
+                encoder.finish(out);
+                Ok(NextPart::End)
+            }
+            NextPart::End => Ok(NextPart::End),
+        }
+    }
 }
 
 struct Stream {
     /// The response queues of the JavaScript thread that reads the stream. They are kept only to
     /// notice when that thread detaches from the engine.
     completions: Arc<CompletionQueues>,
-    /// The encoded header, until it has been read.
-    header: Option<Vec<u8>>,
-    /// The source and the encoder of the remaining rows. `None` once the whole snapshot has been
-    /// read.
-    remaining: Option<(RowSource, Encoder)>,
+    is_backup: bool,
+    next_part: NextPart,
 }
 
-/// The snapshots that are being streamed to backup readers.
 #[derive(Default)]
-pub(super) struct Streams(BTreeMap<u32, Stream>);
+pub(super) struct Streams {
+    open: BTreeMap<u32, Stream>,
+    last_id: u32,
+}
 
 impl Streams {
-    pub(super) fn is_full(&self) -> bool {
-        self.0.len() >= STREAMS_MAX
-    }
-
+    /// Returns the id of the new stream. `backup` is `None` if the stream is for a replica.
     pub(super) fn open(
         &mut self,
-        id: u32,
-        content: StreamContent,
-        header: Header,
-        export: Export,
+        backup: Option<StreamContent>,
+        (header, export): (Header, Export),
         completions: Arc<CompletionQueues>,
-    ) -> Result<(), EngineError> {
+    ) -> Result<u32, EngineError> {
+        let backup_count = self.open.values().filter(|open| open.is_backup).count();
+        if backup.is_some() && backup_count >= BACKUP_STREAMS_MAX {
+            return Err(busy_error("too many backups are in progress; retry later"));
+        }
         let mut bytes = Vec::new();
-        let remaining = begin(content, header, export, &mut bytes)?;
+        let content = backup.unwrap_or(StreamContent::Snapshot);
+        let after_header = begin(content, header, export, &mut bytes)?;
         let stream = Stream {
             completions,
-            header: Some(bytes),
-            remaining,
+            is_backup: backup.is_some(),
+            next_part: NextPart::Header(bytes, Box::new(after_header)),
         };
-        self.0.insert(id, stream);
+        self.last_id = self.last_id.wrapping_add(1);
+        self.open.insert(self.last_id, stream);
+        Ok(self.last_id)
+    }
+
+    /// Appends the stream's next part to `out`, or nothing at its end. An error closes the stream.
+    pub(super) fn read_next(&mut self, id: u32, out: &mut Vec<u8>) -> Result<(), EngineError> {
+        let stream = self.open.remove(&id).ok_or_else(stream_lost)?;
+        let next_part = stream.next_part.read(out)?;
+        self.open.insert(
+            id,
+            Stream {
+                next_part,
+                ..stream
+            },
+        );
         Ok(())
     }
 
-    /// Returns the stream's next bytes. An empty result marks the end.
-    pub(super) fn read_next(&mut self, id: u32) -> Result<Vec<u8>, EngineError> {
-        let stream = self.0.get_mut(&id).ok_or_else(backup_aborted)?;
-        if let Some(header) = stream.header.take() {
-            return Ok(header);
-        }
-        let Some((mut export, mut encoder)) = stream.remaining.take() else {
-            return Ok(Vec::new());
-        };
-        let mut bytes = Vec::new();
-        // `add_row` returns true when the chunk is full, which pauses `visit_rows` until the next
-        // `read_next`. `visit_rows` returns true once it has visited all rows.
-        let mut add_row = |key: &[u8], value: &[u8]| encoder.add_row(key, value);
-        let is_done = match &mut export {
-            RowSource::All(rows) => rows.visit_rows(&mut add_row)?,
-            RowSource::Changed(rows) => rows.visit_rows(&mut add_row)?,
-        };
-        if is_done {
-            encoder.finish(&mut bytes);
-        } else {
-            encoder.end_chunk(&mut bytes);
-            stream.remaining = Some((export, encoder));
-        }
-        Ok(bytes)
+    pub(super) fn close_all(&mut self) {
+        self.open.clear();
     }
 
     pub(super) fn close(&mut self, id: u32) {
-        self.0.remove(&id);
+        self.open.remove(&id);
     }
 
     /// Closes the streams whose JavaScript thread has detached from the engine.
     pub(super) fn close_abandoned(&mut self) {
-        self.0.retain(|_, stream| !stream.completions.is_detached());
+        self.open
+            .retain(|_, stream| !stream.completions.is_detached());
     }
 }
 
-pub(super) fn backup_aborted() -> EngineError {
+pub(super) fn stream_lost() -> EngineError {
     EngineError::new(
         ErrorCode::SnapshotLost,
-        "the backup was aborted: its snapshot no longer exists",
+        "the transfer was aborted: its snapshot no longer exists",
     )
 }

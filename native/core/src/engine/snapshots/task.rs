@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use super::manager::SnapshotManager;
 use crate::engine::apply_queue::ApplyQueue;
 use crate::engine::data_dir::DataDir;
 use crate::engine::error::{EngineError, ErrorCode};
@@ -13,7 +12,7 @@ use crate::engine::maintenance::MaintenanceScheduler;
 use crate::engine::reserve::DiskSpace;
 use crate::engine::split::SplitChildren;
 use crate::engine::store_slot::StoreSlot;
-use crate::store::StoreError;
+use crate::store::{StagedState, StoreError};
 use crate::wal::Wal;
 
 /// Replaces a replica's state and log as a whole: with a snapshot (`install.rs`), or with nothing
@@ -23,7 +22,6 @@ pub(crate) struct ReplicaLifecycle {
     pub store: Arc<StoreSlot>,
     pub wal: Arc<Wal>,
     pub groups: Arc<Groups>,
-    pub snapshots: Arc<SnapshotManager>,
     pub apply_queue: Arc<ApplyQueue>,
     pub split_children: Arc<SplitChildren>,
     pub maintenance: Arc<MaintenanceScheduler>,
@@ -33,11 +31,22 @@ pub(crate) struct ReplicaLifecycle {
     pub bootstrap_id: [u8; 16],
 }
 
+impl ReplicaLifecycle {
+    /// Has the maintenance thread delete the rows of a snapshot that will not be installed.
+    pub(super) fn discard_staged_state(&self, group: u32, staged: StagedState) {
+        self.store.get().discard_staged_state(staged);
+        self.maintenance.request_compaction(group);
+    }
+}
+
 /// The outcome of one step of the worker.
+#[derive(Clone, Copy)]
 pub(super) enum StepOutcome {
     Progress,
-    /// This many bytes of keys and values were written to the store.
-    Wrote(usize),
+    /// A part of a snapshot was read for a stream.
+    ReadPart,
+    /// A part of a snapshot was written to the store.
+    WrotePart,
     /// There is work, but it cannot proceed now.
     RetryLater,
     Idle,

@@ -1,16 +1,18 @@
 //! The snapshot thread. It handles short *jobs* from its queue, and advances long-running *tasks*
-//! (snapshot creation, snapshot install and replica removal) round-robin, one step at a time.
+//! (archives, snapshot installs and replica removals) round-robin, one step at a time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::thread;
 use std::time::{Duration, Instant};
 
-use super::create::{CreateTask, Creator, Purpose};
+use super::archive::ArchiveTask;
 use super::discard::{DiscardTask, advance_discard};
+use super::export::Exporter;
 use super::install::{InstallTask, abort_install, advance_install, prepare_install};
-use super::manager::{Job, SnapshotManager, SnapshotRequest};
 use super::receive::Receivers;
 use super::remove::{RemoveTask, abort_removal, advance_removal};
+use super::requests::{Job, SnapshotRequest};
 use super::stream::{StreamContent, Streams};
 use super::task::{ReplicaLifecycle, StepOutcome, busy_error};
 use crate::engine::completions::{CompletionQueues, Responder};
@@ -27,16 +29,18 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// Upper bound of the throttling pause after a step (see `run`). Without it, a step that was slow
 /// because of the disk would be followed by an equally long pause.
 const THROTTLE_MAX: Duration = Duration::from_millis(50);
-/// The rate limit for the keys and values that an install writes to the store.
-const INSTALL_BYTES_PER_SECOND: f64 = 32.0 * 1024.0 * 1024.0;
+/// At a full compaction backlog, the pause after a received part is this many times as long.
+const BACKLOG_FACTOR_MAX: f64 = 1024.0;
+/// Limits that pause, because the sender waits for an acknowledgement, and other jobs wait too.
+const BACKLOG_PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// No snapshot is started while the snapshot thread has this many tasks, because each task's export
+/// No archive is started while the snapshot thread has this many tasks, because each archive's export
 /// keeps RocksDB from discarding overwritten data.
 const CONCURRENT_TASKS_MAX: usize = 4;
 
 /// An operation that takes many steps.
 enum Task {
-    Create(Box<CreateTask>),
+    Archive(Box<ArchiveTask>),
     Install(Box<InstallTask>),
     Remove(RemoveTask),
     Discard(DiscardTask),
@@ -45,7 +49,7 @@ enum Task {
 impl Task {
     fn concerns(&self, group: u32) -> bool {
         match self {
-            Task::Create(task) => task.header.group == group,
+            Task::Archive(task) => task.group == group,
             Task::Install(task) => task.group == group,
             Task::Remove(task) => task.group == group,
             Task::Discard(_) => true,
@@ -56,102 +60,95 @@ impl Task {
 /// The state of the snapshot thread.
 pub(crate) struct SnapshotWorker {
     jobs: Arc<JobQueue<Job>>,
-    snapshots: Arc<SnapshotManager>,
     health: Arc<Health>,
-    creator: Creator,
+    exporter: Exporter,
     lifecycle: ReplicaLifecycle,
     receivers: Receivers,
     streams: Streams,
     /// At most one task per group, in round-robin order.
     tasks: VecDeque<(Task, Responder)>,
-    /// The number of snapshots and backup streams started since the engine was opened. Their ids
-    /// are derived from it.
-    started_count: u64,
     /// If true, the next step advances a task before it takes another job.
-    last_job_was_stream_read: bool,
+    last_job_was_part: bool,
 }
 
 impl SnapshotWorker {
-    pub fn new(creator: Creator, lifecycle: ReplicaLifecycle, receivers: Receivers) -> Self {
+    pub fn new(jobs: Arc<JobQueue<Job>>, exporter: Exporter, lifecycle: ReplicaLifecycle) -> Self {
         Self {
-            jobs: lifecycle.snapshots.jobs.clone(),
-            snapshots: lifecycle.snapshots.clone(),
+            jobs,
             health: lifecycle.health.clone(),
-            creator,
+            exporter,
             lifecycle,
-            receivers,
-            started_count: 0,
-            last_job_was_stream_read: false,
+            receivers: Default::default(),
             streams: Default::default(),
             tasks: Default::default(),
+            last_job_was_part: false,
         }
     }
 
-    /// Drops all jobs, tasks and streams, and with them their RocksDB snapshots. Partly received
-    /// files are kept.
+    /// Drops all jobs, tasks and streams, and with them their RocksDB snapshots.
     pub fn clear(&mut self) {
         self.jobs.clear();
         self.tasks.clear();
-        self.streams = Streams::default();
+        self.streams.close_all();
     }
 
     /// Body of the snapshot thread. Returns when the engine stops.
     ///
-    /// Snapshot work is throttled, because it competes with client requests. After a step in which
-    /// an install wrote to the store, the thread pauses to stay within `INSTALL_BYTES_PER_SECOND`,
-    /// because RocksDB's compactions multiply those writes. After any other step, it pauses for as
-    /// long as the step took.
+    /// Snapshot work competes with client requests, so the thread pauses after each step for as long
+    /// as the step took. A busy disk or CPU makes steps longer, and so slows a transfer down. After
+    /// a received part, the pause also grows with the compaction backlog, which such parts add to.
     pub fn run(&mut self) {
         let mut backoff = BACKOFF_MIN;
         while !self.health.stopped() {
             let started = Instant::now();
-            let pause = match self.step_once() {
-                StepOutcome::Progress => {
-                    backoff = BACKOFF_MIN;
-                    Some(started.elapsed().min(THROTTLE_MAX))
+            let outcome = self.step_once();
+            let pause = started.elapsed().min(THROTTLE_MAX);
+            match outcome {
+                StepOutcome::ReadPart => thread::sleep(pause),
+                StepOutcome::WrotePart => {
+                    let backlog = self.lifecycle.store.get().compaction_backlog();
+                    let pause = pause.mul_f64(BACKLOG_FACTOR_MAX.powf(backlog));
+                    thread::sleep(pause.min(BACKLOG_PAUSE_MAX));
                 }
-                StepOutcome::Wrote(bytes) => {
-                    backoff = BACKOFF_MIN;
-                    let min_duration =
-                        Duration::from_secs_f64(bytes as f64 / INSTALL_BYTES_PER_SECOND);
-                    Some(min_duration.saturating_sub(started.elapsed()))
-                }
-                StepOutcome::RetryLater => {
-                    let pause = backoff;
-                    backoff = (backoff * 2).min(BACKOFF_MAX);
-                    Some(pause)
-                }
-                StepOutcome::Idle => None,
+                // A new job ends these waits.
+                StepOutcome::Progress => self.jobs.wait(Some(pause), &self.health),
+                StepOutcome::RetryLater => self.jobs.wait(Some(backoff), &self.health),
+                StepOutcome::Idle => self.jobs.wait(None, &self.health),
+            }
+            backoff = match outcome {
+                StepOutcome::RetryLater => (backoff * 2).min(BACKOFF_MAX),
+                _ => BACKOFF_MIN,
             };
-            self.jobs.wait(pause, &self.health);
         }
     }
 
     /// Handles one job or advances one task in stepped mode. Returns false if nothing can make
     /// progress.
     pub fn step(&mut self) -> bool {
-        matches!(
+        !matches!(
             self.step_once(),
-            StepOutcome::Progress | StepOutcome::Wrote(_)
+            StepOutcome::RetryLater | StepOutcome::Idle
         )
     }
 
     fn step_once(&mut self) -> StepOutcome {
-        // Alternate between stream reads and tasks, so that backup readers cannot starve a snapshot
-        // that a follower needs.
-        if std::mem::take(&mut self.last_job_was_stream_read) {
-            let outcome = self.step_next_task();
-            if matches!(outcome, StepOutcome::Progress | StepOutcome::Wrote(_)) {
-                return outcome;
-            }
-        }
-        if let Some(job) = self.jobs.pop() {
-            self.last_job_was_stream_read =
-                matches!(job, Job::Request(SnapshotRequest::ReadStream { .. }, _));
-            self.handle_job(job);
+        // Alternate between parts and tasks, so that transfers cannot starve an install.
+        if std::mem::take(&mut self.last_job_was_part)
+            && matches!(self.step_next_task(), StepOutcome::Progress)
+        {
             return StepOutcome::Progress;
         }
-        self.step_next_task()
+        let Some(job) = self.jobs.pop() else {
+            return self.step_next_task();
+        };
+        let outcome = match job {
+            Job::Request(SnapshotRequest::ReadStream { .. }, _) => StepOutcome::ReadPart,
+            Job::Request(SnapshotRequest::ReceivePart { .. }, _) => StepOutcome::WrotePart,
+            _ => StepOutcome::Progress,
+        };
+        self.last_job_was_part = !matches!(outcome, StepOutcome::Progress);
+        self.handle_job(job);
+        outcome
     }
 
     /// Advances the first task, in round-robin order, that can make progress.
@@ -168,47 +165,37 @@ impl SnapshotWorker {
     }
 
     /// Runs one step of the task, then requeues it or responds.
-    fn step_task(&mut self, task: Task, responder: Responder) -> StepOutcome {
+    fn step_task(&mut self, mut task: Task, responder: Responder) -> StepOutcome {
         let lifecycle = &self.lifecycle;
-        let unfinished = match task {
-            Task::Create(task) => {
-                if let Some((task, responder)) = self.creator.step(task, responder) {
-                    self.tasks.push_back((Task::Create(task), responder));
-                }
-                return StepOutcome::Progress;
-            }
-            Task::Install(mut task) => match advance_install(lifecycle, &mut task) {
-                Ok(outcome) => Ok(outcome.zip(Some(Task::Install(task)))),
-                Err(error) => {
-                    abort_install(lifecycle, *task, error.clone());
-                    Err(error)
-                }
-            },
-            Task::Discard(mut task) => {
-                self.streams = Streams::default(); // they keep the old store open
-                advance_discard(lifecycle, &mut self.receivers, &mut task)
-                    .map(|outcome| outcome.zip(Some(Task::Discard(task))))
-            }
-            Task::Remove(mut task) => {
-                match advance_removal(lifecycle, &mut self.receivers, &mut task) {
-                    Ok(outcome) => Ok(outcome.zip(Some(Task::Remove(task)))),
-                    Err(error) => {
-                        abort_removal(lifecycle, task, error.clone());
-                        Err(error)
-                    }
-                }
+        let outcome = match &mut task {
+            Task::Archive(task) => task.advance(lifecycle),
+            Task::Install(task) => advance_install(lifecycle, task),
+            Task::Remove(task) => advance_removal(lifecycle, task),
+            Task::Discard(task) => {
+                self.streams.close_all(); // they keep the old store open
+                advance_discard(lifecycle, &mut self.receivers, task)
             }
         };
-        match unfinished {
-            Ok(Some((outcome, task))) => {
+        match (outcome, task) {
+            (Ok(Some(outcome)), task) => {
                 self.tasks.push_back((task, responder));
-                outcome
+                return outcome;
             }
-            ended => {
-                responder.respond(ended.map(|_| []));
-                StepOutcome::Progress
-            }
+            (Ok(None), Task::Archive(task)) => responder.respond(Ok(task.path)),
+            (Ok(None), _) => responder.respond(Ok([])),
+            (Err(error), task) => self.abort(task, responder, error),
         }
+        StepOutcome::Progress
+    }
+
+    fn abort(&self, task: Task, responder: Responder, error: EngineError) {
+        match task {
+            Task::Archive(task) => task.abort(&self.lifecycle),
+            Task::Install(task) => abort_install(&self.lifecycle, *task, error.clone()),
+            Task::Remove(task) => abort_removal(&self.lifecycle, task, error.clone()),
+            Task::Discard(_) => {}
+        }
+        responder.respond_with(|_| Err(error));
     }
 
     fn handle_job(&mut self, job: Job) {
@@ -216,27 +203,25 @@ impl SnapshotWorker {
             Job::Request(request, responder) => self.handle_request(request, responder),
             Job::CloseStream(stream_id) => self.streams.close(stream_id),
             Job::CloseAbandonedStreams => self.streams.close_abandoned(),
-            Job::DeleteFiles => self.snapshots.delete_dropped_files(),
-            Job::CancelReceive(group) => self.receivers.cancel(group),
+            Job::CancelReceive(group) => self.receivers.cancel(&self.lifecycle, group),
         }
     }
 
     /// Responds at once, or queues a task that responds when it ends.
     fn handle_request(&mut self, request: SnapshotRequest, responder: Responder) {
         let task = match request {
-            SnapshotRequest::Create { group } => self.begin_create(group, Purpose::Replication),
-            SnapshotRequest::Archive { group } => self.begin_create(group, Purpose::Archive),
+            SnapshotRequest::Archive { group } => self.begin_archive(group),
             SnapshotRequest::Install {
                 group,
                 index,
                 term,
                 conf,
-            } => self.begin_install((group, index, term), conf).map(Some),
+            } => self.begin_install((group, index, term), conf),
             SnapshotRequest::RemoveReplica { group, replica_id } => {
-                self.begin_removal(group, replica_id).map(Some)
+                self.begin_removal(group, replica_id)
             }
             SnapshotRequest::DiscardStore if self.tasks.is_empty() => {
-                Ok(Some(Task::Discard(DiscardTask::StopApply)))
+                Ok(Task::Discard(DiscardTask::StopApply))
             }
             SnapshotRequest::DiscardStore => Err(busy_error("a snapshot operation is in progress")),
             SnapshotRequest::AdvanceDigest(digest) => {
@@ -249,30 +234,38 @@ impl SnapshotWorker {
                 content,
             } => {
                 let completions = responder.completions.clone();
-                let id = self.open_stream(group, cross_shard_snapshot_id, content, completions);
+                let id =
+                    self.open_stream(group, cross_shard_snapshot_id, Some(content), completions);
                 return responder.respond(id.map(u32::to_le_bytes));
             }
+            SnapshotRequest::OpenSnapshot { group } => {
+                let completions = responder.completions.clone();
+                return responder.respond_with(|out| self.open_snapshot(group, completions, out));
+            }
             SnapshotRequest::ReadStream { stream_id } => {
-                return responder.respond(self.streams.read_next(stream_id));
+                return responder.respond_with(|out| self.streams.read_next(stream_id, out));
             }
             SnapshotRequest::BeginReceive {
                 group,
                 announcement,
-            } => return responder.respond(self.receivers.begin(group, announcement)),
-            SnapshotRequest::ReceivePart {
-                group,
-                part_number,
-                bytes,
-            } => return responder.respond(self.receivers.receive_part(group, part_number, &bytes)),
+            } => {
+                return responder.respond_with(|_| {
+                    self.reject_if_replacing_state(group)?;
+                    self.receivers.begin(&self.lifecycle, group, announcement)
+                });
+            }
+            SnapshotRequest::ReceivePart { group, bytes } => {
+                let header = self.receivers.receive_part(&self.lifecycle, group, &bytes);
+                return responder.respond(header);
+            }
         };
         match task {
-            Ok(Some(task)) => self.tasks.push_back((task, responder)),
-            ended => responder.respond(ended.map(|_| [])),
+            Ok(task) => self.tasks.push_back((task, responder)),
+            Err(error) => responder.respond_with(|_| Err(error)),
         }
     }
 
-    /// Returns `None` if the group's latest snapshot is up to date.
-    fn begin_create(&mut self, group: u32, purpose: Purpose) -> Result<Option<Task>, EngineError> {
+    fn begin_archive(&mut self, group: u32) -> Result<Task, EngineError> {
         if self.task_of(group).is_some() {
             return Err(busy_error(
                 "another snapshot operation on this group is in progress",
@@ -283,9 +276,10 @@ impl SnapshotWorker {
                 "too many snapshot operations are in progress; retry later",
             ));
         }
-        let task = self.creator.prepare(group, purpose, self.started_count)?;
-        self.started_count += u64::from(task.is_some());
-        Ok(task.map(Task::Create))
+        let source = self.exporter.start(group, None)?;
+        let task =
+            ArchiveTask::begin(&self.lifecycle, source, self.exporter.estimate_bytes(group))?;
+        Ok(Task::Archive(Box::new(task)))
     }
 
     fn begin_install(
@@ -295,24 +289,24 @@ impl SnapshotWorker {
     ) -> Result<Task, EngineError> {
         let (group, ..) = key;
         self.reject_if_replacing_state(group)?;
-        let task = prepare_install(&self.lifecycle, key, conf)?;
-        // A snapshot that is being created would be older than the installed state.
-        self.cancel_create(group, "by a snapshot install");
+        let task = prepare_install(&self.lifecycle, &mut self.receivers, key, conf)?;
+        self.cancel_archive(group, "by a snapshot install");
         Ok(Task::Install(Box::new(task)))
     }
 
     fn begin_removal(&mut self, group: u32, replica_id: u64) -> Result<Task, EngineError> {
         self.reject_if_replacing_state(group)?;
-        self.cancel_create(group, "because the replica is being removed");
+        self.cancel_archive(group, "because the replica is being removed");
+        self.receivers.cancel(&self.lifecycle, group);
         Ok(Task::Remove(RemoveTask::new(group, replica_id)))
     }
 
-    /// Returns the id of the new stream.
+    /// Returns the id of the new stream. `backup` is `None` if the stream is for a replica.
     fn open_stream(
         &mut self,
         group: u32,
         cross_shard_snapshot_id: Option<u64>,
-        content: StreamContent,
+        backup: Option<StreamContent>,
         completions: Arc<CompletionQueues>,
     ) -> Result<u32, EngineError> {
         if cross_shard_snapshot_id.is_none()
@@ -320,18 +314,21 @@ impl SnapshotWorker {
         {
             return Err(busy_error("a snapshot is being installed"));
         }
-        if self.streams.is_full() {
-            return Err(busy_error("too many backups are in progress; retry later"));
-        }
-        let export = self.creator.export(group, cross_shard_snapshot_id)?;
-        let header = self
-            .creator
-            .build_header(group, &export, self.started_count);
-        self.started_count += 1;
-        let id = self.started_count as u32;
-        self.streams
-            .open(id, content, header, export, completions)?;
-        Ok(id)
+        let source = self.exporter.start(group, cross_shard_snapshot_id)?;
+        self.streams.open(backup, source, completions)
+    }
+
+    /// Appends the response of `SnapshotRequest::OpenSnapshot` to `out`.
+    fn open_snapshot(
+        &mut self,
+        group: u32,
+        completions: Arc<CompletionQueues>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), EngineError> {
+        let id = self.open_stream(group, None, /* backup */ None, completions)?;
+        out.extend(u64::from(id).to_le_bytes());
+        out.extend(self.exporter.estimate_bytes(group).to_le_bytes());
+        self.streams.read_next(id, out)
     }
 
     fn task_of(&self, group: u32) -> Option<&Task> {
@@ -346,20 +343,19 @@ impl SnapshotWorker {
             ));
         }
         match self.task_of(group) {
-            None | Some(Task::Create(_)) => Ok(()),
+            None | Some(Task::Archive(_)) => Ok(()),
             Some(_) => Err(busy_error(
                 "a snapshot install or removal of this group is in progress",
             )),
         }
     }
 
-    fn cancel_create(&mut self, group: u32, reason: &str) {
-        let is_create = |task: &Task| matches!(task, Task::Create(_)) && task.concerns(group);
-        let position = self.tasks.iter().position(|(task, _)| is_create(task));
-        if let Some((Task::Create(task), responder)) = position.and_then(|at| self.tasks.remove(at))
-        {
-            let error = busy_error(&format!("snapshot creation was cancelled {reason}"));
-            self.creator.cancel(*task, responder, error);
+    fn cancel_archive(&mut self, group: u32, reason: &str) {
+        let is_archive = |task: &Task| matches!(task, Task::Archive(_)) && task.concerns(group);
+        let position = self.tasks.iter().position(|(task, _)| is_archive(task));
+        if let Some((task, responder)) = position.and_then(|at| self.tasks.remove(at)) {
+            let error = busy_error(&format!("the archive was cancelled {reason}"));
+            self.abort(task, responder, error);
         }
     }
 }

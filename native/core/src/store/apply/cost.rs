@@ -240,8 +240,7 @@ impl CostBudget {
 
     pub fn charge_existence_check(&mut self, bytes: usize) {
         self.existence_cost += bytes;
-        self.record_cost += bytes;
-        self.call_cost += bytes;
+        self.charge_record(bytes);
     }
 
     /// Charges for work that stops as soon as the command exceeds its budget. The charge is capped
@@ -263,8 +262,13 @@ impl CostBudget {
     /// skips. The current command is not charged, because its budget covers only the keys that it
     /// finds.
     pub fn charge_skipped_key(&mut self, key: &[u8]) {
-        self.record_cost += key.len() + RANGE_KEY_COST;
-        self.call_cost += key.len() + RANGE_KEY_COST;
+        self.charge_record(key.len() + RANGE_KEY_COST);
+    }
+
+    /// Charges the record, but not the current command.
+    pub fn charge_record(&mut self, bytes: usize) {
+        self.record_cost += bytes;
+        self.call_cost += bytes;
     }
 
     /// Fails with `Busy` if the call has cost more than its thread may spend.

@@ -17,9 +17,13 @@ use super::overlay::Overlay;
 use super::staged_data::StagedData;
 use crate::command::RangeDeletion;
 use crate::store::db::keys::{PREFIX_BYTES, data_row_range_between};
+use crate::store::db::large_rows::{LARGE_ROW_BYTES_MIN, RowHead};
 use crate::store::db::rows::Rows;
 use crate::store::db::value::StoredValue;
 use crate::store::{StoreError, StoreLimits};
+
+/// Passing over this many bytes of a value in a scan costs as much as copying one.
+const SCANNED_BYTES_PER_COST: usize = 4;
 
 /// The result of a range scan.
 #[derive(Default)]
@@ -34,11 +38,12 @@ pub(in crate::store) struct Listing {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::store) enum ScanMode {
+    /// For a deletion, which is not rejected for the size of its values. Its record is charged.
     Ascending,
     Descending,
-    /// Ascending, and charges for the values too. RocksDB reads them along with the keys, and
-    /// unlike a deletion, a count can be repeated over the same rows.
-    Counting,
+    /// Ascending. The command is charged for the values, because it can be repeated over the same
+    /// rows.
+    Reading,
 }
 
 /// Lists and deletes ranges of keys, and remembers which ranges are empty.
@@ -161,7 +166,7 @@ impl RangeScanner<'_> {
     ) -> Result<(u64, bool), StoreError> {
         data.budget.charge_range_key(first); // the seek
         data.budget.check_call_limit()?;
-        let found = self.scan(data, first, end, count_max as usize + 1, ScanMode::Counting)?;
+        let found = self.scan(data, first, end, count_max as usize + 1, ScanMode::Reading)?;
         let count = found.keys.len() as u64;
         Ok((count, count <= count_max && !found.is_over_budget))
     }
@@ -216,10 +221,12 @@ fn merge_keys(
             (Some(a), Some(b)) if mode == ScanMode::Descending => (a.max(b), b.cmp(a)),
             (Some(a), Some(b)) => (a.min(b), a.cmp(b)),
         };
+        // The size of the key's row, if it is live.
         let live = if let (Ordering::Greater, Some((_, row))) = (order, row) {
-            let live = StoredValue::parse_if_live(row, data.clock)?;
+            let head = RowHead::of(row);
+            let live = StoredValue::parse_if_live(head.bytes, data.clock)?;
             listing.skipped_expired_row |= live.is_none();
-            live
+            live.map(|_| head.row_bytes())
         } else {
             // A write in the overlay takes precedence over the row in RocksDB.
             let (position, live) = overlay.last_write_of(key, data.clock);
@@ -229,11 +236,15 @@ fn merge_keys(
                 data.budget.charge_skipped_key(key);
             }
             overlay_key = next_overlay_key();
-            live
+            live.map(|value| value.header().1 + value.bytes.len())
         };
-        if let Some(value) = live {
-            if mode == ScanMode::Counting {
-                data.budget.charge(value.bytes.len());
+        if let Some(row_bytes) = live {
+            // RocksDB reads a small row along with its key, but only the reference of a large one.
+            let is_small = row_bytes < LARGE_ROW_BYTES_MIN;
+            let cost = usize::from(is_small) * row_bytes / SCANNED_BYTES_PER_COST;
+            match mode {
+                ScanMode::Reading => data.budget.charge(cost),
+                _ => data.budget.charge_record(cost),
             }
             if !data.budget.charge_range_key(key) {
                 listing.is_over_budget = true;

@@ -210,8 +210,9 @@ impl<'a> Executor<'a> {
     ///
     /// ```text
     /// | index u64 | term u64 | batches u32 | remaining bytes u32 |
-    /// then for each batch: | length u32 | zero u32 | ResultBatch … | zero padding to 8 |
+    /// then for each batch: | length u32 | micros u32 | ResultBatch … | zero padding to 8 |
     /// ```
+    /// `micros` is how long the batch took to execute on this replica.
     fn execute_record(
         &mut self,
         record: RecordView<'_>,
@@ -337,13 +338,16 @@ impl<'a> Executor<'a> {
             let Some(batch) = batch.filter(fits_revisions) else {
                 break;
             };
+            let started_micros = self.stored.observer.now_micros();
             let (response, last_sequence) = self.execute_batch(&batch, revision)?;
             if self.mode.wants_results {
+                let micros = self.stored.observer.now_micros() - started_micros;
                 let start = out.len() + BATCH_HEADER_BYTES;
                 out.resize(start, 0);
                 self.write_response(&batch, revision, response, last_sequence, out)?;
                 let length = out.len() - start;
                 put_u32(out, start - BATCH_HEADER_BYTES, length as u32);
+                put_u32(out, start - 4, micros.try_into().unwrap_or(u32::MAX));
                 out.resize(start + length.next_multiple_of(8), 0);
             }
             revision += u64::from(batch.count);

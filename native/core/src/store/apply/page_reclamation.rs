@@ -19,6 +19,7 @@ use crate::store::batch_writer::CommandBatchWriter;
 use crate::store::db::keys::{
     PREFIX_BYTES, data_prefix, page_key, page_prefix, page_row_range_between, split_page_key,
 };
+use crate::store::db::large_rows::RowHead;
 use crate::store::db::rows::uncached;
 use crate::store::db::value::StoredValue;
 use crate::store::txn::lock_table::TxnLocks;
@@ -78,12 +79,11 @@ pub fn find_unreferenced_pages(
     let (keyspace, range) = (descriptor.data_keyspace.id(), &descriptor.key_range);
     let row_key = |suffix: &[u8]| [&page_prefix(keyspace), suffix].concat();
     let (start, end) = page_row_range_between(keyspace, &range.start, &range.end);
-    // Execution checks the result again, so these reads need not see one state.
-    let mut options = uncached();
+    let mut options = snapshot.with_snapshot(uncached());
     options.set_iterate_upper_bound(end);
     let mut rows = database.db.raw_iterator_opt(options);
     rows.seek(start.max(row_key(cursor)));
-    let (mut batch, header_options) = (CommandBatchWriter::default(), uncached());
+    let mut batch = CommandBatchWriter::default();
     let (mut cost, mut found_bytes) = (0, 0);
     while cost + found_bytes < SEARCH_COST_MAX
         && let Some((row, page)) = rows.item()
@@ -91,7 +91,7 @@ pub fn find_unreferenced_pages(
         let (key, number) = split_page_key(&row[PREFIX_BYTES..])
             .ok_or_else(|| StoreError::corrupted("a collection's page has a malformed key"))?;
         let header_key = [&data_prefix(keyspace), &key[..]].concat();
-        let header = database.get(&header_key, &header_options)?;
+        let header = database.get(&header_key, snapshot.uncached_options())?;
         let first = match descriptor.txn_locks.is_locked(&key) {
             true => u64::MAX,
             false => {
@@ -112,7 +112,7 @@ pub fn find_unreferenced_pages(
         {
             numbers.extend(u64::from_be_bytes(*number).to_le_bytes());
             cost += PAGE_COST + 8 * key.len(); // keeps a batch with long keys small
-            found_bytes += row.len() + page.len();
+            found_bytes += row.len() + RowHead::of(page).row_bytes();
             rows.next();
         }
         if !numbers.is_empty() {

@@ -467,13 +467,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
         }
         let ranges = self.ranges;
         let listing = self.with_data(|data| {
-            ranges.list_keys(
-                data,
-                prefix,
-                &end,
-                /* limit */ None,
-                ScanMode::Ascending,
-            )
+            ranges.list_keys(data, prefix, &end, /* limit */ None, ScanMode::Reading)
         })?;
         let keys = listing.map(|listing| listing.keys);
         keys.ok_or_else(|| match self.data.budget.rejection() {

@@ -1,10 +1,10 @@
-//! Throttles RocksDB compactions while there are few level-0 files, so that they do not add to
+//! Throttles RocksDB compactions while they keep up with the writes, so that they do not add to
 //! request latency.
 //!
 //! An unthrottled compaction occupies a CPU for 20 ms at a time and fills the disk's queue. A
 //! throttled one works in *steps* of `STEP_BYTES`, and sleeps after each step for three times as
-//! long as the step took. Throttling stops when level-0 files accumulate, because RocksDB would
-//! eventually stall writes. The sleep is in a compaction filter, which RocksDB calls for each row
+//! long as the step took. Throttling stops as soon as there is a backlog (see `backlog.rs`),
+//! which slows writes down. The sleep is in a compaction filter, which RocksDB calls for each row
 //! that it keeps.
 
 use std::ffi::CStr;
@@ -17,15 +17,6 @@ use rocksdb::compaction_filter::CompactionFilter;
 use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
 use rocksdb::properties::num_files_at_level;
 use rocksdb::{ColumnFamily, CompactionDecision, DB};
-
-/// The numbers of level-0 files at which RocksDB starts a compaction, slows writes down, and stops
-/// writes.
-pub(in crate::store) const L0_COMPACTION_TRIGGER: i32 = 12;
-pub(in crate::store) const L0_SLOWDOWN_TRIGGER: i32 = 24;
-pub(in crate::store) const L0_STOP_TRIGGER: i32 = 40;
-/// Throttling stops at this number of level-0 files. It is two more than `L0_COMPACTION_TRIGGER`,
-/// which means that the compaction is falling behind.
-const L0_UNTHROTTLE_TRIGGER: i32 = 14;
 
 /// The bytes of keys and values in one step, about half a millisecond of work.
 const STEP_BYTES: usize = 512 * 1024;
@@ -41,11 +32,7 @@ const SLEEP_MAX: Duration = Duration::from_millis(10);
 pub(in crate::store) struct CompactionUrgency(Arc<AtomicBool>);
 
 impl CompactionUrgency {
-    /// Recomputes the flag from the number of level-0 files, and sets it if that number is
-    /// unavailable. With little free space, a backlog could become too large to compact.
-    pub fn update(&self, db: &DB, family: &ColumnFamily, is_space_short: bool) {
-        let is_urgent = is_space_short
-            || level0_file_count(db, family).is_none_or(|files| files >= L0_UNTHROTTLE_TRIGGER);
+    pub fn set(&self, is_urgent: bool) {
         self.0.store(is_urgent, Ordering::Relaxed);
     }
 }

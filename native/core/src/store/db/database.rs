@@ -2,42 +2,45 @@
 //! default column family, except for those of `change_log_family.rs`. RocksDB's own write-ahead log
 //! is disabled, because the Raft log restores unflushed writes after a crash.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
 use rocksdb::{
     Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, DEFAULT_COLUMN_FAMILY_NAME,
     ErrorKind, FlushOptions, InfoLogger, IteratorMode, LiveFile, LogLevel, Options, Range,
     ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions, properties,
 };
 
+use super::backlog::{CompactionLoad, SmoothedBacklog};
 use super::change_log_family::{self, BlobGcSwitch, CHANGE_LOG_FAMILY};
 use super::checksums::ChecksumVerifier;
 use super::compaction_throttle::{CompactionUrgency, level0_file_count};
 use super::keys::{
     IDENTITY_KEY, METADATA_PREFIX, PREFIX_BYTES, Prefix, RowRange, change_log_page_key,
-    change_log_page_range, group_prefix, is_change_log_page, keyspace_begin, keyspace_end,
+    change_log_page_range, group_prefix, is_change_log_key, keyspace_begin, keyspace_end,
     metadata_row_range,
 };
-use super::options::DELETIONS_WINDOW;
-use super::rows::Rows;
+use super::large_rows::{self, ObsoleteBodies, RowHead};
+use super::options::{COMPACTION_FILES_MAX, DELETIONS_WINDOW};
+use super::rows::{Rows, uncached};
 use super::write_batch::WriteBatchBuilder;
 use crate::store::{InjectedDamage, MemoryDisk, StoreError, StoreOptions};
 use crate::sys;
 use crate::sys::{FileSystem, Quota, RealFileSystem};
 
 /// The format version of keys and values. See docs/internals/log-format.md.
-pub const FORMAT_VERSION: u32 = 11;
+pub const FORMAT_VERSION: u32 = 12;
+/// This version differs only in having no separated rows. Opening such a store upgrades it.
+const UPGRADABLE_FORMAT_VERSION: u32 = 11;
 /// An upper estimate of the bytes that a flush writes in addition to keys and values.
 const FLUSH_OVERHEAD_BYTES: u64 = 256 * 1024;
 /// Deleted ranges smaller than this do not trigger a compaction. Their disk space is reclaimed by
 /// the next regular one.
 pub(super) const RECLAIM_BYTES_MIN: u64 = 4 * 1024 * 1024;
-/// RocksDB compacts a large range in parts of at most this many table files, and deletes the input
-/// files after each part.
-const COMPACTION_FILES_MAX: u64 = 25;
-/// With space for this many table files, any compaction fits.
-const AMPLE_SPACE_FILES: u64 = 192;
+/// With space for this many table files, and for each thread's part, any compactions fit.
+const AMPLE_SPACE_FILES: u64 = 168;
 /// Tests use an in-memory disk with background compactions disabled, to be deterministic. There,
 /// `flush` runs a compaction itself when there are this many level-0 files.
 const MEMORY_L0_FILES_MAX: i32 = 4;
@@ -49,6 +52,9 @@ pub(in crate::store) struct Database {
     pub db: DB,
     /// A shared flag that, while set, lifts the rate limit on compactions.
     compaction_urgency: CompactionUrgency,
+    compaction_threads: u64,
+    backlog: Mutex<SmoothedBacklog>,
+    obsolete_bodies: ObsoleteBodies,
     blob_gc: BlobGcSwitch,
     checksums: ChecksumVerifier,
     /// True while RocksDB's own compactions are off, because one might fill the disk.
@@ -102,9 +108,13 @@ impl Database {
                 return Err(StoreError::damaged_file("CURRENT is missing".to_owned()));
             }
         }
+        let db = DB::open_cf_descriptors(&database_options, path, families)?;
         let database = Database {
-            db: DB::open_cf_descriptors(&database_options, path, families)?,
+            obsolete_bodies: ObsoleteBodies::load(&db),
+            db,
             compaction_urgency,
+            compaction_threads: options.compaction_threads,
+            backlog: Mutex::default(),
             blob_gc: BlobGcSwitch::default(),
             checksums: ChecksumVerifier::default(),
             are_compactions_paused: AtomicBool::new(false),
@@ -186,11 +196,9 @@ impl Database {
 
     /// Returns the column family of the row with this key.
     pub fn family_of(&self, key: &[u8]) -> &ColumnFamily {
-        match key.split_first_chunk() {
-            Some((prefix, suffix)) if is_change_log_page(prefix, suffix) => {
-                change_log_family::handle(&self.db)
-            }
-            _ => self.default_family(),
+        match is_change_log_key(key) {
+            true => change_log_family::handle(&self.db),
+            false => self.default_family(),
         }
     }
 
@@ -205,7 +213,8 @@ impl Database {
     /// Writes `identity`, which names the cluster and the node, into a new store, or compares it
     /// with that of an existing store.
     ///
-    /// The write needs no flush: the first flush that persists any data also persists the identity.
+    /// The write needs no flush: the first flush that persists any data also persists the identity
+    /// and the format version.
     fn check_or_write_identity(&self, identity: &[u8]) -> Result<(), StoreError> {
         if check_identity(&self.db, identity)? {
             return Ok(());
@@ -219,10 +228,27 @@ impl Database {
     /// Writes and empties `batch`, unless it is empty. Waits during a write stall.
     pub fn write_rows(&self, batch: &mut WriteBatchBuilder) -> Result<(), StoreError> {
         if batch.count() > 0 {
-            self.write(batch.finish(), /* no_slowdown */ false)?;
+            let replaced = self.replaced_large_rows(batch, /* no_slowdown */ false);
+            self.write(batch.finish(replaced), /* no_slowdown */ false)?;
             batch.start();
         }
         Ok(())
+    }
+
+    /// Returns the keys of the rows whose bodies `batch` makes obsolete. Nothing else may be written
+    /// between this call and the batch.
+    pub fn replaced_large_rows<'b>(
+        &self,
+        batch: &'b WriteBatchBuilder,
+        no_slowdown: bool,
+    ) -> BTreeSet<&'b [u8]> {
+        if !batch.has_large_rows() && !self.obsolete_bodies.is_search_needed() {
+            return BTreeSet::new();
+        }
+        let disk = (!no_slowdown).then_some(&self.disk_options);
+        let options = (&self.cache_only_options, disk);
+        self.obsolete_bodies
+            .find(&self.db, batch.point_writes(), options)
     }
 
     /// Calls `write_rows` once `batch` is large, which bounds the memory of an offline rewrite.
@@ -264,7 +290,36 @@ impl Database {
         }
         match self.db.get_pinned_cf_opt(self.family_of(key), key, options) {
             Err(error) if error.kind() == ErrorKind::Incomplete => Err(StoreError::Busy),
-            found => Ok(found?),
+            found if is_change_log_key(key) => Ok(found?),
+            found => self.resolve(key, found?, options),
+        }
+    }
+
+    /// Like `get`, for a row of the default column family. Ignores injected damage.
+    #[inline]
+    pub fn get_state_row(
+        &self,
+        key: &[u8],
+        options: &ReadOptions,
+    ) -> Result<Option<DBPinnableSlice<'_>>, StoreError> {
+        self.resolve(
+            key,
+            large_rows::get_stored(&self.db, key, options)?,
+            options,
+        )
+    }
+
+    /// Returns a row, given what RocksDB has `stored` under its key.
+    #[inline]
+    pub fn resolve<'d>(
+        &'d self,
+        key: &[u8],
+        stored: Option<DBPinnableSlice<'d>>,
+        options: &ReadOptions,
+    ) -> Result<Option<DBPinnableSlice<'d>>, StoreError> {
+        match stored.as_deref().is_some_and(large_rows::is_reference) {
+            true => large_rows::read_body(&self.db, key, options).map(Some),
+            false => Ok(stored),
         }
     }
 
@@ -276,15 +331,19 @@ impl Database {
 
     /// Iterates over the current rows of a range, whose start determines the column family.
     pub fn rows(&self, (from, end): RowRange) -> Rows<'_> {
-        let family = self.family_of(&from);
+        let (family, is_change_log) = (self.family_of(&from), is_change_log_key(&from));
         let mut options = ReadOptions::default();
         options.set_iterate_range(from..end);
         let stored = self.db.raw_iterator_cf_opt(family, options);
-        Rows::new(stored, Default::default(), /* reverse */ false)
+        let rows = Rows::new(stored, Default::default(), /* reverse */ false);
+        match is_change_log {
+            true => rows,
+            false => rows.with_bodies(&self.db, &self.disk_options),
+        }
     }
 
     pub fn has_rows(&self, range: RowRange) -> Result<bool, StoreError> {
-        Ok(self.rows(range).next_row()?.is_some())
+        Ok(self.rows(range).without_bodies().next_row()?.is_some())
     }
 
     /// Flushes the memtables and waits. `written_bytes` is an upper bound on the bytes written
@@ -329,13 +388,21 @@ impl Database {
     }
 
     /// Implements `Store::adjust_compactions`.
-    pub fn adjust_compactions(&self) {
+    pub fn adjust_compactions(&self, now_ms: u64) {
         let store_bytes = self.int_property(properties::LIVE_SST_FILES_SIZE);
-        let ample_bytes = (4 * store_bytes).min(AMPLE_SPACE_FILES * self.table_file_bytes);
+        let ample_files = AMPLE_SPACE_FILES + self.compaction_threads * COMPACTION_FILES_MAX;
+        let ample_bytes = (4 * store_bytes).min(ample_files * self.table_file_bytes);
         let is_space_short = self.memory_disk.is_none() && !self.has_free_bytes(ample_bytes);
-        self.compaction_urgency
-            .update(&self.db, self.default_family(), is_space_short);
         let should_pause = is_space_short && !self.has_disk_space_to_compact(u64::MAX, 0);
+        // Slower writes would not help compactions that do not run.
+        let backlog = match should_pause {
+            true => 0.0,
+            false => self.compaction_load(store_bytes).backlog(),
+        };
+        self.backlog.lock().update(backlog, now_ms);
+        // With little free space, a backlog could become too large to compact.
+        self.compaction_urgency
+            .set(is_space_short || self.backlog() > 0.0);
         if self
             .are_compactions_paused
             .swap(should_pause, Ordering::Relaxed)
@@ -351,6 +418,22 @@ impl Database {
                 let needed = live_bytes + self.unflushed_bytes() + self.table_file_bytes;
                 self.memory_disk.is_some() || self.has_free_bytes(needed)
             });
+    }
+
+    fn compaction_load(&self, store_bytes: u64) -> CompactionLoad {
+        let counts = self
+            .families()
+            .map(|family| level0_file_count(&self.db, family));
+        CompactionLoad {
+            level0_files: counts.into_iter().flatten().max().unwrap_or(0) as u64,
+            pending_bytes: self.int_property(properties::ESTIMATE_PENDING_COMPACTION_BYTES),
+            store_bytes,
+        }
+    }
+
+    /// Implements `Store::compaction_backlog`.
+    pub fn backlog(&self) -> f64 {
+        self.backlog.lock().value
     }
 
     fn has_free_bytes(&self, needed: u64) -> bool {
@@ -421,13 +504,17 @@ impl Database {
         ends.into_iter().nth(COMPACTION_FILES_MAX as usize)
     }
 
-    /// Returns the uncompressed size of a row in the table files, ignoring the memtables. Returns
-    /// `None` if there is no such row or it cannot be read.
-    pub(super) fn flushed_row_bytes(&self, key: &[u8]) -> Option<u64> {
+    /// Returns the key under which the table files hold most of a row, and the row's uncompressed
+    /// size. Ignores the memtables. Returns `None` if there is no such row or it cannot be read.
+    pub(super) fn locate_flushed_row(&self, key: &[u8]) -> Option<(Vec<u8>, u64)> {
         let mut options = read_options_for_tier(ReadTier::Persisted);
         options.fill_cache(false);
-        let value = self.db.get_pinned_opt(key, &options).ok()??;
-        Some((key.len() + value.len()) as u64)
+        let stored = self.db.get_pinned_opt(key, &options).ok()??;
+        let bytes = (key.len() + RowHead::of(&stored).row_bytes()) as u64;
+        Some(match large_rows::is_reference(&stored) {
+            true => (large_rows::body_key(key), bytes),
+            false => (key.to_vec(), bytes),
+        })
     }
 
     pub fn unflushed_bytes(&self) -> u64 {
@@ -494,6 +581,17 @@ impl Database {
     pub fn delete_rows(&self, begin: &[u8], end: &[u8]) -> Result<bool, StoreError> {
         let mut batch = WriteBatchBuilder::started();
         batch.delete_range(begin, end);
+        let mut is_large = false;
+        for (begin, end) in large_rows::with_bodies((begin.to_vec(), end.to_vec())) {
+            is_large |= self.delete_dummy_keys(&begin, &end, &mut batch);
+        }
+        let had_pages = self.delete_change_log(begin, end, &mut batch);
+        self.write(batch.finish([]), /* no_slowdown */ false)?;
+        Ok(is_large || (had_pages && change_log_family::blob_bytes(&self.db) >= RECLAIM_BYTES_MIN))
+    }
+
+    /// Adds the dummy deletions of `delete_rows` to `batch` and returns true, if the range is large.
+    fn delete_dummy_keys(&self, begin: &[u8], end: &[u8], batch: &mut WriteBatchBuilder) -> bool {
         let prefix = begin.first_chunk().expect("every row key has a prefix");
         let dummy_keys = (0..DELETIONS_WINDOW as u32).map(|n| [begin, &n.to_be_bytes()].concat());
         // The largest dummy key must be below `end`, or deleting it could remove a row outside the
@@ -506,9 +604,7 @@ impl Database {
         if is_large {
             dummy_keys.for_each(|key| batch.delete(prefix, &key[PREFIX_BYTES..]));
         }
-        let had_pages = self.delete_change_log(begin, end, &mut batch);
-        self.write(batch.finish(), /* no_slowdown */ false)?;
-        Ok(is_large || (had_pages && change_log_family::blob_bytes(&self.db) >= RECLAIM_BYTES_MIN))
+        is_large
     }
 
     /// Adds the deletion of the change log pages in `[begin, end)` to `batch`, and returns true if
@@ -555,11 +651,13 @@ pub(super) fn open_read_only(path: &Path, mut options: Options) -> Result<DB, St
     )?)
 }
 
-/// Returns true if the store has `identity` and the current format, and false if it is empty. Fails
-/// for any other store.
+/// Returns true if the store has `identity` and the current format, and false if it is empty or can
+/// be upgraded. Fails for any other store.
 fn check_identity(db: &DB, identity: &[u8]) -> Result<bool, StoreError> {
     match db.get_pinned(identity_row_key())? {
-        Some(row) if decode_identity_row(&row)? == identity => Ok(true),
+        Some(row) if decode_identity_row(&row)? == identity => {
+            Ok(row.starts_with(&FORMAT_VERSION.to_le_bytes()))
+        }
         Some(_) => Err(StoreError::IdentityMismatch),
         None => {
             let mut rows = db.raw_iterator();
@@ -614,14 +712,14 @@ fn read_options_for_tier(tier: ReadTier) -> ReadOptions {
     options
 }
 
-/// Returns two sets of read options for `snapshot`: one that reads only from memory, and one that
-/// may read from disk.
-pub(in crate::store) fn snapshot_options(snapshot: &Snapshot<'_>) -> (ReadOptions, ReadOptions) {
-    let mut cache_only = read_options_for_tier(ReadTier::BlockCache);
-    cache_only.set_snapshot(snapshot);
-    let mut with_disk = ReadOptions::default();
-    with_disk.set_snapshot(snapshot);
-    (cache_only, with_disk)
+/// Returns three sets of read options for `snapshot`: one that reads only from memory, one that may
+/// read from disk, and one that also does not fill the block cache.
+pub(in crate::store) fn snapshot_options(snapshot: &Snapshot<'_>) -> [ReadOptions; 3] {
+    let cache_only = read_options_for_tier(ReadTier::BlockCache);
+    [cache_only, ReadOptions::default(), uncached()].map(|mut options| {
+        options.set_snapshot(snapshot);
+        options
+    })
 }
 
 pub(super) fn identity_row_key() -> Vec<u8> {
@@ -634,7 +732,7 @@ pub fn decode_identity_row(row: &[u8]) -> Result<&[u8], StoreError> {
         StoreError::corrupted("the identity row is too short to hold a format version")
     })?;
     match u32::from_le_bytes(format) {
-        FORMAT_VERSION => Ok(identity),
+        UPGRADABLE_FORMAT_VERSION | FORMAT_VERSION => Ok(identity),
         found => Err(StoreError::UnsupportedFormat {
             found,
             known: FORMAT_VERSION,

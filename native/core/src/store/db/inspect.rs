@@ -10,6 +10,7 @@ use super::keys::{
     KEYSPACE_ID_BYTES, KIND_DATA, KIND_GROUP, PREFIX_BYTES, SESSION_ROW_TAG, client_row_ranges,
     group_row_range,
 };
+use super::large_rows::RowHead;
 use super::options::StoreOptions;
 use super::rows::{Rows, uncached};
 use crate::store::shard::group_state::{GroupState, read_group_states};
@@ -56,7 +57,7 @@ fn count_rows(db: &DB, group: u32, state: GroupState) -> Result<StoredGroup, Sto
         let kind = range.0[KEYSPACE_ID_BYTES];
         let mut rows = Rows::stored(db, range, uncached(), /* reverse */ false);
         while let Some((key, value)) = rows.next_row()? {
-            summary.bytes += (key.len() + value.len()) as u64;
+            summary.bytes += (key.len() + RowHead::of(value).row_bytes()) as u64;
             // Each session has exactly one row with this tag.
             let is_session = kind == KIND_GROUP && key.get(PREFIX_BYTES) == Some(&SESSION_ROW_TAG);
             summary.keys += u64::from(kind == KIND_DATA);

@@ -37,6 +37,7 @@
 //! 3 data       the client's key                  a value (above)
 //! 4 timer      the client's key                  a timer (`expiry/timer.rs`)
 //! 6 page       escaped client's key, page u64    a page of a Redis collection, without a header
+//! 128 + kind   as for that kind                  the body of a large row (`large_rows.rs`)
 //! ```
 
 use crate::command::limits::KEY_BYTES_MAX;
@@ -45,7 +46,7 @@ use crate::store::KeyRange;
 pub const KEYSPACE_ID_BYTES: usize = 4;
 pub(in crate::store) const PREFIX_BYTES: usize = 5;
 
-const KIND_METADATA: u8 = 1;
+pub(super) const KIND_METADATA: u8 = 1;
 pub(in crate::store) const KIND_GROUP: u8 = 2;
 pub(in crate::store) const KIND_DATA: u8 = 3;
 pub(in crate::store) const KIND_TIMER: u8 = 4;
@@ -294,6 +295,13 @@ pub(in crate::store) fn change_log_page_key(number: u64) -> [u8; 9] {
 #[inline]
 pub(super) fn is_change_log_page(prefix: &Prefix, suffix: &[u8]) -> bool {
     prefix[KEYSPACE_ID_BYTES] == KIND_GROUP && suffix.first() == Some(&CHANGE_LOG_PAGE_TAG)
+}
+
+/// Like `is_change_log_page`, for a full RocksDB key.
+#[inline]
+pub(in crate::store) fn is_change_log_key(key: &[u8]) -> bool {
+    key.split_first_chunk()
+        .is_some_and(|(prefix, suffix)| is_change_log_page(prefix, suffix))
 }
 
 /// Returns the range of a group's change log pages. They are the last rows of `group_row_range`.

@@ -1,6 +1,7 @@
 //! RocksDB itself: its configuration, the layout of keys and values, write batches, flushes and
 //! compactions. Start reading at `keys.rs`.
 
+mod backlog;
 pub(super) mod change_log_family;
 mod checksums;
 mod compaction_errors;
@@ -10,6 +11,7 @@ pub(super) mod flush;
 pub(super) mod inspect;
 pub(super) mod keys;
 pub(super) mod keyspace;
+pub(super) mod large_rows;
 mod mass_expiry;
 pub(super) mod memory_disk;
 pub(super) mod options;

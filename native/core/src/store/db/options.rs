@@ -5,15 +5,23 @@ use rocksdb::{
     Options,
 };
 
-use super::change_log_family;
-use super::compaction_throttle::{
-    CompactionUrgency, L0_COMPACTION_TRIGGER, L0_SLOWDOWN_TRIGGER, L0_STOP_TRIGGER,
+use super::backlog::{
+    L0_COMPACTION_TRIGGER, L0_SLOWDOWN_TRIGGER, L0_STOP_TRIGGER, PENDING_SLOWDOWN_BYTES,
 };
+use super::change_log_family;
+use super::compaction_throttle::CompactionUrgency;
 use crate::command::limits;
 use crate::store::{MemoryDisk, StoreError};
 use crate::sys::Quota;
 
 const MIB: u64 = 1024 * 1024;
+
+/// RocksDB compacts a large range in parts of at most this many table files, and deletes the input
+/// files after each part.
+pub(super) const COMPACTION_FILES_MAX: u64 = 25;
+const COMPACTION_THREADS_MAX: u64 = 16;
+/// Concurrent compactions may take at most `1 / COMPACTION_SPACE_DIVISOR` of the disk.
+const COMPACTION_SPACE_DIVISOR: u64 = 16;
 
 /// The size of a sliding window over the entries of a table file. RocksDB compacts the file early
 /// if a window has too many tombstones. A scan has to skip each tombstone, which is slow for a
@@ -78,9 +86,8 @@ pub struct StoreOptions {
     pub quota: Quota,
     pub compression: Compression,
     pub max_open_files: i32,
-    /// The number of RocksDB threads for flushes and compactions. All stores of the process share
-    /// them.
-    pub background_jobs: i32,
+    /// The most concurrent compactions. All stores of the process share their threads.
+    pub compaction_threads: u64,
     /// The in-memory disk to use, or `None` for real files.
     pub memory_disk: Option<MemoryDisk>,
     /// The seed for the ids of the snapshots that scans pin. It must be random for each start, so
@@ -100,7 +107,7 @@ impl Default for StoreOptions {
             quota: Quota::default(),
             compression: Compression::Lz4,
             max_open_files: 1024,
-            background_jobs: 2,
+            compaction_threads: 1,
             memory_disk: None,
             snapshot_id_seed: 0,
             compacts: true,
@@ -117,6 +124,16 @@ pub(super) struct RocksDbOptions {
 }
 
 impl StoreOptions {
+    /// Chooses one compaction thread per core, or fewer if the disk is too small for their output.
+    pub fn with_compaction_threads_for(self, cores: u64, disk_bytes: u64) -> StoreOptions {
+        let compaction_bytes = COMPACTION_FILES_MAX * self.table_file_bytes;
+        let fitting = disk_bytes / COMPACTION_SPACE_DIVISOR / compaction_bytes;
+        StoreOptions {
+            compaction_threads: cores.min(fitting).clamp(1, COMPACTION_THREADS_MAX),
+            ..self
+        }
+    }
+
     /// Builds the RocksDB options. `urgency` is the flag that turns compaction throttling off.
     pub(super) fn rocksdb_options(
         &self,
@@ -163,7 +180,11 @@ impl StoreOptions {
         // A store has few table files to load when it opens, so starting RocksDB's default of 16
         // threads would take longer than the loading itself.
         options.set_max_file_opening_threads(2);
-        options.set_max_background_jobs(self.background_jobs);
+        // RocksDB gives a quarter of the jobs to flushes, and at least one.
+        let threads = self.compaction_threads;
+        options.set_max_background_jobs((threads + ((threads - 1) / 3).max(1)) as i32);
+        // Level 0 is compacted by one job at a time, which only subcompactions can speed up.
+        options.set_max_subcompactions(threads.div_ceil(2).min(4) as u32);
         options.set_bytes_per_sync(MIB);
         options.set_avoid_unnecessary_blocking_io(true);
         // There is only one writer, so concurrent memtable inserts would only add overhead.
@@ -190,7 +211,7 @@ impl StoreOptions {
         let mut options = Options::default();
         self.configure_write_buffers(&mut options);
         options.set_disable_auto_compactions(self.memory_disk.is_some() || !self.compacts);
-        // Level-0 files accumulate here too while the default family occupies the compaction thread.
+        // Level-0 files accumulate here too while the default family occupies all compaction threads.
         options.set_level_zero_slowdown_writes_trigger(L0_SLOWDOWN_TRIGGER);
         options.set_level_zero_stop_writes_trigger(L0_STOP_TRIGGER);
         options.set_block_based_table_factory(table_options);
@@ -230,6 +251,8 @@ impl StoreOptions {
         options.set_level_zero_file_num_compaction_trigger(L0_COMPACTION_TRIGGER);
         options.set_level_zero_slowdown_writes_trigger(L0_SLOWDOWN_TRIGGER);
         options.set_level_zero_stop_writes_trigger(L0_STOP_TRIGGER);
+        options.set_soft_pending_compaction_bytes_limit(PENDING_SLOWDOWN_BYTES as usize);
+        options.set_hard_pending_compaction_bytes_limit(2 * PENDING_SLOWDOWN_BYTES as usize);
         options.set_max_bytes_for_level_base(8 * self.table_file_bytes);
         options.set_target_file_size_base(self.table_file_bytes);
         options.set_compression_type(self.compression_type());

@@ -6,6 +6,7 @@ use rocksdb::DBRawIterator;
 use rustc_hash::FxHashSet;
 
 use super::keys::{KEYSPACE_ID_BYTES, RowRange, client_row_ranges, group_row_range, keyspace_end};
+use super::large_rows::with_bodies;
 use crate::store::StoreError;
 use crate::store::shard::group_state::GroupState;
 
@@ -32,6 +33,7 @@ pub(in crate::store) fn find_orphans(
                 .into_iter()
                 .chain([group_row_range(state.group_keyspace)])
         })
+        .flat_map(with_bodies)
         .collect();
     owned_ranges.sort_unstable();
     let mut orphans = Vec::new();

@@ -123,11 +123,10 @@ impl Reclaimer {
     /// Adds the rows that the sampled deletions hide to `garbage`.
     fn measure(&mut self, sample: &DeletionSample) {
         for key in &sample.keys {
-            let Some(row_bytes) = self.database.flushed_row_bytes(key) else {
+            let Some((key, row_bytes)) = self.database.locate_flushed_row(key) else {
                 continue;
             };
             let bytes = row_bytes * sample.count / sample.keys.len() as u64;
-            let key = key.clone();
             self.garbage.push(Garbage { key, bytes });
         }
         self.garbage.sort_by(|a, b| a.key.cmp(&b.key));

@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, btree_map};
 
-use rocksdb::{DB, DBRawIterator, ReadOptions};
+use rocksdb::{DB, DBPinnableSlice, DBRawIterator, ReadOptions};
 
 use super::keys::RowRange;
+use super::large_rows::{is_reference, read_body};
 use crate::store::{MemoryDisk, StoreError};
 
 /// Maps RocksDB keys to their values. `None` deletes the row.
@@ -29,6 +30,10 @@ pub(in crate::store) struct Rows<'s> {
     later_pending: PendingRange<'s>,
     reverse: bool,
     has_started: bool,
+    /// Where the bodies of large rows are read. `None` returns their references instead.
+    bodies: Option<(&'s DB, &'s ReadOptions)>,
+    /// The body of the current row.
+    body: Option<DBPinnableSlice<'s>>,
     /// The source of injected read errors.
     pub memory_disk: Option<&'s MemoryDisk>,
 }
@@ -47,13 +52,28 @@ impl<'s> Rows<'s> {
             later_pending: pending,
             reverse,
             has_started: false,
+            bodies: None,
+            body: None,
             memory_disk: None,
         };
         rows.advance_pending();
         rows
     }
 
-    /// Iterates over a range of the default column family, without pending rows.
+    /// Makes `next_row` return large rows in full. `options` must see the iterator's point in time.
+    pub fn with_bodies(mut self, db: &'s DB, options: &'s ReadOptions) -> Self {
+        self.bodies = Some((db, options));
+        self
+    }
+
+    /// Makes `next_row` return the references of large rows, for `RowHead::of`.
+    pub fn without_bodies(mut self) -> Self {
+        self.bodies = None;
+        self
+    }
+
+    /// Iterates over a range of the default column family, without pending rows and without the
+    /// bodies of large rows.
     pub fn stored(
         db: &'s DB,
         (from, end): RowRange,
@@ -84,7 +104,12 @@ impl<'s> Rows<'s> {
         if let (Some(disk), Some((key, _))) = (self.memory_disk, row) {
             disk.check_row(key)?;
         }
-        Ok(row)
+        match (row, self.bodies) {
+            (Some((key, stored)), Some((db, options))) if is_reference(stored) => {
+                Ok(Some((key, self.body.insert(read_body(db, key, options)?))))
+            }
+            _ => Ok(row),
+        }
     }
 
     /// Returns the next pending row, unless a stored row comes before it or RocksDB has failed.

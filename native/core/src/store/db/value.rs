@@ -11,7 +11,7 @@ const VALUE_WITHOUT_TTL: u8 = 1;
 const VALUE_WITH_TTL: u8 = 2;
 const VALUE_OF_LOCK: u8 = 3;
 const HEADER_BYTES_WITHOUT_TTL: usize = 9;
-const HEADER_BYTES_WITH_TTL: usize = 17;
+pub(super) const HEADER_BYTES_WITH_TTL: usize = 17;
 
 /// A client's value, with the fields of its header.
 #[derive(Clone, Copy)]

@@ -20,6 +20,9 @@ use super::change_log_family::CHANGE_LOG_FAMILY_ID;
 use super::keys::{
     METADATA_PREFIX, PREFIX_BYTES, Prefix, is_change_log_page, page_prefix, timer_prefix,
 };
+use super::large_rows::{
+    body_key, body_prefix, body_range, is_body_key, is_reference, reference_for,
+};
 use super::value::StoredValue;
 use crate::store::apply::overlay::{Overlay, Value};
 use crate::store::expiry::timer::Timer;
@@ -50,6 +53,7 @@ pub(in crate::store) struct WriteBatchBuilder {
     deleted_key_bytes: Vec<u8>,
     /// The position in `bytes` at which the key of the last record ends.
     last_key_end: usize,
+    has_large_rows: bool,
 }
 
 /// A reference to one write of an `Overlay`, for sorting by key.
@@ -73,14 +77,14 @@ impl WriteBatchBuilder {
         self.bytes.clear();
         self.bytes.shrink_to(RETAINED_BYTES_MAX);
         self.bytes.resize(HEADER_BYTES, 0);
-        (self.count, self.deletions) = (0, 0);
+        (self.count, self.deletions, self.has_large_rows) = (0, 0, false);
         self.put_keys.clear();
         self.deleted_keys.clear();
         self.deleted_key_bytes.clear();
         self.deleted_key_bytes.shrink_to(RETAINED_BYTES_MAX);
     }
 
-    /// Returns the number of writes. Each one consumes a RocksDB sequence number.
+    /// Returns the number of writes.
     pub fn count(&self) -> u32 {
         self.count
     }
@@ -98,8 +102,12 @@ impl WriteBatchBuilder {
     /// Returns the full RocksDB keys that `add_overlay` and `set_page` added, so that the caller can
     /// evict them from its read cache.
     pub fn overlay_keys(&self) -> impl Iterator<Item = &[u8]> {
-        let put_keys = self.put_keys.iter().map(|key| &self.bytes[key.clone()]);
-        put_keys.chain(self.deleted_keys())
+        self.put_keys().chain(self.deleted_keys())
+    }
+
+    /// Returns the full RocksDB keys that `add_overlay` and `set_page` put.
+    pub fn put_keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.put_keys.iter().map(|key| &self.bytes[key.clone()])
     }
 
     /// Returns the full RocksDB keys that `add_overlay` and `set_page` deleted.
@@ -112,10 +120,23 @@ impl WriteBatchBuilder {
     /// `value`.
     #[inline]
     pub fn put(&mut self, prefix: &Prefix, key: &[u8], header: &[u8], value: &[u8]) {
-        match is_change_log_page(prefix, key) {
-            true => self.begin_record(&[TAG_FAMILY_PUT, CHANGE_LOG_FAMILY_ID], prefix, key),
-            false => self.begin_record(&[TAG_PUT], prefix, key),
+        if is_change_log_page(prefix, key) {
+            self.begin_record(&[TAG_FAMILY_PUT, CHANGE_LOG_FAMILY_ID], prefix, key);
+            self.push_value(header, value);
+        } else if let Some(reference) = reference_for(prefix, header, value) {
+            self.has_large_rows = true;
+            self.begin_record(&[TAG_PUT], &body_prefix(*prefix), key);
+            self.push_value(header, value);
+            self.begin_record(&[TAG_PUT], prefix, key);
+            self.push_value(&reference, &[]);
+        } else {
+            self.begin_record(&[TAG_PUT], prefix, key);
+            self.push_value(header, value);
         }
+    }
+
+    #[inline]
+    fn push_value(&mut self, header: &[u8], value: &[u8]) {
         push_varint(&mut self.bytes, header.len() + value.len());
         self.bytes.extend_from_slice(header);
         self.bytes.extend_from_slice(value);
@@ -175,6 +196,9 @@ impl WriteBatchBuilder {
     /// are full RocksDB keys.
     pub fn delete_range(&mut self, from: &[u8], end: &[u8]) {
         self.add_range_record(&[TAG_DELETE_RANGE], from, end);
+        if let Some((from, end)) = body_range(from, end) {
+            self.add_range_record(&[TAG_DELETE_RANGE], &from, &end);
+        }
     }
 
     /// Deletes the change log pages in `[from, end)`.
@@ -183,7 +207,7 @@ impl WriteBatchBuilder {
     }
 
     fn add_range_record(&mut self, tag: &[u8], from: &[u8], end: &[u8]) {
-        self.count += 1;
+        self.count_record();
         self.bytes.extend_from_slice(tag);
         for key in [from, end] {
             push_varint(&mut self.bytes, key.len());
@@ -193,7 +217,7 @@ impl WriteBatchBuilder {
 
     #[inline]
     fn begin_record(&mut self, tag: &[u8], prefix: &Prefix, key: &[u8]) {
-        self.count += 1;
+        self.count_record();
         self.bytes.extend_from_slice(tag);
         push_varint(&mut self.bytes, prefix.len() + key.len());
         self.bytes.extend_from_slice(prefix);
@@ -279,11 +303,55 @@ impl WriteBatchBuilder {
         });
     }
 
-    /// Returns a `WriteBatch` with a copy of the bytes.
-    pub fn finish(&mut self) -> WriteBatch {
-        self.bytes[COUNT_OFFSET..HEADER_BYTES].copy_from_slice(&self.count.to_le_bytes());
-        WriteBatch::from_data(&self.bytes)
+    pub fn has_large_rows(&self) -> bool {
+        self.has_large_rows
     }
+
+    /// Returns the key of each put and deletion in the default column family, in order, and whether
+    /// it puts the reference of a large row.
+    pub fn point_writes(&self) -> impl Iterator<Item = (&[u8], bool)> {
+        let mut rest = &self.bytes[HEADER_BYTES..];
+        let records = std::iter::from_fn(move || {
+            let tag = *rest.split_off_first()?;
+            if matches!(
+                tag,
+                TAG_FAMILY_PUT | TAG_FAMILY_DELETE | TAG_FAMILY_DELETE_RANGE
+            ) {
+                rest.split_off_first();
+            }
+            let key = take_field(&mut rest)?;
+            let value = match tag {
+                TAG_DELETE | TAG_FAMILY_DELETE => &[],
+                _ => take_field(&mut rest)?,
+            };
+            Some((tag, key, value))
+        });
+        records
+            .filter(|(tag, ..)| matches!(*tag, TAG_PUT | TAG_DELETE))
+            .map(|(_, key, value)| (key, is_reference(value) && !is_body_key(key)))
+    }
+
+    /// Returns a copy of the batch, which also deletes the bodies of `replaced_rows`.
+    pub fn finish<'k>(&self, replaced_rows: impl IntoIterator<Item = &'k [u8]>) -> WriteBatch {
+        let mut batch = WriteBatch::from_data(&self.bytes);
+        for row_key in replaced_rows {
+            batch.delete(body_key(row_key));
+        }
+        batch
+    }
+
+    #[inline]
+    fn count_record(&mut self) {
+        self.count += 1;
+        self.bytes[COUNT_OFFSET..HEADER_BYTES].copy_from_slice(&self.count.to_le_bytes());
+    }
+}
+
+/// Removes a varint length and that many bytes from the front of `bytes`, and returns the latter.
+fn take_field<'b>(bytes: &mut &'b [u8]) -> Option<&'b [u8]> {
+    let varint = bytes.split_off(..=bytes.iter().position(|byte| *byte < 0x80)?)?;
+    let digits = varint.iter().rev().map(|byte| usize::from(byte & 0x7f));
+    bytes.split_off(..digits.fold(0, |length, digit| length << 7 | digit))
 }
 
 /// Returns the length of the prefix that all keys share.

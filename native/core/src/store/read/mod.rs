@@ -3,6 +3,7 @@
 
 pub(super) mod cross_shard_snapshots;
 pub(super) mod point;
+pub(super) mod prefetch;
 mod query;
 pub(super) mod read_snapshot;
 mod redis;

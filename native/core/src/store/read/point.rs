@@ -8,12 +8,12 @@
 use std::sync::Arc;
 
 use super::cross_shard_snapshots::CrossShardSnapshots;
-use super::read_snapshot::incomplete_to_none;
 use super::redis::read_replies;
 use super::row_cache::RowCache;
 use super::snapshot_keys::RowSource;
 use crate::command::{ReadRequest, RedisReads, parse_read};
 use crate::store::db::keys::{PREFIX_BYTES, data_prefix};
+use crate::store::db::large_rows::RowHead;
 use crate::store::db::value::StoredValue;
 use crate::store::encode::{ReadResultWriter, WrittenEntry};
 use crate::store::expiry::clock::ExpiryClock;
@@ -196,9 +196,7 @@ impl PointReader {
             return Ok(CachedRead::NotInMemory);
         };
         let key = stored_key(snapshot.descriptor(), key);
-        let db = &snapshot.database().db;
-        let Some(row) = incomplete_to_none(db.get_pinned_opt(&key, snapshot.cache_only_options()))?
-        else {
+        let Some(row) = snapshot.get_cached(&key)? else {
             return Ok(CachedRead::NotInMemory);
         };
         if let (Some(row), Some(mut cache)) = (&row, self.row_cache.try_lock()) {
@@ -312,10 +310,7 @@ fn read_from_memory(
         if is_over_budget {
             return Ok(false);
         }
-        let options = snapshot.cache_only_options();
-        let Some(found) =
-            incomplete_to_none(snapshot.database().db.get_pinned_opt(&stored_key, options))?
-        else {
+        let Some(found) = snapshot.get_cached(&stored_key)? else {
             return Ok(false);
         };
         if !try_spend(budget_bytes, found.as_ref().map_or(0, |value| value.len())) {
@@ -366,7 +361,7 @@ fn read_from_disk(
     let mut fetched_bytes = 0;
     let mut keys = request.keys().peekable();
     while keys.peek().is_some() {
-        if fetched_bytes > FETCH_BYTES_MAX && !request.no_values {
+        if fetched_bytes > FETCH_BYTES_MAX {
             keys.by_ref().for_each(|key| match large_values.get(key) {
                 Some(&written) => response.writer.push_duplicate(written),
                 None => response.writer.push_unread(),
@@ -386,7 +381,8 @@ fn read_from_disk(
                 options,
             )
         }
-        .into_iter();
+        .into_iter()
+        .zip(&stored_keys);
         let already_written: Vec<Option<WrittenEntry>> = chunk
             .iter()
             .map(|key| large_values.get(key).copied())
@@ -396,7 +392,14 @@ fn read_from_disk(
                 response.writer.push_duplicate(written);
                 continue;
             }
-            let stored = found.next().expect("MultiGet returns one result per key")?;
+            let (stored, row_key) = found.next().expect("MultiGet returns one result per key");
+            let stored = stored?;
+            // Without values, the header in a large row's reference is enough.
+            if request.no_values {
+                response.add(key, stored.as_deref().map(|row| RowHead::of(row).bytes))?;
+                continue;
+            }
+            let stored = snapshot.database().resolve(row_key, stored, options)?;
             let written = response.add(key, stored.as_deref())?;
             let bytes = stored.map_or(0, |stored| stored.len());
             fetched_bytes += bytes;

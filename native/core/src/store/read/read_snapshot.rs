@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use rocksdb::{DBPinnableSlice, ErrorKind, ReadOptions, Snapshot};
+use rocksdb::{DBPinnableSlice, ReadOptions, Snapshot};
 
 use crate::command::ReadRequest;
 use crate::store::db::database::{Database, snapshot_options};
-use crate::store::db::keys::{Prefix, RowRange, data_prefix, group_prefix};
+use crate::store::db::keys::{Prefix, RowRange, data_prefix, group_prefix, is_change_log_key};
 use crate::store::db::rows::{PendingRows, Rows, uncached};
 use crate::store::shard::descriptor::RangeDescriptor;
 use crate::store::txn::pinned::add_pending_rows;
@@ -35,6 +35,7 @@ struct ReadSnapshotInner {
 pub(in crate::store) struct OwnedSnapshot {
     cache_only_options: ReadOptions,
     disk_options: ReadOptions,
+    uncached_options: ReadOptions,
     snapshot: Snapshot<'static>,
     database: Arc<Database>,
 }
@@ -58,10 +59,11 @@ impl ReadSnapshot {
         //          with the 'static lifetime.
         // Tested:  `tests/store/reads.rs`, a read snapshot that outlives its store.
         let snapshot = unsafe { std::mem::transmute::<Snapshot<'_>, Snapshot<'static>>(snapshot) };
-        let (cache_only_options, disk_options) = snapshot_options(&snapshot);
+        let [cache_only_options, disk_options, uncached_options] = snapshot_options(&snapshot);
         OwnedSnapshot {
             cache_only_options,
             disk_options,
+            uncached_options,
             snapshot,
             database,
         }
@@ -178,13 +180,34 @@ impl ReadSnapshot {
     }
 
     /// Returns options for reads that must not access the disk.
-    pub(in crate::store) fn cache_only_options(&self) -> &ReadOptions {
+    fn cache_only_options(&self) -> &ReadOptions {
         &self.inner.snapshot.cache_only_options
     }
 
     /// Returns options for reads that may access the disk.
     pub(in crate::store) fn disk_options(&self) -> &ReadOptions {
         &self.inner.snapshot.disk_options
+    }
+
+    /// Returns options for reads that may access the disk, and evict nothing from the block cache.
+    pub(in crate::store) fn uncached_options(&self) -> &ReadOptions {
+        &self.inner.snapshot.uncached_options
+    }
+
+    /// Reads the row with this RocksDB key from memory. Returns `None` if it is not cached, and
+    /// `Some(None)` if it does not exist.
+    #[inline]
+    pub(super) fn get_cached(
+        &self,
+        row_key: &[u8],
+    ) -> Result<Option<Option<DBPinnableSlice<'_>>>, StoreError> {
+        match self
+            .database()
+            .get_state_row(row_key, self.cache_only_options())
+        {
+            Err(StoreError::Busy) => Ok(None),
+            found => found.map(Some),
+        }
     }
 
     /// Reads the row whose RocksDB key is `prefix` followed by `key`. May access the disk.
@@ -232,32 +255,31 @@ impl ReadSnapshot {
     pub(in crate::store) fn rows(
         &self,
         (from, end): RowRange,
-        mut options: ReadOptions,
+        options: ReadOptions,
         reverse: bool,
     ) -> Rows<'_> {
         let pending = self.pending_rows.as_ref();
         let pending = pending.map(|rows| rows.range(from.clone()..end.clone()));
-        options.set_snapshot(&self.inner.snapshot.snapshot);
-        let family = self.database().family_of(&from);
+        let mut options = self.with_snapshot(options);
+        let (database, is_change_log) = (self.database(), is_change_log_key(&from));
+        let family = database.family_of(&from);
         options.set_iterate_range(from..end);
-        let stored = self.database().db.raw_iterator_cf_opt(family, options);
+        let stored = database.db.raw_iterator_cf_opt(family, options);
         let mut rows = Rows::new(stored, pending.unwrap_or_default(), reverse);
-        rows.memory_disk = self.database().memory_disk.as_ref();
-        rows
+        rows.memory_disk = database.memory_disk.as_ref();
+        match is_change_log {
+            true => rows,
+            false => rows.with_bodies(&database.db, self.uncached_options()),
+        }
+    }
+
+    /// Makes `options` read from this snapshot, which must outlive them.
+    pub(in crate::store) fn with_snapshot(&self, mut options: ReadOptions) -> ReadOptions {
+        options.set_snapshot(&self.inner.snapshot.snapshot);
+        options
     }
 
     pub(in crate::store) fn database(&self) -> &Database {
         &self.inner.snapshot.database
-    }
-}
-
-/// Converts RocksDB's `Incomplete` error, which means that the key is not cached, to `None`.
-/// `Some(None)` means that the key does not exist.
-pub(super) fn incomplete_to_none(
-    found: Result<Option<DBPinnableSlice<'_>>, rocksdb::Error>,
-) -> Result<Option<Option<DBPinnableSlice<'_>>>, StoreError> {
-    match found {
-        Err(error) if error.kind() == ErrorKind::Incomplete => Ok(None),
-        found => Ok(Some(found?)),
     }
 }

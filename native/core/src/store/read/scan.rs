@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rocksdb::ReadOptions;
+use rocksdb::{DBPinnableSlice, ReadOptions};
 
 use super::cross_shard_snapshots::CrossShardSnapshots;
 use super::query::run_query;
@@ -19,6 +19,7 @@ use crate::store::db::keys::{
     EVENTS_KEY, IDEMPOTENCY_TOTALS_KEY, PREFIX_BYTES, USERS_KEY, data_row_range_between,
     event_row_range,
 };
+use crate::store::db::large_rows::{RowHead, is_reference, read_body};
 use crate::store::db::rows::uncached;
 use crate::store::db::value::{ClientValue, StoredValue};
 use crate::store::encode::{ScanPageHeader, ScanPageWriter, expiry_bytes};
@@ -135,7 +136,9 @@ impl Scanner {
         }
         let keyspace = descriptor.data_keyspace.id();
         let range = data_row_range_between(keyspace, first, &descriptor.key_range.end);
-        let mut rows = snapshot.rows(range, uncached(), /* reverse */ false);
+        let mut rows = snapshot
+            .rows(range, uncached(), /* reverse */ false)
+            .without_bodies();
         let (mut scanned_bytes, mut live_bytes, mut last_key) = (0, 0, Vec::new());
         let mut live_keys = 0u32;
         // Expiry is judged by the timestamp of the last applied log entry.
@@ -146,11 +149,15 @@ impl Scanner {
             };
             // Without its prefix, the RocksDB key is the client's key.
             key[PREFIX_BYTES..].clone_into(&mut last_key);
-            if let Some(stored) = StoredValue::parse_if_live(raw_value, now)? {
-                live_bytes += last_key.len() + stored.bytes.len();
+            let head = RowHead::of(raw_value);
+            if let Some(stored) = StoredValue::parse_if_live(head.bytes, now)? {
+                live_bytes += last_key.len() + stored.bytes.len() + head.omitted_bytes;
                 if stored.is_collection() {
+                    let body = body_of(&snapshot, key, raw_value, snapshot.uncached_options())?;
+                    let header = StoredValue::parse(body.as_deref().unwrap_or(raw_value))?.bytes;
+                    scanned_bytes += head.omitted_bytes;
                     live_bytes =
-                        live_bytes.saturating_add(eraft_redis::page_bytes(stored.bytes) as usize);
+                        live_bytes.saturating_add(eraft_redis::page_bytes(header) as usize);
                 }
                 live_keys += 1;
             }
@@ -166,6 +173,17 @@ impl Scanner {
         }
         Ok(())
     }
+}
+
+/// Reads the body of a row, if what is `stored` under its key is a reference.
+fn body_of<'s>(
+    snapshot: &'s ReadSnapshot,
+    row_key: &[u8],
+    stored: &[u8],
+    options: &ReadOptions,
+) -> Result<Option<DBPinnableSlice<'s>>, StoreError> {
+    let read = || read_body(&snapshot.database().db, row_key, options);
+    is_reference(stored).then(read).transpose()
 }
 
 /// Reads the whole event log, whose size is bounded. The revision of an entry is its event's id.
@@ -245,14 +263,22 @@ fn read_page(
         .min(REPLY_BYTES_MAX);
     let keyspace = descriptor.data_keyspace.id();
     let range = data_row_range_between(keyspace, request.first, request.end);
-    let mut entries = snapshot.rows(range, ReadOptions::default(), request.reverse);
-    while let Some((key, row)) = entries.next_row()? {
+    let mut entries = snapshot
+        .rows(range, ReadOptions::default(), request.reverse)
+        .without_bodies();
+    while let Some((row_key, row)) = entries.next_row()? {
         // Skip the keys that have expired by the time of the last applied log entry.
-        let stored = StoredValue::parse_if_live(row, snapshot.applied().clock())?
-            .filter(|stored| !(request.skip_locks && stored.expiry.is_lock()))
-            .filter(|stored| !(request.skip_collections && stored.is_collection()));
+        let stored =
+            StoredValue::parse_if_live(RowHead::of(row).bytes, snapshot.applied().clock())?
+                .filter(|stored| !(request.skip_locks && stored.expiry.is_lock()))
+                .filter(|stored| !(request.skip_collections && stored.is_collection()));
         if let Some(stored) = stored {
-            let key = &key[PREFIX_BYTES..];
+            let key = &row_key[PREFIX_BYTES..];
+            let body = match request.keys_only || page.count() == request.limit {
+                true => None,
+                false => body_of(snapshot, row_key, row, snapshot.disk_options())?,
+            };
+            let stored = body.as_deref().map_or(Ok(stored), StoredValue::parse)?;
             let reply;
             let mut entry = stored.for_client(snapshot.applied().clock(), request.keys_only);
             let runs_query = stored.is_collection() && page.count() == 0 && !request.keys_only;

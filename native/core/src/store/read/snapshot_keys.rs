@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use eraft_redis::{Entry, Event, KeyAccess, RedisError, RedisResult, ReplyWindow, ValueType};
 
-use super::read_snapshot::{ReadSnapshot, incomplete_to_none};
+use super::read_snapshot::ReadSnapshot;
 use super::row_cache::RowCache;
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::store::StoreError;
@@ -141,8 +141,7 @@ impl<'s> SnapshotKeys<'s> {
         if snapshot.database().has_injected_damage(key) {
             return Err(Interruption::NotInMemory);
         }
-        let db = &snapshot.database().db;
-        let found = incomplete_to_none(db.get_pinned_opt(key, snapshot.cache_only_options()));
+        let found = snapshot.get_cached(key);
         if let Some(row) = found
             .map_err(Interruption::Failed)?
             .ok_or(Interruption::NotInMemory)?

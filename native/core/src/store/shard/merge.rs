@@ -179,6 +179,6 @@ pub(in crate::store) fn merge_rows(
         batch.delete(&METADATA_PREFIX, &state_key(other));
         batch.delete(&METADATA_PREFIX, &log_base_key(other));
     }
-    database.write(batch.finish(), /* no_slowdown */ false)?;
+    database.write_rows(&mut batch)?;
     Ok(applied)
 }

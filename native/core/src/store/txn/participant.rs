@@ -286,5 +286,5 @@ pub(in crate::store) fn resolve_txn_locks_offline(
     }
     let group_keyspace = descriptor.group_keyspace.id();
     TxnLocks::default().write_diff(&descriptor.txn_locks, group_keyspace, &mut batch);
-    database.write(batch.finish(), /* no_slowdown */ false)
+    database.write_rows(&mut batch)
 }

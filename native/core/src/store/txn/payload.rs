@@ -408,6 +408,11 @@ pub(super) fn decode_lock_requests(
     })
 }
 
+/// Returns the keys of encoded lock requests. A gap is represented by its first key.
+pub(in crate::store) fn requested_keys(requests: &[u8]) -> impl Iterator<Item = &[u8]> {
+    decode_lock_requests(requests).map(|(item, _)| item.key)
+}
+
 fn split_key(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (&length, rest) = bytes.split_first_chunk()?;
     rest.split_at_checked(u16::from_le_bytes(length).into())
