@@ -232,7 +232,8 @@ export class PlacementController {
     const { shardMap, sendCommand } = this.#deps;
     const { nodes, reasons } = pauseUnsafeDrains(this.#view.planInput(shardMap.shards));
     this.pausedDrains = reasons;
-    const commands = this.#moves.nextCommands(nodes, shardMap.shards, this.#view.replicationFactor, now);
+    const { replicationFactor, smallShardBytes } = this.#view;
+    const commands = this.#moves.nextCommands(nodes, shardMap.shards, replicationFactor, now, smallShardBytes);
     for (const command of commands) sendCommand(command);
     return commands.length === 0;
   }

@@ -40,11 +40,12 @@ export class MoveScheduler {
     shards: readonly ShardDescriptor[],
     replicationFactor: number,
     nowMs: number,
+    smallShardBytes?: number,
   ): ControlMessage[] {
     this.#removeFinished(nodes, shards);
     // These are stored only after the next load report.
     const inherited = assignmentsAfterSplits(shards, this.#overrides.leadersByLoad);
-    const planShards = shards.map(({ group, nodes: currentNodes, leader, verdict }) => {
+    const planShards = shards.map(({ group, nodes: currentNodes, bytes, leader, verdict }) => {
       // A move copies the leader's data and deletes another replica, which in a disputed shard may be the only right
       // one.
       const defaultPin = verdict?.isDisputed && currentNodes.length >= replicationFactor ? currentNodes : null;
@@ -54,6 +55,7 @@ export class MoveScheduler {
       return {
         group,
         nodes: currentNodes,
+        bytes,
         leader,
         pinned,
         preferredLeader: this.#overrides.preferredLeaders.get(group),
@@ -62,7 +64,7 @@ export class MoveScheduler {
       };
     });
     const { placements, leaders } = planWithinRoom(nodes, shards, (usable) =>
-      planPlacement(usable, planShards, replicationFactor),
+      planPlacement(usable, planShards, replicationFactor, smallShardBytes),
     );
     this.#startMoves(placements, nodes, shards, nowMs);
     const commands: ControlMessage[] = [];
@@ -111,12 +113,12 @@ export class MoveScheduler {
   }
 }
 
-/** A new replica needs room for its snapshot and for its rows. A learner may already have stored both. */
+/** A shard's size is an estimate, so a new replica needs somewhat more. A learner may already have stored its rows. */
 export function hasRoomForShard(
   { id, roomBytes = Number.POSITIVE_INFINITY }: Pick<PlanNode, 'id' | 'roomBytes'>,
   { nodes, learners, bytes }: ShardDescriptor,
 ): boolean {
-  return nodes.includes(id) || roomBytes > (learners.includes(id) ? 0 : 2 * bytes);
+  return nodes.includes(id) || roomBytes > (learners.includes(id) ? 0 : 1.2 * bytes);
 }
 
 /**

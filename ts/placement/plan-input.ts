@@ -29,6 +29,8 @@ export interface PlanShard {
   readonly group: number;
   /** The nodes that currently have a replica. */
   readonly nodes: readonly number[];
+  /** The approximate size on disk. Default: 0. */
+  readonly bytes?: number;
   /** The current leader's node, if there is a leader. */
   readonly leader?: number | undefined;
   /**

@@ -2,7 +2,7 @@
 // when the shard exceeds a limit on its size or its load.
 import type { ShardDescriptor } from '../proto/control-messages.js';
 import type { AutoSplitRequest } from '../proto/placement.js';
-import type { SplitLimits } from '../proto/splitting.js';
+import { SPLIT_LIMIT_MAX, type SplitLimits } from '../proto/splitting.js';
 import type { PlacementOverrides } from './overrides.js';
 import type { PlanNode } from './plan-input.js';
 
@@ -11,6 +11,31 @@ import type { PlanNode } from './plan-input.js';
  * shards per node are enough to spread any load.
  */
 const LOAD_SPLITS_PER_NODE_MAX = 4;
+
+/** A shard whose split would not spread the data may grow to this multiple of the size limit. */
+const SIZE_LIMIT_FACTOR_MAX = 8;
+
+/**
+ * Returns the size above which a shard with `replicaCount` replicas splits in a cluster of `nodeCount` usable nodes, or
+ * null if it never does.
+ *
+ * A split is permanent, and makes requests that span both halves more expensive. So the shards of a single node never
+ * split. If every node would hold both halves, the result is 8 × `size`, which only keeps a shard quick to move.
+ * Otherwise it is the largest of 8, 4, 2 and 1 × `size` that is at most half of an average node's data, or else `size`.
+ */
+export function sizeSplitLimit(
+  size: number | null,
+  replicaCount: number,
+  shards: readonly Pick<ShardDescriptor, 'bytes'>[],
+  nodeCount: number,
+): number | null {
+  if (size === null || nodeCount <= 1) return null;
+  const totalBytes = shards.reduce((sum, { bytes }) => sum + bytes, 0);
+  const halfShare = nodeCount > replicaCount ? (totalBytes * replicaCount) / nodeCount / 2 : Number.POSITIVE_INFINITY;
+  let factor = SIZE_LIMIT_FACTOR_MAX;
+  while (factor > 1 && (factor * size > halfShare || factor * size > SPLIT_LIMIT_MAX)) factor /= 2;
+  return factor * size;
+}
 
 export interface SplitContext {
   readonly shards: readonly ShardDescriptor[];
@@ -31,7 +56,15 @@ export function checkAutoSplit(
   shard: ShardDescriptor,
   context: SplitContext,
 ): string | undefined {
-  if (context.limits[by] !== limit) return 'the split limit has changed since the request';
+  const healthyNodeCount = context.nodes.filter(
+    ({ remainsInCluster, isHealthy }) => remainsInCluster && isHealthy,
+  ).length;
+  if (by === 'load' && limit !== context.limits.load) return 'the split limit has changed since the request';
+  // The shard's leader knows neither the replication factor nor the health of the nodes, so its limit may be too low.
+  const replicaCount = Math.max(shard.nodes.length, context.replicationFactor);
+  const sizeLimit = sizeSplitLimit(context.limits.size, replicaCount, context.shards, healthyNodeCount);
+  if (by === 'size' && (sizeLimit === null || Math.max(limit, shard.bytes) < sizeLimit))
+    return 'a split at this size would not spread the data over the healthy nodes';
   if (shard.start !== base64ToLatin1Key(start) || shard.end !== base64ToLatin1Key(end))
     return 'the shard has been split since the request';
   if (
@@ -43,9 +76,6 @@ export function checkAutoSplit(
   if (context.shards.length === 1 && context.members.voters.length < 3 && context.members.learners.length > 0)
     return 'the new shards would depend on a node that is only a learner. Use three voting nodes, or split the shard manually';
   if (by === 'size') return undefined;
-  const healthyNodeCount = context.nodes.filter(
-    ({ remainsInCluster, isHealthy }) => remainsInCluster && isHealthy,
-  ).length;
   if (healthyNodeCount <= context.replicationFactor)
     return 'every node would still have a replica of both halves. Add nodes';
   const loadSplitCount = context.shards.filter(({ origin }) => origin?.by === 'load').length;

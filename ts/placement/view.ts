@@ -1,6 +1,8 @@
+import { GiB } from '../base/limits.js';
 import type { ShardDescriptor } from '../proto/control-messages.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
 import type { WireConfiguration, WireShardInfo } from '../proto/placement.js';
+import { effectiveSplitLimits } from '../proto/splitting.js';
 import type { LayoutHistory } from './layout-history.js';
 import type { PlacementOverrides } from './overrides.js';
 import type { PlanNode } from './plan-input.js';
@@ -44,6 +46,12 @@ export class PlacementView {
     if (overrides.replicationFactor !== undefined) return overrides.replicationFactor;
     if (shardMap.find(FIRST_SHARD)?.origin?.by === 'manual') return DEFAULT_REPLICATION_FACTOR;
     return Math.max(DEFAULT_REPLICATION_FACTOR, confStateOf(metaGroupConf()).voters.length);
+  }
+
+  /** While no shard is larger than this, an eighth of the size limit, the planner balances counts instead of bytes. */
+  get smallShardBytes(): number {
+    const { size } = effectiveSplitLimits(this.#deps.metaGroupConf().splitLimits);
+    return size === null ? GiB : size / 8;
   }
 
   get currentLayout(): WireConfiguration {

@@ -4,7 +4,10 @@ import { hasFields, isNonNegativeInteger, type Validator } from './json-validato
 
 /** The limits above which a shard splits automatically. */
 export interface SplitLimits {
-  /** The size limit, in bytes of keys and values. Null disables splitting by size. Default: 8 GiB. */
+  /**
+   * The size limit, in bytes of keys and values. Shards grow to eight times this size unless a split helps to spread
+   * the data over more nodes, and a single node never splits. Null disables splitting by size. Default: 8 GiB.
+   */
   readonly size: number | null;
   /** The load limit, in writes and linearizable reads per second. Null disables splitting by load. Default: 50,000. */
   readonly load: number | null;

@@ -45,12 +45,20 @@ test('a shard that exceeds the size limit splits without failing concurrent writ
   assertMentions(limits, '1.0 MiB');
   assertGolden('limits', limits);
 
+  // Every node holds both halves, so the shard splits only at eight times the limit.
   const keys = ['apples', 'pears'].flatMap((prefix) => Array.from({ length: 80 }, (_, i) => `${prefix}/${i}`));
-  await Promise.all(keys.map((key) => client.put(key, new Uint8Array(8_192))));
+  await Promise.all(
+    keys.map((key) =>
+      client.put(
+        key,
+        new Uint8Array(65_536).map(() => Math.random() * 256),
+      ),
+    ),
+  );
   // Keep writing until the log reports that shard 2, which has the keys, was split because of its size.
   for (let count = 1; !/ from=2 +by=size/.test(supervisor.output); count++)
     assert.equal((await client.increment('writes')).value, count);
-  for (const value of await Promise.all(keys.map((key) => client.get(key)))) assert.equal(value?.length, 8_192);
+  for (const value of await Promise.all(keys.map((key) => client.get(key)))) assert.equal(value?.length, 65_536);
 
   await client.cluster.split('zürich');
   await supervisor.waitForOutput(/shards\.split.*zürich/);

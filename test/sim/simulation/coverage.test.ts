@@ -208,9 +208,9 @@ test('automatic splits occur under faults and are deterministic', async () => {
     'keys=10',
     'valueBytes=100',
   ];
-  // A shard splits above 300 bytes or 10 operations per second.
+  // A shard splits above eight times 40 bytes, or 10 operations per second.
   const runOnce = () =>
-    run(1, ...settings, 'membershipEveryMs=0', 'placementEveryMs=5000', 'splitSize=300', 'splitLoad=10');
+    run(1, ...settings, 'membershipEveryMs=0', 'placementEveryMs=5000', 'splitSize=40', 'splitLoad=10');
   const { log, events } = await runOnce();
   assertHappened(events, { event: 'shard-split', by: 'size' });
   assert.ok(log === (await runOnce()).log);

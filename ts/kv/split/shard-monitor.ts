@@ -1,8 +1,12 @@
 import { EraftError } from '../../base/errors.js';
 import { contains, type KeyRange, toLatin1Range } from '../../base/key-range.js';
+import { mayVote } from '../../base/labels.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { NodeLimits } from '../../multiraft/options.js';
-import { FRAME } from '../../proto/frame.js';
+import { sizeSplitLimit } from '../../placement/split-rules.js';
+import { DEFAULT_REPLICATION_FACTOR } from '../../placement/view.js';
+import { FRAME, META_GROUP } from '../../proto/frame.js';
+import { isDecommissioning } from '../../proto/group-conf.js';
 import { encodePlacementRequest } from '../../proto/placement.js';
 import {
   type BlockedSplit,
@@ -57,7 +61,7 @@ export class ShardSplitMonitor {
     this.#shard = shard;
     this.#range = toLatin1Range({ first: start, end });
     this.#term = replica.term;
-    this.#limits = effectiveSplitLimits(deps.cluster.membership.conf.splitLimits);
+    this.#limits = currentLimits(deps.cluster, replica.groupId);
     const range = { group: replica.groupId, ...this.#range };
     this.#queuePrefixOf = (key) => findQueuePrefix(deps.client, range, key);
     this.#loadCheck = new LoadSplitCheck(meter, (key) => contains(range, key), deps.clock.now());
@@ -68,7 +72,7 @@ export class ShardSplitMonitor {
   get isValid(): boolean {
     const { cluster } = this.#deps;
     const { isEstablishedLeader, isStopped, term, groupId } = this.#shard.replica;
-    const { size, load } = effectiveSplitLimits(cluster.membership.conf.splitLimits);
+    const { size, load } = currentLimits(cluster, groupId);
     const descriptor = cluster.shardMap.find(groupId);
     const isUnchanged =
       descriptor?.end === this.#range.end &&
@@ -165,6 +169,21 @@ export class ShardSplitMonitor {
         : `the last split attempt failed (${error.code}) and will be retried`;
     }
   }
+}
+
+function currentLimits(cluster: ClusterView, group: number): SplitLimits {
+  const { membership, shardMap, links } = cluster;
+  const { conf, ids } = membership;
+  const { size, load } = effectiveSplitLimits(conf.splitLimits);
+  // A node that is being replaced adds no capacity.
+  const takesShards = (node: number) =>
+    links.canReach(node) && !isDecommissioning(conf, node) && mayVote(cluster.labelsOf(node));
+  // The first split raises the number of replicas to the default.
+  const replicaCount = Math.max(
+    shardMap.find(group)?.nodes.length ?? 1,
+    group === META_GROUP ? DEFAULT_REPLICATION_FACTOR : 1,
+  );
+  return { size: sizeSplitLimit(size, replicaCount, shardMap.shards, ids.filter(takesShards).length), load };
 }
 
 function base64Of(key: string): string {

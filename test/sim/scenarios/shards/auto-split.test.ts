@@ -12,6 +12,8 @@ import { KiB, MiB } from '../../../../ts/base/limits.js';
 import type { ShardInfo } from '../../../../ts/client.js';
 import { unsplitShardWarnings } from '../../../../ts/doctor/shard-messages.js';
 import type { KvNodeOptions } from '../../../../ts/kv/kv-node.js';
+import { FRAME } from '../../../../ts/proto/frame.js';
+import { encodeMembersRequest } from '../../../../ts/proto/members.js';
 import { goldenFile } from '../../../support/golden.js';
 import { maskNumbers, numbersIn } from '../../../support/messages.js';
 import { seededBytes } from '../../../support/seeds.js';
@@ -21,6 +23,8 @@ const assertGolden = goldenFile(import.meta.url);
 
 const SPLIT_AFTER_MS = 1_200;
 const VALUE = seededBytes(8 * KiB);
+/** The setting with which a shard splits at 1 MiB if every node holds both halves. */
+const SIZE = MiB / 8;
 const SIZE_SPLIT_REASON = { by: 'size', limit: MiB };
 
 /** Starts a simulated cluster of `nodes` nodes that has not been split yet. */
@@ -31,6 +35,20 @@ function openUnsplitCluster(
 ): Promise<ShardedHarness> {
   const options = { limits: { splitAfterMs: SPLIT_AFTER_MS }, storage: { flushLogBytes: 256 * KiB }, ...extraOptions };
   return ShardedHarness.open({ seed, nodes, splits: '', options });
+}
+
+/** Sends the request itself, because the client refuses such small limits. */
+async function setSizeLimit(harness: ShardedHarness, size: number): Promise<void> {
+  await harness.runUntilDone(harness.cluster.setSplitLimits({})); // waits for a leader
+  const frame = encodeMembersRequest({ type: 'limits', size });
+  const response = await harness.runUntilDone(
+    new Promise<number | undefined>((resolve) =>
+      harness.sim
+        .kvNode(harness.sim.leader())
+        .service.handle(frame, { alive: true, reply: (reply) => resolve(reply[0]) }),
+    ),
+  );
+  assert.equal(response, FRAME.membersReply);
 }
 
 const paddedKey = (i: number): string => String(i).padStart(6, '0');
@@ -75,7 +93,7 @@ async function generateLoad(
 
 test('a store over the size limit splits between key prefixes, keeps five replicas, and persists the split reason', async () => {
   await using harness = await openUnsplitCluster(/* seed */ 4701, /* nodes */ 5);
-  await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
+  await setSizeLimit(harness, SIZE);
   await fill(harness, 'apples/', 0.6);
   assert.equal((await stableShards(harness))[0]?.origin, null);
   await fill(harness, 'pears/', 0.6);
@@ -84,6 +102,7 @@ test('a store over the size limit splits between key prefixes, keeps five replic
     ['', 5],
     ['p', 5],
   ]);
+  await setSizeLimit(harness, MiB); // or the sixth node would cause further splits
   await harness.runUntilDone(harness.cluster.split('x'));
   await harness.runUntilDone(harness.cluster.move(3, [1, 2, await harness.addNode()], { force: true }));
   await harness.crash(1, 2, 3, 4, 5, 6);
@@ -106,12 +125,12 @@ test('a store over the size limit splits between key prefixes, keeps five replic
 
 test('a store far over the size limit splits into even shards despite crashes, and split keys reveal no full key', async () => {
   await using harness = await openUnsplitCluster(/* seed */ 4702, /* nodes */ 3);
-  await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
+  await setSizeLimit(harness, SIZE);
   // Null disables the limit.
   await harness.runUntilDone(harness.cluster.setSplitLimits({ size: null }));
   await fill(harness, '', 4);
   assert.equal((await stableShards(harness)).length, 1);
-  await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
+  await setSizeLimit(harness, SIZE);
   for (const id of [1, 2, 3, 1, 2, 3]) {
     await harness.runFor(harness.randomInt(400));
     await harness.crash(id);
@@ -129,27 +148,48 @@ test('a store far over the size limit splits into even shards despite crashes, a
   );
 });
 
+test('a standalone store never splits, and reports no problem', async () => {
+  await using harness = await openUnsplitCluster(/* seed */ 6402, /* nodes */ 1);
+  await setSizeLimit(harness, SIZE);
+  await fill(harness, '', 3);
+  assert.deepEqual([(await stableShards(harness)).length, await splitWarnings(harness)], [1, '']);
+});
+
+test('a store on three nodes splits only when more nodes join, and its bytes are then spread evenly', async () => {
+  await using harness = await openUnsplitCluster(/* seed */ 6403, /* nodes */ 3);
+  await setSizeLimit(harness, MiB);
+  await fill(harness, '', 6);
+  assert.equal((await stableShards(harness)).length, 1);
+  for (let i = 0; i < 3; i++) await harness.addNode();
+  await harness.runFor(30_000);
+  const shards = await stableShards(harness);
+  assert.ok(shards.length >= 3 && shards.length <= 9, `${shards.length} shards`);
+  const bytesOn = (id: number) => shards.reduce((sum, { nodes, bytes }) => sum + (nodes.includes(id) ? bytes : 0), 0);
+  const loads = harness.sim.ids.map(bytesOn);
+  assert.ok(Math.max(...loads) < 2 * Math.min(...loads), `${loads}`);
+});
+
 test('overwritten, deleted and expired data that is still on disk does not cause a split', async () => {
-  await using harness = await openUnsplitCluster(/* seed */ 4703, /* nodes */ 1);
+  await using harness = await openUnsplitCluster(/* seed */ 4703, /* nodes */ 3);
   await fill(harness, 'deleted/', 1);
   await fill(harness, 'expired/', 1, 5_000);
   for (let i = 0; i < 2; i++) await fill(harness, 'replaced/', 0.8);
   await harness.runUntilDone(harness.client.deleteRange({ prefix: 'deleted/' }));
   await harness.runFor(5_000);
-  await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
+  await setSizeLimit(harness, SIZE);
   assert.equal((await stableShards(harness)).length, 1);
   assert.equal(await splitWarnings(harness), '');
 });
 
 test('a shard with a placement override splits only after its release, and a shard with one large value never splits', async () => {
-  await using harness = await openUnsplitCluster(/* seed */ 4704, /* nodes */ 1, {
+  await using harness = await openUnsplitCluster(/* seed */ 4704, /* nodes */ 3, {
     storage: { segmentBytes: 4 * MiB },
   });
   await harness.runUntilDone(harness.cluster.split('m'));
-  await harness.runUntilDone(harness.cluster.move(2, [1], { force: true }));
+  await harness.runUntilDone(harness.cluster.move(2, [1, 2, 3], { force: true }));
   await fill(harness, 'a', 1.2);
   await harness.runUntilDone(harness.client.put('z', new Uint8Array(MiB)));
-  await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
+  await setSizeLimit(harness, SIZE);
   assert.equal((await stableShards(harness)).length, 2);
   assertGolden('manual placement', sortedLines(await splitWarnings(harness)));
   await harness.runUntilDone(harness.cluster.release(2));
@@ -170,8 +210,8 @@ test('a split command for an outdated key range is ignored', async () => {
 });
 
 test('the store of a replicated state machine never splits', async () => {
-  await using harness = await openUnsplitCluster(/* seed */ 4706, /* nodes */ 1, { kind: 'stateMachine' });
-  await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
+  await using harness = await openUnsplitCluster(/* seed */ 4706, /* nodes */ 3, { kind: 'stateMachine' });
+  await setSizeLimit(harness, SIZE);
   await fill(harness, '', 1.5);
   assert.equal((await stableShards(harness)).length, 1);
 });
@@ -239,7 +279,7 @@ test('a store with one voter and one learner does not split automatically', asyn
   await using harness = await openUnsplitCluster(/* seed */ 4710, /* nodes */ 1);
   await harness.addNode();
   await fill(harness, '', 1.2);
-  await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
+  await setSizeLimit(harness, SIZE);
   assert.equal((await stableShards(harness)).length, 1);
   assertGolden('one voter and a learner', await splitWarnings(harness));
 });
@@ -289,7 +329,7 @@ test('a shard splits by size between job queues and around a large collection, a
   for (let i = 0; i < 256; i++) await harness.runUntilDone(harness.client.redis('RPUSH', 'list', VALUE));
   // One key with the name of a queue's key does not make a queue.
   await harness.runUntilDone(harness.client.redis('HSET', 'my:meta', 'a', 'b'));
-  await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
+  await setSizeLimit(harness, SIZE);
   assert.deepEqual((await stableShards(harness)).map(startKeyOf), ['', 'm', 'my:app:b', 'my:app:c']);
   await assert.rejects(harness.runUntilDone(harness.cluster.split('my:app:b:5')), { code: 'ERAFT_NEEDS_FORCE' });
   await harness.runUntilDone(harness.cluster.split('my:app:b:'));
@@ -309,7 +349,7 @@ test('a shard splits by load between job queues, although the median key is insi
 test('a shard splits by size between hash tags, however large one is', async () => {
   await using harness = await openUnsplitCluster(/* seed */ 4792, /* nodes */ 3);
   for (const [tag, mib] of Object.entries({ a: 2.5, b: 0.7, c: 0.7 })) await fill(harness, `app:{${tag}}`, mib);
-  await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
+  await setSizeLimit(harness, SIZE);
   assert.deepEqual((await stableShards(harness)).map(startKeyOf), ['', 'app:{b', 'app:{c']);
 });
 

@@ -176,8 +176,10 @@ test('the first split finishes although its leader fails between its two steps',
   await using harness = await ShardedHarness.open({ seed: 6305, nodes: 3, splits: '' });
   await harness.runUntilDone(harness.cluster.lead(1));
   const { lastIndex } = raftOf(harness).metaReplica;
-  const splitting = assert.rejects(harness.cluster.split('5', { timeoutMs: 50 }));
+  const giveUp = new AbortController();
+  const splitting = assert.rejects(harness.cluster.split('5', { signal: giveUp.signal }));
   await harness.runUntil(() => raftOf(harness).metaReplica.lastIndex > lastIndex, 'the first step');
+  giveUp.abort();
   await harness.crash(1);
   await harness.runUntilDone(splitting);
   await harness.runUntil(() => raftOf(harness).shardMap.shardOf('5')?.start === '5', 'the split', 20_000);
