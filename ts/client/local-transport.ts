@@ -31,6 +31,7 @@ export interface FrameService {
 export class LocalTransport implements ClientTransport {
   #service: FrameService | undefined;
   #isShared = false;
+  #user: string | undefined;
   #connection: LocalConnection | undefined;
   #sendCapacity: () => SendCapacity;
   #events: TransportEvents | undefined;
@@ -44,10 +45,11 @@ export class LocalTransport implements ClientTransport {
     this.#sendCapacity = sendCapacity;
   }
 
-  /** Returns the transport of a client that all users of a listener share; see `Requester.isShared`. */
-  static shared(service: FrameService, sendCapacity?: () => SendCapacity): LocalTransport {
+  /** Returns the transport of a listener's client, for all its users or for one; see `Requester.isShared`. */
+  static shared(service: FrameService, sendCapacity?: () => SendCapacity, user?: string): LocalTransport {
     const transport = new LocalTransport(service, sendCapacity);
     transport.#isShared = true;
+    transport.#user = user;
     return transport;
   }
 
@@ -66,6 +68,7 @@ export class LocalTransport implements ClientTransport {
     if (this.#service === undefined || this.#connection !== undefined) return;
     this.#connection = new LocalConnection(events, this.#sendCapacity);
     this.#connection.isShared = this.#isShared;
+    this.#connection.user = this.#user;
     events.onUp(LOCAL_LIMITS);
   }
 
@@ -134,6 +137,7 @@ export class LocalTransport implements ClientTransport {
  */
 class LocalConnection {
   isShared = false;
+  user: string | undefined;
   alive = true;
   readonly #events: TransportEvents;
   readonly #sendCapacity: () => SendCapacity;

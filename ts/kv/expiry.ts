@@ -22,6 +22,9 @@ const RETRY_DELAY_MS = 1_000;
  */
 const BATCH_KEYS_MIN = 128;
 const BATCH_KEYS_MAX = 512;
+/** While clients are active, a full batch is followed by a pause of this multiple of the time that it took. */
+const PAUSE_FACTOR = 3;
+const PAUSE_MS_MAX = 100;
 
 const NEVER = Number.POSITIVE_INFINITY;
 
@@ -35,7 +38,7 @@ export function isLogUnwritable(error: unknown): boolean {
   return EraftError.is(error) && (error.code === 'ERAFT_DISK_FULL' || error.code === 'ERAFT_DATA_DAMAGED');
 }
 
-interface KeyExpiryDeps extends NodeDeps<'tags' | 'stateMachine' | 'clock'> {
+interface KeyExpiryDeps extends NodeDeps<'tags' | 'stateMachine' | 'clock' | 'counters'> {
   readonly client: InternalClient;
 }
 
@@ -47,6 +50,9 @@ interface KeyExpiryDeps extends NodeDeps<'tags' | 'stateMachine' | 'clock'> {
  * An expiry pass starts when a key is due. It first writes log time, which makes all due keys invisible at once. It
  * then finds those keys on a read thread and deletes them, one entry at a time. After a full batch, the next search
  * continues with other keys. After any other, it may start over, so it waits until the deletions are applied.
+ *
+ * The keys are already invisible, so a long pass yields to clients: it uses small batches, with pauses. It still deletes
+ * as many keys as clients write meanwhile, so that expired keys cannot accumulate.
  */
 export class KeyExpiry {
   readonly #deps: KeyExpiryDeps;
@@ -69,6 +75,12 @@ export class KeyExpiry {
   /** No pass starts before this time, which is on the node's clock, not log time. */
   #pauseUntil = Number.NEGATIVE_INFINITY;
   #batchKeys = BATCH_KEYS_MIN;
+  /** The time at which the search for the current batch began. */
+  #batchStartedAt = 0;
+  /** The counts of the node's requests and of this shard's commands after the previous batch. */
+  #lastCounts = { requests: 0, commands: 0 };
+  /** By how many commands the clients' writes are ahead of this pass's deletions. */
+  #commandsAhead = 0;
 
   constructor(deps: KeyExpiryDeps, replica: ReplicaHandle) {
     this.#deps = deps;
@@ -141,6 +153,8 @@ export class KeyExpiry {
   #startPass(time: number): void {
     this.#passCutoff = time;
     this.#batchKeys = BATCH_KEYS_MIN;
+    this.#commandsAhead = 0;
+    this.#lastCounts = this.#counts();
     this.#writeLogTime();
   }
 
@@ -161,15 +175,35 @@ export class KeyExpiry {
 
   #writeDeletions(batch: Uint8Array): void {
     const frame = encodeFrame(FRAME.write, this.#replica.groupId, /* requestId */ 0, /* deadlineMs */ 0, batch);
-    if (decodeBatchSummary(batch).headerCount < this.#batchKeys) {
+    const keyCount = decodeBatchSummary(batch).headerCount;
+    if (keyCount < this.#batchKeys) {
       this.#writeAndApply(frame);
       return;
     }
-    this.#batchKeys = Math.min(2 * this.#batchKeys, BATCH_KEYS_MAX);
     this.#deps.client.send(frame, FRAME.writeReply, (response) => {
       if (EraftError.is(response)) this.#endPass(RETRY_DELAY_MS);
-      else this.#deleteNextBatch();
+      else this.#onFullBatchDeleted(keyCount);
     });
+  }
+
+  #onFullBatchDeleted(keyCount: number): void {
+    const { clock } = this.#deps;
+    const [previous, counts] = [this.#lastCounts, this.#counts()];
+    this.#lastCounts = counts;
+    // The counts include the batch itself.
+    const clientCommands = counts.commands - previous.commands - keyCount;
+    this.#commandsAhead = Math.max(0, this.#commandsAhead + clientCommands - keyCount);
+    const shouldYield = counts.requests - previous.requests > 1 && this.#commandsAhead === 0;
+    this.#batchKeys = shouldYield ? BATCH_KEYS_MIN : Math.min(2 * this.#batchKeys, BATCH_KEYS_MAX);
+    const pauseMs = Math.min(PAUSE_FACTOR * (clock.now() - this.#batchStartedAt), PAUSE_MS_MAX);
+    // `stop` cancels this timer. No other one is set during a pass.
+    if (shouldYield) this.#timer = clock.after(Math.ceil(pauseMs), () => this.#deleteNextBatch());
+    else this.#deleteNextBatch();
+  }
+
+  #counts(): { requests: number; commands: number } {
+    const { reads, scans, proposedBatches } = this.#deps.counters;
+    return { requests: reads + scans + proposedBatches, commands: this.#replica.lastRevision };
   }
 
   #deleteNextBatch(): void {
@@ -178,8 +212,9 @@ export class KeyExpiry {
       this.#endPass(PASS_DELAY_MS);
       return;
     }
-    const { stateMachine, tags } = this.#deps;
+    const { stateMachine, tags, clock } = this.#deps;
     const { groupId } = this.#replica;
+    this.#batchStartedAt = clock.now();
     // The response is a command batch that deletes expired keys, or is empty if none was found.
     const tag = tags.register((error, bytes, start, end) => {
       if (error !== undefined) this.#endPass(RETRY_DELAY_MS);

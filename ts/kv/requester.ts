@@ -21,6 +21,8 @@ export interface Requester extends ResponseSink {
   readonly isShared?: boolean;
   /** The authenticated identity and permissions of the client. */
   readonly caller?: Caller | undefined;
+  /** The user on whose behalf a listener or a peer sends the request, if known. It is used only in log messages. */
+  readonly user?: string | undefined;
 }
 
 /** A destination for responses, to which backpressure applies. */
@@ -37,6 +39,10 @@ export interface ResponseSink {
 /** Identifies who holds a shared resource: a user that has a fair share, over all its connections, or else a requester. */
 export function holderOf(requester: Requester): object {
   return requester.caller?.fairShare ?? requester;
+}
+
+export function userOf({ caller, user }: Requester): string | undefined {
+  return caller?.name ?? user;
 }
 
 /** Returns whether the requester is the application that embeds this node, in any thread or process. */

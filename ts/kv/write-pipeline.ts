@@ -14,6 +14,7 @@ import { type KvStateMachine, ResultCursor } from '../storage/index.js';
 import type { GrowthLimiter } from './growth.js';
 import type { NodeDeps } from './node-deps.js';
 import type { PendingRequest } from './pending-request.js';
+import { userOf } from './requester.js';
 import type { LoadMeter } from './split/load-meter.js';
 
 const RANGE_DELETION = [COMMAND.deleteRange];
@@ -21,6 +22,11 @@ const RANGE_DELETION = [COMMAND.deleteRange];
 const IN_FLIGHT_BYTES_MIN = 2 * MiB;
 /** A frame of this size, such as a lock renewal, does not wait for the writes in flight. */
 const SMALL_FRAME_BYTES = 1 * KiB;
+/** While writes are paced, a write is rejected if it would wait longer than this, or a small one twice as long. */
+const PACING_DELAY_MS_MAX = 1_000;
+/** An entry that takes this long to execute is logged, at most once in `SLOW_LOG_INTERVAL_MS` for each group. */
+const SLOW_ENTRY_MICROS = 100_000;
+const SLOW_LOG_INTERVAL_MS = 1_000;
 
 /** A log entry that this replica proposed, and the requests that wait for its results. */
 interface ProposedEntry {
@@ -30,7 +36,7 @@ interface ProposedEntry {
   readonly proposedAt: number;
 }
 
-export interface WritePipelineDeps extends NodeDeps<'log' | 'clock' | 'counters'> {
+export interface WritePipelineDeps extends NodeDeps<'log' | 'clock' | 'logger' | 'counters'> {
   readonly proposalPool: Pool;
   readonly txnStepPool: Pool;
   readonly growth: Pick<GrowthLimiter, 'hasRoomFor' | 'restrict'>;
@@ -53,6 +59,7 @@ export class LeaderWritePipeline {
   readonly #unproposed: PendingRequest[] = [];
   /** The entries that wait for their results, oldest first. */
   #proposed: ProposedEntry[] = [];
+  #lastSlowLogAt = Number.NEGATIVE_INFINITY;
 
   constructor(deps: WritePipelineDeps, replica: ReplicaHandle, meter: LoadMeter) {
     this.#meter = meter;
@@ -103,6 +110,14 @@ export class LeaderWritePipeline {
     return new EraftError('ERAFT_OVERLOADED', 'the pending writes may need all remaining disk space. Retry later');
   }
 
+  /** A long queue would delay lock renewals, and the writes of log time for which some reads wait. */
+  #pacingError({ isTxnStep, requester }: PendingRequest, frame: Uint8Array): EraftError | null {
+    const delayMsMax = frame.length <= SMALL_FRAME_BYTES ? 2 * PACING_DELAY_MS_MAX : PACING_DELAY_MS_MAX;
+    const isTooLate = this.#replica.pacingDelayMs > delayMsMax;
+    if (!isTooLate || isTxnStep || requester.isInternal) return null;
+    return new EraftError('ERAFT_OVERLOADED', 'writes arrive faster than the disks can compact them. Retry later');
+  }
+
   /**
    * Validates a write, and charges it to `pool`. Returns the number of revisions that it takes, or undefined if it
    * rejected the request.
@@ -117,7 +132,8 @@ export class LeaderWritePipeline {
     const error =
       diskFullError(this.#replica.blockingFullDisks) ??
       overloadError(pool, pending, frame) ??
-      this.#burstError(pending, frame);
+      this.#burstError(pending, frame) ??
+      this.#pacingError(pending, frame);
     if (error !== null) {
       pending.reject(error);
       return undefined;
@@ -232,9 +248,10 @@ export class LeaderWritePipeline {
    * Sends each waiter its result. To avoid a copy, the reply's frame header is written into `buffer` directly in front
    * of the result. It overwrites the result's prefix and the bytes before it, which are no longer needed.
    */
-  #respondToEntry({ waiters, proposedAt }: ProposedEntry, results: ResultCursor): void {
+  #respondToEntry({ index, waiters, proposedAt }: ProposedEntry, results: ResultCursor): void {
     const { buffer, batchCount } = results;
     if (batchCount > waiters.length) throw new Error(`${batchCount} results for ${waiters.length} batches`);
+    let [entryMicros, slowestMicros, slowest] = [0, 0, waiters[0]];
     for (const pending of waiters) {
       if (!results.nextBatch()) {
         const message =
@@ -242,11 +259,25 @@ export class LeaderWritePipeline {
         pending.reject(new EraftError('ERAFT_BAD_REQUEST', message));
         continue;
       }
+      entryMicros += results.batchMicros;
+      if (results.batchMicros > slowestMicros) [slowestMicros, slowest] = [results.batchMicros, pending];
       const start = results.batchStart - FRAME_HEADER_BYTES;
       writeFrameHeader(buffer, start, FRAME.writeReply, pending.group, pending.requestId, /* deadlineMs */ 0);
       pending.reply(buffer.subarray(start, results.batchEnd));
     }
     this.#deps.counters.commitSeconds.observe((this.#deps.clock.now() - proposedAt) / 1000);
+    if (entryMicros >= SLOW_ENTRY_MICROS) this.#logSlowEntry(index, entryMicros, slowest, slowestMicros);
+  }
+
+  /** Names the user whose batch took the largest part of the entry's time. */
+  #logSlowEntry(index: number, entryMicros: number, slowest: PendingRequest | undefined, batchMicros: number): void {
+    const { clock, logger } = this.#deps;
+    if (clock.now() - this.#lastSlowLogAt < SLOW_LOG_INTERVAL_MS) return;
+    this.#lastSlowLogAt = clock.now();
+    const user = slowest && userOf(slowest.requester);
+    const times = { durationMs: Math.round(entryMicros / 1_000), slowestBatchMs: Math.round(batchMicros / 1_000) };
+    const fields = { event: 'slow-entry', group: this.#replica.groupId, index, ...times, ...(user && { user }) };
+    logger.warn('a log entry was slow to execute, and delayed the other writes of its shard', fields);
   }
 }
 

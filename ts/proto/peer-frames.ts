@@ -462,25 +462,34 @@ export interface ForwardHead {
   readonly deadlineMs?: number | undefined;
   /** The node to which the receiver must relay the request. Undefined if the receiver handles it itself. */
   readonly relayTo?: number | undefined;
+  /** The user who sent a write. It appears in log messages, and grants nothing. */
+  readonly user?: string | undefined;
 }
+
+/** A longer user name is cut to this many UTF-16 code units, each of which takes at most 3 bytes. */
+const FORWARDED_USER_LENGTH_MAX = 128;
 
 /**
  * Encodes the prefix and head of a forwarded request or its reply. The tail is a client frame.
  *
  * ```text
- * head: 0 root offset = 16 | 4 vtable {10, 20, 8, 4, 16} | 16 table {to vtable 12, deadline, request, relay to}
+ * head: 0 root offset = 16 | 4 vtable {12, 24, 8, 4, 16, 20} | 16 table {to vtable 12, deadline, request, relay to,
+ *       to user 4} | 40 user {length, bytes, zero}
  * ```
  */
 export function encodeForward(
   kind: typeof PEER_FRAME.forwardRequest | typeof PEER_FRAME.forwardReply,
-  { requestId, deadlineMs, relayTo }: ForwardHead,
+  { requestId, deadlineMs, relayTo, user }: ForwardHead,
   tail: Uint8Array,
 ): Uint8Array {
-  const frame = new Uint8Array(PEER_PREFIX_BYTES + 40);
+  const name = user === undefined ? undefined : Buffer.from(user.slice(0, FORWARDED_USER_LENGTH_MAX));
+  const frame = new Uint8Array(
+    PEER_PREFIX_BYTES + 40 + (name === undefined ? 0 : Math.ceil((name.length + 5) / 8) * 8),
+  );
   const view = new DataView(frame.buffer, PEER_PREFIX_BYTES);
   view.setUint32(0, 16, true);
-  view.setUint16(4, 10, true);
-  view.setUint16(6, 20, true);
+  view.setUint16(4, 12, true);
+  view.setUint16(6, 24, true);
   view.setUint16(8, 8, true);
   // A field is absent while its entry in the vtable is zero.
   if (deadlineMs !== undefined) view.setUint16(10, 4, true);
@@ -489,11 +498,19 @@ export function encodeForward(
   view.setUint32(20, deadlineMs ?? 0, true);
   writeI64(view, 24, requestId);
   view.setUint32(32, relayTo ?? 0, true);
+  if (name !== undefined) {
+    view.setUint16(14, 20, true);
+    view.setUint32(36, 4, true);
+    view.setUint32(40, name.length, true);
+    frame.set(name, PEER_PREFIX_BYTES + 44);
+  }
   return sealPeerFrame(frame, kind, tail);
 }
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeForward(head: Uint8Array): ForwardHead {
   const table = new TableReader(head);
-  return { requestId: table.u64(0), deadlineMs: table.optional('u32', 1), relayTo: table.optional('u32', 2) };
+  const user = table.string(3, 3 * FORWARDED_USER_LENGTH_MAX);
+  const routing = { requestId: table.u64(0), deadlineMs: table.optional('u32', 1), relayTo: table.optional('u32', 2) };
+  return user === '' ? routing : { ...routing, user };
 }

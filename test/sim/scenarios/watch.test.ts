@@ -241,6 +241,34 @@ test('a backlog of expired keys is deleted in growing batches, with one command 
   assert.ok(revision < 2 * keys.length + 50, `${revision} commands`);
 });
 
+test('a mass expiry yields to a client, but deletes keys at least as fast as the client writes', async (t) => {
+  const keysDeletedBeside = async (writesPerMs: number): Promise<number> => {
+    await using harness = await ShardedHarness.open({ seed: 13, nodes: 3, splits: '' });
+    const kv = harness.textKv;
+    await harness.runUntilDone(
+      Promise.all(Array.from({ length: 20_000 }, (_, i) => kv.put(`k${i}`, '', { ttlMs: 1_000 }))),
+    );
+    const leader = harness.sim.kvNode(harness.sim.leader());
+    const { stateMachine } = harness.sim.node(harness.sim.leader()).storage ?? assert.fail();
+    const searches = t.mock.method(stateMachine, 'findExpired').mock;
+    await harness.runUntil(() => searches.callCount() > 0, 'the expiry');
+    const before = leader.metrics().proposedCommands;
+    const writes: Promise<unknown>[] = [];
+    for (let ms = 0; ms < 60; ms++) {
+      for (let i = 0; i < writesPerMs; i++) writes.push(kv.put(`other${i}`, ''));
+      await harness.runFor(1);
+    }
+    await harness.runUntilDone(Promise.all(writes));
+    return leader.metrics().proposedCommands - before - writes.length;
+  };
+  const [alone, besideFew, besideMany] = [
+    await keysDeletedBeside(0),
+    await keysDeletedBeside(1),
+    await keysDeletedBeside(60),
+  ];
+  assert.ok(besideFew < alone / 4 && besideMany > 0.8 * 60 * 60, `${[alone, besideFew, besideMany]}`);
+});
+
 test('a storage error in the expiry timer fails the node and does not crash the process', async (t) => {
   await using harness = await ShardedHarness.open({ seed: 11, nodes: 1, splits: '' });
   await harness.runUntilDone(harness.textKv.put('k', '', { ttlMs: 100 }));

@@ -180,6 +180,10 @@ test('Raft and forward frames from the hand-written encoders are read correctly 
     new ByteBuffer(headOf(encodeForward(PEER_FRAME.forwardRequest, { requestId: 2 ** 52 + 7, deadlineMs: 9 }, EMPTY))),
   );
   assert.deepEqual([forward.request(), forward.deadlineMs()], [2n ** 52n + 7n, 9]);
+  for (const user of ['a', 'abc', 'abcd', 'zürich', 'é'.repeat(128)]) {
+    const head = headOf(encodeForward(PEER_FRAME.forwardRequest, { requestId: 1, user }, EMPTY));
+    assert.deepEqual([Forward.getRootAsForward(new ByteBuffer(head)).user(), decodeForward(head).user], [user, user]);
+  }
 });
 
 test('a corrupt frame head fails its checksum, and decoding it anyway throws nothing but ERAFT_BAD_REQUEST', () => {

@@ -41,11 +41,18 @@ interface ReadyScan {
   readonly scan: PendingScan;
 }
 
+/**
+ * Why a round is being served. A `new` round has just become ready. The reads of a `deferred` round have missed the
+ * caches while the read threads were busy, and those of an `unparked` round have waited for their sink.
+ */
+type Origin = 'new' | 'deferred' | 'unparked';
+
 type ReadExecutorDeps = NodeDeps<'cluster' | 'turns' | 'tags' | 'bufferPool' | 'stateMachine'>;
 
 /**
  * Executes the reads of all groups against the storage engine, once their round is ready. Point reads that hit the
- * cache complete synchronously. The others, and all scans, run on the engine's read threads.
+ * cache complete synchronously. The others, and all scans, run on the engine's read threads. While those are busy,
+ * misses wait in a queue of their own, so that they do not delay the reads that hit the cache.
  *
  * The executor works in bounded steps, because a small request can produce a large response. If a sink has too much
  * unsent data, its reads are parked until it drains, so that they do not delay other clients.
@@ -71,6 +78,9 @@ export class ReadExecutor {
   #isRunSmallOnly = false; // whether the current run (see `#selectNextRun`) is limited to small responses
   #readyRounds: ReadRound[] = [];
   #unparkedRounds: ReadRound[] = [];
+  /** The misses that wait for the read threads, oldest first. They remain charged to the pool of pending reads. */
+  #deferredReads: ParkedRead[] = [];
+  #deferredRounds: ReadRound[] = [];
   /** The unparked read that was most recently passed to the read threads. */
   #lastAsyncUnparked: PendingRequest | undefined;
   #turnBytesLeft = TURN_BYTES;
@@ -99,13 +109,18 @@ export class ReadExecutor {
   }
 
   serve(): void {
-    if (this.#readyRounds.length > 0) this.#readyRounds = this.#serveRounds(this.#readyRounds, /* isUnparked */ false);
-    if (!this.#parked.isEmpty && this.#unparkedRounds.length === 0) this.#unpark();
+    if (this.#deferredReads.length > 0 && this.#deferredRounds.length === 0)
+      this.#deferredRounds = this.#toRounds(this.#deferredReads.splice(0, ASYNC_READS_MAX - this.#asyncReads.length));
+    if (this.#deferredRounds.length > 0) this.#deferredRounds = this.#serveRounds(this.#deferredRounds, 'deferred');
+    if (this.#readyRounds.length > 0) this.#readyRounds = this.#serveRounds(this.#readyRounds, 'new');
+    if (!this.#parked.isEmpty && this.#unparkedRounds.length === 0)
+      this.#unparkedRounds = this.#toRounds(this.#parked.takeReady());
     const hasUnparked = this.#unparkedRounds.length > 0;
-    if (hasUnparked) this.#unparkedRounds = this.#serveRounds(this.#unparkedRounds, /* isUnparked */ true);
+    if (hasUnparked) this.#unparkedRounds = this.#serveRounds(this.#unparkedRounds, 'unparked');
     if (this.#scansBySink.size > 0) this.#serveScans();
-    // At `ASYNC_READS_MAX` no turn is requested here, because the next read that completes requests one.
-    if ((hasUnparked || this.#readyRounds.length > 0) && this.#asyncReads.length < ASYNC_READS_MAX)
+    // At `ASYNC_READS_MAX` these request no turn, because the next read that completes requests one.
+    const needsThreads = hasUnparked || this.#deferredReads.length > 0 || this.#deferredRounds.length > 0;
+    if (this.#readyRounds.length > 0 || (needsThreads && this.#asyncReads.length < ASYNC_READS_MAX))
       this.#deps.turns.requestTurn();
   }
 
@@ -117,6 +132,11 @@ export class ReadExecutor {
     this.#parked.sweep(({ tag, pending }) => {
       this.#deps.tags.release(tag);
       if (!pending.releaseIfAbandoned()) pending.rejectNotLeader();
+    });
+    this.#deferredReads = this.#deferredReads.filter(({ tag, pending }) => {
+      const isAbandoned = pending.releaseIfAbandoned();
+      if (isAbandoned) this.#deps.tags.release(tag);
+      return !isAbandoned;
     });
   }
 
@@ -137,13 +157,13 @@ export class ReadExecutor {
   }
 
   /** Serves rounds in order until a limit is reached. Returns the unfinished rounds. */
-  #serveRounds(rounds: ReadRound[], isUnparked: boolean): ReadRound[] {
+  #serveRounds(rounds: ReadRound[], origin: Origin): ReadRound[] {
     const identityError = checkLocalReadsAllowed(this.#deps.cluster);
     let doneCount = 0;
     for (const round of rounds) {
       if (identityError !== null) this.failRound(round, (pending) => pending.reject(identityError));
       else if (round.isInvalid) this.rejectNotLeader(round);
-      else if (this.#serveRound(round, isUnparked)) round.slab.clear();
+      else if (this.#serveRound(round, origin)) round.slab.clear();
       else break;
       doneCount += 1;
     }
@@ -208,12 +228,13 @@ export class ReadExecutor {
   }
 
   /** Executes the round's reads and queues its scans. Returns false if it hit a limit before it finished. */
-  #serveRound(round: ReadRound, isUnparked: boolean): boolean {
+  #serveRound(round: ReadRound, origin: Origin): boolean {
+    const isUnparked = origin === 'unparked';
     while (round.nextRead < round.reads.length) {
       const bytesLeft = isUnparked ? this.#unparkedTurnBytesLeft : this.#turnBytesLeft;
-      if (bytesLeft <= 0 || !this.#hasAsyncCapacity(isUnparked)) return false;
+      if (bytesLeft <= 0 || (origin !== 'new' && !this.#hasAsyncCapacity(isUnparked))) return false;
       const end = this.#selectNextRun(round, isUnparked);
-      if (end > round.nextOffset) this.#executeRun(round, end, isUnparked);
+      if (end > round.nextOffset) this.#executeRun(round, end, origin);
     }
     for (const scan of round.scans) {
       const { sink } = scan.pending;
@@ -294,23 +315,25 @@ export class ReadExecutor {
 
   /**
    * Executes the round's reads up to the offset `end`, and responds to them. Requests and results both start with a u32
-   * length and a u32 tag. An empty result means that the read continues on a read thread.
+   * length and a u32 tag. An empty result means that the read has missed the caches.
    */
-  #executeRun(round: ReadRound, end: number, isUnparked: boolean): void {
+  #executeRun(round: ReadRound, end: number, origin: Origin): void {
     const { stateMachine, tags } = this.#deps;
+    const isUnparked = origin === 'unparked';
+    const defersMisses = origin === 'new' && (this.#deferredReads.length > 0 || !this.#hasAsyncCapacity(isUnparked));
     const { groupId: group } = round.replica;
     const { bytes } = round.slab;
     const buffer = this.#isRunSmallOnly
       ? this.#output.subarray(0, OUTPUT_START_OFFSET + SMALL_RESPONSE_BYTES)
       : this.#output;
-    let result = stateMachine.read(group, bytes, round.nextOffset, end, buffer, OUTPUT_START_OFFSET);
+    let result = stateMachine.read(group, bytes, round.nextOffset, end, buffer, OUTPUT_START_OFFSET, defersMisses);
     if (result.kind === 'tooSmall' && this.#isRunSmallOnly) {
       this.#parkNextRead(round, /* isLarge */ true);
       return;
     }
     while (result.kind === 'tooSmall') {
       this.#output = new Uint8Array(Math.max(2 * this.#output.length, OUTPUT_START_OFFSET + result.bytesNeeded));
-      result = stateMachine.read(group, bytes, round.nextOffset, end, this.#output, OUTPUT_START_OFFSET);
+      result = stateMachine.read(group, bytes, round.nextOffset, end, this.#output, OUTPUT_START_OFFSET, defersMisses);
     }
     const written = result.bytes;
     let spent = written;
@@ -326,7 +349,11 @@ export class ReadExecutor {
       round.nextOffset += paddedReadBytes(requestBytes);
       if (length >= SMALL_RESPONSE_BYTES) this.#largeResponseSinks.add(pending.sink);
       else this.#largeResponseSinks.delete(pending.sink);
-      if (length === 0) {
+      if (length === 0 && defersMisses) {
+        const [body, tag] = [bytes.slice(bodyOffset, bodyOffset + requestBytes), u32At(output, offset + 4)];
+        this.#deferredReads.push({ round, pending, body, tag, scan: null, isLarge: false });
+        spent += requestBytes;
+      } else if (length === 0) {
         this.#asyncReads.push(pending);
         if (isUnparked) this.#lastAsyncUnparked = pending;
         if (this.#isRunSmallOnly) this.#bodiesForRetry.set(pending, bytes.slice(bodyOffset, bodyOffset + requestBytes));
@@ -380,10 +407,10 @@ export class ReadExecutor {
     this.#parked.add(parked);
   }
 
-  /** Collects the parked reads that can continue into new rounds, one per replica and term. */
-  #unpark(): void {
+  /** Collects reads that can continue into new rounds, one per replica and term. */
+  #toRounds(reads: readonly ParkedRead[]): ReadRound[] {
     const rounds: ReadRound[] = [];
-    for (const { round: originalRound, scan, body, tag, pending } of this.#parked.takeReady()) {
+    for (const { round: originalRound, scan, body, tag, pending } of reads) {
       const { replica, term } = originalRound;
       let round = rounds.find((other) => other.replica === replica && other.term === term);
       if (round === undefined) {
@@ -393,6 +420,6 @@ export class ReadExecutor {
       if (scan !== null) round.scans.push(scan);
       else round.addRead(body, tag, pending);
     }
-    this.#unparkedRounds = rounds;
+    return rounds;
   }
 }

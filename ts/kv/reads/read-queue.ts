@@ -12,13 +12,13 @@ import type { InternalClient } from '../internal-client.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { LoadMeter } from '../split/load-meter.js';
-import { DeletionBacklog } from './deletion-backlog.js';
 import type { LeasedReads } from './leased-reads.js';
 import { checkLocalReadsAllowed } from './local-reads.js';
 import { ReadsAwaitingExpiry } from './overdue-reads.js';
 import type { ReadExecutor } from './read-executor.js';
 import { type PendingScan, ReadRound } from './read-round.js';
 import { type RevisionWaits, readKeyCoverage, scanKeyCoverage } from './revision-waits.js';
+import { UnappliedWrites } from './unapplied-writes.js';
 
 /**
  * The maximum number of rounds that await a ReadIndex response. Each holds a buffer. While the quorum is slow or
@@ -67,8 +67,8 @@ export class ReadQueue {
   #nextReadId = 1;
   /** The index of the last entry with a range deletion that this replica has proposed. */
   #lastRangeDeletionIndex = 0;
-  /** Created when a read would have to wait for a range deletion. */
-  #deletionBacklog: DeletionBacklog | undefined;
+  /** Created when a read would have to wait for slow entries. */
+  #unappliedWrites: UnappliedWrites | undefined;
 
   constructor(deps: ReadQueueDeps, replica: ReplicaHandle) {
     this.#deps = deps;
@@ -231,7 +231,7 @@ export class ReadQueue {
 
   /** Frees the keys of entries that have now been applied. */
   onApplied(): void {
-    if (this.#deletionBacklog?.appliedIndex !== this.#replica.appliedIndex) this.#deletionBacklog = undefined;
+    if (this.#unappliedWrites?.appliedIndex !== this.#replica.appliedIndex) this.#unappliedWrites = undefined;
   }
 
   /** Ends the waits of reads that have waited too long or lost their client. Called once per tick. */
@@ -257,13 +257,17 @@ export class ReadQueue {
       this.#confirmed.shift();
       this.#deps.executor.add(round);
     }
-    if (this.#confirmed.length > 0 && this.#lastRangeDeletionIndex > replica.appliedIndex) this.#serveUnaffectedReads();
+    if (this.#confirmed.length > 0 && this.#isApplySlow) this.#serveUnaffectedReads();
     // Applying early causes many small RocksDB writes, so do it only if a read waits for an entry that is already in
     // the log.
     if (!this.#awaitsApply && this.#deps.revisionWaits.lowestAwaited > replica.lastRevision) return false;
     if (!replica.hasEntriesToApply) return false;
     replica.applyNow();
     return true;
+  }
+
+  get #isApplySlow(): boolean {
+    return this.#lastRangeDeletionIndex > this.#replica.appliedIndex || this.#deps.cluster.progress.isApplyReadingDisk;
   }
 
   // SAFETY: damage has stopped the replica, so it will never apply the read index.
@@ -283,9 +287,9 @@ export class ReadQueue {
   }
 
   /**
-   * Serves the confirmed point reads whose keys no unapplied entry changes. A range deletion can take a hundred
-   * milliseconds to execute, and these reads need not wait for it. Each round is examined only once, which bounds the
-   * work per read.
+   * Serves the confirmed point reads whose keys no unapplied entry changes. A range deletion, or an entry that reads
+   * from disk, can take a hundred milliseconds to execute, and these reads need not wait for it. Each round is examined
+   * only once, which bounds the work per read.
    *
    * SAFETY: a read may run before its read index has been applied.
    * Claim:   it returns the same entries as it would at its read index, or at a later index.
@@ -300,16 +304,16 @@ export class ReadQueue {
     const { appliedIndex: applied, groupId, commitIndex, logTime, isEstablishedLeader } = this.#replica;
     if (!isEstablishedLeader || this.#confirmed.at(-1)?.isExamined === true) return;
     if (this.#deps.stateMachine.nextExpiry(groupId) <= logTime.last) return;
-    this.#deletionBacklog ??= new DeletionBacklog(this.#deps.log, groupId, applied);
-    const backlog = this.#deletionBacklog;
-    if (!backlog.extendTo(commitIndex)) return;
+    this.#unappliedWrites ??= new UnappliedWrites(this.#deps.log, groupId, applied);
+    const writes = this.#unappliedWrites;
+    if (!writes.extendTo(commitIndex)) return;
     this.#confirmed = this.#confirmed
-      .map((round) => (round.isExamined ? round : this.#serveUnaffectedReadsOf(round, backlog)))
+      .map((round) => (round.isExamined ? round : this.#serveUnaffectedReadsOf(round, writes)))
       .filter(({ reads, scans }) => reads.length + scans.length > 0);
   }
 
   /** Returns a new round with the reads and scans that must still wait. */
-  #serveUnaffectedReadsOf(round: ReadRound, backlog: DeletionBacklog): ReadRound {
+  #serveUnaffectedReadsOf(round: ReadRound, writes: UnappliedWrites): ReadRound {
     const ready = this.#newRound(round.term);
     const waiting = this.#newRound(round.term);
     waiting.readIndex = round.readIndex;
@@ -319,7 +323,7 @@ export class ReadQueue {
     round.forEachUnserved((pending, tag, body) => {
       const isCompared = body.length <= bytesLeft;
       if (isCompared) bytesLeft -= body.length;
-      (isCompared && isUnaffected(body, backlog) ? ready : waiting).addRead(body, tag, pending);
+      (isCompared && isUnaffected(body, writes) ? ready : waiting).addRead(body, tag, pending);
     });
     round.slab.clear();
     if (ready.reads.length > 0) this.#deps.executor.add(ready);
@@ -393,10 +397,10 @@ export class ReadQueue {
   }
 }
 
-function isUnaffected(readBatch: Uint8Array, backlog: DeletionBacklog): boolean {
+function isUnaffected(readBatch: Uint8Array, writes: UnappliedWrites): boolean {
   try {
     if (readsUndeclaredKeys(readBatch)) return false;
-    return !decodeReadKeys(readBatch).some((key) => backlog.mayChange(key));
+    return !decodeReadKeys(readBatch).some((key) => writes.mayChange(key));
   } catch {
     return false; // The batch is malformed. The storage engine will reject it.
   }

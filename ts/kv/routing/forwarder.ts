@@ -10,6 +10,7 @@ import type { ReplicaId } from '../../raft/messages.js';
 import type { NodeDeps } from '../node-deps.js';
 import { type PendingRequest, REQUEST_OVERHEAD_BYTES } from '../pending-request.js';
 import type { RequestPools } from '../pools.js';
+import { userOf } from '../requester.js';
 
 /**
  * The limit on the node's own requests. One transaction or snapshot needs a request to each of its shards at the same
@@ -106,7 +107,12 @@ export class Forwarder {
     const forwardId = this.#nextId;
     const deadlineMs = Math.max(1, Math.ceil(pending.deadline - clock.now()));
     const frameCopy = copySlice(frame, 0, frame.length);
-    const head = encodeForward(PEER_FRAME.forwardRequest, { requestId: forwardId, deadlineMs, relayTo }, frameCopy);
+    const user = pending.isWrite ? userOf(pending.requester) : undefined;
+    const head = encodeForward(
+      PEER_FRAME.forwardRequest,
+      { requestId: forwardId, deadlineMs, relayTo, user },
+      frameCopy,
+    );
     if (!network.send(nextHop, head, [frameCopy])) return false;
     this.#nextId += 1;
     this.#inFlight.add(forwardId, { pending, nextHop });

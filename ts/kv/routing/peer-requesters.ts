@@ -37,10 +37,10 @@ export class PeerRequesters {
   }
 
   /** @param forwardId - The id that `node` assigned to the forwarded request. */
-  create(node: number, forwardId: number): Requester {
+  create(node: number, forwardId: number, user?: string): Requester {
     const sink = this.#sinks.get(node) ?? new PeerSink(this.#deps, node);
     this.#sinks.set(node, sink);
-    return new PeerRequester(sink, forwardId);
+    return new PeerRequester(sink, forwardId, user);
   }
 
   /** Drops the peer's sink, and with it the state that other components keep per connection. */
@@ -122,10 +122,12 @@ class PeerSink implements ResponseSink {
 export class PeerRequester implements Requester {
   readonly sink: PeerSink;
   readonly forwardId: number;
+  readonly user: string | undefined;
 
-  constructor(sink: PeerSink, forwardId: number) {
+  constructor(sink: PeerSink, forwardId: number, user: string | undefined) {
     this.sink = sink;
     this.forwardId = forwardId;
+    this.user = user;
   }
 
   get alive(): boolean {

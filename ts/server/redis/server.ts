@@ -158,9 +158,15 @@ export class RedisServer {
     const { limits, logger, clock, keepAliveClock, random, unixMs } = this.#options;
     const { stats, memory } = this;
     const arrivalClock = new ArrivalClock();
-    const openStore = (options?: Partial<KeyValueClientOptions>): RedisStore =>
+    const openStore = (options?: Partial<KeyValueClientOptions>, user?: string): RedisStore =>
       new RedisStore(
-        { ...options, transport: LocalTransport.shared(service), clock, keepAliveClock, random },
+        {
+          ...options,
+          transport: LocalTransport.shared(service, /* sendCapacity */ undefined, user),
+          clock,
+          keepAliveClock,
+          random,
+        },
         () => service.unixMs(),
         { arrivalClock, reads: service.cachedReads, unixMs },
       );

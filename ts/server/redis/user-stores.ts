@@ -11,7 +11,7 @@ const KEPT_MAX = 256;
 /** The estimated memory of a small queued command. */
 const COMMAND_BYTES = 512;
 
-type OpenStore = (options: Partial<KeyValueClientOptions>) => RedisStore;
+type OpenStore = (options: Partial<KeyValueClientOptions>, user: string | undefined) => RedisStore;
 
 export class UserStores {
   readonly #open: OpenStore;
@@ -31,11 +31,14 @@ export class UserStores {
     const existing = this.#byUser.get(user);
     if (existing !== undefined) return existing;
     if (this.#byUser.size >= KEPT_MAX) this.#closeUnused();
-    const store = this.#open({
-      queueBytesMax: this.#queueBytesMax,
-      queueCommandsMax: this.#queueBytesMax / COMMAND_BYTES,
-      sessionBatchesMax: user === undefined ? undefined : RESTRICTED_BATCHES_MAX,
-    });
+    const store = this.#open(
+      {
+        queueBytesMax: this.#queueBytesMax,
+        queueCommandsMax: this.#queueBytesMax / COMMAND_BYTES,
+        sessionBatchesMax: user === undefined ? undefined : RESTRICTED_BATCHES_MAX,
+      },
+      user,
+    );
     this.#byUser.set(user, store);
     return store;
   }

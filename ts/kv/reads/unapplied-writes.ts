@@ -22,13 +22,13 @@ const SINGLE_KEY_KINDS: ReadonlySet<number> = new Set([
 
 /**
  * The keys and ranges that a leader's committed entries after `appliedIndex` may change, while its state machine is
- * busy with a large range deletion. `ReadQueue` uses this to serve confirmed reads of other keys.
+ * busy with a large range deletion or waits for the disk. `ReadQueue` uses this to serve confirmed reads of other keys.
  *
  * The index of a read lease (native/core/src/engine/leases.rs) cannot answer this. It exists only during a lease, and
  * holds hashes, so it counts a range deletion as a change of every key. Conversely, this class cannot serve a lease: it
  * is built on demand on the node's thread, and ignores uncommitted entries.
  */
-export class DeletionBacklog {
+export class UnappliedWrites {
   readonly appliedIndex: number;
   readonly #log: LogStore;
   readonly #groupId: number;
