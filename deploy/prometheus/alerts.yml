@@ -175,7 +175,7 @@ groups:
           runbook_url: docs/how-to/operate/runbook.md#eraftnodebehind
           remedy: >-
             `eraft status` shows the progress of the node. Check its disk and network. If both have spare capacity,
-            raise --snapshot-bytes-per-second-max and --catch-up-bytes-per-second-max.
+            raise --catch-up-bytes-per-second-max.
 
       - alert: EraftDiskFull
         expr: max_over_time(eraft_disk_full[2m]) == 1

@@ -35,6 +35,7 @@ export function nodeOptions(options: RunOptions): Partial<KvNodeOptions> {
       memtableBytes: 4 * MiB,
     },
     limits: {
+      minLogBytes: options.logFollowsData ? 1 : options.maxLogBytes,
       maxLogBytes: options.maxLogBytes,
       trailingLogBytes: options.trailingLogBytes,
       snapshotBytesPerSecondMax: options.snapshotBytesPerSecondMax,

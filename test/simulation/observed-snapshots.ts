@@ -9,10 +9,7 @@ import type { StorageObserver } from './storage-observer.js';
  * schedules that work. Such calls are asynchronous: their response carries the same `tag`, and status 0 on success.
  */
 export class ObservedSnapshots implements SnapshotStore {
-  /**
-   * Set by a simulated crash, which destroys all open streams and all references taken with `retain`. `closeStream` and
-   * `release` then do nothing.
-   */
+  /** Set by a simulated crash, which destroys all streams and transfers. Closing one then does nothing. */
   crashed = false;
   readonly #inner: SnapshotStore;
   readonly #tracker: ReplicaTracker;
@@ -41,8 +38,8 @@ export class ObservedSnapshots implements SnapshotStore {
     }
   }
 
-  create(group: number, tag: number): void {
-    this.#inner.create(group, tag);
+  openSnapshot(group: number, tag: number): void {
+    this.#inner.openSnapshot(group, tag);
     this.#observer.onWorkQueued();
   }
 
@@ -75,23 +72,14 @@ export class ObservedSnapshots implements SnapshotStore {
   }
 
   closeStream(stream: number): void {
-    if (!this.crashed) this.#inner.closeStream(stream);
+    if (this.crashed) return;
+    this.#inner.closeStream(stream);
+    this.#observer.onWorkQueued();
   }
 
-  latest(group: number): ReturnType<SnapshotStore['latest']> {
-    return this.#inner.latest(group);
-  }
-
-  retain(id: string): boolean {
-    return this.#inner.retain(id);
-  }
-
-  release(id: string): void {
-    if (!this.crashed) this.#inner.release(id);
-  }
-
-  readChunk(id: string, chunk: number, tag: number): void {
-    this.#inner.readChunk(id, chunk, tag);
+  cancelReceive(group: number): void {
+    if (this.crashed) return;
+    this.#inner.cancelReceive(group);
     this.#observer.onWorkQueued();
   }
 

@@ -25,8 +25,8 @@ export interface RunOptions {
   /** How long the recovered cluster receives no requests, so that nodes sleep through ticks and leaders gather. */
   readonly idleMs: number;
   /**
-   * The thresholds for automatic splits: `splitSize` in bytes and `splitLoad` in operations per second. Both are zero
-   * (disabled) unless given with `--set`. They take effect only if `placementEveryMs` is positive.
+   * The thresholds for automatic splits: `splitSize` in bytes and `splitLoad` in operations per second. Zero
+   * disables either. They take effect only if `placementEveryMs` is positive.
    */
   readonly splitSize: number;
   readonly splitLoad: number;
@@ -109,6 +109,8 @@ export interface RunOptions {
    * ts/multiraft/options.ts.
    */
   readonly maxLogBytes: number;
+  /** If true, the limit on the log follows the size of the store, from 1 byte up to `maxLogBytes`. */
+  readonly logFollowsData: boolean;
   readonly trailingLogBytes: number;
   readonly snapshotBytesPerSecondMax: number;
   readonly snapshotStreamsMax: number;
@@ -173,7 +175,7 @@ export function drawOptions(seed: number): RunOptions {
     placementEveryMs,
     splitAllKeys: false,
     idleMs: new Prng(seed, 'idle').chance(0.25) ? 16_000 : 0,
-    splitSize: 0,
+    splitSize: placementEveryMs > 0 ? new Prng(seed, 'split-size').pick([0, 0, 0, 2 * KiB]) : 0,
     splitLoad: 0,
     coordinationWorkload: new Prng(seed, 'services').chance(0.3),
     checkIntervalMs: new Prng(seed, 'checks').pick([0, 1_000]),
@@ -189,6 +191,7 @@ export function drawOptions(seed: number): RunOptions {
     ...drawNetwork(prng),
     ...drawStorage(prng),
     ...drawLimits(prng),
+    logFollowsData: new Prng(seed, 'retention').chance(0.3),
     ...(placementEveryMs > 0 && new Prng(seed, 'busy-groups').chance(0.06) && MANY_BUSY_GROUPS),
   };
 }

@@ -2,6 +2,7 @@
 
 export const KiB = 1024;
 export const MiB = 1024 * KiB;
+export const GiB = 1024 * MiB;
 
 /** The largest value of a 32-bit field, such as a replica id or a feature level. */
 export const UINT32_MAX = 0xffff_ffff;

@@ -173,9 +173,9 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
   }
 
   /**
-   * Makes every node take a snapshot and discard the log up to it, and waits until all have finished.
+   * Makes every node flush its store and discard the log up to it, except for the newest entries. The nodes finish
+   * this in the background. A node that is absent may then need a snapshot.
    *
-   * @param options.timeoutMs - The deadline of the whole call. Without it, the call waits while the nodes respond.
    * @returns One result per node. Its `state` is `done`, `unreachable`, or `failed` with the cause in `problem`.
    * @example
    * for (const { state } of await client.compact()) console.log(state);

@@ -101,13 +101,13 @@ export interface NodeOptions {
    */
   readonly pollMicros?: number | undefined;
   /**
-   * The log is compacted when it exceeds this many bytes, at least 33 MiB. A follower that still needs the discarded
-   * entries receives a snapshot. Default: 512 MiB.
+   * The most bytes of log that are kept for an absent node, which otherwise receives a snapshot. At least 33 MiB.
+   * Default: a quarter of the data on this node, but at least 512 MiB, and at most 8 GiB or half the free disk.
    */
   readonly maxLogBytes?: number | undefined;
   /** The rate limit for catching up a follower that is not needed for a quorum. Default: 8 MiB per second. */
   readonly catchUpBytesPerSecondMax?: number | undefined;
-  /** The rate limit for all outgoing snapshots combined. Default: 32 MiB per second. */
+  /** The rate limit for all outgoing snapshots combined. Default: what the network and the disks can spare. */
   readonly snapshotBytesPerSecondMax?: number | undefined;
   /**
    * The shards and the vote of a node that has been unreachable for this many milliseconds move to other nodes. Use the

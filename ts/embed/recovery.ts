@@ -19,7 +19,7 @@ import { inspectSurvivor, lastLogWriteTime, restoreLogWriteTime, type Survivor }
 /** The subdirectory that holds the copy in which a corrupted log is inspected. */
 const COPY_DIR = 'recovery-inspection';
 /** The parts of a data directory that hold the node's state. */
-const COPIED_NAMES = ['identity', 'incarnations', 'damage', 'log', 'store', 'snapshots'];
+const COPIED_NAMES = ['identity', 'incarnations', 'damage', 'log', 'store'];
 
 /** Options for {@link Store.recover}. */
 export interface RecoverOptions {
@@ -63,12 +63,11 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
   }
   let oldDataDir: string | null = null;
   try {
-    const { survivor, log, pendingSnapshotIds } = await inspect(storage, dir, lastWritten);
+    const { survivor, log } = await inspect(storage, dir, lastWritten);
     // The directory was not locked while its repaired copy was confirmed, so its node may have run.
     if (confirmed !== undefined && !isDeepStrictEqual(logPositionsOf(survivor), logPositionsOf(confirmed)))
       throw new EraftError('ERAFT_DATA_LOCKED', `${dir} changed after it was inspected. Stop its node, and try again`);
-    if (confirmed !== undefined || (await mayProceed(survivor)))
-      oldDataDir = await createNewCluster(storage, dir, log, pendingSnapshotIds);
+    if (confirmed !== undefined || (await mayProceed(survivor))) oldDataDir = await createNewCluster(storage, dir, log);
   } finally {
     await storage.close();
     // Opening the log changed its modification time. Undo that, so that the next inspection reports the original time.
@@ -90,13 +89,13 @@ async function inspect(storage: Storage, dir: string, lastWritten: Date | null) 
   // `recoveredGroups` returns each group's state as loaded from disk. The name refers to ordinary crash recovery.
   const metaGroupState = storage.recoveredGroups().find((candidate) => candidate.group === META_GROUP);
   if (metaGroupState === undefined) throw noDataError(dir);
-  const log = survivingLogOf(metaGroupState, storage.snapshots.latest(META_GROUP), storage.identity.nodeId);
+  const log = survivingLogOf(metaGroupState, storage.identity.nodeId);
   const survivingData = findSurvivingShards(storage);
   if (log.lastIndex === 0 || survivingData.shards.length === 0) throw noDataError(dir);
   const levelError = checkBuildSupportsLevel(log.conf.level, toBuildInfo(BUILD));
   if (levelError !== undefined) throw new EraftError('ERAFT_VERSION', levelError);
   const survivor = await inspectSurvivor(storage, metaGroupState, log, survivingData, lastWritten);
-  return { survivor, log, pendingSnapshotIds: survivingData.pendingSnapshotIds };
+  return { survivor, log };
 }
 
 /**
@@ -143,17 +142,12 @@ async function completeDirectorySwap(dir: string): Promise<void> {
 
 /**
  * Writes the new cluster's data under a new directory id. Returns the path at which the old data is kept. `token`
- * identifies the open storage engine. `pendingSnapshotIds` are the snapshots that were received but not installed yet.
+ * identifies the open storage engine.
  */
-function createNewCluster(
-  { token, identity }: Storage,
-  dir: string,
-  { conf }: SurvivingLog,
-  pendingSnapshotIds: readonly string[],
-): Promise<string> {
+function createNewCluster({ token, identity }: Storage, dir: string, { conf }: SurvivingLog): Promise<string> {
   const directoryId = randomBytes(8).toString('hex');
   const encodedConf = encodeGroupConf(singleNodeConf(conf, identity.nodeId, directoryId));
-  return recoverDataDir(token, pendingSnapshotIds, encodedConf, { dir, directoryId });
+  return recoverDataDir(token, encodedConf, { dir, directoryId });
 }
 
 /**

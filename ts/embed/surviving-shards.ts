@@ -41,11 +41,6 @@ export interface SurvivingShard {
 /** The user data in a surviving data directory. */
 export interface SurvivingData {
   readonly shards: readonly SurvivingShard[];
-  /**
-   * The ids of the Raft snapshots that this node has received but not yet installed, and that are newer than their
-   * group's log.
-   */
-  readonly pendingSnapshotIds: readonly string[];
   /** Reasons why the data may be incomplete. */
   readonly problems: readonly string[];
 }
@@ -68,7 +63,6 @@ export function findSurvivingShards(storage: Storage): SurvivingData {
   }));
   return {
     shards,
-    pendingSnapshotIds: localShards.flatMap(({ log }) => log.pendingSnapshot?.id ?? []),
     problems: [
       ...findGaps(localShards).map((range) => `this node has no replica of the keys ${formatRange(range)}`),
       ...removedShards.map(
@@ -86,13 +80,11 @@ function listLocalShards(storage: Storage): StoredShard[] {
   const localShards: StoredShard[] = [];
   for (const groupState of storage.recoveredGroups()) {
     const id = groupState.group;
-    const log = survivingLogOf(groupState, storage.snapshots.latest(id), storage.identity.nodeId);
+    const log = survivingLogOf(groupState, storage.identity.nodeId);
     // The state machine knows a group's key range only after it has applied some of the group's data. Until then, the
     // meta group is assumed to have its initial range, which is all keys.
     const applied = storage.stateMachine.keyRange(id);
-    const appliedRange = applied === null && id === META_GROUP ? ALL_KEYS : clientKeysOf(applied);
-    // If a snapshot awaits installation, its key range is newer than the state machine's.
-    const keyRange = log.pendingSnapshot === undefined ? appliedRange : clientKeysOf(log.pendingSnapshot);
+    const keyRange = applied === null && id === META_GROUP ? ALL_KEYS : clientKeysOf(applied);
     if (keyRange !== undefined) localShards.push({ id, keyRange, log });
   }
   return localShards;

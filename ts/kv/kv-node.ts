@@ -5,7 +5,6 @@ import { EraftError } from '../base/errors.js';
 import { keepAlive } from '../base/keep-alive.js';
 import type { BusyPoller } from '../multiraft/busy-poll.js';
 import { MultiRaft } from '../multiraft/multi-raft.js';
-import { StorageSnapshotFiles } from '../multiraft/snapshot/storage-files.js';
 import { META_GROUP } from '../proto/frame.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Storage } from '../storage/index.js';
@@ -90,7 +89,6 @@ export class KvNode {
       initialCluster,
       joined,
       storage,
-      snapshotFiles: (group, tags) => new StorageSnapshotFiles(storage.snapshots, group, tags),
       network,
       clock,
       unixMs: settings.unixMs,
@@ -230,7 +228,7 @@ export class KvNode {
     this.service.readRoutes.sync();
     const { cluster } = this.#multiRaft;
     const { entryCounts, replicas, metaReplica: meta } = cluster;
-    const { logBytes, storeBytes, queuedBytes, roomBytes, syncPendingMicros } = cluster.progress;
+    const { logBytes, storeBytes, queuedBytes, compactionBacklog, roomBytes, syncPendingMicros } = cluster.progress;
     const { commitSeconds, batchCommands, rejected, ...counts } = this.#counters;
     const isDown = this.#closing !== null || cluster.failure !== null;
     return {
@@ -251,6 +249,7 @@ export class KvNode {
       logBytes,
       storeBytes,
       queuedBytes,
+      compactionBacklog,
       diskFull: cluster.isDiskFull ? 1 : 0,
       roomBytes,
       logDamaged: cluster.isRepairingLog ? 1 : 0,
@@ -275,7 +274,7 @@ export class KvNode {
         droppedMessages: dropped,
         isSlow: cluster.links.slowRoundTripMs(peer.id) !== undefined,
       })),
-      ...cluster.snapshotCounts(isDown ? null : meta.latestSnapshot),
+      ...cluster.snapshotCounts(),
       snapshotInstalling: replicas.some((replica) => replica.isInstallingSnapshot) ? 1 : 0,
       storage: isDown ? undefined : this.#storage.stats(),
     };

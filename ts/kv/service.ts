@@ -308,7 +308,6 @@ export class KvService implements MultiRaftService {
       backups,
       continuousBackup,
       crossShardSnapshots,
-      compactions,
       router,
       leaders,
       this.#readiness,
@@ -619,8 +618,8 @@ export class KvService implements MultiRaftService {
       this.#forwarder.onResponse(peer, head, frame);
       return;
     }
-    const { requestId: forwardId, deadlineMs, relayTo } = decodeForward(head);
-    this.#router.handleForwarded(frame, this.#peerRequesters.create(peer, forwardId), deadlineMs, relayTo);
+    const { requestId: forwardId, deadlineMs, relayTo, user } = decodeForward(head);
+    this.#router.handleForwarded(frame, this.#peerRequesters.create(peer, forwardId, user), deadlineMs, relayTo);
   }
 
   onJoinRequest(frame: Uint8Array, connection: JoinConnection): void {
@@ -670,7 +669,7 @@ export class KvService implements MultiRaftService {
     router.register(FRAME.members, (frame, pending) => members.handle(frame, pending));
     router.register(FRAME.placement, (frame, pending) => this.#placement.handle(frame, pending));
     router.register(FRAME.backup, (frame, pending) => backups.handle(frame, pending));
-    router.register(FRAME.compact, (frame, pending) => compactions.handle(frame, pending));
+    router.register(FRAME.compact, (_, pending) => compactions.handle(pending));
     router.register(FRAME.status, (frame, pending) => this.#statusCollector.handle(frame, pending));
     router.register(FRAME.shards, (_, pending) =>
       pending.reply(encodeShardMap(shardMap.map, pending.group, pending.requestId)),
@@ -699,7 +698,7 @@ export class KvService implements MultiRaftService {
     const costBudgets = () => effectiveCostBudgets(cluster.membership.conf.costBudgets);
     const growth = new GrowthLimiter(cluster, replica, (command) => this.reservePolicy(command));
     const writes = new LeaderWritePipeline(
-      { log, clock, counters, costBudgets, proposalPool, txnStepPool, growth },
+      { log, clock, logger: this.#settings.logger, counters, costBudgets, proposalPool, txnStepPool, growth },
       replica,
       meter,
     );
@@ -717,7 +716,7 @@ export class KvService implements MultiRaftService {
       blockedRequests,
       router: this.#router,
     });
-    const expiry = new KeyExpiry({ tags, stateMachine, clock, client }, replica);
+    const expiry = new KeyExpiry({ tags, stateMachine, clock, counters, client }, replica);
     const revisionWaits = new RevisionWaits({ cluster, stateMachine, client }, replica, parkedReads);
     const reads = new ReadQueue(
       {

@@ -13,7 +13,6 @@ import type { LinkMonitor } from './peers/link-monitor.js';
 import type { PeerInfo, PeerTable } from './peers/peer-table.js';
 import type { ReplicaView } from './replica-handle.js';
 import type { Scheduler } from './scheduler.js';
-import type { SnapshotInfo } from './snapshot/files.js';
 import type { SnapshotTraffic } from './snapshot/traffic.js';
 
 /** The committed membership of the cluster, without the methods that change it. */
@@ -171,8 +170,8 @@ export class ClusterView {
     return this.#sources.scheduler.entryCounts;
   }
 
-  snapshotCounts(latest: SnapshotInfo | null): ReturnType<SnapshotTraffic['counts']> {
-    return this.#sources.snapshotTraffic.counts(latest);
+  snapshotCounts(): ReturnType<SnapshotTraffic['counts']> {
+    return this.#sources.snapshotTraffic.counts();
   }
 
   /** True while this node receives the meta group's log again, after it was corrupted or rolled back. */

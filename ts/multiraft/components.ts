@@ -23,7 +23,6 @@ import { PartitionDetector } from './peers/partial-partition.js';
 import { PeerTable } from './peers/peer-table.js';
 import { SlowLeaderDetector } from './peers/slow-leader.js';
 import { WallClocks } from './peers/wall-clocks.js';
-import { raiseCommitToSnapshot } from './raft-recovery.js';
 import { Replica, type ReplicaInit, type ReplicaOptions } from './replica.js';
 import { ReplicationMonitor } from './replication-monitor.js';
 import { RequestTags } from './request-tags.js';
@@ -33,6 +32,7 @@ import { ReplicaLifecycle } from './shards/lifecycle.js';
 import { PlacementCommandHandler } from './shards/placement-commands.js';
 import { Quiescence } from './shards/quiescence.js';
 import { SnapshotManager, type SnapshotTarget } from './snapshot/manager.js';
+import { StorageSnapshotStreams } from './snapshot/storage-streams.js';
 import { SnapshotTraffic } from './snapshot/traffic.js';
 
 interface ComponentOptions extends MultiRaftOptions {
@@ -76,6 +76,7 @@ export function createComponents(options: ComponentOptions) {
     onRelayChange: (node, hasRelay) => (hasRelay ? shardMap.onNodeReachable(node) : shardMap.onNodeUnreachable(node)),
     durablePosition: () => scheduler.durablePosition,
     roomBytes: () => scheduler.progress.roomBytes,
+    compactionBacklog: () => scheduler.progress.compactionBacklog,
     reserve: () => ({ bytes: scheduler.progress.reserveBytes, leftBytes: scheduler.progress.reserveLeftBytes }),
   });
   const { checkIntervalMs } = limits;
@@ -116,7 +117,8 @@ function createSharedComponents(options: ComponentOptions) {
     syncTimer,
     walBatch: new WalBatch(storage.log, syncTimer),
     bufferPool: new BufferPool(),
-    logUsage: new LogUsage(),
+    logUsage: new LogUsage(limits.maxLogBytes),
+    pacedGroups: { count: 0 },
     diskHealthLog: new DiskHealthLog(nodeId, logger),
     peerTable: new PeerTable(clock),
     laggingFollowers: new LaggingFollowers(limits.appendBytesMax),
@@ -132,9 +134,10 @@ function replicaFactory(
   admission: () => Admission,
   links: () => LinkMonitor,
 ) {
-  const { nodeId, storage, snapshotFiles, tags, scheduler, controlMessages, peerTable, isConnected } = shared;
+  const { nodeId, storage, tags, scheduler, controlMessages, peerTable, isConnected } = shared;
   const { requestNetworkFlush } = scheduler;
   const roomBytesOf = (node: number) => links().roomBytesOf(node);
+  const compactionBacklogOf = (node: number) => links().compactionBacklogOf(node);
   const peers: PeerView = {
     isConnected: (member) => isConnected(nodeOf(member)),
     levelMaxOf: (member) => (isConnected(nodeOf(member)) ? peerTable.infoOf(nodeOf(member)).levelMax : 0),
@@ -155,16 +158,15 @@ function replicaFactory(
     peers,
     leases,
     roomBytesOf,
+    compactionBacklogOf,
     // System keys take little space, and include the revocations.
     shouldFallBehind: (groupId, raft, isFallingBehind) =>
       shared.shardMap.find(groupId)?.system !== true && shouldFallBehind(raft, links(), isFallingBehind),
   };
   return (init: ReplicaInit): Replica => {
-    const files = snapshotFiles(init.groupId, tags);
+    const streams = new StorageSnapshotStreams(storage.snapshots, init.groupId, tags);
     const createSnapshotManager = (target: SnapshotTarget) =>
-      new SnapshotManager(target, { ...shared, files, requestNetworkFlush, roomBytesOf });
-    // Everything in the latest snapshot is committed, even if the commit index on disk is lower.
-    const recovery = raiseCommitToSnapshot(init.recovery, files.latest());
-    return new Replica(options, { ...init, recovery }, createSnapshotManager);
+      new SnapshotManager(target, { ...shared, streams, requestNetworkFlush, roomBytesOf, compactionBacklogOf });
+    return new Replica(options, init, createSnapshotManager);
   };
 }

@@ -12,8 +12,6 @@ import type { JoinConnection, Network } from '../transport/network.js';
 import type { BusyPoller } from './busy-poll.js';
 import type { NodeLimits, RaftTimeouts } from './options.js';
 import type { ReplicaHandle, ReplicaListener } from './replica-handle.js';
-import type { RequestTags } from './request-tags.js';
-import type { SnapshotFiles } from './snapshot/files.js';
 
 /**
  * The service that runs on top of `MultiRaft`, such as the key-value service. Its methods may throw only storage
@@ -64,8 +62,6 @@ export interface MultiRaftOptions {
    */
   readonly joined?: { readonly conf: GroupConf; readonly index: number } | undefined;
   readonly storage: Storage;
-  /** Returns access to a group's snapshot files. */
-  readonly snapshotFiles: (groupId: number, tags: RequestTags) => SnapshotFiles;
   readonly network: Network;
   readonly clock: Clock;
   /** This machine's wall clock, in milliseconds since 1970. Expiry must use `WallClocks` instead. */

@@ -204,25 +204,15 @@ export class MultiRaft implements TurnRequests, NodeCommands {
   }
 
   /**
-   * Creates a snapshot of each replica and compacts its log. Returns the meta group's snapshot, with `bytes` set to the
-   * total size of all snapshots. If one shard fails, the others are still compacted and the first error is thrown at
-   * the end.
+   * Starts to compact the log of each replica, and returns the meta group's applied index.
+   * @throws EraftError if a replica is quarantined. The others are still compacted.
    */
-  async compact(): ReturnType<Replica['compact']> {
-    const metaSnapshot = await this.metaReplica.compact();
-    let { bytes } = metaSnapshot;
-    let failure: unknown;
-    for (const replica of this.replicas) {
-      if (replica === this.metaReplica || replica.isStopped || replica.appliedIndex === 0) continue;
-      try {
-        bytes += (await replica.compact()).bytes;
-      } catch (error) {
-        // Ignore the error if the replica was removed in the meantime.
-        if (this.find(replica.groupId) === replica) failure ??= error;
-      }
-    }
-    if (failure !== undefined) throw failure;
-    return { ...metaSnapshot, bytes };
+  compact(): number {
+    const replicas = this.replicas.filter((replica) => !replica.isStopped);
+    for (const replica of replicas) if (!replica.isQuarantined) replica.compact();
+    const quarantined = replicas.find((replica) => replica.isQuarantined);
+    if (quarantined !== undefined) throw quarantined.quarantineError();
+    return this.metaReplica.appliedIndex;
   }
 
   /** The meta replica is always active, so only a second active replica counts. */

@@ -1,5 +1,5 @@
 import { assertSetting, type Overrides, withOverrides } from '../base/known-options.js';
-import { KiB, LIMITS, MiB } from '../base/limits.js';
+import { GiB, KiB, LIMITS, MiB } from '../base/limits.js';
 import { type MemoryShares, memoryShares, SIMULATED_MEMORY_BYTES } from '../base/memory-budget.js';
 import { RECORD_HEADER_BYTES } from '../storage/index.js';
 
@@ -21,20 +21,22 @@ function defaultLimits(shares: MemoryShares) {
     /** The size of the entries that are proposed but not committed. */
     uncommittedBytesMax: 64 * MiB,
     /**
-     * The limit on the total size of the node's Raft logs. Above it, the logs are compacted even if a lagging member
-     * still needs the entries, and that member receives a snapshot instead. Until it has caught up, the logs may grow
-     * to between two and eight times this limit.
+     * The bounds of the limit on the total size of the node's Raft logs, which follows the size of the data
+     * (log/retention.ts). Setting only `maxLogBytes` sets both. Above the limit, the logs are compacted even if a
+     * lagging member still needs the entries, and that member receives a snapshot instead. Until it has caught up, the
+     * logs may grow to between two and eight times the limit.
      */
-    maxLogBytes: 512 * MiB,
-    /** The recent log that is kept for lagging members when `maxLogBytes` forces a compaction. At most half of that. */
+    minLogBytes: 512 * MiB,
+    maxLogBytes: 8 * GiB,
+    /** The recent log that is kept for lagging members when the limit forces a compaction. At most half of the limit. */
     trailingLogBytes: 64 * MiB,
     /**
      * The rate at which a lagging follower is sent old entries, on top of the rate at which the log grows, so that
      * catching up does not slow down clients. Does not apply while the follower is needed for a quorum.
      */
     catchUpBytesPerSecondMax: 8 * MiB,
-    /** The rate at which snapshots are sent, in total to all followers. */
-    snapshotBytesPerSecondMax: 32 * MiB,
+    /** The rate at which snapshots are sent, in total to all followers. By default only their windows limit it. */
+    snapshotBytesPerSecondMax: 4 * GiB,
     /** The number of snapshots that are sent concurrently. */
     snapshotStreamsMax: 2,
     /** Committed entries are applied to RocksDB in bulk, once this many bytes are waiting or after `applyIdleMs`. */
@@ -58,7 +60,8 @@ export type NodeLimits = Readonly<ReturnType<typeof defaultLimits>>;
 /** @throws EraftError ERAFT_CONFIG. Values are never adjusted silently, because that would surprise the user. */
 export function resolveNodeLimits(memoryBytes: number, overrides?: Overrides<NodeLimits>): NodeLimits {
   const mayBeZero = ['autopilotDelayMs', 'checkIntervalMs'] as const;
-  const limits = withOverrides(defaultLimits(memoryShares(memoryBytes)), overrides, mayBeZero);
+  const minLogBytes = overrides?.minLogBytes ?? overrides?.maxLogBytes;
+  const limits = withOverrides(defaultLimits(memoryShares(memoryBytes)), { ...overrides, minLogBytes }, mayBeZero);
   assertSetting(
     // An append must fit in one frame between nodes, with room for one more entry and 64 KiB for headers.
     limits.appendBytesMax + LIMITS.entryBytesMax + RECORD_HEADER_BYTES + 64 * KiB <= LIMITS.peerFrameBytesMax,

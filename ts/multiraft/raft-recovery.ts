@@ -1,5 +1,4 @@
 import type { InitialState } from '../raft/config.js';
-import type { SnapshotPosition } from '../raft/ready.js';
 import type { GroupRecovery } from '../storage/index.js';
 
 /**
@@ -18,24 +17,6 @@ export function initialRaftState(recovery: GroupRecovery, confs: InitialState['c
     // The applied index is zero if the state was lost with a damaged store.
     appliedIndex: Math.max(recovery.appliedIndex, recovery.compactedIndex),
   };
-}
-
-// SAFETY: raising the commit index to a local snapshot's index.
-// Claim:   the raised commit index covers only committed entries.
-// Why:     a snapshot contains only committed entries. If the log has the snapshot's last entry, all earlier entries
-//          of the log are those of the snapshot too (Raft's Log Matching property).
-// Tested:  test/sim/kv/snapshots.test.ts
-/**
- * Raises the recovered commit index, which is persisted lazily, to the index of the latest snapshot. A leader can send
- * a snapshot only if it knows its index to be committed. Without this step a group could deadlock: a follower waits for
- * that snapshot, while the commit index cannot advance without that follower's acknowledgement.
- * @param snapshot - The latest local snapshot, or null if there is none.
- */
-export function raiseCommitToSnapshot(recovery: GroupRecovery, snapshot: SnapshotPosition | null): GroupRecovery {
-  if (snapshot === null || snapshot.index <= recovery.commit || snapshot.index > recovery.lastIndex) return recovery;
-  // Check that the log's entry at the snapshot's index has the snapshot's term.
-  const termRun = toTermRunPairs(recovery.termRuns).findLast(([first]) => first <= snapshot.index);
-  return termRun?.[1] === snapshot.term ? { ...recovery, commit: snapshot.index } : recovery;
 }
 
 /**

@@ -11,7 +11,6 @@ import type { Role } from '../raft/ready.js';
 import type { ReplicaDamage } from './damage/replica-damage.js';
 import type { PendingRecord } from './log/staging.js';
 import type { MembershipChanges } from './membership/changes.js';
-import type { SnapshotInfo } from './snapshot/files.js';
 
 /** The state of one Raft group's replica on this node. Reading it has no effects. */
 export interface ReplicaView {
@@ -35,7 +34,6 @@ export interface ReplicaView {
   readonly isInstallingSnapshot: boolean;
   /** The progress of an incoming snapshot, for the node's status. Undefined if no snapshot is being received. */
   readonly snapshotProgress: string | undefined;
-  readonly latestSnapshot: SnapshotInfo | null;
   /** The voters and learners at the end of the log, committed or not. */
   readonly latestConf: RaftConfiguration;
   /** The voters with full disks, if they prevent this leader from committing. */
@@ -84,6 +82,8 @@ export interface ReplicaHandle extends ReplicaView {
    * `ReplicaListener.onProposed` or `onNotProposed` reports the outcome.
    */
   proposeBatch(batch: Uint8Array, budgets: CostBudgets, commandCount: number, rangeCount?: number): void;
+  /** How long a new batch would wait for its log entry because compactions are behind. Usually zero. */
+  readonly pacingDelayMs: number;
   /** Discards the batches that still wait for a log entry, and returns their number. They are never reported. */
   abandonBatches(): number;
   /** Makes the commands of the next entry receive revisions above `revision`, by skipping revisions if necessary. */

@@ -7,6 +7,7 @@ import { META_GROUP } from '../proto/frame.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
 import type { IncomingMessage } from '../proto/peer-frames.js';
 import { nodeOf } from '../proto/replica-ids.js';
+import type { SnapshotHeader } from '../proto/snapshot-header.js';
 import type { ShardOrigin } from '../proto/splitting.js';
 import { malformed } from '../proto/table-reader.js';
 import type { RaftConfig } from '../raft/config.js';
@@ -15,7 +16,7 @@ import type { Append, Health, Message, ReplicaId } from '../raft/messages.js';
 import type { ProgressStatus } from '../raft/progress.js';
 import { RaftNode } from '../raft/raft-node.js';
 import type { Ready, Role } from '../raft/ready.js';
-import type { CompactionResult, GroupRecovery, Storage, StorageProgress } from '../storage/index.js';
+import type { GroupRecovery, Storage, StorageProgress } from '../storage/index.js';
 import type { CoalescingTimer } from './coalescing-timer.js';
 import { type DataState, ReplicaDamage } from './damage/replica-damage.js';
 import { type DiskHealthLog, DiskHealthMonitor, isUnhealthy } from './disk-health.js';
@@ -27,6 +28,7 @@ import { LogTail, PendingWrites } from './log/log-tail.js';
 import { NOOP_ENTRY_BYTES, Proposals, Proposer } from './log/proposals.js';
 import type { BufferPool } from './log/staging.js';
 import type { WalBatch } from './log/wal-batch.js';
+import { groupBacklog, type PacedGroups, ProposalPacer } from './log/write-pacer.js';
 import { MembershipChanges } from './membership/changes.js';
 import { ConfEntries, type PeerView } from './membership/conf-entries.js';
 import type { GroupMembers } from './membership/group-members.js';
@@ -41,7 +43,6 @@ import { initialRaftState } from './raft-recovery.js';
 import type { ReplicaHandle, ReplicaListener, ReplicaStatus } from './replica-handle.js';
 import { replicaOnNode } from './shards/shard-members.js';
 import { SplitTracker } from './shards/splits.js';
-import type { SnapshotInfo } from './snapshot/files.js';
 import type { SnapshotManager, SnapshotTarget } from './snapshot/manager.js';
 
 /** Decides in which turn a replica runs. `Scheduler` implements and documents it. */
@@ -77,6 +78,8 @@ export interface ReplicaOptions extends LogCompactorOptions {
   readonly laggingFollowers: LaggingFollowers;
   readonly diskHealthLog: DiskHealthLog;
   readonly roomBytesOf: (node: number) => number;
+  readonly pacedGroups: PacedGroups;
+  readonly compactionBacklogOf: (node: number) => number;
   readonly shouldFallBehind: (groupId: number, raft: RaftNode, isFallingBehind: boolean) => boolean;
 }
 
@@ -137,6 +140,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   #snapshots: SnapshotManager | undefined;
   readonly #logTail: LogTail;
   readonly #proposer: Proposer;
+  readonly #pacer: ProposalPacer;
   readonly #confEntries: ConfEntries;
   readonly #commitPiggyback: CommitPiggyback;
   readonly #leases: ReadLeases;
@@ -183,6 +187,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     const applier = new Applier(storage.stateMachine, groupId, recovery.appliedIndex, limits, schedule, timers.apply);
     this.#confEntries = confEntries;
     this.#proposals = proposals;
+    this.#pacer = new ProposalPacer(proposals, clock, options.pacedGroups, schedule);
     this.#raft = raft;
     this.#applier = applier;
     const build = toBuildInfo(membership.build);
@@ -233,7 +238,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   #raftConfig(tickMs: number): RaftConfig {
-    const { limits, times, random, laggingFollowers } = this.#options;
+    const { limits, times, random, laggingFollowers, logUsage } = this.#options;
     const electionTicks = Math.ceil(times.electionTimeoutMs / tickMs);
     return {
       id: this.#membership.id,
@@ -245,7 +250,9 @@ export class Replica implements ReplicaHandle, AppendSource {
       appendBytesMax: limits.appendBytesMax,
       uncommittedBytesMax: limits.uncommittedBytesMax,
       // The leader retains the log for a member that lags by at most this much.
-      catchUpBytesMax: limits.maxLogBytes,
+      get catchUpBytesMax() {
+        return logUsage.limitBytes;
+      },
       catchUpBytesPerTick: Math.max(1, Math.floor((limits.catchUpBytesPerSecondMax * tickMs) / 1_000)),
       laggingGroupCount: laggingFollowers.laggingGroupCount,
       commitLimit: (quorumIndex) => this.#leases.commitLimit(quorumIndex),
@@ -280,6 +287,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#isStopped = true;
     this.#applier.stop();
     this.#commitPiggyback.stop();
+    this.#pacer.stop();
   }
 
   // ---- State. `ReplicaView` documents the members that the service uses.
@@ -530,6 +538,10 @@ export class Replica implements ReplicaHandle, AppendSource {
     else this.#options.scheduler.schedule(this);
   }
 
+  get pacingDelayMs(): number {
+    return this.#pacer.queueMs;
+  }
+
   abandonBatches(): number {
     return this.#proposals.abandon();
   }
@@ -644,8 +656,8 @@ export class Replica implements ReplicaHandle, AppendSource {
   // ---- Input from peers, storage and the ticker
 
   /**
-   * Passes a message that `receive` has returned to the Raft core. A snapshot's file is transferred separately, and the
-   * snapshot message is withheld until the file is complete.
+   * Passes a message that `receive` has returned to the Raft core. A snapshot's data is transferred separately, and the
+   * snapshot message is withheld until all of it has arrived.
    */
   step(message: Message): void {
     if (message.type !== 'snapshot' || this.snapshots.mayStep(message)) this.#raft.step(message);
@@ -745,7 +757,14 @@ export class Replica implements ReplicaHandle, AppendSource {
     if (!afterPause) this.#diskHealth.update(now, progress.diskFull || this.#isFallingBehind);
     if (isAdmitted) this.#raft.tick(afterPause);
     this.changes.tick();
+    this.#updateBacklog(progress.compactionBacklog);
     this.#compactor.maybeCompact(now, progress, /* isQuiescent */ false, this.#snapshots);
+  }
+
+  #updateBacklog(own: number): void {
+    const { role, conf } = this.#raft;
+    const backlogOf = (member: ReplicaId) => this.#options.compactionBacklogOf(nodeOf(member));
+    this.#pacer.setBacklog(role === 'leader' ? groupBacklog(own, conf.voters.map(backlogOf)) : 0);
   }
 
   /** Advances the Raft clock by the ticks that an idle node has slept through. A regular `tick` must follow. */
@@ -761,13 +780,16 @@ export class Replica implements ReplicaHandle, AppendSource {
     // A new leader's no-op entry must precede the commands. `processReady` creates its record.
     if (this.#raft.role === 'leader' && this.#proposer.noopEntry.term !== this.#raft.term) this.processReady();
     if (this.#shouldDelayProposals) return;
-    if (this.hasProposals) {
-      // The commands cause a WAL write. Later proposals of all groups wait for it, and then share the next write.
-      this.#options.scheduler.joinGroupCommit(this);
-      this.#proposer.proposeCommands(this.#listener);
-    }
+    if (this.#raft.role !== 'leader' || this.#raft.transferee !== 0) this.#pacer.setBacklog(0);
+    if (this.hasProposals) this.#pacer.propose(this.#proposeCommands);
     this.#proposer.proposeConf();
   }
+
+  readonly #proposeCommands = (): void => {
+    // The commands cause a WAL write. Later proposals of all groups wait for it, and then share the next write.
+    this.#options.scheduler.joinGroupCommit(this);
+    this.#proposer.proposeCommands(this.#listener);
+  };
 
   // SAFETY: commands are delayed while earlier entries are being written (group commit). An entry proposed at once
   // would only queue at each disk, whereas the accumulated commands share one entry, one message and one write.
@@ -954,7 +976,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     // Entries that the snapshot will replace must not take the space that it needs.
     const isCrowding = this.#options.logUsage.bytes > this.#options.roomBytesOf(this.#nodeId) / 32;
     if (isCrowding && this.#isBehind && !this.damage.hasUsableState && this.damage.hasQuorumWithoutSelf) return true;
-    return this.#options.logUsage.bytes > 2 * this.#options.limits.maxLogBytes;
+    return this.#options.logUsage.bytes > 2 * this.#options.logUsage.limitBytes;
   }
 
   get #hasConflict(): boolean {
@@ -1047,34 +1069,17 @@ export class Replica implements ReplicaHandle, AppendSource {
     return this.#snapshots?.statusNote;
   }
 
-  get latestSnapshot(): SnapshotInfo | null {
-    return this.snapshots.latest;
-  }
-
   /** Resets the replica after a snapshot has replaced its state machine. A log that has its last entry is kept. */
-  #onSnapshotInstalled({ index, term, time, nextRevision }: SnapshotInfo): void {
+  #onSnapshotInstalled({ index, term, time, nextRevision }: SnapshotHeader): void {
     if (this.termAt(index) !== term) this.#logTail.resetTo({ index, term, time, nextRevision });
     if (this.damage.state.kind === 'missing') this.damage.state = { kind: 'intact' };
     this.#applier.resetTo(index);
     this.#raft.onInstalled(index, confStateOf(this.#membership.conf));
   }
 
-  /**
-   * Creates a snapshot if the disk has room for it, and requests compaction of the log, except for the newest entries.
-   * Rejects with an `EraftError` if the snapshot fails for another reason.
-   */
-  compact(): Promise<CompactionResult> {
-    if (this.isQuarantined) return Promise.reject(this.quarantineError());
-    return new Promise((resolve, reject) => {
-      this.snapshots.create((error, info) => {
-        if (info === null && error?.code !== 'ERAFT_DISK_FULL') {
-          reject(error);
-          return;
-        }
-        this.#compactor.request();
-        resolve(info ?? { index: this.appliedIndex, term: this.termAt(this.appliedIndex), bytes: 0 });
-      });
-    });
+  /** Flushes the store and then compacts the log, except for the newest entries, in the background. */
+  compact(): void {
+    this.#compactor.request();
   }
 
   /**

@@ -5,7 +5,6 @@ import { BackupReply as WireBackupReply } from './generated/client/backup-reply.
 import { BackupRequest as WireBackupRequest } from './generated/client/backup-request.js';
 import { BackupShard as WireBackupShard } from './generated/client/backup-shard.js';
 import { CompactReply as WireCompactReply } from './generated/client/compact-reply.js';
-import { CompactRequest as WireCompactRequest } from './generated/client/compact-request.js';
 import { readJson } from './json-frames.js';
 import { hasFields, isListOf, isNumber, isString } from './json-validators.js';
 import { optionalOffset } from './optional-fields.js';
@@ -109,32 +108,20 @@ export async function* downloadBackup(
   }
 }
 
-/** One node's progress in taking a snapshot and compacting its log on request. */
+/** One node's response to a request to compact its log. */
 export interface Compaction {
   /** The node id. */
   readonly node: number;
-  /**
-   * `'running'` while the snapshot is being written, then `'done'` or `'failed'`. `'unreachable'` if the node did not
-   * respond.
-   */
-  readonly state: 'running' | 'done' | 'failed' | 'unreachable';
-  /** The last log index in the snapshot. Present if `state` is `'done'`. */
+  /** `'done'` if the node has started the compaction, or `'unreachable'` if it did not respond. */
+  readonly state: 'done' | 'failed' | 'unreachable';
+  /** The node's applied index in the meta group. Present if `state` is `'done'`. */
   readonly index?: number;
-  /** The size of the snapshot in bytes. Present if `state` is `'done'`. */
-  readonly bytes?: number;
   /** The error message. Present if `state` is `'failed'`. */
   readonly problem?: string;
 }
 
-/** @param jobId - Identifies the compaction. The client repeats the request with the same id to poll its progress. */
-export function encodeCompactRequest(jobId: number): Uint8Array {
-  const builder = new Builder(64);
-  builder.finish(WireCompactRequest.createCompactRequest(builder, BigInt(jobId)));
-  return encodeFrame(FRAME.compact, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
-}
-
-export function decodeCompactRequest(body: Uint8Array): number {
-  return new TableReader(body).u64(0);
+export function encodeCompactRequest(): Uint8Array {
+  return encodeFrame(FRAME.compact, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, new Uint8Array(0));
 }
 
 export function encodeCompactReply(compactions: readonly Compaction[], group: number, requestId: number): Uint8Array {

@@ -155,7 +155,7 @@ export interface DamageReply {
   readonly index: number;
   /** The notice's `verifyId`, once the node has found its data intact. */
   readonly verifiedId?: number | undefined;
-  /** Set if the replica is damaged too, or has failed to create its last snapshot, as on a full disk. */
+  /** Set if the replica is damaged too. */
   readonly isImpaired?: boolean | undefined;
 }
 
@@ -229,6 +229,8 @@ export type ControlMessage =
       readonly roomBytes: number;
       /** Present only while the sender has no room. */
       readonly reserve?: DiskReserve | undefined;
+      /** The sender's compaction backlog. Absent while it is zero. */
+      readonly backlogPercent?: number | undefined;
       readonly durablePosition?: DurablePosition | undefined;
     }
   | { readonly type: 'pong'; readonly group: number; readonly sentAt: number }
@@ -363,6 +365,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
     reserve: isOptional(hasFields({ bytes: isNonNegativeInteger, leftBytes: isNonNegativeInteger })),
     links: isListOf(hasFields({ node: isUint32Id, roundTripMs: isOptional(isNonNegativeInteger) }), NODES_MAX),
     syncMs: isOptional(isNonNegativeInteger),
+    backlogPercent: isOptional(isNonNegativeInteger),
     replicationFault: isOptional(isReplicationFault),
     durablePosition: isOptional(hasFields({ group: isUint32Id, replica: isId, index: isNonNegativeInteger })),
   },

@@ -27,7 +27,7 @@ export const FRAME = {
   status: 5, // empty
   closeReadSnapshot: 6, // CloseReadSnapshot
   backup: 8, // BackupRequest
-  compact: 9, // CompactRequest
+  compact: 9, // empty
   members: 10, // JsonBody
   shards: 11, // empty
   placement: 12, // JsonBody

@@ -26,21 +26,23 @@ export interface SnapshotOffer {
   readonly logTerm: number;
   /** The snapshot's random id, as 32 hex digits. */
   readonly id: string;
-  readonly chunkCount: number;
+  /** An estimate of the disk space that its rows need. */
   readonly bytes: number;
 }
 
 /** The follower's response to an offer, a chunk or Raft's snapshot message. */
 export type SnapshotResponse =
-  /** `nextChunk` is the next one that it needs, or the chunk count once the snapshot is verified and durable. */
+  /** `nextChunk` is the next one that it needs. */
   | { readonly kind: 'progress'; readonly transferId: number; readonly nextChunk: number }
+  /** It has stored and verified the whole snapshot. */
+  | { readonly kind: 'complete'; readonly transferId: number }
   /** Ends the transfer. */
   | { readonly kind: 'rejected'; readonly transferId: number; readonly code: ErrorCode; readonly reason: string }
-  /** It lacks the file that Raft's snapshot message names. */
+  /** It lacks the snapshot that Raft's snapshot message names. */
   | { readonly kind: 'missing' };
 export type SnapshotAck = SnapshotResponse & { readonly group: number };
 /** The index of a kind is its number on the wire. */
-const ACK_KINDS = ['progress', 'rejected', 'missing'] as const;
+const ACK_KINDS = ['progress', 'rejected', 'missing', 'complete'] as const;
 
 /** Identifies a chunk. The chunk's bytes are the tail of the frame. */
 export interface SnapshotChunk {
@@ -60,7 +62,6 @@ export function encodeSnapshotOffer(offer: SnapshotOffer): Uint8Array {
   OfferTable.addIndex(builder, BigInt(offer.index));
   OfferTable.addLogTerm(builder, BigInt(offer.logTerm));
   OfferTable.addId(builder, id);
-  OfferTable.addChunks(builder, offer.chunkCount);
   OfferTable.addBytes(builder, BigInt(offer.bytes));
   return finishPeerFrame(builder, OfferTable.endSnapshotOffer(builder), PEER_FRAME.snapshotOffer);
 }
@@ -75,12 +76,9 @@ export function decodeSnapshotOffer(head: Uint8Array): SnapshotOffer {
     index: table.u64(3),
     logTerm: table.u64(4),
     id: table.string(5, TEXT_BYTES_MAX),
-    chunkCount: table.u32(6),
-    bytes: table.u64(7),
+    bytes: table.u64(6),
   };
-  // The file's header and trailer are sent as chunks too, so there are at least two.
-  const isValid =
-    offer.index > 0 && offer.logTerm <= offer.term && offer.chunkCount >= 2 && SNAPSHOT_ID_PATTERN.test(offer.id);
+  const isValid = offer.index > 0 && offer.logTerm <= offer.term && SNAPSHOT_ID_PATTERN.test(offer.id);
   if (!isValid) throw malformed('invalid snapshot offer');
   return offer;
 }
@@ -106,6 +104,7 @@ export function decodeSnapshotAck(head: Uint8Array): SnapshotAck {
   const [kind, group, transferId] = [ACK_KINDS[table.u8(0)], table.u32(1), table.u64(2)];
   if (kind === undefined) throw malformed('unknown kind of snapshot acknowledgement');
   if (kind === 'missing') return { kind, group };
+  if (kind === 'complete') return { kind, group, transferId };
   if (kind === 'progress') return { kind, group, transferId, nextChunk: table.u32(3) };
   const code = errorCodeFromWire(table.u16(4)) ?? 'ERAFT_FAILED';
   return { kind, group, transferId, code, reason: table.string(5, TEXT_BYTES_MAX) };

@@ -80,10 +80,6 @@ export interface NodeStatus {
   readonly logBytes?: number;
   /** The size of the key-value data on disk, in bytes. */
   readonly storeBytes?: number;
-  /** The size of the snapshot files on disk, in bytes. */
-  readonly snapshotBytes?: number;
-  /** The last log index in the node's latest complete snapshot. Zero if it has no snapshot. */
-  readonly snapshotIndex?: number;
   /** True while the node installs a snapshot. */
   readonly installing?: boolean;
   /** True if the node's disk has no room for new data. */

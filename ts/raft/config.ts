@@ -27,7 +27,7 @@ export interface RaftConfig {
   readonly uncommittedBytesMax: number;
   /**
    * The maximum lag, in log bytes, up to which the leader retains the log for a member. Beyond it, the member may need
-   * a snapshot.
+   * a snapshot. It is read on each use, and may change.
    */
   readonly catchUpBytesMax: number;
   /**

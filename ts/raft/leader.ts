@@ -310,7 +310,7 @@ export class LeaderState {
   }
 
   /**
-   * Queues a snapshot message for a follower whose node has received the snapshot file. Returns false if the follower
+   * Queues a snapshot message for a follower whose node has received the whole snapshot. Returns false if the follower
    * no longer needs a snapshot, or if the log has been compacted past this one.
    */
   offerSnapshot(id: ReplicaId, snapshot: SnapshotPosition): boolean {

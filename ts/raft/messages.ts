@@ -99,7 +99,7 @@ export interface Heartbeat extends LeaderEnvelope {
 }
 
 /**
- * Announces a snapshot that ends with the committed entry (`index`, `logTerm`). The snapshot file is transferred
+ * Announces a snapshot that ends with the committed entry (`index`, `logTerm`). The snapshot's data is transferred
  * outside the Raft core, and the follower's node passes this message to `RaftNode.step` only after it has received and
  * verified the file.
  */

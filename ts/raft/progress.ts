@@ -278,7 +278,7 @@ export class Progress {
     return this.#offeredSnapshot;
   }
 
-  /** Records that the follower's node has received the snapshot file, and schedules the snapshot message. */
+  /** Records that the follower's node has received the whole snapshot, and schedules the snapshot message. */
   offerSnapshot(snapshot: SnapshotPosition): void {
     this.#offeredSnapshot = snapshot;
     this.#snapshotMessageDue = true;

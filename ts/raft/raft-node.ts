@@ -512,7 +512,7 @@ export class RaftNode {
   }
 
   /**
-   * Sends a snapshot message to `id`, whose node has already received the complete snapshot file. Returns false if the
+   * Sends a snapshot message to `id`, whose node has already received the complete snapshot. Returns false if the
    * follower no longer needs a snapshot, or if the log has been compacted past this one.
    */
   offerSnapshot(id: ReplicaId, snapshot: SnapshotPosition): boolean {

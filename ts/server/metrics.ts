@@ -227,11 +227,13 @@ function writeRejections(out: Exposition, counts: ReadonlyMap<string, number>): 
 function writeStorage(out: Exposition, metrics: MetricsSnapshot): void {
   out.gauge('eraft_log_bytes', 'Bytes of the log on disk', metrics.logBytes);
   out.gauge('eraft_store_bytes', 'Bytes of the store on disk', metrics.storeBytes);
-  out.gauge('eraft_snapshot_bytes', 'Bytes of the last complete snapshot', metrics.snapshotBytes);
-  out.gauge('eraft_snapshot_index', 'Last log index in the last snapshot, or 0', metrics.snapshotIndex);
+  out.gauge(
+    'eraft_compaction_backlog',
+    'How far compactions are behind, from 0 to 1. Above 0, writes are paced',
+    metrics.compactionBacklog,
+  );
   out.gauge('eraft_snapshot_streams', 'Snapshots being sent to followers', metrics.snapshotStreams);
   out.gauge('eraft_snapshot_installing', '1 while a snapshot is being installed', metrics.snapshotInstalling);
-  out.counter('eraft_snapshots_created_total', 'Snapshots created', metrics.snapshotsCreated);
   out.counter('eraft_snapshots_sent_total', 'Snapshots sent to and accepted by followers', metrics.snapshotsSent);
   out.counter('eraft_snapshots_installed_total', 'Snapshots installed', metrics.snapshotsInstalled);
   out.counter('eraft_snapshot_sent_bytes_total', 'Bytes of snapshots sent', metrics.snapshotSentBytes);

@@ -10,7 +10,6 @@ import type { FullClusterStatus, FullNodeStatus } from '../kv/status/status.js';
 import type { LeaderNotice } from '../proto/connection-frames.js';
 import type { StopSafety } from '../proto/replication.js';
 import type { ShardMap } from '../proto/shard-map.js';
-import type { CompactionResult } from '../storage/index.js';
 
 export interface NodeFrameHandler {
   /** True once the node has closed or failed. */
@@ -62,7 +61,7 @@ export interface ServedService extends NodeFrameHandler, NodeView {
   /** Sets the function that returns a listener's additional fields for the node's status. */
   setExtraStatusFields(listener: 'http' | 'redis', fields: () => object): void;
   /** `compact` creates a snapshot at the applied index, and compacts the log up to it. */
-  readonly snapshots: { compact(): Promise<CompactionResult> };
+  readonly snapshots: { compact(): number };
   /**
    * Streams a backup that contains every write acknowledged before the call. The caller must exhaust the generator or
    * call its `return`.

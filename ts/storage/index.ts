@@ -40,7 +40,7 @@ export {
   type StorageTuning,
 } from './options.js';
 export type { LeaseCheck, Lookup, Output } from './outcomes.js';
-export type { CompactionResult, SnapshotAnnouncement, SnapshotFile, SnapshotStore } from './snapshot-store.js';
+export type { SnapshotAnnouncement, SnapshotStore } from './snapshot-store.js';
 export {
   BATCH_HEADER_BYTES,
   clientKeysOf,

@@ -19,7 +19,7 @@ import type { Storage } from './storage.js';
 type BoundEngine = Omit<Engine, 'token'>;
 
 /** The number of values that the addon's `poll` writes. `bindPoll` shows their order. */
-const PROGRESS_FIELD_COUNT = 17;
+const PROGRESS_FIELD_COUNT = 19;
 
 /**
  * Opens a data directory, or initializes it if it is empty. Reads the WAL and opens RocksDB on background threads.
@@ -139,6 +139,8 @@ function bindPoll(engine: Engine): Storage['poll'] {
       reserveBytes: values[14] as number,
       isReserveLow: values[15] !== 0,
       reserveLeftBytes: values[16] as number,
+      compactionBacklog: values[17] as number,
+      isApplyReadingDisk: values[18] !== 0,
     };
   };
 }
@@ -238,14 +240,9 @@ function bindDamage(native: BoundEngine): DamageStore {
 function bindSnapshots(native: BoundEngine): SnapshotStore {
   return {
     ...native,
-    create: native.createSnapshot,
     archive: native.archiveState,
-    latest: native.latestSnapshot,
-    retain: native.holdSnapshot,
-    release: native.releaseSnapshot,
-    readChunk: native.readSnapshot,
-    beginReceive: (group, { id, index, term, chunks, bytes }, tag) =>
-      native.receiveSnapshot(group, index, term, id, chunks, bytes, tag),
+    beginReceive: (group, { id, index, term, bytes }, tag) =>
+      native.receiveSnapshot(group, index, term, id, bytes, tag),
     install: native.installSnapshot,
   };
 }

@@ -63,7 +63,7 @@ export interface InspectedSnapshot {
   /** The number of client sessions. */
   readonly sessions: number;
   readonly largestValueBytes: number;
-  /** Why this file is not a complete backup. Absent if it is, and for the snapshots inside a data directory. */
+  /** Why this file is not a complete backup. Absent if it is. */
   readonly defect?: string;
   /** The Unix time at which the backup was made. Absent for a Raft snapshot. */
   readonly createdAtMs?: number;
@@ -116,7 +116,6 @@ export interface InspectedDataDir {
   readonly log?: InspectedLog;
   /** Null if the store has never been flushed. */
   readonly store: readonly InspectedStoreGroup[] | null;
-  readonly snapshots: readonly InspectedSnapshot[];
 }
 
 export type InspectionResult = InspectedSnapshot | InspectedBackup | InspectedLog | InspectedDataDir;
@@ -196,8 +195,6 @@ export async function restoreDataDir(
  * bootstrap id.
  *
  * @param storageHandle - The `token` of that `Storage`, a number by which the addon finds it.
- * @param pendingSnapshotIds - The snapshots that the survivor had received from a leader but not yet installed. Their
- *   data is used, because it is newer than their group's log.
  * @param options - `dir` is the survivor's data directory, and `directoryId` is the id for the new one.
  * @returns The path at which the old data is kept after it is replaced.
  * @throws {@link EraftError} `ERAFT_CONFIG`, `ERAFT_DATA_DAMAGED`, `ERAFT_CANNOT_APPLY`, `ERAFT_IO` or
@@ -205,10 +202,9 @@ export async function restoreDataDir(
  */
 export async function recoverDataDir(
   storageHandle: number,
-  pendingSnapshotIds: readonly string[],
   conf: Uint8Array,
   { dir, directoryId }: { readonly dir: string; readonly directoryId?: string | undefined },
 ): Promise<string> {
   const options = toEngineOptions({ dir, directoryId });
-  return awaitNative(() => loadAddon().Engine.recover(storageHandle, [...pendingSnapshotIds], conf, options));
+  return awaitNative(() => loadAddon().Engine.recover(storageHandle, conf, options));
 }

@@ -1,44 +1,33 @@
-import type { EngineSnapshot } from './native.js';
-
-/** A complete snapshot file, which holds a group's state after the entry at `index`. */
-export type SnapshotFile = Readonly<EngineSnapshot>;
-
-/** The description of a `SnapshotFile` that the sender transmits before its chunks. */
+/** The description of a snapshot that the sender transmits before its chunks. */
 export interface SnapshotAnnouncement {
   /** The unique id of the snapshot, as 32 hex digits. */
   readonly id: string;
   readonly index: number;
   readonly term: number;
-  /** The number of chunks. */
-  readonly chunks: number;
-  /** The size of the whole file. */
+  /** An estimate of the disk space that its rows need. */
   readonly bytes: number;
 }
 
 /**
- * The Raft snapshots of the groups in a data directory. They are created in the background, transferred in chunks, and
- * installed atomically.
+ * The Raft snapshots of the groups in a data directory. A snapshot is read in chunks from a pinned view of the store,
+ * written into a separate keyspace of the receiver's store, and installed atomically. Neither side writes a file.
  *
  * No method blocks on disk I/O. A slow operation takes a `tag`, a request id that the caller chooses. Its response
  * arrives through `Storage.takeResponses` with that tag, and holds either the result or an error. In the simulator,
  * `Storage.step` performs these operations one chunk at a time.
  *
  * Chunks are numbered from 0, and each has its own checksum. The first is the header, and the last is a trailer that
- * proves completeness. Their concatenation is the snapshot file, which is also a valid backup
- * (docs/internals/snapshot-format.md).
+ * proves completeness. Their concatenation is a valid backup (docs/internals/snapshot-format.md).
  */
 export interface SnapshotStore {
   /**
-   * Creates a snapshot of the applied state without pausing writes. The response is empty, and arrives once that state
-   * is in a durable snapshot, which `latest` then returns. An existing snapshot of the same state is reused.
-   *
-   * Fails with `ERAFT_OVERLOADED` if this group is already creating a snapshot or too many groups are, and with
-   * `ERAFT_BAD_REQUEST` if nothing is applied. `ERAFT_DISK_FULL` and `ERAFT_IO` leave no partial file.
+   * Opens a stream of the applied state for another replica. The response is { stream id u32, zero u32, estimated bytes
+   * u64, the first chunk }. Fails with `ERAFT_BAD_REQUEST` if nothing is applied.
    */
-  create(group: number, tag: number): void;
+  openSnapshot(group: number, tag: number): void;
   /**
-   * Like `create`, but the file is kept for the operator: it is never sent to a peer or deleted. The response is its
-   * path within the data directory.
+   * Writes the applied state to a file that is kept for the operator. The response is its path within the data
+   * directory. `ERAFT_DISK_FULL` and `ERAFT_IO` leave no partial file.
    */
   archive(group: number, tag: number): void;
   /**
@@ -65,48 +54,30 @@ export interface SnapshotStore {
    */
   openStream(group: number, crossShardId: number | undefined, tag: number, content: Uint8Array): void;
   /**
-   * Responds with the next bytes of the stream, or with none at its end. Fails with `ERAFT_SNAPSHOT_LOST` after
+   * Responds with the next chunk of the stream, or with nothing at its end. Fails with `ERAFT_SNAPSHOT_LOST` after
    * `closeStream`.
    */
   readStream(stream: number, tag: number): void;
   /** Must be called for every stream. An open stream pins a RocksDB snapshot, which keeps overwritten data on disk. */
   closeStream(stream: number): void;
   /**
-   * Returns the most recently created or received snapshot, or null. Each call allocates a new object.
+   * Starts to receive a snapshot, and discards any other that the group has not installed. The response is empty. A
+   * restart discards the snapshot too.
    *
-   * A snapshot is deleted when a newer one exists or the log is compacted past its index, unless `retain` protects it.
-   */
-  latest(group: number): SnapshotFile | null;
-  /**
-   * Prevents the snapshot's deletion until a matching `release`, or until the storage closes. Returns false if it is
-   * already deleted.
-   */
-  retain(id: string): boolean;
-  release(id: string): void;
-  /**
-   * Responds with one chunk of a snapshot, after verifying its checksum.
-   *
-   * Fails with `ERAFT_SNAPSHOT_LOST` if the snapshot was deleted; send the latest one instead. Fails with
-   * `ERAFT_DATA_DAMAGED` if the snapshot is corrupt; `latest` then no longer returns it, and a new one must be created.
-   */
-  readChunk(id: string, chunk: number, tag: number): void;
-  /**
-   * Starts or resumes receiving a snapshot, also after a restart. The response is the number of the next chunk that is
-   * needed, as a little-endian u32, or `announcement.chunks` if the snapshot is complete. Any other partial snapshot of
-   * the group is deleted.
-   *
-   * Fails with `ERAFT_BAD_REQUEST` if the announcement is invalid or the snapshot is not ahead of the applied index.
+   * Fails with `ERAFT_DISK_FULL` if it would not fit, and with `ERAFT_BAD_REQUEST` if the announcement is invalid or the
+   * snapshot is not ahead of the applied index.
    */
   beginReceive(group: number, announcement: SnapshotAnnouncement, tag: number): void;
   /**
-   * Copies a received chunk from buffer[start..end), then verifies and writes it. The response is the number of the
-   * next chunk, as for `beginReceive`. If that equals `chunks`, the snapshot is complete, verified and durable, and can
-   * be installed.
+   * Copies the next chunk, then verifies it and stores its rows. The response is empty, or is the snapshot's header if
+   * the snapshot is now complete and can be installed.
    *
-   * `ERAFT_BAD_REQUEST` (an unexpected chunk) and `ERAFT_DATA_DAMAGED` change nothing. After `ERAFT_DISK_FULL` or
-   * `ERAFT_IO`, call `beginReceive` again.
+   * `ERAFT_BAD_REQUEST`, `ERAFT_DATA_DAMAGED`, `ERAFT_DATA_MISMATCH` (it is from another cluster), `ERAFT_DISK_FULL` and
+   * `ERAFT_IO` discard the snapshot.
    */
-  receiveChunk(group: number, chunk: number, buffer: Uint8Array, start: number, end: number, tag: number): void;
+  receiveChunk(group: number, chunk: Uint8Array, tag: number): void;
+  /** Discards the snapshot that the group has not installed, if there is one. Does nothing if the storage is closed. */
+  cancelReceive(group: number): void;
   /**
    * Replaces the group's state with the fully received snapshot that ends with the entry (index, term). If the log
    * contains that entry, the later entries are kept; otherwise the log becomes empty. The current term and vote are
@@ -115,14 +86,11 @@ export interface SnapshotStore {
    * The response is empty, and arrives once the installation is durable. Until then the caller must not append or apply
    * entries, and reads fail with `ERAFT_OVERLOADED`.
    *
-   * `ERAFT_BAD_REQUEST` (the snapshot is older than the applied state), `ERAFT_DATA_DAMAGED`, `ERAFT_DATA_MISMATCH` (it
-   * is from another cluster) and `ERAFT_DISK_FULL` change nothing. Any other error stops the storage engine, and the
-   * installation resumes on the next start.
+   * `ERAFT_SNAPSHOT_LOST` (no such snapshot is complete), `ERAFT_BAD_REQUEST` (it is older than the applied state),
+   * `ERAFT_DATA_DAMAGED` and `ERAFT_DISK_FULL` leave the old state. Any other error stops the storage engine, and the
+   * next start finds either state.
    *
    * @param conf - The encoded Raft membership to save as of `index`. Default: the one in the snapshot.
    */
   install(group: number, index: number, term: number, tag: number, conf?: Uint8Array): void;
 }
-
-/** The result of a requested log compaction. It has no `id` if the disk had no room for a snapshot. */
-export type CompactionResult = Pick<SnapshotFile, 'index' | 'term' | 'bytes'> & { readonly id?: string };

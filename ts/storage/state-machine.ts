@@ -9,7 +9,7 @@ import type { Lookup, Output } from './outcomes.js';
 export const RESULT_RECORD_HEADER_BYTES = 32;
 /**
  * The size of the header of each batch (one client's commands or reads) in `takeResults` and `read`: length u32, tag
- * u32 (a request id; zero in `takeResults`). Batches are padded to a multiple of 8 bytes.
+ * u32 (a request id; in `takeResults`, the microseconds that the batch took). Batches are padded to a multiple of 8.
  */
 export const BATCH_HEADER_BYTES = 8;
 /**
@@ -71,8 +71,8 @@ export interface KvStateMachine {
   startDeferredApply(): void;
   /**
    * Moves queued command results to `out` in log order, as whole result records. Each is a header of
-   * RESULT_RECORD_HEADER_BYTES, followed by one { length u32, zero u32, ResultBatch, padding to 8 } per client batch in
-   * the entry.
+   * RESULT_RECORD_HEADER_BYTES, followed by one { length u32, microseconds u32, ResultBatch, padding to 8 } per client
+   * batch in the entry.
    */
   takeResults(out: Uint8Array, outStart: number): Output;
   /**
@@ -82,8 +82,18 @@ export interface KvStateMachine {
    *
    * A length of zero in the output means that the batch missed the caches or is malformed. Its ReadResult or error then
    * arrives later through `Storage.takeResponses`, still from the same snapshot.
+   *
+   * @param isMemoryOnly - If true, such a batch gets no later response, and the caller must submit it again.
    */
-  read(group: number, buffer: Uint8Array, start: number, end: number, out: Uint8Array, outStart: number): Output;
+  read(
+    group: number,
+    buffer: Uint8Array,
+    start: number,
+    end: number,
+    out: Uint8Array,
+    outStart: number,
+    isMemoryOnly?: boolean,
+  ): Output;
   /**
    * Reads one page for the ScanRequest in buffer[start..end). The ScanPage arrives through `Storage.takeResponses`,
    * under `tag`.
@@ -188,6 +198,8 @@ export class ResultCursor {
   buffer: Uint8Array = new Uint8Array(RESULT_BUFFER_BYTES);
   batchStart = 0;
   batchEnd = 0;
+  /** How long this node took to execute the current batch. Zero in the simulator. */
+  batchMicros = 0;
   index = 0;
   term = 0;
   group = 0;
@@ -223,6 +235,7 @@ export class ResultCursor {
     const offset = Math.ceil(this.batchEnd / 8) * 8;
     this.batchStart = offset + BATCH_HEADER_BYTES;
     this.batchEnd = this.batchStart + this.#view.getUint32(offset, true);
+    this.batchMicros = this.#view.getUint32(offset + 4, true);
     return true;
   }
 

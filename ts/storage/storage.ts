@@ -81,6 +81,10 @@ export interface StorageProgress {
   /** The sizes of the WAL and the store on disk. The store's size is refreshed only periodically. */
   logBytes: number;
   storeBytes: number;
+  /** How far RocksDB's compactions are behind, from 0 (not at all) to 1 (RocksDB will soon stall writes). */
+  compactionBacklog: number;
+  /** True if commands have recently waited for the disk, so that applying takes much longer than usual. */
+  isApplyReadingDisk: boolean;
   /** The bytes that are submitted to the WAL but not yet durable. */
   queuedBytes: number;
   /** When this counter changes, a group's `KvStateMachine.appliedIndex` may have advanced. */
@@ -118,7 +122,7 @@ export interface Storage {
    */
   hasUnreportedSplitChild(): boolean;
   /**
-   * Deletes the group's state, log and snapshots, and writes a tombstone for `replicaId` and all lower ids. Once that
+   * Deletes the group's state and log, and writes a tombstone for `replicaId` and all lower ids. Once that
    * is durable, `takeResponses` returns an empty response with `tag`, a request id that the caller chooses. The group
    * must not be used until then. This node can later get a new replica of the group, with a higher id, from a snapshot.
    */

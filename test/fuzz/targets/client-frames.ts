@@ -5,12 +5,7 @@
 // and samples for a frame whose body is JSON. The numbers in the samples are arbitrary.
 import assert from 'node:assert/strict';
 import { framePermissions } from '../../../ts/kv/auth/frame-permissions.js';
-import {
-  decodeBackupRequest,
-  decodeCompactRequest,
-  encodeBackupRequest,
-  encodeCompactRequest,
-} from '../../../ts/proto/backup-frames.js';
+import { decodeBackupRequest, encodeBackupRequest } from '../../../ts/proto/backup-frames.js';
 import { decodeChangeRequest, encodeChangeRequest } from '../../../ts/proto/change-frames.js';
 import {
   COMMAND,
@@ -149,7 +144,6 @@ export const CLIENT_FRAMES: Target = {
     { action: 'fetch', backupId: 1, node: 2, chunkIndex: 3, shard: { snapshotId: 4, content: KEY_A } },
     { action: 'cancel', backupId: 1 },
   ),
-  'compact-request': clientFrameDecoder(decodeCompactRequest, encodeCompactRequest, 7),
   'json-frame': {
     samples: [frameBody(LIST_MEMBERS)],
     decode: (body) => decodeJson(body, /* bytesMax */ 64),

@@ -52,7 +52,7 @@ const FRAME_BYTES_MAX = 48;
 /** The size of the tail that the Raft frame decoder is told to assume. */
 const TAIL_BYTES = 64;
 const FORWARD = { requestId: 1, deadlineMs: 2 };
-const OFFER = { transferId: 1, group: 2, term: 4, index: 5, logTerm: 3, id: HEX_ID, chunkCount: 6, bytes: 7 };
+const OFFER = { transferId: 1, group: 2, term: 4, index: 5, logTerm: 3, id: HEX_ID, bytes: 7 };
 const MESSAGE_FIELDS = {
   from: 1,
   to: 2,

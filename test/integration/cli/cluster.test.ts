@@ -138,20 +138,10 @@ describe('a local cluster', () => {
       status.nodes.filter(({ role }) => role === 'leader').map(({ id }) => id),
       [status.leader],
     );
-    for (const {
-      address,
-      reachable,
-      term,
-      commitIndex,
-      appliedIndex,
-      logBytes,
-      storeBytes,
-      snapshotBytes,
-    } of status.nodes) {
+    for (const { address, reachable, term, commitIndex, appliedIndex, logBytes, storeBytes } of status.nodes) {
       assert.ok(reachable);
       assert.ok(supervisor.endpoints.split(',').includes(String(address)), address);
-      for (const value of [term, commitIndex, appliedIndex, logBytes, storeBytes, snapshotBytes])
-        assert.equal(typeof value, 'number');
+      for (const value of [term, commitIndex, appliedIndex, logBytes, storeBytes]) assert.equal(typeof value, 'number');
     }
     const table = (await run('status')).stdout;
     assertGolden('status heading', maskNumbers(firstLine(table).replace(String(status.clusterId), '<cluster>')));

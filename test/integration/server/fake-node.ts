@@ -48,7 +48,9 @@ export class FakeNode implements ServedNode, ServedService {
   /** Returns the body size of an immediate response to a request, or undefined to add the request to `pending`. */
   autoRespond: ((header: FrameHeader) => number | undefined) | undefined;
   readonly snapshots = {
-    compact: () => Promise.reject(new EraftError('ERAFT_IO', 'there is no disk')),
+    compact(): never {
+      throw new EraftError('ERAFT_IO', 'there is no disk');
+    },
   };
   #onPending: (() => void) | undefined;
   readonly #listeners = new Set<(notice: LeaderNotice) => void>();

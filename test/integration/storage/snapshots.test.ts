@@ -1,4 +1,4 @@
-// Tests the storage engine's Raft snapshots: creation, chunked transfer, installation, restore and inspection.
+// Tests the storage engine's Raft snapshots: streaming, installation, restore and inspection.
 //
 // An asynchronous call takes a tag as its last argument, a request id that is returned with its response. In stepped
 // mode the storage engine has no threads, and works only when `step()` is called.
@@ -7,15 +7,18 @@ import { existsSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { errorCodeFromWire } from '../../../ts/base/errors.js';
+import { readOpenSnapshot } from '../../../ts/multiraft/snapshot/storage-streams.js';
 import { decodeScanPage, SNAPSHOT } from '../../../ts/proto/scan-frames.js';
+import { readSnapshotHeader } from '../../../ts/proto/snapshot-header.js';
 import {
   deleteMemoryDisk,
   inspectFiles,
   openStorage,
   RECORD_HEADER_BYTES,
   RECORD_KINDS,
+  RESPONSE_HEADER_BYTES,
   restoreDataDir,
-  type SnapshotFile,
+  type SnapshotAnnouncement,
   type Storage,
 } from '../../../ts/storage/index.js';
 import {
@@ -61,38 +64,38 @@ async function nextErrorCode(driver: StorageDriver): Promise<string | undefined>
   return errorCodeFromWire(response?.status ?? 0);
 }
 
-/** Decodes a receiver's response: the index of the chunk that it needs next. */
-const nextChunkIndex = (bytes: Uint8Array): number => new DataView(bytes.buffer, bytes.byteOffset).getUint32(0, true);
-
-async function createSnapshot(driver: StorageDriver): Promise<SnapshotFile> {
-  driver.storage.snapshots.create(GROUP, 1);
-  assert.equal((await expectResponse(driver, 1)).length, 0);
-  const latest = driver.storage.snapshots.latest(GROUP);
-  assert.ok(latest);
-  return latest;
+interface Snapshot {
+  readonly announcement: SnapshotAnnouncement;
+  readonly chunks: readonly Uint8Array[];
 }
 
-/**
- * Sends up to `chunksMax` chunks, starting with the one that the receiver requests. Returns the index of the next chunk
- * that the receiver needs.
- */
-async function sendChunks(
-  from: StorageDriver,
-  snapshot: SnapshotFile,
-  to: StorageDriver,
-  chunksMax = Number.POSITIVE_INFINITY,
-): Promise<number> {
-  to.storage.snapshots.beginReceive(GROUP, snapshot, 2);
-  let next = nextChunkIndex(await expectResponse(to, 2));
-  for (let sent = 0; sent < chunksMax && next < snapshot.chunks; sent++) {
-    from.storage.snapshots.readChunk(snapshot.id, next, 3);
-    const chunk = await expectResponse(from, 3);
-    // Put 6 other bytes first, to test a chunk that does not start at offset 0.
-    const buffer = Buffer.concat([Buffer.from('before'), chunk]);
-    to.storage.snapshots.receiveChunk(GROUP, next, buffer, 6, buffer.length, 4);
-    next = nextChunkIndex(await expectResponse(to, 4));
+/** Reads a whole snapshot. `meanwhile` runs after it was opened. */
+async function readSnapshot(driver: StorageDriver, meanwhile?: () => Promise<unknown>): Promise<Snapshot> {
+  const { snapshots } = driver.storage;
+  snapshots.openSnapshot(GROUP, 1);
+  const { announcement, header, stream } = readOpenSnapshot(await expectResponse(driver, 1));
+  await meanwhile?.();
+  const chunks = [header];
+  for (;;) {
+    snapshots.readStream(stream, 2);
+    const chunk = await expectResponse(driver, 2);
+    if (chunk.length === 0) break;
+    chunks.push(chunk);
   }
-  return next;
+  snapshots.closeStream(stream);
+  return { announcement, chunks };
+}
+
+/** Starts a transfer, and sends up to `chunksMax` chunks. Returns the response to the last one. */
+async function sendChunks({ announcement, chunks }: Snapshot, to: StorageDriver, chunksMax = chunks.length) {
+  to.storage.snapshots.beginReceive(GROUP, announcement, 3);
+  let response = await expectResponse(to, 3);
+  for (const chunk of chunks.slice(0, chunksMax)) {
+    // Put other bytes first, to test a chunk that does not start at offset 0 of its buffer.
+    to.storage.snapshots.receiveChunk(GROUP, Buffer.concat([Buffer.from('before'), chunk]).subarray(6), 4);
+    response = await expectResponse(to, 4);
+  }
+  return response;
 }
 
 /**
@@ -110,26 +113,30 @@ async function openWithEntries(dir: string, entries: number): Promise<StorageDri
   return driver;
 }
 
-test('a snapshot transfer resumes after the receiver restarts, and the installed state matches the sender', async (t) => {
+test('a transfer starts again after a restart, and installs the state at which the snapshot was opened', async (t) => {
   const leader = await openWithEntries(makeTempDir(t), 40);
-  const snapshot = await createSnapshot(leader);
-  assert.deepEqual([snapshot.index, snapshot.term], [40, 1]);
-  assert.ok(snapshot.chunks >= 3, `the test needs at least 3 chunks, but got ${snapshot.chunks}`);
-  // Each of the 40 puts has used one revision.
-  assert.equal(snapshot.nextRevision, 41);
-  assert.deepEqual(snapshot.conf, CONF);
+  const digest = leader.storage.digest(GROUP);
+  const snapshot = await readSnapshot(leader, () => leader.writeAndApply(putBatch({ 'key-39': 'later' })));
+  assert.ok(snapshot.chunks.length > 3, `the test needs more chunks than ${snapshot.chunks.length}`);
 
   const dir = makeTempDir(t);
   let follower = await open(dir, 2);
   await follower.writeAndApply(putBatch({ old: 'x' }));
-  assert.equal(await sendChunks(leader, snapshot, follower, 2), 2);
+  assert.equal((await sendChunks(snapshot, follower, 3)).length, 0);
+  assert.equal(follower.getCached('old'), 'x');
   await follower.close();
   follower = await open(dir, 2);
-  assert.equal(await sendChunks(leader, snapshot, follower), snapshot.chunks);
-  follower.storage.snapshots.install(GROUP, snapshot.index, snapshot.term, 5);
+  const header = readSnapshotHeader(await sendChunks(snapshot, follower));
+  // Each of the 40 puts has used one revision.
+  assert.deepEqual(
+    [header.id, header.index, header.term, header.nextRevision, header.conf],
+    [snapshot.announcement.id, 40, 1, 41, CONF],
+  );
+  follower.storage.snapshots.install(GROUP, header.index, header.term, 5);
   assert.equal((await expectResponse(follower, 5)).length, 0);
+  assert.ok(!readdirSync(dir).includes('snapshots'));
   // `digest` hashes the group's state, and `getCached` reads a key from memory.
-  assert.deepEqual(follower.storage.digest(GROUP), leader.storage.digest(GROUP));
+  assert.deepEqual(follower.storage.digest(GROUP), digest);
   assert.equal(follower.getCached('old'), undefined);
   assert.deepEqual(
     [follower.storage.stateMachine.appliedIndex(GROUP), follower.storage.log.compactedIndex(GROUP)],
@@ -138,7 +145,7 @@ test('a snapshot transfer resumes after the receiver restarts, and the installed
 
   // The test driver numbers the entries that it writes, so it must continue after the snapshot.
   follower.lastIndex = 40;
-  follower.nextRevision = snapshot.nextRevision;
+  follower.nextRevision = header.nextRevision;
   await follower.writeAndApply(putBatch({ next: 'y' }));
   assert.equal(follower.getCached('next'), 'y');
   await follower.close();
@@ -149,65 +156,38 @@ test('a snapshot transfer resumes after the receiver restarts, and the installed
   await leader.close();
 });
 
-test('invalid snapshot calls and corrupt chunks are rejected, and the transfer can still complete', async (t) => {
+test('invalid snapshot calls and corrupt chunks are rejected, and another transfer can complete', async (t) => {
   const leader = await openWithEntries(makeTempDir(t), 2);
-  const snapshot = await createSnapshot(leader);
-  const { snapshots } = leader.storage;
-  const badRequest = errorWithCode('ERAFT_BAD_REQUEST');
-  // Two malformed ids, a negative index, and a chunk that ends beyond its buffer.
-  assert.throws(() => snapshots.readChunk('no id', 0, 1), badRequest);
-  assert.throws(() => snapshots.retain(`${snapshot.id}0`), badRequest);
-  assert.throws(() => snapshots.beginReceive(GROUP, { ...snapshot, index: -1 }, 1), badRequest);
-  assert.throws(() => snapshots.receiveChunk(GROUP, 0, new Uint8Array(8), 0, 9, 1), badRequest);
-  // An unknown snapshot, a chunk past the end, and an install of a snapshot that was not received.
-  snapshots.readChunk('f'.repeat(32), 0, 1);
-  assert.equal(await nextErrorCode(leader), 'ERAFT_SNAPSHOT_LOST');
-  snapshots.readChunk(snapshot.id, snapshot.chunks, 1);
-  assert.equal(await nextErrorCode(leader), 'ERAFT_BAD_REQUEST');
-  snapshots.install(GROUP, snapshot.index, snapshot.term, 1);
-  assert.equal(await nextErrorCode(leader), 'ERAFT_BAD_REQUEST');
-  const emptyNode = await open(makeTempDir(t), 2);
-  assert.equal(emptyNode.storage.snapshots.latest(GROUP), null);
-  emptyNode.storage.snapshots.create(GROUP, 1);
-  assert.equal(await nextErrorCode(emptyNode), 'ERAFT_BAD_REQUEST');
-  await sendChunks(leader, snapshot, emptyNode, 1);
-  leader.storage.snapshots.readChunk(snapshot.id, 1, 3);
-  const chunk = Uint8Array.from(await expectResponse(leader, 3));
-  chunk[chunk.length >> 1] = (chunk[chunk.length >> 1] ?? 0) ^ 1;
-  emptyNode.storage.snapshots.receiveChunk(GROUP, 1, chunk, 0, chunk.length, 4);
-  assert.equal(await nextErrorCode(emptyNode), 'ERAFT_DATA_DAMAGED');
-  assert.equal(await sendChunks(leader, snapshot, emptyNode), snapshot.chunks);
-  await emptyNode.close();
+  const snapshot = await readSnapshot(leader);
+  const { announcement } = snapshot;
+  const follower = await open(makeTempDir(t), 2);
+  const { snapshots } = follower.storage;
+  for (const invalid of [{ index: -1 }, { id: 'no id' }])
+    assert.throws(
+      () => snapshots.beginReceive(GROUP, { ...announcement, ...invalid }, 1),
+      errorWithCode('ERAFT_BAD_REQUEST'),
+    );
+  const corrupt = (snapshot.chunks[1] ?? assert.fail()).map((byte, i) => (i === 100 ? byte ^ 1 : byte));
+  await sendChunks(snapshot, follower, 1);
+  for (const [call, code] of [
+    [() => snapshots.readStream(99, 1), 'ERAFT_SNAPSHOT_LOST'],
+    [() => snapshots.openSnapshot(GROUP, 1), 'ERAFT_BAD_REQUEST'],
+    [() => snapshots.install(GROUP, announcement.index, announcement.term, 1), 'ERAFT_SNAPSHOT_LOST'],
+    [() => snapshots.receiveChunk(GROUP, corrupt, 1), 'ERAFT_DATA_DAMAGED'],
+    [() => snapshots.receiveChunk(GROUP, corrupt, 1), 'ERAFT_BAD_REQUEST'],
+    [() => snapshots.beginReceive(GROUP, { ...announcement, bytes: 2 ** 50 }, 1), 'ERAFT_DISK_FULL'],
+  ] as const) {
+    call();
+    assert.equal(await nextErrorCode(follower), code);
+  }
+  assert.equal(readSnapshotHeader(await sendChunks(snapshot, follower)).index, 2);
+  await follower.close();
   await leader.close();
 });
 
-test('a held snapshot is kept after newer ones are created, until it is released', async (t) => {
-  const dir = makeTempDir(t);
-  const driver = await openWithEntries(dir, 2);
-  const first = await createSnapshot(driver);
-  assert.equal(driver.storage.snapshots.retain(first.id), true);
-  await driver.writeAndApply(putBatch({ a: '1' }));
-  await createSnapshot(driver);
-  const files = (): string[] => readdirSync(join(dir, 'snapshots'));
-  assert.equal(files().length, 2);
-  driver.storage.snapshots.release(first.id);
-  await createSnapshot(driver); // Requests run in order, so the release has completed after this call.
-  // The name is group-index-term.
-  assert.deepEqual(files(), ['00000001-0000000000000003-0000000000000001.snap']);
-  assert.equal(driver.storage.snapshots.retain(first.id), false);
-  await driver.close();
-});
-
-/** Creates a snapshot, concatenates its chunks into a file, and returns the path. */
+/** Concatenates the chunks of a snapshot into a file, and returns the path. */
 async function writeBackup(t: TestContext, driver: StorageDriver): Promise<string> {
-  const snapshot = await createSnapshot(driver);
-  const chunks: Uint8Array[] = [];
-  for (let n = 0; n < snapshot.chunks; n++) {
-    driver.storage.snapshots.readChunk(snapshot.id, n, 9);
-    chunks.push(await expectResponse(driver, 9));
-  }
-  const bytes = Buffer.concat(chunks);
-  assert.equal(bytes.length, snapshot.bytes);
+  const bytes = Buffer.concat((await readSnapshot(driver)).chunks);
   const file = join(makeTempDir(t), 'backup');
   writeFileSync(file, bytes);
   return file;
@@ -302,21 +282,21 @@ async function openStepped(name: string, entries: number): Promise<Storage> {
 }
 
 test('in stepped mode, the same calls give the same snapshot in the same number of steps', async (t) => {
-  const runs: unknown[] = [];
+  const runs: { steps: number; time: number }[] = [];
   for (const name of ['steps-a', 'steps-b']) {
     const storage = await openStepped(name, 5);
-    storage.snapshots.create(GROUP, 1);
+    storage.snapshots.openSnapshot(GROUP, 1);
     const out = new Uint8Array(4096);
     let steps = 0;
     while (bytesWritten(storage.takeResponses(out, 0)) === 0) {
       assert.equal(storage.step(), true);
       steps++;
     }
-    runs.push([steps, storage.snapshots.latest(GROUP)]);
+    runs.push({ steps, ...readSnapshotHeader(readOpenSnapshot(out.subarray(RESPONSE_HEADER_BYTES)).header) });
     await storage.close();
     t.after(() => deleteMemoryDisk(name));
   }
   assert.deepEqual(runs[0], runs[1]);
   // The snapshot has the time of its last entry, which `openStepped` sets to 10 times the index.
-  assert.equal((runs[0] as [number, SnapshotFile])[1].time, 50);
+  assert.equal(runs[0]?.time, 50);
 });

@@ -86,8 +86,9 @@ describe('a follower that was down while the log was compacted', () => {
     assert.deepEqual(readValuePrefixes(client, lagging, ['deleted', 'after']), [undefined, 'wards']);
   });
 
-  for (const restartedRole of ['receiver', 'sender'] as const) {
-    test(`resumes the snapshot transfer where it stopped when the ${restartedRole} restarts`, async () => {
+  for (const fault of ['broken connection', 'restart of the receiver', 'restart of the sender'] as const) {
+    const resumes = fault === 'broken connection';
+    test(`${resumes ? 'resumes the transfer' : 'starts the transfer again'} after a ${fault}`, async () => {
       const limits = { ...SMALL_LOG.limits, snapshotBytesPerSecondMax: 8 * MiB };
       await using sim = await Simulation.start({ seed: 202, options: { ...SMALL_LOG, limits } });
       const client = new FrameClient(sim);
@@ -99,28 +100,27 @@ describe('a follower that was down while the log was compacted', () => {
       for (let i = 0; i < 20; i++) write(client, leader, `random${i}`, randomValue(sim));
       sim.run(1_000);
       await sim.start(lagging);
-      sim.runUntil(
-        () => sim.kvNode(lagging).metrics().snapshotReceivedBytes > 4 * MiB,
-        'part of the snapshot to arrive',
-      );
-      const victim = restartedRole === 'receiver' ? lagging : leader;
-      const { snapshotReceivedBytes } = sim.kvNode(lagging).metrics();
-      await sim.node(victim).stop();
-      await sim.start(victim);
-      // Pause the third node so that the same leader is elected again. No other node has the partly sent snapshot.
-      for (const id of sim.ids) if (id !== leader && id !== lagging) sim.node(id).clock?.pause();
-      sim.runUntil(() => status(sim, leader).role === 'leader', 'the same node to be elected again', 60_000);
-      for (const id of sim.ids) sim.node(id).clock?.resume();
+      const receivedBytes = () => sim.kvNode(lagging).metrics().snapshotReceivedBytes;
+      sim.runUntil(() => receivedBytes() > 4 * MiB, 'part of the snapshot to arrive');
+      if (resumes) {
+        // Long enough for the follower to give up on its leader.
+        sim.hub.partition(
+          [lagging],
+          sim.ids.filter((id) => id !== lagging),
+        );
+        for (const id of sim.ids) if (id !== lagging) sim.hub.disconnect(id, lagging);
+        sim.run(20_000);
+        sim.hub.heal();
+      } else {
+        const victim = fault === 'restart of the receiver' ? lagging : leader;
+        await sim.crash(victim);
+        await sim.start(victim);
+      }
       waitUntilApplied(sim, lagging, sim.waitForLeader());
-      const { snapshotReceivedBytes: receivedAtEnd, snapshotsInstalled } = sim.kvNode(lagging).metrics();
-      const snapshotSize = status(sim, leader).snapshotBytes;
-      assert.equal(snapshotsInstalled, 1);
-      const totalReceived = restartedRole === 'receiver' ? snapshotReceivedBytes + receivedAtEnd : receivedAtEnd;
-      assert.ok(
-        // The slack allows for chunks that are sent again. Starting over would add more than 4 MiB.
-        totalReceived < snapshotSize + 2.5 * MiB,
-        `received ${totalReceived} bytes for a snapshot of ${snapshotSize} bytes`,
-      );
+      assert.equal(sim.kvNode(lagging).metrics().snapshotsInstalled, 1);
+      assert.deepEqual(sim.node(lagging).storage?.digest(1), sim.node(sim.leader()).storage?.digest(1));
+      // The snapshot has 8 MB of values. Starting over adds more than 4 MiB.
+      if (resumes) assert.ok(receivedBytes() < 10 * MiB, `${receivedBytes()} bytes`);
     });
   }
 
@@ -218,31 +218,36 @@ test('below maxLogBytes, the leader keeps its log for a crashed follower, which 
   assert.equal(sim.kvNode(lagging).metrics().snapshotsInstalled, 0);
 });
 
-/** Returns 400,000 random printable characters, which compress poorly and so make the snapshot large. */
-function randomValue(sim: Simulation): string {
+/** Returns random printable characters, which compress poorly and so make the snapshot large. */
+function randomValue(sim: Simulation, length = 400_000): string {
   let text = '';
-  while (text.length < 400_000) text += String.fromCharCode(33 + Math.floor(sim.random() * 94));
+  while (text.length < length) text += String.fromCharCode(33 + Math.floor(sim.random() * 94));
   return text;
 }
 
-test('after a crash, the commit index is restored from a snapshot that is ahead of the persisted commit index', async () => {
-  await using sim = await Simulation.start({ seed: 215 });
-  const client = new FrameClient(sim);
-  const leader = sim.waitForLeader();
-  for (let i = 0; i < 5; i++) write(client, leader, 'key', `${i}`);
-  // Waits until the leader has applied its own committed entries.
-  waitUntilApplied(sim, leader, leader);
-  let snapshotIndex = 0;
-  sim.node(leader).multiRaft?.metaReplica.snapshots.create((_, info) => {
-    snapshotIndex = info?.index ?? 0;
+for (const [rewrittenKeys, snapshots] of [
+  [15, 0],
+  [80, 1],
+] as const)
+  test(`a follower that misses ${rewrittenKeys} % of the data needs ${snapshots} snapshots, under a new leader too`, async () => {
+    const limits = { minLogBytes: 1 * MiB, maxLogBytes: 64 * MiB, trailingLogBytes: 1 };
+    await using sim = await Simulation.start({ seed: 215, options: { ...SMALL_LOG, limits } });
+    const client = new FrameClient(sim);
+    const leader = sim.waitForLeader();
+    const writeKeys = (count: number): void => {
+      for (let i = 0; i < count; i++) write(client, leader, `key${i}`, randomValue(sim, 100_000));
+      sim.run(5_000);
+    };
+    writeKeys(100);
+    for (const id of sim.ids) sim.node(id).storage?.stateMachine.flush();
+    sim.run(5_000);
+    const lagging = sim.ids.find((id) => id !== leader) ?? 0;
+    await sim.crash(lagging);
+    writeKeys(rewrittenKeys);
+    await sim.crash(leader);
+    await sim.start(leader);
+    sim.run(5_000);
+    await sim.start(lagging);
+    waitUntilApplied(sim, lagging, sim.waitForLeader());
+    assert.equal(sim.kvNode(lagging).metrics().snapshotsInstalled, snapshots);
   });
-  sim.runUntil(() => snapshotIndex > 0, 'a snapshot');
-  assert.equal(snapshotIndex, status(sim, leader).commitIndex);
-  for (const id of sim.ids) await sim.crash(id);
-  await sim.start(leader);
-  assert.equal(
-    status(sim, leader).commitIndex,
-    snapshotIndex,
-    'the commit index must come from the snapshot, because no peer is running',
-  );
-});

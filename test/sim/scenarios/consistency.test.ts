@@ -56,7 +56,7 @@ function countLocalReads({ sim }: ShardedHarness, node: number): { count: number
   const { stateMachine, snapshots } = sim.node(node).storage ?? assert.fail();
   const spies = [
     ...(['read', 'scan', 'readChanges'] as const).map((method) => mock.method(stateMachine, method)),
-    ...(['openStream', 'readChunk'] as const).map((method) => mock.method(snapshots, method)),
+    ...(['openStream', 'openSnapshot'] as const).map((method) => mock.method(snapshots, method)),
   ];
   return {
     get count() {
@@ -101,7 +101,7 @@ test('a diverged follower is reported, serves nothing even after a restart, and 
   await harness.start(3);
   assert.equal(sim.kvNode(3).service.getCached('2'), null);
   assert.equal(staleRead(harness, 3, '2'), staleRead(harness, 2, '2'));
-  await assert.rejects(sim.kvNode(3).service.snapshots.compact(), { code: 'ERAFT_UNAVAILABLE' });
+  assert.throws(() => sim.kvNode(3).service.snapshots.compact(), { code: 'ERAFT_UNAVAILABLE' });
   const reads = countLocalReads(harness, 3);
   assert.ok((await backupOn(harness, 3)).length > 0);
   const frames = new FrameClient(sim);

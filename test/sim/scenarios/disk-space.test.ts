@@ -198,7 +198,7 @@ test('a replica that is low on its reserve falls behind until a quorum needs it,
 for (const [condition, storeBytes, fullPeers, rebuilds] of [
   ['replaces its store if the current data would fit', 1_000 * MiB, [], 1],
   ['keeps its store if other files fill the disk', 1 * MiB, [], 0],
-  ['keeps its store while too few peers have room', 1_000 * MiB, [2], 0],
+  ['replaces its store although a peer has no room', 1_000 * MiB, [2], 1],
 ] as const)
   test(`a node that has no space to catch up ${condition}`, async () => {
     await using harness = await ShardedHarness.open({ seed: 6307, nodes: 3, splits: 'm' });

@@ -46,7 +46,8 @@ for (const [nodes, splits] of [
 test('a standalone store serves no stale or cached read before it has credited its downtime', async () => {
   await using harness = await ShardedHarness.open({ seed: 2, nodes: 1, splits: '' });
   await putKeys(harness, 'a50');
-  await harness.runUntilDone(harness.sim.kvNode(1).service.snapshots.compact());
+  harness.sim.kvNode(1).service.snapshots.compact();
+  await harness.runFor(100);
   await restartAll(harness, 60_000);
   harness.sim.node(1).isDiskStalled = true;
   const read = harness.textKv.get('a50', { consistency: 'stale' });

@@ -97,7 +97,13 @@ const ENCOUNTERS: Record<string, [StoreDamage, Encounter]> = {
   'an entry that reads': [KEY_2, increment],
   'a write after a failed compaction': ['compaction', increment],
   'a flush': ['compaction', async (h) => h.sim.node(1).storage?.stateMachine.flush()],
-  'a snapshot': [KEY_2, (h) => h.runUntilDone(assert.rejects(replicaOf(h, 1, groupOfKey2(h.sim)).compact()))],
+  'a snapshot': [
+    KEY_2,
+    async (h) => {
+      const leader = replicaOf(h, 1, groupOfKey2(h.sim));
+      assert.ok(leader.forceSnapshot(replicaOf(h, 2, leader.groupId).replicaId));
+    },
+  ],
   'a backup': [
     KEY_2,
     async (h) => {
@@ -222,7 +228,7 @@ test('a store is rebuilt while clients write and a shard splits', async () => {
 
 test('a snapshot that is older than the lost state does not replace it', async () => {
   await using harness = await open(7309);
-  await harness.runUntilDone(replicaOf(harness, 1).compact());
+  replicaOf(harness, 1).compact();
   await increment(harness);
   await harness.runFor(200);
   harness.sim.node(2).damageStore({ prefix: '7' });
@@ -322,7 +328,7 @@ for (const [splits, group] of [
     );
     for (let run = 0; run < 2; run++) {
       for (const key of '27') await harness.runUntilDone(harness.textKv.increment(key));
-      await harness.runUntilDone(replicaOf(harness, 1, group).compact());
+      replicaOf(harness, 1, group).compact();
       await harness.runFor(LONG_WAIT_MS);
       assert.equal(replicaOf(harness, 3, group).lastIndex, lastIndex);
       assert.deepEqual(staleRead(harness, 3), staleRead(harness, 1));
@@ -359,7 +365,7 @@ for (const [name, history] of Object.entries(HISTORIES))
         elect: () => restart(harness, 2, 3).then(() => write(1, 1)),
         async compact() {
           await harness.runFor(LONG_WAIT_MS);
-          for (const id of [2, 3]) await harness.runUntilDone(replicaOf(harness, id, group).compact());
+          for (const id of [2, 3]) replicaOf(harness, id, group).compact();
           await harness.runFor(2_000);
         },
       };
@@ -379,28 +385,19 @@ for (const [name, history] of Object.entries(HISTORIES))
       await harness.runFor(LONG_WAIT_MS);
       assert.equal(replicaOf(harness, 1, group).damage.state.kind, 'conflict');
       assert.equal(replicaOf(harness, 1, group).lastIndex, lastIndex);
-      // Unsafe recovery would prefer a received snapshot to the replica's own data.
-      assert.equal(replicaOf(harness, 1, group).latestSnapshot, null);
       assert.ok((await findings(harness)).includes('critical committed-entries-lost'));
       await assert.rejects(harness.runUntilDone(harness.cluster.rebuild(group ?? META_GROUP, 1)), {
         code: 'ERAFT_BAD_REQUEST',
       });
     });
 
-/** Makes a node fail to create snapshots of the shard of key 2, until the result is restored. */
+/** Makes a node fail to open snapshots of the shard of key 2, until the result is restored. */
 function failSnapshots(harness: ShardedHarness, node: number) {
-  const { files } = replicaOf(harness, node, groupOfKey2(harness.sim)).snapshots;
-  const create: typeof files.create = (done) =>
-    void harness.sleep(1).then(() => done(new EraftError('ERAFT_DISK_FULL', 'injected'), null));
-  return mock.method(files, 'create', create).mock;
+  const { streams } = replicaOf(harness, node, groupOfKey2(harness.sim)).snapshots;
+  const open: typeof streams.open = (done) =>
+    void harness.sleep(1).then(() => done(new EraftError('ERAFT_IO', 'injected'), null));
+  return mock.method(streams, 'open', open).mock;
 }
-
-test('a store is rebuilt from a follower if the leader has no room for a snapshot', async () => {
-  await using harness = await open(7315);
-  failSnapshots(harness, 1);
-  damageAndRead(harness, 3);
-  await assertRebuilt(harness);
-});
 
 const SHRINKS: Record<string, [splits: string, (harness: ShardedHarness) => Promise<unknown>]> = {
   'a move': ['5', ({ cluster }) => cluster.move(2, [3], { force: true, timeoutMs: LONG_WAIT_MS })],

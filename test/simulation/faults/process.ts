@@ -51,13 +51,15 @@ export const lagPastCompaction: Fault = (sim) => {
   return `node ${victim.id} is down for ${downMs.toFixed(0)} ms while the others restart and compact their logs`;
 };
 
-/** Takes a snapshot and compacts the log, as `eraft snapshot` does. */
+/** Compacts the log, as `eraft snapshot` does. */
 function compact(node: SimulatedNode): void {
   if (!node.running) return;
-  node.kvNode?.service.snapshots.compact().catch((error: unknown) => {
+  try {
+    node.kvNode?.service.snapshots.compact();
+  } catch (error) {
     // Other faults may make the compaction fail with an EraftError. Any other error is a bug.
     if (!EraftError.is(error)) throw error;
-  });
+  }
 }
 
 const WAIT_FOR_BUSY_NODE_MS = 2_000;

@@ -7,12 +7,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import {
-  type Compaction,
-  decodeCompactReply,
-  encodeBackupRequest,
-  encodeCompactRequest,
-} from '../../../ts/proto/backup-frames.js';
+import { decodeCompactReply, encodeBackupRequest, encodeCompactRequest } from '../../../ts/proto/backup-frames.js';
 import { frameBody } from '../../../ts/proto/frame.js';
 import { inspectFiles } from '../../../ts/storage/offline-tools.js';
 import { errorCodeOrKind, putFrame } from '../../support/simulated/frames.js';
@@ -110,7 +105,7 @@ test('when a stalled reader holds all backup slots, its idle backups are evicted
   assert.equal(await requestChunk(sim, leader, { backupId: 2, chunkIndex: 1 }), 'ERAFT_SNAPSHOT_LOST');
 });
 
-test('a compaction request makes a snapshot on each live node and reports a crashed node as unreachable', async () => {
+test('a compaction request reaches each live node and reports a crashed node as unreachable', async () => {
   await using sim = await Simulation.start({ seed: 302 });
   const client = new FrameClient(sim);
   const leader = sim.waitForLeader();
@@ -118,15 +113,11 @@ test('a compaction request makes a snapshot on each live node and reports a cras
   sim.run(100); // Followers apply slightly later than the leader.
   const [crashedFollower = 0, liveFollower = 0] = sim.ids.filter((id) => id !== leader);
   await sim.crash(crashedFollower);
-  let compactions: readonly Compaction[];
-  // A compaction makes each node take a snapshot and compact its log. The first request starts it, and further requests
-  // with the same id (9) poll its progress.
-  do compactions = decodeCompactReply(frameBody(await sendRequest(sim, liveFollower, encodeCompactRequest(9))));
-  while (compactions.some(({ state }) => state === 'running'));
+  const compactions = decodeCompactReply(frameBody(await sendRequest(sim, liveFollower, encodeCompactRequest())));
   assert.deepEqual(Object.fromEntries(compactions.map(({ node, state }) => [node, state])), {
     [leader]: 'done',
     [liveFollower]: 'done',
     [crashedFollower]: 'unreachable',
   });
-  assert.deepEqual(decodeCompactReply(frameBody(await sendRequest(sim, leader, encodeCompactRequest(9)))), compactions);
+  assert.deepEqual(decodeCompactReply(frameBody(await sendRequest(sim, leader, encodeCompactRequest()))), compactions);
 });

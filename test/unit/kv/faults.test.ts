@@ -189,7 +189,7 @@ test('a local disk failure found while handling a peer message fails the node, n
   const { term } = multiRaft.metaReplica.inspect().raft;
   // Handling a snapshot offer accesses the storage, which exposes the failure.
   const snapshotInfo = { group: 1, term, logTerm: term, id: '0123456789abcdef'.repeat(2) };
-  const frame = encodeSnapshotOffer({ ...snapshotInfo, transferId: 1, index: 1_000, chunkCount: 3, bytes: 3_000 });
+  const frame = encodeSnapshotOffer({ ...snapshotInfo, transferId: 1, index: 1_000, bytes: 3_000 });
   follower.peerEvents?.onFrame(leader, PEER_FRAME.snapshotOffer, frame.subarray(PEER_PREFIX_BYTES), new Uint8Array(0));
   // Asserts that the node has failed with this error.
   goldenError('log write fails', 'ERAFT_FAILED', { mask: maskNumbers })(follower.failure);

@@ -48,17 +48,10 @@ function transferLeadership(sim: Simulation, from: number): void {
   sim.node(from).multiRaft?.requestTurn();
 }
 
-/** Makes a node take a snapshot and compact its log, and waits until it has finished. */
-async function compact(sim: Simulation, id: number): Promise<void> {
-  let isDone = false;
-  const compaction = sim.node(id).multiRaft?.compact();
-  void compaction?.finally(() => {
-    isDone = true;
-  });
-  while (!isDone) {
-    sim.run(1);
-    await new Promise((resolve) => setImmediate(resolve));
-  }
+/** Makes a node start to compact its log. */
+function compact(sim: Simulation, id: number): void {
+  sim.node(id).multiRaft?.compact();
+  sim.run(10);
 }
 
 function otherNodes(sim: Simulation, id: number): [number, number] {
@@ -95,7 +88,7 @@ test('a snapshot taken while the leader replays its log does not restore removed
   // Take a snapshot as soon as the restarted node has begun to replay its log.
   const applied = sim.kvNode(leader).service.status().appliedIndex;
   while (sim.kvNode(leader).service.status().appliedIndex <= applied) sim.run(0.1);
-  await compact(sim, leader);
+  compact(sim, leader);
   while (sim.waitForLeader() !== leader) {
     transferLeadership(sim, sim.leader());
     sim.run(300);
@@ -118,7 +111,7 @@ test('a node that joins after log compaction receives a snapshot whose configura
   sim.run(1_000);
   changeMembership(sim, client, { type: 'remove', id: removedNode });
   writeUntilCompacted(sim, client, 1, 8);
-  await compact(sim, 1);
+  compact(sim, 1);
   const joined = [await joinNode(sim, client), await joinNode(sim, client)];
   const isCaughtUp = (id: number) =>
     sim.kvNode(id).service.status().appliedIndex === raft(sim, sim.waitForLeader()).commit;

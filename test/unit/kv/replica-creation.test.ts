@@ -161,7 +161,7 @@ async function skipSplitWithSnapshot(sim: Simulation): Promise<readonly [leader:
   pauseApply(sim, other, /* groupId */ 1);
   void requestPlacement(sim, leader, { type: 'split', key: '' }).catch(() => undefined);
   await runUntilAsync(sim, () => replicaOn(sim, leader, SHARD) !== undefined, 'the leader to create the child shard');
-  void sim.node(leader).multiRaft?.compact();
+  sim.node(leader).multiRaft?.compact();
   await runUntilAsync(
     sim,
     () => (replicaOn(sim, leader, 1)?.inspect().raft.firstIndex ?? 0) > lastIndexAtCrash + 1,

@@ -52,7 +52,7 @@ function electLeader(recovery: GroupRecovery): { replica: Replica; time: number 
     walBatch: new WalBatch(log),
     outbox: { add: () => undefined },
     bufferPool: new BufferPool(),
-    logUsage: { groupCount: 0 },
+    logUsage: { groupCount: 0, limitBytes: 1 },
     laggingFollowers: {},
     sharedDeferrals: {},
     wallClocks: { earliest: () => 0, latest: () => 0 },

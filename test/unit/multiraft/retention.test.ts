@@ -4,7 +4,9 @@
 // sums the logs of all Raft groups on the node.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { compactionIndex, type RetentionInput } from '../../../ts/multiraft/log/retention.js';
+import { GiB, MiB } from '../../../ts/base/limits.js';
+import { compactionIndex, logLimitBytes, type RetentionInput } from '../../../ts/multiraft/log/retention.js';
+import { DEFAULT_NODE_LIMITS, resolveNodeLimits } from '../../../ts/multiraft/options.js';
 
 /**
  * Returns the compaction index for a log of 100 entries of 10 bytes each. By default, the store has flushed all
@@ -89,4 +91,30 @@ test('with several groups, the limits and the trailing bytes are shared among th
     20,
     'a small log is retained even if another group exceeds the limit',
   );
+});
+
+test('the limit is a quarter of the data, from 512 MiB to 8 GiB, and at most half of the free disk', () => {
+  for (const [storeGiB, roomGiB, logGiB, entryBytes, factor, expectedGiB] of [
+    [1, 100, 0, 1e6, 1, 0.5],
+    [6, 100, 0, 1e6, 1, 1.5],
+    [1_000, 100, 0, 1e6, 1, 8],
+    [1_000, 6, 0, 1e6, 1, 3],
+    [1_000, 4, 2, 1e6, 1, 3], // The log's own space counts as free.
+    [1_000, 0, 0, 1e6, 1, 0.5],
+    [1_000, 100, 0.25, 128, 1, 0.5], // Many small entries would take too much memory.
+    [6, 100, 0, 1e6, 4, 6],
+    [1_000, 20, 0, 1e6, 4, 10],
+  ] as const) {
+    const disk = { storeBytes: storeGiB * GiB, roomBytes: roomGiB * GiB };
+    const usage = { bytes: logGiB * GiB, entryCount: (logGiB * GiB) / entryBytes };
+    assert.equal(logLimitBytes(DEFAULT_NODE_LIMITS, disk, usage, factor), expectedGiB * GiB);
+  }
+});
+
+test('a configured maxLogBytes is the limit, whatever the size of the data', () => {
+  for (const maxLogBytes of [64 * MiB, 20 * GiB])
+    for (const storeBytes of [0, 1_000 * GiB]) {
+      const [limits, usage] = [resolveNodeLimits(GiB, { maxLogBytes }), { bytes: 0, entryCount: 0 }];
+      assert.equal(logLimitBytes(limits, { storeBytes, roomBytes: 100 * GiB }, usage), maxLogBytes);
+    }
 });

@@ -7,9 +7,10 @@ import { SnapshotSender } from '../../../ts/multiraft/snapshot/sender.js';
 import { SnapshotTraffic } from '../../../ts/multiraft/snapshot/traffic.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
 import { decodeSnapshotAck, decodeSnapshotChunk, decodeSnapshotOffer } from '../../../ts/proto/snapshot-frames.js';
+import type { ProgressStatus } from '../../../ts/raft/progress.js';
 import { ProcessClock, VirtualTime } from '../../../ts/simulation/virtual-clock.js';
 import type { Network } from '../../../ts/transport/network.js';
-import { emptyDisk, MemorySnapshotFiles, type SnapshotDisk } from './memory-snapshots.js';
+import { type FakeState, MemorySnapshotStreams } from './memory-snapshots.js';
 
 /** A frame on the simulated network. `head` is the encoded message, and `tail` holds the bytes of a chunk. */
 export interface SentFrame {
@@ -34,12 +35,15 @@ export class SnapshotHarness {
   followerRoomBytes = 0;
   readonly queueFull = new Set<number>(); // Peers whose send queue rejects frames.
   readonly receivers = new Map<number, SnapshotReceiver>();
-  readonly followerFiles = new Map<number, MemorySnapshotFiles>();
+  readonly followerStreams = new Map<number, MemorySnapshotStreams>();
   readonly limits: NodeLimits;
   /** The length of every peer's send queue, as reported to the sender. */
   queuedBytes = 0;
-  /** How often the sender has requested that a new snapshot is created. */
-  snapshotRequests = 0;
+  followerBacklog = 0;
+  /** The leader as the followers know it. */
+  leader = 1;
+  /** The log index of the current configuration. */
+  confIndex = 0;
   /** The followers' commit index. */
   commit = 0;
   /** The first index of the leader's log. */
@@ -47,23 +51,23 @@ export class SnapshotHarness {
   sender: SnapshotSender;
   /** The rate limit and the counters of snapshot transfers, shared here by the sender and all receivers. */
   readonly traffic: SnapshotTraffic;
-  /** The leader's snapshot files. `followerFiles` has those of the followers. */
-  files: MemorySnapshotFiles;
+  /** The leader's storage. `followerStreams` has that of the followers. */
+  streams: MemorySnapshotStreams;
   /** Followers for which the fake Raft core says that they need a snapshot. */
   readonly needingSnapshot = new Set<number>();
 
-  constructor(disk: SnapshotDisk, limits: Partial<NodeLimits> = {}, followers = [2]) {
+  constructor(state: FakeState, limits: Partial<NodeLimits> = {}, followers = [2]) {
     this.limits = { ...DEFAULT_NODE_LIMITS, snapshotBytesPerSecondMax: 1_000_000_000, ...limits };
     this.traffic = new SnapshotTraffic(this.limits.snapshotBytesPerSecondMax, this.clock.now());
-    this.files = new MemorySnapshotFiles(disk);
+    this.streams = new MemorySnapshotStreams(state);
     this.sender = this.startSender();
-    for (const id of followers) this.startReceiver(id, emptyDisk());
+    for (const id of followers) this.startReceiver(id);
   }
 
-  /** Creates a new sender on the leader's existing disk, as after a restart. */
+  /** Creates a new sender for the leader's existing state, as after a restart. */
   startSender(): SnapshotSender {
     const harness = this;
-    this.files = new MemorySnapshotFiles(this.files.disk);
+    this.streams = new MemorySnapshotStreams(this.streams.state);
     this.sender = new SnapshotSender({
       group: 1,
       raft: {
@@ -72,46 +76,50 @@ export class SnapshotHarness {
         get firstIndex() {
           return harness.firstIndex;
         },
-        progress: () => [],
-        // The index after which the log is retained while a snapshot is being created. Tests expect this fixed value.
+        progress: () => [...this.needingSnapshot].map((id) => ({ id, match: 0 }) as ProgressStatus),
         forcedSnapshotIndex: () => 0,
         suffixStart: () => 42,
         needsSnapshot: (id) => this.needingSnapshot.has(id),
         offerSnapshot: (id) => this.completedFollowers.push(id) > 0,
         onSnapshotFailed: (id) => this.failedFollowers.push(id),
       },
-      // The log index of the current Raft configuration.
       isQuarantined: () => false,
-      confIndex: () => 0,
-      applier: { applied: 44 },
+      confIndex: () => this.confIndex,
+      applier: {
+        get applied() {
+          return harness.streams.state.index;
+        },
+      },
+      compactionBacklogOf: () => this.followerBacklog,
       roomBytesOf: () => this.followerRoomBytes,
       requestedIndex: () => undefined,
-      files: this.files,
+      streams: this.streams,
       network: this.network(1),
       clock: this.clock,
       random: () => 0,
       logger: SILENT_LOGGER,
       limits: this.limits,
       snapshotTraffic: this.traffic,
-      requestSnapshot: () => this.snapshotRequests++,
       requestNetworkFlush: () => undefined,
     });
     return this.sender;
   }
 
-  startReceiver(id: number, disk: SnapshotDisk): SnapshotReceiver {
+  startReceiver(id: number): SnapshotReceiver {
     const harness = this;
-    const files = new MemorySnapshotFiles(disk);
+    const streams = new MemorySnapshotStreams();
     const raft = {
       term: 5,
-      leader: 1,
+      get leader() {
+        return harness.leader;
+      },
       get commit() {
         return harness.commit;
       },
       installing: false,
       termAt: () => 0,
     };
-    const options = { group: 1, raft, files, network: this.network(id), clock: this.clock, logger: SILENT_LOGGER };
+    const options = { group: 1, raft, streams, network: this.network(id), clock: this.clock, logger: SILENT_LOGGER };
     const receiver = new SnapshotReceiver({
       ...options,
       isStoreDamaged: () => false,
@@ -120,7 +128,7 @@ export class SnapshotHarness {
       requestNetworkFlush: () => undefined,
     });
     this.receivers.set(id, receiver);
-    this.followerFiles.set(id, files);
+    this.followerStreams.set(id, streams);
     return receiver;
   }
 
@@ -137,8 +145,9 @@ export class SnapshotHarness {
     let remaining = framesMax;
     for (let busy = true; busy && remaining > 0; ) {
       this.sender.advance();
-      busy = this.files.runCallbacks();
-      for (const files of this.followerFiles.values()) busy = files.runCallbacks() || busy;
+      busy = this.streams.runCallbacks();
+      for (const receiver of this.receivers.values()) receiver.discardObsolete();
+      for (const streams of this.followerStreams.values()) busy = streams.runCallbacks() || busy;
       const frame = this.inFlight.shift();
       if (frame === undefined) continue;
       busy = true;

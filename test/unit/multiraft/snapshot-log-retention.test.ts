@@ -5,8 +5,7 @@
 // `rateLimitFactor(follower)`, by which the snapshot is sent faster (from 1). `retainAfterIndex` is the index after
 // which entries are kept, or Infinity if no follower is catching up.
 //
-// The follower's id is 2. The calls are `onTransferStarted(follower, snapshotIndex)` and, while a new snapshot is being
-// created, `onAwaitingSnapshot(follower, index of the latest existing snapshot or 0, minimum index of the new one)`.
+// The follower's id is 2. The call is `onTransferStarted(follower, snapshotIndex, first index of the log)`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { compactionIndex } from '../../../ts/multiraft/log/retention.js';
@@ -61,7 +60,7 @@ function snapshotsToCatchUp(
   };
   for (let snapshots = 1; snapshots <= 50; snapshots++) {
     const index = log.last;
-    retention.onTransferStarted(2, index);
+    retention.onTransferStarted(2, index, log.first);
     for (
       let sentMiB = 0;
       sentMiB < 60 && index >= log.first - 1;
@@ -91,7 +90,7 @@ test('extra retention is capped, and ends when the replica is no longer the lead
     [retention.retainAfterIndex, retention.logLimitFactor, retention.rateLimitFactor(2)],
     [Number.POSITIVE_INFINITY, 2, 1],
   );
-  for (let i = 0; i < 20; i++) retention.onTransferStarted(2, 100 + i);
+  for (let i = 0; i < 20; i++) retention.onTransferStarted(2, 100 + i, 101 + i);
   assert.deepEqual([retention.retainAfterIndex, retention.logLimitFactor, retention.rateLimitFactor(3)], [119, 8, 1]);
   const raft = { role: 'follower', progress: () => [], suffixStart: () => 0 } as unknown as Parameters<
     SnapshotLogRetention['update']
@@ -100,42 +99,8 @@ test('extra retention is capped, and ends when the replica is no longer the lead
   assert.equal(retention.retainAfterIndex, Number.POSITIVE_INFINITY);
 });
 
-test('resending the same snapshot does not raise the log limit or the rate limit', () => {
+test('a transfer that starts again while the log still has its entries raises no limit', () => {
   const retention = new SnapshotLogRetention();
-  for (let i = 0; i < 2_000; i++) retention.onTransferStarted(2, 100);
+  for (let i = 0; i < 2_000; i++) retention.onTransferStarted(2, 100 + i, 100 + i);
   assert.deepEqual([retention.logLimitFactor, retention.rateLimitFactor(2)], [2, 1]);
-});
-
-test('the log is retained while a snapshot is created, and its limit doubles for each obsolete snapshot', () => {
-  const retention = new SnapshotLogRetention();
-  retention.onAwaitingSnapshot(2, 0, 100);
-  retention.onAwaitingSnapshot(2, 0, 150); // A repeated request while the snapshot is being created.
-  assert.deepEqual([retention.retainAfterIndex, retention.logLimitFactor], [100, 2]);
-  for (const [latest, factor] of [
-    [120, 4],
-    [220, 8],
-    [320, 8],
-  ] as const) {
-    retention.onAwaitingSnapshot(2, latest, latest + 80);
-    assert.deepEqual([retention.retainAfterIndex, retention.logLimitFactor], [latest + 80, factor]);
-  }
-  retention.onTransferStarted(2, 450);
-  assert.equal(retention.retainAfterIndex, 450);
-});
-
-test('waiting for a snapshot and then sending it counts as one attempt', () => {
-  const retention = new SnapshotLogRetention();
-  retention.onAwaitingSnapshot(2, 0, 100);
-  retention.onTransferStarted(2, 110);
-  assert.deepEqual([retention.logLimitFactor, retention.rateLimitFactor(2)], [2, 1]);
-  retention.onAwaitingSnapshot(2, 110, 200); // The log was compacted past the first snapshot.
-  retention.onTransferStarted(2, 210);
-  assert.deepEqual([retention.logLimitFactor, retention.rateLimitFactor(2)], [4, 2]);
-});
-
-test('a snapshot that predates the current configuration does not raise the limits', () => {
-  const retention = new SnapshotLogRetention();
-  // Repeated in every turn until a newer snapshot exists.
-  for (let i = 0; i < 100; i++) retention.onAwaitingSnapshot(2, 90, 80);
-  assert.deepEqual([retention.retainAfterIndex, retention.logLimitFactor, retention.rateLimitFactor(2)], [91, 2, 1]);
 });

@@ -1,7 +1,5 @@
-// SnapshotManager: creating and installing a replica's snapshots. It must coordinate with the Applier, which writes
+// SnapshotManager: installing a replica's snapshots. It must coordinate with the Applier, which writes
 // committed entries to the store asynchronously, in *apply batches*. Transfers are tested in snapshot-transfer.test.ts.
-//
-// `diskWithSnapshot(index, term, chunks, chunkBytes)` returns a fake disk, whose `complete` field is that snapshot.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
@@ -15,7 +13,7 @@ import type { RaftNode } from '../../../ts/raft/index.js';
 import { ProcessClock, VirtualTime } from '../../../ts/simulation/virtual-clock.js';
 import type { KvStateMachine } from '../../../ts/storage/index.js';
 import type { Network } from '../../../ts/transport/network.js';
-import { diskWithSnapshot, emptyDisk, MemorySnapshotFiles, type SnapshotDisk } from './memory-snapshots.js';
+import { chunkOf, MemorySnapshotStreams, stateOf } from './memory-snapshots.js';
 
 class Fixture {
   readonly clock = new ProcessClock(new VirtualTime());
@@ -24,12 +22,12 @@ class Fixture {
   /** The applied index that the fake store reports. The test advances it to complete an apply batch. */
   applied = 10;
   readonly events: string[] = [];
-  readonly files: MemorySnapshotFiles;
+  readonly sentTo: number[] = [];
+  readonly streams = new MemorySnapshotStreams(stateOf(3));
   readonly applier: Applier;
   readonly snapshots: SnapshotManager;
 
-  constructor(disk: SnapshotDisk) {
-    this.files = new MemorySnapshotFiles(disk);
+  constructor() {
     const stateMachine = {
       // Records the call and returns false, which means that the work was queued.
       apply: (_: number, to: number) => this.applyCalls.push(to) === 0,
@@ -45,6 +43,8 @@ class Fixture {
     );
     const raft = {
       term: 5,
+      leader: 2,
+      commit: 10,
       firstIndex: 1,
       onInstallFailed: (index: number) => this.events.push(`failed ${index}`),
       suffixStart: () => 0,
@@ -52,7 +52,7 @@ class Fixture {
       forcedSnapshotIndex: () => 0,
       needsSnapshot: () => true,
     };
-    const network = { connected: () => true, send: (to: number) => this.events.push(`offered to ${to}`) > 0 };
+    const network = { connected: () => true, send: (to: number) => this.sentTo.push(to) > 0 };
     this.snapshots = new SnapshotManager(
       {
         group: 1,
@@ -67,7 +67,8 @@ class Fixture {
         onInstalled: (info) => this.events.push(`installed ${info.index}`),
       },
       {
-        files: this.files,
+        streams: this.streams,
+        compactionBacklogOf: () => 0,
         network: network as unknown as Network,
         clock: this.clock,
         random: () => 0,
@@ -81,6 +82,17 @@ class Fixture {
     );
   }
 
+  /** Receives a whole snapshot at index 40 from node 2. */
+  withSnapshot(): this {
+    const transfer = { group: 1, transferId: 1 };
+    const offer = { ...transfer, term: 5, index: 40, logTerm: 4, id: 'ab'.repeat(16), bytes: 100 };
+    this.snapshots.onFrame(2, { offer }, new Uint8Array(0));
+    this.turn();
+    this.snapshots.onFrame(2, { chunk: { ...transfer, chunkIndex: 0 } }, chunkOf(stateOf(1), 0));
+    this.turn();
+    return this;
+  }
+
   /** Commits the entries up to `to`, and asks the Applier to apply them immediately. */
   apply(to: number): void {
     this.applier.allowUpTo(to, /* bytes */ 100);
@@ -91,7 +103,7 @@ class Fixture {
 
   /** Simulates one iteration of the event loop. */
   turn(): void {
-    this.files.runCallbacks();
+    this.streams.runCallbacks();
     // The argument only has to change whenever the store has made progress.
     this.applier.pollProgress(this.applied);
     this.snapshots.advance();
@@ -99,18 +111,18 @@ class Fixture {
 }
 
 test('an install waits for the apply batch in progress, and blocks later batches', () => {
-  const fixture = new Fixture(diskWithSnapshot(40, 4, 3, 10));
+  const fixture = new Fixture().withSnapshot();
   fixture.apply(12);
   fixture.snapshots.install({ index: 40, term: 4 });
   fixture.apply(15);
   fixture.turn();
   fixture.turn();
-  assert.deepEqual([fixture.applyCalls, fixture.files.installed], [[12], []]);
+  assert.deepEqual([fixture.applyCalls, fixture.streams.installed], [[12], []]);
   fixture.applied = 12;
   fixture.turn();
   fixture.turn();
   assert.deepEqual(
-    [fixture.applyCalls, fixture.files.installed, fixture.events],
+    [fixture.applyCalls, fixture.streams.installed, fixture.events],
     [[12], [{ index: 40, term: 4 }], ['installed 40']],
   );
   fixture.applied = 40; // This index comes from the snapshot, not from an apply batch.
@@ -122,7 +134,7 @@ test('an install waits for the apply batch in progress, and blocks later batches
 });
 
 test('a missing or corrupt snapshot fails only the install, but a failed storage engine fails the replica', () => {
-  const missing = new Fixture(emptyDisk());
+  const missing = new Fixture();
   missing.snapshots.install({ index: 40, term: 4 });
   missing.turn();
   missing.apply(12);
@@ -133,49 +145,30 @@ test('a missing or corrupt snapshot fails only the install, but a failed storage
     ['ERAFT_IO', 'failed 40'],
     ['ERAFT_FAILED', 'fatal ERAFT_FAILED'],
   ] as const) {
-    const fixture = new Fixture(diskWithSnapshot(40, 4, 3, 10));
+    const fixture = new Fixture().withSnapshot();
     fixture.snapshots.install({ index: 40, term: 4 });
     fixture.turn();
-    fixture.files.nextError = new EraftError(code, 'injected failure');
+    fixture.streams.nextError = new EraftError(code, 'injected failure');
     fixture.turn();
     assert.deepEqual(fixture.events, [events]);
   }
 });
 
-test('concurrent requests share a snapshot if it covers their applied index, and the log is retained until it exists', () => {
-  const fixture = new Fixture(emptyDisk());
-  fixture.files.nextSnapshot = diskWithSnapshot(10, 4, 3, 10).complete;
-  const createdIndexes: (number | undefined)[] = [];
-  for (let i = 0; i < 2; i++) fixture.snapshots.create((_, info) => createdIndexes.push(info?.index));
-  // `retainAfterIndex` protects the entries after that index from log compaction. Infinity protects none.
-  assert.deepEqual([fixture.files.createCount, fixture.snapshots.retainAfterIndex], [1, 10]);
-  fixture.turn();
-  assert.deepEqual([createdIndexes, fixture.snapshots.retainAfterIndex], [[10, 10], Number.POSITIVE_INFINITY]);
-  fixture.apply(12);
-  fixture.snapshots.create((_, info) => createdIndexes.push(info?.index)); // Entry 12 is not applied yet.
-  fixture.applied = 12;
-  fixture.applier.pollProgress(fixture.applied);
-  for (let i = 0; i < 2; i++) fixture.snapshots.create((_, info) => createdIndexes.push(info?.index));
-  fixture.turn();
-  assert.deepEqual(
-    [createdIndexes, fixture.files.createCount, fixture.snapshots.retainAfterIndex],
-    [[10, 10, 10], 3, 12],
-  );
-  fixture.files.nextSnapshot = diskWithSnapshot(12, 4, 3, 10).complete;
-  fixture.turn();
-  assert.deepEqual([createdIndexes, fixture.files.createCount], [[10, 10, 10, 12, 12], 3]);
+test('a snapshot that opens after the replica has stopped is closed, and is not offered', () => {
+  for (const stopped of [false, true]) {
+    const fixture = new Fixture();
+    fixture.snapshots.sendTo(2);
+    fixture.turn();
+    assert.equal(fixture.snapshots.retainAfterIndex, 10);
+    if (stopped) fixture.snapshots.stop();
+    fixture.streams.runCallbacks();
+    assert.deepEqual([fixture.sentTo, fixture.streams.openStreams.size], stopped ? [[], 0] : [[2], 1]);
+  }
 });
 
-test('a snapshot whose creation finishes after the replica has stopped is not offered', () => {
-  for (const stopped of [false, true]) {
-    const fixture = new Fixture(emptyDisk());
-    // Replica 2 needs a snapshot. A transfer starts with an offer message.
-    fixture.snapshots.sendTo(2);
-    fixture.turn(); // No snapshot exists, so one is created.
-    assert.deepEqual([fixture.files.createCount, fixture.events], [1, []]);
-    fixture.files.nextSnapshot = diskWithSnapshot(40, 4, 3, 10).complete;
-    if (stopped) fixture.snapshots.stop();
-    fixture.files.runCallbacks();
-    assert.deepEqual(fixture.events, stopped ? [] : ['offered to 2']);
-  }
+test('a replica that stops deletes the snapshot that it has received', () => {
+  const fixture = new Fixture().withSnapshot();
+  fixture.snapshots.stop();
+  fixture.streams.runCallbacks();
+  assert.equal(fixture.streams.incoming, null);
 });

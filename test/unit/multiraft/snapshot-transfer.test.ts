@@ -1,43 +1,38 @@
 // Snapshot transfers from a leader's node to its followers' nodes, over a network that the test controls. The sender
 // offers a snapshot, and then sends it in chunks, which the receiver acknowledges. A transfer in progress is a
-// *stream*, and a *pinned* snapshot cannot be deleted.
+// *stream*, and reads from a view of the store.
 //
-// Replica 1 leads term 5. `new SnapshotHarness(leaderDisk, limits, followerIds)` has follower 2 by default.
-// `harness.run(n)` delivers n frames, or all if n is omitted. `diskWithSnapshot` takes the snapshot's index, term,
-// number of chunks, chunk size and, optionally, id.
+// Replica 1 leads term 5. `new SnapshotHarness(leaderState, limits, followerIds)` has follower 2 by default.
+// `harness.run(n)` delivers n frames, or all if n is omitted. `stateOf` takes the number and the size of the chunks.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
 import type { SnapshotReceiver } from '../../../ts/multiraft/snapshot/receiver.js';
-import { decodeSnapshotAck, decodeSnapshotOffer } from '../../../ts/proto/snapshot-frames.js';
-import { diskWithSnapshot, emptyDisk, type MemorySnapshotFiles, type SnapshotDisk } from './memory-snapshots.js';
+import { decodeSnapshotAck } from '../../../ts/proto/snapshot-frames.js';
+import { stateOf } from './memory-snapshots.js';
 import { SnapshotHarness } from './snapshot-harness.js';
 
 const KiB = 1024;
 
 describe('snapshot transfer', () => {
   test('without faults, each chunk is sent once and in order, and the Raft core is notified after the last one', () => {
-    const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 7, 100));
+    const harness = new SnapshotHarness(stateOf(7));
     harness.requestSnapshotFor(2);
     harness.run(6);
     assert.deepEqual(harness.completedFollowers, []);
     harness.run();
     assert.deepEqual(harness.chunksSentTo(2), [0, 1, 2, 3, 4, 5, 6]);
     assert.deepEqual(harness.completedFollowers, [2]);
-    assert.deepEqual(harness.followerFiles.get(2)?.disk.complete?.chunks, harness.files.disk.complete?.chunks);
-    assert.deepEqual(harness.files.pinned.length, 1, 'the snapshot stays pinned while the follower still needs it');
-    harness.needingSnapshot.delete(2);
-    harness.run();
-    assert.deepEqual([harness.files.pinned, harness.traffic.streams], [[], 0]);
+    assert.deepEqual([harness.streams.openStreams.size, harness.traffic.streams], [0, 0]);
   });
 
-  test("at most two chunks are in flight, and none is sent while the peer's send queue is long", () => {
-    const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 9, 100));
+  test("two chunks are in flight at first, and none is sent while the peer's send queue is long", () => {
+    const harness = new SnapshotHarness(stateOf(9));
     harness.requestSnapshotFor(2);
     harness.run(2); // Delivers the offer and its response.
     for (let i = 0; i < 5; i++) {
       harness.sender.advance();
-      harness.files.runCallbacks();
+      harness.streams.runCallbacks();
     }
     assert.deepEqual(harness.chunksSentTo(2), [0, 1]);
     harness.queuedBytes = 300 * KiB;
@@ -48,12 +43,37 @@ describe('snapshot transfer', () => {
     assert.deepEqual(harness.completedFollowers, [2]);
   });
 
+  test('the window grows on a link with spare capacity, and shrinks when chunks queue', () => {
+    const harness = new SnapshotHarness(stateOf(1_000));
+    harness.requestSnapshotFor(2);
+    harness.run(2);
+    /** Delivers the chunks in flight after `delayMs`, and then their acknowledgements. Returns their number. */
+    const roundTrip = (delayMs: number): number => {
+      while (harness.streams.runCallbacks());
+      const chunks = harness.inFlight.splice(0);
+      harness.time.runTo(harness.clock.now() + delayMs);
+      for (const frame of chunks) harness.deliver(frame);
+      harness.followerStreams.get(2)?.runCallbacks();
+      for (const frame of harness.inFlight.splice(0)) harness.deliver(frame);
+      return chunks.length;
+    };
+    const windowAfter = (delayMs: number) => Array.from({ length: 6 }, () => roundTrip(delayMs)).at(-1);
+    assert.deepEqual([windowAfter(20), windowAfter(40), windowAfter(21)], [16, 2, 16]);
+  });
+
+  test("a transfer slows down while the follower's compactions are behind", () => {
+    const harness = new SnapshotHarness(stateOf(100, 64 * KiB));
+    harness.followerBacklog = 1; // 1 MiB per second
+    harness.requestSnapshotFor(2);
+    for (let ms = 0; ms <= 2_000; ms += 50) {
+      harness.time.runTo(ms);
+      harness.run();
+    }
+    assert.equal(Math.round(harness.traffic.sentBytes / KiB / KiB), 2);
+  });
+
   test('concurrent transfers together stay within the rate limit', () => {
-    const harness = new SnapshotHarness(
-      diskWithSnapshot(40, 4, 200, 10_000),
-      { snapshotBytesPerSecondMax: 100_000 },
-      [2, 3],
-    );
+    const harness = new SnapshotHarness(stateOf(200, 10_000), { snapshotBytesPerSecondMax: 100_000 }, [2, 3]);
     harness.requestSnapshotFor(2);
     harness.requestSnapshotFor(3);
     for (let ms = 0; ms <= 10_000; ms += 50) {
@@ -71,66 +91,87 @@ describe('snapshot transfer', () => {
     );
   });
 
+  test('a transfer completes although the rate limit allows less than one chunk per minute', () => {
+    const harness = new SnapshotHarness(stateOf(3, 100_000), { snapshotBytesPerSecondMax: 500 });
+    harness.requestSnapshotFor(2);
+    for (let ms = 0; ms <= 450_000; ms += 1_000) {
+      harness.time.runTo(ms);
+      harness.run();
+    }
+    assert.deepEqual([harness.failedFollowers, harness.completedFollowers], [[], [2]]);
+  });
+
   test('a transfer beyond the stream limit starts when another one finishes', () => {
-    const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 3, 100), { snapshotStreamsMax: 2 }, [2, 3, 4]);
+    const harness = new SnapshotHarness(stateOf(3), { snapshotStreamsMax: 2 }, [2, 3, 4]);
     for (const id of [2, 3, 4]) harness.requestSnapshotFor(id);
     harness.sender.advance();
+    harness.streams.runCallbacks();
     assert.deepEqual([harness.traffic.streams, new Set(harness.allSent.map((sent) => sent.to))], [2, new Set([2, 3])]);
     harness.run();
     assert.deepEqual(harness.completedFollowers.sort(), [2, 3, 4]);
   });
 
-  test('after a disconnect, the transfer resumes at the first missing chunk', () => {
-    const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 8, 100));
+  /** Returns a harness whose transfer of 40 chunks has lost its connection, and the number of stored chunks. */
+  function interrupted(): [SnapshotHarness, number] {
+    const harness = new SnapshotHarness(stateOf(40));
     harness.requestSnapshotFor(2);
-    harness.run(9);
+    harness.run(19);
     harness.disconnected.add(2);
     harness.inFlight.length = 0;
     harness.sender.onDisconnected(2);
     harness.run();
-    const receivedChunks = harness.followerFiles.get(2)?.disk.partial?.chunks.length ?? 0;
-    assert.ok(receivedChunks > 1 && receivedChunks < 7, `${receivedChunks}`);
-    harness.disconnected.delete(2);
-    const from = harness.allSent.length;
-    harness.run();
-    assert.deepEqual(
-      harness.chunksSentTo(2, from),
-      [
-        receivedChunks,
-        receivedChunks + 1,
-        receivedChunks + 2,
-        receivedChunks + 3,
-        receivedChunks + 4,
-        receivedChunks + 5,
-      ].filter((n) => n < 8),
-    );
-    assert.deepEqual(harness.completedFollowers, [2]);
-  });
-
-  for (const restarted of ['sender', 'receiver'] as const) {
-    test(`after a restart of the ${restarted}, the transfer resumes at the first missing chunk`, () => {
-      const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 8, 100));
-      harness.requestSnapshotFor(2);
-      harness.run(9);
-      const disk = harness.followerFiles.get(2)?.disk as SnapshotDisk;
-      const receivedChunks = disk.partial?.chunks.length ?? 0;
-      harness.inFlight.length = 0;
-      if (restarted === 'sender') {
-        harness.startSender();
-        harness.requestSnapshotFor(2);
-      } else {
-        harness.startReceiver(2, disk);
-        harness.sender.onDisconnected(2);
-      }
-      const from = harness.allSent.length;
-      harness.run();
-      assert.equal(harness.chunksSentTo(2, from)[0], receivedChunks);
-      assert.deepEqual(harness.completedFollowers, [2]);
-    });
+    const storedChunks = harness.followerStreams.get(2)?.incoming?.chunkCount ?? 0;
+    assert.ok(storedChunks > 1 && storedChunks < 39, `${storedChunks}`);
+    harness.allSent.length = 0;
+    return [harness, storedChunks];
   }
 
+  const WHILE_DISCONNECTED: Record<string, [(harness: SnapshotHarness) => unknown, 'resumes' | 'starts again']> = {
+    nothing: [() => undefined, 'resumes'],
+    '50 seconds': [(harness) => harness.time.runTo(50_000), 'resumes'],
+    'a repeated request of the Raft core': [(harness) => harness.requestSnapshotFor(2), 'resumes'],
+    'a restart of the receiver': [(harness) => harness.startReceiver(2), 'starts again'],
+    'a restart of the sender': [(harness) => harness.startSender().enqueue(2), 'starts again'],
+  };
+  for (const [event, [cause, outcome]] of Object.entries(WHILE_DISCONNECTED))
+    test(`after a disconnect and ${event}, the transfer ${outcome}`, () => {
+      const [harness, storedChunks] = interrupted();
+      cause(harness);
+      harness.run();
+      harness.disconnected.delete(2);
+      harness.run();
+      const first = outcome === 'resumes' ? storedChunks : 0;
+      const expected = Array.from({ length: 40 - first }, (_, i) => first + i);
+      assert.deepEqual(harness.chunksSentTo(2), expected);
+      assert.deepEqual([harness.completedFollowers, harness.streams.openStreams.size], [[2], 0]);
+    });
+
+  test('a transfer resumes although the follower has forgotten its leader meanwhile', () => {
+    const [harness, storedChunks] = interrupted();
+    harness.leader = 0;
+    harness.disconnected.delete(2);
+    harness.run();
+    harness.leader = 1;
+    harness.time.runTo(1_000);
+    harness.run();
+    assert.deepEqual([harness.chunksSentTo(2)[0], harness.completedFollowers], [storedChunks, [2]]);
+  });
+
+  test('without progress, the sender releases its view and its log after a minute, and the receiver its rows', () => {
+    const [harness] = interrupted();
+    harness.time.runTo(61_000);
+    harness.run();
+    assert.deepEqual(
+      [harness.failedFollowers, harness.streams.openStreams.size, harness.sender.retainAfterIndex],
+      [[2], 0, Number.POSITIVE_INFINITY],
+    );
+    harness.time.runTo(121_000);
+    harness.run();
+    assert.equal(harness.followerStreams.get(2)?.incoming, null);
+  });
+
   test('dropped frames are resent after a timeout', () => {
-    const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 6, 100));
+    const harness = new SnapshotHarness(stateOf(6));
     harness.requestSnapshotFor(2);
     harness.run(4);
     harness.queueFull.add(2);
@@ -144,17 +185,17 @@ describe('snapshot transfer', () => {
   });
 
   test('if the follower never responds, the transfer fails and releases its stream and snapshot', () => {
-    const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 6, 100), {}, []);
+    const harness = new SnapshotHarness(stateOf(6), {}, []);
     harness.requestSnapshotFor(2);
-    for (let ms = 0; ms < 60_000; ms += 1_000) {
+    for (let ms = 0; ms < 62_000; ms += 1_000) {
       harness.time.runTo(ms);
       harness.run();
     }
-    assert.deepEqual([harness.failedFollowers, harness.traffic.streams, harness.files.pinned], [[2], 0, []]);
+    assert.deepEqual([harness.failedFollowers, harness.traffic.streams, harness.streams.openStreams.size], [[2], 0, 0]);
   });
 
   test('a rejected offer is reported to the Raft core, and the retry is delayed', () => {
-    const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 6, 100));
+    const harness = new SnapshotHarness(stateOf(6));
     harness.commit = 40;
     harness.requestSnapshotFor(2);
     harness.run();
@@ -171,39 +212,47 @@ describe('snapshot transfer', () => {
   });
 
   test('a large snapshot for which the follower has no space is released, and a newer one follows once it has room', () => {
-    const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 40, 100_000));
+    const harness = new SnapshotHarness(stateOf(40, 100_000));
     harness.requestSnapshotFor(2);
-    harness.sender.advance();
-    const { transferId } = decodeSnapshotOffer(harness.inFlight.shift()?.head ?? assert.fail());
-    harness.sender.onResponse(2, { kind: 'rejected', group: 1, transferId, code: 'ERAFT_DISK_FULL', reason: '' });
+    (harness.followerStreams.get(2) ?? assert.fail()).nextError = new EraftError('ERAFT_DISK_FULL', 'injected');
+    harness.run();
     harness.requestSnapshotFor(2);
     harness.time.runTo(3_000);
     harness.run();
-    assert.deepEqual([harness.allSent.length, harness.snapshotRequests], [1, 0]);
+    assert.deepEqual(
+      [harness.streams.openedCount, harness.streams.openStreams.size, harness.chunksSentTo(2)],
+      [1, 0, []],
+    );
     harness.followerRoomBytes = 1;
-    harness.sender.advance();
-    assert.deepEqual([harness.allSent.length, harness.snapshotRequests], [1, 1]);
+    harness.run();
+    assert.deepEqual(harness.completedFollowers, [2]);
   });
 
-  test('if the log was compacted past the latest snapshot, the sender requests a new one instead of offering it', () => {
-    const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 6, 100));
-    harness.firstIndex = 42;
+  test('a snapshot is opened only once the current configuration is applied', () => {
+    const harness = new SnapshotHarness(stateOf(6));
+    harness.confIndex = 42;
     harness.requestSnapshotFor(2);
     harness.run();
-    assert.deepEqual(
-      [harness.snapshotRequests > 0, harness.allSent.length, harness.sender.retainAfterIndex],
-      [true, 0, 42],
-    );
-    Object.assign(harness.files.disk, diskWithSnapshot(44, 4, 3, 100, 2));
+    assert.equal(harness.streams.openedCount, 0);
+    harness.streams.state = { ...stateOf(6), index: 44 };
     harness.run();
     assert.deepEqual([harness.completedFollowers, harness.sender.retainAfterIndex], [[2], 44]);
   });
 
+  test('a transfer fails as soon as the log is compacted past its snapshot', () => {
+    const harness = new SnapshotHarness(stateOf(40));
+    harness.requestSnapshotFor(2);
+    harness.run(6);
+    harness.firstIndex = 42;
+    harness.run();
+    assert.deepEqual([harness.failedFollowers, harness.streams.openStreams.size], [[2], 0]);
+  });
+
   test('an unreadable or corrupt chunk fails the transfer, and a later attempt succeeds', () => {
-    const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 6, 100));
+    const harness = new SnapshotHarness(stateOf(6));
     harness.requestSnapshotFor(2);
     harness.run(4);
-    harness.files.nextError = new EraftError('ERAFT_DATA_DAMAGED', 'injected bit flip');
+    harness.streams.nextError = new EraftError('ERAFT_DATA_DAMAGED', 'injected bit flip');
     harness.run();
     assert.deepEqual(harness.failedFollowers, [2]);
     harness.time.runTo(2_000);
@@ -233,7 +282,7 @@ describe('snapshot receiver', () => {
   } as const;
 
   test('a snapshot message is passed to the Raft core only once the snapshot is complete', () => {
-    const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 6, 100));
+    const harness = new SnapshotHarness(stateOf(6));
     const receiver = harness.receivers.get(2) as SnapshotReceiver;
     const snapshotMessage = { ...message, index: 40, logTerm: 4 };
     harness.requestSnapshotFor(2);
@@ -249,47 +298,39 @@ describe('snapshot receiver', () => {
       'a message about a different snapshot is not passed on',
     );
     assert.equal(
-      harness.startReceiver(2, harness.followerFiles.get(2)?.disk as SnapshotDisk).mayStep(snapshotMessage),
-      true,
-      'the snapshot is still complete after a restart',
-    );
-    assert.equal(
       receiver.mayStep({ ...snapshotMessage, term: 4 }),
       true,
       'a message with a stale term is passed on, so that the Raft core rejects it',
     );
     harness.commit = 40;
     assert.equal(
-      harness.startReceiver(2, emptyDisk()).mayStep(snapshotMessage),
+      harness.startReceiver(2).mayStep(snapshotMessage),
       true,
       'a redundant snapshot is passed on, so that the Raft core acknowledges it',
     );
   });
 
   test('a snapshot message for a snapshot that the receiver has lost fails the transfer on the sender', () => {
-    const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 6, 100));
+    const harness = new SnapshotHarness(stateOf(6));
     harness.requestSnapshotFor(2);
     harness.run();
-    harness.startReceiver(2, emptyDisk()).mayStep({ ...message, index: 40, logTerm: 4 });
+    harness.startReceiver(2).mayStep({ ...message, index: 40, logTerm: 4 });
     harness.run();
     assert.deepEqual(harness.failedFollowers, [2]);
   });
 
-  test('a received snapshot stays pinned until it is installed, even if a local snapshot is created', () => {
-    const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 6, 100));
+  test('a received snapshot is deleted once log replication has made it obsolete', () => {
+    const harness = new SnapshotHarness(stateOf(6));
     harness.requestSnapshotFor(2);
     harness.run();
-    const files = harness.followerFiles.get(2) as MemorySnapshotFiles;
-    const receiver = harness.receivers.get(2) as SnapshotReceiver;
-    assert.equal(files.pinned.length, 1);
-    files.disk.complete = diskWithSnapshot(30, 4, 2, 10, 9).complete;
-    assert.equal(receiver.findComplete({ index: 40, term: 4 })?.index, 40);
-    receiver.onInstallFinished(/* succeeded */ true);
-    assert.deepEqual(files.pinned, []);
+    assert.notEqual(harness.followerStreams.get(2)?.incoming, null);
+    harness.commit = 40;
+    harness.run();
+    assert.equal(harness.followerStreams.get(2)?.incoming, null);
   });
 
   test("offers and chunks are rejected unless they belong to a transfer of the current term's leader", () => {
-    const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 6, 100), {}, [2, 3]);
+    const harness = new SnapshotHarness(stateOf(6), {}, [2, 3]);
     const receiver = harness.receivers.get(2) as SnapshotReceiver;
     const offer = {
       transferId: 1,
@@ -298,7 +339,6 @@ describe('snapshot receiver', () => {
       index: 40,
       logTerm: 4,
       id: 'ab'.repeat(16),
-      chunkCount: 6,
       bytes: 600,
     };
     receiver.onOffer(3, offer);
@@ -316,15 +356,14 @@ describe('snapshot receiver', () => {
   });
 
   test('an offer of a different snapshot replaces a partially received one', () => {
-    const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 6, 100));
+    const harness = new SnapshotHarness(stateOf(6));
     harness.requestSnapshotFor(2);
     harness.run(5);
-    Object.assign(harness.files.disk, diskWithSnapshot(44, 4, 3, 100, 2));
+    harness.streams.state = { ...stateOf(3), index: 44 };
     harness.startSender();
     harness.requestSnapshotFor(2);
     harness.inFlight.length = 0;
     harness.run();
-    assert.equal(harness.followerFiles.get(2)?.disk.complete?.info.index, 44);
-    assert.equal(harness.followerFiles.get(2)?.disk.partial, null);
+    assert.equal(harness.receivers.get(2)?.findComplete({ index: 44, term: 4 })?.index, 44);
   });
 });

@@ -1,4 +1,4 @@
-// `eraft snapshot` makes the nodes take a Raft snapshot and compact their logs. `eraft backup` downloads a copy of all
+// `eraft snapshot` makes the nodes flush their stores and compact their logs. `eraft backup` downloads a copy of all
 // data, which consists of one snapshot for each Raft group.
 import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
@@ -14,12 +14,10 @@ import { addClientCommand, addClientFlags, type ChangeFlags, type ClientFlags, w
 import { addContinuousBackupCommands } from './continuous-backup.js';
 import { backupTotals } from './inspect.js';
 
-/** Formats one node's result of `client.compact()`, which takes a snapshot and then compacts the log. */
-function formatCompaction({ node, state, index, bytes, problem }: Compaction): string {
-  if (state === 'done' && bytes === 0) return `node ${node}: compacted the log; the disk has no room for a snapshot`;
-  if (state === 'done') return `node ${node}: snapshot at index ${index}, ${bytes} bytes`;
-  if (state === 'failed') return `node ${node}: snapshot failed: ${problem}`;
-  return `node ${node}: unreachable, no snapshot was taken`;
+/** Formats one node's result of `client.compact()`. */
+function formatCompaction({ node, state, index, problem }: Compaction): string {
+  if (state === 'done') return `node ${node}: compacting the log at index ${index}`;
+  return state === 'failed' ? `node ${node}: cannot compact the log: ${problem}` : `node ${node}: unreachable`;
 }
 
 async function snapshot(flags: ClientFlags, io: Io): Promise<ExitCode> {
@@ -85,7 +83,7 @@ async function download(client: Client, target: BackupOutput, io: Io): Promise<v
 }
 
 export function addBackupCommands(program: CliCommand): void {
-  addClientCommand(program, 'snapshot', 'take a snapshot on every node and compact the log up to it').run(snapshot);
+  addClientCommand(program, 'snapshot', 'flush the store of every node and compact the log up to it').run(snapshot);
   const command = addClientFlags(program.command('backup'))
     .argument('<file>', "the output file, or '-' for standard output")
     .description('save a copy of all data of a running cluster to a file')

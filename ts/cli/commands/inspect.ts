@@ -153,7 +153,7 @@ function formatInspected(result: InspectionResult, path: string): string {
     ...(result.backup === undefined ? [] : [['restored or recovered from', result.backup] as const]),
   ]);
   const log = result.log === undefined ? '  log: none\n' : formatLog(result.log, '  ');
-  return `${header}${log}${formatStore(result.store)}${formatSnapshots(result.snapshots)}`;
+  return `${header}${log}${formatStore(result.store)}`;
 }
 
 async function inspect(path: string, flags: { readonly json?: boolean }, io: Io): Promise<void> {

@@ -175,8 +175,7 @@ const REPLICATION_OPTIONS = {
   ),
   maxLogBytes: option(
     bytes(1),
-    'The log is compacted when it exceeds this size. A follower that still needs the discarded entries receives a snapshot. At least 33MiB.',
-    DEFAULT_NODE_LIMITS.maxLogBytes,
+    'The most log that is kept for an absent node, which otherwise receives a snapshot. At least 33MiB. Default: a quarter of the data on this node, but at least 512MiB, and at most 8GiB or half the free disk.',
   ),
   catchUpBytesPerSecondMax: option(
     bytes(1),
@@ -185,8 +184,7 @@ const REPLICATION_OPTIONS = {
   ),
   snapshotBytesPerSecondMax: option(
     bytes(1),
-    'Rate limit for all outgoing snapshots combined, in bytes per second.',
-    DEFAULT_NODE_LIMITS.snapshotBytesPerSecondMax,
+    'Rate limit for all outgoing snapshots combined, in bytes per second. Default: what the network and the disks can spare.',
   ),
   replaceAfterMs: option(
     milliseconds,

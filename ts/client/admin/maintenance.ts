@@ -1,7 +1,6 @@
 // Backups and log compaction, and the class through which all administrative requests are sent.
 
 import { ReadableStream } from 'node:stream/web';
-import { backoffMs } from '../../base/backoff.js';
 import { sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import {
@@ -16,9 +15,6 @@ import { FRAME, META_GROUP } from '../../proto/frame.js';
 import type { ClientDeps } from '../deps.js';
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
-
-/** Bounds of the interval at which the progress of a compaction is polled. */
-const POLL_BACKOFF = { initialMs: 20, maxMs: 1_000 };
 
 /** Returns a backup as a stream of bytes. The stream reads one chunk ahead. */
 export function backupStream(requests: AdminRequests, options: CallOptions | undefined): ReadableStream<Uint8Array> {
@@ -38,29 +34,19 @@ export function backupStream(requests: AdminRequests, options: CallOptions | und
   });
 }
 
-/**
- * Makes every node take a snapshot and compact its log. Resolves when each node has finished, has failed or is
- * unreachable.
- */
+/** Makes every node start to compact its log. */
 export async function compactAllNodes(
   requests: AdminRequests,
   options: CallOptions | undefined,
 ): Promise<readonly Compaction[]> {
   const call = requests.begin(options);
-  const jobId = requests.randomJobId();
-  for (let attempt = 0; ; attempt++) {
-    // The first request starts the compaction. Repeating it with the same job id polls the progress.
-    const request = encodeCompactRequest(jobId);
-    const results = await call.send(
-      'the compaction request',
-      FRAME.compact,
-      FRAME.compactReply,
-      request,
-      decodeCompactReply,
-    );
-    if (results.every(({ state }) => state !== 'running')) return results;
-    await call.sleep(backoffMs(POLL_BACKOFF, attempt));
-  }
+  return await call.send(
+    'the compaction request',
+    FRAME.compact,
+    FRAME.compactReply,
+    encodeCompactRequest(),
+    decodeCompactReply,
+  );
 }
 
 /** The requests of one administrative call, which share its signal and its deadline. */

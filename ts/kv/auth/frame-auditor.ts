@@ -2,7 +2,7 @@
 import { toJsonBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
-import { decodeBackupRequest, decodeCompactRequest } from '../../proto/backup-frames.js';
+import { decodeBackupRequest } from '../../proto/backup-frames.js';
 import { decodeError } from '../../proto/connection-frames.js';
 import { decodeConsistencyRequest } from '../../proto/consistency.js';
 import { FRAME, frameBody, readFrameHeader, readRequestId } from '../../proto/frame.js';
@@ -37,12 +37,7 @@ export function isAuditedKind(frameKind: number): boolean {
 export class FrameAuditor {
   /** For each audited request id, the function that logs its outcome. */
   readonly #pendingActions = new Map<number, (outcome: string) => void>();
-  /**
-   * The id of the last log compaction job that the client requested, or -1. A client polls a job by repeating its
-   * request, and only the first request is audited.
-   */
-  #lastCompactionJob = -1;
-  /** The last consistency request. Its client polls in the same way. */
+  /** The last consistency request. A client polls by repeating its request, and only the first one is audited. */
   #lastConsistencyRequest = '';
 
   get isEmpty(): boolean {
@@ -104,12 +99,8 @@ export class FrameAuditor {
         const request = decodeBackupRequest(frameBody(frame));
         return request.action === 'fetch' && request.chunkIndex === 0 ? { action: 'backup' } : undefined;
       }
-      case FRAME.compact: {
-        const previousJob = this.#lastCompactionJob;
-        this.#lastCompactionJob = decodeCompactRequest(frameBody(frame));
-        // The audit log calls a compaction job `snapshot`, because each node takes a snapshot to compact its log.
-        return previousJob === this.#lastCompactionJob ? undefined : { action: 'snapshot' };
-      }
+      case FRAME.compact:
+        return { action: 'snapshot' };
       case FRAME.consistency: {
         const { type, id, ...details } = decodeConsistencyRequest(frameBody(frame));
         const action = { action: `shards.${type}`, details: { shard: readFrameHeader(frame).group, ...details } };

@@ -1,18 +1,14 @@
 import { EraftError } from '../../base/errors.js';
-import type { Callback, SnapshotFiles } from '../../multiraft/snapshot/files.js';
+import type { Callback, SnapshotStreams } from '../../multiraft/snapshot/streams.js';
 import { META_GROUP } from '../../proto/frame.js';
-import type { CompactionResult } from '../../storage/index.js';
 
 /** The part of `MultiRaft` that backups and compaction requests use. */
 export interface SnapshotProvider {
   /** Returns undefined if the group has no replica on this node. */
-  snapshotsOf(group: number): { readonly files: SnapshotFiles } | undefined;
+  snapshotsOf(group: number): { readonly streams: SnapshotStreams } | undefined;
   find(group: number): { readonly isQuarantined: boolean } | undefined;
-  /**
-   * Takes a snapshot of each replica on this node, and compacts its log except for the most recent entries. Returns the
-   * snapshot info of the meta group, with `bytes` set to the total size of all snapshots.
-   */
-  compact(): Promise<CompactionResult>;
+  /** See `MultiRaft.compact`. */
+  compact(): number;
 }
 
 /**
@@ -32,12 +28,12 @@ export async function* streamSnapshot(
   snapshotId: number | undefined,
   content: Uint8Array,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  const files = provider.snapshotsOf(snapshotId === undefined ? group : META_GROUP)?.files;
-  if (files === undefined) throw new EraftError('ERAFT_NOT_LEADER', `group ${group} has no replica on this node`);
-  const streamId = await fromCallback<number>((done) => files.openStream(done, { snapshotId, group, content }));
+  const streams = provider.snapshotsOf(snapshotId === undefined ? group : META_GROUP)?.streams;
+  if (streams === undefined) throw new EraftError('ERAFT_NOT_LEADER', `group ${group} has no replica on this node`);
+  const streamId = await fromCallback<number>((done) => streams.openBackup(done, { snapshotId, group, content }));
   try {
     for (;;) {
-      const bytes = await fromCallback<Uint8Array>((done) => files.readStream(streamId, done)).catch((error) => {
+      const bytes = await fromCallback<Uint8Array>((done) => streams.read(streamId, done)).catch((error) => {
         if (!provider.find(group)?.isQuarantined) throw error;
       });
       if (bytes === undefined || provider.find(group)?.isQuarantined)
@@ -49,7 +45,7 @@ export async function* streamSnapshot(
       yield bytes;
     }
   } finally {
-    files.closeStream(streamId);
+    streams.close(streamId);
   }
 }
 

@@ -144,6 +144,8 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'memoryLim
   readonly storeBytes: number;
   /** The log bytes that are not yet durable. */
   readonly queuedBytes: number;
+  /** How far RocksDB's compactions are behind, from 0 to 1. */
+  readonly compactionBacklog: number;
   /** The free disk space beyond the reserve. */
   readonly roomBytes: number;
   /** 1 while the disk has no room for new data. */

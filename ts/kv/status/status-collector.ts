@@ -76,7 +76,6 @@ export class StatusCollector {
     const { nodeId, statusNote, isStopped, replicationFault, damage } = cluster;
     const replica = cluster.metaReplica;
     const { logBytes, storeBytes } = cluster.progress;
-    const snapshot = isStopped ? null : cluster.metaReplica.latestSnapshot;
     const labels = cluster.labelsOf(nodeId);
     return {
       id: nodeId,
@@ -93,8 +92,6 @@ export class StatusCollector {
       revision: isStopped ? 0 : stateMachine.revision(META_GROUP),
       logBytes,
       storeBytes,
-      snapshotBytes: snapshot?.bytes ?? 0,
-      snapshotIndex: snapshot?.index ?? 0,
       installing: cluster.replicas.some(({ isInstallingSnapshot }) => isInstallingSnapshot),
       diskFull: cluster.isDiskFull,
       ...countLocalShards(cluster, stateMachine),

@@ -12,8 +12,6 @@ type AlwaysReported =
   | 'appliedIndex'
   | 'logBytes'
   | 'storeBytes'
-  | 'snapshotBytes'
-  | 'snapshotIndex'
   | 'installing'
   | 'diskFull'
   | 'shardReplicas'
@@ -57,7 +55,7 @@ export function unreachableNodeStatus(
   peerAddress: string | undefined,
 ): FullNodeStatus {
   const indexes = { term: 0, leader: 0, commitIndex: 0, appliedIndex: 0, lastIndex: 0, firstIndex: 0, revision: 0 };
-  const sizes = { logBytes: 0, storeBytes: 0, snapshotBytes: 0, snapshotIndex: 0, installing: false, diskFull: false };
+  const sizes = { logBytes: 0, storeBytes: 0, installing: false, diskFull: false };
   const shards = { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 };
   const identity = {
     id,

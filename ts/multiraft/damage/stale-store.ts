@@ -14,7 +14,7 @@ interface StaleStoreOptions {
   readonly nodeId: number;
   readonly replicas: () => readonly Replica[];
   readonly shardMap: Pick<ShardMapCache, 'shards' | 'isComplete'>;
-  readonly links: Pick<LinkMonitor, 'canReach' | 'roomBytesOf'>;
+  readonly links: Pick<LinkMonitor, 'canReach'>;
   readonly progress: () => StorageProgress;
 }
 
@@ -37,7 +37,7 @@ export class StaleStoreDetector {
     return now - (this.#staleSince ?? now) > 4 ** rebuildCount * (DELAY_MS_MIN + (bytes ?? 0) / REBUILD_BYTES_PER_MS);
   }
 
-  /** Undefined unless a rebuild is needed, fits on this disk and on those of the peers, and costs no shard its quorum. */
+  /** Undefined unless a rebuild is needed, fits on this disk, and costs no shard its quorum. */
   #bytesToRebuild(): number | undefined {
     const { nodeId, replicas, shardMap, links, progress } = this.#options;
     const { diskFull, storeBytes, roomBytes, reserveBytes, isReserveLow } = progress();
@@ -46,15 +46,13 @@ export class StaleStoreDetector {
     const sizes = shardMap.shards
       .filter(({ nodes, learners }) => nodes.includes(nodeId) || learners.includes(nodeId))
       .map(({ bytes }) => SIZE_MARGIN * bytes);
-    const [total, largest] = [sizes.reduce((sum, bytes) => sum + bytes, 0), Math.max(0, ...sizes)];
-    // A snapshot's file exists beside its rows for a while, and may use a part of the reserve.
-    const fits = (bytes: number, room: number) => bytes + Math.max(0, largest - reserveBytes / 2) < room;
+    const total = sizes.reduce((sum, bytes) => sum + bytes, 0);
     const usedReserveMax = roomBytes > 0 ? 0 : reserveBytes / (isReserveLow ? 1 : 2);
-    const canSupply = (node: number) => node !== nodeId && links.canReach(node) && fits(0, links.roomBytesOf(node));
+    const canSupply = (node: number) => node !== nodeId && links.canReach(node);
     const isDispensable = ({ latestConf: { voters, outgoing }, lastIndex, damage }: Replica): boolean => {
       const intact = voters.filter((id) => damage.isUsableSource(id) && canSupply(nodeOf(id)));
       return lastIndex === 0 || (outgoing.length === 0 && 2 * intact.length > voters.length);
     };
-    return fits(total, storeBytes + roomBytes - usedReserveMax) && replicas().every(isDispensable) ? total : undefined;
+    return total < storeBytes + roomBytes - usedReserveMax && replicas().every(isDispensable) ? total : undefined;
   }
 }

@@ -196,7 +196,7 @@ export class StoreRepair {
     }
   }
 
-  /** Prefers peers that can create a snapshot, and among them the leader, because it may be sending a snapshot anyway. */
+  /** Prefers peers that are intact, and among them the leader, because it may be sending a snapshot anyway. */
   #snapshotSource(replica: Replica): number | undefined {
     if (this.#phase.kind !== 'rebuilding' || replica.isInstallingSnapshot) return undefined;
     const { damage, leader } = replica;
@@ -231,7 +231,7 @@ export class StoreRepair {
     if (conf.verdict?.isDisputed === true && !isChosen) return;
     const isVerified = verifyId !== undefined && this.#verify(node, verifyId);
     const verifiedId = isVerified ? verifyId : undefined;
-    const isImpaired = !replica.damage.isIntact || replica.snapshots.hasCreationFailed || undefined;
+    const isImpaired = !replica.damage.isIntact || undefined;
     this.#options.controlMessages.send(node, { type: 'damageReply', group, index, verifiedId, isImpaired });
   }
 

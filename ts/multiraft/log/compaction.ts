@@ -3,7 +3,7 @@ import type { RaftNode } from '../../raft/raft-node.js';
 import type { Storage, StorageProgress } from '../../storage/index.js';
 import type { NodeLimits } from '../options.js';
 import type { Applier } from './applier.js';
-import { compactionIndex, type LogUsage } from './retention.js';
+import { compactionIndex, type LogUsage, logLimitBytes } from './retention.js';
 
 /** The minimum time between requests for a RocksDB flush, across all replicas on this node. */
 const FLUSH_INTERVAL_MS = 1_000;
@@ -13,7 +13,10 @@ const FLUSH_INTERVAL_MS = 1_000;
  */
 const CHECK_INTERVAL_MS = 250;
 
-type DiskState = Pick<StorageProgress, 'logBytes' | 'diskFull' | 'flushCount' | 'roomBytes' | 'reserveBytes'>;
+type DiskState = Pick<
+  StorageProgress,
+  'logBytes' | 'storeBytes' | 'diskFull' | 'flushCount' | 'roomBytes' | 'reserveBytes'
+>;
 
 /** Used while there is no `SnapshotManager`: no snapshot needs log entries kept, or the log's size limit raised. */
 const NO_SNAPSHOT_RETENTION = { retainAfterIndex: Number.POSITIVE_INFINITY, logLimitFactor: 1 };
@@ -39,6 +42,7 @@ export class LogCompactor {
   #requestedIndex = 0; // The applied index at the last call of `request`, or zero if no request is pending.
   /** The size of this replica's log, as last added to the node's totals in `logUsage`. */
   #bytes = 0;
+  #entryCount = 0;
   #compactionTarget = 0; // the highest index up to which the storage was asked to compact
   #lastCheckAt = Number.NEGATIVE_INFINITY;
   #lastFlushCount = -1; // the store's flush count at the last check
@@ -73,7 +77,9 @@ export class LogCompactor {
     // requests.
     const compacted = Math.min(log.compactedIndex(this.#groupId), this.#applier.applied);
     if (compacted >= raft.firstIndex) this.#onCompacted(compacted);
-    this.#updateUsage(raft.logBytes);
+    this.#updateUsage(raft.logBytes, raft.lastIndex + 1 - raft.firstIndex);
+    const limitBytes = logLimitBytes(limits, disk, nodeUsage);
+    nodeUsage.limitBytes = limitBytes;
     const flushedIndex = stateMachine.flushedIndex(this.#groupId);
     const isRequested = this.#requestedIndex > 0;
     const { retainAfterIndex, logLimitFactor } = snapshots;
@@ -81,10 +87,10 @@ export class LogCompactor {
     const target = compactionIndex({
       raft,
       total: nodeUsage,
-      limits: isCrowding ? { ...limits, maxLogBytes: Math.min(limits.maxLogBytes, disk.reserveBytes / 4) } : limits,
+      limits: { ...limits, maxLogBytes: isCrowding ? Math.min(limitBytes, disk.reserveBytes / 4) : limitBytes },
       flushedIndex,
       retainAfterIndex,
-      logLimitFactor: diskFull || isCrowding ? 1 : logLimitFactor,
+      logLimitFactor: diskFull || isCrowding ? 1 : logLimitBytes(limits, disk, nodeUsage, logLimitFactor) / limitBytes,
       isRequested,
     });
     // `compact` wakes a background thread, so a quiescent replica calls it only if the target has advanced.
@@ -92,7 +98,7 @@ export class LogCompactor {
       log.compact(this.#groupId, target);
     this.#compactionTarget = Math.max(this.#compactionTarget, target);
     if (flushedIndex >= this.#requestedIndex) this.#requestedIndex = 0;
-    const isTooLong = isCrowding || Math.max(logBytes, nodeUsage.bytes) > limits.maxLogBytes;
+    const isTooLong = isCrowding || Math.max(logBytes, nodeUsage.bytes) > limitBytes;
     if (!isTooLong && !isRequested) return;
     if (now - nodeUsage.lastFlushRequestAt < FLUSH_INTERVAL_MS || flushedIndex >= this.#applier.applied) return;
     nodeUsage.lastFlushRequestAt = now;
@@ -101,15 +107,15 @@ export class LogCompactor {
 
   /** Removes this replica from the node's totals. */
   stop(): void {
-    this.#updateUsage(0);
+    this.#updateUsage(/* bytes */ 0, /* entryCount */ 0);
     this.#options.logUsage.groupCount -= 1;
   }
 
   /** Returns whether a quiescent replica may have more to compact than at the last check. Does not call the storage. */
   #needsCheck({ logBytes, diskFull, flushCount }: DiskState): boolean {
-    const { limits, logUsage: nodeUsage } = this.#options;
+    const { logUsage: nodeUsage } = this.#options;
     const isCompactionPending = this.#requestedIndex > 0 || this.#compactionTarget >= this.#raft.firstIndex;
-    const isLowOnSpace = diskFull || Math.max(logBytes, nodeUsage.bytes) > limits.maxLogBytes;
+    const isLowOnSpace = diskFull || Math.max(logBytes, nodeUsage.bytes) > nodeUsage.limitBytes;
     return isCompactionPending || isLowOnSpace || flushCount !== this.#lastFlushCount;
   }
 
@@ -118,9 +124,11 @@ export class LogCompactor {
     return roomBytes < reserveBytes / 4 && this.#options.logUsage.bytes > reserveBytes / 4;
   }
 
-  #updateUsage(bytes: number): void {
+  #updateUsage(bytes: number, entryCount: number): void {
     this.#options.logUsage.bytes += bytes - this.#bytes;
+    this.#options.logUsage.entryCount += entryCount - this.#entryCount;
     this.#bytes = bytes;
+    this.#entryCount = entryCount;
   }
 
   #onCompacted(index: number): void {

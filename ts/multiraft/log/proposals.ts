@@ -29,6 +29,8 @@ const RECORD_TARGET_BYTES = 4 * MiB;
  * multiple of 8 bytes`. The budgets are in MiB.
  */
 export class Proposals {
+  /** Limits the size of new records, and of what `drain` returns. A single batch may exceed it. */
+  stepBytes = Number.POSITIVE_INFINITY;
   /** Holds the records that `internalRecord` returned in this turn. */
   readonly #internalSlab: Slab;
   /** Holds the records that are being accumulated. */
@@ -67,7 +69,7 @@ export class Proposals {
     if (
       record === undefined ||
       this.#rangeCount > LIMITS.transactionRangesMax ||
-      record.end - record.start + paddedLength > RECORD_TARGET_BYTES
+      record.end - record.start + paddedLength > Math.min(RECORD_TARGET_BYTES, this.stepBytes)
     ) {
       const offset = this.#activeSlab.allocate(RECORD_HEADER_BYTES);
       record = {
@@ -109,16 +111,25 @@ export class Proposals {
   }
 
   /**
-   * Removes and returns the accumulated records, in order. Throws if records were already drained since the last
-   * `clear`, which runs at the end of each event-loop turn.
+   * Removes and returns the oldest records, until they reach `stepBytes`. Throws if records were already drained since
+   * the last `clear`, which runs at the end of each event-loop turn.
    */
   drain(): PendingRecord[] {
     const records = this.#records;
     if (records.length === 0) return records;
     if (this.#drainedSlab.used > 0) throw new Error('proposals were already drained in this turn');
     [this.#activeSlab, this.#drainedSlab] = [this.#drainedSlab, this.#activeSlab];
-    this.#records = [];
+    const end = (records[0]?.start ?? 0) + this.stepBytes;
+    const keptFrom = records.findIndex(({ start }) => start >= end);
+    this.#records = keptFrom < 0 ? [] : records.splice(keptFrom).map((record) => this.#copyToActiveSlab(record));
     return records;
+  }
+
+  #copyToActiveSlab(record: PendingRecord): PendingRecord {
+    const slab = this.#activeSlab;
+    const start = slab.allocate(record.end - record.start);
+    slab.bytes.set(record.slab.bytes.subarray(record.start, record.end), start);
+    return { ...record, slab, start, end: start + record.end - record.start };
   }
 
   /** Discards the accumulated records, and returns the number of batches in them. */

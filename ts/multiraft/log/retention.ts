@@ -1,13 +1,42 @@
 // The log retention policy: how much of its Raft log each replica on a node keeps.
 import type { RaftNode } from '../../raft/raft-node.js';
+import type { StorageProgress } from '../../storage/index.js';
 import type { NodeLimits } from '../options.js';
+
+/** Each entry of the log takes a few dozen bytes of memory, so a log of very small entries is kept shorter. */
+const LOG_ENTRIES_MAX = 4_000_000;
 
 /** The combined log size of all replicas on a node. The log limit applies to this total. */
 export class LogUsage {
   groupCount = 0;
   bytes = 0;
+  entryCount = 0;
+  /** The last result of `logLimitBytes`. */
+  limitBytes: number;
   /** The time at which a replica last asked the store to flush. One flush covers all groups. */
   lastFlushRequestAt = Number.NEGATIVE_INFINITY;
+
+  constructor(limitBytes: number) {
+    this.limitBytes = limitBytes;
+  }
+}
+
+/**
+ * Returns how much log a node keeps for an absent member: a quarter of its data, because beyond that a snapshot is not
+ * much more expensive, but at most half of the disk space that is free without the log. `minLogBytes` and `maxLogBytes`
+ * take precedence over both. On a disk that is nearly full, compaction.ts lowers the limit further.
+ *
+ * @param factor - Multiplies every bound except that of the disk space.
+ */
+export function logLimitBytes(
+  { minLogBytes, maxLogBytes }: Pick<NodeLimits, 'minLogBytes' | 'maxLogBytes'>,
+  { storeBytes, roomBytes }: Pick<StorageProgress, 'storeBytes' | 'roomBytes'>,
+  { bytes, entryCount }: Pick<LogUsage, 'bytes' | 'entryCount'>,
+  factor = 1,
+): number {
+  const memoryBound = entryCount === 0 ? maxLogBytes : (bytes / entryCount) * LOG_ENTRIES_MAX;
+  const wanted = Math.min(factor * Math.min(storeBytes / 4, memoryBound), (roomBytes + bytes) / 2);
+  return Math.floor(Math.min(Math.max(wanted, factor * minLogBytes), factor * maxLogBytes));
 }
 
 /** The inputs of the log retention policy for one replica. */
@@ -15,6 +44,7 @@ export interface RetentionInput {
   readonly raft: Pick<RaftNode, 'compactionLimit' | 'logBytes' | 'suffixStart'>;
   /** The log size summed over all replicas on this node. */
   readonly total: Pick<LogUsage, 'groupCount' | 'bytes'>;
+  /** `maxLogBytes` is the current limit. */
   readonly limits: Pick<NodeLimits, 'maxLogBytes' | 'trailingLogBytes'>;
   /** The last applied index that the store has flushed to disk. */
   readonly flushedIndex: number;

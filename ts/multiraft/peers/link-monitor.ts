@@ -5,8 +5,8 @@
 // - whether another voter would complete writes much sooner (slow-leader.ts).
 //
 // These measurements affect only routing and the choice of leaders, never the safety of Raft. Pings also carry the
-// durable positions by which a rollback is detected (ts/multiraft/membership/durable-position.ts), and the room on the
-// sender's disk (ts/kv/growth.ts).
+// durable positions by which a rollback is detected (ts/multiraft/membership/durable-position.ts), the room on the
+// sender's disk (ts/kv/growth.ts), and its compaction backlog (ts/multiraft/log/write-pacer.ts).
 import { fasterLeaders, SLOW_LATENCY_MS } from '../../placement/leader-latency.js';
 import type { ControlMessage, DiskReserve, LinkReport } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
@@ -47,6 +47,7 @@ export interface LinkMonitorOptions {
   readonly replicationFault: () => ReplicationFault | undefined;
   readonly roomBytes: () => number;
   readonly reserve: () => DiskReserve;
+  readonly compactionBacklog: () => number;
 }
 
 class Latency {
@@ -89,6 +90,7 @@ class Link {
   /** A peer is assumed to have room until it reports otherwise. */
   roomBytes = Number.POSITIVE_INFINITY;
   reserve: DiskReserve | undefined;
+  compactionBacklog = 0;
   #lastPongAt: number;
 
   constructor(now: number) {
@@ -111,6 +113,7 @@ class Link {
     this.peerLinks = [];
     this.roundTrip.clearSamples();
     this.replicationFault = undefined;
+    this.compactionBacklog = 0;
     this.#lastPongAt = now; // A new connection gets the full time for its first pong.
   }
 }
@@ -175,6 +178,12 @@ export class LinkMonitor {
     return this.#links.get(node)?.roomBytes ?? Number.POSITIVE_INFINITY;
   }
 
+  /** Returns the node's `StorageProgress.compactionBacklog`, or zero if it is not connected. */
+  compactionBacklogOf(node: number): number {
+    if (node === this.#options.nodeId) return this.#options.compactionBacklog();
+    return this.#links.get(node)?.compactionBacklog ?? 0;
+  }
+
   /** Returns undefined while the node has room, and so has not started to use its reserve. */
   reserveOf(node: number): DiskReserve | undefined {
     const { nodeId, roomBytes, reserve } = this.#options;
@@ -201,6 +210,7 @@ export class LinkMonitor {
         link.replicationFault = message.replicationFault;
         link.roomBytes = message.roomBytes;
         link.reserve = message.reserve;
+        link.compactionBacklog = Math.min((message.backlogPercent ?? 0) / 100, 1);
         this.#leastPeerRoomBytes = Math.min(this.#leastPeerRoomBytes, link.roomBytes);
         link.durablePosition = message.durablePosition ?? link.durablePosition;
       }
@@ -231,7 +241,8 @@ export class LinkMonitor {
     );
     this.#chooseRelays(working, now);
     const ping = { sentAt: Math.floor(now), links: this.#ownLinks, durablePosition: this.#options.durablePosition() };
-    const disk = { syncMs, roomBytes, ...(reserve && { reserve }) };
+    const backlogPercent = Math.round(100 * this.#options.compactionBacklog());
+    const disk = { syncMs, roomBytes, ...(reserve && { reserve }), ...(backlogPercent > 0 && { backlogPercent }) };
     const replicationFault = this.#options.replicationFault();
     for (const peer of peers.filter(isConnected))
       controlMessages.send(peer, { type: 'ping', group: META_GROUP, ...ping, ...disk, replicationFault });

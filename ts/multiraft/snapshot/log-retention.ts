@@ -1,18 +1,13 @@
 import type { ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 
-/** The log kept for a recovering follower is at most this many times the configured log size limit, `maxLogBytes`. */
+/** The log kept for a recovering follower is at most this many times the log's usual limit. */
 const LOG_LIMIT_FACTOR_MAX = 8;
 
 interface RecoveringFollower {
-  /** The number of snapshots tried for this follower, including one that is still being created. */
+  /** One more than the number of its snapshots that the log was compacted past. */
   readonly attempts: number;
-  /** True while the snapshot for the current attempt is being created. */
-  readonly awaitsCreation: boolean;
-  /**
-   * The follower needs the entries after this index. While its snapshot is being created, this is a lower bound for the
-   * snapshot's index. During the transfer it is the snapshot's index, and afterwards the follower's match index.
-   */
+  /** The follower needs the entries after this index: first that of its snapshot, and later its match index. */
   index: number;
 }
 
@@ -31,32 +26,20 @@ export class SnapshotLogRetention {
   readonly #followers = new Map<ReplicaId, RecoveringFollower>();
 
   /**
-   * Called when the transfer of the snapshot at `index` to a follower starts. Resending the same snapshot, for example
-   * after a network error, is not a new attempt. Only a newer snapshot is, because it shows that the log after the
-   * previous one was compacted too early.
+   * Called when a snapshot at `index` or later is opened for a follower. That counts as another attempt only if the
+   * entries that the follower needed after its previous snapshot were compacted, and not after a restart or an error.
+   *
+   * @param firstIndex - The first index of the log.
    */
-  onTransferStarted(followerId: ReplicaId, index: number): void {
+  onTransferStarted(followerId: ReplicaId, index: number, firstIndex: number): void {
     const previous = this.#followers.get(followerId);
-    if (previous !== undefined && index <= previous.index && !previous.awaitsCreation) return;
-    // If the snapshot was awaited, `onAwaitingSnapshot` has already counted this attempt.
-    const attempts = previous === undefined ? 1 : previous.attempts + (previous.awaitsCreation ? 0 : 1);
-    this.#followers.set(followerId, { attempts, awaitsCreation: false, index });
+    const attempts = previous === undefined ? 1 : previous.attempts + Number(previous.index < firstIndex - 1);
+    this.#followers.set(followerId, { attempts, index });
   }
 
-  /**
-   * Called repeatedly while a follower waits for a new snapshot to be created. Counts one attempt, and retains the log
-   * after that snapshot.
-   *
-   * @param latestIndex - The index of the latest existing snapshot, or zero if there is none.
-   * @param newSnapshotIndexMin - A lower bound for the index of the new snapshot.
-   */
-  onAwaitingSnapshot(followerId: ReplicaId, latestIndex: number, newSnapshotIndexMin: number): void {
-    const previous = this.#followers.get(followerId);
-    if (previous !== undefined && latestIndex < previous.index) return;
-    // Storing an index above `latestIndex` triggers the early return above in later calls, so the attempt is counted
-    // only once.
-    const index = Math.max(newSnapshotIndexMin, latestIndex + 1);
-    this.#followers.set(followerId, { attempts: (previous?.attempts ?? 0) + 1, awaitsCreation: true, index });
+  /** Stops retaining the log for a follower that is not expected to take a snapshot soon. */
+  release(followerId: ReplicaId): void {
+    this.#followers.delete(followerId);
   }
 
   /**

@@ -2,19 +2,17 @@ import type { Clock, Random } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import type { SnapshotFrame } from '../../proto/snapshot-frames.js';
+import type { SnapshotHeader } from '../../proto/snapshot-header.js';
 import type { ReplicaId, SnapshotMessage } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { SnapshotPosition } from '../../raft/ready.js';
 import type { Network } from '../../transport/network.js';
 import type { Applier } from '../log/applier.js';
 import type { NodeLimits } from '../options.js';
-import type { Callback, SnapshotFiles, SnapshotInfo } from './files.js';
 import { SnapshotReceiver, type SnapshotReceiverOptions } from './receiver.js';
 import { SnapshotSender, type SnapshotSenderOptions } from './sender.js';
+import type { SnapshotStreams } from './streams.js';
 import type { SnapshotTraffic } from './traffic.js';
-
-/** The delay before a failed snapshot creation is retried. */
-const RETRY_MS = 1_000;
 
 /**
  * An installation that fails with one of these errors has changed nothing. Any other error means that the whole storage
@@ -31,8 +29,8 @@ const RECOVERABLE_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'ERAFT_SNAPSHOT_LOST',
 ]);
 
-export interface SnapshotManagerOptions extends Pick<SnapshotSenderOptions, 'roomBytesOf'> {
-  readonly files: SnapshotFiles;
+export interface SnapshotManagerOptions extends Pick<SnapshotSenderOptions, 'roomBytesOf' | 'compactionBacklogOf'> {
+  readonly streams: SnapshotStreams;
   readonly network: Network;
   readonly clock: Clock;
   readonly random: Random;
@@ -64,50 +62,30 @@ export interface SnapshotTarget
    */
   readonly confForSnapshot: (conf: Uint8Array | undefined) => Uint8Array;
   /** Called after a snapshot has replaced the state machine and the log, and `conf` was saved with it. */
-  readonly onInstalled: (info: SnapshotInfo, conf: Uint8Array) => void;
+  readonly onInstalled: (header: SnapshotHeader, conf: Uint8Array) => void;
 }
 
-/** A pending request for a snapshot at `minIndex` or later. */
-interface CreateRequest {
-  readonly minIndex: number;
-  readonly done: Callback<SnapshotInfo>;
-}
-
-/** Creates, sends, receives and installs the snapshots of one replica. */
+/** Sends, receives and installs the snapshots of one replica. */
 export class SnapshotManager {
-  /** True if the latest attempt to create a snapshot has failed. */
-  hasCreationFailed = false;
   readonly #sender: SnapshotSender;
   readonly #receiver: SnapshotReceiver;
-  readonly files: SnapshotFiles;
+  readonly streams: SnapshotStreams;
   readonly #target: SnapshotTarget;
   readonly #options: SnapshotManagerOptions;
-  #isCreating = false;
-  #creatingFromIndex = Number.POSITIVE_INFINITY; // a lower bound for the index of the snapshot being created
-  #createRetryAt = Number.NEGATIVE_INFINITY;
-  #createRequests: CreateRequest[] = [];
   #pendingInstall: SnapshotPosition | null = null; // starts once the applier's batches in progress have finished
   #stopped = false;
 
   constructor(target: SnapshotTarget, options: SnapshotManagerOptions) {
     this.#target = target;
     this.#options = options;
-    this.files = options.files;
-    this.#sender = new SnapshotSender({ ...options, ...target, requestSnapshot: () => this.#createForFollower() });
+    this.streams = options.streams;
+    this.#sender = new SnapshotSender({ ...options, ...target });
     this.#receiver = new SnapshotReceiver({ ...options, ...target });
   }
 
-  /** The most recently created or received snapshot, or null if there is none. */
-  get latest(): SnapshotInfo | null {
-    return this.files.latest();
-  }
-
-  /**
-   * The log must keep the entries after this index, for followers that are receiving a snapshot or are waiting for the
-   * one being created.
-   */
+  /** The log must keep the entries after this index, for followers that are recovering from a snapshot. */
   get retainAfterIndex(): number {
-    return Math.min(this.#creatingFromIndex, this.#sender.retainAfterIndex);
+    return this.#sender.retainAfterIndex;
   }
 
   /** The factor by which the log may exceed its configured size and entry limits to honour `retainAfterIndex`. */
@@ -142,15 +120,6 @@ export class SnapshotManager {
   }
 
   /**
-   * Creates a snapshot that includes everything applied so far. If the snapshot in progress is too old for that, the
-   * request waits for the next one.
-   */
-  create(done: Callback<SnapshotInfo>): void {
-    this.#createRequests.push({ minIndex: this.#target.applier.applied, done });
-    if (!this.#isCreating) this.#startCreate();
-  }
-
-  /**
    * @param from - The sender's node id.
    * @param tail - The chunk's bytes, if the frame is a chunk.
    */
@@ -161,7 +130,7 @@ export class SnapshotManager {
   }
 
   /**
-   * Returns whether the snapshot message may be passed to `RaftNode.step`, which is only once the snapshot's file has
+   * Returns whether the snapshot message may be passed to `RaftNode.step`, which is only once the whole snapshot has
    * arrived.
    */
   mayStep(message: SnapshotMessage): boolean {
@@ -201,21 +170,18 @@ export class SnapshotManager {
   stop(): void {
     this.#stopped = true;
     this.#sender.stop();
+    this.#receiver.discard();
   }
 
   #startInstall(position: SnapshotPosition): void {
-    const info = this.#receiver.findComplete(position);
-    if (info === null) {
+    const header = this.#receiver.findComplete(position);
+    if (header === null) {
       this.#onInstallFailed(position, new EraftError('ERAFT_SNAPSHOT_LOST', 'the received snapshot no longer exists'));
       return;
     }
-    this.#options.logger.info('installing a snapshot', {
-      group: this.#target.group,
-      index: position.index,
-      bytes: info.bytes,
-    });
-    const conf = this.#target.confForSnapshot(info.conf);
-    this.#options.files.install(position, conf, (error) => {
+    this.#options.logger.info('installing a snapshot', { group: this.#target.group, index: position.index });
+    const conf = this.#target.confForSnapshot(header.conf);
+    this.streams.install(position, conf, (error) => {
       if (this.#stopped) return;
       if (error !== null) {
         this.#onInstallFailed(position, error);
@@ -224,7 +190,7 @@ export class SnapshotManager {
       this.#options.snapshotTraffic.installed += 1;
       this.#receiver.onInstallFinished(/* succeeded */ true);
       this.#options.logger.info('installed a snapshot', { group: this.#target.group, index: position.index });
-      this.#target.onInstalled(info, conf);
+      this.#target.onInstalled(header, conf);
     });
   }
 
@@ -237,35 +203,5 @@ export class SnapshotManager {
     this.#receiver.onInstallFinished(/* succeeded */ false);
     this.#target.applier.resume();
     this.#target.raft.onInstallFailed(position.index);
-  }
-
-  #createForFollower(): void {
-    if (!this.#isCreating && this.#options.clock.now() >= this.#createRetryAt) this.#startCreate();
-  }
-
-  #startCreate(): void {
-    const appliedIndex = this.#target.applier.applied;
-    this.#isCreating = true;
-    this.#creatingFromIndex = appliedIndex;
-    this.#options.files.create((error, info) => {
-      this.#isCreating = false;
-      this.hasCreationFailed = info === null;
-      this.#creatingFromIndex = Number.POSITIVE_INFINITY;
-      const { clock, logger } = this.#options;
-      if (info === null) {
-        this.#createRetryAt = clock.now() + RETRY_MS;
-        logger.warn('cannot create a snapshot', { error });
-      } else {
-        this.#options.snapshotTraffic.created += 1;
-        logger.info('created a snapshot', { index: info.index, bytes: info.bytes });
-      }
-      // Newer requests wait for the next snapshot. The others get this result, even if it is an error.
-      const answered = this.#createRequests.filter((request) => request.minIndex <= appliedIndex);
-      this.#createRequests = this.#createRequests.filter((request) => request.minIndex > appliedIndex);
-      for (const { done } of answered) done(error, info);
-      if (this.#stopped) return;
-      if (this.#createRequests.length > 0 && !this.#isCreating) this.#startCreate();
-      this.#sender.advance();
-    });
   }
 }

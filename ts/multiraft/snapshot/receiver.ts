@@ -8,24 +8,32 @@ import {
   type SnapshotOffer,
   type SnapshotResponse,
 } from '../../proto/snapshot-frames.js';
+import type { SnapshotHeader } from '../../proto/snapshot-header.js';
 import type { SnapshotMessage } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { SnapshotPosition } from '../../raft/ready.js';
 import type { Network } from '../../transport/network.js';
-import type { SnapshotFiles, SnapshotInfo } from './files.js';
+import { WINDOW_CHUNKS_MAX } from './outgoing.js';
+import { PROGRESS_TIMEOUT_MS } from './sender.js';
+import type { SnapshotStreams } from './streams.js';
 import type { SnapshotTraffic } from './traffic.js';
 
-// The limit on chunks that are received but not yet written. A sender never has this many unacknowledged.
-const PENDING_CHUNKS_MAX = 4;
+/** The rows of a snapshot are deleted after this time without a frame. By then the sender has released its view. */
+const IDLE_TIMEOUT_MS = 2 * PROGRESS_TIMEOUT_MS;
+/** In the same term, a transfer gives way to that of another sender only after this time without a frame. */
+const SENDER_SILENCE_MS = 5_000;
 /** The delay before a failed installation is retried. */
 const RETRY_MS = 1_000;
 
 export interface SnapshotReceiverOptions {
   readonly group: number;
   readonly raft: Pick<RaftNode, 'term' | 'leader' | 'commit' | 'installing' | 'termAt'>;
-  readonly files: SnapshotFiles;
+  readonly streams: SnapshotStreams;
   readonly isStoreDamaged: () => boolean;
-  /** See `ReplicaDamage.snapshotIndexMin`. Such a snapshot may come from any member, and may be behind the log. */
+  /**
+   * Returns the lowest index of a snapshot that can replace a lost state, or Infinity if the state is not lost. Such a
+   * snapshot may come from any member, and may be behind the log.
+   */
   readonly restoreIndexMin: () => number;
   /** The node's counters of snapshot bytes. */
   readonly snapshotTraffic: SnapshotTraffic;
@@ -40,27 +48,27 @@ interface IncomingTransfer {
   /** The sender's node id. */
   from: number;
   offer: SnapshotOffer;
-  /**
-   * The index of the next chunk to accept. Earlier chunks are written or being written. Undefined until
-   * `files.receive` has reported how many chunks an earlier attempt has stored.
-   */
-  nextChunk: number | undefined;
-  /** The number of chunks that are being written. */
-  pendingChunks: number;
+  /** A transfer is `starting` until the storage engine has found space for it. */
+  state: { readonly kind: 'starting' | 'receiving' } | { readonly kind: 'complete'; readonly header: SnapshotHeader };
+  /** The number of chunks that were passed to the storage engine, and the number of those that it has stored. */
+  acceptedChunks: number;
+  storedChunks: number;
+  receivedBytes: number;
+  lastActivityAt: number;
 }
 
 /**
- * Receives one snapshot at a time from the leader. The leader first sends an *offer* that describes the snapshot, then
- * the chunks, and finally Raft's snapshot message, which carries no data. An offer of a different snapshot replaces the
- * transfer in progress.
+ * Receives one snapshot at a time, normally from the leader. The leader first sends an *offer* that describes the
+ * snapshot, then the chunks, and finally Raft's snapshot message, which carries no data. An offer of a different snapshot
+ * replaces the transfer in progress.
  *
  * SAFETY: bytes from the network are about to replace the replica's whole state.
- * Claim:   the Raft core (`RaftNode`) learns of a snapshot only when all of it is received, verified and durable, and
- *          the old state is untouched until then. No string from a peer is used as a file name.
- * Why:     chunks are written to a separate file, named by index and term. Each chunk's checksum and position are
- *          verified, and the last chunk is verified against all others, before the file counts as complete. `mayStep`
- *          withholds the Raft snapshot message until then.
- * Assumes: native/core/src/snapshot/receiver.rs performs these checks. Installation verifies the whole file again.
+ * Claim:   the Raft core (`RaftNode`) learns of a snapshot only when all of it is received and verified, and the old
+ *          state is untouched until the new one is durable.
+ * Why:     rows are written to a separate keyspace. Each chunk's checksum and position are verified, and the last chunk
+ *          is verified against all others, before the snapshot counts as complete. `mayStep` withholds the Raft
+ *          snapshot message until then.
+ * Assumes: native/core/src/engine/snapshots/receive.rs performs these checks, and install.rs makes the rows durable.
  * Tested:  test/unit/multiraft/snapshot-transfer.test.ts
  */
 export class SnapshotReceiver {
@@ -68,8 +76,6 @@ export class SnapshotReceiver {
   indexWithoutSpace: number | undefined;
   readonly #options: SnapshotReceiverOptions;
   #incoming: IncomingTransfer | null = null;
-  // A completely received snapshot, protected from deletion until it is installed or obsolete.
-  #pinned: SnapshotInfo | null = null;
   /** After a failed installation, the time before which no other one starts. */
   #retryAt = Number.NEGATIVE_INFINITY;
 
@@ -78,63 +84,71 @@ export class SnapshotReceiver {
   }
 
   onOffer(from: number, offer: SnapshotOffer): void {
-    const { index, logTerm: term, id, chunkCount, bytes, transferId } = offer;
+    const { streams, clock, group, logger } = this.#options;
+    const { index, logTerm: term, id, bytes, transferId } = offer;
     const rejection = this.#checkOffer(from, offer);
     if (rejection !== undefined) {
       this.#reply(from, { kind: 'rejected', transferId, ...rejection });
       return;
     }
     const current = this.#incoming;
-    if (current !== null && current.offer.id === id && current.offer.bytes === bytes) {
+    if (current?.offer.id === id) {
       // The same snapshot is offered again, after a reconnection or a lost frame.
       current.from = from;
       current.offer = offer;
-      const { nextChunk } = current;
-      if (nextChunk !== undefined) this.#reply(from, { kind: 'progress', transferId, nextChunk });
+      if (current.state.kind !== 'starting') this.#acknowledge(current);
       return;
     }
-    const incoming: IncomingTransfer = { from, offer, nextChunk: undefined, pendingChunks: 0 };
+    const progress = { acceptedChunks: 0, storedChunks: 0, receivedBytes: 0, lastActivityAt: clock.now() };
+    const incoming: IncomingTransfer = { from, offer, state: { kind: 'starting' }, ...progress };
     this.#incoming = incoming;
-    this.#options.files.receive({ index, term, id, chunks: chunkCount, bytes }, (error, nextChunk) => {
-      this.indexWithoutSpace = error?.code === 'ERAFT_DISK_FULL' ? index : undefined;
-      if (nextChunk === null || this.#incoming !== incoming) {
+    streams.receive({ index, term, id, bytes }, (error) => {
+      if (this.#incoming !== incoming) return;
+      this.indexWithoutSpace = undefined;
+      if (error !== null) {
         this.#abandon(incoming, error);
         return;
       }
-      incoming.nextChunk = nextChunk;
-      const { group, logger } = this.#options;
-      logger.info('receiving a snapshot', { peer: incoming.from, group, index, chunks: chunkCount, next: nextChunk });
-      this.#acknowledge(incoming, nextChunk);
+      incoming.state = { kind: 'receiving' };
+      logger.info('receiving a snapshot', { peer: incoming.from, group, index, bytes });
+      this.#acknowledge(incoming);
     });
   }
 
   onChunk(from: number, { transferId, chunkIndex }: SnapshotChunk, chunk: Uint8Array): void {
     const incoming = this.#incoming;
-    if (incoming === null || incoming.from !== from || incoming.offer.transferId !== transferId) return;
+    if (incoming?.state.kind !== 'receiving' || incoming.from !== from || incoming.offer.transferId !== transferId)
+      return;
     // Ignore duplicate and out-of-order chunks. The sender times out, offers again, and learns where to resume.
-    if (chunkIndex !== incoming.nextChunk || incoming.pendingChunks >= PENDING_CHUNKS_MAX) return;
-    incoming.nextChunk = chunkIndex + 1;
-    incoming.pendingChunks += 1;
+    if (chunkIndex !== incoming.acceptedChunks || chunkIndex >= incoming.storedChunks + WINDOW_CHUNKS_MAX) return;
+    incoming.acceptedChunks += 1;
+    incoming.receivedBytes += chunk.length;
     this.#options.snapshotTraffic.receivedBytes += chunk.length;
-    this.#options.files.receiveChunk(chunkIndex, chunk, (error, nextChunk) => {
-      incoming.pendingChunks -= 1;
-      if (nextChunk === null || this.#incoming !== incoming) this.#abandon(incoming, error);
-      else this.#acknowledge(incoming, nextChunk);
+    this.#options.streams.receiveChunk(chunk, (error, progress) => {
+      if (this.#incoming !== incoming) return;
+      if (progress === null) {
+        this.#abandon(incoming, error);
+        return;
+      }
+      incoming.storedChunks += 1;
+      if (progress.kind === 'complete') incoming.state = progress;
+      this.#acknowledge(incoming);
     });
   }
 
-  /** Returns the complete local snapshot at the given index and term, or null if there is none. */
-  findComplete({ index, term }: SnapshotPosition): SnapshotInfo | null {
-    for (const info of [this.#pinned, this.#options.files.latest()]) {
-      if (info !== null && info.index === index && info.term === term) return info;
-    }
-    return null;
+  /** Returns the completely received snapshot if it has the given index and term, and otherwise null. */
+  findComplete({ index, term }: SnapshotPosition): SnapshotHeader | null {
+    const header = this.#complete;
+    return header?.index === index && header.term === term ? header : null;
+  }
+
+  get #complete(): SnapshotHeader | null {
+    return this.#incoming?.state.kind === 'complete' ? this.#incoming.state.header : null;
   }
 
   /**
-   * Returns whether a snapshot message may be passed to the Raft core. That is the case if the snapshot's file is
-   * complete, or if the core will not install the snapshot anyway. If the file is missing, this also tells the sender
-   * so.
+   * Returns whether a snapshot message may be passed to the Raft core. That is the case if the snapshot is
+   * complete, or if the core will not install it anyway. If it is missing, this also tells the sender so.
    */
   mayStep(message: SnapshotMessage): boolean {
     const { raft, clock } = this.#options;
@@ -148,34 +162,42 @@ export class SnapshotReceiver {
     return false;
   }
 
-  /** Discards received snapshots that log replication has made obsolete. Called each time the replica is processed. */
+  /**
+   * Discards the snapshot if log replication has made it obsolete, or its sender has gone. Called each time the replica
+   * is processed.
+   */
   discardObsolete(): void {
-    const { commit, installing } = this.#options.raft;
-    if (installing) return;
-    const obsoleteUpTo = Math.min(commit, this.#options.restoreIndexMin() - 1);
-    if (this.#pinned !== null && this.#pinned.index <= obsoleteUpTo) this.#unpin();
-    if (this.#incoming !== null && this.#incoming.offer.index <= obsoleteUpTo) this.#incoming = null;
+    const { raft, restoreIndexMin, clock } = this.#options;
+    const incoming = this.#incoming;
+    if (incoming === null || raft.installing) return;
+    const isObsolete = incoming.offer.index <= Math.min(raft.commit, restoreIndexMin() - 1);
+    if (isObsolete || clock.now() - incoming.lastActivityAt > IDLE_TIMEOUT_MS) this.discard();
+  }
+
+  /** Deletes the rows of the incoming snapshot, if there is one. */
+  discard(): void {
+    if (this.#incoming !== null) this.#options.streams.cancelReceive();
+    this.#incoming = null;
   }
 
   /** The received snapshot, if it can now replace a state that was lost. */
-  get restorable(): SnapshotInfo | null {
+  get restorable(): SnapshotHeader | null {
     const { restoreIndexMin, clock } = this.#options;
-    return (this.#pinned?.index ?? 0) >= restoreIndexMin() && clock.now() >= this.#retryAt ? this.#pinned : null;
+    const header = this.#complete;
+    return (header?.index ?? 0) >= restoreIndexMin() && clock.now() >= this.#retryAt ? header : null;
   }
 
   /** The progress of the incoming snapshot, for the node's status. Undefined if there is none. */
   get statusNote(): string | undefined {
     const incoming = this.#incoming;
-    if (incoming?.nextChunk === undefined) return undefined;
-    const { index, bytes, chunkCount } = incoming.offer;
-    const percent = Math.floor((100 * incoming.nextChunk) / chunkCount);
-    return `this replica is far behind and is receiving a snapshot at index ${index}: ${percent}% of ${bytes} bytes received`;
+    if (incoming === null || incoming.state.kind === 'starting') return undefined;
+    const { offer, receivedBytes } = incoming;
+    return `this replica is far behind and is receiving a snapshot at index ${offer.index}: ${receivedBytes} of about ${Math.max(offer.bytes, receivedBytes)} bytes received`;
   }
 
   onInstallFinished(succeeded: boolean): void {
     if (!succeeded) this.#retryAt = this.#options.clock.now() + RETRY_MS;
-    this.#incoming = null;
-    this.#unpin();
+    this.discard();
   }
 
   /**
@@ -191,37 +213,31 @@ export class SnapshotReceiver {
       return { code: 'ERAFT_NOT_LEADER', reason: 'the follower has a different term or leader' };
     if (index <= raft.commit && !restoresState)
       return { code: 'ERAFT_BAD_REQUEST', reason: `the follower has already committed index ${raft.commit}` };
-    return raft.installing ? { code: 'ERAFT_OVERLOADED', reason: 'another snapshot is being installed' } : undefined;
+    if (raft.installing) return { code: 'ERAFT_OVERLOADED', reason: 'another snapshot is being installed' };
+    if (this.#hasOtherSender(from)) return { code: 'ERAFT_OVERLOADED', reason: 'another node is sending a snapshot' };
+    return undefined;
   }
 
-  #acknowledge(incoming: IncomingTransfer, nextChunk: number): void {
-    const { from, offer } = incoming;
-    if (nextChunk === offer.chunkCount) this.#pin(offer.id);
-    this.#reply(from, { kind: 'progress', transferId: offer.transferId, nextChunk });
+  /** Two members that both try to restore a lost state must not replace each other's transfers forever. */
+  #hasOtherSender(from: number): boolean {
+    const { raft, clock } = this.#options;
+    const incoming = this.#incoming;
+    if (incoming === null || incoming.from === from || incoming.offer.term !== raft.term) return false;
+    return clock.now() - incoming.lastActivityAt < SENDER_SILENCE_MS;
   }
 
-  /** Pins a completely received snapshot, so that it is not deleted if a newer one is created locally. */
-  #pin(id: string): void {
-    const { files } = this.#options;
-    const latest = files.latest();
-    if (latest?.id !== id || this.#pinned?.id === id) return;
-    this.#unpin();
-    files.pin(id);
-    this.#pinned = latest;
+  #acknowledge(incoming: IncomingTransfer): void {
+    const { from, offer, state, storedChunks: nextChunk } = incoming;
+    const { transferId } = offer;
+    incoming.lastActivityAt = this.#options.clock.now();
+    if (state.kind === 'complete') this.#reply(from, { kind: 'complete', transferId });
+    else this.#reply(from, { kind: 'progress', transferId, nextChunk });
   }
 
-  #unpin(): void {
-    if (this.#pinned !== null) this.#options.files.unpin(this.#pinned.id);
-    this.#pinned = null;
-  }
-
-  /**
-   * Ends a transfer after a disk error or an invalid chunk, unless it was superseded. The stored chunks are reused if
-   * the snapshot is offered again.
-   */
+  /** Ends a transfer after a disk error or an invalid chunk. */
   #abandon(incoming: IncomingTransfer, error: EraftError | null): void {
-    if (this.#incoming !== incoming) return;
-    this.#incoming = null;
+    this.discard();
+    if (error?.code === 'ERAFT_DISK_FULL') this.indexWithoutSpace = incoming.offer.index;
     const { from, offer } = incoming;
     const [code, reason] = [error?.code ?? 'ERAFT_FAILED', error?.message ?? 'the snapshot was not accepted'];
     this.#reply(from, { kind: 'rejected', transferId: offer.transferId, code, reason });

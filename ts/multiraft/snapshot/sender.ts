@@ -7,20 +7,24 @@ import { encodeSnapshotChunk, encodeSnapshotOffer, type SnapshotAck } from '../.
 import type { ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { Network } from '../../transport/network.js';
+import { WritePacer } from '../log/write-pacer.js';
 import type { NodeLimits } from '../options.js';
-import type { SnapshotFiles, SnapshotInfo } from './files.js';
 import { SnapshotLogRetention } from './log-retention.js';
+import { OutgoingSnapshot } from './outgoing.js';
+import type { SnapshotStreams } from './streams.js';
 import type { SnapshotTraffic } from './traffic.js';
 
-/** The maximum number of unacknowledged chunks per follower. */
-const WINDOW_CHUNKS = 2;
 /** No chunk is sent while more than this is queued for the peer, so that appends and heartbeats go first. */
 const QUEUE_BYTES_MAX = 256 * KiB;
 const RESPONSE_TIMEOUT_MS = 3_000;
-const OFFERS_MAX = 10; // a transfer fails after this many unanswered offers in a row
+/**
+ * A transfer fails after this time without a stored chunk, because its *view*, a RocksDB snapshot, keeps
+ * overwritten data on disk.
+ */
+export const PROGRESS_TIMEOUT_MS = 60_000;
 /** The delay before a failed transfer is retried. */
 const RETRY_MS = 1_000;
-/** Sets the delay after a follower had no space for a snapshot, during which this node deletes its own copy. */
+/** After a follower had no space for a snapshot, the next offer waits 1 ms per this many bytes, up to a minute. */
 const REFUSED_BYTES_PER_MS = 1_000;
 
 export interface SnapshotSenderOptions {
@@ -37,7 +41,7 @@ export interface SnapshotSenderOptions {
     | 'onSnapshotFailed'
     | 'forcedSnapshotIndex'
   >;
-  readonly files: SnapshotFiles;
+  readonly streams: SnapshotStreams;
   readonly network: Network;
   readonly clock: Clock;
   readonly random: Random;
@@ -45,11 +49,6 @@ export interface SnapshotSenderOptions {
   readonly limits: NodeLimits;
   /** Shared by all replicas of the node. */
   readonly snapshotTraffic: SnapshotTraffic;
-  /**
-   * Requests the creation of a snapshot that is recent enough: the log must still have all entries after it. Called
-   * repeatedly until such a snapshot exists.
-   */
-  readonly requestSnapshot: () => void;
   /** Returns the log index of the current configuration. */
   readonly confIndex: () => number;
   /** Returns whether the local replica is quarantined, so that its data must not reach another replica. */
@@ -57,43 +56,44 @@ export interface SnapshotSenderOptions {
   /** Returns the lowest index of the snapshot that a member without state asks for. Any replica may be asked. */
   readonly requestedIndex: (member: ReplicaId) => number | undefined;
   readonly applier: { readonly applied: number };
+  /** Returns the free disk space that a node may use for new data. */
   readonly roomBytesOf: (node: number) => number;
+  readonly compactionBacklogOf: (node: number) => number;
   /** Must be called after a frame was queued. */
   readonly requestNetworkFlush: () => void;
 }
 
-type Phase = 'queued' | 'offered' | 'sending' | 'delivered';
+/**
+ * A `queued` transfer waits for the applied index, for a connection, or for one of the node's `snapshotStreamsMax`
+ * concurrent streams. Its snapshot is then opened, offered (described to the follower), sent, and finally delivered. An
+ * `interrupted` transfer has a snapshot, and offers it again when it can.
+ */
+type Phase =
+  | { readonly kind: 'queued' | 'opening' }
+  | { readonly kind: 'offered' | 'sending' | 'interrupted' | 'delivered'; readonly snapshot: OutgoingSnapshot };
 
 interface Transfer {
   readonly to: ReplicaId;
-  /**
-   * A `queued` transfer waits for a snapshot, for a connection, or for one of the node's `snapshotStreamsMax`
-   * concurrent streams. It is then `offered` (described to the follower), `sending`, and finally `delivered`.
-   */
+  readonly pacer: WritePacer;
   phase: Phase;
-  /** Identifies the transfer in frames. A new id is assigned each time the transfer leaves the `queued` phase. */
+  /** Identifies the transfer in frames. It changes with each offer, unless that repeats an unanswered one. */
   id: number;
-  snapshot: SnapshotInfo | null;
-  /** The index of the next chunk to send. */
-  nextChunk: number;
-  /** The number of chunks, counted from the start of the file, that the follower has acknowledged. */
-  ackedChunks: number;
-  isReadingChunk: boolean;
   /** The time of the last response or offer. */
   lastActivityAt: number;
-  unansweredOffers: number;
+  /** The time at which the snapshot was opened, the follower last stored a chunk, or a rate limit held one back. */
+  lastProgressAt: number;
 }
 
 /**
- * Sends snapshots to the followers that need one according to the Raft core. The file is sent first, in chunks. Raft's
- * snapshot message follows once the follower has the whole file.
+ * Sends snapshots to the followers that need one according to the Raft core. The state is sent first, in chunks that
+ * are read from a view of the store. Raft's snapshot message follows once the follower has all of them.
  *
  * SAFETY: megabytes of chunks share a connection with heartbeats and appends.
- * Claim:   no message queues behind more than `WINDOW_CHUNKS` chunks of a transfer, however slow the peer, disk or
+ * Claim:   no message queues behind more than one window of a transfer (outgoing.ts), however slow the peer, disk or
  *          network is.
- * Why:     a chunk is sent only if at most `QUEUE_BYTES_MAX` bytes are queued for the peer, fewer than `WINDOW_CHUNKS`
- *          chunks are unacknowledged, and the node's snapshot rate limit allows it. The follower acknowledges a chunk
- *          after writing it, so a slow disk also slows the sender.
+ * Why:     a chunk is sent only if at most `QUEUE_BYTES_MAX` bytes are queued for the peer, the window has room, and
+ *          the node's snapshot rate limit allows it. The follower acknowledges a chunk after writing it, so a slow disk
+ *          also slows the sender.
  * Assumes: a chunk is at most 256 KiB plus one key-value pair (docs/internals/snapshot-format.md).
  * Tested:  test/unit/multiraft/snapshot-transfer.test.ts
  */
@@ -102,9 +102,8 @@ export class SnapshotSender {
   readonly logRetention = new SnapshotLogRetention();
   readonly #options: SnapshotSenderOptions;
   readonly #transfers = new Map<ReplicaId, Transfer>();
-  readonly #retryAt = new Map<ReplicaId, number>();
-  /** The last snapshot for which each node had no space, and its room at that time. */
-  readonly #refusals = new Map<number, { index: number; roomBytes: number; retryAt: number }>();
+  /** A follower gets no offer before the time `at`, unless the room on its disk grows beyond `roomBytes`. */
+  readonly #retries = new Map<ReplicaId, { readonly at: number; readonly roomBytes: number }>();
   #lastTransferId: number;
 
   constructor(options: SnapshotSenderOptions) {
@@ -120,9 +119,8 @@ export class SnapshotSender {
   /** Followers that are receiving a snapshot need the entries after this index. Infinity if there are none. */
   get retainAfterIndex(): number {
     let lowest = this.logRetention.retainAfterIndex;
-    for (const { snapshot } of this.#transfers.values()) {
-      if (snapshot !== null) lowest = Math.min(lowest, snapshot.index);
-    }
+    for (const { phase } of this.#transfers.values())
+      if ('snapshot' in phase) lowest = Math.min(lowest, phase.snapshot.announcement.index);
     return lowest;
   }
 
@@ -130,37 +128,27 @@ export class SnapshotSender {
     return this.#transfers.has(member);
   }
 
-  /** Queues a transfer to a follower, replacing any earlier one. */
+  /** Queues a transfer to a follower. If there is one already, its snapshot is offered again. */
   enqueue(to: ReplicaId): void {
     const previous = this.#transfers.get(to);
-    if (previous !== undefined) this.#end(previous);
-    const initial = {
-      nextChunk: 0,
-      ackedChunks: 0,
-      isReadingChunk: false,
-      lastActivityAt: 0,
-      unansweredOffers: 0,
-      snapshot: null,
-    };
-    this.#transfers.set(to, { to, phase: 'queued', id: 0, ...initial });
+    if (previous !== undefined) {
+      this.#interrupt(previous);
+      return;
+    }
+    const times = { lastActivityAt: 0, lastProgressAt: 0 };
+    this.#transfers.set(to, { to, pacer: new WritePacer(), phase: { kind: 'queued' }, id: 0, ...times });
     this.#options.logger.info('sending a snapshot to a replica that is new or too far behind', this.#logFields(to));
   }
 
-  /**
-   * Ends all transfers, so that they no longer count against `snapshotStreamsMax`. It does not unpin their snapshot
-   * files (a pin prevents automatic deletion); removing the replica deletes them regardless.
-   */
+  /** Ends all transfers, and releases their views. */
   stop(): void {
-    for (const transfer of this.#transfers.values()) this.#setPhase(transfer, 'queued');
-    this.#transfers.clear();
+    for (const transfer of [...this.#transfers.values()]) this.#end(transfer);
   }
 
-  /** Requeues the unfinished transfers to a node whose connection has ended. */
+  /** Interrupts the unfinished transfers to a node whose connection has ended. */
   onDisconnected(nodeId: number): void {
-    for (const transfer of this.#transfers.values()) {
-      if (nodeOf(transfer.to) !== nodeId || transfer.phase === 'delivered') continue;
-      this.#setPhase(transfer, 'queued'); // the response to the next offer says where to resume
-    }
+    for (const transfer of this.#transfers.values())
+      if (nodeOf(transfer.to) === nodeId && transfer.phase.kind !== 'delivered') this.#interrupt(transfer);
   }
 
   /**
@@ -169,146 +157,165 @@ export class SnapshotSender {
    */
   onResponse(from: number, ack: SnapshotAck): void {
     const transfer = [...this.#transfers.values()].find(({ to }) => nodeOf(to) === from);
-    const { snapshot, phase } = transfer ?? { snapshot: null, phase: 'queued' };
-    if (transfer === undefined || snapshot === null || phase === 'queued') return;
-    if (ack.kind === 'missing' && phase === 'delivered')
-      this.#fail(transfer, 'the follower does not have this snapshot');
-    if (ack.kind === 'missing' || ack.transferId !== transfer.id) return;
-    this.#refusals.delete(from);
-    if (ack.kind === 'rejected') {
-      const { clock, roomBytesOf } = this.#options;
-      const delayMs = snapshot.bytes / REFUSED_BYTES_PER_MS;
-      if (ack.code === 'ERAFT_DISK_FULL' && delayMs > RETRY_MS)
-        this.#refusals.set(from, {
-          index: snapshot.index,
-          roomBytes: roomBytesOf(from),
-          retryAt: clock.now() + delayMs,
-        });
-      this.#fail(transfer, `${ack.code}: ${ack.reason}`);
+    if (transfer === undefined || this.#options.isQuarantined()) return;
+    const { phase } = transfer;
+    if (ack.kind === 'missing') {
+      if (phase.kind === 'delivered') this.#fail(transfer, 'the follower does not have this snapshot');
       return;
     }
-    const { nextChunk } = ack;
-    if (
-      phase === 'delivered' ||
-      nextChunk > snapshot.chunks ||
-      (phase === 'sending' && nextChunk < transfer.ackedChunks)
-    )
+    if ((phase.kind !== 'offered' && phase.kind !== 'sending') || ack.transferId !== transfer.id) return;
+    if (ack.kind === 'rejected') this.#onRejected(transfer, phase.snapshot, ack);
+    else if (ack.kind === 'complete') this.#complete(transfer, phase.snapshot);
+    else this.#onProgress(transfer, phase.snapshot, ack.nextChunk);
+  }
+
+  #onRejected(transfer: Transfer, snapshot: OutgoingSnapshot, { code, reason }: SnapshotAck & { kind: 'rejected' }) {
+    const { clock, roomBytesOf } = this.#options;
+    const { to } = transfer;
+    if (code === 'ERAFT_NOT_LEADER') {
+      // After a broken connection, the follower may not have heard from its leader yet. It still has its chunks.
+      this.#interrupt(transfer);
+      this.#delayRetry(to);
       return;
-    if (phase === 'offered') transfer.nextChunk = nextChunk;
-    this.#setPhase(transfer, 'sending');
-    transfer.unansweredOffers = 0;
-    transfer.ackedChunks = nextChunk;
-    transfer.nextChunk = Math.max(transfer.nextChunk, nextChunk);
-    transfer.lastActivityAt = this.#options.clock.now();
-    if (nextChunk === snapshot.chunks) this.#complete(transfer, snapshot);
-    else this.#sendNextChunk(transfer, snapshot);
+    }
+    this.#fail(transfer, `${code}: ${reason}`);
+    if (code !== 'ERAFT_DISK_FULL') return;
+    this.logRetention.release(to);
+    const delayMs = Math.min(snapshot.announcement.bytes / REFUSED_BYTES_PER_MS, PROGRESS_TIMEOUT_MS);
+    if (delayMs > RETRY_MS)
+      this.#retries.set(to, { at: clock.now() + delayMs, roomBytes: 2 * roomBytesOf(nodeOf(to)) });
+  }
+
+  #onProgress(transfer: Transfer, snapshot: OutgoingSnapshot, nextChunk: number): void {
+    const now = this.#options.clock.now();
+    transfer.lastActivityAt = now;
+    if (snapshot.acknowledge(nextChunk, now)) transfer.lastProgressAt = now;
+    if (transfer.phase.kind === 'offered' && !snapshot.resumeAt(nextChunk)) {
+      this.#options.logger.info('a follower has lost its part of a snapshot', this.#logFields(transfer.to));
+      this.#restart(transfer);
+      return;
+    }
+    this.#setPhase(transfer, { kind: 'sending', snapshot });
+    this.#sendChunks(transfer);
   }
 
   /** Starts, continues and times out transfers. Called each time the replica is processed, and thus on each tick. */
   advance(): void {
-    for (const [to, at] of this.#retryAt) if (at <= this.#options.clock.now()) this.#retryAt.delete(to);
-    this.logRetention.update(this.#options.raft, this.#options.limits.trailingLogBytes);
+    const { raft, clock, limits, requestedIndex, roomBytesOf, isQuarantined } = this.#options;
+    for (const [to, { at, roomBytes }] of this.#retries)
+      if (at <= clock.now() || roomBytesOf(nodeOf(to)) > roomBytes) this.#retries.delete(to);
+    this.logRetention.update(raft, limits.trailingLogBytes);
     if (this.#transfers.size === 0) return;
     for (const transfer of [...this.#transfers.values()]) {
-      const isRequested = transfer.phase !== 'delivered' && this.#options.requestedIndex(transfer.to) !== undefined;
-      if (!this.#options.raft.needsSnapshot(transfer.to) && !isRequested) this.#end(transfer);
-      else if (this.#options.isQuarantined()) this.#suspend(transfer);
+      const isRequested = transfer.phase.kind !== 'delivered' && requestedIndex(transfer.to) !== undefined;
+      if (!raft.needsSnapshot(transfer.to) && !isRequested) this.#end(transfer);
+      else if (isQuarantined()) this.#suspend(transfer);
       else this.#advanceTransfer(transfer);
     }
   }
 
-  /** Keeps a transfer queued, so that it sends nothing until it ends with this replica's leadership. */
+  /** Keeps a transfer queued, so that it sends nothing while this replica is quarantined. */
   #suspend(transfer: Transfer): void {
-    if (transfer.phase === 'delivered') this.#fail(transfer, 'this replica is quarantined');
-    else this.#setPhase(transfer, 'queued');
+    if (transfer.phase.kind === 'delivered') this.#fail(transfer, 'this replica is quarantined');
+    else this.#setPhase(transfer, { kind: 'queued' });
   }
 
   #advanceTransfer(transfer: Transfer): void {
-    const { phase, snapshot } = transfer;
-    if (phase === 'delivered') return;
-    if (phase === 'queued') {
-      this.#start(transfer);
-      return;
-    }
-    if (snapshot === null) return;
-    if (snapshot.index < this.#options.raft.firstIndex - 1) {
-      this.#fail(transfer, 'the log was compacted past the snapshot; a newer one will be sent at a higher rate');
-      return;
-    }
-    const timedOut = this.#options.clock.now() - transfer.lastActivityAt > RESPONSE_TIMEOUT_MS;
-    if (timedOut && transfer.unansweredOffers >= OFFERS_MAX) this.#fail(transfer, 'the follower does not respond');
-    else if (timedOut) this.#offer(transfer, snapshot);
-    else if (phase === 'sending') this.#sendNextChunk(transfer, snapshot);
+    const { phase } = transfer;
+    if (phase.kind === 'queued') this.#open(transfer);
+    if (!('snapshot' in phase) || phase.kind === 'delivered') return;
+    const { snapshot } = phase;
+    const now = this.#options.clock.now();
+    if (snapshot.announcement.index < this.#options.raft.firstIndex - 1)
+      this.#fail(transfer, 'the log was compacted past the snapshot; a newer one will be sent, with a longer log');
+    else if (now - transfer.lastProgressAt > PROGRESS_TIMEOUT_MS) {
+      this.#fail(transfer, 'the follower has stored nothing for a minute');
+      this.logRetention.release(transfer.to);
+    } else if (phase.kind === 'interrupted') this.#resume(transfer, snapshot);
+    else if (now - transfer.lastActivityAt > RESPONSE_TIMEOUT_MS) this.#offer(transfer, snapshot);
+    else this.#sendChunks(transfer);
   }
 
-  #start(transfer: Transfer): void {
-    const { raft, files, network, limits, clock, requestSnapshot, roomBytesOf, applier } = this.#options;
-    if (clock.now() < (this.#retryAt.get(transfer.to) ?? 0)) return;
-    if (!network.connected(nodeOf(transfer.to)) || this.#options.snapshotTraffic.streams >= limits.snapshotStreamsMax)
-      return;
-    const refusal = this.#refusals.get(nodeOf(transfer.to));
-    if (refusal && clock.now() < refusal.retryAt && roomBytesOf(nodeOf(transfer.to)) <= 2 * refusal.roomBytes) return;
-    // Keys may have been deleted since the refusal, so that a newer snapshot fits.
-    const retryIndex = refusal ? Math.min(refusal.index + 1, applier.applied) : 0;
-    const latest = files.latest();
-    // The log must still have all entries after the snapshot, and the snapshot must include the current configuration.
-    // An older configuration may omit the receiver, which would then conclude that it is not a member.
-    const minIndex = Math.max(raft.firstIndex - 1, this.#options.confIndex(), raft.forcedSnapshotIndex(transfer.to));
-    if (
-      latest === null ||
-      latest.index < Math.max(minIndex, retryIndex, this.#options.requestedIndex(transfer.to) ?? 0)
-    ) {
-      this.#unpin(transfer);
-      // Until the new snapshot exists, keep the last `trailingLogBytes` of the log for this follower.
-      this.logRetention.onAwaitingSnapshot(transfer.to, latest?.index ?? 0, raft.suffixStart(limits.trailingLogBytes));
-      requestSnapshot();
-      return;
-    }
-    if (transfer.snapshot?.id !== latest.id) {
-      this.#unpin(transfer);
-      files.pin(latest.id);
-      this.logRetention.onTransferStarted(transfer.to, latest.index);
-    }
-    transfer.id = ++this.#lastTransferId;
-    transfer.unansweredOffers = 0;
-    this.#offer(transfer, latest);
+  /**
+   * The log must still have all entries after the snapshot, and the snapshot must include the current configuration. An
+   * older configuration may omit the receiver, which would then conclude that it is not a member.
+   */
+  #snapshotIndexMin(to: ReplicaId): number {
+    const { raft, confIndex, requestedIndex } = this.#options;
+    return Math.max(1, raft.firstIndex - 1, confIndex(), raft.forcedSnapshotIndex(to), requestedIndex(to) ?? 0);
   }
 
-  #offer(transfer: Transfer, snapshot: SnapshotInfo): void {
+  #mayOffer(to: ReplicaId): boolean {
+    return !this.#retries.has(to) && this.#options.network.connected(nodeOf(to));
+  }
+
+  #open(transfer: Transfer): void {
+    const { raft, streams, limits, clock, applier, snapshotTraffic } = this.#options;
+    const { to } = transfer;
+    if (!this.#mayOffer(to) || snapshotTraffic.streams >= limits.snapshotStreamsMax) return;
+    // Interrupted transfers resume without a free stream, so a link that keeps breaking must not multiply them.
+    if (snapshotTraffic.streams + snapshotTraffic.interrupted >= 2 * limits.snapshotStreamsMax) return;
+    if (applier.applied < this.#snapshotIndexMin(to)) return;
+    const opening: Phase = { kind: 'opening' };
+    this.#setPhase(transfer, opening);
+    this.logRetention.onTransferStarted(to, applier.applied, raft.firstIndex);
+    streams.open((error, opened) => {
+      if (transfer.phase !== opening) {
+        if (opened !== null) streams.close(opened.stream);
+      } else if (opened === null) this.#fail(transfer, error?.message ?? 'cannot open a snapshot');
+      else {
+        transfer.lastProgressAt = clock.now();
+        this.#offer(transfer, new OutgoingSnapshot(streams, opened));
+      }
+    });
+  }
+
+  /** Does not wait for a free stream, because the snapshot would expire meanwhile. */
+  #resume(transfer: Transfer, snapshot: OutgoingSnapshot): void {
+    const { raft, requestedIndex } = this.#options;
+    const { to } = transfer;
+    // A later change of the configuration does not matter: this snapshot's configuration includes the receiver.
+    const indexMin = Math.max(raft.forcedSnapshotIndex(to), requestedIndex(to) ?? 0);
+    if (snapshot.announcement.index < indexMin) this.#restart(transfer);
+    else if (this.#mayOffer(to)) this.#offer(transfer, snapshot);
+  }
+
+  #restart(transfer: Transfer): void {
+    this.#setPhase(transfer, { kind: 'queued' });
+    this.#open(transfer);
+  }
+
+  /** The response says where to start or to resume. */
+  #offer(transfer: Transfer, snapshot: OutgoingSnapshot): void {
     const { raft, group, clock } = this.#options;
-    const { index, term: logTerm, id, chunks: chunkCount, bytes } = snapshot;
-    this.#setPhase(transfer, 'offered');
-    transfer.snapshot = snapshot;
+    const { index, term: logTerm, id, bytes } = snapshot.announcement;
+    if (transfer.phase.kind !== 'offered') transfer.id = ++this.#lastTransferId;
+    this.#setPhase(transfer, { kind: 'offered', snapshot });
     transfer.lastActivityAt = clock.now();
-    transfer.unansweredOffers += 1;
-    const offer = { transferId: transfer.id, group, term: raft.term, index, logTerm, id, chunkCount, bytes };
+    const offer = { transferId: transfer.id, group, term: raft.term, index, logTerm, id, bytes };
     this.#sendFrame(transfer.to, encodeSnapshotOffer(offer), /* tail */ []);
   }
 
-  #sendNextChunk(transfer: Transfer, snapshot: SnapshotInfo): void {
-    const { files, network, clock } = this.#options;
-    const { to, id } = transfer;
-    if (transfer.isReadingChunk || transfer.nextChunk >= snapshot.chunks) return;
-    if (transfer.nextChunk - transfer.ackedChunks >= WINDOW_CHUNKS || network.queuedBytes(nodeOf(to)) > QUEUE_BYTES_MAX)
-      return;
-    if (!this.#options.snapshotTraffic.allows(clock.now())) return;
-    transfer.isReadingChunk = true;
-    const chunkIndex = transfer.nextChunk;
-    files.read(snapshot.id, chunkIndex, (error, bytes) => {
-      transfer.isReadingChunk = false;
-      const isCurrent = transfer.phase === 'sending' && transfer.id === id && transfer.nextChunk === chunkIndex;
-      if (!isCurrent || this.#transfers.get(to) !== transfer) return;
-      if (bytes === null) {
-        this.#fail(transfer, error?.message ?? 'cannot read the snapshot');
-        return;
-      }
+  #sendChunks(transfer: Transfer): void {
+    const { group, network, clock, snapshotTraffic, compactionBacklogOf } = this.#options;
+    const { to, id: transferId, phase, pacer } = transfer;
+    if (phase.kind !== 'sending') return;
+    const now = clock.now();
+    while (network.queuedBytes(nodeOf(to)) <= QUEUE_BYTES_MAX && snapshotTraffic.allows(now) && pacer.allows(now)) {
+      const chunk = phase.snapshot.takeNext(now);
+      if (chunk === undefined) break;
+      const { chunkIndex, bytes } = chunk;
       // If earlier transfers to this follower failed because the log was compacted, charge only a fraction of the bytes
       // to the rate limit. This transfer is then faster.
-      this.#options.snapshotTraffic.spend(bytes.length / this.logRetention.rateLimitFactor(to));
-      transfer.nextChunk = chunkIndex + 1;
-      const frame = encodeSnapshotChunk({ group: this.#options.group, transferId: id, chunkIndex }, bytes.length);
-      if (this.#sendFrame(to, frame, [bytes])) this.#options.snapshotTraffic.sentBytes += bytes.length;
-      this.#sendNextChunk(transfer, snapshot);
+      snapshotTraffic.spend(bytes.length / this.logRetention.rateLimitFactor(to));
+      pacer.spend(bytes.length, compactionBacklogOf(nodeOf(to)), now);
+      const frame = encodeSnapshotChunk({ group, transferId, chunkIndex }, bytes.length);
+      if (this.#sendFrame(to, frame, [bytes])) snapshotTraffic.sentBytes += bytes.length;
+    }
+    if (!snapshotTraffic.allows(now) || !pacer.allows(now)) transfer.lastProgressAt = now;
+    phase.snapshot.readAhead((error) => {
+      if (error === null) this.#sendChunks(transfer);
+      else this.#fail(transfer, error.message);
     });
   }
 
@@ -316,8 +323,10 @@ export class SnapshotSender {
    * Called when the follower has all chunks. `raft.offerSnapshot` sends Raft's own snapshot message, which is unrelated
    * to the offer that starts a transfer.
    */
-  #complete(transfer: Transfer, { index, term }: SnapshotInfo): void {
-    this.#setPhase(transfer, 'delivered');
+  #complete(transfer: Transfer, snapshot: OutgoingSnapshot): void {
+    const { index, term } = snapshot.announcement;
+    snapshot.close();
+    this.#setPhase(transfer, { kind: 'delivered', snapshot });
     this.#options.snapshotTraffic.sent += 1;
     this.#options.logger.info('a follower has received the whole snapshot', { ...this.#logFields(transfer.to), index });
     if (!this.#options.raft.needsSnapshot(transfer.to)) return; // the member has asked for it, and installs it by itself
@@ -332,34 +341,42 @@ export class SnapshotSender {
     return queued; // a dropped frame is detected by the response timeout
   }
 
+  #interrupt(transfer: Transfer): void {
+    const { phase } = transfer;
+    this.#setPhase(transfer, 'snapshot' in phase ? { ...phase, kind: 'interrupted' } : { kind: 'queued' });
+  }
+
   #fail(transfer: Transfer, reason: string): void {
     this.#end(transfer);
-    this.#retryAt.set(transfer.to, this.#options.clock.now() + RETRY_MS);
+    this.#delayRetry(transfer.to);
     this.#options.logger.warn('a snapshot transfer failed', { ...this.#logFields(transfer.to), reason });
     this.#options.raft.onSnapshotFailed(transfer.to);
+  }
+
+  #delayRetry(to: ReplicaId): void {
+    this.#retries.set(to, { at: this.#options.clock.now() + RETRY_MS, roomBytes: Number.POSITIVE_INFINITY });
   }
 
   #logFields(to: ReplicaId): Readonly<Record<string, number>> {
     return { peer: nodeOf(to), group: this.#options.group };
   }
 
+  /** Releases the transfer's view if the new phase has no snapshot. */
   #setPhase(transfer: Transfer, phase: Phase): void {
-    this.#options.snapshotTraffic.streams += (occupiesStream(phase) ? 1 : 0) - (occupiesStream(transfer.phase) ? 1 : 0);
+    const previous = transfer.phase;
+    if ('snapshot' in previous && !('snapshot' in phase)) previous.snapshot.close();
+    const { snapshotTraffic } = this.#options;
+    snapshotTraffic.streams += Number(occupiesStream(phase)) - Number(occupiesStream(previous));
+    snapshotTraffic.interrupted += Number(phase.kind === 'interrupted') - Number(previous.kind === 'interrupted');
     transfer.phase = phase;
   }
 
   #end(transfer: Transfer): void {
-    this.#setPhase(transfer, 'queued'); // releases its stream, if it has one
+    this.#setPhase(transfer, { kind: 'queued' });
     this.#transfers.delete(transfer.to);
-    this.#unpin(transfer);
-  }
-
-  #unpin(transfer: Transfer): void {
-    if (transfer.snapshot !== null) this.#options.files.unpin(transfer.snapshot.id);
-    transfer.snapshot = null;
   }
 }
 
-function occupiesStream(phase: Phase): boolean {
-  return phase === 'offered' || phase === 'sending';
+function occupiesStream({ kind }: Phase): boolean {
+  return kind === 'opening' || kind === 'offered' || kind === 'sending';
 }

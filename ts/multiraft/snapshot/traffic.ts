@@ -1,17 +1,9 @@
-import type { SnapshotInfo } from './files.js';
-
 /** Snapshot metrics. The cumulative ones are totals of all replicas on this node since the process started. */
 export interface SnapshotCounts {
-  /** The log index of the latest snapshot of the meta group, or 0 if there is none. */
-  readonly snapshotIndex: number;
-  /** The size of the meta group's latest snapshot, or 0 if there is none. */
-  readonly snapshotBytes: number;
   /** The number of snapshots that this node is sending now, over all of its replicas. */
   readonly snapshotStreams: number;
   /** One while any replica on this node is installing a snapshot, otherwise zero. */
   readonly snapshotInstalling: 0 | 1;
-  /** Cumulative: the snapshots created. */
-  readonly snapshotsCreated: number;
   /** Cumulative: the snapshots sent to other nodes. */
   readonly snapshotsSent: number;
   /** Cumulative: the snapshots received and installed. */
@@ -29,8 +21,9 @@ const BURST_MS = 100;
 export class SnapshotTraffic {
   /** The number of snapshots that are being sent now. */
   streams = 0;
+  /** The number of transfers that wait to resume, each with a view of the store. */
+  interrupted = 0;
   /** This counter and the following ones are totals since the process started. */
-  created = 0;
   sent = 0;
   installed = 0;
   sentBytes = 0;
@@ -48,13 +41,9 @@ export class SnapshotTraffic {
     this.#refilledAt = now;
   }
 
-  /** `latest` is the meta group's latest snapshot, or null if there is none or the storage engine is closed. */
-  counts(latest: SnapshotInfo | null): Omit<SnapshotCounts, 'snapshotInstalling'> {
+  counts(): Omit<SnapshotCounts, 'snapshotInstalling'> {
     return {
-      snapshotIndex: latest?.index ?? 0,
-      snapshotBytes: latest?.bytes ?? 0,
       snapshotStreams: this.streams,
-      snapshotsCreated: this.created,
       snapshotsSent: this.sent,
       snapshotsInstalled: this.installed,
       snapshotSentBytes: this.sentBytes,

@@ -422,8 +422,8 @@ function shardPaths(): Paths {
 
 function statusPaths(): Paths {
   const backup = operation('backup', 'Stream a backup', { query: TIMEOUT, returns: BINARY, errors: [409] });
-  const snapshot = operation('createSnapshot', 'Take a snapshot on this node', {
-    returns: json(object({ index: integer(), term: integer(), bytes: integer() }, { id: STRING })),
+  const snapshot = operation('createSnapshot', "Start to compact this node's log", {
+    returns: json(object({ index: integer() })),
   });
   const trend = operation('trend', 'Read the throughput, latency and size in the last hour', {
     query: { after: described(integer(), 'Only samples with a greater `timeMs`.') },

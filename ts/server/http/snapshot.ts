@@ -1,4 +1,4 @@
-// /v1/snapshot: POST creates a Raft snapshot on this node, and GET streams a backup
+// /v1/snapshot: POST compacts this node's log, and GET streams a backup
 // (docs/internals/snapshot-format.md).
 
 import { type Exchange, type HttpContext, requestTimeoutMs, sendHeadersOnly } from './exchange.js';
@@ -11,8 +11,7 @@ const HEADERS = { 'Content-Type': 'application/octet-stream' };
 
 export async function createSnapshot({ request }: Exchange, { service }: HttpContext): Promise<HttpResponse> {
   new Query(request.query, []); // The list of allowed parameters is empty, so this throws if the request has any.
-  const { id, index, term, bytes } = await service.snapshots.compact();
-  return jsonResponse(200, { id, index, term, bytes });
+  return jsonResponse(200, { index: service.snapshots.compact() });
 }
 
 /**

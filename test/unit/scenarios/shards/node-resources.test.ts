@@ -47,16 +47,6 @@ test('when a restarted node catches up, all shards of a leader node share one ra
   await harness.runUntil(() => logBytesOf(3) >= logBytesOf(1), 'node 3 to catch up', 20_000);
 });
 
-test('the snapshot of an idle shard is deleted after it has been unused for a minute', async () => {
-  await using harness = await ShardedHarness.open({ seed: 4802, nodes: 3, splits: '5' });
-  const { multiRaft } = harness.sim.node(1);
-  assert.ok(multiRaft);
-  await harness.runUntilDone(multiRaft.compact());
-  await harness.runFor(30_000);
-  assert.notEqual(multiRaft.find(2)?.snapshots?.latest, null);
-  await harness.runUntil(() => multiRaft.find(2)?.snapshots?.latest === null, 'the snapshot to be deleted', 40_000);
-});
-
 test('a call that fails validation does not make the client treat a healthy shard as unresponsive', async () => {
   await using harness = await ShardedHarness.open({ seed: 4803, nodes: 3, splits: '5' });
   const client = await harness.connect({ queueCommandsMax: 100 });

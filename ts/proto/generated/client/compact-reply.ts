@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * `json` is the progress of each node. See docs/internals/protocol.md.
+ * `json` is the result of each node. See docs/internals/protocol.md.
  */
 export class CompactReply {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -10,7 +10,8 @@ import * as flatbuffers from 'flatbuffers';
  * ```text
  * kind: 0 progress   the transfer continues                                     transfer, next_chunk
  *       1 rejected   the transfer ends                                          transfer, code, reason
- *       2 missing    the follower lacks the file that the Raft message names
+ *       2 missing    the follower lacks the snapshot that the Raft message names
+ *       3 complete   the follower has stored and verified every chunk           transfer
  * ```
  */
 export class SnapshotAck {

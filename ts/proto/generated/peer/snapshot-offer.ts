@@ -57,18 +57,13 @@ id(optionalEncoding?:any):string|Uint8Array|null {
   return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
 }
 
-chunks():number {
-  const offset = this.bb!.__offset(this.bb_pos, 16);
-  return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
-}
-
 bytes():bigint {
-  const offset = this.bb!.__offset(this.bb_pos, 18);
+  const offset = this.bb!.__offset(this.bb_pos, 16);
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
 
 static startSnapshotOffer(builder:flatbuffers.Builder) {
-  builder.startObject(8);
+  builder.startObject(7);
 }
 
 static addTransfer(builder:flatbuffers.Builder, transfer:bigint) {
@@ -95,12 +90,8 @@ static addId(builder:flatbuffers.Builder, idOffset:flatbuffers.Offset) {
   builder.addFieldOffset(5, idOffset, 0);
 }
 
-static addChunks(builder:flatbuffers.Builder, chunks:number) {
-  builder.addFieldInt32(6, chunks, 0);
-}
-
 static addBytes(builder:flatbuffers.Builder, bytes:bigint) {
-  builder.addFieldInt64(7, bytes, BigInt('0'));
+  builder.addFieldInt64(6, bytes, BigInt('0'));
 }
 
 static endSnapshotOffer(builder:flatbuffers.Builder):flatbuffers.Offset {
@@ -108,7 +99,7 @@ static endSnapshotOffer(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createSnapshotOffer(builder:flatbuffers.Builder, transfer:bigint, group:number, term:bigint, index:bigint, logTerm:bigint, idOffset:flatbuffers.Offset, chunks:number, bytes:bigint):flatbuffers.Offset {
+static createSnapshotOffer(builder:flatbuffers.Builder, transfer:bigint, group:number, term:bigint, index:bigint, logTerm:bigint, idOffset:flatbuffers.Offset, bytes:bigint):flatbuffers.Offset {
   SnapshotOffer.startSnapshotOffer(builder);
   SnapshotOffer.addTransfer(builder, transfer);
   SnapshotOffer.addGroup(builder, group);
@@ -116,7 +107,6 @@ static createSnapshotOffer(builder:flatbuffers.Builder, transfer:bigint, group:n
   SnapshotOffer.addIndex(builder, index);
   SnapshotOffer.addLogTerm(builder, logTerm);
   SnapshotOffer.addId(builder, idOffset);
-  SnapshotOffer.addChunks(builder, chunks);
   SnapshotOffer.addBytes(builder, bytes);
   return SnapshotOffer.endSnapshotOffer(builder);
 }

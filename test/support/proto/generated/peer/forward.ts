@@ -40,8 +40,15 @@ relayTo():number|null {
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : null;
 }
 
+user():string|null
+user(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
+user(optionalEncoding?:any):string|Uint8Array|null {
+  const offset = this.bb!.__offset(this.bb_pos, 10);
+  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+}
+
 static startForward(builder:flatbuffers.Builder) {
-  builder.startObject(3);
+  builder.startObject(4);
 }
 
 static addRequest(builder:flatbuffers.Builder, request:bigint) {
@@ -56,18 +63,23 @@ static addRelayTo(builder:flatbuffers.Builder, relayTo:number) {
   builder.addFieldInt32(2, relayTo, null);
 }
 
+static addUser(builder:flatbuffers.Builder, userOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(3, userOffset, 0);
+}
+
 static endForward(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createForward(builder:flatbuffers.Builder, request:bigint, deadlineMs:number|null, relayTo:number|null):flatbuffers.Offset {
+static createForward(builder:flatbuffers.Builder, request:bigint, deadlineMs:number|null, relayTo:number|null, userOffset:flatbuffers.Offset):flatbuffers.Offset {
   Forward.startForward(builder);
   Forward.addRequest(builder, request);
   if (deadlineMs !== null)
     Forward.addDeadlineMs(builder, deadlineMs);
   if (relayTo !== null)
     Forward.addRelayTo(builder, relayTo);
+  Forward.addUser(builder, userOffset);
   return Forward.endForward(builder);
 }
 }
