@@ -1,6 +1,7 @@
 // The SVG charts of the benchmarks page, drawn by Observable Plot.
 import * as Plot from '@observablehq/plot';
 import { parseHTML } from 'linkedom';
+import type { TimelinePoint } from '../runner/scenario.js';
 import { formatNumber } from '../runner/tables.js';
 
 export interface Bar {
@@ -50,6 +51,34 @@ export function lineChart(xLabel: string, yLabel: string, points: readonly Point
     marks: [
       Plot.line(points, { ...position, stroke: 'system', marker: 'circle' }),
       Plot.text(points, Plot.selectLast({ ...position, text: 'system', fill: 'system', textAnchor: 'start', dx: 10 })),
+    ],
+  });
+}
+
+/** Draws one figure over time, with a labelled line at the start of each step. */
+export function timeChart(figure: string, points: readonly TimelinePoint[]): string {
+  const x = ({ seconds }: TimelinePoint): number => seconds / 60;
+  const starts = points.filter(({ step }, i) => step !== points[i - 1]?.step);
+  return toSvg({
+    height: 340,
+    marginTop: 96,
+    marginLeft: 64,
+    marginRight: 48,
+    x: { label: 'Minutes', labelAnchor: 'center', labelArrow: false },
+    y: { label: figure, labelAnchor: 'center', labelArrow: false, grid: true, zero: true, ticks: 5, tickFormat: '~s' },
+    marks: [
+      Plot.ruleX(starts, { x, stroke: '#c4c9d0' }),
+      Plot.text(starts, {
+        x,
+        text: 'step',
+        frameAnchor: 'top',
+        textAnchor: 'start',
+        rotate: -90,
+        dy: -4,
+        dx: -4,
+        fontSize: 11,
+      }),
+      Plot.line(points, { x, y: ({ figures }: TimelinePoint) => figures[figure], stroke: () => 'eraft' }),
     ],
   });
 }

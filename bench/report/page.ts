@@ -6,7 +6,8 @@ import { AMOUNT, flagOf } from '../runner/options.js';
 import { publishedPath, type Results, readResults } from '../runner/results.js';
 import { P99, RATE } from '../runner/scenario.js';
 import { detailsTable, figuresTable, medianSample, ratiosTable, renderTable, threadsTable } from '../runner/tables.js';
-import { barChart, lineChart } from './charts.js';
+import { LOG, PENDING } from '../systems/timeline.js';
+import { barChart, lineChart, timeChart } from './charts.js';
 
 const PAGES = ['README.md', 'docs/explanation/benchmarks.md'];
 /**
@@ -62,7 +63,11 @@ function renderCharts(): Record<string, string> {
     x: figures[RATE] ?? 0,
     y: figures[P99] ?? 0,
   }));
+  const timeline = mediansOf('large-store', '')[0]?.timeline ?? [];
   return {
+    'large-store-throughput': timeChart(RATE, timeline),
+    'large-store-compaction': timeChart(PENDING, timeline),
+    'large-store-log': timeChart(LOG, timeline),
     'throughput-by-callers': barChart('Puts per second (higher is better)', barsByCase('kv', 'put, ', RATE)),
     'latency-by-load': lineChart('Puts per second', 'p99 latency in ms (lower is better)', latencies),
     failover: barChart(

@@ -15,7 +15,10 @@ export const keysOf = (records: readonly (object | undefined)[]): string[] => [
   ...new Set(records.flatMap((record) => Object.keys(record ?? {}))),
 ];
 
-/** Applies `combine` to each figure separately. A thread that a sample lacks has used no CPU time in it. */
+/**
+ * Applies `combine` to each figure separately. A thread that a sample lacks has used no CPU time in it. Only the first
+ * timeline is kept.
+ */
 export function combineSamples(samples: readonly Sample[], combine: (values: readonly number[]) => number): Sample {
   const combineFigures = (all: readonly (Figures | undefined)[], missing: readonly number[] = []): Figures =>
     Object.fromEntries(keysOf(all).map((name) => [name, combine(all.flatMap((each) => each?.[name] ?? missing))]));
@@ -27,6 +30,7 @@ export function combineSamples(samples: readonly Sample[], combine: (values: rea
     figures: combineFigures(figures),
     ...(threads.some(Boolean) && { threads: combineFigures(threads, [0]) }),
     ...(details.some(Boolean) && { details: Object.fromEntries(keysOf(details).map(combineRow)) }),
+    ...(samples[0]?.timeline && { timeline: samples[0].timeline }),
   };
 }
 

@@ -15,6 +15,13 @@ export const FAILED = 'Failed, %';
 export const P50 = 'p50, ms';
 export const P99 = 'p99, ms';
 
+/** The state of a long run at one time, and the part of the run that it belongs to. */
+export interface TimelinePoint {
+  readonly seconds: number;
+  readonly step: string;
+  readonly figures: Figures;
+}
+
 /** The result of one measurement. */
 export interface Sample {
   readonly figures: Figures;
@@ -22,6 +29,7 @@ export interface Sample {
   readonly threads?: Figures;
   /** Further rows by their label, such as the stages of a long run. */
   readonly details?: Readonly<Record<string, Figures>>;
+  readonly timeline?: readonly TimelinePoint[];
 }
 
 export interface Context<OptionName extends string = never> {

@@ -29,6 +29,8 @@ export interface ClusterOptions {
   /** Further flags for `eraft serve`. */
   readonly flags?: readonly string[];
   readonly credentials?: Credentials;
+  /** The default of `StartOptions.onSpawn`. */
+  readonly onSpawn?: (pid: number) => void;
 }
 
 interface StartOptions {
@@ -49,11 +51,13 @@ export class EraftCluster {
   readonly #context: ClusterContext;
   readonly #flags: readonly string[];
   readonly #peers: readonly string[];
+  readonly #onSpawn: ClusterOptions['onSpawn'];
   readonly #processes: ManagedProcess[] = [];
 
   private constructor(context: ClusterContext, options: ClusterOptions, addresses: readonly string[]) {
     this.#context = { ...context, workspace: context.workspace.child() };
     this.#flags = [...(options.flags ?? []), ...context.serveFlags];
+    this.#onSpawn = options.onSpawn;
     this.credentials = options.credentials ?? {};
     this.endpoints = addresses.slice(0, options.nodes);
     this.#peers = addresses.slice(options.nodes);
@@ -104,8 +108,22 @@ export class EraftCluster {
     const args = [cliOf(build), 'serve', '--until-input-ends', ...basics, ...membership, ...this.#flags];
     const started = workspace.start(process.execPath, args, { env: { ...cleanEnvironment(), ...env } });
     this.#processes[node - 1] = started;
-    onSpawn?.(started.pid);
+    (onSpawn ?? this.#onSpawn)?.(started.pid);
     await started.waitUntil(async () => (await this.#get(node, '/health')) !== undefined, START_TIMEOUT_MS);
+  }
+
+  /** Makes the kernel reset the node's connections to its peers, whichever side has opened them. Requires root. */
+  async breakPeerConnections(node: number): Promise<void> {
+    const { workspace } = this.#context;
+    const ports = this.#peers.map((address) => address.split(':')[1]);
+    const filter = ports.flatMap((port) => [`sport = :${port}`, `dport = :${port}`]).join(' or ');
+    const sockets = (await workspace.run('ss', ['-Htnp', 'state', 'established', filter])).split('\n');
+    let closed = '';
+    for (const line of sockets.filter((each) => each.includes(`pid=${this.process(node).pid},`))) {
+      const [, , local = '', remote = ''] = line.split(/\s+/);
+      closed += await workspace.run('ss', ['-HKtn', 'src', local, 'dst', remote]);
+    }
+    if (closed === '') throw new BenchError('`ss -K` closed no socket. It needs root and CONFIG_INET_DIAG_DESTROY');
   }
 
   /** Returns the leader's id, after waiting for an election if necessary. */

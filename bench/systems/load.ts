@@ -16,6 +16,8 @@ const TIMEOUT_MS = 60_000;
 export interface DataSet {
   readonly keys: number;
   readonly valueBytes: number;
+  /** Enables `completedCount` and `takeLongestGapMs`, which cost the generator some time. */
+  readonly tracksCompletions?: boolean;
 }
 
 export const keyAt = (index: number): string => paddedKeyAt(index, KEY_BYTES);
@@ -31,6 +33,8 @@ interface Inputs {
 const OPERATIONS = {
   put: (kv, { key, value }) => kv.put(key(), value()),
   get: async (kv, { key }) => expect('the key is missing', (await kv.get(key())) !== undefined),
+  'get or put': async (kv, { key, value }) =>
+    Math.random() < 0.5 ? kv.put(key(), value()) : expect('the key is missing', (await kv.get(key())) !== undefined),
   'conditional put': async (kv, inputs) => {
     const key = inputs.key();
     const { ok } = await kv.transact([{ put: key, value: inputs.value() }], { when: [{ key, exists: true }] });
@@ -80,6 +84,14 @@ export function createLoadMethods(data: DataSet, connect: (count: number) => Pro
   const value = valueGenerator({ bytes: data.valueBytes, compressibility: 0, seed: process.pid });
   const nextUnwritten = scatteredIndexes(data.keys);
   const running = new Set<AbortController>();
+  const completions = { count: 0, lastAtMs: 0, longestGapMs: 0 };
+
+  function onCompleted(): void {
+    const nowMs = performance.now();
+    completions.count++;
+    completions.longestGapMs = Math.max(completions.longestGapMs, nowMs - completions.lastAtMs);
+    completions.lastAtMs = nowMs;
+  }
 
   async function send(load: Load, extent: Extent, key: () => string): Promise<Measurement> {
     const end = new AbortController();
@@ -90,9 +102,11 @@ export function createLoadMethods(data: DataSet, connect: (count: number) => Pro
     const operation = OPERATIONS[load.operation];
     const inputs = { key, value };
     let sent = 0;
+    completions.lastAtMs = performance.now();
     const sendOne = (_: string, caller: number): Promise<unknown> => {
       if (++sent === operations) end.abort();
-      return operation(stores[caller % stores.length] as KeyValue, inputs);
+      const result = operation(stores[caller % stores.length] as KeyValue, inputs);
+      return data.tracksCompletions === true ? result.then(onCompleted) : result;
     };
     const source = { chooseKind: () => load.operation, send: sendOne };
     const schedule = { ...load, callers: Math.min(load.callers, operations), seconds };
@@ -105,6 +119,13 @@ export function createLoadMethods(data: DataSet, connect: (count: number) => Pro
     /** Sends operations on uniformly random keys. */
     run: (load: Load, extent: Extent) =>
       send(load, extent, () => keyAt(Math.floor(Math.random() * Math.min(load.keys ?? Infinity, data.keys)))),
+    completedCount: () => completions.count,
+    /** Returns the longest time that a load has gone without a completed operation, since the previous call. */
+    takeLongestGapMs(): number {
+      const { longestGapMs } = completions;
+      completions.longestGapMs = 0;
+      return longestGapMs;
+    },
     /** Ends all loads early. */
     stop(): void {
       for (const end of running) end.abort();
