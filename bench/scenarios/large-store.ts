@@ -89,7 +89,8 @@ class Run {
     await cluster.process(node).kill();
     await cluster.startNode(node, { isReplacement: true });
     const client = await cluster.connect();
-    const newest = Math.max(...(await client.cluster.nodes()).map(({ id }) => id));
+    const newest = cluster.nodes.length + 1;
+    await cluster.process(node).waitUntil(async () => (await client.cluster.nodes()).some(({ id }) => id === newest));
     // The replacement is complete when the new node is a voter, and therefore has all data.
     await Promise.all([
       client.cluster.replace(node, newest, { timeoutMs: LONG_TIMEOUT_MS }),
