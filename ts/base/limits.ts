@@ -28,7 +28,8 @@ export const LIMITS = {
   batchRangesMax: 16,
   /**
    * The maximum number of ranges that a transaction checks. More fail with `ERAFT_BATCH_TOO_LARGE`. Checking them may
-   * read 64 MiB, counting each key, its value and 256 bytes. Beyond that, it can fail with `ERAFT_OUT_OF_RANGE`.
+   * read 64 MiB, counting each key, 256 bytes, and a quarter of each value below 16 KiB. Beyond that, it can fail with
+   * `ERAFT_OUT_OF_RANGE`.
    */
   transactionRangesMax: 64,
   /** The maximum encoded size of a batch. */

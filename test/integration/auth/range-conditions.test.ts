@@ -18,15 +18,16 @@ authNodeTest(
   'a range beyond the cost limit is refused, unless its first keys already disprove the count',
   async ({ store }) => {
     await store.cluster.split('m');
-    const value = Buffer.alloc(LIMITS.valueBytesMax);
-    for (let i = 0; i < 65; i++) await store.put(`a${i}`, value);
+    const keyAt = (i: number): string => `a${i}`.padEnd(LIMITS.keyBytesMax, '-');
+    const count = 2 ** 26 / LIMITS.keyBytesMax;
+    await store.putAll(Array.from({ length: count }, (_, i) => ({ key: keyAt(i), value: '' })));
     for (const lt of ['b', 'z']) {
       assert.equal((await store.transact([], { when: [{ lt, count: 1 }] })).ok, false);
-      await assert.rejects(store.transact([{ delete: 'a0' }], { when: [{ lt, count: 65 }] }), {
+      await assert.rejects(store.transact([{ delete: keyAt(0) }], { when: [{ lt, count }] }), {
         message: /^a range condition/,
         code: 'ERAFT_OUT_OF_RANGE',
       });
     }
-    assert.ok(await store.has('a0'));
+    assert.ok(await store.has(keyAt(0)));
   },
 );

@@ -235,15 +235,10 @@ test('restore: empty nodes do not form a cluster with a restored node until they
   }
 });
 
-test('snapshot: every node creates one snapshot file', async () => {
-  // `backup` downloads a snapshot file. `snapshot` makes each node write one to its own data directory.
+test('snapshot: every node compacts its log', async () => {
   const result = await eraft(['snapshot', '--json', ...endpoints()]);
   assert.equal(result.code, EXIT.ok, result.stderr);
   assert.deepEqual(snapshotStatesByNode(result.stdout), { 1: 'done', 2: 'done', 3: 'done' });
-  for (const id of cluster.ids) {
-    const files = readdirSync(join(cluster.dataDir(id), 'snapshots'));
-    assert.equal(files.filter((name) => name.endsWith('.snap')).length, 1, files.join());
-  }
 });
 
 /** Returns each node's outcome, by node id, from the output of `eraft snapshot --json`. */

@@ -205,7 +205,7 @@ test('the printed configuration shows every option with its value and source', (
   const settings = load({ id: '7' });
   const text = formatSettings(settings);
   assert.match(text, /^id +7 +flag --id$/m);
-  assert.match(text, /^maxLogBytes +512MiB +default$/m);
+  assert.match(text, /^catchUpBytesPerSecondMax +8MiB +default$/m);
   const json = JSON.parse(settingsAsJson(settings)) as Record<string, { value: unknown; source: string }>;
   assert.deepEqual(json.id, { value: 7, source: 'flag --id' });
   assert.equal(Object.keys(json).length, OPTIONS.length);
