@@ -107,9 +107,29 @@ export class MoveScheduler {
       // An active move keeps its start time.
       const isAlreadyActive = areSameNodes(to, this.#activeMoves.get(group)?.to ?? []);
       // A shard with learners is already partly moved, so it may continue regardless of the limit.
-      if (!isAlreadyActive && (progressing.length < CONCURRENT_MOVES_MAX || groupsWithLearners.has(group)))
+      const mayStart =
+        progressing.length < CONCURRENT_MOVES_MAX && this.#fitsBesideActiveMoves(group, to, nodes, shards);
+      if (!isAlreadyActive && (mayStart || groupsWithLearners.has(group)))
         this.#activeMoves.set(group, { to, startedAt: nowMs });
     }
+  }
+
+  /** A node's room does not yet reflect the shards that are moving to it. */
+  #fitsBesideActiveMoves(
+    group: number,
+    to: readonly number[],
+    nodes: readonly PlanNode[],
+    shards: readonly ShardDescriptor[],
+  ): boolean {
+    const shard = shards.find((each) => each.group === group);
+    const others = shards.filter((each) => each !== shard && this.#activeMoves.has(each.group));
+    return nodes.every(({ id, roomBytes = Number.POSITIVE_INFINITY }) => {
+      const incoming = others.filter(
+        (each) => !each.nodes.includes(id) && this.#activeMoves.get(each.group)?.to.includes(id),
+      );
+      if (shard === undefined || !to.includes(id) || incoming.length === 0) return true;
+      return hasRoomForShard({ id, roomBytes: incoming.reduce((room, { bytes }) => room - bytes, roomBytes) }, shard);
+    });
   }
 }
 

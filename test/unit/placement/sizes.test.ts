@@ -1,9 +1,12 @@
 // The rules that depend on the sizes of shards: when they split, and how their bytes are balanced.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { MoveScheduler } from '../../../ts/placement/move-scheduler.js';
+import type { PlacementOverrides } from '../../../ts/placement/overrides.js';
 import { planPlacement } from '../../../ts/placement/plan.js';
 import type { PlanShard } from '../../../ts/placement/plan-input.js';
 import { sizeSplitLimit } from '../../../ts/placement/split-rules.js';
+import type { ShardDescriptor } from '../../../ts/proto/control-messages.js';
 
 const idsUpTo = (count: number): number[] => Array.from({ length: count }, (_, i) => i + 1);
 
@@ -73,4 +76,23 @@ test('balancing bytes respects pins and zones', () => {
   const { shards } = settle(6, [{ ...(first ?? assert.fail()), pinned: [1, 2, 3] }, ...others], zoneOf);
   assert.deepEqual(shards[0]?.nodes, [1, 2, 3]);
   for (const { nodes } of shards) assert.equal(new Set(nodes.map(zoneOf)).size, 3);
+});
+
+test('two moves to one node start together only if it has room for both', () => {
+  const overrides = { pinnedNodes: new Map(), preferredLeaders: new Map(), leadersByLoad: new Map() };
+  const shards = onFirstNodes([10, 10, 10, 10]).map((shard) => ({ ...shard, leader: 1, learners: [] }));
+  const moveCount = (roomBytes: number): number => {
+    const nodes = idsUpTo(4).map((id) => ({
+      id,
+      machine: '',
+      zone: '',
+      remainsInCluster: true,
+      isHealthy: true,
+      roomBytes,
+    }));
+    const scheduler = new MoveScheduler(overrides as unknown as PlacementOverrides);
+    const commands = scheduler.nextCommands(nodes, shards as unknown as ShardDescriptor[], 3, /* nowMs */ 0, 1);
+    return commands.filter(({ type }) => type === 'place').length;
+  };
+  assert.deepEqual([moveCount(15), moveCount(25)], [1, 2]);
 });
