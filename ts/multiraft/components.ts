@@ -13,6 +13,7 @@ import { LogUsage } from './log/retention.js';
 import { BufferPool } from './log/staging.js';
 import { SyncTimer } from './log/sync-timer.js';
 import { WalBatch } from './log/wal-batch.js';
+import { NodePacer } from './log/write-pacer.js';
 import { Admission } from './membership/admission.js';
 import type { PeerView } from './membership/conf-entries.js';
 import { LaggingFollowers } from './peers/catch-up.js';
@@ -118,7 +119,7 @@ function createSharedComponents(options: ComponentOptions) {
     walBatch: new WalBatch(storage.log, syncTimer),
     bufferPool: new BufferPool(),
     logUsage: new LogUsage(limits.maxLogBytes),
-    pacedGroups: { count: 0 },
+    nodePacer: new NodePacer(clock),
     diskHealthLog: new DiskHealthLog(nodeId, logger),
     peerTable: new PeerTable(clock),
     laggingFollowers: new LaggingFollowers(limits.appendBytesMax),

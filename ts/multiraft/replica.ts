@@ -28,7 +28,7 @@ import { LogTail, PendingWrites } from './log/log-tail.js';
 import { NOOP_ENTRY_BYTES, Proposals, Proposer } from './log/proposals.js';
 import type { BufferPool } from './log/staging.js';
 import type { WalBatch } from './log/wal-batch.js';
-import { groupBacklog, type PacedGroups, ProposalPacer } from './log/write-pacer.js';
+import { groupBacklog, type NodePacer, ProposalPacer } from './log/write-pacer.js';
 import { MembershipChanges } from './membership/changes.js';
 import { ConfEntries, type PeerView } from './membership/conf-entries.js';
 import type { GroupMembers } from './membership/group-members.js';
@@ -78,7 +78,7 @@ export interface ReplicaOptions extends LogCompactorOptions {
   readonly laggingFollowers: LaggingFollowers;
   readonly diskHealthLog: DiskHealthLog;
   readonly roomBytesOf: (node: number) => number;
-  readonly pacedGroups: PacedGroups;
+  readonly nodePacer: NodePacer;
   readonly compactionBacklogOf: (node: number) => number;
   readonly shouldFallBehind: (groupId: number, raft: RaftNode, isFallingBehind: boolean) => boolean;
 }
@@ -187,7 +187,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     const applier = new Applier(storage.stateMachine, groupId, recovery.appliedIndex, limits, schedule, timers.apply);
     this.#confEntries = confEntries;
     this.#proposals = proposals;
-    this.#pacer = new ProposalPacer(proposals, clock, options.pacedGroups, schedule);
+    this.#pacer = new ProposalPacer(proposals, options.nodePacer, schedule);
     this.#raft = raft;
     this.#applier = applier;
     const build = toBuildInfo(membership.build);

@@ -101,6 +101,19 @@ describe('snapshot transfer', () => {
     assert.deepEqual([harness.failedFollowers, harness.completedFollowers], [[], [2]]);
   });
 
+  test('a throttled transfer fails if the follower answers offers but stores nothing', () => {
+    const harness = new SnapshotHarness(stateOf(40, 256 * KiB));
+    harness.followerBacklog = 1;
+    harness.requestSnapshotFor(2);
+    harness.run(2);
+    (harness.followerStreams.get(2) ?? assert.fail()).receiveChunk = () => undefined;
+    for (let ms = 0; ms <= 65_000; ms += 250) {
+      harness.time.runTo(ms);
+      harness.run();
+    }
+    assert.deepEqual([harness.failedFollowers, harness.streams.openStreams.size], [[2], 0]);
+  });
+
   test('a transfer beyond the stream limit starts when another one finishes', () => {
     const harness = new SnapshotHarness(stateOf(3), { snapshotStreamsMax: 2 }, [2, 3, 4]);
     for (const id of [2, 3, 4]) harness.requestSnapshotFor(id);

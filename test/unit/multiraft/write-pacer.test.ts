@@ -44,6 +44,21 @@ test('shards share the rate, and a small write and the read of an expired key pa
   await harness.runUntilDone(Promise.all(writes));
 });
 
+test('a load that is spread evenly over many shards is paced too', async () => {
+  await using harness = await ShardedHarness.open({ seed: 6405, nodes: 1, splits: '2468' });
+  await slowDown(harness, [1]);
+  const client = await harness.connect({ timeoutMs: 60_000 });
+  let doneCount = 0;
+  const writes: Promise<unknown>[] = [];
+  // Each of five shards is offered 0.8 MB per second.
+  for (let i = 0; i < 200; i++) {
+    writes.push(client.put(`${'13579'[i % 5]}`, new Uint8Array(40_000)).then(() => doneCount++));
+    await harness.runFor(10);
+  }
+  assert.ok(doneCount < 70, `${doneCount} writes`);
+  await harness.runUntilDone(Promise.all(writes));
+});
+
 for (const [slowNodes, isPaced] of [
   [[1], true],
   [[2, 3], true],

@@ -45,72 +45,106 @@ export class WritePacer {
   }
 }
 
-/** The number of a node's groups whose commands are waiting for their pacers. They share the node's rate. */
-export interface PacedGroups {
-  count: number;
+/** Shares one rate among the groups of a node. Those that have to wait are served in turn. */
+export class NodePacer extends WritePacer {
+  readonly clock: Clock;
+  /** For each waiting group, oldest first, the function that lets it propose. */
+  readonly #waiting = new Set<() => void>();
+  #timer: Timer | undefined;
+
+  constructor(clock: Clock) {
+    super();
+    this.clock = clock;
+  }
+
+  get waitingCount(): number {
+    return this.#waiting.size;
+  }
+
+  /** Calls `grant` when it is the group's turn. That function must call `spend`. */
+  wait(grant: () => void): void {
+    this.#waiting.add(grant);
+    // A timer may fire slightly early, and so must not be set to zero repeatedly.
+    this.#timer ??= this.clock.after(Math.max(1, Math.ceil(this.delayMs(this.clock.now()))), () => this.#grantTurns());
+  }
+
+  cancel(grant: () => void): void {
+    if (!this.#waiting.delete(grant) || this.#waiting.size > 0) return;
+    this.#timer?.cancel();
+    this.#timer = undefined;
+  }
+
+  #grantTurns(): void {
+    this.#timer = undefined;
+    for (const grant of this.#waiting) {
+      if (!this.allows(this.clock.now())) {
+        this.wait(grant);
+        return;
+      }
+      this.#waiting.delete(grant);
+      grant();
+    }
+  }
 }
 
 /** Paces the commands of one leader. */
 export class ProposalPacer {
-  readonly #pacer = new WritePacer();
   readonly #proposals: Proposals;
-  readonly #clock: Clock;
-  readonly #pacedGroups: PacedGroups;
-  /** Requests a turn, in which `propose` is called again. */
+  readonly #node: NodePacer;
+  /** Requests a turn of the event loop, in which `propose` is called again. */
   readonly #schedule: () => void;
-  #timer: Timer | undefined;
   #backlog = 0;
+  /** The bytes that are paid for and not yet proposed. Undefined unless it is this group's turn. */
+  #grantedBytes: number | undefined;
 
-  constructor(proposals: Proposals, clock: Clock, pacedGroups: PacedGroups, schedule: () => void) {
+  constructor(proposals: Proposals, node: NodePacer, schedule: () => void) {
     this.#proposals = proposals;
-    this.#clock = clock;
-    this.#pacedGroups = pacedGroups;
+    this.#node = node;
     this.#schedule = schedule;
   }
 
   /** Zero ends the pacing at once. */
   setBacklog(backlog: number): void {
     this.#backlog = backlog;
-    this.#proposals.stepBytes =
-      backlog === 0 ? Number.POSITIVE_INFINITY : (STEP_MS * bytesPerMs(backlog)) / this.#sharers;
+    this.#proposals.stepBytes = backlog === 0 ? Number.POSITIVE_INFINITY : STEP_MS * this.#bytesPerMs;
   }
 
-  /** The number of groups that share the rate, including this one. */
-  get #sharers(): number {
-    return this.#pacedGroups.count + Number(this.#timer === undefined);
+  /** This group's share of the node's rate. */
+  get #bytesPerMs(): number {
+    return bytesPerMs(this.#backlog) / Math.max(1, this.#node.waitingCount);
   }
 
   /** How long a command that is added now would wait. */
   get queueMs(): number {
     if (this.#backlog === 0) return 0;
-    return this.#pacer.delayMs(this.#clock.now()) + (this.#proposals.bytes * this.#sharers) / bytesPerMs(this.#backlog);
+    return this.#node.delayMs(this.#node.clock.now()) + this.#proposals.bytes / this.#bytesPerMs;
   }
 
-  /** Calls `drain` if the next commands may be proposed now, and schedules a turn for those that remain. */
+  /** Calls `drain` if the next commands may be proposed now, and waits for a turn for those that remain. */
   propose(drain: () => void): void {
-    const proposals = this.#proposals;
+    const [proposals, node, grantedBytes] = [this.#proposals, this.#node, this.#grantedBytes];
+    this.#grantedBytes = undefined;
     if (this.#backlog === 0) {
       drain();
       return;
     }
-    const now = this.#clock.now();
-    if (this.#pacer.allows(now)) {
+    const now = node.clock.now();
+    if (grantedBytes !== undefined || (node.waitingCount === 0 && node.allows(now))) {
       const queuedBytes = proposals.bytes;
       drain();
-      this.#pacer.spend((queuedBytes - proposals.bytes) * this.#sharers, this.#backlog, now);
+      node.spend(queuedBytes - proposals.bytes - (grantedBytes ?? 0), this.#backlog, now);
     }
-    if (proposals.isEmpty || this.#timer !== undefined) return;
-    this.#pacedGroups.count += 1;
-    this.#timer = this.#clock.after(Math.ceil(Math.min(this.#pacer.delayMs(now), STEP_MS)), () => {
-      this.stop();
-      this.#schedule();
-    });
+    if (!proposals.isEmpty) node.wait(this.#grant);
   }
 
+  /** Pays in advance, so that a group which cannot propose now does not hold up the others. */
+  readonly #grant = (): void => {
+    this.#grantedBytes = Math.min(this.#proposals.bytes, this.#proposals.stepBytes);
+    if (this.#backlog > 0) this.#node.spend(this.#grantedBytes, this.#backlog, this.#node.clock.now());
+    this.#schedule();
+  };
+
   stop(): void {
-    if (this.#timer === undefined) return;
-    this.#timer.cancel();
-    this.#timer = undefined;
-    this.#pacedGroups.count -= 1;
+    this.#node.cancel(this.#grant);
   }
 }

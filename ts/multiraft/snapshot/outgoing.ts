@@ -43,6 +43,11 @@ export class OutgoingSnapshot {
     this.#chunks = [{ bytes: header }];
   }
 
+  /** True if a chunk has been sent, at least once, and is not acknowledged. */
+  get awaitsReceiver(): boolean {
+    return this.#chunks[0]?.sentAt !== undefined;
+  }
+
   /** Returns the next chunk to send, if one has been read, and counts it as sent. */
   takeNext(now: number): { readonly chunkIndex: number; readonly bytes: Uint8Array } | undefined {
     const chunk = this.#chunks[this.#sentCount - this.#ackedCount];

@@ -312,7 +312,8 @@ export class SnapshotSender {
       const frame = encodeSnapshotChunk({ group, transferId, chunkIndex }, bytes.length);
       if (this.#sendFrame(to, frame, [bytes])) snapshotTraffic.sentBytes += bytes.length;
     }
-    if (!snapshotTraffic.allows(now) || !pacer.allows(now)) transfer.lastProgressAt = now;
+    const isThrottled = !snapshotTraffic.allows(now) || !pacer.allows(now);
+    if (isThrottled && !phase.snapshot.awaitsReceiver) transfer.lastProgressAt = now;
     phase.snapshot.readAhead((error) => {
       if (error === null) this.#sendChunks(transfer);
       else this.#fail(transfer, error.message);
