@@ -101,7 +101,7 @@ export interface NodeOptions {
    */
   readonly pollMicros?: number | undefined;
   /**
-   * The most bytes of log that are kept for an absent node, which otherwise receives a snapshot. At least 33 MiB.
+   * The most bytes of log that are kept for an absent node, which otherwise receives a snapshot. At least 81 MiB.
    * Default: a quarter of the data on this node, but at least 512 MiB, and at most 8 GiB or half the free disk.
    */
   readonly maxLogBytes?: number | undefined;

@@ -175,7 +175,7 @@ const REPLICATION_OPTIONS = {
   ),
   maxLogBytes: option(
     bytes(1),
-    'The most log that is kept for an absent node, which otherwise receives a snapshot. At least 33MiB. Default: a quarter of the data on this node, but at least 512MiB, and at most 8GiB or half the free disk.',
+    'The most log that is kept for an absent node, which otherwise receives a snapshot. At least 81MiB. Default: a quarter of the data on this node, but at least 512MiB, and at most 8GiB or half the free disk.',
   ),
   catchUpBytesPerSecondMax: option(
     bytes(1),

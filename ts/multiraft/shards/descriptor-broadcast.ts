@@ -9,8 +9,10 @@ import type { KvStateMachine } from '../../storage/index.js';
 import type { ControlMessageSender } from '../peers/control-messages.js';
 import type { Replica } from '../replica.js';
 
-/** How often the sizes of shards are measured. Idle shards are skipped. */
+/** How often the sizes of active shards are measured. */
 const MEASURE_INTERVAL_MS = 5_000;
+/** Compactions shrink idle shards too, so each measurement also covers this many of all shards, in turn. */
+const OTHER_SHARDS_PER_MEASUREMENT = 256;
 /** How often the digest of the whole shard map is sent to each peer. */
 const DIGEST_INTERVAL_MS = 1_000;
 
@@ -48,6 +50,7 @@ export class DescriptorBroadcast {
   /** The last measured size class of each shard that this node leads. */
   readonly #sizeClasses = new Map<number, number>();
   #measuredAt = 0;
+  #unmeasuredGroups: number[] = [];
   #digestSentAt = 0;
 
   constructor(options: DescriptorBroadcastOptions) {
@@ -61,12 +64,15 @@ export class DescriptorBroadcast {
   measureSizes(now: number, activeReplicas: Iterable<Replica>): void {
     if (now - this.#measuredAt < MEASURE_INTERVAL_MS) return;
     this.#measuredAt = now;
-    for (const replica of activeReplicas) {
-      if (replica.isEstablishedLeader)
-        this.#sizeClasses.set(
-          replica.groupId,
-          sizeClassOf(this.#options.stateMachine.keyRange(replica.groupId)?.bytes ?? 0),
-        );
+    const { stateMachine, find } = this.#options;
+    if (this.#unmeasuredGroups.length === 0) this.#unmeasuredGroups = [...this.#lastBroadcast.keys()];
+    const others = this.#unmeasuredGroups.splice(-OTHER_SHARDS_PER_MEASUREMENT).flatMap((group) => find(group) ?? []);
+    for (const replica of new Set([...activeReplicas, ...others])) {
+      if (!replica.isEstablishedLeader || replica.isStopped) continue;
+      const sizeClass = sizeClassOf(stateMachine.keyRange(replica.groupId)?.bytes ?? 0);
+      // The replica is then processed, which broadcasts its descriptor.
+      if (sizeClass !== (this.#sizeClasses.get(replica.groupId) ?? 0)) replica.schedule();
+      this.#sizeClasses.set(replica.groupId, sizeClass);
     }
   }
 

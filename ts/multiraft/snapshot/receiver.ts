@@ -110,7 +110,7 @@ export class SnapshotReceiver {
         return;
       }
       incoming.state = { kind: 'receiving' };
-      logger.info('receiving a snapshot', { peer: incoming.from, group, index, bytes });
+      logger.info('receiving a snapshot', { peer: incoming.from, group, index, estimatedBytes: bytes });
       this.#acknowledge(incoming);
     });
   }
@@ -192,7 +192,7 @@ export class SnapshotReceiver {
     const incoming = this.#incoming;
     if (incoming === null || incoming.state.kind === 'starting') return undefined;
     const { offer, receivedBytes } = incoming;
-    return `this replica is far behind and is receiving a snapshot at index ${offer.index}: ${receivedBytes} of about ${Math.max(offer.bytes, receivedBytes)} bytes received`;
+    return `this replica is far behind and is receiving a snapshot at index ${offer.index}: ${receivedBytes} bytes received, of a shard that takes ${offer.bytes} bytes on the sender's disk`;
   }
 
   onInstallFinished(succeeded: boolean): void {

@@ -169,6 +169,27 @@ test('a store on three nodes splits only when more nodes join, and its bytes are
   assert.ok(Math.max(...loads) < 2 * Math.min(...loads), `${loads}`);
 });
 
+test('the size of a shard counts values of 1 MiB, and falls after a compaction although the shard is idle', async (t) => {
+  await using harness = await openUnsplitCluster(/* seed */ 6406, /* nodes */ 3, {
+    storage: { segmentBytes: 8 * MiB },
+  });
+  await harness.runUntilDone(harness.cluster.split('m'));
+  for (let i = 0; i < 6; i++) await harness.runUntilDone(harness.client.put(`a${i}`, seededBytes(MiB, i)));
+  const sizeMiBAfterFlush = async (): Promise<number> => {
+    await harness.runFor(20_000); // The shard quiesces.
+    for (const id of harness.sim.ids) harness.sim.node(id).storage?.stateMachine.flush();
+    await harness.runFor(20_000);
+    return Math.round(((await harness.fetchShards()).shards[0]?.bytes ?? 0) / MiB);
+  };
+  assert.ok([5, 6].includes(await sizeMiBAfterFlush())); // The last value may have been in memory at the last write.
+  for (const id of harness.sim.ids) {
+    const { stateMachine } = harness.sim.node(id).storage ?? assert.fail();
+    const keyRange = stateMachine.keyRange.bind(stateMachine);
+    t.mock.method(stateMachine, 'keyRange', (group: number) => ({ ...keyRange(group), bytes: 0 }));
+  }
+  assert.equal(await sizeMiBAfterFlush(), 0);
+});
+
 test('overwritten, deleted and expired data that is still on disk does not cause a split', async () => {
   await using harness = await openUnsplitCluster(/* seed */ 4703, /* nodes */ 3);
   await fill(harness, 'deleted/', 1);
