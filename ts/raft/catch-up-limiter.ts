@@ -6,6 +6,9 @@ import type { RaftLog } from './raft-log.js';
 /** The lag, in full-size appends, up to which a follower counts as caught up. */
 const CAUGHT_UP_LAG_APPENDS = 4;
 
+/** A rate-limited follower keeps up with the log as long as it responds within this many ticks. */
+const WINDOW_TICKS = 8;
+
 /** Returns the maximum size of one append to a rate-limited follower: an eighth of the usual maximum. */
 export function catchUpAppendBytes(appendBytesMax: number): number {
   return Math.ceil(appendBytesMax / 8);
@@ -14,7 +17,8 @@ export function catchUpAppendBytes(appendBytesMax: number): number {
 /**
  * Limits the rate at which lagging followers receive entries, because catch-up competes with clients for disk, CPU and
  * network. A follower may receive the log's recent growth plus a fixed number of bytes per tick, so it catches up under
- * any write load. Appends are small and sent one at a time, so that other messages do not queue behind them.
+ * any write load. Appends are small, so that other messages do not queue behind them. They are sent one at a time,
+ * unless the log grows too fast for that.
  *
  * Each follower has a leaky bucket (`Progress.catchUpBytes`) that drains on every tick and may overflow by one append.
  */
@@ -24,6 +28,7 @@ export class CatchUpLimiter {
   readonly #followers: ProgressTracker;
   #appendedBytesThisTick = 0; // Bytes appended to the log since the last tick.
   #appendedBytesLastTick = 0; // Bytes appended during the previous tick interval.
+  #windowBytes = 0; // A moving average of the bytes appended in `WINDOW_TICKS` ticks.
 
   constructor(config: RaftConfig, log: RaftLog, followers: ProgressTracker) {
     this.#config = config;
@@ -38,6 +43,7 @@ export class CatchUpLimiter {
   /** Drains the buckets. Returns true if any was non-empty, in which case a throttled append may now be allowed. */
   tick(): boolean {
     this.#appendedBytesLastTick = this.#appendedBytesThisTick;
+    this.#windowBytes += this.#appendedBytesThisTick - this.#windowBytes / WINDOW_TICKS;
     this.#appendedBytesThisTick = 0;
     let drained = false;
     for (const follower of this.#followers) {
@@ -54,7 +60,8 @@ export class CatchUpLimiter {
     if (!this.#isRateLimited(follower)) return appendBytesMax;
     const { lossSuspected, inflights, catchUpBytes } = follower;
     // An append that checks for lost messages is exempt from the limit.
-    const maySend = lossSuspected || (inflights.count === 0 && catchUpBytes < this.#bytesPerTick(follower));
+    const hasRoom = inflights.count === 0 || inflights.bytes + appendBytesMax <= this.#windowBytes;
+    const maySend = lossSuspected || (hasRoom && catchUpBytes < this.#bytesPerTick(follower));
     return maySend ? catchUpAppendBytes(appendBytesMax) : 0;
   }
 
