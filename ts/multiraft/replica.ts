@@ -762,8 +762,10 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   #updateBacklog(own: number): void {
-    const { role, conf } = this.#raft;
-    const backlogOf = (member: ReplicaId) => this.#options.compactionBacklogOf(nodeOf(member));
+    const { id, role, conf } = this.#raft;
+    const { peers, compactionBacklogOf } = this.#options;
+    const backlogOf = (member: ReplicaId) =>
+      member === id || peers.isConnected(member) ? compactionBacklogOf(nodeOf(member)) : undefined;
     this.#pacer.setBacklog(role === 'leader' ? groupBacklog(own, conf.voters.map(backlogOf)) : 0);
   }
 

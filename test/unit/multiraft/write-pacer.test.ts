@@ -10,6 +10,7 @@ test('a leader paces by its own backlog, or by the one that a quorum cannot avoi
     [0, [0, 0.3, 0.9], 0.3],
     [0.5, [0.5, 0, 0], 0.5],
     [0, [0, 0.4], 0.4],
+    [0, [0, undefined, 0.9], 0.9],
     [0, [0, 0, 0, 0.8, 0.9], 0],
   ] as const)
     assert.equal(groupBacklog(own, voters), expected);

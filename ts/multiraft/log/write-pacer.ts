@@ -17,9 +17,12 @@ function bytesPerMs(backlog: number): number {
 /**
  * Returns the backlog by which a leader paces its writes: its own, or the worst in the fastest quorum if that is
  * larger. A minority with slow disks falls behind instead of slowing the group down.
+ *
+ * @param voterBacklogs - Undefined for a voter that is not connected.
  */
-export function groupBacklog(own: number, voterBacklogs: readonly number[]): number {
-  return Math.max(own, [...voterBacklogs].sort((a, b) => a - b)[voterBacklogs.length >> 1] ?? 0);
+export function groupBacklog(own: number, voterBacklogs: readonly (number | undefined)[]): number {
+  const connected = voterBacklogs.filter((backlog) => backlog !== undefined).sort((a, b) => a - b);
+  return Math.max(own, connected[voterBacklogs.length >> 1] ?? 0);
 }
 
 /**

@@ -48,17 +48,18 @@ export class OutgoingSnapshot {
     return this.#chunks[0]?.sentAt !== undefined;
   }
 
-  /** Returns the next chunk to send, if one has been read, and counts it as sent. */
+  /** Returns the next chunk to send, if one has been read and the window has room, and counts it as sent. */
   takeNext(now: number): { readonly chunkIndex: number; readonly bytes: Uint8Array } | undefined {
-    const chunk = this.#chunks[this.#sentCount - this.#ackedCount];
-    if (chunk === undefined) return undefined;
+    const inFlight = this.#sentCount - this.#ackedCount;
+    const chunk = this.#chunks[inFlight];
+    if (chunk === undefined || inFlight >= this.#windowChunks) return undefined;
     chunk.sentAt ??= now;
     return { chunkIndex: this.#sentCount++, bytes: chunk.bytes };
   }
 
-  /** Reads another chunk if the window has room for it, and then calls `done`. */
+  /** Reads another chunk, up to two beyond the window so that reading overlaps sending, and then calls `done`. */
   readAhead(done: (error: EraftError | null) => void): void {
-    if (this.#state !== 'idle' || this.#isWindowFull) return;
+    if (this.#state !== 'idle' || this.#isBufferFull) return;
     this.#state = 'reading';
     this.#streams.read(this.#stream, (error, bytes) => {
       if (this.#state === 'closed') return;
@@ -69,10 +70,10 @@ export class OutgoingSnapshot {
     });
   }
 
-  get #isWindowFull(): boolean {
+  get #isBufferFull(): boolean {
     const { length } = this.#chunks;
     const bytes = this.#chunks.reduce((sum, chunk) => sum + chunk.bytes.length, 0);
-    return length >= this.#windowChunks || (length >= WINDOW_CHUNKS_MIN && bytes >= WINDOW_BYTES_MAX);
+    return length >= this.#windowChunks + 2 || (length >= WINDOW_CHUNKS_MIN && bytes >= WINDOW_BYTES_MAX);
   }
 
   /** Records that the receiver has stored the chunks before `nextChunk`. Returns whether that is news. */
