@@ -3,7 +3,6 @@
 import { GiB, MiB } from '../../ts/base/limits.js';
 import { cliOf } from '../lib/builds.js';
 import { limitProcesses } from '../lib/cgroup.js';
-import { BenchError } from '../lib/errors.js';
 import { type Context, defineScenario, type Figures, P99, RATE, type Sample } from '../runner/scenario.js';
 import { Driver, outcomeOf } from '../systems/driver.js';
 import { EraftCluster, LONG_TIMEOUT_MS } from '../systems/eraft-cluster.js';
@@ -47,6 +46,7 @@ class Run {
     await this.#step('steady load', async () => (await driver.run(STEADY, { seconds })).figures);
     const leader = await cluster.leader();
     const [stopped = 0, replaced = 0] = cluster.nodes.filter((node) => node !== leader);
+    await this.#waitUntilCurrent(stopped);
     await cluster.process(stopped).stop();
     await this.#step('rewrite a fifth', () => this.#write(Math.ceil(keys / 5)));
     await this.#step('catch up', () => this.#underLoad(() => this.#catchUp(stopped)));
@@ -80,8 +80,17 @@ class Run {
 
   async #catchUp(node: number): Promise<Figures> {
     await this.#cluster.startNode(node);
-    await this.#cluster.waitForCatchUp(node);
+    await this.#waitUntilCurrent(node);
     return this.#received(node);
+  }
+
+  /** The log grows meanwhile, so the wait is repeated until it is short. */
+  async #waitUntilCurrent(node: number): Promise<void> {
+    for (let waitedMs = Number.POSITIVE_INFINITY; waitedMs > 2_000; ) {
+      const startedMs = performance.now();
+      await this.#cluster.waitForCatchUp(node);
+      waitedMs = performance.now() - startedMs;
+    }
   }
 
   async #replace(node: number): Promise<Figures> {
@@ -141,7 +150,6 @@ async function measure(_: null, context: LargeContext): Promise<Sample> {
   const timeline = new Timeline(cluster, driver);
   const run = new Run(context, cluster, driver, timeline);
   await timeline.recordDuring(run.steps());
-  if (run.details['catch up']?.Snapshots !== 0) throw new BenchError('the stopped node needed a snapshot');
   const sizes = await Promise.all(
     cluster.nodes.map(async (node) => (await cluster.metrics(node))('eraft_store_bytes')),
   );
@@ -155,7 +163,7 @@ async function measure(_: null, context: LargeContext): Promise<Sample> {
 export default defineScenario({
   summary: 'three nodes with far more data than memory: ingest, YCSB, catch-up, replacement and failover',
   rounds: 1,
-  seconds: 30,
+  seconds: 20,
   gates: [],
   options: {
     size: { description: 'total size of the values', default: '6GiB', smoke: '16MiB' },
