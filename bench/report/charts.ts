@@ -59,6 +59,11 @@ export function lineChart(xLabel: string, yLabel: string, points: readonly Point
 export function timeChart(figure: string, points: readonly TimelinePoint[]): string {
   const x = ({ seconds }: TimelinePoint): number => seconds / 60;
   const starts = points.filter(({ step }, i) => step !== points[i - 1]?.step);
+  // A label moves to the right if it would overlap the previous one.
+  const gap = (points.at(-1)?.seconds ?? 0) / 50;
+  const labels: TimelinePoint[] = [];
+  for (const start of starts)
+    labels.push({ ...start, seconds: Math.max(start.seconds, (labels.at(-1)?.seconds ?? -gap) + gap) });
   return toSvg({
     height: 340,
     marginTop: 96,
@@ -68,7 +73,7 @@ export function timeChart(figure: string, points: readonly TimelinePoint[]): str
     y: { label: figure, labelAnchor: 'center', labelArrow: false, grid: true, zero: true, ticks: 5, tickFormat: '~s' },
     marks: [
       Plot.ruleX(starts, { x, stroke: '#c4c9d0' }),
-      Plot.text(starts, {
+      Plot.text(labels, {
         x,
         text: 'step',
         frameAnchor: 'top',
