@@ -242,8 +242,12 @@ for (const [rewrittenKeys, snapshots] of [
     for (const id of sim.ids) sim.node(id).storage?.stateMachine.flush();
     sim.run(5_000);
     const lagging = sim.ids.find((id) => id !== leader) ?? 0;
+    const { lastIndex } = status(sim, lagging);
     await sim.crash(lagging);
     writeKeys(rewrittenKeys);
+    // This is checked before the restart, which can bring back entries whose compaction was not yet durable.
+    for (const id of sim.ids.filter((each) => each !== lagging))
+      assert.equal(status(sim, id).firstIndex > lastIndex + 1, snapshots > 0, `the log of node ${id}`);
     await sim.crash(leader);
     await sim.start(leader);
     sim.run(5_000);
