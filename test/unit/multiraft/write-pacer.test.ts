@@ -45,6 +45,18 @@ test('shards share the rate, and a small write and the read of an expired key pa
   await harness.runUntilDone(Promise.all(writes));
 });
 
+test('large writes to many shards do not delay a small write to another', async () => {
+  await using harness = await ShardedHarness.open({ seed: 6406, nodes: 1, splits: '12345678' });
+  await slowDown(harness, [1]);
+  const client = await harness.connect({ timeoutMs: 60_000 });
+  const writes = [...'12345678'].map((key) => client.put(key, new Uint8Array(900_000)));
+  for (let i = 0; i < 3; i++) {
+    await harness.runFor(500);
+    await harness.runUntilDone(harness.client.put('0', 'x', { timeoutMs: 2_000 }));
+  }
+  await harness.runUntilDone(Promise.all(writes));
+});
+
 test('a load that is spread evenly over many shards is paced too', async () => {
   await using harness = await ShardedHarness.open({ seed: 6405, nodes: 1, splits: '2468' });
   await slowDown(harness, [1]);

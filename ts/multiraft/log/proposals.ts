@@ -110,6 +110,12 @@ export class Proposals {
     };
   }
 
+  /** The least that `drain` would return. */
+  get firstRecordBytes(): number {
+    const [first] = this.#records;
+    return first === undefined ? 0 : first.end - first.start;
+  }
+
   /**
    * Removes and returns the oldest records, until they reach `stepBytes`. Throws if records were already drained since
    * the last `clear`, which runs at the end of each event-loop turn.

@@ -99,6 +99,8 @@ export class ProposalPacer {
   #backlog = 0;
   /** The bytes that are paid for and not yet proposed. Undefined unless it is this group's turn. */
   #grantedBytes: number | undefined;
+  /** What earlier turns have paid towards a record that is larger than one step. */
+  #savedBytes = 0;
 
   constructor(proposals: Proposals, node: NodePacer, schedule: () => void) {
     this.#proposals = proposals;
@@ -140,10 +142,20 @@ export class ProposalPacer {
     if (!proposals.isEmpty) node.wait(this.#grant);
   }
 
-  /** Pays in advance, so that a group which cannot propose now does not hold up the others. */
+  /**
+   * Pays for one step in advance, so that a group which cannot propose now does not hold up the others. A large record
+   * takes several turns, as in deficit round robin, so that it does not delay the small writes of other groups.
+   */
   readonly #grant = (): void => {
-    this.#grantedBytes = Math.min(this.#proposals.bytes, this.#proposals.stepBytes);
-    if (this.#backlog > 0) this.#node.spend(this.#grantedBytes, this.#backlog, this.#node.clock.now());
+    const [proposals, node] = [this.#proposals, this.#node];
+    const bytes = Math.min(proposals.bytes, proposals.stepBytes);
+    if (this.#backlog > 0) node.spend(bytes, this.#backlog, node.clock.now());
+    this.#savedBytes += bytes;
+    if (this.#savedBytes < proposals.firstRecordBytes) {
+      node.wait(this.#grant);
+      return;
+    }
+    [this.#grantedBytes, this.#savedBytes] = [this.#savedBytes, 0];
     this.#schedule();
   };
 
