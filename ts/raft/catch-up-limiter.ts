@@ -60,7 +60,7 @@ export class CatchUpLimiter {
     if (!this.#isRateLimited(follower)) return appendBytesMax;
     const { lossSuspected, inflights, catchUpBytes } = follower;
     // An append that checks for lost messages is exempt from the limit.
-    const hasRoom = inflights.count === 0 || inflights.bytes + appendBytesMax <= this.#windowBytes;
+    const hasRoom = inflights.count === 0 || inflights.bytes < this.#windowBytes;
     const maySend = lossSuspected || (hasRoom && catchUpBytes < this.#bytesPerTick(follower));
     return maySend ? catchUpAppendBytes(appendBytesMax) : 0;
   }

@@ -68,25 +68,35 @@ describe('catch-up rate limit', () => {
     assert.ok((cluster.raft(1).lastIndex - cluster.raft(3).lastIndex) * ENTRY_BYTES <= CAUGHT_UP_LAG_BYTES);
   });
 
-  test('a lagging follower that responds only once per tick still catches up with a fast log', () => {
-    const cluster = clusterWithLaggingFollower(100);
-    const exchange = (id: number): void => {
-      cluster.deliver(1, id);
-      cluster.completeWrites(id);
-      cluster.deliver(id, 1);
-    };
-    for (let ticks = 0; ticks < 100; ticks++) {
-      cluster.tick(1);
-      for (let i = 0; i < 8; i++) {
-        cluster.replica(1).propose('more');
-        cluster.turn(1);
-        cluster.completeWrites(1);
-        exchange(2);
+  for (const [entriesPerTick, responseTicks, appendEntries] of [
+    [8, 1, 1],
+    [2, 3, 32],
+    [4, 3, 32],
+  ] as const)
+    test(`a lagging follower that responds slowly catches up: ${entriesPerTick} entries per tick, ${responseTicks} ticks per response`, () => {
+      const cluster = clusterWithLaggingFollower(100 + 10 * appendEntries, {
+        appendBytesMax: appendEntries * ENTRY_BYTES,
+        catchUpBytesPerTick: 13 * ENTRY_BYTES,
+        inflightMessagesMax: 256,
+        inflightBytesMax: 512 * ENTRY_BYTES,
+      });
+      const exchange = (id: number): void => {
+        cluster.deliver(1, id);
+        cluster.completeWrites(id);
+        cluster.deliver(id, 1);
+      };
+      for (let ticks = 1; ticks <= 300; ticks++) {
+        cluster.tick(1);
+        for (let i = 0; i < entriesPerTick; i++) {
+          cluster.replica(1).propose('more');
+          cluster.turn(1);
+          cluster.completeWrites(1);
+          exchange(2);
+        }
+        if (ticks % responseTicks === 0) exchange(3);
       }
-      exchange(3);
-    }
-    assert.ok(cluster.raft(1).lastIndex - cluster.raft(3).lastIndex < 30, `${cluster.raft(3).lastIndex}`);
-  });
+      assert.ok(cluster.raft(1).lastIndex - cluster.raft(3).lastIndex < 30, `${cluster.raft(3).lastIndex}`);
+    });
 
   test('a lagging follower is not rate limited when the quorum depends on it', () => {
     // With a short election timeout, the leader soon notices that replica 2 is silent.
