@@ -114,7 +114,10 @@ export class MoveScheduler {
     }
   }
 
-  /** A node's room does not yet reflect the shards that are moving to it. */
+  /**
+   * A node's room does not yet reflect the shards that are moving to it. A move that cannot proceed, for lack of a
+   * leader or of room, reserves nothing, because it would block all other moves to that node.
+   */
   #fitsBesideActiveMoves(
     group: number,
     to: readonly number[],
@@ -122,10 +125,13 @@ export class MoveScheduler {
     shards: readonly ShardDescriptor[],
   ): boolean {
     const shard = shards.find((each) => each.group === group);
-    const others = shards.filter((each) => each !== shard && this.#activeMoves.has(each.group));
+    const others = shards.filter(
+      (each) => each !== shard && each.leader !== undefined && this.#activeMoves.has(each.group),
+    );
     return nodes.every(({ id, roomBytes = Number.POSITIVE_INFINITY }) => {
       const incoming = others.filter(
-        (each) => !each.nodes.includes(id) && this.#activeMoves.get(each.group)?.to.includes(id),
+        (each) =>
+          each.bytes < roomBytes && !each.nodes.includes(id) && this.#activeMoves.get(each.group)?.to.includes(id),
       );
       if (shard === undefined || !to.includes(id) || incoming.length === 0) return true;
       return hasRoomForShard({ id, roomBytes: incoming.reduce((room, { bytes }) => room - bytes, roomBytes) }, shard);

@@ -96,3 +96,19 @@ test('two moves to one node start together only if it has room for both', () => 
   };
   assert.deepEqual([moveCount(15), moveCount(25)], [1, 2]);
 });
+
+test('a move that no longer fits on its node does not block the repair of a small shard', () => {
+  const overrides = { pinnedNodes: new Map(), preferredLeaders: new Map(), leadersByLoad: new Map() };
+  const scheduler = new MoveScheduler(overrides as unknown as PlacementOverrides);
+  const movedGroups = (roomBytes: number, shards: readonly object[]): number[] => {
+    const nodes = idsUpTo(4).map((id) => ({
+      ...{ id, machine: '', zone: '', remainsInCluster: id !== 3, isHealthy: id !== 3 },
+      roomBytes: id === 4 ? roomBytes : 1_000,
+    }));
+    const commands = scheduler.nextCommands(nodes, shards as ShardDescriptor[], 3, /* nowMs */ 0, 1);
+    return commands.flatMap((command) => (command.type === 'place' ? [command.group] : []));
+  };
+  const [large, small] = onFirstNodes([64, 2]).map((shard) => ({ ...shard, leader: 1, learners: [] }));
+  assert.deepEqual(movedGroups(100, [{ ...large }]), [large?.group]);
+  assert.deepEqual(movedGroups(50, [{ ...large, learners: [4] }, { ...small }]), [large?.group, small?.group]);
+});
