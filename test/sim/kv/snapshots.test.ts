@@ -231,7 +231,9 @@ for (const [rewrittenKeys, snapshots] of [
 ] as const)
   test(`a follower that misses ${rewrittenKeys} % of the data needs ${snapshots} snapshots, under a new leader too`, async () => {
     const limits = { minLogBytes: 1 * MiB, maxLogBytes: 64 * MiB, trailingLogBytes: 1 };
-    await using sim = await Simulation.start({ seed: 215, options: { ...SMALL_LOG, limits } });
+    // The log is discarded in whole segments, so they must be much smaller than the missed writes.
+    const storage = { ...SMALL_LOG.storage, segmentBytes: MiB / 2 };
+    await using sim = await Simulation.start({ seed: 215, options: { limits, storage } });
     const client = new FrameClient(sim);
     const leader = sim.waitForLeader();
     const writeKeys = (count: number): void => {

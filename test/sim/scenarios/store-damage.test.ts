@@ -227,12 +227,19 @@ test('a store is rebuilt while clients write and a shard splits', async () => {
 });
 
 test('a snapshot that is older than the lost state does not replace it', async () => {
-  await using harness = await open(7309);
-  replicaOf(harness, 1).compact();
+  // An election would bring node 3 up to date.
+  await using harness = await open(7309, { options: { electionTimeoutMs: LONG_WAIT_MS } });
+  const { sim } = harness;
+  sim.hub.partition([1], [3]);
   await increment(harness);
   await harness.runFor(200);
-  harness.sim.node(2).damageStore({ prefix: '7' });
-  await harness.runUntilDone(harness.cluster.check());
+  sim.node(2).damageStore({ prefix: '7' });
+  const checking = harness.cluster.check().catch(() => undefined);
+  await harness.runUntil(() => sim.node(2).multiRaft?.find(META_GROUP)?.damage.state.kind === 'missing', 'the loss');
+  sim.hub.partition([1], [2, 3]); // leaves only node 3, which lacks the increment, as a source
+  await harness.runFor(LONG_WAIT_MS);
+  sim.hub.heal();
+  await harness.runUntilDone(checking);
   await assertRebuilt(harness); // the invariant Monotone checks the applied index
 });
 

@@ -79,6 +79,7 @@ test('a sole voter does not answer a Redis read of an overdue key from memory', 
   await using harness = await ShardedHarness.open({ seed: 2, nodes: 1, splits: '' });
   await harness.runUntilDone(harness.client.put('brief', '', { ttlMs: TTL_MS }));
   await harness.runFor(TTL_MS / 2);
+  assert.equal(await READS.EXISTS?.(harness, 1, 'brief'), true); // loads the key into memory
   harness.sim.node(1).diskSlowdown = 400;
   await harness.runFor(TTL_MS / 2 + 20);
   assert.equal(await READS.EXISTS?.(harness, 1, 'brief'), false);
