@@ -355,6 +355,12 @@ export declare class Engine {
    */
   read(group: number, buffer: Uint8Array, start: number, end: number, out: Uint8Array, outStart: number, isMemoryOnly?: boolean | undefined | null): number
   /**
+   * Like `read` with `isMemoryOnly`, for linearizable reads on any thread. With `appliedIndexMin`,
+   * a batch misses unless that entry is applied and none of its keys expires by `dueCutoff`.
+   * Otherwise it misses unless the group's lease covers it.
+   */
+  readDirect(group: number, frames: Uint8Array, out: Uint8Array, appliedIndexMin?: number | undefined | null, dueCutoff?: number | undefined | null): number
+  /**
    * Requests one page for the ScanRequest in buffer[start..end). The ScanPage arrives through
    * `takeResponses` with `tag`.
    */
@@ -453,8 +459,10 @@ export declare class Engine {
   flush(): void
   /** Returns the time in milliseconds on the clock by which leases expire. */
   leaseNow(): number
-  /** Begins or extends the group's lease. Both times may be fractional or infinite. */
-  startLease(group: number, expiresAtMs: number, logTimeHorizon: number): void
+  /** Begins or extends the group's lease. The first two times may be fractional or infinite. */
+  startLease(group: number, expiresAtMs: number, logTimeHorizon: number, logTime?: number | undefined | null): void
+  /** Returns an estimate of the leader's log time, or null if the group has no usable lease. */
+  leaseLogTime(group: number): number | null
   /** Ends the group's lease, if it has one. */
   endLease(group: number): void
   /** Returns whether any thread has tried to use the group's lease since the last call. */
@@ -773,10 +781,25 @@ export interface EngineTxnLock {
 export declare function hasSpareCpus(): boolean
 
 /**
+ * Opens a listening socket whose port further sockets may share. Returns its file descriptor,
+ * which the caller must close, and its port. After a failure, returns only a negative `errno`.
+ *
+ * With `isFirst`, it fails if any socket listens on the port, even one that would share it. The
+ * option is then set only after the socket has begun to listen.
+ */
+export declare function listenOnSharedPort(ipAddress: string, port: number, isFirst: boolean): Array<number>
+
+/**
  * Returns the free pages of glibc's heaps to the operating system, on Node's thread pool. Does
  * nothing with other C libraries.
  */
 export declare function trimNativeHeap(): Promise<void>
+
+/**
+ * Returns the number of CPUs that this process can keep busy. Unlike `os.availableParallelism` in
+ * Node 20, it respects the cgroup quota.
+ */
+export declare function usableCpus(): number
 
 /** Yields the CPU to another runnable thread, if there is one. */
 export declare function yieldCpu(): void

@@ -837,5 +837,7 @@ module.exports.__napiBindingTarget = __napiStampBindingTarget(nativeBinding, __n
 module.exports = nativeBinding
 module.exports.Engine = nativeBinding.Engine
 module.exports.hasSpareCpus = nativeBinding.hasSpareCpus
+module.exports.listenOnSharedPort = nativeBinding.listenOnSharedPort
 module.exports.trimNativeHeap = nativeBinding.trimNativeHeap
+module.exports.usableCpus = nativeBinding.usableCpus
 module.exports.yieldCpu = nativeBinding.yieldCpu

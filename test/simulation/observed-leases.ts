@@ -22,9 +22,14 @@ export class ObservedLeases implements LeaseStore {
     return this.#inner.now();
   }
 
-  start(group: number, expiresAtMs: number, logTimeHorizon: number): void {
+  start(group: number, expiresAtMs: number, logTimeHorizon: number, logTime?: number): void {
     this.#expiryByGroup.set(group, expiresAtMs);
-    this.#inner.start(group, expiresAtMs, logTimeHorizon);
+    this.#inner.start(group, expiresAtMs, logTimeHorizon, logTime);
+  }
+
+  logTime(group: number): number | undefined {
+    this.#observer.updateClock();
+    return this.#inner.logTime(group);
   }
 
   end(group: number): void {

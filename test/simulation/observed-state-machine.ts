@@ -119,6 +119,11 @@ export class ObservedStateMachine implements KvStateMachine {
     return this.#inner.readRedis(...args);
   }
 
+  readDirect(...args: Parameters<KvStateMachine['readDirect']>): Output {
+    this.#observer.updateClock();
+    return this.#inner.readDirect(...args);
+  }
+
   getLeased(group: number, key: Uint8Array, out: Uint8Array): Lookup {
     this.#observer.updateClock();
     return this.#inner.getLeased(group, key, out);

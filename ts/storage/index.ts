@@ -18,8 +18,8 @@ export {
   RECORD_INFO_LENGTH,
   RECORD_KINDS,
 } from './log-store.js';
-// These calls to the scheduler and the allocator are exported here only because they are part of the same native addon.
-export { loadOsScheduler, trimNativeHeap } from './native.js';
+// These calls to the operating system are exported here only because they are part of the same native addon.
+export { listenOnSharedPort, loadOsScheduler, trimNativeHeap } from './native.js';
 export { attachStorage, deleteMemoryDisk, openStorage } from './native-storage.js';
 export {
   type InspectedDataDir,

@@ -19,8 +19,11 @@ export interface LeaseStore {
    * @param expiresAtMs - A time on the lease clock. May be infinite.
    * @param logTimeHorizon - A key that expires by this log time is not read under the lease. May be infinite. It never
    *   decreases until `end`.
+   * @param logTime - An estimate of the leader's current log time.
    */
-  start(group: number, expiresAtMs: number, logTimeHorizon: number): void;
+  start(group: number, expiresAtMs: number, logTimeHorizon: number, logTime?: number): void;
+  /** Returns the log time from which a read under the lease computes TTLs. Undefined if there is no usable lease. */
+  logTime(group: number): number | undefined;
   /** Ends the group's lease, if any. An expired lease costs memory and time until this is called. Never throws. */
   end(group: number): void;
   /** Returns whether any thread has tried to use the group's current lease since the last call. */

@@ -173,6 +173,7 @@ function bindStateMachine(native: BoundEngine): KvStateMachine {
     ...native,
     takeResults: (out, outStart) => toOutput(native.takeResults(out, outStart)),
     read: (...args) => toOutput(native.read(...args)),
+    readDirect: (...args) => toOutput(native.readDirect(...args)),
     getCached: (group, key, out, dueCutoff) => toLookup(native.getCached(group, key, out, dueCutoff)),
     readRedis: (group, batch, freshness, out) => toLookup(native.readRedis(group, batch, FRESHNESS[freshness], out)),
     getLeased: bindGetLeased(native),
@@ -217,6 +218,7 @@ function bindLeases(native: BoundEngine): LeaseStore {
   return {
     now: native.leaseNow,
     start: native.startLease,
+    logTime: (group) => native.leaseLogTime(group) ?? undefined,
     end: native.endLease,
     takeWasRead: native.takeLeaseWasRead,
     isUsable: native.isLeaseUsable,

@@ -1,7 +1,7 @@
 // The only file that loads the native addon. `#native` and `#require-addon` resolve from the package root ("imports" in
 // package.json), so sources and compiled files load the same addon.
 
-import { types } from 'node:util';
+import { getSystemErrorName, types } from 'node:util';
 import { requireAddon, requireBesideAddon } from '#require-addon';
 import { EraftError, type ErrorExplanation, isErrorCode } from '../base/errors.js';
 import { currentTarget, describeLoadFailure } from './load-failure.js';
@@ -25,11 +25,25 @@ export function loadAddon(): Addon {
 }
 
 /**
- * Loads the addon, and returns its CPU helpers for busy polling: one yields to another thread, and the other tells
- * whether the process has enough CPUs to poll.
+ * Loads the addon, and returns its CPU helpers. They yield to another thread, tell whether the process has enough CPUs
+ * for busy polling, and count the CPUs that it may use.
  */
-export function loadOsScheduler(): Pick<Addon, 'yieldCpu' | 'hasSpareCpus'> {
+export function loadOsScheduler(): Pick<Addon, 'yieldCpu' | 'hasSpareCpus' | 'usableCpus'> {
   return loadAddon();
+}
+
+/**
+ * Returns the file descriptor of a new listening socket that shares its port with others (`SO_REUSEPORT`). The caller
+ * must close it.
+ *
+ * @param isFirst - If true, no other socket may be listening on the port yet.
+ * @throws An error whose `code` is that of the system, such as `EADDRINUSE`.
+ */
+export function listenOnSharedPort(ipAddress: string, port: number, isFirst: boolean): { fd: number; port: number } {
+  const [result = 0, boundPort = 0] = loadAddon().listenOnSharedPort(ipAddress, port, isFirst);
+  if (result >= 0) return { fd: result, port: boundPort };
+  const code = getSystemErrorName(result);
+  throw Object.assign(new Error(`listen ${code}`), { code });
 }
 
 /**

@@ -95,6 +95,12 @@ export interface KvStateMachine {
     isMemoryOnly?: boolean,
   ): Output;
   /**
+   * Like `read` with `isMemoryOnly`, for linearizable reads on any thread. With `appliedIndexMin`, a batch misses unless
+   * that entry is applied, and if one of its keys expires by the log time `dueCutoff`. Otherwise it misses unless the
+   * group's lease covers it, as in `getLeased`.
+   */
+  readDirect(group: number, batches: Uint8Array, out: Uint8Array, appliedIndexMin?: number, dueCutoff?: number): Output;
+  /**
    * Reads one page for the ScanRequest in buffer[start..end). The ScanPage arrives through `Storage.takeResponses`,
    * under `tag`.
    */

@@ -1,4 +1,5 @@
-//! CPU scheduling calls that Node.js does not offer. They support busy polling.
+//! CPU scheduling calls that Node.js does not offer. They support busy polling, and the default
+//! number of listener threads.
 
 use std::thread;
 
@@ -10,12 +11,18 @@ pub fn yield_cpu() {
     thread::yield_now();
 }
 
+/// Returns the number of CPUs that this process can keep busy. Unlike `os.availableParallelism` in
+/// Node 20, it respects the cgroup quota.
+#[napi(catch_unwind)]
+pub fn usable_cpus() -> u32 {
+    thread::available_parallelism().map_or(1, |count| count.get() as u32)
+}
+
 /// Returns true if this process can busy-poll without slowing itself down: it may run on several
 /// CPUs, and no cgroup quota limits it to fewer.
 #[napi(catch_unwind)]
 pub fn has_spare_cpus() -> bool {
-    // `available_parallelism` respects the cgroup quota, and the affinity mask does not.
-    let usable = thread::available_parallelism().map_or(1, usize::from);
+    let usable = usable_cpus() as usize;
     usable > 1 && usable >= affinity_cpu_count()
 }
 

@@ -11,7 +11,7 @@ use eraft_core::engine::{
 };
 use eraft_core::record::{self, Header};
 use eraft_core::snapshot::SnapshotId;
-use eraft_core::store::{Deadlines, InjectedDamage, Scrub, Store, StoreError};
+use eraft_core::store::{Deadlines, InjectedDamage, ReadCondition, Scrub, Store, StoreError};
 use eraft_core::sys::Fault;
 use eraft_core::wal::HardState;
 use napi::Env;
@@ -980,6 +980,29 @@ impl Engine {
         Ok(encode_output(outcome?))
     }
 
+    /// Like `read` with `isMemoryOnly`, for linearizable reads on any thread. With `appliedIndexMin`,
+    /// a batch misses unless that entry is applied and none of its keys expires by `dueCutoff`.
+    /// Otherwise it misses unless the group's lease covers it.
+    #[napi(catch_unwind)]
+    pub fn read_direct(
+        &self,
+        group: u32,
+        frames: Uint8ArraySlice<'_>,
+        mut out: Uint8ArraySlice<'_>,
+        applied_index_min: Option<f64>,
+        due_cutoff: Option<f64>,
+    ) -> Result<f64> {
+        check_disjoint(&frames, &out)?;
+        let index = applied_index_min.map(|index| to_u64("appliedIndexMin", index));
+        let condition = index.transpose()?.map(|applied_index_min| ReadCondition {
+            applied_index_min,
+            log_time_horizon: due_cutoff.unwrap_or_default() as u64, // saturates
+        });
+        let out = output_slice(&mut out, 0)?;
+        let outcome = self.handle.read_direct(group, &frames, out, condition);
+        Ok(encode_output(outcome?))
+    }
+
     /// Requests one page for the ScanRequest in buffer[start..end). The ScanPage arrives through
     /// `takeResponses` with `tag`.
     #[napi(catch_unwind)]
@@ -1253,14 +1276,29 @@ impl Engine {
         Ok(self.handle.lease_now()?)
     }
 
-    /// Begins or extends the group's lease. Both times may be fractional or infinite.
+    /// Begins or extends the group's lease. The first two times may be fractional or infinite.
     #[napi(catch_unwind)]
-    pub fn start_lease(&self, group: u32, expires_at_ms: f64, log_time_horizon: f64) -> Result<()> {
+    pub fn start_lease(
+        &self,
+        group: u32,
+        expires_at_ms: f64,
+        log_time_horizon: f64,
+        log_time: Option<f64>,
+    ) -> Result<()> {
         if expires_at_ms.is_nan() || log_time_horizon.is_nan() {
             return Err(bad_request("the times of a lease must not be NaN"));
         }
         let horizon = log_time_horizon.ceil() as u64; // saturates
-        Ok(self.handle.start_lease(group, expires_at_ms, horizon)?)
+        let log_time = to_u64("logTime", log_time.unwrap_or_default().floor())?;
+        Ok(self
+            .handle
+            .start_lease(group, expires_at_ms, horizon, log_time)?)
+    }
+
+    /// Returns an estimate of the leader's log time, or null if the group has no usable lease.
+    #[napi(catch_unwind)]
+    pub fn lease_log_time(&self, group: u32) -> Option<f64> {
+        self.handle.lease_log_time(group)
     }
 
     /// Ends the group's lease, if it has one.

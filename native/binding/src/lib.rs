@@ -18,6 +18,7 @@ mod engine;
 mod errno_shim;
 mod objects;
 mod options;
+pub mod sockets; // public to avoid dead-code warnings
 #[cfg(target_os = "linux")]
 mod static_destructors;
 mod tasks;

@@ -19,7 +19,7 @@ use super::memory_disk::{crash_memory_disk, memory_files};
 use super::open::GroupRecovery;
 use super::options::{Options, validate_options};
 use super::os_error::write_error;
-use super::reads::ReadRequest;
+use super::reads::{ReadMode, ReadRequest};
 use super::snapshots::requests::{Job, SnapshotRequest};
 use crate::command::parse_read;
 use crate::record;
@@ -637,7 +637,7 @@ impl EngineHandle {
     ///
     /// Both `frames` and `out` are sequences of `{ length u32, tag u32, bytes, padding to 8 }`.
     pub fn read(&self, group: u32, frames: &[u8], out: &mut [u8]) -> Result<Output, EngineError> {
-        self.read_frames(group, frames, out, Some(&self.completions))
+        self.read_frames(group, frames, out, ReadMode::QueueMisses(&self.completions))
     }
 
     /// Like `read`, but a batch that gets an empty frame has no later response.
@@ -647,7 +647,23 @@ impl EngineHandle {
         frames: &[u8],
         out: &mut [u8],
     ) -> Result<Output, EngineError> {
-        self.read_frames(group, frames, out, None)
+        self.read_frames(group, frames, out, ReadMode::MemoryOnly)
+    }
+
+    /// Like `read_from_memory`, for linearizable reads on any thread. A batch is served only if
+    /// `condition` holds, or without one, if the group's lease covers it. Never writes to the store.
+    pub fn read_direct(
+        &self,
+        group: u32,
+        frames: &[u8],
+        out: &mut [u8],
+        condition: Option<ReadCondition>,
+    ) -> Result<Output, EngineError> {
+        self.with_healthy_core(|core| {
+            let mode = condition.map_or(ReadMode::Leased(&core.leases), ReadMode::Conditional);
+            let scratch = &mut self.scratch.lock();
+            core.reads.read_frames(group, frames, out, scratch, mode)
+        })
     }
 
     fn read_frames(
@@ -655,14 +671,13 @@ impl EngineHandle {
         group: u32,
         frames: &[u8],
         out: &mut [u8],
-        completions: Option<&Arc<CompletionQueues>>,
+        mode: ReadMode<'_>,
     ) -> Result<Output, EngineError> {
         self.with_healthy_core(|core| {
             core.applier
                 .expose_acknowledged_writes(group, &self.completions);
             let scratch = &mut self.scratch.lock();
-            core.reads
-                .read_frames(group, frames, out, scratch, completions)
+            core.reads.read_frames(group, frames, out, scratch, mode)
         })
     }
 
@@ -736,7 +751,7 @@ impl EngineHandle {
         out: &mut [u8],
     ) -> Result<Lookup, EngineError> {
         let mut read = |core: &Core| {
-            let request = parse_read(batch).ok()?;
+            let request = parse_read(batch).ok().filter(|it| it.redis.is_some())?;
             let lease = match freshness {
                 Freshness::Applied => None,
                 Freshness::Acknowledged => {
@@ -750,10 +765,7 @@ impl EngineHandle {
                 }
                 Freshness::Leased => return None,
             };
-            let (snapshot, reads) = (
-                core.store.get().read_snapshot(group)?,
-                (&request, request.redis?),
-            );
+            let snapshot = core.store.get().read_snapshot(group)?;
             let (reader, condition) = (
                 &core.store.get().reader,
                 lease.map(|(condition, _)| condition),
@@ -761,7 +773,7 @@ impl EngineHandle {
             let mut scratch = self.scratch.lock();
             scratch.clear();
             let is_served =
-                reader.read_redis_cached(&snapshot, reads, condition, &mut 0, &mut scratch);
+                reader.read_cached_if(&snapshot, &request, condition, &mut 0, &mut scratch);
             let is_in_time = lease.is_none_or(|(_, end_ms)| core.leases.is_before(end_ms));
             (is_served.ok()? && is_in_time).then(|| copy_found(&scratch, out))
         };
@@ -836,17 +848,26 @@ impl EngineHandle {
         group: u32,
         expires_at_ms: f64,
         log_time_horizon: u64,
+        log_time: u64,
     ) -> Result<(), EngineError> {
         self.has_started_lease.store(true, Ordering::SeqCst);
         self.with_core(|core| {
             let last_index = core.wal.last_index(group);
-            core.leases
-                .start(group, expires_at_ms, log_time_horizon, last_index);
+            core.leases.start(
+                group,
+                expires_at_ms,
+                (log_time, log_time_horizon),
+                last_index,
+            );
         })
     }
 
     pub fn end_lease(&self, group: u32) {
         self.with_leases(|leases| leases.end(group));
+    }
+
+    pub fn lease_log_time(&self, group: u32) -> Option<f64> {
+        self.with_leases(|leases| leases.log_time(group))
     }
 
     pub fn take_lease_was_read(&self, group: u32) -> bool {

@@ -13,7 +13,7 @@
 //!          acknowledges it, and before it starts a lease that depends on it.
 //! Tested:  test/integration/storage/leases.test.ts
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use rustc_hash::FxHashMap;
@@ -48,6 +48,8 @@ struct Lease {
     expires_at_ms: f64,
     /// The highest log time of a submitted entry, or of the leader at the end of the lease.
     log_time_horizon: AtomicU64,
+    /// An estimate of the leader's log time, minus the time on the lease clock.
+    log_time_offset: AtomicI64,
     /// The index of the last entry that may change any key.
     all_keys_index: AtomicU64,
     /// For each hash, the index of the last entry that changes a key with that hash. As in a Bloom
@@ -66,18 +68,27 @@ impl Leases {
         }
     }
 
-    /// Begins or extends a lease. `last_index` is that of the group's log.
-    pub fn start(&self, group: u32, expires_at_ms: f64, log_time_horizon: u64, last_index: u64) {
+    /// Begins or extends a lease. `log_time` estimates the leader's current one. `last_index` is
+    /// that of the group's log.
+    pub fn start(
+        &self,
+        group: u32,
+        expires_at_ms: f64,
+        (log_time, log_time_horizon): (u64, u64),
+        last_index: u64,
+    ) {
         let mut by_group = self.by_group.write();
         let lease = by_group.entry(group).or_insert_with(|| Lease {
             expires_at_ms,
             log_time_horizon: AtomicU64::new(0),
+            log_time_offset: AtomicI64::new(0),
             // The keys of the earlier entries were not recorded.
             all_keys_index: AtomicU64::new(last_index),
             slots: (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect(),
             was_read: AtomicBool::new(false),
         });
         lease.expires_at_ms = expires_at_ms;
+        *lease.log_time_offset.get_mut() = self.offset_of(log_time);
         raise(&lease.log_time_horizon, log_time_horizon);
     }
 
@@ -87,6 +98,19 @@ impl Leases {
 
     pub fn end_all(&self) {
         self.by_group.write().clear();
+    }
+
+    /// Returns the log time from which a read under the lease computes remaining TTLs, or `None` if
+    /// the group has no usable lease.
+    pub fn log_time(&self, group: u32) -> Option<f64> {
+        let by_group = self.by_group.read();
+        let (lease, now) = (by_group.get(&group)?, self.clock.lease_ms());
+        let offset = lease.log_time_offset.load(Ordering::Relaxed);
+        (now < lease.expires_at_ms).then(|| (now.floor() + offset as f64).max(0.0))
+    }
+
+    fn offset_of(&self, log_time: u64) -> i64 {
+        log_time as i64 - self.clock.lease_ms() as i64
     }
 
     pub fn take_was_read(&self, group: u32) -> bool {
@@ -117,7 +141,10 @@ impl Leases {
     ) -> Option<(ReadCondition, f64)> {
         let by_group = self.by_group.read();
         let lease = by_group.get(&group)?;
-        lease.was_read.store(true, Ordering::Relaxed);
+        // Writing only once keeps the cache line shared among the reading threads.
+        if !lease.was_read.load(Ordering::Relaxed) {
+            lease.was_read.store(true, Ordering::Relaxed);
+        }
         if !self.is_before(lease.expires_at_ms) {
             return None;
         }
@@ -140,6 +167,8 @@ impl Leases {
     fn add_record(&self, lease: &Lease, record: &RecordView<'_>) {
         let header = record.header();
         raise(&lease.log_time_horizon, header.time);
+        let offset = self.offset_of(header.time);
+        lease.log_time_offset.fetch_max(offset, Ordering::Relaxed);
         let names_its_keys = header.kind == KIND_COMMANDS
             && batches(record.payload()).all(|bytes| {
                 let batch = bytes.ok().and_then(|(bytes, _)| parse_batch(bytes).ok());

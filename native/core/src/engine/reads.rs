@@ -11,10 +11,14 @@ use super::completions::{CompletionQueues, Output, Purpose, Responder};
 use super::error::EngineError;
 use super::health::Health;
 use super::job_queue::JobQueue;
+use super::leases::Leases;
 use super::prefetch::PrefetchPool;
 use super::store_slot::StoreSlot;
 use crate::bytes::u32_at;
-use crate::store::{ReadSnapshot, Scrub, ScrubStep, StoreError, find_unreferenced_pages};
+use crate::command::parse_read;
+use crate::store::{
+    ReadCondition, ReadSnapshot, Scrub, ScrubStep, StoreError, find_unreferenced_pages,
+};
 use crate::wal::Wal;
 
 /// A request to the read threads.
@@ -49,6 +53,18 @@ pub enum ReadRequest {
     /// Reads a whole group. The response is empty if it is intact. Otherwise it has the affected
     /// keys: `{ length of the first key u32, first key, end key }`.
     Scrub(Box<Scrub>),
+}
+
+/// How `ReadPool::read_frames` treats its batches.
+#[derive(Clone, Copy)]
+pub(crate) enum ReadMode<'m> {
+    /// A batch that fails or needs the disk gets its response through these queues.
+    QueueMisses(&'m Arc<CompletionQueues>),
+    MemoryOnly,
+    /// Like `MemoryOnly`, but a batch also misses unless the group's lease covers it.
+    Leased(&'m Leases),
+    /// Like `MemoryOnly`, but a batch also misses unless the condition holds.
+    Conditional(ReadCondition),
 }
 
 /// A frame starts with `{ length u32, tag u32 }`. The payload follows, padded to a multiple of 8
@@ -102,15 +118,14 @@ impl ReadPool {
     }
 
     /// Serves point reads from memory on the caller's thread, and queues those that need the disk.
-    /// See `EngineHandle::read`. `scratch` is a reusable buffer. Without `completions`, nothing is
-    /// queued.
+    /// See `EngineHandle::read`. `scratch` is a reusable buffer.
     pub fn read_frames(
         &self,
         group: u32,
         mut frames: &[u8],
         out: &mut [u8],
         scratch: &mut Vec<u8>,
-        completions: Option<&Arc<CompletionQueues>>,
+        mode: ReadMode<'_>,
     ) -> Result<Output, EngineError> {
         // `None` if the group has no state on this node.
         let snapshot = self.store.get().read_snapshot(group);
@@ -136,12 +151,8 @@ impl ReadPool {
             let outcome = match &snapshot {
                 None => Err(StoreError::WrongShard),
                 Some(snapshot) => {
-                    let outcome = self.store.get().reader.read_cached_within(
-                        snapshot,
-                        batch,
-                        &mut read_budget,
-                        scratch,
-                    );
+                    let outcome =
+                        self.read_batch((group, snapshot), batch, mode, &mut read_budget, scratch);
                     outcome.map(|done| (!done).then(|| snapshot.clone()))
                 }
             };
@@ -165,7 +176,7 @@ impl ReadPool {
         }
         out[..scratch.len()].copy_from_slice(scratch);
         for (tag, batch) in later_responses {
-            let Some(completions) = completions else {
+            let ReadMode::QueueMisses(completions) = mode else {
                 break;
             };
             match batch {
@@ -177,6 +188,32 @@ impl ReadPool {
             }
         }
         Ok(Output::Written(scratch.len()))
+    }
+
+    /// Reads one batch from memory. Returns false after a miss.
+    fn read_batch(
+        &self,
+        (group, snapshot): (u32, &ReadSnapshot),
+        batch: &[u8],
+        mode: ReadMode<'_>,
+        budget_bytes: &mut usize,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, StoreError> {
+        let reader = &self.store.get().reader;
+        if let ReadMode::QueueMisses(_) | ReadMode::MemoryOnly = mode {
+            return reader.read_cached_within(snapshot, batch, budget_bytes, out);
+        }
+        let request = parse_read(batch)?;
+        let condition = match mode {
+            ReadMode::Conditional(condition) => Some(condition),
+            // The snapshot is older than this check, so the lease need not be checked again.
+            ReadMode::Leased(leases) => leases.condition(group, request.keys()).map(|(it, _)| it),
+            _ => None,
+        };
+        if condition.is_none() || !request.is_plain() {
+            return Ok(false);
+        }
+        reader.read_cached_if(snapshot, &request, condition, budget_bytes, out)
     }
 
     /// Body of a read thread. Returns when the engine stops.

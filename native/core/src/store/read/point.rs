@@ -92,25 +92,14 @@ impl PointReader {
     ) -> Result<bool, StoreError> {
         let request = parse_read(batch)?;
         let snapshot = &*self.cross_shard.select(&request, snapshot)?;
-        let start = out.len();
-        let result = match request.redis {
-            Some(reads) => {
-                self.read_redis_cached(snapshot, (&request, reads), None, budget_bytes, out)
-            }
-            None => read_from_memory(snapshot, &self.row_cache, &request, budget_bytes, out),
-        };
-        if !matches!(result, Ok(true)) {
-            out.truncate(start);
-        }
-        result
+        self.read_cached_if(snapshot, &request, None, budget_bytes, out)
     }
 
-    /// Like `read_cached_within`, for Redis commands. Also returns false if `condition` does not
-    /// hold. The caller must then discard what was appended.
-    pub fn read_redis_cached(
+    /// Like `read_cached_within`, but also returns false if `condition` does not hold.
+    pub fn read_cached_if(
         &self,
         snapshot: &ReadSnapshot,
-        (request, reads): (&ReadRequest<'_>, RedisReads<'_>),
+        request: &ReadRequest<'_>,
         condition: Option<ReadCondition>,
         budget_bytes: &mut usize,
         out: &mut Vec<u8>,
@@ -119,8 +108,33 @@ impl PointReader {
         {
             return Ok(false);
         }
+        let horizon = condition.map(|condition| condition.log_time_horizon);
+        let start = out.len();
+        let result = match request.redis {
+            Some(reads) => {
+                self.read_redis_cached(snapshot, (request, reads), horizon, budget_bytes, out)
+            }
+            None => {
+                let response = ReadResponse::new(snapshot, &self.row_cache, request, out);
+                read_from_memory(response, &self.row_cache, request, horizon, budget_bytes)
+            }
+        };
+        if !matches!(result, Ok(true)) {
+            out.truncate(start);
+        }
+        result
+    }
+
+    fn read_redis_cached(
+        &self,
+        snapshot: &ReadSnapshot,
+        (request, reads): (&ReadRequest<'_>, RedisReads<'_>),
+        log_time_horizon: Option<u64>,
+        budget_bytes: &mut usize,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, StoreError> {
         if request.count() > 1
-            && let Some(cache) = self.row_cache.try_lock()
+            && let Some(cache) = self.row_cache.try_read()
         {
             let mut stored_key = stored_key(snapshot.descriptor(), &[]);
             let hash = |key| {
@@ -137,7 +151,7 @@ impl PointReader {
         }
         let source = RowSource::Memory {
             cache: &self.row_cache,
-            log_time_horizon: condition.map(|condition| condition.log_time_horizon),
+            log_time_horizon,
         };
         read_replies(snapshot, source, (request, reads), budget_bytes, out)
     }
@@ -199,9 +213,9 @@ impl PointReader {
         let Some(row) = snapshot.get_cached(&key)? else {
             return Ok(CachedRead::NotInMemory);
         };
-        if let (Some(row), Some(mut cache)) = (&row, self.row_cache.try_lock()) {
-            let hash = self.row_cache.hash(&key);
-            cache.insert(&key, hash, snapshot.sequence_number(), row);
+        if let Some(row) = &row {
+            let (hash, sequence) = (self.row_cache.hash(&key), snapshot.sequence_number());
+            self.row_cache.try_insert(&key, hash, sequence, row);
         }
         append_cached_value(row.as_deref(), &snapshot.applied(), condition, out)
     }
@@ -233,7 +247,7 @@ impl PointReader {
             let sequence = self.published.latest_sequence_number();
             (stored_key(&state.descriptor, key), state.applied, sequence)
         };
-        let Some(cache) = self.row_cache.try_lock() else {
+        let Some(cache) = self.row_cache.try_read() else {
             return Ok(None);
         };
         let row = cache.find(&key, self.row_cache.hash(&key), sequence);
@@ -275,33 +289,34 @@ fn append_cached_value(
 }
 
 /// Reads all keys from memory. Returns false as soon as a value is not cached or exceeds the
-/// budget. Keys are read one by one, because RocksDB's `MultiGet` ignores the read tier and may
-/// access the disk.
+/// budget, and if a key expires by `log_time_horizon`. Keys are read one by one, because RocksDB's
+/// `MultiGet` ignores the read tier and may access the disk.
 fn read_from_memory(
-    snapshot: &ReadSnapshot,
+    mut response: ReadResponse<'_>,
     row_cache: &RowCache,
     request: &ReadRequest<'_>,
+    log_time_horizon: Option<u64>,
     budget_bytes: &mut usize,
-    out: &mut Vec<u8>,
 ) -> Result<bool, StoreError> {
+    let snapshot = response.snapshot;
     snapshot.check_read(request)?;
     let sequence = snapshot.sequence_number();
-    let mut response = ReadResponse::new(snapshot, row_cache, request, out);
+    response.horizon = log_time_horizon.map(|horizon| response.clock.at_log_time(horizon));
     let mut stored_key = data_prefix(snapshot.descriptor().data_keyspace.id()).to_vec();
     let hashes: Vec<u64> = request
         .keys()
         .map(|key| row_cache.hash(replace_client_key(&mut stored_key, key)))
         .collect();
-    let mut row_cache = row_cache.try_lock();
+    let mut cache = row_cache.try_read();
     for (index, (key, &hash)) in request.keys().zip(&hashes).enumerate() {
         let is_batch_start = index % BATCH_KEYS == 0;
-        if is_batch_start && let Some(row_cache) = &row_cache {
-            row_cache.prefetch(&hashes[index..hashes.len().min(index + BATCH_KEYS)]);
+        if is_batch_start && let Some(cache) = &cache {
+            cache.prefetch(&hashes[index..hashes.len().min(index + BATCH_KEYS)]);
         }
         replace_client_key(&mut stored_key, key);
-        let cached = row_cache
+        let cached = cache
             .as_ref()
-            .and_then(|row_cache| row_cache.find(&stored_key, hash, sequence));
+            .and_then(|cache| cache.find(&stored_key, hash, sequence));
         if cached.is_some_and(|value| try_spend(budget_bytes, value.len())) {
             response.add(key, cached)?;
             continue;
@@ -317,12 +332,14 @@ fn read_from_memory(
             return Ok(false);
         }
         response.add(key, found.as_deref())?;
-        if let (Some(row_cache), Some(value)) = (&mut row_cache, &found) {
-            row_cache.insert(&stored_key, hash, sequence, value);
+        if let Some(value) = &found {
+            drop(cache);
+            row_cache.try_insert(&stored_key, hash, sequence, value);
+            cache = row_cache.try_read();
         }
     }
     response.writer.finish();
-    Ok(true)
+    Ok(!response.has_key_expiring_by_horizon)
 }
 
 /// Keeps the RocksDB prefix of `stored_key`, and replaces the rest with `key`.
@@ -417,6 +434,9 @@ struct ReadResponse<'o> {
     writer: ReadResultWriter<'o>,
     no_values: bool,
     clock: ExpiryClock,
+    /// The clock at a `ReadCondition::log_time_horizon`.
+    horizon: Option<ExpiryClock>,
+    has_key_expiring_by_horizon: bool,
     snapshot: &'o ReadSnapshot,
     /// The row cache tracks writes to keys, so it issues the tokens of `absence_token`. `None` if
     /// the request does not want them.
@@ -434,6 +454,8 @@ impl<'o> ReadResponse<'o> {
             writer: ReadResultWriter::new(out, snapshot.revision(), request.count()),
             no_values: request.no_values,
             clock: snapshot.applied().clock(),
+            horizon: None,
+            has_key_expiring_by_horizon: false,
             snapshot,
             token_source: request.wants_absence_tokens.then_some(row_cache),
         }
@@ -470,6 +492,9 @@ impl<'o> ReadResponse<'o> {
             self.writer.push_absent(self.absence_token(key));
             return Ok(None);
         };
+        self.has_key_expiring_by_horizon |= self
+            .horizon
+            .is_some_and(|horizon| horizon.has_passed(stored.expiry));
         let stored = stored.for_client(self.clock, self.no_values);
         Ok(Some(self.writer.push_present(stored)))
     }

@@ -22,7 +22,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::hint::black_box;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{RwLock, RwLockReadGuard};
 
 use crate::store::keyed_hash::KeyedHasher;
 
@@ -42,7 +42,7 @@ const ENTRY_HEADER_BYTES: usize = 12;
 
 pub(in crate::store) struct RowCache {
     write_stamps: Box<[AtomicU64]>,
-    ring: Mutex<EntryRing>,
+    ring: RwLock<EntryRing>,
     /// Keeps a result of `absence_token` from matching one from another node or an earlier start.
     seed: u64,
     /// Keyed, so that a client cannot choose keys that evict or invalidate the rows of another. Its
@@ -82,7 +82,7 @@ impl RowCache {
             seed,
             hasher: KeyedHasher::new(seed),
             write_stamps: (0..WRITE_STAMP_COUNT).map(|_| AtomicU64::new(0)).collect(),
-            ring: Mutex::new(EntryRing {
+            ring: RwLock::new(EntryRing {
                 capacity,
                 memory: Vec::new(),
                 buckets: Vec::new(),
@@ -130,9 +130,18 @@ impl RowCache {
         Some((hasher.finish() >> (u64::BITS - 53)) | 1)
     }
 
-    /// Returns `None` if another thread holds the lock. The caller then bypasses the cache.
-    pub fn try_lock(&self) -> Option<RowCacheGuard<'_>> {
-        let ring = self.ring.try_lock()?;
+    /// Caches the value that `key` has in the snapshot at `sequence`, unless a thread is using the
+    /// cache at the moment. That includes a `RowCacheGuard` of the calling thread.
+    pub fn try_insert(&self, key: &[u8], hash: u64, sequence: u64, value: &[u8]) {
+        if let Some(mut ring) = self.ring.try_write() {
+            ring.insert(key, hash, sequence, value);
+        }
+    }
+
+    /// Any number of threads can read at once. Returns `None` while one inserts. The caller then
+    /// bypasses the cache, so that no reader ever waits for it.
+    pub fn try_read(&self) -> Option<RowCacheGuard<'_>> {
+        let ring = self.ring.try_read()?;
         Some(RowCacheGuard {
             write_stamps: &self.write_stamps,
             ring,
@@ -147,7 +156,7 @@ fn stamp_index(hash: u64) -> usize {
 
 pub(in crate::store) struct RowCacheGuard<'c> {
     write_stamps: &'c [AtomicU64],
-    ring: MutexGuard<'c, EntryRing>,
+    ring: RwLockReadGuard<'c, EntryRing>,
 }
 
 impl RowCacheGuard<'_> {
@@ -187,11 +196,6 @@ impl RowCacheGuard<'_> {
         let (cached_sequence, value) = self.ring.find(key, hash)?;
         let last_write = self.write_stamps[stamp_index(hash)].load(Ordering::Acquire);
         (last_write <= sequence.min(cached_sequence)).then_some(value)
-    }
-
-    /// Caches the value that `key` has in the snapshot at `sequence`.
-    pub fn insert(&mut self, key: &[u8], hash: u64, sequence: u64, value: &[u8]) {
-        self.ring.insert(key, hash, sequence, value);
     }
 }
 
@@ -275,15 +279,14 @@ mod tests {
     use super::RowCache;
 
     fn find(cache: &RowCache, key: &[u8], sequence: u64) -> Option<Vec<u8>> {
-        let guard = cache.try_lock().expect("the cache is not locked");
+        let guard = cache.try_read().expect("the cache is not locked");
         guard
             .find(key, cache.hash(key), sequence)
             .map(<[u8]>::to_vec)
     }
 
     fn insert(cache: &RowCache, key: &[u8], sequence: u64, value: &[u8]) {
-        let mut guard = cache.try_lock().expect("the cache is not locked");
-        guard.insert(key, cache.hash(key), sequence, value);
+        cache.try_insert(key, cache.hash(key), sequence, value);
     }
 
     #[test]
@@ -303,6 +306,14 @@ mod tests {
         for sequence in [18, 19, 20, 25] {
             assert_eq!(find(&cache, b"key", sequence), None, "{sequence}");
         }
+    }
+
+    #[test]
+    fn readers_do_not_exclude_each_other() {
+        let cache = RowCache::new(1 << 20, /* seed */ 0);
+        insert(&cache, b"key", 1, b"value");
+        let _other_reader = cache.try_read();
+        assert_eq!(find(&cache, b"key", 1), Some(b"value".to_vec()));
     }
 
     #[test]

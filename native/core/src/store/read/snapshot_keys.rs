@@ -132,7 +132,7 @@ impl<'s> SnapshotKeys<'s> {
     fn load_from_memory(&mut self, cache: &RowCache) -> Result<(), Interruption> {
         let (snapshot, key) = (self.snapshot, &self.row_key[..]);
         let (hash, sequence) = (cache.hash(key), snapshot.sequence_number());
-        if let Some(cache) = cache.try_lock()
+        if let Some(cache) = cache.try_read()
             && let Some(row) = cache.find(key, hash, sequence)
         {
             self.row.extend_from_slice(row);
@@ -147,9 +147,7 @@ impl<'s> SnapshotKeys<'s> {
             .ok_or(Interruption::NotInMemory)?
         {
             self.row.extend_from_slice(&row);
-            if let Some(mut cache) = cache.try_lock() {
-                cache.insert(key, hash, sequence, &row);
-            }
+            cache.try_insert(key, hash, sequence, &row);
         }
         Ok(())
     }
