@@ -157,9 +157,15 @@ function memory() {
 function exposition() {
   const mismatches = [{ shard: 1, diverged: [2], isDisputed: true }];
   const node = { tls: {}, peers: [{ id: 2 }], consistency: { mismatches }, pools: [] };
-  const connections = { rejected: [], openConnections: {}, framesInFlight: {} };
-  const [http, redis, logger] = [{ inFlight: {} }, {}, {}];
-  return renderMetrics(1, node, connections, http, redis, [{ name: 'requests' }], logger);
+  const listeners = {
+    webSocket: {},
+    http: {},
+    redis: {},
+    rejected: {},
+    pools: { requests: {} },
+    busySeconds: { 1: 0 },
+  };
+  return renderMetrics(1, node, listeners, /* logger */ {});
 }
 
 function metrics() {

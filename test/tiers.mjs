@@ -99,6 +99,9 @@ function lint(tests) {
   ]);
 }
 
+/** The tests of the listeners run a second time, with listener threads. */
+const LISTENER_FILES = /^test\/integration\/(server|redis|tls|auth)\//;
+
 /** Each tier is a function of the `TestRun` in scripts/test.mjs. */
 export const TIERS = {
   async quick(tests) {
@@ -114,9 +117,14 @@ export const TIERS = {
   sim: (tests) => tests.files(filesOf('sim')),
   // Many of these files wait for timeouts, so one more of them than there are cores runs at a time.
   integration: (tests) => tests.files(filesOf('integration'), { workers: availableParallelism() + 1 }),
+  threads: (tests) =>
+    tests.files(
+      TEST_FILES.filter((file) => LISTENER_FILES.test(file)),
+      { env: { ERAFT_LISTENER_THREADS: '2' }, workers: availableParallelism() + 1 },
+    ),
   e2e: (tests) => tests.files(filesOf('e2e')),
   async slow(tests) {
-    for (const tier of ['rust', 'sim', 'integration', 'e2e']) await TIERS[tier](tests);
+    for (const tier of ['rust', 'sim', 'integration', 'threads', 'e2e']) await TIERS[tier](tests);
   },
   async all(tests) {
     await TIERS.quick(tests);

@@ -115,6 +115,8 @@ function resultOf(type, { name, skip, todo, nesting, details, message }) {
 }
 
 async function runFilesFromInput() {
+  if (process.env.ERAFT_LISTENER_THREADS)
+    await import(pathToFileURL(compiledPath('test/support/with-listener-threads.ts')).href);
   for await (const path of createInterface({ input: process.stdin })) {
     process.stdin.unref(); // lets Node detect a test that waits for something that can never happen
     const loading = import(pathToFileURL(path).href);

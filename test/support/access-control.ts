@@ -1,9 +1,11 @@
 // Test fixture: a real node with access control enabled on all listeners. The test controls the node's wall clock.
+import { setTimeout as delay } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import type { Logger } from '../../ts/base/logger.js';
 import { Client, type ClientOptions, type Rights } from '../../ts/client.js';
 import type { ServeOptions, Store, StoreOptions } from '../../ts/index.js';
-import { type HttpResponse, http } from './http.js';
+import { STATE_INTERVAL_MS } from '../../ts/server/threads/listener-threads.js';
+import { type HttpResponse, http, LISTENER_THREADS } from './http.js';
 import { freePort } from './ports.js';
 import { type OpenStore, storeTest } from './stores.js';
 
@@ -32,7 +34,8 @@ export interface AuthNode {
    * @param request - The method, the path and an optional body, separated by spaces.
    */
   httpRequest(token: string | undefined, request: string): Promise<HttpResponse>;
-  advanceClock(ms: number): void;
+  /** Resolves when the listeners know the new time. */
+  advanceClock(ms: number): Promise<void>;
 }
 
 export const bearerHeader = (token: string | undefined): Record<string, string> =>
@@ -96,8 +99,12 @@ export function authNodeTest(
         const [method = '', path = '', body = ''] = request.split(' ');
         return http(port, path, { method, body, headers: bearerHeader(token) });
       },
-      advanceClock(ms) {
+      async advanceClock(ms) {
         now += ms;
+        if (LISTENER_THREADS === 0) return;
+        // The threads get the time with the node's next state. All have received that once they answer for the metrics.
+        await delay(STATE_INTERVAL_MS);
+        await node.httpRequest(ROOT_TOKEN, 'GET /metrics');
       },
     };
     try {

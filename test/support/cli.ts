@@ -23,7 +23,9 @@ export interface RunOptions {
  * options. Nodes skip their drain period.
  */
 export function cleanEnvironment(extra: Readonly<Record<string, string>> = {}): NodeJS.ProcessEnv {
-  const inherited = Object.entries(process.env).filter(([name]) => !/^ERAFT_(?!UWS_MODULE$)/.test(name));
+  const inherited = Object.entries(process.env).filter(
+    ([name]) => !/^ERAFT_(?!(UWS_MODULE|LISTENER_THREADS)$)/.test(name),
+  );
   return { ...Object.fromEntries(inherited), ERAFT_DRAIN_PERIOD_MS: '0', ...extra };
 }
 

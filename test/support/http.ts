@@ -17,7 +17,11 @@ import type {
   HttpBackend,
 } from '../../ts/server/backends/backend.js';
 import { openBackend } from '../../ts/server/backends/open-backend.js';
+import { SocketCount, sharedCounts } from '../../ts/server/common/shared-counts.js';
 import { DEFAULT_SERVER_LIMITS, type ServerLimits } from '../../ts/server/limits.js';
+
+/** The number of listener threads of a server, unless its test sets one. See `with-listener-threads.ts`. */
+export const LISTENER_THREADS = Number(process.env.ERAFT_LISTENER_THREADS ?? 0);
 
 /**
  * Every server test runs on both backends: `uws` is uWebSockets.js, and `ws` is `node:http` with the `ws` package.
@@ -26,7 +30,7 @@ import { DEFAULT_SERVER_LIMITS, type ServerLimits } from '../../ts/server/limits
 export const HTTP_BACKENDS: readonly BackendKind[] = ['uws', 'ws'];
 
 /** The defaults for `backendRunner`. `BackendOptions` describes each field. */
-export const BACKEND_OPTIONS: BackendOptions = {
+const DEFAULT_OPTIONS = {
   host: '127.0.0.1',
   port: 0,
   webSocketPath: '/v1/ws',
@@ -38,8 +42,12 @@ export const BACKEND_OPTIONS: BackendOptions = {
 export type BackendOverrides = Partial<BackendOptions & ServerLimits>;
 
 export function backendOptions(overrides: BackendOverrides = {}): BackendOptions {
-  return { ...BACKEND_OPTIONS, ...overrides, limits: { ...BACKEND_OPTIONS.limits, ...overrides } };
+  const [limits, counts] = [{ ...DEFAULT_OPTIONS.limits, ...overrides }, sharedCounts()];
+  const sockets = new SocketCount(counts.httpSockets, limits.socketsMax, { counts, limits, threadCount: 1 });
+  return { ...DEFAULT_OPTIONS, ...overrides, limits, sockets };
 }
+
+export const BACKEND_OPTIONS = backendOptions();
 
 export interface HttpResponse {
   readonly status: number;
@@ -90,6 +98,24 @@ export async function connectRaw(port: number): Promise<Socket> {
   socket.on('error', () => undefined);
   await once(socket, 'connect');
   return socket;
+}
+
+/** Sends reads with bodies of 16 KiB that wait for a minute, until the server rejects one. Returns that response. */
+export async function occupyRequestMemory(port: number, headers: Record<string, string> = {}): Promise<HttpResponse> {
+  const path = `/v1/get?consistency=stale&minRevision=${2 ** 50}&timeout=60000`;
+  const body = '{"keys":["a"]}'.padEnd(16 * 1024);
+  let rejection: HttpResponse | undefined;
+  while (rejection === undefined) {
+    for (let i = 0; i < 16; i++)
+      http(port, path, { method: 'POST', headers, body }).then(
+        (response) => {
+          rejection ??= response;
+        },
+        () => undefined,
+      );
+    await http(port, '/health');
+  }
+  return rejection;
 }
 
 /** A WebSocket client that queues received messages until the test calls `next`. */

@@ -6,6 +6,7 @@ import type { StoreEnvironment } from '../../ts/embed/store.js';
 import type { Tuning } from '../../ts/embed/tuning.js';
 import type { Store } from '../../ts/index.js';
 import { parseHostPort } from '../../ts/transport/address.js';
+import { LISTENER_THREADS } from './http.js';
 import { storeTest } from './stores.js';
 
 export const HOST = '127.0.0.1';
@@ -27,6 +28,7 @@ export function redisTest(
   body: (fixture: RedisFixture) => Promise<void>,
   options: { tuning?: Tuning; environment?: StoreEnvironment } = {},
 ): void {
+  if (options.environment?.access !== undefined && LISTENER_THREADS > 0) return; // threads cannot share a function
   storeTest(name, async (open) => {
     const store = await open({ tuning: options.tuning }, options.environment);
     await store.ready();

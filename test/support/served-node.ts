@@ -12,11 +12,13 @@ export interface ServedNode {
   readonly node: KvNode;
 }
 
+type Overrides = Partial<ServerLimits> & { readonly listenerThreads?: number };
+
 /** Starts a single-node cluster and its server, runs `body`, then closes both and deletes the data directory. */
 export async function withServedNode(
   backend: BackendKind,
   body: (served: ServedNode) => Promise<void>,
-  limits: Partial<ServerLimits> = {},
+  limits: Overrides = {},
 ): Promise<void> {
   await withTempDir(async (dir) => {
     const served = await startServedNode(backend, dir, limits);
@@ -32,10 +34,10 @@ export async function withServedNode(
 export async function startServedNode(
   backend: BackendKind,
   dir: string,
-  limits: Partial<ServerLimits> = {},
+  limits: Overrides = {},
   port = 0,
 ): Promise<ServedNode> {
-  const server = await Server.listen({ server: backend, limits, port });
+  const server = await Server.listen({ server: backend, limits, port, listenerThreads: limits.listenerThreads });
   const node = await KvNode.open({ dir, clientAddress: server.address });
   server.serve(node);
   await node.ready(/* timeoutMs */ 10_000);

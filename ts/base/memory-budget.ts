@@ -87,6 +87,24 @@ export function memoryShares(memoryBytes: number): MemoryShares {
   return { ...Object.fromEntries(shares), cache, overhead } as MemoryShares;
 }
 
+/** The shares that the listener threads divide among themselves. */
+const LISTENER_SHARES = ['requests', 'responses', 'anonymousResponses', 'redis'] as const;
+/** The `overhead` of one listener thread: its JavaScript heap, and its copies of the Redis scripts and scan cursors. */
+const LISTENER_THREAD_BYTES = 64 * MiB;
+
+/** Returns one listener thread's part of a share. It does not fall below the share's minimum by being divided. */
+export function shareOfThread(name: (typeof LISTENER_SHARES)[number], totalBytes: number, threads: number): number {
+  return Math.min(totalBytes, Math.max(Math.floor(totalBytes / threads), MEMORY_SHARES[name].min * MiB));
+}
+
+/** Returns the size of the read cache, which also pays for listener threads. It is negative if they do not fit. */
+export function cacheBytesWithThreads(memoryBytes: number, threads: number): number {
+  const shares = memoryShares(memoryBytes);
+  if (threads === 0) return shares.cache;
+  const excess = LISTENER_SHARES.map((name) => threads * shareOfThread(name, shares[name], threads) - shares[name]);
+  return Math.floor(excess.reduce((rest, bytes) => rest - bytes, shares.cache - threads * LISTENER_THREAD_BYTES));
+}
+
 /** The memory of the machine, and the lower limit that a container or `ulimit -v` sets for this process, if any. */
 export interface AvailableMemory {
   readonly machineBytes: number;

@@ -5,6 +5,8 @@ import { setImmediate } from '../base/timers.js';
 import { isNodeFailure } from './channel.js';
 import { type ClientTransport, LOCAL_LIMITS, type TransportEvents } from './client-transport.js';
 
+type ServiceConnection = Pick<LocalConnection, 'reply' | 'alive' | 'sendCapacity'>;
+
 /** The part of a node's key-value service that the transport uses. */
 export interface FrameService {
   /** True once the node has closed or failed. Absent if the transport's owner reports that by calling `end`. */
@@ -13,10 +15,9 @@ export interface FrameService {
    * Handles one request. `frame` is valid only during the call. The response goes to `connection`, during the call or
    * later.
    */
-  handle(
-    frame: Uint8Array,
-    connection: { reply(frame: Uint8Array): void; readonly alive: boolean; readonly sendCapacity: SendCapacity },
-  ): void;
+  handle(frame: Uint8Array, connection: ServiceConnection): void;
+  /** Called when a connection is no longer `alive`. */
+  release?(connection: ServiceConnection): void;
   /** Continues the responses that were held back because of `sendCapacity`. */
   resumeReads?(): void;
 }
@@ -33,14 +34,14 @@ export class LocalTransport implements ClientTransport {
   #isShared = false;
   #user: string | undefined;
   #connection: LocalConnection | undefined;
-  #sendCapacity: () => SendCapacity;
+  #sendCapacity: (() => SendCapacity) | undefined;
   #events: TransportEvents | undefined;
 
   /**
    * @param sendCapacity - Returns the size of response that the connection can accept now: 'any', 'small' or 'none'.
-   *   Default: 'any', because responses go directly to the caller and need no backpressure.
+   *   By default there is no backpressure, because responses go directly to the caller.
    */
-  constructor(service: FrameService | undefined, sendCapacity: () => SendCapacity = () => 'any') {
+  constructor(service: FrameService | undefined, sendCapacity?: () => SendCapacity) {
     this.#service = service;
     this.#sendCapacity = sendCapacity;
   }
@@ -74,8 +75,8 @@ export class LocalTransport implements ClientTransport {
 
   /** Detaches the service. The transport is down until `attach` is called. */
   detach(reason: EraftError): void {
-    this.#service = undefined;
     this.#dropConnection();
+    this.#service = undefined;
     this.#events?.onDown(reason);
   }
 
@@ -126,7 +127,9 @@ export class LocalTransport implements ClientTransport {
   }
 
   #dropConnection(): void {
-    if (this.#connection !== undefined) this.#connection.alive = false;
+    if (this.#connection === undefined) return;
+    this.#connection.alive = false;
+    this.#service?.release?.(this.#connection);
     this.#connection = undefined;
   }
 }
@@ -140,15 +143,15 @@ class LocalConnection {
   user: string | undefined;
   alive = true;
   readonly #events: TransportEvents;
-  readonly #sendCapacity: () => SendCapacity;
+  readonly #sendCapacity: (() => SendCapacity) | undefined;
 
-  constructor(events: TransportEvents, sendCapacity: () => SendCapacity) {
+  constructor(events: TransportEvents, sendCapacity: (() => SendCapacity) | undefined) {
     this.#events = events;
     this.#sendCapacity = sendCapacity;
   }
 
-  get sendCapacity(): SendCapacity {
-    return this.#sendCapacity();
+  get sendCapacity(): SendCapacity | undefined {
+    return this.#sendCapacity?.();
   }
 
   reply(frame: Uint8Array): void {

@@ -15,7 +15,7 @@ const SYNC_STALLED_MS = 1_000;
  */
 const FREE_BYTES_MIN = 1024 ** 3;
 const CLOCK_SKEW_MS_MAX = 1_000;
-/** A server accepts 4,096 WebSocket connections by default, and the store needs additional file descriptors. */
+/** Leaves about 5,000 descriptors for clients, after those of the store. */
 const FILE_LIMIT_MIN = 8_192;
 /** The share of the file limit above which a warning is given. A server stops accepting connections at 75%. */
 const FILE_USAGE_RATIO_MAX = 0.7;

@@ -53,7 +53,7 @@ export interface ServeOptions {
    * node's status shows the backend and the reason.
    */
   readonly server?: BackendChoice | undefined;
-  /** The maximum number of WebSocket connections. Twice as many sockets may be open. Default: 4,096. */
+  /** The maximum number of WebSocket connections. Twice as many sockets may be open. Default: 16,384. */
   readonly connectionsMax?: number | undefined;
   /** The size in bytes of the table of `Idempotency-Key` results, of which one user can fill half. Default: 512 MiB. */
   readonly idempotencyBytesMax?: number | undefined;

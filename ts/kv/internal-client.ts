@@ -73,6 +73,8 @@ export class InternalClient {
 /** The entry point of client requests, which `KvService` provides. */
 export interface ClientFrameHandler {
   handle(frame: Uint8Array, requester: Requester): void;
+  /** Called when a requester sends nothing more. Only a node on another thread needs to be told. */
+  release?(requester: Requester): void;
 }
 
 /**
@@ -84,11 +86,23 @@ export function requestAsClient<T>(
   { frame, kind, group, timeoutMs }: { frame: Uint8Array; kind: number; group: number; timeoutMs: number },
   responseKind: number,
   decode: (body: Uint8Array) => T,
+  caller?: Requester['caller'],
 ): Promise<T> {
   // Each request has its own requester, so ids need not differ. Zero is the id of leader hints.
   stampRequest(frame, kind, /* requestId */ 1, Math.max(1, Math.ceil(timeoutMs)), group);
   const decodeCopy = (body: Uint8Array): T => decode(copyBody(body));
-  return responseTo(({ reply }) => service.handle(frame, { alive: true, reply }), responseKind, decodeCopy);
+  const send = ({ reply }: Requester): void => {
+    const requester: Requester = {
+      alive: true,
+      caller,
+      reply(response) {
+        if (response[0] !== FRAME.leader) service.release?.(requester);
+        reply(response);
+      },
+    };
+    service.handle(frame, requester);
+  };
+  return responseTo(send, responseKind, decodeCopy);
 }
 
 /**

@@ -10,9 +10,10 @@ import { setRedisLogTime } from '../proto/redis-reads.js';
 import { decodeScanRequest } from '../proto/scan-frames.js';
 import type { CrossShardSnapshotHandler } from './cross-shard-snapshot/handler.js';
 import type { PendingRequest } from './pending-request.js';
-import { currentLogTime } from './reads/local-reads.js';
+import { currentLogTime, isReadableSynchronously } from './reads/local-reads.js';
 import type { ReadExecutor } from './reads/read-executor.js';
 import type { ReadQueue } from './reads/read-queue.js';
+import type { ReadBarrier } from './reads/read-round.js';
 import type { ScanHandler } from './reads/scan-handler.js';
 import { isEmbedded } from './requester.js';
 import type { LeaderDispatcher } from './routing/leader-dispatcher.js';
@@ -80,6 +81,16 @@ export class LocalShards {
     if (summary.linearizable && shard.reads.tryAddLeasedRead(frame, summary, pending)) return;
     if (!summary.linearizable || dispatcher.serveOrForward(frame, pending, shard.replica))
       shard.reads.addRead(body, summary, pending);
+  }
+
+  /** Resolves with undefined if the reads must be sent as requests, because this node cannot confirm them. */
+  readBarrier(group: number): Promise<ReadBarrier | undefined> {
+    const shard = this.#deps.shards.get(group);
+    return new Promise((resolve) => {
+      const isLeader = shard?.replica.role === 'leader' && shard.replica.transferee === 0;
+      if (isLeader && isReadableSynchronously(shard.replica)) shard.reads.addBarrier(resolve);
+      else resolve(undefined);
+    });
   }
 
   scan(frame: Uint8Array, pending: PendingRequest): void {

@@ -33,7 +33,7 @@ export interface ResponseSink {
    * The size class of read responses that the sink can accept now: 'any' (the default), 'small' or 'none'. A read that
    * does not fit is retried when `KvService.resumeReads` is called, and on each tick.
    */
-  readonly sendCapacity?: SendCapacity;
+  readonly sendCapacity?: SendCapacity | undefined;
 }
 
 /** Identifies who holds a shared resource: a user that has a fair share, over all its connections, or else a requester. */

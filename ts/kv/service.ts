@@ -86,6 +86,7 @@ import { CachedReads } from './reads/cached-reads.js';
 import { LeasedReads } from './reads/leased-reads.js';
 import { ReadExecutor } from './reads/read-executor.js';
 import { ReadQueue } from './reads/read-queue.js';
+import type { ReadBarrier } from './reads/read-round.js';
 import { ReadRoutePublisher } from './reads/read-routes.js';
 import type { ReadSnapshotTracker } from './reads/read-snapshots.js';
 import { RevisionWaits } from './reads/revision-waits.js';
@@ -148,7 +149,7 @@ export class KvService implements MultiRaftService {
   readonly nodeId: ReplicaId;
   /** Listeners must authorize each request with this object, because `handle` does not check access. */
   readonly access: AccessControl;
-  readonly setRootToken: UserHandler['setRootToken'];
+  readonly users: Pick<UserHandler, 'setRootToken' | 'share'>;
   /** Creates Raft snapshots on request. */
   readonly snapshots: SnapshotProvider;
   readonly eventLog: EventLog;
@@ -275,7 +276,7 @@ export class KvService implements MultiRaftService {
       settings.users,
     );
     this.access = users.access;
-    this.setRootToken = (token) => users.setRootToken(token);
+    this.users = users;
     this.snapshots = snapshots;
     const backupDeps = { cluster, stateMachine, clock, wallClocks, random, client, userStore, snapshots, coordinator };
     this.backupSource = new BackupSource(backupDeps);
@@ -347,6 +348,16 @@ export class KvService implements MultiRaftService {
     return this.cachedReads.getCached(key);
   }
 
+  /** Runs a ReadIndex round for the reads of another thread; see `LocalShards.readBarrier`. */
+  async readBarrier(group: number): Promise<ReadBarrier | undefined> {
+    return this.isStopped ? undefined : await this.#localShards.readBarrier(group);
+  }
+
+  /** Adds the keys that another thread has read to a shard's load. `sample` is the ReadBatch of one of its reads. */
+  meterReads(group: number, sample: Uint8Array, keyCount: number): void {
+    this.#shards.get(group)?.meter.onRead(sample, keyCount);
+  }
+
   /** Resumes the reads that were paused by backpressure. Call it when a connection can accept more response bytes. */
   resumeReads(): void {
     this.#readExecutor.resume();
@@ -391,6 +402,11 @@ export class KvService implements MultiRaftService {
     return this.#deps.cluster.membership.clusterId;
   }
 
+  /** Where this node tells clients to connect. Undefined if it serves none. */
+  get clientAddress(): string | undefined {
+    return this.#deps.cluster.clientAddressOf(this.nodeId);
+  }
+
   /** The leader of the meta group. */
   get leader(): NodeAddress | undefined {
     return this.#leaders.metaGroupHints.leader;
@@ -431,6 +447,11 @@ export class KvService implements MultiRaftService {
     return checkSafeToStop(this.#deps.cluster, await this.nodeStatuses(), id);
   }
 
+  /** True once the meta group has handed its client keys to other shards, as far as this node knows. */
+  get isSplit(): boolean {
+    return this.shardMap.shards[0]?.group !== META_GROUP;
+  }
+
   /** This node's copy, which may lack the latest splits. */
   get shardMap(): ShardMap {
     return this.#deps.cluster.shardMap.map;
@@ -454,6 +475,13 @@ export class KvService implements MultiRaftService {
     const { shardMap } = this.#deps.cluster;
     const shard = shardMap.shards.length > 1 ? shardMap.shardOf(keyText(key)) : undefined;
     return shard !== undefined && shard.leader === undefined;
+  }
+
+  /** The first key of each shard for which `isShardLeaderless` holds, and that of the next shard, in latin1. */
+  get leaderlessRanges(): [start: string, end: string | undefined][] {
+    const { shards } = this.#deps.cluster.shardMap;
+    if (shards.length < 2) return [];
+    return shards.flatMap(({ leader, start }, i) => (leader === undefined ? [[start, shards[i + 1]?.start]] : []));
   }
 
   /** Tells clients to which node they should connect, and which others exist. */

@@ -1,11 +1,16 @@
 import type { Clock, Random } from '../base/clock.js';
 import type { Logger } from '../base/logger.js';
+import type { SharedCounts } from './common/shared-counts.js';
 import type { ServerPools } from './flow-control.js';
 import type { ServerLimits } from './limits.js';
 
-/** What all listeners of one server share. */
+/** What the listeners on one thread share. */
 export interface ServerContext {
+  /** The limits on memory are this thread's part. The others cover all threads. */
   readonly limits: ServerLimits;
+  /** The number of threads that run listeners. Without listener threads, the node's own is the only one. */
+  readonly threadCount: number;
+  readonly counts: SharedCounts;
   readonly pools: ServerPools;
   readonly logger: Logger;
   /** The timers of this clock do not keep the process running. */

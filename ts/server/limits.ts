@@ -3,7 +3,9 @@
 
 import { assertSetting, type Overrides, withOverrides } from '../base/known-options.js';
 import { LIMITS, MiB } from '../base/limits.js';
-import { type MemoryShares, memoryShares, SIMULATED_MEMORY_BYTES } from '../base/memory-budget.js';
+import type { Logger } from '../base/logger.js';
+import { type MemoryShares, memoryShares, SIMULATED_MEMORY_BYTES, shareOfThread } from '../base/memory-budget.js';
+import { descriptorShares, openFilesLimit } from '../base/process-limits.js';
 
 /** Large enough for a URL with the longest key of the store, percent-encoded, in addition to ordinary headers. */
 export const HEADER_BYTES_MAX = 32 * 1024;
@@ -14,7 +16,11 @@ export const HEADER_BYTES_MAX = 32 * 1024;
  */
 export const IDLE_SECONDS = 60;
 
-function defaultLimits(shares: MemoryShares, connectionsMax = 4_096) {
+/** The queue of connections that a listener has not accepted yet. Linux lowers it to `net.core.somaxconn`. */
+export const LISTEN_BACKLOG = 16_384;
+
+function defaultLimits(shares: MemoryShares, connectionsMax = 16_384) {
+  const redisConnectionsMax = Math.max(10_000, connectionsMax);
   return {
     /** The limit on WebSocket connections. Further upgrade requests get HTTP 503. */
     connectionsMax,
@@ -23,7 +29,9 @@ function defaultLimits(shares: MemoryShares, connectionsMax = 4_096) {
      * authenticated, or is closed if there is none.
      */
     socketsMax: 2 * connectionsMax,
-    redisConnectionsMax: Math.max(10_000, connectionsMax),
+    redisConnectionsMax,
+    /** The limit on the TCP connections of both ports together. The limit on open files may lower it. */
+    socketsTotalMax: 2 * (connectionsMax + redisConnectionsMax),
     /**
      * The time that a new client has to send its first valid frame (`hello`) on a WebSocket connection, or to send AUTH
      * on a Redis connection that requires it.
@@ -48,9 +56,7 @@ function defaultLimits(shares: MemoryShares, connectionsMax = 4_096) {
      * because the kernel buffers megabytes and reports progress in large steps.
      */
     slowReaderMs: 30_000,
-    /** The limit on concurrent HTTP requests. Further requests get status 429. */
-    httpRequestsMax: 256,
-    /** The limit on concurrent HTTP scans and snapshot downloads, separate from `httpRequestsMax`. */
+    /** The limit on concurrent HTTP scans and snapshot downloads. Further ones get status 429. */
     httpDownloadsMax: 32,
     /** An HTTP connection is closed if the client reads no part of a response for this long. */
     httpIdleMs: 30_000,
@@ -87,3 +93,38 @@ export function resolveServerLimits(memoryBytes: number, overrides?: Overrides<S
 }
 
 export const DEFAULT_SERVER_LIMITS = resolveServerLimits(SIMULATED_MEMORY_BYTES);
+
+/** With two ports, each may use this fraction of the descriptors, so that it cannot take all from the other. */
+const PORT_FRACTION_MAX = 0.8;
+/** The default of `connectionsMax` is lowered without a warning, as long as this many connections remain. */
+const EXPECTED_CONNECTIONS = 10_000;
+
+/** Lowers the limits on connections to the file descriptors that are left for clients. */
+export function fitToDescriptors(limits: ServerLimits, hasRedisPort: boolean, logger: Logger): ServerLimits {
+  const { clients } = descriptorShares();
+  const perPort = Math.floor(clients * (hasRedisPort ? PORT_FRACTION_MAX : 1));
+  const isDefault = limits.connectionsMax === DEFAULT_SERVER_LIMITS.connectionsMax;
+  if (perPort < (isDefault ? EXPECTED_CONNECTIONS : limits.connectionsMax))
+    logger.warn(
+      `the limit of ${openFilesLimit()} open files allows only ${perPort} connections per port; raise ulimit -n`,
+    );
+  return {
+    ...limits,
+    // WebSocket clients must leave some sockets for HTTP health checks.
+    connectionsMax: Math.min(limits.connectionsMax, Math.floor(perPort * 0.9)),
+    socketsMax: Math.min(limits.socketsMax, perPort),
+    redisConnectionsMax: Math.min(limits.redisConnectionsMax, perPort),
+    socketsTotalMax: Math.min(limits.socketsTotalMax, clients),
+  };
+}
+
+/** Returns the limits of one of several listener threads, each of which has its own pools of memory. */
+export function limitsOfThread(limits: ServerLimits, threads: number): ServerLimits {
+  return {
+    ...limits,
+    bytesInFlightTotalMax: shareOfThread('requests', limits.bytesInFlightTotalMax, threads),
+    unreadBytesTotalMax: shareOfThread('responses', limits.unreadBytesTotalMax, threads),
+    anonymousBytesTotalMax: shareOfThread('anonymousResponses', limits.anonymousBytesTotalMax, threads),
+    redisBytesTotalMax: shareOfThread('redis', limits.redisBytesTotalMax, threads),
+  };
+}

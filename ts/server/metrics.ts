@@ -7,9 +7,8 @@ import type { PoolUsage } from '../base/pool.js';
 import { memoryUsage } from '../base/process-limits.js';
 import { VERSION } from '../base/version.js';
 import type { HistogramSnapshot, MetricsSnapshot } from '../kv/status/metrics.js';
-import type { HttpStats } from './http/api.js';
+import { addCounts, type ListenerStats } from './listener-stats.js';
 import type { RedisStats } from './redis/stats.js';
-import type { ConnectionStats } from './websocket/connection.js';
 
 type Labels = Readonly<Record<string, string | number>>;
 type Sample = readonly [labels: Labels, value: number];
@@ -36,30 +35,28 @@ const INITIAL_REJECTIONS: Partial<Record<ErrorCode, number>> = {
   ERAFT_DISK_FULL: 0,
 };
 
-/** Renders all metrics of one server. `pools` are those of its listeners. */
+/** Renders all metrics of one server. */
 export function renderMetrics(
   nodeId: number,
   metrics: MetricsSnapshot,
-  connections: ConnectionStats,
-  http: HttpStats,
-  redis: RedisStats | undefined,
-  pools: readonly PoolUsage[],
+  listeners: ListenerStats,
   logger: Logger,
 ): string {
+  const pools = Object.entries(listeners.pools).map(([name, usage]) => ({ name, ...usage }));
   const out = new Exposition(nodeId);
   writeRaft(out, metrics);
   writePeers(out, metrics.peers);
   writeConsistency(out, metrics.consistency);
   writeBackup(out, metrics.backup);
   writeRequests(out, metrics);
-  writeRejections(out, countRejections(metrics, connections, http));
+  writeRejections(out, countRejections(metrics, listeners));
   writeStorage(out, metrics);
-  writeServer(out, connections, http);
+  writeServer(out, listeners);
   writeMemory(out, metrics.memoryBudgetBytes, [...metrics.pools, ...pools]);
   writeLogger(out, logger);
   writeProcess(out, metrics);
   if (metrics.tls !== undefined) writeTls(out, metrics.tls);
-  if (redis !== undefined) writeRedis(out, redis);
+  if (listeners.redis !== undefined) writeRedis(out, listeners.redis);
   return out.text;
 }
 
@@ -211,16 +208,12 @@ function writeRequests(out: Exposition, metrics: MetricsSnapshot): void {
   out.histogram('eraft_batch_commands', 'Commands per log entry', metrics.batchCommands);
 }
 
-export function countRejections(metrics: MetricsSnapshot, connections: ConnectionStats, http: HttpStats) {
-  const counts = new Map<string, number>(Object.entries({ ...INITIAL_REJECTIONS, ...metrics.rejected }));
-  // `http.rejected` counts only responses with status 429, which corresponds to ERAFT_OVERLOADED.
-  for (const [code, count] of [...connections.rejected, ['ERAFT_OVERLOADED', http.rejected] as const])
-    counts.set(code, (counts.get(code) ?? 0) + count);
-  return counts;
+export function countRejections(metrics: MetricsSnapshot, { rejected }: ListenerStats): ListenerStats['rejected'] {
+  return addCounts<ListenerStats['rejected']>({ ...INITIAL_REJECTIONS, ...metrics.rejected }, rejected);
 }
 
-function writeRejections(out: Exposition, counts: ReadonlyMap<string, number>): void {
-  const samples = [...counts].map(([code, count]): Sample => [{ code }, count]);
+function writeRejections(out: Exposition, counts: ListenerStats['rejected']): void {
+  const samples = Object.entries(counts).map(([code, count]): Sample => [{ code }, count]);
   out.labeled('eraft_rejected_requests_total', 'Rejected requests, by error code', 'counter', samples);
 }
 
@@ -293,8 +286,8 @@ function writeRedis(out: Exposition, redis: RedisStats): void {
   out.gauge('eraft_redis_subscriptions', 'Subscriptions to channels and patterns', redis.subscriptions);
 }
 
-function writeServer(out: Exposition, connections: ConnectionStats, http: HttpStats): void {
-  out.gauge('eraft_connections', 'Open WebSocket connections', connections.openConnections.value);
+function writeServer(out: Exposition, { webSocket: connections, http, busySeconds }: ListenerStats): void {
+  out.gauge('eraft_connections', 'Open WebSocket connections', connections.open);
   out.counter('eraft_connections_opened_total', 'WebSocket connections opened', connections.opened);
   const closedSlowHelp = 'Connections closed because the client did not read its responses';
   out.counter('eraft_connections_closed_slow_total', closedSlowHelp, connections.closedSlow);
@@ -304,9 +297,15 @@ function writeServer(out: Exposition, connections: ConnectionStats, http: HttpSt
     connections.paused,
   );
   out.counter('eraft_client_frames_total', 'Frames received from clients', connections.frames);
-  out.gauge('eraft_client_frames_in_flight', 'Client frames awaiting a response', connections.framesInFlight.value);
+  out.gauge('eraft_client_frames_in_flight', 'Client frames awaiting a response', connections.inFlight);
   out.counter('eraft_http_requests_total', 'HTTP requests received', http.requests);
-  out.gauge('eraft_http_requests_in_flight', 'HTTP requests awaiting a response', http.inFlight.value);
+  out.gauge('eraft_http_requests_in_flight', 'HTTP requests awaiting a response', http.inFlight);
+  out.labeled(
+    'eraft_listener_busy_seconds_total',
+    'Time in which the event loop of a listener thread was not idle',
+    'counter',
+    Object.entries(busySeconds).map(([thread, seconds]) => [{ thread }, seconds]),
+  );
 }
 
 function writeLogger(out: Exposition, logger: Logger): void {
@@ -326,7 +325,7 @@ function writeProcess(out: Exposition, metrics: MetricsSnapshot): void {
   ]);
   out.counter(
     'eraft_event_loop_busy_seconds_total',
-    'Time in which the event loop was not idle',
+    'Time in which the event loop of the Raft thread was not idle',
     performance.eventLoopUtilization().active / 1e3,
   );
   out.counter(

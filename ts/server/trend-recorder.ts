@@ -4,23 +4,23 @@ import type { Clock, Timer } from '../base/clock.js';
 import type { Logger } from '../base/logger.js';
 import { appendTrendPoints, computeTrendPoint, SAMPLE_INTERVAL_MS, type TrendPoint } from '../doctor/trend.js';
 import type { NodeStatus } from '../proto/status.js';
-import type { NodeView } from './node-interface.js';
+import type { ServedService } from './node-interface.js';
 
 const SAMPLES_PER_MINUTE = 60_000 / SAMPLE_INTERVAL_MS;
 
 export class TrendRecorder {
   /** One point per sampling interval, with the rates and latencies of that interval. Oldest first. */
   points: readonly TrendPoint[] = [];
-  readonly #node: NodeView;
+  readonly #node: ServedService;
   readonly #clock: Clock;
   readonly #logger: Logger;
-  readonly #countOverloads: () => number;
+  readonly #countOverloads: () => Promise<number>;
   /** The results of `#countOverloads` in the last minute, oldest first. */
   #overloadCounts: readonly number[] = [];
   #previousStatuses: readonly NodeStatus[] = [];
   #timer: Timer | undefined;
 
-  constructor(node: NodeView, clock: Clock, logger: Logger, countOverloads: () => number) {
+  constructor(node: ServedService, clock: Clock, logger: Logger, countOverloads: () => Promise<number>) {
     this.#countOverloads = countOverloads;
     this.#node = node;
     this.#clock = clock;
@@ -45,8 +45,8 @@ export class TrendRecorder {
   }
 
   async #record(): Promise<void> {
-    this.#overloadCounts = [...this.#overloadCounts.slice(-SAMPLES_PER_MINUTE), this.#countOverloads()];
-    const statuses = await this.#node.nodeStatuses();
+    const [overloads, statuses] = await Promise.all([this.#countOverloads(), this.#node.nodeStatuses()]);
+    this.#overloadCounts = [...this.#overloadCounts.slice(-SAMPLES_PER_MINUTE), overloads];
     const previous = this.#previousStatuses;
     this.#previousStatuses = statuses;
     // The point takes its timestamp from the vitals of this node.

@@ -6,6 +6,7 @@ import type { Socket } from 'node:net';
 import { createServer, type SecureContextOptions, type Server, type TLSSocket } from 'node:tls';
 import type { Clock, Timer } from '../base/clock.js';
 import { type Logger, throttledWarn } from '../base/logger.js';
+import type { SharedNumber } from '../base/shared-numbers.js';
 import type { TlsCredentials } from './credentials.js';
 import { describeCertificateError } from './error-messages.js';
 import { authenticatedClientName, authenticatedNodeId, NOT_A_NODE_MESSAGE } from './identity.js';
@@ -22,7 +23,7 @@ export interface TlsCredentialSource {
   readonly hasCa: boolean;
   readonly clientCerts: ClientCerts;
   readonly isOptional: boolean;
-  plainConnections: number;
+  readonly plainConnections: SharedNumber;
   watch(onReload: ReloadListener): () => void;
 }
 
@@ -165,8 +166,8 @@ export class TlsAcceptor {
   }
 
   #admitPlaintext(socket: Socket): void {
-    this.#tls.plainConnections++;
-    socket.once('close', () => this.#tls.plainConnections--);
+    this.#tls.plainConnections.add(1);
+    socket.once('close', () => this.#tls.plainConnections.add(-1));
     this.#admit(socket);
     socket.resume();
   }

@@ -11,6 +11,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Clock, Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
+import { SharedNumber } from '../base/shared-numbers.js';
 import { type ReloadListener, TlsAcceptor, type TlsAcceptorOptions, type TlsCredentialSource } from './acceptor.js';
 import { credentialsFromPem, type PemTexts, readPems, type TlsCredentials } from './credentials.js';
 import { findDroppedHosts } from './hosts.js';
@@ -27,7 +28,14 @@ const POLL_INTERVAL_MS = 1_000;
 export type AnyTlsOptions = ClientTlsOptions & Pick<TlsOptions, 'optional' | 'clientCerts'>;
 
 /** Receives reloaded credentials before anything uses them. Throws if they are unusable, which keeps the old ones. */
-type PrepareReload = (credentials: TlsCredentials) => void;
+type PrepareReload = (credentials: TlsCredentials) => void | Promise<void>;
+
+/** What a listener thread needs to accept the same connections. */
+export interface TlsCopy {
+  readonly options: AnyTlsOptions;
+  readonly pems: PemTexts;
+  readonly plainConnectionsMemory: SharedArrayBuffer;
+}
 
 export interface TlsDeps {
   /** Whether other nodes will verify this node's certificate. */
@@ -45,8 +53,11 @@ export class TlsContext implements TlsCredentialSource {
   readonly clock: Clock;
   readonly logger: Logger;
   credentials: TlsCredentials;
-  /** The number of open plaintext connections, over all acceptors. */
-  plainConnections = 0;
+  /** The number of open plaintext connections, over all acceptors and copies. */
+  readonly plainConnections: SharedNumber;
+  readonly #plainConnectionsMemory: SharedArrayBuffer;
+  /** A copy does not read the files. It gets their changes from `adopt`. */
+  readonly #isCopy: boolean;
   /** The node id that a reloaded certificate must keep. Undefined if there are no peers to verify it. */
   readonly #expectedNodeId: number | undefined;
   readonly #watchers = new Map<ReloadListener, PrepareReload | undefined>();
@@ -55,7 +66,10 @@ export class TlsContext implements TlsCredentialSource {
   #lastRead: PemTexts | string = '';
   #reloadError: string | undefined;
 
-  private constructor(options: AnyTlsOptions, pems: PemTexts, { hasPeers, clock, logger }: TlsDeps) {
+  private constructor(options: AnyTlsOptions, pems: PemTexts, { hasPeers, clock, logger }: TlsDeps, copied?: TlsCopy) {
+    this.#isCopy = copied !== undefined;
+    this.#plainConnectionsMemory = copied?.plainConnectionsMemory ?? new SharedArrayBuffer(8);
+    this.plainConnections = new SharedNumber(this.#plainConnectionsMemory);
     this.options = options;
     this.hasCa = options.ca !== undefined;
     this.clientCerts = options.clientCerts ?? 'off';
@@ -74,13 +88,21 @@ export class TlsContext implements TlsCredentialSource {
     return tls;
   }
 
+  static fromCopy(copy: TlsCopy, clock: Clock, logger: Logger): TlsContext {
+    return new TlsContext(copy.options, copy.pems, { hasPeers: false, clock, logger }, copy);
+  }
+
+  get copy(): TlsCopy {
+    return { options: this.options, pems: this.credentials.pems, plainConnectionsMemory: this.#plainConnectionsMemory };
+  }
+
   get status(): TlsStatus {
     return {
       name: this.credentials.commonName,
       expiresAt: new Date(this.credentials.expiresAt).toISOString(),
       optional: this.isOptional,
       clientCerts: this.clientCerts,
-      plainConnections: this.plainConnections,
+      plainConnections: this.plainConnections.value,
       ...(this.#reloadError === undefined ? {} : { problem: this.#reloadError }),
     };
   }
@@ -91,7 +113,8 @@ export class TlsContext implements TlsCredentialSource {
    */
   watch(onReload: ReloadListener = () => undefined, prepare?: PrepareReload): () => void {
     this.#watchers.set(onReload, prepare);
-    if (this.#timer === undefined && PEM_FIELDS.some((field) => isPath(this.options[field]))) this.#schedulePoll();
+    const hasFiles = !this.#isCopy && PEM_FIELDS.some((field) => isPath(this.options[field]));
+    if (this.#timer === undefined && hasFiles) this.#schedulePoll();
     return () => void this.#watchers.delete(onReload);
   }
 
@@ -145,17 +168,23 @@ export class TlsContext implements TlsCredentialSource {
     this.#reloadError = problem;
   }
 
-  /** Validates and activates new PEM texts. Returns an error message, or undefined on success. */
+  /** Validates and activates new PEM texts. @throws If they are unusable. */
+  async adopt(pems: PemTexts): Promise<void> {
+    const old = this.credentials;
+    const credentials = credentialsFromPem(this.options, pems, this.#expectedNodeId);
+    if (this.#expectedNodeId !== undefined) await verifyWithSelfHandshake(credentials);
+    for (const prepare of this.#watchers.values()) await prepare?.(credentials);
+    this.credentials = credentials;
+    const caRemoved = old.caFingerprints.some((fingerprint) => !credentials.caFingerprints.includes(fingerprint));
+    for (const watcher of this.#watchers.keys()) watcher(caRemoved);
+  }
+
+  /** Returns an error message, or undefined on success. */
   async #reload(pems: PemTexts): Promise<string | undefined> {
     const old = this.credentials;
     if (isDeepStrictEqual(pems, old.pems)) return undefined;
     try {
-      const credentials = credentialsFromPem(this.options, pems, this.#expectedNodeId);
-      if (this.#expectedNodeId !== undefined) await verifyWithSelfHandshake(credentials);
-      for (const prepare of this.#watchers.values()) prepare?.(credentials);
-      this.credentials = credentials;
-      const caRemoved = old.caFingerprints.some((fingerprint) => !credentials.caFingerprints.includes(fingerprint));
-      for (const watcher of this.#watchers.keys()) watcher(caRemoved);
+      await this.adopt(pems);
       const hosts = findDroppedHosts(old.pems.cert, pems.cert).join(', ');
       if (hosts !== '')
         this.logger.warn('the new certificate omits hosts of the previous one; reissue it if clients use them', {

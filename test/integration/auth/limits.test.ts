@@ -4,13 +4,17 @@ import assert from 'node:assert/strict';
 import type { Socket } from 'node:net';
 import { mock, test } from 'node:test';
 import { systemClock } from '../../../ts/base/clock.js';
+import { LIMITS } from '../../../ts/base/limits.js';
 import { FairShare, Quota, WORK_PER_REQUEST } from '../../../ts/kv/auth/quota.js';
 import { COMMAND, type Command, CommandBuffer, createCommand } from '../../../ts/proto/command-batch.js';
 import { encodeHello } from '../../../ts/proto/connection-frames.js';
 import { authNodeTest, bearerHeader, createUserWithToken, HOUR_MS, ROOT_TOKEN } from '../../support/access-control.js';
-import { connectRaw, TestWebSocket } from '../../support/http.js';
+import { connectRaw, LISTENER_THREADS, occupyRequestMemory, TestWebSocket } from '../../support/http.js';
 import { sendInlineCommands } from '../../support/redis.js';
 import { decodeResponse, type WriteOptions, writeFrame } from '../../support/simulated/frames.js';
+
+/** For tests that mock a method, which listener threads would not see. */
+const mockingTest: typeof authNodeTest = LISTENER_THREADS === 0 ? authNodeTest : () => undefined;
 
 const waitForClose = (socket: Socket): Promise<unknown> => new Promise((done) => socket.resume().once('close', done));
 
@@ -59,7 +63,7 @@ authNodeTest("the work of a script counts towards its user's request quota", asy
   assert.equal(await unlimited.eval('return 1', 0), 1);
 });
 
-authNodeTest("range deletions and appends count towards their user's request quota by their work", async (node) => {
+mockingTest("range deletions and appends count towards their user's request quota by their work", async (node) => {
   const charges = mock.method(Quota.prototype, 'charge');
   using _ = { [Symbol.dispose]: () => charges.mock.restore() };
   const requestsChargedFor = async (call: () => Promise<unknown>): Promise<number> => {
@@ -85,7 +89,7 @@ authNodeTest("range deletions and appends count towards their user's request quo
   assert.equal(await requestsChargedFor(batch), 5 + 10);
 });
 
-authNodeTest('a batch that is repeated with other commands cannot refund the request quota', async (node) => {
+mockingTest('a batch that is repeated with other commands cannot refund the request quota', async (node) => {
   const charges = mock.method(Quota.prototype, 'charge');
   using _ = { [Symbol.dispose]: () => charges.mock.restore() };
   const token = await createUserWithToken(node.store, 'eve', { write: [''], limits: { requestsPerSecond: 10 } });
@@ -226,17 +230,6 @@ authNodeTest(
   { tuning: { redisConnectionsMax: 8 }, connectionsMax: 9 },
 );
 
-authNodeTest('a user cannot take all HTTP request slots, so an admin can still remove that user', async (node) => {
-  const token = await createUserWithToken(node.store, 'eve', { read: [''] });
-  // This read blocks, because it waits for a revision that the store never reaches.
-  const blockingRequest = 'GET /v1/kv/a?consistency=stale&timeout=60000&minRevision=1000000000';
-  // One more than the default limit of 256 concurrent HTTP requests.
-  const requests = Array.from({ length: 257 }, () => node.httpRequest(token, blockingRequest));
-  assert.equal((await Promise.any(requests)).status, 429);
-  assert.equal((await node.httpRequest(ROOT_TOKEN, 'PUT /v1/kv/b')).status, 200);
-  assert.equal((await node.httpRequest(ROOT_TOKEN, 'POST /v1/users?op=remove&name=eve')).status, 200);
-});
-
 authNodeTest(
   'a WebSocket counts towards the connection limit before its hello, and an empty transaction writes nothing',
   async (node) => {
@@ -247,4 +240,19 @@ authNodeTest(
     await sendInlineCommands(node.redisPort, `auth ${ROOT_TOKEN}`, 'multi', 'exec');
     assert.equal((await node.store.put('a', '')).revision, revision + 1);
   },
+);
+
+authNodeTest(
+  "a user whose HTTP requests wait and fill its share of the memory does not delay another user's",
+  async ({ store, port, httpRequest }) => {
+    const [hog, other] = [
+      await createUserWithToken(store, 'hog', { read: [''] }),
+      await createUserWithToken(store, 'other', { read: [''], write: [''] }),
+    ];
+    assert.equal((await occupyRequestMemory(port, bearerHeader(hog))).status, 429);
+    for (const request of ['PUT /v1/kv/a x', 'GET /v1/kv/a'])
+      assert.equal((await httpRequest(other, request)).status, 200);
+    assert.equal((await httpRequest(ROOT_TOKEN, 'POST /v1/users?op=remove&name=hog')).status, 200);
+  },
+  { tuning: { bytesInFlightTotalMax: LIMITS.redisFrameBytesMax, drainMs: 50 } },
 );

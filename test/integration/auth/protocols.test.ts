@@ -79,7 +79,7 @@ async function createTokens({ store, advanceClock }: AuthNode) {
   const expired = await store.users.issue('admin', { ttlMs: HOUR_MS });
   const revoked = await store.users.issue('admin');
   await store.users.revoke('admin', revoked.id);
-  advanceClock(HOUR_MS);
+  await advanceClock(HOUR_MS);
   return { valid, invalid: [undefined, `${valid.admin}x`, hashToken(valid.admin), expired.token, revoked.token] };
 }
 

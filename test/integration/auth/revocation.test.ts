@@ -58,7 +58,7 @@ authNodeTest('when a token is rotated under load, no write fails or is applied t
   const issued = await node.store.users.issue('ada', { retireMs: HOUR_MS });
   token = issued.token;
   assert.equal((await node.httpRequest(oldToken, 'GET /v1/whoami')).status, 200);
-  node.advanceClock(HOUR_MS);
+  await node.advanceClock(HOUR_MS);
   for (let count = 1; (await client.users.whoami()).token?.id !== issued.id; count++)
     assert.equal((await client.increment('n')).value, count);
   assert.equal((await node.httpRequest(oldToken, 'GET /v1/whoami')).status, 401);

@@ -1,24 +1,24 @@
 // Tests stores whose node runs in a worker thread.
 import assert from 'node:assert/strict';
 import { execFile, execFileSync } from 'node:child_process';
-import { once } from 'node:events';
+import { EventEmitter, once } from 'node:events';
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
 import { promisify } from 'node:util';
 import type { Worker } from 'node:worker_threads';
 import { MiB } from '../../../ts/base/limits.js';
+import { createLogger } from '../../../ts/base/logger.js';
 import { HTTP_CHANNEL, type TracedRequest } from '../../../ts/base/tracing.js';
-import { ApplicationPort } from '../../../ts/embed/worker/application-port.js';
-import { DirectReads } from '../../../ts/embed/worker/direct-reads.js';
-import { type FromWorker, SLOT, UNREAD_BYTES_MAX, UNREAD_MESSAGES_MAX } from '../../../ts/embed/worker/protocol.js';
-import { deserialize, serialize } from '../../../ts/embed/worker/serialize.js';
 import { EraftError, Store, type StoreOptions } from '../../../ts/index.js';
 import { KvNode } from '../../../ts/kv/kv-node.js';
 import { ReadRoutePublisher, type ReadRoutes } from '../../../ts/kv/reads/read-routes.js';
 import { Counters } from '../../../ts/kv/status/metrics.js';
 import { ShardMapCache } from '../../../ts/placement/shard-map-cache.js';
 import { META_GROUP } from '../../../ts/proto/frame.js';
+import { createReadSlots, DirectReads, invalidateRoutes } from '../../../ts/threads/direct-reads.js';
+import { createLinkMemory, ThreadLink, UNREAD_BYTES_MAX, UNREAD_MESSAGES_MAX } from '../../../ts/threads/link.js';
+import { deserialize, serialize } from '../../../ts/threads/serialize.js';
 import { fetchServerCert, issueNodeCert, pollUntil, writePemFiles } from '../../support/certificates.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../../support/directories.js';
 import { eventually } from '../../support/eventually.js';
@@ -45,10 +45,6 @@ async function runProgram(source: string, nodeArgs: string[] = [], env = process
 /** Resolves once `read` completes without the event loop, and so without the worker. */
 function untilDirect(read: () => Promise<unknown>): Promise<void> {
   return eventually(async () => assert.notEqual(await Promise.race([read(), 'later']), 'later'));
-}
-
-function newSlots(): Int32Array {
-  return new Int32Array(Object.keys(SLOT).length);
 }
 
 describe('a store in a worker', { timeout: 4 * TEST_TIMEOUT_MS }, () => {
@@ -204,13 +200,13 @@ test('direct reads miss as soon as the worker has replaced their routes', () =>
   withTempDir(async (dir) => {
     await using node = await KvNode.open({ dir });
     await node.ready();
-    const slots = newSlots();
+    const slots = createReadSlots();
     const reads = new DirectReads(slots);
     reads.attach(node.storageToken);
-    reads.setRoutes({ starts: [''], groups: [META_GROUP], error: undefined }, /* version */ 0);
+    reads.setRoutes({ starts: [''], groups: [META_GROUP], ledGroups: [], error: undefined }, /* version */ 0);
     assert.equal(reads.tryRead('a', /* isLinearizable */ false), undefined);
     assert.equal(reads.tryRead('a', /* isLinearizable */ true), null, 'the node holds no lease');
-    slots[SLOT.routesVersion] = 1;
+    invalidateRoutes(slots);
     assert.equal(reads.getCached('a'), null);
     await reads.detach();
   }));
@@ -219,7 +215,7 @@ test('a replica has no read route while it is diverged, may have downtime pendin
   const cluster = { shardMap: new ShardMapCache(1), membership: { state: 'member' }, problem: '' };
   const publisher = new ReadRoutePublisher(cluster as never, new Counters());
   const published: ReadRoutes[] = [];
-  publisher.subscribe({ onRoutes: (routes) => published.push(routes), takeReadCount: () => 0 });
+  publisher.subscribe({ onRoutes: (routes) => published.push(routes), addReadCounts: () => undefined });
   const routeWith = (state: object): number | undefined => {
     const latestConf = { allVoters: [1], isVoter: () => true };
     publisher.onReplicaActive({ groupId: META_GROUP, latestConf, isEstablishedLeader: true, ...state } as never);
@@ -233,21 +229,35 @@ test('a replica has no read route while it is diverged, may have downtime pendin
   assert.equal(published.at(-1)?.error?.code, 'ERAFT_IDENTITY_MISMATCH');
 });
 
-test('output to a blocked thread is bounded, and the latest event and the number of dropped lines follow later', () => {
-  const sent: FromWorker[] = [];
-  const port = new ApplicationPort({ postMessage: (message) => sent.push(message) }, newSlots());
+test('output to a blocked thread is bounded, and the latest state, event and number of dropped lines follow later', () => {
+  const [memory, sent, received] = [createLinkMemory(), [] as unknown[], [] as unknown[]];
+  const [workerPort, parentPort] = [new EventEmitter(), new EventEmitter()];
+  const options = { memory, onFrame: () => undefined, methods: { on: (...args: unknown[]) => received.push(args) } };
+  const link = new ThreadLink<{ on(topic: string, term: number): void }>({
+    ...options,
+    side: 'worker',
+    port: Object.assign(workerPort, { postMessage: (message: unknown) => sent.push(message) }),
+  });
+  new ThreadLink({
+    ...options,
+    side: 'parent',
+    port: Object.assign(parentPort, { postMessage: (message: unknown) => workerPort.emit('message', message) }),
+    logger: createLogger((_, __, fields) => received.push(fields)),
+  });
   for (let term = 1; term <= UNREAD_MESSAGES_MAX; term++) {
-    port.logger.info('elected');
-    port.sendLatest('state', { kind: 'event', name: 'state', args: ['leader', term] });
+    link.logger.info('elected');
+    link.notifyLatest('event', 'on', 'event', term);
   }
-  assert.equal(sent.splice(0).length, UNREAD_MESSAGES_MAX);
-  port.flush();
-  assert.deepEqual(
-    sent.map((message) => (message.kind === 'log' ? message.fields : message)),
-    [{ kind: 'event', name: 'state', args: ['leader', UNREAD_MESSAGES_MAX] }, { dropped: UNREAD_MESSAGES_MAX / 2 }],
-  );
-  port.frames.send(new Uint8Array(UNREAD_BYTES_MAX));
-  assert.equal(port.sendCapacity, 'none');
+  link.notifyLatest('nodeState', 'on', 'state', 1);
+  assert.equal(sent.length, UNREAD_MESSAGES_MAX);
+  for (const message of sent) parentPort.emit('message', message);
+  assert.deepEqual(received.slice(UNREAD_MESSAGES_MAX), [
+    ['state', 1],
+    ['event', UNREAD_MESSAGES_MAX],
+    { dropped: UNREAD_MESSAGES_MAX / 2 },
+  ]);
+  link.sendFrame(/* connectionId */ 1, new Uint8Array(UNREAD_BYTES_MAX));
+  assert.ok(link.unreadBytes >= UNREAD_BYTES_MAX);
 });
 
 test('an error keeps its fields, outcome and cause on another thread', () => {
@@ -265,16 +275,4 @@ test('inherited options and getters reach the worker', () => {
   }
   for (const tls of [new Tls(), Object.create({ optional: true })])
     assert.deepEqual(serialize({ tls }), { tls: { optional: true } });
-});
-
-test('while the application is blocked, traces stop before log lines do, and the status precedes the events', () => {
-  const kinds: string[] = [];
-  const slots = new Int32Array(Object.keys(SLOT).length);
-  const port = new ApplicationPort({ postMessage: ({ kind }: FromWorker) => kinds.push(kind) }, slots);
-  slots[SLOT.unreadMessages] = UNREAD_MESSAGES_MAX / 2;
-  assert.deepEqual([port.acceptsTraces, port.isCongested], [false, false]);
-  slots[SLOT.unreadMessages] = UNREAD_MESSAGES_MAX;
-  for (const kind of ['status', 'event', 'status']) port.sendLatest(kind, { kind } as FromWorker);
-  port.flush();
-  assert.deepEqual(kinds, ['status', 'event']);
 });

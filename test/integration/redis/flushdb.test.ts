@@ -4,6 +4,7 @@ import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
 import { LIMITS } from '../../../ts/base/limits.js';
 import { keyspaceCommands } from '../../../ts/server/redis/keyspace-commands.js';
+import { Siblings } from '../../../ts/server/redis/siblings.js';
 
 test('FLUSHDB holds back other connections for one bounded deletion at a time, and reports a partial result', async () => {
   const limits: number[] = [];
@@ -11,7 +12,7 @@ test('FLUSHDB holds back other connections for one bounded deletion at a time, a
     if (limits.push(limit) === 3) throw new EraftError('ERAFT_UNAVAILABLE', 'injected');
     return { count: limit };
   };
-  const { flushdb } = keyspaceCommands({} as never);
+  const { flushdb } = keyspaceCommands({ siblings: new Siblings() } as never);
   const session = { database: 0, store: { deleteRange }, paced: (step: () => unknown) => step() };
   const flush = async () => await flushdb.run?.(session as never, [Buffer.from('flushdb')]);
   await assert.rejects(flush, { code: 'ERAFT_OUTCOME_UNKNOWN' });

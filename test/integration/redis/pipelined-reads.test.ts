@@ -6,6 +6,7 @@ import { LIMITS } from '../../../ts/base/limits.js';
 import { admit, Dispatcher, dispatch } from '../../../ts/server/redis/dispatch.js';
 import { PipelinedReads } from '../../../ts/server/redis/pipelined-reads.js';
 import { commandTable } from '../../../ts/server/redis/server.js';
+import { Siblings } from '../../../ts/server/redis/siblings.js';
 import { RedisTransaction } from '../../../ts/server/redis/transaction.js';
 import { redisTest } from '../../support/redis.js';
 
@@ -43,7 +44,7 @@ redisTest('pipelined reads never go back in time, on one shard or on several', a
 
 test('on a split store, read-only scripts and transactions run one at a time', () => {
   const absent = {} as never;
-  const commands = commandTable(absent, absent, absent, absent, () => []);
+  const commands = commandTable({ siblings: new Siblings() } as never, absent, absent, absent, () => []);
   const dispatcher = new Dispatcher(commands, /* shardCount */ () => 2);
   const parse = (line: string) => dispatcher.lookUp(line.split(' ').map((word) => Buffer.from(word)));
   const orderingOf = (name: string, ...queuedLines: string[]) => {

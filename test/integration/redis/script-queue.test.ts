@@ -8,6 +8,7 @@ import type { Execution } from '../../../ts/client/redis/request.js';
 import { FairShare, SCRIPT_WORK_MAX } from '../../../ts/kv/auth/quota.js';
 import { ScriptQueues } from '../../../ts/server/redis/script-queue.js';
 import { scriptCommands } from '../../../ts/server/redis/scripts.js';
+import { Siblings } from '../../../ts/server/redis/siblings.js';
 
 interface Result {
   readonly work: number;
@@ -133,5 +134,5 @@ test('SCRIPT LOAD is queued like EVAL, because compiling can use up a whole budg
   const session = { caller: { aclScope } };
   const args = ['script', 'load', 'return 1'].map((arg) => Buffer.from(arg));
   // A session queues the commands that have an `aclScope`.
-  assert.equal(scriptCommands()['script|load'].replicated(session as never, args).aclScope, aclScope);
+  assert.equal(scriptCommands(new Siblings())['script|load'].replicated(session as never, args).aclScope, aclScope);
 });

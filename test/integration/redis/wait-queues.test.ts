@@ -3,6 +3,8 @@ import assert from 'node:assert/strict';
 import { EventEmitter, on } from 'node:events';
 import { test } from 'node:test';
 import { CHANGE } from '../../../ts/proto/change-frames.js';
+import { sharedCounts } from '../../../ts/server/common/shared-counts.js';
+import { Siblings } from '../../../ts/server/redis/siblings.js';
 import { WaitQueues } from '../../../ts/server/redis/wait-queues.js';
 import { VirtualClock } from '../../support/client/virtual-clock.js';
 
@@ -11,12 +13,16 @@ function fixture() {
   async function* steps(signal: AbortSignal) {
     for await (const _ of on(feed, 'put', { signal })) yield { changes: [{ kind: CHANGE.put, cause: 0 }] };
   }
-  const queues = new WaitQueues(async (_, signal) => steps(signal), clock);
+  const queues = new WaitQueues(async (_, signal) => steps(signal), {
+    clock,
+    siblings: new Siblings(),
+    counts: sharedCounts(),
+  });
   /** Returns a function with which the waiter leaves. */
   const wait = (name: string, queueName = 'list') => {
     const waiter = { queueName, wakesOnDelete: false, signal: () => signalled.push(name) };
     queues.join('k', waiter);
-    queues.watch('k');
+    queues.watch('k', waiter);
     return (passesSignal: boolean) => queues.leave('k', waiter, passesSignal);
   };
   const signalsAfter = (ms = 0) => clock.advance(ms).then(() => signalled.splice(0).join(' '));

@@ -10,6 +10,7 @@ import { Pool } from '../../../ts/base/pool.js';
 import { encodeHello } from '../../../ts/proto/connection-frames.js';
 import { readFrameHeader } from '../../../ts/proto/frame.js';
 import type { BackendSocket } from '../../../ts/server/backends/backend.js';
+import { sharedCounts } from '../../../ts/server/common/shared-counts.js';
 import { createServerPools } from '../../../ts/server/flow-control.js';
 import { DEFAULT_SERVER_LIMITS } from '../../../ts/server/limits.js';
 import { Server } from '../../../ts/server/server.js';
@@ -20,7 +21,7 @@ function newHub(requestMemory: Pool): ConnectionHub {
   const clock = systemClock({ keepAlive: false });
   const pools = { ...createServerPools(DEFAULT_SERVER_LIMITS, clock), requests: requestMemory };
   const context = { limits: DEFAULT_SERVER_LIMITS, pools, logger: SILENT_LOGGER, clock, keepAliveClock: clock };
-  return new ConnectionHub({ ...context, random: undefined }, queueMicrotask);
+  return new ConnectionHub({ ...context, threadCount: 1, counts: sharedCounts(), random: undefined }, queueMicrotask);
 }
 
 test('responses of the same turn share one socket write, and those of the next turn use another', async () => {

@@ -48,7 +48,7 @@ for (const backend of HTTP_BACKENDS) {
       body: (server: Server, node: FakeNode) => Promise<void>,
     ): Promise<void> => {
       const node = new FakeNode();
-      const server = await Server.listen({ server: backend, limits: { drainMs: 50, ...limits } });
+      const server = await Server.listen({ server: backend, listenerThreads: 0, limits: { drainMs: 50, ...limits } });
       try {
         server.serve(node);
         await body(server, node);
@@ -259,7 +259,7 @@ for (const backend of HTTP_BACKENDS) {
     });
 
     test('a connection gets 503 before the server has a node, and when the connection limit is reached', async () => {
-      const server = await Server.listen({ server: backend, limits: { connectionsMax: 1 } });
+      const server = await Server.listen({ server: backend, listenerThreads: 0, limits: { connectionsMax: 1 } });
       assert.equal(await TestWebSocket.rejectedUpgradeStatus(server.port), 503);
       assert.equal((await http(server.port, '/health')).status, 200);
       assert.equal((await http(server.port, '/ready')).status, 503);

@@ -16,7 +16,6 @@ import {
   type LeaderNotice,
 } from '../../../ts/proto/connection-frames.js';
 import { encodeFrame, FRAME, type FrameHeader, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
-import { INITIAL_SHARD_MAP } from '../../../ts/proto/shard-map.js';
 import type { ServedNode, ServedService } from '../../../ts/server/node-interface.js';
 
 export const CLUSTER_ID = '0123456789abcdef0123456789abcdef';
@@ -98,7 +97,8 @@ export class FakeNode implements ServedNode, ServedService {
     // Nothing to resume: requests stay pending until the test responds to them.
   }
 
-  readonly shardMap = INITIAL_SHARD_MAP;
+  readonly clientAddress = undefined;
+  readonly isSplit = false;
   readonly shardCount = 1;
   readonly isStopped = false;
 
@@ -141,10 +141,6 @@ export class FakeNode implements ServedNode, ServedService {
   unixMs(): undefined {}
 
   readonly role = 'leader';
-
-  status(): ReturnType<ServedService['status']> {
-    return { id: 7, role: 'leader' } as ReturnType<ServedService['status']>;
-  }
 
   async nodeStatuses(): ReturnType<ServedService['nodeStatuses']> {
     return (await this.clusterStatus()).nodes;

@@ -1,5 +1,6 @@
 // Runs one table of clients without a token against every listener of a node, on both web servers, with and without
-// TLS. The node shares this process, so its work is counted per event-loop turn instead of being timed.
+// TLS. The node shares this process, so its work is counted per event-loop turn instead of being timed. With
+// listener threads, only the effects are visible: users are served, and hostile connections are closed.
 import assert from 'node:assert/strict';
 import { createCipheriv, createHmac } from 'node:crypto';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
@@ -29,7 +30,7 @@ import { parseHostPort } from '../../../ts/transport/address.js';
 import { ROOT_TOKEN, SMALL_STORE_OPTIONS } from '../../support/access-control.js';
 import { ca, issueNodeCert, writePemFiles } from '../../support/certificates.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../../support/directories.js';
-import { HTTP_BACKENDS } from '../../support/http.js';
+import { HTTP_BACKENDS, LISTENER_THREADS } from '../../support/http.js';
 import { freePort } from '../../support/ports.js';
 
 type Listener = 'http' | 'redis' | 'peer';
@@ -215,7 +216,8 @@ const HOSTILE_CLIENTS: readonly HostileClient[] = [
     // Blank lines make the client notice the close, although it reads nothing.
     attack: (socket) =>
       trickle(socket.pause().setNoDelay(), Buffer.from('\n'.repeat(1_000)), request('GET /console.js').repeat(100)),
-    closedMin: 3,
+    // The newest connection of each thread may stay.
+    closedMin: 4 - Math.max(1, LISTENER_THREADS),
     limits: { anonymousBytesTotalMax: MiB },
     appliesTo: ({ server }) => server === 'ws', // uWebSockets.js closes such a pipeline anyway
   },
@@ -366,8 +368,8 @@ class WorkMonitor implements Disposable {
 
   #observeBody(request: BackendRequest): void {
     const [body, start] = [request.body.bind(request), this.#turns];
-    request.body = (bytesMax) =>
-      body(bytesMax).finally(() => {
+    request.body = (...args) =>
+      body(...args).finally(() => {
         this.turnsPerBodyMax = Math.max(this.turnsPerBodyMax, this.#turns - start);
       });
   }
@@ -486,6 +488,7 @@ async function runHostileClient(
   await assertWrites(await dial('http'), await dial('redis'));
   while (sockets.filter(({ writable }) => !writable).length < closedMin) await nextTurn(undefined, { signal });
 
+  if (LISTENER_THREADS > 0) assert.equal(monitor.requestsPerTurnMax, 0, 'the Raft thread has handled requests');
   // One turn of the monitor can overlap two turns of the node, and it sees a response end a little late.
   const clients = connections + 2;
   // `ws` has two budgets. uWebSockets.js has one, and delivers one more request of each connection.
@@ -507,7 +510,7 @@ async function runConnectionBurst(dial: Dial): Promise<void> {
     }),
   );
   const accepted = wereReset.filter((wasReset) => !wasReset).length;
-  assert.ok(accepted <= STEPS_PER_TURN + 1, `${accepted} connections`);
+  assert.ok(LISTENER_THREADS > 0 || accepted <= STEPS_PER_TURN + 1, `${accepted} connections`);
   for (const socket of held) assert.match(await exchange(socket, HEALTH, /ok\n$/), /^HTTP\/1.1 200/);
   for (const socket of held) await once(socket.end().resume(), 'close');
   await assertWrites(await dial('http'), await dial('redis'));

@@ -36,6 +36,6 @@ test('an error body has code, outcome and retryable; an unknown outcome is retry
 
 test("docs/reference/http.md states the server's default limits", () => {
   const formatNumber = (value: number): string => value.toLocaleString('en-US');
-  assert.ok(httpDocs.includes(`${formatNumber(DEFAULT_SERVER_LIMITS.httpRequestsMax)} HTTP requests`));
+  assert.ok(httpDocs.includes(`${formatNumber(DEFAULT_SERVER_LIMITS.httpDownloadsMax)} scans`));
   assert.ok(httpDocs.includes(`${formatNumber(DEFAULT_SERVER_LIMITS.connectionsMax)} WebSocket connections`));
 });

@@ -1,13 +1,14 @@
 // Tests malformed, slow and excess HTTP requests against a real node, on both HTTP backends (`uws` is uWebSockets.js,
-// `ws` is node:http with the ws package). The server has one limit on concurrent requests, and another on concurrent
-// downloads (scans and snapshots). A slot is one unit of such a limit.
+// `ws` is node:http with the ws package). The server limits the memory of requests, and the number of concurrent
+// downloads (scans and snapshots). A slot is one unit of that number.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { describe, test } from 'node:test';
-import { KiB, MiB } from '../../../ts/base/limits.js';
+import { KiB, LIMITS, MiB } from '../../../ts/base/limits.js';
 import { TEST_TIMEOUT_MS } from '../../support/directories.js';
+import { eventually } from '../../support/eventually.js';
 import { goldenFile } from '../../support/golden.js';
-import { connectRaw, HTTP_BACKENDS, http, httpJson } from '../../support/http.js';
+import { connectRaw, HTTP_BACKENDS, http, httpJson, occupyRequestMemory } from '../../support/http.js';
 import { withServedNode } from '../../support/served-node.js';
 
 const assertGolden = goldenFile(import.meta.url);
@@ -68,6 +69,7 @@ for (const backend of HTTP_BACKENDS) {
         await http(port, '/v1/kv/a', { method: 'PUT', body: 'x'.repeat(100_000) });
         const head = await http(port, '/v1/kv/a', { method: 'HEAD' });
         assert.deepEqual([head.status, head.headers['content-length'], head.body.length], [200, '100000', 0]);
+        await eventually(async () => assert.equal((await http(port, '/ready')).status, 200));
         for (const path of [...MONITORING_PATHS, '/v1/scan', '/v1/snapshot']) {
           const response = await http(port, path, { method: 'HEAD' });
           assert.deepEqual([response.status, response.body.length], [200, 0], path);
@@ -75,23 +77,21 @@ for (const backend of HTTP_BACKENDS) {
         assert.equal((await http(port, '/v1/kv/none', { method: 'HEAD' })).status, 404);
       }));
 
-    test('slow uploads take no request slot, and monitoring endpoints respond when all slots are taken', () =>
+    test('slow uploads take no memory in advance, and monitoring endpoints respond when the memory is used up', () =>
       withServedNode(
         backend,
         async ({ server: { port } }) => {
           const slowSockets = await Promise.all([connectRaw(port), connectRaw(port), connectRaw(port)]);
           for (const socket of slowSockets)
-            socket.write('PUT /v1/kv/slow HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10\r\n\r\nhalf');
+            socket.write('PUT /v1/kv/slow HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\nhalf');
           assert.equal((await http(port, '/v1/kv/a', { method: 'PUT', body: 'x' })).status, 200);
-          // This read blocks, because it waits for a revision that is never reached.
-          const waiting = http(port, `/v1/kv/a?consistency=stale&minRevision=${2 ** 50}&timeout=60000`);
-          waiting.catch(() => undefined);
-          while ((await http(port, '/v1/kv/a')).status !== 429); // Wait until `waiting` occupies the only request slot.
+          const { status, headers } = await occupyRequestMemory(port);
+          assert.deepEqual([status, headers['retry-after']], [429, '1']);
           for (const path of MONITORING_PATHS) assert.equal((await http(port, path)).status, 200, path);
           for (const socket of slowSockets) socket.destroy();
         },
-        // `drainMs` keeps the shutdown from waiting long for the blocked read.
-        { httpRequestsMax: 1, drainMs: 50 },
+        // `drainMs` keeps the shutdown from waiting long for the blocked reads.
+        { bytesInFlightTotalMax: LIMITS.redisFrameBytesMax, drainMs: 50 },
       ));
 
     test('downloads have a separate limit, and a download frees its slot when the client disconnects', () =>

@@ -71,7 +71,7 @@ for (const backend of HTTP_BACKENDS) {
         await post(port, `release?key=l&id=${id}`);
         assert.ok((await post(port, 'acquire?key=l&wait=false')).token > 0);
       },
-      { httpRequestsMax: 1 },
+      { connectionsMax: 1, socketsMax: 64 },
     ));
 
   test(`waiters at their limit do not block a release, and shutdown ends their wait: ${backend}`, () =>
@@ -91,7 +91,7 @@ for (const backend of HTTP_BACKENDS) {
           assert.deepEqual(new Set(codes), new Set(['ERAFT_OVERLOADED', code]));
         }
       },
-      { httpRequestsMax: 1 },
+      { connectionsMax: 1, socketsMax: 64 },
     ));
 }
 

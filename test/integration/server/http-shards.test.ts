@@ -4,10 +4,11 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
+import { LIMITS } from '../../../ts/base/limits.js';
 import type { ShardStatus } from '../../../ts/proto/status.js';
 import { TEST_TIMEOUT_MS } from '../../support/directories.js';
 import { goldenFile } from '../../support/golden.js';
-import { HTTP_BACKENDS, httpJson } from '../../support/http.js';
+import { HTTP_BACKENDS, httpJson, occupyRequestMemory } from '../../support/http.js';
 import { withServedNode } from '../../support/served-node.js';
 
 /** Compares a text with the one stored under the same label in this test's golden file. */
@@ -58,24 +59,30 @@ for (const backend of HTTP_BACKENDS) {
         assert.equal((await get('?at=1')).number, 1);
       }));
 
-    test('requests for a leaderless shard may use only half of the request slots', (t) =>
+    test('requests for a leaderless shard may use only half of the memory and the slots', (t) =>
       withServedNode(
         backend,
         async ({ server: { port }, node }) => {
           t.mock.method(node.service, 'isShardLeaderless', (key: Uint8Array) => Buffer.from(key).toString() === 'z');
           const statusOf = async (path: string) => (await httpJson(port, path)).status;
+          assert.equal(await statusOf('/v1/kv/z'), 404);
+          await occupyRequestMemory(port);
           assert.deepEqual(
-            [await statusOf('/v1/kv/z'), await statusOf('/v1/scan?prefix=z'), await statusOf('/v1/kv/a')],
-            [429, 429, 404],
+            [await statusOf('/v1/kv/z'), await statusOf('/v1/scan?prefix=z'), await statusOf('/v1/scan/page?prefix=a')],
+            [429, 429, 200],
           );
           // A write with an Idempotency-Key also needs the meta group.
           t.mock.getter(node.service, 'leader', () => undefined);
           const keyed = await httpJson(port, '/v1/kv/a', { method: 'DELETE', headers: { 'Idempotency-Key': 'k' } });
-          assert.deepEqual([keyed.status, await statusOf('/v1/kv/a')], [429, 404]);
+          assert.deepEqual([keyed.status, (await httpJson(port, '/v1/kv/a', { method: 'DELETE' })).status], [429, 200]);
         },
-        // Scans are limited by `httpDownloadsMax`, and other requests by `httpRequestsMax`. With a limit of 1, even one
-        // request takes more than half of the slots.
-        { httpRequestsMax: 1, httpDownloadsMax: 1 },
+        // With a limit of 1, even one scan takes more than half of the slots. The mocks work only on the node's thread.
+        {
+          bytesInFlightTotalMax: LIMITS.redisFrameBytesMax + 8_192,
+          httpDownloadsMax: 1,
+          drainMs: 50,
+          listenerThreads: 0,
+        },
       ));
 
     test('a backup fails with 503 when a shard is still unavailable at its timeout', (t) =>

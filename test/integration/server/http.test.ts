@@ -6,6 +6,7 @@ import { KiB, LIMITS, MiB } from '../../../ts/base/limits.js';
 import { KvNode } from '../../../ts/kv/kv-node.js';
 import { Server } from '../../../ts/server/server.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../../support/directories.js';
+import { eventually } from '../../support/eventually.js';
 import { goldenFile } from '../../support/golden.js';
 import { HTTP_BACKENDS, http, httpJson } from '../../support/http.js';
 import { withServedNode } from '../../support/served-node.js';
@@ -256,7 +257,9 @@ for (const backend of HTTP_BACKENDS) {
         assert.deepEqual([status.json.clusterId, status.json.leader], [node.clusterId, 1]);
         assert.equal(status.json.nodes[0]?.role, 'leader');
         assert.equal((await http(port, '/health')).status, 200);
-        assert.deepEqual((await httpJson(port, '/ready')).json, { ready: true, role: 'leader', leader: 1 });
+        await eventually(async () =>
+          assert.deepEqual((await httpJson(port, '/ready')).json, { ready: true, role: 'leader', leader: 1 }),
+        );
         const metrics = (await http(port, '/metrics')).body.toString();
         for (const name of [
           'eraft_role{role="leader"',
@@ -298,20 +301,21 @@ for (const backend of HTTP_BACKENDS) {
         await node.close();
       }));
 
-    test('concurrent requests over the limit get 429', () =>
-      withServedNode(
-        backend,
-        async ({ server: { port } }) => {
-          const responses = await Promise.all(
-            Array.from({ length: 40 }, () => http(port, '/v1/kv/a', { method: 'PUT', body: 'x' })),
-          );
-          const statuses = new Set(responses.map((response) => response.status));
-          for (const response of responses)
-            assert.ok(response.status === 200 || response.headers['retry-after'] === '1');
-          assert.deepEqual([...statuses].sort(), [200, 429]);
-        },
-        { httpRequestsMax: 2 },
-      ));
+    for (const [clients, valueBytes] of [
+      [1_000, 100],
+      [40, MiB],
+    ] as const)
+      test(`${clients} concurrent puts of ${valueBytes} bytes all succeed with a small memory for requests`, () =>
+        withServedNode(
+          backend,
+          async ({ server: { port } }) => {
+            const put = (_: unknown, i: number) =>
+              http(port, `/v1/kv/${i}`, { method: 'PUT', body: Buffer.alloc(valueBytes) });
+            const responses = await Promise.all(Array.from({ length: clients }, put));
+            assert.deepEqual(new Set(responses.map(({ status }) => status)), new Set([200]));
+          },
+          { bytesInFlightTotalMax: 24 * MiB },
+        ));
 
     test('shutdown responds to requests in flight, and then refuses connections', () =>
       withServedNode(backend, async ({ server }) => {

@@ -1,6 +1,7 @@
 // Compares the OpenAPI description with the routes and parameters that the server has.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { sharedCounts } from '../../../ts/server/common/shared-counts.js';
 import { buildRoutes } from '../../../ts/server/http/api.js';
 import { describeApi } from '../../../ts/server/http/openapi.js';
 import { DEFAULT_SERVER_LIMITS } from '../../../ts/server/limits.js';
@@ -13,8 +14,9 @@ const OPERATIONS = Object.entries(describeApi().paths).flatMap(([path, methods])
 );
 
 test('the description lists exactly the routes of the server, and the reference mentions each', () => {
-  const routes = [...buildRoutes(DEFAULT_SERVER_LIMITS)].flatMap(([path, { handlers }]) =>
-    [...handlers.keys()].filter((method) => method !== 'HEAD').map((method) => `${method} ${path}`),
+  const routes = [...buildRoutes({ limits: DEFAULT_SERVER_LIMITS, counts: sharedCounts() })].flatMap(
+    ([path, { handlers }]) =>
+      [...handlers.keys()].filter((method) => method !== 'HEAD').map((method) => `${method} ${path}`),
   );
   const withKeyInPath = routes.filter((route) => route.endsWith(' /v1/kv')).map((route) => `${route}/{key}`);
   assert.deepEqual(

@@ -19,12 +19,16 @@ const ALLOWED_IMPORTS: Readonly<Record<string, readonly string[]>> = {
   placement: ['base', 'proto'],
   multiraft: ['base', 'proto', 'raft', 'storage', 'transport', 'placement'],
   kv: ['backup', 'tls', 'base', 'proto', 'raft', 'storage', 'transport', 'placement', 'multiraft'],
-  'server/redis': ['tls', 'base', 'proto', 'transport', 'kv', 'client'],
+  threads: ['base', 'proto', 'storage', 'kv'],
+  'server/common': ['base', 'kv', 'client'],
+  'server/redis': ['server/common', 'tls', 'base', 'proto', 'transport', 'kv', 'client'],
   server: [
     'backup',
     'tls',
     'doctor',
+    'server/common',
     'server/redis',
+    'threads',
     'base',
     'proto',
     'raft',
@@ -47,6 +51,7 @@ const ALLOWED_IMPORTS: Readonly<Record<string, readonly string[]>> = {
     'multiraft',
     'kv',
     'client',
+    'threads',
     'server',
   ],
   'state-machine': ['base', 'proto', 'kv', 'client', 'embed'],
@@ -93,10 +98,10 @@ const imports = new Map<string, Import[]>(files.map((file) => [file, importsOf(r
 
 /**
  * Returns the layer of a file: `raft` for `ts/raft/raft-log.ts`. A top-level file such as `ts/client.ts` is its own
- * layer, and so is the Redis listener within the server.
+ * layer, and so are the Redis listener and the code that it shares with the rest of the server.
  */
 function layerOf(file: string): string {
-  return file.startsWith('ts/server/redis/') ? 'server/redis' : (file.split('/')[1] ?? '');
+  return /^ts\/(server\/(?:redis|common)|[^/]+)/.exec(file)?.[1] ?? '';
 }
 
 /** Returns whether an import specifier names the native addon. package.json defines the two aliases. */

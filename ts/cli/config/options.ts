@@ -114,6 +114,10 @@ const NETWORK_OPTIONS = {
     'The HTTP backend: uWebSockets.js, or `ws` on node:http. `auto` uses uWebSockets.js if it is installed and supports the TLS settings.',
     'auto',
   ),
+  listenerThreads: option(
+    integer(0),
+    'The number of threads that serve client connections, beside the thread that runs Raft. With 0, that thread serves them too. Linux only. Default: 0 with fewer than 4 usable CPUs; otherwise 2 fewer than the CPUs, at most 8, and fewer if `memoryBytes` is small.',
+  ),
   drainPeriodMs: option(
     integer(0, '<ms>'),
     'After SIGTERM, the node reports that it is not ready and keeps serving for this long, so that load balancers can stop using it. SIGINT skips the period.',

@@ -8,6 +8,7 @@ import { isWildcard, parseHostPort } from '../../transport/address.js';
 import { validateExposure } from '../../transport/exposure.js';
 import { UsageError } from '../exit.js';
 import { resolveSecret } from '../secrets.js';
+import { checkListenerThreads } from '../serve/thread-count.js';
 import type { Settings } from './load.js';
 import { flagName, type ServeValues } from './options.js';
 
@@ -28,6 +29,7 @@ export function buildServeConfig(settings: Settings) {
   const limits = resolveLimits('eraft serve', values);
   validateRaftTimeouts(values);
   checkMemoryBytes(memoryBytes);
+  checkListenerThreads(values.listenerThreads ?? 0, memoryBytes);
   checkMembership(values, peerListen);
   checkListeners(values, peerListen, tls);
   const listen = parseHostPort(values.listen);

@@ -6,6 +6,7 @@ import type { Readable } from 'node:stream';
 import { setTimeout as delay } from 'node:timers/promises';
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
+import { cacheBytesWithThreads } from '../../base/memory-budget.js';
 import { VERSION } from '../../base/version.js';
 import { joinCluster, LoopbackJoinError } from '../../embed/join.js';
 import { type JoinRequest, type JoinResult, KvNode } from '../../kv/kv-node.js';
@@ -22,6 +23,7 @@ import { type LogContext, openLogger } from '../logging.js';
 import { stopSignals } from '../signals.js';
 import { trimHeapPeriodically } from './heap-trimming.js';
 import { watchRootTokenFile } from './root-token-file.js';
+import { defaultListenerThreads } from './thread-count.js';
 import { setHeapGrowth } from './v8.js';
 import { waitUntilHostResolves } from './wait-for-dns.js';
 
@@ -60,8 +62,10 @@ export async function runNode(
   if (!(await waitUntilHostResolves(config.listen.host, logger, stopRequest))) return EXIT.ok;
   // Busy polling is off by default on a single CPU or under a CPU quota, where it would take time from requests.
   const pollMicros = config.pollMicros ?? (loadOsScheduler().hasSpareCpus() ? SERVE_POLL_MICROS : 0);
-  const limits = { drainMs: IN_FLIGHT_MS, ...config.limits, pollMicros };
-  const { server, node } = await startNode({ ...config, limits }, logger);
+  const { memoryBytes, listenerThreads = defaultListenerThreads(loadOsScheduler().usableCpus(), memoryBytes) } = config;
+  const cacheBytes = cacheBytesWithThreads(memoryBytes, listenerThreads);
+  const limits = { drainMs: IN_FLIGHT_MS, cacheBytes, ...config.limits, pollMicros };
+  const { server, node } = await startNode({ ...config, listenerThreads, limits }, logger);
   // The request wins this race only if it has already arrived.
   const wasStoppedDuringStart = (await Promise.race([stopRequest, undefined])) !== undefined;
   context.node = node.id;
@@ -80,16 +84,18 @@ export async function runNode(
     httpBackendReason: server.httpBackend?.reason,
     dataDir,
     isNew,
-    memoryBytes: config.memoryBytes,
+    memoryBytes,
     pollMicros,
+    listenerThreads,
     cluster: node.clusterId ?? 'unknown',
     version: VERSION,
     pid: process.pid,
   });
   if (supervisorPipe !== undefined) process.stdout.write(`${SERVING_MARKER}\n`);
   // A string is the reason for a stop request. Anything else is the error with which the node failed.
-  const stopCause = await Promise.race([stopRequest, failed]).then((cause) =>
-    typeof cause !== 'string' && keepRunningAfter(cause, logger) ? stopRequest : cause,
+  const stopOrThreadFailure = Promise.race([stopRequest, server.failed]);
+  const stopCause = await Promise.race([stopOrThreadFailure, failed]).then((cause) =>
+    typeof cause !== 'string' && keepRunningAfter(cause, logger) ? stopOrThreadFailure : cause,
   );
   if (typeof stopCause !== 'string') {
     logger.error('the node has failed and is stopping', { error: stopCause });
@@ -163,12 +169,14 @@ async function startNode(config: ServeConfig, logger: Logger): Promise<RunningNo
       clientAddress: config.advertise ?? server.address,
       labels: config.label,
       storage: config.limits,
+      // A sole voter's lease needs no clock assumption, and lets the listener threads read by themselves.
+      leasesSoleVoter: config.listenerThreads !== 0,
       logger,
     });
     server.serve(node);
     const { rootTokenFile, rootToken } = config;
     if (rootTokenFile !== undefined && rootToken !== undefined)
-      void watchRootTokenFile(rootTokenFile, rootToken, node.service.setRootToken, logger);
+      void watchRootTokenFile(rootTokenFile, rootToken, (token) => node.service.users.setRootToken(token), logger);
     return { server, node };
   } catch (error) {
     await server.close();

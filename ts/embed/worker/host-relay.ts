@@ -1,60 +1,59 @@
 // The worker's counterpart of `WorkerHost` (worker-host.ts).
+import type { MessagePort } from 'node:worker_threads';
 import { EraftError } from '../../base/errors.js';
+import { publishRoutes } from '../../threads/direct-reads.js';
+import { ThreadLink, UNREAD_BYTES_MAX } from '../../threads/link.js';
+import { sendTraces } from '../../threads/trace-relay.js';
 import type { NodeState } from '../node-handle.js';
-import type { LocalHost } from '../node-host.js';
+import { LocalHost } from '../node-host.js';
 import type { ServeOptions, ServerHandle } from '../serve.js';
-import type { ApplicationPort } from './application-port.js';
-import { framesOf } from './frame-batcher.js';
-import { type HostCall, SLOT } from './protocol.js';
+import type { ApplicationMethods, HostMethods, WorkerData } from './protocol.js';
 
-/** Connects the worker's `LocalHost` to the application's thread: its frames, calls, state and events. */
+/** Runs a `LocalHost`, and connects it to the application's thread: its frames, calls, state and events. */
 export class HostRelay {
-  readonly #host: LocalHost;
-  readonly #port: ApplicationPort;
-  readonly #slots: Int32Array;
+  readonly #data: WorkerData;
+  readonly #link: ThreadLink<ApplicationMethods>;
+  /** The application's thread sends nothing else before `open` has returned. */
+  #host!: LocalHost;
   #sentState: NodeState | undefined;
   #server: ServerHandle | undefined;
   /** Counts how often the transport has come up. */
   #connectionId = 0;
-  /** The connection on which the application's thread is sending. */
-  #senderConnectionId: number | undefined;
 
-  constructor(host: LocalHost, port: ApplicationPort, slots: Int32Array) {
-    this.#host = host;
-    this.#port = port;
-    this.#slots = slots;
+  constructor(port: MessagePort, data: WorkerData) {
+    const withState = <T>(result: Promise<T>): Promise<T> => result.finally(() => this.#sendState());
+    const methods: HostMethods = {
+      open: () => this.#open(),
+      ready: (timeoutMs) => withState(this.#host.ready(timeoutMs)),
+      metrics: () => withState(this.#host.metrics()),
+      serve: (options) => withState(this.#serve(options)),
+      closeServer: () => withState(this.#server?.close() ?? Promise.resolve()),
+      close: () => withState(this.#host.close()),
+    };
+    this.#data = data;
+    this.#link = new ThreadLink({
+      port,
+      memory: data.linkMemory,
+      side: 'worker',
+      methods,
+      // The client treats the requests of an earlier connection as lost, and decides itself whether to resend them.
+      onFrame: (connectionId, frame) => connectionId === this.#connectionId && this.#host.transport.send(frame),
+      onDrained: () => this.#host?.transport.resumeReads(),
+    });
+    sendTraces(this.#link);
+  }
+
+  async #open(): Promise<void> {
+    const logger = this.#data.hasLogger ? this.#link.logger : undefined;
+    // A sole voter's lease needs no clock assumption, and lets the application's thread read a single-node store.
+    this.#host = await LocalHost.open({ ...this.#data.options, logger }, { leasesSoleVoter: true });
     this.#sendState();
     this.#shareStorage();
     this.#relayEvents();
     this.#relayTransport();
   }
 
-  onFrames(message: ArrayBuffer): void {
-    // The client treats the requests of an earlier connection as lost, and decides itself whether to resend them.
-    if (this.#senderConnectionId !== this.#connectionId) return;
-    for (const frame of framesOf(message)) this.#host.transport.send(frame);
-  }
-
-  onConnected(connectionId: number): void {
-    this.#senderConnectionId = connectionId;
-  }
-
-  onDrained(): void {
-    this.#host.transport.resumeReads();
-  }
-
-  async call(call: HostCall): Promise<unknown> {
-    try {
-      if (call.method === 'ready') return await this.#host.ready(call.timeoutMs);
-      if (call.method === 'metrics') return await this.#host.metrics();
-      if (call.method === 'serve') return await this.#serve(call.options);
-      return await (call.method === 'closeServer' ? this.#server : this.#host)?.close();
-    } finally {
-      this.#sendState();
-    }
-  }
-
-  async #serve(options: ServeOptions): Promise<Pick<ServerHandle, 'address' | 'redisAddress'>> {
+  async #serve(options: ServeOptions): ReturnType<HostMethods['serve']> {
     if (options?.server === 'uws')
       throw new EraftError(
         'ERAFT_CONFIG',
@@ -66,13 +65,13 @@ export class HostRelay {
 
   #relayTransport(): void {
     const { transport } = this.#host;
-    transport.limitResponses(() => this.#port.sendCapacity);
+    transport.limitResponses(() => (this.#link.unreadBytes < UNREAD_BYTES_MAX ? 'any' : 'none'));
     transport.open({
-      onUp: () => this.#port.sendLatest('up', { kind: 'up', connectionId: ++this.#connectionId }),
-      onDown: (reason) => this.#port.sendLatest('down', { kind: 'down', reason }),
+      onUp: () => this.#link.notifyLatest('up', 'onUp', ++this.#connectionId),
+      onDown: (reason) => this.#link.notifyLatest('down', 'onDown', reason),
       onFrame: (frame) => {
         this.#sendState();
-        this.#port.frames.send(frame);
+        this.#link.sendFrame(this.#connectionId, frame);
       },
       // A local transport loses no single requests, and only the Store ends it.
       onRequestsLost: () => undefined,
@@ -87,41 +86,32 @@ export class HostRelay {
     for (const name of ['leader', 'state', 'takeover'] as const)
       events.on(name, (...args: unknown[]) => {
         this.#sendState();
-        this.#port.sendLatest(name, { kind: 'event', name, args });
+        this.#link.notifyLatest(name, 'onEvent', name, args);
       });
     events.on('failed', (error) => {
       this.#sendState();
-      this.#port.send({ kind: 'failed', error });
+      this.#link.notify('onFailed', error);
     });
   }
 
-  /** Updates the Store's `leader` and `role` before each event and, unless the port is congested, each response. */
+  /** Updates the Store's `leader` and `role` before each event and, unless the link is congested, each response. */
   #sendState(): void {
     const { nodeId, clusterId, leader, role } = this.#host.state;
     const sent = this.#sentState;
     if (sent?.role === role && sent.clusterId === clusterId && sent.leader === leader) return;
     this.#sentState = { nodeId, clusterId, leader, role };
-    this.#port.sendLatest('status', { kind: 'status', state: this.#sentState });
+    this.#link.notifyLatest('nodeState', 'onState', this.#sentState);
   }
 
-  /** Lets the application's thread read from the storage (direct-reads.ts), if this worker owns the directory. */
+  /** Lets the application's thread read from the storage, if this worker owns the directory. */
   #shareStorage(): void {
     const { node } = this.#host;
     if (node === undefined) return;
-    this.#port.send({ kind: 'storage', token: node.storageToken });
+    this.#link.notify('onStorage', node.storageToken);
     // Some changes of the role, such as those of the membership state, have no event.
     node.service.onEachTick(() => this.#sendState());
-    let countedReads = 0;
-    node.service.readRoutes.subscribe({
-      onRoutes: (routes) => {
-        const version = (Atomics.add(this.#slots, SLOT.routesVersion, 1) + 1) | 0;
-        this.#port.sendLatest('routes', { kind: 'routes', routes, version });
-      },
-      takeReadCount: () => {
-        const previous = countedReads;
-        countedReads = Atomics.load(this.#slots, SLOT.directReads);
-        return (countedReads - previous) >>> 0;
-      },
-    });
+    publishRoutes(node.service.readRoutes, this.#data.readSlots, (routes, version) =>
+      this.#link.notifyLatest('routes', 'onRoutes', routes, version),
+    );
   }
 }

@@ -1,35 +1,27 @@
-// Runs a Store's node in a worker thread, so that the application and the node cannot stall each other. This file and
-// direct-reads.ts are the application's side. The worker's side starts in main.ts, and protocol.ts lists the messages.
+// Runs a Store's node in a worker thread, so that the application and the node cannot stall each other. This file is
+// the application's side. The worker's side is host-relay.ts, and protocol.ts lists their calls.
 import { EventEmitter } from 'node:events';
-import { types } from 'node:util';
 import type { Worker } from 'node:worker_threads';
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { keepAlive } from '../../base/keep-alive.js';
 import { type Logger, SILENT_LOGGER } from '../../base/logger.js';
-import { HTTP_CHANNEL, type TracedRequest } from '../../base/tracing.js';
 import { emitSafely, safeLogger } from '../../base/user-callbacks.js';
 import { VERSION } from '../../base/version.js';
 import { closedError } from '../../client/call.js';
 import { LocalTransport } from '../../client/local-transport.js';
 import type { CachedValue } from '../../kv/reads/value-lookup.js';
 import type { MetricsSnapshot } from '../../kv/status/metrics.js';
+import { createReadSlots, DirectReads } from '../../threads/direct-reads.js';
+import { createLinkMemory, ThreadLink } from '../../threads/link.js';
+import { serialize } from '../../threads/serialize.js';
+import { spawnWorker } from '../../threads/spawn.js';
+import { receiveTraces } from '../../threads/trace-relay.js';
 import { INITIAL_STATE, type NodeHandleEvents } from '../node-handle.js';
 import type { HostOptions, NodeHost } from '../node-host.js';
 import { isClustered } from '../options.js';
 import type { ServeOptions, ServerHandle } from '../serve.js';
-import { DirectReads } from './direct-reads.js';
-import { FrameBatcher, framesOf } from './frame-batcher.js';
-import {
-  type FromWorker,
-  type HostCall,
-  SLOT,
-  type ToWorker,
-  UNREAD_BYTES_MAX,
-  UNREAD_MESSAGES_MAX,
-} from './protocol.js';
-import { deserialize, serialize } from './serialize.js';
-import { spawnWorker } from './spawn.js';
+import type { ApplicationMethods, HostMethods, WorkerData } from './protocol.js';
 
 export class WorkerHost implements NodeHost {
   readonly transport = new LocalTransport(undefined);
@@ -38,14 +30,10 @@ export class WorkerHost implements NodeHost {
   state = INITIAL_STATE;
   ownsDirectory = false;
   readonly #worker: Worker;
-  readonly #slots: Int32Array;
+  readonly #link: ThreadLink<HostMethods>;
   readonly #logger: Logger;
-  readonly #frames: FrameBatcher;
   readonly #reads: DirectReads;
-  readonly #calls = new Map<number, { resolve(value: unknown): void; reject(error: unknown): void }>();
-  /** Ends each traced HTTP request with its status. */
-  readonly #openTraces = new Map<number, (status: number | undefined) => void>();
-  #lastCallId = 0;
+  readonly #traces = receiveTraces();
   /** The transport's current connection, which receives all responses. */
   #requester: { reply(frame: Uint8Array): void } | undefined;
   #releaseServerKeepAlive: (() => void) | undefined;
@@ -54,14 +42,19 @@ export class WorkerHost implements NodeHost {
   #endReason: EraftError | undefined;
   #closing: Promise<void> | undefined;
 
-  private constructor(worker: Worker, slots: Int32Array, logger: Logger) {
+  private constructor(worker: Worker, { linkMemory, readSlots }: WorkerData, logger: Logger) {
     this.#worker = worker;
-    this.#slots = slots;
     this.#logger = logger;
-    this.#frames = new FrameBatcher((message) => worker.postMessage(message));
-    this.#reads = new DirectReads(slots);
+    this.#reads = new DirectReads(readSlots);
+    this.#link = new ThreadLink({
+      port: worker,
+      memory: linkMemory,
+      side: 'parent',
+      methods: this.#methods(),
+      onFrame: (_, frame) => this.#requester?.reply(frame),
+      logger,
+    });
     let uncaught: unknown;
-    worker.on('message', (message) => this.#receive(message));
     worker.on('error', (error) => {
       uncaught = error;
     });
@@ -71,14 +64,15 @@ export class WorkerHost implements NodeHost {
   /** Starts the worker. Call `open` next. @throws EraftError ERAFT_CONFIG */
   static async spawn({ logger, ...options }: HostOptions): Promise<WorkerHost> {
     try {
-      const sharedMemory = new SharedArrayBuffer(Object.keys(SLOT).length * Int32Array.BYTES_PER_ELEMENT);
-      const worker = await spawnWorker({
+      const workerData: WorkerData = {
         version: VERSION,
-        sharedMemory,
+        linkMemory: createLinkMemory(),
+        readSlots: createReadSlots(),
         options: serialize(options) as HostOptions,
         hasLogger: Boolean(logger),
-      });
-      const host = new WorkerHost(worker, new Int32Array(sharedMemory), logger ? safeLogger(logger) : SILENT_LOGGER);
+      };
+      const worker = await spawnWorker('embed/worker/main.js', { name: 'eraft', workerData });
+      const host = new WorkerHost(worker, workerData, logger ? safeLogger(logger) : SILENT_LOGGER);
       if (!isClustered(options)) worker.unref();
       return host;
     } catch (cause) {
@@ -92,7 +86,7 @@ export class WorkerHost implements NodeHost {
   /** Opens the node. Ends the worker if that fails. */
   async open(): Promise<this> {
     try {
-      await this.#call({ method: 'open' });
+      await this.#link.call('open');
       return this;
     } catch (error) {
       await this.#terminate();
@@ -110,15 +104,15 @@ export class WorkerHost implements NodeHost {
   }
 
   ready(timeoutMs: number | undefined): Promise<void> {
-    return this.#call({ method: 'ready', timeoutMs });
+    return this.#link.call('ready', timeoutMs);
   }
 
   metrics(): Promise<MetricsSnapshot> {
-    return this.#call({ method: 'metrics' });
+    return this.#link.call('metrics');
   }
 
   async serve(options: ServeOptions): Promise<ServerHandle> {
-    const { address, redisAddress } = await this.#call<ServerHandle>({ method: 'serve', options });
+    const { address, redisAddress } = await this.#link.call('serve', options);
     if (this.#endReason !== undefined) throw this.#endReason;
     if (this.#closing !== undefined) throw closedError();
     const release = keepAlive();
@@ -136,77 +130,35 @@ export class WorkerHost implements NodeHost {
     return this.#closing;
   }
 
-  // ---- Messages
-
-  #call<T>(call: HostCall): Promise<T> {
-    return new Promise((resolve, reject) => {
-      if (this.#endReason !== undefined) throw this.#endReason;
-      const id = ++this.#lastCallId;
-      this.#send({ kind: 'call', id, call });
-      this.#calls.set(id, { resolve, reject });
-    });
-  }
-
-  #send(message: ToWorker): void {
-    this.#frames.flush();
-    this.#worker.postMessage(serialize(message));
-  }
-
-  #receive(message: unknown): void {
-    if (this.#endReason !== undefined) return;
-    if (types.isArrayBuffer(message)) {
-      this.#markRead(SLOT.unreadBytes, message.byteLength, UNREAD_BYTES_MAX);
-      for (const frame of framesOf(message)) this.#requester?.reply(frame);
-    } else {
-      this.#markRead(SLOT.unreadMessages, 1, UNREAD_MESSAGES_MAX);
-      this.#onMessage(deserialize(message) as FromWorker);
-    }
-  }
-
-  #markRead(slot: number, amount: number, limit: number): void {
-    const unread = Atomics.sub(this.#slots, slot, amount);
-    if (unread >= limit && unread - amount < limit) this.#send({ kind: 'drained' });
-  }
-
-  #onMessage(message: FromWorker): void {
-    if (message.kind === 'result') take(this.#calls, message.id)?.resolve(message.value);
-    else if (message.kind === 'error') take(this.#calls, message.id)?.reject(message.error);
-    else if (message.kind === 'up') this.#connect(message.connectionId);
-    else if (message.kind === 'down') this.transport.detach(message.reason);
-    else if (message.kind === 'status') this.state = message.state;
-    else if (message.kind === 'event') emitSafely(this.events, message.name, ...message.args);
-    else if (message.kind === 'failed') this.#fail(message.error);
-    else if (message.kind === 'routes') this.#reads.setRoutes(message.routes, message.version);
-    else if (message.kind === 'log') this.#logger[message.level](message.message, message.fields);
-    else if (message.kind === 'traceStart') this.#startTrace(message.id, message.request);
-    else if (message.kind === 'traceEnd') take(this.#openTraces, message.id)?.(message.status);
-    else {
-      this.ownsDirectory = true;
-      this.#reads.attach(message.token);
-    }
-  }
-
-  #connect(connectionId: number): void {
-    this.#send({ kind: 'connected', connectionId });
-    this.transport.attach({
-      handle: (frame, requester) => {
-        this.#requester = requester;
-        this.#frames.send(frame);
+  #methods(): ApplicationMethods {
+    return {
+      ...this.#traces,
+      onUp: (connectionId) =>
+        this.transport.attach({
+          handle: (frame, requester) => {
+            this.#requester = requester;
+            this.#link.sendFrame(connectionId, frame);
+          },
+        }),
+      onDown: (reason) => this.transport.detach(reason),
+      onState: (state) => {
+        this.state = state;
       },
-    });
-  }
-
-  #startTrace(id: number, request: TracedRequest): void {
-    if (HTTP_CHANNEL.hasSubscribers)
-      void HTTP_CHANNEL.tracePromise(() => new Promise((resolve) => this.#openTraces.set(id, resolve)), request);
-    else this.#send({ kind: 'noTraceSubscribers' });
+      onEvent: (name, args) => emitSafely(this.events, name, ...args),
+      onFailed: (error) => this.#fail(error),
+      onStorage: (token) => {
+        this.ownsDirectory = true;
+        this.#reads.attach(token);
+      },
+      onRoutes: (routes, version) => this.#reads.setRoutes(routes, version),
+    };
   }
 
   // ---- Failure and shutdown
 
   /** Also succeeds if the worker ends first, because that closes everything in it. */
   async #closeInWorker(method: 'close' | 'closeServer'): Promise<void> {
-    await this.#call({ method }).catch((error: unknown) => {
+    await this.#link.call(method).catch((error: unknown) => {
       if (error !== this.#endReason) throw error;
     });
   }
@@ -243,13 +195,7 @@ export class WorkerHost implements NodeHost {
   #end(reason: EraftError): void {
     this.#endReason ??= reason;
     this.#releaseServerKeepAlive?.();
-    for (const id of this.#calls.keys()) take(this.#calls, id)?.reject(this.#endReason);
-    for (const id of this.#openTraces.keys()) take(this.#openTraces, id)?.(undefined);
+    this.#link.end(this.#endReason);
+    this.#traces.endAll();
   }
-}
-
-function take<T>(map: Map<number, T>, id: number): T | undefined {
-  const value = map.get(id);
-  map.delete(id);
-  return value;
 }

@@ -10,12 +10,11 @@
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { EMPTY_RANGE, type KeyRange, singleKeyRange } from '../../base/key-range.js';
-import type { Pool } from '../../base/pool.js';
 import type { AclScope } from '../../proto/redis-request.js';
 import { NO_RIGHTS, type Whoami } from '../../proto/users.js';
 import type { NewEvent } from '../events/event.js';
 import type { AuditAction, AuditActor, AuditLog } from './audit.js';
-import { type FairShare, type Quota, QuotaError, WORK_PER_REQUEST } from './quota.js';
+import { type FairShare, type Quota, QuotaError, type Slots, WORK_PER_REQUEST } from './quota.js';
 
 /**
  * The protocol over which a caller connected. `peer` is a joining node on the peer port. `ipc` is another local process
@@ -107,8 +106,11 @@ export interface ConnectionInfo {
    */
   readonly onRevoked?: () => void;
   /** The listener's authenticated connections, of which a user gets a fair share. */
-  readonly slots?: Pool;
+  readonly slots?: Slots;
 }
+
+/** What another thread needs to identify the same caller. */
+export type Login = Pick<ConnectionInfo, 'protocol' | 'socket' | 'credentials'>;
 
 /** The user of a node without access control, where everyone is an administrator. */
 export const ANONYMOUS_USER: Whoami = {
@@ -177,11 +179,22 @@ export class AccessControl {
   }
 
   /** Returns true if there are credentials and they are valid. Unlike `authenticate`, it involves no quotas. */
-  accepts({ protocol, credentials, socket }: Pick<ConnectionInfo, 'protocol' | 'credentials' | 'socket'>): boolean {
+  accepts({ protocol, credentials, socket }: Login): boolean {
     if (credentials === undefined) return false;
     const identity = this.#policy(protocol, credentials) ?? unauthenticatedError(credentials);
     if (EraftError.is(identity)) this.#audit.logDenial({ protocol, remote: socket.remote }, identity);
     return !EraftError.is(identity);
+  }
+
+  /**
+   * Returns a caller that stands in for one on a listener thread. That thread applies the quota.
+   *
+   * @returns An error if the credentials are no longer valid.
+   */
+  callerForLogin(login: Login): Caller | EraftError {
+    const identity = this.#policy(login.protocol, login.credentials) ?? unauthenticatedError(login.credentials);
+    if (EraftError.is(identity)) return identity;
+    return new Caller({ ...identity, quota: undefined }, login, this.#audit, this.#revocableCallers);
   }
 
   /** Returns an unrestricted caller for a peer that presented a node certificate on the peer port. */
@@ -200,9 +213,9 @@ export class AccessControl {
   }
 }
 
-function checkConnectionLimits(identity: Identity, slots?: Pool): EraftError | undefined {
+function checkConnectionLimits(identity: Identity, slots?: Slots): EraftError | undefined {
   const { name, quota, fairShare } = identity;
-  if (slots !== undefined && fairShare !== undefined && !slots.admits(1, identity))
+  if (slots !== undefined && fairShare !== undefined && !slots.admits(fairShare))
     return new QuotaError(
       `${name} has its share of the ${slots.capacity} connections of this listener; the others are reserved for other users`,
     );
@@ -250,6 +263,11 @@ export class Caller {
         authenticated: true,
       }
     );
+  }
+
+  get login(): Login {
+    const { protocol, socket, credentials } = this.#connection;
+    return { protocol, socket: { remote: socket.remote ?? '' }, credentials };
   }
 
   /** The key prefixes that the caller may access. Undefined if it may access every key. */
@@ -387,7 +405,7 @@ export class Caller {
 
   #adjustConnectionCount(delta: number): void {
     this.#identity.quota?.adjustCount('connections', delta);
-    this.#connection.slots?.adjust(delta, this.#identity);
+    this.#connection.slots?.adjust(delta, this.#identity.fairShare);
   }
 
   get #actor(): AuditActor {

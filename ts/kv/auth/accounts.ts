@@ -23,13 +23,26 @@ import {
   SingleKeyRange,
   UNRESTRICTED,
 } from './access-control.js';
-import { FairShare, Quota } from './quota.js';
+import { FairShare, Quota, type UserUsage, userUsage } from './quota.js';
 import { ROOT, type StoredUser, toTokenInfo } from './user-table.js';
 
 /** A user's identity. The object is replaced when the user's rights change. */
 interface Account extends Identity {
   readonly rights: Rights;
+  readonly usage: UserUsage;
 }
+
+/** What a listener thread needs for the same decisions, and to charge the same quotas. */
+export interface AccountsCopy {
+  readonly rootHash: string | undefined;
+  readonly maxAgeMs: number | undefined;
+  /** Undefined until the user table has been loaded. */
+  readonly users: readonly SharedUser[] | undefined;
+}
+
+type SharedUser = StoredUser & { readonly usageMemory?: SharedArrayBuffer };
+
+export const ENABLE_CERTIFICATES_ADVICE = 'Restart every node with --tls-client-certs optional (tls.clientCerts)';
 
 const NEVER = Number.POSITIVE_INFINITY;
 const ROOT_IDENTITY: Identity = {
@@ -41,6 +54,9 @@ const ROOT_IDENTITY: Identity = {
 export class Accounts {
   /** True if any user may authenticate with a certificate. */
   hasCertificateUsers = false;
+  /** See `markConfirmed`. */
+  confirmedAt = Number.NEGATIVE_INFINITY;
+  #users: readonly SharedUser[] | undefined;
   /** The hash of the root token, which is set in the node's options and grants all rights. */
   #rootHash: string | undefined;
   /** A monotonic clock. `#unixMs` is the time on which the nodes agree, by which tokens expire. */
@@ -53,11 +69,10 @@ export class Accounts {
   readonly #byHash = new Map<string, { readonly account: Account; readonly token: TokenInfo }>();
   /** The earliest expiry time of the tokens that were found valid since `pollTokenExpiry` last returned true. */
   #nextExpiry = NEVER;
-  #confirmedAt = Number.NEGATIVE_INFINITY;
   /** How long a quorum's confirmation of the user table is trusted. Undefined if the table needs none. */
   readonly #maxAgeMs: number | undefined;
   readonly #mayBeOutdated = (): boolean =>
-    this.#maxAgeMs !== undefined && this.#clock.now() - this.#confirmedAt > this.#maxAgeMs;
+    this.#maxAgeMs !== undefined && this.#clock.now() - this.confirmedAt > this.#maxAgeMs;
 
   constructor(
     rootToken: string | undefined,
@@ -96,29 +111,54 @@ export class Accounts {
     return EraftError.is(identity) || user === '' || user === identity?.name ? identity : undefined;
   };
 
+  /** Like `policy`. A client without a token may have a certificate that this node has not asked for, and is told so. */
+  policyWith(acceptsCertificates: () => boolean): AccessPolicy {
+    return (protocol, credentials) => {
+      const identity = this.policy(protocol, credentials);
+      if (identity !== undefined || credentials !== undefined || protocol === 'peer') return identity;
+      if (!this.hasCertificateUsers || acceptsCertificates()) return undefined;
+      const problem = 'the request has no token, and this node does not accept client certificates';
+      return new EraftError('ERAFT_UNAUTHENTICATED', `${problem}. ${ENABLE_CERTIFICATES_ADVICE}, or send a token`);
+    };
+  }
+
+  get copy(): AccountsCopy {
+    return { rootHash: this.#rootHash, maxAgeMs: this.#maxAgeMs, users: this.#users };
+  }
+
+  /** Must receive every copy in order, so that it replaces the same accounts as the original does. */
+  load({ rootHash, users }: AccountsCopy): void {
+    this.#rootHash = rootHash;
+    if (users !== undefined) this.setUsers(users);
+  }
+
   setRootToken(token: string): void {
     this.#rootHash = hashToken(token);
   }
 
-  setUsers(users: readonly StoredUser[]): void {
+  setUsers(users: readonly SharedUser[]): void {
     const byName = new Map<string, Account>();
     this.#byHash.clear();
-    for (const { name, tokens, rights } of users) {
+    for (const { name, tokens, rights, usageMemory } of users) {
       const previous = this.#byName?.get(name);
       const hasSameRights = previous !== undefined && JSON.stringify(previous.rights) === JSON.stringify(rights);
       const account = hasSameRights
         ? previous
-        : { ...createAccount(name, rights, this.#clock, this.#costBudget), mayBeOutdated: this.#mayBeOutdated };
+        : {
+            ...createAccount(name, rights, userUsage(usageMemory), this.#clock, this.#costBudget),
+            mayBeOutdated: this.#mayBeOutdated,
+          };
       byName.set(name, account);
       for (const token of tokens) this.#byHash.set(token.hash, { account, token: toTokenInfo(token) });
     }
     this.#byName = byName;
+    this.#users = users.map((user) => ({ ...user, usageMemory: (byName.get(user.name) as Account).usage.memory }));
     this.hasCertificateUsers = users.some(({ rights }) => rights.certificate);
   }
 
   /** Records that the in-memory table includes all changes made before `time`, a reading of `#clock`. */
   markConfirmed(time: number): void {
-    this.#confirmedAt = Math.max(this.#confirmedAt, time);
+    this.confirmedAt = Math.max(this.confirmedAt, time);
   }
 
   /**
@@ -161,7 +201,13 @@ function whoamiOf({ name, rights }: Account, token: TokenInfo | null): Whoami {
   return { name, ...rights, authenticated: true, token };
 }
 
-function createAccount(name: string, rights: Rights, clock: Clock, costBudget: () => number): Account {
+function createAccount(
+  name: string,
+  rights: Rights,
+  usage: UserUsage,
+  clock: Clock,
+  costBudget: () => number,
+): Account {
   const { admin, monitor, limits } = rights;
   const aclScope = aclScopeOf(rights);
   const encodedScope = encodeLists([aclScope.read, aclScope.write]);
@@ -173,14 +219,15 @@ function createAccount(name: string, rights: Rights, clock: Clock, costBudget: (
       ? aclScope[permission.right].some((prefix) => prefixCovers(prefix, permission.keys)) &&
         hasOwnScope(permission.redisRequest)
       : monitor && permission.right === 'observe';
-  const quota = Object.keys(limits).length > 0 ? new Quota(name, limits, clock) : undefined;
+  const quota = Object.keys(limits).length > 0 ? new Quota(name, limits, clock, usage) : undefined;
   return {
     name,
     rights,
+    usage,
     permits: admin ? 'everything' : permits,
     aclScope,
     quota,
-    fairShare: admin ? undefined : new FairShare(clock, costBudget),
+    fairShare: admin ? undefined : new FairShare(clock, costBudget, usage),
   };
 }
 

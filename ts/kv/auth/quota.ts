@@ -1,11 +1,34 @@
-// Per-user limits on one node, summed over all of the user's connections.
+// Per-user limits on one node, summed over all of the user's connections on all listener threads. A limit is
+// checked before it is charged, so each further thread can exceed it by one request at a time.
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB, MiB } from '../../base/limits.js';
+import { leavesEnoughFree } from '../../base/pool.js';
+import { type SharedNumber, sharedNumbers } from '../../base/shared-numbers.js';
 import type { UserLimits } from '../../proto/users.js';
 
 const RATES = ['requestsPerSecond', 'bytesPerSecond'] as const;
+type Rate = (typeof RATES)[number];
 type CountedResource = 'connections' | 'watches';
+
+/** What a node has a limited number of, and shares fairly among its users; see `Slots`. */
+export const SLOT_KINDS = [
+  'webSocketCallers',
+  'redisCallers',
+  'httpDownloads',
+  'httpWatches',
+  'httpLockWaiters',
+  'httpUserRequests',
+] as const;
+export type SlotKind = (typeof SLOT_KINDS)[number];
+
+/** Returns the state of one user's `Quota` and `FairShare`. */
+export const userUsage = (memory?: SharedArrayBuffer) =>
+  sharedNumbers([...RATES, 'connections', 'watches', 'workCoveredAt', ...SLOT_KINDS], memory);
+export type UserUsage = ReturnType<typeof userUsage>;
+
+/** Keeps rounding errors from costing a whole token. */
+const TOLERANCE = 1e-3;
 
 /**
  * This much work counts as one request. Work has the unit of the state machine's cost budget, the cost of copying one
@@ -39,72 +62,110 @@ export class Quota {
   readonly #userName: string;
   readonly #limits: UserLimits;
   readonly #clock: Clock;
-  /** For a rate, the tokens taken from its bucket and not yet refilled. Otherwise, the number currently open. */
-  readonly #used = { requestsPerSecond: 0, bytesPerSecond: 0, connections: 0, watches: 0 };
-  #refilledAt: number;
+  /**
+   * For a rate, the value that `#refilledTokens` will have when the bucket is full again, as in the generic cell rate
+   * algorithm. Otherwise, the number currently open.
+   */
+  readonly #usage: UserUsage;
 
-  constructor(name: string, limits: UserLimits, clock: Clock) {
+  constructor(name: string, limits: UserLimits, clock: Clock, usage = userUsage()) {
     this.#userName = name;
     this.#limits = limits;
     this.#clock = clock;
-    this.#refilledAt = clock.now();
+    this.#usage = usage;
   }
 
-  /**
-   * Refills the buckets for the time that has passed. Returns ERAFT_OVERLOADED if one of them has less than one token
-   * left.
-   */
+  /** Returns ERAFT_OVERLOADED if one of the buckets has less than one token left. */
   checkRates(): EraftError | undefined {
-    const now = this.#clock.now();
-    const seconds = (now - this.#refilledAt) / 1000;
-    this.#refilledAt = now;
-    for (const rate of RATES) this.#used[rate] = Math.max(0, this.#used[rate] - seconds * (this.#limits[rate] ?? 0));
     return this.checkLimit('requestsPerSecond', 1) ?? this.checkLimit('bytesPerSecond', 1);
   }
 
   /** Returns ERAFT_OVERLOADED if `additional` more units would exceed the limit. */
   checkLimit(resource: keyof UserLimits, additional: number): EraftError | undefined {
     const limit = this.#limits[resource];
-    if (limit === undefined || this.#used[resource] + additional <= limit) return undefined;
+    if (limit === undefined) return undefined;
+    const refilled = resource === 'connections' || resource === 'watches' ? 0 : this.#refilledTokens(limit);
+    if (Math.max(0, this.#usage[resource].value - refilled) + additional <= limit + TOLERANCE) return undefined;
     return new QuotaError(`${this.#userName} has reached a quota on this node: ${resource} is limited to ${limit}`);
   }
 
   charge(requests: number, bytes: number): void {
-    this.#used.requestsPerSecond += requests;
-    this.#used.bytesPerSecond += bytes;
+    this.#takeTokens('requestsPerSecond', requests);
+    this.#takeTokens('bytesPerSecond', bytes);
   }
 
   /** @param delta - Positive to acquire resources, negative to release them. */
   adjustCount(resource: CountedResource, delta: number): void {
-    this.#used[resource] += delta;
+    if (delta !== 0 && this.#limits[resource] !== undefined) this.#usage[resource].add(delta);
+  }
+
+  #takeTokens(rate: Rate, count: number): void {
+    const limit = this.#limits[rate];
+    if (limit === undefined || count === 0) return;
+    const refilled = this.#refilledTokens(limit);
+    this.#usage[rate].update((fullAt) => Math.max(fullAt, refilled) + count);
+  }
+
+  /** Returns the number of tokens that a bucket has received since the clock's origin. */
+  #refilledTokens(perSecond: number): number {
+    return (this.#clock.now() * perSecond) / 1000;
   }
 }
 
 /** One user's share of the state machine's time. The object also identifies the user in each `Pool`. */
 export class FairShare {
+  /** `workCoveredAt` is the time at which the user's share will have covered all work so far. */
+  readonly usage: UserUsage;
   readonly #clock: Clock;
   readonly #costBudget: () => number;
-  /** The time at which the user's share will have covered all work so far. */
-  #workCoveredAt = 0;
 
   /** @param costBudget - Returns the cluster's current cost budget of restricted users. */
-  constructor(clock: Clock, costBudget = () => SCRIPT_WORK_MAX) {
+  constructor(clock: Clock, costBudget = () => SCRIPT_WORK_MAX, usage = userUsage()) {
+    this.usage = usage;
     this.#costBudget = costBudget;
     this.#clock = clock;
   }
 
   /** How long the user's next request must wait, because earlier ones did more than their share of work. */
   get workDelayMs(): number {
-    return Math.max(0, this.#workCoveredAt - this.#clock.now() - WORK_BURST_MS);
+    return Math.max(0, this.usage.workCoveredAt.value - this.#clock.now() - WORK_BURST_MS);
   }
 
   chargeWork(work: number): void {
-    this.#workCoveredAt = Math.max(this.#workCoveredAt, this.#clock.now()) + work / WORK_PER_MS;
+    const now = this.#clock.now();
+    this.usage.workCoveredAt.update((coveredAt) => Math.max(coveredAt, now) + work / WORK_PER_MS);
   }
 
   /** Charges a whole cost budget for each batch whose work will never be known. */
   chargeUnknownWork(batchCount = 1): void {
     for (let i = 0; i < batchCount && this.workDelayMs < UNKNOWN_WORK_DELAY_MS; i++)
       this.chargeWork(this.#costBudget());
+  }
+}
+
+/** A limited number of connections or requests on all threads of a node. A user gets a fair share, as in a `Pool`. */
+export class Slots {
+  readonly capacity: number;
+  readonly #kind: SlotKind;
+  readonly #used: SharedNumber;
+
+  constructor(kind: SlotKind, capacity: number, totals: Readonly<Record<SlotKind, SharedNumber>>) {
+    this.capacity = capacity;
+    this.#kind = kind;
+    this.#used = totals[kind];
+  }
+
+  get used(): number {
+    return this.#used.value;
+  }
+
+  admits(user: FairShare | undefined): boolean {
+    const heldByUser = user?.usage[this.#kind].value ?? 0;
+    return leavesEnoughFree(this.capacity - this.used - 1, /* heldByConnection */ 0, heldByUser);
+  }
+
+  adjust(delta: number, user: FairShare | undefined): void {
+    this.#used.add(delta);
+    user?.usage[this.#kind].add(delta);
   }
 }

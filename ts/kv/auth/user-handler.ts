@@ -9,7 +9,7 @@ import type { RecordEvent } from '../events/event.js';
 import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
 import { AccessControl, type AccessPolicy, ALLOW_ALL_POLICY, ANONYMOUS_USER } from './access-control.js';
-import { Accounts } from './accounts.js';
+import { Accounts, type AccountsCopy, ENABLE_CERTIFICATES_ADVICE } from './accounts.js';
 import { AuditLog } from './audit.js';
 import { LOAD_DELAY_MS_MAX, UserRefresher, type UserRefresherDeps } from './user-refresher.js';
 import { applyUserChange, grantsCertificate, mayRevokeAccess, toUser, type UserTable } from './user-table.js';
@@ -41,7 +41,26 @@ const QUEUED_CHANGES_MAX = 256;
 const CONFIRM_TIMEOUT_MS = 3_000;
 /** How long any other change waits for the nodes to load it. */
 const REFRESH_TIMEOUT_MS = LOAD_DELAY_MS_MAX + 500;
-const ENABLE_CERTIFICATES_ADVICE = 'Restart every node with --tls-client-certs optional (tls.clientCerts)';
+
+/** What a listener thread's copy of the accounts depends on, apart from the users. */
+export interface AccessState {
+  /** See `Accounts.markConfirmed`. */
+  readonly confirmedAt: number;
+  /** The time by which tokens expire. */
+  readonly unixMs: number;
+  readonly costBudget: number;
+  readonly acceptsCertificates: boolean;
+}
+
+export interface SharedAccess {
+  /** Undefined if access control is disabled. */
+  readonly accounts: AccountsCopy | undefined;
+  state(): AccessState;
+  unsubscribe(): void;
+}
+
+/** Resolves once its thread uses the copy, and has closed the callers that it revokes. */
+type AccountsSubscriber = (accounts: AccountsCopy) => Promise<void>;
 
 interface UserHandlerDeps extends UserRefresherDeps {
   readonly wallClocks: WallClocks;
@@ -68,6 +87,9 @@ export class UserHandler {
   readonly #accounts: Accounts | undefined;
   /** Keeps this node's copy of the user table up to date. Undefined if access control is disabled. */
   readonly #refresher: UserRefresher | undefined;
+  readonly #hasCustomPolicy: boolean;
+  /** The listener threads, each with its confirmation of the latest change. */
+  readonly #subscribers = new Map<AccountsSubscriber, Promise<boolean>>();
   /** The tail of the queue that serializes user changes on this node. Never rejects. */
   #queueTail: Promise<unknown> = Promise.resolve();
   #queuedCount = 0;
@@ -76,14 +98,14 @@ export class UserHandler {
     const { auth, rootToken, policy, maxAgeMs } = options;
     const { clock, logger } = deps;
     const unixMs = (): number => deps.wallClocks.now().earliest;
-    const costBudget = (): number => effectiveCostBudgets(deps.cluster.membership.conf.costBudgets).restricted;
-    const accounts = auth ? new Accounts(rootToken, clock, unixMs, costBudget, maxAgeMs) : undefined;
+    const accounts = auth ? new Accounts(rootToken, clock, unixMs, () => this.#costBudget, maxAgeMs) : undefined;
     this.access = new AccessControl(
-      accounts === undefined ? (policy ?? ALLOW_ALL_POLICY) : this.#policyFor(accounts),
+      accounts === undefined ? (policy ?? ALLOW_ALL_POLICY) : accounts.policyWith(deps.acceptsCertificates),
       new AuditLog(logger, clock, deps.recordEvent),
     );
     this.#deps = deps;
-    this.#refresher = accounts && new UserRefresher(deps, accounts, this.access);
+    this.#refresher = accounts && new UserRefresher(deps, accounts, () => this.#onAccountsChanged(accounts));
+    this.#hasCustomPolicy = policy !== undefined;
     this.#accounts = accounts;
   }
 
@@ -94,26 +116,52 @@ export class UserHandler {
 
   /** Replaces the root token, and closes the connections that use the previous one. */
   setRootToken(token: string): void {
-    this.#accounts?.setRootToken(token);
+    if (this.#accounts === undefined) return;
+    this.#accounts.setRootToken(token);
+    this.#onAccountsChanged(this.#accounts);
+  }
+
+  /**
+   * Lets a listener thread make access decisions. A change of the users is confirmed only after `subscriber` has
+   * confirmed it.
+   *
+   * @throws EraftError ERAFT_CONFIG if the node has a custom access policy, which cannot be copied.
+   */
+  share(subscriber: AccountsSubscriber): SharedAccess {
+    if (this.#hasCustomPolicy) throw new EraftError('ERAFT_CONFIG', 'a custom access policy needs listenerThreads: 0');
+    this.#subscribers.set(subscriber, Promise.resolve(true));
+    return {
+      accounts: this.#accounts?.copy,
+      state: () => ({
+        confirmedAt: this.#accounts?.confirmedAt ?? 0,
+        unixMs: this.#deps.wallClocks.now().earliest,
+        costBudget: this.#costBudget,
+        acceptsCertificates: this.#deps.acceptsCertificates(),
+      }),
+      unsubscribe: () => this.#subscribers.delete(subscriber),
+    };
+  }
+
+  #onAccountsChanged({ copy }: Accounts): void {
+    const confirm = (subscriber: AccountsSubscriber): Promise<boolean> =>
+      subscriber(copy).then(
+        () => true,
+        () => false,
+      );
+    for (const subscriber of this.#subscribers.keys()) this.#subscribers.set(subscriber, confirm(subscriber));
     this.access.revalidateCallers();
+  }
+
+  get #costBudget(): number {
+    return effectiveCostBudgets(this.#deps.cluster.membership.conf.costBudgets).restricted;
   }
 
   get hasCertificateUsers(): boolean {
     return this.#accounts?.hasCertificateUsers ?? false;
   }
 
-  /** A client without a token may have a certificate that this node has not asked for, so its error says that. */
-  #policyFor(accounts: Accounts): AccessPolicy {
-    return (protocol, credentials) => {
-      const identity = accounts.policy(protocol, credentials);
-      if (identity !== undefined || credentials !== undefined || protocol === 'peer') return identity;
-      if (!accounts.hasCertificateUsers || this.#deps.acceptsCertificates()) return undefined;
-      const problem = 'the request has no token, and this node does not accept client certificates';
-      return new EraftError('ERAFT_UNAUTHENTICATED', `${problem}. ${ENABLE_CERTIFICATES_ADVICE}, or send a token`);
-    };
-  }
-
   tick(now: number): void {
+    if (this.#accounts?.pollTokenExpiry()) this.access.revalidateCallers();
     this.#refresher?.tick(now);
   }
 
@@ -150,12 +198,25 @@ export class UserHandler {
     return { unconfirmedNodes, divergedNodes: unconfirmedNodes.filter((node) => isDiverged(conf, node)) };
   }
 
-  /** Loads the latest user table, and with `durably`, waits until this node's store has flushed it. */
+  /** Loads the latest user table on all threads, and with `durably`, waits until this node's store has flushed it. */
   async #refresh(durably: boolean): Promise<void> {
     const deadline = this.#deps.clock.now() + CONFIRM_TIMEOUT_MS;
     await this.#refresher?.refresh();
     if (durably && (await this.#refresher?.waitUntilDurable(deadline)) === false)
       throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not written the latest user table to disk yet');
+    if (this.#subscribers.size > 0 && !(await this.#haveThreadsConfirmed(deadline)))
+      throw new EraftError('ERAFT_UNAVAILABLE', 'a listener thread of this node has not loaded the latest user table');
+  }
+
+  #haveThreadsConfirmed(deadline: number): Promise<boolean> {
+    const { clock } = this.#deps;
+    return new Promise((resolve) => {
+      const timer = clock.after(Math.max(1, deadline - clock.now()), () => resolve(false));
+      void Promise.all(this.#subscribers.values()).then((confirmations) => {
+        timer.cancel();
+        resolve(!confirmations.includes(false));
+      });
+    });
   }
 
   #enqueue<T>(task: () => Promise<T>): Promise<T> {

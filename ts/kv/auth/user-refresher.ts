@@ -1,6 +1,5 @@
 import { META_GROUP } from '../../proto/frame.js';
 import type { NodeDeps } from '../node-deps.js';
-import type { AccessControl } from './access-control.js';
 import type { Accounts } from './accounts.js';
 import type { UserStore, VersionedUserTable } from './user-store.js';
 import { NO_USERS, type UserTable } from './user-table.js';
@@ -33,7 +32,7 @@ export interface UserRefresherDeps extends NodeDeps<'cluster' | 'turns' | 'state
 export class UserRefresher {
   readonly #deps: UserRefresherDeps;
   readonly #accounts: Accounts;
-  readonly #access: AccessControl;
+  readonly #onChange: () => void;
   /** The revision of the loaded user table, or -1 before the first load. */
   #revision = -1;
   #loadedTable = NO_USERS;
@@ -49,15 +48,14 @@ export class UserRefresher {
   #hasLocalPollFailed = false;
   #isPollingLeader = false;
 
-  constructor(deps: UserRefresherDeps, accounts: Accounts, access: AccessControl) {
+  /** @param onChange - Called after a table was loaded. */
+  constructor(deps: UserRefresherDeps, accounts: Accounts, onChange: () => void) {
     this.#deps = deps;
     this.#accounts = accounts;
-    this.#access = access;
+    this.#onChange = onChange;
   }
 
   tick(now: number): void {
-    // If a token has expired since the last tick, disconnect the clients whose credentials are no longer valid.
-    if (this.#accounts.pollTokenExpiry()) this.#access.revalidateCallers();
     if (this.#revision >= 0 && now - this.#localPolledAt < LOCAL_POLL_MS) return;
     this.#localPolledAt = now;
     // A failed poll is retried on a later tick.
@@ -163,7 +161,7 @@ export class UserRefresher {
     this.#revision = revision;
     this.#loadedTable = table;
     this.#accounts.setUsers(table.users);
-    this.#access.revalidateCallers();
+    this.#onChange();
     if (!this.#accounts.hasAdministrator)
       this.#deps.logger.warn(
         'access control is enabled, but this node has no root token and no admin user: see docs/how-to/deploy/users.md',

@@ -90,7 +90,7 @@ export class EventLog {
    */
   async list(
     { limit = EVENTS_LIMIT.default, before = Number.POSITIVE_INFINITY, type }: EventFilter,
-    caller: Caller | undefined,
+    caller: Pick<Caller, 'isPermitted'> | undefined,
   ): Promise<ClusterEvent[]> {
     this.#scan ??= this.#deps.client.request(encodeEventsScan(), FRAME.scanPage, eventsInPage).finally(() => {
       this.#scan = undefined;

@@ -1,15 +1,11 @@
 // Synchronous reads from memory, of one value or of Redis commands, without I/O. Available only on the node's own
 // thread; read-routes.ts serves other threads.
 import type { Bytes } from '../../base/bytes.js';
-import { LIMITS } from '../../base/limits.js';
-import { decodeRedisResult, hasOverdueRedisKey, type RedisReplies, setRedisLogTime } from '../../proto/redis-reads.js';
+import type { RedisReplies } from '../../proto/redis-reads.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { LocalShard } from '../shard.js';
 import { checkLocalReadsAllowed, currentLogTime, isReadableSynchronously, isSoleVoter } from './local-reads.js';
-import { type CachedValue, ValueLookup } from './value-lookup.js';
-
-/** Has room for the largest value after the replies of a full call. A larger result counts as a miss. */
-const REDIS_OUTPUT_BYTES = 1.5 * LIMITS.valueBytesMax;
+import { type CachedValue, RedisLookup, ValueLookup } from './value-lookup.js';
 
 type CachedReadsDeps = NodeDeps<'cluster' | 'stateMachine' | 'counters'>;
 
@@ -17,12 +13,13 @@ export class CachedReads {
   readonly #deps: CachedReadsDeps;
   readonly #shards: ReadonlyMap<number, LocalShard>;
   readonly #reader: ValueLookup;
-  #redisOutput: Buffer | undefined;
+  readonly #redis: RedisLookup;
 
   constructor(deps: CachedReadsDeps, shards: ReadonlyMap<number, LocalShard>) {
     this.#deps = deps;
     this.#shards = shards;
     this.#reader = new ValueLookup(deps.stateMachine);
+    this.#redis = new RedisLookup(deps.stateMachine);
   }
 
   /**
@@ -57,26 +54,20 @@ export class CachedReads {
 
   /** Like `tryRead`, for a ReadBatch with Redis commands. Returns undefined if it has to be sent as a request. */
   tryReadRedis(group: number, batch: Uint8Array, keyCount: number, isLinearizable: boolean): RedisReplies | undefined {
-    const { cluster, counters, stateMachine } = this.#deps;
+    const { cluster, counters } = this.#deps;
     const shard = this.#shards.get(group);
     if (shard === undefined || cluster.isStopped || checkLocalReadsAllowed(cluster) !== null) return undefined;
     const { replica } = shard;
     if (!isReadableSynchronously(replica)) return undefined;
     const freshness = !isLinearizable ? 'applied' : canSkipReadIndex(shard) ? 'acknowledged' : 'leased';
     if (freshness === 'leased' && !replica.lease.isHeld) return undefined;
-    setRedisLogTime(batch, currentLogTime(replica));
-    this.#redisOutput ??= Buffer.allocUnsafeSlow(REDIS_OUTPUT_BYTES);
-    try {
-      if (stateMachine.readRedis(group, batch, freshness, this.#redisOutput).kind !== 'written') return undefined;
-    } catch {
-      return undefined;
-    }
-    if (isLinearizable && hasOverdueRedisKey(this.#redisOutput)) return undefined;
+    const replies = this.#redis.read(group, batch, freshness, currentLogTime(replica));
+    if (replies === undefined) return undefined;
     counters.reads++;
     counters.readKeys += keyCount;
     if (freshness === 'leased') counters.leaseReads += keyCount;
     if (isLinearizable && replica.role === 'leader') shard.meter.onRead(batch, keyCount);
-    return decodeRedisResult(this.#redisOutput);
+    return replies;
   }
 
   #lookUp(key: Bytes, isLinearizable: boolean): CachedValue {

@@ -34,7 +34,7 @@ interface SinkQueues {
 
 /** Returns whether a sink can accept a large or a small response now. */
 export function canAccept(
-  { sendCapacity = 'any' }: { readonly sendCapacity?: SendCapacity },
+  { sendCapacity = 'any' }: { readonly sendCapacity?: SendCapacity | undefined },
   isLarge: boolean,
 ): boolean {
   return sendCapacity === 'any' || (sendCapacity === 'small' && !isLarge);

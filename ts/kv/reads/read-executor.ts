@@ -224,12 +224,14 @@ export class ReadExecutor {
       failRequest(pending);
     });
     for (const { pending } of round.scans) failRequest(pending);
+    round.endBarriers(undefined);
     round.slab.clear();
   }
 
   /** Executes the round's reads and queues its scans. Returns false if it hit a limit before it finished. */
   #serveRound(round: ReadRound, origin: Origin): boolean {
     const isUnparked = origin === 'unparked';
+    round.endBarriers(round.readIndex);
     while (round.nextRead < round.reads.length) {
       const bytesLeft = isUnparked ? this.#unparkedTurnBytesLeft : this.#turnBytesLeft;
       if (bytesLeft <= 0 || (origin !== 'new' && !this.#hasAsyncCapacity(isUnparked))) return false;

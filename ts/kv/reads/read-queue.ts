@@ -13,10 +13,10 @@ import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { LoadMeter } from '../split/load-meter.js';
 import type { LeasedReads } from './leased-reads.js';
-import { checkLocalReadsAllowed } from './local-reads.js';
+import { checkLocalReadsAllowed, currentLogTime } from './local-reads.js';
 import { ReadsAwaitingExpiry } from './overdue-reads.js';
 import type { ReadExecutor } from './read-executor.js';
-import { type PendingScan, ReadRound } from './read-round.js';
+import { type PendingScan, type ReadBarrier, ReadRound } from './read-round.js';
 import { type RevisionWaits, readKeyCoverage, scanKeyCoverage } from './revision-waits.js';
 import { UnappliedWrites } from './unapplied-writes.js';
 
@@ -154,6 +154,16 @@ export class ReadQueue {
       const resume = (): void => void this.#staleRound().scans.push(scan);
       this.#deps.revisionWaits.add({ pending, minRevision, coversKeys: scanKeyCoverage(scan.body), resume });
     }
+    this.#markActive();
+  }
+
+  /** Joins this turn's ReadIndex round without a read. The replica must be the leader. */
+  addBarrier(onEnded: (barrier: ReadBarrier | undefined) => void): void {
+    const { dueCutoff } = this.#deps.expiry;
+    this.#replica.lease.request();
+    this.#linearizableRound().barriers.push((index) =>
+      onEnded(index === undefined ? undefined : { index, dueCutoff, logTime: currentLogTime(this.#replica) }),
+    );
     this.#markActive();
   }
 
@@ -318,6 +328,8 @@ export class ReadQueue {
     const waiting = this.#newRound(round.term);
     waiting.readIndex = round.readIndex;
     waiting.isExamined = true;
+    // A barrier would have to wait for all entries. Its reads now come as requests, which may pass them.
+    round.endBarriers(undefined);
     for (const scan of round.scans) waiting.scans.push(scan);
     let bytesLeft = COMPARED_READ_BYTES_MAX;
     round.forEachUnserved((pending, tag, body) => {

@@ -15,6 +15,16 @@ export interface PendingScan {
   readonly onSnapshotMissing: (() => boolean) | null;
 }
 
+/** Lets another thread serve the linearizable reads that it received before it asked for the barrier. */
+export interface ReadBarrier {
+  /** The read index, which the replica has applied. */
+  readonly index: number;
+  /** A read of a key that expires by this log time must be sent as a request (overdue-reads.ts). */
+  readonly dueCutoff: number | undefined;
+  /** The log time from which remaining TTLs are computed. */
+  readonly logTime: number;
+}
+
 /**
  * The reads of one group that share a ReadIndex request, in arrival order. A round with `term` zero instead holds stale
  * reads and reads under a lease, which are served from local state on any replica.
@@ -29,6 +39,8 @@ export class ReadRound {
   readonly slab: Slab;
   readonly reads: PendingRequest[] = [];
   readonly scans: PendingScan[] = [];
+  /** Each is called once: with the read index when it is applied, or with undefined if the round fails. */
+  readonly barriers: ((index: number | undefined) => void)[] = [];
   /** The Raft term in which this replica must still be the leader, or zero for stale reads. */
   term: number;
   /** The log index that must be applied before the reads run. */
@@ -54,6 +66,10 @@ export class ReadRound {
     return (
       isStopped || damage.state.kind === 'missing' || (this.term !== 0 && (role !== 'leader' || term !== this.term))
     );
+  }
+
+  endBarriers(index: number | undefined): void {
+    if (this.barriers.length > 0) for (const end of this.barriers.splice(0)) end(index);
   }
 
   addRead(body: Uint8Array, tag: number, pending: PendingRequest): void {

@@ -1,4 +1,4 @@
-// Tells another thread which keys it may read directly from this node's storage.
+// Tells other threads which keys they may read directly from this node's storage.
 import { toLatin1 } from '../../base/bytes.js';
 import type { EraftError } from '../../base/errors.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
@@ -11,6 +11,8 @@ export interface ReadRoutes {
   readonly starts: readonly string[];
   /** The group of each shard, or undefined if it has no readable replica on this node. */
   readonly groups: readonly (number | undefined)[];
+  /** Those of `groups` that this node leads. */
+  readonly ledGroups: readonly number[];
   /** Set if the node serves no local reads at all. */
   readonly error: EraftError | undefined;
 }
@@ -18,15 +20,15 @@ export interface ReadRoutes {
 export interface ReadRouteSubscriber {
   /** The previous routes must not be used once this has returned. */
   onRoutes(routes: ReadRoutes): void;
-  /** Returns the number of direct reads since the last call. */
-  takeReadCount(): number;
+  /** Counts the direct reads since the last call. */
+  addReadCounts(counters: Counters): void;
 }
 
 export class ReadRoutePublisher {
   readonly #cluster: ClusterView;
   readonly #counters: Counters;
-  readonly #readableGroups = new Set<number>();
-  #subscriber: ReadRouteSubscriber | undefined;
+  readonly #readableGroups = new Map<number, 'leader' | 'other'>();
+  readonly #subscribers = new Set<ReadRouteSubscriber>();
   #stopReason: EraftError | undefined;
   #hasChanged = true;
   #publishedGroupCount = 0;
@@ -37,20 +39,25 @@ export class ReadRoutePublisher {
     this.#counters = counters;
   }
 
-  /** Sets the only subscriber, and passes it the current routes. */
-  subscribe(subscriber: ReadRouteSubscriber): void {
-    this.#subscriber = subscriber;
+  /** Passes the current routes to a new subscriber. Returns a function that unsubscribes it. */
+  subscribe(subscriber: ReadRouteSubscriber): () => void {
+    this.#subscribers.add(subscriber);
+    this.#hasChanged = true;
     this.sync();
+    return () => {
+      if (this.#subscribers.delete(subscriber)) subscriber.addReadCounts(this.#counters);
+    };
   }
 
   /** Called in each turn in which the replica is active. */
   onReplicaActive(replica: ReplicaHandle): void {
-    this.#setReadable(replica.groupId, isReadableSynchronously(replica));
+    const role = replica.role === 'leader' ? 'leader' : 'other';
+    this.#setRole(replica.groupId, isReadableSynchronously(replica) ? role : undefined);
   }
 
   /** Stops direct reads of a group at once. */
   revoke(group: number): void {
-    this.#setReadable(group, false);
+    this.#setRole(group, undefined);
     this.sync();
   }
 
@@ -59,12 +66,10 @@ export class ReadRoutePublisher {
     this.sync();
   }
 
-  /** Adds the subscriber's reads to the metrics, and publishes the routes if they have changed. */
+  /** Adds the subscribers' reads to the metrics, and publishes the routes if they have changed. */
   sync(): void {
-    if (this.#subscriber === undefined) return;
-    const readCount = this.#subscriber.takeReadCount();
-    this.#counters.reads += readCount;
-    this.#counters.readKeys += readCount;
+    if (this.#subscribers.size === 0) return;
+    for (const subscriber of this.#subscribers) subscriber.addReadCounts(this.#counters);
     const { shardMap } = this.#cluster;
     const error = this.#stopReason ?? checkLocalReadsAllowed(this.#cluster) ?? undefined;
     // A group's first key never changes, so the boundaries change only with the number of groups.
@@ -74,17 +79,21 @@ export class ReadRoutePublisher {
     this.#publishedGroupCount = shardMap.groupCount;
     this.#publishedError = error;
     const { shards } = shardMap.map;
-    this.#subscriber.onRoutes({
+    const roleIn = (group: number) => (error === undefined ? this.#readableGroups.get(group) : undefined);
+    const routes = {
       starts: shards.map(({ start }) => toLatin1(start)),
-      groups: shards.map(({ group }) => (error === undefined && this.#readableGroups.has(group) ? group : undefined)),
+      groups: shards.map(({ group }) => roleIn(group) && group),
+      ledGroups: shards.map(({ group }) => group).filter((group) => roleIn(group) === 'leader'),
       error,
-    });
+    };
+    for (const subscriber of this.#subscribers) subscriber.onRoutes(routes);
   }
 
-  #setReadable(group: number, isReadable: boolean): void {
-    if (this.#readableGroups.has(group) === isReadable) return;
-    if (isReadable) this.#readableGroups.add(group);
-    else this.#readableGroups.delete(group);
+  /** Undefined marks a replica that must not be read. */
+  #setRole(group: number, role: 'leader' | 'other' | undefined): void {
+    if (this.#readableGroups.get(group) === role) return;
+    if (role === undefined) this.#readableGroups.delete(group);
+    else this.#readableGroups.set(group, role);
     this.#hasChanged = true;
   }
 }

@@ -1,6 +1,7 @@
-// The synchronous read of one key, for the node's own thread and for an application whose node runs in a worker.
+// Synchronous reads of one key or of Redis commands, for the node's own thread and for others (ts/threads).
 import type { Bytes, OwnedBytes } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
+import { decodeRedisResult, hasOverdueRedisKey, type RedisReplies, setRedisLogTime } from '../../proto/redis-reads.js';
 import type { KvStateMachine, Lookup } from '../../storage/index.js';
 
 /** The key's value; undefined if the key does not exist; or null on a cache miss, which requires an ordinary read. */
@@ -52,5 +53,35 @@ export class ValueLookup {
     return needsLease
       ? this.#stateMachine.getLeased(group, this.#key, this.#valueBuffer)
       : this.#stateMachine.getCached(group, this.#key, this.#valueBuffer, dueCutoff);
+  }
+}
+
+/** Has room for the largest value after the replies of a full call. A larger result counts as a miss. */
+const REDIS_OUTPUT_BYTES = 1.5 * LIMITS.valueBytesMax;
+
+/** Runs read-only Redis commands on the state machine's memory, through a reusable buffer. */
+export class RedisLookup {
+  readonly #stateMachine: KvStateMachine;
+  #output: Buffer | undefined;
+
+  constructor(stateMachine: KvStateMachine) {
+    this.#stateMachine = stateMachine;
+  }
+
+  /** See `KvStateMachine.readRedis`. Returns undefined if the ReadBatch has to be sent as a request. */
+  read(
+    group: number,
+    batch: Uint8Array,
+    freshness: Parameters<KvStateMachine['readRedis']>[2],
+    logTime: number,
+  ): RedisReplies | undefined {
+    setRedisLogTime(batch, logTime);
+    this.#output ??= Buffer.allocUnsafeSlow(REDIS_OUTPUT_BYTES);
+    try {
+      if (this.#stateMachine.readRedis(group, batch, freshness, this.#output).kind !== 'written') return undefined;
+    } catch {
+      return undefined;
+    }
+    return freshness !== 'applied' && hasOverdueRedisKey(this.#output) ? undefined : decodeRedisResult(this.#output);
   }
 }

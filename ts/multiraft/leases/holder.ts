@@ -138,7 +138,7 @@ export class LeaseHolder {
     const { group, store, onAcquired } = this.#options;
     const isRenewal = this.#current !== undefined;
     this.#current = grant;
-    store.start(group, expiryOf(grant), grant.logTimeHorizon);
+    store.start(group, expiryOf(grant), grant.logTimeHorizon, Math.max(0, this.leaderLogTime));
     if (!isRenewal) onAcquired();
   }
 

@@ -1,11 +1,12 @@
 // The HTTP backend interface: the minimum that the server needs from an HTTP and WebSocket library.
 //
 // There are two implementations, uWebSockets.js (backends/uws.ts) and node:http with ws (backends/ws.ts), and
-// test/integration/server/backend-http.test.ts runs against both. Neither depends on eraft's protocol, which server.ts
+// test/integration/server/backend-http.test.ts runs against both. Neither depends on eraft's protocol, which listeners.ts
 // supplies as BackendHandlers.
 
-import type { Pool } from '../../base/pool.js';
+import type { Holder, Pool } from '../../base/pool.js';
 import type { TlsContext } from '../../tls/tls.js';
+import type { SocketCount } from '../common/shared-counts.js';
 import type { ServerLimits } from '../limits.js';
 
 export type BackendKind = 'uws' | 'ws';
@@ -14,7 +15,10 @@ export interface BackendOptions {
   readonly host: string;
   /** Zero lets the system choose a port; see `HttpBackend.port`. */
   readonly port: number;
+  /** True on a listener thread. `host` is then an IP address, and other threads listen on the same port. */
+  readonly isPortShared?: boolean;
   readonly tls?: TlsContext | undefined;
+  readonly sockets: SocketCount;
   /** The path that accepts WebSocket connections. */
   readonly webSocketPath: string;
   /**
@@ -23,12 +27,12 @@ export interface BackendOptions {
    */
   readonly frameBytesMax: number;
   /**
-   * A backend enforces `socketsMax`, `bufferedBytesMax`, `pausedBytesMax` and the idle and request timeouts. With `ws`,
+   * A backend enforces `bufferedBytesMax`, `pausedBytesMax` and the idle and request timeouts. With `ws`,
    * `httpIdleMs` is also the keep-alive timeout. uWebSockets.js has a fixed one of 8 to 12 s.
    */
   readonly limits: ServerLimits;
   /**
-   * The server-wide memory limit for requests. Partly received bodies and the queued frames of paused connections count
+   * The thread's memory limit for requests. Partly received bodies and the queued frames of paused connections count
    * against it.
    */
   readonly requestMemory: Pool;
@@ -56,13 +60,13 @@ export interface BackendRequest {
   /**
    * Reads the whole body into a buffer that the caller owns. Call it at most once, before `onRequest` returns or
    * awaits. If it is never called, the backend reads and discards the body, because closing the socket early could lose
-   * the response.
+   * the response. A large body waits for room in `requestMemory`, in the queue of its `user`.
    *
-   * @throws EraftError ERAFT_FRAME_TOO_LARGE if the body exceeds `bytesMax`; ERAFT_OVERLOADED if `requestMemory` is
-   *   exhausted; ERAFT_ABORTED if the client disconnects first.
+   * @throws EraftError ERAFT_FRAME_TOO_LARGE if the body exceeds `bytesMax`; ERAFT_OVERLOADED if it cannot wait
+   *   any longer; ERAFT_ABORTED if the client disconnects first.
    * @throws HttpProblem REQUEST_TOO_SLOW if the body does not arrive within `httpRequestMs`.
    */
-  body(bytesMax: number): Promise<Uint8Array>;
+  body(bytesMax: number, user?: Holder): Promise<Uint8Array>;
 }
 
 /** The parts of a WebSocket upgrade request that authentication needs. */
@@ -129,6 +133,8 @@ export interface BackendSocket {
   resume(): void;
   /** Sends a close frame after the pending data. `code` is 1000 to 4999 (RFC 6455), and `reason` at most 123 bytes. */
   close(code: number, reason: string): void;
+  /** Like `close`, but `onClose` follows only when the client has confirmed that it has received all data. */
+  closeAfterDelivery?(code: number, reason: string): void;
   /** Discards the pending data and closes the socket, without a close frame. */
   terminate(): void;
 }

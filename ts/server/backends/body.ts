@@ -1,7 +1,19 @@
 // Reads the body of an HTTP request with limits on size and time, and accounts for its memory while it is incomplete.
+//
+// A large body reserves the memory for all its bytes once its first ones have arrived. If there is no room, the server
+// stops reading its socket until there is. Without reservations, many bodies could fill the pool before any is complete.
 import { EraftError } from '../../base/errors.js';
-import type { Pool } from '../../base/pool.js';
+import { KiB } from '../../base/limits.js';
+import type { Holder, Pool } from '../../base/pool.js';
 import { HttpProblem } from '../http/problem.js';
+
+const SMALL_BODY_BYTES = 16 * KiB;
+/** A slower sender then holds only the memory of the bytes that have arrived. */
+const RESERVATION_MS = 1_000;
+/** Reservations leave these fractions of the pool to waiting bodies and small requests. The largest body still fits. */
+const WAITING_FRACTION = 0.4;
+const SMALL_FRACTION = 0.05;
+const RETRY_MS = 2;
 
 /** Receives a body from a backend. Calls after the body has completed or failed are ignored. */
 interface BodySink {
@@ -12,9 +24,36 @@ interface BodySink {
   abort(cause?: unknown): void;
 }
 
+interface BodySource {
+  subscribe(sink: BodySink): void;
+  /** The chunks that were already read may still follow. */
+  pause(): void;
+  resume(): void;
+}
+
+interface Body {
+  readonly user: Holder | undefined;
+  readonly source: BodySource;
+  readonly bytesMax: number;
+  /** The Content-Length, or else `bytesMax`. */
+  readonly expectedBytes: number;
+  readonly chunks: Uint8Array[];
+  readonly settle: (error?: Error) => void;
+  /** `slow` follows `reserved` if the reservation ends before the body. */
+  state: 'small' | 'waiting' | 'reserved' | 'slow' | 'settled';
+  receivedBytes: number;
+  /** What the body has taken from the pool. */
+  heldBytes: number;
+  reservationTimer?: NodeJS.Timeout;
+}
+
 export class BodyCollector {
   readonly #memory: Pool;
   readonly #timeoutMs: number;
+  /** The waiting bodies of each user, oldest first. The user whose turn is next comes first. No set is empty. */
+  readonly #waiting = new Map<object | undefined, Set<Body>>();
+  #waitingBytes = 0;
+  #retryTimer: NodeJS.Timeout | undefined;
 
   /** @param timeoutMs - The time allowed until the last byte of a body arrives. */
   constructor(memory: Pool, timeoutMs: number) {
@@ -22,36 +61,120 @@ export class BodyCollector {
     this.#timeoutMs = timeoutMs;
   }
 
-  /** Implements `BackendRequest.body`. Calls `subscribe` at once, unless the Content-Length header is too large. */
-  read(contentLength: string, bytesMax: number, subscribe: (sink: BodySink) => void): Promise<Uint8Array> {
+  /** Implements `BackendRequest.body`. Subscribes at once, unless the Content-Length header is too large. */
+  read(contentLength: string, bytesMax: number, user: Holder | undefined, source: BodySource): Promise<Uint8Array> {
     return new Promise((resolve, reject) => {
-      if (Number(contentLength) > bytesMax) throw bodyTooLargeError(Number(contentLength), bytesMax);
-      let chunks: Uint8Array[] | undefined = []; // undefined once the promise has settled
-      let bytes = 0;
+      const expectedBytes = Number(contentLength) || bytesMax;
+      if (expectedBytes > bytesMax) throw bodyTooLargeError(expectedBytes, bytesMax);
+      const chunks: Uint8Array[] = [];
       const settle = (error?: Error): void => {
-        if (chunks === undefined) return;
+        if (body.state === 'settled') return;
         clearTimeout(timer);
-        this.#memory.adjust(-bytes);
+        this.#release(body);
         if (error !== undefined) reject(error);
         else resolve(chunks.length === 1 ? (chunks[0] as Uint8Array) : Buffer.concat(chunks));
-        chunks = undefined;
+        chunks.length = 0;
       };
-      const append = (chunk: Uint8Array): void => {
-        if (chunks === undefined || chunk.length === 0) return;
-        if (bytes + chunk.length > bytesMax) settle(bodyTooLargeError(bytes + chunk.length, bytesMax));
-        // As much memory must remain free as this body already holds, so that it cannot starve other requests.
-        else if (this.#memory.tryTake(chunk.length, /* holder */ undefined, /* heldByConnection */ bytes)) {
-          bytes += chunk.length;
-          chunks.push(chunk);
-        } else {
-          const limit = `the server's limit of ${this.#memory.capacity} bytes for buffered requests`;
-          settle(new EraftError('ERAFT_OVERLOADED', `${limit} is reached; retry later`));
-        }
+      const body: Body = {
+        user,
+        source,
+        bytesMax,
+        expectedBytes,
+        chunks,
+        settle,
+        state: 'small',
+        receivedBytes: 0,
+        heldBytes: 0,
       };
-      const timer = setTimeout(() => settle(bodyTimeoutError(this.#timeoutMs)), this.#timeoutMs);
-      timer.unref();
-      subscribe({ append, end: () => settle(), abort: (cause) => settle(clientDisconnectedError(cause)) });
+      const onTimeout = () => settle(body.state === 'waiting' ? this.#fullError() : bodyTimeoutError(this.#timeoutMs));
+      const timer = setTimeout(onTimeout, this.#timeoutMs).unref();
+      source.subscribe({
+        append: (chunk) => this.#append(body, chunk),
+        end: () => settle(),
+        abort: (cause) => body.state === 'settled' || settle(clientDisconnectedError(cause)),
+      });
     });
+  }
+
+  #append(body: Body, chunk: Uint8Array): void {
+    if (body.state === 'settled' || chunk.length === 0) return;
+    body.chunks.push(chunk);
+    body.receivedBytes += chunk.length;
+    const { receivedBytes, bytesMax, expectedBytes } = body;
+    if (receivedBytes > bytesMax) body.settle(bodyTooLargeError(receivedBytes, bytesMax));
+    else if (!this.#tryHold(body, Math.max(receivedBytes, body.heldBytes), /* leftFree */ body.heldBytes))
+      body.settle(this.#fullError());
+    else if (body.state === 'small' && receivedBytes > SMALL_BODY_BYTES && receivedBytes < expectedBytes)
+      this.#reserveOrWait(body);
+  }
+
+  #reserveOrWait(body: Body): void {
+    if (this.#waiting.size === 0 && this.#tryReserve(body)) return;
+    if (this.#waitingBytes + body.heldBytes > WAITING_FRACTION * this.#memory.capacity) {
+      body.settle(this.#fullError());
+      return;
+    }
+    const user = body.user?.fairShare;
+    this.#waiting.set(user, (this.#waiting.get(user) ?? new Set<Body>()).add(body));
+    this.#waitingBytes += body.heldBytes;
+    body.state = 'waiting';
+    body.source.pause();
+    this.#retryTimer ??= setTimeout(this.#retry, RETRY_MS).unref();
+  }
+
+  /** The pool does not report releases, so the waiting bodies poll it. */
+  readonly #retry = (): void => {
+    for (const [user, queue] of this.#waiting) {
+      const [first] = queue;
+      // The loop visits a user again after the others, if it has been moved to the end.
+      if (this.#tryReserve(first as Body) && this.#waiting.delete(user)) this.#waiting.set(user, queue);
+    }
+    this.#retryTimer = this.#waiting.size === 0 ? undefined : setTimeout(this.#retry, RETRY_MS).unref();
+  };
+
+  #tryReserve(body: Body): boolean {
+    const leftFree = (WAITING_FRACTION + SMALL_FRACTION) * this.#memory.capacity - this.#waitingBytes;
+    if (!this.#tryHold(body, body.expectedBytes, leftFree)) return false;
+    this.#stopWaiting(body, 'reserved');
+    body.reservationTimer = setTimeout(() => {
+      body.state = 'slow';
+      this.#hold(body, body.receivedBytes);
+    }, RESERVATION_MS).unref();
+    return true;
+  }
+
+  #tryHold(body: Body, bytes: number, leftFree: number): boolean {
+    const isAdmitted = bytes === body.heldBytes || this.#memory.admits(bytes - body.heldBytes, body.user, leftFree);
+    if (isAdmitted) this.#hold(body, bytes);
+    return isAdmitted;
+  }
+
+  #hold(body: Body, bytes: number): void {
+    if (body.state === 'waiting') this.#waitingBytes += bytes - body.heldBytes;
+    this.#memory.adjust(bytes - body.heldBytes, body.user);
+    body.heldBytes = bytes;
+  }
+
+  #stopWaiting(body: Body, nextState: Body['state']): void {
+    const wasWaiting = body.state === 'waiting';
+    body.state = nextState;
+    if (!wasWaiting) return;
+    const user = body.user?.fairShare;
+    const queue = this.#waiting.get(user);
+    if (queue?.delete(body) && queue.size === 0) this.#waiting.delete(user);
+    this.#waitingBytes -= body.heldBytes;
+    body.source.resume();
+  }
+
+  #release(body: Body): void {
+    clearTimeout(body.reservationTimer);
+    this.#stopWaiting(body, 'settled');
+    this.#hold(body, 0);
+  }
+
+  #fullError(): EraftError {
+    const limit = `the server's limit of ${this.#memory.capacity} bytes for buffered requests`;
+    return new EraftError('ERAFT_OVERLOADED', `${limit} is reached; retry later`);
   }
 }
 

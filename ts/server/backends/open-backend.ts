@@ -23,8 +23,9 @@ export async function openBackend(
   // The import is lazy, because node:http and ws cost megabytes of memory.
   const openWs = async (reason: string) => (await import('./ws.js')).openWsBackend(options, handlers, reason, logger);
   if (choice === 'ws') return openWs('the server option selects it');
-  // The library aborts the whole process when a worker that has loaded it is terminated.
-  if (choice === 'auto' && !isMainThread) return openWs('uWebSockets.js cannot run in a worker thread');
+  // The library aborts the whole process when a worker that has loaded it is terminated. A listener thread never is.
+  if (choice === 'auto' && !isMainThread && !options.isPortShared)
+    return openWs('uWebSockets.js cannot run in a worker thread');
   try {
     return await openUws(options, handlers, logger);
   } catch (error) {

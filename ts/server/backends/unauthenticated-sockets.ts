@@ -13,6 +13,15 @@ export class UnauthenticatedSockets {
   readonly #all = new Set<Socket>();
   /** The sockets that have had a request without valid credentials, and whose further input is waiting. */
   readonly #backlogged = new Set<Socket>();
+  readonly #backloggedMax: number;
+
+  constructor(threadCount: number) {
+    this.#backloggedMax = BACKLOGGED_SOCKETS_MAX / threadCount;
+  }
+
+  get size(): number {
+    return this.#all.size;
+  }
 
   add(socket: Socket): void {
     this.#all.add(socket);
@@ -26,7 +35,7 @@ export class UnauthenticatedSockets {
 
   setBacklogged(socket: Socket, isBacklogged: boolean): void {
     if (!isBacklogged) this.#backlogged.delete(socket);
-    else if (this.#all.has(socket) && this.#backlogged.add(socket).size > BACKLOGGED_SOCKETS_MAX)
+    else if (this.#all.has(socket) && this.#backlogged.add(socket).size > this.#backloggedMax)
       this.#closeFirst(this.#backlogged);
   }
 

@@ -5,6 +5,8 @@ import type { UwsSocket } from './uws-loader.js';
 
 /** The result of `UwsSocket.send` for a message that did not fit in the send buffer. */
 const SEND_DROPPED = 2;
+/** The library's own pings are empty. */
+const LAST_PING = 'last';
 
 /**
  * Postpones sending and closing while the library may be decrypting. Its TLS sockets share one input buffer, which
@@ -37,6 +39,8 @@ export class UwsConnection implements BackendSocket {
   #postponedBytes = 0;
   /** While this is set, incoming and outgoing frames are discarded. */
   #postponedClose: (() => void) | undefined;
+  /** Set once `LAST_PING` is sent. */
+  #onDelivered: (() => void) | undefined;
   #ws: UwsSocket<unknown> | undefined;
   #events: ConnectionEvents | undefined;
 
@@ -62,6 +66,11 @@ export class UwsConnection implements BackendSocket {
 
   onDrain(): void {
     if (this.#ws !== undefined) this.#events?.onDrain();
+  }
+
+  onPong(payload: ArrayBuffer): void {
+    // The library would hold the close frame back until this callback returns, and the server may have closed by then.
+    if (this.#onDelivered !== undefined && payload.byteLength > 0) setImmediate(this.#onDelivered);
   }
 
   onClose(code: number): void {
@@ -133,6 +142,17 @@ export class UwsConnection implements BackendSocket {
     this.#closeWhenSafe(() => {
       this.#sendPostponed();
       this.#ws?.end(code, reason);
+    });
+  }
+
+  /** A client answers the ping after it has received everything before it. */
+  closeAfterDelivery(code: number, reason: string): void {
+    if (this.#postponedClose !== undefined) return;
+    this.#inbox.close();
+    this.#closeWhenSafe(() => {
+      this.#sendPostponed();
+      this.#onDelivered = () => this.#ws?.end(code, reason);
+      this.#ws?.ping(LAST_PING);
     });
   }
 

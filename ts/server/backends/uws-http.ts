@@ -2,6 +2,7 @@
 // library, and "the handler" is eraft's code that serves a request. backends/uws.ts lists the library's pitfalls. Its
 // `cork(action)` combines the writes of `action` into one system call.
 import { STATUS_CODES } from 'node:http';
+import type { Holder } from '../../base/pool.js';
 import type { BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
 import type { BodyCollector } from './body.js';
 import type { UwsRequest, UwsResponse } from './uws-loader.js';
@@ -45,14 +46,19 @@ export class UwsBackendRequest implements BackendRequest {
     return this.#headers.get(name) ?? '';
   }
 
-  body(bytesMax: number): Promise<Uint8Array> {
-    return this.#bodyCollector.read(this.header('content-length'), bytesMax, (body) => {
-      this.#response.setAbortListener(() => body.abort());
-      this.#nativeResponse.onData((chunk, isLast) => {
-        // Copy the chunk, because it is valid only during this callback.
-        body.append(new Uint8Array(chunk.slice(0)));
-        if (isLast) body.end();
-      });
+  body(bytesMax: number, user?: Holder): Promise<Uint8Array> {
+    const [native, response] = [this.#nativeResponse, this.#response];
+    return this.#bodyCollector.read(this.header('content-length'), bytesMax, user, {
+      subscribe(body) {
+        response.setAbortListener(() => body.abort());
+        native.onData((chunk, isLast) => {
+          // Copy the chunk, because it is valid only during this callback.
+          body.append(new Uint8Array(chunk.slice(0)));
+          if (isLast) body.end();
+        });
+      },
+      pause: () => response.aborted || native.pause(),
+      resume: () => response.aborted || native.resume(),
     });
   }
 }

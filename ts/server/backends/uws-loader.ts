@@ -35,6 +35,9 @@ export interface UwsResponse {
   onWritable(handler: (offset: number) => boolean): UwsResponse;
   onAborted(handler: () => void): UwsResponse;
   onData(handler: (chunk: ArrayBuffer, last: boolean) => void): UwsResponse;
+  /** Stops reading from the socket. The rest of the current read is still delivered. */
+  pause(): void;
+  resume(): void;
   /** Runs `action`, and combines its writes into one system call. */
   cork(action: () => void): UwsResponse;
   /**
@@ -48,6 +51,7 @@ export interface UwsSocket<T> {
   /** Returns 1 if the message was sent, 0 if it was buffered, and 2 if it was dropped. */
   send(message: Uint8Array, binary: boolean): number;
   getBufferedAmount(): number;
+  ping(payload: string): number;
   end(code: number, reason: string): void;
   close(): void;
   cork(action: () => void): UwsSocket<T>;
@@ -68,6 +72,7 @@ export interface UwsBehavior<T> {
   open(socket: UwsSocket<T>): void;
   message(socket: UwsSocket<T>, message: ArrayBuffer, binary: boolean): void;
   drain(socket: UwsSocket<T>): void;
+  pong(socket: UwsSocket<T>, payload: ArrayBuffer): void;
   close(socket: UwsSocket<T>, code: number, message: ArrayBuffer): void;
 }
 
@@ -99,6 +104,7 @@ export interface Uws {
  * unnoticed.
  */
 export const LISTEN_EXCLUSIVELY = 1;
+export const LISTEN_SHARED = 0;
 
 /**
  * Bundlers must not try to resolve this optional package in every program that imports eraft. A constant instead of a
@@ -124,6 +130,14 @@ export function unsupportedRuntimeReason(versions: object, memoryMap: string): s
 }
 
 /**
+ * The library reads this limit once, when it loads. Its default of 4 KiB would reject URLs with long keys. Only a call on
+ * the main thread has an effect, because a worker's `process.env` is a copy.
+ */
+export function setUwsHeaderLimit(): void {
+  process.env.UWS_HTTP_MAX_HEADERS_SIZE ??= String(HEADER_BYTES_MAX);
+}
+
+/**
  * Loads the file that the environment variable ERAFT_UWS_MODULE names, or else the package.
  *
  * @throws UwsUnusableError if the library is not installed, or has no binary for this runtime and platform.
@@ -133,8 +147,7 @@ export async function loadUws(): Promise<Uws> {
   const memoryMap = 'deno' in process.versions ? '' : await readFile('/proc/self/maps', 'latin1').catch(() => '');
   const reason = unsupportedRuntimeReason(process.versions, memoryMap);
   if (reason !== undefined) throw new UwsUnusableError(reason);
-  // The library reads this limit once, when it loads. Its default of 4 KiB would reject URLs with long keys.
-  process.env.UWS_HTTP_MAX_HEADERS_SIZE ??= String(HEADER_BYTES_MAX);
+  setUwsHeaderLimit();
   const path = process.env.ERAFT_UWS_MODULE;
   const specifier = path ? pathToFileURL(path).href : PACKAGE_NAME;
   try {

@@ -5,7 +5,8 @@
 // - Data sent during a drain event is never reported as drained, so the event is delivered asynchronously.
 // - `send` returns 2 if it dropped the message, in which case the connection is closed.
 // - A socket cannot be paused, so frames are queued instead, and the connection is closed if the queue overflows.
-// - By default two listeners can share a port, so LISTEN_EXCLUSIVELY is set.
+// - By default two listeners can share a port, so LISTEN_EXCLUSIVELY is set, except on a listener thread.
+// - It reports a WebSocket as closed while data is still buffered, so a shutdown first waits for the answer to a ping.
 // - An app's certificate cannot change, so a new app takes over the port while the old one keeps its connections.
 // - The last of two different Content-Length headers wins, so such requests are rejected here.
 // - With TLS, sending from a message's callback can discard input, so `TlsSendScheduler` postpones it.
@@ -28,11 +29,18 @@ import { type Logger, throttledWarn } from '../../base/logger.js';
 import { IDLE_SECONDS } from '../limits.js';
 import type { BackendHandlers, BackendOptions, HttpBackend } from './backend.js';
 import { BodyCollector } from './body.js';
-import { listenError } from './listen-error.js';
+import { listenError } from './listen.js';
 import { TurnBudget } from './turn-budget.js';
 import { TlsSendScheduler, UwsConnection } from './uws-connection.js';
 import { UwsBackendRequest, UwsBackendResponse } from './uws-http.js';
-import { LISTEN_EXCLUSIVELY, type Uws, type UwsApp, type UwsRequest, type UwsResponse } from './uws-loader.js';
+import {
+  LISTEN_EXCLUSIVELY,
+  LISTEN_SHARED,
+  type Uws,
+  type UwsApp,
+  type UwsRequest,
+  type UwsResponse,
+} from './uws-loader.js';
 import { createTlsApp } from './uws-tls-app.js';
 
 /**
@@ -71,8 +79,6 @@ export class UwsBackend implements HttpBackend {
   #ipAddress: string;
   #listenSocket: unknown;
   #listenRetryTimer: NodeJS.Timeout | undefined;
-  /** The number of TCP connections, including WebSocket connections and those in their TLS handshake. */
-  #socketCount = 0;
 
   /** @throws UwsUnusableError if the library does not support the TLS settings or the certificate. */
   constructor(uws: Uws, options: BackendOptions, handlers: BackendHandlers, logger: Logger) {
@@ -95,11 +101,11 @@ export class UwsBackend implements HttpBackend {
 
   #addApp(app: UwsApp): void {
     const [uws, options, handlers] = [this.#uws, this.#options, this.#handlers];
-    const { limits } = options;
+    const { limits, sockets } = options;
     this.#apps.push(app);
     const onSocketChange = (socket: UwsResponse, change: number): void => {
-      this.#socketCount += change;
-      if (change > 0 && this.#socketCount > limits.socketsMax) this.#refuse(socket);
+      if (change < 0) sockets.remove();
+      else if (!sockets.add()) this.#refuse(socket);
     };
     // Despite its name, `filter` registers a listener: `change` is 1 when a socket opens, and -1 when it closes.
     app.filter(onSocketChange);
@@ -121,9 +127,10 @@ export class UwsBackend implements HttpBackend {
         const { connection } = socket.getUserData();
         setImmediate(() => connection.onDrain());
       },
+      pong: (socket, payload) => socket.getUserData().connection.onPong(payload),
       close: (socket, code) => {
         // The `app.filter` callback above counts opened and closed sockets, but is not called when a WebSocket closes.
-        this.#socketCount -= 1;
+        sockets.remove();
         socket.getUserData().connection.onClose(code);
       },
     });
@@ -168,9 +175,9 @@ export class UwsBackend implements HttpBackend {
 
   /** @throws EraftError ERAFT_PORT_IN_USE or ERAFT_IO if the port cannot be bound. */
   async listen(): Promise<void> {
-    const { host, port } = this.#options;
+    const { host, port, isPortShared } = this.#options;
     for (let attempt = 1; !this.#listenSocket; attempt += 1) {
-      const probe = await probePort(host, port);
+      const probe = isPortShared ? { address: host, port, error: undefined } : await probePort(host, port);
       this.#ipAddress = probe.address;
       if (probe.error === undefined) this.#listenAt(probe.port);
       // Another process may have taken the port after the probe.
@@ -184,7 +191,8 @@ export class UwsBackend implements HttpBackend {
 
   /** Sets `#listenSocket`, to a falsy value on failure. `listen` calls its callback synchronously. */
   #listenAt(port: number): void {
-    this.#apps.at(-1)?.listen(this.#ipAddress, port, LISTEN_EXCLUSIVELY, (listenSocket) => {
+    const mode = this.#options.isPortShared ? LISTEN_SHARED : LISTEN_EXCLUSIVELY;
+    this.#apps.at(-1)?.listen(this.#ipAddress, port, mode, (listenSocket) => {
       this.#listenSocket = listenSocket;
     });
     if (this.#listenSocket) this.port = this.#uws.us_socket_local_port(this.#listenSocket);

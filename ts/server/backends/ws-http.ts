@@ -2,6 +2,7 @@
 // which combines node:http with the `ws` package.
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
+import type { Holder } from '../../base/pool.js';
 import { splitOnce } from '../http/parse.js';
 import type { BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
 import type { BodyCollector } from './body.js';
@@ -34,14 +35,18 @@ export class WsBackendRequest implements BackendRequest {
     return typeof value === 'string' ? value : (value?.join(', ') ?? '');
   }
 
-  body(bytesMax: number): Promise<Uint8Array> {
+  body(bytesMax: number, user?: Holder): Promise<Uint8Array> {
     const request = this.#request;
-    return this.#bodyCollector.read(this.header('content-length'), bytesMax, (body) => {
-      request.on('data', (chunk: Buffer) => body.append(chunk));
-      request.on('end', () => body.end());
-      request.on('error', (cause) => body.abort(cause));
-      // 'close' also follows a normal 'end'. The body is complete by then, so `abort` does nothing.
-      request.on('close', () => body.abort());
+    return this.#bodyCollector.read(this.header('content-length'), bytesMax, user, {
+      subscribe(body) {
+        request.on('data', (chunk: Buffer) => body.append(chunk));
+        request.on('end', () => body.end());
+        request.on('error', (cause) => body.abort(cause));
+        // 'close' also follows a normal 'end'. The body is complete by then, so `abort` does nothing.
+        request.on('close', () => body.abort());
+      },
+      pause: () => request.pause(),
+      resume: () => request.resume(),
     });
   }
 }

@@ -12,7 +12,7 @@ import { FrameInbox, INBOX_FULL } from '../flow-control.js';
 import { HEADER_BYTES_MAX, IDLE_SECONDS } from '../limits.js';
 import type { BackendHandlers, BackendOptions, BackendSocket, ConnectionEvents, HttpBackend } from './backend.js';
 import { BodyCollector } from './body.js';
-import { listenError } from './listen-error.js';
+import { listenError, listenOptions } from './listen.js';
 import { TurnBudget } from './turn-budget.js';
 import { UnauthenticatedSockets } from './unauthenticated-sockets.js';
 import { WsBackendRequest, WsBackendResponse } from './ws-http.js';
@@ -72,11 +72,10 @@ class WsBackend implements HttpBackend {
   readonly #http: Server;
   readonly #webSocketServer: WebSocketServer;
   readonly #connections = new Set<WsConnection>();
-  readonly #httpConnections = new WeakMap<Socket, HttpConnection>();
-  readonly #unauthenticated = new UnauthenticatedSockets();
+  readonly #httpConnections = new Map<Socket, HttpConnection>();
+  readonly #unauthenticated: UnauthenticatedSockets;
   readonly #budgets = { new: new TurnBudget(), anonymous: new TurnBudget(), authenticated: new TurnBudget() };
   readonly #livenessTimer: NodeJS.Timeout;
-  #socketCount = 0;
   #tlsAcceptor: TlsAcceptor | undefined;
   /** Set by the first call of `close`. Resolves when the backend has closed. */
   #closed: Promise<void> | undefined;
@@ -87,6 +86,7 @@ class WsBackend implements HttpBackend {
     this.#options = options;
     this.#bodyCollector = new BodyCollector(options.requestMemory, limits.httpRequestMs);
     this.#handlers = handlers;
+    this.#unauthenticated = new UnauthenticatedSockets(options.sockets.threadCount);
     this.#http = createServer<typeof IncomingMessage>({
       IncomingMessage: WebSocketOnlyUpgradeMessage,
       maxHeaderSize: HEADER_BYTES_MAX,
@@ -114,10 +114,12 @@ class WsBackend implements HttpBackend {
 
   async listen(logger: Logger): Promise<void> {
     const { host, port } = this.#options;
-    await once(this.#listener.listen({ host, port, exclusive: true }), 'listening').catch((cause) => {
+    try {
+      await once(this.#listener.listen(listenOptions(this.#options)), 'listening');
+    } catch (cause) {
       clearInterval(this.#livenessTimer);
-      throw listenError(host, port, cause);
-    });
+      throw listenError(host, port, cause as Error);
+    }
     this.#listener.on('error', (error) => logger.warn('cannot accept a client', { error }));
     this.#acceptConnections();
   }
@@ -128,7 +130,7 @@ class WsBackend implements HttpBackend {
     const tlsAcceptor = this.#options.tls?.createAcceptor({
       accepts: 'clients',
       // At most a quarter of the connections may be in the TLS handshake.
-      pendingMax: this.#options.limits.socketsMax / 4,
+      pendingMax: this.#options.sockets.maxPerThread / 4,
       onAccepted: (socket) => this.#serveHttp(socket),
       encodeRejection: (reason) => formatRejection({ status: 403, body: encodeTlsRejection(reason) }),
     });
@@ -140,21 +142,21 @@ class WsBackend implements HttpBackend {
     this.#tlsAcceptor = tlsAcceptor;
   }
 
-  /** Counts a new socket against `socketsMax`. At the limit, it replaces the oldest one that has not authenticated. */
+  /** Counts a new socket. At the limit, it replaces the oldest one that has not authenticated. */
   #tryAdmit(socket: Socket): boolean {
-    if (this.#socketCount >= this.#options.limits.socketsMax && !this.#unauthenticated.closeOldest()) return false;
-    this.#socketCount += 1;
-    socket.once('close', () => {
-      this.#socketCount -= 1;
-    });
-    return true;
+    const { sockets } = this.#options;
+    socket.once('close', () => sockets.remove());
+    // A thread can close only its own sockets, so those of another thread must not be able to fill the port.
+    const hasRoom = sockets.add() && this.#unauthenticated.size < sockets.maxPerThread;
+    return hasRoom || this.#unauthenticated.closeOldest();
   }
 
   stopListening(): void {
     this.#tlsAcceptor?.close();
     this.#listener.close();
-    this.#http.close();
-    this.#http.closeIdleConnections();
+    // The methods of node:http would also close a connection whose response is complete, but not yet sent.
+    for (const [socket, { pendingResponses }] of this.#httpConnections)
+      if (pendingResponses.size === 0) socket.destroy();
   }
 
   async close(): Promise<void> {
@@ -186,6 +188,7 @@ class WsBackend implements HttpBackend {
     this.#httpConnections.set(socket, connection);
     this.#unauthenticated.add(socket);
     socket.once('close', () => {
+      this.#httpConnections.delete(socket);
       this.#unauthenticated.delete(socket);
       // node:http does not finish pipelined responses that are still queued, because they have no socket yet.
       for (const response of connection.pendingResponses) response.finish();
@@ -230,6 +233,7 @@ class WsBackend implements HttpBackend {
       socket.end(formatRejection(rejection), () => socket.destroy());
       return;
     }
+    this.#httpConnections.delete(request.socket);
     this.#unauthenticated.delete(request.socket);
     this.#webSocketServer.handleUpgrade(request, socket, firstFrames, (ws) => {
       const connection = new WsConnection(ws, socket, upgrade, this.#options);
@@ -339,6 +343,13 @@ class WsConnection implements BackendSocket {
 
   close(code: number, reason: string): void {
     if (this.#isOpen) this.#ws.close(code, reason);
+  }
+
+  /** The client's close frame is its confirmation, so a paused socket must be read again. */
+  closeAfterDelivery(code: number, reason: string): void {
+    this.#inbox.close();
+    this.close(code, reason);
+    this.#ws.resume();
   }
 
   terminate(): void {

@@ -4,16 +4,19 @@
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS, MiB } from '../../base/limits.js';
-import { Pool } from '../../base/pool.js';
+import type { Pool } from '../../base/pool.js';
 import { HTTP_CHANNEL } from '../../base/tracing.js';
+import { KeyValueClient, type KeyValueClientOptions } from '../../client/key-value-client.js';
+import { LocalTransport } from '../../client/local-transport.js';
 import type { Caller } from '../../kv/auth/access-control.js';
+import { type SlotKind, Slots } from '../../kv/auth/quota.js';
 import { USERS_REQUEST_BYTES_MAX } from '../../proto/users.js';
 import type { BackendRequest, BackendResponse } from '../backends/backend.js';
+import { UserClients } from '../common/user-clients.js';
 import type { ServerContext } from '../context.js';
 import { parseCredentials } from '../credentials.js';
-import { DrainCounter } from '../flow-control.js';
-import type { ServerLimits } from '../limits.js';
-import type { NodeView } from '../node-interface.js';
+import { DrainCounter, sendCapacityOf } from '../flow-control.js';
+import type { ListenerService, NodeView, Reports } from '../node-interface.js';
 import { audited } from './audit.js';
 import { getCollection } from './collection.js';
 import { ConsoleFiles } from './console-files.js';
@@ -22,6 +25,7 @@ import { deleteRange } from './delete-range.js';
 import { listEvents } from './events.js';
 import type { HttpContext, RouteHandler } from './exchange.js';
 import { getMany } from './get-many.js';
+import { IdempotentWriter, writerSelector } from './idempotent-writer.js';
 import { deleteKey, getKey, KEY_PATH, KEY_QUERY_PATH, postKey, putKey } from './key.js';
 import { acquireLock, LOCK_VALUE_BYTES_MAX, lockHolder, releaseLock, renewLock } from './lock.js';
 import { changeNodes, listNodes, safeToStop } from './nodes.js';
@@ -46,27 +50,31 @@ export interface HttpStats {
 }
 
 /**
- * Limits the concurrent requests of one class. Long-lived downloads and watches have separate limits, so that they
- * cannot crowd out short requests.
+ * Limits the concurrent requests of one class. Long-lived downloads and watches are counted, so that they cannot take
+ * the memory of short requests.
  */
 interface ConcurrencyLimit {
-  /** Follows a count in error messages, as in "256 HTTP requests are in flight". */
+  /** Follows a count in error messages, as in "32 watches are open". */
   readonly description: string;
-  readonly slots: Pool;
+  readonly slots: Slots;
 }
 
 interface Route {
   /** By HTTP method. */
   readonly handlers: ReadonlyMap<string, RouteHandler>;
-  /** Undefined if the route has no concurrency limit. */
-  readonly concurrency: ConcurrencyLimit | undefined;
+  /** With `memory`, each request is charged `REQUEST_OVERHEAD_BYTES`. Undefined if the route has no limit. */
+  readonly concurrency: ConcurrencyLimit | 'memory' | undefined;
   /** Zero if the route ignores request bodies. */
   readonly bodyBytesMax: number;
 }
 
 const LEADERLESS =
   'a shard that this request needs has no leader, and too many requests are already waiting; retry later';
-const WATCHES_MAX = 4_096;
+const USER_REQUESTS_MAX = 256;
+/** What a short request is charged in addition to its target and its body. */
+const REQUEST_OVERHEAD_BYTES = KiB;
+/** The time for calls that outlast their request, such as the one that removes a waiter from a lock. */
+const CLEANUP_MS = 500;
 /** The limit on the body of a transaction or a read of several keys. */
 const JSON_BODY_BYTES_MAX = 4 * MiB;
 const NO_BODY = new Uint8Array(0);
@@ -76,6 +84,15 @@ const METHODS_WITH_BODY: ReadonlySet<string> = new Set(['PUT', 'POST']);
 /** The handlers that honour an Idempotency-Key, and those that only read although their method is POST. */
 const REPEATABLE_HANDLERS = new Set<RouteHandler>([putKey, deleteKey, postKey, transact, getMany, watch]);
 
+/** The parts of the API that need a node. */
+interface Attachment {
+  readonly service: ListenerService;
+  readonly clients: UserClients<KeyValueClient>;
+  /** The context of each client, and the number of requests that are using it. */
+  readonly contexts: Map<KeyValueClient, { readonly context: HttpContext; requests: number }>;
+  createContext(kv: KeyValueClient): HttpContext;
+}
+
 export class HttpApi {
   readonly stats: HttpStats = { requests: 0, inFlight: new DrainCounter(), rejected: 0 };
   /** True during the drain period. Responses then close their connections, so that clients move elsewhere. */
@@ -84,19 +101,38 @@ export class HttpApi {
   readonly #isLoopbackOnly: boolean;
   readonly #routes: ReadonlyMap<string, Route>;
   readonly #consoleFiles = new ConsoleFiles();
-  #attached: HttpContext | undefined;
+  #attached: Attachment | undefined;
   readonly #closing = new AbortController();
 
   /** @param isLoopbackOnly - True if the server listens only on a loopback address. */
   constructor(server: ServerContext, isLoopbackOnly: boolean) {
     this.#server = server;
     this.#isLoopbackOnly = isLoopbackOnly;
-    this.#routes = buildRoutes(server.limits);
+    this.#routes = buildRoutes(server);
   }
 
   /** Starts serving the API, once the node has recovered its data. Until then, API requests get status 503. */
-  attach(context: Omit<HttpContext, 'closing'>): void {
-    this.#attached = { ...context, closing: this.#closing.signal };
+  attach(service: ListenerService, reports: Reports): void {
+    const { limits, threadCount, pools, clock, keepAliveClock, random } = this.#server;
+    const openClient = (transport: LocalTransport, options?: Partial<KeyValueClientOptions>): KeyValueClient =>
+      new KeyValueClient({ ...options, transport, clock, keepAliveClock, random });
+    // An in-process client buffers nothing, so it has no unread bytes of its own.
+    const sendCapacity = () => sendCapacityOf(pools.responses, /* unreadBytes */ 0);
+    const contexts: Attachment['contexts'] = new Map();
+    const clients = new UserClients(
+      (options, user) => openClient(LocalTransport.shared(service, sendCapacity, user), options),
+      pools.requests.capacity,
+      threadCount,
+      () => [...contexts.keys()],
+    );
+    const idempotentWriter = new IdempotentWriter(service, limits, clock);
+    const shared = { service, openClient, clock, reports, closing: this.#closing.signal };
+    const createContext = (kv: KeyValueClient) => ({
+      ...shared,
+      kv,
+      selectWriter: writerSelector(kv, idempotentWriter),
+    });
+    this.#attached = { service, clients, contexts, createContext };
   }
 
   /** Handles one request. Never throws, and always sends a response eventually. */
@@ -118,13 +154,14 @@ export class HttpApi {
 
   /** Returns the reason to reject a request from a web page of another site, or undefined if the request is allowed. */
   checkOrigin(request: Pick<BackendRequest, 'header'>): string | undefined {
-    return checkOrigin(request, this.#isLoopbackOnly, () => this.#attached?.service.status().address ?? '');
+    return checkOrigin(request, this.#isLoopbackOnly, () => this.#attached?.service.clientAddress ?? '');
   }
 
   /** Rejects new requests, and waits at most `ServerLimits.drainMs` for those in flight. */
   async close(): Promise<void> {
     this.#closing.abort();
     await this.stats.inFlight.drained(this.#server.keepAliveClock, this.#server.limits.drainMs);
+    await this.#attached?.clients.closeAll(CLEANUP_MS);
   }
 
   #respondTraced(request: BackendRequest, response: BackendResponse): Promise<number> {
@@ -167,8 +204,8 @@ export class HttpApi {
     const unsent = response.started || response.aborted ? undefined : result;
     if (unsent !== undefined) {
       // The uWebSockets.js backend sends a last response without backpressure, so that must be a small one.
-      const isLast = this.isDraining && unsent.body.length <= 16 * KiB;
-      const closeHeader = isLast || this.#closing.signal.aborted ? { Connection: 'close' } : {};
+      const isLast = (this.isDraining || this.#closing.signal.aborted) && unsent.body.length <= 16 * KiB;
+      const closeHeader = isLast ? { Connection: 'close' } : {};
       response.send(unsent.status, { ...unsent.headers, ...closeHeader }, unsent.body);
     }
     const pool = request.isAuthenticated ? this.#server.pools.responses : this.#server.pools.anonymousResponses;
@@ -197,8 +234,7 @@ export class HttpApi {
         this.#attached === undefined ? 'this node is still recovering its data' : 'the server is shutting down';
       throw new EraftError('ERAFT_UNAVAILABLE', `${state}; retry later or on another node`);
     }
-    const context = this.#attached;
-    const { service: node } = context;
+    const { service: node, clients, contexts, createContext } = this.#attached;
     if (request.path === '/ready' && this.isDraining) return stopping(node);
     if (request.path === '/ready') return ready(node, request.query); // readiness checks need no authentication
     // If the credentials are revoked during the request, a read or watch is aborted. A write still gets its response.
@@ -208,36 +244,40 @@ export class HttpApi {
     const caller = node.access.authenticate({ protocol: 'http', socket: request, credentials, onRevoked });
     if (EraftError.is(caller)) throw caller;
     request.isAuthenticated = true;
+    const kv = clients.of(caller);
+    const use = contexts.get(kv) ?? { context: createContext(kv), requests: 0 };
+    if (use.requests++ === 0) contexts.set(kv, use);
+    const memory = this.#server.pools.requests;
     let heldBytes = 0;
     try {
       // Read the body before taking a concurrency slot, so that a slow sender does not block other clients.
       const { bodyBytesMax, concurrency } = route;
-      const body =
-        bodyBytesMax > 0 && METHODS_WITH_BODY.has(request.method) ? await request.body(bodyBytesMax) : NO_BODY;
+      const hasBody = bodyBytesMax > 0 && METHODS_WITH_BODY.has(request.method);
+      const body = hasBody ? await request.body(bodyBytesMax, caller) : NO_BODY;
+      const requestBytes = request.path.length + request.query.length + body.length;
       // The backend has counted the body only while it arrived.
-      if (body.length > 0 && !this.#server.pools.requests.tryTake(body.length, caller))
+      const bytes = concurrency === 'memory' ? REQUEST_OVERHEAD_BYTES + requestBytes : body.length;
+      if (bytes > 0 && !memory.tryTake(bytes, caller))
         throw new EraftError('ERAFT_OVERLOADED', 'the memory for requests in flight is used up; retry later');
-      heldBytes = body.length;
+      heldBytes = bytes;
       // Checks the permissions that the request requires, and charges its size to the user's quota.
-      const rejection = caller.authorize(
-        requiredHttpPermissions,
-        { request, body },
-        request.path.length + request.query.length + body.length,
-      );
+      const rejection = caller.authorize(requiredHttpPermissions, { request, body }, requestBytes);
       if (rejection !== undefined) throw rejection;
       rejectUnsupportedIdempotencyKey(request, handler);
       const writeChunk = (chunk: string | Uint8Array) => this.#writeChunk(response, caller, chunk);
-      const result = await withConcurrencyLimit(concurrency, caller, (isBusy) => {
+      const result = await withConcurrencyLimit(concurrency, caller, (hasFewSlots) => {
+        const isBusy = hasFewSlots || memory.used > memory.free;
         const rejectIfBusyAndLeaderless = (key: Bytes): void => {
           if (isBusy && (node.isShardLeaderless(key) || waitsForMetaLeader(request, node)))
             throw new EraftError('ERAFT_OVERLOADED', LEADERLESS);
         };
-        return handler({ request, body, response, caller, signal, writeChunk, rejectIfBusyAndLeaderless }, context);
+        return handler({ request, body, response, caller, signal, writeChunk, rejectIfBusyAndLeaderless }, use.context);
       });
       caller.recordBytesSent(result?.body.length ?? 0);
       return result;
     } finally {
-      this.#server.pools.requests.adjust(-heldBytes, caller);
+      memory.adjust(-heldBytes, caller);
+      if (--use.requests === 0) contexts.delete(kv);
       caller.close();
     }
   }
@@ -269,17 +309,22 @@ function waitsForMetaLeader(request: BackendRequest, node: NodeView): boolean {
   );
 }
 
-export function buildRoutes({ httpRequestsMax, httpDownloadsMax }: ServerLimits): ReadonlyMap<string, Route> {
-  const limit = (max: number, description: string): ConcurrencyLimit => ({ slots: new Pool(max), description });
-  const requests = limit(httpRequestsMax, 'HTTP requests are in flight');
-  // Separate, so that an administrator can still remove a user whose requests fill all slots of `requests`.
-  const userRequests = limit(httpRequestsMax, requests.description);
-  const downloads = limit(httpDownloadsMax, 'scans and snapshot downloads are in flight');
-  const watches = limit(WATCHES_MAX, 'watches are open');
-  // Waiters have their own limit, so that they leave the slots of `requests` to renewals and releases. They still count
-  // towards their user's connection quota, and can block that user's renewals by filling it.
-  const lockWaiters = limit(httpRequestsMax, 'requests are waiting for locks');
-  const route = (handlers: Record<string, RouteHandler>, concurrency?: ConcurrencyLimit, bodyBytesMax = 0): Route => {
+export function buildRoutes({ limits, counts }: Pick<ServerContext, 'limits' | 'counts'>): ReadonlyMap<string, Route> {
+  const limit = (kind: SlotKind, max: number, description: string) => ({
+    slots: new Slots(kind, max, counts),
+    description,
+  });
+  const requests = 'memory';
+  const userRequests = limit('httpUserRequests', USER_REQUESTS_MAX, 'requests for the user table are in flight');
+  const downloads = limit('httpDownloads', limits.httpDownloadsMax, 'scans and snapshot downloads are in flight');
+  const watches = limit('httpWatches', limits.connectionsMax, 'watches are open');
+  // Waiters count towards their user's connection quota, and can block that user's renewals by filling it.
+  const lockWaiters = limit('httpLockWaiters', limits.connectionsMax, 'requests are waiting for locks');
+  const route = (
+    handlers: Record<string, RouteHandler>,
+    concurrency?: Route['concurrency'],
+    bodyBytesMax = 0,
+  ): Route => {
     const byMethod = new Map(Object.entries(handlers));
     const get = byMethod.get('GET');
     if (get !== undefined && !byMethod.has('HEAD')) byMethod.set('HEAD', get);
@@ -319,26 +364,29 @@ export function buildRoutes({ httpRequestsMax, httpDownloadsMax }: ServerLimits)
 }
 
 /**
- * Runs `handle` in a slot of `concurrency`. `isBusy` is true if over half of the slots are in use.
+ * Runs `handle` in a slot of `concurrency`. `hasFewSlots` is true if over half of them are in use.
  *
  * @throws ERAFT_OVERLOADED if no slot is free, or if the remaining ones are reserved for other users.
  */
 async function withConcurrencyLimit(
-  concurrency: ConcurrencyLimit | undefined,
-  caller: Caller,
-  handle: (isBusy: boolean) => ReturnType<RouteHandler>,
+  concurrency: Route['concurrency'],
+  { fairShare }: Caller,
+  handle: (hasFewSlots: boolean) => ReturnType<RouteHandler>,
 ): Promise<HttpResponse | undefined> {
-  if (concurrency === undefined) return await handle(/* isBusy */ false);
+  if (typeof concurrency !== 'object') return await handle(/* hasFewSlots */ false);
   const { slots, description } = concurrency;
-  if (!slots.tryTake(1, caller)) {
-    const reason =
-      slots.free > 0 ? 'and the remaining capacity is reserved for other users' : 'which is the limit of this server';
+  if (!slots.admits(fairShare)) {
+    const isFull = slots.used >= slots.capacity;
+    const reason = isFull
+      ? 'which is the limit of this server'
+      : 'and the remaining capacity is reserved for other users';
     throw new EraftError('ERAFT_OVERLOADED', `${slots.used} ${description}, ${reason}; retry later`);
   }
+  slots.adjust(1, fairShare);
   try {
-    return await handle(slots.used > slots.free);
+    return await handle(slots.used > slots.capacity / 2);
   } finally {
-    slots.adjust(-1, caller);
+    slots.adjust(-1, fairShare);
   }
 }
 

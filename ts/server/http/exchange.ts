@@ -6,8 +6,7 @@ import type { KeyValueClient } from '../../client/key-value-client.js';
 import type { LocalTransport } from '../../client/local-transport.js';
 import type { Caller } from '../../kv/auth/access-control.js';
 import type { BackendRequest, BackendResponse, ResponseHeaders } from '../backends/backend.js';
-import type { ServedService } from '../node-interface.js';
-import type { TrendRecorder } from '../trend-recorder.js';
+import type { ListenerService, Reports } from '../node-interface.js';
 import { badRequest, type Query } from './parse.js';
 import type { HttpResponse } from './problem.js';
 import type { Writer } from './writes.js';
@@ -28,17 +27,17 @@ export interface Exchange {
   /** Writes a chunk of a streamed response, and waits until the client has read enough to accept the next one. */
   writeChunk(chunk: string | Uint8Array): Promise<void>;
   /**
-   * Throws ERAFT_OVERLOADED if the key's shard has no leader, and over half of the route's limit on concurrent requests
+   * Throws ERAFT_OVERLOADED if the key's shard has no leader, and over half of the memory or slots for requests
    * is in use. Requests that wait for an election thus leave the other half to other shards. A write with an
    * Idempotency-Key also needs a leader of the meta group.
    */
   rejectIfBusyAndLeaderless(key: Bytes): void;
 }
 
-/** What the handlers of all requests share. */
+/** What the handlers of one user's requests share. */
 export interface HttpContext {
-  readonly service: ServedService;
-  /** An in-process client of `service`. `openClient` opens another one. */
+  readonly service: ListenerService;
+  /** The user's in-process client of `service`. `openClient` opens another one. */
   readonly kv: KeyValueClient;
   readonly openClient: (transport: LocalTransport) => KeyValueClient;
   /** Returns the writer for a request. @throws ERAFT_BAD_REQUEST if its Idempotency-Key is malformed. */
@@ -46,8 +45,7 @@ export interface HttpContext {
   readonly clock: Clock;
   /** Aborted when the server shuts down. Handlers of endless streams must stop then. */
   readonly closing: AbortSignal;
-  readonly trendRecorder: TrendRecorder;
-  readonly readMetrics: () => string;
+  readonly reports: Reports;
 }
 
 /** Returns the response to send, or undefined if the handler has sent it itself. */

@@ -18,13 +18,13 @@ import { abortError } from '../../client/call.js';
 import type { Condition, KeyValue } from '../../client/key-value.js';
 import { errorOf, operationResultsOf } from '../../client/writes/call.js';
 import { conditionCommand, operationCommand } from '../../client/writes/transact-commands.js';
+import type { Caller } from '../../kv/auth/access-control.js';
 import { requestAsClient, retryLeaderChanges } from '../../kv/internal-client.js';
 import { COMMAND, COMMAND_FLAG, createCommand, encodeCommands, operandOf } from '../../proto/command-batch.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { BATCH_STATUS, type CommandResult, decodeResultBatch, rejectionOf } from '../../proto/result-batch.js';
-import type { ShardMap } from '../../proto/shard-map.js';
 import type { ServerLimits } from '../limits.js';
-import type { NodeFrameHandler } from '../node-interface.js';
+import type { NodeFrameHandler, NodeState } from '../node-interface.js';
 import type { HttpContext } from './exchange.js';
 import { badRequest } from './parse.js';
 import { HttpProblem } from './problem.js';
@@ -54,13 +54,20 @@ export function writerSelector(kv: KeyValue, idempotentWriter: IdempotentWriter)
   return ({ request, caller }) => {
     const key = parseIdempotencyKey(request.header('idempotency-key'));
     if (key === undefined) return plainWriter;
-    const idempotent = { user: caller.name, key, endpoint: `${request.method} ${request.path}` };
+    const idempotent = {
+      user: caller.name,
+      caller: caller.fairShare && caller,
+      key,
+      endpoint: `${request.method} ${request.path}`,
+    };
     return (write, { timeoutMs, signal }) => idempotentWriter.write(idempotent, write, timeoutMs, signal);
   };
 }
 
 export interface IdempotentRequest {
   readonly user: string;
+  /** Set for a restricted user, who then gets only a fair share of the node's memory for writes. */
+  readonly caller?: Caller | undefined;
   readonly key: string;
   /** The method and the path. A repeat must have the same ones, and the same operations and conditions. */
   readonly endpoint: string;
@@ -71,7 +78,7 @@ interface Applied {
   readonly revision: number;
 }
 
-type ShardedService = NodeFrameHandler & { readonly shardMap: ShardMap };
+type ShardedService = NodeFrameHandler & Pick<NodeState, 'isSplit'>;
 type TableLimits = Pick<ServerLimits, 'idempotencyRetentionMs' | 'idempotencyBytesMax'>;
 
 export class IdempotentWriter {
@@ -111,12 +118,12 @@ export class IdempotentWriter {
     deadline: number,
     signal?: AbortSignal,
   ): Promise<Applied> {
-    let isSplit = this.#service.shardMap.shards[0]?.group !== META_GROUP;
+    let { isSplit } = this.#service;
     do {
       if (signal?.aborted) throw abortError(signal, 'not-applied');
       const frame = encodeTransaction(request, write, this.#limits, isSplit ? COMMAND_FLAG.crossShard : 0);
       const message = { frame, kind: FRAME.write, group: META_GROUP, timeoutMs: deadline - this.#clock.now() };
-      const batch = await requestAsClient(this.#service, message, FRAME.writeReply, decodeResultBatch);
+      const batch = await requestAsClient(this.#service, message, FRAME.writeReply, decodeResultBatch, request.caller);
       assertKeyAccepted(batch.status, this.#limits);
       const [result] = batch.results;
       if (batch.status === BATCH_STATUS.applied && result !== undefined && rejectionOf(result) !== 'retryLater')

@@ -1,5 +1,5 @@
 // Health, readiness, status and metrics endpoints. They must respond under load, so none waits for the store, and only
-// /v1/trend (recent metric samples) is subject to the server's limit on concurrent requests.
+// /v1/trend (recent metric samples) is subject to the server's limit on the memory of requests.
 
 import type { NodeView } from '../node-interface.js';
 import type { Exchange, HttpContext } from './exchange.js';
@@ -32,8 +32,8 @@ export function stopping({ role, leader }: NodeView): HttpResponse {
   return jsonResponse(503, body, { 'Retry-After': '1' });
 }
 
-export function metrics(_: Exchange, { readMetrics }: HttpContext): HttpResponse {
-  const body = readMetrics();
+export async function metrics(_: Exchange, { reports }: HttpContext): Promise<HttpResponse> {
+  const body = await reports.metrics();
   return { status: 200, headers: { 'Content-Type': 'text/plain; version=0.0.4; charset=utf-8' }, body };
 }
 
@@ -46,8 +46,7 @@ export async function status({ request }: Exchange, { service }: HttpContext): P
  * Returns the recent metric samples that the web console charts. The query parameter `after`, a time in milliseconds,
  * selects only newer ones.
  */
-export function trend({ request }: Exchange, { trendRecorder }: HttpContext): HttpResponse {
+export async function trend({ request }: Exchange, { reports }: HttpContext): Promise<HttpResponse> {
   const afterMs = new Query(request.query, ['after']).integer('after', 0, Number.MAX_SAFE_INTEGER) ?? 0;
-  const points = trendRecorder.points.filter(({ timeMs }) => timeMs > afterMs);
-  return jsonResponse(200, points);
+  return jsonResponse(200, await reports.trend(afterMs));
 }

@@ -11,7 +11,7 @@ const HEADERS = { 'Content-Type': 'application/octet-stream' };
 
 export async function createSnapshot({ request }: Exchange, { service }: HttpContext): Promise<HttpResponse> {
   new Query(request.query, []); // The list of allowed parameters is empty, so this throws if the request has any.
-  return jsonResponse(200, { index: service.snapshots.compact() });
+  return jsonResponse(200, { index: await service.snapshots.compact() });
 }
 
 /**

@@ -40,6 +40,7 @@ export async function changeUsers(exchange: Exchange, { service, openClient }: H
       return service.isStopped === true;
     },
     handle: (frame, requester) => service.handle(frame, Object.assign(requester, { caller })),
+    release: (requester) => service.release?.(requester),
   });
   await using callerKv = openClient(transport);
   return await applyUserChange(callerKv.users, exchange);

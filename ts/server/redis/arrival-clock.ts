@@ -1,4 +1,5 @@
-// The clock of one listener. Clients use the replies of TIME as unique names, so no two of its readings are equal.
+// The clock of a node's listeners. Clients use the replies of TIME as unique names, so no two of its readings are equal.
+import type { SharedNumber } from '../../base/shared-numbers.js';
 
 /** Leaves room for the offset that a shard adds (native/core/src/store/apply/script_clock.rs). */
 const STEP_US = 16;
@@ -8,14 +9,19 @@ const STEPPED_LEAD_US_MAX = 2_000;
 const LEAD_US_MAX = 1_000_000;
 
 export class ArrivalClock {
-  #lastUs = 0;
+  readonly #lastUs: SharedNumber;
+
+  constructor(lastUs: SharedNumber) {
+    this.#lastUs = lastUs;
+  }
 
   /** Returns the next reading, as Unix time in microseconds. */
   read(unixMs: number): number {
     const nowUs = Math.floor(unixMs * 1000);
-    const leadUs = this.#lastUs - nowUs;
-    const nextUs = this.#lastUs + (leadUs > STEPPED_LEAD_US_MAX ? 1 : STEP_US);
-    this.#lastUs = leadUs > LEAD_US_MAX ? nowUs : Math.max(nowUs, nextUs);
-    return this.#lastUs;
+    return this.#lastUs.update((lastUs) => {
+      const leadUs = lastUs - nowUs;
+      const nextUs = lastUs + (leadUs > STEPPED_LEAD_US_MAX ? 1 : STEP_US);
+      return leadUs > LEAD_US_MAX ? nowUs : Math.max(nowUs, nextUs);
+    });
   }
 }

@@ -2,8 +2,8 @@
 import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
-import type { Pool } from '../../base/pool.js';
 import type { AccessControl, Caller, Credentials } from '../../kv/auth/access-control.js';
+import type { Slots } from '../../kv/auth/quota.js';
 
 /**
  * The most that a connection may send before it is authenticated. One socket read delivers up to 64 KiB, which may
@@ -19,13 +19,16 @@ interface Connection {
 
 export class Authenticator {
   readonly #access: AccessControl;
-  readonly #slots: Pool;
+  readonly #slots: Slots;
+  readonly #unauthenticatedMax: number;
   readonly #clock: Clock;
   readonly #timeoutMs: number;
   /** Ordered from oldest to newest. `timer` closes the connection at the timeout, and `bytes` counts its input. */
   readonly #unauthenticated = new Map<Connection, { readonly timer: Timer; bytes: number }>();
 
-  constructor(access: AccessControl, slots: Pool, clock: Clock, timeoutMs: number) {
+  constructor(access: AccessControl, slots: Slots, threadCount: number, clock: Clock, timeoutMs: number) {
+    // At most a tenth of the connections may be unauthenticated.
+    this.#unauthenticatedMax = slots.capacity / 10 / threadCount;
     this.#access = access;
     this.#slots = slots;
     this.#clock = clock;
@@ -51,8 +54,7 @@ export class Authenticator {
   /** At the limit, closes the oldest connection, so that an attacker's idle connections cannot lock out new clients. */
   restrict(connection: Connection): void {
     if (this.#unauthenticated.has(connection)) return;
-    // At most a tenth of the connections may be unauthenticated.
-    if (this.#unauthenticated.size >= this.#slots.capacity / 10) this.#unauthenticated.keys().next().value?.destroy();
+    if (this.#unauthenticated.size >= this.#unauthenticatedMax) this.#unauthenticated.keys().next().value?.destroy();
     this.#unauthenticated.set(connection, {
       timer: this.#clock.after(this.#timeoutMs, () => connection.destroy()),
       bytes: 0,

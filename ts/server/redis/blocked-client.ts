@@ -162,7 +162,7 @@ export class BlockedClient implements Waiter {
     session.connection.trackMemory(bytes);
     session.unblock = (reason) => this.interrupt(reason);
     try {
-      if (this.#interruption === undefined) for (const key of this.#keys.keys()) this.#queues.watch(key, user);
+      if (this.#interruption === undefined) for (const key of this.#keys.keys()) this.#queues.watch(key, this, user);
       return (await this.#retryOnSignals(retry)) ?? this.#interruptionReply();
     } finally {
       session.unblock = undefined;

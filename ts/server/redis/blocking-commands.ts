@@ -1,18 +1,18 @@
 // The blocking commands, such as BLPOP and XREAD: which keys each of them waits for, and for how long.
 // blocked-client.ts does the waiting. In MULTI and in scripts these commands do not block, and this file is not used.
 import { fromLatin1 } from '../../base/bytes.js';
-import type { Clock } from '../../base/clock.js';
 import { REDIS_COMMANDS, type RedisCommandSpec } from '../../proto/redis-commands.js';
 import { streamReadLayout } from '../../proto/redis-keys.js';
 import { BatchedReads } from './batched-reads.js';
 import { BlockedClient, type Wait } from './blocked-client.js';
 import { argAt, type Handler, type Handlers } from './command.js';
 import { permissionsOf, replicate } from './command-table.js';
+import type { RedisContext } from './context.js';
 import { storedKey } from './databases.js';
 import { errorOfReply, lowerCaseArg, type Reply, toByteString } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
-import { WaitQueues, type WatchKey } from './wait-queues.js';
+import { WaitQueues } from './wait-queues.js';
 
 const XLASTID = fromLatin1('xlastid');
 /** The readers of a group with a longer name do not share a queue, so a change signals all of them. */
@@ -85,8 +85,9 @@ async function resolveLastIds(session: Session, args: Buffer[]): Promise<void> {
   }
 }
 
-export function blockingCommands(watchKey: WatchKey, clock: Clock) {
-  const queues = new WaitQueues(watchKey, clock);
+export function blockingCommands(context: RedisContext) {
+  const { store, clock } = context;
+  const queues = new WaitQueues((key, signal) => store.watchKey(key, signal), context);
   /** @param prepare - May change the arguments before the first attempt. */
   const blocking = (spec: RedisCommandSpec, waitOf: WaitOf, prepare?: typeof resolveLastIds): Handler => ({
     ordering: 'exclusive',

@@ -1,5 +1,5 @@
-// The pub/sub subscriptions of this node. PUBLISH goes through the Raft log, and the message then appears in a shard's
-// change log. Every node with subscribers follows the change logs. Subscribers therefore receive each message once and
+// The pub/sub subscriptions of this thread. PUBLISH goes through the Raft log, and the message then appears in a shard's
+// change log. Every thread with subscribers follows the change logs. Subscribers therefore receive each message once and
 // in order, even across leader changes.
 
 import { equalBytes } from '../../base/bytes.js';
@@ -16,6 +16,7 @@ import { literalPrefix, matchesGlob, matchWork, wildcardBytes } from './glob.js'
 import { EVENT_PREFIX, KEY_CHANGE_KINDS, KeyspaceEvents } from './keyspace-events.js';
 import { ClusterNumsub, NUMSUB_CHANNEL } from './numsub.js';
 import { throwRedisError } from './replies.js';
+import { sum } from './siblings.js';
 import { type Subscriber, type SubscriptionKind, UserSubscriptions } from './user-subscriptions.js';
 
 /** Limited, because a message may be matched against all patterns. */
@@ -36,8 +37,14 @@ export function mayMatchKeyspaceEvents(kind: SubscriptionKind, name: string): bo
   return name.startsWith(EVENT_PREFIX) || (kind === 'pattern' && EVENT_PREFIX.startsWith(literalPrefix(name)));
 }
 
+/** The subscriptions that match a message, and the work for those of the publisher's own user. */
+interface Receivers {
+  count: number;
+  work: number;
+}
+
 export class Broker {
-  readonly keyspaceEvents = new KeyspaceEvents();
+  readonly keyspaceEvents: KeyspaceEvents;
   /** Implements PUBSUB NUMSUB across the cluster, by exchanging messages on the internal `NUMSUB_CHANNEL`. */
   readonly numsub: ClusterNumsub;
   readonly #context: RedisContext;
@@ -46,11 +53,16 @@ export class Broker {
   /** The number of subscribers of each name. */
   readonly #counts = { channel: new KeyedMap<string, number>(), pattern: new KeyedMap<string, number>() };
   readonly #byUser = new Map<FairShare | undefined, UserSubscriptions>();
+  readonly #namesOnThreads: (kind: SubscriptionKind) => Promise<string[][]>;
+  readonly #receiversOnThreads: (channel: string, publisher: string | undefined) => Promise<Receivers[]>;
 
   constructor(context: RedisContext) {
+    const { siblings, counts } = context;
     this.#context = context;
+    this.keyspaceEvents = new KeyspaceEvents(context);
     this.#messageFeed = context.store.createChangeFeed({
       kinds: 1 << CHANGE.message,
+      users: counts.redisFeedUsers,
       onChange: (change) => this.#onMessage(change),
       onGap: (error) => this.#onFeedGap(this.#messageFeed, error),
     });
@@ -59,16 +71,24 @@ export class Broker {
       onChange: (change) => this.#onKeyChange(change),
       onGap: (error) => this.#onFeedGap(this.#keyChangeFeed, error),
     });
-    const countLocal = (channel: string): number => this.#counts.channel.get(channel) ?? 0;
-    this.numsub = new ClusterNumsub(context, this.#messageFeed, countLocal);
+    this.#namesOnThreads = siblings.query('names', (kind: SubscriptionKind) => this.#counts[kind].keys());
+    this.#receiversOnThreads = siblings.query('receivers', this.#findReceivers.bind(this));
+    const countOnThreads = siblings.query('subscribers', (channels: readonly string[]) =>
+      channels.map((channel) => this.#counts.channel.get(channel) ?? 0),
+    );
+    this.numsub = new ClusterNumsub(context, this.#messageFeed, async (channels) => {
+      const byThread = await countOnThreads(channels);
+      return channels.map((_, i) => sum(byThread.map((counts) => counts[i] ?? 0)));
+    });
   }
 
-  get hasSubscribers(): boolean {
-    return this.#messageFeed.isRetained;
-  }
-
-  names(kind: SubscriptionKind): string[] {
-    return this.#counts[kind].keys();
+  /** Returns the distinct channels or patterns to which the clients of this node have subscribed. */
+  async names(kind: SubscriptionKind): Promise<string[]> {
+    const [own = [], ...others] = await this.#namesOnThreads(kind);
+    if (others.length === 0) return own;
+    const distinct = new KeyedMap<string, true>();
+    await this.#context.timeSlicer.forEach(own.concat(...others).values(), (name) => distinct.set(name, true));
+    return distinct.keys();
   }
 
   /**
@@ -76,24 +96,34 @@ export class Broker {
    * its own user, so that other users cannot use up its quota.
    */
   async countReceivers(channel: string, publisher: Caller | undefined): Promise<number> {
-    const { timeSlicer } = this.#context;
-    let count = this.#counts.channel.get(channel) ?? 0;
-    for (const [user, subscriptions] of [...this.#byUser]) {
+    const { counts, stats } = this.#context;
+    const user = publisher?.fairShare && publisher.name;
+    const hasAllSubscriptions = counts.redisSubscriptions.value === stats.subscriptions;
+    const byThread = hasAllSubscriptions
+      ? [await this.#findReceivers(channel, user)]
+      : await this.#receiversOnThreads(channel, user);
+    publisher?.chargeWork(sum(byThread.map(({ work }) => work)));
+    return sum(byThread.map(({ count }) => count));
+  }
+
+  async #findReceivers(channel: string, publisher: string | undefined): Promise<Receivers> {
+    const found = { count: this.#counts.channel.get(channel) ?? 0, work: 0 };
+    for (const subscriptions of [...this.#byUser.values()]) {
       let work = KEY_WORK * (subscriptions.byName.channel.get(channel)?.size ?? 0);
       const match = function* (): Generator<void> {
         yield;
         for (const [pattern, { size }] of subscriptions.candidatePatterns(channel)) {
           const receivers = size > 0 && matchesGlob(pattern, channel) ? size : 0;
-          count += receivers;
+          found.count += receivers;
           work += matchWork(pattern, channel.length) + KEY_WORK * receivers;
           yield;
         }
       };
       if (subscriptions.byName.pattern.size > 0)
-        await timeSlicer.forEach(match(), () => undefined, publisher?.fairShare);
-      if (user === publisher?.fairShare) publisher?.chargeWork(work);
+        await this.#context.timeSlicer.forEach(match(), () => undefined, publisher);
+      if (subscriptions.userName === publisher) found.work += work;
     }
-    return count;
+    return found;
   }
 
   /**
@@ -136,7 +166,7 @@ export class Broker {
     return names.map((name) => this.#add(session, kind, name, sinceRevision));
   }
 
-  /** Throws if the new patterns among `names` exceed the node's limit, or the user's fair share of it. */
+  /** Throws if the new patterns among `names` exceed the thread's limit, or the user's fair share of it. */
   #checkPatternLimit({ caller }: Subscriber, names: readonly string[]): void {
     const { pattern: patterns } = this.#counts;
     const added = names.filter((name) => !patterns.has(name)).length;
@@ -160,13 +190,14 @@ export class Broker {
   #add(session: Subscriber, kind: SubscriptionKind, name: string, sinceRevision: number): number {
     if (!session.subscribed[kind].has(name) && !session.connection.isClosed) {
       const user = session.caller?.fairShare;
-      const subscriptions = this.#byUser.get(user) ?? new UserSubscriptions(user, this.#context.timeSlicer);
+      const subscriptions = this.#byUser.get(user) ?? new UserSubscriptions(session.caller, this.#context.timeSlicer);
       this.#byUser.set(user, subscriptions);
       subscriptions.add(session, kind, name, sinceRevision);
       this.#counts[kind].set(name, (this.#counts[kind].get(name) ?? 0) + 1);
       session.subscribed[kind].set(name, true);
       for (const feed of this.#feedsFor(kind, name)) feed.retain();
       this.#context.stats.subscriptions++;
+      this.#context.counts.redisSubscriptions.add(1);
       session.caller?.setWatchCount(session.subscriptions);
       session.connection.trackMemory(SUBSCRIPTION_BYTES + name.length);
     }
@@ -184,6 +215,7 @@ export class Broker {
     else this.#counts[kind].delete(name);
     for (const feed of this.#feedsFor(kind, name)) feed.release();
     this.#context.stats.subscriptions--;
+    this.#context.counts.redisSubscriptions.add(-1);
     session.caller?.setWatchCount(session.subscriptions);
     session.connection.trackMemory(-SUBSCRIPTION_BYTES - name.length);
   }
@@ -194,7 +226,7 @@ export class Broker {
   }
 
   /**
-   * Queues a message for this node's subscribers of `channel`, and of the matching patterns that `includePattern`
+   * Queues a message for this thread's subscribers of `channel`, and of the matching patterns that `includePattern`
    * accepts.
    *
    * @param revision - Sessions that subscribed at or after this revision are skipped. By default, none is.

@@ -1,4 +1,5 @@
 import type { Timer } from '../../base/clock.js';
+import type { SharedNumber } from '../../base/shared-numbers.js';
 import type { KeyValueClient } from '../../client/key-value-client.js';
 import { resolveRange } from '../../client/range.js';
 import type { ShardCursor } from '../../client/watch/cursor.js';
@@ -19,6 +20,8 @@ export interface ChangeFeedConsumer {
    * ts/proto/change-frames.ts.
    */
   readonly kinds: number;
+  /** Counts the calls of `retain` that have not been released. */
+  readonly users?: SharedNumber;
   /** The next change is not delivered until the returned promise resolves. */
   onChange(change: RawChange): Promise<void>;
   /** Called if the feed failed and may have missed changes. */
@@ -45,16 +48,14 @@ export class RedisChangeFeed {
     client.lifecycle.addCloseHook(() => this.#stop());
   }
 
-  get isRetained(): boolean {
-    return this.#refCount > 0;
-  }
-
   retain(): void {
     this.#refCount++;
+    this.#consumer.users?.add(1);
     this.#lingerTimer?.cancel();
   }
 
   release(): void {
+    this.#consumer.users?.add(-1);
     if (--this.#refCount === 0) this.#lingerTimer = this.#client.clock.after(LINGER_MS, () => this.#stop());
   }
 

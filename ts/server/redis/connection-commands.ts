@@ -25,6 +25,7 @@ import {
 } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
+import { sum } from './siblings.js';
 
 /** The version reported to clients, which use it to decide which commands they can send. */
 const REDIS_VERSION = '7.2.0';
@@ -118,27 +119,23 @@ function verbatimText({ resp3 }: Session, text: string): Reply {
  * INFO requires no permission, because clients send it when they connect. The statistics are included only if the user
  * may read metrics (OBSERVE).
  */
-async function info(
-  session: Session,
-  args: Args,
-  { stats, service }: RedisContext,
-  sessions: readonly Session[],
-  keys: KeyCounter,
-): Promise<Reply> {
+async function info(session: Session, args: Args, nodeId: number, node: NodeQueries): Promise<Reply> {
   const requested = args.length === 1 ? ['all'] : args.slice(1).map(lowerCaseArg);
   const isRequested = (title: string): boolean =>
     [title.toLowerCase(), 'all', 'default', 'everything'].some((name) => requested.includes(name));
   const mayObserve = session.caller?.isPermitted(OBSERVE);
+  const byThread = mayObserve ? await node.stats() : [];
+  const total = (name: keyof (typeof byThread)[number]): number => sum(byThread.map((stats) => stats[name]));
   const statsSections = {
     Clients: {
-      connected_clients: stats.connections,
-      blocked_clients: sessions.filter(({ unblock }) => unblock).length,
+      connected_clients: total('connections'),
+      blocked_clients: total('blocked'),
     },
     Memory: { used_memory: memoryUsage().rss ?? 0, maxmemory: 0, maxmemory_policy: 'noeviction' },
     Stats: {
-      total_connections_received: stats.opened,
-      total_commands_processed: stats.commands,
-      total_error_replies: stats.errors,
+      total_connections_received: total('opened'),
+      total_commands_processed: total('commands'),
+      total_error_replies: total('errors'),
     },
   };
   const sections = {
@@ -148,13 +145,13 @@ async function info(
       arch_bits: 64,
       uptime_in_seconds: Math.floor(process.uptime()),
       eraft_version: VERSION,
-      eraft_node: service.nodeId,
+      eraft_node: nodeId,
     },
     ...(mayObserve ? statsSections : {}),
     Persistence: { loading: 0, aof_enabled: 1 },
     Replication: { role: 'master', connected_slaves: 0 },
     Cluster: { cluster_enabled: 0 },
-    ...(mayObserve && isRequested('Keyspace') ? { Keyspace: await keys.fields() } : {}),
+    ...(mayObserve && isRequested('Keyspace') ? { Keyspace: (await node.keyCounts())[0] ?? {} } : {}),
   };
   const texts = Object.entries(sections)
     .filter(([title]) => isRequested(title))
@@ -181,63 +178,106 @@ function clientInfoLine(session: Session): string {
     .join(' ')}\n`;
 }
 
-type ClientFilter = (session: Session) => boolean;
-
-function hasClientType(type: string): ClientFilter {
-  if (!['normal', 'pubsub', 'master', 'replica', 'slave'].includes(type))
-    throwRedisError(`ERR Unknown client type '${type}'`);
-  return ({ subscriptions }) => type === (subscriptions > 0 ? 'pubsub' : 'normal');
+/** Selects the connections for which all its fields match. */
+interface ClientFilter {
+  ids?: readonly number[];
+  exceptId?: number | undefined;
+  address?: string;
+  type?: string;
 }
 
-function killFilter(self: Session, name: string, value: string): ClientFilter {
-  if (name === 'id') return ({ id }) => String(id) === value;
-  if (name === 'addr') return ({ connection }) => connection.address === value;
-  if (name === 'type') return hasClientType(value);
-  if (name === 'skipme' && (value === 'yes' || value === 'no')) return (session) => value === 'no' || session !== self;
+function selectClients(sessions: readonly Session[], { ids, exceptId, address, type }: ClientFilter): Session[] {
+  // The prefix makes V8 use its seeded hash (ts/base/keyed-hash.ts).
+  const idSet = ids && new Set(ids.map((id) => `:${id}`));
+  return sessions.filter(
+    ({ id, connection, subscriptions }) =>
+      id !== exceptId &&
+      idSet?.has(`:${id}`) !== false &&
+      (address === undefined || address === connection.address) &&
+      (type === undefined || type === (subscriptions > 0 ? 'pubsub' : 'normal')),
+  );
+}
+
+function parseClientType(type: string): string {
+  const isKnown = ['normal', 'pubsub', 'master', 'replica', 'slave'].includes(type);
+  return isKnown ? type : throwRedisError(`ERR Unknown client type '${type}'`);
+}
+
+function parseKillFilter(self: Session, name: string, value: string): ClientFilter {
+  if (name === 'id') return { ids: /^\d+$/.test(value) ? [Number(value)] : [] };
+  if (name === 'addr') return { address: value };
+  if (name === 'type') return { type: parseClientType(value) };
+  if (name === 'skipme' && (value === 'yes' || value === 'no'))
+    return { exceptId: value === 'yes' ? self.id : undefined };
   if (name !== 'user' && name !== 'laddr') throwRedisError(SYNTAX_ERROR);
   return throwRedisError(`ERR eraft does not support CLIENT KILL ${name.toUpperCase()}. Use ID, ADDR or TYPE`);
 }
 
 /** Implements `CLIENT KILL address` and `CLIENT KILL filter value…`. If a filter is repeated, the last one counts. */
-function clientKill(sessions: readonly Session[], self: Session, args: Args): Reply {
+async function clientKill(node: NodeQueries, self: Session, args: Args): Promise<Reply> {
   const hasOnlyAddress = args.length === 3;
   const words = [...(hasOnlyAddress ? ['addr'] : ['skipme', 'yes']), ...args.slice(2).map(lowerCaseArg)];
-  const filters = new Map<string, ClientFilter>();
+  const filter: ClientFilter = {};
   for (let i = 0; i < words.length; i += 2) {
     const [name = '', value = throwRedisError(SYNTAX_ERROR)] = words.slice(i, i + 2);
-    filters.set(name, killFilter(self, name, value));
+    Object.assign(filter, parseKillFilter(self, name, value));
   }
-  const found = [...filters.values()].reduce((remaining, filter) => remaining.filter(filter), sessions);
-  for (const { connection } of found) connection.end();
-  if (!hasOnlyAddress) return integer(found.length);
-  return found.length > 0 ? OK : throwRedisError('ERR No such client');
+  const count = sum(await node.kill(filter));
+  if (!hasOnlyAddress) return integer(count);
+  return count > 0 ? OK : throwRedisError('ERR No such client');
 }
 
-/** Applies the filter of `CLIENT LIST [TYPE type | ID id…]`. */
-function listedClients(sessions: readonly Session[], args: Args): readonly Session[] {
-  const [filter, type] = [lowerCaseArg(args[2]), lowerCaseArg(args[3])];
-  if (args.length === 2) return sessions;
-  if (filter === 'id' && args.length > 3) {
-    // The prefix makes V8 use its seeded hash (ts/base/keyed-hash.ts).
-    const ids = new Set(args.slice(3).map((id) => `:${parseInteger(id)}`));
-    return sessions.filter(({ id }) => ids.has(`:${id}`));
-  }
-  if (filter !== 'type' || args.length !== 4) throwRedisError(SYNTAX_ERROR);
-  return sessions.filter(hasClientType(type));
+/** Parses `CLIENT LIST [TYPE type | ID id…]`. */
+function parseListFilter(args: Args): ClientFilter {
+  const name = lowerCaseArg(args[2]);
+  if (args.length === 2) return {};
+  if (name === 'id' && args.length > 3) return { ids: args.slice(3).map((id) => parseInteger(id)) };
+  if (name !== 'type' || args.length !== 4) throwRedisError(SYNTAX_ERROR);
+  return { type: parseClientType(lowerCaseArg(args[3])) };
+}
+
+async function clientList(node: NodeQueries, session: Session, args: Args): Promise<Reply> {
+  const clients = (await node.list(parseListFilter(args))).flat().sort((a, b) => a.id - b.id);
+  return verbatimText(session, clients.map(({ line }) => line).join(''));
 }
 
 /** Without the admin right, a user can unblock only its own connections. */
-function clientUnblock(sessions: readonly Session[], { caller }: Session, args: Args): Reply {
+async function clientUnblock(node: NodeQueries, { caller }: Session, args: Args): Promise<Reply> {
   if (args.length > 4) throwWrongArity('client|unblock');
   const reason = args.length === 4 ? lowerCaseArg(args[3]) : 'timeout';
   if (reason !== 'timeout' && reason !== 'error')
     throwRedisError('ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR');
-  const targetId = parseInteger(args[2]);
-  const target = sessions.find(({ id }) => id === targetId);
-  const isPermitted = target?.caller?.name === caller?.name || caller?.isPermitted(ADMIN);
-  if (target?.unblock === undefined || !isPermitted) return integer(0);
-  target.unblock(reason);
-  return integer(1);
+  const onlyUser = caller?.isPermitted(ADMIN) ? undefined : (caller?.name ?? '');
+  return integer(sum(await node.unblock(parseInteger(args[2]), reason, onlyUser)));
+}
+
+type NodeQueries = ReturnType<typeof defineQueries>;
+
+/** Each query has one result for each listener thread of the node. */
+function defineQueries(context: RedisContext, sessions: () => Session[]) {
+  const { siblings, stats } = context;
+  const keyCounter = siblings.thread === 0 ? new KeyCounter(context) : undefined;
+  return {
+    stats: siblings.query('stats', () => ({ ...stats, blocked: sessions().filter(({ unblock }) => unblock).length })),
+    keyCounts: siblings.query('key counts', () => keyCounter?.fields()),
+    list: siblings.query('list', (filter: ClientFilter) =>
+      selectClients(sessions(), filter).map((session) => ({ id: session.id, line: clientInfoLine(session) })),
+    ),
+    kill: siblings.query('kill', (filter: ClientFilter) => {
+      const found = selectClients(sessions(), filter);
+      for (const { connection } of found) connection.end();
+      return found.length;
+    }),
+    unblock: siblings.query(
+      'unblock',
+      (targetId: number, reason: 'timeout' | 'error', onlyUser: string | undefined) => {
+        const target = sessions().find(({ id }) => id === targetId);
+        if (target?.unblock === undefined || (onlyUser !== undefined && onlyUser !== target.caller?.name)) return 0;
+        target.unblock(reason);
+        return 1;
+      },
+    ),
+  };
 }
 
 function configGet(events: KeyspaceEvents, { resp3 }: Session, args: Args): Reply {
@@ -313,25 +353,29 @@ export function serverCommands(
   events: KeyspaceEvents,
   sessions: () => Session[],
 ) {
-  const keyCounter = new KeyCounter(context);
+  const node = defineQueries(context, sessions);
   // Other users decide how many connections there are, so the quota is not charged.
-  const sessionsFor = ({ caller }: Session): Session[] => {
-    caller?.fairShare?.chargeWork(CONNECTION_WORK * context.stats.connections);
-    return sessions();
-  };
+  const chargeVisits = ({ caller }: Session): void =>
+    caller?.fairShare?.chargeWork(CONNECTION_WORK * context.counts.redisConnections.value);
+  const clientsCommand = (run: typeof clientList): Handler => ({
+    ordering: 'exclusive',
+    run(session, args) {
+      chargeVisits(session);
+      return run(node, session, args);
+    },
+  });
   return {
     time: { run: () => time(context.store.arrivalClock.read(unixMs())) },
     info: {
       ordering: 'exclusive',
-      run: (session, args) =>
-        info(session, args, context, session.caller?.isPermitted(OBSERVE) ? sessionsFor(session) : [], keyCounter),
+      run(session, args) {
+        if (session.caller?.isPermitted(OBSERVE)) chargeVisits(session);
+        return info(session, args, context.service.nodeId, node);
+      },
     },
-    'client|list': {
-      run: (session, args) =>
-        verbatimText(session, listedClients(sessionsFor(session), args).map(clientInfoLine).join('')),
-    },
-    'client|unblock': { run: (session, args) => clientUnblock(sessionsFor(session), session, args) },
-    'client|kill': { run: (session, args) => clientKill(sessions(), session, args) },
+    'client|list': clientsCommand(clientList),
+    'client|unblock': clientsCommand(clientUnblock),
+    'client|kill': clientsCommand(clientKill),
     'config|get': { run: (session, args) => configGet(events, session, args) },
     'config|set': okCommand((_, args) => configSet(events, args)),
   } satisfies Handlers;

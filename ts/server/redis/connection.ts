@@ -271,6 +271,7 @@ export class RedisConnection implements SessionConnection {
    * between system calls and commands. More input is parsed at once, which counts its memory and may pause the socket.
    */
   #onData(chunk: Buffer): void {
+    this.#deps.siblings.receiveUpdates();
     this.session.onBytesReceived(chunk.length);
     if (this.#state === 'open') this.#reader.append(chunk);
     const { caller } = this.session;

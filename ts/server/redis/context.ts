@@ -1,6 +1,8 @@
 import type { Clock, Random } from '../../base/clock.js';
 import type { Logger } from '../../base/logger.js';
+import type { SharedCounts } from '../common/shared-counts.js';
 import type { StatusSource } from './listeners.js';
+import type { Siblings } from './siblings.js';
 import type { RedisStats } from './stats.js';
 import type { RedisStore } from './store.js';
 import type { TimeSlicer } from './time-slicer.js';
@@ -11,6 +13,8 @@ export interface RedisContext {
   /** The client for the listener's own requests, such as watches. Commands use `Session.store`. */
   readonly store: RedisStore;
   readonly stats: RedisStats;
+  readonly counts: SharedCounts;
+  readonly siblings: Siblings;
   readonly timeSlicer: TimeSlicer;
   readonly logger: Logger;
   /** The timers of this clock do not keep the process running. */

@@ -13,7 +13,7 @@ import type { Handler, Handlers } from './command.js';
 import type { RedisContext } from './context.js';
 import { databasePrefix, databaseRanges, storedKey } from './databases.js';
 import { literalPrefix, matchesGlob, matchWork, validatePattern } from './glob.js';
-import { LruCache } from './lru-cache.js';
+import { MirroredCache } from './lru-cache.js';
 import {
   array,
   bulk,
@@ -108,7 +108,7 @@ function parseScanOptions(args: Args): { pattern: string; limit: number; type: s
 }
 
 /** Returns the last key that a scan has returned, or undefined for the cursor 0, which starts a scan. */
-function lastKeyOfCursor(cursors: LruCache, cursor: string): Buffer | undefined {
+function lastKeyOfCursor(cursors: MirroredCache, cursor: string): Buffer | undefined {
   if (Number(cursor) === 0) return undefined;
   return (
     cursors.get(cursor) ??
@@ -123,7 +123,7 @@ function lastKeyOfCursor(cursors: LruCache, cursor: string): Buffer | undefined 
  * the last key. An unknown cursor is an error. Restarting the scan instead would never end if a load balancer sends the
  * calls to different nodes.
  */
-function scan({ timeSlicer }: RedisContext, session: Session, args: Args, cursors: LruCache): Promise<Reply> {
+function scan({ timeSlicer }: RedisContext, session: Session, args: Args, cursors: MirroredCache): Promise<Reply> {
   return withReplyAccounting(session, async (encodeValue) => {
     const { pattern, limit, type } = parseScanOptions(args);
     const gt = lastKeyOfCursor(cursors, toByteString(args[1]));
@@ -206,7 +206,7 @@ function flushCommand(scope: 'database' | 'all'): Handler {
 
 export function keyspaceCommands(context: RedisContext) {
   // Maps SCAN cursors to the last key that was returned.
-  const cursors = new LruCache(CURSOR_CACHE_BYTES_MAX);
+  const cursors = new MirroredCache('cursors', CURSOR_CACHE_BYTES_MAX, context.siblings);
   return {
     keys: {
       ...patternCommand((args) => toByteString(args[1])),

@@ -1,6 +1,7 @@
 // Translates changes of keys to Redis keyspace notifications, and holds the `notify-keyspace-events` setting.
 import { CHANGE, type RawChange } from '../../proto/change-frames.js';
 import { EVENTS_BY_CAUSE, type KeyspaceEvent } from '../../proto/generated/redis-events.js';
+import type { RedisContext } from './context.js';
 import { splitStoredKey } from './databases.js';
 import { throwRedisError, toByteString } from './replies.js';
 
@@ -37,13 +38,25 @@ function eventsOf(kind: number, cause: number): readonly KeyspaceEvent[] {
 }
 
 export class KeyspaceEvents {
+  readonly #context: Pick<RedisContext, 'siblings' | 'counts'>;
+  readonly #setOnSiblings: (flags: string, ticket: number) => void;
+  #flags = `${EVENT_CLASSES}KE`;
+  /** That of the latest CONFIG SET, which wins over concurrent ones on other threads. */
+  #ticket: number | undefined;
+
+  constructor(context: Pick<RedisContext, 'siblings' | 'counts'>) {
+    this.#context = context;
+    this.#setOnSiblings = context.siblings.update('keyspace events', this.#set.bind(this));
+  }
+
   /**
    * False until CONFIG SET is used on this node. Until then, all events are enabled, but broker.ts delivers them only
    * to subscriptions that start with `__` (not to `*`, for example). This default keeps notifications working after a
    * client fails over to a node on which it has not run CONFIG SET.
    */
-  isConfigured = false;
-  #flags = `${EVENT_CLASSES}KE`;
+  get isConfigured(): boolean {
+    return this.#ticket !== undefined;
+  }
 
   get setting(): string {
     return this.#flags.replace(EVENT_CLASSES, 'A');
@@ -56,11 +69,17 @@ export class KeyspaceEvents {
     const validFlags = VALID_FLAGS.filter((flag) => requested.has(flag));
     if (validFlags.length < requested.size)
       throwRedisError(`ERR CONFIG SET failed: the valid event flags are A${VALID_FLAGS.join('')}`);
-    this.#flags = validFlags.join('');
-    this.isConfigured = true;
+    const [flags, ticket] = [validFlags.join(''), this.#context.counts.redisLastTicket.add(1)];
+    this.#set(flags, ticket);
+    this.#setOnSiblings(flags, ticket);
+  }
+
+  #set(flags: string, ticket: number): void {
+    if (ticket > (this.#ticket ?? 0)) [this.#flags, this.#ticket] = [flags, ticket];
   }
 
   *notificationsFor({ kind, cause, key }: RawChange): Iterable<[channel: string, message: string]> {
+    this.#context.siblings.receiveUpdates();
     const [database, name] = splitStoredKey(toByteString(key));
     for (const [eventClass, event] of eventsOf(kind, cause)) {
       if (!this.#flags.includes(eventClass)) continue;

@@ -1,3 +1,5 @@
+import type { Siblings } from './siblings.js';
+
 const ENTRY_OVERHEAD_BYTES = 256;
 
 /** The entries that one user has added. */
@@ -60,5 +62,34 @@ export class LruCache {
   #charge(share: Share, bytes: number): void {
     share.bytes += bytes;
     this.#bytes += bytes;
+  }
+}
+
+/** An `LruCache` of which every listener thread of a node has a copy. The copies may evict different entries. */
+export class MirroredCache {
+  readonly #cache: LruCache;
+  readonly #addToSiblings: LruCache['add'];
+  readonly #clearSiblings: () => void;
+
+  constructor(name: string, bytesMax: number, siblings: Siblings) {
+    const cache = new LruCache(bytesMax);
+    this.#cache = cache;
+    this.#addToSiblings = siblings.update(`add ${name}`, cache.add.bind(cache));
+    this.#clearSiblings = siblings.update(`clear ${name}`, cache.clear.bind(cache));
+  }
+
+  get(name: string): Buffer | undefined {
+    return this.#cache.get(name);
+  }
+
+  add(name: string, bytes: Uint8Array, user: string | undefined): void {
+    this.#cache.add(name, bytes, user);
+    // Unlike `bytes`, the stored copy is not a view of a larger buffer, all of which would be sent.
+    this.#addToSiblings(name, this.#cache.get(name) ?? bytes, user);
+  }
+
+  clear(): void {
+    this.#cache.clear();
+    this.#clearSiblings();
   }
 }

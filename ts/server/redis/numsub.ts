@@ -25,17 +25,17 @@ const CHANNELS_MAX = 10_000;
 const WORK = { perQuery: 4 * WORK_PER_REQUEST, perChannel: 4 * KiB, perByte: 16 };
 const TOO_MANY_CHANNELS = 'ERR too many channels; request fewer';
 
+/** Returns the number of each channel's subscribers on this node. */
+type CountLocal = (channels: readonly string[]) => Promise<number[]>;
+
 export class ClusterNumsub {
   readonly #context: RedisContext;
   readonly #feed: RedisChangeFeed;
-  readonly #countLocal: (channel: string) => number;
+  readonly #countLocal: CountLocal;
   readonly #pendingQueries = new Map<string, (response: number[]) => void>();
 
-  /**
-   * @param feed - Delivers published messages to `onMessage`.
-   * @param countLocal - Returns the number of a channel's subscribers on this node.
-   */
-  constructor(context: RedisContext, feed: RedisChangeFeed, countLocal: (channel: string) => number) {
+  /** @param feed - Delivers published messages to `onMessage`. */
+  constructor(context: RedisContext, feed: RedisChangeFeed, countLocal: CountLocal) {
     this.#context = context;
     this.#feed = feed;
     this.#countLocal = countLocal;
@@ -49,7 +49,7 @@ export class ClusterNumsub {
       (redisNode) => !redisNode.isSelf && redisNode.hasSubscribers,
     );
     const pendingNodes = new Set(others.map(({ nodeId }) => nodeId));
-    let sums = channels.map(this.#countLocal);
+    let sums = await this.#countLocal(channels);
     if (pendingNodes.size === 0) return sums;
     const id = secretBytes(16, this.#context.random).toString('hex');
     let finish = (): void => undefined;
@@ -75,14 +75,15 @@ export class ClusterNumsub {
     }
   }
 
-  onMessage(message: string): void {
+  /** Every thread that follows the feed responds for its whole node. The first response counts. */
+  async onMessage(message: string): Promise<void> {
     // The message is untrusted, because clients can publish to this channel. So split off at most the kind, the query
     // id, a node id and `CHANNELS_MAX` counts.
     const [kind, id = '', ...fields] = message.split(' ', 3 + CHANNELS_MAX);
     if (kind === 'response') this.#pendingQueries.get(id)?.(fields.map(Number));
     // This node also receives its own queries, which it recognizes by their pending id and ignores.
     if (kind !== 'query' || this.#pendingQueries.has(id)) return;
-    const counts = fields.map((channel) => this.#countLocal(Buffer.from(channel, 'hex').toString('latin1')));
+    const counts = await this.#countLocal(fields.map((channel) => Buffer.from(channel, 'hex').toString('latin1')));
     // if this fails, the querying node times out
     this.#publish(this.#context.store, ['response', id, this.#context.service.nodeId, ...counts]).catch(
       () => undefined,

@@ -109,13 +109,13 @@ export function pubsubCommands(broker: Broker, timeSlicer: TimeSlicer) {
         return array(channels.flatMap((channel, i) => [bulk(channel), integer(counts[i] ?? 0)]));
       },
     },
-    'pubsub|numpat': { run: () => integer(broker.names('pattern').length) },
+    'pubsub|numpat': { ordering: 'exclusive', run: async () => integer((await broker.names('pattern')).length) },
     'pubsub|channels': {
       ordering: 'exclusive',
       async run({ caller }, args) {
         const pattern = args.length > 2 ? validatePattern(toByteString(args[2])) : '*';
         const found: Reply[] = [];
-        const names = broker.names('channel');
+        const names = await broker.names('channel');
         // Other users decide how many channels there are, so the quota is not charged.
         caller?.fairShare?.chargeWork(
           names.reduce((sum, { length }) => sum + KEY_WORK + matchWork(pattern, length), 0),

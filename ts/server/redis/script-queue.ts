@@ -12,6 +12,7 @@ import { type FairShare, SCRIPT_WORK_MAX } from '../../kv/auth/quota.js';
 import { RedisError } from './replies.js';
 import { fairShareThrottle } from './time-slicer.js';
 
+/** Listener threads divide this number, but each keeps at least one. */
 const BATCHES_IN_FLIGHT_MAX = 4;
 const EXPENSIVE_BATCH_WORK = SCRIPT_WORK_MAX / 2;
 /** Each script may still do 64 KiB of work once its entry's budget is used up. That adds a quarter of a budget. */
@@ -45,11 +46,13 @@ class ScriptQueue {
   #batchesInFlight = 0;
   /** The current limit on `#batchesInFlight`. Each cheap batch raises it by one, and an expensive batch resets it. */
   #window = 1;
+  readonly #windowMax: number;
   /** The batch that further scripts may join, until the current synchronous run of code ends. */
   #openBatch: Batch | undefined;
   readonly #mustWait: (fairShare: FairShare) => boolean;
 
-  constructor(fairShare: FairShare, clock: Clock) {
+  constructor(fairShare: FairShare, clock: Clock, windowMax: number) {
+    this.#windowMax = windowMax;
     this.#fairShare = fairShare;
     this.#mustWait = fairShareThrottle(clock, () => this.#submitWaiting());
     this.#clock = clock;
@@ -123,7 +126,7 @@ class ScriptQueue {
     // A script that has timed out may still run. The quota is not charged, because the cause may be a leader failure.
     if (batch.hasUnknownWork) this.#fairShare.chargeUnknownWork();
     const wasExpensive = batch.hasUnknownWork || batch.work >= EXPENSIVE_BATCH_WORK;
-    this.#window = wasExpensive ? 1 : Math.min(this.#window + 1, BATCHES_IN_FLIGHT_MAX);
+    this.#window = wasExpensive ? 1 : Math.min(this.#window + 1, this.#windowMax);
     this.#submitWaiting();
   }
 }
@@ -138,16 +141,18 @@ function notStartedError(): RedisError {
 export class ScriptQueues {
   readonly #clock: Clock;
   readonly #byUser = new WeakMap<FairShare, Map<string, ScriptQueue>>();
+  readonly #windowMax: number;
 
-  constructor(clock: Clock) {
+  constructor(clock: Clock, threadCount = 1) {
     this.#clock = clock;
+    this.#windowMax = Math.ceil(BATCHES_IN_FLIGHT_MAX / threadCount);
   }
 
   /** Cross-shard transactions have their own queue, because they may wait for another shard that is unavailable. */
   get(fairShare: FairShare, { group, kind }: Pick<Execution<Work>, 'group' | 'kind'>): ScriptQueue {
     const name = `${group} ${kind === 'crossShard'}`;
     const queues = this.#byUser.get(fairShare) ?? new Map<string, ScriptQueue>();
-    const queue = queues.get(name) ?? new ScriptQueue(fairShare, this.#clock);
+    const queue = queues.get(name) ?? new ScriptQueue(fairShare, this.#clock, this.#windowMax);
     this.#byUser.set(fairShare, queues.set(name, queue));
     return queue;
   }

@@ -9,17 +9,22 @@ import { keyPermission, READ_EMPTY_RANGE } from '../../kv/auth/access-control.js
 import { REDIS_COMMANDS } from '../../proto/redis-commands.js';
 import { argAt, type Handler, type Handlers } from './command.js';
 import { storedKeys } from './databases.js';
-import { LruCache } from './lru-cache.js';
+import { MirroredCache } from './lru-cache.js';
 import { array, integer, lowerCaseArg, OK, throwRedisError } from './replies.js';
 import type { Session } from './session.js';
+import type { Siblings } from './siblings.js';
 
 const CACHE_BYTES_MAX = 16 * MiB;
 
-/** Caches and returns the source. It does not wait for compilation, because a pipelined EVALSHA may follow at once. */
-function cacheScript(scripts: LruCache, { caller }: Session, source: Buffer): Buffer {
+/**
+ * Caches and returns the source. It does not wait for compilation, because a pipelined EVALSHA may follow at once.
+ *
+ * @param isLoad - True for SCRIPT LOAD, which must also restore the script on a thread that has evicted it.
+ */
+function cacheScript(scripts: MirroredCache, { caller }: Session, source: Buffer, isLoad = false): Buffer {
   if (source.length > SCRIPT_BYTES_MAX) return source;
   const sha1 = createHash('sha1').update(source).digest('hex');
-  scripts.add(sha1, source, caller?.name);
+  if (isLoad || scripts.get(sha1) === undefined) scripts.add(sha1, source, caller?.name);
   const cached = scripts.get(sha1) ?? source;
   if (cached.equals(source)) return cached;
   // A later EVALSHA would run the other script, which another user may have written.
@@ -28,7 +33,7 @@ function cacheScript(scripts: LruCache, { caller }: Session, source: Buffer): Bu
   );
 }
 
-function lookUpScript(scripts: LruCache, _session: Session, sha1: Buffer): Buffer {
+function lookUpScript(scripts: MirroredCache, _session: Session, sha1: Buffer): Buffer {
   return scripts.get(lowerCaseArg(sha1)) ?? throwRedisError('NOSCRIPT No matching script. Please use EVAL.');
 }
 
@@ -37,7 +42,7 @@ function lookUpScript(scripts: LruCache, _session: Session, sha1: Buffer): Buffe
  *
  * @param resolveSource - Returns the script's source, given the command's first argument.
  */
-function evalCommand(name: 'eval' | 'eval_ro', scripts: LruCache, resolveSource: typeof lookUpScript): Handler {
+function evalCommand(name: 'eval' | 'eval_ro', scripts: MirroredCache, resolveSource: typeof lookUpScript): Handler {
   const declaredKeys = REDIS_COMMANDS[name].keys;
   return {
     ordering: name === 'eval' ? 'write' : 'keyRead',
@@ -57,9 +62,9 @@ function evalCommand(name: 'eval' | 'eval_ro', scripts: LruCache, resolveSource:
   };
 }
 
-export function scriptCommands() {
+export function scriptCommands(siblings: Siblings) {
   // Maps SHA-1 digests to script sources.
-  const scripts = new LruCache(CACHE_BYTES_MAX);
+  const scripts = new MirroredCache('scripts', CACHE_BYTES_MAX, siblings);
   return {
     eval: evalCommand('eval', scripts, cacheScript),
     eval_ro: evalCommand('eval_ro', scripts, cacheScript),
@@ -71,7 +76,7 @@ export function scriptCommands() {
       mayRetry: true,
       permissions: () => [READ_EMPTY_RANGE],
       replicated(session, args) {
-        cacheScript(scripts, session, argAt(args, 2));
+        cacheScript(scripts, session, argAt(args, 2), /* isLoad */ true);
         // Compiling can cost as much as running. With an `aclScope`, the command waits in its user's script queue.
         return { args, keys: [], aclScope: session.caller?.aclScope };
       },

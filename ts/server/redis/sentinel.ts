@@ -5,6 +5,7 @@ import type { Broker } from './broker.js';
 import type { Handler, Handlers } from './command.js';
 import { discoverLostNodes, discoverRedisNodes, type RedisNode, type StatusSource } from './listeners.js';
 import { array, bulk, map, type Reply, throwRedisError } from './replies.js';
+import type { Siblings } from './siblings.js';
 
 /** Clients may ask for any master name. A change of the master is announced for at most this many names. */
 const MASTER_NAMES_MAX = 16;
@@ -32,8 +33,10 @@ export class Sentinel {
    * because a client may listen on this node after it has asked another one.
    */
   readonly #reportedMasters = new Map<string, RedisNode | undefined>();
+  readonly #rememberOnSiblings: (name: string, master: RedisNode) => void;
 
-  constructor(service: StatusSource, broker: Broker, masterName: string) {
+  constructor(service: StatusSource, broker: Broker, siblings: Siblings, masterName: string) {
+    this.#rememberOnSiblings = siblings.update('master', this.#tryRemember.bind(this));
     this.#service = service;
     this.#broker = broker;
     this.#masterName = masterName;
@@ -55,15 +58,22 @@ export class Sentinel {
       nodes.find(({ nodeId }) => nodeId === this.#reportedMasters.get(name)?.nodeId) ??
       nodes.find(({ isSelf }) => isSelf) ??
       throwRedisError('TRYAGAIN this node is shutting down');
-    const hasRoom = this.#reportedMasters.has(name) || this.#reportedMasters.size < MASTER_NAMES_MAX;
-    if (hasRoom && this.#reportedMasters.get(name) === undefined) this.#reportedMasters.set(name, master);
+    if (this.#tryRemember(name, master)) this.#rememberOnSiblings(name, master);
     // Clients try the sentinels in order, and the master is the one that they must be able to do without.
     const others = nodes.filter(({ isSelf }) => !isSelf).sort((a, b) => Number(a === master) - Number(b === master));
     return { name, master, others };
   }
 
+  /** Records the first master that is reported under a name. */
+  #tryRemember(name: string, master: RedisNode): boolean {
+    const hasRoom = this.#reportedMasters.has(name) || this.#reportedMasters.size < MASTER_NAMES_MAX;
+    const isFirst = hasRoom && this.#reportedMasters.get(name) === undefined;
+    if (isFirst) this.#reportedMasters.set(name, master);
+    return isFirst;
+  }
+
   /**
-   * Tells this node's subscribers about the new master, if the previous one is lost. Clients react by dropping their
+   * Tells this thread's subscribers about the new master, if the previous one is lost. Clients react by dropping their
    * connections, with any pops in flight. A previous master that responds keeps serving them, or closes them in order.
    */
   async onLeaderChange(): Promise<void> {

@@ -5,17 +5,18 @@
 // It may import ts/client, ts/kv and lower layers. After this file, read connection.ts (ordering and limits) and
 // dispatch.ts (checks and execution). docs/how-to/develop/redis-clients.md is the user documentation.
 import { once } from 'node:events';
-import type { AddressInfo, Server, ServerOpts, Socket } from 'node:net';
+import type { AddressInfo, ListenOptions, Server, ServerOpts, Socket } from 'node:net';
 import { type Clock, sleep } from '../../base/clock.js';
-import { EraftError } from '../../base/errors.js';
 import { Pool } from '../../base/pool.js';
 import type { KeyValueClientOptions } from '../../client/key-value-client.js';
 import { type FrameService, LocalTransport } from '../../client/local-transport.js';
 import type { AccessControl } from '../../kv/auth/access-control.js';
+import { Slots } from '../../kv/auth/quota.js';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
 import { limitTlsRecords } from '../../tls/record-limits.js';
 import type { TlsContext } from '../../tls/tls.js';
-import { formatHostPort, type HostPort, isWildcard, tryParseHostPort } from '../../transport/address.js';
+import type { SocketCount } from '../common/shared-counts.js';
+import { UserClients } from '../common/user-clients.js';
 import { ArrivalClock } from './arrival-clock.js';
 import { Authenticator } from './authenticator.js';
 import { blockingCommands } from './blocking-commands.js';
@@ -28,7 +29,7 @@ import type { RedisContext } from './context.js';
 import { Dispatcher } from './dispatch.js';
 import { keyCommands } from './key-commands.js';
 import { keyspaceCommands } from './keyspace-commands.js';
-import type { RedisStatusFields, StatusSource } from './listeners.js';
+import type { StatusSource } from './listeners.js';
 import { IsolationMonitor } from './outage.js';
 import { pubsubCommands } from './pubsub.js';
 import { REPLY_BYTES_MAX } from './reply-accounting.js';
@@ -37,31 +38,15 @@ import { scriptCommands } from './scripts.js';
 import { Sentinel, sentinelCommands } from './sentinel.js';
 import { Session, type SessionConnection } from './session.js';
 import type { LocalReads } from './shard-reads.js';
+import { Siblings } from './siblings.js';
 import { RedisStats } from './stats.js';
 import { RedisStore } from './store.js';
 import { StreamSlots } from './stream-slots.js';
 import { TimeSlicer } from './time-slicer.js';
-import { UserStores } from './user-stores.js';
 
 /** At shutdown, the connections of consumers close this much earlier than the others. */
 const CONSUMER_GRACE_MS = 250;
 const TCP_KEEP_ALIVE_MS = 60_000;
-/**
- * This many connections beyond `redisConnectionsMax` are accepted, so that they can be told that the limit is reached.
- * Further ones are closed at once.
- */
-const EXTRA_CONNECTIONS = 16;
-
-export interface RedisAddresses {
-  readonly listen: HostPort;
-  /**
-   * The address of this server that clients are given when they discover nodes with SENTINEL commands. It defaults to
-   * `listen`, with a wildcard host replaced by the host that the node advertises to its other clients.
-   */
-  readonly advertise?: string | undefined;
-  /** The name that SENTINEL MASTERS reports. Default: `mymaster`. */
-  readonly masterName?: string | undefined;
-}
 
 /** The part of the node's key-value service that the Redis server uses. */
 interface RedisService extends FrameService, StatusSource {
@@ -70,17 +55,19 @@ interface RedisService extends FrameService, StatusSource {
   readonly isAnyDiskFull: boolean;
   /** Without it, every read is sent as a request. */
   readonly cachedReads?: LocalReads;
-  /** `address` is where the node serves WebSocket and HTTP clients. */
-  status(): { readonly address?: string | undefined };
   /** The Unix time on which the nodes agree, or undefined if it is not known yet. */
   unixMs(): number | undefined;
-  /** Sets a function whose result is merged into this node's status, where other nodes can read it. */
-  setExtraStatusFields(listener: 'redis', fields: () => object): void;
   /** Returns a function that removes the listener. */
   onLeaderChange(listener: () => void): () => void;
 }
 
-interface RedisServerOptions extends Pick<RedisContext, 'logger' | 'clock' | 'random'> {
+interface RedisServerOptions extends Pick<RedisContext, 'logger' | 'clock' | 'random' | 'counts'> {
+  /** The name that SENTINEL MASTERS reports. */
+  readonly masterName: string;
+  readonly threadCount: number;
+  /** Undefined on the node's own thread. */
+  readonly siblings: Siblings | undefined;
+  readonly sockets: SocketCount;
   /** ts/server/limits.ts describes them. */
   readonly limits: Readonly<Record<'redisConnectionsMax' | 'redisBytesTotalMax' | 'handshakeMs' | 'drainMs', number>>;
   /** Shows the same time as `clock`, but its timers keep the process running. */
@@ -93,9 +80,8 @@ interface RedisServerOptions extends Pick<RedisContext, 'logger' | 'clock' | 'ra
 
 /** The parts of a server that need a node. */
 interface Attachment {
-  readonly service: RedisService;
   readonly store: RedisStore;
-  readonly stores: UserStores;
+  readonly stores: UserClients<RedisStore>;
   readonly isolation: IsolationMonitor;
   connect(socket: Socket): RedisConnection;
 }
@@ -103,21 +89,21 @@ interface Attachment {
 export class RedisServer {
   readonly stats = new RedisStats();
   readonly memory: Pool;
-  readonly #addresses: RedisAddresses;
   readonly #options: RedisServerOptions;
   readonly #connections = new Set<RedisConnection>();
   readonly #server: Server;
-  #port = 0;
+  readonly #siblings: Siblings;
+  readonly #shutdownSteps: Record<'consumersEnded' | 'othersClosed', ReturnType<Siblings['barrier']>>;
   #tlsAcceptor: TlsAcceptor | undefined;
   #attached: Attachment | undefined;
   #unsubscribeLeaderChange: (() => void) | undefined;
 
-  constructor(addresses: RedisAddresses, options: RedisServerOptions) {
-    if (addresses.masterName !== undefined && !/^[!-~]{1,128}$/.test(addresses.masterName))
-      throw new EraftError('ERAFT_CONFIG', 'redisMasterName must have 1 to 128 ASCII characters, without spaces');
-    this.#addresses = addresses;
+  constructor(options: RedisServerOptions) {
     this.#options = options;
-    const { redisBytesTotalMax, redisConnectionsMax } = options.limits;
+    const siblings = options.siblings ?? new Siblings();
+    this.#siblings = siblings;
+    this.#shutdownSteps = { consumersEnded: siblings.barrier('consumers'), othersClosed: siblings.barrier('others') };
+    const { redisBytesTotalMax } = options.limits;
     this.memory = new Pool(redisBytesTotalMax, { eviction: { kind: 'largest', overdraft: REPLY_BYTES_MAX } });
     this.#server = options.createTcpServer({
       noDelay: true,
@@ -125,39 +111,37 @@ export class RedisServer {
       keepAlive: true,
       keepAliveInitialDelay: TCP_KEEP_ALIVE_MS,
     });
-    this.#server.maxConnections = redisConnectionsMax + EXTRA_CONNECTIONS;
   }
 
-  /**
-   * Binds the port. Connections are closed until `attach` is called. @throws The system error if binding fails.
-   */
-  async listen(): Promise<void> {
-    await once(this.#server.listen({ ...this.#addresses.listen, exclusive: true }), 'listening');
-    this.#port = (this.#server.address() as AddressInfo).port;
+  /** Binds the port and returns it. Connections are closed until `attach` is called. @throws The system error. */
+  async listen(address: ListenOptions): Promise<number> {
+    const { sockets, logger } = this.#options;
+    await once(this.#server.listen(address), 'listening');
     const accept = (socket: Socket): void => this.#accept(socket);
     const tlsAcceptor = this.#options.tls?.createAcceptor({
       accepts: 'clients',
       // At most a quarter of the connections may be in the TLS handshake.
-      pendingMax: this.#server.maxConnections / 4,
+      pendingMax: sockets.maxPerThread / 4,
       onAccepted: accept,
       encodeRejection: (reason) => `-ERR ERAFT_TLS: ${reason}\r\n`,
     });
     this.#tlsAcceptor = tlsAcceptor;
-    this.#server.on('connection', tlsAcceptor === undefined ? accept : (socket) => tlsAcceptor.accept(socket));
-    this.#server.on('error', (error) => this.#options.logger.warn('cannot accept a Redis client', { error }));
-  }
-
-  /** The listening address as host:port. */
-  get address(): string {
-    return formatHostPort(this.#addresses.listen.host, this.#port);
+    this.#server.on('connection', (socket) => {
+      socket.once('close', () => sockets.remove());
+      if (!sockets.add()) socket.destroy();
+      else if (tlsAcceptor === undefined) accept(socket);
+      else tlsAcceptor.accept(socket);
+    });
+    this.#server.on('error', (error) => logger.warn('cannot accept a Redis client', { error }));
+    return (this.#server.address() as AddressInfo).port;
   }
 
   /** Starts serving commands, once the node has recovered its data. */
   attach(service: RedisService): void {
-    const { listen, advertise, masterName = 'mymaster' } = this.#addresses;
-    const { limits, logger, clock, keepAliveClock, random, unixMs } = this.#options;
+    const { masterName, threadCount, counts, limits, logger, clock, keepAliveClock, random, unixMs } = this.#options;
     const { stats, memory } = this;
-    const arrivalClock = new ArrivalClock();
+    const siblings = this.#siblings;
+    const arrivalClock = new ArrivalClock(counts.redisArrivalClockUs);
     const openStore = (options?: Partial<KeyValueClientOptions>, user?: string): RedisStore =>
       new RedisStore(
         {
@@ -171,21 +155,23 @@ export class RedisServer {
         { arrivalClock, reads: service.cachedReads, unixMs },
       );
     const store = openStore();
-    const stores = new UserStores(openStore, memory.capacity, () => sessions().map((session) => session.store));
-    const context = { ...this.#options, service, store, stats, timeSlicer: new TimeSlicer(clock) };
+    const stores = new UserClients(openStore, memory.capacity, threadCount, () =>
+      sessions().map((session) => session.store),
+    );
+    const context = { ...this.#options, service, store, stats, siblings, timeSlicer: new TimeSlicer(clock) };
     const broker = new Broker(context);
-    const sentinel = new Sentinel(service, broker, masterName);
+    const sentinel = new Sentinel(service, broker, siblings, masterName);
     const sessions = (): Session[] =>
       [...this.#connections].filter(({ isClosed }) => !isClosed).map(({ session }) => session);
     const now = (): number => service.unixMs() ?? unixMs();
     const commands = commandTable(context, now, broker, sentinel, sessions);
     const dispatcher = new Dispatcher(commands, () => service.shardCount);
-    const scriptQueues = new ScriptQueues(clock);
-    const streamSlots = new StreamSlots();
-    const slots = new Pool(limits.redisConnectionsMax);
-    const authenticator = new Authenticator(service.access, slots, clock, limits.handshakeMs);
+    const scriptQueues = new ScriptQueues(clock, threadCount);
+    const streamSlots = new StreamSlots(threadCount);
+    const slots = new Slots('redisCallers', limits.redisConnectionsMax, counts);
+    const authenticator = new Authenticator(service.access, slots, threadCount, clock, limits.handshakeMs);
     const openSession = (connection: SessionConnection): Session =>
-      new Session(++stats.opened, connection, {
+      new Session(counts.redisLastClientId.add(1), connection, {
         clock,
         timeSlicer: context.timeSlicer,
         stores,
@@ -201,19 +187,12 @@ export class RedisServer {
       () => this.#onIsolated(),
     );
     this.#attached = {
-      service,
       store,
       stores,
       isolation,
       connect: (socket) => new RedisConnection(socket, connectionDeps),
     };
-    const advertisedHostPort = isWildcard(listen.host) ? tryParseHostPort(service.status().address ?? '') : null;
-    const redisAddress = advertise ?? formatHostPort((advertisedHostPort ?? listen).host, this.#port);
-    // Other nodes learn these fields from this node's status.
-    service.setExtraStatusFields(
-      'redis',
-      (): RedisStatusFields => ({ redisAddress, hasRedisSubscribers: broker.hasSubscribers }),
-    );
+    siblings.start();
     this.#unsubscribeLeaderChange = service.onLeaderChange(() => {
       sentinel
         .onLeaderChange()
@@ -233,7 +212,6 @@ export class RedisServer {
   async close(): Promise<void> {
     this.#unsubscribeLeaderChange?.();
     this.#tlsAcceptor?.close();
-    this.#attached?.service.setExtraStatusFields('redis', () => ({}));
     const closed = once(this.#server.close(), 'close');
     const drainTimer = this.#options.clock.after(this.#options.limits.drainMs, () => {
       for (const connection of this.#connections) {
@@ -241,7 +219,7 @@ export class RedisServer {
         else connection.destroy();
       }
     });
-    await this.#endConnections();
+    if (this.#attached !== undefined) await this.#endConnections();
     await closed;
     drainTimer.cancel();
     this.#attached?.isolation.stop();
@@ -256,10 +234,12 @@ export class RedisServer {
   async #endConnections(): Promise<void> {
     const consumers = [...this.#connections].filter(({ isConsumer }) => isConsumer);
     for (const connection of consumers) connection.end();
-    if (consumers.length > 0) await sleep(this.#options.keepAliveClock, CONSUMER_GRACE_MS);
+    const consumerCounts = await this.#shutdownSteps.consumersEnded(consumers.length);
+    if (consumerCounts.some((count) => count > 0)) await sleep(this.#options.keepAliveClock, CONSUMER_GRACE_MS);
     const others = [...this.#connections].filter(({ session }) => session.subscriptions === 0);
     for (const connection of others) connection.end();
     await Promise.all(others.map(({ closed }) => closed));
+    await this.#shutdownSteps.othersClosed(others.length);
     for (const connection of this.#connections) connection.end();
   }
 
@@ -271,17 +251,21 @@ export class RedisServer {
       socket.destroy();
       return;
     }
-    if (this.#connections.size >= this.#options.limits.redisConnectionsMax) {
+    const { redisConnections } = this.#options.counts;
+    if (redisConnections.add(1) > this.#options.limits.redisConnectionsMax) {
+      redisConnections.add(-1);
       this.stats.dropped++;
       limitTlsRecords(socket, this.#options.clock, /* isAuthenticated */ () => false);
       socket.end('-ERR max number of clients reached\r\n', () => socket.destroy());
       return;
     }
     const connection = this.#attached.connect(socket);
+    this.stats.opened++;
     this.stats.connections = this.#connections.add(connection).size;
     void connection.closed.then(() => {
       this.#connections.delete(connection);
       this.stats.connections--;
+      redisConnections.add(-1);
     });
   }
 }
@@ -294,13 +278,13 @@ export function commandTable(
   sentinel: Sentinel,
   sessions: () => Session[],
 ): RedisCommand[] {
-  const { store, timeSlicer, clock } = context;
+  const { timeSlicer, siblings } = context;
   return defineCommands({
     ...keyCommands(),
-    ...blockingCommands((key, signal) => store.watchKey(key, signal), clock),
+    ...blockingCommands(context),
     ...keyspaceCommands(context),
     ...TRANSACTION_COMMANDS,
-    ...scriptCommands(),
+    ...scriptCommands(siblings),
     ...pubsubCommands(broker, timeSlicer),
     ...CONNECTION_COMMANDS,
     ...serverCommands(context, unixMs, broker.keyspaceEvents, sessions),

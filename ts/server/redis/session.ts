@@ -8,6 +8,7 @@ import type { RequestSequence } from '../../client/redis/sequence.js';
 import type { Withdrawal } from '../../client/redis/withdrawal.js';
 import type { Caller, Credentials } from '../../kv/auth/access-control.js';
 import { flushEvent } from '../../kv/events/event.js';
+import type { UserClients } from '../common/user-clients.js';
 import type { Authenticator } from './authenticator.js';
 import type { Broker } from './broker.js';
 import { selectCommand } from './databases.js';
@@ -19,7 +20,6 @@ import { encodedBytes, type RedisRequest, type RedisResult, type RedisStore } fr
 import type { StreamSlots } from './stream-slots.js';
 import type { TimeSlicer } from './time-slicer.js';
 import { RedisTransaction } from './transaction.js';
-import type { UserStores } from './user-stores.js';
 import type { Subscriber, SubscriberConnection } from './user-subscriptions.js';
 
 /** The operations on a connection that commands may use. */
@@ -42,7 +42,7 @@ const PACING_MS_MAX = 1_000;
 interface SessionDeps {
   readonly clock: Clock;
   readonly timeSlicer: TimeSlicer;
-  readonly stores: UserStores;
+  readonly stores: UserClients<RedisStore>;
   readonly broker: Broker;
   readonly scriptQueues: ScriptQueues;
   readonly streamSlots: StreamSlots;

@@ -8,9 +8,13 @@ const STREAMS_MAX = 24;
 const ADMINISTRATORS: Holder = { fairShare: {} };
 
 export class StreamSlots {
-  readonly #pool = new Pool(STREAMS_MAX);
+  readonly #pool: Pool;
   /** In order of arrival. Each function takes a slot if its user may have another. */
   readonly #waiting = new Set<() => void>();
+
+  constructor(threadCount = 1) {
+    this.#pool = new Pool(Math.max(2, Math.floor(STREAMS_MAX / threadCount)));
+  }
 
   /** Resolves with the function that frees the slot. If the connection closes first, it resolves without a slot. */
   acquire(user: Holder | undefined, connection: PausableConnection): Promise<() => void> {

@@ -3,6 +3,9 @@ import type { FairShare } from '../../kv/auth/quota.js';
 
 const SLICE_MS = 4;
 
+/** A restricted user. Work for a user's command on another thread knows only the name. */
+type User = FairShare | string;
+
 /**
  * Limits the time that the Redis server uses in each event-loop turn, so that it cannot delay Raft heartbeats. Any work
  * that a client can make arbitrarily large must go through this class. Users take turns, so a user gains no time by
@@ -11,7 +14,7 @@ const SLICE_MS = 4;
 export class TimeSlicer {
   readonly #clock: Clock;
   /** The user whose turn is next comes first. No set is empty. */
-  readonly #deferred = new Map<FairShare | undefined, Set<() => void>>();
+  readonly #deferred = new Map<User | undefined, Set<() => void>>();
   /** The end of the current time slice, or undefined if none has started. */
   #sliceEnd: number | undefined;
   #isTurnEndScheduled = false;
@@ -29,7 +32,7 @@ export class TimeSlicer {
   }
 
   /** Runs `work` once in a later time slice, after the user's earlier work. */
-  defer(work: () => void, user?: FairShare): void {
+  defer(work: () => void, user?: User): void {
     this.#deferred.set(user, (this.#deferred.get(user) ?? new Set<() => void>()).add(work));
     this.#scheduleTurnEnd();
   }
@@ -45,7 +48,7 @@ export class TimeSlicer {
   }
 
   /** Visits all items, using as many time slices as necessary. `visit` must not throw. */
-  forEach<T>(items: IterableIterator<T>, visit: (item: T) => void, user?: FairShare): Promise<void> {
+  forEach<T>(items: IterableIterator<T>, visit: (item: T) => void, user?: User): Promise<void> {
     return new Promise((resolve) => {
       let next = items.next();
       const work = (): void => {

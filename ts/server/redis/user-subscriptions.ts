@@ -60,6 +60,8 @@ export class UserSubscriptions {
   wildcardBytes = 0;
   /** Resolves when the queue is empty. */
   drained = Promise.resolve();
+  /** Undefined for the administrators. */
+  readonly userName: string | undefined;
   readonly #user: FairShare | undefined;
   readonly #timeSlicer: TimeSlicer;
   readonly #patternsByPrefix = new KeyedMap<string, KeyedMap<string, Subscribers>>();
@@ -68,8 +70,9 @@ export class UserSubscriptions {
   readonly #queue = new Set<PublishedMessage>();
   #queuedBytes = 0;
 
-  constructor(user: FairShare | undefined, timeSlicer: TimeSlicer) {
-    this.#user = user;
+  constructor(caller: Caller | undefined, timeSlicer: TimeSlicer) {
+    this.userName = caller?.fairShare && caller.name;
+    this.#user = caller?.fairShare;
     this.#timeSlicer = timeSlicer;
   }
 

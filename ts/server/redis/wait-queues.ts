@@ -1,20 +1,25 @@
-// The clients of this node that wait for a key in a blocking command. Each such key has a watch on its shard's change
+// The clients of this thread that wait for a key in a blocking command. Each such key has a watch on its shard's change
 // log. A change *signals* waiters, which then repeat their command (blocked-client.ts).
+//
+// A queue may have parts on several listener threads. Each thread announces the ticket of its first waiter, and defers
+// its signal while another thread has a lower one. So the client that has waited longest on the node is served first.
 //
 // SAFETY: no wake-up is lost.
 // Claim:   if a key can serve a waiter, that waiter or one ahead of it in its queue is eventually signalled.
 // Why:     a waiter joins its queues before its first attempt. The watch delivers every change after its start, across
 //          leader changes and splits. Every start, also after a gap, signals as a change does, which covers all earlier
-//          changes. A signalled waiter either finds the key empty, or passes the signal on when it leaves.
+//          changes. A signalled waiter either finds the key empty, or passes the signal on when it leaves. A signal
+//          is deferred only for an earlier waiter, whose thread watches the key too, and only until that one leaves.
 // Assumes: a key that has nothing for one waiter has nothing for the others in the same queue.
 // Limit:   a cross-shard transaction with over 8 MiB of writes records only the last change of each key. If that one is
 //          silent, such as an XACK after an XADD, the stream's readers wait for its next change.
 // Tested:  test/integration/redis/blocking.test.ts, test/integration/redis/wait-queues.test.ts
 import { fromLatin1 } from '../../base/bytes.js';
-import { type Clock, sleep, type Timer } from '../../base/clock.js';
+import { sleep, type Timer } from '../../base/clock.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { type FairShare, WORK_PER_REQUEST } from '../../kv/auth/quota.js';
 import { CHANGE, type RawChange } from '../../proto/change-frames.js';
+import type { RedisContext } from './context.js';
 import { isSilent } from './keyspace-events.js';
 
 /** A watch outlives its last waiter by this time, because a worker usually blocks on the same key again. */
@@ -37,10 +42,21 @@ export type WatchKey = (
   signal: AbortSignal,
 ) => Promise<AsyncIterable<{ readonly changes: readonly Pick<RawChange, 'kind' | 'cause'>[] }>>;
 
+interface Queue {
+  /** Identifies the key and the queue name on all threads. */
+  readonly id: string;
+  readonly key: string;
+  /** The waiters and their tickets, in order of arrival. */
+  readonly waiters: Map<Waiter, number>;
+  /** The ticket that the other threads know as the first. Undefined until a waiter has found nothing. */
+  announced: number | undefined;
+  isSignalDeferred: boolean;
+}
+
 interface AwaitedKey {
   readonly key: string;
-  /** The non-empty queues by name, each in order of arrival. */
-  readonly queues: KeyedMap<string, Set<Waiter>>;
+  /** The non-empty queues by name. */
+  readonly queues: KeyedMap<string, Queue>;
   /** Undefined until a waiter has found nothing, so that a command that succeeds at once needs no change log. */
   watch?: AbortController;
   /** The restricted user whose command started the watch. */
@@ -49,23 +65,32 @@ interface AwaitedKey {
   resume?: () => void;
 }
 
+type WaitQueuesDeps = Pick<RedisContext, 'clock' | 'siblings' | 'counts'>;
+
 /** Keys are stored keys, with one character per byte. */
 export class WaitQueues {
   readonly #watchKey: WatchKey;
-  readonly #clock: Clock;
+  readonly #deps: WaitQueuesDeps;
   readonly #keys = new KeyedMap<string, AwaitedKey>();
   readonly #lingering = new Map<AwaitedKey, Timer>();
   readonly #watchCounts = new WeakMap<FairShare, number>();
+  /** By the id of a queue, the first ticket of each other thread that has waiters in it. */
+  readonly #siblingTickets = new KeyedMap<string, Map<number, number>>();
+  readonly #announceToSiblings: (key: string, name: string, thread: number, ticket: number | undefined) => void;
 
-  constructor(watchKey: WatchKey, clock: Clock) {
+  constructor(watchKey: WatchKey, deps: WaitQueuesDeps) {
     this.#watchKey = watchKey;
-    this.#clock = clock;
+    this.#deps = deps;
+    this.#announceToSiblings = deps.siblings.update('first waiter', this.#onAnnounced.bind(this));
   }
 
   join(key: string, waiter: Waiter): void {
+    const { queueName } = waiter;
     const awaited: AwaitedKey = this.#keys.get(key) ?? { key, queues: new KeyedMap() };
+    const queue = awaited.queues.get(queueName) ?? newQueue(key, queueName);
     this.#keys.set(key, awaited);
-    awaited.queues.set(waiter.queueName, (awaited.queues.get(waiter.queueName) ?? new Set<Waiter>()).add(waiter));
+    awaited.queues.set(queueName, queue);
+    queue.waiters.set(waiter, this.#deps.counts.redisLastTicket.add(1));
   }
 
   /** Returns how many of the running watches `user` would have started, if it also waited for `keys`. */
@@ -78,9 +103,11 @@ export class WaitQueues {
   }
 
   /** Ensures that the key is watched. A waiter calls this once its first attempt has found nothing. */
-  watch(key: string, user?: FairShare): void {
+  watch(key: string, { queueName }: Waiter, user?: FairShare): void {
     const awaited = this.#keys.get(key);
-    if (awaited === undefined) return;
+    const queue = awaited?.queues.get(queueName);
+    if (awaited === undefined || queue === undefined) return;
+    this.#announce(queue, queueName);
     this.#lingering.get(awaited)?.cancel();
     this.#lingering.delete(awaited);
     awaited.resume?.();
@@ -96,13 +123,45 @@ export class WaitQueues {
   leave(key: string, waiter: Waiter, passesSignal: boolean): void {
     const awaited = this.#keys.get(key);
     const queue = awaited?.queues.get(waiter.queueName);
-    if (awaited === undefined || !queue?.delete(waiter)) return;
-    if (passesSignal) firstOf(queue)?.signal(key);
-    if (queue.size === 0) awaited.queues.delete(waiter.queueName);
+    if (awaited === undefined || !queue?.waiters.delete(waiter)) return;
+    if (queue.announced !== undefined) this.#announce(queue, waiter.queueName);
+    if (passesSignal) this.#signal(queue);
+    if (queue.waiters.size === 0) awaited.queues.delete(waiter.queueName);
     if (awaited.queues.size > 0 || this.#lingering.has(awaited)) return;
     const stop = (): void => this.#stop(awaited);
     if (awaited.watch === undefined || this.#lingering.size >= LINGERING_MAX) stop();
-    else this.#lingering.set(awaited, this.#clock.after(LINGER_MS, stop));
+    else this.#lingering.set(awaited, this.#deps.clock.after(LINGER_MS, stop));
+  }
+
+  #announce(queue: Queue, name: string): void {
+    const ticket = queue.waiters.values().next().value;
+    if (ticket === queue.announced) return;
+    queue.announced = ticket;
+    this.#announceToSiblings(queue.key, name, this.#deps.siblings.thread, ticket);
+  }
+
+  #onAnnounced(key: string, name: string, thread: number, ticket: number | undefined): void {
+    const id = queueId(key, name);
+    const tickets = this.#siblingTickets.get(id) ?? new Map<number, number>();
+    if (ticket === undefined) tickets.delete(thread);
+    else tickets.set(thread, ticket);
+    if (tickets.size === 0) this.#siblingTickets.delete(id);
+    else this.#siblingTickets.set(id, tickets);
+    const queue = this.#keys.get(key)?.queues.get(name);
+    if (queue?.isSignalDeferred) this.#signal(queue);
+  }
+
+  #signal(queue: Queue): void {
+    const [waiter, ticket = 0] = queue.waiters.entries().next().value ?? [];
+    const others = this.#siblingTickets.get(queue.id)?.values() ?? [];
+    queue.isSignalDeferred = Math.min(...others) < ticket;
+    if (!queue.isSignalDeferred) waiter?.signal(queue.key);
+  }
+
+  #signalQueues({ queues }: AwaitedKey, isDeletion = false): void {
+    this.#deps.siblings.receiveUpdates();
+    for (const [, queue] of queues)
+      if (!isDeletion || queue.waiters.keys().next().value?.wakesOnDelete) this.#signal(queue);
   }
 
   /** Ends the key's watch. Any remaining waiters are in their first attempt, and start a new watch if they need one. */
@@ -123,20 +182,20 @@ export class WaitQueues {
       } catch {
         if (signal.aborted) return;
         // If the shard is unavailable, the waiters' own attempts close their connections.
-        signalQueues(awaited);
-        await sleep(this.#clock, RESTART_DELAY_MS);
+        this.#signalQueues(awaited);
+        await sleep(this.#deps.clock, RESTART_DELAY_MS);
       }
     }
   }
 
   async #signalChanges(awaited: AwaitedKey, signal: AbortSignal): Promise<void> {
     const steps = await this.#watchKey(fromLatin1(awaited.key), signal);
-    signalQueues(awaited);
+    this.#signalQueues(awaited);
     for await (const { changes } of steps) {
       // An XREADGROUP that finds nothing makes a silent change when it marks its consumer as seen, and must not wake
       // itself.
-      if (changes.some((change) => change.kind === CHANGE.put && !isSilent(change))) signalQueues(awaited);
-      else if (changes.some(({ kind }) => kind === CHANGE.delete)) signalQueues(awaited, /* isDeletion */ true);
+      if (changes.some((change) => change.kind === CHANGE.put && !isSilent(change))) this.#signalQueues(awaited);
+      else if (changes.some(({ kind }) => kind === CHANGE.delete)) this.#signalQueues(awaited, /* isDeletion */ true);
       // No client waits for the key now, so stop reading the change log until one does.
       if (this.#lingering.has(awaited))
         await new Promise<void>((resolve) => {
@@ -147,11 +206,8 @@ export class WaitQueues {
   }
 }
 
-const firstOf = (queue: Set<Waiter>): Waiter | undefined => queue.values().next().value;
+const queueId = (key: string, name: string): string => `${name.length} ${name}${key}`;
 
-function signalQueues({ key, queues }: AwaitedKey, isDeletion = false): void {
-  for (const [, queue] of queues) {
-    const waiter = firstOf(queue);
-    if (!isDeletion || waiter?.wakesOnDelete) waiter?.signal(key);
-  }
+function newQueue(key: string, name: string): Queue {
+  return { id: queueId(key, name), key, waiters: new Map(), announced: undefined, isSignalDeferred: false };
 }

@@ -1,25 +1,25 @@
-// Tracks all WebSocket connections of a server: their authentication, leader broadcasts and shutdown. "The leader" is
+// Tracks all WebSocket connections of a thread: their authentication, leader broadcasts and shutdown. "The leader" is
 // that of the meta group.
 import { EraftError } from '../../base/errors.js';
-import { Pool } from '../../base/pool.js';
 import type { Caller } from '../../kv/auth/access-control.js';
+import { Slots } from '../../kv/auth/quota.js';
 import { encodeLeader, type LeaderNotice } from '../../proto/connection-frames.js';
 import { META_GROUP } from '../../proto/frame.js';
 import type { BackendSocket, UpgradeRequest } from '../backends/backend.js';
 import type { ServerContext } from '../context.js';
 import { parseCredentials } from '../credentials.js';
-import type { ServedService } from '../node-interface.js';
+import type { ListenerService } from '../node-interface.js';
 import { CLOSE_CODE, ClientConnection, ConnectionBatch, ConnectionStats } from './connection.js';
 
 export class ConnectionHub {
   readonly stats = new ConnectionStats();
   readonly #context: ServerContext;
   readonly #connections = new Set<ClientConnection>();
-  readonly #slots: Pool;
+  readonly #slots: Slots;
   readonly #flushes: ConnectionBatch;
   readonly #turnEnds: ConnectionBatch;
   /** Undefined until the node has recovered its data. */
-  #service: ServedService | undefined;
+  #service: ListenerService | undefined;
   /** The encoded announcement of the current leader and all nodes' addresses. */
   #leaderFrame: Uint8Array = encodeLeader({ target: undefined, endpoints: '' }, META_GROUP);
   #unsubscribe: (() => void) | undefined;
@@ -28,7 +28,7 @@ export class ConnectionHub {
   /** @param defer - Runs a callback before control returns to the event loop. */
   constructor(context: ServerContext, defer: (callback: () => void) => void) {
     this.#context = context;
-    this.#slots = new Pool(context.limits.connectionsMax);
+    this.#slots = new Slots('webSocketCallers', context.limits.connectionsMax, context.counts);
     this.#flushes = new ConnectionBatch(defer, (connection) => connection.flush());
     this.#turnEnds = new ConnectionBatch(
       (run) => context.clock.endOfTurn(run),
@@ -36,7 +36,7 @@ export class ConnectionHub {
     );
   }
 
-  attach(service: ServedService): void {
+  attach(service: ListenerService): void {
     this.#service = service;
     this.#unsubscribe = service.onLeaderChange((notice) => this.#onLeaderChange(notice));
     this.#onLeaderChange(service.leaderNotice);
@@ -47,7 +47,7 @@ export class ConnectionHub {
     if (this.#closing) return { status: 503, body: 'the server is shutting down\n' };
     if (this.#service === undefined) return { status: 503, body: 'this node is still recovering its data\n' };
     const { connectionsMax } = this.#context.limits;
-    if (this.#connections.size < connectionsMax) return this.#authenticateUpgrade(request);
+    if (this.#context.counts.webSockets.value < connectionsMax) return this.#authenticateUpgrade(request);
     this.stats.countRejection('ERAFT_OVERLOADED');
     return { status: 503, body: `this server has reached its limit of ${connectionsMax} connections\n` };
   }
@@ -82,11 +82,13 @@ export class ConnectionHub {
       leaderFrame: () => this.#leaderFrame,
       onClosed: (closed, code, unanswered) => {
         this.#connections.delete(closed);
+        this.#context.counts.webSockets.add(-1);
         this.stats.openConnections.add(-1);
         this.#context.logger.debug('client connection closed', { code, unanswered });
       },
     });
     this.#connections.add(connection);
+    this.#context.counts.webSockets.add(1);
     this.stats.opened += 1;
     this.stats.openConnections.add(1);
     return connection;
@@ -98,15 +100,14 @@ export class ConnectionHub {
   }
 
   /**
-   * Stops accepting frames, and closes each connection once its requests are answered. Closes all remaining ones after
-   * `drainMs`.
+   * Stops accepting frames, and closes each connection once its client has received the responses to its requests.
+   * Closes all remaining ones after `drainMs`.
    */
   async close(): Promise<void> {
     this.#closing = true;
     this.#unsubscribe?.();
     for (const connection of this.#connections) connection.closeWhenIdle();
-    const { framesInFlight } = this.stats;
-    if (framesInFlight.value > 0) await framesInFlight.drained(this.#context.clock, this.#context.limits.drainMs);
+    if (this.#connections.size > 0) await this.waitUntilEmpty(this.#context.limits.drainMs);
     for (const connection of this.#connections) connection.close(CLOSE_CODE.goingAway, 'the server is shutting down');
   }
 

@@ -32,10 +32,10 @@ export const CLOSE_CODE = { goingAway: 1001, protocol: 1002, unsupported: 1003, 
 const LARGE_FRAME_BYTES = 64 * 1024;
 const SLOW_READER_BYTES = 64 * 1024;
 
-/** Totals of all connections of a server. The first two fields are gauges. The others are cumulative counters. */
+/** Totals of all connections of a thread. The first two fields are gauges. The others are cumulative counters. */
 export class ConnectionStats {
   readonly openConnections = new DrainCounter();
-  readonly framesInFlight = new DrainCounter();
+  framesInFlight = 0;
   opened = 0;
   /** The number of request frames received. */
   frames = 0;
@@ -107,7 +107,8 @@ export class ClientConnection implements ConnectionEvents, Requester {
   readonly #watches = new NumberMap<true>();
   #framesThisTurn = 0;
   #shouldCloseWhenIdle = false;
-  #leaderSent = false;
+  /** True from the welcome frame until the client is told who the leader is. */
+  #needsLeader = false;
   #handshakeTimer: Timer | undefined;
 
   constructor(socket: BackendSocket, deps: ConnectionDeps) {
@@ -180,6 +181,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.#adminRequests.abandon();
     this.#countInFlight(-this.#inFlight.size, -this.#inFlightBytes);
     this.#workMeter?.onClose();
+    this.#deps.service.release?.(this);
     this.caller?.close();
     this.#stopHandshakeTimer();
     this.#deps.onClosed(this, code, this.#inFlight.size);
@@ -211,7 +213,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.caller?.recordBytesSent(frame.length);
     this.#workMeter?.onResponse(frame);
     // A leader announcement is unsolicited, so it completes no request.
-    if (kind === FRAME.leader) this.#leaderSent = true;
+    if (kind === FRAME.leader) this.#needsLeader = false;
     else this.#release(readRequestId(frame));
     // Copy the frame and send it later, unless it is large and the socket makes its own copy.
     if (frame.length < LARGE_FRAME_BYTES || this.#socket.copiesOnSend !== true) this.#enqueue(Buffer.from(frame));
@@ -241,9 +243,12 @@ export class ClientConnection implements ConnectionEvents, Requester {
     if (this.#state === 'open') this.#enqueue(frame);
   }
 
-  /** Sends the queued responses. */
+  /** Sends the queued responses. A welcome frame is followed by the leader, unless the service has announced that. */
   flush(): void {
-    if (this.#state !== 'closed') this.#writer.flush();
+    if (this.#state === 'closed') return;
+    if (this.#needsLeader) this.#writer.enqueue(this.#deps.leaderFrame());
+    this.#needsLeader = false;
+    this.#writer.flush();
   }
 
   /**
@@ -252,16 +257,23 @@ export class ClientConnection implements ConnectionEvents, Requester {
    */
   closeWhenIdle(): void {
     this.#shouldCloseWhenIdle = true;
-    if (this.#inFlight.size === this.#watches.size) this.close(CLOSE_CODE.goingAway, 'the server is shutting down');
+    if (this.#inFlight.size > this.#watches.size || !this.#beginClosing()) return;
+    const close = this.#socket.closeAfterDelivery ?? this.#socket.close;
+    close.call(this.#socket, CLOSE_CODE.goingAway, 'the server is shutting down');
   }
 
   close(code: number, reason: string): void {
-    if (!this.alive) return;
+    if (this.#beginClosing()) this.#socket.close(code, reason);
+  }
+
+  /** Returns false if the connection was already closing. */
+  #beginClosing(): boolean {
+    if (!this.alive) return false;
     this.flush();
     this.#stopHandshakeTimer();
     this.#writer.stopSlowReaderTimer();
     if (this.#state !== 'closed') this.#state = 'closing';
-    this.#socket.close(code, reason);
+    return true;
   }
 
   // ---- Handshake
@@ -281,7 +293,6 @@ export class ClientConnection implements ConnectionEvents, Requester {
     }
     this.#state = 'handshaking';
     this.#submit(header, bytes);
-    this.#sendLeader();
   }
 
   #handleHelloResponse(response: Uint8Array, isWelcome: boolean): void {
@@ -292,13 +303,9 @@ export class ClientConnection implements ConnectionEvents, Requester {
     }
     this.#stopHandshakeTimer();
     this.#state = 'open';
+    this.#needsLeader = true;
     this.#enqueue(Buffer.from(response));
     if ((decodeWelcome(frameBody(response)).features & FEATURE.bundles) !== 0n) this.#writer.enableBundles();
-  }
-
-  /** Announces the leader after the welcome frame, unless the service has already done so. */
-  #sendLeader(): void {
-    if (this.#state === 'open' && !this.#leaderSent) this.#enqueue(this.#deps.leaderFrame());
   }
 
   #onHandshakeTimeout(): void {
@@ -373,7 +380,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
   #countInFlight(frames: number, bytes: number): void {
     this.#inFlightBytes += bytes;
     this.#deps.pools.requests.adjust(bytes + frames * ITEM_OVERHEAD_BYTES, this.caller);
-    this.#deps.stats.framesInFlight.add(frames);
+    this.#deps.stats.framesInFlight += frames;
   }
 
   #release(requestId: number): void {

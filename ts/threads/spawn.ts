@@ -1,8 +1,7 @@
-// Starts the worker thread, without running any of the application's code in it.
+// Starts a worker thread, without running any of the application's code in it.
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { Worker } from 'node:worker_threads';
-import type { WorkerData } from './protocol.js';
+import { Worker, type WorkerOptions } from 'node:worker_threads';
 
 /**
  * The per-thread options of Node.js that the worker inherits. Others would load the application's code again, such as
@@ -11,12 +10,16 @@ import type { WorkerData } from './protocol.js';
 const INHERITED_OPTION =
   /^--(tls-(min|max)-v|dns-result-order=|no-network-family-autoselection|enable-source-maps|preserve-symlinks|no-warnings)/;
 
-/** Resolves when the worker has loaded its code. It has not touched the data directory by then. */
-export function spawnWorker(workerData: WorkerData): Promise<Worker> {
+/**
+ * Resolves when the worker has sent its first message, which means that it has loaded its code.
+ *
+ * @param entry - The path of its main module, relative to ts/.
+ */
+export function spawnWorker(entry: string, options: WorkerOptions): Promise<Worker> {
   return new Promise((resolve, reject) => {
     const { NODE_OPTIONS = '', ...env } = process.env;
     const execArgv = [...NODE_OPTIONS.split(/\s+/), ...process.execArgv].filter((arg) => INHERITED_OPTION.test(arg));
-    const worker = new Worker(entryPath(), { name: 'eraft', workerData, execArgv, env });
+    const worker = new Worker(join(sourceRoot(), entry), { ...options, execArgv, env });
     worker.once('message', () => resolve(worker));
     worker.on('error', reject);
     worker.once('exit', (code) => reject(new Error(`it exited with code ${code}`)));
@@ -24,10 +27,10 @@ export function spawnWorker(workerData: WorkerData): Promise<Worker> {
 }
 
 /** In a bundle, this file is part of the application. The worker then comes from the installed package, like the addon. */
-function entryPath(): string {
+function sourceRoot(): string {
   // In a CommonJS bundle, `import.meta` is empty.
   const ownPath = import.meta.url === undefined ? __filename : fileURLToPath(import.meta.url);
-  if (ownPath.endsWith('/ts/embed/worker/spawn.js')) return join(dirname(ownPath), 'main.js');
+  if (ownPath.endsWith('/ts/threads/spawn.js')) return dirname(dirname(ownPath));
   const { createRequire } = process.getBuiltinModule('node:module');
-  return join(dirname(createRequire(ownPath).resolve('eraft/package.json')), 'build/ts/embed/worker/main.js');
+  return join(dirname(createRequire(ownPath).resolve('eraft/package.json')), 'build/ts');
 }

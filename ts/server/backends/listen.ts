@@ -1,5 +1,16 @@
+// Binds the ports of the listeners.
+import type { ListenOptions } from 'node:net';
 import { EraftError } from '../../base/errors.js';
 import { describeNetworkError } from '../../base/network-errors.js';
+import { listenOnSharedPort } from '../../storage/index.js';
+import { LISTEN_BACKLOG } from '../limits.js';
+import type { BackendOptions } from './backend.js';
+
+/** Returns the argument for `net.Server.listen`. @throws The system error if a shared port cannot be bound. */
+export function listenOptions({ host, port, isPortShared }: Pick<BackendOptions, 'host' | 'port' | 'isPortShared'>) {
+  const socket = isPortShared ? { fd: listenOnSharedPort(host, port, /* isFirst */ false).fd } : { host, port };
+  return { ...socket, exclusive: true, backlog: LISTEN_BACKLOG } satisfies ListenOptions;
+}
 
 /** Explains why a port could not be bound, based on the `code` of the system error `cause`. */
 export function listenError(host: string, port: number, cause: Error): EraftError {

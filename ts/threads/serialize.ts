@@ -1,6 +1,6 @@
 // Prepares values for `postMessage`, which by itself drops the class and the fields of an error, and rejects proxies.
 import { types } from 'node:util';
-import { EraftError, isErrorCode } from '../../base/errors.js';
+import { EraftError, isErrorCode } from '../base/errors.js';
 
 /** Marks a serialized error, and holds the name of its class. */
 const ERROR_CLASS = '\0errorClass';

@@ -1,0 +1,60 @@
+// The counts that all listener threads of a server share, so that their limits cover the whole node.
+import { type SharedNumber, sharedNumbers } from '../../base/shared-numbers.js';
+import { SLOT_KINDS } from '../../kv/auth/quota.js';
+
+const NAMES = [
+  ...SLOT_KINDS,
+  'sockets',
+  'httpSockets',
+  'redisSockets',
+  'webSockets',
+  'redisConnections',
+  'redisSubscriptions',
+  /** The subscriptions and queries for which a thread follows the published messages. */
+  'redisFeedUsers',
+  'redisLastClientId',
+  /** Orders the events of different threads. */
+  'redisLastTicket',
+  'redisArrivalClockUs',
+] as const;
+
+export const sharedCounts = (memory?: SharedArrayBuffer) => sharedNumbers(NAMES, memory);
+
+export type SharedCounts = ReturnType<typeof sharedCounts>;
+
+/** Counts the TCP connections of one port, including idle ones and those in their TLS handshake. */
+export class SocketCount {
+  readonly threadCount: number;
+  /** The port's limit, divided by the number of threads. */
+  readonly maxPerThread: number;
+  readonly #ofPort: SharedNumber;
+  readonly #total: SharedNumber;
+  readonly #portMax: number;
+  readonly #totalMax: number;
+
+  constructor(ofPort: SharedNumber, portMax: number, { counts, limits, threadCount }: SocketCountDeps) {
+    this.threadCount = threadCount;
+    this.maxPerThread = portMax / threadCount;
+    this.#ofPort = ofPort;
+    this.#total = counts.sockets;
+    this.#portMax = portMax;
+    this.#totalMax = limits.socketsTotalMax;
+  }
+
+  /** Counts a new socket even if it exceeds a limit, and returns false then. */
+  add(): boolean {
+    const [ofPort, total] = [this.#ofPort.add(1), this.#total.add(1)];
+    return ofPort <= this.#portMax && total <= this.#totalMax;
+  }
+
+  remove(): void {
+    this.#ofPort.add(-1);
+    this.#total.add(-1);
+  }
+}
+
+interface SocketCountDeps {
+  readonly counts: SharedCounts;
+  readonly limits: { readonly socketsTotalMax: number };
+  readonly threadCount: number;
+}

@@ -1,0 +1,65 @@
+// Gives each restricted user its own client of the store. A client keeps its writes in order, so in a shared one every
+// user would wait behind another's backlog, range deletion, locked keys or retried scripts. Administrators share one.
+import { CALL_DEFAULTS, type KeyValueClient, type KeyValueClientOptions } from '../../client/key-value-client.js';
+import type { Caller } from '../../kv/auth/access-control.js';
+
+/** The work of a batch is charged only afterwards, so this limits how much of it a user can put ahead of others. */
+const RESTRICTED_BATCHES_MAX = 4;
+/** A client without connections is kept up to this number, because a new one must register sessions with the shards. */
+const KEPT_MAX = 256;
+/** The estimated memory of a small queued command. */
+const COMMAND_BYTES = 512;
+
+type Open<Client> = (options: Partial<KeyValueClientOptions>, user: string | undefined) => Client;
+
+export class UserClients<Client extends KeyValueClient> {
+  readonly #open: Open<Client>;
+  readonly #queueBytesMax: number;
+  readonly #restrictedBatchesMax: number;
+  readonly #inUse: () => readonly Client[];
+  readonly #byUser = new Map<string | undefined, Client>();
+
+  /** @param memoryBytes - The listener's memory for requests. A queue has room for all that it admits during an outage. */
+  constructor(open: Open<Client>, memoryBytes: number, threadCount: number, inUse: () => readonly Client[]) {
+    this.#open = open;
+    this.#queueBytesMax = Math.max(memoryBytes, CALL_DEFAULTS.queueBytesMax);
+    this.#restrictedBatchesMax = Math.ceil(RESTRICTED_BATCHES_MAX / threadCount);
+    this.#inUse = inUse;
+  }
+
+  of(caller: Caller | undefined): Client {
+    const user = caller?.fairShare && caller.name;
+    const existing = this.#byUser.get(user);
+    if (existing !== undefined) return existing;
+    if (this.#byUser.size >= KEPT_MAX) this.#closeUnused();
+    const client = this.#open(
+      {
+        queueBytesMax: this.#queueBytesMax,
+        queueCommandsMax: this.#queueBytesMax / COMMAND_BYTES,
+        sessionBatchesMax: user === undefined ? undefined : this.#restrictedBatchesMax,
+      },
+      user,
+    );
+    this.#byUser.set(user, client);
+    return client;
+  }
+
+  /**
+   * Discards the commands that are unfinished after `timeoutMs`, once their connections have closed. They would otherwise be sent again when the
+   * quorum returns, long after their clients have repeated them on another node.
+   */
+  async closeAll(timeoutMs = 1): Promise<void> {
+    const clients = [...this.#byUser.values()];
+    this.#byUser.clear();
+    await Promise.all(clients.map((client) => client.close({ timeoutMs })));
+  }
+
+  #closeUnused(): void {
+    const inUse = new Set(this.#inUse());
+    for (const [user, client] of this.#byUser) {
+      if (user === undefined || inUse.has(client)) continue;
+      this.#byUser.delete(user);
+      void client.close({ timeoutMs: 1 });
+    }
+  }
+}

@@ -1,0 +1,119 @@
+// Carries the requests of a listener thread's connections to the Raft thread, and their responses back.
+import { EraftError } from '../../base/errors.js';
+import type { SendCapacity } from '../../base/send-capacity.js';
+import { setImmediate } from '../../base/timers.js';
+import { ADMIN } from '../../kv/auth/access-control.js';
+import type { Requester } from '../../kv/requester.js';
+import { encodeError } from '../../proto/connection-frames.js';
+import { FRAME, readFrameHeader } from '../../proto/frame.js';
+import type { ThreadLink } from '../../threads/link.js';
+import { END_OF_CONNECTION, type RaftThreadMethods, SEND_CAPACITIES, type ThreadData } from './protocol.js';
+
+/** Room for each of the connections that a server allows by default to open and to make a call. */
+const UNREAD_CALLS_MAX = 65_536;
+
+interface Connection {
+  readonly id: number;
+  readonly requester: Requester;
+  /** What the Raft thread knows about the requester. */
+  reportedCapacity: SendCapacity | undefined;
+}
+
+export class FrameRelay {
+  readonly #link: ThreadLink<RaftThreadMethods>;
+  readonly #data: ThreadData;
+  readonly #poolCapacity: () => SendCapacity;
+  readonly #byRequester = new Map<Requester, Connection>();
+  readonly #byId = new Map<number, Connection>();
+  /** The connections that cannot accept every response, as far as the Raft thread knows. */
+  readonly #constrained = new Set<Connection>();
+  #lastId = 0;
+  #isResumeScheduled = false;
+
+  /** @param poolCapacity - Returns what the thread's pool of responses can accept. */
+  constructor(link: ThreadLink<RaftThreadMethods>, data: ThreadData, poolCapacity: () => SendCapacity) {
+    this.#link = link;
+    this.#data = data;
+    this.#poolCapacity = poolCapacity;
+  }
+
+  /**
+   * Returns an error while the Raft thread has too much unread input. A listener's own limits do not bound that input,
+   * because a request stops counting towards them when its client leaves.
+   */
+  checkBacklog(): EraftError | undefined {
+    const { bytesInFlightTotalMax, redisBytesTotalMax } = this.#data.limits;
+    const { unreadBytes, unreadMessages } = this.#link;
+    if (unreadBytes < bytesInFlightTotalMax + redisBytesTotalMax && unreadMessages < UNREAD_CALLS_MAX) return undefined;
+    return new EraftError('ERAFT_OVERLOADED', "this node's Raft thread has not yet read earlier requests; retry later");
+  }
+
+  send(frame: Uint8Array, requester: Requester): void {
+    const error = frame[0] === FRAME.cancelWatch ? undefined : this.checkBacklog();
+    if (error !== undefined) {
+      const { group, request } = readFrameHeader(frame);
+      requester.reply(encodeError(error, group, request));
+    } else if (requester.alive) {
+      const connection = this.#byRequester.get(requester) ?? this.#open(requester);
+      this.#reportCapacity(connection);
+      this.#link.sendFrame(connection.id, frame);
+    }
+  }
+
+  release(requester: Requester): void {
+    const connection = this.#byRequester.get(requester);
+    if (connection === undefined) return;
+    this.#byRequester.delete(requester);
+    this.#byId.delete(connection.id);
+    this.#constrained.delete(connection);
+    this.#link.sendFrame(connection.id, END_OF_CONNECTION);
+  }
+
+  onResponse(connectionId: number, frame: Uint8Array): void {
+    const connection = this.#byId.get(connectionId);
+    if (connection?.requester.alive) connection.requester.reply(frame);
+    // The reply may have ended the connection.
+    if (connection !== undefined && this.#byId.has(connectionId)) this.#reportCapacity(connection);
+  }
+
+  /** Called after each batch of responses. */
+  publishPoolCapacity(): void {
+    const index = SEND_CAPACITIES.indexOf(this.#poolCapacity());
+    if (index < Atomics.exchange(this.#data.sendCapacity, 0, index)) this.#link.notifyLatest('resume', 'resumeReads');
+  }
+
+  /** Called whenever a client has read responses. */
+  onResponsesRead(): void {
+    const isConstrained = this.#constrained.size > 0 || Atomics.load(this.#data.sendCapacity, 0) !== 0;
+    if (!isConstrained || this.#isResumeScheduled) return;
+    this.#isResumeScheduled = true;
+    setImmediate(() => {
+      this.#isResumeScheduled = false;
+      this.publishPoolCapacity();
+      for (const connection of this.#constrained) this.#reportCapacity(connection);
+    });
+  }
+
+  #open(requester: Requester): Connection {
+    do this.#lastId = (this.#lastId + 1) >>> 0;
+    while (this.#byId.has(this.#lastId));
+    const { caller, isShared = false, user, sendCapacity } = requester;
+    const connection = { id: this.#lastId, requester, reportedCapacity: sendCapacity };
+    this.#byRequester.set(requester, connection);
+    this.#byId.set(connection.id, connection);
+    if (sendCapacity !== undefined && sendCapacity !== 'any') this.#constrained.add(connection);
+    const login = caller && { ...caller.login, isAdmin: caller.isPermitted(ADMIN) };
+    if (login !== undefined || isShared)
+      this.#link.notify('open', connection.id, { login, isShared, user, sendCapacity });
+    return connection;
+  }
+
+  #reportCapacity(connection: Connection): void {
+    const { sendCapacity } = connection.requester;
+    if (sendCapacity === undefined || sendCapacity === connection.reportedCapacity) return;
+    connection.reportedCapacity = sendCapacity;
+    if (sendCapacity === 'any') this.#constrained.delete(connection);
+    else this.#constrained.add(connection);
+    this.#link.notify('setSendCapacity', connection.id, sendCapacity);
+  }
+}

@@ -1,0 +1,204 @@
+// The Raft thread's end of the link to one listener thread. It passes that thread's frames and calls to the node, and
+// gives the thread what it needs to decide and to read by itself: the node's state, its accounts and its read routes.
+import type { Clock } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
+import type { SendCapacity } from '../../base/send-capacity.js';
+import { ADMIN, type Caller } from '../../kv/auth/access-control.js';
+import type { SharedAccess } from '../../kv/auth/user-handler.js';
+import type { KvNode } from '../../kv/kv-node.js';
+import type { Requester } from '../../kv/requester.js';
+import type { KvService } from '../../kv/service.js';
+import { encodeError } from '../../proto/connection-frames.js';
+import { FRAME, readFrameHeader } from '../../proto/frame.js';
+import { publishRoutes } from '../../threads/direct-reads.js';
+import { type ThreadLink, UNREAD_BYTES_MAX } from '../../threads/link.js';
+import type { Reports } from '../node-interface.js';
+import {
+  type ConnectionFields,
+  type ListenerMethods,
+  type MirroredState,
+  type NodeMethods,
+  SEND_CAPACITIES,
+  type ThreadData,
+} from './protocol.js';
+
+/** Stands in for a `Requester` on the listener thread. */
+class RemoteRequester implements Requester {
+  alive = true;
+  isShared = false;
+  user: string | undefined;
+  caller: Caller | undefined;
+  /** True if the credentials were revoked before the connection's first frame arrived here. */
+  isRejected = false;
+  /** What the listener thread has last reported. Undefined if the requester has no backpressure of its own. */
+  reportedCapacity: SendCapacity | undefined;
+  readonly #id: number;
+  readonly #relay: NodeRelay;
+
+  constructor(id: number, relay: NodeRelay) {
+    this.#id = id;
+    this.#relay = relay;
+  }
+
+  get sendCapacity(): SendCapacity {
+    return this.#relay.sendCapacityWith(this.reportedCapacity);
+  }
+
+  reply(frame: Uint8Array): void {
+    if (this.alive) this.#relay.respond(this.#id, frame);
+  }
+}
+
+export class NodeRelay {
+  readonly methods: Omit<NodeMethods, keyof Reports>;
+  readonly #service: KvService;
+  readonly #link: ThreadLink<ListenerMethods>;
+  readonly #data: ThreadData;
+  readonly #clock: Clock;
+  readonly #access: SharedAccess;
+  readonly #stopPublishingRoutes: () => void;
+  readonly #requesters = new Map<number, RemoteRequester>();
+  readonly #backups = new Map<number, ReturnType<KvService['backup']>>();
+  #sentState: MirroredState;
+
+  constructor({ service, storageToken }: KvNode, link: ThreadLink<ListenerMethods>, data: ThreadData, clock: Clock) {
+    this.#service = service;
+    this.#link = link;
+    this.#data = data;
+    this.#clock = clock;
+    this.methods = this.#defineMethods();
+    this.#access = service.users.share((accounts) => link.call('onAccounts', accounts));
+    this.#sentState = this.#readState();
+    link.notify('serve', { storageToken, accounts: this.#access.accounts, state: this.#sentState });
+    this.#stopPublishingRoutes = publishRoutes(service.readRoutes, data.readSlots, (routes, version) =>
+      link.notifyLatest('routes', 'onRoutes', routes, version),
+    );
+  }
+
+  onFrame(connectionId: number, frame: Uint8Array): void {
+    const requester = this.#requesterOf(connectionId);
+    if (frame.length === 0) this.#release(connectionId, requester);
+    else if (!requester.isRejected && !requester.caller?.isClosed) this.#service.handle(frame, requester);
+    else if (frame[0] !== FRAME.cancelWatch) {
+      const { group, request } = readFrameHeader(frame);
+      // Retryable, because the listener thread is about to close the connection, and the client may have a new token.
+      const error = new EraftError('ERAFT_UNAVAILABLE', 'the token or the rights of this user have changed; retry');
+      requester.reply(encodeError(error, group, request));
+    }
+  }
+
+  /** Sends a response after the state that it implies, so that its client's next request does not see an older one. */
+  respond(connectionId: number, frame: Uint8Array): void {
+    const { role, shardCount, isAnyDiskFull, isStopped } = this.#service;
+    const sent = this.#sentState;
+    if (
+      role !== sent.role ||
+      shardCount !== sent.shardCount ||
+      isAnyDiskFull !== sent.isAnyDiskFull ||
+      isStopped !== sent.isStopped
+    )
+      this.sendState();
+    this.#link.sendFrame(connectionId, frame);
+  }
+
+  /**
+   * A requester's own report arrives only after a round trip. Until then, the capacities of the link and of the thread's
+   * pool bound what all requesters together are sent.
+   */
+  sendCapacityWith(reported: SendCapacity | undefined): SendCapacity {
+    if (reported === 'none' || this.#link.unreadBytes >= UNREAD_BYTES_MAX) return 'none';
+    const ofPool = reported && SEND_CAPACITIES[Atomics.load(this.#data.sendCapacity, 0)];
+    return (ofPool === 'any' ? reported : ofPool) ?? 'any';
+  }
+
+  sendState(): void {
+    this.#sentState = this.#readState();
+    this.#link.notifyLatest('nodeState', 'onState', this.#sentState);
+  }
+
+  /** Called when the thread has exited. */
+  close(): void {
+    this.#access.unsubscribe();
+    this.#stopPublishingRoutes();
+    for (const [id, requester] of this.#requesters) this.#release(id, requester);
+    for (const id of this.#backups.keys()) this.#endBackup(id).catch(() => undefined);
+  }
+
+  #readState(): MirroredState {
+    const service = this.#service;
+    return {
+      nodeId: service.nodeId,
+      clientAddress: service.clientAddress,
+      isStopped: service.isStopped,
+      role: service.role,
+      leader: service.leader,
+      leaderNotice: service.leaderNotice,
+      canReachLeader: service.canReachLeader,
+      reachesQuorum: service.reachesQuorum,
+      notReadyReason: service.notReadyReason,
+      notReplicatingReason: service.notReplicatingReason,
+      isAnyDiskFull: service.isAnyDiskFull,
+      isSplit: service.isSplit,
+      shardCount: service.shardCount,
+      leaderlessRanges: service.leaderlessRanges,
+      access: this.#access.state(),
+      hasAgreedTime: service.unixMs() !== undefined,
+      readAt: this.#clock.now(),
+    };
+  }
+
+  #defineMethods(): NodeRelay['methods'] {
+    const service = this.#service;
+    return {
+      open: (connectionId, fields) => this.#open(this.#requesterOf(connectionId), fields),
+      setSendCapacity: (connectionId, capacity) => {
+        this.#requesterOf(connectionId).reportedCapacity = capacity;
+        service.resumeReads();
+      },
+      resumeReads: () => service.resumeReads(),
+      readBarrier: (group) => service.readBarrier(group),
+      meterReads: (...args) => service.meterReads(...args),
+      clusterStatus: (...args) => service.clusterStatus(...args),
+      safeToStop: (id) => service.safeToStop(id),
+      recordEvent: (event) => service.eventLog.record(event),
+      listEvents: (filter, isAdmin) => service.eventLog.list(filter, { isPermitted: () => isAdmin }),
+      compact: () => service.snapshots.compact(),
+      readBackup: async (id, mayWait) => {
+        const backup = this.#backups.get(id) ?? service.backup(() => Atomics.load(mayWait, 0) === 1);
+        this.#backups.set(id, backup);
+        return (await backup.next()).value ?? undefined;
+      },
+      endBackup: (id) => this.#endBackup(id),
+    };
+  }
+
+  #open(requester: RemoteRequester, { login, isShared, user, sendCapacity }: ConnectionFields): void {
+    Object.assign(requester, { isShared, user, reportedCapacity: sendCapacity });
+    if (login === undefined) return;
+    const caller = this.#service.access.callerForLogin(login);
+    // The listener thread may have authorized the frames with rights that it has not yet learned to be revoked.
+    requester.isRejected = EraftError.is(caller) || caller.isPermitted(ADMIN) !== login.isAdmin;
+    if (!EraftError.is(caller)) requester.caller = caller;
+  }
+
+  #requesterOf(connectionId: number): RemoteRequester {
+    let requester = this.#requesters.get(connectionId);
+    if (requester === undefined) {
+      requester = new RemoteRequester(connectionId, this);
+      this.#requesters.set(connectionId, requester);
+    }
+    return requester;
+  }
+
+  #release(connectionId: number, requester: RemoteRequester): void {
+    this.#requesters.delete(connectionId);
+    requester.alive = false;
+    requester.caller?.close();
+  }
+
+  async #endBackup(id: number): Promise<void> {
+    const backup = this.#backups.get(id);
+    this.#backups.delete(id);
+    await backup?.return();
+  }
+}

@@ -1,0 +1,173 @@
+// The node as the listeners of a listener thread see it. Access decisions, the node's state and most reads need no
+// message. Everything else goes to the Raft thread (node-relay.ts).
+import { type Bytes, keyText } from '../../base/bytes.js';
+import type { Clock } from '../../base/clock.js';
+import type { Logger } from '../../base/logger.js';
+import type { SendCapacity } from '../../base/send-capacity.js';
+import { AccessControl, ADMIN, ALLOW_ALL_POLICY } from '../../kv/auth/access-control.js';
+import { Accounts, type AccountsCopy } from '../../kv/auth/accounts.js';
+import { AuditLog } from '../../kv/auth/audit.js';
+import type { Requester } from '../../kv/requester.js';
+import type { LeaderNotice } from '../../proto/connection-frames.js';
+import type { DirectReads } from '../../threads/direct-reads.js';
+import type { ThreadLink } from '../../threads/link.js';
+import type { ListenerService, NodeState, Reports } from '../node-interface.js';
+import { DirectReadQueue } from './direct-read-queue.js';
+import { FrameRelay } from './frame-relay.js';
+import type { MirroredState, RaftThreadMethods, ServedNodeCopy, ThreadData } from './protocol.js';
+
+const POLL_MS = 100;
+/** If the Raft thread has sent no state for this long, the probes fail, as they would without listener threads. */
+const SILENCE_MS_MAX = 5_000;
+const SILENT_STATE = {
+  role: 'failed',
+  reachesQuorum: false,
+  notReadyReason: `the Raft thread has not responded for ${SILENCE_MS_MAX} ms`,
+} as const;
+/** Within this distance from the time that the Raft thread has sent, the local wall clock is the more precise one. */
+const WALL_CLOCK_TOLERANCE_MS = 5;
+
+interface RemoteServiceDeps {
+  readonly link: ThreadLink<RaftThreadMethods>;
+  readonly data: ThreadData;
+  readonly storage: DirectReads;
+  /** Shows the time of the Raft thread's clock. */
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly poolCapacity: () => SendCapacity;
+}
+
+export class RemoteService implements Omit<ListenerService, keyof NodeState> {
+  readonly access: AccessControl;
+  readonly frames: FrameRelay;
+  readonly cachedReads: DirectReadQueue;
+  readonly reports: Reports = {
+    metrics: () => this.#call('metrics'),
+    trend: (afterMs) => this.#call('trend', afterMs),
+  };
+  readonly eventLog: ListenerService['eventLog'] = {
+    list: (filter, caller) => this.#call('listEvents', filter, caller?.isPermitted(ADMIN) ?? true),
+  };
+  readonly snapshots = { compact: () => this.#call('compact') };
+  readonly #link: ThreadLink<RaftThreadMethods>;
+  readonly #clock: Clock;
+  /** Undefined if access control is disabled. */
+  readonly #accounts: Accounts | undefined;
+  readonly #leaderListeners = new Set<(notice: LeaderNotice) => void>();
+  #state: MirroredState;
+  #lastBackupId = 0;
+
+  private constructor({ accounts, state }: ServedNodeCopy, deps: RemoteServiceDeps) {
+    const { link, data, storage, clock, logger, poolCapacity } = deps;
+    this.#link = link;
+    this.#clock = clock;
+    this.#state = state;
+    const costBudget = (): number => this.#state.access.costBudget;
+    this.#accounts = accounts && new Accounts(undefined, clock, () => this.#unixMs, costBudget, accounts.maxAgeMs);
+    this.access = new AccessControl(
+      this.#accounts?.policyWith(() => this.#state.access.acceptsCertificates) ?? ALLOW_ALL_POLICY,
+      new AuditLog(logger, clock, (event) => link.notify('recordEvent', event)),
+    );
+    this.frames = new FrameRelay(link, data, poolCapacity);
+    this.cachedReads = new DirectReadQueue({
+      storage,
+      clock,
+      send: (frame, requester) => this.frames.send(frame, requester),
+      readBarrier: (group) => this.#call('readBarrier', group),
+      meterReads: (...args) => link.notifyLatest('meter', 'meterReads', ...args),
+    });
+    if (accounts !== undefined) this.setAccounts(accounts);
+  }
+
+  /** Returns a service that has the fields of the latest `NodeState` as its own. */
+  static create(node: ServedNodeCopy, deps: RemoteServiceDeps): RemoteService & ListenerService {
+    const service = new RemoteService(node, deps);
+    service.setState(node.state);
+    service.#poll();
+    return service as RemoteService & NodeState;
+  }
+
+  setState(state: MirroredState): void {
+    const hasNewLeader = JSON.stringify(state.leaderNotice) !== JSON.stringify(this.#state.leaderNotice);
+    const { access, ...fields } = state;
+    this.#state = state;
+    Object.assign(this, fields);
+    this.#accounts?.markConfirmed(access.confirmedAt);
+    if (hasNewLeader) for (const listener of this.#leaderListeners) listener(state.leaderNotice);
+  }
+
+  setAccounts(accounts: AccountsCopy): void {
+    this.#accounts?.load(accounts);
+    this.access.revalidateCallers();
+  }
+
+  #poll(): void {
+    this.#clock.after(POLL_MS, () => this.#poll());
+    if (this.#accounts?.pollTokenExpiry()) this.access.revalidateCallers();
+    if (this.#clock.now() - this.#state.readAt > SILENCE_MS_MAX) Object.assign(this, SILENT_STATE);
+  }
+
+  handle(frame: Uint8Array, requester: Requester): void {
+    this.cachedReads.handle(frame, requester);
+  }
+
+  release(requester: Requester): void {
+    this.frames.release(requester);
+  }
+
+  resumeReads(): void {
+    this.frames.onResponsesRead();
+  }
+
+  onLeaderChange(listener: (notice: LeaderNotice) => void): () => void {
+    this.#leaderListeners.add(listener);
+    return () => this.#leaderListeners.delete(listener);
+  }
+
+  isShardLeaderless(key: Bytes): boolean {
+    const text = keyText(key);
+    return this.#state.leaderlessRanges.some(([start, end]) => start <= text && (end === undefined || text < end));
+  }
+
+  unixMs(): number | undefined {
+    return this.#state.hasAgreedTime ? this.#unixMs : undefined;
+  }
+
+  /** A jump of the local wall clock counts only once the Raft thread has accepted it. */
+  get #unixMs(): number {
+    const { access, readAt } = this.#state;
+    const [extrapolated, local] = [access.unixMs + this.#clock.now() - readAt, Date.now()];
+    return Math.abs(local - extrapolated) <= WALL_CLOCK_TOLERANCE_MS ? local : Math.floor(extrapolated);
+  }
+
+  clusterStatus(timeoutMs?: number, withUsage?: boolean): ReturnType<ListenerService['clusterStatus']> {
+    return this.#call('clusterStatus', timeoutMs, withUsage);
+  }
+
+  safeToStop(id: number): ReturnType<ListenerService['safeToStop']> {
+    return this.#call('safeToStop', id);
+  }
+
+  async *backup(shouldWait: () => boolean): AsyncGenerator<Uint8Array, void, undefined> {
+    const id = ++this.#lastBackupId;
+    const mayWait = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
+    const publish = (): number => Atomics.store(mayWait, 0, Number(shouldWait()));
+    const timer = setInterval(publish, POLL_MS);
+    try {
+      for (;;) {
+        publish();
+        const chunk = await this.#call('readBackup', id, mayWait);
+        if (chunk === undefined) return;
+        yield chunk;
+      }
+    } finally {
+      clearInterval(timer);
+      await this.#link.call('endBackup', id);
+    }
+  }
+
+  readonly #call: ThreadLink<RaftThreadMethods>['call'] = (method, ...args) => {
+    const error = this.frames.checkBacklog();
+    return error === undefined ? this.#link.call(method, ...args) : Promise.reject(error);
+  };
+}

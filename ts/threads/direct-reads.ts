@@ -1,0 +1,167 @@
+// Synchronous reads from the storage of a node that runs on another thread.
+//
+// SAFETY: a thread other than the node's serves reads.
+// Claim:   a linearizable read sees every acknowledged write, and no read starts on a replica that the node has
+//          revoked.
+// Why:     a linearizable read needs a read lease or a `ReadBarrier`. The storage engine checks both, and ends a lease
+//          if the node's thread exits. That thread changes the version in shared memory before it sends new routes, so
+//          the old ones are unusable even while this thread receives no messages. The state machine reports a miss for
+//          a key that a split has moved.
+// Tested:  test/integration/embed/worker.test.ts, test/integration/server/listener-threads.test.ts
+import type { Bytes } from '../base/bytes.js';
+import { partitionPoint } from '../base/search.js';
+import type { ReadBarrier } from '../kv/reads/read-round.js';
+import type { ReadRoutePublisher, ReadRoutes } from '../kv/reads/read-routes.js';
+import { type CachedValue, RedisLookup, ValueLookup } from '../kv/reads/value-lookup.js';
+import type { RedisReplies } from '../proto/redis-reads.js';
+import { attachStorage, type Storage } from '../storage/index.js';
+
+/** The positions of the counters that the two threads share. Only the reading thread counts reads, modulo 2³². */
+export const READ_SLOT = { routesVersion: 0, reads: 1, readKeys: 2, leaseReads: 3 } as const;
+const READ_COUNTERS = ['reads', 'readKeys', 'leaseReads'] as const;
+
+export function createReadSlots(): Int32Array {
+  return new Int32Array(new SharedArrayBuffer(Object.keys(READ_SLOT).length * Int32Array.BYTES_PER_ELEMENT));
+}
+
+/**
+ * Runs on the node's thread. Passes the routes to `send`, for `DirectReads.setRoutes`, and adds the other thread's reads
+ * to the node's metrics. Returns a function that ends both.
+ */
+export function publishRoutes(
+  publisher: Pick<ReadRoutePublisher, 'subscribe'>,
+  slots: Int32Array,
+  send: (routes: ReadRoutes, version: number) => void,
+): () => void {
+  const counted = new Int32Array(slots.length);
+  return publisher.subscribe({
+    onRoutes: (routes) => send(routes, invalidateRoutes(slots)),
+    addReadCounts(counters) {
+      for (const name of READ_COUNTERS) {
+        const slot = READ_SLOT[name];
+        const count = Atomics.load(slots, slot);
+        counters[name] += (count - (counted[slot] as number)) >>> 0;
+        counted[slot] = count;
+      }
+    },
+  });
+}
+
+/** Stops direct reads at once. Returns the version that the next routes must have. */
+export function invalidateRoutes(slots: Int32Array): number {
+  return (Atomics.add(slots, READ_SLOT.routesVersion, 1) + 1) | 0;
+}
+
+export class DirectReads {
+  readonly #slots: Int32Array;
+  #attached: { readonly storage: Storage; readonly values: ValueLookup; readonly redis: RedisLookup } | undefined;
+  #routes: ReadRoutes = { starts: [], groups: [], ledGroups: [], error: undefined };
+  #routesVersion = 0;
+  #detaching: Promise<void> | undefined;
+  #roles = new Map<number | undefined, 'leader' | 'other'>();
+
+  constructor(slots: Int32Array) {
+    this.#slots = slots;
+  }
+
+  attach(token: number): void {
+    try {
+      this.use(attachStorage(token, /* onProgress */ () => undefined));
+    } catch {
+      // The storage has closed in the meantime. Every read is then a miss.
+    }
+  }
+
+  use(storage: Storage): void {
+    const { stateMachine } = storage;
+    this.#attached = { storage, values: new ValueLookup(stateMachine), redis: new RedisLookup(stateMachine) };
+  }
+
+  setRoutes(routes: ReadRoutes, version: number): void {
+    this.#routes = routes;
+    this.#routesVersion = version;
+    this.#roles = new Map(routes.groups.map((group) => [group, 'other']));
+    for (const group of routes.ledGroups) this.#roles.set(group, 'leader');
+  }
+
+  /** Returns undefined if the group's replica on this node must not be read. */
+  roleIn(group: number): 'leader' | 'other' | undefined {
+    return this.#hasCurrentRoutes ? this.#roles.get(group) : undefined;
+  }
+
+  /** See `LeaseStore.logTime`. */
+  leaseLogTime(group: number): number | undefined {
+    return this.roleIn(group) && this.#attached?.storage.leases.logTime(group);
+  }
+
+  /** See `CachedReads.getCached`. */
+  getCached(key: Bytes): CachedValue {
+    if (this.#routes.error !== undefined) throw this.#routes.error;
+    return this.#lookUp(key, /* isLinearizable */ false);
+  }
+
+  /** See `CachedReads.tryRead`. */
+  tryRead(key: Bytes, isLinearizable: boolean): CachedValue {
+    try {
+      const value = this.#lookUp(key, isLinearizable);
+      // The storage engine counts the single keys that are read under a lease.
+      if (value !== null) this.countRead(/* keyCount */ 1, /* isLeased */ false);
+      return value;
+    } catch {
+      return null;
+    }
+  }
+
+  /** See `CachedReads.tryReadRedis`. */
+  tryReadRedis(group: number, batch: Uint8Array, keyCount: number, isLinearizable: boolean): RedisReplies | undefined {
+    const logTime = isLinearizable ? this.leaseLogTime(group) : this.roleIn(group) && 0;
+    if (logTime === undefined) return undefined;
+    const replies = this.#attached?.redis.read(group, batch, isLinearizable ? 'leased' : 'applied', logTime);
+    if (replies !== undefined) this.countRead(keyCount, isLinearizable);
+    return replies;
+  }
+
+  /**
+   * See `KvStateMachine.readDirect`. Returns the number of bytes in `out`, which is zero if the first batch cannot be
+   * read. The caller counts the reads that it uses.
+   */
+  readBatches(group: number, batches: Uint8Array, out: Uint8Array, barrier: ReadBarrier | undefined): number {
+    try {
+      const stateMachine = this.roleIn(group) && this.#attached?.storage.stateMachine;
+      const output = stateMachine?.readDirect(group, batches, out, barrier?.index, barrier?.dueCutoff);
+      return output?.kind === 'written' ? output.bytes : 0;
+    } catch {
+      return 0; // The node reports why its storage has failed.
+    }
+  }
+
+  countRead(keyCount: number, isLeased: boolean): void {
+    (this.#slots[READ_SLOT.reads] as number)++;
+    (this.#slots[READ_SLOT.readKeys] as number) += keyCount;
+    if (isLeased) (this.#slots[READ_SLOT.leaseReads] as number) += keyCount;
+  }
+
+  /** Stops reading at once. If the node's thread has died, this also closes the storage and unlocks the directory. */
+  async detach(): Promise<void> {
+    const storage = this.#attached?.storage;
+    this.#attached = undefined;
+    this.#detaching ??= storage?.close();
+    await this.#detaching;
+  }
+
+  get #hasCurrentRoutes(): boolean {
+    return Atomics.load(this.#slots, READ_SLOT.routesVersion) === this.#routesVersion;
+  }
+
+  #lookUp(key: Bytes, isLinearizable: boolean): CachedValue {
+    const reader = this.#attached?.values;
+    if (reader === undefined || !reader.setKey(key) || !this.#hasCurrentRoutes) return null;
+    const { starts, groups } = this.#routes;
+    const group = groups[starts.length > 1 ? indexOfShard(starts, reader.latin1Key) : 0];
+    return group === undefined ? null : reader.read(group, /* needsLease */ isLinearizable);
+  }
+}
+
+function indexOfShard(starts: readonly string[], key: string): number {
+  return partitionPoint(starts, (start) => start <= key) - 1;
+}
