@@ -103,6 +103,7 @@ export class EnduranceCluster {
     const files = { ca: 'ca.crt', cert: `node-${id}.crt`, key: `node-${id}.key` };
     const flags = [
       ...SIZE_FLAGS,
+      '--listener-threads=2',
       ...['--redis-listen', `${HOST}:${redisPort}`, '--check-interval-ms', String(this.#checkIntervalMs)],
       ...Object.entries(files).flatMap(([name, file]) => [`--tls-${name}`, this.#path(`certs/${file}`)]),
       // Node 1 starts the cluster alone, and all others join it.

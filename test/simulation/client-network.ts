@@ -18,6 +18,7 @@ import type { ServerLimits } from '../../ts/server/limits.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import { type ConnectionOptions, SimulatedConnection } from './connection.js';
+import { createDirectReadQueue } from './direct-reads.js';
 import { HttpExchange, type HttpRequest, type HttpResponse } from './http-exchange.js';
 import type { InvariantChecker } from './invariant-checker.js';
 import { SimulatedListeners } from './listeners.js';
@@ -41,6 +42,8 @@ export interface ClientNetworkOptions {
   readonly latencyMs: () => number;
   /** The limits of the nodes' servers. */
   readonly limits: ServerLimits;
+  /** See `RunOptions.directReads`. */
+  readonly directReads?: boolean;
   readonly random: () => number;
 }
 
@@ -115,10 +118,21 @@ export class ClientNetwork {
 
   /** Opens the listeners of the node's new process, and resets the connections to earlier processes on its machine. */
   async onNodeStarted(node: SimulatedNode): Promise<void> {
-    const { kvNode, clock } = node;
-    if (kvNode === null || clock === null) throw new Error(`node ${node.id} is not running`);
+    const { kvNode, storage, clock } = node;
+    if (kvNode === null || storage === null || clock === null) throw new Error(`node ${node.id} is not running`);
     const { limits, random, checker } = this.options;
-    const listeners = new SimulatedListeners({ kvNode, clock, unixMs: node.unixMs, random, limits, checker });
+    const directReads = this.options.directReads
+      ? createDirectReadQueue(kvNode.service, storage, clock, random)
+      : undefined;
+    const listeners = new SimulatedListeners({
+      kvNode,
+      clock,
+      unixMs: node.unixMs,
+      random,
+      limits,
+      directReads,
+      checker,
+    });
     this.#listeners.set(clock, listeners);
     await listeners.open();
     this.#lastNodeByAddress.set(clientAddressOf(node.machineId), node);

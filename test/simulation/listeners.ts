@@ -14,6 +14,7 @@ import type { BackendHandlers, HttpBackend } from '../../ts/server/backends/back
 import type { ServerLimits } from '../../ts/server/limits.js';
 import type { ServerEnvironment } from '../../ts/server/server.js';
 import { Server } from '../../ts/server/server.js';
+import type { DirectReadQueue } from '../../ts/server/threads/direct-read-queue.js';
 import { ClientConnection } from '../../ts/server/websocket/connection.js';
 import type { InvariantChecker } from './invariant-checker.js';
 
@@ -26,6 +27,8 @@ export interface ListenersDeps {
   readonly unixMs: () => number;
   readonly random: Random;
   readonly limits: ServerLimits;
+  /** Set if the listeners read as they do on a listener thread. */
+  readonly directReads: DirectReadQueue | undefined;
   /** Observes the frames between the server's in-process clients and the key-value service. */
   readonly checker: Pick<InvariantChecker, 'onRequest' | 'onResponse'>;
 }
@@ -51,10 +54,10 @@ export class SimulatedListeners {
   }
 
   async open(): Promise<void> {
-    const { kvNode, limits, checker } = this.#deps;
+    const { kvNode, limits } = this.#deps;
     const redis = { listen: { host: '127.0.0.1', port: REDIS_PORT } };
     this.#server = await Server.listen({ port: PORT, redis, limits, environment: this.#environment() });
-    this.#server.serve({ service: observedService(kvNode.service, checker), metrics: () => kvNode.metrics() });
+    this.#server.serve({ service: observedService(kvNode.service, this.#deps), metrics: () => kvNode.metrics() });
   }
 
   /** The client through which an application that embeds the node uses it. It is built like that of a `Store`. */
@@ -157,7 +160,7 @@ class MemoryTcpServer extends EventEmitter {
  * Wraps the service to report the requests of in-process clients and their responses to the checker. The frames of
  * WebSocket clients are reported by client-network.ts.
  */
-function observedService(service: KvService, checker: ListenersDeps['checker']): KvService {
+function observedService(service: KvService, { checker, directReads }: ListenersDeps): KvService {
   const observed = new WeakSet<Requester>();
   const observe = (requester: Requester): void => {
     observed.add(requester);
@@ -173,8 +176,9 @@ function observedService(service: KvService, checker: ListenersDeps['checker']):
         if (!observed.has(requester)) observe(requester);
         checker.onRequest(requester, frame);
       }
-      service.handle(frame, requester);
+      (directReads ?? service).handle(frame, requester);
     },
+    ...(directReads && { cachedReads: directReads as unknown as KvService['cachedReads'] }),
     // The server samples all nodes' statuses for the web console. They contain RocksDB's statistics, which are not
     // deterministic.
     nodeStatuses: async () => [],

@@ -41,6 +41,8 @@ export interface RunOptions {
    * keep to the protocol's assumption: they do not jump, and their drift is limited.
    */
   readonly readLeaseMs: number;
+  /** Whether the listeners answer reads from the storage, under a lease or after a barrier, as listener threads do. */
+  readonly directReads: boolean;
   /** Whether the cost budget changes while expensive scripts run. */
   readonly budgetWorkload: boolean;
   /** Whether clients must authenticate, and an administrator creates and revokes users. */
@@ -180,6 +182,7 @@ export function drawOptions(seed: number): RunOptions {
     coordinationWorkload: new Prng(seed, 'services').chance(0.3),
     checkIntervalMs: new Prng(seed, 'checks').pick([0, 1_000]),
     readLeaseMs: drawReadLease(new Prng(seed, 'leases')),
+    directReads: new Prng(seed, 'direct-reads').chance(0.3),
     budgetWorkload: new Prng(seed, 'budgets').chance(0.2),
     callbackFraction: new Prng(seed, 'callbacks').pick([0, 0.02, 0.05]),
     ...drawWorkloads(new Prng(seed, 'workloads')),

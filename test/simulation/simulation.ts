@@ -250,6 +250,7 @@ export class Simulation implements SimulationContext {
         onResponse: (connection, frame) => this.checker.onResponse(connection, frame),
       },
       latencyMs,
+      directReads: options.directReads,
       // Idempotency keys must outlast the jump from virtual to real time in restore-check.ts.
       limits: { ...DEFAULT_SERVER_LIMITS, pauseBytes: options.pauseBytes, idempotencyRetentionMs: 2 ** 50 },
       random: new Prng(options.seed, 'servers').next,

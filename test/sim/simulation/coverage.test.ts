@@ -29,6 +29,7 @@ async function run(seed: number, ...settings: readonly string[]): Promise<Run> {
       'checkIntervalMs=0',
       'idleMs=0',
       'readLeaseMs=0',
+      'directReads=false',
       'budgetWorkload=false',
       'callbackFraction=0',
       ...settings,
