@@ -1,6 +1,6 @@
 // Limits the CPU time or the memory of processes with Linux control groups (cgroups), version 1 or 2. Each process gets
 // a child of the benchmark's own cgroup, so any limits on the benchmark still apply to it.
-import { existsSync, mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { BenchError } from './errors.js';
 import type { Workspace } from './workspace.js';
@@ -54,6 +54,23 @@ const findOwnCgroup = (controller: Limit['controller']): Cgroup | undefined =>
  * @throws BenchError if this system or user cannot set the limit.
  */
 export function limitProcesses(workspace: Workspace, pids: readonly number[], limit: Limit): void {
+  applyLimit(workspace, limit, (changes, parent) => {
+    if (parent.version === 2) changes.enableController(parent.dir, limit.controller);
+    for (const pid of pids) changes.createChild(parent.dir, String(pid), [pid], settingsOf(limit, parent));
+  });
+}
+
+/** Like `limitProcesses`, for each thread that a process has now. It needs version 1 of cgroups. */
+export function limitThreads(workspace: Workspace, pid: number, cores: number): void {
+  const limit = { controller: 'cpu', cores } as const;
+  applyLimit(workspace, limit, (changes, parent) => {
+    if (parent.version === 2) throw new Error('a limit for each thread needs version 1 of cgroups');
+    for (const thread of readdirSync(`/proc/${pid}/task`))
+      changes.createChild(parent.dir, thread, [], { ...settingsOf(limit, parent), tasks: thread });
+  });
+}
+
+function applyLimit(workspace: Workspace, limit: Limit, apply: (changes: CgroupChanges, parent: Cgroup) => void): void {
   const changes = new CgroupChanges();
   // This runs before the workspace kills the processes, because a dying process cannot leave its cgroup.
   process.prependListener('exit', changes.undo);
@@ -64,8 +81,7 @@ export function limitProcesses(workspace: Workspace, pids: readonly number[], li
   try {
     const parent = findOwnCgroup(limit.controller);
     if (parent === undefined) throw new Error('no cgroup file system with that controller is mounted');
-    if (parent.version === 2) changes.enableController(parent.dir, limit.controller);
-    for (const pid of pids) changes.createChild(parent.dir, String(pid), [pid], settingsOf(limit, parent));
+    apply(changes, parent);
   } catch (error) {
     throw new BenchError(
       `cannot set a ${limit.controller} limit: ${(error as Error).message}. Run as root, or in a delegated cgroup: ` +

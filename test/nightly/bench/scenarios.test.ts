@@ -11,15 +11,17 @@ import { listFiles } from '../../support/sources.js';
 
 /** The other competitors would have to be compiled first. */
 const WITH_COMPETITORS = ['valkey', 'bullmq'];
-const NEED_CGROUPS = ['cold-data', 'scale'];
+const NEED_CGROUPS = ['cold-data', 'scale', 'thread-quota'];
 /** These leave out cases that differ only in their size, or that take several seconds each however small they are. */
 const SELECTIONS: Readonly<Record<string, readonly string[]>> = {
   'cold-data': ['--only', 'conditional put'],
   'cold-start': ['--only', 'get'],
   connections: ['--only', ' 64 connections'],
   hostile: ['--only', 'all together'],
+  'listener-threads': ['--only', 'Redis'],
   micro: ['--only', 'get', '--only', 'apply', '--only', 'encode'],
   scale: ['--system', '6 nodes'],
+  'thread-quota': ['--only', 'Redis get'],
   valkey: ['--only', '50 pipelines', '--only', 'GET'],
 };
 
