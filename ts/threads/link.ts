@@ -137,11 +137,12 @@ export class ThreadLink<Remote extends Methods<Remote>> {
   }
 
   #send(message: Message): void {
-    this.#flush();
+    this.flush();
     this.#post(message);
   }
 
-  #flush(): void {
+  /** Sends the pending frames and the deferred notifications now, even if the link is congested. */
+  flush(): void {
     this.#frames.flush();
     // The node's state goes first, because the receivers of its events read it.
     const state = this.#deferredByTopic.get('nodeState');
@@ -184,7 +185,7 @@ export class ThreadLink<Remote extends Methods<Remote>> {
     else if (message.kind === 'error') this.#takeCall(message.id)?.reject(message.error);
     else if (message.kind === 'log') this.#options.logger?.[message.level](message.message, message.fields);
     else {
-      this.#flush();
+      this.flush();
       this.#options.onDrained?.();
     }
   }

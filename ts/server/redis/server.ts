@@ -93,7 +93,7 @@ export class RedisServer {
   readonly #connections = new Set<RedisConnection>();
   readonly #server: Server;
   readonly #siblings: Siblings;
-  readonly #shutdownSteps: Record<'consumersEnded' | 'othersClosed', ReturnType<Siblings['barrier']>>;
+  readonly #shutdownSteps: Record<'consumersEnded' | 'othersClosed', ReturnType<Siblings['rendezvous']>>;
   #tlsAcceptor: TlsAcceptor | undefined;
   #attached: Attachment | undefined;
   #unsubscribeLeaderChange: (() => void) | undefined;
@@ -102,7 +102,10 @@ export class RedisServer {
     this.#options = options;
     const siblings = options.siblings ?? new Siblings();
     this.#siblings = siblings;
-    this.#shutdownSteps = { consumersEnded: siblings.barrier('consumers'), othersClosed: siblings.barrier('others') };
+    this.#shutdownSteps = {
+      consumersEnded: siblings.rendezvous('consumers'),
+      othersClosed: siblings.rendezvous('others'),
+    };
     const { redisBytesTotalMax } = options.limits;
     this.memory = new Pool(redisBytesTotalMax, { eviction: { kind: 'largest', overdraft: REPLY_BYTES_MAX } });
     this.#server = options.createTcpServer({

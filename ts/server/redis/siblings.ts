@@ -6,11 +6,12 @@
 //         calls `receiveUpdates` whenever its socket delivers input.
 // Tested: test/integration/server/listener-threads.test.ts
 import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
+import { errorMessage } from '../../base/errors.js';
 import { nextTick } from '../../base/timers.js';
 
 type Operation = (...args: never[]) => unknown;
 type Question = readonly [id: number, name: string, args: readonly unknown[]];
-type Answer = readonly [id: number, value: unknown];
+type Answer = readonly [id: number, value: unknown, failure?: string];
 
 interface Message {
   readonly update?: readonly [name: string, args: readonly unknown[]];
@@ -48,7 +49,7 @@ export class Siblings {
     this.#updateCount = updateCount;
   }
 
-  /** Returns a function that runs `answer` on every thread that has not closed. This thread's result comes first. */
+  /** Returns a function that runs `answer` on every open thread, this one first. It omits undefined results. */
   query<Args extends unknown[], T>(name: string, answer: (...args: Args) => T | Promise<T>) {
     this.#operations.set(name, answer as unknown as Operation);
     return async (...args: Args): Promise<NonNullable<T>[]> => {
@@ -57,8 +58,8 @@ export class Siblings {
     };
   }
 
-  /** Returns a function that resolves when every thread has called it or has closed, with the values of those calls. */
-  barrier(name: string): (value: number) => Promise<number[]> {
+  /** Returns a function for one use. It resolves when every thread has called it or has closed, with their values. */
+  rendezvous(name: string): (value: number) => Promise<number[]> {
     let arrive: (value: number) => void;
     const arrived = new Promise<number>((resolve) => {
       arrive = resolve;
@@ -127,9 +128,12 @@ export class Siblings {
     for (const [id, name, args] of questions)
       void Promise.resolve()
         .then(() => run(name, args))
-        .then((value) => this.#outboxOf(sibling).answers.push([id, value]));
-    for (const [id, value] of answers) {
-      sibling.unanswered.get(id)?.(value);
+        .then(
+          (value) => this.#outboxOf(sibling).answers.push([id, value]),
+          (error) => this.#outboxOf(sibling).answers.push([id, undefined, errorMessage(error)]),
+        );
+    for (const [id, value, failure] of answers) {
+      sibling.unanswered.get(id)?.(failure === undefined ? value : Promise.reject(new Error(failure)));
       sibling.unanswered.delete(id);
     }
   }

@@ -31,7 +31,7 @@ const OUTPUT_START = FRAME_HEADER_BYTES - BATCH_HEADER_BYTES;
 const TURN_BYTES = 4 * MiB;
 /** Reads that wait longer for a barrier are sent as requests. The Raft thread then finds out why, and enforces deadlines. */
 const BARRIER_WAIT_MS_MAX = 250;
-/** The node learns about a shard's load from at most one read in this time. */
+/** A thread reports at most one read in this time, with the number of keys read in its group since the last one. */
 const METER_INTERVAL_MS = 10;
 const [GROUP_OFFSET, DEADLINE_OFFSET] = [4, 12];
 
@@ -129,6 +129,11 @@ export class DirectReadQueue {
     this.#deps.readBarrier(group).then(finish, () => finish());
   }
 
+  /**
+   * The engine writes one result for each of the first reads of a call: its length, which is zero for a miss, and its
+   * body. It writes nothing if it cannot serve the first. Each response's frame header is written over the end of the
+   * previous result, which `reply` has copied by then.
+   */
   #serve(group: number, reads: Read[], logTime: number, barrier: ReadBarrier | undefined): void {
     const { storage, clock } = this.#deps;
     const output = this.#output;
@@ -136,7 +141,8 @@ export class DirectReadQueue {
     let next = 0;
     for (let bytesLeft = TURN_BYTES; next < reads.length && bytesLeft > 0; ) {
       const input = this.#packInput(reads, next, logTime);
-      const written = input.length && storage.readBatches(group, input, output.subarray(OUTPUT_START), barrier);
+      const written =
+        input.length === 0 ? 0 : storage.readBatches(group, input, output.subarray(OUTPUT_START), barrier);
       if (written === 0) missed.push(reads[next++] as Read);
       for (let offset = OUTPUT_START; offset < OUTPUT_START + written; ) {
         const [read, length] = [reads[next++] as Read, u32At(output, offset)];
@@ -148,7 +154,7 @@ export class DirectReadQueue {
         offset += paddedReadBytes(length);
       }
       // A miss may have read as much as fits before it gave up.
-      bytesLeft -= written || (input.length && OUTPUT_BYTES);
+      bytesLeft -= written === 0 && input.length > 0 ? OUTPUT_BYTES : written;
     }
     if (next < reads.length) clock.endOfTurn(() => this.#serve(group, reads.slice(next), logTime, barrier));
     if (barrier === undefined && missed.length > 0) this.#awaitBarrier(group, missed);

@@ -103,8 +103,7 @@ export class FrameRelay {
     this.#byId.set(connection.id, connection);
     if (sendCapacity !== undefined && sendCapacity !== 'any') this.#constrained.add(connection);
     const login = caller && { ...caller.login, isAdmin: caller.isPermitted(ADMIN) };
-    if (login !== undefined || isShared)
-      this.#link.notify('open', connection.id, { login, isShared, user, sendCapacity });
+    this.#link.notify('open', connection.id, { login, isShared, user, sendCapacity });
     return connection;
   }
 

@@ -134,9 +134,10 @@ class ListenerThread {
       await this.#listeners?.close();
     } finally {
       this.#siblings.close();
-      await this.#storage.detach();
-      this.#port.unref();
-      this.#clocks.clock.after(EXIT_GRACE_MS, () => process.exit());
+      await this.#storage.detach().finally(() => {
+        this.#port.unref();
+        this.#clocks.clock.after(EXIT_GRACE_MS, () => process.exit());
+      });
     }
   }
 }

@@ -76,7 +76,8 @@ export class NodeRelay {
   }
 
   onFrame(connectionId: number, frame: Uint8Array): void {
-    const requester = this.#requesterOf(connectionId);
+    const requester = this.#requesters.get(connectionId);
+    if (requester === undefined) return;
     if (frame.length === 0) this.#release(connectionId, requester);
     else if (!requester.isRejected && !requester.caller?.isClosed) this.#service.handle(frame, requester);
     else if (frame[0] !== FRAME.cancelWatch) {
@@ -96,8 +97,10 @@ export class NodeRelay {
       shardCount !== sent.shardCount ||
       isAnyDiskFull !== sent.isAnyDiskFull ||
       isStopped !== sent.isStopped
-    )
+    ) {
       this.sendState();
+      this.#link.flush();
+    }
     this.#link.sendFrame(connectionId, frame);
   }
 
@@ -107,8 +110,9 @@ export class NodeRelay {
    */
   sendCapacityWith(reported: SendCapacity | undefined): SendCapacity {
     if (reported === 'none' || this.#link.unreadBytes >= UNREAD_BYTES_MAX) return 'none';
-    const ofPool = reported && SEND_CAPACITIES[Atomics.load(this.#data.sendCapacity, 0)];
-    return (ofPool === 'any' ? reported : ofPool) ?? 'any';
+    if (reported === undefined) return 'any'; // an in-process client, whose responses do not wait in the pool
+    const ofPool = SEND_CAPACITIES[Atomics.load(this.#data.sendCapacity, 0)] as SendCapacity;
+    return ofPool === 'any' ? reported : ofPool;
   }
 
   sendState(): void {
@@ -150,9 +154,10 @@ export class NodeRelay {
   #defineMethods(): NodeRelay['methods'] {
     const service = this.#service;
     return {
-      open: (connectionId, fields) => this.#open(this.#requesterOf(connectionId), fields),
+      open: (connectionId, fields) => this.#open(connectionId, fields),
       setSendCapacity: (connectionId, capacity) => {
-        this.#requesterOf(connectionId).reportedCapacity = capacity;
+        const requester = this.#requesters.get(connectionId);
+        if (requester !== undefined) requester.reportedCapacity = capacity;
         service.resumeReads();
       },
       resumeReads: () => service.resumeReads(),
@@ -172,22 +177,16 @@ export class NodeRelay {
     };
   }
 
-  #open(requester: RemoteRequester, { login, isShared, user, sendCapacity }: ConnectionFields): void {
+  #open(connectionId: number, { login, isShared, user, sendCapacity }: ConnectionFields): void {
+    const requester = new RemoteRequester(connectionId, this);
+    this.#requesters.set(connectionId, requester);
     Object.assign(requester, { isShared, user, reportedCapacity: sendCapacity });
     if (login === undefined) return;
     const caller = this.#service.access.callerForLogin(login);
-    // The listener thread may have authorized the frames with rights that it has not yet learned to be revoked.
+    // The listener thread may not have learned of a change of the user yet, and closes the connection when it does. The
+    // change is not confirmed until then, so only administrative requests must be stopped earlier: they could undo it.
     requester.isRejected = EraftError.is(caller) || caller.isPermitted(ADMIN) !== login.isAdmin;
     if (!EraftError.is(caller)) requester.caller = caller;
-  }
-
-  #requesterOf(connectionId: number): RemoteRequester {
-    let requester = this.#requesters.get(connectionId);
-    if (requester === undefined) {
-      requester = new RemoteRequester(connectionId, this);
-      this.#requesters.set(connectionId, requester);
-    }
-    return requester;
   }
 
   #release(connectionId: number, requester: RemoteRequester): void {

@@ -28,7 +28,7 @@ import type { SiblingPorts } from '../redis/siblings.js';
 /** A frame without bytes tells the Raft thread that its connection has ended. */
 export const END_OF_CONNECTION = new Uint8Array(0);
 
-/** `ThreadData.sendCapacity` holds an index into this list. */
+/** From the most to the least. `ThreadData.sendCapacity` holds an index into this list. */
 export const SEND_CAPACITIES = ['any', 'small', 'none'] as const;
 
 export interface ThreadData {

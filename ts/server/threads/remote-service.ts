@@ -156,7 +156,7 @@ export class RemoteService implements Omit<ListenerService, keyof NodeState> {
     try {
       for (;;) {
         publish();
-        const chunk = await this.#call('readBackup', id, mayWait);
+        const chunk = await this.#link.call('readBackup', id, mayWait);
         if (chunk === undefined) return;
         yield chunk;
       }
