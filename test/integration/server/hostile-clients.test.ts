@@ -502,6 +502,7 @@ async function runHostileClient(
 /** The node closes each connection that it has accepted in vain. Those that it never accepts are reset instead. */
 async function runConnectionBurst(dial: Dial): Promise<void> {
   const held = await dialMany(dial, FEW_SOCKETS.socketsMax);
+  for (const socket of held) await exchange(socket, HEALTH, /ok\n$/); // shows that a thread has accepted it
   const { remotePort: port = 0 } = held[0] as Socket;
   const wereReset = await Promise.all(
     Array.from({ length: 3 * STEPS_PER_TURN }, () => {

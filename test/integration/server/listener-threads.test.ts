@@ -238,6 +238,18 @@ threadsTest(
   { auth: true, rootToken: ROOT_TOKEN },
 );
 
+threadsTest(
+  'a node with a thread that does not load a revocation is reported as unconfirmed',
+  async ({ node, server }) => {
+    await using client = await Client.connect(server.address, { token: ROOT_TOKEN });
+    await client.users.add('app', { read: [''] });
+    const { id } = await client.users.issue('app');
+    node.service.users.share(() => Promise.reject(new Error('injected')));
+    await assert.rejects(client.users.revoke('app', id), { code: 'ERAFT_UNCONFIRMED' });
+  },
+  { auth: true, rootToken: ROOT_TOKEN },
+);
+
 threadsTest('the probes fail while the Raft thread hangs, and recover with it', async ({ server }) => {
   const probe = `while ((await fetch('http://${server.address}/health')).ok) await new Promise((run) => setTimeout(run, 200));
     console.log((await fetch('http://${server.address}/ready')).status);`;

@@ -30,6 +30,8 @@ export interface ShardedHarnessOptions {
   readonly options?: Partial<KvNodeOptions>;
   readonly labelsOf?: SimulationOptions['labelsOf'];
   readonly serverLimits?: Partial<ServerLimits>;
+  /** See `RunOptions.directReads`. */
+  readonly directReads?: boolean;
 }
 
 export const DIGIT_KEYS = [...'0123456789'];
@@ -47,12 +49,19 @@ export class ShardedHarness implements AsyncDisposable {
   /** The default client, which `open` creates. */
   #client: Client | null = null;
 
-  private constructor({ seed, nodes, options = {}, labelsOf, serverLimits }: ShardedHarnessOptions) {
+  private constructor({
+    seed,
+    nodes,
+    options = {},
+    labelsOf,
+    serverLimits,
+    directReads = false,
+  }: ShardedHarnessOptions) {
     const ids = Array.from({ length: nodes }, (_, i) => i + 1);
     this.sim = new Simulation({ seed, ids, options, labelsOf });
     const { time, random } = this.sim;
     this.#network = new ClientNetwork({
-      ...{ time, random, limits: { ...DEFAULT_SERVER_LIMITS, ...serverLimits } },
+      ...{ time, random, directReads, limits: { ...DEFAULT_SERVER_LIMITS, ...serverLimits } },
       trace: new Trace(() => time.now(), null),
       nodes: () => this.sim.nodes,
       checker: { onRequest: () => undefined, onResponse: () => undefined },
