@@ -1,11 +1,13 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import type { ClusterStatus } from '../../../ts/proto/status.js';
 import { CLI_PATH, cleanEnvironment } from '../../support/cli.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../../support/directories.js';
 import { eventually } from '../../support/eventually.js';
+import { connectRaw } from '../../support/http.js';
 import { freePort } from '../../support/ports.js';
 
 const TIMEOUT = { timeout: TEST_TIMEOUT_MS };
@@ -51,3 +53,21 @@ for (const [name, signal, flags] of [
     }),
   );
 }
+
+test('a node stops in order although a Redis command waits for a quorum', TIMEOUT, (t) =>
+  withTempDir(async (dir) => {
+    const peers = `--peers=1=127.0.0.1:${await freePort()},2=127.0.0.1:${await freePort()}`;
+    const redisPort = await freePort();
+    const [{ child }, other] = await Promise.all([
+      serve(t, join(dir, '1'), ['--id=1', peers, `--redis-listen=127.0.0.1:${redisPort}`]),
+      serve(t, join(dir, '2'), ['--id=2', peers]),
+    ]);
+    other.child.kill('SIGKILL');
+    await once(other.child, 'exit');
+    const socket = await connectRaw(redisPort);
+    socket.write('set a b\r\n');
+    child.kill('SIGTERM');
+    assert.deepEqual(await once(child, 'exit'), [0, null]);
+    socket.destroy();
+  }),
+);

@@ -36,6 +36,8 @@ const STOP_TIMEOUT_MS = 9_500;
 const CLOSE_MS_MIN = 4_500;
 /** How much of that time the requests in flight may take. */
 const IN_FLIGHT_MS = 2_000;
+/** How much of it is kept for closing the node. */
+const NODE_CLOSE_MS = 1_500;
 
 /**
  * Runs a node until it receives a stop signal, `supervisorPipe` closes, or the node fails in a way that a restart may
@@ -129,8 +131,10 @@ async function shutDown({ server, node }: RunningNode, drainPeriodMs: number, lo
     process.exit(EXIT.failure);
   }, timeoutMs);
   // Transfers leadership to other nodes before the listeners close.
-  await server.transferAndClose(node);
-  await node.close();
+  const serverClosed = server.transferAndClose(node);
+  // Redis commands in flight may wait for a quorum for longer. They end when the node closes.
+  await Promise.race([serverClosed, delay(timeoutMs - NODE_CLOSE_MS, undefined, { ref: false })]);
+  await Promise.all([node.close(), serverClosed]);
   clearTimeout(forceExitTimer);
   logger.info('stopped', { event: 'stopped' });
 }
