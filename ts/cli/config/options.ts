@@ -116,7 +116,7 @@ const NETWORK_OPTIONS = {
   ),
   listenerThreads: option(
     integer(0),
-    'The number of threads that serve client connections, beside the thread that runs Raft. With 0, that thread serves them too. Linux only. Default: 0 with fewer than 4 usable CPUs; otherwise 2 fewer than the CPUs, at most 8, and fewer if `memoryBytes` is small.',
+    'The number of threads that serve client connections, beside the thread that runs Raft. With 0, that thread serves them too. Linux only, and at most 64. Each takes at least 64 MiB of the read cache. Default: 0 with fewer than 4 usable CPUs; otherwise 2 fewer than the CPUs, at most 8, and fewer if `memoryBytes` is small. The log line `serving` shows the result.',
   ),
   drainPeriodMs: option(
     integer(0, '<ms>'),

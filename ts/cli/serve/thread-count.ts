@@ -24,8 +24,10 @@ export function checkListenerThreads(threads: number, memoryBytes: number): void
     threads <= LISTENER_THREADS_MAX,
     `listenerThreads is ${threads}, but must be at most ${LISTENER_THREADS_MAX}`,
   );
+  let fitting = threads;
+  while (fitting > 0 && cacheBytesWithThreads(memoryBytes, fitting) <= 0) fitting--;
   assertSetting(
-    cacheBytesWithThreads(memoryBytes, threads) > 0,
-    `listenerThreads is ${threads}, but a memoryBytes of ${memoryBytes} has no room for them. Raise memoryBytes, or use fewer threads`,
+    fitting === threads,
+    `listenerThreads is ${threads}, but a memoryBytes of ${memoryBytes} has room for only ${fitting}. Raise memoryBytes, or use fewer threads`,
   );
 }
