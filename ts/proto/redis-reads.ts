@@ -142,11 +142,16 @@ function writeBytes(out: Uint8Array, offset: number, bytes: Uint8Array): number 
   return offset + length;
 }
 
-/** Sets the log time from which a ReadBatch's commands compute TTLs. @throws ERAFT_BAD_REQUEST */
-export function setRedisLogTime(readBatch: Uint8Array, logTime: number): void {
+/** Returns the position of the u64 log time from which a ReadBatch's commands compute TTLs. @throws ERAFT_BAD_REQUEST */
+export function redisLogTimeOffset(readBatch: Uint8Array): number {
   const { start, count } = new TableReader(readBatch).vector(READ_BATCH_SLOT, 1);
   if (count < HEADER_BYTES) throw malformed('the Redis reads are truncated');
-  putU64(readBatch, start, Math.floor(logTime));
+  return start;
+}
+
+/** If the fields of a hostile batch overlap, it may be malformed afterwards. @throws ERAFT_BAD_REQUEST */
+export function setRedisLogTime(readBatch: Uint8Array, logTime: number): void {
+  putU64(readBatch, redisLogTimeOffset(readBatch), Math.floor(logTime));
 }
 
 /** Returns true if a ReadBatch may read keys that it does not list. @throws ERAFT_BAD_REQUEST */

@@ -18,7 +18,7 @@ export interface NodeFrameHandler extends ClientFrameHandler {
 }
 
 /** What the listeners know about the node and its cluster. On a listener thread it may be a moment old. */
-export interface NodeState {
+export interface ServedNodeState {
   readonly nodeId: number;
   readonly leader: NodeAddress | undefined;
   /** The reason why the node cannot serve its users. Undefined if it can. */
@@ -41,7 +41,7 @@ export interface NodeState {
 }
 
 /** A read-only view of the node and its cluster. */
-export interface NodeView extends NodeState {
+export interface NodeView extends ServedNodeState {
   safeToStop(id: number): Promise<StopSafety>;
   /** Returns true if the store has several shards and the shard of `key` has no leader. */
   isShardLeaderless(key: Bytes): boolean;

@@ -199,10 +199,13 @@ authNodeTest(
     await authenticated.ping();
     // A tenth of `redisConnectionsMax`, here one connection, may be unauthenticated.
     const first = waitForClose(await connectRaw(node.redisPort));
+    // Each listener thread has its own slots.
+    for (let i = 0; i < 16 * LISTENER_THREADS; i++) await connectRaw(node.redisPort);
     const second = await connectRaw(node.redisPort);
+    const secondClosed = waitForClose(second);
     await first;
     second.write(`*2\r\n$4\r\nauth\r\n$1000000\r\n${'x'.repeat(200_000)}`);
-    await waitForClose(second);
+    await secondClosed;
     assert.equal(await authenticated.set('a', 'x'.repeat(1_000_000)), 'OK');
   },
   { tuning: { redisConnectionsMax: 10, handshakeMs: HOUR_MS } },

@@ -13,14 +13,15 @@ import { GiB, MiB } from '../../../ts/base/limits.js';
 import { defaultListenerThreads } from '../../../ts/cli/serve/thread-count.js';
 import { Client } from '../../../ts/client.js';
 import { KvNode, type KvNodeOptions } from '../../../ts/kv/kv-node.js';
-import { FRAME } from '../../../ts/proto/frame.js';
+import { encodeHello } from '../../../ts/proto/connection-frames.js';
+import { encodeFrame, FRAME, META_GROUP } from '../../../ts/proto/frame.js';
 import { Server } from '../../../ts/server/server.js';
 import { parseHostPort } from '../../../ts/transport/address.js';
 import { bearerHeader, ROOT_TOKEN, SMALL_STORE_OPTIONS } from '../../support/access-control.js';
 import { CLI_PATH, cleanEnvironment, eraft } from '../../support/cli.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../../support/directories.js';
 import { eventually } from '../../support/eventually.js';
-import { HTTP_BACKENDS, http } from '../../support/http.js';
+import { HTTP_BACKENDS, http, TestWebSocket } from '../../support/http.js';
 import { freePort } from '../../support/ports.js';
 import { collectMessages, HOST } from '../../support/redis.js';
 
@@ -248,6 +249,36 @@ threadsTest(
     await assert.rejects(client.users.revoke('app', id), { code: 'ERAFT_UNCONFIRMED' });
   },
   { auth: true, rootToken: ROOT_TOKEN },
+);
+
+threadsTest('a read whose fields overlap is rejected', async ({ server }) => {
+  // A table at 4, whose only field `redis` starts at 16. So does its vtable, which the log time overwrites.
+  const body = Buffer.alloc(80);
+  for (const [i, word] of [4, -12, 4, 40, 20 | (8 << 16), 0, 0, 0, 4 << 16].entries()) body.writeInt32LE(word, 4 * i);
+  assert.equal((await http(server.port, '/v1/kv/a')).status, 404);
+  const socket = await TestWebSocket.open(server.port, '/v1/ws');
+  socket.send(encodeHello({ versionMin: 2, versionMax: 2, features: 0n, client: '' }));
+  socket.send(encodeFrame(FRAME.read, META_GROUP, /* requestId */ 1, /* deadlineMs */ 0, body));
+  while ((await socket.next())[0] !== FRAME.error);
+  assert.equal((await http(server.port, '/health')).status, 200);
+});
+
+threadsTest(
+  'concurrent requests for a report share calls to the Raft thread',
+  async ({ t, node, server, redisClients }) => {
+    const redises = await redisClients();
+    const status = await node.service.clusterStatus();
+    let [running, runningMax] = [0, 0];
+    t.mock.method(node.service, 'clusterStatus', async () => {
+      runningMax = Math.max(runningMax, ++running);
+      await redises[0].ping();
+      running--;
+      return status;
+    });
+    await Promise.all(redises.slice(1).map((redis) => redis.call('SENTINEL', 'MASTERS')));
+    await Promise.all(redises.map(() => http(server.port, '/v1/status')));
+    assert.ok(runningMax <= 2, `${runningMax} calls ran at once`);
+  },
 );
 
 threadsTest('the probes fail while the Raft thread hangs, and recover with it', async ({ server }) => {

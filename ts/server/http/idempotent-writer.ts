@@ -24,7 +24,7 @@ import { COMMAND, COMMAND_FLAG, createCommand, encodeCommands, operandOf } from 
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { BATCH_STATUS, type CommandResult, decodeResultBatch, rejectionOf } from '../../proto/result-batch.js';
 import type { ServerLimits } from '../limits.js';
-import type { NodeFrameHandler, NodeState } from '../node-interface.js';
+import type { NodeFrameHandler, ServedNodeState } from '../node-interface.js';
 import type { HttpContext } from './exchange.js';
 import { badRequest } from './parse.js';
 import { HttpProblem } from './problem.js';
@@ -78,7 +78,7 @@ interface Applied {
   readonly revision: number;
 }
 
-type ShardedService = NodeFrameHandler & Pick<NodeState, 'isSplit'>;
+type ShardedService = NodeFrameHandler & Pick<ServedNodeState, 'isSplit'>;
 type TableLimits = Pick<ServerLimits, 'idempotencyRetentionMs' | 'idempotencyBytesMax'>;
 
 export class IdempotentWriter {

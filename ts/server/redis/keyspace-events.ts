@@ -1,9 +1,10 @@
 // Translates changes of keys to Redis keyspace notifications, and holds the `notify-keyspace-events` setting.
 import { CHANGE, type RawChange } from '../../proto/change-frames.js';
 import { EVENTS_BY_CAUSE, type KeyspaceEvent } from '../../proto/generated/redis-events.js';
-import type { RedisContext } from './context.js';
+import type { SharedCounts } from '../common/shared-counts.js';
 import { splitStoredKey } from './databases.js';
 import { throwRedisError, toByteString } from './replies.js';
+import type { Siblings } from './siblings.js';
 
 const DELETED: KeyspaceEvent = ['g', 'del'];
 /**
@@ -37,14 +38,19 @@ function eventsOf(kind: number, cause: number): readonly KeyspaceEvent[] {
     : events;
 }
 
+interface KeyspaceEventsDeps {
+  readonly siblings: Siblings;
+  readonly counts: SharedCounts;
+}
+
 export class KeyspaceEvents {
-  readonly #context: Pick<RedisContext, 'siblings' | 'counts'>;
+  readonly #context: KeyspaceEventsDeps;
   readonly #setOnSiblings: (flags: string, ticket: number) => void;
   #flags = `${EVENT_CLASSES}KE`;
   /** That of the latest CONFIG SET, which wins over concurrent ones on other threads. */
   #ticket: number | undefined;
 
-  constructor(context: Pick<RedisContext, 'siblings' | 'counts'>) {
+  constructor(context: KeyspaceEventsDeps) {
     this.#context = context;
     this.#setOnSiblings = context.siblings.update('keyspace events', this.#set.bind(this));
   }

@@ -15,12 +15,14 @@
 //          silent, such as an XACK after an XADD, the stream's readers wait for its next change.
 // Tested:  test/integration/redis/blocking.test.ts, test/integration/redis/wait-queues.test.ts
 import { fromLatin1 } from '../../base/bytes.js';
+import type { Clock } from '../../base/clock.js';
 import { sleep, type Timer } from '../../base/clock.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { type FairShare, WORK_PER_REQUEST } from '../../kv/auth/quota.js';
 import { CHANGE, type RawChange } from '../../proto/change-frames.js';
-import type { RedisContext } from './context.js';
+import type { SharedCounts } from '../common/shared-counts.js';
 import { isSilent } from './keyspace-events.js';
+import type { Siblings } from './siblings.js';
 
 /** A watch outlives its last waiter by this time, because a worker usually blocks on the same key again. */
 const LINGER_MS = 1_000;
@@ -65,7 +67,11 @@ interface AwaitedKey {
   resume?: () => void;
 }
 
-type WaitQueuesDeps = Pick<RedisContext, 'clock' | 'siblings' | 'counts'>;
+interface WaitQueuesDeps {
+  readonly clock: Clock;
+  readonly siblings: Siblings;
+  readonly counts: SharedCounts;
+}
 
 /** Keys are stored keys, with one character per byte. */
 export class WaitQueues {

@@ -15,9 +15,9 @@ import { paddedReadBytes, type ReadBarrier } from '../../kv/reads/read-round.js'
 import type { Requester } from '../../kv/requester.js';
 import type { KvService } from '../../kv/service.js';
 import { FRAME, FRAME_HEADER_BYTES, frameBody, readRequestId, writeFrameHeader } from '../../proto/frame.js';
-import { putU32, u32At } from '../../proto/integers.js';
+import { putU32, putU64, u32At } from '../../proto/integers.js';
 import { decodeReadSummary, type ReadSummary } from '../../proto/read-batch.js';
-import { decodeRedisCost, hasOverdueRedisKey, type RedisReplies, setRedisLogTime } from '../../proto/redis-reads.js';
+import { decodeRedisCost, hasOverdueRedisKey, type RedisReplies, redisLogTimeOffset } from '../../proto/redis-reads.js';
 import { setLogTime } from '../../proto/response-log-time.js';
 import { BATCH_HEADER_BYTES } from '../../storage/index.js';
 import type { DirectReads } from '../../threads/direct-reads.js';
@@ -90,7 +90,7 @@ export class DirectReadQueue {
       return undefined;
     try {
       const summary = decodeReadSummary(frameBody(frame));
-      if (summary.hasRedisCommands) setRedisLogTime(frameBody(frame), 0); // throws if the commands are truncated
+      if (summary.hasRedisCommands) redisLogTimeOffset(frameBody(frame)); // throws if the commands are truncated
       return summary.linearizable && summary.snapshotId === undefined ? summary : undefined;
     } catch {
       return undefined; // The node rejects it.
@@ -170,9 +170,11 @@ export class DirectReadQueue {
       const body = frameBody(frame);
       if (end + paddedReadBytes(body.length) > input.length || !requester.alive || requester.sendCapacity === 'none')
         break;
-      if (summary.hasRedisCommands) setRedisLogTime(body, logTime);
       putU32(input, end, body.length);
       input.set(body, end + BATCH_HEADER_BYTES);
+      // Only the copy changes, so that the frame stays as it was validated.
+      if (summary.hasRedisCommands)
+        putU64(input, end + BATCH_HEADER_BYTES + redisLogTimeOffset(body), Math.floor(logTime));
       end += paddedReadBytes(body.length);
     }
     return input.subarray(0, end);

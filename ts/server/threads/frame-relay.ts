@@ -7,7 +7,7 @@ import type { Requester } from '../../kv/requester.js';
 import { encodeError } from '../../proto/connection-frames.js';
 import { FRAME, readFrameHeader } from '../../proto/frame.js';
 import type { ThreadLink } from '../../threads/link.js';
-import { END_OF_CONNECTION, type RaftThreadMethods, SEND_CAPACITIES, type ThreadData } from './protocol.js';
+import { END_OF_CONNECTION, type ListenerThreadData, type RaftThreadMethods, SEND_CAPACITIES } from './protocol.js';
 
 /** Room for each of the connections that a server allows by default to open and to make a call. */
 const UNREAD_CALLS_MAX = 65_536;
@@ -21,7 +21,7 @@ interface Connection {
 
 export class FrameRelay {
   readonly #link: ThreadLink<RaftThreadMethods>;
-  readonly #data: ThreadData;
+  readonly #data: ListenerThreadData;
   readonly #poolCapacity: () => SendCapacity;
   readonly #byRequester = new Map<Requester, Connection>();
   readonly #byId = new Map<number, Connection>();
@@ -31,28 +31,27 @@ export class FrameRelay {
   #isResumeScheduled = false;
 
   /** @param poolCapacity - Returns what the thread's pool of responses can accept. */
-  constructor(link: ThreadLink<RaftThreadMethods>, data: ThreadData, poolCapacity: () => SendCapacity) {
+  constructor(link: ThreadLink<RaftThreadMethods>, data: ListenerThreadData, poolCapacity: () => SendCapacity) {
     this.#link = link;
     this.#data = data;
     this.#poolCapacity = poolCapacity;
   }
 
   /**
-   * Returns an error while the Raft thread has too much unread input. A listener's own limits do not bound that input,
+   * True while the Raft thread has too much unread input. A listener's own limits do not bound that input,
    * because a request stops counting towards them when its client leaves.
    */
-  checkBacklog(): EraftError | undefined {
+  get isBacklogged(): boolean {
     const { bytesInFlightTotalMax, redisBytesTotalMax } = this.#data.limits;
     const { unreadBytes, unreadMessages } = this.#link;
-    if (unreadBytes < bytesInFlightTotalMax + redisBytesTotalMax && unreadMessages < UNREAD_CALLS_MAX) return undefined;
-    return new EraftError('ERAFT_OVERLOADED', "this node's Raft thread has not yet read earlier requests; retry later");
+    return unreadBytes >= bytesInFlightTotalMax + redisBytesTotalMax || unreadMessages >= UNREAD_CALLS_MAX;
   }
 
   send(frame: Uint8Array, requester: Requester): void {
-    const error = frame[0] === FRAME.cancelWatch ? undefined : this.checkBacklog();
-    if (error !== undefined) {
+    if (frame[0] !== FRAME.cancelWatch && this.isBacklogged) {
       const { group, request } = readFrameHeader(frame);
-      requester.reply(encodeError(error, group, request));
+      const message = "this node's Raft thread has not yet read earlier requests; retry later";
+      requester.reply(encodeError(new EraftError('ERAFT_OVERLOADED', message), group, request));
     } else if (requester.alive) {
       const connection = this.#byRequester.get(requester) ?? this.#open(requester);
       this.#reportCapacity(connection);

@@ -21,12 +21,14 @@ import { addCounts, type ListenerStats } from '../listener-stats.js';
 import type { BoundPorts, ListenerAddresses } from '../listeners.js';
 import type { Reports, ServedNode } from '../node-interface.js';
 import { NodeRelay } from './node-relay.js';
-import { clockOriginMs, type ListenerMethods, type RaftThreadMethods, type ThreadData } from './protocol.js';
+import { clockOriginMs, type ListenerMethods, type ListenerThreadData, type RaftThreadMethods } from './protocol.js';
 
 /** The threads get the node's state at this interval, and at once after a change that a client could observe. */
 export const STATE_INTERVAL_MS = 250;
 /** A thread that is too busy to report its counters within this time is counted with its previous ones. */
 const STATS_TIMEOUT_MS = 1_000;
+/** A thread opens about a hundred files at once while it loads its modules. */
+const CONCURRENT_STARTS_MAX = 2;
 
 interface ListenerThreadsOptions {
   readonly threadCount: number;
@@ -39,7 +41,7 @@ interface ListenerThreadsOptions {
 }
 
 interface Thread {
-  readonly data: ThreadData;
+  readonly data: ListenerThreadData;
   readonly link: ThreadLink<ListenerMethods>;
   /** The object that `link` calls. `serve` adds the methods that need a node. */
   readonly methods: Partial<RaftThreadMethods>;
@@ -71,9 +73,13 @@ export class ListenerThreads {
     const { threadCount, tls } = this.#options;
     setUwsHeaderLimit();
     const updateCount = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
-    const starts = connectPairwise(threadCount).map((ports, thread) => this.#start({ thread, ports, updateCount }));
-    await Promise.allSettled(starts);
-    const [first, ...others] = await Promise.all(starts);
+    const siblings = connectPairwise(threadCount).map((ports, thread) => ({ thread, ports, updateCount }));
+    while (siblings.length > 0) {
+      const starts = siblings.splice(0, CONCURRENT_STARTS_MAX).map((each) => this.#start(each));
+      await Promise.allSettled(starts);
+      await Promise.all(starts);
+    }
+    const [first, ...others] = this.#threads;
     const { addresses, bound } = await this.#listenOnFirst(first as Thread);
     // All threads use the backend that the first has chosen, so only that one logs its reasons.
     const backend = bound.httpBackend.kind;
@@ -112,10 +118,10 @@ export class ListenerThreads {
     }
   }
 
-  async #start(siblings: ThreadData['siblings']): Promise<Thread> {
+  async #start(siblings: ListenerThreadData['siblings']): Promise<Thread> {
     const { threadCount, limits, counts, logger, clock } = this.#options;
     const name = `listener thread ${siblings.thread + 1}`;
-    const data: ThreadData = {
+    const data: ListenerThreadData = {
       threadCount,
       limits: limitsOfThread(limits, threadCount),
       siblings,

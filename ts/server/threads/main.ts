@@ -15,9 +15,9 @@ import { Siblings } from '../redis/siblings.js';
 import {
   clockOriginMs,
   type ListenerMethods,
+  type ListenerThreadData,
   type RaftThreadMethods,
   type ServedNodeCopy,
-  type ThreadData,
 } from './protocol.js';
 import { RemoteService } from './remote-service.js';
 
@@ -27,7 +27,7 @@ const EXIT_GRACE_MS = 500;
 
 class ListenerThread {
   readonly #port: MessagePort;
-  readonly #data: ThreadData;
+  readonly #data: ListenerThreadData;
   readonly #link: ThreadLink<RaftThreadMethods>;
   readonly #logger: Logger;
   readonly #storage: DirectReads;
@@ -39,7 +39,7 @@ class ListenerThread {
   #listeners!: Listeners;
   #service: RemoteService | undefined;
 
-  constructor(port: MessagePort, data: ThreadData) {
+  constructor(port: MessagePort, data: ListenerThreadData) {
     const offsetMs = clockOriginMs(now) - data.clockOriginMs;
     const alignedClock = (keepAlive: boolean) => ({ ...systemClock({ keepAlive }), now: () => now() + offsetMs });
     this.#clocks = { clock: alignedClock(false), keepAliveClock: alignedClock(true) };

@@ -16,10 +16,10 @@ import type { Reports } from '../node-interface.js';
 import {
   type ConnectionFields,
   type ListenerMethods,
+  type ListenerThreadData,
   type MirroredState,
   type NodeMethods,
   SEND_CAPACITIES,
-  type ThreadData,
 } from './protocol.js';
 
 /** Stands in for a `Requester` on the listener thread. */
@@ -53,7 +53,7 @@ export class NodeRelay {
   readonly methods: Omit<NodeMethods, keyof Reports>;
   readonly #service: KvService;
   readonly #link: ThreadLink<ListenerMethods>;
-  readonly #data: ThreadData;
+  readonly #data: ListenerThreadData;
   readonly #clock: Clock;
   readonly #access: SharedAccess;
   readonly #stopPublishingRoutes: () => void;
@@ -61,7 +61,12 @@ export class NodeRelay {
   readonly #backups = new Map<number, ReturnType<KvService['backup']>>();
   #sentState: MirroredState;
 
-  constructor({ service, storageToken }: KvNode, link: ThreadLink<ListenerMethods>, data: ThreadData, clock: Clock) {
+  constructor(
+    { service, storageToken }: KvNode,
+    link: ThreadLink<ListenerMethods>,
+    data: ListenerThreadData,
+    clock: Clock,
+  ) {
     this.#service = service;
     this.#link = link;
     this.#data = data;

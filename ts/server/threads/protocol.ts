@@ -22,16 +22,16 @@ import type { TlsCopy } from '../../tls/tls.js';
 import type { ServerLimits } from '../limits.js';
 import type { ListenerStats } from '../listener-stats.js';
 import type { BoundPorts, ListenerAddresses } from '../listeners.js';
-import type { NodeState, Reports } from '../node-interface.js';
+import type { Reports, ServedNodeState } from '../node-interface.js';
 import type { SiblingPorts } from '../redis/siblings.js';
 
 /** A frame without bytes tells the Raft thread that its connection has ended. */
 export const END_OF_CONNECTION = new Uint8Array(0);
 
-/** From the most to the least. `ThreadData.sendCapacity` holds an index into this list. */
+/** From the most to the least. `ListenerThreadData.sendCapacity` holds an index into this list. */
 export const SEND_CAPACITIES = ['any', 'small', 'none'] as const;
 
-export interface ThreadData {
+export interface ListenerThreadData {
   readonly threadCount: number;
   readonly limits: ServerLimits;
   readonly siblings: SiblingPorts;
@@ -49,7 +49,7 @@ export function clockOriginMs(now: () => number): number {
   return Number(process.hrtime.bigint()) / 1e6 - now();
 }
 
-export interface MirroredState extends NodeState, Pick<KvService, 'isStopped' | 'leaderlessRanges'> {
+export interface MirroredState extends ServedNodeState, Pick<KvService, 'isStopped' | 'leaderlessRanges'> {
   readonly access: AccessState;
   /** False if `KvService.unixMs` returns undefined. Otherwise it returns `access.unixMs`. */
   readonly hasAgreedTime: boolean;

@@ -11,10 +11,11 @@ import type { Requester } from '../../kv/requester.js';
 import type { LeaderNotice } from '../../proto/connection-frames.js';
 import type { DirectReads } from '../../threads/direct-reads.js';
 import type { ThreadLink } from '../../threads/link.js';
-import type { ListenerService, NodeState, Reports } from '../node-interface.js';
+import type { ListenerService, Reports, ServedNodeState } from '../node-interface.js';
 import { DirectReadQueue } from './direct-read-queue.js';
 import { FrameRelay } from './frame-relay.js';
-import type { MirroredState, RaftThreadMethods, ServedNodeCopy, ThreadData } from './protocol.js';
+import type { ListenerThreadData, MirroredState, RaftThreadMethods, ServedNodeCopy } from './protocol.js';
+import { shareCalls } from './shared-calls.js';
 
 const POLL_MS = 100;
 /** If the Raft thread has sent no state for this long, the probes fail, as they would without listener threads. */
@@ -29,7 +30,7 @@ const WALL_CLOCK_TOLERANCE_MS = 5;
 
 interface RemoteServiceDeps {
   readonly link: ThreadLink<RaftThreadMethods>;
-  readonly data: ThreadData;
+  readonly data: ListenerThreadData;
   readonly storage: DirectReads;
   /** Shows the time of the Raft thread's clock. */
   readonly clock: Clock;
@@ -37,18 +38,18 @@ interface RemoteServiceDeps {
   readonly poolCapacity: () => SendCapacity;
 }
 
-export class RemoteService implements Omit<ListenerService, keyof NodeState> {
+export class RemoteService implements Omit<ListenerService, keyof ServedNodeState> {
   readonly access: AccessControl;
   readonly frames: FrameRelay;
   readonly cachedReads: DirectReadQueue;
-  readonly reports: Reports = {
-    metrics: () => this.#call('metrics'),
-    trend: (afterMs) => this.#call('trend', afterMs),
-  };
+  readonly reports: Reports = { metrics: this.#shared('metrics'), trend: this.#shared('trend') };
+  readonly clusterStatus = this.#shared('clusterStatus');
+  readonly safeToStop = this.#shared('safeToStop');
+  readonly snapshots = { compact: this.#shared('compact') };
   readonly eventLog: ListenerService['eventLog'] = {
-    list: (filter, caller) => this.#call('listEvents', filter, caller?.isPermitted(ADMIN) ?? true),
+    list: (filter, caller) => this.#listEvents(filter, caller?.isPermitted(ADMIN) ?? true),
   };
-  readonly snapshots = { compact: () => this.#call('compact') };
+  readonly #listEvents = this.#shared('listEvents');
   readonly #link: ThreadLink<RaftThreadMethods>;
   readonly #clock: Clock;
   /** Undefined if access control is disabled. */
@@ -73,18 +74,18 @@ export class RemoteService implements Omit<ListenerService, keyof NodeState> {
       storage,
       clock,
       send: (frame, requester) => this.frames.send(frame, requester),
-      readBarrier: (group) => this.#call('readBarrier', group),
+      readBarrier: async (group) => (this.frames.isBacklogged ? undefined : await link.call('readBarrier', group)),
       meterReads: (...args) => link.notifyLatest('meter', 'meterReads', ...args),
     });
     if (accounts !== undefined) this.setAccounts(accounts);
   }
 
-  /** Returns a service that has the fields of the latest `NodeState` as its own. */
+  /** Returns a service that has the fields of the latest `ServedNodeState` as its own. */
   static create(node: ServedNodeCopy, deps: RemoteServiceDeps): RemoteService & ListenerService {
     const service = new RemoteService(node, deps);
     service.setState(node.state);
     service.#poll();
-    return service as RemoteService & NodeState;
+    return service as RemoteService & ServedNodeState;
   }
 
   setState(state: MirroredState): void {
@@ -140,14 +141,6 @@ export class RemoteService implements Omit<ListenerService, keyof NodeState> {
     return Math.abs(local - extrapolated) <= WALL_CLOCK_TOLERANCE_MS ? local : Math.floor(extrapolated);
   }
 
-  clusterStatus(timeoutMs?: number, withUsage?: boolean): ReturnType<ListenerService['clusterStatus']> {
-    return this.#call('clusterStatus', timeoutMs, withUsage);
-  }
-
-  safeToStop(id: number): ReturnType<ListenerService['safeToStop']> {
-    return this.#call('safeToStop', id);
-  }
-
   async *backup(shouldWait: () => boolean): AsyncGenerator<Uint8Array, void, undefined> {
     const id = ++this.#lastBackupId;
     const mayWait = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
@@ -166,8 +159,7 @@ export class RemoteService implements Omit<ListenerService, keyof NodeState> {
     }
   }
 
-  readonly #call: ThreadLink<RaftThreadMethods>['call'] = (method, ...args) => {
-    const error = this.frames.checkBacklog();
-    return error === undefined ? this.#link.call(method, ...args) : Promise.reject(error);
-  };
+  #shared<M extends keyof RaftThreadMethods>(method: M) {
+    return shareCalls((...args: Parameters<RaftThreadMethods[M]>) => this.#link.call(method, ...args));
+  }
 }
