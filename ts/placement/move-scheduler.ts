@@ -15,6 +15,8 @@ const STALLED_MOVE_MS = 600_000;
 interface Move {
   readonly to: readonly number[];
   readonly startedAt: number;
+  /** The `roomBytes` of the nodes at `startedAt`. */
+  readonly initialRoom: ReadonlyMap<number, number | undefined>;
 }
 
 export class MoveScheduler {
@@ -102,6 +104,7 @@ export class MoveScheduler {
     const groupsWithLeader = new Set(shards.filter(({ leader }) => leader !== undefined).map(({ group }) => group));
     const isProgressing = (group: number, move: Move): boolean =>
       groupsWithLeader.has(group) && nowMs - move.startedAt < STALLED_MOVE_MS && allHealthy(move.to);
+    const initialRoom = new Map(nodes.map(({ id, roomBytes }) => [id, roomBytes]));
     for (const [group, to] of placements) {
       const progressing = [...this.#activeMoves].filter(([otherGroup, move]) => isProgressing(otherGroup, move));
       // An active move keeps its start time.
@@ -110,13 +113,13 @@ export class MoveScheduler {
       const mayStart =
         progressing.length < CONCURRENT_MOVES_MAX && this.#fitsBesideActiveMoves(group, to, nodes, shards);
       if (!isAlreadyActive && (mayStart || groupsWithLearners.has(group)))
-        this.#activeMoves.set(group, { to, startedAt: nowMs });
+        this.#activeMoves.set(group, { to, startedAt: nowMs, initialRoom });
     }
   }
 
   /**
-   * A node's room does not yet reflect the shards that are moving to it. A move that cannot proceed, for lack of a
-   * leader or of room, reserves nothing, because it would block all other moves to that node.
+   * A move reserves the part of its shard that the target's room does not reflect yet. One that cannot proceed,
+   * for lack of a leader or of room, reserves nothing, because it would block all other moves to that node.
    */
   #fitsBesideActiveMoves(
     group: number,
@@ -129,13 +132,21 @@ export class MoveScheduler {
       (each) => each !== shard && each.leader !== undefined && this.#activeMoves.has(each.group),
     );
     return nodes.every(({ id, roomBytes = Number.POSITIVE_INFINITY }) => {
-      const incoming = others.filter(
-        (each) =>
-          each.bytes < roomBytes && !each.nodes.includes(id) && this.#activeMoves.get(each.group)?.to.includes(id),
-      );
-      if (shard === undefined || !to.includes(id) || incoming.length === 0) return true;
-      return hasRoomForShard({ id, roomBytes: incoming.reduce((room, { bytes }) => room - bytes, roomBytes) }, shard);
+      const reserved = others
+        .map((each) => this.#bytesToArrive(each, id, roomBytes))
+        .filter((bytes) => bytes < roomBytes)
+        .reduce((total, bytes) => total + bytes, 0);
+      if (shard === undefined || !to.includes(id) || reserved === 0) return true;
+      return hasRoomForShard({ id, roomBytes: roomBytes - reserved }, shard);
     });
+  }
+
+  /** Assumes that the room which the node has lost since the move started holds rows of the shard. */
+  #bytesToArrive({ group, nodes, bytes }: ShardDescriptor, node: number, roomBytes: number): number {
+    const move = this.#activeMoves.get(group);
+    if (!move?.to.includes(node) || nodes.includes(node) || !Number.isFinite(roomBytes)) return 0;
+    const arrivedBytes = Math.max(0, (move.initialRoom.get(node) ?? roomBytes) - roomBytes);
+    return Math.max(0, bytes - arrivedBytes);
   }
 }
 

@@ -97,7 +97,7 @@ test('two moves to one node start together only if it has room for both', () => 
   assert.deepEqual([moveCount(15), moveCount(25)], [1, 2]);
 });
 
-test('a move that no longer fits on its node does not block the repair of a small shard', () => {
+test('a partly copied shard reserves the room for its remainder, and does not block the repair of a small shard', () => {
   const overrides = { pinnedNodes: new Map(), preferredLeaders: new Map(), leadersByLoad: new Map() };
   const scheduler = new MoveScheduler(overrides as unknown as PlacementOverrides);
   const movedGroups = (roomBytes: number, shards: readonly object[]): number[] => {
@@ -108,7 +108,8 @@ test('a move that no longer fits on its node does not block the repair of a smal
     const commands = scheduler.nextCommands(nodes, shards as ShardDescriptor[], 3, /* nowMs */ 0, 1);
     return commands.flatMap((command) => (command.type === 'place' ? [command.group] : []));
   };
-  const [large, small] = onFirstNodes([64, 2]).map((shard) => ({ ...shard, leader: 1, learners: [] }));
+  const [large, small, medium] = onFirstNodes([64, 2, 35]).map((shard) => ({ ...shard, leader: 1, learners: [] }));
   assert.deepEqual(movedGroups(100, [{ ...large }]), [large?.group]);
+  assert.deepEqual(movedGroups(50, [{ ...large, learners: [4] }, { ...medium }]), [large?.group]);
   assert.deepEqual(movedGroups(50, [{ ...large, learners: [4] }, { ...small }]), [large?.group, small?.group]);
 });
