@@ -122,7 +122,8 @@ export class ProposalPacer {
   /** How long a command that is added now would wait. */
   get queueMs(): number {
     if (this.#backlog === 0) return 0;
-    return this.#node.delayMs(this.#node.clock.now()) + this.#proposals.bytes / this.#bytesPerMs;
+    const unpaidBytes = Math.max(0, this.#proposals.bytes - this.#savedBytes);
+    return this.#node.delayMs(this.#node.clock.now()) + unpaidBytes / this.#bytesPerMs;
   }
 
   /** Calls `drain` if the next commands may be proposed now, and waits for a turn for those that remain. */
