@@ -133,8 +133,8 @@ async function shutDown({ server, node }: RunningNode, drainPeriodMs: number, lo
   // Transfers leadership to other nodes before the listeners close.
   const serverClosed = server.transferAndClose(node);
   // Redis commands in flight may wait for a quorum for longer. They end when the node closes.
-  await Promise.race([serverClosed, delay(timeoutMs - NODE_CLOSE_MS, undefined, { ref: false })]);
-  await Promise.all([node.close(), serverClosed]);
+  const isLate = await Promise.race([serverClosed, delay(timeoutMs - NODE_CLOSE_MS, true, { ref: false })]);
+  await Promise.all([node.close({ transferLeadership: !isLate }), serverClosed]);
   clearTimeout(forceExitTimer);
   logger.info('stopped', { event: 'stopped' });
 }
