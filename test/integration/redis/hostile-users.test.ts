@@ -71,7 +71,8 @@ const ATTACKS: Record<string, Attack> = {
   'starting watches': { is: 'charged', run: (eve) => eve.blpop(names(20, 'eve:new:'), 1) },
   'many watches': {
     is: 'refused',
-    run: (_, connect) => Promise.race(list(5, (i) => connect().blpop(names(1_000, `eve:${i}:`), 0))),
+    run: (_, connect) =>
+      Promise.race(list(5 * Math.max(1, LISTENER_THREADS), (i) => connect().blpop(names(1_000, `eve:${i}:`), 0))),
   },
 };
 

@@ -7,6 +7,7 @@ import type { SendCapacity } from '../../base/send-capacity.js';
 import { AccessControl, ADMIN, ALLOW_ALL_POLICY } from '../../kv/auth/access-control.js';
 import { Accounts, type AccountsCopy } from '../../kv/auth/accounts.js';
 import { AuditLog } from '../../kv/auth/audit.js';
+import type { ReadBarrier } from '../../kv/reads/read-round.js';
 import type { Requester } from '../../kv/requester.js';
 import type { LeaderNotice } from '../../proto/connection-frames.js';
 import type { DirectReads } from '../../threads/direct-reads.js';
@@ -18,6 +19,8 @@ import type { ListenerThreadData, MirroredState, RaftThreadMethods, ServedNodeCo
 import { shareCalls } from './shared-calls.js';
 
 const POLL_MS = 100;
+/** Beyond this, reads are sent as requests, which count towards the node's limits. */
+const PENDING_BARRIERS_MAX = 1_024;
 /** If the Raft thread has sent no state for this long, the probes fail, as they would without listener threads. */
 const SILENCE_MS_MAX = 5_000;
 const SILENT_STATE = {
@@ -43,7 +46,8 @@ export class RemoteService implements Omit<ListenerService, keyof ServedNodeStat
   readonly frames: FrameRelay;
   readonly cachedReads: DirectReadQueue;
   readonly reports: Reports = { metrics: this.#shared('metrics'), trend: this.#shared('trend') };
-  readonly clusterStatus = this.#shared('clusterStatus');
+  /** The node also lets a caller join the collection in progress. */
+  readonly clusterStatus = this.#shared('clusterStatus', 'running');
   readonly safeToStop = this.#shared('safeToStop');
   readonly snapshots = { compact: this.#shared('compact') };
   readonly eventLog: ListenerService['eventLog'] = {
@@ -57,6 +61,7 @@ export class RemoteService implements Omit<ListenerService, keyof ServedNodeStat
   readonly #leaderListeners = new Set<(notice: LeaderNotice) => void>();
   #state: MirroredState;
   #lastBackupId = 0;
+  #pendingBarriers = 0;
 
   private constructor({ accounts, state }: ServedNodeCopy, deps: RemoteServiceDeps) {
     const { link, data, storage, clock, logger, poolCapacity } = deps;
@@ -74,7 +79,7 @@ export class RemoteService implements Omit<ListenerService, keyof ServedNodeStat
       storage,
       clock,
       send: (frame, requester) => this.frames.send(frame, requester),
-      readBarrier: async (group) => (this.frames.isBacklogged ? undefined : await link.call('readBarrier', group)),
+      readBarrier: (group) => this.#readBarrier(group),
       meterReads: (...args) => link.notifyLatest('meter', 'meterReads', ...args),
     });
     if (accounts !== undefined) this.setAccounts(accounts);
@@ -159,7 +164,13 @@ export class RemoteService implements Omit<ListenerService, keyof ServedNodeStat
     }
   }
 
-  #shared<M extends keyof RaftThreadMethods>(method: M) {
-    return shareCalls((...args: Parameters<RaftThreadMethods[M]>) => this.#link.call(method, ...args));
+  async #readBarrier(group: number): Promise<ReadBarrier | undefined> {
+    if (this.frames.isBacklogged || this.#pendingBarriers >= PENDING_BARRIERS_MAX) return undefined;
+    this.#pendingBarriers++;
+    return await this.#link.call('readBarrier', group).finally(() => this.#pendingBarriers--);
+  }
+
+  #shared<M extends keyof RaftThreadMethods>(method: M, shared: 'running' | 'next' = 'next') {
+    return shareCalls((...args: Parameters<RaftThreadMethods[M]>) => this.#link.call(method, ...args), shared);
   }
 }

@@ -3,24 +3,28 @@
 import { EraftError } from '../../base/errors.js';
 
 const ARGUMENT_LISTS_MAX = 16;
+/** Every connection that a server allows by default may wait. Clients that have left count until their call returns. */
+const CALLERS_MAX = 16_384;
 
 interface Calls<T> {
   readonly running: Promise<T>;
   next?: Promise<T>;
+  callerCount: number;
 }
 
 /**
  * Returns a function that has at most one `call` running for each list of arguments, which must be JSON values. Callers
- * that arrive meanwhile share the next call, so no result is older than its request. They must not modify it.
+ * must not modify the result. The function rejects with ERAFT_OVERLOADED if too many calls or callers are waiting.
  *
- * The function rejects with ERAFT_OVERLOADED if too many different calls are running.
+ * @param shared - The call that a caller shares if one is running. With `next`, no result is older than its request.
  */
 export function shareCalls<Args extends unknown[], T>(
   call: (...args: Args) => Promise<T>,
+  shared: 'running' | 'next',
 ): (...args: Args) => Promise<T> {
   const callsByArgs = new Map<string, Calls<T>>();
   const start = (key: string, args: Args): Promise<T> => {
-    const calls: Calls<T> = { running: call(...args) };
+    const calls: Calls<T> = { running: call(...args), callerCount: 1 };
     callsByArgs.set(key, calls);
     const onSettled = () => calls.next === undefined && callsByArgs.delete(key);
     calls.running.then(onSettled, onSettled);
@@ -29,14 +33,12 @@ export function shareCalls<Args extends unknown[], T>(
   return (...args) => {
     const key = JSON.stringify(args);
     const calls = callsByArgs.get(key);
-    if (calls !== undefined) {
-      const startNext = () => start(key, args);
-      calls.next ??= calls.running.then(startNext, startNext);
-      return calls.next;
-    }
-    if (callsByArgs.size < ARGUMENT_LISTS_MAX) return start(key, args);
-    return Promise.reject(
-      new EraftError('ERAFT_OVERLOADED', 'too many requests of this kind are pending; retry later'),
-    );
+    if (calls === undefined ? callsByArgs.size >= ARGUMENT_LISTS_MAX : ++calls.callerCount > CALLERS_MAX)
+      return Promise.reject(new EraftError('ERAFT_OVERLOADED', 'too many such requests are pending; retry later'));
+    if (calls === undefined) return start(key, args);
+    if (shared === 'running') return calls.running;
+    const startNext = () => start(key, args);
+    calls.next ??= calls.running.then(startNext, startNext);
+    return calls.next;
   };
 }
