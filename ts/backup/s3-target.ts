@@ -1,9 +1,9 @@
 // The backup target for `s3://` locations. Capitalized variables, such as `UploadId`, are parameters of the S3 API.
-import { subtle } from 'node:crypto';
+import { createHash, getFips, subtle } from 'node:crypto';
 import type { Readable } from 'node:stream';
-import type { CompletedPart, S3 } from '@aws-sdk/client-s3';
+import type { CompletedPart, GetObjectCommandOutput, S3 } from '@aws-sdk/client-s3';
 import { EraftError } from '../base/errors.js';
-import { clearTimeout, setTimeout, unixMs } from '../base/timers.js';
+import { clearTimeout, setImmediate, setTimeout, unixMs } from '../base/timers.js';
 import { assertTlsSupported } from '../base/tls-support.js';
 import { type BackupTarget, missingObjectError, NAME_PREFIX, type StoredObject, throwIfAborted } from './target.js';
 
@@ -25,6 +25,10 @@ const JOIN_MS_PER_PART = 1_000;
 const ABANDONED_AFTER_MS = 48 * 3_600_000;
 /** The HTTP statuses with which servers refuse expired or revoked credentials. */
 const REFUSAL_STATUSES = [400, 401, 403];
+/** A download fails once it has been interrupted this many times in a row without receiving a byte. */
+const INTERRUPTIONS_MAX = 5;
+const RESUME_DELAY_MS = 200;
+const HASH_STEP_BYTES = 2 ** 20;
 
 type Request<T> = (client: S3, options: { abortSignal: AbortSignal }) => Promise<T>;
 
@@ -71,12 +75,40 @@ export class S3Target implements BackupTarget {
     }
   }
 
+  /** Resumes after a broken connection. Objects never change, so the parts belong together. */
   async *get(name: string, signal?: AbortSignal): AsyncGenerator<Uint8Array> {
-    const request: Request<{ Body?: unknown }> = (s3, options) =>
-      s3.getObject(this.#address(name), options).catch((error: Error) => {
+    let body: Readable | undefined = (await this.#openDownload(name, 0, signal)).Body as Readable;
+    for (let offset = 0, interruptions = 0; ; body = undefined) {
+      try {
+        for await (const chunk of this.#chunksOf(body ?? (await this.#resumeDownload(name, offset, signal)), signal)) {
+          [offset, interruptions] = [offset + chunk.length, 0];
+          yield chunk;
+        }
+        return;
+      } catch (error) {
+        if (!EraftError.is(error) || error.code !== 'ERAFT_IO' || ++interruptions === INTERRUPTIONS_MAX) throw error;
+        await new Promise<void>((resolve) => setTimeout(resolve, RESUME_DELAY_MS * 2 ** (interruptions - 1)));
+      }
+    }
+  }
+
+  #openDownload(name: string, offset: number, signal?: AbortSignal): Promise<GetObjectCommandOutput> {
+    const query = { ...this.#address(name), ...(offset > 0 && { Range: `bytes=${offset}-` }) };
+    const request: Request<GetObjectCommandOutput> = (s3, options) =>
+      s3.getObject(query, options).catch((error: Error) => {
         throw error.name === 'NoSuchKey' ? missingObjectError(this.location, name) : error;
       });
-    const body = (await this.#send('read from', request, signal)).Body as Readable;
+    return this.#send('read from', request, signal);
+  }
+
+  async #resumeDownload(name: string, offset: number, signal?: AbortSignal): Promise<Readable> {
+    const { Body, ContentRange } = await this.#openDownload(name, offset, signal);
+    if (offset === 0 || ContentRange?.startsWith(`bytes ${offset}-`)) return Body as Readable;
+    (Body as Readable).destroy();
+    throw new EraftError('ERAFT_IO', `the download of ${name} was interrupted, and ${this.location} cannot resume it`);
+  }
+
+  async *#chunksOf(body: Readable, signal?: AbortSignal): AsyncGenerator<Uint8Array> {
     try {
       const chunks = body[Symbol.asyncIterator]();
       for (;;) {
@@ -190,13 +222,25 @@ async function createClient({ endpoint, region }: S3Location, previous?: S3): Pr
   client.middlewareStack.add(
     (next) => async (args) => {
       const { body, headers } = args.request as { body: unknown; headers: Record<string, string> };
-      if (body instanceof Uint8Array)
-        headers['x-amz-content-sha256'] = Buffer.from(await subtle.digest('SHA-256', body)).toString('hex');
+      if (!(body instanceof Uint8Array)) return next(args);
+      headers['x-amz-content-sha256'] = Buffer.from(await subtle.digest('SHA-256', body)).toString('hex');
+      // Object Lock needs a checksum, and this is the one that all servers accept.
+      if (!getFips()) headers['content-md5'] = await md5Of(body);
       return next(args);
     },
     { step: 'build' },
   );
   return client;
+}
+
+/** The thread pool offers no MD5, so this hashes a part in steps, one for each turn of the event loop. */
+async function md5Of(bytes: Uint8Array): Promise<string> {
+  const hash = createHash('md5');
+  for (let offset = 0; offset < bytes.length; offset += HASH_STEP_BYTES) {
+    hash.update(bytes.subarray(offset, offset + HASH_STEP_BYTES));
+    await new Promise<void>((resolve) => setImmediate(resolve));
+  }
+  return hash.digest('base64');
 }
 
 /** S3 allows 10,000 parts. Their size starts at 8 MiB and doubles after each 1,000, up to 256 MiB: 1.4 TiB in all. */

@@ -2,7 +2,7 @@
 //
 // Needs: rclone
 import assert from 'node:assert/strict';
-import { randomBytes } from 'node:crypto';
+import { createHash, randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdir, mkdtemp, readdir, rm, stat, utimes, writeFile } from 'node:fs/promises';
 import { createServer, type RequestListener } from 'node:http';
@@ -135,6 +135,24 @@ test('S3 fails if the connection breaks during a transfer', async (context) => {
   );
   await assert.rejects(target.put('eraft.a', [LARGE.subarray(0, 2 ** 22)]), { code: 'ERAFT_IO' });
   await assert.rejects(buffer(target.get('eraft.a')), { code: 'ERAFT_IO' });
+});
+
+test('S3 resumes a download after each broken connection', async (context) => {
+  const target = await faultyTarget(context, ({ headers, socket }, response) => {
+    const from = Number(/\d+/.exec(headers.range ?? '0'));
+    const range = { 'content-range': `bytes ${from}-${LARGE.length - 1}/${LARGE.length}` };
+    response.writeHead(from > 0 ? 206 : 200, { 'content-length': LARGE.length - from, ...(from > 0 && range) });
+    response.write(LARGE.subarray(from, from + 2 ** 20), () => socket.end());
+  });
+  assert.ok((await buffer(target.get('eraft.a'))).equals(LARGE));
+});
+
+test('S3 sends the checksum that Object Lock requires', async (context) => {
+  const target = await faultyTarget(context, async (request, response) => {
+    const md5 = createHash('md5').update(await buffer(request));
+    response.writeHead(request.headers['content-md5'] === md5.digest('base64') ? 200 : 400).end();
+  });
+  await target.put('eraft.a', [LARGE.subarray(0, 2 ** 22)]);
 });
 
 test('an S3 error omits the credentials that the server repeats', async (context) => {
