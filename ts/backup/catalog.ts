@@ -31,9 +31,13 @@ export interface CatalogOptions {
   readonly writer?: { readonly clusterId: string; readonly random: Random };
   /** Aborts all operations of the catalog. */
   readonly signal?: AbortSignal | undefined;
+  /** Called when the catalog finds a damaged backup, and continues without it. */
+  readonly onDamage?: (error: EraftError) => void;
 }
 
 const CONCURRENT_DOWNLOADS = 8;
+
+const isDamage = (error: unknown): error is EraftError => EraftError.is(error) && error.code === 'ERAFT_DATA_DAMAGED';
 
 /**
  * The restore points in a backup location. Only `open` and `prune` list the location. In between, the catalog knows its
@@ -47,14 +51,18 @@ export class Catalog {
   readonly #target: BackupTarget;
   readonly #writer: CatalogOptions['writer'];
   readonly #signal: AbortSignal | undefined;
+  readonly #onDamage: CatalogOptions['onDamage'];
   #index = new PointIndex([]);
+  /** The backups that have failed their checksums, by name. They are left out of the index. */
+  readonly #damaged = new Map<string, BackupObject>();
   #sequence = 0;
   /** The results of the listings in progress, which may miss an object that is added meanwhile. */
   readonly #listings = new Set<Map<string, BackupObject>>();
   /** For each full backup that is being uploaded, the ids of the points that it will make restorable. */
   readonly #pendingChains = new Set<Set<string>>();
 
-  private constructor(target: BackupTarget, { writer, signal }: CatalogOptions) {
+  private constructor(target: BackupTarget, { writer, signal, onDamage }: CatalogOptions) {
+    this.#onDamage = onDamage;
     this.#target = target;
     this.#writer = writer;
     this.#signal = signal;
@@ -153,13 +161,25 @@ export class Catalog {
     const errors: unknown[] = [];
     const downloadRemaining = async (): Promise<void> => {
       for (let object = remaining.pop(); object !== undefined && errors.length === 0; object = remaining.pop())
-        await writeFile(join(dir, object.name), this.read(object), { mode: 0o600 }).catch((error) =>
-          errors.push(error),
-        );
+        await writeFile(join(dir, object.name), this.read(object), { mode: 0o600 }).catch((error) => {
+          if (isDamage(error)) this.#exclude(object);
+          errors.push(error);
+        });
     };
     await Promise.all(Array.from({ length: CONCURRENT_DOWNLOADS }, downloadRemaining));
     if (errors.length > 0) throw toFileError(`download the backup to ${dir}`, errors[0]);
     return { full: join(dir, chain.full.name), increments: chain.increments.map(({ name }) => join(dir, name)) };
+  }
+
+  /** Like `download`, but after damage it continues with any other chain that leads to the same point. */
+  async downloadPoint(chain: Chain, dir: string): ReturnType<Catalog['download']> {
+    try {
+      return await this.download(chain, dir);
+    } catch (error) {
+      if (!isDamage(error) || !this.#index.isRestorable(chain.point.id)) throw error;
+      this.#onDamage?.(error);
+      return await this.downloadPoint(this.#index.chainTo(chain.point), dir);
+    }
   }
 
   /** Streams one file of a chain. If the file is damaged, the stream ends with `ERAFT_DATA_DAMAGED`. */
@@ -219,18 +239,50 @@ export class Catalog {
     pendingChain?.add(point.id);
   }
 
+  hasExpiredBackups(cutoffMs: number): boolean {
+    return this.#index.expired(cutoffMs).length > 0;
+  }
+
   /**
    * Deletes the backups that no restore to `cutoffMs` or later needs, but never the last chain, and returns their
-   * number. It lists the location and can take minutes, so call it rarely, and keep adding points meanwhile.
+   * number. It lists the location, and reads the full backup that replaces them. That can take long, so call it rarely,
+   * and keep adding points meanwhile.
    */
   async prune(cutoffMs: number): Promise<number> {
     this.#requireWriter();
     await this.#refresh();
-    const expired = new Set(this.#index.expired(cutoffMs));
+    const expired = new Set(await this.#findReplaced(cutoffMs));
     if (expired.size > 0) this.#index = new PointIndex(this.#index.objects.filter((object) => !expired.has(object)));
-    for (const { name } of expired) await this.#target.delete(name, this.#signal);
+    for (const { name } of expired) {
+      await this.#target.delete(name, this.#signal);
+      this.#damaged.delete(name);
+    }
     await this.#target.discardAbandonedUploads(this.#signal);
     return expired.size;
+  }
+
+  /** Returns the expired backups, once the full backup that replaces them has been read back intact. */
+  async #findReplaced(cutoffMs: number): Promise<BackupObject[]> {
+    for (let verified: BackupObject | undefined; ; ) {
+      const [base, expired] = [this.#index.baseAt(cutoffMs), this.#index.expired(cutoffMs)];
+      if (base === undefined || expired.length === 0) return [];
+      // The index may have changed while the backup was read.
+      if (base.name === verified?.name)
+        return [...expired, ...[...this.#damaged.values()].filter(({ point }) => point.sequence < base.point.sequence)];
+      try {
+        for await (const _ of this.read(base));
+        verified = base;
+      } catch (error) {
+        if (!isDamage(error)) throw error;
+        this.#exclude(base);
+        this.#onDamage?.(error);
+      }
+    }
+  }
+
+  #exclude(damaged: BackupObject): void {
+    this.#damaged.set(damaged.name, damaged);
+    this.#index = new PointIndex(this.#index.objects.filter(({ name }) => name !== damaged.name));
   }
 
   async #upload(
@@ -270,6 +322,7 @@ export class Catalog {
     } finally {
       this.#listings.delete(listing);
     }
+    for (const name of this.#damaged.keys()) listing.delete(name);
     this.#index = new PointIndex(listing.values());
     return claimants;
   }

@@ -107,6 +107,11 @@ export class PointIndex {
       .map((point) => this.chainTo(point));
   }
 
+  /** Returns the full backup that replaces the `expired` ones. */
+  baseAt(cutoffMs: number): BackupObject | undefined {
+    return this.#objects.findLast((object) => isFull(object) && object.point.timeMs <= cutoffMs);
+  }
+
   /**
    * Returns the backups that no restore to `cutoffMs` or later needs. Each comes before the backup that it follows, so
    * an interrupted deletion leaves only complete chains.
@@ -119,7 +124,7 @@ export class PointIndex {
    * Tested:  test/unit/backup/catalog.test.ts
    */
   expired(cutoffMs: number): BackupObject[] {
-    const base = this.#objects.findLast((object) => isFull(object) && object.point.timeMs <= cutoffMs);
+    const base = this.baseAt(cutoffMs);
     if (base === undefined) return [];
     const isRetained = ({ point }: BackupObject) => point.sequence >= base.point.sequence || point.timeMs > cutoffMs;
     const needed = new Set<BackupObject>();

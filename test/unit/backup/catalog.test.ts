@@ -135,6 +135,23 @@ test('a prune that is interrupted at any step leaves complete chains, and the ne
   }
 });
 
+for (const isLinked of [true, false])
+  test(`retention keeps the older chain of a damaged full backup that ${isLinked ? 'continues it' : 'follows a gap'}`, async () => {
+    const { target, catalog } = await withChains([10, 20]);
+    const point = isLinked ? await addPoints(catalog, [30], catalog.newestPoint) : pointAt(catalog, 30);
+    await catalog.addFull(point, fileOf('full 30'));
+    await addPoints(catalog, [40], point);
+    const { name } = catalog.chainAt().full;
+    target.objects.set(name, target.objects.get(name)?.subarray(0, -1) ?? assert.fail());
+    assert.equal(await catalog.prune(100), 0);
+    if (isLinked) assert.deepEqual(await filesAt(catalog), ['full 10', 'to 20', 'to 30', 'to 40']);
+    else assert.equal(catalog.newestPoint?.timeMs, 20);
+
+    await addPoints(catalog, [50]);
+    await catalog.prune(100);
+    assert.deepEqual([await storedTimes(target), target.objects.has(name)], [[50], false]);
+  });
+
 test('a point that is added during the listing of a prune stays known', async () => {
   const { target, catalog } = await withChains([10]);
   target.intercept = (operation) => operation === 'list' && addPoints(catalog, [20], catalog.newestPoint);

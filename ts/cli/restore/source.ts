@@ -104,7 +104,9 @@ async function download(
 ): Promise<Backup> {
   const { Catalog } = await import('../../backup/catalog.js');
   const { openBackupTarget } = await import('../../backup/location.js');
-  const catalog = await Catalog.open(openBackupTarget(location));
+  const onDamage = ({ message }: Error) =>
+    io.stderr.write(`eraft: warning: using an older chain, because ${message}\n`);
+  const catalog = await Catalog.open(openBackupTarget(location), { onDamage });
   const chain = chooseChain(catalog, atMs);
   const last = chain.increments.at(-1) ?? chain.full;
   const { startedAtMs, timeMs } = last.point;
@@ -114,7 +116,7 @@ async function download(
   const files = await withStatusLine(
     io,
     () => `downloading ${formatBytes(bytes)}`,
-    catalog.download(chain, temporary.path()),
+    catalog.downloadPoint(chain, temporary.path()),
   );
   const snapshots = await inspectFile(files.increments.at(-1) ?? files.full, last.name);
   return { ...files, snapshots, isFromLocation: true, startedAtMs, timeMs };

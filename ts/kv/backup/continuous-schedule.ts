@@ -147,13 +147,15 @@ export class BackupSchedule {
 
   /** Checks that the target is still the one that was enabled. The first call finds the end of the chain in it. */
   async #openCatalog(): Promise<Catalog> {
-    const { target, clusterId, random, signal } = this.#deps;
+    const { target, clusterId, random, signal, report } = this.#deps;
     if (!(await hasOwnerMarker(target, clusterId, signal))) {
       this.#catalog = undefined;
       throw missingMarkerError(target);
     }
     if (this.#catalog !== undefined) return this.#catalog;
-    const catalog = await Catalog.open(target, { writer: { clusterId, random }, signal });
+    const onDamage = ({ message }: Error) =>
+      report('backup-failed', `retention keeps older backups, because ${message}`);
+    const catalog = await Catalog.open(target, { writer: { clusterId, random }, signal, onDamage });
     this.#previous = await catalog.latest();
     const chain = catalog.chains().find(({ point }) => point.id === this.#previous?.id);
     this.#fullBytes = chain?.full.bytes ?? 0;
