@@ -1,5 +1,5 @@
 // The replicated setting of continuous backup, and its status.
-import { hasFields, isListOf, isNumber, isString } from './json-validators.js';
+import { hasFields, isListOf, isNumber, isOptional, isString } from './json-validators.js';
 
 /** Where and how a cluster backs itself up. */
 export interface BackupOptions {
@@ -8,9 +8,9 @@ export interface BackupOptions {
    * 768 bytes. Each node takes S3 credentials from its own environment.
    */
   readonly target: string;
-  /** The longest time between full backups, in milliseconds. At least 1,000. Default: one day. */
+  /** The longest time between full backups, in milliseconds. At least 1,000. Default: unchanged, or one day. */
   readonly fullEveryMs?: number | undefined;
-  /** How long a restore point is kept at least, in milliseconds. At least 1,000. Default: seven days. */
+  /** How long a restore point is kept at least, in milliseconds. At least 1,000. Default: unchanged, or seven days. */
   readonly retentionMs?: number | undefined;
 }
 
@@ -55,6 +55,18 @@ export function isBackupTargetText(target: unknown): target is string {
 
 export function isBackupSetting(value: unknown): value is BackupSetting {
   return hasFields({ target: isBackupTargetText, fullEveryMs: isPeriod, retentionMs: isPeriod })(value);
+}
+
+export function isBackupOptions(value: unknown): value is BackupOptions {
+  const period = isOptional(isPeriod);
+  return hasFields({ target: isBackupTargetText, fullEveryMs: period, retentionMs: period })(value);
+}
+
+/** Returns the setting after a change. The options that it does not name keep their values. */
+export function changedBackupSetting(current: BackupSetting | undefined, options: BackupOptions): BackupSetting {
+  const previous = current ?? BACKUP_DEFAULTS;
+  const { target, fullEveryMs = previous.fullEveryMs, retentionMs = previous.retentionMs } = options;
+  return { target, fullEveryMs, retentionMs };
 }
 
 const isRangeList = isListOf(hasFields({ fromMs: isNumber, toMs: isNumber }));

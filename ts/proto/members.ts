@@ -3,7 +3,14 @@
 
 import type { BuildInfo, FeatureLevel } from '../base/feature-level.js';
 import { UINT32_MAX } from '../base/limits.js';
-import { type BackupSetting, type BackupStatus, isBackupSetting, isBackupStatus } from './continuous-backup.js';
+import {
+  type BackupOptions,
+  type BackupSetting,
+  type BackupStatus,
+  isBackupOptions,
+  isBackupSetting,
+  isBackupStatus,
+} from './continuous-backup.js';
 import {
   COST_BUDGET_MAX,
   COST_BUDGET_MIN,
@@ -61,7 +68,7 @@ export type MembershipChange =
   /** Sets the cost budgets of Redis requests. An omitted budget is unchanged. */
   | ({ readonly type: 'costBudgets' } & Partial<CostBudgets>)
   /** Configures continuous backup, or turns it off if there is no setting. */
-  | { readonly type: 'backup'; readonly setting?: BackupSetting | undefined }
+  | { readonly type: 'backup'; readonly setting?: BackupOptions | undefined }
   /** Sets the limits above which shards split automatically. An omitted limit is unchanged. */
   | ({ readonly type: 'limits' } & Partial<SplitLimits>);
 
@@ -207,7 +214,7 @@ export function decodeMembersRequest(body: Uint8Array): MembersRequest {
     case 'backup':
       return fields.setting === undefined
         ? { type: 'backup' }
-        : { type: 'backup', setting: readBackupSetting(fields.setting) };
+        : { type: 'backup', setting: readBackupOptions(fields.setting) };
     case 'costBudgets':
       if (isCostBudgetOverrides(fields)) return { type: 'costBudgets', ...pickCostBudgets(fields) };
       throw malformed(`each cost budget must be an integer from ${COST_BUDGET_MIN} to ${COST_BUDGET_MAX}`);
@@ -226,8 +233,8 @@ export function decodeMembersReply(body: Uint8Array): MembersReply {
   throw malformed('invalid membership reply');
 }
 
-function readBackupSetting(value: unknown): BackupSetting {
-  if (!isBackupSetting(value)) throw malformed('the backup setting has an invalid target, interval or retention');
+function readBackupOptions(value: unknown): BackupOptions {
+  if (!isBackupOptions(value)) throw malformed('the backup setting has an invalid target, interval or retention');
   const { target, fullEveryMs, retentionMs } = value;
   return { target, fullEveryMs, retentionMs };
 }

@@ -68,10 +68,10 @@ export function addContinuousBackupCommands(backup: CliCommand): void {
     for (const [name, value] of Object.entries(backup.opts()))
       if (backup.getOptionValueSource(name) === 'cli') subcommand.setOptionValueWithSource(name, value, 'cli');
   });
-  addClientFlags(backup.command('enable').description('turn continuous backup on, or replace its setting'))
+  addClientFlags(backup.command('enable').description('turn continuous backup on, or change its setting'))
     .argument('<location>', 'a directory that all nodes share, or s3://bucket/prefix?endpoint=URL&region=NAME')
-    .option('--full-every <duration>', 'the longest time between full backups (default: 1d)')
-    .option('--retention <duration>', 'how long restore points are kept (default: 7d)')
+    .option('--full-every <duration>', 'the longest time between full backups (default: unchanged, or 1d)')
+    .option('--retention <duration>', 'how long restore points are kept (default: unchanged, or 7d)')
     .run(enable);
   addClientFlags(backup.command('disable'))
     .description('turn continuous backup off, and keep the existing backups')

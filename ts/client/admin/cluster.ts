@@ -6,11 +6,9 @@ import { type Bytes, copyBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import type { ShardCheck } from '../../proto/consistency.js';
 import {
-  BACKUP_DEFAULTS,
   BACKUP_PERIOD_MS_MIN,
   BACKUP_TARGET_LENGTH_MAX,
   type BackupOptions,
-  type BackupSetting,
   type BackupStatus,
   isBackupTargetText,
 } from '../../proto/continuous-backup.js';
@@ -269,10 +267,9 @@ export interface Cluster {
    * restore point every few seconds. Resolves when the leader has written to the target and the cluster has recorded
    * the setting; `backupStatus` shows when the first point is complete. See docs/how-to/operate/continuous-backup.md.
    *
-   * @param backup - Replaces the whole setting. `null` turns backup off, and leaves the files in the target.
-   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the leader cannot use the target, or it holds the backups of
-   * another
-   *   cluster. The setting is then unchanged.
+   * @param backup - Options that are left out keep their values. `null` turns backup off, and leaves the files.
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the leader cannot use the target, if it holds the backups of
+   *   another cluster, or if a retention that was not named would delete backups in it. The setting is then unchanged.
    * @example
    * await client.cluster.setBackup({ target: 's3://backups/production', retentionMs: 30 * 86_400_000 });
    */
@@ -585,16 +582,16 @@ function validateSplitLimits(limits: Partial<SplitLimits>): Partial<SplitLimits>
   return pickSplitLimits(limits);
 }
 
-function validateBackupOptions(backup: BackupOptions): BackupSetting {
+function validateBackupOptions(backup: BackupOptions): BackupOptions {
   if (typeof backup !== 'object') throw new TypeError('backup must be null or an object: { target }');
   validateOptionNames('setBackup', backup, ['target', 'fullEveryMs', 'retentionMs']);
-  const { target, fullEveryMs = BACKUP_DEFAULTS.fullEveryMs, retentionMs = BACKUP_DEFAULTS.retentionMs } = backup;
+  const { target, fullEveryMs, retentionMs } = backup;
   if (!isBackupTargetText(target))
     throw new TypeError(
       `target must be a directory or an s3:// URL of 1 to ${BACKUP_TARGET_LENGTH_MAX} printable characters`,
     );
-  validateInteger(fullEveryMs, 'fullEveryMs', BACKUP_PERIOD_MS_MIN);
-  validateInteger(retentionMs, 'retentionMs', BACKUP_PERIOD_MS_MIN);
+  if (fullEveryMs !== undefined) validateInteger(fullEveryMs, 'fullEveryMs', BACKUP_PERIOD_MS_MIN);
+  if (retentionMs !== undefined) validateInteger(retentionMs, 'retentionMs', BACKUP_PERIOD_MS_MIN);
   return { target, fullEveryMs, retentionMs };
 }
 

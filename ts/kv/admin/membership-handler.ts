@@ -1,5 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
+import type { BackupOptions } from '../../proto/continuous-backup.js';
 import { frameBody } from '../../proto/frame.js';
 import { type GroupConf, isDiverged, ROLE } from '../../proto/group-conf.js';
 import {
@@ -61,12 +62,12 @@ export class MembershipHandler {
       // event loop.
       clock.endOfTurn(() => this.#reply(pending, cluster.membership.conf));
     } else if (request.type === 'backup' && request.setting !== undefined)
-      this.#enableBackup(request, request.setting.target, pending);
+      this.#enableBackup(request, request.setting, pending);
     else this.#change(request, pending);
   }
 
   /** Proposes the setting only after this node has written to the target. */
-  #enableBackup(request: MembershipChange, target: string, pending: PendingRequest): void {
+  #enableBackup(request: MembershipChange, options: BackupOptions, pending: PendingRequest): void {
     const { cluster, continuousBackup } = this.#deps;
     const { clusterId } = cluster.membership;
     if (clusterId === undefined) throw new EraftError('ERAFT_UNAVAILABLE', 'the cluster has not formed yet. Retry');
@@ -74,7 +75,7 @@ export class MembershipHandler {
     const { term } = cluster.metaReplica;
     pending.markDispatched();
     continuousBackup
-      .claim(target, clusterId)
+      .claim(options, clusterId)
       .then(() => {
         if (!isDeepStrictEqual(request, this.#latestBackupChange))
           throw new EraftError('ERAFT_BAD_REQUEST', 'superseded by a later change of the backup setting');

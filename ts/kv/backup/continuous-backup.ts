@@ -6,9 +6,15 @@ import { parseBackupLocation } from '../../backup/location.js';
 import { hasOwnerMarker, missingMarkerError, writeOwnerMarker } from '../../backup/owner-marker.js';
 import type { BackupTarget } from '../../backup/target.js';
 import { EraftError } from '../../base/errors.js';
+import { formatDuration } from '../../base/format.js';
 import type { Logger } from '../../base/logger.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { BackupSetting, BackupStatus } from '../../proto/continuous-backup.js';
+import {
+  type BackupOptions,
+  type BackupSetting,
+  type BackupStatus,
+  changedBackupSetting,
+} from '../../proto/continuous-backup.js';
 import { BackupSchedule, type BackupScheduleDeps, describeFailure } from './continuous-schedule.js';
 import { GuardedTarget } from './guarded-target.js';
 
@@ -62,7 +68,8 @@ export class ContinuousBackup {
    *
    * @throws EraftError (rejects) ERAFT_BAD_REQUEST
    */
-  async claim(location: string, clusterId: string): Promise<void> {
+  async claim(options: BackupOptions, clusterId: string): Promise<void> {
+    const { target: location } = options;
     const { cluster, random } = this.#deps;
     const controller = new AbortController();
     const { signal } = controller;
@@ -75,7 +82,8 @@ export class ContinuousBackup {
       // Write nothing to the target in use, so that an operator can shorten the retention when it is out of space.
       if (isClaimed && cluster.membership.conf.backup?.target === location) return;
       // Opening the catalog lists the whole target, and refuses one that belongs to another cluster.
-      if (!isClaimed) await Catalog.open(target, { writer: { clusterId, random }, signal });
+      if (!isClaimed || options.retentionMs === undefined)
+        this.#checkRetention(await Catalog.open(target, { writer: { clusterId, random }, signal }), options);
       await writeOwnerMarker(target, clusterId, signal);
     } catch (cause) {
       const message = `node ${cluster.nodeId} cannot use the backup target: ${describeFailure(cause)}`;
@@ -83,6 +91,17 @@ export class ContinuousBackup {
     } finally {
       this.#claims.delete(controller);
     }
+  }
+
+  /** A target that was used earlier may have had a longer retention, which the cluster no longer knows. */
+  #checkRetention(catalog: Catalog, options: BackupOptions): void {
+    const { cluster, unixMs } = this.#deps;
+    const { retentionMs } = changedBackupSetting(cluster.membership.conf.backup, options);
+    if (options.retentionMs !== undefined || !catalog.hasExpiredBackups(unixMs() - retentionMs)) return;
+    throw new EraftError(
+      'ERAFT_CONFIG',
+      `it has backups that a retention of ${formatDuration(retentionMs)} would delete. Repeat the command, and name the retention`,
+    );
   }
 
   tick(now: number): void {

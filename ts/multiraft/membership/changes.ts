@@ -12,6 +12,7 @@ import { formatBytes } from '../../base/format.js';
 import { type Labels, mayVote } from '../../base/labels.js';
 import { chooseNewVoters, type MemberStep } from '../../placement/voters.js';
 import { NO_VERDICT, type Verdict } from '../../proto/consistency.js';
+import { changedBackupSetting } from '../../proto/continuous-backup.js';
 import { type CostBudgets, DEFAULT_COST_BUDGETS, pickCostBudgets } from '../../proto/cost-budgets.js';
 import {
   type GroupConf,
@@ -103,8 +104,10 @@ export function applyChange(conf: GroupConf, change: RequestedChange, view: Memb
       return conf.voters === change.count ? conf : { ...conf, voters: change.count };
     case 'readLease':
       return conf.readLeaseMs === change.ms ? conf : { ...conf, readLeaseMs: change.ms };
-    case 'backup':
-      return isDeepStrictEqual(conf.backup, change.setting) ? conf : { ...conf, backup: change.setting };
+    case 'backup': {
+      const backup = change.setting && changedBackupSetting(conf.backup, change.setting);
+      return isDeepStrictEqual(conf.backup, backup) ? conf : { ...conf, backup };
+    }
     case 'costBudgets':
       return applyCostBudgets(conf, pickCostBudgets(change));
     case 'limits':
