@@ -4,6 +4,7 @@
 // In them, `revision` is the last one used, and `nextRevision` is the lowest that the next entry may use, normally one
 // more.
 import { EraftError } from '../base/errors.js';
+import { foreignFileError } from './foreign-files.js';
 import { awaitNative, loadAddon } from './native.js';
 import { type StorageOptions, toEngineOptions } from './options.js';
 
@@ -140,7 +141,10 @@ export async function inspectBackup(path: string): Promise<Omit<InspectedBackup,
  *   `ERAFT_IO`, or `ERAFT_CONFIG` if the path is none of these kinds.
  */
 export async function inspectFiles(path: string): Promise<InspectionResult> {
-  return JSON.parse(await awaitNative(() => loadAddon().Engine.inspectFiles(path))) as InspectionResult;
+  const json = await awaitNative(() => loadAddon().Engine.inspectFiles(path)).catch(async (error) => {
+    throw (EraftError.is(error) && error.code === 'ERAFT_DATA_DAMAGED' && (await foreignFileError(path))) || error;
+  });
+  return JSON.parse(json) as InspectionResult;
 }
 
 export interface RestoreChainOptions {

@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { after, test } from 'node:test';
+import { gzipSync } from 'node:zlib';
 import { Catalog } from '../../../ts/backup/catalog.js';
 import { openBackupTarget } from '../../../ts/backup/location.js';
 import { EXIT, UsageError } from '../../../ts/cli/exit.js';
@@ -155,6 +156,28 @@ test('an unclear request, a truncated backup or a backup without the prefix chan
   assert.match(truncated.stderr, /standard input.*ERAFT_DATA_DAMAGED/s);
   assert.deepEqual(await contents('d/'), { key: 'new', later: 'new' });
   assert.ok(!existsSync(join(dir, 'never')));
+});
+
+test("another cluster's backup changes existing keys only with --from-other-cluster", async () => {
+  await using other = await Store.open({ dir: join(dir, 'other') });
+  for (const key of ['f/key', 'g/key']) await other.put(key, 'other');
+  const backup = await buffer(other.backup());
+  await kv.put('f/key', 'own');
+  for (const mode of ['--merge', '--replace'])
+    assert.equal((await restore(`- --prefix f/ ${mode}`, backup)).code, EXIT.usage);
+  assert.deepEqual(await restoreCounts('- --prefix f/ --merge --dry-run', backup), { ...NONE, overwritten: 1 });
+  assert.equal(await kv.get('f/key'), 'own');
+  assert.deepEqual(await restoreCounts('- --prefix g/ --merge', backup), { ...NONE, created: 1 });
+  await restoreCounts('- --prefix f/ --replace --from-other-cluster', backup);
+  assert.equal(await kv.get('f/key'), 'other');
+});
+
+test('a file of another program is not reported as damaged', async () => {
+  const etcd = Buffer.concat([Buffer.alloc(16), Buffer.from('edda0ced', 'hex')]);
+  for (const start of ['REDIS0011', '{"key":"a"}', etcd, gzipSync('backup')]) {
+    const { stderr } = await restore('- --all --merge', Buffer.concat([Buffer.from(start), Buffer.alloc(4_096)]));
+    assert.match(stderr, /ERAFT_CONFIG/);
+  }
 });
 
 test('--at restores the newest point that is not after it, warns of a gap, and refuses an earlier time', async () => {

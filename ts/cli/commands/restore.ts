@@ -65,6 +65,7 @@ export function addRestoreCommand(program: CliCommand): void {
     .option('--all', 'restore all keys into a running cluster')
     .option('--merge', 'create and overwrite keys, and keep those that the backup does not have')
     .option('--replace', 'create and overwrite keys, and delete those that the backup does not have')
+    .option('--from-other-cluster', 'allow a backup of another cluster to change a selection that has keys')
     .option('--dry-run', 'only count the keys that --merge or --replace would change');
   addClientFlags(command, CLUSTER_TIMEOUT_MS).addHelpText('after', HELP).run(restore);
 }

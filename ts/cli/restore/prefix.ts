@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import type { Bytes } from '../../base/bytes.js';
 import { formatCount } from '../../base/format.js';
 import { MEMORY_BYTES_MIN } from '../../base/memory-budget.js';
+import type { Client } from '../../client/client.js';
 import type { KeyValue } from '../../client/key-value.js';
 import { KeyValueClient } from '../../client/key-value-client.js';
 import { computeBootstrapId } from '../../kv/bootstrap-id.js';
@@ -29,6 +30,7 @@ export interface PrefixFlags extends ClientFlags, KeyPrefixFlags {
   readonly merge?: boolean;
   readonly replace?: boolean;
   readonly dryRun?: boolean;
+  readonly fromOtherCluster?: boolean;
 }
 
 /** Long enough for a restore to outlast an election or a write stall. */
@@ -74,6 +76,17 @@ async function openBackup(backup: Backup, dir: string, { keepRemainingTtls }: Pr
 
 async function hasKeys(store: KeyValue, prefix: Bytes): Promise<boolean> {
   return (await store.scan({ prefix, limit: 1, keysOnly: true, skipLocks: true }).page()).entries.length > 0;
+}
+
+/** @throws UsageError if the backup was made by another cluster, or does not say which one made it. */
+function requireOwnBackup(backup: Backup, clusterId: string): void {
+  const origin = backup.snapshots.find(({ cluster }) => cluster !== undefined)?.cluster ?? 'unknown';
+  if (origin === clusterId) return;
+  throw new UsageError(
+    `the backup is from cluster ${origin}, but the endpoints belong to cluster ${clusterId}`,
+    'this cluster has keys in the selection, which the restore would overwrite or delete',
+    'check the source and the endpoints. If both are right, or you are resuming this restore, add --from-other-cluster',
+  );
 }
 
 function formatCounts({ locked, conflicts, ...counts }: RestoreCounts): string {
@@ -128,12 +141,14 @@ export function restoreIntoCluster(
       'the newest restore point may already contain the mistake, and restoring it would only undo the latest writes',
       'add --at with a time before the mistake; eraft backup list shows what can be restored',
     );
-  const restore = async (client: KeyValueClient): Promise<ExitCode> => {
+  const restore = async (client: Client): Promise<ExitCode> => {
     // Report a missing permission or an invalid prefix before the download.
     await hasKeys(client, options.prefix).catch((error: unknown) => {
       throw explainForbiddenRange(error, flags);
     });
     const backup = await fetchBackup(source, flags.at, io, temporary);
+    if (!flags.fromOtherCluster && !options.dryRun && (await hasKeys(client, options.prefix)))
+      requireOwnBackup(backup, client.clusterId);
     const dir = join(temporary.path(), 'data');
     const saved = await withStatusLine(io, () => `unpacking ${describePoint(backup)}`, openBackup(backup, dir, flags));
     try {
