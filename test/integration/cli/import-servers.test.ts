@@ -8,6 +8,8 @@ import { LIMITS } from '../../../ts/base/limits.js';
 import { EXIT } from '../../../ts/cli/exit.js';
 import { EtcdGateway } from '../../../ts/cli/transfer/etcd-gateway.js';
 import { resolveSourceServer } from '../../../ts/cli/transfer/source-server.js';
+import { textOf } from '../../../ts/client/collections/elements.js';
+import { databasePrefix, storedKey } from '../../../ts/proto/redis-databases.js';
 import { issueNodeCert, writePemFiles } from '../../support/certificates.js';
 import { startRedis, startServer } from '../../support/other-servers.js';
 import { freePort } from '../../support/ports.js';
@@ -64,11 +66,25 @@ transferTest(
     assert.equal((await run(['import', `${redis.url}/2`, '--prefix', 'none'])).code, EXIT.ok);
     assert.equal((await run(['import', `${redis.url}/2`, '--prefix', '*'])).code, EXIT.ok);
     assert.deepEqual(await dump(), [
-      { key, value: BINARY, ttlHours: 2 },
-      { key: Buffer.from('*e'), value: Buffer.alloc(0), ttlHours: 0 },
+      { key: storedKey(2, key), value: BINARY, ttlHours: 2 },
+      { key: storedKey(2, Buffer.from('*e')), value: Buffer.alloc(0), ttlHours: 0 },
     ]);
   },
 );
+
+transferTest('an import from Redis keeps every database under its own number', async ({ dir, run, store }) => {
+  await using redis = await startRedis(dir);
+  for (const database of [0, 3, 15])
+    await redis.client.pipeline().select(database).set('string', database).rpush('list', database).exec();
+  assert.equal((await run(['import', redis.url])).code, EXIT.ok);
+  for (const database of [0, 3, 15]) {
+    const [string, list] = [`${databasePrefix(database)}string`, `${databasePrefix(database)}list`];
+    const values = [await store.redis('get', string), await store.redis('lpop', list)];
+    assert.deepEqual(values.map(textOf), [`${database}`, `${database}`]);
+  }
+  await redis.client.pipeline().select(0).set('__redis_db:3:string', 'collides').exec();
+  assert.equal((await run(['import', redis.url])).code, EXIT.failure);
+});
 
 transferTest(
   'an unsupported Redis key fails the import, which resumes only on that server',

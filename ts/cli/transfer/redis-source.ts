@@ -1,4 +1,4 @@
-// Reads the keys of one Redis database with SCAN. A position is a SCAN cursor, which is valid only until Redis
+// Reads the keys of Redis databases with SCAN. A position is a database and a SCAN cursor. It is valid only until Redis
 // restarts, because each process seeds its hash tables differently.
 
 import { isIP } from 'node:net';
@@ -6,6 +6,7 @@ import { MiB } from '../../base/limits.js';
 import { type CollectionSource, elementBytes } from '../../client/collections/elements.js';
 import type { PutEntry } from '../../client/key-value.js';
 import { type CollectionType, isCollectionType } from '../../proto/collection-type.js';
+import { DATABASE_COUNT, splitStoredKey, storedKey } from '../../proto/redis-databases.js';
 import { UsageError } from '../exit.js';
 import { Redis } from '../libraries/ioredis.js';
 import { type CollectionPart, concatenate, findElementProblem, readParts } from './collection-parts.js';
@@ -28,6 +29,8 @@ export class RedisSource implements ImportSource {
   readonly #redis: Redis;
   /** Explains a failure better than the error of a command, which only says that the connection is closed. */
   #socketError: Error | undefined;
+  /** The selected database. */
+  #database = 0;
 
   constructor(server: SourceServer, selection: Selection, onUnsupported: OnUnsupported) {
     this.#server = server;
@@ -53,7 +56,7 @@ export class RedisSource implements ImportSource {
   async *read(): AsyncGenerator<ImportBatch> {
     try {
       await this.#connect();
-      yield* this.#scan(await this.#identify());
+      yield* this.#scanDatabases(await this.#identify());
     } catch (error) {
       throw sourceError(this.#server, this.#socketError ?? error);
     }
@@ -63,12 +66,11 @@ export class RedisSource implements ImportSource {
     this.#redis.disconnect();
   }
 
-  /** Sends AUTH and SELECT explicitly, because the client ignores some of their failures while it connects. */
+  /** Sends AUTH explicitly, because the client ignores some of its failures while it connects. */
   async #connect(): Promise<void> {
-    const { user, password, database } = this.#server;
+    const { user, password } = this.#server;
     await this.#redis.connect();
     if (password !== undefined) await this.#redis.call('AUTH', user === undefined ? [password] : [user, password]);
-    if (database !== 0) await this.#redis.select(database);
   }
 
   /** Returns the fingerprint of this scan, or undefined if the server does not report a run id. */
@@ -84,14 +86,43 @@ export class RedisSource implements ImportSource {
     return runId && fingerprint(`${runId}/${this.#server.database}`, this.#selection.prefix);
   }
 
-  async *#scan(scanId: string | undefined): AsyncGenerator<ImportBatch> {
-    const { prefix, resume } = this.#selection;
-    const pattern = Buffer.from(`${prefix.toString('latin1').replace(/[\\*?[\]]/g, '\\$&')}*`, 'latin1');
-    if (resume !== undefined && !new RegExp(`^${scanId}\\.\\d+$`).test(resume))
+  async #listDatabases(): Promise<number[]> {
+    if (this.#server.database !== undefined) return [this.#server.database];
+    const lines = (await this.#redis.info('keyspace')).matchAll(/^db(\d+):/gm);
+    return Array.from(lines, ([, database]) => Number(database)).sort((a, b) => a - b);
+  }
+
+  async *#scanDatabases(scanId: string | undefined): AsyncGenerator<ImportBatch> {
+    const { resume } = this.#selection;
+    if (resume !== undefined && !new RegExp(`^${scanId}\\.\\d+\\.\\d+$`).test(resume))
       throw cannotResume('Redis has restarted, or the position belongs to another server, database or prefix');
-    let cursor = resume?.split('.')[1] ?? '0';
+    const [, first = '0', cursor = '0'] = resume?.split('.') ?? [];
+    for (const database of await this.#listDatabases()) {
+      if (database < Number(first)) continue;
+      if (database !== this.#database) await this.#redis.select(database);
+      this.#database = database;
+      yield* this.#scan(scanId, database === Number(first) ? cursor : '0');
+    }
+  }
+
+  /** Returns the key under which eraft's Redis listener finds a key of the selected database. */
+  #storedKey(key: Buffer): Buffer {
+    return storedKey(this.#database, key);
+  }
+
+  #findKeyProblem(key: Buffer, valueBytes: number): string | undefined {
+    if (this.#database >= DATABASE_COUNT) return `a database number above ${DATABASE_COUNT - 1}`;
+    if (this.#database === 0 && splitStoredKey(key.toString('latin1'))[0] !== 0)
+      return 'the key prefix of another database';
+    return findSizeProblem(this.#storedKey(key).length, valueBytes);
+  }
+
+  async *#scan(scanId: string | undefined, firstCursor: string): AsyncGenerator<ImportBatch> {
+    const { prefix } = this.#selection;
+    const pattern = Buffer.from(`${prefix.toString('latin1').replace(/[\\*?[\]]/g, '\\$&')}*`, 'latin1');
+    let cursor = firstCursor;
     do {
-      yield { entries: [], position: scanId && `${scanId}.${cursor}` };
+      yield { entries: [], position: scanId && `${scanId}.${this.#database}.${cursor}` };
       const reply = await this.#redis.callBuffer('SCAN', cursor, 'MATCH', pattern, 'COUNT', SCAN_COUNT);
       const [next, keys] = reply as [Buffer, Buffer[]];
       const types = await this.#queryEach<string>('type', keys);
@@ -108,7 +139,7 @@ export class RedisSource implements ImportSource {
     );
     let [parts, bytes] = [[] as CollectionPart[], 0];
     for await (const part of concatenate(readers)) {
-      parts.push(part);
+      parts.push({ ...part, key: this.#storedKey(Buffer.from(part.key)) });
       for (const element of part.elements) bytes += elementBytes(element) + WORD_OVERHEAD_BYTES * element.length;
       if (bytes < BATCH_BYTES_MAX) continue;
       yield { entries: [], parts, position: undefined };
@@ -125,7 +156,7 @@ export class RedisSource implements ImportSource {
       call,
       readStreamState: () => readStreamState({ key, call }),
     })) {
-      const problem = findSizeProblem(key.length, 0) ?? findElementProblem(part, 'redis');
+      const problem = this.#findKeyProblem(key, 0) ?? findElementProblem(part, 'redis');
       if (problem !== undefined) this.#onUnsupported(key, problem);
       const ttlMs = part.more ? PERMANENT : await this.#redis.pttl(key);
       if (problem !== undefined || (ttlMs <= 0 && ttlMs !== PERMANENT)) {
@@ -150,7 +181,7 @@ export class RedisSource implements ImportSource {
     let bytesLeft = -1;
     for (const [i, key] of strings.entries()) {
       const length = lengths[i] ?? 0;
-      const problem = findSizeProblem(key.length, length);
+      const problem = this.#findKeyProblem(key, length);
       if (problem !== undefined) {
         this.#onUnsupported(key, problem);
         continue;
@@ -177,7 +208,11 @@ export class RedisSource implements ImportSource {
     return keys.flatMap((key, i) => {
       const [value, ttlMs = 0] = [values[i], ttls[i]];
       if (!value || (ttlMs <= 0 && ttlMs !== PERMANENT)) return [];
-      return { key, value, ttlMs: ttlMs === PERMANENT ? undefined : Math.min(ttlMs, Number.MAX_SAFE_INTEGER) };
+      return {
+        key: this.#storedKey(key),
+        value,
+        ttlMs: ttlMs === PERMANENT ? undefined : Math.min(ttlMs, Number.MAX_SAFE_INTEGER),
+      };
     });
   }
 }

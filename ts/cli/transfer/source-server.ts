@@ -18,7 +18,8 @@ export interface SourceServer {
   readonly kind: 'Redis' | 'etcd';
   readonly host: string;
   readonly port: number;
-  readonly database: number;
+  /** Undefined selects all databases. */
+  readonly database: number | undefined;
   readonly user: string | undefined;
   readonly password: string | undefined;
   readonly tls: PemTexts | undefined;
@@ -61,7 +62,7 @@ export function resolveSourceServer(
     kind: scheme.kind,
     host: url.hostname.replace(/^\[|\]$/g, ''),
     port: Number(url.port || scheme.port),
-    database: Number(url.pathname.slice(1)),
+    database: url.pathname.length > 1 ? Number(url.pathname.slice(1)) : undefined,
     user,
     password,
     tls: scheme.usesTls ? pems : undefined,

@@ -14,7 +14,7 @@ import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
 import type { Withdrawal } from '../../client/redis/withdrawal.js';
-import { storedKey, storedKeys } from './databases.js';
+import { storedKey, storedKeys } from '../../proto/redis-databases.js';
 import { errorOfReply, type Reply, throwRedisError, toByteString } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';

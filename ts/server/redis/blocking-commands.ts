@@ -2,13 +2,13 @@
 // blocked-client.ts does the waiting. In MULTI and in scripts these commands do not block, and this file is not used.
 import { fromLatin1 } from '../../base/bytes.js';
 import { REDIS_COMMANDS, type RedisCommandSpec } from '../../proto/redis-commands.js';
+import { storedKey } from '../../proto/redis-databases.js';
 import { streamReadLayout } from '../../proto/redis-keys.js';
 import { BatchedReads } from './batched-reads.js';
 import { BlockedClient, type Wait } from './blocked-client.js';
 import { argAt, type Handler, type Handlers } from './command.js';
 import { permissionsOf, replicate } from './command-table.js';
 import type { RedisContext } from './context.js';
-import { storedKey } from './databases.js';
 import { errorOfReply, lowerCaseArg, type Reply, toByteString } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';

@@ -3,9 +3,10 @@
 // Each command keeps its own reply and its own errors, as in MULTI. Only a limit of the whole request would fail them
 // together, so only commands with little work and a bounded reply have the flag `combinable`.
 import { LIMITS } from '../../base/limits.js';
+import { storedKey } from '../../proto/redis-databases.js';
 import { argAt, type RedisCommand } from './command.js';
 import type { BatchOutput, CommandBatch } from './command-batch.js';
-import { selectCommand, storedKey } from './databases.js';
+import { selectCommand } from './databases.js';
 import { errorReplyOrThrow, type Reply, type ReplyOrPromise } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';

@@ -3,8 +3,8 @@
 import { ALL_KEYS } from '../../base/key-range.js';
 import { ADMIN, keyPermission, OBSERVE, type Permission } from '../../kv/auth/access-control.js';
 import { type NameWithHandler, PUBLIC_REDIS_COMMANDS, type RedisCommandSpec } from '../../proto/redis-commands.js';
+import { storedKeys } from '../../proto/redis-databases.js';
 import type { Handler, Handlers, RedisCommand } from './command.js';
-import { storedKeys } from './databases.js';
 import type { ReplicatedCommand } from './replicated-command.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';

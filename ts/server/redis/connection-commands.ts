@@ -2,9 +2,10 @@
 import { memoryUsage } from '../../base/process-limits.js';
 import { VERSION } from '../../base/version.js';
 import { ADMIN, OBSERVE } from '../../kv/auth/access-control.js';
+import { DATABASE_COUNT, storedKeys } from '../../proto/redis-databases.js';
 import type { Handler, Handlers } from './command.js';
 import type { RedisContext } from './context.js';
-import { DATABASE_COUNT, parseDatabase, storedKeys } from './databases.js';
+import { parseDatabase } from './databases.js';
 import { matchesGlob, validatePattern } from './glob.js';
 import { KeyCounter } from './key-counter.js';
 import type { KeyspaceEvents } from './keyspace-events.js';

@@ -2,12 +2,13 @@
 import { EraftError } from '../../base/errors.js';
 import { KEY_WORK } from '../../kv/auth/quota.js';
 import { acceptsWordCount } from '../../proto/redis-commands.js';
+import { DATABASE_COUNT, storedKeys } from '../../proto/redis-databases.js';
 import { BatchedReads } from './batched-reads.js';
 import { CombinedCommands, isCombinable } from './combined-commands.js';
 import { argAt, type OrderingClass, type RedisCommand } from './command.js';
 import type { CommandBatch } from './command-batch.js';
 import { NO_AUTH } from './connection-commands.js';
-import { DATABASE_COUNT, parseDatabase, storedKeys } from './databases.js';
+import { parseDatabase } from './databases.js';
 import {
   catchToReply,
   errorOfReply,

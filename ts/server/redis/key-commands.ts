@@ -6,8 +6,8 @@
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import { keyPermission } from '../../kv/auth/access-control.js';
+import { storedKey, storedKeys } from '../../proto/redis-databases.js';
 import { argAt, type Handler, type Handlers } from './command.js';
-import { storedKey, storedKeys } from './databases.js';
 import {
   array,
   bulk,

@@ -1,8 +1,8 @@
 // Counts the keys of each database for INFO. The store keeps no count, because a put does not read its key. Clients send
 // INFO whenever they connect, so it waits only briefly, and a large store is counted slowly in the background.
 import { sleep } from '../../base/clock.js';
+import { splitStoredKey } from '../../proto/redis-databases.js';
 import type { RedisContext } from './context.js';
-import { splitStoredKey } from './databases.js';
 import { toByteString } from './replies.js';
 
 const KEYS_PER_STEP = 1_000;

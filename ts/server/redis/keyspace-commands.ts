@@ -9,9 +9,9 @@ import type { RangeOptions } from '../../client/key-value.js';
 import { resolveRange } from '../../client/range.js';
 import { KEY_WORK, WORK_PER_REQUEST } from '../../kv/auth/quota.js';
 import { flushEvent } from '../../kv/events/event.js';
+import { databasePrefix, databaseRanges, storedKey } from '../../proto/redis-databases.js';
 import type { Handler, Handlers } from './command.js';
 import type { RedisContext } from './context.js';
-import { databasePrefix, databaseRanges, storedKey } from './databases.js';
 import { literalPrefix, matchesGlob, matchWork, validatePattern } from './glob.js';
 import { MirroredCache } from './lru-cache.js';
 import {
