@@ -55,6 +55,8 @@ export class Catalog {
   #index = new PointIndex([]);
   /** The backups that have failed their checksums, by name. They are left out of the index. */
   readonly #damaged = new Map<string, BackupObject>();
+  /** The full backup that an unfinished prune has read back, so that its retries do not download it again. */
+  #verifiedName: string | undefined;
   #sequence = 0;
   /** The results of the listings in progress, which may miss an object that is added meanwhile. */
   readonly #listings = new Set<Map<string, BackupObject>>();
@@ -239,10 +241,6 @@ export class Catalog {
     pendingChain?.add(point.id);
   }
 
-  hasExpiredBackups(cutoffMs: number): boolean {
-    return this.#index.expired(cutoffMs).length > 0;
-  }
-
   /**
    * Deletes the backups that no restore to `cutoffMs` or later needs, but never the last chain, and returns their
    * number. It lists the location, and reads the full backup that replaces them. That can take long, so call it rarely,
@@ -257,21 +255,22 @@ export class Catalog {
       await this.#target.delete(name, this.#signal);
       this.#damaged.delete(name);
     }
+    this.#verifiedName = undefined;
     await this.#target.discardAbandonedUploads(this.#signal);
     return expired.size;
   }
 
   /** Returns the expired backups, once the full backup that replaces them has been read back intact. */
   async #findReplaced(cutoffMs: number): Promise<BackupObject[]> {
-    for (let verified: BackupObject | undefined; ; ) {
+    for (;;) {
       const [base, expired] = [this.#index.baseAt(cutoffMs), this.#index.expired(cutoffMs)];
       if (base === undefined || expired.length === 0) return [];
       // The index may have changed while the backup was read.
-      if (base.name === verified?.name)
+      if (base.name === this.#verifiedName)
         return [...expired, ...[...this.#damaged.values()].filter(({ point }) => point.sequence < base.point.sequence)];
       try {
         for await (const _ of this.read(base));
-        verified = base;
+        this.#verifiedName = base.name;
       } catch (error) {
         if (!isDamage(error)) throw error;
         this.#exclude(base);
@@ -322,7 +321,9 @@ export class Catalog {
     } finally {
       this.#listings.delete(listing);
     }
-    for (const name of this.#damaged.keys()) listing.delete(name);
+    for (const { name, bytes } of this.#damaged.values())
+      if (listing.get(name)?.bytes === bytes) listing.delete(name);
+      else this.#damaged.delete(name); // it was deleted or replaced
     this.#index = new PointIndex(listing.values());
     return claimants;
   }

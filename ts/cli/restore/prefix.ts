@@ -78,15 +78,19 @@ async function hasKeys(store: KeyValue, prefix: Bytes): Promise<boolean> {
   return (await store.scan({ prefix, limit: 1, keysOnly: true, skipLocks: true }).page()).entries.length > 0;
 }
 
-/** @throws UsageError if the backup was made by another cluster, or does not say which one made it. */
-function requireOwnBackup(backup: Backup, clusterId: string): void {
+/** @throws UsageError if the backup of another or an unknown cluster would change existing keys without permission. */
+async function checkOrigin(backup: Backup, client: Client, prefix: Bytes, flags: PrefixFlags, io: Io): Promise<void> {
   const origin = backup.snapshots.find(({ cluster }) => cluster !== undefined)?.cluster ?? 'unknown';
-  if (origin === clusterId) return;
-  throw new UsageError(
-    `the backup is from cluster ${origin}, but the endpoints belong to cluster ${clusterId}`,
-    'this cluster has keys in the selection, which the restore would overwrite or delete',
-    'check the source and the endpoints. If both are right, or you are resuming this restore, add --from-other-cluster',
-  );
+  if (origin === client.clusterId || flags.fromOtherCluster) return;
+  const summary = `the backup is from cluster ${origin}, but the endpoints belong to cluster ${client.clusterId}`;
+  if (!flags.dryRun && (await hasKeys(client, prefix)))
+    throw new UsageError(
+      summary,
+      'this cluster has keys in the selection, which the restore would overwrite or delete',
+      'check the source and the endpoints. If both are right, add --from-other-cluster',
+    );
+  const advice = 'Once the selection has keys, also to resume this restore, it needs --from-other-cluster';
+  await write(io.stderr, `eraft: warning: ${summary}. ${advice}\n`);
 }
 
 function formatCounts({ locked, conflicts, ...counts }: RestoreCounts): string {
@@ -147,8 +151,7 @@ export function restoreIntoCluster(
       throw explainForbiddenRange(error, flags);
     });
     const backup = await fetchBackup(source, flags.at, io, temporary);
-    if (!flags.fromOtherCluster && !options.dryRun && (await hasKeys(client, options.prefix)))
-      requireOwnBackup(backup, client.clusterId);
+    await checkOrigin(backup, client, options.prefix, flags, io);
     const dir = join(temporary.path(), 'data');
     const saved = await withStatusLine(io, () => `unpacking ${describePoint(backup)}`, openBackup(backup, dir, flags));
     try {

@@ -86,10 +86,23 @@ export class RedisSource implements ImportSource {
     return runId && fingerprint(`${runId}/${this.#server.database}`, this.#selection.prefix);
   }
 
-  async #listDatabases(): Promise<number[]> {
-    if (this.#server.database !== undefined) return [this.#server.database];
-    const lines = (await this.#redis.info('keyspace')).matchAll(/^db(\d+):/gm);
-    return Array.from(lines, ([, database]) => Number(database)).sort((a, b) => a - b);
+  /** Selects each database in turn. INFO alone is not enough, because some servers, such as eraft, may omit one. */
+  async *#selectDatabases(first: number): AsyncGenerator<number> {
+    const { database: only } = this.#server;
+    const info = only === undefined ? await this.#redis.info('keyspace') : '';
+    const required = only === undefined ? Array.from(info.matchAll(/^db(\d+):/gm), ([, n]) => Number(n)) : [only];
+    const optional = only === undefined ? Array(DATABASE_COUNT).keys() : [];
+    for (const database of [...new Set([...required, ...optional])].sort((a, b) => a - b)) {
+      if (database < first) continue;
+      try {
+        if (database !== this.#database) await this.#redis.select(database);
+      } catch (error) {
+        if (required.includes(database) || (error as Error).name !== 'ReplyError') throw error;
+        continue;
+      }
+      this.#database = database;
+      yield database;
+    }
   }
 
   async *#scanDatabases(scanId: string | undefined): AsyncGenerator<ImportBatch> {
@@ -97,12 +110,8 @@ export class RedisSource implements ImportSource {
     if (resume !== undefined && !new RegExp(`^${scanId}\\.\\d+\\.\\d+$`).test(resume))
       throw cannotResume('Redis has restarted, or the position belongs to another server, database or prefix');
     const [, first = '0', cursor = '0'] = resume?.split('.') ?? [];
-    for (const database of await this.#listDatabases()) {
-      if (database < Number(first)) continue;
-      if (database !== this.#database) await this.#redis.select(database);
-      this.#database = database;
+    for await (const database of this.#selectDatabases(Number(first)))
       yield* this.#scan(scanId, database === Number(first) ? cursor : '0');
-    }
   }
 
   /** Returns the key under which eraft's Redis listener finds a key of the selected database. */

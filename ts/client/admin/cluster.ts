@@ -269,7 +269,7 @@ export interface Cluster {
    *
    * @param backup - Options that are left out keep their values. `null` turns backup off, and leaves the files.
    * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the leader cannot use the target, if it holds the backups of
-   *   another cluster, or if a retention that was not named would delete backups in it. The setting is then unchanged.
+   *   another cluster, or if it has earlier backups and `retentionMs` is left out. The setting is then unchanged.
    * @example
    * await client.cluster.setBackup({ target: 's3://backups/production', retentionMs: 30 * 86_400_000 });
    */

@@ -3,18 +3,13 @@ import { isAbsolute } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { Catalog } from '../../backup/catalog.js';
 import { parseBackupLocation } from '../../backup/location.js';
+import { parseObjectName } from '../../backup/object-format.js';
 import { hasOwnerMarker, missingMarkerError, writeOwnerMarker } from '../../backup/owner-marker.js';
 import type { BackupTarget } from '../../backup/target.js';
 import { EraftError } from '../../base/errors.js';
-import { formatDuration } from '../../base/format.js';
 import type { Logger } from '../../base/logger.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
-import {
-  type BackupOptions,
-  type BackupSetting,
-  type BackupStatus,
-  changedBackupSetting,
-} from '../../proto/continuous-backup.js';
+import type { BackupOptions, BackupSetting, BackupStatus } from '../../proto/continuous-backup.js';
 import { BackupSchedule, type BackupScheduleDeps, describeFailure } from './continuous-schedule.js';
 import { GuardedTarget } from './guarded-target.js';
 
@@ -80,10 +75,11 @@ export class ContinuousBackup {
       const target = this.#targetAt(location);
       const isClaimed = await hasOwnerMarker(target, clusterId, signal);
       // Write nothing to the target in use, so that an operator can shorten the retention when it is out of space.
-      if (isClaimed && cluster.membership.conf.backup?.target === location) return;
+      const isInUse = cluster.membership.conf.backup?.target === location;
+      if (isClaimed && isInUse) return;
       // Opening the catalog lists the whole target, and refuses one that belongs to another cluster.
-      if (!isClaimed || options.retentionMs === undefined)
-        this.#checkRetention(await Catalog.open(target, { writer: { clusterId, random }, signal }), options);
+      if (!isClaimed) await Catalog.open(target, { writer: { clusterId, random }, signal });
+      if (!isInUse && options.retentionMs === undefined) await assertNoBackups(target, signal);
       await writeOwnerMarker(target, clusterId, signal);
     } catch (cause) {
       const message = `node ${cluster.nodeId} cannot use the backup target: ${describeFailure(cause)}`;
@@ -91,17 +87,6 @@ export class ContinuousBackup {
     } finally {
       this.#claims.delete(controller);
     }
-  }
-
-  /** A target that was used earlier may have had a longer retention, which the cluster no longer knows. */
-  #checkRetention(catalog: Catalog, options: BackupOptions): void {
-    const { cluster, unixMs } = this.#deps;
-    const { retentionMs } = changedBackupSetting(cluster.membership.conf.backup, options);
-    if (options.retentionMs !== undefined || !catalog.hasExpiredBackups(unixMs() - retentionMs)) return;
-    throw new EraftError(
-      'ERAFT_CONFIG',
-      `it has backups that a retention of ${formatDuration(retentionMs)} would delete. Repeat the command, and name the retention`,
-    );
   }
 
   tick(now: number): void {
@@ -168,4 +153,11 @@ export class ContinuousBackup {
       this.#lastTarget = { location, target: new GuardedTarget(openTarget(location), clock) };
     return this.#lastTarget.target;
   }
+}
+
+/** A target that was used earlier may have had a longer retention, which the cluster no longer knows. */
+async function assertNoBackups(target: BackupTarget, signal: AbortSignal): Promise<void> {
+  for await (const object of target.list(signal))
+    if (parseObjectName(object) !== undefined)
+      throw new EraftError('ERAFT_CONFIG', 'it has earlier backups, so name the retention that will apply to them');
 }
