@@ -96,7 +96,9 @@ export class ReadinessCheck {
     let keys = this.#oneKeyPerShard();
     while ((await this.#isReady(node)) && node.running) {
       keys = keys.filter((key) => this.#hasQuorum(key));
-      const failures = await this.#use(node, listener, keys);
+      // Requests beyond the node's forwarding limit are rejected, and retried after a backoff, so they need more time.
+      const timeoutMs = keys.length > options.forwardFramesMax ? boundMs / 2 : ATTEMPT_TIMEOUT_MS;
+      const failures = await this.#use(node, listener, keys, timeoutMs);
       if (failures.length === 0) return report({ event: 'ready-node-served', listener });
       if (this.#mayLackForwardSlot()) return;
       keys = failures.map(({ key }) => key);
@@ -118,10 +120,10 @@ export class ReadinessCheck {
   }
 
   /** Writes and reads all keys concurrently, over a new connection. */
-  async #use(node: SimulatedNode, listener: Listener, keys: readonly string[]): Promise<Failure[]> {
+  async #use(node: SimulatedNode, listener: Listener, keys: readonly string[], timeoutMs: number): Promise<Failure[]> {
     const { network, loops, token } = this.#deps;
     if (keys.length === 0) return [];
-    const options = { network, node, token: token(), random: this.#prng.next, timeoutMs: ATTEMPT_TIMEOUT_MS };
+    const options = { network, node, token: token(), random: this.#prng.next, timeoutMs };
     const client = createNodeClient(listener, { ...options, client: loops.processOf(1) });
     const failures: Failure[] = [];
     const useKey = async (key: string): Promise<void> => {
