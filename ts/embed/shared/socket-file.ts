@@ -91,7 +91,11 @@ async function withShortPath<T>(socketDir: string, use: (path: string) => Promis
 }
 
 function socketError(socketDir: string, cause: unknown): EraftError {
-  const advice = 'Run all processes as the same user, and keep the data directory on a local file system';
+  const { syscall } = cause as NodeJS.ErrnoException;
+  const advice =
+    syscall === 'mkdtemp' || syscall === 'symlink'
+      ? 'Shorten the path of the data directory, or set TMPDIR to a writable directory with a short path'
+      : 'Run all processes as the same user, and keep the data directory on a local file system';
   return new EraftError('ERAFT_IO', `cannot use the socket in ${socketDir}: ${(cause as Error).message}. ${advice}`, {
     cause,
   });
