@@ -1,13 +1,14 @@
 // The backup target for a directory. An object is written under a temporary name, and renamed once it is durable.
 
 import { randomUUID } from 'node:crypto';
-import { createReadStream } from 'node:fs';
+import type { Dir } from 'node:fs';
 import { type FileHandle, mkdir, open, opendir, rename, rm, stat, statfs } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { types } from 'node:util';
 import { EraftError } from '../base/errors.js';
 import { formatBytes } from '../base/format.js';
 import { unixMs } from '../base/timers.js';
+import { FILE_CALLS_MAX, limitFileCall } from './file-call-limit.js';
 import { sortListing } from './sorted-listing.js';
 import {
   type BackupTarget,
@@ -24,9 +25,8 @@ const ABANDONED_AFTER_MS = 15 * 60_000;
 /** Small flushes keep the WAL's fsync from waiting behind a whole backup, if both share a disk. */
 const SYNC_INTERVAL_BYTES = 8 * 2 ** 20;
 const OBJECTS_PER_PAGE = 64;
-/** A hung mount keeps the threads of its calls. Node's pool has four, which the rest of the process needs too. */
-const CONCURRENT_STATS = 2;
 const NAMES_PER_READ = 512;
+const BYTES_PER_READ = 64 * 2 ** 10;
 
 /** The space that backups leave free. It exceeds the reserve of a node on the same disk, whose writes must continue. */
 function defaultReserveBytes(totalBytes: number): number {
@@ -50,24 +50,24 @@ export class DirectoryTarget implements BackupTarget {
   ): Promise<void> {
     const partialPath = join(this.location, PARTIAL_PREFIX + randomUUID());
     try {
-      await this.#createDirectory();
-      const file = await open(partialPath, 'wx', 0o600);
-      await this.#write(file, bytes, signal).finally(() => file.close());
-      throwIfAborted(signal);
-      await rename(partialPath, join(this.location, name));
-      await syncDirectory(this.location);
+      await this.#call(() => this.#createDirectory());
+      const file = await this.#call(() => open(partialPath, 'wx', 0o600));
+      await this.#write(file, bytes, signal).finally(() => this.#call(() => file.close()));
+      await this.#call(async () => {
+        throwIfAborted(signal);
+        await rename(partialPath, join(this.location, name));
+        await syncDirectory(this.location);
+      });
     } catch (error) {
-      await rm(partialPath, { force: true }).catch(() => {}); // discardAbandonedUploads tries again
+      await this.#call(() => rm(partialPath, { force: true })).catch(() => {}); // discardAbandonedUploads tries again
       throw toFileError(`write to ${this.location}`, error);
     }
   }
 
   async *get(name: string, signal?: AbortSignal): AsyncGenerator<Uint8Array> {
     try {
-      for await (const chunk of createReadStream(join(this.location, name))) {
-        throwIfAborted(signal);
-        yield chunk;
-      }
+      const file = await this.#call(() => open(join(this.location, name)));
+      yield* this.#readAndClose(file, () => readChunk(file), signal);
     } catch (error) {
       throw codeOf(error) === 'ENOENT' ? missingObjectError(this.location, name) : toFileError(`read ${name}`, error);
     }
@@ -88,9 +88,11 @@ export class DirectoryTarget implements BackupTarget {
   }
 
   async delete(name: string, signal?: AbortSignal): Promise<void> {
-    throwIfAborted(signal);
     try {
-      await rm(join(this.location, name), { force: true });
+      await this.#call(() => {
+        throwIfAborted(signal);
+        return rm(join(this.location, name), { force: true });
+      });
     } catch (error) {
       throw toFileError(`delete from ${this.location}`, error);
     }
@@ -102,11 +104,16 @@ export class DirectoryTarget implements BackupTarget {
         if (unixMs() - modifiedMs > ABANDONED_AFTER_MS) await this.delete(name, signal);
   }
 
+  /** Every access to the file system goes through this method. Nested calls would deadlock. */
+  #call<T>(call: () => Promise<T>): Promise<T> {
+    return limitFileCall(this.location, call);
+  }
+
   async #statEach(names: readonly { name: string }[]): Promise<(StoredObject & { modifiedMs: number })[]> {
     const objects = [];
-    for (let start = 0; start < names.length; start += CONCURRENT_STATS) {
-      const found = names.slice(start, start + CONCURRENT_STATS).map(async ({ name }) => {
-        const stats = await stat(join(this.location, name)).catch(ignoreMissing);
+    for (let start = 0; start < names.length; start += FILE_CALLS_MAX) {
+      const found = names.slice(start, start + FILE_CALLS_MAX).map(async ({ name }) => {
+        const stats = await this.#call(() => stat(join(this.location, name))).catch(ignoreMissing);
         return stats?.isFile() ? [{ name, bytes: stats.size, modifiedMs: stats.mtimeMs }] : [];
       });
       objects.push(...(await Promise.all(found)).flat());
@@ -115,13 +122,26 @@ export class DirectoryTarget implements BackupTarget {
   }
 
   async *#readNames(signal?: AbortSignal): AsyncGenerator<{ name: string }[]> {
-    const page: { name: string }[] = [];
-    for await (const entry of (await opendir(this.location, { bufferSize: NAMES_PER_READ }).catch(ignoreMissing)) ??
-      []) {
-      throwIfAborted(signal);
-      if (page.push(entry) === NAMES_PER_READ) yield page.splice(0);
+    const directory = await this.#call(() => opendir(this.location, { bufferSize: NAMES_PER_READ })).catch(
+      ignoreMissing,
+    );
+    if (directory !== undefined) yield* this.#readAndClose(directory, () => readPage(directory), signal);
+  }
+
+  /** Yields the results of `read` until one is empty. */
+  async *#readAndClose<T extends ArrayLike<unknown>>(
+    handle: FileHandle | Dir,
+    read: () => Promise<T>,
+    signal?: AbortSignal,
+  ): AsyncGenerator<T> {
+    try {
+      for (let part = await this.#call(read); part.length > 0; part = await this.#call(read)) {
+        throwIfAborted(signal);
+        yield part;
+      }
+    } finally {
+      await this.#call(() => handle.close());
     }
-    yield page;
   }
 
   async #createDirectory(): Promise<void> {
@@ -141,18 +161,18 @@ export class DirectoryTarget implements BackupTarget {
     for await (const chunk of bytes) {
       throwIfAborted(signal);
       if (unsyncedBytes + chunk.length > SYNC_INTERVAL_BYTES) {
-        await file.datasync();
+        await this.#call(() => file.datasync());
         await this.#requireSpace(Math.max(chunk.length, SYNC_INTERVAL_BYTES));
         unsyncedBytes = 0;
       }
-      await file.appendFile(chunk);
+      await this.#call(() => file.appendFile(chunk));
       unsyncedBytes += chunk.length;
     }
-    await file.sync();
+    await this.#call(() => file.sync());
   }
 
   async #requireSpace(bytes: number): Promise<void> {
-    const { bavail, blocks, bsize } = await statfs(this.location);
+    const { bavail, blocks, bsize } = await this.#call(() => statfs(this.location));
     const reserveBytes = this.#reserveBytes(blocks * bsize);
     // Some network file systems report no size.
     if (blocks === 0 || bavail * bsize - bytes >= reserveBytes) return;
@@ -161,6 +181,21 @@ export class DirectoryTarget implements BackupTarget {
       `cannot write to ${this.location}: ${formatBytes(bavail * bsize)} are free, and backups leave ${formatBytes(reserveBytes)} for other files. Add space or shorten the retention.`,
     );
   }
+}
+
+async function readChunk(file: FileHandle): Promise<Uint8Array> {
+  const { buffer, bytesRead } = await file.read({ buffer: Buffer.alloc(BYTES_PER_READ) });
+  return buffer.subarray(0, bytesRead);
+}
+
+async function readPage(directory: Dir): Promise<{ name: string }[]> {
+  const page = [];
+  while (page.length < NAMES_PER_READ) {
+    const entry = await directory.read();
+    if (entry === null) break;
+    page.push(entry);
+  }
+  return page;
 }
 
 async function syncDirectory(path: string): Promise<void> {

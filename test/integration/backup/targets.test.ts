@@ -2,8 +2,10 @@
 //
 // Needs: rclone
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
 import { once } from 'node:events';
+import { closeSync, existsSync, openSync, unlinkSync } from 'node:fs';
 import { mkdir, mkdtemp, readdir, rm, stat, utimes, writeFile } from 'node:fs/promises';
 import { createServer, type RequestListener } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -104,6 +106,37 @@ test('an upload to a directory stops and frees its space when it reaches the res
   });
   await assert.rejects(target.put('eraft.a', bytes), { code: 'ERAFT_DISK_FULL' });
   assert.deepEqual(await readdir(target.location), []);
+});
+
+/** Unblocks the threads that are opening a FIFO. It is deleted while it has a writer, so that no other can block. */
+function releaseFifo(path: string): void {
+  if (!existsSync(path)) return;
+  const writer = openSync(path, 'r+');
+  unlinkSync(path);
+  closeSync(writer);
+}
+
+test('a hung directory blocks no other, and its aborted changes are dropped', { timeout: 120_000 }, async (context) => {
+  const path = join(dir, 'hung');
+  await openBackupTarget(path).put('eraft.a', [SMALL]);
+  // Opening a FIFO for reading blocks a thread until it has a writer. Eight readers would fill Node's pool.
+  const fifo = join(path, 'fifo');
+  execFileSync('mkfifo', [fifo]);
+  context.after(() => releaseFifo(fifo));
+  const reads = Array.from({ length: 8 }, () => buffer(openBackupTarget(path).get('fifo')));
+  const [hung, controller] = [openBackupTarget(path), new AbortController()];
+  const changes = [hung.put('eraft.b', [], controller.signal), hung.delete('eraft.a', controller.signal)];
+  const settled = Promise.allSettled([...reads, ...changes]);
+  const listing = sizes(hung);
+
+  const other = openBackupTarget(join(dir, 'not-hung'));
+  await other.put('eraft.a', [SMALL]);
+  assert.deepEqual(await buffer(other.get('eraft.a')), SMALL);
+
+  controller.abort();
+  releaseFifo(fifo);
+  await settled;
+  assert.deepEqual([await listing, await readdir(path)], [{ 'eraft.a': SMALL.length }, ['eraft.a']]);
 });
 
 test('S3 fails while the server is down, and then lists more than one page', async () => {

@@ -19,7 +19,7 @@ export class GuardedTarget implements BackupTarget {
   readonly #clock: Clock;
   /**
    * The deadlines of the operations that timed out or were aborted, and have not returned. No other starts while one is
-   * past its deadline, because on a hung file system each would block another thread of the process's small pool.
+   * past its deadline, because on a hung file system they would accumulate without limit.
    */
   readonly #abandoned = new Map<Promise<unknown>, number>();
 
