@@ -87,6 +87,8 @@ export const PEER_HELLO_BYTES_MAX = 4096;
 const TEXT_BYTES_MAX = 1024;
 /** Incarnations have the same format as directory ids, so they share these constants and the `DirectoryId` type. */
 const DIRECTORY_ID_DIGITS = 16;
+/** The encoder omits a field that is zero, so an explicit zero must mean the same as no field. */
+const ABSENT_DIRECTORY_ID = '0'.repeat(DIRECTORY_ID_DIGITS);
 export const KNOWN_INCARNATIONS_MAX = TEXT_BYTES_MAX / DIRECTORY_ID_DIGITS;
 
 /** Encodes a whole hello frame. */
@@ -182,7 +184,8 @@ export function decodePeerHello(head: Uint8Array): PeerHello {
     hasHeardIntactQuorum: table.u8(22) !== 0,
     knownDurablePosition: position && { group: position.u32(0), replica: position.u64(1), index: position.u64(2) },
   };
-  if (hello.node === 0 || !table.has(4)) throw malformed('the hello lacks a node id or a directory id');
+  if (hello.node === 0 || hello.directoryId === ABSENT_DIRECTORY_ID)
+    throw malformed('the hello lacks a node id or a directory id');
   return hello;
 }
 

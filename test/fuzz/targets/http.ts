@@ -93,7 +93,7 @@ export const HTTP: Target = {
         body: Buffer.from(body, 'latin1'),
       });
     },
-    isExpectedError: hasErrorCode('ERAFT_BAD_REQUEST', 'ERAFT_KEY_TOO_LARGE'),
+    isExpectedError: hasErrorCode('ERAFT_BAD_REQUEST', 'ERAFT_KEY_EMPTY', 'ERAFT_KEY_TOO_LARGE'),
   },
   transaction: decoder({
     samples: [

@@ -12,7 +12,7 @@ import { parseTransaction } from './transact.js';
 
 type RequestWithBody = { readonly request: BackendRequest; readonly body: Uint8Array };
 
-/** @throws EraftError ERAFT_BAD_REQUEST, ERAFT_KEY_TOO_LARGE */
+/** @throws EraftError ERAFT_BAD_REQUEST, ERAFT_KEY_EMPTY, ERAFT_KEY_TOO_LARGE */
 export function requiredHttpPermissions({ request, body }: RequestWithBody): readonly Permission[] {
   const { path, method } = request;
   const right = method === 'GET' || method === 'HEAD' ? 'read' : 'write';
