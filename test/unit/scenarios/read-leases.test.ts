@@ -39,9 +39,11 @@ test('rule 2: a delayed grant does not extend the lease', async () => {
   const deliver = cluster.withhold(LEADER, FOLLOWER, isGrant);
   cluster.requestLease(FOLLOWER);
   cluster.run(LEASE_MS / 2);
+  cluster.isolate(FOLLOWER); // Otherwise a renewal would replace the delayed grant at once.
   deliver();
   assert.ok(cluster.holdsLease(FOLLOWER));
   cluster.writeWithout(FOLLOWER);
+  assert.ok(!cluster.holdsLease(FOLLOWER));
 });
 
 test('rule 2: a restarted holder ignores the grant for its previous process', async () => {
