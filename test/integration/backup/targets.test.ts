@@ -136,6 +136,7 @@ test('a hung directory blocks no other, and its aborted changes are dropped', { 
   controller.abort();
   releaseFifo(fifo);
   await settled;
+  for (const change of changes) await assert.rejects(change);
   assert.deepEqual([await listing, await readdir(path)], [{ 'eraft.a': SMALL.length }, ['eraft.a']]);
 });
 
