@@ -1,4 +1,4 @@
-import { invariant } from './invariant.js';
+import { invariant } from '../base/invariant.js';
 import type { ConfState, HardState, ReplicaId } from './messages.js';
 
 /**

@@ -1,4 +1,4 @@
-import { invariant } from './invariant.js';
+import { invariant } from '../base/invariant.js';
 import type { ConfState, ReplicaId } from './messages.js';
 
 /** The target of a configuration change. */

@@ -1,4 +1,4 @@
-import { invariant } from './invariant.js';
+import { invariant } from '../base/invariant.js';
 import type {
   Append,
   AppendReply,

@@ -1,5 +1,5 @@
+import { invariant } from '../base/invariant.js';
 import type { ConfigurationHistory } from './configuration.js';
-import { invariant } from './invariant.js';
 import type { HardState, ReplicaId } from './messages.js';
 import type { RaftLog } from './raft-log.js';
 import type { PersistMarker } from './ready.js';

@@ -21,9 +21,9 @@
 // - check-quorum.ts, transfer.ts: check-quorum and leadership transfer.
 // - configuration.ts: quorums, membership and joint consensus.
 
+export { InvariantError } from '../base/invariant.js';
 export type { InitialState, RaftConfig } from './config.js';
 export { type Members, RaftConfiguration } from './configuration.js';
-export { InvariantError } from './invariant.js';
 export type { ConfChangeRejection } from './leader.js';
 export type {
   Append,

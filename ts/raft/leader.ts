@@ -1,8 +1,8 @@
+import { invariant } from '../base/invariant.js';
 import { CatchUpLimiter } from './catch-up-limiter.js';
 import { CheckQuorumTimer } from './check-quorum.js';
 import type { RaftConfig } from './config.js';
 import { Majority, type Members, type RaftConfiguration } from './configuration.js';
-import { invariant } from './invariant.js';
 import {
   type Append,
   type AppendReply,

@@ -1,5 +1,5 @@
+import { invariant } from '../base/invariant.js';
 import type { RaftConfig } from './config.js';
-import { invariant } from './invariant.js';
 import { EMPTY, type Health, type ReplicaId } from './messages.js';
 import type { RaftLog } from './raft-log.js';
 import type { SnapshotPosition } from './ready.js';

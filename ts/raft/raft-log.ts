@@ -1,6 +1,6 @@
+import { invariant } from '../base/invariant.js';
 import type { InitialState } from './config.js';
 import { ConfigurationHistory } from './configuration.js';
-import { invariant } from './invariant.js';
 import { type ConfState, EMPTY, type LogEntry } from './messages.js';
 
 /**

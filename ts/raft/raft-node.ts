@@ -1,9 +1,9 @@
+import { invariant, unreachable } from '../base/invariant.js';
 import { CandidateState, hasProspectiveTerm, leaderImpliedBy, replyToStaleTerm, voteReply } from './candidate.js';
 import { type InitialState, type RaftConfig, validateRaftConfig } from './config.js';
 import type { Members, RaftConfiguration } from './configuration.js';
 import { FollowerState } from './follower.js';
 import { HardStateTracker } from './hard-state.js';
-import { invariant, unreachable } from './invariant.js';
 import { type ConfChangeRejection, LeaderState } from './leader.js';
 import {
   type ConfState,

@@ -5,7 +5,7 @@ import { type Import, importsOf, listFiles, readText, resolveImport } from '../.
 
 /** Maps each layer to the other layers that it may import. docs/internals/code-map.md describes the layers. */
 const ALLOWED_IMPORTS: Readonly<Record<string, readonly string[]>> = {
-  raft: [],
+  raft: ['base'],
   base: [],
   tls: ['base'],
   proto: ['tls', 'base', 'raft'],
@@ -193,12 +193,12 @@ test('in ts/kv, only kv-node.ts imports MultiRaft, Replica or RaftNode', () => {
   assert.deepEqual(importers.sort(), ['ts/kv/kv-node.ts']);
 });
 
-test('the Raft core imports nothing outside its own directory', () => {
+test('the Raft core imports nothing outside its own directory, except the assertions', () => {
   const outside = [...imports]
     .filter(([file]) => layerOf(file) === 'raft')
     .flatMap(([file, fileImports]) =>
       fileImports
-        .filter((imported) => !imported.specifier.startsWith('./'))
+        .filter(({ specifier }) => !specifier.startsWith('./') && specifier !== '../base/invariant.js')
         .map((imported) => `${file}: ${imported.specifier}`),
     );
   assert.deepEqual(outside, []);

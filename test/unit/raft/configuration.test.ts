@@ -2,8 +2,8 @@
 // the new set, and `outgoing` the old one, which is empty unless the configuration is joint.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
+import { InvariantError } from '../../../ts/base/invariant.js';
 import { RaftConfiguration } from '../../../ts/raft/configuration.js';
-import { InvariantError } from '../../../ts/raft/invariant.js';
 import { fc } from '../../support/fast-check.js';
 
 const ids = fc.uniqueArray(fc.integer({ min: 1, max: 7 }), { minLength: 1, maxLength: 5 });

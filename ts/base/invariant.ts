@@ -1,7 +1,10 @@
 /**
- * Thrown when this replica or a peer has violated the protocol. The replica is stopped, because continuing could
- * produce wrong results.
+ * Whether the assertions run that are too expensive for production, or whose failure would stop all replicas at once.
+ * The tests and the simulator set the variable. Usage: `if (DEBUG_ASSERTIONS) invariant(…)`.
  */
+export const DEBUG_ASSERTIONS = globalThis.process?.env.ERAFT_DEBUG_ASSERTIONS === '1';
+
+/** Thrown when an assertion fails. Its component is stopped, because continuing could produce wrong results. */
 export class InvariantError extends Error {
   override readonly name = 'InvariantError';
 }
