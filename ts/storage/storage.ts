@@ -127,7 +127,7 @@ export interface Storage {
    * must not be used until then. This node can later get a new replica of the group, with a higher id, from a snapshot.
    */
   removeReplica(group: number, replicaId: number, tag: number): void;
-  /** Returns the tombstones of all removed replicas. */
+  /** Returns the tombstones of all replicas whose removal has begun. They outlast the discard of the store. */
   tombstones(): readonly ReplicaTombstone[];
   /**
    * Reads the progress counters, and re-arms the `StorageOptions.onProgress` callback, which fires at most once between

@@ -399,7 +399,7 @@ impl Engine {
     /// Returns the tombstones of all removed replicas. Allocates.
     #[napi(catch_unwind)]
     pub fn tombstones(&self) -> Result<Vec<EngineTombstone>> {
-        let tombstones = self.handle.with_store(Store::removed_replicas)?;
+        let tombstones = self.handle.tombstones()?;
         let tombstones = tombstones
             .into_iter()
             .map(|(group, replica_id)| EngineTombstone {

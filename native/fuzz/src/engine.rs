@@ -84,7 +84,8 @@ fn fuzz_damage(bytes: &mut [u8]) -> bool {
 
 fn sample_damage() -> Samples {
     let json = br#"{"reason":"checksum mismatch","stopped":{"1":7},"isDiscarding":true,
-        "missing":[1,2],"lastIndexAtDiscard":{"2":9},"conflicts":{"3":"entry 4 has another term"}}"#;
+        "missing":[1,2],"hasLostLog":true,"tombstones":{"2":9},
+        "conflicts":{"3":"entry 4 has another term"}}"#;
     vec![[&json[..], &[0; 4]].concat()]
 }
 

@@ -319,8 +319,7 @@ export class ReplicaLifecycle {
     // Never create an empty replica for a group that already has state here, as it does after a split.
     if (stateMachine.keyRange(group) !== null) return;
     const groupConf = decodeGroupConf(Buffer.from(conf, 'base64'));
-    const isTombstoned =
-      replicaId <= (this.#tombstones.get(group) ?? 0) || (isVoter && this.#mayLackTombstone(groupConf, index));
+    const isTombstoned = replicaId <= (this.#tombstones.get(group) ?? 0);
     if (isTombstoned || (isVoter && !this.#mayInheritId(inheritedFrom(groupConf), replicaId))) {
       this.#options.controlMessages.sendThrottled(from, { type: 'replicaLost', group, replica: replicaId });
       return;
@@ -408,18 +407,6 @@ export class ReplicaLifecycle {
     const { scheduler, admission } = this.#options;
     if (parent === undefined) return false;
     return scheduler.find(parent)?.replicaId === replicaId && !(parent === META_GROUP && admission.isRepairing);
-  }
-
-  // SAFETY: the tombstones are lost with a damaged store.
-  // Claim:   no removed voter is created again.
-  // Why:     a voter is created only with the configuration of its split, once the local parent has passed that split.
-  //          The split of a forgotten voter was therefore in the parent's log when the store was lost.
-  // Tested:  test/sim/scenarios/store-damage.test.ts
-  #mayLackTombstone(conf: GroupConf, splitIndex: number): boolean {
-    const parent = inheritedFrom(conf);
-    return (
-      parent !== undefined && splitIndex <= (this.#options.storage.damage.record().lastIndexAtDiscard[parent] ?? 0)
-    );
   }
 
   /**

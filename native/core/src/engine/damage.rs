@@ -1,8 +1,8 @@
 //! What this node knows about damage to its data. docs/internals/store-repair.md describes how the
 //! damage is repaired.
 //!
-//! The damage file exists only on a node that has had damage. It holds a `DamageRecord` as JSON,
-//! followed by its CRC-32C in little-endian order.
+//! The damage file exists only on a node that has had damage, or has removed a replica. It holds a
+//! `DamageRecord` as JSON, followed by its CRC-32C in little-endian order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -27,7 +27,9 @@ pub struct DamageRecord {
     pub stopped: BTreeMap<u32, u64>,
     pub is_discarding: bool,
     pub missing: BTreeSet<u32>,
-    pub last_index_at_discard: BTreeMap<u32, u64>,
+    pub has_lost_log: bool,
+    /// The highest id of each group's removed replicas. It must outlast a damaged store.
+    pub tombstones: BTreeMap<u32, u64>,
     pub conflicts: BTreeMap<u32, String>,
 }
 
@@ -42,18 +44,21 @@ impl DamageRecord {
     /// has never had any.
     pub fn add_missing(&mut self, logs: impl IntoIterator<Item = (u32, u64)>) {
         self.missing.insert(META_GROUP);
-        for (group, last_index) in logs.into_iter().filter(|(_, last_index)| *last_index > 0) {
-            self.missing.insert(group);
-            let index = self.last_index_at_discard.entry(group).or_default();
-            *index = last_index.max(*index);
-        }
+        let with_entries = logs.into_iter().filter(|(_, last_index)| *last_index > 0);
+        self.missing.extend(with_entries.map(|(group, _)| group));
+    }
+
+    pub fn add_tombstone(&mut self, group: u32, replica_id: u64) {
+        let highest = self.tombstones.entry(group).or_default();
+        *highest = replica_id.max(*highest);
     }
 
     fn to_json(&self) -> Value {
         json!({
             "reason": self.reason, "isReadOnly": self.is_read_only, "stopped": self.stopped,
             "isDiscarding": self.is_discarding, "missing": self.missing,
-            "lastIndexAtDiscard": self.last_index_at_discard, "conflicts": self.conflicts,
+            "hasLostLog": self.has_lost_log, "tombstones": self.tombstones,
+            "conflicts": self.conflicts,
         })
     }
 
@@ -68,7 +73,8 @@ impl DamageRecord {
             stopped: from_value(field("stopped")).ok()?,
             is_discarding: from_value(field("isDiscarding")).ok()?,
             missing: from_value(field("missing")).ok()?,
-            last_index_at_discard: from_value(field("lastIndexAtDiscard")).ok()?,
+            has_lost_log: from_value(field("hasLostLog")).ok()?,
+            tombstones: from_value(field("tombstones")).ok()?,
             conflicts: from_value(field("conflicts")).ok()?,
         })
     }

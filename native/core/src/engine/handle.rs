@@ -528,11 +528,18 @@ impl EngineHandle {
     /// @throws ERAFT_IO, ERAFT_DISK_FULL; the group then still counts as damaged
     pub fn set_repaired(&self, group: u32) -> Result<(), EngineError> {
         self.with_healthy_core(|core| {
+            // `has_lost_log` must be durable before the marks from which a start derives it are gone.
+            core.store.damage.save()?;
             // A group counts as damaged after a suspected rollback or after WAL corruption. Clear
             // both causes.
             core.incarnations.clear_rollback_suspicion(group)?;
             Ok(core.wal.set_repaired(group)?)
         })
+    }
+
+    /// Returns each group that has a tombstone, with the highest removed replica id.
+    pub fn tombstones(&self) -> Result<Vec<(u32, u64)>, EngineError> {
+        self.with_core(|core| Vec::from_iter(core.store.damage.record().tombstones.clone()))
     }
 
     /// Returns the id of the current incarnation.
@@ -565,6 +572,8 @@ impl EngineHandle {
     /// has been called for each. Persisted in the background.
     pub fn set_rollback_suspected(&self, reason: &str) -> Result<(), EngineError> {
         self.with_healthy_core(|core| {
+            let damage = &core.store.damage;
+            damage.update(|record| record.has_lost_log = true);
             core.incarnations.suspect_rollback(reason, &core.groups);
             core.maintenance.request_incarnations_write();
             Ok(())

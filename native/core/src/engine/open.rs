@@ -177,6 +177,9 @@ fn open_locked(
             });
         }
     }
+    if recovered.iter().any(|group| group.log.damage.is_some()) {
+        damage.update(|record| record.has_lost_log = true);
+    }
     remove_unfinished_archives(&*fs, &dir)?;
     let opened = OpenedDir {
         dir_watch: DirWatch::capture(fs.clone(), &dir),

@@ -3,12 +3,12 @@
 //! install. `store/store.rs` explains the order of the steps.
 
 use super::task::{ReplicaLifecycle, StepOutcome, retry_if_disk_full};
-use crate::engine::error::EngineError;
+use crate::engine::error::{EngineError, ErrorCode};
 use crate::engine::os_error::node_stopped;
 
 pub(super) struct RemoveTask {
     pub(super) group: u32,
-    /// The id of the removed replica. The store keeps a tombstone for this id and all lower ones.
+    /// The id of the removed replica. Its tombstone covers this id and all lower ones.
     replica_id: u64,
     stage: Stage,
 }
@@ -17,6 +17,8 @@ pub(super) struct RemoveTask {
 enum Stage {
     /// Waits until no entries of the group are being applied, and stops further ones.
     SuspendApply,
+    /// Writes the tombstone to the damage file, where it outlasts the store.
+    SaveTombstone,
     /// Removes the group from the store. This cannot be undone.
     RemoveState,
     RemoveLog,
@@ -46,7 +48,18 @@ pub(super) fn advance_removal(
         Stage::SuspendApply if !lifecycle.apply_queue.suspend(group) => {
             return Ok(Some(StepOutcome::RetryLater));
         }
-        Stage::SuspendApply => Stage::RemoveState,
+        Stage::SuspendApply => Stage::SaveTombstone,
+        Stage::SaveTombstone => {
+            let damage = &lifecycle.store.damage;
+            damage.update(|record| record.add_tombstone(group, task.replica_id));
+            match damage.save() {
+                Err(error) if error.code == ErrorCode::DiskFull => {
+                    lifecycle.disk_space.set_store_full(true);
+                    return Ok(Some(StepOutcome::RetryLater));
+                }
+                saved => saved.map(|()| Stage::RemoveState)?,
+            }
+        }
         Stage::RemoveState => {
             if let Err(error) = lifecycle.store.get().remove(group, task.replica_id) {
                 return retry_if_disk_full(&lifecycle.disk_space, error);
