@@ -54,6 +54,7 @@ export function createComponents(options: ComponentOptions) {
     shared,
     () => admission,
     () => links,
+    () => storeRepair,
   );
   const admission: Admission = new Admission({ ...shared, createReplica });
   const { metaReplica, membership } = admission;
@@ -83,6 +84,11 @@ export function createComponents(options: ComponentOptions) {
   const { checkIntervalMs } = limits;
   const staleStore = new StaleStoreDetector({ ...deps, links, progress: () => scheduler.progress });
   const lifecycle = new ReplicaLifecycle(deps);
+  const storeRepair: StoreRepair = new StoreRepair({
+    ...deps,
+    staleStore,
+    hasStoppedReplicas: () => lifecycle.hasStoppedReplicas,
+  });
   return {
     ...deps,
     partitionDetector,
@@ -93,7 +99,7 @@ export function createComponents(options: ComponentOptions) {
     consistencyChecker: new ConsistencyChecker({ ...deps, checkIntervalMs, snapshots: storage.snapshots }),
     slowLeaderDetector: new SlowLeaderDetector({ ...deps, links, hasBrokenLink }),
     lifecycle,
-    storeRepair: new StoreRepair({ ...deps, staleStore, hasLostReplicas: () => lifecycle.hasLostReplicas }),
+    storeRepair,
   };
 }
 
@@ -134,6 +140,7 @@ function replicaFactory(
   shared: ReturnType<typeof createSharedComponents>,
   admission: () => Admission,
   links: () => LinkMonitor,
+  storeRepair: () => StoreRepair,
 ) {
   const { nodeId, storage, tags, scheduler, controlMessages, peerTable, isConnected } = shared;
   const { requestNetworkFlush } = scheduler;
@@ -157,6 +164,8 @@ function replicaFactory(
     ...shared,
     peers,
     leases,
+    confirmations: shared,
+    isDiscardPlanned: () => storeRepair().isDiscardPlanned,
     roomBytesOf,
     compactionBacklogOf: (node) => links().compactionBacklogOf(node),
     // System keys take little space, and include the revocations.

@@ -18,6 +18,7 @@ import { RaftNode } from '../raft/raft-node.js';
 import type { Ready, Role } from '../raft/ready.js';
 import type { GroupRecovery, Storage, StorageProgress } from '../storage/index.js';
 import type { CoalescingTimer } from './coalescing-timer.js';
+import type { ConfirmationsOptions } from './damage/confirmations.js';
 import { type DataState, ReplicaDamage } from './damage/replica-damage.js';
 import { type DiskHealthLog, DiskHealthMonitor, isUnhealthy } from './disk-health.js';
 import type { LeaseHolder } from './leases/holder.js';
@@ -33,6 +34,7 @@ import { MembershipChanges } from './membership/changes.js';
 import { ConfEntries, type PeerView } from './membership/conf-entries.js';
 import type { GroupMembers } from './membership/group-members.js';
 import type { KnownMembers } from './membership/recovery-quorum.js';
+import { RemovalGuard } from './membership/removal-guard.js';
 import { type RaftTimeouts, TICKS_PER_HEARTBEAT } from './options.js';
 import type { LaggingFollowers } from './peers/catch-up.js';
 import { CommitPiggyback } from './peers/commit-piggyback.js';
@@ -74,6 +76,9 @@ export interface ReplicaOptions extends LogCompactorOptions {
   readonly peers: PeerView;
   readonly leases: NodeLeaseOptions;
   readonly wallClocks: WallClocks;
+  readonly confirmations: ConfirmationsOptions;
+  /** Returns whether this node is collecting the confirmations to discard its store. */
+  readonly isDiscardPlanned: () => boolean;
   readonly bufferPool: BufferPool;
   readonly laggingFollowers: LaggingFollowers;
   readonly diskHealthLog: DiskHealthLog;
@@ -131,6 +136,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   readonly #splits = new SplitTracker();
   /** The queue of requested membership changes. */
   readonly changes = new MembershipChanges();
+  readonly removalGuard: RemovalGuard;
   #appliedObserver: ((applied: number) => void) | null = null;
   readonly #nodeId: number;
   readonly #options: ReplicaOptions;
@@ -173,15 +179,20 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#options = options;
     this.#membership = membership;
     const { clusterLeaseMs } = options.leases;
+    const { confirmations, isDiscardPlanned } = options;
+    const isUsableSource = (id: ReplicaId) => this.damage.isUsableSource(id) && !(id === raft.id && isDiscardPlanned());
+    const removalGuard = new RemovalGuard({ groupId, clock, confirmations, isUsableSource });
+    this.removalGuard = removalGuard;
+    const isDamaged = (id: ReplicaId) => this.damage.affects(id);
     const confEntries = new ConfEntries(
-      { membership, changes, peers, clusterLeaseMs, onConfCommitted, isDamaged: (id) => this.damage.affects(id) },
+      { membership, changes, peers, clusterLeaseMs, onConfCommitted, isDamaged, removalGuard },
       recovery.confRecords,
     );
     const proposals = new Proposals(bufferPool);
     const tickMs = times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
     this.#commitPiggyback = new CommitPiggyback(timers.commitNotice, tickMs, () => scheduler.scheduleQuietly(this));
     const initialState = initialRaftState(recovery, confEntries.initialConfs(recovery.lastIndex));
-    const raft = new RaftNode(this.#raftConfig(tickMs), initialState);
+    const raft: RaftNode = new RaftNode(this.#raftConfig(tickMs), initialState);
     this.damage = new ReplicaDamage({ ...peers, groupId, raft, clock, isDiverged: (id) => confEntries.isDiverged(id) });
     const schedule = () => this.schedule();
     const applier = new Applier(storage.stateMachine, groupId, recovery.appliedIndex, limits, schedule, timers.apply);
@@ -498,6 +509,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     )
       return false;
     if (!this.changes.isEmpty || this.#snapshots?.isSending === true || this.isDiverged) return false;
+    if (this.#raft.conf.isJoint) return false; // leaving it may need another request for a confirmation
     const { peers } = this.#options;
     const { id: ownReplicaId, conf, lastIndex } = this.#raft;
     const preventsQuiescing = (member: ReplicaId): boolean =>

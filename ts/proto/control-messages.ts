@@ -142,8 +142,6 @@ export interface DamageNotice {
   readonly hasState: boolean;
   /** True if the sender will not replace this replica's data, because it has committed entries that a leader lacks. */
   readonly hasConflict?: boolean | undefined;
-  /** Asks the receiver to read all its data, once for each id. */
-  readonly verifyId?: number | undefined;
   /** Asks the receiver for a snapshot at this index or later. */
   readonly snapshotIndexMin?: number | undefined;
 }
@@ -153,10 +151,42 @@ export interface DamageReply {
   readonly type: 'damageReply';
   readonly group: number;
   readonly index: number;
-  /** The notice's `verifyId`, once the node has found its data intact. */
-  readonly verifiedId?: number | undefined;
   /** Set if the replica is damaged too. */
   readonly isImpaired?: boolean | undefined;
+}
+
+/** Asks the receiver to confirm that its store holds the group's data (docs/internals/replica-safety.md). */
+export interface CopyRequest {
+  readonly type: 'copyRequest';
+  readonly group: number;
+  /** Identifies the step that is about to delete data. */
+  readonly id: number;
+  /** Before the discard of a store, the receiver reads all its data, once for each id. */
+  readonly purpose: 'removal' | 'discard';
+}
+
+/** The response of an intact replica to a `CopyRequest`. `end` and `system` are as in `ShardDescriptor`. */
+export interface CopyConfirmation {
+  readonly type: 'copyConfirmation';
+  readonly group: number;
+  readonly id: number;
+  readonly replica: number;
+  /** The applied index. */
+  readonly index: number;
+  readonly end: string;
+  readonly system: boolean;
+}
+
+/** The response of the leader of `term` to a `CopyRequest` for a discard. It names the copies that may be relied on. */
+export interface DiscardSources {
+  readonly type: 'discardSources';
+  readonly group: number;
+  readonly id: number;
+  readonly term: number;
+  /** The index of the term's first entry, which is committed. */
+  readonly index: number;
+  /** The members of the last configuration in the leader's log. */
+  readonly members: readonly number[];
 }
 
 /** The disk space that a node keeps for deletions, and the part of it that is still free. */
@@ -168,6 +198,9 @@ export interface DiskReserve {
 export type ControlMessage =
   | DamageNotice
   | DamageReply
+  | CopyRequest
+  | CopyConfirmation
+  | DiscardSources
   /** From a leader to a node that has just connected: the first entry of its term is at `index`. */
   | { readonly type: 'termStart'; readonly group: number; readonly term: number; readonly index: number }
   | LeaseMessage
@@ -338,10 +371,12 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   damageNotice: {
     hasState: isBoolean,
     hasConflict: isOptional(isBoolean),
-    verifyId: isOptional(isNonNegativeInteger),
     snapshotIndexMin: isOptional(isId),
   },
-  damageReply: { index: isId, verifiedId: isOptional(isNonNegativeInteger), isImpaired: isOptional(isBoolean) },
+  damageReply: { index: isId, isImpaired: isOptional(isBoolean) },
+  copyRequest: { id: isId, purpose: (value) => value === 'removal' || value === 'discard' },
+  copyConfirmation: { id: isId, replica: isId, index: isId, end: isKey, system: isBoolean },
+  discardSources: { id: isId, term: isId, index: isId, members: isListOf(isId, 2 * NODES_MAX) },
   termStart: { term: isId, index: isId },
   replicaMissing: {},
   replicaCreated: {},

@@ -96,6 +96,8 @@ export interface NodeStatus {
   readonly decommissioning?: ClusterStatus['decommissioning'];
   /** Absent if the node knows of no damage to its data. */
   readonly damage?: DamageStatus;
+  /** The node's replicas that do not vote or have no intact data. At most 32 are listed. Absent if there are none. */
+  readonly replicaFaults?: readonly ReplicaFault[];
   /** The shards that this node leads and that exceed a split limit but cannot be split. At most 32 are listed. */
   readonly blockedSplits?: readonly BlockedSplit[];
   /**
@@ -283,4 +285,18 @@ export interface DamageStatus {
   readonly replicasWithoutState: number;
   /** The replicas that have stopped, because their leader contradicts their committed entries. */
   readonly conflicts: readonly { readonly shard: number; readonly description: string }[];
+}
+
+/** A replica that does not vote, or has no intact data. */
+export interface ReplicaFault {
+  readonly shard: number;
+  /**
+   * - `noData`: the replica votes, but its data is damaged or has not arrived yet.
+   * - `logRepair`: the meta group's replica does not vote until its log is repaired.
+   * - `lost`: the replica's log is damaged. It is stopped until its shard has replaced it.
+   * - `refused`: the node does not create the replica, because it may have used the same id before.
+   * - `notCreated`: the node has yet to apply the split that creates the replica, or to be asked for it.
+   * - `retained`: the replica is stopped for good. Its data is kept until another replica confirms an intact copy.
+   */
+  readonly cause: 'noData' | 'logRepair' | 'lost' | 'refused' | 'notCreated' | 'retained';
 }

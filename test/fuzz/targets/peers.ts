@@ -104,8 +104,11 @@ const CONTROL_MESSAGES: ControlMessage[] = [
   { type: 'clock', group: 1, sentAtMonotonicMs: 2, sentAtUnixMs: 3, unixMs: 4 },
   { type: 'quiesce', group: 2, term: 1, index: 2 },
   { type: 'split', group: 2, id: 3, key: 'm' },
-  { type: 'damageNotice', group: 2, hasState: false, verifyId: 3, snapshotIndexMin: 4 },
-  { type: 'damageReply', group: 2, index: 4, verifiedId: 3 },
+  { type: 'damageNotice', group: 2, hasState: false, snapshotIndexMin: 4 },
+  { type: 'damageReply', group: 2, index: 4 },
+  { type: 'copyRequest', group: 2, id: 3, purpose: 'discard' },
+  { type: 'copyConfirmation', group: 2, id: 3, replica: 1, index: 4, end: 'm', system: false },
+  { type: 'discardSources', group: 2, id: 3, term: 1, index: 2, members: [1, 2] },
   { type: 'termStart', group: 2, term: 1, index: 2 },
 ];
 

@@ -1,16 +1,21 @@
 // docs/internals/store-repair.md describes this protocol.
 
-import type { Random } from '../../base/clock.js';
+import { toLatin1 } from '../../base/bytes.js';
 import { deleteKeys } from '../../base/objects.js';
-import type { DamageNotice, DamageReply } from '../../proto/control-messages.js';
+import type {
+  CopyConfirmation,
+  CopyRequest,
+  DamageNotice,
+  DamageReply,
+  DiscardSources,
+} from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
-import { randomInitialId } from '../../proto/peer-frames.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { DamageStatus } from '../../proto/status.js';
 import type { DamageRecord, Storage } from '../../storage/index.js';
-import type { ControlMessageSender } from '../peers/control-messages.js';
 import type { Replica } from '../replica.js';
 import { replicaOnNode } from '../shards/shard-members.js';
+import { Confirmations, type ConfirmationsOptions } from './confirmations.js';
 import { type DataState, NOTICE_LIFETIME_MS } from './replica-damage.js';
 import { Scrubber, type ScrubberOptions } from './scrubber.js';
 import type { StaleStoreDetector } from './stale-store.js';
@@ -20,20 +25,26 @@ const NOTICE_INTERVAL_MS = NOTICE_LIFETIME_MS / 4;
 const SCRUB_LIFETIME_MS = 3_600_000;
 const SHARDS_LISTED_MAX = 32;
 
-interface StoreRepairOptions extends ScrubberOptions {
-  readonly nodeId: number;
-  readonly storage: Pick<Storage, 'damage' | 'stateMachine'>;
-  readonly random: Random;
-  readonly controlMessages: ControlMessageSender;
+interface StoreRepairOptions extends ScrubberOptions, ConfirmationsOptions {
+  readonly storage: Pick<Storage, 'damage' | 'stateMachine' | 'hasUnreportedSplitChild'>;
   readonly find: (group: number) => Replica | undefined;
   readonly staleStore: StaleStoreDetector;
-  readonly hasLostReplicas: () => boolean;
+  /** Returns whether the store has data of replicas that do not run, and for which no peer is asked here. */
+  readonly hasStoppedReplicas: () => boolean;
+}
+
+/** Peers are asked to confirm their data. */
+interface Confirming {
+  readonly kind: 'confirming';
+  readonly cause: 'damaged' | 'stale';
+  readonly confirmations: Confirmations;
+  /** The latest response of each group's leader. */
+  readonly sources: Map<number, DiscardSources>;
 }
 
 type Phase =
   | { readonly kind: 'intact' }
-  /** Peers are asked to verify their data. `id` distinguishes this request from earlier ones. */
-  | { readonly kind: 'confirming'; readonly id: number; readonly cause: 'damaged' | 'stale' }
+  | Confirming
   | { readonly kind: 'discarding'; isSubmitted: boolean }
   | { readonly kind: 'rebuilding' };
 
@@ -46,8 +57,8 @@ export class StoreRepair {
   readonly #options: StoreRepairOptions;
   readonly #scrubber: Scrubber;
   readonly #replies = new WeakMap<Replica, readonly ReceivedReply[]>();
-  /** The id of each peer's request to verify this node's data. */
-  readonly #verifyIds = new Map<number, number>();
+  /** The id of each peer's latest request to confirm this node's data for a discard. */
+  readonly #discardIds = new Map<number, number>();
   #record: DamageRecord;
   #phase: Phase;
   #nextNoticeAt = 0;
@@ -68,7 +79,12 @@ export class StoreRepair {
   }
 
   forgetNodes(isRemoved: (id: number) => boolean): void {
-    deleteKeys(isRemoved, this.#verifyIds);
+    deleteKeys(isRemoved, this.#discardIds);
+  }
+
+  /** True from the first request for confirmations until the store is discarded. This node then confirms nothing. */
+  get isDiscardPlanned(): boolean {
+    return this.#phase.kind === 'confirming' || this.#phase.kind === 'discarding';
   }
 
   /** Undefined if nothing is damaged. */
@@ -93,16 +109,26 @@ export class StoreRepair {
   }
 
   #checkStaleness(now: number): void {
-    const { staleStore, random } = this.#options;
-    const isStale = staleStore.isStale(now, this.discardCount);
-    if (isStale && !this.#hasDamage) this.#phase = { kind: 'confirming', id: randomInitialId(random), cause: 'stale' };
+    const isStale = this.#options.staleStore.isStale(now, this.discardCount);
+    if (isStale && !this.#hasDamage) this.#planDiscard('stale');
     if (!isStale && this.#phase.kind === 'confirming' && this.#phase.cause === 'stale')
       this.#phase = { kind: 'intact' };
   }
 
+  #planDiscard(cause: Confirming['cause']): void {
+    const confirmations = new Confirmations(this.#options, 'discard');
+    this.#phase = { kind: 'confirming', cause, confirmations, sources: new Map() };
+    this.#restartRemovals();
+  }
+
+  /** A removal must rely on a confirmation that is later than the beginning of each discard (`RemovalGuard`). */
+  #restartRemovals(): void {
+    for (const replica of this.#options.replicas()) replica.removalGuard.restart();
+  }
+
   /** Takes note of the damage that the storage engine has found. */
   poll(): void {
-    const { storage, replicas, logger, random } = this.#options;
+    const { storage, replicas, logger } = this.#options;
     if (this.#phase.kind === 'discarding') return;
     const record = storage.damage.record();
     const isNewDamage = record.reason !== null && (this.#phase.kind !== 'confirming' || this.#phase.cause === 'stale');
@@ -113,7 +139,7 @@ export class StoreRepair {
         event: 'store-damaged',
         reason: record.reason,
       });
-      this.#phase = { kind: 'confirming', id: randomInitialId(random), cause: 'damaged' };
+      this.#planDiscard('damaged');
       this.#scrubber.restart();
     }
     // After a restart, the entries that were applied so far might need the damaged rows.
@@ -127,19 +153,24 @@ export class StoreRepair {
     this.poll();
     this.#scrubber.advance();
     this.#checkStaleness(now);
-    if (this.#phase.kind === 'confirming' && this.#mayDiscard(this.#phase.id)) {
-      logger.warn(`discarding the ${this.#phase.cause} store, because peers have all its data`, {
-        event: 'store-discarded',
-      });
-      this.#phase = { kind: 'discarding', isSubmitted: false };
-      for (const replica of replicas()) loseState(replica);
-    }
+    if (this.#phase.kind === 'confirming') this.#advanceConfirming(this.#phase);
     if (this.#phase.kind === 'discarding' && !this.#phase.isSubmitted) this.#discard(this.#phase);
     if (this.#phase.kind === 'rebuilding' && !replicas().some(isMissing)) {
       logger.info('the store is rebuilt', { event: 'store-rebuilt' });
       this.#phase = { kind: 'intact' };
     }
     if (this.#hasDamage && now >= this.#nextNoticeAt) this.#sendNotices();
+  }
+
+  #advanceConfirming(phase: Confirming): void {
+    const { replicas, logger } = this.#options;
+    const { confirmations, cause } = phase;
+    if (this.#mayDiscard(phase)) {
+      logger.warn(`discarding the ${cause} store, because peers have all its data`, { event: 'store-discarded' });
+      this.#phase = { kind: 'discarding', isSubmitted: false };
+    } else if (confirmations.startRound())
+      for (const { groupId, knownMembers } of replicas().filter(hasHadState))
+        confirmations.request(groupId, knownMembers.members.map(nodeOf));
   }
 
   #updateDataState(replica: Replica): void {
@@ -151,26 +182,45 @@ export class StoreRepair {
 
   // SAFETY: the store is deleted, although most of it is readable.
   // Claim:   no data is lost that the cluster had before, and Raft's guarantees are unaffected.
-  // Why:     for each replica, a peer has read its own whole store since this damage was found, and reports a state
+  // Why:     for each replica, a peer has read its own whole store since this discard was planned, and confirms a state
   //          from which this node's log continues: the log is never compacted past the flushed index (safety rule 5).
-  //          Terms, votes and entries are in the WAL, which is kept. A damaged node confirms nothing, so of several
-  //          nodes that are damaged at once, the last one to notice it is not confirmed by the others, and keeps
-  //          its store.
-  // Assumes: that peer's data survives until it has sent a snapshot.
-  // Tested:  test/sim/scenarios/store-damage.test.ts
-  #mayDiscard(id: number): boolean {
-    const { storage, replicas, hasLostReplicas } = this.#options;
-    const isReplaceable = (replica: Replica): boolean => {
-      const index = Math.max(replica.status().firstIndex - 1, storage.stateMachine.flushedIndex(replica.groupId));
-      const isConfirmed = this.#repliesTo(replica).some((reply) => reply.verifiedId === id && reply.index >= index);
-      // Without a leader, the peer may never reach the end of this log.
-      return isConfirmed && replica.leader !== 0 && replica.damage.state.kind !== 'conflict';
-    };
-    const isSettled = !hasLostReplicas() && !replicas().some((replica) => replica.isInstallingSnapshot);
-    return isSettled && replicas().filter(hasHadState).every(isReplaceable);
+  //          Terms, votes and entries are in the WAL, and tombstones in the damage file, which are both kept.
+  // Assumes: that peer's data survives until it has sent a snapshot. `Confirmations` shows that no step deletes it.
+  // Tested:  test/sim/scenarios/store-damage.test.ts, test/sim/scenarios/last-intact-replica.test.ts
+  #mayDiscard(phase: Confirming): boolean {
+    const { storage, replicas, hasStoppedReplicas } = this.#options;
+    if (hasStoppedReplicas() || replicas().some((replica) => replica.isInstallingSnapshot)) return false;
+    const isConfirmed = replicas().every((replica) => !hasHadState(replica) || this.#isReplaceable(replica, phase));
+    // Splits run on another thread. The keys of a new child are in no replica's range until the child is reported.
+    return isConfirmed && !storage.hasUnreportedSplitChild();
+  }
+
+  // SAFETY: a membership change may remove the peer on which a discard relies, because it relies on this node.
+  // Claim:   the peer is not removed on the basis of a confirmation from before the discard was planned.
+  // Why:     the leader names its members after it has restarted its removals, and this node has confirmed nothing to a
+  //          leader of a later term. No step relies on a replica whose state is older than the term of its leader, so
+  //          a replica that has nothing but the state of its split needs no leader. The group may be unable to elect
+  //          one until other nodes have been rebuilt, which may in turn wait for this node.
+  #isReplaceable(replica: Replica, { confirmations, sources }: Confirming): boolean {
+    const { groupId, conf, confIndex, lastIndex, term, damage } = replica;
+    if (damage.state.kind === 'conflict') return false;
+    const flushedIndex = this.#options.storage.stateMachine.flushedIndex(groupId);
+    const continuesInLog = ({ index }: CopyConfirmation) =>
+      index >= Math.max(replica.status().firstIndex - 1, flushedIndex);
+    if (conf.isInherited && lastIndex === confIndex) return confirmations.cover(groupId, continuesInLog);
+    // Without a leader, the peer may never reach the end of this log.
+    const named = discardSourcesOf(replica, confirmations.id) ?? sources.get(groupId);
+    if (named === undefined || named.term < term || replica.leader === 0) return false;
+    const isNamed = ({ replica: member, index }: CopyConfirmation) =>
+      named.members.includes(member) && index >= named.index;
+    return confirmations.cover(groupId, (copy) => isNamed(copy) && continuesInLog(copy));
   }
 
   #discard(phase: Phase & { kind: 'discarding' }): void {
+    // A store that is only stale still accepts snapshots, so a replica may have state again since the last attempt.
+    const replicas = this.#options.replicas();
+    if (replicas.some((replica) => replica.isInstallingSnapshot)) return;
+    for (const replica of replicas) loseState(replica);
     phase.isSubmitted = true;
     const tag = this.#options.tags.register((error) => {
       phase.isSubmitted = false;
@@ -186,17 +236,16 @@ export class StoreRepair {
   #sendNotices(): void {
     const { nodeId, clock, replicas, controlMessages } = this.#options;
     this.#nextNoticeAt = clock.now() + NOTICE_INTERVAL_MS;
-    const verifyId = this.#phase.kind === 'confirming' ? this.#phase.id : undefined;
+    const { isDiscardPlanned } = this;
     for (const replica of replicas()) {
       this.#updateDataState(replica);
       const { damage, groupId: group } = replica;
-      if (damage.isIntact && verifyId === undefined) continue;
+      if (damage.isIntact && !isDiscardPlanned) continue;
       const source = this.#snapshotSource(replica);
-      const hasConflict =
-        damage.state.kind === 'conflict' || (verifyId !== undefined && this.#hasConflicts) || undefined;
+      const hasConflict = damage.state.kind === 'conflict' || (isDiscardPlanned && this.#hasConflicts) || undefined;
       for (const node of replica.knownMembers.members.map(nodeOf)) {
         const snapshotIndexMin = node === source ? damage.snapshotIndexMin : undefined;
-        const notice = { group, hasState: damage.hasUsableState, hasConflict, verifyId, snapshotIndexMin };
+        const notice = { group, hasState: damage.hasUsableState, hasConflict, snapshotIndexMin };
         if (node !== nodeId) controlMessages.send(node, { type: 'damageNotice', ...notice });
       }
     }
@@ -229,30 +278,68 @@ export class StoreRepair {
   #onNotice(node: number, replica: Replica, notice: DamageNotice): void {
     this.poll();
     replica.onDamageNotice(node, notice);
-    const { groupId: group, appliedIndex: index, conf } = replica;
-    if (replica.isQuarantined || index === 0) return;
-    const { verifyId } = notice;
+    if (!this.#maySupply(node, replica)) return;
+    const { groupId: group, appliedIndex: index } = replica;
+    const isImpaired = !replica.damage.isIntact || undefined;
+    this.#options.controlMessages.send(node, { type: 'damageReply', group, index, isImpaired });
+  }
+
+  /** Returns whether `node` may replace its data with that of the local replica. */
+  #maySupply(node: number, { isQuarantined, appliedIndex, conf }: Replica): boolean {
+    if (isQuarantined || appliedIndex === 0) return false;
     // In a dispute, the damaged replica may be the one that has the right data, so the operator has to choose.
     const isChosen = conf.members.get(replicaOnNode(conf, node))?.rebuild?.from === this.#options.nodeId;
-    if (conf.verdict?.isDisputed === true && !isChosen) return;
-    const isVerified = verifyId !== undefined && this.#verify(node, verifyId);
-    const verifiedId = isVerified ? verifyId : undefined;
-    const isImpaired = !replica.damage.isIntact || undefined;
-    this.#options.controlMessages.send(node, { type: 'damageReply', group, index, verifiedId, isImpaired });
+    return conf.verdict?.isDisputed !== true || isChosen;
+  }
+
+  onConfirmation(confirmation: CopyConfirmation): void {
+    if (this.#phase.kind === 'confirming') this.#phase.confirmations.add(confirmation);
+  }
+
+  onDiscardSources(message: DiscardSources): void {
+    const phase = this.#phase;
+    if (phase.kind !== 'confirming' || message.id !== phase.confirmations.id) return;
+    if (message.term >= (phase.sources.get(message.group)?.term ?? 0)) phase.sources.set(message.group, message);
+  }
+
+  /** Confirms that this node's store holds the group's data, if it does and is not about to be discarded. */
+  onCopyRequest(node: number, { group, id, purpose }: CopyRequest): void {
+    const { find, storage, controlMessages } = this.#options;
+    const replica = find(group);
+    if (replica === undefined) return;
+    this.poll();
+    if (purpose === 'discard' && !this.#prepareForDiscard(node, id, replica)) return;
+    const { replicaId, appliedIndex: index, damage, isDiverged, conf } = replica;
+    const range = storage.stateMachine.keyRange(group);
+    if (range === null || index === 0 || !damage.isIntact || isDiverged || this.isDiscardPlanned) return;
+    if (!conf.members.has(replicaId)) return;
+    const [end, system] = [toLatin1(range.end), range.system];
+    controlMessages.send(node, { type: 'copyConfirmation', group, id, replica: replicaId, index, end, system });
+    replica.applyNow(); // the next request may be for the same step, if this index is too low
   }
 
   /**
-   * Returns true once this node has read all its data, after the peer's request first arrived. The shards that the peer
-   * names would not suffice, because the peer may not have applied their latest splits.
+   * Responds as the group's leader. Returns true once this node has read all its data, after the peer's request first
+   * arrived. Reading one shard at a time would not suffice, because the shard may split in between.
    */
-  #verify(node: number, id: number): boolean {
-    if (this.#record.reason !== null || this.#phase.kind === 'confirming') return false;
-    const now = this.#options.clock.now();
-    const isOutdated = now - (this.#scrubber.finishedAt ?? now) > SCRUB_LIFETIME_MS;
-    if (this.#verifyIds.get(node) !== id || isOutdated) this.#scrubber.restart();
-    this.#verifyIds.set(node, id);
-    return this.#scrubber.finishedAt !== undefined;
+  #prepareForDiscard(node: number, id: number, replica: Replica): boolean {
+    const { clock, controlMessages } = this.#options;
+    const isNew = this.#discardIds.get(node) !== id;
+    this.#discardIds.set(node, id);
+    if (isNew) this.#restartRemovals();
+    if (isNew || clock.now() - (this.#scrubber.finishedAt ?? clock.now()) > SCRUB_LIFETIME_MS) this.#scrubber.restart();
+    const sources = discardSourcesOf(replica, id);
+    if (sources !== undefined) controlMessages.send(node, sources);
+    return this.#scrubber.finishedAt !== undefined && this.#maySupply(node, replica);
   }
+}
+
+/** Returns undefined unless the replica leads, and has committed an entry in its term. */
+function discardSourcesOf(replica: Replica, id: number): DiscardSources | undefined {
+  const { groupId: group, term, termStartIndex: index, commitIndex, latestConf } = replica;
+  if (index === undefined || commitIndex < index) return undefined;
+  const members = [...new Set([...latestConf.allVoters, ...latestConf.learners])];
+  return { type: 'discardSources', group, id, term, index, members };
 }
 
 function dataStateOf({ reason, isReadOnly, stopped }: DamageRecord, group: number): DataState {

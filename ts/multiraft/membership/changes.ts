@@ -275,20 +275,17 @@ function assertKeepsGoodData(conf: GroupConf): void {
   );
 }
 
-// SAFETY: a replica acknowledges entries even if its store is damaged or was discarded.
-// Claim:   no membership change deletes the replica from which it must be rebuilt.
-// Why:     while a remaining voter reports damage, an undamaged member leaves only if an intact voter is connected.
-// Tested:  test/sim/scenarios/store-damage.test.ts
+/** Tells the requester at once if `RemovalGuard` would hold the change back until a damaged member is rebuilt. */
 function assertKeepsIntactReplica(conf: GroupConf, next: GroupConf, view: MemberView): void {
-  const voters = membersWithRole(next, ROLE.voter);
-  const damaged = voters.filter((id) => view.isDamaged?.(id));
-  const isIntact = (id: ReplicaId) => !view.isDamaged?.(id) && !isDiverged(conf, id);
-  if (damaged.length === 0 || voters.some((id) => isIntact(id) && view.isConnected(id))) return;
-  if ([...conf.members.keys()].some((id) => isIntact(id) && !next.members.has(id)))
-    throw new EraftError(
-      'ERAFT_BAD_REQUEST',
-      `nothing was changed, because only damaged replicas would be available (node ${damaged.map(nodeOf).join(', ')}). Run eraft doctor, and let them be rebuilt first`,
-    );
+  if ([...conf.members.keys()].every((id) => next.members.has(id))) return;
+  const remaining = [...next.members.keys()];
+  const damaged = remaining.filter((id) => view.isDamaged?.(id));
+  const mayConfirm = (id: ReplicaId) => view.isConnected(id) && !damaged.includes(id) && !isDiverged(conf, id);
+  if (damaged.length === 0 || remaining.some(mayConfirm)) return;
+  throw new EraftError(
+    'ERAFT_BAD_REQUEST',
+    `nothing was changed, because only damaged replicas would be available (node ${damaged.map(nodeOf).join(', ')}). Run eraft doctor, and let them be rebuilt first`,
+  );
 }
 
 /** Promotes caught-up learners if the group has too few voters. The resulting number of voters is always odd. */

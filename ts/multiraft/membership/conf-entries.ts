@@ -15,6 +15,7 @@ import type { GroupRecovery } from '../../storage/index.js';
 import type { MembershipChanges, MemberView } from './changes.js';
 import type { GroupMembers } from './group-members.js';
 import type { KnownMembers } from './recovery-quorum.js';
+import type { RemovalGuard } from './removal-guard.js';
 
 /** What this node knows about the nodes on which members of a group run. */
 export interface PeerView {
@@ -31,6 +32,7 @@ export interface ConfEntriesOptions {
   readonly changes: MembershipChanges;
   readonly peers: PeerView;
   readonly isDamaged: (id: ReplicaId) => boolean;
+  readonly removalGuard: RemovalGuard;
   /** Returns the cluster's `GroupConf.readLeaseMs`, which a shard's leader copies. */
   readonly clusterLeaseMs: () => number | undefined;
   /**
@@ -147,6 +149,7 @@ export class ConfEntries {
   /** @param index - The index of the leader's no-op entry. */
   onBecomeLeader(index: number): void {
     this.#options.membership.onBecomeLeader?.();
+    this.#options.removalGuard.restart();
     this.#barrierIndex = index;
   }
 
@@ -159,10 +162,11 @@ export class ConfEntries {
    */
   nextProposal(raft: RaftNode, mayChange: boolean): ConfProposal | null {
     if (!mayChange || this.#mustWait(raft)) return null;
-    const { membership, changes, peers } = this.#options;
+    const { membership, changes, peers, removalGuard } = this.#options;
     const leaveJoint = raft.planLeaveJoint();
-    if (leaveJoint !== null) return buildProposal(membership.conf, membership.conf, leaveJoint);
-    const mayBegin = (conf: GroupConf) => typeof raft.planConfChange(confStateOf(conf)) !== 'string';
+    if (leaveJoint !== null)
+      return removalGuard.allows(raft, leaveJoint) ? buildProposal(membership.conf, membership.conf, leaveJoint) : null;
+    const mayBegin = (conf: GroupConf) => this.#plan(raft, conf) !== null;
     // New member details go first, because a requested join has to wait for them: the data directory ids of the initial
     // nodes must be recorded before it. These ids reveal a node whose directory was wiped or replaced.
     const wanted =
@@ -170,8 +174,16 @@ export class ConfEntries {
       changes.next(membership.conf, this.#memberView(raft), mayBegin) ??
       this.#withClusterLease();
     if (wanted === null) return null;
+    const configuration = this.#plan(raft, wanted);
+    return configuration && buildProposal(membership.conf, wanted, configuration);
+  }
+
+  /** Returns the first configuration on the way to `wanted`, or null if the change cannot begin now. */
+  #plan(raft: RaftNode, wanted: GroupConf): RaftConfiguration | null {
     const configuration = raft.planConfChange(confStateOf(wanted));
-    return typeof configuration === 'string' ? null : buildProposal(membership.conf, wanted, configuration);
+    return typeof configuration !== 'string' && this.#options.removalGuard.allows(raft, configuration)
+      ? configuration
+      : null;
   }
 
   #withClusterLease(): GroupConf | null {
@@ -203,6 +215,7 @@ export class ConfEntries {
   onProposed(index: number): void {
     this.#barrierIndex = index;
     this.#options.membership.onConfProposed?.();
+    this.#options.removalGuard.restart();
   }
 }
 

@@ -1,5 +1,5 @@
 import { EraftError } from '../../base/errors.js';
-import { type ControlMessage, decodeControlMessages } from '../../proto/control-messages.js';
+import { type ControlMessage, type CopyConfirmation, decodeControlMessages } from '../../proto/control-messages.js';
 import { decodeRaftFrame, PEER_FRAME } from '../../proto/peer-frames.js';
 import type { PeerHello } from '../../proto/peer-hello.js';
 import { nodeOf } from '../../proto/replica-ids.js';
@@ -195,6 +195,9 @@ export class PeerEvents implements NetworkHandler {
       else if (message.type === 'termStart') this.#onTermStart(from, message);
       else if (message.type === 'damageNotice' || message.type === 'damageReply')
         this.#options.storeRepair.onControlMessage(from, message);
+      else if (message.type === 'copyRequest') this.#options.storeRepair.onCopyRequest(from, message);
+      else if (message.type === 'copyConfirmation') this.#onCopyConfirmation(from, message);
+      else if (message.type === 'discardSources') this.#options.storeRepair.onDiscardSources(message);
       else if (message.type === 'replicaTask' || message.type === 'replicaTaskReport')
         this.#options.consistencyChecker.onControlMessage(from, message);
       else if (message.type === 'quiesce' || message.type === 'quiesced' || message.type === 'unquiesce')
@@ -209,6 +212,18 @@ export class PeerEvents implements NetworkHandler {
       // which makes the shard's leader remove that replica.
       if (message.type === 'replicaLost') this.#onPlacementCommand(from, message);
     }
+  }
+
+  /** Offers the confirmation to each kind of step that deletes data. Only the one with its id takes it. */
+  #onCopyConfirmation(from: number, confirmation: CopyConfirmation): void {
+    const { scheduler, storeRepair, lifecycle } = this.#options;
+    if (nodeOf(confirmation.replica) !== from) throw malformed(`node ${from} has confirmed another node's replica`);
+    storeRepair.onConfirmation(confirmation);
+    lifecycle.onConfirmation(confirmation);
+    const replica = scheduler.find(confirmation.group);
+    if (replica?.role !== 'leader') return;
+    replica.removalGuard.onConfirmation(confirmation);
+    replica.schedule();
   }
 
   /**

@@ -1,35 +1,33 @@
 import { toLatin1 } from '../../base/bytes.js';
-import type { Clock } from '../../base/clock.js';
 import type { Build } from '../../base/feature-level.js';
+import { invariant } from '../../base/invariant.js';
 import { contains } from '../../base/key-range.js';
 import type { Logger } from '../../base/logger.js';
 import { FIRST_SHARD, type ShardMapCache } from '../../placement/shard-map-cache.js';
-import type { ControlMessage } from '../../proto/control-messages.js';
+import type { ControlMessage, CopyConfirmation } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
-import { decodeGroupConf, encodeGroupConf, type GroupConf, inheritedFrom, isRemoved } from '../../proto/group-conf.js';
+import { decodeGroupConf, encodeGroupConf, type GroupConf, isRemoved } from '../../proto/group-conf.js';
 import { makeReplicaId, nodeOf, ordinalOf } from '../../proto/replica-ids.js';
+import type { ReplicaFault } from '../../proto/status.js';
 import type { Message, ReplicaId } from '../../raft/messages.js';
 import type { GroupRecovery, SplitChild, Storage } from '../../storage/index.js';
-import type { ControlMessageSender } from '../peers/control-messages.js';
 import { emptyRecovery } from '../raft-recovery.js';
 import type { Replica, ReplicaInit } from '../replica.js';
 import type { RequestTags } from '../request-tags.js';
 import type { Scheduler } from '../scheduler.js';
 import { EarlyMessages } from './early-messages.js';
 import { LostReplicas } from './lost-replicas.js';
+import { RetainedReplicas, type RetainedReplicasOptions } from './retained-replicas.js';
 import { replicaOnNode, ShardMembers } from './shard-members.js';
 
-export interface ReplicaLifecycleOptions {
-  readonly nodeId: number;
+export interface ReplicaLifecycleOptions extends Omit<RetainedReplicasOptions, 'deleteReplica'> {
   readonly build: Build;
   readonly storage: Pick<
     Storage,
     'log' | 'stateMachine' | 'damage' | 'recoveredGroups' | 'tombstones' | 'hasUnreportedSplitChild' | 'removeReplica'
   >;
   readonly tags: RequestTags;
-  readonly clock: Clock;
   readonly logger: Logger;
-  readonly controlMessages: ControlMessageSender;
   readonly scheduler: Scheduler;
   readonly shardMap: ShardMapCache;
   readonly admission: { readonly isParticipating: boolean; readonly isRepairing: boolean };
@@ -58,9 +56,9 @@ const NO_KEY = new Uint8Array(0);
 /**
  * Creates and destroys the shard replicas on this node. The meta group's replica always exists and is not managed here.
  *
- * A replica is created on request of its group's leader, or by a local split. It is destroyed after a membership change
- * has removed it, and its id is never used again. A *lost* replica may have lost data, and stays stopped until its
- * group has removed it.
+ * A replica is created on request of a member of its group, or by a local split. It stops when a membership change has
+ * removed it, and is deleted once another replica has confirmed its own copy (`RetainedReplicas`). Its id is never used
+ * again. A *lost* replica may have lost data, and stays stopped until its group has removed it.
  *
  * SAFETY: a replica was removed, but some node does not know that yet.
  * Claim:   no replica ever votes or acknowledges under that id again.
@@ -77,6 +75,9 @@ export class ReplicaLifecycle {
   readonly #deleting = new Set<number>();
   readonly #earlyMessages: EarlyMessages;
   readonly #lostReplicas: LostReplicas;
+  readonly #retainedReplicas: RetainedReplicas;
+  /** The groups whose last request to create a replica was refused for good. */
+  readonly #refused = new Set<number>();
   /** Deletions that failed, and are retried on the next tick. */
   #deletionsToRetry: (readonly [group: number, replica: ReplicaId])[] = [];
 
@@ -87,6 +88,8 @@ export class ReplicaLifecycle {
     const { nodeId, clock, controlMessages, shardMap } = options;
     const nodesOf = (group: number) => shardMap.nodesOf(group).filter((node) => node !== nodeId);
     this.#lostReplicas = new LostReplicas({ controlMessages, clock, nodesOf });
+    const deleteReplica = (group: number, replicaId: ReplicaId) => this.#deleteReplica(group, replicaId);
+    this.#retainedReplicas = new RetainedReplicas({ ...options, deleteReplica });
   }
 
   /** Starts the shard replicas that are stored in the data directory. */
@@ -100,17 +103,13 @@ export class ReplicaLifecycle {
       if (group === META_GROUP || savedConf === undefined) continue;
       const conf = decodeGroupConf(savedConf);
       const replicaId = replicaOnNode(conf, node);
+      const isForbidden =
+        this.#isTombstoned(group, replicaId) ||
+        (conf.isInherited && this.#isUntouchedSinceSplit(recovery) && !this.#isUnusedVoterId(conf, replicaId));
+      if (replicaId !== 0 && damaged === undefined && isForbidden) this.#retain(group, replicaId, conf);
       // Damage to the meta group's log casts doubt on the whole data directory, so every shard replica counts as lost.
-      if (isMetaLogDamaged || damaged !== undefined)
+      else if (isMetaLogDamaged || damaged !== undefined)
         this.#lostReplicas.add(group, replicaId || makeReplicaId(node, /* ordinal */ 0));
-      else if (
-        // A child's replica inherits its id from the parent's replica, which this node must still have. The node may
-        // have stopped before `onSplitsApplied` checked that, so check it here.
-        this.#isUntouchedSinceSplit(recovery) &&
-        conf.isInherited &&
-        !this.#mayInheritId(inheritedFrom(conf), replicaId)
-      )
-        this.#deleteReplica(group, replicaId);
       else this.#createReplica(recovery, conf, confIndex);
     }
   }
@@ -120,8 +119,23 @@ export class ReplicaLifecycle {
     return this.#lostReplicas.warning;
   }
 
-  get hasLostReplicas(): boolean {
-    return this.#lostReplicas.warning !== undefined;
+  /** True if the store has data of replicas that are lost, or that are removed but still kept. */
+  get hasStoppedReplicas(): boolean {
+    return this.#lostReplicas.warning !== undefined || this.#retainedReplicas.groups.length > 0;
+  }
+
+  /** The replicas that do not run, although this node has their data or the shard map counts on their votes. */
+  get faults(): readonly ReplicaFault[] {
+    const { shardMap, nodeId, scheduler } = this.#options;
+    const expected = shardMap.shards.filter(({ nodes }) => nodes.includes(nodeId)).map(({ group }) => group);
+    const causeOf = (group: number): ReplicaFault['cause'] => {
+      if (this.#lostReplicas.has(group)) return 'lost';
+      if (this.#retainedReplicas.has(group)) return 'retained';
+      return this.#refused.has(group) ? 'refused' : 'notCreated';
+    };
+    return [...new Set([...expected, ...this.#retainedReplicas.groups])]
+      .filter((group) => scheduler.find(group) === undefined)
+      .map((shard) => ({ shard, cause: causeOf(shard) }));
   }
 
   /** Stops all shard replicas and marks them as lost. Called when this node suspects a data loss. */
@@ -142,10 +156,14 @@ export class ReplicaLifecycle {
     const replicaToTombstone = this.#replicaToTombstone;
     const isFirstShardAccountedFor =
       this.#shards.has(FIRST_SHARD) || this.#lostReplicas.has(FIRST_SHARD) || this.#tombstones.has(FIRST_SHARD);
-    if (replicaToTombstone === null || this.#deleting.has(FIRST_SHARD)) return false;
+    if (replicaToTombstone === null || this.#isBeingRemoved(FIRST_SHARD)) return false;
     if (replicaToTombstone === 0 || isFirstShardAccountedFor) return true;
-    this.#deleteReplica(FIRST_SHARD, replicaToTombstone);
+    this.#retainedReplicas.add(FIRST_SHARD, replicaToTombstone, /* nodes */ []);
     return false;
+  }
+
+  #isBeingRemoved(group: number): boolean {
+    return this.#retainedReplicas.has(group) || this.#deleting.has(group);
   }
 
   /** Starts the replicas that local splits have created. */
@@ -155,11 +173,9 @@ export class ReplicaLifecycle {
     for (const { group, parent, index, term, time, revision, conf } of inOrder) {
       const childConf = decodeGroupConf(conf);
       const replicaId = replicaOnNode(childConf, this.#options.nodeId);
-      if (this.#shards.has(group) || this.#lostReplicas.has(group)) continue;
-      // A child's replica inherits its id from the parent's replica. If this node no longer has that replica, it may
-      // have lost data under that id, and must not use the id again.
-      if (replicaId !== 0 && !this.#mayInheritId(parent, replicaId)) {
-        this.#deleteReplica(group, replicaId);
+      if (this.#shards.has(group) || this.#lostReplicas.has(group) || this.#isBeingRemoved(group)) continue;
+      if (replicaId !== 0 && (this.#isTombstoned(group, replicaId) || !this.#isUnusedVoterId(childConf, replicaId))) {
+        this.#retain(group, replicaId, childConf);
         continue;
       }
       // The child's log starts after the split entry, and continues the parent's expiry clock and revision counter.
@@ -185,9 +201,9 @@ export class ReplicaLifecycle {
    * @param from - The sender's node id.
    */
   onUnknownReplica(from: number, group: number, message: Message): void {
-    if (this.#deleting.has(group) || this.#lostReplicas.has(group)) return;
+    if (this.#isBeingRemoved(group) || this.#lostReplicas.has(group)) return;
     // A tombstoned id can never be created again. `replicaLost` tells the group to continue without it.
-    if (message.to <= (this.#tombstones.get(group) ?? 0)) {
+    if (this.#isTombstoned(group, message.to)) {
       this.#options.controlMessages.sendThrottled(from, { type: 'replicaLost', group, replica: message.to });
       return;
     }
@@ -217,28 +233,33 @@ export class ReplicaLifecycle {
     else if ((message.type === 'checkMembership' || message.type === 'replicaLost') && shard !== undefined)
       this.acceptsSender(shard.localReplica, { from: message.replica });
     else if (message.type === 'createReplica') this.#onCreateRequest(from, message, shard);
-    else if (message.type === 'replicaRemoved') this.#onRemovalNotice(message.group, message.replica, shard);
+    else if (message.type === 'replicaRemoved') this.#onRemovalNotice(from, message.group, message.replica, shard);
   }
 
-  #onRemovalNotice(group: number, replicaId: ReplicaId, shard: TrackedReplica | undefined): void {
-    if (shard !== undefined && shard.members.id <= replicaId) this.#stopAndDelete(shard);
+  onConfirmation(confirmation: CopyConfirmation): void {
+    this.#retainedReplicas.onConfirmation(confirmation);
+  }
+
+  #onRemovalNotice(from: number, group: number, replicaId: ReplicaId, shard: TrackedReplica | undefined): void {
+    if (shard !== undefined && shard.members.id <= replicaId) this.#stopAndRetain(shard);
     const lostReplicaId = this.#lostReplicas.removeUpTo(group, replicaId);
-    if (lostReplicaId !== undefined) this.#deleteReplica(group, lostReplicaId);
+    if (lostReplicaId !== undefined) this.#retainedReplicas.add(group, lostReplicaId, [from]);
   }
 
   /**
-   * Destroys the replicas that were removed from their groups. Only `activeReplicas` are checked: an idle replica that
+   * Stops the replicas that were removed from their groups. Only `activeReplicas` are checked: an idle replica that
    * has stopped ticking has a leader that counts it as a member.
    */
   tick(activeReplicas: Iterable<Replica>): void {
     this.#lostReplicas.tick();
+    this.#retainedReplicas.tick();
     for (const [group, replicaId] of this.#deletionsToRetry.splice(0)) this.#deleteReplica(group, replicaId);
     for (const localReplica of activeReplicas) {
       const shard = this.#shards.get(localReplica.groupId);
       if (shard === undefined) continue;
       const { role, transferee } = localReplica;
       // A leader, or a replica in the middle of a leadership transfer, must finish handing over first.
-      if (shard.members.isRemoved && role !== 'leader' && transferee === 0) this.#stopAndDelete(shard);
+      if (shard.members.isRemoved && role !== 'leader' && transferee === 0) this.#stopAndRetain(shard);
       else this.#checkMembership(shard);
     }
   }
@@ -260,18 +281,15 @@ export class ReplicaLifecycle {
       this.#options.controlMessages.send(peer, { type: 'checkMembership', group, replica: members.id });
   }
 
-  /**
-   * Asks `node` to create its missing replica. The leader does this, as does any replica of a split child that has no
-   * leader yet.
-   */
+  /** Asks `node` to create its missing replica. The leader does this, as does any replica that needs that node's vote. */
   #requestCreation(node: number, { localReplica, members }: TrackedReplica): void {
     const { conf, index } = members;
     const { groupId: group } = localReplica;
     const replicaId = replicaOnNode(conf, node);
     const range = this.#options.storage.stateMachine.keyRange(group);
-    const isLeaderlessChild = conf.isInherited && localReplica.leader === 0;
-    if ((localReplica.role !== 'leader' && !isLeaderlessChild) || replicaId === 0 || range === null) return;
     const isVoter = localReplica.latestConf.isVoter(replicaId);
+    const mayAsk = localReplica.role === 'leader' || (isVoter && localReplica.leader === 0);
+    if (!mayAsk || replicaId === 0 || range === null) return;
     // A replica that is not a voter is a learner, and will start with an empty log. Reset the leader's progress for it.
     if (!isVoter) localReplica.onPeerLostLog(node);
     const encodedConf = Buffer.from(encodeGroupConf(conf)).toString('base64');
@@ -303,10 +321,10 @@ export class ReplicaLifecycle {
     existing: TrackedReplica | undefined,
   ): void {
     const { group, replica: replicaId, isVoter, index, conf, start } = message;
-    if (nodeOf(replicaId) !== this.#options.nodeId || group === META_GROUP || this.#deleting.has(group)) return;
+    if (nodeOf(replicaId) !== this.#options.nodeId || group === META_GROUP || this.#isBeingRemoved(group)) return;
     if (existing !== undefined || this.#lostReplicas.has(group)) {
       // The request implies that any local replica with a lower id was removed.
-      this.#onRemovalNotice(group, replicaId - 1, existing);
+      this.#onRemovalNotice(from, group, replicaId - 1, existing);
       return;
     }
     const { stateMachine, log } = this.#options.storage;
@@ -319,8 +337,8 @@ export class ReplicaLifecycle {
     // Never create an empty replica for a group that already has state here, as it does after a split.
     if (stateMachine.keyRange(group) !== null) return;
     const groupConf = decodeGroupConf(Buffer.from(conf, 'base64'));
-    const isTombstoned = replicaId <= (this.#tombstones.get(group) ?? 0);
-    if (isTombstoned || (isVoter && !this.#mayInheritId(inheritedFrom(groupConf), replicaId))) {
+    if (this.#isTombstoned(group, replicaId) || (isVoter && !this.#isUnusedVoterId(groupConf, replicaId))) {
+      this.#refused.add(group);
       this.#options.controlMessages.sendThrottled(from, { type: 'replicaLost', group, replica: replicaId });
       return;
     }
@@ -335,9 +353,12 @@ export class ReplicaLifecycle {
     if (replicaId === 0) {
       // This node is not a member: it joined the parent after the split, or has left this group. Delete the local data,
       // and tombstone the highest id that this node can have had in the group.
-      this.#deleteReplica(group, makeReplicaId(node, Math.max(0, ordinalOf(conf.nextId ?? 0) - 1)));
+      this.#retain(group, makeReplicaId(node, Math.max(0, ordinalOf(conf.nextId ?? 0) - 1)), conf);
       return null;
     }
+    invariant(!this.#isTombstoned(group, replicaId), 'a removed replica is not created again: group', group);
+    invariant(!this.#shards.has(group) && !this.#isBeingRemoved(group), 'a node has one replica per group', group);
+    this.#refused.delete(group);
     const members = new ShardMembers(replicaId, build, conf, index);
     const localReplica = this.#options.createReplica({
       groupId: group,
@@ -357,12 +378,16 @@ export class ReplicaLifecycle {
     return localReplica;
   }
 
-  #stopAndDelete({ localReplica, members }: TrackedReplica): void {
+  #stopAndRetain({ localReplica, members }: TrackedReplica): void {
     const { groupId: group } = localReplica;
     if (localReplica.damage.state.kind === 'conflict') return;
     this.#options.logger.info('removing a shard replica', { node: this.#options.nodeId, group });
     this.#stopReplica(localReplica);
-    this.#deleteReplica(group, members.id);
+    this.#retain(group, members.id, members.conf);
+  }
+
+  #retain(group: number, replicaId: ReplicaId, { members }: GroupConf): void {
+    this.#retainedReplicas.add(group, replicaId, [...members.keys()].map(nodeOf));
   }
 
   #stopReplica(localReplica: Replica): void {
@@ -373,6 +398,7 @@ export class ReplicaLifecycle {
 
   #deleteReplica(group: number, replicaId: ReplicaId): void {
     const { storage, tags } = this.#options;
+    invariant(!this.#shards.has(group), 'a replica is stopped before it is deleted: group', group);
     this.#deleting.add(group);
     if (group in storage.damage.record().conflicts) return; // it may have the only copy of acknowledged writes
     const tag = tags.register((error) => {
@@ -389,30 +415,39 @@ export class ReplicaLifecycle {
 
   // ---- Conditions for creating a replica
 
-  // SAFETY: a node has lost data, through log corruption or a rollback of its directory, and then creates a replica.
-  // Claim:   the replica does not reuse an id under which this node voted or acknowledged before the loss.
+  #isTombstoned(group: number, replicaId: ReplicaId): boolean {
+    return replicaId <= (this.#tombstones.get(group) ?? 0);
+  }
+
+  // SAFETY: a node creates a replica, after its store was discarded or its log was corrupt or rolled back.
+  // Claim:   the replica does not reuse an id under which this node has voted or acknowledged.
   // Why:     a new replica is either a learner or a voter from a split. A learner is harmless: its acknowledgements do
-  //          not count, and the leader that creates it resets its progress (`#requestCreation`). A voter is created
-  //          only if the parent's local replica still has the same id (`mayInheritId`). After a data loss it would not,
-  //          because a damaged shard replica is replaced by one with a new id (`LostReplicas`).
+  //          not count, and the leader that creates it resets its progress (`#requestCreation`). A node that has never
+  //          lost a part of its log has a log or a tombstone for each id that it has used, and a discard keeps both.
+  //          Any other node creates a voter only with the configuration of the split, and only if the parent's local
+  //          replica still has the same id. After a loss it would not, because a damaged shard replica is replaced by
+  //          one with a new id (`LostReplicas`).
   //
   // The meta group is the exception, because its damaged replica is repaired and keeps its id. The first shard's
   // replica is therefore not created during the repair, and its id is tombstoned before the repair ends.
   //
   // A node that must not create a replica reports it as lost, and the group removes it.
   //
-  // Tested:  test/unit/kv/replica-creation.test.ts
-  /** Returns whether this node may create the replica that a split of group `parent` has assigned to it. */
-  #mayInheritId(parent: number | undefined, replicaId: ReplicaId): boolean {
-    const { scheduler, admission } = this.#options;
-    if (parent === undefined) return false;
-    return scheduler.find(parent)?.replicaId === replicaId && !(parent === META_GROUP && admission.isRepairing);
+  // Tested:  test/unit/kv/replica-creation.test.ts, test/sim/scenarios/quorum-after-refusal.test.ts
+  /** Returns whether the id is one that a split has assigned, and that this node cannot have used and forgotten. */
+  #isUnusedVoterId({ origin, isInherited }: GroupConf, replicaId: ReplicaId): boolean {
+    const { scheduler, admission, storage } = this.#options;
+    if (origin === undefined) return false;
+    const isParentId = scheduler.find(origin.from)?.replicaId === replicaId;
+    if (storage.damage.record().hasLostLog)
+      return isInherited === true && isParentId && !(origin.from === META_GROUP && admission.isRepairing);
+    return isInherited === true || isParentId || this.#isTombstoned(origin.from, replicaId);
   }
 
   /**
    * Returns whether a replica that was found on disk at startup has neither voted nor appended since the split that
    * created it. (A new child's log ends at `confIndex`, the index of its configuration.) The node may then have stopped
-   * before it checked `mayInheritId`, so the caller must check it now.
+   * before it checked `isUnusedVoterId`, so the caller must check it now.
    */
   #isUntouchedSinceSplit({ vote, lastIndex, confIndex }: GroupRecovery): boolean {
     return vote === 0 && lastIndex === confIndex;
@@ -459,12 +494,12 @@ export class ReplicaLifecycle {
   }
 
   /**
-   * Yields each local group with its start key. Includes groups that are being deleted, because one of their splits may
+   * Yields each local group with its start key. Includes groups that are being removed, because one of their splits may
    * not have been written to the state machine yet.
    */
   *#startKeys(): Iterable<readonly [group: number, start: Uint8Array]> {
     yield [META_GROUP, NO_KEY];
     for (const [group, { start }] of this.#shards) yield [group, start];
-    for (const group of this.#deleting) yield [group, NO_KEY];
+    for (const group of [...this.#retainedReplicas.groups, ...this.#deleting]) yield [group, NO_KEY];
   }
 }

@@ -1,0 +1,114 @@
+// docs/internals/replica-safety.md lists the steps that delete data, and the confirmation that each one needs.
+
+import { toLatin1 } from '../../base/bytes.js';
+import type { Clock, Random } from '../../base/clock.js';
+import { endsNoLater } from '../../base/key-range.js';
+import type { ShardMapView } from '../../placement/shard-map-cache.js';
+import type { CopyConfirmation, CopyRequest, ShardDescriptor } from '../../proto/control-messages.js';
+import { randomInitialId } from '../../proto/peer-frames.js';
+import type { KvStateMachine } from '../../storage/index.js';
+import type { ControlMessageSender } from '../peers/control-messages.js';
+
+/** A confirmation counts for this long, so that a step which has to wait does not rely on an old one. */
+export const CONFIRMATION_LIFETIME_MS = 2_000;
+/** The interval between requests doubles from the first to the second value. */
+const REQUEST_INTERVAL_MS_MIN = 10;
+const REQUEST_INTERVAL_MS_MAX = CONFIRMATION_LIFETIME_MS / 4;
+
+export interface ConfirmationsOptions {
+  readonly nodeId: number;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly controlMessages: ControlMessageSender;
+  readonly shardMap: Pick<ShardMapView, 'shardOf' | 'nodesOf'>;
+  readonly stateMachine: Pick<KvStateMachine, 'keyRange'>;
+}
+
+type ReceivedConfirmation = CopyConfirmation & { readonly receivedAt: number };
+
+// SAFETY: several steps delete copies of a shard at the same time, on different nodes.
+// Claim:   no steps rely on each other's copies, so one of the confirmed copies remains.
+// Why:     a confirmation repeats the id of its step, so it was sent after the step began. From its beginning, a step
+//          that deletes a node's own data keeps that node from confirming it. If a step relies on a copy that another
+//          step deletes, that step has therefore begun later, and the last step relies on a copy that none deletes.
+//          `RemovalGuard` establishes the same order for the leader's removal of a member.
+// Assumes: the confirmed copy is not damaged afterwards, before it has been copied again.
+// Tested:  test/sim/scenarios/last-intact-replica.test.ts
+/** For one step that deletes data, collects the statements of other replicas that their stores hold the same keys. */
+export class Confirmations {
+  /** Identifies the step in requests and replies. */
+  readonly id: number;
+  readonly #options: ConfirmationsOptions;
+  readonly #purpose: CopyRequest['purpose'];
+  readonly #byGroup = new Map<number, readonly ReceivedConfirmation[]>();
+  #intervalMs = REQUEST_INTERVAL_MS_MIN;
+  #nextRequestAt = Number.NEGATIVE_INFINITY;
+
+  constructor(options: ConfirmationsOptions, purpose: CopyRequest['purpose']) {
+    this.id = randomInitialId(options.random);
+    this.#options = options;
+    this.#purpose = purpose;
+  }
+
+  /** Returns whether the requests should be sent again now, and if so starts the next interval. */
+  startRound(): boolean {
+    const now = this.#options.clock.now();
+    if (now < this.#nextRequestAt) return false;
+    this.#nextRequestAt = now + this.#intervalMs;
+    this.#intervalMs = Math.min(2 * this.#intervalMs, REQUEST_INTERVAL_MS_MAX);
+    return true;
+  }
+
+  /** Asks the other nodes among `nodes` for a group, and the members of the shards that have since been split off it. */
+  request(group: number, nodes: readonly number[]): void {
+    this.#send(group, nodes);
+    const splitOff = new Set(this.#of(group).flatMap((confirmation) => this.#splitOff(confirmation) ?? []));
+    for (const shard of splitOff) this.#send(shard.group, this.#options.shardMap.nodesOf(shard.group));
+  }
+
+  #send(group: number, nodes: readonly number[]): void {
+    const { nodeId, controlMessages } = this.#options;
+    const request = { type: 'copyRequest', group, id: this.id, purpose: this.#purpose } as const;
+    for (const node of new Set(nodes)) if (node !== nodeId) controlMessages.send(node, request);
+  }
+
+  /** Ignores the confirmations of other steps. */
+  add(confirmation: CopyConfirmation): void {
+    if (confirmation.id !== this.id) return;
+    const others = this.#of(confirmation.group).filter(({ replica }) => replica !== confirmation.replica);
+    this.#byGroup.set(confirmation.group, [...others, { ...confirmation, receivedAt: this.#options.clock.now() }]);
+  }
+
+  /** Returns whether a confirmation that `accepts` allows, with those of any later splits, covers the local keys. */
+  cover(group: number, accepts: (confirmation: CopyConfirmation) => boolean): boolean {
+    const isConfirmed = (shard: ShardDescriptor) =>
+      this.#of(shard.group).some(({ end }) => endsNoLater(shard.end, end));
+    return this.#of(group).some((each) => accepts(each) && this.#splitOff(each)?.every(isConfirmed) === true);
+  }
+
+  #of(group: number): readonly ReceivedConfirmation[] {
+    const oldest = this.#options.clock.now() - CONFIRMATION_LIFETIME_MS;
+    return this.#byGroup.get(group)?.filter(({ receivedAt }) => receivedAt > oldest) ?? [];
+  }
+
+  /**
+   * Returns the shards with the keys that the local replica has and the confirming one does not, because only the latter
+   * has applied a split. Returns undefined if the shard map does not show those splits yet.
+   */
+  #splitOff({ group, end, system }: CopyConfirmation): readonly ShardDescriptor[] | undefined {
+    const { stateMachine, shardMap } = this.#options;
+    const local = stateMachine.keyRange(group);
+    if (local === null || local.system) return [];
+    const localEnd = toLatin1(local.end);
+    if (!system && endsNoLater(localEnd, end)) return [];
+    const shards: ShardDescriptor[] = [];
+    for (let start = system ? '' : end; ; ) {
+      const shard = shardMap.shardOf(start);
+      if (shard?.start !== start || shard.group <= group) return undefined;
+      shards.push(shard);
+      if (endsNoLater(localEnd, shard.end)) return shards;
+      if (shard.end <= start) return undefined;
+      start = shard.end;
+    }
+  }
+}
