@@ -62,7 +62,7 @@ export type { BackupOptions, BackupStatus } from './proto/continuous-backup.js';
 export type { CostBudgets } from './proto/cost-budgets.js';
 export type { ReplicationFault } from './proto/replication.js';
 export type { BlockedSplit, ExceededLimit } from './proto/splitting.js';
-export type { ConsistencyStatus, DamageStatus, Mismatch, ShardStatus } from './proto/status.js';
+export type { ConsistencyStatus, DamageStatus, Mismatch, ReplicaFault, ShardStatus } from './proto/status.js';
 export type { FollowerLag, ShardUsage, Vitals } from './proto/vitals.js';
 export type { BackendChoice } from './server/server.js';
 export {

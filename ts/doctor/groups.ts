@@ -4,6 +4,7 @@ import type { NodeRole, NodeStatus } from '../proto/status.js';
 import { type Check, type CheckInput, type Finding, idsOf } from './finding.js';
 import { assessGroups, type GroupHealth, isParticipating } from './group-health.js';
 import { checkRedundancy } from './redundancy.js';
+import { noIntactReplicaFinding, nonVotingFinding } from './replica-faults.js';
 
 /** The lag above which a replica is reported. Under load, a healthy replica lags by a few dozen entries. */
 export const LAG_ENTRIES_MAX = 1_000;
@@ -11,6 +12,8 @@ export const LAG_ENTRIES_MAX = 1_000;
 const BEHIND_MS_MAX = 10_000;
 /** The number of recent elections that is tolerated. A rolling restart of five nodes can cause this many. */
 const ELECTIONS_MAX = 5;
+/** The findings about single shards are limited to this many of each kind, because they usually share their cause. */
+const SHARD_FINDINGS_MAX = 5;
 
 export const checkGroups: Check = function* ({ status, reachableNodes, nodesWithVitals }) {
   if (reachableNodes.length === 0) return undefined;
@@ -29,8 +32,13 @@ export const checkGroups: Check = function* ({ status, reachableNodes, nodesWith
   const { metaGroup, shards } = assessGroups(status);
   const nonMetaShards = shards.filter((shard) => shard !== metaGroup);
   if (metaGroup.state === 'down') yield noQuorumFinding(metaGroup, nonMetaShards.length > 0);
-  else if (metaGroup.state === 'leaderless') yield noLeaderFinding('the cluster');
-  yield* checkShards(nonMetaShards);
+  else if (metaGroup.state === 'leaderless')
+    yield nonVotingFinding(metaGroup, status.nodes) ?? noLeaderFinding('the cluster');
+  yield* checkShards(nonMetaShards, status.nodes);
+  const withoutData = [metaGroup, ...nonMetaShards].flatMap(
+    (group) => noIntactReplicaFinding(group, status.nodes) ?? [],
+  );
+  yield* withoutData.slice(0, SHARD_FINDINGS_MAX);
   if (status.hasUnknownShards) yield* checkUnknownShards(status.nodes);
   yield* checkRedundancy(status.nodes, metaGroup, nonMetaShards);
   // Use the minimum, because a node that was down also counts all the elections that it missed.
@@ -77,7 +85,7 @@ function noLeaderFinding(subject: string): Finding {
     summary: `no leader for ${subject}`,
     explanation: 'a quorum of nodes responds, but no leader has been elected. Requests are waiting.',
     remedy:
-      'An election takes a second or two. If this persists, start any nodes that are down, because a node under log repair does not vote. Then check that the nodes can reach each other and that their disks work.',
+      'An election takes a second or two. If this persists, start any nodes that are down. Then check that the nodes can reach each other and that their disks work.',
   };
 }
 
@@ -93,7 +101,7 @@ function* checkUnknownShards(nodes: readonly NodeStatus[]): Generator<Finding> {
   };
 }
 
-function* checkShards(shards: readonly GroupHealth[]): Generator<Finding> {
+function* checkShards(shards: readonly GroupHealth[], nodes: readonly NodeStatus[]): Generator<Finding> {
   const down = shards.filter(({ state }) => state === 'down');
   if (down.length > 0) {
     yield {
@@ -106,7 +114,10 @@ function* checkShards(shards: readonly GroupHealth[]): Generator<Finding> {
     };
   }
   const leaderless = shards.filter(({ state }) => state === 'leaderless');
-  if (leaderless.length > 0) yield noLeaderFinding(formatIdList('shard', idsOf(leaderless)));
+  const causes = leaderless.map((shard) => nonVotingFinding(shard, nodes));
+  yield* causes.flatMap((finding) => finding ?? []).slice(0, SHARD_FINDINGS_MAX);
+  const electing = leaderless.filter((_, i) => causes[i] === undefined);
+  if (electing.length > 0) yield noLeaderFinding(formatIdList('shard', idsOf(electing)));
   const moving = shards.filter(({ learners }) => learners.length > 0);
   if (moving.length > 0) {
     yield {

@@ -4,8 +4,9 @@ import { isOutOfDescriptors } from '../base/process-limits.js';
 import type { ShardMapView } from '../placement/shard-map-cache.js';
 import type { ConsistencyReply, ConsistencyRequest } from '../proto/consistency.js';
 import type { ControlMessage, LoadReport } from '../proto/control-messages.js';
+import { META_GROUP } from '../proto/frame.js';
 import type { ReplicationFault } from '../proto/replication.js';
-import type { ConsistencyStatus, DamageStatus } from '../proto/status.js';
+import type { ConsistencyStatus, DamageStatus, ReplicaFault } from '../proto/status.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { StorageProgress } from '../storage/index.js';
 import type { Components } from './components.js';
@@ -156,6 +157,16 @@ export class ClusterView {
 
   get damage(): DamageStatus | undefined {
     return this.#sources.storeRepair.status;
+  }
+
+  /** The replicas that do not vote or have no intact data, by ascending shard id. */
+  get replicaFaults(): readonly ReplicaFault[] {
+    const { admission, lifecycle } = this.#sources;
+    const withoutData = this.replicas
+      .filter(({ damage, appliedIndex, groupId }) => !damage.isIntact || (appliedIndex === 0 && groupId !== META_GROUP))
+      .map(({ groupId: shard }) => ({ shard, cause: 'noData' }) as const);
+    const underRepair = admission.isRepairing ? [{ shard: META_GROUP, cause: 'logRepair' } as const] : [];
+    return [...underRepair, ...withoutData, ...lifecycle.faults].sort((a, b) => a.shard - b.shard);
   }
 
   /** The number of damaged stores that this process has discarded. */

@@ -4,7 +4,13 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Diagnosis, diagnose, EMPTY_STATUS } from '../../../ts/doctor/diagnose.js';
 import { appendTrendPoints, computeTrendPoint, type TrendPoint } from '../../../ts/doctor/trend.js';
-import type { ClusterStatus, ConsistencyStatus, NodeStatus, ShardStatus } from '../../../ts/proto/status.js';
+import type {
+  ClusterStatus,
+  ConsistencyStatus,
+  NodeStatus,
+  ReplicaFault,
+  ShardStatus,
+} from '../../../ts/proto/status.js';
 import type { Vitals } from '../../../ts/proto/vitals.js';
 import { assertMentions } from '../../support/messages.js';
 import { listFiles, readText } from '../../support/sources.js';
@@ -70,6 +76,7 @@ const diagnoseShard = (overrides: Partial<ShardStatus>, ...nodeOverrides: Partia
 const UNREACHABLE = { reachable: false, role: 'unreachable' } as const;
 const zone = (name: string) => ({ labels: { zone: name } });
 const SLOW_LINK_TO_1 = peer({ connected: true, slowRoundTripMs: 600 });
+const fault = (cause: ReplicaFault['cause']) => ({ replicaFaults: [{ shard: 2, cause }] });
 const DISK_FULL = { diskFull: true };
 const MANY_ELECTIONS = vitals({ elections: 9 });
 const VALID_TLS = tls(300);
@@ -102,6 +109,10 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
     diagnose({ ...clusterStatus(UNREACHABLE, UNREACHABLE), learners: [1, 2] }),
   ],
   ['critical no-leader node-unreachable', diagnoseShard({}, UNREACHABLE)],
+  ['critical replicas-not-voting', diagnoseShard({ leader: null }, fault('lost'), fault('refused'))],
+  ['critical replicas-not-voting node-unreachable', diagnoseShard({}, UNREACHABLE, fault('notCreated'))],
+  ['critical no-leader', diagnoseShard({ leader: null }, fault('lost'))],
+  ['critical no-intact-replica', diagnoseShard({}, fault('noData'), fault('noData'), fault('lost'))],
   ['critical shards-down node-unreachable', diagnoseShard({ nodes: [1, 2] }, UNREACHABLE)],
   ['ok shards-moving', diagnoseShard({ nodes: [1], learners: [2] })],
   ['warning shards-degraded node-unreachable', diagnoseShard({}, {}, UNREACHABLE)],

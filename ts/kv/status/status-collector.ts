@@ -29,6 +29,7 @@ const STATUS_TIMEOUT_MS = 1_000;
 const EMPTY_BYTES = new Uint8Array(0);
 /** The body of a status request to a peer is empty, or this one byte if the response should include `shardUsage`. */
 const WITH_USAGE = 1;
+const REPLICA_FAULTS_MAX = 32;
 
 interface StatusCollectorDeps extends NodeDeps<'cluster' | 'stateMachine' | 'network' | 'clock'> {
   readonly client: InternalClient;
@@ -119,8 +120,10 @@ export class StatusCollector {
     const { isStopped } = this.#deps.cluster;
     const vitals = isStopped ? undefined : this.#deps.vitals?.read();
     const { blockedSplits = [], blockedTransactions = [] } = isStopped ? {} : this.#deps.shardProblems();
+    const replicaFaults = isStopped ? [] : this.#deps.cluster.replicaFaults.slice(0, REPLICA_FAULTS_MAX);
     return {
       ...this.localStatus(),
+      ...(replicaFaults.length > 0 && { replicaFaults }),
       ...(blockedSplits.length > 0 && { blockedSplits }),
       ...(blockedTransactions.length > 0 && { blockedTransactions }),
       ...(vitals && { vitals }),

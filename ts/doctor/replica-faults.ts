@@ -1,0 +1,66 @@
+// The doctor's report on groups that cannot recover by themselves, because of the condition of their replicas.
+// docs/internals/replica-safety.md lists those conditions.
+import { formatIdList } from '../base/format.js';
+import type { NodeStatus, ReplicaFault } from '../proto/status.js';
+import type { Finding } from './finding.js';
+import { type GroupHealth, isParticipating } from './group-health.js';
+
+type Cause = ReplicaFault['cause'];
+
+/** A node does not vote for these causes until the group has a quorum without it. */
+const NEEDS_QUORUM: readonly Cause[] = ['logRepair', 'lost', 'refused', 'retained'];
+
+function nodesWith(causes: readonly Cause[], shard: number, nodes: readonly NodeStatus[]): number[] {
+  const isAffected = ({ replicaFaults = [] }: NodeStatus) =>
+    replicaFaults.some((fault) => fault.shard === shard && causes.includes(fault.cause));
+  return nodes.filter(isAffected).map(({ id }) => id);
+}
+
+/** Returns the finding for a leaderless group in which too few of the running voters take part in elections. */
+export function nonVotingFinding(group: GroupHealth, nodes: readonly NodeStatus[]): Finding | undefined {
+  const { id, nodes: voters, missing } = group;
+  const running = nodes.filter((node) => voters.includes(node.id) && !missing.includes(node.id));
+  const [withLoss, waiting] = [nodesWith(NEEDS_QUORUM, id, running), nodesWith(['notCreated'], id, running)];
+  const preventQuorum = (count: number): boolean => 2 * count >= voters.length;
+  if (!preventQuorum(missing.length + withLoss.length + waiting.length)) return undefined;
+  const explanations = [
+    withLoss.length > 0 &&
+      `the log of ${formatIdList('node', withLoss)} was damaged or rolled back, so votes and acknowledged writes may be missing there.`,
+    waiting.length > 0 &&
+      `on ${formatIdList('node', waiting)}, the replica is created only once the shard from which it was split has caught up or been rebuilt.`,
+  ];
+  return {
+    code: 'replicas-not-voting',
+    severity: 'critical',
+    summary: `shard ${id} has no quorum, because it has no vote from ${formatIdList('node', [...withLoss, ...waiting])}`,
+    explanation: explanations.filter(Boolean).join(' Also, '),
+    remedy: preventQuorum(withLoss.length)
+      ? 'The shard cannot recover by itself. Restore a backup, or stop the nodes and run `eraft recover --dry-run` on each, to find the one with the most data.'
+      : `${startAdvice(missing)}Resolve the other findings, such as damaged stores and full disks. The replicas then vote again.`,
+  };
+}
+
+/** Returns the finding for a group of which no running member has intact data. */
+export function noIntactReplicaFinding(group: GroupHealth, nodes: readonly NodeStatus[]): Finding | undefined {
+  const members = [...group.nodes, ...group.learners];
+  const running = nodes.filter((node) => members.includes(node.id) && isParticipating(node)).map(({ id }) => id);
+  const withoutData = nodesWith(['noData', 'lost', 'refused', 'notCreated', 'retained'], group.id, nodes);
+  if (running.length === 0 || !running.every((id) => withoutData.includes(id))) return undefined;
+  const stopped = nodesWith(['lost', 'retained'], group.id, nodes);
+  const down = members.filter((id) => !running.includes(id));
+  const recovery =
+    stopped.length > 0
+      ? `, or run \`eraft recover --dry-run\` on ${formatIdList('node', stopped)} to see what is left`
+      : '';
+  return {
+    code: 'no-intact-replica',
+    severity: 'critical',
+    summary: `shard ${group.id} has no intact replica that is running`,
+    explanation: `no replica can be rebuilt, and no member is removed, until there is one.${stopped.length > 0 ? ` The data of a stopped replica is kept on ${formatIdList('node', stopped)}.` : ''}`,
+    remedy: `${startAdvice(down)}Delete nothing. If no other node has the data, restore a backup${recovery}.`,
+  };
+}
+
+function startAdvice(nodes: readonly number[]): string {
+  return nodes.length > 0 ? `Start ${formatIdList('node', nodes)}. ` : '';
+}
