@@ -1,81 +1,31 @@
 // Damaged stores, and committed entries that a leader lacks. See docs/internals/store-repair.md.
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
-import { EraftError } from '../../../ts/base/errors.js';
-import { diagnose } from '../../../ts/doctor/diagnose.js';
-import { stampRequest } from '../../../ts/proto/command-batch.js';
 import { encodeControlMessages } from '../../../ts/proto/control-messages.js';
-import { FRAME, META_GROUP } from '../../../ts/proto/frame.js';
+import { META_GROUP } from '../../../ts/proto/frame.js';
 import { encodeGroupConf } from '../../../ts/proto/group-conf.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
 import type { StoreDamage } from '../../support/memory-disks.js';
 import { SMALL_LOG } from '../../support/scenarios/shards/small-log.js';
-import { readFrame } from '../../support/simulated/frames.js';
-import { ShardedHarness, type ShardedHarnessOptions } from '../../support/simulated/sharded-harness.js';
-import { FrameClient, type Simulation } from '../../support/simulated/simulation.js';
+import {
+  assertRebuilt,
+  damageAndRead,
+  damageOf,
+  failSnapshots,
+  findings,
+  get,
+  groupOfKey2,
+  KEY_2,
+  LONG_WAIT_MS,
+  open,
+  REPAIR_TIMEOUT_MS,
+  replicaOf,
+  restart,
+  staleRead,
+} from '../../support/scenarios/store-damage.js';
+import type { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
-const KEY_2 = { prefix: '2' };
 const DAMAGED = { code: 'ERAFT_DATA_DAMAGED' };
-const REPAIR_TIMEOUT_MS = 20_000;
-/** Far longer than a repair takes. */
-const LONG_WAIT_MS = 5_000;
-
-/** Node 1 leads all shards. The keys 1, 2, 3 and 7 have the value '5', and are in no cache. */
-async function open(seed: number, options: Partial<ShardedHarnessOptions> = {}): Promise<ShardedHarness> {
-  const harness = await ShardedHarness.open({ seed, nodes: 3, splits: '', ...options });
-  const { sim, cluster } = harness;
-  for (const key of '1237') await harness.runUntilDone(harness.textKv.put(key, '5'));
-  await harness.runFor(200);
-  for (const { storage } of sim.nodes) storage?.stateMachine.flush();
-  await harness.runFor(200);
-  await restart(harness, ...sim.ids);
-  for (const { id } of (await harness.fetchShards()).shards)
-    await harness.runUntilDone(cluster.lead(1, options.splits ? { shard: id } : {}));
-  await harness.runFor(200); // lets the nodes finish changing the configuration
-  return harness;
-}
-
-async function restart(harness: ShardedHarness, ...nodes: number[]): Promise<void> {
-  await harness.crash(...nodes);
-  await harness.start(...nodes);
-}
-
-const damageOf = ({ sim }: ShardedHarness, node: number) => sim.kvNode(node).service.status().damage;
-const get = (harness: ShardedHarness, key: string) => harness.runUntilDone(harness.textKv.get(key));
-
-function replicaOf({ sim }: ShardedHarness, node: number, group = META_GROUP) {
-  return sim.node(node).multiRaft?.find(group) ?? assert.fail(`node ${node} has no replica of group ${group}`);
-}
-
-const groupOfKey2 = (sim: Simulation) => sim.node(1).multiRaft?.shardMap.shardOf('2')?.group;
-
-/** Reads key 2 through one particular node, and retries once, as a client would. */
-function staleRead({ sim }: ShardedHarness, node: number) {
-  const frame = readFrame(['2'], { stale: true });
-  stampRequest(frame, FRAME.read, /* requestId */ 1, /* deadlineMs */ 5_000, groupOfKey2(sim));
-  const call = () => new FrameClient(sim).call(node, Buffer.from(frame));
-  const response = call();
-  return response.kind === 'error' && response.error.retryable ? call() : response;
-}
-
-/** Damages key 2 on a node, and lets the node notice it. */
-function damageAndRead(harness: ShardedHarness, node: number): void {
-  harness.sim.node(node).damageStore(KEY_2);
-  staleRead(harness, node);
-}
-
-async function findings(harness: ShardedHarness): Promise<string[]> {
-  const status = await harness.runUntilDone(harness.client.status());
-  return diagnose(status).findings.map(({ severity, code }) => `${severity} ${code}`);
-}
-
-async function assertRebuilt(harness: ShardedHarness): Promise<void> {
-  const isIntact = () => harness.sim.nodes.every((node) => !node.hasDamagedStore);
-  await harness.runUntil(isIntact, 'all stores to be rebuilt', REPAIR_TIMEOUT_MS);
-  await harness.runUntilDone(harness.textKv.increment('2'));
-  for (const { outcome } of await harness.runUntilDone(harness.cluster.check())) assert.equal(outcome, 'consistent');
-  for (const id of harness.sim.ids) assert.equal(damageOf(harness, id), undefined);
-}
 
 async function drain<T>(items: AsyncIterable<T>): Promise<T[]> {
   const result: T[] = [];
@@ -243,7 +193,7 @@ test('a snapshot that is older than the lost state does not replace it', async (
   await assertRebuilt(harness); // the invariant Monotone checks the applied index
 });
 
-test('a removed voter is not created again, although its tombstone was lost with the store', async () => {
+test('a removed voter is not created again, after the store with its data was discarded', async () => {
   await using harness = await open(7313);
   const node = harness.sim.node(3);
   const split = harness.cluster.split('5', { force: true });
@@ -397,36 +347,6 @@ for (const [name, history] of Object.entries(HISTORIES))
         code: 'ERAFT_BAD_REQUEST',
       });
     });
-
-/** Makes a node fail to open snapshots of the shard of key 2, until the result is restored. */
-function failSnapshots(harness: ShardedHarness, node: number) {
-  const { streams } = replicaOf(harness, node, groupOfKey2(harness.sim)).snapshots;
-  const open: typeof streams.open = (done) =>
-    void harness.sleep(1).then(() => done(new EraftError('ERAFT_IO', 'injected'), null));
-  return mock.method(streams, 'open', open).mock;
-}
-
-const SHRINKS: Record<string, [splits: string, (harness: ShardedHarness) => Promise<unknown>]> = {
-  'a move': ['5', ({ cluster }) => cluster.move(2, [3], { force: true, timeoutMs: LONG_WAIT_MS })],
-  'a removal': [
-    '',
-    async ({ cluster }) => {
-      for (const id of [2, 1]) await cluster.remove(id, { force: true, timeoutMs: LONG_WAIT_MS });
-    },
-  ],
-};
-
-for (const [name, [splits, shrink]] of Object.entries(SHRINKS))
-  test(`${name} does not delete the last intact replica while another one is being rebuilt`, async () => {
-    await using harness = await open(7316, { splits });
-    const failures = [1, 2].map((id) => failSnapshots(harness, id));
-    damageAndRead(harness, 3);
-    await harness.runFor(1_000);
-    await harness.runUntilDone(assert.rejects(shrink(harness)));
-    for (const failure of failures) failure.restore();
-    await harness.runUntil(() => !harness.sim.node(3).hasDamagedStore, 'the rebuild', REPAIR_TIMEOUT_MS);
-    assert.equal(await get(harness, '2'), '5');
-  });
 
 test('a node fails the strict readiness check from the damage until the end of its rebuild', async () => {
   await using harness = await open(7317, { splits: '5' });

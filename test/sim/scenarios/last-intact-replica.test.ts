@@ -1,0 +1,204 @@
+// No step deletes the last intact copy of a shard. docs/internals/replica-safety.md lists the steps.
+import assert from 'node:assert/strict';
+import { mock, test } from 'node:test';
+import { StaleStoreDetector } from '../../../ts/multiraft/damage/stale-store.js';
+import {
+  damageAndRead,
+  failSnapshots,
+  findings,
+  get,
+  groupOfKey2,
+  holdMessages,
+  LONG_WAIT_MS,
+  open,
+  REPAIR_TIMEOUT_MS,
+  replicaOf,
+  restart,
+} from '../../support/scenarios/store-damage.js';
+import type { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+import { pauseApply } from '../../support/simulated/shards.js';
+
+/** After a split at '5', this shard has key 2. */
+const SHARD = 2;
+const FORCE = { force: true, timeoutMs: 60_000 };
+
+const hasData = ({ sim }: ShardedHarness, node: number, group = SHARD) =>
+  sim.node(node).storage?.stateMachine.keyRange(group) != null;
+const discardsOf = ({ sim }: ShardedHarness, node: number) => sim.node(node).multiRaft?.cluster.storeRebuilds;
+
+async function removeNodes({ cluster }: ShardedHarness, ...ids: number[]): Promise<void> {
+  for (const id of ids) await cluster.remove(id, FORCE);
+}
+
+/** Starts the move to node 3 alone. The cluster completes it even if the call fails. */
+function startMove({ cluster }: ShardedHarness): void {
+  cluster.move(SHARD, [3], FORCE).catch(() => undefined);
+}
+
+async function assertMoveCompletes(harness: ShardedHarness): Promise<void> {
+  await harness.runUntil(() => !hasData(harness, 1) && !hasData(harness, 2), 'the move', REPAIR_TIMEOUT_MS);
+  assert.equal(await get(harness, '2'), '5');
+}
+
+/** The operations that would leave key 2 on node 3 alone. */
+const SHRINKS: Record<string, [splits: string, (harness: ShardedHarness) => Promise<unknown>]> = {
+  'a move': ['5', ({ cluster }) => cluster.move(SHARD, [3], FORCE)],
+  'a removal of nodes': ['', (harness) => removeNodes(harness, 2, 1)],
+  'a decommissioning': ['5', (harness) => removeNodes(harness, 2, 1)],
+  'a lower replica count': [
+    '5',
+    async ({ cluster }) => {
+      await cluster.lead(3, { shard: SHARD, timeoutMs: 100 }).catch(() => undefined);
+      await cluster.setReplicas(1, FORCE);
+    },
+  ],
+};
+
+/** The ways in which the leader can miss the damage of node 3. Each runs while the operation is pending. */
+const SILENCES: Record<string, (harness: ShardedHarness) => Promise<void>> = {
+  'reports its damage': (harness) => harness.runFor(LONG_WAIT_MS),
+  async 'has its notices lost'(harness) {
+    using _ = holdMessages(({ type }) => type === 'damageNotice');
+    await harness.runFor(2 * LONG_WAIT_MS);
+  },
+  async restarts(harness) {
+    await harness.crash(3);
+    await harness.runFor(LONG_WAIT_MS);
+    await harness.start(3);
+    await harness.runFor(LONG_WAIT_MS);
+  },
+  async 'is paused'(harness) {
+    harness.sim.node(3).clock?.pause();
+    await harness.runFor(LONG_WAIT_MS);
+    harness.sim.node(3).resume();
+    await harness.runFor(LONG_WAIT_MS);
+  },
+};
+
+for (const [name, [splits, shrink]] of Object.entries(SHRINKS))
+  for (const [silence, stayWithoutData] of Object.entries(SILENCES))
+    test(`${name} keeps an intact member while a node that is being rebuilt ${silence}`, async () => {
+      await using harness = await open(7901, { splits });
+      const group = groupOfKey2(harness.sim);
+      const failures = [1, 2].map((id) => failSnapshots(harness, id));
+      damageAndRead(harness, 3);
+      await harness.runUntil(() => discardsOf(harness, 3) === 1, 'the discard', REPAIR_TIMEOUT_MS);
+      shrink(harness).catch(() => undefined);
+      await stayWithoutData(harness);
+      const replicas = [1, 2].flatMap((id) => harness.sim.node(id).multiRaft?.find(group ?? 0) ?? []);
+      assert.ok(replicas.some(({ conf, replicaId }) => conf.members.has(replicaId)));
+      for (const failure of failures) failure.restore();
+      await harness.runFor(LONG_WAIT_MS);
+      assert.equal(await get(harness, '2'), '5');
+    });
+
+test('a joint configuration is not left while its only incoming voter is being rebuilt', async () => {
+  await using harness = await open(7902, { splits: '5' });
+  const leader = replicaOf(harness, 1, SHARD);
+  {
+    using _ = holdMessages(({ type }) => type === 'copyConfirmation' && leader.latestConf.isJoint);
+    startMove(harness);
+    await harness.runUntil(() => leader.latestConf.isJoint, 'the joint configuration');
+    await harness.crash(3);
+  }
+  harness.sim.node(3).damageStore('manifest');
+  await harness.start(3);
+  await assertMoveCompletes(harness);
+});
+
+test('a confirmation that a node has sent before it planned a discard removes no member', async () => {
+  await using harness = await open(7903, { splits: '5' });
+  const isJoint = () => replicaOf(harness, 1, SHARD).latestConf.isJoint;
+  using notices = holdMessages(({ type }) => type === 'damageNotice');
+  using confirmations = holdMessages(({ type }, to) => type === 'copyConfirmation' && to === 1 && isJoint());
+  startMove(harness);
+  await harness.runUntil(() => confirmations.count() > 3, 'the confirmations');
+  damageAndRead(harness, 3);
+  await harness.runUntil(() => discardsOf(harness, 3) === 1, 'the discard', REPAIR_TIMEOUT_MS);
+  confirmations.release();
+  await harness.runFor(LONG_WAIT_MS);
+  assert.ok(isJoint());
+  notices.release();
+  await assertMoveCompletes(harness);
+});
+
+test('a node does not discard its store for a peer that has been removed without knowing it', async () => {
+  await using harness = await open(7904, { splits: '5' });
+  const { sim, cluster } = harness;
+  await harness.runUntilDone(cluster.lead(3, { shard: SHARD }));
+  using _ = holdMessages(({ type }) => type === 'replicaRemoved');
+  await harness.crash(1);
+  await harness.runUntilDone(cluster.move(SHARD, [2, 3], FORCE));
+  const stale = mock.getter(replicaOf(harness, 2, SHARD), 'knownMembers', () => ({ members: [1, 2, 3], nextId: 0 }));
+  sim.node(3).damageStore({ prefix: '7' });
+  await harness.start(1);
+  damageAndRead(harness, 2);
+  await harness.runFor(LONG_WAIT_MS);
+  stale.mock.restore();
+  assert.deepEqual([discardsOf(harness, 2), discardsOf(harness, 3)], [0, 0]);
+});
+
+test('nodes that find their stores stale at the same time do not all discard them', async (t) => {
+  await using harness = await open(7905, { splits: '5' });
+  t.mock.method(StaleStoreDetector.prototype, 'isStale', (_: number, rebuildCount: number) => rebuildCount === 0);
+  await harness.runFor(LONG_WAIT_MS);
+  assert.equal(await get(harness, '2'), '5');
+  assert.ok(harness.sim.ids.some((id) => discardsOf(harness, id) === 0));
+});
+
+test('a node that learns of its removal keeps its data while no member is intact, also after a restart', async () => {
+  await using harness = await open(7906, { splits: '5' });
+  await harness.crash(1);
+  await harness.runUntilDone(harness.cluster.move(SHARD, [3], FORCE));
+  await harness.runUntil(() => !hasData(harness, 2), 'the deletion on node 2');
+  damageAndRead(harness, 3);
+  await harness.start(1);
+  for (let run = 0; run < 2; run++) {
+    await harness.runFor(LONG_WAIT_MS);
+    assert.deepEqual(harness.sim.node(1).multiRaft?.cluster.replicaFaults, [{ shard: SHARD, cause: 'retained' }]);
+    assert.ok(hasData(harness, 1));
+    assert.ok((await findings(harness)).includes('critical no-intact-replica'));
+    await restart(harness, 1);
+  }
+  harness.sim.node(3).damageStore(undefined);
+  await restart(harness, 3);
+  await assertMoveCompletes(harness);
+});
+
+test('a replica with a damaged log is not removed while the other members are damaged', async () => {
+  await using harness = await open(7907, { splits: '5' });
+  await harness.crash(3);
+  assert.notEqual(harness.sim.node(3).injectBitRot(1), '');
+  for (const id of [1, 2]) harness.sim.node(id).damageStore({ prefix: '2' });
+  damageAndRead(harness, 1);
+  await harness.runFor(1_000);
+  await harness.start(3);
+  await harness.runFor(LONG_WAIT_MS);
+  assert.ok(hasData(harness, 3));
+  assert.ok((await findings(harness)).includes('critical no-intact-replica'));
+});
+
+test('a store that has not applied a split is discarded only after the new shard is confirmed too', async () => {
+  await using harness = await open(7908, { splits: '5' });
+  pauseApply(harness.sim, 3, SHARD);
+  await harness.runUntilDone(harness.cluster.split('3', FORCE));
+  const child = harness.sim.node(1).multiRaft?.shardMap.shardOf('3')?.group;
+  using confirmations = holdMessages(({ type, group }) => type === 'copyConfirmation' && group === child);
+  damageAndRead(harness, 3);
+  await harness.runFor(LONG_WAIT_MS);
+  assert.equal(discardsOf(harness, 3), 0);
+  confirmations.release();
+  await harness.runUntil(() => hasData(harness, 3, child), 'the rebuild', REPAIR_TIMEOUT_MS);
+});
+
+test('a dead node is removed, and its shards move, without a scrub', async () => {
+  await using harness = await open(7909, { splits: '5' });
+  const { sim } = harness;
+  await harness.addNode();
+  await harness.crash(2);
+  const scrubs = [1, 3, 4].map((id) => mock.method(sim.node(id).storage?.damage ?? assert.fail(), 'scrub').mock);
+  await harness.runUntilDone(removeNodes(harness, 2));
+  await harness.runUntilDone(harness.cluster.move(SHARD, [4], FORCE));
+  assert.equal(await get(harness, '2'), '5');
+  for (const scrub of scrubs) assert.equal(scrub.callCount(), 0);
+});

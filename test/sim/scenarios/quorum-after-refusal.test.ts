@@ -1,0 +1,119 @@
+// A node may decline to create a replica, to vote or to acknowledge. These tests let so many decline at once that their
+// group has no quorum. docs/internals/replica-safety.md lists the cases.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { SMALL_LOG } from '../../support/scenarios/shards/small-log.js';
+import {
+  findings,
+  holdMessages,
+  KEY_2,
+  LONG_WAIT_MS,
+  open,
+  REPAIR_TIMEOUT_MS,
+  replicaOf,
+  restart,
+} from '../../support/scenarios/store-damage.js';
+import type { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+
+/** After a split at '5', this shard has the keys 1, 2 and 3. */
+const PARENT = 2;
+const FORCE = { force: true };
+
+const childOf = ({ sim }: ShardedHarness) => sim.node(1).multiRaft?.shardMap.shardOf('3')?.group ?? PARENT;
+
+/** Stops the nodes from applying the parent's entries, and splits it at '3' before they discard their stores. */
+async function splitDuringRebuild(harness: ShardedHarness, damaged: readonly number[]): Promise<void> {
+  using _ = holdMessages(({ type }) => type === 'copyRequest');
+  for (const id of damaged) harness.sim.node(id).damageStore(KEY_2);
+  await harness.runUntilDone(harness.textKv.increment('2'));
+  await harness.runFor(200);
+  harness.cluster.split('3', FORCE).catch(() => undefined);
+  await harness.runUntil(() => childOf(harness) !== PARENT, 'the split');
+}
+
+const areRebuilt = ({ sim }: ShardedHarness, ids: readonly number[]) =>
+  ids.every((id) => !sim.node(id).hasDamagedStore);
+
+/** Each leaves node 1 with the only replica that has key 3, or the only one that takes entries. */
+const ENDS_BY_ITSELF: Record<string, (harness: ShardedHarness) => Promise<unknown>> = {
+  'two nodes rebuild during a split': (harness) => splitDuringRebuild(harness, [2, 3]),
+  async 'one node rebuilds during a split, and another is down'(harness) {
+    await harness.crash(3);
+    await splitDuringRebuild(harness, [2]);
+  },
+  async 'two nodes cannot open their stores after a split'(harness) {
+    await splitDuringRebuild(harness, [2, 3]);
+    await harness.crash(2, 3);
+    for (const id of [2, 3]) harness.sim.node(id).damageStore('manifest');
+    await harness.start(2, 3);
+  },
+  async 'the parent leaves two nodes that have skipped its split'(harness) {
+    using _ = holdMessages(({ type }) => type === 'createReplica');
+    await splitDuringRebuild(harness, [2, 3]);
+    await harness.runUntil(() => areRebuilt(harness, [2, 3]), 'the rebuilds', REPAIR_TIMEOUT_MS);
+    // Unlike node 1, node 2 does not know of the new shard, and so lets the parent's members change.
+    await harness.runUntilDone(harness.cluster.lead(2, { shard: PARENT }));
+    await harness.runUntilDone(harness.cluster.move(PARENT, [1, 2], FORCE));
+    await harness.runUntil(() => harness.sim.node(3).storage?.tombstones().length === 1, 'the removal');
+    await harness.crash(2);
+  },
+  async 'a node has skipped a split, the new shard has changed its configuration, and another node is down'(harness) {
+    using _ = holdMessages(({ type }) => type === 'createReplica');
+    await splitDuringRebuild(harness, [3]);
+    await harness.runUntil(() => areRebuilt(harness, [3]), 'the rebuild', REPAIR_TIMEOUT_MS);
+    await harness.runUntilDone(harness.cluster.setReadLease(500));
+    await harness.runUntil(() => !replicaOf(harness, 1, childOf(harness)).conf.isInherited, 'the new configuration');
+    await harness.crash(2);
+    await harness.runFor(LONG_WAIT_MS);
+  },
+  async 'two nodes that apply nothing have filled their logs'(harness) {
+    using _ = holdMessages(({ type }) => type === 'copyRequest');
+    for (const id of [2, 3]) harness.sim.node(id).damageStore(KEY_2);
+    await harness.runUntilDone(harness.textKv.increment('2'));
+    const fill = async () => {
+      for (let i = 0; i < 100; i++) await harness.textKv.put('1', 'x'.repeat(8_000), { timeoutMs: 2_000 });
+    };
+    await harness.runUntilDone(assert.rejects(fill()));
+  },
+};
+
+for (const [name, cause] of Object.entries(ENDS_BY_ITSELF))
+  test(`a shard regains its quorum after ${name}`, async () => {
+    await using harness = await open(7920, { splits: '5', options: SMALL_LOG });
+    await cause(harness);
+    const { value } = await harness.runUntilDone(harness.textKv.increment('3', 1, { timeoutMs: REPAIR_TIMEOUT_MS }));
+    assert.equal(value, 6);
+  });
+
+async function corruptLogs(harness: ShardedHarness, ...ids: number[]): Promise<void> {
+  await harness.crash(...ids);
+  for (const id of ids) assert.notEqual(harness.sim.node(id).injectBitRot(1), '');
+  await harness.start(...ids);
+}
+
+/** Each leaves a group that cannot regain its quorum safely. The cause is the fault that node 2 then reports. */
+const NEEDS_OPERATOR: Record<string, [splits: string, (harness: ShardedHarness) => Promise<unknown>, cause: string]> = {
+  'two of three nodes repair their logs': ['', (harness) => corruptLogs(harness, 2, 3), 'logRepair'],
+  'two of three replicas have lost their logs': ['5', (harness) => corruptLogs(harness, 2, 3), 'lost'],
+  'a node cannot apply a split or be rebuilt, and another is down': [
+    '5',
+    async (harness) => {
+      await harness.runUntilDone(harness.cluster.move(3, [2, 3], FORCE));
+      await harness.crash(3);
+      await splitDuringRebuild(harness, [2]);
+    },
+    'notCreated',
+  ],
+};
+
+for (const [name, [splits, prevent, cause]] of Object.entries(NEEDS_OPERATOR))
+  test(`the doctor names the cause if ${name}`, async () => {
+    await using harness = await open(7921, { splits });
+    harness.sim.ignoreViolations();
+    await prevent(harness);
+    await restart(harness, 1);
+    await harness.runFor(LONG_WAIT_MS);
+    assert.ok(harness.sim.node(2).multiRaft?.cluster.replicaFaults.some((fault) => fault.cause === cause));
+    const codes = await findings(harness);
+    assert.ok(codes.includes('critical replicas-not-voting') && !codes.includes('critical no-leader'), `${codes}`);
+  });
