@@ -127,14 +127,21 @@ test('a node does not discard its store for a peer that has been removed without
   const { sim, cluster } = harness;
   await harness.runUntilDone(cluster.lead(3, { shard: SHARD }));
   using _ = holdMessages(({ type }) => type === 'replicaRemoved');
+  await harness.runFor(200);
+  // Node 2 applies no more than node 1 has, and still asks node 1, as if it had not received the change.
+  pauseApply(sim, 2, SHARD);
+  sim.node(1).storage?.stateMachine.flush();
+  await harness.runFor(200);
   await harness.crash(1);
   await harness.runUntilDone(cluster.move(SHARD, [2, 3], FORCE));
   const stale = mock.getter(replicaOf(harness, 2, SHARD), 'knownMembers', () => ({ members: [1, 2, 3], nextId: 0 }));
   sim.node(3).damageStore({ prefix: '7' });
   await harness.start(1);
+  await harness.runFor(500);
   damageAndRead(harness, 2);
   await harness.runFor(LONG_WAIT_MS);
   stale.mock.restore();
+  assert.equal(replicaOf(harness, 2, SHARD).damage.state.kind, 'damaged');
   assert.deepEqual([discardsOf(harness, 2), discardsOf(harness, 3)], [0, 0]);
 });
 

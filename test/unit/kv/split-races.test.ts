@@ -263,6 +263,7 @@ test('a request to create a replica for part of a newly split shard does not rep
   await requestPlacement(sim, leader, { type: 'split', key: base64('g') });
   await requestPlacement(sim, leader, { type: 'split', key: base64('j') });
   await runForAsync(sim, 500);
+  assert.ok(replicaOn(sim, laggingNode, 5) === undefined);
   resumeNotifications();
   await runUntilAsync(sim, () => replicaOn(sim, laggingNode, 5) !== undefined, 'the replica of shard 5');
   assert.equal(
