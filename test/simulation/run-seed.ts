@@ -1,5 +1,6 @@
 // Runs the simulation for one seed, checks the clients' histories for linearizability and builds the report.
 
+import { FAILED_ASSERTIONS } from '../../ts/base/invariant.js';
 import type { CrossShardCounts } from './cross-shard-counts.js';
 import type { RunEvent } from './faults/context.js';
 import { checkHistory, describe } from './linearizability/index.js';
@@ -51,9 +52,15 @@ export async function runSeed(options: RunOptions, hooks: RunHooks = {}): Promis
   simulation.onEvent = hooks.onEvent;
   const onRejection = (error: unknown): void => simulation.checker.fail('UnhandledRejection', errorText(error));
   process.on('unhandledRejection', onRejection);
+  // A client or a request handler turns a failed assertion into an error, which a workload would take for a fault.
+  const onAssertion = (error: unknown): void => simulation.checker.fail('Assertion', errorText(error));
+  FAILED_ASSERTIONS.subscribe(onAssertion);
   try {
     const outcome = await simulation.run();
-    const { violation, details } = await checkOutcome(outcome);
+    const verdict = await checkOutcome(outcome);
+    // The restore checks run nodes and clients too.
+    const lateViolation = verdict.violation === null ? simulation.checker.violation : null;
+    const { violation, details } = lateViolation === null ? verdict : verdictOf(lateViolation);
     const { events, simulatedMs, operations, elections, faults, crossShardCounts, hash } = outcome;
     const reproduction = { options: describeOptions(options), replay: replayCommand(options) };
     const realMs = performance.now() - started;
@@ -63,6 +70,7 @@ export async function runSeed(options: RunOptions, hooks: RunHooks = {}): Promis
     return { seed: options.seed, violation, details, ...reproduction, ...counters, hash };
   } finally {
     process.off('unhandledRejection', onRejection);
+    FAILED_ASSERTIONS.unsubscribe(onAssertion);
   }
 }
 

@@ -1,12 +1,22 @@
+import { channel } from 'node:diagnostics_channel';
+
 /**
  * Whether the assertions run that are too expensive for production, or whose failure would stop all replicas at once.
  * The tests and the simulator set the variable. Usage: `if (DEBUG_ASSERTIONS) invariant(…)`.
  */
 export const DEBUG_ASSERTIONS = globalThis.process?.env.ERAFT_DEBUG_ASSERTIONS === '1';
 
+/** Receives every `InvariantError` when it is created, so that the simulator also sees those that are caught. */
+export const FAILED_ASSERTIONS = channel('eraft:internal:failed-assertion');
+
 /** Thrown when an assertion fails. Its component is stopped, because continuing could produce wrong results. */
 export class InvariantError extends Error {
   override readonly name = 'InvariantError';
+
+  constructor(message: string) {
+    super(message);
+    FAILED_ASSERTIONS.publish(this);
+  }
 }
 
 /**
