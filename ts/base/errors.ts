@@ -175,7 +175,10 @@ export const ERRORS = {
   ERAFT_IDENTITY_MISMATCH: { wire: 47, retryable: false, outcome: 'none' },
   /** The node is running twice: another process uses a copy of its data directory. */
   ERAFT_DUPLICATE_NODE: { wire: 49, retryable: false, outcome: 'none' },
-  /** The node has stopped serving because of a disk failure or a bug. The message and its log give the cause. */
+  /**
+   * The node has stopped serving because of a disk failure or a bug. The message and its log give the cause. A client
+   * that detects a bug of its own also stops with this error, and must be replaced by a new one.
+   */
   ERAFT_FAILED: { wire: 48, retryable: false, outcome: 'varies' },
   /**
    * The node cannot apply a committed entry, because a newer version wrote it or because of a bug. This error is the

@@ -2,6 +2,7 @@
 // settles their promise.
 import type { Clock, Timer } from '../base/clock.js';
 import { ERRORS, EraftError, type Outcome } from '../base/errors.js';
+import { InvariantError } from '../base/invariant.js';
 import type { Channel, ChannelListener } from './channel.js';
 import { NEVER } from './queue-progress.js';
 
@@ -89,6 +90,11 @@ export abstract class Call {
    */
   abstract withdraw(): Outcome | undefined;
 
+  /** Replaces `withdraw` after a failed assertion, when the state of the client's queues cannot be trusted. */
+  abandon(): Outcome | undefined {
+    return this.withdraw();
+  }
+
   /** Brings `deadline` up to date. This happens on demand, so that a response need not visit every queued call. */
   extendDeadline(): void {
     if (this.queueTimeoutMs === undefined || this.location === undefined) return;
@@ -141,13 +147,16 @@ export class PendingCalls {
   #timerDeadline = Number.POSITIVE_INFINITY;
   #onIdle: (() => void) | undefined;
   readonly #requestEndOfTurn: () => void;
+  readonly #onException: ((error: unknown) => void) | undefined;
 
   /**
    * @param clock - A clock whose timers keep the process alive.
    * @param requestEndOfTurn - Schedules a call to `endTurn` at the end of the current turn. Default: calls it at once.
+   * @param onException - Receives the exceptions of `Call.withdraw`, and must reject the call. Default: they propagate.
    */
-  constructor(clock: Clock, requestEndOfTurn?: () => void) {
+  constructor(clock: Clock, requestEndOfTurn?: () => void, onException?: (error: unknown) => void) {
     this.#clock = clock;
+    this.#onException = onException;
     this.#requestEndOfTurn = requestEndOfTurn ?? (() => this.endTurn());
   }
 
@@ -229,13 +238,23 @@ export class PendingCalls {
   /** Withdraws a call and rejects it with the error that `createError` returns for its outcome. */
   cancel(call: Call, createError: (outcome: Outcome | undefined) => EraftError): void {
     if (call.isSettled) return;
-    const outcome = call.withdraw();
-    this.reject(call, createError(outcome));
+    try {
+      const outcome = call.withdraw();
+      this.reject(call, createError(outcome));
+    } catch (error) {
+      if (this.#onException === undefined) throw error;
+      this.#onException(error);
+    }
     this.#requestEndOfTurn(); // Queued calls that waited behind this one can be sent at the end of the turn.
   }
 
   cancelAll(createError: (outcome: Outcome | undefined) => EraftError): void {
     while (this.#first !== undefined) this.cancel(this.#first, createError);
+  }
+
+  /** Like `cancelAll`, but uses `Call.abandon`. */
+  abandonAll(createError: (outcome: Outcome | undefined) => EraftError): void {
+    for (let call = this.#first; call !== undefined; call = this.#first) this.reject(call, createError(call.abandon()));
   }
 
   /** The last time at which the queue of a pending call advanced, or at which its timeout restarted. */
@@ -339,7 +358,7 @@ export function abortError(signal: AbortSignal, outcome: Outcome | undefined): E
   return new EraftError('ERAFT_ABORTED', `the call was aborted; ${effect}`, { cause: signal.reason, outcome });
 }
 
-/** Whether a client is open, and how its calls end when it closes or loses its transport. */
+/** Whether a client is open, and how its calls end when it closes, loses its transport or fails an assertion. */
 export class ClientLifecycle implements ChannelListener {
   readonly #closeHooks = new Set<() => void>();
   /** Each function ends an election, and resolves once its callback has ended. `close` awaits them first. */
@@ -350,8 +369,11 @@ export class ClientLifecycle implements ChannelListener {
   readonly #channel: Channel;
   readonly #pending: PendingCalls;
   readonly #keepAliveClock: Clock;
+  readonly #onFailed: (() => void) | undefined;
+  #hasFailed = false;
 
-  constructor(channel: Channel, pending: PendingCalls, keepAliveClock: Clock) {
+  constructor(channel: Channel, pending: PendingCalls, keepAliveClock: Clock, onFailed?: () => void) {
+    this.#onFailed = onFailed;
     this.#channel = channel;
     this.#pending = pending;
     this.#keepAliveClock = keepAliveClock;
@@ -378,6 +400,33 @@ export class ClientLifecycle implements ChannelListener {
   onEnded(reason: EraftError): void {
     this.#closedReason ??= reason;
     this.#pending.cancelAll((outcome) => withOutcome(reason, outcome));
+  }
+
+  /**
+   * Handles an exception that has no caller to go to, as in a timer or a socket's handler. A failed assertion stops the
+   * client instead of the application's process. Other exceptions are rethrown.
+   */
+  onException(error: unknown): void {
+    if (!(error instanceof InvariantError)) throw error;
+    this.#fail(error);
+  }
+
+  /** Returns the error with which to reject a call that threw `error`. Stops the client if an assertion has failed. */
+  toCallError(error: unknown, outcome: Outcome | undefined): unknown {
+    if (!(error instanceof InvariantError)) return error;
+    this.#fail(error);
+    return failedError(error, outcome);
+  }
+
+  /** Rejects all pending and future calls, and sends nothing more. */
+  #fail(cause: InvariantError): void {
+    if (this.#hasFailed) return;
+    this.#hasFailed = true;
+    this.#closedReason = failedError(cause, 'not-applied');
+    this.#pending.abandonAll((outcome) => failedError(cause, outcome));
+    this.#pending.endTurn();
+    this.#channel.close(this.#closedReason);
+    this.#onFailed?.();
   }
 
   /** @param waitsForQueues - Whether the timeout restarts when the queue of a pending call advances. */
@@ -426,6 +475,15 @@ export class ClientLifecycle implements ChannelListener {
     timer?.cancel();
     return Math.floor(clock.now() - startedAt);
   }
+}
+
+function failedError(cause: InvariantError, outcome: Outcome | undefined): EraftError {
+  const explanation = {
+    summary: 'the client has stopped because of a bug in eraft',
+    reason: cause.message,
+    advice: 'open a new client or store, and report this error',
+  };
+  return new EraftError('ERAFT_FAILED', explanation, { cause, outcome });
 }
 
 function closedWhilePendingError(outcome: Outcome | undefined): EraftError {

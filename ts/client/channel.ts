@@ -69,13 +69,23 @@ export class Channel implements TransportEvents {
   readonly #attemptTimeoutMs: number;
   #listeners: readonly ChannelListener[] = [];
   #lastRequestId = 0;
+  readonly #onException: (error: unknown) => void;
   #isUp = false;
   #generation = 0;
   #limits: TransportLimits;
   #lastDownReason: EraftError | undefined;
 
-  /** @param limits - Used until the transport connects and reports the node's limits. */
-  constructor(transport: ClientTransport, limits: TransportLimits, attemptTimeoutMs = HEADER_TIMEOUT_MS_MAX) {
+  /**
+   * @param limits - Used until the transport connects and reports the node's limits.
+   * @param onException - Receives the exceptions of handlers and listeners, which would otherwise reach the socket.
+   */
+  constructor(
+    transport: ClientTransport,
+    limits: TransportLimits,
+    onException: (error: unknown) => void,
+    attemptTimeoutMs = HEADER_TIMEOUT_MS_MAX,
+  ) {
+    this.#onException = onException;
     this.#attemptTimeoutMs = attemptTimeoutMs;
     this.#transport = transport;
     this.#limits = limits;
@@ -190,7 +200,7 @@ export class Channel implements TransportEvents {
     this.#isUp = true;
     this.#generation++;
     this.#limits = limits;
-    for (const listener of this.#listeners) listener.onUp?.();
+    this.#notify(this.#listeners, (listener) => listener.onUp?.());
   }
 
   onDown(reason: EraftError): void {
@@ -198,35 +208,43 @@ export class Channel implements TransportEvents {
     this.#lastDownReason = reason;
     const unanswered = this.#handlers.entries();
     this.#handlers.clear();
-    for (const [, handler] of unanswered) handler.onLost(reason);
+    this.#notify(unanswered, ([, handler]) => handler.onLost(reason));
   }
 
   onRequestsLost(requestIds: readonly number[], reason: EraftError): void {
     if (requestIds.length === 0) return;
-    for (const requestId of requestIds) this.#handlers.remove(requestId)?.onLost(reason);
+    this.#notify(requestIds, (requestId) => this.#handlers.remove(requestId)?.onLost(reason));
     // Prompt the listeners to resend the lost requests.
-    if (this.#isUp) for (const listener of this.#listeners) listener.onUp?.();
+    if (this.#isUp) this.#notify(this.#listeners, (listener) => listener.onUp?.());
   }
 
   onAuthFailed(reason: EraftError): void {
-    for (const listener of this.#listeners) listener.onAuthFailed?.(reason);
+    this.#notify(this.#listeners, (listener) => listener.onAuthFailed?.(reason));
   }
 
   onForeignCluster(reason: EraftError): void {
-    for (const listener of this.#listeners) listener.onForeignCluster?.(reason);
+    this.#notify(this.#listeners, (listener) => listener.onForeignCluster?.(reason));
   }
 
   onEnded(reason: EraftError): void {
     this.onDown(reason);
-    for (const listener of this.#listeners) listener.onEnded?.(reason);
+    this.#notify(this.#listeners, (listener) => listener.onEnded?.(reason));
+  }
+
+  #notify<T>(recipients: readonly T[], notify: (recipient: T) => void): void {
+    try {
+      for (const recipient of recipients) notify(recipient);
+    } catch (error) {
+      this.#onException(error);
+    }
   }
 
   onFrame(frame: Uint8Array): void {
     try {
       this.#dispatch(frame);
     } catch (error) {
-      if (!EraftError.is(error)) throw error;
-      this.#transport.fail(error);
+      if (EraftError.is(error)) this.#transport.fail(error);
+      else this.#onException(error);
     }
   }
 
@@ -262,10 +280,19 @@ export class Channel implements TransportEvents {
           `protocol violation: the node responded with frame kind ${kind} instead of ${handler.responseKind}`,
         );
       }
-      // If this throws, `onFrame` disconnects. The handler is then still registered, so `onDown` reports the request as
-      // lost.
-      handler.onResponse(frameBody(frame));
-      this.#handlers.remove(requestId);
+      this.#deliver(requestId, handler, frameBody(frame));
+    }
+  }
+
+  #deliver(requestId: number, handler: ResponseHandler, body: Uint8Array): void {
+    // The handler may send a request that ends the connection. This one must not be reported as lost then.
+    this.#handlers.remove(requestId);
+    try {
+      handler.onResponse(body);
+    } catch (error) {
+      // The response is malformed. `onFrame` disconnects, and `onDown` reports the request as lost.
+      if (EraftError.is(error)) this.#handlers.add(requestId, handler);
+      throw error;
     }
   }
 }

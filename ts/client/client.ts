@@ -120,6 +120,7 @@ export class Client extends KeyValueClient {
       clock: environment.clock,
       keepAliveClock: environment.keepAliveClock,
       random: environment.random,
+      onFailed: () => connection.onEnded(),
     });
     this.#connection = connection;
   }

@@ -1,7 +1,7 @@
 // The implementation of KeyValue on top of a transport. `Client` (over the network) and `Store` (an embedded node) both
 // extend it.
 import type { ReadableStream } from 'node:stream/web';
-import { type Clock, type Random, systemClock } from '../base/clock.js';
+import { type Clock, type Random, systemClock, withErrorHandler } from '../base/clock.js';
 import { LIMITS } from '../base/limits.js';
 import type { TraceSource } from '../base/tracing.js';
 import type { Compaction } from '../proto/backup-frames.js';
@@ -75,6 +75,8 @@ export interface KeyValueClientOptions {
   readonly queueCommandsMax?: number | undefined;
   /** The maximum size in bytes of the write queue, and likewise of the read queue. Default: 64 MiB. */
   readonly queueBytesMax?: number | undefined;
+  /** Called once if an assertion fails. The client has then rejected all calls, and accepts no more. */
+  readonly onFailed?: (() => void) | undefined;
 }
 
 export const CALL_DEFAULTS = {
@@ -215,15 +217,18 @@ function createComponents(options: KeyValueClientOptions) {
   const { traceSource, timeoutMs = CALL_DEFAULTS.timeoutMs, random = Math.random, waitsInQueue = false } = options;
   const defaults = waitsInQueue ? UNLIMITED_QUEUES : CALL_DEFAULTS;
   const { queueCommandsMax = defaults.queueCommandsMax, queueBytesMax = defaults.queueBytesMax } = options;
-  const { keepAliveClock = systemClock({ keepAlive: true }), clock = systemClock({ keepAlive: false }) } = options;
+  const onException = (error: unknown): void => lifecycle.onException(error);
+  const clock = withErrorHandler(options.clock ?? systemClock({ keepAlive: false }), onException);
+  const keepAliveClock = withErrorHandler(options.keepAliveClock ?? systemClock({ keepAlive: true }), onException);
   // Secrets and lock ids must not come from `Math.random`.
   const secretRandom = options.random;
 
   // These limits apply until the node has reported its own.
-  const channel = new Channel(options.transport, { ...LOCAL_LIMITS, inflightBatchesMax: 1 }, options.attemptTimeoutMs);
+  const limits = { ...LOCAL_LIMITS, inflightBatchesMax: 1 };
+  const channel = new Channel(options.transport, limits, onException, options.attemptTimeoutMs);
   const turn = new Turn(clock);
-  const pending = new PendingCalls(keepAliveClock, () => turn.scheduleEnd());
-  const lifecycle = new ClientLifecycle(channel, pending, keepAliveClock);
+  const pending = new PendingCalls(keepAliveClock, () => turn.scheduleEnd(), onException);
+  const lifecycle: ClientLifecycle = new ClientLifecycle(channel, pending, keepAliveClock, options.onFailed);
   const settings = { clock, keepAliveClock, random, secretRandom, timeoutMs, waitsInQueue, traceSource };
   const core = { ...settings, channel, pending, turn, lifecycle };
   const shardMap = new ClientShardMap(core);

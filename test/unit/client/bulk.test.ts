@@ -230,7 +230,7 @@ test('close() waits for a queue that advances, unless it is given a timeout', as
 });
 
 test('a lock renewal overtakes a backlog of writes, but an unlock does not', () => {
-  const channel = new Channel(createFixture().transport, { ...TEST_LIMITS, batchCommandsMax: 2 });
+  const channel = new Channel(createFixture().transport, { ...TEST_LIMITS, batchCommandsMax: 2 }, assert.ifError);
   const queue = new WriteQueue(channel, new WriteBacklog(100, MiB), { lastError: undefined, advancedAt: () => 0 });
   const { put, renew, unlock } = COMMAND;
   for (const kind of [put, put, put, renew, unlock, renew, renew, put])

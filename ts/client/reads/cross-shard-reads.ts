@@ -168,7 +168,10 @@ export class CrossShardReads {
 
   /** Runs a getMany call, and resolves or rejects it. The caller has already added it to `pending`. */
   submit(call: ReadCall, keys: readonly Bytes[]): void {
-    this.#read(call, keys).catch((error) => this.#deps.pending.reject(call, error));
+    const { pending, lifecycle } = this.#deps;
+    this.#read(call, keys).catch((error) =>
+      pending.reject(call, lifecycle.toCallError(error, /* outcome */ undefined)),
+    );
   }
 
   // SAFETY: two rounds with equal versions show the store at one point in time between them.

@@ -9,6 +9,7 @@
 // Tested:  test/integration/redis/requests.test.ts
 
 import { EraftError } from '../../base/errors.js';
+import { invariant } from '../../base/invariant.js';
 import { queueMicrotask } from '../../base/timers.js';
 import { generateSessionSecret } from '../../proto/command-batch.js';
 import type { CallLocation } from '../call.js';
@@ -50,6 +51,8 @@ export class RequestSequence implements CallLocation {
   /** The limit on `#inFlight`. It restarts at 1 after a halt, so that the same requests are not logged many times. */
   #window = WINDOW_MAX;
   #lastOrder = 0;
+  /** The `order` of the request that started last in the current run. */
+  #lastStartedOrder = 0;
   /** The last time at which a request was executed while others were waiting. */
   #progressedAt = Number.NEGATIVE_INFINITY;
   #isStartScheduled = false;
@@ -125,6 +128,15 @@ export class RequestSequence implements CallLocation {
   }
 
   #start(request: SequencedRequest, hasWaited: boolean): void {
+    try {
+      invariant(this.#run?.isHalted !== true, 'no request starts in a halted run');
+      invariant(this.#lastStartedOrder < request.order, 'the requests of a run start in order');
+    } catch (error) {
+      // The request is not a pending call yet, and this may run in a microtask.
+      request.reject(this.#core.lifecycle.toCallError(error, 'not-applied'));
+      return;
+    }
+    this.#lastStartedOrder = request.order;
     this.#run ??= { id: generateSessionSecret(this.#core.secretRandom), isHalted: false };
     request.start(this.#run, this.#inFlight++ > 0, hasWaited);
   }
@@ -151,6 +163,7 @@ export class RequestSequence implements CallLocation {
     if (this.#run?.isHalted && this.#inFlight === 0) {
       this.#nextToStart.push(...this.#postponed.splice(0).sort((a, b) => b.order - a.order));
       this.#run = undefined;
+      this.#lastStartedOrder = 0;
       this.#window = 1;
     }
     if (!this.#canStart) return undefined;

@@ -139,7 +139,7 @@ class RunningTransaction {
       } catch (error) {
         holdTimer?.cancel();
         if (this.#place !== undefined) queues.release(this.#place);
-        throw error;
+        throw deps.lifecycle.toCallError(error, 'unknown');
       }
       if (result.kind !== 'valid') continue;
       if (this.#place !== undefined) queues.finish(this.#place, result.commit);

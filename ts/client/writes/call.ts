@@ -81,6 +81,10 @@ export class WriteCall extends Call {
     return (this.decoder.deletion?.count ?? 0) > 0 ? 'unknown' : outcome;
   }
 
+  override abandon(): Outcome {
+    return 'unknown';
+  }
+
   /** Rejects the promise. If a deleteRange has already deleted some keys, the error says so. */
   override rejectNow(error: unknown): void {
     super.rejectNow(this.decoder.deletion === undefined ? error : this.decoder.deletion.errorForWholeCall(error));

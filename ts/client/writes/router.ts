@@ -25,6 +25,7 @@
 //          received a response.
 // Tested:  test/unit/scenarios/shards/transaction-order.test.ts
 
+import { InvariantError } from '../../base/invariant.js';
 import { COMMAND, type Command } from '../../proto/command-batch.js';
 import { LANE, type Lane, type PipelinePool } from '../pipeline.js';
 import type { Shard } from '../shard-map.js';
@@ -50,8 +51,17 @@ export class WriteRouter {
     deps.shardMap.onChange(() => this.#onShardMapChanged());
   }
 
-  /** Accepts a write, and starts its steps in order. If this throws, the write was not accepted. */
+  /** Accepts a write. If this throws, the write was not accepted. */
   submit(call: WriteCall, commands: readonly Command[], signal: AbortSignal | undefined): void {
+    try {
+      this.#submit(call, commands, signal);
+    } catch (error) {
+      throw this.#deps.lifecycle.toCallError(error, 'not-applied');
+    }
+  }
+
+  /** Starts the steps of a write in order. */
+  #submit(call: WriteCall, commands: readonly Command[], signal: AbortSignal | undefined): void {
     const { backlog, dependencies, shardMap, pending, turn } = this.#deps;
 
     // 1. Give the write its place in the call order, behind the writes that pipelines have returned.
@@ -202,6 +212,7 @@ export class WriteRouter {
     try {
       return this.#tryRoute(this.#locate(call, commands), /* isQueueHalfFull */ false);
     } catch (error) {
+      if (error instanceof InvariantError) throw error;
       this.#deps.pending.reject(call, error);
       return true;
     }

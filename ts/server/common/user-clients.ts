@@ -32,11 +32,15 @@ export class UserClients<Client extends KeyValueClient> {
     const existing = this.#byUser.get(user);
     if (existing !== undefined) return existing;
     if (this.#byUser.size >= KEPT_MAX) this.#closeUnused();
-    const client = this.#open(
+    const client: Client = this.#open(
       {
         queueBytesMax: this.#queueBytesMax,
         queueCommandsMax: this.#queueBytesMax / COMMAND_BYTES,
         sessionBatchesMax: user === undefined ? undefined : this.#restrictedBatchesMax,
+        // The user's next request gets a new client.
+        onFailed: () => {
+          if (this.#byUser.get(user) === client) this.#byUser.delete(user);
+        },
       },
       user,
     );
