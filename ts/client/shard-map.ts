@@ -7,6 +7,7 @@
 import { Backoff } from '../base/backoff.js';
 import { type Bytes, equalBytes } from '../base/bytes.js';
 import type { EraftError } from '../base/errors.js';
+import { invariant } from '../base/invariant.js';
 import { ALL_KEYS, EMPTY_RANGE, type KeyRange, rangeAfterShard } from '../base/key-range.js';
 import { FRAME, META_GROUP, type Neighbor } from '../proto/frame.js';
 import {
@@ -182,6 +183,7 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
   }
 
   #install(map: ShardMap): void {
+    invariant(map.shards.length >= this.#map.shards.length, 'the client never merges shards');
     this.#map = map;
     this.#onlyShard = map.shards.length === 1 ? shardAt(map, 0) : undefined;
     this.#staleShards = this.#staleShards.filter((shard) => this.isCurrent(shard));

@@ -6,6 +6,7 @@
 // nor a snapshot waits for transaction locks, so a call takes a bounded number of round trips.
 import { type Bytes, copyBytes, type OwnedBytes, toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
 import { LIMITS } from '../../base/limits.js';
 import type { EntryReader } from '../../proto/entry-reader.js';
 import { CONSISTENCY, READ_FLAG } from '../../proto/read-batch.js';
@@ -338,6 +339,12 @@ export class CrossShardReads {
 }
 
 function versionsMatch(a: readonly Version[], b: readonly Version[]): boolean {
+  // `every` skips the elements that were never assigned.
+  if (DEBUG_ASSERTIONS)
+    invariant(
+      Object.keys(a).length === b.length && Object.keys(b).length === b.length,
+      'each round has read every key',
+    );
   return a.every((version, i) => version !== undefined && version === b[i]);
 }
 

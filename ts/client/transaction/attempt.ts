@@ -3,6 +3,7 @@
 
 import { type Bytes, compareBytes, copyBytes, keyText } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import { invariant } from '../../base/invariant.js';
 import { intersect, type KeyRange } from '../../base/key-range.js';
 import { MiB } from '../../base/limits.js';
 import { COMMAND, type Command } from '../../proto/command-batch.js';
@@ -208,6 +209,8 @@ export class Attempt {
 
   /** Applies the writes if everything that was read is still current. */
   commit(): Promise<CommitResult> | CommitResult {
+    invariant(this.#hasEnded && this.#parts.length === 0, 'an attempt commits once, after its callback has ended');
+    invariant(!this.hasPendingReads && this.readError === undefined, 'a commit validates every read of its attempt');
     const { hasConflict } = this.#reads;
     this.#parts = this.#reads.conditions();
     this.#writes.appendTo(this.#parts);

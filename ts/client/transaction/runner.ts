@@ -14,6 +14,7 @@ import { Backoff } from '../../base/backoff.js';
 import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
+import { invariant } from '../../base/invariant.js';
 import { unlessAborted } from '../abort.js';
 import { abortError } from '../call.js';
 import type { ClientDeps } from '../deps.js';
@@ -193,6 +194,7 @@ class RunningTransaction {
   async #waitToRetry(result: Exclude<AttemptResult, { kind: 'valid' }>, attemptMs: number): Promise<void> {
     const { keepAliveClock: clock, random } = this.#shared.deps;
     this.#lastError = result.kind === 'retryable' ? result.error : undefined;
+    invariant(this.#lastError?.outcome !== 'unknown', 'a transaction is repeated only if it has written nothing');
     if (result.kind === 'conflict') this.#conflictCount++;
     this.#assertInTime();
     if (result.kind === 'retryable' || result.keys.length === 0) {

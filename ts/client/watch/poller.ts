@@ -10,6 +10,7 @@
 // Tested:  test/sim/scenarios/watch.test.ts
 
 import { EraftError } from '../../base/errors.js';
+import { invariant } from '../../base/invariant.js';
 import { EMPTY_RANGE, intersect, type KeyRange, rangeAfterShard } from '../../base/key-range.js';
 import { KiB } from '../../base/limits.js';
 import { CHANGE, type ChangeRequest, type RawChange } from '../../proto/change-frames.js';
@@ -167,6 +168,7 @@ export class ChangePoller {
     };
     for (const shardCursor of shardCursors) poll(shardCursor, /* longPoll */ true);
     for (;;) {
+      this.#assertOnePollEach(shardCursors, buffer);
       const pages = await buffer.takePages();
       const advancedCursors = new Map(
         [...pages].map(([shardCursor, page]) => [shardCursor, advanceCursor(shardCursor, page)]),
@@ -179,6 +181,14 @@ export class ChangePoller {
         const hasMore = page.changes.length > 0 && (isScanning || page.nextPosition < page.endPosition);
         for (const shardCursor of advancedCursors.get(previous) ?? []) poll(shardCursor, /* longPoll */ !hasMore);
       }
+    }
+  }
+
+  #assertOnePollEach({ length }: readonly ShardCursor[], { size }: PageBuffer): void {
+    try {
+      invariant(size === length, 'each shard cursor has one request or unconsumed page: cursors, polls', length, size);
+    } catch (error) {
+      throw this.#deps.lifecycle.toCallError(error, /* outcome */ undefined);
     }
   }
 
@@ -229,11 +239,14 @@ function advanceCursor(shardCursor: ShardCursor, { nextPosition, nextUnsentKey, 
 
 /** Tracks the poll requests of one watch, and buffers their responses until they are consumed. */
 class PageBuffer {
+  /** The number of polls whose page has not been taken yet. */
+  size = 0;
   #pages = new Map<ShardCursor, ChangePage>();
   #failure: unknown;
   #wake: (() => void) | undefined;
 
   add(shardCursor: ShardCursor, response: Promise<ChangePage>): void {
+    this.size++;
     response.then(
       (page) => {
         this.#pages.set(shardCursor, page);
@@ -256,6 +269,7 @@ class PageBuffer {
     if (this.#failure !== undefined) throw this.#failure;
     const pages = this.#pages;
     this.#pages = new Map();
+    this.size -= pages.size;
     return pages;
   }
 }

@@ -3,6 +3,7 @@
 // fixed-size headers of all commands, followed by their keys and values (the *data*). A plain write is one command. A
 // transaction is a `transact` command followed by its sub-commands.
 import { EraftError, type Outcome } from '../../base/errors.js';
+import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
 import { LIMITS } from '../../base/limits.js';
 import {
   allocateWriteFrame,
@@ -197,6 +198,7 @@ export class WriteQueue {
     // SAFETY: a lock renewal overtakes a backlog, behind which the lock would expire. It is sent only after the grant,
     // changes no value, and has no effect unless its request still holds the lock, so no write depends on its order.
     const isUrgent = this.#batches.length > 1 && commands[0]?.kind === COMMAND.renew;
+    invariant(!isUrgent || commands.length === 1, 'no other command overtakes the queue together with a renewal');
     let batch = this.#currentBatch(isUrgent);
     if (!this.#tryEncode(batch, call, commands)) {
       // `#tryEncode` has stored the encoded size in `call`. If that is within the limit, the call fits a new batch.
@@ -220,7 +222,7 @@ export class WriteQueue {
   #tryEncode(batch: QueuedBatch, call: WriteCall, commands: readonly Command[]): boolean {
     const { scratch } = batch;
     // A sealed batch has already been encoded for sending, and has no `scratch` buffer.
-    if (scratch === undefined) throw new Error('cannot add a call to a sealed batch');
+    invariant(scratch !== undefined, 'no call is added to a sealed batch');
     const isDeleteRange = commands[0]?.kind === COMMAND.deleteRange; // deleteRange never occurs inside a transaction.
     if (isDeleteRange && batch.deleteRangeCount >= LIMITS.batchRangesMax) return false;
     const rangeCount = commands.length === 1 ? 0 : commands.filter(({ kind }) => kind === COMMAND.countIs).length;
@@ -300,6 +302,11 @@ export class WriteQueue {
    * so the writes that time out would otherwise accumulate.
    */
   withdraw(batch: QueuedBatch, call: WriteCall): void {
+    if (DEBUG_ASSERTIONS)
+      invariant(
+        call.location === batch && batch.pendingCallCount > 0,
+        'a write is withdrawn as not applied only from a batch that is in the queue',
+      );
     this.#uncountCall(batch, call);
     const index = batch.pendingCallCount === 0 ? this.#batches.indexOf(batch) : -1;
     if (index === -1) return;
@@ -319,6 +326,12 @@ export class WriteQueue {
       const frame = batch.seal(this.#backlog.scratchPool);
       if (frame === undefined) continue;
       for (const call of batch.calls) this.#uncountCall(batch, call);
+      if (DEBUG_ASSERTIONS)
+        invariant(
+          batch.pendingCallCount === 0,
+          'a sealed batch has exactly the pending calls: surplus',
+          batch.pendingCallCount,
+        );
       return { batch, frame };
     }
     return undefined;

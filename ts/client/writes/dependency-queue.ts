@@ -19,6 +19,7 @@
 // Tested:  test/unit/client/large-deletions.test.ts, test/unit/client/shards-random.test.ts
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import { invariant } from '../../base/invariant.js';
 import { EMPTY_RANGE, hasKeys, type KeyRange, overlaps, RangeSet } from '../../base/key-range.js';
 import { extendHash, HASH_SEED } from '../../base/keyed-hash.js';
 import { COMMAND, COMMAND_FLAG, type Command, isRangeKind } from '../../proto/command-batch.js';
@@ -349,6 +350,7 @@ export class DependencyQueue implements WriteLocation {
   }
 
   #insert({ call, commands }: UnbatchedWrite): void {
+    invariant(!this.#waiting.has(call), 'a write waits only once: order', call.order);
     // The call remembers its holder, so that it can `withdraw` itself.
     call.location = this;
     this.#waiting.set(call, commands);
@@ -375,7 +377,15 @@ export class DependencyQueue implements WriteLocation {
     // A waiting deletion sets its barrier again when it is routed. The others take effect at their place in the order.
     const sent = [...this.#deletionBarriers].filter(([call]) => !this.#waiting.has(call));
     sent.sort(([a], [b]) => b.order - a.order);
+    let previousOrder = 0;
     for (const [call, commands] of this.#waiting) {
+      invariant(
+        previousOrder < call.order,
+        'writes are released in call order: previous, next',
+        previousOrder,
+        call.order,
+      );
+      previousOrder = call.order;
       for (let next = sent.at(-1); next !== undefined && next[0].order < call.order; next = sent.at(-1)) {
         this.#deletedRanges.add(next[1].range);
         sent.pop();

@@ -21,16 +21,34 @@
 // Liveness: a batch in doubt is resent until it gets a response, even after its callers have received `unknown`,
 // because later batches of the session depend on it. Starting a new session at every timeout would instead leave all of
 // those later writes in doubt.
+//
+// These states occur, and `WritePipeline.#assertState` and the `mark` methods of `SessionBatch` assert that no others do:
+//
+//   acceptsCalls  isDetached  lane                The pipeline
+//   true          false       all but `detached`  takes new writes.
+//   false         false       `plain`             only finishes its writes: another group has the start of its range.
+//   false         true        any                 only finishes its writes. One of the lane `detached` starts like
+//                                                 this, and takes a single write.
+//
+// In each of them, the pipeline has a current session, is registering one, or has neither. A retired session has at
+// least one batch, and only a retired session can be expired. A batch in a session has at most one copy in flight, and
+// a batch that has left its session is never sent again.
+//
+// Four words describe writes that wait for a cross-shard transaction. A key is *locked* by that transaction. A call is
+// *blocked* once a node has refused it for that reason, and moves to another lane. A pipeline is *detached* if such a
+// call cannot leave it. A shard is *isolated* if coordinators cannot lock its keys (../shard-map.ts).
 
 import { EraftError, type Outcome } from '../../base/errors.js';
+import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
 import {
   type Command,
+  decodeBatchSummary,
   encodeRegisterFrame,
   generateSessionSecret,
   type SessionCredentials,
   stampSession,
 } from '../../proto/command-batch.js';
-import { FRAME } from '../../proto/frame.js';
+import { FRAME, frameBody } from '../../proto/frame.js';
 import { BATCH_STATUS, decodeResultBatch, type ResultBatch } from '../../proto/result-batch.js';
 import { malformed } from '../../proto/table-reader.js';
 import { isAwaited, latestDeadline } from '../call.js';
@@ -118,10 +136,16 @@ export class WritePipeline extends Pipeline {
 
   /** Adds a write to the queue. If this throws, the write was not added. */
   enqueue(call: WriteCall, commands: readonly Command[]): void {
+    invariant(
+      this.acceptsCalls || (this.lane === LANE.detached && this.isIdle),
+      'a pipeline that accepts no calls takes only its first write, in the lane `detached`: lane',
+      this.lane,
+    );
     this.#queue.enqueue(call, commands);
   }
 
   flush(): void {
+    if (DEBUG_ASSERTIONS) this.#assertState();
     if (this.isPaused) return;
     for (const session of this.#sessions.retired) this.#resend(session);
     if (this.#sessions.current !== undefined) this.#resend(this.#sessions.current);
@@ -148,6 +172,21 @@ export class WritePipeline extends Pipeline {
     }
   }
 
+  /** Asserts the combinations of states that the header of this file lists. */
+  #assertState(): void {
+    const { lane, acceptsCalls, isDetached } = this;
+    invariant(lane !== LANE.detached || isDetached, 'a pipeline of the lane `detached` is detached');
+    invariant(!isDetached || !acceptsCalls, 'a detached pipeline accepts no calls: lane', lane);
+    invariant(acceptsCalls || isDetached || lane === LANE.plain, 'a split replaces only a plain pipeline: lane', lane);
+    invariant(
+      lane === LANE.plain || this.#deps.shardMap.onlyShard === undefined,
+      'a single shard has only a plain pipeline: lane',
+      lane,
+    );
+    invariant(!this.#isRegistering || this.#sessions.current === undefined, 'only a missing session is registered');
+    this.#sessions.assertState();
+  }
+
   /** Settles the writes of the next batch that must no longer be sent. Returns true if there were any. */
   #settleObsolete(): boolean {
     let hasSettled = false;
@@ -171,6 +210,9 @@ export class WritePipeline extends Pipeline {
   }
 
   #sendNew(session: WriteSession, contents: QueuedBatch, frame: Buffer): void {
+    invariant(!session.isExpired, 'an expired session receives no new batch');
+    if (DEBUG_ASSERTIONS)
+      invariant(!this.#sessions.hasRetiredWaiters, 'a new batch overtakes no awaited batch of a retired session');
     stampSession(frame, session, session.nextSequence, session.acknowledged);
     const batch = new SessionBatch(this, session, contents, frame, this.shard);
     session.nextSequence++;
@@ -187,6 +229,7 @@ export class WritePipeline extends Pipeline {
   }
 
   #send(batch: SessionBatch): void {
+    if (DEBUG_ASSERTIONS) invariant(batch.hasOwnSequence, 'all copies of a batch have its session and sequence number');
     batch.markSent(this.turn.now());
     this.countInflight(1, batch.frame.length);
     const deadline = latestDeadline(batch.contents.calls, batch.sentAt);
@@ -226,8 +269,10 @@ export class WritePipeline extends Pipeline {
     this.#sendWindow.onResponse(batch.frame.length, batch.sentAt, this.turn.now());
     if (batch.hasLeftSession) return;
     if (result.status === BATCH_STATUS.sequenceGap) this.#onSequenceGap(batch);
-    else if (result.status === BATCH_STATUS.wrongShard) this.#onStaleRoute(batch);
-    else if (result.status === BATCH_STATUS.sessionUnknown || result.status === BATCH_STATUS.wrongSecret)
+    else if (result.status === BATCH_STATUS.wrongShard) {
+      batch.markKeysMoved();
+      this.#onStaleRoute(batch);
+    } else if (result.status === BATCH_STATUS.sessionUnknown || result.status === BATCH_STATUS.wrongSecret)
       this.#onSessionUnknown(batch);
     else this.#onApplied(batch, result);
   }
@@ -377,8 +422,8 @@ export class WritePipeline extends Pipeline {
   }
 
   onBatchLost(batch: SessionBatch): void {
+    this.#onAnswered(batch);
     batch.markOutcomeUnknown();
-    this.countInflight(-1, batch.frame.length);
     if (!batch.hasLeftSession && batch.session.isExpired) this.#onSessionUnknown(batch);
   }
 
@@ -450,6 +495,11 @@ export class WritePipeline extends Pipeline {
    * later batches that are still in flight are harmless, because they follow the gap that it leaves.
    */
   #requeueFrom(from: SessionBatch): void {
+    invariant(
+      from.certainlyNotProposed || from.lastCopy === 'keys-moved',
+      'a batch moves to another session only if no copy of it can be applied: sequence',
+      from.sequence,
+    );
     const { session } = from;
     for (const batch of session.removeFrom(from)) this.#queue.requeue(batch.contents);
     this.#retire(session);
@@ -509,6 +559,10 @@ export class WritePipeline extends Pipeline {
    * If the cluster created a session despite an error or a lost connection, it is never used and is eventually evicted.
    */
   #onRegistered(shard: Shard, result: WriteSession | EraftError | 'wrong-shard' | 'lost'): void {
+    invariant(
+      this.#isRegistering && this.#sessions.current === undefined,
+      'a registration ends once, and replaces no session',
+    );
     this.#isRegistering = false;
     this.countInflight(-1, 0);
     if (result === 'wrong-shard') this.#returnMisrouted(shard, () => this.#queue.drain());
@@ -578,9 +632,10 @@ class SessionBatch implements ResponseHandler, WriteLocation {
   readonly shard: Shard;
   /**
    * The state of the last copy. `in-flight`: it was sent on the current connection and has no response yet.
-   * `follows-gap`: it was rejected because it arrived before an earlier batch of the session.
+   * `follows-gap`: it was rejected because it arrived before an earlier batch of the session. `keys-moved`: the log has
+   * reported that a split has moved its keys, so that no copy can be applied, even one that is in doubt.
    */
-  lastCopy: 'in-flight' | 'follows-gap' | 'ended' = 'ended';
+  lastCopy: 'in-flight' | 'follows-gap' | 'keys-moved' | 'ended' = 'ended';
   /** The time at which the last copy was sent. */
   sentAt = 0;
   /** The request id of the last copy. */
@@ -603,11 +658,13 @@ class SessionBatch implements ResponseHandler, WriteLocation {
   }
 
   markSent(now: number): void {
+    invariant(!this.isInFlight && !this.hasLeftSession, 'a batch is sent only in its session, one copy at a time');
     this.lastCopy = 'in-flight';
     this.sentAt = now;
   }
 
   markAnswered(): void {
+    invariant(this.isInFlight, 'each copy of a batch is answered or lost once: sequence', this.sequence);
     this.lastCopy = 'ended';
   }
 
@@ -615,13 +672,22 @@ class SessionBatch implements ResponseHandler, WriteLocation {
     this.lastCopy = 'follows-gap';
   }
 
+  markKeysMoved(): void {
+    this.lastCopy = 'keys-moved';
+  }
+
   markOutcomeUnknown(): void {
-    this.lastCopy = 'ended';
     this.maybeProposed = true;
   }
 
   markLeftSession(): void {
     this.hasLeftSession = true;
+  }
+
+  /** False if the frame has been given to another batch, which happens when a requeued batch is sent. */
+  get hasOwnSequence(): boolean {
+    const { session = 0, sequence } = decodeBatchSummary(frameBody(this.frame));
+    return session === this.session.id && sequence === this.sequence;
   }
 
   get isInFlight(): boolean {
@@ -739,6 +805,20 @@ class WriteSession implements SessionCredentials {
     }
   }
 
+  assertState(): void {
+    let previous = 0;
+    for (const batch of this.batches) {
+      const { sequence, hasLeftSession, lastCopy, contents } = batch;
+      invariant(previous < sequence, 'the batches of a session are in order: previous, next', previous, sequence);
+      invariant(!hasLeftSession && lastCopy !== 'keys-moved', 'a session holds only batches that may be applied');
+      invariant(
+        contents.calls.every((call) => call.isSettled || call.location === batch),
+        'a pending call is in only one batch',
+      );
+      previous = sequence;
+    }
+  }
+
   remove(batch: SessionBatch): void {
     const index = this.batches.indexOf(batch);
     // Results usually arrive in order, and `shift` allocates nothing.
@@ -777,6 +857,15 @@ class WriteSessions {
   /** True if a caller is still waiting for a batch of a retired session. */
   get hasRetiredWaiters(): boolean {
     return this.retired.length > 0 && this.retired.some((session) => session.isAwaited);
+  }
+
+  assertState(): void {
+    invariant(this.current?.isExpired !== true, 'an expired session is retired');
+    this.current?.assertState();
+    for (const session of this.retired) {
+      invariant(session !== this.current && session.batches.length > 0, 'a retired session has an unfinished batch');
+      session.assertState();
+    }
   }
 
   /** Stops giving new batches to a session, and forgets it if it has no batches left. May be called repeatedly. */

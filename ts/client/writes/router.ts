@@ -25,7 +25,7 @@
 //          received a response.
 // Tested:  test/unit/scenarios/shards/transaction-order.test.ts
 
-import { InvariantError } from '../../base/invariant.js';
+import { DEBUG_ASSERTIONS, InvariantError, invariant } from '../../base/invariant.js';
 import { COMMAND, type Command } from '../../proto/command-batch.js';
 import { LANE, type Lane, type PipelinePool } from '../pipeline.js';
 import type { Shard } from '../shard-map.js';
@@ -144,10 +144,21 @@ export class WriteRouter {
       return false;
     }
     const pipeline = this.#pipelines.getOrCreate(route.shard, route.lane);
+    if (DEBUG_ASSERTIONS) this.#assertKeepsOrder(write, pipeline);
     pipeline.admit(isQueueHalfFull);
     pipeline.enqueue(call, withCrossShardFlag(commands, /* isCrossShard */ route.lane !== LANE.detached));
     this.#deps.dependencies.track(write, pipeline);
     return true;
+  }
+
+  /** Checks a write that is about to enter a pipeline other than a plain one, without the cache of `order`s. */
+  #assertKeepsOrder(write: LocatedWrite, pipeline: WritePipeline): void {
+    for (const { group } of write.shards) {
+      const earliest = this.#pipelines.find(group, LANE.plain)?.earliestUnfinishedOrder ?? Number.POSITIVE_INFINITY;
+      invariant(earliest >= write.call.order, 'a write overtakes no plain write to its shards: group', group);
+    }
+    const earlier = this.#deps.dependencies.pipelineOfEarlierWrites(write) ?? pipeline;
+    invariant(earlier === pipeline, 'a write enters the pipeline of the unfinished earlier writes to its keys');
   }
 
   /** Chooses a route on which the write overtakes no tracked write. Returns undefined if those must finish first. */
