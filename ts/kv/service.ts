@@ -201,7 +201,8 @@ export class KvService implements MultiRaftService {
     const { stateMachine } = storage;
     // A timer callback can run into a storage failure before `MultiRaft` has noticed it. Any exception in a timer
     // therefore stops the node in an orderly way.
-    const clock = withErrorHandler(settings.clock, (error) => commands.fail(error));
+    const fail = (error: unknown): void => commands.fail(error);
+    const clock = withErrorHandler(settings.clock, fail);
     this.nodeId = cluster.nodeId;
     this.#deps = deps;
     this.#settings = settings;
@@ -217,7 +218,7 @@ export class KvService implements MultiRaftService {
     const leaders = new LeaderTracker({ cluster, network, clock, counters });
     const forwarder = new Forwarder({ cluster, turns, network, clock, random, limits, pools, counters });
     const onCancel = (requester: Requester, requestId: number): void => this.#dispatcher.recall(requester, requestId);
-    const router = new Router({ cluster, clock, counters, leaders, forwarder, onRequest, onCancel });
+    const router = new Router({ cluster, clock, counters, leaders, forwarder, onRequest, onCancel, fail });
     const client = new InternalClient(router);
     const { leaderWaits: leaderWaitPool, parkedReads: parkedPool } = pools;
     const dispatcher = new LeaderDispatcher({ cluster, turns, network, router, forwarder, leaders, leaderWaitPool });

@@ -3,6 +3,8 @@
 // `client.call` waits for the response; `client.send` returns a request id to look up in `client.responses`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { invariant } from '../../../ts/base/invariant.js';
+import { LocalShards } from '../../../ts/kv/local-shards.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
 import { encodeSnapshotOffer } from '../../../ts/proto/snapshot-frames.js';
 import { goldenFile } from '../../support/golden.js';
@@ -151,6 +153,27 @@ test('a follower that resumes after a process pause does not start an election',
   sim.node(follower).resume();
   sim.run(2_000);
   assert.deepEqual([sim.leader(), sim.kvNode(leader).service.status().term], [leader, term], sim.describe());
+});
+
+test('an assertion that fails in a request handler stops the node, and the write that it has queued is not applied', async (t) => {
+  await using sim = await Simulation.start({ seed: 61 });
+  const client = new FrameClient(sim);
+  const leader = sim.waitForLeader();
+  sim.run(200);
+  const { write } = LocalShards.prototype;
+  function writeAndFail(this: LocalShards, ...request: Parameters<typeof write>): void {
+    write.apply(this, request);
+    invariant(false, 'a claim of this test');
+  }
+  t.mock.method(LocalShards.prototype, 'write', writeAndFail, { times: 1 });
+  const response = client.call(leader, putFrame([{ key: 'a', value: '1' }]));
+  assert.deepEqual(response.kind === 'error' && [response.error.code, response.error.outcome], [
+    'ERAFT_FAILED',
+    'not-applied',
+  ]);
+  assert.equal(sim.node(leader).failure?.code, 'ERAFT_FAILED');
+  const successor = sim.waitForLeader(sim.ids.filter((id) => id !== leader));
+  assert.equal(firstValue(client.call(successor, readFrame(['a']))), undefined);
 });
 
 test('after a failed fsync, the node fails pending and new requests with ERAFT_FAILED, and the cluster stays available', async () => {

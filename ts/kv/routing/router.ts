@@ -1,4 +1,5 @@
 import { EraftError, type ErrorCode } from '../../base/errors.js';
+import { InvariantError } from '../../base/invariant.js';
 import { LIMITS } from '../../base/limits.js';
 import { decodeBatchKind } from '../../proto/command-batch.js';
 import { encodeError } from '../../proto/connection-frames.js';
@@ -20,7 +21,10 @@ import { CancellableWatches } from '../watch/cancellable-watches.js';
 import type { Forwarder } from './forwarder.js';
 import type { LeaderTracker } from './leader-tracker.js';
 
-/** Serves or passes on a request. `frame` is valid only during the call. An exception becomes the error response. */
+/**
+ * Serves or passes on a request. `frame` is valid only during the call. An exception becomes the error response, and a
+ * failed assertion also stops the node.
+ */
 export type FrameHandler = (frame: Uint8Array, pending: PendingRequest) => void;
 
 /** The frame kinds that concern the whole cluster, whatever group their header names. */
@@ -40,6 +44,8 @@ interface RouterDeps extends NodeDeps<'cluster' | 'clock' | 'counters'> {
   readonly onRequest: FrameHandler;
   /** Receives the `cancelWatch` frames of this node's listeners, which also cancel writes that wait for a leader. */
   readonly onCancel: (requester: Requester, requestId: number) => void;
+  /** Stops the node, because an assertion has failed in a handler. */
+  readonly fail: (error: InvariantError) => void;
 }
 
 /**
@@ -120,8 +126,14 @@ export class Router implements Rejector {
       if (handler === undefined) throw malformed(`frame kind ${pending.kind}`);
       handler(frame, pending);
     } catch (error) {
-      pending.reject(asEraftError(error));
+      this.#onHandlerException(error, pending);
     }
+  }
+
+  /** After a failed assertion, stopping the node rejects all requests, each with the outcome that it may have. */
+  #onHandlerException(error: unknown, pending: PendingRequest): void {
+    if (error instanceof InvariantError) this.#deps.fail(error);
+    pending.reject(asEraftError(error));
   }
 
   /**
@@ -206,7 +218,7 @@ export class Router implements Rejector {
     try {
       if (from.forwardId === undefined) this.#deps.onRequest(frame, pending);
     } catch (error) {
-      pending.reject(asEraftError(error));
+      this.#onHandlerException(error, pending);
       return;
     }
     this.route(frame, pending);
