@@ -9,6 +9,7 @@
 //          executes only the first, and answers the others with its results. Apply reads the marks, never free space.
 // Tested:  test/sim/scenarios/disk-space.test.ts, and the simulator's fault no-room
 import { toLatin1 } from '../base/bytes.js';
+import { DEBUG_ASSERTIONS, invariant } from '../base/invariant.js';
 import type { ClusterView } from '../multiraft/cluster-view.js';
 import type { ReplicaView } from '../multiraft/replica-handle.js';
 import {
@@ -16,6 +17,7 @@ import {
   COMMAND_FLAG,
   type DecodedCommand,
   decodeBatchKind,
+  decodeBatchSummary,
   decodeCommands,
   replaceCommands,
 } from '../proto/command-batch.js';
@@ -92,7 +94,9 @@ export class GrowthLimiter {
       marks |= mark;
     }
     if (marks === 0) return undefined;
-    return { body: replaceCommands(body, commands), hasRefusal: (marks & COMMAND_FLAG.refused) !== 0 };
+    const restricted = replaceCommands(body, commands);
+    if (DEBUG_ASSERTIONS) assertSameBatch(body, restricted);
+    return { body: restricted, hasRefusal: (marks & COMMAND_FLAG.refused) !== 0 };
   }
 
   /** A participant cannot refuse the writes of a committed transaction, so the coordinator checks for it. */
@@ -121,6 +125,14 @@ export class GrowthLimiter {
     const count = reachable.filter(hasSpace).length;
     return count === reachable.length || 2 * count > nodes.length;
   }
+}
+
+function assertSameBatch(original: Uint8Array, restricted: Uint8Array): void {
+  const [before, after] = [decodeBatchSummary(original), decodeBatchSummary(restricted)];
+  invariant(
+    before.session === after.session && before.sequence === after.sequence && before.headerCount === after.headerCount,
+    'a restricted batch keeps its session, its sequence number and its commands',
+  );
 }
 
 function withoutData(command: DecodedCommand): DecodedCommand {

@@ -2,6 +2,7 @@ import { EventEmitter } from 'node:events';
 import type { Bytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError, errorMessage } from '../base/errors.js';
+import { DEBUG_ASSERTIONS, invariant } from '../base/invariant.js';
 import { queueMicrotask } from '../base/timers.js';
 import { decodeBatch, type JournalBatch } from './batch.js';
 import { type JournalPoint, type JournalSnapshot, type JournalStore, NO_SNAPSHOT } from './journal-store.js';
@@ -78,6 +79,7 @@ export class JournalApplier {
    * produces) to `consume`. The caller must take only one snapshot at a time, and only while the state is valid.
    */
   async captureSnapshot<T>(consume: (pieces: Iterable<Bytes> | AsyncIterable<Bytes>) => Promise<T>): Promise<T> {
+    invariant(this.#isStateValid && this.#activeSnapshot === null, 'one snapshot is taken at a time, of a valid state');
     const consumed = consume(snapshotChecked(this.#machine));
     const onSettled = (): void => {
       this.#activeSnapshot = null;
@@ -120,6 +122,15 @@ export class JournalApplier {
   }
 
   #apply(position: number, bytes: Uint8Array): void {
+    if (DEBUG_ASSERTIONS) {
+      invariant(
+        this.#isStateValid && position === this.#applied.position + 1,
+        'batches are applied in order',
+        position,
+      );
+      const mayApply = this.#activeSnapshot === null || this.#machine.concurrentSnapshot === true;
+      invariant(mayApply, 'no batch is applied while a snapshot reads the state');
+    }
     const batch = decodeBatch(bytes);
     this.#applied = { position, journalBytes: this.#applied.journalBytes + bytes.length + BATCH_OVERHEAD_BYTES };
     try {

@@ -1,5 +1,6 @@
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
+import { invariant } from '../base/invariant.js';
 import { MiB } from '../base/limits.js';
 import type { JournalApplier } from './applier.js';
 import { type JournalSnapshot, type JournalStore, NO_SNAPSHOT } from './journal-store.js';
@@ -134,7 +135,10 @@ export class Snapshotter {
     await journalStore.dropChunks(previous.id + 1, id, chunkBytes); // left over from incomplete snapshots
     const { applied } = applier;
     if (applied.position <= previous.position) return;
-    const { bytes, writes } = await this.#capture((chunks) => this.#writeChunks(id, chunks, reserveBytesMax));
+    const { bytes, writes } = await this.#capture((chunks) => {
+      invariant(applier.applied === applied, 'a snapshot has the state at the position that it records');
+      return this.#writeChunks(id, chunks, reserveBytesMax);
+    });
     await Promise.all(writes);
     const snapshot = { ...applied, id, bytes };
     await journalStore.setCurrentSnapshot(snapshot);

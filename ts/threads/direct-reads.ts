@@ -9,6 +9,7 @@
 //          a key that a split has moved.
 // Tested:  test/integration/embed/worker.test.ts, test/integration/server/listener-threads.test.ts
 import type { Bytes } from '../base/bytes.js';
+import { invariant } from '../base/invariant.js';
 import { partitionPoint } from '../base/search.js';
 import { type CachedEntries, EntryLookup } from '../kv/reads/entry-lookup.js';
 import type { ReadBarrier } from '../kv/reads/read-round.js';
@@ -91,6 +92,7 @@ export class DirectReads {
   }
 
   setRoutes(routes: ReadRoutes, version: number): void {
+    invariant(routes.starts.length === routes.groups.length, 'the routes have one entry for each shard');
     this.#routes = routes;
     this.#routesVersion = version;
     this.#roles = new Map(routes.groups.map((group) => [group, 'other']));

@@ -1,5 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
+import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
 import { mayVote } from '../../base/labels.js';
 import { type MemberStep, type PlanMember, planMembers } from '../../placement/voters.js';
 import { confStateOf, isDiverged, ROLE } from '../../proto/group-conf.js';
@@ -72,7 +73,9 @@ export class Autopilot {
     // A leader with a broken link reaches fewer peers than another node does, so a node that seems lost may be running.
     if (this.#learners.size === 0 || cluster.hasBrokenLink(leader)) return undefined;
     const members = ids.map((id) => this.#describe(id));
-    return planMembers(members, leader);
+    const step = planMembers(members, leader);
+    if (DEBUG_ASSERTIONS && step !== undefined) assertKeepsVoters(step, members);
+    return step;
   }
 
   #describe(id: number): PlanMember {
@@ -108,4 +111,11 @@ export class Autopilot {
     });
     metaReplica.schedule();
   }
+}
+
+function assertKeepsVoters(step: MemberStep, members: readonly PlanMember[]): void {
+  const id = step.type === 'moveVote' ? step.to : step.id;
+  const member = members.find((other) => other.id === id);
+  invariant(member?.isVoter === false, 'only a learner receives a vote, or is removed: node', id);
+  invariant(step.type !== 'moveVote' || member.isHealthy, 'a new voter is connected and caught up: node', id);
 }

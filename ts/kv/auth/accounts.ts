@@ -12,6 +12,7 @@
 import { equalBytes } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { invariant } from '../../base/invariant.js';
 import { covers, hasKeys, type KeyRange, prefixRange } from '../../base/key-range.js';
 import { aclScopeOf, encodeLists } from '../../proto/redis-request.js';
 import { hashToken, type Rights, type TokenInfo, type Whoami } from '../../proto/users.js';
@@ -107,6 +108,7 @@ export class Accounts {
       secret === '' ? this.#identityForCertificate(certificate) : this.#identityForTokenHash(hashToken(secret));
     if (identity === undefined && this.#byName === undefined)
       return new EraftError('ERAFT_UNAVAILABLE', 'this node has not loaded its users yet. Retry shortly');
+    invariant(this.#byName !== undefined || this.#byHash.size === 0, 'no user is accepted before the table is loaded');
     // The user name is optional. If it is given, it must be that of the token's or certificate's owner.
     return EraftError.is(identity) || user === '' || user === identity?.name ? identity : undefined;
   };

@@ -1,4 +1,5 @@
 import { EraftError } from '../../base/errors.js';
+import { invariant } from '../../base/invariant.js';
 import type { WallClocks } from '../../multiraft/peers/wall-clocks.js';
 import { effectiveCostBudgets } from '../../proto/cost-budgets.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
@@ -248,6 +249,7 @@ export class UserHandler {
           'the token or the rights of the caller changed while the request was waiting',
         );
       const updatedTable = applyUserChange(table, request, this.#deps.wallClocks.now());
+      invariant(updatedTable.changes.at(-1) === request.change, 'the user table records the id of each change');
       if (grantsCertificate(request, table) && !this.#deps.acceptsCertificates())
         throw new EraftError(
           'ERAFT_TLS',

@@ -7,6 +7,7 @@ import type { BackupTarget } from '../../backup/target.js';
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { formatBytes, formatTime } from '../../base/format.js';
+import { invariant } from '../../base/invariant.js';
 import { MiB } from '../../base/limits.js';
 import { type BackupSetting, type BackupStatus, hasOtherWriter } from '../../proto/continuous-backup.js';
 import { Activities, describeFailure, Pause, type ReportEvent } from './activities.js';
@@ -293,6 +294,10 @@ export class BackupSchedule {
   #startFull(open: OpenTarget, point: PositionedPoint, capture: Capture): Promise<unknown> {
     const { clock, report, target, setting } = this.#deps;
     const chain = this.#chain ?? new LiveChain(point);
+    invariant(
+      this.#full === undefined && chain.last.id === point.id,
+      "one full backup runs at a time, of its chain's last point",
+    );
     const [startedAt, isRepair] = [clock.now(), chain.state.kind === 'broken'];
     const upload = this.#upload(open, point, undefined, capture.streamFull());
     const attempt = this.#activities.attempt('full', async () => {
@@ -322,6 +327,10 @@ export class BackupSchedule {
     link: ChainLink | undefined,
     file: ByteStream,
   ) {
+    invariant(
+      history.record.pointIds[0] === point.id,
+      'a point is committed to the backup record before it is uploaded',
+    );
     const description = { clusterId: this.#deps.clusterId, historyId: history.record.id, point, link };
     return this.#catalog.add(description, positions, file).finally(() => void file.return().catch(() => undefined));
   }

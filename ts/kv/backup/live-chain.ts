@@ -1,5 +1,6 @@
 import type { ChainLink, RestorePoint } from '../../backup/object-format.js';
 import { addRange, type ChainSummary, GAP_MS_MIN, rangesBetween, type TimeRange } from '../../backup/point-index.js';
+import { invariant } from '../../base/invariant.js';
 import { KiB, MiB } from '../../base/limits.js';
 
 /** A restore point with the change-log positions from which the next incremental backup starts. */
@@ -74,6 +75,7 @@ export class LiveChain {
   }
 
   onUploaded(point: PositionedPoint, link: ChainLink): void {
+    invariant(link.previousId === this.#last.id, 'an incremental backup follows the last point of its chain');
     for (const range of rangesBetween(this.#last, link, point)) addRange(this.ranges, range);
     this.#last = point;
     this.#unchangedUntilMs = point.timeMs;

@@ -12,6 +12,7 @@
 // This file is the state machine of one attempt, and does no I/O. coordinator.ts performs its effects, and
 // participant-state.ts is the other side. handler.ts tracks which client holds which snapshot.
 import { EraftError } from '../../base/errors.js';
+import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
 import type { PinnedShard, ShardLock, SnapshotStep, StepReply } from '../../proto/cross-shard-snapshot.js';
 import {
   leadersOf,
@@ -116,6 +117,11 @@ export function transition(id: number, state: ActiveState, event: CoordinatorEve
     }
     case 'pinningLateCoordinators': {
       const { plan, locks } = state;
+      if (DEBUG_ASSERTIONS)
+        invariant(
+          missingCoordinators(plan, locks).length === 0,
+          'validation starts only after the coordinator of every lock is pinned',
+        );
       return [{ phase: 'validating', plan }, { type: 'startCooldown' }, ...validate(id, plan), ...resolve(plan, locks)];
     }
     case 'validating':

@@ -18,6 +18,7 @@
 // Tested:  test/sim/scenarios/shards/lock-contention.test.ts
 
 import { toLatin1 } from '../../base/bytes.js';
+import { invariant } from '../../base/invariant.js';
 import { isBeforeEnd, type KeyRange } from '../../base/key-range.js';
 import { partitionPoint } from '../../base/search.js';
 import { LOCK_PRIORITY_BYTES } from '../../proto/txn.js';
@@ -179,6 +180,7 @@ export class LockQueue {
     this.#isNotifying = true;
     for (const next of this.#grantedToNotify) {
       this.#grantedToNotify.delete(next);
+      invariant(next.blockers.size === 0 && this.#setOf(next).has(next), 'a granted request is queued behind no other');
       next.onGranted();
     }
     this.#isNotifying = false;

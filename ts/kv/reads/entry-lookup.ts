@@ -12,6 +12,7 @@
 //          the last shard was read.
 // Tested:  test/unit/scenarios/cached-entries.test.ts, and the simulator's history checker.
 import { type Bytes, copyBytes, type OwnedBytes } from '../../base/bytes.js';
+import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import type { CollectionType } from '../../proto/collection-type.js';
 import type { EntryReader } from '../../proto/entry-reader.js';
@@ -137,6 +138,11 @@ export class EntryLookup {
   /** Fills `entries`. Returns false after a miss. */
   #collect(reads: readonly ShardRead[], flags: number, entries: (CachedEntry | undefined)[]): boolean {
     const last = reads.length - 1;
+    if (DEBUG_ASSERTIONS)
+      invariant(
+        last === 0 || reads.every(({ freshness }) => freshness.kind !== 'stale'),
+        'a double collect reads every shard linearizably',
+      );
     const versions: (number | undefined)[] = [];
     for (let shard = 0; shard <= last; shard++) {
       const read = reads[shard] as ShardRead;

@@ -1,4 +1,6 @@
 // Linearizable reads under a read lease. The numbered rules are in docs/internals/read-leases.md.
+
+import { invariant } from '../../base/invariant.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { frameBody } from '../../proto/frame.js';
 import { copySlice } from '../../proto/table-reader.js';
@@ -70,6 +72,7 @@ export class LeasedReads {
 
   /** Holds the read until the committed entries are applied. It is then routed, and thus checked, again. */
   wait(frame: Uint8Array, pending: PendingRequest): void {
+    invariant(!this.#hasWaited.has(pending), 'a read under a lease waits at most once');
     this.#hasWaited.add(pending);
     const index = this.#replica.commitIndex;
     this.#waiting.push({ frame: copySlice(frame, 0, frame.length), pending, index, ticks: 0 });

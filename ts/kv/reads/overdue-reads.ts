@@ -1,5 +1,6 @@
 // A key is *overdue* if its TTL has run out by the leader's clock, but no applied entry has that log time yet.
 import { EraftError } from '../../base/errors.js';
+import { invariant } from '../../base/invariant.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeReadResult } from '../../proto/read-batch.js';
@@ -83,6 +84,7 @@ export class ReadsAwaitingExpiry {
     const reads = this.#awaitingNextWrite.splice(0);
     this.#awaitingWrite = reads;
     this.#client.send(logTimeFrame(groupId), FRAME.writeReply, (response) => {
+      invariant(this.#awaitingWrite === reads, 'reads resume only after the write that was sent for them');
       this.#awaitingWrite = undefined;
       for (const read of reads) {
         if (this.#replica.term !== term) read.pending.rejectNotLeader();

@@ -1,4 +1,5 @@
 import { EraftError } from '../../base/errors.js';
+import { invariant } from '../../base/invariant.js';
 import type { Pool } from '../../base/pool.js';
 import { SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../../proto/frame.js';
@@ -230,6 +231,13 @@ export class ReadExecutor {
   /** Executes the round's reads and queues its scans. Returns false if it hit a limit before it finished. */
   #serveRound(round: ReadRound, origin: Origin): boolean {
     const isUnparked = origin === 'unparked';
+    const { appliedIndex } = round.replica;
+    invariant(
+      round.readIndex <= appliedIndex,
+      'a read is served only after its index is applied: read index, applied',
+      round.readIndex,
+      appliedIndex,
+    );
     round.endBarriers(round.readIndex);
     while (round.nextRead < round.reads.length) {
       const bytesLeft = isUnparked ? this.#unparkedTurnBytesLeft : this.#turnBytesLeft;

@@ -1,4 +1,5 @@
 import { EraftError } from '../../base/errors.js';
+import { invariant } from '../../base/invariant.js';
 import { NumberMap } from '../../base/number-map.js';
 import type { Pool } from '../../base/pool.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
@@ -207,10 +208,10 @@ export class ReadQueue {
     const replica = this.#replica;
     const readId = this.#nextReadId++;
     round.term = replica.term;
+    round.readIndex = replica.commitIndex;
     if (this.#deps.leasedReads.confirmsCommitIndex()) {
       this.#deps.counters.leaseReads += round.keyCount;
-      round.readIndex = replica.commitIndex;
-      this.#confirmed.push(round);
+      this.#confirm(round, replica.commitIndex);
       return;
     }
     if (!replica.readIndex(readId)) {
@@ -225,6 +226,18 @@ export class ReadQueue {
     const round = this.#awaitingReadIndex.remove(readId);
     if (round === undefined) return;
     if (this.#openRound !== null) this.#replica.schedule(); // the open round may have been held back by `ROUNDS_MAX`
+    this.#confirm(round, index);
+  }
+
+  /** Until now, `round.readIndex` is the commit index at the time of the ReadIndex request. */
+  #confirm(round: ReadRound, index: number): void {
+    invariant(round.term > 0, 'a linearizable round depends on the leadership in its term');
+    invariant(
+      round.readIndex <= index,
+      'a read index includes all entries that were committed before its request: committed, read index',
+      round.readIndex,
+      index,
+    );
     round.readIndex = index;
     this.#confirmed.push(round);
   }
@@ -324,6 +337,14 @@ export class ReadQueue {
 
   /** Returns a new round with the reads and scans that must still wait. */
   #serveUnaffectedReadsOf(round: ReadRound, writes: UnappliedWrites): ReadRound {
+    const { commitIndex, appliedIndex } = this.#replica;
+    invariant(
+      round.isInvalid || (writes.appliedIndex <= appliedIndex && round.readIndex <= commitIndex),
+      'the compared entries include all unapplied ones up to the read index: first, applied, read index',
+      writes.appliedIndex + 1,
+      appliedIndex,
+      round.readIndex,
+    );
     const ready = this.#newRound(round.term);
     const waiting = this.#newRound(round.term);
     waiting.readIndex = round.readIndex;

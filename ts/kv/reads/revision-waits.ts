@@ -1,5 +1,6 @@
 import { equalBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import { invariant } from '../../base/invariant.js';
 import { contains, covers } from '../../base/key-range.js';
 import type { Pool } from '../../base/pool.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
@@ -188,6 +189,7 @@ export class RevisionWaits {
     );
     this.#isProbing = true;
     this.#deps.client.send(frame, FRAME.scanPage, (response) => {
+      invariant(this.#isProbing, 'a revision probe gets one response');
       this.#isProbing = false;
       // After an error, the next tick probes again.
       if (EraftError.is(response)) this.#unprobed = this.#unprobed.concat(probed);

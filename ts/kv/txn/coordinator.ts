@@ -7,6 +7,7 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import type { Clock, Random, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { invariant } from '../../base/invariant.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { LIMITS } from '../../base/limits.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
@@ -356,6 +357,7 @@ export class Coordinator implements ResponseInterceptor {
 
   /** The import is valid only if it is appended in `term`. */
   #import(lock: PreparedLock, term: number): void {
+    invariant(this.#deps.replica.term === term, 'a read set is imported in the term in which its attempt began', term);
     // Each shard numbers its writes with its own revisions. A key's revision must grow, so the transaction needs a
     // higher revision than the participant has reached.
     this.#deps.replica.raiseRevision(lock.revision);

@@ -14,6 +14,7 @@
 // docs/internals/transaction-protocol.md has their transition tables, and native/core/src/store/txn explains why each
 // step is safe.
 
+import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
 import { isBeforeEnd } from '../../base/key-range.js';
 import { MiB } from '../../base/limits.js';
 import type { CommandResult } from '../../proto/result-batch.js';
@@ -100,8 +101,8 @@ export class LockAttempt {
   readonly #coordinator: number;
   readonly #gaps: LockPlan['gaps'];
   readonly #shards: ShardKeys[] = [];
-  /** The lock ids passed to `requestAbort`. A read set that arrives later for one of them is dropped. */
-  readonly #abortRequestedLocks = new Set<string>();
+  /** The lock ids for which `requestAbort` has returned true. A read set that arrives later for one of them is dropped. */
+  readonly #abortedLocks = new Set<string>();
   #readSetBytes = 0;
 
   /** @param keysByGroup - The sorted keys in each shard, including the first key of each of the `gaps`. */
@@ -153,6 +154,8 @@ export class LockAttempt {
    */
   #proposeIfLocked(): AttemptEffect[] {
     if (this.#shards.some(({ state }) => state !== 'locked')) return [];
+    invariant(this.#state === 'locking', 'an attempt proposes its transactions once, and not after it has failed');
+    if (DEBUG_ASSERTIONS) this.#assertHoldsLocks();
     this.#state = 'proposed';
     const locks = this.#shards.flatMap((shard) => shard.locks.splice(0));
     return [
@@ -164,9 +167,20 @@ export class LockAttempt {
     ];
   }
 
+  #assertHoldsLocks(): void {
+    for (const { group, locks } of this.#shards) {
+      invariant(group === this.#coordinator || locks.length > 0, 'every participant has granted a lock: group', group);
+      invariant(
+        !locks.some(({ name }) => this.#abortedLocks.has(name)),
+        'an aborted lock is not imported: group',
+        group,
+      );
+    }
+  }
+
   #onPrepared(shard: ShardKeys, result: StepResult): AttemptEffect[] {
     const readSet = readSetOf(result);
-    if (readSet === undefined || this.#abortRequestedLocks.has(readSet.name))
+    if (readSet === undefined || this.#abortedLocks.has(readSet.name))
       return shard.state === 'released' ? this.#request(shard) : this.#fail(shard.group, result === 'queueMoving');
     const { requestedKeys } = shard;
     const [firstKey = ''] = requestedKeys;
@@ -232,7 +246,7 @@ export class LockAttempt {
 
   #shard(group: number): ShardKeys {
     const shard = this.#shards.find((candidate) => candidate.group === group);
-    if (shard === undefined) throw new Error(`the transaction has no keys in shard ${group}`);
+    invariant(shard !== undefined, 'an event concerns a shard in which the transaction has keys: group', group);
     return shard;
   }
 
@@ -243,8 +257,9 @@ export class LockAttempt {
 
   /** Handles a participant's request to abort the lock `name`. Returns false if this attempt is about to use it. */
   requestAbort(name: string): boolean {
-    this.#abortRequestedLocks.add(name);
-    return this.participantOf(name) === undefined;
+    if (this.participantOf(name) !== undefined) return false;
+    this.#abortedLocks.add(name);
+    return true;
   }
 }
 

@@ -1,3 +1,4 @@
+import { invariant } from '../../base/invariant.js';
 import { toLatin1Range } from '../../base/key-range.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { CHANGE, ChangeReader, type ChangeRequest } from '../../proto/change-frames.js';
@@ -123,6 +124,7 @@ export class WatcherSet {
     // This runs for each change. Usually all watchers have already joined the advancing cohort.
     const waiting = this.#cohorts.size === 0 ? undefined : this.#cohorts.get(position);
     if (waiting === undefined) return advancing;
+    invariant(waiting.position === position, 'a cohort advances from its own position', waiting.position, position);
     this.#cohorts.delete(position);
     const [smaller, larger] =
       waiting.members.size < advancing.members.size ? [waiting, advancing] : [advancing, waiting];

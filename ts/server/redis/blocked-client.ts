@@ -12,6 +12,7 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { invariant } from '../../base/invariant.js';
 import { KiB } from '../../base/limits.js';
 import type { Withdrawal } from '../../client/redis/withdrawal.js';
 import { storedKey, storedKeys } from '../../proto/redis-databases.js';
@@ -218,6 +219,7 @@ export class BlockedClient implements Waiter {
 
   /** As in Redis, a key that has received a value of another type does not end the wait. */
   async #retryKeys(keys: Args, retry: Attempt): Promise<Reply | undefined> {
+    invariant(this.#interruption === undefined, 'no attempt is repeated for a client that has stopped waiting');
     let reply = await retry(this.#wait.argsFor(keys));
     if (errorOfReply(reply)?.code === 'WRONGTYPE' && !this.#wait.needsKey) {
       const usable = await this.#keysOfAwaitedType(keys);

@@ -12,6 +12,7 @@
 import type { Socket } from 'node:net';
 import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { invariant } from '../../base/invariant.js';
 import { KiB, MiB } from '../../base/limits.js';
 import type { Holding, Pool } from '../../base/pool.js';
 import { nextTick } from '../../base/timers.js';
@@ -451,6 +452,13 @@ export class RedisConnection implements SessionConnection {
   }
 
   #begin(ordering: OrderingClass | undefined, memoryBytes: number): RunningCommand {
+    if (ordering !== undefined && this.#activeOrdering !== undefined) {
+      invariant(ordering === this.#activeOrdering, 'all commands in flight have one ordering class');
+      invariant(
+        ordering !== 'keyRead' && ordering !== 'exclusive',
+        'a batch of reads or an exclusive command runs alone',
+      );
+    }
     const running: RunningCommand = { reply: undefined, ordering, memoryBytes, joinedReads: 0 };
     this.#replySlots.push(running);
     if (ordering !== undefined) {

@@ -2,6 +2,7 @@
 // 2. Throughout the Redis server, binary data is held in Latin-1 strings, with one character per byte.
 import { toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
 import { errorOfReply, RedisError, throwRedisError } from '../../client/redis/result.js';
 import { isOutage } from './outage.js';
 
@@ -63,6 +64,8 @@ export function errorReply(error: unknown): Reply | undefined {
   const errorLine = (text: string): Reply => `-${text.replaceAll(/[\r\n]/g, ' ')}\r\n`;
   if (error instanceof RedisError) return errorLine(error.message);
   if (!EraftError.is(error)) return undefined;
+  if (DEBUG_ASSERTIONS)
+    invariant(error.outcome !== 'unknown', 'a write that gets an error reply does not commit later');
   // The message is sent as UTF-8, so it must be converted to one character per byte.
   return errorLine(`${errorPrefix(error)} ${toByteString(Buffer.from(error.message))} (${error.code})`);
 }

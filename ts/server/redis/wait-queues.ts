@@ -15,6 +15,7 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { sleep, type Timer } from '../../base/clock.js';
+import { invariant } from '../../base/invariant.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { KiB } from '../../base/limits.js';
 import { type FairShare, WORK_PER_REQUEST } from '../../kv/auth/quota.js';
@@ -105,10 +106,14 @@ export class WaitQueues {
   }
 
   /** Ensures that the key is watched. A waiter calls this once its first attempt has found nothing. */
-  watch(key: string, { queueName }: Waiter, user?: FairShare): void {
+  watch(key: string, waiter: Waiter, user?: FairShare): void {
+    const { queueName } = waiter;
     const awaited = this.#keys.get(key);
     const queue = awaited?.queues.get(queueName);
-    if (awaited === undefined || queue === undefined) return;
+    invariant(
+      awaited !== undefined && queue?.waiters.has(waiter) === true,
+      'a waiter joins its queues before it waits',
+    );
     // A waiter causes up to two announcements: now, and when it leaves.
     user?.chargeWork(2 * this.#deps.siblings.count * (ANNOUNCEMENT_WORK + queue.id.length));
     this.#announce(queue, queueName);
