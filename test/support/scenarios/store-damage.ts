@@ -43,7 +43,8 @@ export function replicaOf({ sim }: ShardedHarness, node: number, group = META_GR
   return sim.node(node).multiRaft?.find(group) ?? assert.fail(`node ${node} has no replica of group ${group}`);
 }
 
-export const groupOfKey2 = (sim: Simulation) => sim.nodes.find(({ running }) => running)?.multiRaft?.shardMap.shardOf('2')?.group;
+export const groupOfKey2 = (sim: Simulation) =>
+  sim.nodes.find(({ running }) => running)?.multiRaft?.shardMap.shardOf('2')?.group;
 
 /** Reads key 2 through one particular node, and retries once, as a client would. */
 export function staleRead({ sim }: ShardedHarness, node: number) {

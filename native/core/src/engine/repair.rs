@@ -45,6 +45,10 @@ pub(super) fn rebase_damaged_logs(
         if log.damage.is_none() {
             continue;
         }
+        // Restoring the child of a split replays its parent's log, and does not flush the result.
+        if store.flushed_index(log.group) < store.applied(log.group).index {
+            store.flush()?;
+        }
         let (applied, flushed) = (store.applied(log.group), store.flushed_index(log.group));
         let (time, next_revision) = (applied.time, applied.revision + 1);
         let term_matches = term_at(log, flushed) == Some(applied.term);
