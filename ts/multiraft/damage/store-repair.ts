@@ -169,8 +169,15 @@ export class StoreRepair {
       logger.warn(`discarding the ${cause} store, because peers have all its data`, { event: 'store-discarded' });
       this.#phase = { kind: 'discarding', isSubmitted: false };
     } else if (confirmations.startRound())
-      for (const { groupId, knownMembers } of replicas().filter(hasHadState))
-        confirmations.request(groupId, knownMembers.members.map(nodeOf));
+      for (const replica of replicas().filter(hasHadState))
+        confirmations.request(replica.groupId, this.#peersOf(replica));
+  }
+
+  /** A damaged store takes no snapshot, so the replica's own configuration may be too old to include its leader. */
+  #peersOf({ groupId, knownMembers, leader }: Replica): readonly number[] {
+    const { shardMap, nodeId } = this.#options;
+    const nodes = [...knownMembers.members, leader].map(nodeOf);
+    return [...new Set([...nodes, ...shardMap.nodesOf(groupId)])].filter((node) => node !== nodeId && node !== 0);
   }
 
   #updateDataState(replica: Replica): void {
@@ -234,7 +241,7 @@ export class StoreRepair {
   }
 
   #sendNotices(): void {
-    const { nodeId, clock, replicas, controlMessages } = this.#options;
+    const { clock, replicas, controlMessages } = this.#options;
     this.#nextNoticeAt = clock.now() + NOTICE_INTERVAL_MS;
     const { isDiscardPlanned } = this;
     for (const replica of replicas()) {
@@ -243,10 +250,10 @@ export class StoreRepair {
       if (damage.isIntact && !isDiscardPlanned) continue;
       const source = this.#snapshotSource(replica);
       const hasConflict = damage.state.kind === 'conflict' || (isDiscardPlanned && this.#hasConflicts) || undefined;
-      for (const node of replica.knownMembers.members.map(nodeOf)) {
+      for (const node of this.#peersOf(replica)) {
         const snapshotIndexMin = node === source ? damage.snapshotIndexMin : undefined;
         const notice = { group, hasState: damage.hasUsableState, hasConflict, snapshotIndexMin };
-        if (node !== nodeId) controlMessages.send(node, { type: 'damageNotice', ...notice });
+        controlMessages.send(node, { type: 'damageNotice', ...notice });
       }
     }
   }
