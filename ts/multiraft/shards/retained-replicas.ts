@@ -1,11 +1,12 @@
 import type { ShardMapView } from '../../placement/shard-map-cache.js';
 import type { CopyConfirmation } from '../../proto/control-messages.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import type { KvStateMachine } from '../../storage/index.js';
+import type { KvStateMachine, Storage } from '../../storage/index.js';
 import { Confirmations, type ConfirmationsOptions } from '../damage/confirmations.js';
 
 export interface RetainedReplicasOptions extends ConfirmationsOptions {
   readonly shardMap: ShardMapView;
+  readonly storage: Pick<Storage, 'damage'>;
   readonly stateMachine: Pick<KvStateMachine, 'keyRange' | 'appliedIndex'>;
   readonly deleteReplica: (group: number, replicaId: ReplicaId) => void;
 }
@@ -57,10 +58,17 @@ export class RetainedReplicas {
     for (const [group, retained] of this.#byGroup) this.#advance(group, retained);
   }
 
+  /** The files of a store that cannot be opened may become readable again. */
+  #mayHaveData(group: number): boolean {
+    const { stateMachine, storage } = this.#options;
+    const { reason, missing } = storage.damage.record();
+    return stateMachine.keyRange(group) !== null || (reason !== null && missing.includes(group));
+  }
+
   #advance(group: number, { replicaId, nodes, confirmations }: RetainedReplica): void {
     const { stateMachine, shardMap, deleteReplica } = this.#options;
     const isAsNew = ({ index }: CopyConfirmation): boolean => index >= stateMachine.appliedIndex(group);
-    if (stateMachine.keyRange(group) === null || confirmations.cover(group, isAsNew)) {
+    if (!this.#mayHaveData(group) || confirmations.cover(group, isAsNew)) {
       this.#byGroup.delete(group);
       deleteReplica(group, replicaId);
     } else if (confirmations.startRound()) confirmations.request(group, [...nodes, ...shardMap.nodesOf(group)]);
