@@ -329,6 +329,8 @@ export class ReplicaLifecycle {
     }
     const { stateMachine, log } = this.#options.storage;
     const startKey = Buffer.from(start, 'latin1');
+    const groupConf = decodeGroupConf(Buffer.from(conf, 'base64'));
+    if (replicaOnNode(groupConf, this.#options.nodeId) !== replicaId) return;
     if (this.#isSplitPending(group, startKey)) return;
     // Wait if a split has been applied but not yet passed to `onSplitsApplied`. `isSplitPending` misses such a split,
     // because the parent's range has shrunk and the child is not in `#shards` yet. Splits run on another thread, so
@@ -336,7 +338,6 @@ export class ReplicaLifecycle {
     if (this.#options.storage.hasUnreportedSplitChild()) return;
     // Never create an empty replica for a group that already has state here, as it does after a split.
     if (stateMachine.keyRange(group) !== null) return;
-    const groupConf = decodeGroupConf(Buffer.from(conf, 'base64'));
     if (this.#isTombstoned(group, replicaId) || (isVoter && !this.#isUnusedVoterId(groupConf, replicaId))) {
       this.#refused.add(group);
       this.#options.controlMessages.sendThrottled(from, { type: 'replicaLost', group, replica: replicaId });
