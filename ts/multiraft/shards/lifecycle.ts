@@ -488,10 +488,21 @@ export class ReplicaLifecycle {
         // not after theirs.
         const mayBeRelated =
           otherGroup < group ? Buffer.compare(otherStart, start) <= 0 : Buffer.compare(start, otherStart) <= 0;
-        if (mayBeRelated) return true;
+        if (mayBeRelated && this.#mayDescend(Math.max(group, otherGroup), Math.min(group, otherGroup))) return true;
       } else if (!range.system && contains({ first: range.start, end: range.end }, start)) return true;
     }
     return false;
+  }
+
+  /** Returns false if the origins in the shard map show that `descendant` was not split off `ancestor` or its children. */
+  #mayDescend(descendant: number, ancestor: number): boolean {
+    let group = descendant;
+    while (group > ancestor) {
+      const parent = this.#options.shardMap.find(group)?.origin?.from;
+      if (parent === undefined || parent >= group) return true;
+      group = parent;
+    }
+    return group === ancestor;
   }
 
   /**
