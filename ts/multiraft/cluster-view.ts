@@ -169,6 +169,11 @@ export class ClusterView {
     return [...underRepair, ...withoutData, ...lifecycle.faults].sort((a, b) => a.shard - b.shard);
   }
 
+  /** On the meta group's leader, the shard for whose confirmation the removal of a node waits. */
+  get shardAwaitedForRemoval(): number | undefined {
+    return this.#sources.metaReplica.removalGuard.awaitedShard;
+  }
+
   /** The number of damaged stores that this process has discarded. */
   get storeRebuilds(): number {
     return this.#sources.storeRepair.discardCount;

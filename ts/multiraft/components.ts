@@ -165,7 +165,7 @@ function replicaFactory(
     peers,
     leases,
     confirmations: shared,
-    isDiscardPlanned: () => storeRepair().isDiscardPlanned,
+    confirmLocalCopy: (group, id) => storeRepair().confirmCopy(group, id),
     roomBytesOf,
     compactionBacklogOf: (node) => links().compactionBacklogOf(node),
     // System keys take little space, and include the revocations.

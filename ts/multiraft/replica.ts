@@ -34,7 +34,7 @@ import { MembershipChanges } from './membership/changes.js';
 import { ConfEntries, type PeerView } from './membership/conf-entries.js';
 import type { GroupMembers } from './membership/group-members.js';
 import type { KnownMembers } from './membership/recovery-quorum.js';
-import { RemovalGuard } from './membership/removal-guard.js';
+import { RemovalGuard, type RemovalGuardOptions } from './membership/removal-guard.js';
 import { type RaftTimeouts, TICKS_PER_HEARTBEAT } from './options.js';
 import type { LaggingFollowers } from './peers/catch-up.js';
 import { CommitPiggyback } from './peers/commit-piggyback.js';
@@ -77,8 +77,7 @@ export interface ReplicaOptions extends LogCompactorOptions {
   readonly leases: NodeLeaseOptions;
   readonly wallClocks: WallClocks;
   readonly confirmations: ConfirmationsOptions;
-  /** Returns whether this node is collecting the confirmations to discard its store. */
-  readonly isDiscardPlanned: () => boolean;
+  readonly confirmLocalCopy: RemovalGuardOptions['confirmLocalCopy'];
   readonly bufferPool: BufferPool;
   readonly laggingFollowers: LaggingFollowers;
   readonly diskHealthLog: DiskHealthLog;
@@ -179,9 +178,9 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#options = options;
     this.#membership = membership;
     const { clusterLeaseMs } = options.leases;
-    const { confirmations, isDiscardPlanned } = options;
-    const isUsableSource = (id: ReplicaId) => this.damage.isUsableSource(id) && !(id === raft.id && isDiscardPlanned());
-    const removalGuard = new RemovalGuard({ groupId, clock, confirmations, isUsableSource });
+    const { confirmations, confirmLocalCopy } = options;
+    const isUsableSource = (id: ReplicaId) => this.damage.isUsableSource(id);
+    const removalGuard = new RemovalGuard({ groupId, confirmations, confirmLocalCopy, isUsableSource });
     this.removalGuard = removalGuard;
     const isDamaged = (id: ReplicaId) => this.damage.affects(id);
     const confEntries = new ConfEntries(
@@ -192,7 +191,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     const tickMs = times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
     this.#commitPiggyback = new CommitPiggyback(timers.commitNotice, tickMs, () => scheduler.scheduleQuietly(this));
     const initialState = initialRaftState(recovery, confEntries.initialConfs(recovery.lastIndex));
-    const raft: RaftNode = new RaftNode(this.#raftConfig(tickMs), initialState);
+    const raft = new RaftNode(this.#raftConfig(tickMs), initialState);
     this.damage = new ReplicaDamage({ ...peers, groupId, raft, clock, isDiverged: (id) => confEntries.isDiverged(id) });
     const schedule = () => this.schedule();
     const applier = new Applier(storage.stateMachine, groupId, recovery.appliedIndex, limits, schedule, timers.apply);

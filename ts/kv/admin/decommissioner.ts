@@ -108,7 +108,14 @@ export class Decommissioner {
     if (placement.hostsShards(node)) return placement.describeDrain(node);
     const removal = storedRemoval(cluster.membership.conf, node);
     const progress = 'its removal waits for a quorum of the remaining voters';
-    return (removal && this.#voterObstacleTo(removal)) ?? { progress, isPaused: false };
+    return (removal && this.#voterObstacleTo(removal)) ?? this.#shardObstacle() ?? { progress, isPaused: false };
+  }
+
+  #shardObstacle(): RemovalProgress | undefined {
+    const shard = this.#deps.cluster.shardAwaitedForRemoval;
+    if (shard === undefined) return undefined;
+    const progress = `it may have the last intact copy of shard ${shard}, of which no other node has confirmed one. Start the nodes of that shard, or run eraft doctor`;
+    return { progress, isPaused: true };
   }
 
   #finish(removal: Removal): void {
@@ -161,6 +168,8 @@ export class Decommissioner {
   }
 
   #timeoutReason({ node, isStored }: RemovalRequest): string {
+    const obstacle = this.#shardObstacle();
+    if (!isStored && obstacle !== undefined) return `node ${node} was not removed, because ${obstacle.progress}`;
     if (!isStored)
       return `the cluster has not confirmed the removal of node ${node} yet. Check eraft status, and retry`;
     const advice = `The removal continues, unless you run: eraft node cancel-removal ${node}`;

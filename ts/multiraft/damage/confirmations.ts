@@ -20,7 +20,7 @@ export interface ConfirmationsOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly controlMessages: ControlMessageSender;
-  readonly shardMap: Pick<ShardMapView, 'shardOf' | 'nodesOf'>;
+  readonly shardMap: ShardMapView;
   readonly stateMachine: Pick<KvStateMachine, 'keyRange'>;
 }
 
@@ -81,9 +81,13 @@ export class Confirmations {
 
   /** Returns whether a confirmation that `accepts` allows, with those of any later splits, covers the local keys. */
   cover(group: number, accepts: (confirmation: CopyConfirmation) => boolean): boolean {
-    const isConfirmed = (shard: ShardDescriptor) =>
-      this.#of(shard.group).some(({ end }) => endsNoLater(shard.end, end));
+    const isConfirmed = (shard: ShardDescriptor) => this.coverShard(shard, () => true);
     return this.#of(group).some((each) => accepts(each) && this.#splitOff(each)?.every(isConfirmed) === true);
+  }
+
+  /** Returns whether a confirmation that `accepts` allows covers the shard's key range in the shard map. */
+  coverShard({ group, end }: ShardDescriptor, accepts: (confirmation: CopyConfirmation) => boolean): boolean {
+    return this.#of(group).some((each) => accepts(each) && endsNoLater(end, each.end));
   }
 
   #of(group: number): readonly ReceivedConfirmation[] {

@@ -83,7 +83,7 @@ export class StoreRepair {
   }
 
   /** True from the first request for confirmations until the store is discarded. This node then confirms nothing. */
-  get isDiscardPlanned(): boolean {
+  get #isDiscardPlanned(): boolean {
     return this.#phase.kind === 'confirming' || this.#phase.kind === 'discarding';
   }
 
@@ -243,7 +243,7 @@ export class StoreRepair {
   #sendNotices(): void {
     const { clock, replicas, controlMessages } = this.#options;
     this.#nextNoticeAt = clock.now() + NOTICE_INTERVAL_MS;
-    const { isDiscardPlanned } = this;
+    const isDiscardPlanned = this.#isDiscardPlanned;
     for (const replica of replicas()) {
       this.#updateDataState(replica);
       const { damage, groupId: group } = replica;
@@ -309,20 +309,35 @@ export class StoreRepair {
     if (message.term >= (phase.sources.get(message.group)?.term ?? 0)) phase.sources.set(message.group, message);
   }
 
-  /** Confirms that this node's store holds the group's data, if it does and is not about to be discarded. */
   onCopyRequest(node: number, { group, id, purpose }: CopyRequest): void {
-    const { find, storage, controlMessages } = this.#options;
-    const replica = find(group);
+    const replica = this.#options.find(group);
     if (replica === undefined) return;
     this.poll();
     if (purpose === 'discard' && !this.#prepareForDiscard(node, id, replica)) return;
-    const { replicaId, appliedIndex: index, damage, isDiverged, conf } = replica;
-    const range = storage.stateMachine.keyRange(group);
-    if (range === null || index === 0 || !damage.isIntact || isDiverged || this.isDiscardPlanned) return;
-    if (!conf.members.has(replicaId)) return;
-    const [end, system] = [toLatin1(range.end), range.system];
-    controlMessages.send(node, { type: 'copyConfirmation', group, id, replica: replicaId, index, end, system });
+    const confirmation = this.confirmCopy(group, id);
+    if (confirmation === undefined) return;
+    this.#options.controlMessages.send(node, confirmation);
     replica.applyNow(); // the next request may be for the same step, if this index is too low
+  }
+
+  /** Returns undefined unless a member on this node has the group's data, in a store that is intact and will be kept. */
+  confirmCopy(group: number, id: number): CopyConfirmation | undefined {
+    const local = this.#options.find(group);
+    if (local === undefined || !local.damage.isIntact || local.isDiverged || this.#isDiscardPlanned) return undefined;
+    const { replicaId: replica, appliedIndex: index, conf, knownMembers } = local;
+    const range = this.#options.storage.stateMachine.keyRange(group);
+    if (range === null || index === 0 || !conf.members.has(replica)) return undefined;
+    const nodes = [...new Set(knownMembers.members.map(nodeOf))];
+    return {
+      type: 'copyConfirmation',
+      group,
+      id,
+      replica,
+      index,
+      end: toLatin1(range.end),
+      system: range.system,
+      nodes,
+    };
   }
 
   /**

@@ -1,16 +1,17 @@
-import type { Clock } from '../../base/clock.js';
 import { invariant } from '../../base/invariant.js';
-import type { CopyConfirmation } from '../../proto/control-messages.js';
+import type { CopyConfirmation, ShardDescriptor } from '../../proto/control-messages.js';
+import { META_GROUP } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { RaftConfiguration } from '../../raft/configuration.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import { CONFIRMATION_LIFETIME_MS, Confirmations, type ConfirmationsOptions } from '../damage/confirmations.js';
 
-interface RemovalGuardOptions {
+export interface RemovalGuardOptions {
   readonly groupId: number;
   readonly confirmations: ConfirmationsOptions;
-  readonly clock: Clock;
+  /** Returns what this node would respond to a `CopyRequest`. */
+  readonly confirmLocalCopy: (group: number, id: number) => CopyConfirmation | undefined;
   /** False for a member that is known to be damaged, to have diverged, or to be about to discard its store. */
   readonly isUsableSource: (member: ReplicaId) => boolean;
 }
@@ -20,6 +21,8 @@ interface Step {
   /** The leader's commit index when the step began. */
   readonly index: number;
   lastCheckedAt: number;
+  /** In the meta group, a shard that has yet to confirm that it does not need the leaving nodes. */
+  awaitedShard?: number | undefined;
 }
 
 // SAFETY: a replica votes and acknowledges entries even if its store is damaged or was discarded.
@@ -42,16 +45,50 @@ export class RemovalGuard {
 
   /** Returns whether the leader `raft` may propose `next` now. If not, asks for the missing confirmation. */
   allows(raft: RaftNode, next: RaftConfiguration): boolean {
-    const { groupId, isUsableSource } = this.#options;
     const remaining = [...next.voters, ...next.learners];
-    if ([...raft.conf.allVoters, ...raft.conf.learners].every((member) => remaining.includes(member))) return true;
+    const leaving = [...raft.conf.allVoters, ...raft.conf.learners].filter((member) => !remaining.includes(member));
+    if (leaving.length === 0) return true;
     invariant(raft.termAt(raft.commit) === raft.term, 'a leader removes a member only after a commit in its term');
+    const step = this.#currentStep(raft.commit);
+    const mayRequest = step.confirmations.startRound();
+    const isGroupKept = this.#keepsGroup(step, raft.id, remaining, mayRequest);
+    // A joint configuration of the meta group blocks all its other changes, so leaving it does not wait for a shard.
+    const removesNodes = this.#options.groupId === META_GROUP && !raft.conf.isJoint;
+    return (!removesNodes || this.#keepsShards(step, leaving, mayRequest)) && isGroupKept;
+  }
+
+  #keepsGroup({ confirmations, index }: Step, leader: ReplicaId, remaining: ReplicaId[], mayRequest: boolean): boolean {
+    const { groupId, isUsableSource, confirmLocalCopy } = this.#options;
     const sources = remaining.filter(isUsableSource);
-    if (sources.includes(raft.id)) return true;
-    const { confirmations, index } = this.#currentStep(raft.commit);
+    // The leader's own log has all entries that it has not applied.
+    if (sources.includes(leader) && confirmLocalCopy(groupId, confirmations.id) !== undefined) return true;
     if (confirmations.cover(groupId, (copy) => copy.index >= index && sources.includes(copy.replica))) return true;
-    if (confirmations.startRound()) confirmations.request(groupId, sources.map(nodeOf));
+    if (mayRequest) confirmations.request(groupId, sources.map(nodeOf));
     return false;
+  }
+
+  /**
+   * A node that leaves the cluster takes its shard replicas with it. That the shard map lists none there is no evidence,
+   * because the map may have missed a move, and the node may retain the last intact copy of a shard that has left it.
+   */
+  #keepsShards(step: Step, leavingNodes: readonly number[], mayRequest: boolean): boolean {
+    const { shardMap, stateMachine } = this.#options.confirmations;
+    if (stateMachine.keyRange(META_GROUP)?.system !== true) return true;
+    const { confirmations } = step;
+    const isElsewhere = ({ nodes }: CopyConfirmation): boolean => !nodes.some((node) => leavingNodes.includes(node));
+    const isAwaited = (shard: ShardDescriptor): boolean => !confirmations.coverShard(shard, isElsewhere);
+    for (const { group } of mayRequest ? shardMap.shards : []) {
+      const local = this.#options.confirmLocalCopy(group, confirmations.id);
+      if (local !== undefined) confirmations.add(local);
+      if (local === undefined || !isElsewhere(local)) confirmations.request(group, shardMap.nodesOf(group));
+    }
+    step.awaitedShard = shardMap.shards.find(isAwaited)?.group;
+    return shardMap.isComplete && step.awaitedShard === undefined;
+  }
+
+  /** The shard that keeps the meta group from removing a node, because no intact replica elsewhere has responded. */
+  get awaitedShard(): number | undefined {
+    return this.#activeStep?.awaitedShard;
   }
 
   onConfirmation(confirmation: CopyConfirmation): void {
@@ -64,13 +101,16 @@ export class RemovalGuard {
   }
 
   /** A step that has not been checked for a while belongs to a change that was given up. */
-  #currentStep(commitIndex: number): Step {
-    const now = this.#options.clock.now();
-    if (this.#step === undefined || now - this.#step.lastCheckedAt > CONFIRMATION_LIFETIME_MS) {
-      const confirmations = new Confirmations(this.#options.confirmations, 'removal');
-      this.#step = { confirmations, index: commitIndex, lastCheckedAt: now };
-    }
-    this.#step.lastCheckedAt = now;
+  get #activeStep(): Step | undefined {
+    const oldest = this.#options.confirmations.clock.now() - CONFIRMATION_LIFETIME_MS;
+    return this.#step !== undefined && this.#step.lastCheckedAt >= oldest ? this.#step : undefined;
+  }
+
+  #currentStep(index: number): Step {
+    const { confirmations: options } = this.#options;
+    const lastCheckedAt = options.clock.now();
+    const step = this.#activeStep ?? { confirmations: new Confirmations(options, 'removal'), index };
+    this.#step = { ...step, lastCheckedAt };
     return this.#step;
   }
 }

@@ -216,14 +216,15 @@ export class PeerEvents implements NetworkHandler {
 
   /** Offers the confirmation to each kind of step that deletes data. Only the one with its id takes it. */
   #onCopyConfirmation(from: number, confirmation: CopyConfirmation): void {
-    const { scheduler, storeRepair, lifecycle } = this.#options;
+    const { scheduler, storeRepair, lifecycle, metaReplica } = this.#options;
     if (nodeOf(confirmation.replica) !== from) throw malformed(`node ${from} has confirmed another node's replica`);
     storeRepair.onConfirmation(confirmation);
     lifecycle.onConfirmation(confirmation);
-    const replica = scheduler.find(confirmation.group);
-    if (replica?.role !== 'leader') return;
-    replica.removalGuard.onConfirmation(confirmation);
-    replica.schedule();
+    for (const replica of [scheduler.find(confirmation.group), metaReplica]) {
+      if (replica?.role !== 'leader') continue;
+      replica.removalGuard.onConfirmation(confirmation);
+      replica.schedule();
+    }
   }
 
   /**

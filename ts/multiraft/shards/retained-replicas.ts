@@ -1,11 +1,9 @@
-import type { ShardMapView } from '../../placement/shard-map-cache.js';
 import type { CopyConfirmation } from '../../proto/control-messages.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { KvStateMachine, Storage } from '../../storage/index.js';
 import { Confirmations, type ConfirmationsOptions } from '../damage/confirmations.js';
 
 export interface RetainedReplicasOptions extends ConfirmationsOptions {
-  readonly shardMap: ShardMapView;
   readonly storage: Pick<Storage, 'damage'>;
   readonly stateMachine: Pick<KvStateMachine, 'keyRange' | 'appliedIndex'>;
   readonly deleteReplica: (group: number, replicaId: ReplicaId) => void;
