@@ -126,7 +126,7 @@ function* checkShards(shards: readonly GroupHealth[], nodes: readonly NodeStatus
       summary: `${formatIdList('shard', idsOf(moving))} ${moving.length === 1 ? 'is' : 'are'} moving`,
       explanation: 'the target nodes are receiving a copy of the data. A shard stays available while it moves.',
       remedy:
-        'No action is needed. If a move does not finish, check that the target nodes (see `eraft shard list`) are running and have free disk space.',
+        'No action is needed. If a move does not finish, check that the target nodes (see `eraft shard list`) are running, and have free disk space and an intact store.',
     };
   }
 }

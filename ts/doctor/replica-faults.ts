@@ -10,6 +10,9 @@ type Cause = ReplicaFault['cause'];
 /** A node does not vote for these causes until the group has a quorum without it. */
 const NEEDS_QUORUM: readonly Cause[] = ['logRepair', 'lost', 'refused', 'retained'];
 
+const RECOVERY_ADVICE =
+  'restore a backup, or stop the nodes and run `eraft recover --dry-run` on each, to find the one with the most data.';
+
 function nodesWith(causes: readonly Cause[], shard: number, nodes: readonly NodeStatus[]): number[] {
   const isAffected = ({ replicaFaults = [] }: NodeStatus) =>
     replicaFaults.some((fault) => fault.shard === shard && causes.includes(fault.cause));
@@ -22,7 +25,7 @@ export function nonVotingFinding(group: GroupHealth, nodes: readonly NodeStatus[
   const running = nodes.filter((node) => voters.includes(node.id) && !missing.includes(node.id));
   const [withLoss, waiting] = [nodesWith(NEEDS_QUORUM, id, running), nodesWith(['notCreated'], id, running)];
   const preventQuorum = (count: number): boolean => 2 * count >= voters.length;
-  if (!preventQuorum(missing.length + withLoss.length + waiting.length)) return undefined;
+  if (!preventQuorum(missing.length + withLoss.length + waiting.length)) return lostDuringMoveFinding(group, nodes);
   const explanations = [
     withLoss.length > 0 &&
       `the log of ${formatIdList('node', withLoss)} was damaged or rolled back, so votes and acknowledged writes may be missing there.`,
@@ -35,9 +38,22 @@ export function nonVotingFinding(group: GroupHealth, nodes: readonly NodeStatus[
     summary: `shard ${id} has no quorum, because it has no vote from ${formatIdList('node', [...withLoss, ...waiting])}`,
     explanation: explanations.filter(Boolean).join(' Also, '),
     remedy: preventQuorum(withLoss.length)
-      ? 'The shard cannot recover by itself. Restore a backup, or stop the nodes and run `eraft recover --dry-run` on each, to find the one with the most data.'
-      : `${startAdvice(missing)}Resolve the other findings, such as damaged stores and full disks. The replicas then vote again.`,
+      ? `The shard cannot recover by itself, so ${RECOVERY_ADVICE}`
+      : `${startAdvice(missing)}Resolve the other findings, such as damaged stores and full disks. If neither is possible, ${RECOVERY_ADVICE}`,
   };
+}
+
+/** The status may not show a joint configuration that is not committed, although elections already use it. */
+function lostDuringMoveFinding({ id, nodes: voters, learners }: GroupHealth, nodes: readonly NodeStatus[]) {
+  const withLoss = nodesWith(NEEDS_QUORUM, id, nodes).filter((node) => [...voters, ...learners].includes(node));
+  if (learners.length === 0 || withLoss.length === 0) return undefined;
+  return {
+    code: 'replicas-not-voting',
+    severity: 'critical',
+    summary: `shard ${id} has no leader, and no vote from ${formatIdList('node', withLoss)}`,
+    explanation: `a shard that is moving needs a majority of both its old and its new nodes, but the log of ${formatIdList('node', withLoss)} was damaged or rolled back.`,
+    remedy: `Start any nodes that are down. If the shard still has no leader, ${RECOVERY_ADVICE}`,
+  } satisfies Finding;
 }
 
 /** Returns the finding for a group of which no running member has intact data. */
@@ -48,6 +64,11 @@ export function noIntactReplicaFinding(group: GroupHealth, nodes: readonly NodeS
   if (running.length === 0 || !running.every((id) => withoutData.includes(id))) return undefined;
   const stopped = nodesWith(['lost', 'retained'], group.id, nodes);
   const down = members.filter((id) => !running.includes(id));
+  const isReadableOn = ({ id, damage }: NodeStatus): boolean =>
+    running.includes(id) && damage?.store?.ranges.every(({ shard }) => shard !== group.id) === true;
+  const move = nodes.some(isReadableOn)
+    ? `If the damage is in other shards, move this one to intact nodes with \`eraft shard move\`. `
+    : '';
   const recovery =
     stopped.length > 0
       ? `, or run \`eraft recover --dry-run\` on ${formatIdList('node', stopped)} to see what is left`
@@ -57,7 +78,7 @@ export function noIntactReplicaFinding(group: GroupHealth, nodes: readonly NodeS
     severity: 'critical',
     summary: `shard ${group.id} has no intact replica that is running`,
     explanation: `no replica can be rebuilt, and no member is removed, until there is one.${stopped.length > 0 ? ` The data of a stopped replica is kept on ${formatIdList('node', stopped)}.` : ''}`,
-    remedy: `${startAdvice(down)}Delete nothing. If no other node has the data, restore a backup${recovery}.`,
+    remedy: `${startAdvice(down)}${move}Delete nothing. If no other node has the data, restore a backup${recovery}.`,
   };
 }
 

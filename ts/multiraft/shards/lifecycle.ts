@@ -121,7 +121,7 @@ export class ReplicaLifecycle {
 
   /** True if the store has data of replicas that are lost, or that are removed but still kept. */
   get hasStoppedReplicas(): boolean {
-    return this.#lostReplicas.warning !== undefined || this.#retainedReplicas.groups.length > 0;
+    return this.#lostReplicas.groups.length > 0 || this.#retainedReplicas.groups.length > 0;
   }
 
   /** The replicas that do not run, although this node has their data or the shard map counts on their votes. */
@@ -133,7 +133,7 @@ export class ReplicaLifecycle {
       if (this.#retainedReplicas.has(group)) return 'retained';
       return this.#refused.has(group) ? 'refused' : 'notCreated';
     };
-    return [...new Set([...expected, ...this.#retainedReplicas.groups])]
+    return [...new Set([...expected, ...this.#lostReplicas.groups, ...this.#retainedReplicas.groups])]
       .filter((group) => scheduler.find(group) === undefined)
       .map((shard) => ({ shard, cause: causeOf(shard) }));
   }

@@ -41,6 +41,10 @@ export class LostReplicas {
     this.#lastReportAt = Number.NEGATIVE_INFINITY;
   }
 
+  get groups(): readonly number[] {
+    return [...this.#replicaIdByGroup.keys()];
+  }
+
   has(group: number): boolean {
     return this.#replicaIdByGroup.has(group);
   }
@@ -58,7 +62,7 @@ export class LostReplicas {
 
   /** A warning for the operator, or undefined if no replica is lost. */
   get warning(): string | undefined {
-    const groups = [...this.#replicaIdByGroup.keys()];
+    const { groups } = this;
     if (groups.length === 0) return undefined;
     // List the ids only if there are few.
     const shards = groups.length > 5 ? `${groups.length} shards` : `shard ${groups.join(', ')}`;
