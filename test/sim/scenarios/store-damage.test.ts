@@ -384,3 +384,19 @@ test('the background check finds damage on a single node', async () => {
   harness.sim.node(1).damageStore(KEY_2);
   await harness.runUntil(() => damageOf(harness, 1) !== undefined, 'the check', REPAIR_TIMEOUT_MS);
 });
+
+test('a node whose store is discarded between two steps of a digest keeps running', async () => {
+  await using harness = await open(7320, { splits: '5' });
+  const { snapshots } = harness.sim.node(3).storage ?? assert.fail();
+  const advance = snapshots.advanceDigest.bind(snapshots);
+  // A slow step is followed by a pause of the same length, in which the digest of the next shard waits.
+  const steps = mock.method(snapshots, 'advanceDigest', (group: number, tag: number) => {
+    steps.restore();
+    void harness.sleep(3_000).then(() => advance(group, tag));
+  }).mock;
+  const checking = harness.cluster.check();
+  await harness.runFor(3_500);
+  damageAndRead(harness, 3);
+  await harness.runUntilDone(checking);
+  await assertRebuilt(harness);
+});

@@ -25,6 +25,7 @@ const PAUSE_MS_MAX = 10_000;
 const ABANDONED_AFTER_MS = 10_000;
 /** A digest fails if the replica takes longer than this to reach its index, or the disk to perform one step. */
 const WAIT_MS_MAX = 30_000;
+const DAMAGED = 'its data is damaged; see eraft events for its repair, and eraft doctor if that is stuck';
 
 export interface LocalTasksOptions {
   readonly snapshots: SnapshotStore;
@@ -70,9 +71,7 @@ export class LocalTasks {
     const report = { type: 'replicaTaskReport', group, term, id, status: { kind: 'running' } } as const;
     const replica = this.#options.scheduler.find(group);
     if (replica?.damage.isIntact !== true) {
-      const problem = replica
-        ? 'its data is damaged; see eraft events for its repair, and eraft doctor if that is stuck'
-        : 'the node has not created its replica yet';
+      const problem = replica ? DAMAGED : 'the node has not created its replica yet';
       this.#options.sendReport(leaderNode, { ...report, status: failed(problem) });
       return;
     }
@@ -96,6 +95,8 @@ export class LocalTasks {
     const isDiskStalled = now - (this.#stepStartedAt ?? now) > WAIT_MS_MAX;
     for (const task of this.#tasks.values()) {
       if (task.replica.isStopped || now - task.lastRequestAt > ABANDONED_AFTER_MS) this.#drop(task);
+      // A store is discarded earlier in the same tick, and takes its digests with it.
+      else if (task.state !== 'archiving' && !task.replica.damage.isIntact) this.#finish(task, failed(DAMAGED));
       else if (task.state === 'waiting' && now - task.createdAt > WAIT_MS_MAX)
         this.#finish(task, failed('the replica is too far behind'));
       else if (task.state === 'digesting' && isDiskStalled) this.#finish(task, failed('the disk is not responding'));
