@@ -127,7 +127,12 @@ export class ReplicaLifecycle {
   /** The replicas that do not run, although this node has their data or the shard map counts on their votes. */
   get faults(): readonly ReplicaFault[] {
     const { shardMap, nodeId, scheduler } = this.#options;
-    const expected = shardMap.shards.filter(({ nodes }) => nodes.includes(nodeId)).map(({ group }) => group);
+    // A learner in the shard map may already be a voter in a configuration that is not committed.
+    const expected = shardMap.shards
+      .filter(({ group, nodes, learners }) =>
+        [...nodes, ...(this.#refused.has(group) ? learners : [])].includes(nodeId),
+      )
+      .map(({ group }) => group);
     const causeOf = (group: number): ReplicaFault['cause'] => {
       if (this.#lostReplicas.has(group)) return 'lost';
       if (this.#retainedReplicas.has(group)) return 'retained';
