@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
 import { StaleStoreDetector } from '../../../ts/multiraft/damage/stale-store.js';
+import type { StoreDamage } from '../../support/memory-disks.js';
 import {
   damageAndRead,
   failSnapshots,
@@ -153,13 +154,20 @@ test('nodes that find their stores stale at the same time do not all discard the
   assert.ok(harness.sim.ids.some((id) => discardsOf(harness, id) === 0));
 });
 
-test('a node that learns of its removal keeps its data while no member is intact, also after a restart', async () => {
-  await using harness = await open(7906, { splits: '5' });
+/** Moves the shard to node 3 while node 1 is down, damages node 3, and starts node 1 with `damage`. */
+async function retainLastCopyOnNode1(seed: number, damage?: StoreDamage): Promise<ShardedHarness> {
+  const harness = await open(seed, { splits: '5' });
   await harness.crash(1);
   await harness.runUntilDone(harness.cluster.move(SHARD, [3], FORCE));
   await harness.runUntil(() => !hasData(harness, 2), 'the deletion on node 2');
   damageAndRead(harness, 3);
+  harness.sim.node(1).damageStore(damage);
   await harness.start(1);
+  return harness;
+}
+
+test('a node that learns of its removal keeps its data while no member is intact, also after a restart', async () => {
+  await using harness = await retainLastCopyOnNode1(7906);
   for (let run = 0; run < 2; run++) {
     await harness.runFor(LONG_WAIT_MS);
     assert.deepEqual(harness.sim.node(1).multiRaft?.cluster.replicaFaults, [{ shard: SHARD, cause: 'retained' }]);
@@ -170,6 +178,38 @@ test('a node that learns of its removal keeps its data while no member is intact
   harness.sim.node(3).damageStore(undefined);
   await restart(harness, 3);
   await assertMoveCompletes(harness);
+});
+
+test('a removed replica is kept while its store cannot be opened and no member is intact', async () => {
+  await using harness = await retainLastCopyOnNode1(7910, 'manifest');
+  await harness.runFor(LONG_WAIT_MS);
+  await harness.crash(1);
+  harness.sim.node(1).damageStore(undefined);
+  await harness.start(1);
+  assert.ok(hasData(harness, 1));
+});
+
+test('a node that retains the last intact copy is not removed from the cluster', async () => {
+  await using harness = await retainLastCopyOnNode1(7911);
+  await harness.addNode();
+  await assert.rejects(harness.runUntilDone(harness.cluster.remove(1, { force: true, timeoutMs: 2 * LONG_WAIT_MS })));
+  assert.ok(replicaOf(harness, 2).conf.members.has(1));
+  assert.ok((await findings(harness)).includes('warning node-decommissioning'));
+});
+
+test('a node is not removed from the cluster on the basis of a shard map that has missed a move', async () => {
+  await using harness = await open(7912, { splits: '5' });
+  const { sim, cluster } = harness;
+  for (const _ of [4, 5]) await harness.addNode();
+  await harness.runUntilDone(Promise.all([cluster.move(3, [1, 2, 3], FORCE), cluster.move(SHARD, [4], FORCE)]));
+  await harness.runFor(2_000);
+  const { confIndex } = replicaOf(harness, 4, SHARD);
+  sim.hub.partition([1, 2, 3], [4, 5]);
+  sim.node(4).multiRaft?.sendPlacementCommand({ type: 'place', group: SHARD, nodes: [5], confIndex });
+  await harness.runUntil(() => !hasData(harness, 4), 'the move');
+  await assert.rejects(harness.runUntilDone(cluster.remove(5, { force: true, timeoutMs: LONG_WAIT_MS })));
+  sim.hub.heal();
+  assert.equal(await get(harness, '2'), '5');
 });
 
 test('a replica with a damaged log is not removed while the other members are damaged', async () => {

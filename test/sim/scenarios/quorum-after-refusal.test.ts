@@ -34,7 +34,7 @@ async function splitDuringRebuild(harness: ShardedHarness, damaged: readonly num
 const areRebuilt = ({ sim }: ShardedHarness, ids: readonly number[]) =>
   ids.every((id) => !sim.node(id).hasDamagedStore);
 
-/** Each leaves node 1 with the only replica that has key 3, or the only one that takes entries. */
+/** After each of these, the shard of key 3 needs a node that has declined to take part. */
 const ENDS_BY_ITSELF: Record<string, (harness: ShardedHarness) => Promise<unknown>> = {
   'two nodes rebuild during a split': (harness) => splitDuringRebuild(harness, [2, 3]),
   async 'one node rebuilds during a split, and another is down'(harness) {
@@ -66,6 +66,44 @@ const ENDS_BY_ITSELF: Record<string, (harness: ShardedHarness) => Promise<unknow
     await harness.crash(2);
     await harness.runFor(LONG_WAIT_MS);
   },
+  async 'a node without a store has missed the arrival of the leader, and another is down'(harness) {
+    await harness.addNode();
+    await harness.runUntilDone(harness.cluster.move(PARENT, [1, 2, 3], FORCE));
+    await harness.crash(3);
+    await harness.runUntilDone(harness.cluster.move(PARENT, [2, 3, 4], FORCE));
+    await harness.runUntilDone(harness.cluster.lead(4, { shard: PARENT }));
+    harness.sim.node(3).damageStore('manifest');
+    await harness.start(3);
+    await harness.runUntil(() => areRebuilt(harness, [3]), 'the rebuild', REPAIR_TIMEOUT_MS);
+    await harness.crash(2);
+  },
+  async 'two of five nodes have each created the replica of a different new shard, and two are down'(harness) {
+    const { cluster, sim, textKv } = harness;
+    for (const _ of [4, 5]) await harness.addNode();
+    await harness.runUntilDone(Promise.all([cluster.setVoters(5), cluster.setReplicas(5, FORCE)]));
+    await harness.waitForStablePlacement(5);
+    await harness.crash(2, 3);
+    for (const key of '37') await harness.runUntilDone(cluster.split(key, FORCE));
+    for (let i = 0; i < 200; i++) await harness.runUntilDone(textKv.put(i % 2 ? '1' : '6', 'x'.repeat(8_000)));
+    for (const id of [1, 4, 5]) sim.node(id).multiRaft?.compact();
+    await harness.runFor(2_000);
+    await harness.crash(4, 5);
+    using _ = holdMessages(({ type, group }, to) => type === 'createReplica' && group === to + 2);
+    await harness.start(2, 3);
+    await harness.runFor(LONG_WAIT_MS);
+    assert.ok(sim.node(2).multiRaft?.find(4) === undefined && sim.node(3).multiRaft?.find(5) === undefined);
+  },
+  async 'a node has restarted with a corrupt log just after a split, and another is down'(harness) {
+    await harness.runUntilDone(harness.cluster.split('3', FORCE));
+    await harness.runFor(200);
+    await harness.crash(3);
+    assert.notEqual(harness.sim.node(3).injectBitRot(2), '');
+    await harness.start(3);
+    const { service } = harness.sim.kvNode(3);
+    await harness.runUntil(() => service.notReplicatingReason === undefined, 'the repair', REPAIR_TIMEOUT_MS);
+    await harness.waitForStablePlacement();
+    await harness.crash(2);
+  },
   async 'two nodes that apply nothing have filled their logs'(harness) {
     using _ = holdMessages(({ type }) => type === 'copyRequest');
     for (const id of [2, 3]) harness.sim.node(id).damageStore(KEY_2);
@@ -87,6 +125,7 @@ for (const [name, cause] of Object.entries(ENDS_BY_ITSELF))
 
 async function corruptLogs(harness: ShardedHarness, ...ids: number[]): Promise<void> {
   await harness.crash(...ids);
+  await harness.runFor(500);
   for (const id of ids) assert.notEqual(harness.sim.node(id).injectBitRot(1), '');
   await harness.start(...ids);
 }
@@ -95,6 +134,17 @@ async function corruptLogs(harness: ShardedHarness, ...ids: number[]): Promise<v
 const NEEDS_OPERATOR: Record<string, [splits: string, (harness: ShardedHarness) => Promise<unknown>, cause: string]> = {
   'two of three nodes repair their logs': ['', (harness) => corruptLogs(harness, 2, 3), 'logRepair'],
   'two of three replicas have lost their logs': ['5', (harness) => corruptLogs(harness, 2, 3), 'lost'],
+  'an incoming voter loses its log during a move to two nodes': [
+    '5',
+    async (harness) => {
+      await harness.runUntilDone(harness.cluster.move(PARENT, [1, 3], FORCE));
+      const leader = replicaOf(harness, 1, PARENT);
+      harness.cluster.move(PARENT, [1, 2], FORCE).catch(() => undefined);
+      await harness.runUntil(() => leader.latestConf.isJoint, 'the joint configuration');
+      await corruptLogs(harness, 2);
+    },
+    'lost',
+  ],
   'a node cannot apply a split or be rebuilt, and another is down': [
     '5',
     async (harness) => {
