@@ -7,7 +7,8 @@
 // - A wipe replaces the disk with an empty one.
 
 import { Incarnations } from '../../ts/multiraft/membership/incarnations.js';
-import { deleteMemoryDisk, type Storage } from '../../ts/storage/index.js';
+import { confStateOf, decodeGroupConf } from '../../ts/proto/group-conf.js';
+import { deleteMemoryDisk, type GroupRecovery, type Storage } from '../../ts/storage/index.js';
 import {
   copyMemoryDisk,
   corruptMemoryDisk,
@@ -36,7 +37,7 @@ export abstract class SimulatedDisk {
   diskSpace: DiskSpace | undefined;
   /** True once the node has chosen to discard its store after its disk was nearly full. */
   hasDiscardedForSpace = false;
-  /** Describes where bits were flipped in acknowledged data. Empty if there is no undetected bit rot. */
+  /** Describes where bits were flipped in acknowledged data. Empty without bit rot, and once log repair has begun. */
   bitRot = '';
   /** Whether the log was corrupted or rolled back, and log repair has not finished. */
   repairing = false;
@@ -72,12 +73,13 @@ export abstract class SimulatedDisk {
    * Called when a process has opened the storage. Works out whether the node has detected injected bit rot or a
    * rollback.
    */
-  protected onOpened(storage: Storage): void {
+  protected onOpened(storage: Storage, initialVoters: readonly number[]): void {
     const { identity, incarnations } = storage;
     const groups = storage.recoveredGroups();
     // Recovery marks a group as `damaged` if it may have lost acknowledged entries or a vote.
     const isCorrupt = groups.some(({ damaged }) => damaged !== undefined);
     const foundBitRot = isCorrupt && this.bitRot !== '';
+    const { bitRot } = this;
     if (foundBitRot) {
       this.bitRot = '';
       this.repairing = true;
@@ -92,6 +94,11 @@ export abstract class SimulatedDisk {
       this.#lostIncarnations.some((incarnation) => membershipRecordText.includes(incarnation));
     this.hasUndetectedRollback = !rollbackRecorded && !isCorrupt;
     this.tracker.onOpened(groups, foundBitRot);
+    // If the remaining log names no other voter, the node must refuse to start, so its repair never begins.
+    if (foundBitRot && (latestVoters(groups) ?? initialVoters).every((id) => id === identity.nodeId)) {
+      this.bitRot = bitRot;
+      this.repairing = false;
+    }
   }
 
   /** Limits the disk's capacity to `bytes`. -1 removes the limit. */
@@ -175,6 +182,12 @@ export abstract class SimulatedDisk {
   free(): void {
     for (let disk = 0; disk < this.#diskCount; disk++) deleteMemoryDisk(this.#memoryNameOf(disk));
   }
+}
+
+/** Returns the voters of the meta group according to a recovered log, or undefined if it holds no configuration. */
+function latestVoters([metaGroup]: readonly GroupRecovery[]): readonly number[] | undefined {
+  const conf = metaGroup?.confRecords.at(-1)?.conf ?? metaGroup?.conf;
+  return conf === undefined ? undefined : confStateOf(decodeGroupConf(conf)).voters;
 }
 
 /** Where `corruptMemoryDisk` has flipped bits. */

@@ -251,7 +251,7 @@ export class SimulatedNode extends SimulatedDisk {
     // In stepped mode the engine has no threads: the StorageDriver runs its work step by step. The engine derives its
     // random ids from `entropy`.
     const inner = await openStorage({ ...options, mode: 'stepped', memoryDisk: this.memoryName, entropy });
-    this.onOpened(inner);
+    this.onOpened(inner, this.#environment.ids);
     let wasNearlyFull = false;
     const storage = new ObservedStorage(inner, this.tracker, {
       onRecords: (records, start, end) => observer.onRecords?.(records, start, end),

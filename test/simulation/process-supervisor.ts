@@ -88,11 +88,6 @@ export class ProcessSupervisor {
     trace.recordEvent(`the node on machine ${node.machineId} fails to start: ${code}`);
     // Refusing to start is a correct reaction to injected bit rot, which `bitRot` describes. The node stays down.
     if (node.bitRot !== '' && code === 'ERAFT_DATA_DAMAGED') return;
-    // So is refusing after the bit rot has destroyed the entries that added the other voters.
-    if (node.repairing && code === 'ERAFT_DATA_DAMAGED' && String(error).includes('names no other voter')) {
-      [node.repairing, node.bitRot] = [false, String(error)];
-      return;
-    }
     // The join was cancelled, or the node was removed before it learned that it had joined.
     if (node.isJoiningNode && (code === 'ERAFT_UNAVAILABLE' || code === 'ERAFT_DATA_MISMATCH')) {
       await this.discard(node);

@@ -101,17 +101,29 @@ function validateDataDir(storage: Storage, { build, join, peerCount, address }: 
     return new EraftError('ERAFT_DATA_DAMAGED', storeDamage ?? 'the damaged store was not rebuilt. Restore a backup');
   const corruption = groups.find((candidate) => candidate.damaged !== undefined)?.damaged;
   if (corruption === undefined || !isOnlyVoter) return null;
-  const learners = conf === null ? [] : confStateOf(conf).learners;
-  const [reason, advice] =
+  return unrepairableLogError(nodeId, corruption.description, conf === null ? [] : confStateOf(conf).learners);
+}
+
+/**
+ * The error for a corrupt log whose remaining entries make this node the only voter. The lost entries may have added
+ * voters that still have a quorum. A recovery would then start a second cluster, so the operator must check first.
+ */
+function unrepairableLogError(nodeId: ReplicaId, corruption: string, learners: readonly ReplicaId[]): EraftError {
+  const check =
     learners.length === 0
-      ? ['no other node has the missing entries', 'Restore a backup, or continue with the remaining data']
-      : [
-          'the remaining log names no other voter that could repair it',
-          // The lost entries may have promoted the learners. A recovery would then start a second cluster.
-          `Node ${learners.join(', ')} has a copy. If eraft status shows a leader there, replace this node. Otherwise continue with that node's data directory (eraft recover), or with the data that remains here`,
-        ];
-  const problem = `the log of node ${nodeId} is corrupt: ${corruption.description}, and ${reason}`;
-  return new EraftError('ERAFT_DATA_DAMAGED', `${problem}. ${advice} (eraft recover --force)`);
+      ? 'if other nodes have joined this one, run eraft status on one of them'
+      : `run eraft status on node ${learners.join(' or ')}`;
+  const advice = [
+    check,
+    `If it shows a leader, start a new node with --join, and run eraft node replace ${nodeId} NEW_ID`,
+    'If it shows none, stop that node and run eraft recover on its data directory',
+    'Without another node, restore a backup, or continue with the data that remains here (eraft recover --force)',
+  ];
+  return new EraftError('ERAFT_DATA_DAMAGED', {
+    summary: `the log of node ${nodeId} is corrupt, and its remaining entries name no other voter that could repair it`,
+    reason: corruption,
+    advice: advice.join('. '),
+  });
 }
 
 /**

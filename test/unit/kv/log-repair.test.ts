@@ -4,13 +4,14 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../../support/golden.js';
-import { assertMentions } from '../../support/messages.js';
+import { assertMentions, goldenErrors } from '../../support/messages.js';
 import { seeds } from '../../support/seeds.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../../support/simulated/frames.js';
 import { changeMembership, joinNode } from '../../support/simulated/membership.js';
 import { FrameClient, Simulation } from '../../support/simulated/simulation.js';
 
 const assertGolden = goldenFile(import.meta.url);
+const goldenError = goldenErrors(assertGolden);
 
 /** Puts `key` with the value `of <key>` through a node, and asserts that the write succeeds. */
 const write = (client: FrameClient, nodeId: number, key: string): void =>
@@ -47,6 +48,7 @@ for (const seed of seeds(501, 502, 503, 504, 505, 506)) {
     await sim.node(damaged).stop();
     assert.notEqual(sim.node(damaged).injectBitRot(seed), '');
     await sim.start(damaged);
+    assert.equal(sim.node(damaged).bitRot, '', 'the simulator accepts no refusal to start');
     assertMentions(statusProblem(sim, damaged), corruptionOf(sim, damaged));
     assert.equal(sim.kvNode(damaged).metrics().logDamaged, 1);
     sim.runUntil(() => statusProblem(sim, damaged) === '', 'log repair to finish');
@@ -84,6 +86,27 @@ test('a replica with a corrupt log does not vote while only one of its two peers
   await sim.start(otherFollower);
   sim.runUntil(() => statusProblem(sim, damaged) === '', 'log repair to finish');
 });
+
+for (const [label, learners] of [
+  ['the only voter has no learner', 0],
+  ['the only voter has a learner', 1],
+] as const) {
+  test(`a corrupt log prevents every start, and the error gives the next steps: ${label}`, async () => {
+    await using sim = await Simulation.start({ seed: 512, ids: [1] });
+    const client = new FrameClient(sim);
+    for (let i = 0; i < learners; i++) await joinNode(sim, client);
+    writeMany(sim, client, sim.waitForLeader(), 40);
+    const node = sim.node(1);
+    await node.stop();
+    const bitRot = node.injectBitRot(1);
+    const mask = (message: string): string => message.replace(/Cause: .*(?=\. Next step)/, 'Cause: <damage>');
+    for (let start = 0; start < 2; start++) {
+      await assert.rejects(node.start(), goldenError(label, 'ERAFT_DATA_DAMAGED', { mask }));
+      // The simulator accepts the refusal only in this state, which it derives from the disk.
+      assert.deepEqual([node.bitRot, node.repairing], [bitRot, false]);
+    }
+  });
+}
 
 test('log repair waits while the disk is full, and finishes when space is available', async () => {
   await using sim = await Simulation.start({ seed: 521 });
