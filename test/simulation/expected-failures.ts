@@ -30,12 +30,9 @@ export function failedOperation({ message }: Error): FailedOperation {
 
 export class ExpectedFailures {
   readonly #faults = new Map<SimulatedNode, Set<InjectedFault>>();
-  /** The nodes that got a second I/O error before a crash. The first may stop the node, and the second its next start. */
-  readonly #withSecondError = new Set<SimulatedNode>();
 
   add(node: SimulatedNode, fault: InjectedFault): void {
     const faults = this.#faults.get(node) ?? new Set();
-    if (fault === 'error' && faults.has('error')) this.#withSecondError.add(node);
     this.#faults.set(node, faults.add(fault));
   }
 
@@ -76,7 +73,7 @@ export class ExpectedFailures {
 
   /** Returns whether an injected fault explains why the node failed to start with `error`. */
   isExpectedOpenError(node: SimulatedNode, error: unknown): boolean {
-    if (!this.#faults.has(node) && !node.isCapacityLimited && !this.#withSecondError.delete(node)) return false;
+    if (!this.#faults.has(node) && !node.isCapacityLimited) return false;
     return EraftError.is(error) && EXPECTED_OPEN_ERRORS.has(error.code);
   }
 }

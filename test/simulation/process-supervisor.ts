@@ -107,6 +107,8 @@ export class ProcessSupervisor {
   killAndRestart(node: SimulatedNode, mode: 'power' | 'process', restartAfterMs: number): void {
     if (node.kvNode === null) return;
     this.#deps.enqueueTask(async () => {
+      // An earlier task may have stopped the process gracefully. A crash would then leave the disk's faults in place.
+      if (node.kvNode === null) return;
       if (mode === 'process' && !this.expectedFailures.needsCrash(node)) {
         if (node.endpoint !== null) node.endpoint.lingerMs = LINGER_MS;
         await node.stop();

@@ -1,6 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { EraftError } from '../../../ts/base/errors.js';
 import { failedOperation } from '../../simulation/expected-failures.js';
+import { ProcessSupervisor, type ProcessSupervisorDeps } from '../../simulation/process-supervisor.js';
+import { Simulation } from '../../support/simulated/simulation.js';
 import { readText } from '../../support/sources.js';
 
 test('the simulator recognizes the messages with which the engine reports storage failures', () => {
@@ -18,4 +21,32 @@ test('the simulator recognizes the messages with which the engine reports storag
       path,
     );
   }
+});
+
+/** Injects two I/O errors into node 1, and then ends its process in each of the given ways at the same instant. */
+async function killWithPendingErrors(sim: Simulation, modes: readonly ('power' | 'process')[]) {
+  const tasks: (() => Promise<void>)[] = [];
+  const deps: Partial<ProcessSupervisorDeps> = { cluster: sim, enqueueTask: (task) => void tasks.push(task) };
+  const supervisor = new ProcessSupervisor(deps as ProcessSupervisorDeps);
+  const node = sim.node(1);
+  for (const operation of [1, 10]) {
+    supervisor.expectedFailures.add(node, 'error');
+    node.storage?.failOperation(operation, 'error');
+  }
+  for (const mode of modes) supervisor.killAndRestart(node, mode, /* restartAfterMs */ 60_000);
+  for (const task of tasks) await task();
+  return supervisor.expectedFailures;
+}
+
+test('a crash removes the injected I/O errors, so no start may fail afterwards', async () => {
+  await using sim = await Simulation.start({ seed: 1, ids: [1] });
+  const expected = await killWithPendingErrors(sim, ['power']);
+  assert.equal(expected.isExpectedOpenError(sim.node(1), new EraftError('ERAFT_IO', 'not injected')), false);
+  await sim.start(1);
+});
+
+test('an injected I/O error explains a failed start if a graceful stop has preceded the crash', async () => {
+  await using sim = await Simulation.start({ seed: 1, ids: [1] });
+  const expected = await killWithPendingErrors(sim, ['process', 'power']);
+  await assert.rejects(sim.start(1), (error) => expected.isExpectedOpenError(sim.node(1), error));
 });
