@@ -26,6 +26,7 @@ import type { MembershipChanger } from './members/membership-changer.js';
 import type { NodeReplacer } from './members/node-replacer.js';
 import { hasPendingVoteMove } from './members/pending-vote-moves.js';
 import type { PlacementChanger } from './members/placement-changer.js';
+import { watchForSlowLearner } from './members/slow-learners.js';
 import type { SimulatedNode } from './node.js';
 import type { RunOptions } from './options.js';
 import { type ProcessSupervisor, RESTART_MS } from './process-supervisor.js';
@@ -321,16 +322,17 @@ export class LivenessPhase {
   }
 
   /**
-   * With tiny appends, a leader reads one entry from its disk at a time, which can be slower than the clients write. A
-   * replacement can then catch up only after they have stopped.
+   * A leader reads one append per disk access. With tiny appends, that can be slower than the clients write, and a
+   * learner can then catch up only after they have stopped. Nothing else may keep a change from finishing under load.
    */
   #awaitMembershipChangesUnderLoad(): Promise<void> {
     const { cluster, stepper, membershipChanger, options } = this.#deps;
     const end =
       options.appendBytesMax > TINY_APPEND_BYTES ? Number.POSITIVE_INFINITY : cluster.time.now() + TINY_APPEND_WAIT_MS;
+    const hasSlowLearner = watchForSlowLearner(cluster);
     return stepper.runUntil(
       'all membership changes and joins to finish',
-      () => membershipChanger.isIdle || cluster.time.now() > end,
+      () => membershipChanger.isIdle || (cluster.time.now() > end && hasSlowLearner()),
     );
   }
 

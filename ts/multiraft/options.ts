@@ -16,7 +16,10 @@ function defaultLimits(shares: MemoryShares) {
     inflightMessagesMax: 256,
     /** Their total size, which is half of the send queue. 32 MiB allow 3.3 GB/s at a round-trip time of 10 ms. */
     inflightBytesMax: shares.peerQueues / 4,
-    /** The size of the entries in one append. It bounds how long a vote or heartbeat queues behind an append. */
+    /**
+     * The size of the entries in one append. It bounds how long a vote or heartbeat queues behind an append. A leader
+     * reads one append per disk access, so a tiny value can keep a lagging member from catching up under load.
+     */
     appendBytesMax: 1 * MiB,
     /** The size of the entries that are proposed but not committed. */
     uncommittedBytesMax: 64 * MiB,
