@@ -8,7 +8,10 @@ import { DAMAGE_FAULTS, FAULTS, type FaultName, OPT_IN_FAULTS, SHUTDOWN_FAULTS, 
 export interface RunOptions {
   readonly seed: number;
   readonly nodes: number;
-  /** The faults enabled in this run. Using a subset lets each fault also occur without the others. */
+  /**
+   * The faults enabled in this run. Using a subset lets each fault also occur without the others. A fault that is
+   * listed twice occurs twice as often.
+   */
   readonly faults: readonly FaultName[];
   /** The duration of the safety phase, in which faults are injected. All times are virtual. */
   readonly safetyMs: number;
