@@ -397,6 +397,7 @@ test('a node whose store is discarded between two steps of a digest keeps runnin
   const checking = harness.cluster.check();
   await harness.runFor(3_500);
   damageAndRead(harness, 3);
+  await harness.runFor(LONG_WAIT_MS);
   await harness.runUntilDone(checking);
   await assertRebuilt(harness);
 });
