@@ -122,7 +122,7 @@ export class SimulatedListeners {
 }
 
 /** The part of `net.Server` that the Redis listener uses. */
-class MemoryTcpServer extends EventEmitter {
+export class MemoryTcpServer extends EventEmitter {
   listening = false;
   readonly #sockets = new Set<Duplex>();
 
