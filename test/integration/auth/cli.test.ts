@@ -5,6 +5,10 @@ import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { systemClock } from '../../../ts/base/clock.js';
+import { createLogger } from '../../../ts/base/logger.js';
+import { watchRootTokenFile } from '../../../ts/cli/serve/root-token-file.js';
 import { hashToken } from '../../../ts/proto/users.js';
 import { ROOT_TOKEN } from '../../support/access-control.js';
 import { eraft } from '../../support/cli.js';
@@ -122,10 +126,33 @@ test(
         await eventually(async () => assert.deepEqual(await statuses(), [404, 401]));
         const watch = await get('watch?prefix=a', ROOT_TOKEN);
         writeFileSync(tokenFile, `${newToken}\n`);
+        await server.waitForLog(/root-token-reloaded/);
+        // The kernel chooses a connection's listener thread, so this many reach all threads almost certainly.
+        const answers = await Promise.all(Array.from({ length: 16 }, statuses));
+        assert.deepEqual(answers, Array(16).fill([401, 404]));
         await assert.rejects(watch.text());
-        await eventually(async () => assert.deepEqual(await statuses(), [401, 404]));
       } finally {
         await server.stop();
       }
     }),
 );
+
+test('a new root token applies within two seconds of polling, and is logged only once it applies', () =>
+  withTempDir(async (dir) => {
+    const [tokenFile, newToken] = [join(dir, 'root'), `another-${ROOT_TOKEN}`];
+    writeFileSync(tokenFile, ROOT_TOKEN);
+    const events: unknown[] = [];
+    let elapsedMs = 0;
+    await new Promise<void>((onTimeUp) => {
+      const after = (ms: number, poll: () => void) => {
+        writeFileSync(tokenFile, newToken);
+        elapsedMs += ms;
+        setImmediate(elapsedMs > 2_000 ? onTimeUp : poll);
+        return { cancel: () => undefined };
+      };
+      const apply = async (token: string): Promise<void> => void events.push(await nextTurn(token));
+      const logger = createLogger((_level, _message, fields) => events.push(fields?.event));
+      void watchRootTokenFile(tokenFile, ROOT_TOKEN, apply, logger, { ...systemClock({ keepAlive: false }), after });
+    });
+    assert.deepEqual(events, [newToken, 'root-token-reloaded']);
+  }));

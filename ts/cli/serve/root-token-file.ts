@@ -3,7 +3,7 @@
 import { createReadStream } from 'node:fs';
 import { stat } from 'node:fs/promises';
 import { text } from 'node:stream/consumers';
-import { setTimeout as delay } from 'node:timers/promises';
+import { sleep, systemClock } from '../../base/clock.js';
 import { errorMessage } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
@@ -12,19 +12,23 @@ import { ROOT_TOKEN_LENGTH_MIN, validateToken } from '../../base/token.js';
 const POLL_INTERVAL_MS = 1_000;
 const FILE_BYTES_MAX = 4 * KiB;
 
-/** Calls `onChange` with each new token, for the life of the process. An unusable file leaves the token as it is. */
+/**
+ * Calls `onChange` with each new token, for the life of the process, by the second poll after the change. The reload is
+ * logged once `onChange` has resolved. An unusable file leaves the token as it is.
+ */
 export async function watchRootTokenFile(
   path: string,
   initial: string,
-  onChange: (token: string) => void,
+  onChange: (token: string) => Promise<void>,
   logger: Logger,
+  clock = systemClock({ keepAlive: false }),
 ): Promise<void> {
   // A pipe can be read only once, and opening it again may block.
   if ((await stat(path).catch(() => undefined))?.isFile() === false) return;
   let [current, lastRead] = [initial, initial];
   let lastProblem: string | undefined;
   for (;;) {
-    await delay(POLL_INTERVAL_MS, undefined, { ref: false });
+    await sleep(clock, POLL_INTERVAL_MS);
     try {
       const previous = lastRead;
       lastRead = (await text(createReadStream(path, { end: FILE_BYTES_MAX }))).trim();
@@ -34,7 +38,7 @@ export async function watchRootTokenFile(
       lastProblem = undefined;
       if (token === current) continue;
       current = token;
-      onChange(token);
+      await onChange(token);
       logger.info('reloaded the root token', { event: 'root-token-reloaded' });
     } catch (error) {
       const reason = errorMessage(error);

@@ -115,11 +115,15 @@ export class UserHandler {
     return this.#accounts?.isUsable ?? true;
   }
 
-  /** Replaces the root token, and closes the connections that use the previous one. */
-  setRootToken(token: string): void {
+  /**
+   * Replaces the root token, and closes the connections that use the previous one. Resolves when each listener thread
+   * has done the same, or has exited.
+   */
+  async setRootToken(token: string): Promise<void> {
     if (this.#accounts === undefined) return;
     this.#accounts.setRootToken(token);
     this.#onAccountsChanged(this.#accounts);
+    await Promise.all(this.#subscribers.values());
   }
 
   /**
