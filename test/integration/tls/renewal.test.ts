@@ -1,13 +1,13 @@
 // Tests reloading of TLS files while a node is running. The node polls the files, and loads them once two polls in a
 // row have read the same content.
 import assert from 'node:assert/strict';
-import { once } from 'node:events';
+import { EventEmitter, once } from 'node:events';
 import { rename, rm, symlink } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe } from 'node:test';
 import { connect } from 'node:tls';
 import { systemClock } from '../../../ts/base/clock.js';
-import { type Logger, SILENT_LOGGER } from '../../../ts/base/logger.js';
+import { createLogger, type Logger, SILENT_LOGGER } from '../../../ts/base/logger.js';
 import { Client } from '../../../ts/client.js';
 import { loadTls } from '../../../ts/tls/load.js';
 import { parseHostPort } from '../../../ts/transport/address.js';
@@ -24,7 +24,6 @@ import {
   UNTRUSTED_CA,
   writePemFiles,
 } from '../../support/certificates.js';
-import { eventually } from '../../support/eventually.js';
 import { goldenFile } from '../../support/golden.js';
 import { HTTP_BACKENDS } from '../../support/http.js';
 import { freePort } from '../../support/ports.js';
@@ -90,7 +89,9 @@ describe('renewal', { concurrency: true }, () => {
         return pems.cert;
       };
       await installVersion('0');
-      const store = await open({ dir: join(dir, 'data'), tls: pemPathsIn(join(dir, 'now')) });
+      const log = new EventEmitter();
+      const logger = createLogger((_level, _message, fields) => log.emit(String(fields?.event)));
+      const store = await open({ dir: join(dir, 'data'), tls: pemPathsIn(join(dir, 'now')), logger });
       const { address, redisAddress = '' } = await store.serve({
         listen: ANY_LOCAL_PORT,
         redisListen: ANY_LOCAL_PORT,
@@ -100,10 +101,9 @@ describe('renewal', { concurrency: true }, () => {
       const states: string[] = [];
       client.on('state', (state) => states.push(state));
       for (const version of ['1', '2']) {
-        const cert = await installVersion(version);
-        await pollUntil(async () => (await fetchServerCert(redisAddress)) === cert);
-        // Another listener thread may still be reopening its port, which resets new connections.
-        await eventually(async () => assert.equal(await fetchServerCert(address), cert));
+        // The reload is logged once all listener threads have adopted the certificate.
+        const [cert] = await Promise.all([installVersion(version), once(log, 'tls-reloaded')]);
+        for (const listener of [redisAddress, address]) assert.equal(await fetchServerCert(listener), cert);
         await client.put('a', version);
       }
       // The client never reconnected.
