@@ -34,6 +34,8 @@ export interface AuthNode {
    * @param request - The method, the path and an optional body, separated by spaces.
    */
   httpRequest(token: string | undefined, request: string): Promise<HttpResponse>;
+  /** Resolves when each listener thread has finished its current turn, and has received the node's earlier messages. */
+  syncListeners(): Promise<void>;
   /** Resolves when the listeners know the new time. */
   advanceClock(ms: number): Promise<void>;
 }
@@ -99,12 +101,16 @@ export function authNodeTest(
         const [method = '', path = '', body = ''] = request.split(' ');
         return http(port, path, { method, body, headers: bearerHeader(token) });
       },
+      async syncListeners() {
+        // Every thread answers for the metrics.
+        if (LISTENER_THREADS > 0) await node.httpRequest(ROOT_TOKEN, 'GET /metrics');
+      },
       async advanceClock(ms) {
         now += ms;
         if (LISTENER_THREADS === 0) return;
-        // The threads get the time with the node's next state. All have received that once they answer for the metrics.
+        // The threads get the time with the node's next state.
         await delay(STATE_INTERVAL_MS);
-        await node.httpRequest(ROOT_TOKEN, 'GET /metrics');
+        await node.syncListeners();
       },
     };
     try {

@@ -2,19 +2,17 @@
 // clients. The permission `read: ['']` covers all keys, because every key has the empty prefix.
 import assert from 'node:assert/strict';
 import type { Socket } from 'node:net';
-import { mock, test } from 'node:test';
+import { test } from 'node:test';
 import { systemClock } from '../../../ts/base/clock.js';
 import { LIMITS } from '../../../ts/base/limits.js';
 import { FairShare, Quota, WORK_PER_REQUEST } from '../../../ts/kv/auth/quota.js';
 import { COMMAND, type Command, CommandBuffer, createCommand } from '../../../ts/proto/command-batch.js';
 import { encodeHello } from '../../../ts/proto/connection-frames.js';
 import { authNodeTest, bearerHeader, createUserWithToken, HOUR_MS, ROOT_TOKEN } from '../../support/access-control.js';
+import { chargesOf } from '../../support/charges.js';
 import { connectRaw, LISTENER_THREADS, occupyRequestMemory, TestWebSocket } from '../../support/http.js';
 import { sendInlineCommands } from '../../support/redis.js';
 import { decodeResponse, type WriteOptions, writeFrame } from '../../support/simulated/frames.js';
-
-/** For tests that mock a method, which listener threads would not see. */
-const mockingTest: typeof authNodeTest = LISTENER_THREADS === 0 ? authNodeTest : () => undefined;
 
 const waitForClose = (socket: Socket): Promise<unknown> => new Promise((done) => socket.resume().once('close', done));
 
@@ -63,14 +61,8 @@ authNodeTest("the work of a script counts towards its user's request quota", asy
   assert.equal(await unlimited.eval('return 1', 0), 1);
 });
 
-mockingTest("range deletions and appends count towards their user's request quota by their work", async (node) => {
-  const charges = mock.method(Quota.prototype, 'charge');
-  using _ = { [Symbol.dispose]: () => charges.mock.restore() };
-  const requestsChargedFor = async (call: () => Promise<unknown>): Promise<number> => {
-    charges.mock.resetCalls();
-    await call();
-    return charges.mock.calls.reduce((sum, { arguments: [requests] }) => sum + requests, 0);
-  };
+authNodeTest("range deletions and appends count towards their user's request quota by their work", async (node) => {
+  const requestsChargedFor = async (call: () => Promise<unknown>) => (await chargesOf(node, call)).requests;
   await Promise.all(Array.from({ length: 2_560 }, (_, i) => node.store.put(`k${i}`, '')));
   await node.store.put('large', 'x'.repeat(10 * WORK_PER_REQUEST));
   const token = await createUserWithToken(node.store, 'ada', { write: [''], limits: { requestsPerSecond: 1_000 } });
@@ -89,9 +81,7 @@ mockingTest("range deletions and appends count towards their user's request quot
   assert.equal(await requestsChargedFor(batch), 5 + 10);
 });
 
-mockingTest('a batch that is repeated with other commands cannot refund the request quota', async (node) => {
-  const charges = mock.method(Quota.prototype, 'charge');
-  using _ = { [Symbol.dispose]: () => charges.mock.restore() };
+authNodeTest('a batch that is repeated with other commands cannot refund the request quota', async (node) => {
   const token = await createUserWithToken(node.store, 'eve', { write: [''], limits: { requestsPerSecond: 10 } });
   const socket = await TestWebSocket.open(node.port, '/v1/ws', bearerHeader(token));
   socket.send(encodeHello({ versionMin: 2, versionMax: 2, features: 0n, client: '' }));
@@ -107,9 +97,11 @@ mockingTest('a batch that is repeated with other commands cannot refund the requ
     }
   };
   const session = await write(createCommand(COMMAND.register, ''), { session: 0 });
-  await write(createCommand(COMMAND.increment, 'n', '', { by: -1e15 }), { session, sequence: 1 });
-  await write(createCommand(COMMAND.append, 'n'), { session, sequence: 1 });
-  assert.equal(Math.min(...charges.mock.calls.map(({ arguments: [requests] }) => requests)), 0);
+  const { requests, refundedRequests } = await chargesOf(node, async () => {
+    await write(createCommand(COMMAND.increment, 'n', '', { by: -1e15 }), { session, sequence: 1 });
+    await write(createCommand(COMMAND.append, 'n'), { session, sequence: 1 });
+  });
+  assert.deepEqual([requests, refundedRequests], [2, 0]);
 });
 
 authNodeTest("a user's pipelined scripts keep their order among other commands while they wait", async (node) => {

@@ -1,6 +1,6 @@
 // Runs a hostile user beside a normal one, for the queues and loops in docs/internals/redis-listener.md.
 import assert from 'node:assert/strict';
-import { mock, test } from 'node:test';
+import { test } from 'node:test';
 import type { Redis } from 'ioredis';
 import { MiB } from '../../../ts/base/limits.js';
 import { FairShare } from '../../../ts/kv/auth/quota.js';
@@ -9,6 +9,7 @@ import { ShardReads } from '../../../ts/server/redis/shard-reads.js';
 import { StreamSlots } from '../../../ts/server/redis/stream-slots.js';
 import { TimeSlicer } from '../../../ts/server/redis/time-slicer.js';
 import { type AuthNode, authNodeTest, createUserWithToken, ROOT_TOKEN } from '../../support/access-control.js';
+import { chargesOf } from '../../support/charges.js';
 import { LISTENER_THREADS } from '../../support/http.js';
 import { collectMessages, redisTest, sendInlineCommands } from '../../support/redis.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
@@ -98,23 +99,20 @@ authNodeTest(
   async (node) => {
     const serveNormalUser = await normalUser(node);
     const token = await createUserWithToken(node.store, 'eve', { write: [''], monitor: true });
-    const charges = mock.method(FairShare.prototype, 'chargeWork').mock;
     for (const [name, { prepare, run, is }] of Object.entries(ATTACKS)) {
       const clients: Redis[] = [];
       const connect = (): Redis => clients[clients.push(node.redis(token)) - 1] ?? assert.fail();
       await prepare?.(connect);
-      charges.resetCalls();
-      const attack = run(connect(), connect);
-      await Promise.all([
-        is === 'refused' ? assert.rejects(attack, /^ReplyError: ERR /, name) : attack,
-        serveNormalUser(),
-      ]);
-      const work = charges.calls.reduce((sum, call) => sum + call.arguments[0], 0);
-      // The mock does not see the charges of listener threads.
-      assert.ok(is === 'refused' || LISTENER_THREADS > 0 || work >= MiB, `${name} was charged ${work}`);
+      const { work } = await chargesOf(node, () => {
+        const attack = run(connect(), connect);
+        return Promise.all([
+          is === 'refused' ? assert.rejects(attack, /^ReplyError: ERR /, name) : attack,
+          serveNormalUser(),
+        ]);
+      });
+      if (is === 'charged') assert.ok(work >= MiB, `${name} was charged ${work}`);
       for (const client of clients) client.disconnect();
     }
-    charges.restore();
   },
 );
 
