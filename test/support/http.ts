@@ -23,6 +23,9 @@ import { DEFAULT_SERVER_LIMITS, type ServerLimits } from '../../ts/server/limits
 /** The number of listener threads of a server, unless its test sets one. See `with-listener-threads.ts`. */
 export const LISTENER_THREADS = Number(process.env.ERAFT_LISTENER_THREADS ?? 0);
 
+/** Returns the options of a test that is skipped, for `reason`, if servers have listener threads. */
+export const skipWithThreads = (reason: string) => ({ skip: LISTENER_THREADS > 0 && reason });
+
 /**
  * Every server test runs on both backends: `uws` is uWebSockets.js, and `ws` is `node:http` with the `ws` package.
  * uWebSockets.js is optional for users, but the test runner provides it in ERAFT_UWS_MODULE.

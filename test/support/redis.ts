@@ -6,8 +6,8 @@ import type { StoreEnvironment } from '../../ts/embed/store.js';
 import type { Tuning } from '../../ts/embed/tuning.js';
 import type { Store } from '../../ts/index.js';
 import { parseHostPort } from '../../ts/transport/address.js';
-import { LISTENER_THREADS } from './http.js';
-import { storeTest } from './stores.js';
+import { skipWithThreads } from './http.js';
+import { type OpenStore, storeTest } from './stores.js';
 
 export const HOST = '127.0.0.1';
 
@@ -28,8 +28,7 @@ export function redisTest(
   body: (fixture: RedisFixture) => Promise<void>,
   options: { tuning?: Tuning; environment?: StoreEnvironment } = {},
 ): void {
-  if (options.environment?.access !== undefined && LISTENER_THREADS > 0) return; // threads cannot share a function
-  storeTest(name, async (open) => {
+  const run = async (open: OpenStore): Promise<void> => {
     const store = await open({ tuning: options.tuning }, options.environment);
     await store.ready();
     const { address, redisAddress = '' } = await store.serve({
@@ -49,7 +48,12 @@ export function redisTest(
     } finally {
       for (const client of clients) client.disconnect();
     }
-  });
+  };
+  storeTest(
+    name,
+    run,
+    options.environment?.access && skipWithThreads('listener threads cannot share an access policy'),
+  );
 }
 
 /** Sends all lines in one write on a new connection, and returns all replies with each CRLF replaced by a space. */

@@ -1,4 +1,4 @@
-import { type TestContext, test } from 'node:test';
+import { type TestContext, type TestOptions, test } from 'node:test';
 import type { StoreEnvironment } from '../../ts/embed/store.js';
 import { Store, type StoreOptions } from '../../ts/index.js';
 import { TEST_TIMEOUT_MS, withTempDir } from './directories.js';
@@ -8,8 +8,12 @@ export type OpenStore = (options?: Partial<StoreOptions>, environment?: StoreEnv
 /**
  * Registers a test with a temporary data directory. All stores that the test opens with `open` are closed afterwards.
  */
-export function storeTest(name: string, body: (open: OpenStore, dir: string, t: TestContext) => Promise<void>): void {
-  test(name, { timeout: TEST_TIMEOUT_MS }, (t) =>
+export function storeTest(
+  name: string,
+  body: (open: OpenStore, dir: string, t: TestContext) => Promise<void>,
+  testOptions: TestOptions = {},
+): void {
+  test(name, { timeout: TEST_TIMEOUT_MS, ...testOptions }, (t) =>
     withTempDir(async (dir) => {
       const stores: Store[] = [];
       const open: OpenStore = async (options, environment) => {

@@ -8,7 +8,7 @@ import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { Duplex } from 'node:stream';
-import { mock, test } from 'node:test';
+import { mock, type TestContext, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { connect as connectTls, createSecureContext, type TLSSocket } from 'node:tls';
 import { KiB, MiB } from '../../../ts/base/limits.js';
@@ -30,7 +30,7 @@ import { parseHostPort } from '../../../ts/transport/address.js';
 import { ROOT_TOKEN, SMALL_STORE_OPTIONS } from '../../support/access-control.js';
 import { ca, issueNodeCert, writePemFiles } from '../../support/certificates.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../../support/directories.js';
-import { HTTP_BACKENDS, LISTENER_THREADS } from '../../support/http.js';
+import { HTTP_BACKENDS, LISTENER_THREADS, skipWithThreads } from '../../support/http.js';
 import { freePort } from '../../support/ports.js';
 
 type Listener = 'http' | 'redis' | 'peer';
@@ -58,6 +58,7 @@ interface HostileClient {
 }
 
 const host = '127.0.0.1';
+const COUNTS_TURNS = skipWithThreads('a test cannot observe the turns of listener threads');
 const pems = await issueNodeCert(1);
 const secureContext = createSecureContext({ ca, ciphers: 'TLS_AES_256_GCM_SHA384' });
 
@@ -500,7 +501,7 @@ async function runHostileClient(
 }
 
 /** The node closes each connection that it has accepted in vain. Those that it never accepts are reset instead. */
-async function runConnectionBurst(dial: Dial): Promise<void> {
+async function runConnectionBurst(dial: Dial, t: TestContext): Promise<void> {
   const held = await dialMany(dial, FEW_SOCKETS.socketsMax);
   for (const socket of held) await exchange(socket, HEALTH, /ok\n$/); // shows that a thread has accepted it
   const { remotePort: port = 0 } = held[0] as Socket;
@@ -511,7 +512,9 @@ async function runConnectionBurst(dial: Dial): Promise<void> {
     }),
   );
   const accepted = wereReset.filter((wasReset) => !wasReset).length;
-  assert.ok(LISTENER_THREADS > 0 || accepted <= STEPS_PER_TURN + 1, `${accepted} connections`);
+  await t.test('a full port accepts a bounded number of connections per turn', COUNTS_TURNS, () =>
+    assert.ok(accepted <= STEPS_PER_TURN + 1, `${accepted} connections`),
+  );
   for (const socket of held) assert.match(await exchange(socket, HEALTH, /ok\n$/), /^HTTP\/1.1 200/);
   for (const socket of held) await once(socket.end().resume(), 'close');
   await assertWrites(await dial('http'), await dial('redis'));
@@ -558,7 +561,7 @@ async function runUserBurst(dial: Dial, connections: number, requests: string): 
   assert.equal(countSuccesses(responses.join('')), 2 * connections);
 }
 
-async function runChunkedPutDuringFlood(dial: Dial): Promise<void> {
+async function runChunkedPutDuringFlood(dial: Dial, t: TestContext): Promise<void> {
   const [user, flooders] = [await dial('http'), await dialMany(dial, 8)];
   for (const socket of flooders) flood(HEALTH)(socket.resume());
   const head = request('PUT /v1/kv/a', AUTHORIZATION, 'Transfer-Encoding: chunked');
@@ -566,7 +569,10 @@ async function runChunkedPutDuringFlood(dial: Dial): Promise<void> {
   const response = await exchange(user, `${head}80000\r\n${'a'.repeat(512 * KiB)}\r\n0\r\n\r\n`, /\r\n\r\n/);
   assert.equal(countSuccesses(response), 1);
   assert.doesNotMatch(response, /connection: close/i);
-  assert.ok(monitor.turnsPerBodyMax < 64, `${monitor.turnsPerBodyMax} turns`);
+  const turns = monitor.turnsPerBodyMax;
+  await t.test('a flood does not slow down a chunked body', COUNTS_TURNS, () =>
+    assert.ok(turns < 64, `${turns} turns`),
+  );
 }
 
 async function runPipelinesInSequence(dial: Dial): Promise<void> {
@@ -585,7 +591,8 @@ async function runHalfClose(dial: Dial): Promise<void> {
   }
 }
 
-async function runAuthWithoutTimeSlice(dial: Dial): Promise<void> {
+async function runAuthWithoutTimeSlice(dial: Dial, t: TestContext): Promise<void> {
+  if (LISTENER_THREADS > 0) return t.skip('a test cannot use up the time slice of a listener thread');
   const socket = await dial('redis', /* skipsTls */ true);
   const tls = startTls(socket);
   await once(tls, 'secureConnect');
@@ -609,17 +616,17 @@ for (const hasTls of [false, true])
       const run = (
         server: BackendKind,
         name: string,
-        body: (dial: Dial, signal: AbortSignal) => Promise<void>,
+        body: (dial: Dial, t: TestContext) => Promise<void>,
         limits?: Partial<ServerLimits>,
       ) =>
-        context.test(`${server}: ${name}`, { timeout: TEST_TIMEOUT_MS }, ({ signal }) =>
-          withServer(testNode, server, limits, (dial) => body(dial, signal)),
+        context.test(`${server}: ${name}`, { timeout: TEST_TIMEOUT_MS }, (t) =>
+          withServer(testNode, server, limits, (dial) => body(dial, t)),
         );
       try {
         for (const server of HTTP_BACKENDS)
           for (const client of clientsFor({ server, hasTls })) {
             const name = `a client that ${client.name} causes bounded work on the ${client.listener} port`;
-            await run(server, name, (dial, signal) => runHostileClient(client, server, dial, signal), client.limits);
+            await run(server, name, (dial, t) => runHostileClient(client, server, dial, t.signal), client.limits);
           }
         for (const server of HTTP_BACKENDS)
           await run(server, 'short pipelines of many users are answered', (dial) => runUserBurst(dial, 200, WHOAMI));
@@ -634,11 +641,11 @@ for (const hasTls of [false, true])
         if (!hasTls)
           await run(
             'uws',
-            'a full port accepts a bounded number of connections per turn',
+            'a burst of connections to a full port does not affect the open ones',
             runConnectionBurst,
             FEW_SOCKETS,
           );
-        await run('ws', 'a flood does not slow down the chunked body of a user', runChunkedPutDuringFlood);
+        await run('ws', 'the chunked body of a user arrives during a flood', runChunkedPutDuringFlood);
         await run('ws', 'a pipeline is answered completely after the client half-closes', runHalfClose);
         await run('ws', 'a Redis pipeline that begins with AUTH is not limited', runRedisPipeline);
         await run('ws', 'a long HTTP pipeline is answered completely and in order', runHttpPipeline);
