@@ -1,8 +1,9 @@
 // Runs the programs that the build and the tests need.
 import { spawn, spawnSync } from 'node:child_process';
-import { realpathSync } from 'node:fs';
+import { realpathSync, writeFileSync } from 'node:fs';
 import { constants, homedir } from 'node:os';
 import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { CACHE, ROOT, TARGET } from './paths.mjs';
 
@@ -39,6 +40,33 @@ export function spawnGroup(program, args, { cwd = ROOT, env, signal = 'SIGKILL',
   };
   process.setMaxListeners(0).on('exit', killGroup);
   return child.on('exit', killGroup).on('close', () => process.off('exit', killGroup));
+}
+
+/**
+ * Like `spawnGroup`, but the program and its children get almost no CPU time while other processes want it.
+ *
+ * @param options.foreground - Once this promise has resolved, they regain their share, if the system has autogroups.
+ */
+export function spawnInBackground(program, args, { foreground, ...options }) {
+  // Linux treats a core that runs only threads with the idle policy as free, when it chooses one for a woken thread.
+  const idlePolicy = succeeds('chrt --idle 0 true') ? ['chrt', '--idle', '0'] : [];
+  const child = spawnGroup('nice', ['-n', '19', ...idlePolicy, program, ...args], options);
+  void setSessionNiceness(child, 19)
+    .then(() => foreground)
+    .then(() => setSessionNiceness(child, 0));
+  return child;
+}
+
+/** With autogroups, Linux first divides the CPU time among sessions, and each child of `spawnGroup` starts a session. */
+async function setSessionNiceness(child, niceness) {
+  while (child.exitCode === null && child.signalCode === null) {
+    try {
+      return writeFileSync(`/proc/${child.pid}/autogroup`, String(niceness));
+    } catch (error) {
+      if (error.code !== 'EAGAIN') return; // the system has no autogroups
+      await delay(100); // users other than root may make one change in this time
+    }
+  }
 }
 
 /**

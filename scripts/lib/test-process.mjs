@@ -8,7 +8,7 @@ import { createInterface } from 'node:readline';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { inspect } from 'node:util';
-import { spawnGroup } from './commands.mjs';
+import { spawnGroup, spawnInBackground } from './commands.mjs';
 import { compiledPath } from './paths.mjs';
 
 /** After this time, a test file or a cargo command is considered to hang, and is killed. */
@@ -25,19 +25,27 @@ export class TestProcess {
   #isRunning = true;
   #child;
   #timeout;
+  #foreground;
   #events = new EventEmitter();
   #results = [];
   #output = '';
   #isClosing = false;
   #hasFailed = false;
 
-  /** @param options.name - Runs only the tests whose name contains this text. */
-  constructor({ name, env, timeout = WATCHDOG_MS }) {
+  /**
+   * @param options.name - Runs only the tests whose name contains this text.
+   * @param options.foreground - A promise for other work. The process then gets only the CPU time that is left over, so
+   *   its timeout starts when that work has ended.
+   */
+  constructor({ name, env, foreground, timeout = WATCHDOG_MS }) {
     const names = name === undefined ? [] : [name, END_OF_FILE];
     const patterns = names.map((each) => `--test-name-pattern=${each.replaceAll(/[^\w ]/g, '\\$&')}`);
-    const args = ['--enable-source-maps', `--test-reporter=${import.meta.url}`, ...patterns, import.meta.filename];
+    const args = [`--test-reporter=${import.meta.url}`, ...patterns, import.meta.filename];
     this.#timeout = timeout;
-    this.#child = spawnGroup(process.execPath, args, { env });
+    this.#foreground = foreground;
+    this.#child = foreground
+      ? spawnInBackground(process.execPath, args, { env, foreground })
+      : spawnGroup(process.execPath, args, { env });
     this.#child.stdin.on('error', () => undefined); // the close event reports why
     for (const input of [this.#child.stdout, this.#child.stderr])
       createInterface({ input }).on('line', (line) => this.#onLine(line));
@@ -64,8 +72,10 @@ export class TestProcess {
   }
 
   async #nextResults() {
+    const results = this.#isRunning ? once(this.#events, 'results') : undefined;
+    await Promise.race([results, this.#foreground]);
     const watchdog = setTimeout(() => this.#child.kill('SIGKILL'), this.#timeout);
-    if (this.#isRunning) await once(this.#events, 'results');
+    await results;
     clearTimeout(watchdog);
     return this.#results.splice(0);
   }
@@ -118,6 +128,8 @@ function resultOf(type, { name, skip, todo, nesting, details, message }) {
 }
 
 async function runFilesFromInput() {
+  // Each worker would inherit `--enable-source-maps`, and take half as long again to start.
+  process.setSourceMapsEnabled(true);
   if (process.env.ERAFT_LISTENER_THREADS)
     await import(pathToFileURL(compiledPath('test/support/with-listener-threads.ts')).href);
   for await (const path of createInterface({ input: process.stdin })) {

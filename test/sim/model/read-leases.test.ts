@@ -43,7 +43,7 @@ const UNSAFE = {
 
 /** Builds the verifier of a model, runs it, and returns its report. */
 function verify(t: TestContext, model: string, macros = '', optimization = '-O0'): string {
-  const options = { cwd: makeTempDir(t), encoding: 'utf8', timeout: 240_000 } as const;
+  const options = { cwd: makeTempDir(t), encoding: 'utf8' } as const;
   const defines = (macros.match(/\S+/g) ?? []).map((macro) => `-D${macro}`);
   execFileSync('spin', [...defines, '-a', join(ROOT, 'test/sim/model', `${model}.pml`)], options);
   execFileSync('gcc', ['-w', optimization, '-DSAFETY', '-DNOREDUCE', '-o', 'pan', 'pan.c'], options);
