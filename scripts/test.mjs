@@ -10,6 +10,7 @@ import {
   levelFor,
   missingRequirements,
   runsInVirtualTime,
+  SLOW_TIERS,
   TEST_FILES,
   TIERS,
 } from '../test/tiers.mjs';
@@ -23,6 +24,7 @@ const USAGE = `usage: npm test -- [PATTERN...] [options]
                 tests whose name contains it (default: the quick tier)
   --name TEXT   in the files that PATTERN selects, run only the tests whose name contains TEXT
   --tier NAME   run a tier: ${Object.keys(TIERS).join(', ')}
+  --slow-tiers  print the tiers that CI runs after the quick one, as JSON
   --update      rewrite the golden files and transcripts instead of comparing them
 
 ERAFT_SEED=N changes the seed of every randomized test (default: 1).
@@ -32,6 +34,7 @@ If CI is set, a test file that needs a missing tool fails instead of being skipp
 const OPTIONS = {
   name: { type: 'string' },
   tier: { type: 'string', multiple: true },
+  'slow-tiers': { type: 'boolean' },
   update: { type: 'boolean' },
   help: { type: 'boolean', short: 'h' },
 };
@@ -40,7 +43,15 @@ const FAILURE_EXCERPT_CHARACTERS = 1_200;
 
 const print = (line) => process.stdout.write(`${line}\n`);
 const seconds = (ms) => `${(ms / 1000).toFixed(1)} s`;
+const table = (durations) => durations.map(({ title, ms }) => `${seconds(ms).padStart(9)}  ${title}`).join('\n');
+const describe = (error) => (error instanceof Failure ? `${error.output}\n${error.message}` : error.stack);
 const sumOf = (pattern, output) => [...output.matchAll(pattern)].reduce((sum, [, count]) => sum + Number(count), 0);
+
+/** Returns the variables that have a value, as a shell sets them. */
+function assignments(env) {
+  const variables = Object.entries(env).filter(([, value]) => value);
+  return variables.map(([variable, value]) => `${variable}=${value}`).join(' ');
+}
 
 /** Runs the steps of tiers, and counts their results. */
 class TestRun {
@@ -51,6 +62,7 @@ class TestRun {
   #failures = [];
   #skipped = [];
   #durations = [];
+  #partDurations = [];
   #verbose;
 
   /** @param verbose - Prints a line for each test, and not only for each step. */
@@ -61,7 +73,7 @@ class TestRun {
   /** Runs `work`, which counts as one result. Returns whether it passed. */
   async check(title, work) {
     const { error } = await this.#step(title, work);
-    if (error) this.#fail(title, error instanceof Failure ? `${error.output}\n${error.message}` : error.stack);
+    if (error) this.#fail(title, describe(error));
     else this.#passedChecks++;
     return !error;
   }
@@ -82,27 +94,46 @@ class TestRun {
     if (error) this.#fail(title, `${details}\n${error.message}`, sumOf(/^test result: .* (\d+) failed/gm, output));
   }
 
-  /** Runs test files in the given order, by default one on each core. */
-  async files(sources, { name, env, timeout, workers = availableParallelism() } = {}) {
+  /**
+   * Runs test files in the given order, by default one on each core.
+   *
+   * @param options.foreground - Runs the files in the background of this promise's work; see `TestProcess`.
+   */
+  async files(sources, { name, env, timeout, foreground, workers = availableParallelism() } = {}) {
+    const note = `${env ? ` with ${assignments(env)}` : ''}${foreground ? ' in the background' : ''}`;
     const runnable = sources.filter((source) => this.#canRun(source));
     const idle = [];
     await forEachConcurrently(runnable, workers, async (source) => {
       const started = performance.now();
       const runner =
         (runsInVirtualTime(source) && idle.pop()) ||
-        new TestProcess({ name, timeout, env: { ...environmentOf(source), ...env } });
+        new TestProcess({ name, timeout, foreground, env: { ...environmentOf(source), ...env } });
       const results = await runner.run(source);
       if (runsInVirtualTime(source) && runner.isReusable) idle.push(runner);
       else results.push(...(await runner.close()));
       if (results.length === 0 && name === undefined) results.push({ name: 'the file', error: 'It has no test.' });
-      this.#stepEnded(
-        source,
-        started,
-        results.every(({ error }) => error === undefined),
-      );
+      const passed = results.every(({ error }) => error === undefined);
+      // The duration of a file in the background says little about its cost.
+      this.#stepEnded(`${source}${note}`, started, passed, { isRanked: !foreground });
       for (const result of results) this.#count(source, result, env);
     });
     for (const runner of idle) for (const { name, error } of await runner.close()) this.#fail(name, error);
+  }
+
+  /** Reports a file or an npm script as left out. */
+  skip(title, reason) {
+    this.#skipped.push(`${title}: ${reason}`);
+  }
+
+  /** Runs one part of a tier, whose duration the summary shows. An error in the part counts as a failure. */
+  async timed(title, work) {
+    const started = performance.now();
+    try {
+      await work();
+    } catch (error) {
+      this.#fail(title, describe(error));
+    }
+    this.#partDurations.push({ title, ms: performance.now() - started });
   }
 
   /** Runs `work`, and fails unless that runs at least one test. */
@@ -116,8 +147,9 @@ class TestRun {
   report() {
     if (!this.#verbose) {
       const slowest = this.#durations.sort((a, b) => b.ms - a.ms).slice(0, 10);
-      print(`\nSlowest steps:\n${slowest.map(({ title, ms }) => `${seconds(ms).padStart(9)}  ${title}`).join('\n')}`);
+      print(`\nSlowest steps:\n${table(slowest)}`);
     }
+    if (this.#partDurations.length > 0) print(`\nTiers:\n${table(this.#partDurations)}`);
     if (this.#skipped.length > 0) print(`\nSkipped:\n  ${this.#skipped.join('\n  ')}`);
     if (this.#failures.length > 0) print(`\nFailed (details above):\n  ${this.#failures.join('\n  ')}`);
     print(`\nFinished in ${seconds(performance.now() - this.#started)}.`);
@@ -127,13 +159,12 @@ class TestRun {
 
   #count(source, { name, error, skip, isTopLevel }, env) {
     if (this.#verbose && !skip) print(`    ${error === undefined ? '✔' : '✖'} ${name}`);
-    if (skip) this.#skipped.push(`${source}: ${name}: ${skip}`);
+    if (skip) this.skip(`${source}: ${name}`, skip);
     else if (error === undefined) this.#passedTests++;
     else {
-      const variables = Object.entries({ ERAFT_SEED: process.env.ERAFT_SEED, ...env }).filter(([, value]) => value);
-      const prefix = variables.map(([variable, value]) => `${variable}=${value} `).join('');
+      const command = `${assignments({ ERAFT_SEED: process.env.ERAFT_SEED, ...env })} npm test`.trimStart();
       const filter = isTopLevel ? ` --name '${name.replaceAll("'", "'\\''")}'` : '';
-      this.#fail(`${source}: ${name}`, `${error}\nreplay: ${prefix}npm test -- ${source}${filter}`);
+      this.#fail(`${source}: ${name}`, `${error}\nreplay: ${command} -- ${source}${filter}`);
     }
   }
 
@@ -147,9 +178,9 @@ class TestRun {
     return result;
   }
 
-  #stepEnded(title, started, passed) {
+  #stepEnded(title, started, passed, { isRanked = true } = {}) {
     const ms = performance.now() - started;
-    this.#durations.push({ title, ms });
+    if (isRanked) this.#durations.push({ title, ms });
     print(`  ${passed ? 'ok  ' : 'FAIL'}  ${title} (${seconds(ms)})`);
   }
 
@@ -168,7 +199,7 @@ class TestRun {
     const text = `needs ${missing.join(', ')} (see "Tools for the slower tiers" in CONTRIBUTING.md)`;
     print(`  ${process.env.CI ? 'FAIL' : 'skip'}  ${title} ${text}`);
     if (process.env.CI) this.#fail(title, text);
-    else this.#skipped.push(`${title} ${text}`);
+    else this.skip(title, text);
     return false;
   }
 }
@@ -189,6 +220,7 @@ async function runSelection(tests, { pattern, files, name, includesRust }) {
 await runAsScript(import.meta, async (args) => {
   const { values, positionals: patterns } = parseArgs({ args, options: OPTIONS, allowPositionals: true });
   if (values.help) return void process.stdout.write(USAGE);
+  if (values['slow-tiers']) return void print(JSON.stringify(SLOW_TIERS));
   const tiers = values.tier ?? (patterns.length > 0 ? [] : ['quick']);
   const unknown = tiers.find((tier) => !Object.hasOwn(TIERS, tier));
   if (unknown !== undefined) throw new Failure(`there is no tier "${unknown}"\n\n${USAGE}`);

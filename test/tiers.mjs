@@ -5,14 +5,17 @@
 //   integration, e2e   real time, sockets and processes
 //   nightly            tests that take several minutes, or that download the libraries of other languages
 //
-// The steps of a tier run one after another, so a test in real time never shares the cores with a compiler.
+// A test in real time never shares the cores with a compiler. When several tiers run together, the files in virtual time
+// run in the background, at the lowest priority, and use the CPU time in which the others wait.
 import { readdirSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { build, outdatedLoaderFiles } from '../scripts/build.mjs';
 import { Failure, run, runPackage, succeeds } from '../scripts/lib/commands.mjs';
 import { ROOT } from '../scripts/lib/paths.mjs';
+import { WATCHDOG_MS } from '../scripts/lib/test-process.mjs';
 import { findUwsModule } from '../scripts/lib/uws.mjs';
+import { NIGHTLY_ONLY } from './nightly-only.mjs';
 
 const DIRECTORIES = ['unit', 'sim', 'smoke', 'integration', 'e2e', 'nightly'];
 
@@ -68,7 +71,8 @@ export function environmentOf(file) {
 
 /** Returns the level of packages (scripts/lib/packages.mjs) that some tiers and some files need. */
 export function levelFor(tiers, files) {
-  const areTiersQuick = tiers.every((tier) => ['quick', 'rust', 'sim'].includes(tier));
+  // `ci` installs the other packages itself, after the quick tier.
+  const areTiersQuick = tiers.every((tier) => ['quick', 'rust', 'sim', 'ci'].includes(tier));
   const areFilesQuick = files.every((file) => runsInVirtualTime(file) || isWithin(file, 'smoke'));
   return areTiersQuick && areFilesQuick ? 'quick' : 'slow';
 }
@@ -99,64 +103,127 @@ function lint(tests) {
   ]);
 }
 
+/** The tiers that `.ci/run` and .github/workflows/ci.yml run after the quick one. */
+export const SLOW_TIERS = ['rust', 'sim', 'integration', 'threads', 'e2e'];
+
 /** The tests of the listeners run a second time, with listener threads. */
 const LISTENER_FILES = /^test\/integration\/(server|redis|tls|auth)\//;
 
+/** These files start no real server, or set its number of threads themselves, so a second run would test nothing new. */
+const INDEPENDENT_OF_THREADS = [
+  'auth/tokens',
+  'redis/flushdb',
+  'redis/halted-runs',
+  'redis/large-reads',
+  'redis/outage',
+  'redis/replicated-limits',
+  'redis/script-queue',
+  'redis/wait-queues',
+  'server/backend-http',
+  'server/backend-limits',
+  'server/backend-websocket',
+  'server/delete-range-quota',
+  'server/handshake-timeouts',
+  'server/http-docs',
+  'server/listener-threads',
+  'server/origin',
+  'tls/chains',
+  'tls/unread-responses',
+].map((name) => `threads/${name}`);
+
 /**
- * The files that `.ci/run` leaves to the nightly run, by tier, because it would otherwise take an hour and a half on two
- * slow cores. Their tiers and `test:all` include them.
+ * These files run the simulator in worker processes. Those have a time limit for each seed, so they must not run in the
+ * background.
  */
-const LONG_FILES = {
-  sim: ['model/read-leases', 'simulation/coverage'],
-  integration: ['cli/import-losses', 'redis/differential/differential', 'redis/packages'],
-  threads: [
-    ...['redis/differential/differential', 'redis/packages'],
-    // `.ci/run` runs these once, in the integration tier.
-    ...['auth/cluster', 'server/hostile-clients', 'tls/peers', 'tls/processes'],
-  ],
-  e2e: ['docs/commands', 'examples/go', 'package/runtimes'],
-};
+const SEED_FILES = ['sim/simulation/seeds', 'sim/simulation/determinism'];
 
-/** These files simulate their nodes or set the number of threads themselves, so a second run would test nothing new. */
-const INDEPENDENT_OF_THREADS = ['redis/large-reads', 'redis/outage', 'server/listener-threads'];
+/** These files take minutes. They start first, so that they do not run alone at the end of their tier. */
+const LONGEST_FILES = ['sim/simulation/coverage', 'sim/model/read-leases'];
 
-/** Returns `files` without those whose path ends with one of `names`. */
-function without(files, names = []) {
-  const isNamed = (file, name) => file.endsWith(`/${name}.test.ts`);
-  const unknown = names.find((name) => !files.some((file) => isNamed(file, name)));
-  if (unknown) throw new Failure(`test/tiers.mjs names ${unknown}, which is not a test file of that tier`);
-  return files.filter((file) => !names.some((name) => isNamed(file, name)));
+/** Returns the name of a file in the lists above, and in test/nightly-only.mjs. */
+export const nameOf = (file, tier) => file.replace(/^test\/(\w+)(.*)\.test\.ts$/, `${tier ?? '$1'}$2`);
+
+/** Returns the files of a tier, in the order in which they start, without those that `omitted` names. */
+function filesToRun(tier, omitted) {
+  const files = tier === 'threads' ? TEST_FILES.filter((file) => LISTENER_FILES.test(file)) : filesOf(tier);
+  const isIn = (names, file) => names.includes(nameOf(file, tier));
+  const unknown = [...omitted, ...LONGEST_FILES].find(
+    (name) => name.startsWith(`${tier}/`) && !files.some((file) => isIn([name], file)),
+  );
+  if (unknown) throw new Failure(`test/tiers.mjs or test/nightly-only.mjs names ${unknown}, which is not a test file`);
+  return files.filter((file) => !isIn(omitted, file)).sort((a, b) => isIn(LONGEST_FILES, b) - isIn(LONGEST_FILES, a));
 }
 
-const SLOW_TIERS = ['rust', 'sim', 'integration', 'threads', 'e2e'];
+/** Runs the sim tier, except for `SEED_FILES`. */
+function runScenarios(tests, omitted, options) {
+  return tests.files(filesToRun('sim', [...SEED_FILES, ...omitted]), options);
+}
+
+function runSeeds(tests) {
+  const files = SEED_FILES.map((name) => `test/${name}.test.ts`);
+  return tests.files(files, { timeout: 2 * WATCHDOG_MS });
+}
+
+/**
+ * Runs all of `SLOW_TIERS`, in an order that keeps the cores busy.
+ *
+ * @param prepare - Installs what the tiers other than `rust` need, and returns false if they cannot run.
+ */
+async function runSlowTiers(tests, omitted = [], prepare = async () => true) {
+  const rust = tests.timed('rust', () => TIERS.rust(tests));
+  if (!(await prepare())) return await rust;
+  const foreground = rust.then(async () => {
+    for (const tier of SLOW_TIERS.filter((each) => each !== 'rust' && each !== 'sim'))
+      await tests.timed(tier, () => TIERS[tier](tests, omitted));
+    await tests.timed('sim: seeds', () => runSeeds(tests));
+  });
+  await tests.timed('sim: the other files, in the background', () => runScenarios(tests, omitted, { foreground }));
+  await foreground;
+}
+
+/** Without a tool, only the files that need it fail. */
+async function installForSlowTiers(tests) {
+  const [isBuilt] = await Promise.all([
+    tests.check('build with all packages', () => buildForTests('slow')),
+    tests.check('install the test tools', () => run(join(ROOT, 'scripts/install-test-tools.sh'), [])),
+  ]);
+  return isBuilt;
+}
 
 /** Each tier is a function of the `TestRun` in scripts/test.mjs. Some also take the names of files to omit. */
 export const TIERS = {
   async quick(tests) {
-    await lint(tests);
-    await tests.cargoTest('--lib');
-    await tests.files(filesOf('unit'));
+    // Cargo leaves a core idle while it compiles the last crate, and while its tests wait for the disk.
+    await Promise.all([tests.files(filesOf('unit')), lint(tests).then(() => tests.cargoTest('--lib'))]);
     await tests.files(filesOf('smoke'));
   },
   async rust(tests) {
     await tests.cargoTest('--test', '*');
     await tests.cargoTest('--doc');
   },
-  sim: (tests, omitted) => tests.files(without(filesOf('sim'), omitted)),
-  // Many of these files wait for timeouts, so one more of them than there are cores runs at a time.
-  integration: (tests, omitted) =>
-    tests.files(without(filesOf('integration'), omitted), { workers: availableParallelism() + 1 }),
-  threads(tests, omitted = []) {
-    const files = TEST_FILES.filter((file) => LISTENER_FILES.test(file));
-    const options = { env: { ERAFT_LISTENER_THREADS: '2' }, workers: availableParallelism() + 1 };
-    return tests.files(without(files, [...INDEPENDENT_OF_THREADS, ...omitted]), options);
+  async sim(tests) {
+    await runScenarios(tests, []);
+    await runSeeds(tests);
   },
-  e2e: (tests, omitted) => tests.files(without(filesOf('e2e'), omitted)),
+  // Many of these files wait for timeouts, so one more of them than there are cores runs at a time.
+  integration: (tests, omitted = []) =>
+    tests.files(filesToRun('integration', omitted), { workers: availableParallelism() + 1 }),
+  threads(tests, omitted = []) {
+    for (const name of INDEPENDENT_OF_THREADS) tests.skip(name, 'does not depend on listener threads');
+    const options = { env: { ERAFT_LISTENER_THREADS: '2' }, workers: availableParallelism() + 1 };
+    return tests.files(filesToRun('threads', [...INDEPENDENT_OF_THREADS, ...omitted]), options);
+  },
+  e2e: (tests, omitted = []) => tests.files(filesToRun('e2e', omitted)),
   async ci(tests) {
-    for (const tier of SLOW_TIERS) await TIERS[tier](tests, LONG_FILES[tier]);
+    for (const { names, reason } of NIGHTLY_ONLY) for (const name of names) tests.skip(name, `nightly only: ${reason}`);
+    // The quick tier runs before the other tiers' tools and packages are installed, which shows that it needs none.
+    await tests.timed('quick', () => TIERS.quick(tests));
+    const omitted = NIGHTLY_ONLY.flatMap(({ names }) => names);
+    await runSlowTiers(tests, omitted, () => installForSlowTiers(tests));
   },
   async all(tests) {
-    for (const tier of ['quick', ...SLOW_TIERS]) await TIERS[tier](tests);
+    await tests.timed('quick', () => TIERS.quick(tests));
+    await runSlowTiers(tests);
   },
   soak: (tests) => tests.files(filesOf('e2e/cluster'), { env: { ERAFT_SOAK: '1' }, timeout: 4 * 3_600_000 }),
   async nightly(tests) {

@@ -28,19 +28,34 @@ jobs:
           node: ${{ matrix.node }}
       - run: npm test
 
-  slow:
+  # The tiers of .ci/run, which then run in parallel, and with the files that .ci/run leaves to the nightly run.
+  tiers:
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: 5
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: "20"
+      - id: list
+        run: echo "names=$(node scripts/test.mjs --slow-tiers)" >> "$GITHUB_OUTPUT"
+
+  slow:
+    needs: tiers
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
-        tier: [rust, sim, integration, e2e]
+        tier: ${{ fromJSON(needs.tiers.outputs.names) }}
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/setup
         with:
           cache-name: ${{ matrix.tier }}
-          test-tools: ${{ matrix.tier == 'integration' || matrix.tier == 'e2e' }}
+          test-tools: ${{ matrix.tier != 'rust' }}
       - run: npm run test:${{ matrix.tier }}
 
   coverage:

@@ -30,6 +30,7 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
       - run: scripts/install-test-tools.sh
+      # Every test, including those of test/nightly-only.mjs, which .ci/run leaves out.
       - run: npm run test:nightly
         env:
           ERAFT_SEED: ${{ inputs.seed }}

@@ -1,14 +1,43 @@
-// Checks that the GitHub Actions workflows are valid, and that the npm scripts which they run exist.
+// Checks that the GitHub Actions workflows are valid, that the npm scripts which they run exist, and which tests CI runs.
 //
 // Needs: actionlint
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { test } from 'node:test';
+import { pathToFileURL } from 'node:url';
 import { parseTriple } from '@napi-rs/cli';
 import { parse } from 'yaml';
+import { withTempDir } from '../../support/directories.js';
 import { listFiles, ROOT, readText } from '../../support/sources.js';
 
 const WORKFLOWS = listFiles('.github/workflows', ['.yml']);
+
+const importScript = (path: string) => import(pathToFileURL(join(ROOT, path)).href);
+const { TEST_FILES, TIERS, nameOf } = await importScript('test/tiers.mjs');
+const { NIGHTLY_ONLY } = await importScript('test/nightly-only.mjs');
+const LEFT_OUT: string[] = NIGHTLY_ONLY.flatMap(({ names }: { names: string[] }) => names).sort();
+
+/** Returns the names of what some tiers would run, and of what they would report as skipped. */
+async function dryRun(...tiers: string[]): Promise<{ run: string[]; skipped: string[] }> {
+  const [run, skipped] = [new Set<string>(), new Set<string>()];
+  const tests = {
+    check: async () => true,
+    timed: async (_title: string, work: () => unknown) => await work(),
+    skip: (name: string) => skipped.add(name),
+    script: async (name: string) => run.add(name),
+    cargoTest: async (...args: string[]) => run.add(`cargo test ${args.join(' ')}`),
+    async files(files: string[], { env = {} }: { env?: object } = {}) {
+      if ('ERAFT_SOAK' in env) run.add('test:soak');
+      else for (const file of files) run.add(nameOf(file, 'ERAFT_LISTENER_THREADS' in env ? 'threads' : undefined));
+    },
+  };
+  for (const tier of tiers) await TIERS[tier](tests);
+  return { run: [...run].sort(), skipped: [...skipped] };
+}
+
+const without = (names: string[], others: string[]): string[] => names.filter((name) => !others.includes(name));
 
 test('the GitHub workflows pass actionlint', () => {
   assert.ok(WORKFLOWS.length > 0);
@@ -26,6 +55,37 @@ test('every npm script that the workflows or CONTRIBUTING.md mention exists', ()
     [],
   );
 });
+
+test('the nightly tier runs every test file', async () => {
+  const names = TEST_FILES.map((file: string) => nameOf(file));
+  assert.deepEqual(without(names, (await dryRun('nightly')).run), []);
+});
+
+test('.ci/run leaves out exactly the tests of test/nightly-only.mjs, and reports them as skipped', async () => {
+  assert.match(readText('.ci/run'), /^exec npm test -- --tier ci /m);
+  const [ci, nightly] = [await dryRun('ci'), await dryRun('nightly')];
+  assert.deepEqual(without(nightly.run, ci.run), LEFT_OUT);
+  assert.deepEqual(without(LEFT_OUT, ci.skipped), []);
+});
+
+test('.ci/run runs the whole quick, Rust and sim tiers, and the comparison with Redis', async () => {
+  const required = [...(await dryRun('quick', 'rust', 'sim')).run, 'integration/redis/differential/differential'];
+  assert.deepEqual(without(required, (await dryRun('ci')).run), []);
+});
+
+test('the CI workflow runs the same tiers as .ci/run', () =>
+  withTempDir(async (dir) => {
+    const { jobs } = parse(readText('.github/workflows/ci.yml'));
+    assert.equal(jobs.quick.steps.at(-1).run, 'npm test');
+    assert.match(jobs.slow.steps.at(-1).run, /^npm run test:\S+ matrix\.tier \S+$/);
+    assert.match(jobs.slow.strategy.matrix.tier, /fromJSON\(needs\.tiers\.outputs\.names\)/);
+    const env = { ...process.env, GITHUB_OUTPUT: join(dir, 'output') };
+    execFileSync('bash', ['-c', jobs.tiers.steps.at(-1).run], { cwd: ROOT, env });
+    const tiers: string[] = JSON.parse(readFileSync(env.GITHUB_OUTPUT, 'utf8').replace(/^names=/, ''));
+    const { scripts } = JSON.parse(readText('package.json'));
+    for (const tier of tiers) assert.ok(scripts[`test:${tier}`].endsWith(` --tier ${tier}`), tier);
+    assert.deepEqual(without((await dryRun('quick', ...tiers)).run, LEFT_OUT), (await dryRun('ci')).run);
+  }));
 
 test('the release workflow builds and tests every platform of package.json', () => {
   const { jobs } = parse(readText('.github/workflows/release.yml'));
