@@ -23,7 +23,8 @@ export interface AuthNode {
   readonly port: number;
   readonly redisPort: number;
   readonly address: string;
-  readonly peerAddress: string;
+  /** Set if the test has asked for a peer port. */
+  readonly peerAddress: string | undefined;
   readonly logLines: Record<string, unknown>[];
   client(token: ClientOptions['token']): Promise<Client>;
   /** Returns a Redis client that does not reconnect. */
@@ -39,6 +40,12 @@ export interface AuthNode {
   /** Resolves when the listeners know the new time. */
   advanceClock(ms: number): Promise<void>;
 }
+
+type AuthNodeOptions = Partial<ServeOptions> &
+  Pick<StoreOptions, 'tuning'> & {
+    /** A new node with a peer port waits four seconds for a former cluster before it bootstraps. */
+    readonly hasPeerPort?: boolean;
+  };
 
 export const bearerHeader = (token: string | undefined): Record<string, string> =>
   token ? { authorization: `Bearer ${token}` } : {};
@@ -61,10 +68,11 @@ export async function createUserWithToken(
 export function authNodeTest(
   name: string,
   body: (node: AuthNode, open: OpenStore, dir: string) => Promise<void>,
-  { tuning, ...serveOptions }: Partial<ServeOptions> & Pick<StoreOptions, 'tuning'> = {},
+  { tuning, hasPeerPort = false, ...serveOptions }: AuthNodeOptions = {},
 ): void {
   storeTest(name, async (open, dir) => {
-    const [port, redisPort, peerAddress] = [await freePort(), await freePort(), `127.0.0.1:${await freePort()}`];
+    const [port, redisPort] = [await freePort(), await freePort()];
+    const peerAddress = hasPeerPort ? `127.0.0.1:${await freePort()}` : undefined;
     const logLines: AuthNode['logLines'] = [];
     const log: Logger['info'] = (message, fields) => void logLines.push({ message, ...fields });
     const logger = { debug: log, info: log, warn: log, error: log };

@@ -144,7 +144,7 @@ authNodeTest(
   async (node, open, dir) => {
     const { valid, invalid } = await createTokens(node);
     const joinRequest = { directoryId: '1'.repeat(16), address: '127.0.0.1:1', isRetry: false, ...toBuildInfo(BUILD) };
-    const attempts = [node.address, node.peerAddress].flatMap((address) => [
+    const attempts = [node.address, node.peerAddress ?? assert.fail()].flatMap((address) => [
       ...invalid.map((token) => assert.rejects(joinCluster(address, joinRequest, undefined, token), UNAUTHENTICATED)),
       ...[valid.writer, valid.monitor].map((token) =>
         assert.rejects(joinCluster(address, joinRequest, undefined, token), FORBIDDEN),
@@ -166,6 +166,7 @@ authNodeTest(
     );
     assert.ok(!JSON.stringify(node.logLines).includes(valid.admin));
   },
+  { hasPeerPort: true },
 );
 
 authNodeTest('the Redis port enforces each role and rejects invalid tokens', async (node) => {
