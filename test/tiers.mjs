@@ -66,7 +66,8 @@ export function missingRequirements(name) {
  * installed eraft is tested without the clone's uWebSockets.js.
  */
 export function environmentOf(file) {
-  return isWithin(file, 'e2e/package') ? { ERAFT_UWS_MODULE: undefined } : { NODE_EXTRA_CA_CERTS: undefined };
+  const unused = isWithin(file, 'e2e/package') ? 'ERAFT_UWS_MODULE' : 'NODE_EXTRA_CA_CERTS';
+  return { [unused]: undefined, ERAFT_DEBUG_ASSERTIONS: '1' };
 }
 
 /** Returns the level of packages (scripts/lib/packages.mjs) that some tiers and some files need. */

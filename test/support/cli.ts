@@ -24,7 +24,7 @@ export interface RunOptions {
  */
 export function cleanEnvironment(extra: Readonly<Record<string, string>> = {}): NodeJS.ProcessEnv {
   const inherited = Object.entries(process.env).filter(
-    ([name]) => !/^ERAFT_(?!(UWS_MODULE|LISTENER_THREADS)$)/.test(name),
+    ([name]) => !/^ERAFT_(?!(UWS_MODULE|LISTENER_THREADS|DEBUG_ASSERTIONS)$)/.test(name),
   );
   return { ...Object.fromEntries(inherited), ERAFT_DRAIN_PERIOD_MS: '0', ...extra };
 }

@@ -164,6 +164,7 @@ test('a misspelled ERAFT_ variable causes a warning, and unrelated variables do 
     ERAFT_PEER_LISEN: 'x',
     ERAFT_SERVICE_HOST: 'x',
     ERAFT_ENDPOINTS: 'x',
+    ERAFT_DEBUG_ASSERTIONS: '1',
     HOME: '/',
   });
   assert.equal(warnings.length, 1);

@@ -150,7 +150,7 @@ function firstLineOfError(error: unknown): string {
   return errorMessage(error).split('\n')[0] ?? '';
 }
 
-/** Valid `ERAFT_*` variables that are not in `OPTIONS`. The last two are used by eraft's tests. */
+/** Valid `ERAFT_*` variables that are not in `OPTIONS`. The last three are used by eraft's tests. */
 const NON_SERVE_VARIABLES = [
   'ERAFT_ENDPOINTS',
   'ERAFT_TIMEOUT_MS',
@@ -160,6 +160,7 @@ const NON_SERVE_VARIABLES = [
   'ERAFT_TOKEN_FILE',
   'ERAFT_SOURCE_PASSWORD',
   'ERAFT_UWS_MODULE',
+  'ERAFT_DEBUG_ASSERTIONS',
   'ERAFT_SEED',
   'ERAFT_SOAK',
 ];
