@@ -804,6 +804,12 @@ export declare function hasSpareCpus(): boolean
 export declare function listenOnSharedPort(ipAddress: string, port: number, isFirst: boolean): Array<number>
 
 /**
+ * For tests. Returns the location and message of the first panic, on any thread, since the
+ * previous call. The first call starts the recording.
+ */
+export declare function takePanic(): string | null
+
+/**
  * Returns the free pages of glibc's heaps to the operating system, on Node's thread pool. Does
  * nothing with other C libraries.
  */

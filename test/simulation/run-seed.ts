@@ -1,6 +1,7 @@
 // Runs the simulation for one seed, checks the clients' histories for linearizability and builds the report.
 
 import { FAILED_ASSERTIONS } from '../../ts/base/invariant.js';
+import { loadAddon } from '../../ts/storage/native.js';
 import type { CrossShardCounts } from './cross-shard-counts.js';
 import type { RunEvent } from './faults/context.js';
 import { checkHistory, describe } from './linearizability/index.js';
@@ -55,12 +56,13 @@ export async function runSeed(options: RunOptions, hooks: RunHooks = {}): Promis
   // A client or a request handler turns a failed assertion into an error, which a workload would take for a fault.
   const onAssertion = (error: unknown): void => simulation.checker.fail('Assertion', errorText(error));
   FAILED_ASSERTIONS.subscribe(onAssertion);
+  loadAddon().takePanic(); // starts the recording, and forgets the panics of earlier runs
   try {
     const outcome = await simulation.run();
     const verdict = await checkOutcome(outcome);
     // The restore checks run nodes and clients too.
     const lateViolation = verdict.violation === null ? simulation.checker.violation : null;
-    const { violation, details } = lateViolation === null ? verdict : verdictOf(lateViolation);
+    const { violation, details } = checkPanics() ?? (lateViolation === null ? verdict : verdictOf(lateViolation));
     const { events, simulatedMs, operations, elections, faults, crossShardCounts, hash } = outcome;
     const reproduction = { options: describeOptions(options), replay: replayCommand(options) };
     const realMs = performance.now() - started;
@@ -92,6 +94,12 @@ async function checkOutcome({ violation, histories, backups, backupHistory }: Si
     return verdictOf(error);
   }
   return { violation: null, details: '' };
+}
+
+/** A panic in the addon, such as a failed assertion, takes precedence over the violations that it may have caused. */
+function checkPanics(): Verdict | undefined {
+  const panic = loadAddon().takePanic();
+  return panic === null ? undefined : { violation: `Panic: ${panic.replaceAll('\n', ' ')}`, details: '' };
 }
 
 function verdictOf(error: unknown): Verdict {

@@ -19,6 +19,7 @@ mod engine;
 mod errno_shim;
 mod objects;
 mod options;
+pub mod panics; // public to avoid dead-code warnings
 pub mod sockets; // public to avoid dead-code warnings
 #[cfg(target_os = "linux")]
 mod static_destructors;
