@@ -107,13 +107,15 @@ pub fn output_slice<'a>(buffer: &'a mut Uint8ArraySlice<'_>, start: u32) -> Resu
 
 /// Rejects an input and an output buffer that overlap.
 pub fn check_disjoint(input: &Uint8ArraySlice<'_>, output: &Uint8ArraySlice<'_>) -> Result<()> {
-    let (a, b) = (
-        input.as_ref().as_ptr_range(),
-        output.as_ref().as_ptr_range(),
-    );
-    if a.start < b.end && b.start < a.end {
+    if overlaps::<u8, u8>(input.as_ref(), output.as_ref()) {
         Err(bad_request("the input and output buffers overlap"))
     } else {
         Ok(())
     }
+}
+
+/// Returns true if the slices share memory.
+pub fn overlaps<A, B>(a: &[A], b: &[B]) -> bool {
+    let (a, b) = (a.as_ptr_range(), b.as_ptr_range());
+    a.start.addr() < b.end.addr() && b.start.addr() < a.end.addr()
 }

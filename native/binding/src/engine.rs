@@ -5,6 +5,7 @@ use std::num::NonZeroU64;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
+use eraft_core::debug_invariant;
 use eraft_core::engine::{
     self, Announcement, Engine as CoreEngine, EngineError, EngineHandle, Freshness, Hex, Lookup,
     Progress, ReadRequest, SnapshotRequest, parse_id,
@@ -20,7 +21,7 @@ use napi_derive::napi;
 
 use crate::convert::{
     Exception, Result, bad_request, check_disjoint, encode_lease_check, encode_lookup,
-    encode_output, input_slice, output_slice, to_js_number, to_u64,
+    encode_output, input_slice, output_slice, overlaps, to_js_number, to_u64,
 };
 use crate::objects::{
     EngineDescriptor, EngineDigest, EngineDurable, EngineGroup, EngineIdentity, EngineSplitChild,
@@ -526,6 +527,10 @@ impl Engine {
         mut out: Float64ArraySlice<'_>,
     ) -> Result<u32> {
         let records = record::records(input_slice(&buffer, start, end)?);
+        debug_invariant!(
+            !overlaps::<u8, f64>(buffer.as_ref(), out.as_ref()),
+            "the records and the output array must not overlap"
+        );
         // SAFETY: see `convert::output_slice`. `out` does not overlap `buffer`, because ts/storage
         // allocates it separately.
         let mut out = unsafe { out.as_mut() }.chunks_exact_mut(FIELDS_PER_RECORD);

@@ -26,5 +26,6 @@ pub mod sys;
 mod test_seed;
 pub mod wal;
 
+pub use eraft_redis::debug_invariant;
 #[doc(hidden)]
 pub use test_seed::test_seed;

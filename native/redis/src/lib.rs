@@ -16,6 +16,7 @@
 //! `ts/server/redis` handles client connections.
 
 mod arguments;
+mod assertions;
 mod bitmaps;
 mod collection;
 mod commands;
@@ -48,6 +49,7 @@ mod strings;
 mod value_type;
 
 pub use arguments::{KEY_BYTES_MAX, SCRIPT_BYTES_MAX, VALUE_BYTES_MAX};
+pub use assertions::has_debug_assertions;
 pub use collection::{
     MALFORMED, PAGE_BYTES_MAX, child_pages, next_page, page_bytes, root_children,
 };
@@ -56,6 +58,7 @@ pub use error::{
     Abort, BUDGET_EXCEEDED, MEMORY_EXCEEDED, RedisError, RedisResult, over_budget_message,
 };
 pub use generated::{Event, Spec};
+pub use lua::COMPILED_BYTES_MAX;
 pub use number::parse_number;
 pub use reply::Reply;
 pub use request::{Entry, KeyAccess, ReplyWindow, Request};

@@ -52,6 +52,7 @@ use super::os_error;
 use super::reserve::DiskSpace;
 use super::split::SplitChildren;
 use super::store_slot::StoreSlot;
+use crate::debug_invariant;
 use crate::panics::catch_panic;
 use crate::record;
 use crate::store::{AppliedPosition, ApplyMode, CallLimits, ExecutionObserver, StoreError};
@@ -456,6 +457,10 @@ impl Applier {
         }
         let mut results = Vec::new();
         let executed = self.read_and_execute(job, from, runner, &mut results)?;
+        debug_invariant!(
+            executed.index <= job.to,
+            "only the requested entries, which are committed and durable, may be executed"
+        );
         job.attempts = 0;
         // Clients may see these results as soon as they are queued. Record the index before that,
         // so that a later read can first have these entries written to RocksDB.
@@ -497,6 +502,10 @@ impl Applier {
             .map_err(ApplyError::Fatal)?;
         for group in groups {
             let applied = self.store.get().applied(group.id);
+            debug_invariant!(
+                applied.index >= group.applied.load(Ordering::Acquire),
+                "the applied index must not decrease"
+            );
             group.revision.store(applied.revision, Ordering::Release);
             group.applied.store(applied.index, Ordering::Release);
         }
@@ -541,6 +550,10 @@ impl Applier {
         results: &mut Vec<u8>,
     ) -> Result<AppliedPosition, ApplyError> {
         let group = job.group.id;
+        debug_invariant!(
+            !self.store.get().is_discarded(group),
+            "a group whose state is missing must not execute entries"
+        );
         let chunks = self.read(job, from, runner)?;
         let mode = ApplyMode {
             wants_results: job.want_results,

@@ -16,6 +16,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::completions::CompletionQueues;
 use super::groups::Group;
+use crate::debug_invariant;
 
 /// A pending write is postponed for at most this many execute jobs. Postponing lets one RocksDB
 /// write cover them all.
@@ -256,6 +257,10 @@ impl ApplyQueue {
         !busy
     }
 
+    pub(crate) fn is_suspended(&self, group: u32) -> bool {
+        self.state.lock().is_suspended(group)
+    }
+
     /// Returns the groups that are suspended or are executing an expensive entry.
     pub(super) fn unwritable_groups(&self) -> Vec<u32> {
         let state = self.state.lock();
@@ -281,6 +286,10 @@ impl ApplyQueue {
     }
 
     fn grant_execute(&self, state: &mut State, group: u32) -> Permit<'_> {
+        debug_invariant!(
+            !state.executing.contains(&group) && !state.is_suspended(group),
+            "only one thread may execute a group, and none while it is suspended"
+        );
         state.executing.push(group);
         Permit {
             queue: self,
@@ -289,6 +298,10 @@ impl ApplyQueue {
     }
 
     fn grant_write(&self, state: &mut State, groups: Vec<u32>) -> Permit<'_> {
+        debug_invariant!(
+            !state.is_writing() && !groups.iter().any(|group| state.is_suspended(*group)),
+            "only one thread may write, and it must not write a suspended group"
+        );
         state.writing = groups;
         Permit {
             queue: self,

@@ -68,6 +68,7 @@ use super::{
     AppliedPosition, ApplyMode, Deadlines, Export, KeyRange, LogBase, ReadSnapshot, SplitChild,
     StagedState, StoreError, StoreOptions, TxnLockInfo,
 };
+use crate::debug_invariant;
 use crate::record::RecordView;
 
 /// The state machine of all groups of a node. Share it as `Arc<Store>`: reads run concurrently with
@@ -343,6 +344,10 @@ impl Store {
         if state.applied.index == state.closed_index {
             return;
         }
+        debug_invariant!(
+            state.closed_index == self.applied(group).index,
+            "an apply batch must be written before the next one is closed"
+        );
         let mut overlay = std::mem::take(&mut writer.spare_overlay);
         let batch = &mut writer.write_batch;
         let mut closed = state.close(group, &self.published, &mut overlay, batch);
@@ -404,6 +409,10 @@ impl Store {
         let replaced_rows = self.database.replaced_large_rows(batch, no_slowdown);
         let encoded = batch.finish(replaced_rows.iter().copied());
         let visible_from = self.database.db.latest_sequence_number() + encoded.len() as u64;
+        debug_invariant!(
+            self.published.lock().pending_write.is_none(),
+            "only one write may be in progress"
+        );
         self.published.lock().pending_write = Some(PendingWrite {
             visible_from,
             groups: closed.iter().map(ClosedBatch::state_after_write).collect(),

@@ -24,6 +24,7 @@ use super::queue::{QueuedConf, Submission};
 use super::remove_group;
 use super::state::State;
 use super::types::HardState;
+use crate::debug_invariant;
 use crate::record::Header;
 
 /// The contents of one frame. The record bytes are shared with the queue, not copied.
@@ -224,9 +225,15 @@ impl Frame {
 /// Removes a durable frame's contents from the queue, and notes where each record is on disk. The
 /// frame's records start at byte `offset` of `segment`.
 pub fn publish(state: &mut State, frame: Frame, segment: u64, mut offset: u32) {
+    let first_offset = offset;
     for _ in 0..frame.complete_submissions {
         let submission = &state.queue.submissions()[0];
         let count = submission.records.len() - submission.durable_records;
+        debug_invariant!(
+            offset == first_offset
+                || submission.base.is_none() && submission.removed_group.is_none(),
+            "a base or a removal must not follow records in its frame"
+        );
         if let Some(base) = submission.base {
             publish_base(state, base);
         }
@@ -237,7 +244,13 @@ pub fn publish(state: &mut State, frame: Frame, segment: u64, mut offset: u32) {
         publish_records(state, frame.partial_records, segment, &mut offset);
     }
     for (group, hard_state) in frame.hard_states {
-        state.group_mut(group).persisted.hard_state = hard_state;
+        let persisted = &mut state.group_mut(group).persisted.hard_state;
+        let keeps_vote = persisted.vote.is_none() || persisted.vote == hard_state.vote;
+        assert!(
+            hard_state.term > persisted.term || hard_state.term == persisted.term && keeps_vote,
+            "a durable term must not decrease, nor its vote change (group {group})"
+        );
+        *persisted = hard_state;
     }
     for (group, index, conf) in frame.confs {
         state.group_mut(group).persisted.conf = Some((index, conf));

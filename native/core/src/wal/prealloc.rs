@@ -15,6 +15,7 @@ use super::WalError;
 use super::layout::{spare_path, temporary_path};
 use super::state::{Segment, SharedState, Spare};
 use super::types::{DISK_FULL_RETRY, WalOptions};
+use crate::debug_invariant;
 use crate::sys::{self, File, FileShrinker, FileSystem, IO_CHUNK_BYTES, OpenMode};
 
 /// Creates, recycles and deletes segment files in small steps.
@@ -377,7 +378,7 @@ fn remove_if_exists(fs: &dyn FileSystem, path: &Path) -> Result<(), WalError> {
 impl PartialSpare {
     /// Writes and syncs the next chunk of zeros.
     fn zero_next_chunk(mut self) -> Result<PartialSpare, WalError> {
-        debug_assert!(self.zeroed_bytes < self.bytes);
+        debug_invariant!(self.zeroed_bytes < self.bytes);
         let zeros = vec![0; IO_CHUNK_BYTES.min(self.bytes - self.zeroed_bytes) as usize];
         let mut slices = [IoSlice::new(&zeros)];
         sys::write_all_at(&*self.file, self.zeroed_bytes, &mut slices)

@@ -22,6 +22,7 @@ use super::queue::SubmissionQueue;
 use super::types::{
     GroupState, PAGE_BYTES, SYNC_BUCKET_MICROS, WalOptions, WalProgress, WalStatus,
 };
+use crate::debug_invariant;
 use crate::sys::File;
 
 /// A segment file that holds frames. Readers keep clones of the `Arc`; a file with readers is never
@@ -281,8 +282,19 @@ impl State {
         }
         let kept = self.segments.split_off(&checkpoint.oldest);
         let obsolete = std::mem::replace(&mut self.segments, kept);
+        debug_invariant!(
+            !obsolete
+                .keys()
+                .any(|number| self.has_live_entries_in(*number)),
+            "a segment with live entries must not be retired"
+        );
         self.retired
             .extend(obsolete.into_values().map(|tracked| tracked.segment));
+    }
+
+    fn has_live_entries_in(&self, segment: u64) -> bool {
+        let mut groups = self.groups.values();
+        groups.any(|group| group.live_entries_in(segment).next().is_some())
     }
 
     /// Evicts the oldest durable batches until the cache fits in `bytes_max`. The caller

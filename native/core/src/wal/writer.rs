@@ -118,6 +118,8 @@ pub struct Writer {
     /// True if no later frame proves that the last frame is durable. A mark frame is then written
     /// when the WAL is idle.
     needs_mark: bool,
+    /// True from the write of a frame until its fsync has succeeded.
+    has_unsynced_frame: bool,
     /// True if the last step failed from resource exhaustion, such as a full disk.
     is_resource_exhausted: bool,
     rewrite: RewriteState,
@@ -143,6 +145,7 @@ impl Writer {
             active,
             position,
             needs_mark: false,
+            has_unsynced_frame: false,
             is_resource_exhausted: false,
             rewrite: RewriteState::Inactive,
             change_count_at_last_rewrite: 0,
@@ -429,6 +432,14 @@ impl Writer {
         };
         let header = header.encode();
         let active = self.active.as_mut().expect("a segment must be active");
+        assert!(
+            !active.recovered,
+            "the first write after recovery must start a new segment"
+        );
+        assert!(
+            !self.has_unsynced_frame,
+            "nothing may be written after a failed fsync"
+        );
         let views = records
             .iter()
             .flat_map(|slice| record::records_without_checksum_check(slice));
@@ -446,8 +457,10 @@ impl Writer {
             .output
             .write(active.offset, slices)
             .map_err(WalError::io("write", path))?;
+        self.has_unsynced_frame = true;
         let synced = shared.measure_sync(|| active.output.sync());
         synced.map_err(WalError::sync(path))?;
+        self.has_unsynced_frame = false;
         active.offset = end;
         self.position.sequence += 1;
         self.position.previous_checksum = checksum;

@@ -3,6 +3,8 @@
 
 use std::ptr::{self, null_mut};
 
+use crate::assertions::debug_invariant;
+
 const ARENA_BYTES: usize = 64 * 1024 * 1024;
 /// This alignment makes the lower 32 bits of each address identical in every process. Lua hashes
 /// objects by these bits, so tables then iterate in the same order on every Raft replica that runs
@@ -72,6 +74,10 @@ impl Arena {
                 libc::PROT_READ | libc::PROT_WRITE,
             )
         };
+        debug_invariant!(
+            base.addr().is_multiple_of(ARENA_ALIGN),
+            "the lower 32 bits of an address must be its offset in the arena"
+        );
         Arena {
             base,
             usage: Usage::default(),
@@ -141,6 +147,10 @@ impl Arena {
     /// # Safety
     /// The interpreter must not be running, and nothing may borrow from its memory.
     pub(super) unsafe fn restore(&mut self, ArenaImage { bytes, usage }: &ArenaImage) {
+        debug_invariant!(
+            bytes.len().max(self.usage.bytes) <= ARENA_BYTES,
+            "an image and the used bytes must fit in the arena"
+        );
         // SAFETY: both lengths are at most `ARENA_BYTES`.
         unsafe {
             ptr::copy_nonoverlapping(bytes.as_ptr(), self.base, bytes.len());

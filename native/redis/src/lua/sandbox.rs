@@ -23,12 +23,13 @@ use mlua_sys::*;
 use super::arena::{Arena, ArenaImage};
 use super::value::DEPTH_MAX;
 use super::{RedisError, RedisResult, ScriptHost, Value, meter, script_error};
+use crate::assertions::debug_invariant;
 use crate::{BUDGET_EXCEEDED, MEMORY_EXCEEDED, command_error};
 
 const PRELUDE: &[u8] = include_bytes!("prelude.lua");
 const COMPILE_ERROR: &str = "Error compiling script (new function)";
 /// Size limit of the cache of compiled scripts. The whole cache is cleared when it is exceeded.
-const COMPILED_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub const COMPILED_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A stored script has compiled within a budget before, so only a forged one reaches this limit.
 const UNCHARGED_COST_MAX: usize = 128 * 1024 * 1024;
 
@@ -284,6 +285,10 @@ impl Sandbox {
         // SAFETY: the callbacks run only within this block, which does not access `running` while
         // they do.
         unsafe {
+            debug_invariant!(
+                (*callback_state).running.is_null(),
+                "the interpreter must not be entered while it runs"
+            );
             running.charged_bytes = (*callback_state).arena.used_bytes();
             (*callback_state).running = (&raw mut running).cast();
             meter::run(
@@ -413,6 +418,10 @@ unsafe fn dispatch_host_call(lua: *mut lua_State, callback_state: *mut CallbackS
     // `running` is null. The borrowed values do not outlive this call.
     unsafe {
         let running = replace(&mut (*callback_state).running, null_mut());
+        debug_invariant!(
+            !running.is_null(),
+            "only a running script may call the host"
+        );
         let outcome = (*running.cast::<RunningScript<'_>>()).charge_and_run(
             &(*callback_state).arena,
             |host| {

@@ -74,6 +74,10 @@ fn step(
         }
         DiscardTask::AwaitReaders(_) => DiscardTask::DeleteFiles,
         DiscardTask::DeleteFiles => {
+            assert!(
+                damage.record().is_discarding,
+                "a discard must be recorded before any file is deleted"
+            );
             Store::destroy(&slot.files.path, &slot.files.options)?;
             // The ids and tokens that the old store has issued must not match those of this one.
             let salt = u64::from(damage.version()).wrapping_mul(0x9E37_79B9_7F4A_7C15);

@@ -26,6 +26,7 @@ use std::sync::atomic::Ordering;
 use super::log_base::{applied_position_of, key_range_of, submit_log_base};
 use super::receive::Receivers;
 use super::task::{ReplicaLifecycle, StepOutcome, retry_if_disk_full};
+use crate::debug_invariant;
 use crate::engine::cause::Cause;
 use crate::engine::error::{EngineError, ErrorCode};
 use crate::engine::os_error::node_stopped;
@@ -122,6 +123,14 @@ pub(super) fn advance_install(
             Stage::Activate
         }
         Stage::Activate => {
+            assert!(
+                lifecycle.apply_queue.is_suspended(group),
+                "apply must be suspended while the state is replaced"
+            );
+            debug_invariant!(
+                !lifecycle.store.damage.record().is_discarding,
+                "no snapshot may be installed in a store that startup would delete"
+            );
             let (key_range, applied) = (key_range_of(header), applied_position_of(header));
             // No group can write while `install_state` flushes, so leave it little to flush.
             let flushed = lifecycle.store.get().flush();
@@ -138,7 +147,13 @@ pub(super) fn advance_install(
             lifecycle.split_children.start_and_report()?;
             Stage::RebaseLog
         }
-        Stage::RebaseLog => Stage::AwaitLogDurable(submit_log_base(&lifecycle.wal, group, base)?),
+        Stage::RebaseLog => {
+            debug_invariant!(
+                lifecycle.store.get().flushed_index(group) >= base.index,
+                "the snapshot's state must be durable before the log is rebased"
+            );
+            Stage::AwaitLogDurable(submit_log_base(&lifecycle.wal, group, base)?)
+        }
         Stage::AwaitLogDurable(wal_seq) => {
             if lifecycle.wal.durable_seq() < *wal_seq {
                 lifecycle.health.check_healthy()?;

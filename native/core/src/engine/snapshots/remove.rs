@@ -3,6 +3,7 @@
 //! install. `store/store.rs` explains the order of the steps.
 
 use super::task::{ReplicaLifecycle, StepOutcome, retry_if_disk_full};
+use crate::debug_invariant;
 use crate::engine::error::{EngineError, ErrorCode};
 use crate::engine::os_error::node_stopped;
 
@@ -61,6 +62,10 @@ pub(super) fn advance_removal(
             }
         }
         Stage::RemoveState => {
+            assert!(
+                lifecycle.apply_queue.is_suspended(group),
+                "apply must be suspended while the state is removed"
+            );
             if let Err(error) = lifecycle.store.get().remove(group, task.replica_id) {
                 return retry_if_disk_full(&lifecycle.disk_space, error);
             }
@@ -69,7 +74,13 @@ pub(super) fn advance_removal(
             lifecycle.split_children.start_and_report()?;
             Stage::RemoveLog
         }
-        Stage::RemoveLog => Stage::AwaitLogDurable(lifecycle.wal.remove_group(group)?),
+        Stage::RemoveLog => {
+            debug_invariant!(
+                lifecycle.store.get().unfinished_removals().contains(&group),
+                "the tombstone must be durable before the log is removed"
+            );
+            Stage::AwaitLogDurable(lifecycle.wal.remove_group(group)?)
+        }
         Stage::AwaitLogDurable(wal_seq) if lifecycle.wal.durable_seq() < wal_seq => {
             lifecycle.health.check_healthy()?;
             return Ok(Some(StepOutcome::RetryLater));

@@ -20,6 +20,7 @@ use std::ops::Bound;
 
 use super::overlay::{Overlay, Value};
 use crate::command::limits::KEY_BYTES_MAX;
+use crate::debug_invariant;
 
 /// Sorts after every valid key.
 const AFTER_ALL_KEYS: [u8; KEY_BYTES_MAX + 1] = [0xFF; KEY_BYTES_MAX + 1];
@@ -115,6 +116,21 @@ impl EmptyRanges {
                 self.ranges.insert(from, key);
             }
         }
+        debug_invariant!(
+            !self.hides_a_put(overlay),
+            "a range that is cached as empty must not contain a written key"
+        );
+    }
+
+    fn hides_a_put(&self, overlay: &mut Overlay) -> bool {
+        (0..overlay.writes().len()).any(|position| {
+            let write = overlay.writes()[position];
+            let key = overlay.key(&write).to_vec();
+            let range = self.last_range_starting_before(Bound::Included(&key[..]));
+            range.is_some_and(|(_, to)| key < *to)
+                && !matches!(write.value, Value::Absent)
+                && overlay.find(&key) == Some(position)
+        })
     }
 
     /// Of the ranges whose first key is below `key` (or equal, if it is `Included`), returns the

@@ -25,6 +25,7 @@ use super::stored_rows::StoredRows;
 use super::term_history::record_term;
 use crate::bytes::{nonzero, put_u32};
 use crate::command::{BatchView, Idempotency, SessionHeader, batches, parse_batch};
+use crate::debug_invariant;
 use crate::panics::catch_panic;
 use crate::record::{Header, KIND_COMMANDS, KIND_CONF, KIND_NOOP, KIND_SPLIT, RecordView};
 use crate::store::db::keys::group_prefix;
@@ -174,6 +175,10 @@ impl<'a> Executor<'a> {
         });
         if result.is_err() {
             self.state.undo(savepoint);
+            debug_invariant!(
+                self.state.applied.index == start_index,
+                "a call must execute all of its records or none"
+            );
             out.truncate(start);
         }
         result
@@ -219,6 +224,10 @@ impl<'a> Executor<'a> {
         out: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
         let header = record.header();
+        debug_invariant!(
+            self.state.split.is_none(),
+            "a split must be written before the next record is executed"
+        );
         self.check_log_position(&header)?;
         let (time, real_time) = self.begin_record(&record);
         let start = out.len();

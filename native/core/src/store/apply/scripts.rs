@@ -36,6 +36,7 @@ const SCRIPTS_MAX: usize = 512;
 const SOURCES_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 const DISCOUNTED_COST_MAX: usize = 8 * 1024 * 1024;
+const _: () = assert!(DISCOUNTED_COST_MAX < eraft_redis::COMPILED_BYTES_MAX);
 /// A discounted call pays this fraction of the loading cost, for copying the compiled script.
 const DISCOUNT_DIVISOR: usize = 32;
 /// The fixed cost of looking up or storing a script.

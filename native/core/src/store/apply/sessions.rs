@@ -19,6 +19,7 @@ use super::results::ResultBuilder;
 use crate::bytes::{u32_at, u64_at};
 use crate::command::limits::REDIS_FRAME_BYTES_MAX;
 use crate::command::{BatchView, SessionHeader};
+use crate::debug_invariant;
 use crate::store::StoreError;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
@@ -500,6 +501,10 @@ impl Sessions {
         }
         let index = self.by_id[&header.id];
         let session = self.save_and_get_mut(index);
+        debug_invariant!(
+            session.sequence == header.sequence,
+            "only the batch that was last admitted may be applied"
+        );
         // Plain puts and deletes return only their revisions, which `first_revision` implies.
         let location = if batch.has_implied_results {
             ResultLocation::Implied

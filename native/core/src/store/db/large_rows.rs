@@ -29,6 +29,7 @@ use rocksdb::{DB, DBPinnableSlice, ErrorKind, ReadOptions};
 
 use super::keys::{KEYSPACE_ID_BYTES, KIND_METADATA, PREFIX_BYTES, Prefix, RowRange};
 use super::value::HEADER_BYTES_WITH_TTL;
+use crate::debug_invariant;
 use crate::store::StoreError;
 
 /// A row of at least this size is separated, and then takes two lookups to read.
@@ -86,6 +87,10 @@ pub(super) fn reference_for(prefix: &Prefix, header: &[u8], value: &[u8]) -> Opt
     let (length, row) = (header.len() + value.len(), header.iter().chain(value));
     let looks_like_reference =
         length == REFERENCE_BYTES && row.clone().take(REFERENCE_MAGIC.len()).eq(&REFERENCE_MAGIC);
+    debug_invariant!(
+        !looks_like_reference || prefix[KEYSPACE_ID_BYTES] != KIND_METADATA,
+        "a metadata row must not look like a reference"
+    );
     let is_separated = length >= LARGE_ROW_BYTES_MIN || looks_like_reference;
     (is_separated && prefix[KEYSPACE_ID_BYTES] != KIND_METADATA).then(|| {
         let mut reference = [&REFERENCE_MAGIC[..], &(length as u32).to_le_bytes()].concat();
@@ -112,7 +117,7 @@ pub(in crate::store) fn body_key(row_key: &[u8]) -> Vec<u8> {
 /// Returns the range of the bodies of the rows in `[from, end)`, or `None` if that range extends into
 /// the bodies itself. Both bounds must have the same keyspace id.
 pub(in crate::store) fn body_range(from: &[u8], end: &[u8]) -> Option<RowRange> {
-    debug_assert_eq!(from[..KEYSPACE_ID_BYTES], end[..KEYSPACE_ID_BYTES]);
+    debug_invariant!(from[..KEYSPACE_ID_BYTES] == end[..KEYSPACE_ID_BYTES]);
     (!is_body_key(end)).then(|| (body_key(from), body_key(end)))
 }
 

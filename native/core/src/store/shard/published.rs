@@ -11,6 +11,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::descriptor::RangeDescriptor;
 use super::group_state::{Tombstone, read_group_states, read_tombstones};
 use super::split::{SplitChild, SplitOff};
+use crate::debug_invariant;
 use crate::store::db::database::Database;
 use crate::store::db::keys::RowRange;
 use crate::store::db::keyspace::{Garbage, Keyspace, Keyspaces};
@@ -237,6 +238,15 @@ impl PublishedState {
         split_off: Option<SplitOff>,
     ) {
         let published_group = self.groups.entry(group).or_default();
+        let previous = published_group.applied;
+        debug_invariant!(
+            applied.index > previous.index,
+            "a write must advance the applied index"
+        );
+        debug_invariant!(
+            applied.revision >= previous.revision && applied.time >= previous.time,
+            "revisions and log time must not decrease"
+        );
         (published_group.descriptor, published_group.applied) = (descriptor, applied);
         self.unflushed_groups.insert(group);
         match split_off {

@@ -19,6 +19,7 @@ use eraft_redis::ValueType;
 
 use crate::bytes::nonzero;
 use crate::command::limits::{CHANGE_LOG_BYTES_MAX, CHANGE_LOG_RETENTION_MS};
+use crate::debug_invariant;
 use crate::generated::command::eraft::command::ChangeHeader;
 use crate::store::apply::outcome::Outcome;
 use crate::store::apply::overlay::Overlay;
@@ -458,6 +459,10 @@ impl ChangeLog {
     /// Discards the changes since `head()` returned `old_head`. They must not be in a write batch
     /// yet.
     pub fn undo(&mut self, old_head: ChangeLogHead) {
+        debug_invariant!(
+            old_head.end >= self.last_batched_head.end,
+            "changes that are in a write batch must not be undone"
+        );
         self.tail
             .truncate(self.tail.len() - (self.head.end - old_head.end) as usize);
         self.first_change_positions
@@ -473,6 +478,10 @@ impl ChangeLog {
         if head == old_head {
             return;
         }
+        debug_invariant!(
+            old_head.floor <= head.floor && head.floor <= head.end,
+            "the floor must not decrease, or pass the end of the change log"
+        );
         let (prefix, first_page) = (group_prefix(group_keyspace), head.floor / STORED_PAGE_BYTES);
         write_batch.put(
             &prefix,
