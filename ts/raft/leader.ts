@@ -213,6 +213,12 @@ export class LeaderState {
 
   /** Appends a configuration entry, which takes effect immediately. Returns its index. */
   proposeConf(bytes: number, conf: RaftConfiguration): number {
+    invariant(
+      this.hasCommittedInTerm && this.#log.confs.index <= this.#log.commit,
+      'a configuration must follow a committed one, and a commit in this term: previous, commit',
+      this.#log.confs.index,
+      this.#log.commit,
+    );
     const index = this.#log.append(this.term, bytes, conf);
     this.#confUncommitted = true;
     this.#followers.syncWithConfiguration();
@@ -446,7 +452,9 @@ export class LeaderState {
   }
 
   #limitCommit(quorumIndex: number): number {
-    return this.#config.commitLimit?.(quorumIndex) ?? quorumIndex;
+    const index = this.#config.commitLimit?.(quorumIndex) ?? quorumIndex;
+    invariant(index <= quorumIndex, 'only entries on a quorum may commit: index, quorum index', index, quorumIndex);
+    return index;
   }
 
   #onConfCommitted(): void {

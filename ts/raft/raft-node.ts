@@ -1,4 +1,4 @@
-import { invariant, unreachable } from '../base/invariant.js';
+import { DEBUG_ASSERTIONS, invariant, unreachable } from '../base/invariant.js';
 import { CandidateState, hasProspectiveTerm, leaderImpliedBy, replyToStaleTerm, voteReply } from './candidate.js';
 import { type InitialState, type RaftConfig, validateRaftConfig } from './config.js';
 import type { Members, RaftConfiguration } from './configuration.js';
@@ -357,6 +357,18 @@ export class RaftNode {
     const append = this.#log.takeUnemitted();
     const hardState = this.#hardState.takeHardState(append.length > 0, this.#log.applicable, this.#log.confs);
     const messages = this.#outbox.take(this.#hardState.durable);
+    invariant(
+      hardState === null || hardState.commit <= this.#log.durable,
+      'the commit index on disk must cover only durable entries: commit, durable',
+      hardState?.commit,
+      this.#log.durable,
+    );
+    if (DEBUG_ASSERTIONS)
+      invariant(
+        this.#hardState.durable || messages.now.every(hasProspectiveTerm),
+        'only pre-votes may be sent before the term is durable: term',
+        this.term,
+      );
     this.#applyUpTo = this.#applicableIndex();
     return {
       hardState,
@@ -644,6 +656,11 @@ export class RaftNode {
 
   /** Starts an election. Requests are sent and votes are counted only once the new term is durable (hard-state.ts). */
   #becomeCandidate(isTransfer: boolean): void {
+    invariant(
+      this.#candidateState.votingEnabled && !this.installing,
+      'a replica must not campaign while it may not vote or is installing a snapshot: term',
+      this.term,
+    );
     this.#enterTerm(this.term + 1, this.id);
     this.#setRole('candidate', 0);
     for (const m of this.#candidateState.startVoteRound('vote', this.term, isTransfer)) this.#outbox.sendWhenDurable(m);
