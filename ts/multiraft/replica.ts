@@ -1,6 +1,7 @@
 import type { Clock, Random } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { type FeatureLevel, toBuildInfo } from '../base/feature-level.js';
+import { DEBUG_ASSERTIONS, invariant } from '../base/invariant.js';
 import type { DamageNotice, LeaseMessage } from '../proto/control-messages.js';
 import type { CostBudgets } from '../proto/cost-budgets.js';
 import { META_GROUP } from '../proto/frame.js';
@@ -671,6 +672,11 @@ export class Replica implements ReplicaHandle, AppendSource {
    * snapshot message is withheld until all of it has arrived.
    */
   step(message: Message): void {
+    invariant(
+      !this.#hasConflict || (message.type !== 'append' && message.type !== 'snapshot'),
+      'a replica that the leader contradicts must keep its log and its state: group',
+      this.groupId,
+    );
     if (message.type !== 'snapshot' || this.snapshots.mayStep(message)) this.#raft.step(message);
     this.#leases.onRaftMessage(message);
   }
@@ -847,6 +853,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   #takeReady(): Ready {
+    invariant(this.#blockedReady === null, 'a Ready must be submitted before the next is taken: group', this.groupId);
     const ready = this.#raft.ready();
     // The lease must end before this `Ready` acknowledges a new term or configuration, or installs a snapshot.
     this.lease.endIfInvalid();
@@ -919,9 +926,27 @@ export class Replica implements ReplicaHandle, AppendSource {
   /** Passes committed entries to the state machine. */
   apply(): void {
     if (this.isQuarantined || this.#wasQuarantined) this.#handleQuarantine();
+    if (DEBUG_ASSERTIONS) this.#assertMayApply();
     if (this.#applier.run(this.#wantsResults)) this.#raft.onApplied(this.#applier.applied);
     this.#listener?.onApplied();
     this.#appliedObserver?.(this.#applier.applied);
+  }
+
+  #assertMayApply(): void {
+    const { target, isPaused } = this.#applier;
+    const { commit, durableIndex } = this.#raft;
+    invariant(
+      target <= Math.min(commit, durableIndex),
+      'only committed, durable entries may be applied: target, commit, durable',
+      target,
+      commit,
+      durableIndex,
+    );
+    invariant(
+      isPaused || this.damage.state.kind !== 'missing',
+      'no entry may be applied to a state that is missing: group',
+      this.groupId,
+    );
   }
 
   /** Reports a change of the quarantine, and makes a quarantined leader hand over as soon as a follower can lead. */

@@ -2,7 +2,9 @@
 // meta group must keep ticking to detect failures. So an idle node sleeps through several ticks, and gives them to the
 // meta replica together. The leader thereby sends one heartbeat per sleep. A follower ticks when that heartbeat
 // arrives, so that it wakes up only once for both.
+
 import type { Clock } from '../base/clock.js';
+import { invariant } from '../base/invariant.js';
 import { type RaftTimeouts, TICKS_PER_HEARTBEAT } from './options.js';
 import type { Replica } from './replica.js';
 import { Ticker } from './ticker.js';
@@ -105,6 +107,11 @@ export class TickPacer {
       this.#observed = { term, leader, lastIndex, since: now };
     }
     const ticks = this.#ticksToSleep(now);
+    invariant(
+      ticks === 1 || ticks * this.#tickMs < this.#options.times.electionTimeoutMs,
+      'a sleep must be shorter than the election timeout: ticks',
+      ticks,
+    );
     this.#sleepingSince = ticks > 1 ? now : undefined;
     if (ticks > 1) this.#ticker.sleep(ticks);
     tick({ now, afterPause, skippedTicks, nextDelayMs: (ticks - 1) * this.#tickMs });

@@ -1,3 +1,4 @@
+import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
 import type { KvStateMachine } from '../../storage/index.js';
 import type { CoalescingTimer } from '../coalescing-timer.js';
 import type { NodeLimits } from '../options.js';
@@ -87,6 +88,10 @@ export class Applier {
   /** The highest index that the Raft core allows to be applied. */
   get target(): number {
     return this.#targetIndex;
+  }
+
+  get isPaused(): boolean {
+    return this.#paused;
   }
 
   /** The number of apply batches that the storage engine has not finished. */
@@ -224,6 +229,14 @@ export class Applier {
   }
 
   #apply(to: number, needsResults: boolean): boolean {
+    if (DEBUG_ASSERTIONS)
+      invariant(
+        !this.#paused && this.#submittedForExecution <= to && to <= this.#targetIndex,
+        'an apply must continue in log order, and stay within the allowed entries: executed, to, target',
+        this.#submittedForExecution,
+        to,
+        this.#targetIndex,
+      );
     this.#submittedForExecution = to;
     this.#submittedForApply = to;
     this.#unappliedBytes = 0;
@@ -257,6 +270,13 @@ export class Applier {
     const applied = this.#stateMachine.appliedIndex(this.#groupId);
     while ((this.#pendingBatches[0] ?? Number.POSITIVE_INFINITY) <= applied) this.#pendingBatches.shift();
     if (applied <= this.#applied) return false;
+    if (DEBUG_ASSERTIONS)
+      invariant(
+        applied <= this.#submittedForExecution,
+        'the store must apply only the submitted entries: applied, submitted',
+        applied,
+        this.#submittedForExecution,
+      );
     this.#applied = applied;
     return true;
   }

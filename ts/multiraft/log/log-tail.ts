@@ -4,6 +4,7 @@
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { type BuildInfo, checkBuildNotTooOld } from '../../base/feature-level.js';
+import { invariant } from '../../base/invariant.js';
 import { confStateOf, decodeGroupConf } from '../../proto/group-conf.js';
 import type { IncomingMessage } from '../../proto/peer-frames.js';
 import { malformed } from '../../proto/table-reader.js';
@@ -162,8 +163,19 @@ export class LogTail {
     if (ready.persist === null) return true;
     const write = this.#batchedWrite ?? this.#writeOf(ready);
     this.#batchedWrite = undefined;
+    invariant(
+      write.hardState === ready.hardState && write.staged.length === ready.append.length,
+      'a batched write must belong to the Ready that is submitted: group',
+      this.#groupId,
+    );
     if (write.walSeq === undefined) wal.submitAlone(write);
     if (write.walSeq === undefined) return false;
+    invariant(
+      write.walSeq >= this.lastWalSeq,
+      "a group's writes must reach the WAL in order: sequence number, previous",
+      write.walSeq,
+      this.lastWalSeq,
+    );
     this.lastWalSeq = write.walSeq;
     this.#submittedWrite = write;
     for (const record of write.staged) this.#onAppended(record);

@@ -1,3 +1,4 @@
+import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
 import { LIMITS, MiB } from '../../base/limits.js';
 import type { CostBudgets } from '../../proto/cost-budgets.js';
 import { META_GROUP } from '../../proto/frame.js';
@@ -307,6 +308,13 @@ export class Proposer {
    */
   proposeSplit(key: Uint8Array, childGroupId: number, origin: ShardOrigin, firstSplitKey?: string): string | undefined {
     const { raft, proposals, splits, membership } = this.#options;
+    if (DEBUG_ASSERTIONS)
+      invariant(
+        !raft.conf.isJoint && raft.confIndex <= raft.commit,
+        'a split must not overlap a membership change: configuration index, commit',
+        raft.confIndex,
+        raft.commit,
+      );
     const conf = encodeGroupConf(childConf(membership.conf, origin, firstSplitKey));
     const record = proposals.internalRecord(encodeSplit({ group: childGroupId, key, conf }));
     const proposed = raft.propose(paddedSizeOf(record));

@@ -1,4 +1,5 @@
 import { EraftError } from '../../base/errors.js';
+import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
 import type { HardState } from '../../raft/index.js';
 import type { LogStore } from '../../storage/index.js';
 import type { SyncTimer } from './sync-timer.js';
@@ -45,6 +46,7 @@ export class WalBatch {
 
   /** Includes `write` in the next `flush`, unless it is too large. */
   add(write: WalWrite): void {
+    this.#assertIsNext(write);
     const { length } = write.records;
     if (length > WRITE_BYTES_MAX) return;
     if (this.#recordBytes + length > BYTES_MAX || this.#writes.length === GROUPS_MAX) this.flush();
@@ -56,14 +58,28 @@ export class WalBatch {
   /** Submits the added writes and sets their `walSeq`. If the WAL's queue is full, forgets them instead. */
   flush(): void {
     if (this.#writes.length === 0) return;
-    this.#submit(this.#writes, this.#records, this.#recordBytes);
+    const writes = this.#writes;
+    const recordBytes = this.#recordBytes;
+    // The batch is emptied first, because a failed storage engine throws.
     this.#writes = [];
     this.#recordBytes = 0;
+    this.#submit(writes, this.#records, recordBytes);
   }
 
   /** Submits one write and sets its `walSeq`, unless it has records and the WAL's queue is full. */
   submitAlone(write: WalWrite): void {
+    this.#assertIsNext(write);
     this.#submit([write], write.records, write.records.length);
+  }
+
+  #assertIsNext({ group, walSeq }: WalWrite): void {
+    invariant(walSeq === undefined, 'a write must be submitted only once: group', group);
+    if (DEBUG_ASSERTIONS)
+      invariant(
+        this.#writes.every((write) => write.group !== group),
+        "a batch must be submitted before its group's next write: group",
+        group,
+      );
   }
 
   #submit(writes: readonly WalWrite[], records: Uint8Array, recordBytes: number): void {

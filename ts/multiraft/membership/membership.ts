@@ -2,6 +2,7 @@
 // *publishes* them by proposing a configuration entry that contains them.
 
 import type { Build } from '../../base/feature-level.js';
+import { invariant } from '../../base/invariant.js';
 import { deleteKeys } from '../../base/objects.js';
 import {
   decodeGroupConf,
@@ -230,6 +231,7 @@ export class Membership {
   }
 
   admit(): void {
+    invariant(this.mayBeAdmitted, 'only a node whose directory id is recorded may be admitted: id', this.id);
     this.#state = 'member';
   }
 
@@ -284,6 +286,12 @@ export class Membership {
     // This node imposes no limit here, because `nextFeatureLevel` chooses among this node's own levels.
     const supportedLevel = (id: ReplicaId): number => (id === this.id ? Number.POSITIVE_INFINITY : levelMaxOf(id));
     const level = nextFeatureLevel(this.#conf, this.build.levels, supportedLevel);
+    invariant(
+      level.number >= this.#conf.level.number,
+      'the feature level must not fall: new, current',
+      level.number,
+      this.#conf.level.number,
+    );
     let hasUpdate = level !== this.#conf.level || this.#mustRepublishConf;
     for (const [id, { address }] of this.#conf.members) {
       hasUpdate ||=

@@ -1,6 +1,7 @@
 // Log repair applies to the meta group. A damaged shard replica is replaced instead
 // (ts/multiraft/shards/lost-replicas.ts).
 
+import { invariant } from '../../base/invariant.js';
 import type { PeerHello } from '../../proto/peer-hello.js';
 import type { Message } from '../../raft/messages.js';
 import type { LogDamage } from '../../storage/index.js';
@@ -151,6 +152,11 @@ export class LogRepair {
         this.#phase = 'catchingUp';
         return true;
       case 'catchingUp':
+        invariant(
+          replica.role !== 'leader' && replica.role !== 'candidate',
+          'a replica under repair must not campaign: term',
+          replica.term,
+        );
         if (!this.#hasFreshConf || !this.#hasCaughtUp(replica)) return false;
         // This also records the vote for the current leader.
         replica.setVotingEnabled(true);

@@ -1,3 +1,4 @@
+import { invariant } from '../../base/invariant.js';
 import { deleteKeys } from '../../base/objects.js';
 import type { Heartbeat, Message, ReplicaId } from '../../raft/messages.js';
 import type { CoalescingTimer } from '../coalescing-timer.js';
@@ -106,6 +107,13 @@ export class CommitPiggyback {
     if (follower === undefined)
       this.#followers.set(message.to, { term: message.term, round: message.round, delayed: null });
     else {
+      const { delayed } = follower;
+      invariant(
+        delayed?.term !== message.term || delayed.commit <= message.commit,
+        'a message must carry the commit index of the heartbeat that it supersedes: commit, delayed',
+        message.commit,
+        delayed?.commit,
+      );
       follower.term = message.term;
       follower.round = message.round;
       follower.delayed = null;

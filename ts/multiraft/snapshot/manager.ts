@@ -1,5 +1,6 @@
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
+import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
 import type { Logger } from '../../base/logger.js';
 import type { SnapshotFrame } from '../../proto/snapshot-frames.js';
 import type { SnapshotHeader } from '../../proto/snapshot-header.js';
@@ -150,6 +151,7 @@ export class SnapshotManager {
    * Tested:  test/unit/multiraft/snapshot-manager.test.ts
    */
   install(position: SnapshotPosition): void {
+    invariant(this.#pendingInstall === null, 'installations must not overlap: index', position.index);
     this.#target.applier.pause();
     this.#pendingInstall = position;
   }
@@ -189,6 +191,12 @@ export class SnapshotManager {
         this.#onInstallFailed(position, error);
         return;
       }
+      if (DEBUG_ASSERTIONS)
+        invariant(
+          this.#target.applier.isPaused,
+          'no entry may be applied during an installation: index',
+          position.index,
+        );
       this.#options.snapshotTraffic.installed += 1;
       this.#receiver.onInstallFinished(/* succeeded */ true);
       this.#options.logger.info('installed a snapshot', { group: this.#target.group, index: position.index });
