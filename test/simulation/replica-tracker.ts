@@ -93,6 +93,8 @@ export class ReplicaTracker {
     const members = decodeGroupConf(conf);
     const id = replicaOnNode(members, this.#node.id);
     if (id === 0) return null;
+    // Damage to the log can bring back a removed replica as it was before its first snapshot.
+    if (index === 0) return this.#add(group, id, /* origin */ null);
     const replica = this.#add(group, id, { parent: inheritedFrom(members) ?? 0, index, term });
     // The child starts with the parent's entries up to `index`. After the child's first configuration change, `parent`
     // is 0, and the entries are looked up under the child's own group id.
