@@ -34,6 +34,7 @@ export class BackupWorkload {
   readonly #deps: WorkloadDeps;
   readonly #http: HttpClient;
   #acknowledged = 0;
+  #phase: 'idle' | 'downloading' | 'checking' = 'idle';
 
   constructor(deps: WorkloadDeps) {
     const { options, network, loops, nodes } = deps;
@@ -48,20 +49,40 @@ export class BackupWorkload {
   }
 
   start(): void {
-    if (this.#deps.options.backupWorkload) this.#deps.loops.start(BACKUP_PAUSE_MS, () => this.#backUpWhileWriting());
+    if (this.#deps.options.backupWorkload) this.#deps.loops.start(BACKUP_PAUSE_MS, () => this.#backUpIfIdle());
+  }
+
+  get isDownloading(): boolean {
+    return this.#phase === 'downloading';
+  }
+
+  /** Takes an additional backup. Returns false if the run has no backups, or one is in progress. */
+  startNow(): boolean {
+    if (!this.#deps.options.backupWorkload || this.#phase !== 'idle') return false;
+    this.#deps.loops.runOnce(() => this.#backUpIfIdle());
+    return true;
+  }
+
+  async #backUpIfIdle(): Promise<void> {
+    if (this.#phase !== 'idle') return;
+    try {
+      await this.#backUpWhileWriting();
+    } finally {
+      this.#phase = 'idle';
+    }
   }
 
   async #backUpWhileWriting(): Promise<void> {
     const acknowledgedBefore = this.#acknowledged;
-    let isDownloading = true;
+    this.#phase = 'downloading';
     const download = this.#http.downloadBackup().finally(() => {
-      isDownloading = false;
+      this.#phase = 'checking';
     });
     const writeWhileDownloading = async (): Promise<void> => {
-      for (let i = 0; i < WRITES_PER_BACKUP_MAX && isDownloading; i++) await this.#increment();
+      for (let i = 0; i < WRITES_PER_BACKUP_MAX && this.isDownloading; i++) await this.#increment();
     };
     const writing = writeWhileDownloading();
-    const keptLeader = this.#metaGroupKeepsLeader(() => isDownloading);
+    const keptLeader = this.#metaGroupKeepsLeader();
     await Promise.allSettled([download, writing]);
     await writing;
     const file = await download;
@@ -78,9 +99,9 @@ export class BackupWorkload {
   }
 
   /** A node that knows no leader of the meta group backs up its own idempotency table, which may be outdated. */
-  async #metaGroupKeepsLeader(isDownloading: () => boolean): Promise<boolean> {
+  async #metaGroupKeepsLeader(): Promise<boolean> {
     const { loops, nodes } = this.#deps;
-    for (; isDownloading(); await loops.sleep(LEADER_CHECK_MS))
+    for (; this.isDownloading; await loops.sleep(LEADER_CHECK_MS))
       if (nodes().some(({ kvNode }) => kvNode && kvNode.service.leader === undefined)) return false;
     return true;
   }

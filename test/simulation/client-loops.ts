@@ -59,6 +59,14 @@ export class ClientLoops {
     loop().catch(this.#onUnexpectedError);
   }
 
+  /** Calls `work` once, outside the loops. */
+  runOnce(work: () => Promise<void>): void {
+    this.#busyCount++;
+    work()
+      .catch(ignoreExpectedError)
+      .then(() => this.#busyCount--, this.#onUnexpectedError);
+  }
+
   /** Waits for a random time. */
   sleep(meanMs: number): Promise<void> {
     return new Promise((resolve) => this.#clock.after(this.#prng.exponential(meanMs), resolve));

@@ -22,6 +22,7 @@ export interface ClusterOptions {
   readonly clockRateOf?: (id: number) => number;
   /** Returns a random duration, in ms, for one unit of disk work on a node. */
   readonly diskMs?: (id: number) => number;
+  readonly bulkDelayMs?: NodeEnvironment['bulkDelayMs'];
   readonly observer?: NodeObserver;
 }
 
@@ -51,6 +52,7 @@ export class Cluster implements AsyncDisposable {
       sessionsMax: config.sessionsMax,
       clockRateOf: config.clockRateOf ?? (() => 1),
       diskMs: config.diskMs ?? (() => 0.1 + 0.4 * this.random()),
+      bulkDelayMs: config.bulkDelayMs ?? (() => 0),
       observer: config.observer ?? {},
     };
     this.#nodes = config.ids.map((id) => new SimulatedNode(id, ++this.#nodesCreated, this.#environment));

@@ -8,13 +8,19 @@
 //
 // The meta group, which stores the cluster's metadata, has a replica on every node and must always survive. A shard has
 // replicas on only some of the nodes. If a wiped disk destroys its quorum, the shard and its keys are lost permanently.
-// This is the only accepted reason for a key to stay unavailable.
+// This is the only accepted reason for a key to stay unavailable once all nodes are running.
+//
+// A damaged store keeps its log, and so its vote. Any number of stores may be damaged at once, as long as each group
+// keeps one intact copy (shard-copies.ts).
+import type { Replica } from '../../ts/multiraft/replica.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
 import { nodeOf } from '../../ts/proto/replica-ids.js';
 import type { RaftConfiguration } from '../../ts/raft/index.js';
+import type { StoreDamage } from '../support/memory-disks.js';
 import type { Cluster } from './cluster.js';
 import type { GroupChecker } from './group-checker.js';
 import type { SimulatedNode } from './node.js';
+import { mayBeChanging, type ShardCopies } from './shard-copies.js';
 
 /** A shard that has permanently lost its quorum. */
 interface LostShard {
@@ -31,6 +37,7 @@ export class FaultBudget {
   readonly #cluster: Cluster;
   readonly #isMembershipChanging: () => boolean;
   readonly #groups: () => readonly GroupChecker[];
+  readonly #copies: ShardCopies;
   readonly #lostNodes = new Set<SimulatedNode>();
   readonly #everLostNodes = new Set<SimulatedNode>();
   readonly #lostShards = new Map<number, LostShard>();
@@ -39,8 +46,9 @@ export class FaultBudget {
    * @param isChanging - Returns whether a membership change may be in progress.
    * @param groups - Returns all groups of the cluster.
    */
-  constructor(cluster: Cluster, isChanging: () => boolean, groups: () => readonly GroupChecker[]) {
+  constructor(cluster: Cluster, isChanging: () => boolean, groups: () => readonly GroupChecker[], copies: ShardCopies) {
     this.#cluster = cluster;
+    this.#copies = copies;
     this.#isMembershipChanging = isChanging;
     this.#groups = groups;
   }
@@ -63,6 +71,7 @@ export class FaultBudget {
   /** Returns whether every group would survive the loss of this node's disk. */
   canLoseDisk(node: SimulatedNode): boolean {
     return (
+      !this.#isAnyStoreDamaged &&
       this.#canMetaGroupLoseDisk(node) &&
       this.#liveShards.every((shard) => this.#survivesWithout(shard, node.id) === true)
     );
@@ -70,16 +79,72 @@ export class FaultBudget {
 
   /** Like `canLoseDisk`, but allows shards to be lost, as long as one survives and all configurations are stable. */
   canWipeDisk(node: SimulatedNode): boolean {
-    if (!this.#canMetaGroupLoseDisk(node)) return false;
+    if (this.#isAnyStoreDamaged || !this.#canMetaGroupLoseDisk(node)) return false;
     const survivals = this.#liveShards.map((shard) => this.#survivesWithout(shard, node.id));
     return !survivals.includes(null) && (survivals.length === 0 || survivals.includes(true));
+  }
+
+  /** Returns whether every group would keep an intact copy. Other stores may be damaged, and shards may be moving. */
+  canDamageStore(node: SimulatedNode, damage: StoreDamage): boolean {
+    if (!node.running || node.storeCondition.phase !== 'intact' || node.hasDamagedStore || node.wiped) return false;
+    if (node.multiRaft?.cluster.damage !== undefined) return false;
+    // A change in progress may already rely on this store, and only other damage can be withdrawn in that case.
+    const mayRelyOnNode = (group: GroupChecker): boolean => damage === 'manifest' && mayBeChanging(group);
+    return this.#groupsOn(node).every((group) => this.#hasCopyWithout(group, node) && !mayRelyOnNode(group));
+  }
+
+  /** Like `canLoseDisk`, but stores may be damaged, and the shards of other nodes may be moving. */
+  canDamageLog(node: SimulatedNode): boolean {
+    const survives = (group: GroupChecker): boolean =>
+      this.#hasCopyWithout(group, node) && (group.group === META_GROUP || this.#hasSettledQuorumWithout(group, node));
+    return node.running && this.#canMetaGroupLoseDisk(node) && this.#groupsOn(node).every(survives);
+  }
+
+  /** Returns the live groups of which the node is a member, or is about to become one. */
+  #groupsOn(node: SimulatedNode): GroupChecker[] {
+    const isOnNode = (group: GroupChecker): boolean =>
+      node.tracker.find(group.group) !== undefined ||
+      this.#copies.membersOf(group).includes(node) ||
+      group.runningReplicas.some(({ knownMembers }) => knownMembers.members.some((id) => nodeOf(id) === node.id));
+    return this.#groups().filter((group) => !this.isShardLost(group.group) && isOnNode(group));
+  }
+
+  /** Returns the replicas on other nodes that are running with an intact log. */
+  #peersOf({ replicas }: GroupChecker, node: SimulatedNode): Replica[] {
+    const others = replicas.filter((other) => other.node !== node && other.node.running && !this.isLost(other.node));
+    return others.flatMap(({ runningReplica }) => runningReplica ?? []);
+  }
+
+  /** Returns whether another voter has an intact copy, and all entries that any replica has compacted. */
+  #hasCopyWithout(group: GroupChecker, node: SimulatedNode): boolean {
+    const holders = this.#copies.intactHoldersOf(group).filter(({ storeCondition }) => !storeCondition.isDamageKnown);
+    const { runningReplicas } = group;
+    const compacted = Math.max(...runningReplicas.map((replica) => replica.inspect().raft.firstIndex - 1));
+    return this.#peersOf(group, node).some(
+      ({ replicaId, appliedIndex, latestConf }) =>
+        appliedIndex >= Math.max(1, compacted) &&
+        latestConf.voters.includes(replicaId) &&
+        holders.some(({ id }) => id === nodeOf(replicaId)),
+    );
+  }
+
+  #hasSettledQuorumWithout(group: GroupChecker, node: SimulatedNode): boolean {
+    const peers = this.#peersOf(group, node);
+    const isPeer = (id: number): boolean => peers.some(({ replicaId }) => replicaId === id);
+    return (
+      !mayBeChanging(group) && group.runningReplicas.every(({ latestConf }) => latestConf.voteResult(isPeer) === 'won')
+    );
+  }
+
+  get #isAnyStoreDamaged(): boolean {
+    const conf = this.stableConf;
+    return conf !== null && this.membersOf(conf).some(({ hasDamagedStore }) => hasDamagedStore);
   }
 
   #canMetaGroupLoseDisk(node: SimulatedNode): boolean {
     const conf = this.stableConf;
     if (conf === null || !conf.includes(node.id) || this.isLost(node)) return false;
     const members = this.membersOf(conf);
-    if (members.some(({ hasDamagedStore }) => hasDamagedStore)) return false;
     const intactNodes = members.filter((member) => !this.isLost(member));
     const lostCount = conf.allVoters.length + conf.learners.length - intactNodes.length;
     // A new node has its identity confirmed by its peers, and may need any one of them for that. No disk may therefore

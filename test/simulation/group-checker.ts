@@ -1,6 +1,7 @@
 // Checks the invariants of one Raft group, which are defined in the directory invariants/. A cluster starts with one
 // group, the meta group. Every other group is a child: a split entry in its parent's log created the child and gave it
 // part of the parent's key range.
+import type { Replica } from '../../ts/multiraft/replica.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
 import type { Message } from '../../ts/raft/messages.js';
 import type { SplitChild } from '../../ts/storage/index.js';
@@ -111,6 +112,16 @@ export class GroupChecker implements GroupContext {
     this.#sendHooks = withHook(invariants, 'onSend');
     this.#afterEventHooks = withHook(invariants, 'afterEvent');
     this.#deepCheckHooks = withHook(invariants, 'deepCheck');
+  }
+
+  get runningReplicas(): Replica[] {
+    return this.replicas.flatMap(({ node, runningReplica }) => (node.running && runningReplica) || []);
+  }
+
+  /** The running leader with the highest term. */
+  get leader(): TrackedReplica | undefined {
+    const leaders = this.replicas.filter(({ node, raft }) => node.running && raft?.role === 'leader');
+    return leaders.sort((a, b) => (b.raft?.term ?? 0) - (a.raft?.term ?? 0))[0];
   }
 
   fail(invariant: string, message: string): void {

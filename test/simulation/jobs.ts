@@ -71,5 +71,5 @@ function workerFailure(seed: number, settings: readonly string[], violation: str
   const options = applySettings(drawOptions(seed), settings);
   const counters = { events: 0, simulatedMs: 0, realMs: 0, cpuMs: 0, operations: 0, elections: 0, faults: 0 };
   const reproduction = { options: describeOptions(options), replay: replayCommand(options) };
-  return { seed, violation, details: '', ...reproduction, ...counters, crossShardCounts: {}, hash: '' };
+  return { seed, violation, details: '', ...reproduction, ...counters, crossShardCounts: {}, pairs: {}, hash: '' };
 }

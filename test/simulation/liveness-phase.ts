@@ -15,11 +15,13 @@ import type { NetworkFaults } from '../../ts/simulation/network-faults.js';
 import type { Prng } from '../../ts/simulation/prng.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { TransactionLockInfo } from '../../ts/storage/index.js';
+import { Availability, type UnavailabilityCause } from './availability.js';
 import type { ClientLoops } from './client-loops.js';
 import type { ClientNetwork } from './client-network.js';
 import type { Cluster } from './cluster.js';
 import type { CoordinationWorkload } from './coordination-workload.js';
 import type { FaultBudget } from './fault-budget.js';
+import type { RunEvent } from './faults/context.js';
 import type { GroupChecker } from './group-checker.js';
 import type { InvariantChecker } from './invariant-checker.js';
 import type { MembershipChanger } from './members/membership-changer.js';
@@ -31,6 +33,7 @@ import type { SimulatedNode } from './node.js';
 import type { RunOptions } from './options.js';
 import { type ProcessSupervisor, RESTART_MS } from './process-supervisor.js';
 import type { ReadinessCheck } from './readiness-check.js';
+import type { ShardCopies } from './shard-copies.js';
 import type { TimeStepper } from './time-stepper.js';
 import type { WorkloadRunner } from './workload-runner.js';
 
@@ -63,6 +66,10 @@ export interface LivenessPhaseDeps {
   /** Returns the fault budget of the current cluster. */
   readonly faultBudget: () => FaultBudget;
   readonly checker: () => InvariantChecker;
+  readonly copies: ShardCopies;
+  /** Makes the node's damaged store readable again. */
+  readonly withdrawDamage: (node: SimulatedNode) => void;
+  readonly report: (event: RunEvent) => void;
   /** The keys that the workload writes. */
   readonly keys: readonly string[];
 }
@@ -76,7 +83,7 @@ export class LivenessPhase {
     this.#deps = deps;
   }
 
-  /** Heals all transient faults. Unless `options.healAll` is set, a minority of the voters may stay down. */
+  /** Heals all transient faults. Unless `options.healAll` is set, a minority of the nodes may stay down. */
   healFaults(): void {
     const { networkFaults, clientNetwork, cluster, supervisor, membershipChanger, placementChanger, trace } =
       this.#deps;
@@ -85,9 +92,19 @@ export class LivenessPhase {
     networkFaults.clear();
     clientNetwork.healAll();
     cluster.hub.heal();
-    supervisor.keptDown = this.#drawNodesKeptDown();
+    supervisor.keptDown = this.#hasShards ? this.#drawMinority() : this.#drawNodesKeptDown();
     trace.recordEvent(`faults are healed; nodes kept down: ${supervisor.keptDown.map(({ id }) => id)}`);
     for (const node of cluster.nodes) this.#healNode(node);
+  }
+
+  /** In a run with shards, any node may be needed for some quorum, so these nodes return after `#awaitAvailability`. */
+  #drawMinority(): readonly SimulatedNode[] {
+    const { options, prng, checker, copies } = this.#deps;
+    if (options.healAll) return [];
+    const [metaGroup] = checker().groups;
+    const members =
+      metaGroup === undefined ? [] : copies.membersOf(metaGroup).filter(({ startup }) => startup === null);
+    return prng.shuffled(members).slice(0, Math.floor((members.length - 1) / 2));
   }
 
   /** Picks the nodes that stay down, leaving a quorum of intact voters. Picks none unless the membership is stable. */
@@ -95,8 +112,8 @@ export class LivenessPhase {
     const { options, prng, faultBudget, membershipChanger } = this.#deps;
     const intactNodes = prng.shuffled(faultBudget().intactNodes);
     const conf = faultBudget().stableConf;
-    // With shards, any node may be needed for some shard's quorum. `conf` is null while the membership may be changing.
-    if (options.healAll || this.#hasShards || conf === null || !membershipChanger.isIdle) return [];
+    // `conf` is null while the membership may be changing.
+    if (options.healAll || conf === null || !membershipChanger.isIdle) return [];
     if (
       !faultBudget()
         .membersOf(conf)
@@ -123,9 +140,48 @@ export class LivenessPhase {
     else if (supervisor.expectedFailures.needsCrash(node)) supervisor.killAndRestart(node, 'power', RESTART_MS);
   }
 
+  /** Waits until each group is available, or has an accepted cause not to be. Returns those causes. */
+  async #awaitAvailability(): Promise<ReadonlySet<UnavailabilityCause | undefined>> {
+    const { cluster, checker, faultBudget, copies, stepper, supervisor, trace, report } = this.#deps;
+    const unavailable = () =>
+      new Availability({ nodes: cluster.nodes, groups: checker().groups, faultBudget: faultBudget(), copies })
+        .unavailable;
+    const unexplained = () => unavailable().flatMap(({ group, cause }) => (cause === undefined ? group : []));
+    // A node that is restarting is no cause, because it returns.
+    const isSettled = (node: SimulatedNode): boolean =>
+      supervisor.keptDown.includes(node)
+        ? !node.running
+        : node.running || !node.hasBeenMember || faultBudget().isLost(node);
+    await stepper.runUntil(
+      () => `groups [${unexplained()}] to become available, with an intact copy and a quorum of intact logs`,
+      () => cluster.nodes.every(isSettled) && unexplained().length === 0,
+    );
+    for (const { group, cause } of unavailable()) {
+      trace.log(`group ${group} stays unavailable: ${cause}`);
+      report({ event: 'group-unavailable', cause });
+    }
+    return new Set(unavailable().map(({ cause }) => cause));
+  }
+
+  /** Checks availability, and then removes each cause of unavailability that is not permanent. */
+  async #restoreAvailability(): Promise<void> {
+    const { cluster, supervisor, trace, withdrawDamage } = this.#deps;
+    let causes = await this.#awaitAvailability();
+    if (this.#hasShards && supervisor.keptDown.length > 0) {
+      const returning = supervisor.keptDown;
+      trace.recordEvent(`nodes ${returning.map(({ id }) => id)} return`);
+      supervisor.keptDown = [];
+      for (const node of returning) supervisor.start(node);
+      causes = await this.#awaitAvailability();
+    }
+    if (!causes.has('intact-copy-outdated')) return;
+    for (const node of cluster.nodes) if (node.storeCondition.isDamageKnown) withdrawDamage(node);
+  }
+
   /** Waits for each sign of recovery in turn. `runUntil` reports a liveness violation if one takes too long. */
   async awaitRecovery(): Promise<void> {
     const { workloadRunner, cluster, stepper, membershipChanger, nodeReplacer, placementChanger, keys } = this.#deps;
+    await this.#restoreAvailability();
     await stepper.runUntil('a leader', () => cluster.leader() !== 0);
     await this.#awaitMembershipChangesUnderLoad();
     await stepper.runUntil('all split and move requests to finish', () => placementChanger.isIdle);

@@ -4,6 +4,7 @@ import { availableParallelism } from 'node:os';
 import { Command, InvalidArgumentError } from 'commander';
 import { runJobs } from './jobs.js';
 import { applySettings, describeOptions, drawOptions } from './options.js';
+import { describePairs } from './overlaps/coverage.js';
 import { type RunResult, replayCommand, runSeed } from './run-seed.js';
 import { shrink } from './shrink.js';
 import { Summary } from './summary.js';
@@ -80,6 +81,7 @@ async function runOne(flags: Flags, seed: number): Promise<number> {
   for (const file of fileDescriptors) closeSync(file);
   const summary = new Summary();
   summary.add(result);
+  print(describePairs(summary.pairs));
   print(summary.line);
   print(`trace ${result.hash}`); // a hash of all events, so equal for identical runs
   if (result.violation === null) return 0;
@@ -118,6 +120,7 @@ async function runMany(flags: Flags): Promise<number> {
       printFailure(result);
     },
   });
+  print(describePairs(summary.pairs));
   print(summary.line);
   print(`${summary.seeds - failures} seeds passed, ${failures} failed`);
   return failures === 0 && summary.seeds > 0 ? 0 : 1;

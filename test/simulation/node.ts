@@ -26,6 +26,7 @@ import { injectStoreDamage, type StoreDamage, setMemoryDiskSessionLimit } from '
 import { parseBitRot, SimulatedDisk } from './disk.js';
 import { ObservedStorage } from './observed-storage.js';
 import { type ReplicaObserver, ReplicaTracker } from './replica-tracker.js';
+import { StoreCondition } from './store-condition.js';
 import { SuspendableClock } from './suspendable-clock.js';
 import { WallClock } from './wall-clock.js';
 
@@ -48,6 +49,8 @@ export interface NodeEnvironment {
   readonly clockRateOf: (id: number) => number;
   /** Returns a random duration for one step of the storage engine's work on node `id`. */
   readonly diskMs: (id: number) => number;
+  /** Draws the additional time that a bulk operation takes. See delayed-responses.ts. */
+  readonly bulkDelayMs: () => number;
   /** Receives the nodes' events. */
   readonly observer: NodeObserver;
 }
@@ -99,6 +102,7 @@ export class SimulatedNode extends SimulatedDisk {
   /** True from `damageStore` until the node has rebuilt its store. */
   hasDamagedStore = false;
   wasStoreEverDamaged = false;
+  readonly storeCondition = new StoreCondition();
   readonly logLines: string[] = [];
   /** Follows this node's replicas for the invariant checks. */
   override readonly tracker: ReplicaTracker;
@@ -245,28 +249,37 @@ export class SimulatedNode extends SimulatedDisk {
   }
 
   async #openStorage(options: StorageOptions): Promise<Storage> {
-    const { random, observer, sessionsMax } = this.#environment;
+    const { time, random, observer, sessionsMax, bulkDelayMs } = this.#environment;
     if (sessionsMax !== undefined) setMemoryDiskSessionLimit(this.memoryName, sessionsMax);
     const entropy = Array.from({ length: 64 }, () => Math.floor(random() * 16).toString(16)).join('');
     // In stepped mode the engine has no threads: the StorageDriver runs its work step by step. The engine derives its
     // random ids from `entropy`.
     const inner = await openStorage({ ...options, mode: 'stepped', memoryDisk: this.memoryName, entropy });
     this.onOpened(inner, this.#environment.ids);
+    this.storeCondition.onDiscardEnded();
     let wasNearlyFull = false;
-    const storage = new ObservedStorage(inner, this.tracker, {
+    const storage: ObservedStorage = new ObservedStorage(inner, this.tracker, {
       onRecords: (records, start, end) => observer.onRecords?.(records, start, end),
       updateClock: () => inner.setNow(this.#leaseClockMs),
       diskSpace: () => {
         wasNearlyFull ||= this.diskSpace !== undefined;
         return this.diskSpace;
       },
-      onStoreDiscarded: () => {
+      onDiscardStarted: () => {
         this.hasDiscardedForSpace ||= wasNearlyFull;
+        this.storeCondition.onDiscardStarted();
       },
+      onDiscardEnded: () => this.storeCondition.onDiscardEnded(),
+      bulkDelayMs,
+      completeAfter: (ms, complete) =>
+        time.at(time.now() + ms, () => {
+          complete();
+          if (this.storage === storage) this.clock?.poll(options.onProgress);
+        }),
       onWorkQueued: () => this.#wakeDisk(),
     });
     this.storage = storage;
-    this.#storageDriver = new StorageDriver(storage, this.#environment.time, {
+    this.#storageDriver = new StorageDriver(storage, time, {
       isOpen: () => this.storage === storage,
       isStalled: () => this.isDiskStalled,
       stepDurationMs: () => this.#environment.diskMs(this.id) * this.diskSlowdown,
@@ -312,7 +325,16 @@ export class SimulatedNode extends SimulatedDisk {
   damageStore(damage: StoreDamage | undefined): void {
     this.hasDamagedStore = damage !== undefined;
     this.wasStoreEverDamaged = true;
+    this.storeCondition.onDamaged(damage);
     injectStoreDamage(this.memoryName, damage);
+  }
+
+  /** Brings `storeCondition` up to date. */
+  observeStore(): void {
+    if (!this.running || this.storage === null) return;
+    this.storeCondition.observe(this.storage.damage.record());
+    // A crash may have come before the log line that reports the end of the rebuild.
+    if (this.storeCondition.phase === 'intact') this.hasDamagedStore = false;
   }
 
   override limitCapacity(bytes: number): void {

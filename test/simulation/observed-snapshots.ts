@@ -1,4 +1,5 @@
 import type { KvStateMachine, SnapshotStore } from '../../ts/storage/index.js';
+import type { DelayedResponses } from './delayed-responses.js';
 import type { ReplicaTracker } from './replica-tracker.js';
 import type { ResponseCallbacks } from './response-callbacks.js';
 import type { StorageObserver } from './storage-observer.js';
@@ -14,14 +15,22 @@ export class ObservedSnapshots implements SnapshotStore {
   readonly #inner: SnapshotStore;
   readonly #tracker: ReplicaTracker;
   readonly #callbacks: ResponseCallbacks;
+  readonly #delayed: DelayedResponses;
   readonly #observer: StorageObserver;
   // For each group that is installing a snapshot, that snapshot's index.
   readonly #installing = new Map<number, number>();
 
-  constructor(inner: SnapshotStore, tracker: ReplicaTracker, callbacks: ResponseCallbacks, observer: StorageObserver) {
+  constructor(
+    inner: SnapshotStore,
+    tracker: ReplicaTracker,
+    callbacks: ResponseCallbacks,
+    delayed: DelayedResponses,
+    observer: StorageObserver,
+  ) {
     this.#inner = inner;
     this.#tracker = tracker;
     this.#callbacks = callbacks;
+    this.#delayed = delayed;
     this.#observer = observer;
   }
 
@@ -68,6 +77,7 @@ export class ObservedSnapshots implements SnapshotStore {
 
   readStream(stream: number, tag: number): void {
     this.#inner.readStream(stream, tag);
+    this.#delayed.onBulkOperation(tag);
     this.#observer.onWorkQueued();
   }
 
@@ -101,6 +111,7 @@ export class ObservedSnapshots implements SnapshotStore {
       if (status !== 0 && this.#installing.delete(group)) this.#tracker.onInstallFailed(group);
     });
     this.#inner.install(...args);
+    this.#delayed.onBulkOperation(tag);
     this.#observer.onWorkQueued();
   }
 }

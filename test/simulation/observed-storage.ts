@@ -20,6 +20,7 @@ import type {
   StorageProgress,
   StorageStats,
 } from '../../ts/storage/index.js';
+import { DelayedResponses } from './delayed-responses.js';
 import { ObservedLeases } from './observed-leases.js';
 import { ObservedLog } from './observed-log.js';
 import { ObservedSnapshots } from './observed-snapshots.js';
@@ -38,11 +39,13 @@ export class ObservedStorage implements Storage {
   readonly #tracker: ReplicaTracker;
   readonly #observer: StorageObserver;
   readonly #callbacks = new ResponseCallbacks();
+  readonly #delayed: DelayedResponses;
 
   constructor(inner: Storage, tracker: ReplicaTracker, observer: StorageObserver) {
     this.#inner = inner;
     this.#tracker = tracker;
     this.#observer = observer;
+    this.#delayed = new DelayedResponses(observer);
     this.leases = new ObservedLeases(inner.leases, observer);
     const queuesWork =
       <A extends unknown[]>(call: (...args: A) => void) =>
@@ -53,15 +56,20 @@ export class ObservedStorage implements Storage {
     this.damage = {
       record: inner.damage.record,
       recordConflict: queuesWork(inner.damage.recordConflict),
-      scrub: queuesWork(inner.damage.scrub),
+      scrub: queuesWork((group, tag) => {
+        inner.damage.scrub(group, tag);
+        this.#delayed.onBulkOperation(tag);
+      }),
       discardStore: queuesWork((tag) => {
-        observer.onStoreDiscarded();
+        observer.onDiscardStarted();
+        this.#callbacks.set(tag, () => observer.onDiscardEnded());
         inner.damage.discardStore(tag);
+        this.#delayed.onBulkOperation(tag);
       }),
     };
     this.log = new ObservedLog(inner.log, tracker, observer);
     this.stateMachine = new ObservedStateMachine(inner.stateMachine, observer);
-    this.snapshots = new ObservedSnapshots(inner.snapshots, tracker, this.#callbacks, observer);
+    this.snapshots = new ObservedSnapshots(inner.snapshots, tracker, this.#callbacks, this.#delayed, observer);
   }
 
   get identity(): StorageIdentity {
@@ -108,6 +116,7 @@ export class ObservedStorage implements Storage {
     this.#tracker.onDurable(progress.durableSeq, progress.durableHardStateSeq);
     // Detects snapshot installations that have finished.
     this.snapshots.pollInstalls(this.#inner.stateMachine);
+    progress.responsesBytes += this.#delayed.dueBytes;
     return Object.assign(progress, this.#observer.diskSpace());
   }
 
@@ -116,9 +125,8 @@ export class ObservedStorage implements Storage {
   }
 
   takeResponses(out: Uint8Array, outStart: number): Output {
-    const output = this.#inner.takeResponses(out, outStart);
-    if (output.kind === 'written')
-      this.#callbacks.dispatch(new DataView(out.buffer, out.byteOffset + outStart, output.bytes));
+    const output = this.#delayed.take(out.subarray(outStart), () => this.#inner.takeResponses(out, outStart));
+    if (output.kind === 'written') this.#callbacks.dispatch(out.subarray(outStart, outStart + output.bytes));
     return output;
   }
 

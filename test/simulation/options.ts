@@ -4,6 +4,7 @@
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
 import { Prng } from '../../ts/simulation/prng.js';
 import { DAMAGE_FAULTS, FAULTS, type FaultName, OPT_IN_FAULTS, SHUTDOWN_FAULTS, SPACE_FAULTS } from './faults/names.js';
+import { ACTIVITIES, type Activity } from './overlaps/names.js';
 
 export interface RunOptions {
   readonly seed: number;
@@ -13,6 +14,12 @@ export interface RunOptions {
    * listed twice occurs twice as often.
    */
   readonly faults: readonly FaultName[];
+  /** The operations and faults that are started during the phases of long operations. See overlaps/. */
+  readonly overlaps: readonly Activity[];
+  /** The mean additional time of an operation on a whole shard or store. See delayed-responses.ts. */
+  readonly bulkDelayMs: number;
+  /** The lowest number of replicas that a move or a change of the replica count asks for. */
+  readonly replicasMin: number;
   /** The duration of the safety phase, in which faults are injected. All times are virtual. */
   readonly safetyMs: number;
   /** The mean time between faults. */
@@ -162,7 +169,46 @@ const MANY_BUSY_GROUPS = {
 
 export const READ_LEASE_DURATIONS_MS = [50, 200, 500, 500, 2_000];
 
+/** Three of any ten consecutive seeds make long operations overlap, so that even a short series has its share. */
 export function drawOptions(seed: number): RunOptions {
+  const options = drawOptionsWithoutOverlaps(seed);
+  return seed % 10 >= 7 ? withOverlaps(options, new Prng(seed, 'overlaps')) : options;
+}
+
+/** Such a run has shards and enough nodes to move them. Fewer calls and heartbeats keep its cost that of other runs. */
+function withOverlaps(options: RunOptions, prng: Prng): RunOptions {
+  const replicasMin = prng.pick([1, 1, 1, 3]);
+  return {
+    ...options,
+    overlaps: ACTIVITIES,
+    bulkDelayMs: prng.pick([100, 250, 500]),
+    replicasMin,
+    nodes: replicasMin === 1 ? prng.pick([3, 3, 4]) : prng.pick([4, 5]),
+    safetyMs: 16_000,
+    faultEveryMs: 5_000,
+    healAll: prng.chance(0.3),
+    membershipEveryMs: prng.pick([0, 4_000, 4_000]),
+    placementEveryMs: 3_000,
+    splitAllKeys: false,
+    splitSize: 0,
+    idleMs: 0,
+    recreateCluster: false,
+    nonVotingMachine: false,
+    replaceAfterMs: 600_000,
+    backupWorkload: prng.chance(0.6),
+    queueClients: 0,
+    budgetWorkload: false,
+    thinkMs: 3 * options.thinkMs,
+    // With tiny queues, the requests for one unavailable shard would keep all operations from starting.
+    proposalFramesMax: 65_536,
+    waitingFramesMax: 16_384,
+    forwardFramesMax: 65_536,
+    heartbeatIntervalMs: 100,
+    electionTimeoutMs: 500,
+  };
+}
+
+export function drawOptionsWithoutOverlaps(seed: number): RunOptions {
   // The second argument of `Prng` is an arbitrary label that selects an independent random sequence.
   const prng = new Prng(seed, 'options');
   const heartbeatIntervalMs = prng.pick([20, 50, 100]);
@@ -172,6 +218,9 @@ export function drawOptions(seed: number): RunOptions {
     seed,
     nodes: prng.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]),
     faults: addIndependentFaults(drawFaults(prng), new Prng(seed, 'shutdowns')),
+    overlaps: [],
+    bulkDelayMs: 0,
+    replicasMin: 1,
     // Runs with shards are shorter, because they have several times as many events per second.
     safetyMs: Math.round(prng.between(14_000, 30_000) * (placementEveryMs > 0 ? 0.6 : 1)),
     faultEveryMs: Math.round(prng.between(250, 1_200)),
@@ -362,10 +411,15 @@ export function applySettings(options: RunOptions, settings: readonly string[]):
         `invalid setting '${setting}': expected name=value with a value of the option's type; the options are ${Object.keys(options).join(', ')}`,
       );
   }
-  const unknown = (result.faults as string[]).filter((name) => !ALL_FAULTS.includes(name));
-  if (unknown.length > 0)
-    throw new Error(`unknown faults: ${unknown.join(', ')}; the valid faults are ${ALL_FAULTS.join(', ')}`);
+  checkNames('faults', result.faults as string[], ALL_FAULTS);
+  checkNames('overlaps', result.overlaps as string[], ACTIVITIES);
   return result as unknown as RunOptions;
+}
+
+function checkNames(option: string, names: readonly string[], valid: readonly string[]): void {
+  const unknown = names.filter((name) => !valid.includes(name));
+  if (unknown.length > 0)
+    throw new Error(`unknown ${option}: ${unknown.join(', ')}; the valid ${option} are ${valid.join(', ')}`);
 }
 
 export function describeOptions(options: RunOptions): string {

@@ -1,8 +1,29 @@
 import { RESPONSE_HEADER_BYTES } from '../../ts/storage/index.js';
 
+/** One asynchronous response of the storage engine. The status is 0 for success. */
+interface StorageResponse {
+  readonly tag: number;
+  readonly status: number;
+  readonly bytes: Uint8Array;
+}
+
+/**
+ * Splits a buffer into its responses. Each has a header (`payload length u32, tag u32, status u32`, …) and a payload
+ * padded to a multiple of 8 bytes.
+ */
+export function* responsesIn(buffer: Uint8Array): Iterable<StorageResponse> {
+  const view = new DataView(buffer.buffer, buffer.byteOffset, buffer.length);
+  for (let offset = 0; offset < buffer.length; ) {
+    const end = offset + RESPONSE_HEADER_BYTES + Math.ceil(view.getUint32(offset, true) / 8) * 8;
+    const [tag, status] = [view.getUint32(offset + 4, true), view.getUint32(offset + 8, true)];
+    yield { tag, status, bytes: buffer.subarray(offset, end) };
+    offset = end;
+  }
+}
+
 /**
  * One-shot callbacks for the storage engine's asynchronous responses. Each is keyed by the tag that identifies its
- * request, and receives the response's status, which is 0 for success.
+ * request, and receives the response's status.
  */
 export class ResponseCallbacks {
   readonly #byTag = new Map<number, (status: number) => void>();
@@ -11,17 +32,12 @@ export class ResponseCallbacks {
     this.#byTag.set(tag, callback);
   }
 
-  /**
-   * Runs the callbacks for a buffer of responses. Each has a header (`payload length u32, tag u32, status u32`, …) and
-   * a payload padded to a multiple of 8 bytes.
-   */
-  dispatch(responses: DataView): void {
-    for (let offset = 0; this.#byTag.size > 0 && offset < responses.byteLength; ) {
-      const tag = responses.getUint32(offset + 4, true);
+  dispatch(responses: Uint8Array): void {
+    if (this.#byTag.size === 0) return;
+    for (const { tag, status } of responsesIn(responses)) {
       const callback = this.#byTag.get(tag);
       this.#byTag.delete(tag);
-      callback?.(responses.getUint32(offset + 8, true));
-      offset += RESPONSE_HEADER_BYTES + Math.ceil(responses.getUint32(offset, true) / 8) * 8;
+      callback?.(status);
     }
   }
 }

@@ -7,6 +7,7 @@ import type { RunEvent } from './faults/context.js';
 import { checkHistory, describe } from './linearizability/index.js';
 import { checkShardedHistory } from './linearizability/shards.js';
 import { describeOptions, overridesOf, type RunOptions } from './options.js';
+import type { PairCounts } from './overlaps/coverage.js';
 import { checkRestore, checkRestorePoints } from './restore-check.js';
 import { type ClusterHistory, Simulation, type SimulationOutcome } from './simulation.js';
 
@@ -33,6 +34,8 @@ export interface RunResult {
   readonly faults: number;
   /** Counts of the run's cross-shard activity. */
   readonly crossShardCounts: CrossShardCounts;
+  /** How often each operation or fault started during each phase of a long operation. */
+  readonly pairs: PairCounts;
   /** A hash of all events of the run, which is equal for identical runs. */
   readonly hash: string;
 }
@@ -63,13 +66,13 @@ export async function runSeed(options: RunOptions, hooks: RunHooks = {}): Promis
     // The restore checks run nodes and clients too.
     const lateViolation = verdict.violation === null ? simulation.checker.violation : null;
     const { violation, details } = checkPanics() ?? (lateViolation === null ? verdict : verdictOf(lateViolation));
-    const { events, simulatedMs, operations, elections, faults, crossShardCounts, hash } = outcome;
+    const { events, simulatedMs, operations, elections, faults, crossShardCounts, pairs, hash } = outcome;
     const reproduction = { options: describeOptions(options), replay: replayCommand(options) };
     const realMs = performance.now() - started;
     const { user, system } = process.cpuUsage(cpuBefore);
     const cpuMs = (user + system) / 1_000;
     const counters = { events, simulatedMs, realMs, cpuMs, operations, elections, faults, crossShardCounts };
-    return { seed: options.seed, violation, details, ...reproduction, ...counters, hash };
+    return { seed: options.seed, violation, details, ...reproduction, ...counters, pairs, hash };
   } finally {
     process.off('unhandledRejection', onRejection);
     FAILED_ASSERTIONS.unsubscribe(onAssertion);

@@ -12,6 +12,8 @@ function violatedInvariant(result: RunResult): string {
 function* simplerOptions(options: RunOptions): Generator<RunOptions> {
   for (const fault of options.faults)
     yield { ...options, faults: options.faults.filter((other: FaultName) => other !== fault) };
+  for (const activity of options.overlaps)
+    yield { ...options, overlaps: options.overlaps.filter((other) => other !== activity) };
   // `safetyMs` is how long faults are injected. Try a large reduction first, then a small one.
   if (options.safetyMs > 1_000) yield { ...options, safetyMs: Math.ceil(options.safetyMs / 2) };
   if (options.safetyMs > 1_000) yield { ...options, safetyMs: Math.ceil(options.safetyMs * 0.8) };

@@ -26,8 +26,10 @@
 // - continuous-backup-workload.ts: continuous backup to an unreliable target
 // - faults/, fault-budget.ts: the faults, and the limits on destructive ones
 // - members/: simulated administrators who change the membership, and split and move shards
+// - overlaps/: starts operations and faults during the phases of long operations, and counts those pairs
+// - shard-copies.ts, store-condition.ts: which nodes have an intact copy of each shard
 // - invariants/, disk-image.ts: the invariants, and the model of a disk that they use
-// - liveness-phase.ts, readiness-check.ts: the second phase
+// - liveness-phase.ts, availability.ts, readiness-check.ts: the second phase
 // - linearizability/: the checker for the clients' history
 
 import { DEFAULT_SERVER_LIMITS } from '../../ts/server/limits.js';
@@ -49,6 +51,7 @@ import { FaultBudget } from './fault-budget.js';
 import type { RunEvent, SimulationContext } from './faults/context.js';
 import { FAULT_INJECTORS } from './faults/index.js';
 import type { FaultName } from './faults/names.js';
+import { withdrawStoreDamage } from './faults/store.js';
 import { InvariantChecker, Violation } from './invariant-checker.js';
 import { LeaseWorkload } from './lease-workload.js';
 import { type History, HistoryRecorder } from './linearizability/history.js';
@@ -61,12 +64,18 @@ import type { SimulatedNode } from './node.js';
 import { nodeLabels, nodeOptions, ROOT_TOKEN } from './node-options.js';
 import type { RunOptions } from './options.js';
 import { OutcomeResolver } from './outcome-resolver.js';
+import type { PairCounts } from './overlaps/coverage.js';
+import { kindOfFault } from './overlaps/names.js';
+import { observePhases } from './overlaps/phases.js';
+import { OverlapScheduler } from './overlaps/scheduler.js';
+import { Starters } from './overlaps/starters.js';
 import { installPeerNetworkHooks } from './peer-network-hooks.js';
 import { PopWorkload } from './pop-workload.js';
 import { ProcessSupervisor } from './process-supervisor.js';
 import { QueueWorkload } from './queue-workload.js';
 import { ReadinessCheck } from './readiness-check.js';
 import { RedisWorkload } from './redis-workload.js';
+import { ShardCopies } from './shard-copies.js';
 import { runRealTurn, TimeStepper } from './time-stepper.js';
 import { Workload, type WorkloadRequest } from './workload.js';
 import { WorkloadRunner } from './workload-runner.js';
@@ -84,6 +93,8 @@ export interface SimulationOutcome {
   readonly faults: number;
   /** Statistics on the operations that involved several shards. */
   readonly crossShardCounts: CrossShardCounts;
+  /** How often each operation or fault started during each phase of a long operation. */
+  readonly pairs: PairCounts;
   /** A hash of the run's trace, which is equal for identical runs. */
   readonly hash: string;
   /** One history, or two if the cluster was recreated. */
@@ -112,6 +123,8 @@ export interface ClusterHistory {
 const START_SPREAD_MS = 300;
 /** How long the simulator keeps splitting and moving shards in a recreated cluster. */
 const PLACEMENT_AFTER_RECREATION_MS = 5_000;
+/** The copies of shards and the phases of operations are observed this often, and after each line that a node logs. */
+const OBSERVATION_INTERVAL_MS = 10;
 /** The slowest clock then runs 80.2 % as fast as the fastest, just within what read leases assume. */
 const LEASE_DRIFT_MAX = 0.11;
 
@@ -154,12 +167,16 @@ export class Simulation implements SimulationContext {
   readonly #accessWorkload: AccessWorkload;
   readonly #backupWorkload: BackupWorkload;
   readonly #continuousBackup: ContinuousBackupWorkload;
+  readonly #copies = this.#createShardCopies();
+  readonly #overlaps: OverlapScheduler;
+  #nextObservationAt = 0;
   /** The terms in which the meta group (the Raft group with the cluster's metadata) had a leader. */
   readonly #leaderTerms = new Set<number>();
   readonly #crossShardCounts: CrossShardCounts = {};
   readonly #injectedFaults: FaultName[] = [];
   /** True once the safety phase has ended. No more faults are injected then. */
   isHealed = false;
+  targets: readonly SimulatedNode[] = [];
 
   constructor(
     options: RunOptions,
@@ -184,6 +201,8 @@ export class Simulation implements SimulationContext {
       clockRateOf: (id) => clockRates.get(id) ?? 1,
       // The latency of a disk operation: 0.2 to 1.2 times the configured value.
       diskMs: () => options.diskMs * (0.2 + diskPrng.next()),
+      bulkDelayMs: () =>
+        this.isHealed || options.bulkDelayMs === 0 ? 0 : diskPrng.between(0, 2 * options.bulkDelayMs),
       observer: {
         onActivity: (node) => this.checker.onActivity(node),
         onRecords: (records, start, end) => this.#outcomeResolver.addRecords(records, start, end),
@@ -195,6 +214,7 @@ export class Simulation implements SimulationContext {
         onStopping: (node) => this.clientNetwork.onNodeStopping(node),
         onLog: (node, line, fields) => {
           this.trace.log(`node ${node.id}: ${line}`);
+          this.#nextObservationAt = 0;
           if (typeof fields.event === 'string') this.report({ ...fields, event: fields.event });
         },
       },
@@ -203,7 +223,7 @@ export class Simulation implements SimulationContext {
     this.trace = new Trace(() => time.now(), writeLogLine);
     // A generous bound on recovery in the liveness phase: 20 s of slack, 30 elections, and one client timeout.
     const livenessTimeoutMs = 20_000 + 30 * options.electionTimeoutMs + options.timeoutMs;
-    this.#stepper = new TimeStepper(time, () => this.checker.check(), livenessTimeoutMs);
+    this.#stepper = new TimeStepper(time, () => this.#afterEvent(), livenessTimeoutMs);
     this.#attachChecker();
     this.networkFaults = new CorruptingNetworkFaults(options, new Prng(options.seed, 'weather'));
     this.#supervisor = new ProcessSupervisor({
@@ -270,6 +290,7 @@ export class Simulation implements SimulationContext {
     this.#accessWorkload = new AccessWorkload({ ...this.#workloadDeps, hasLostData });
     this.#backupWorkload = new BackupWorkload(this.#workloadDeps);
     this.#continuousBackup = new ContinuousBackupWorkload(this.#workloadDeps, this, backupTarget);
+    this.#overlaps = this.#createOverlapScheduler();
     this.#livenessPhase = new LivenessPhase({
       options,
       cluster,
@@ -286,6 +307,9 @@ export class Simulation implements SimulationContext {
       coordination: this.#coordination,
       faultBudget: () => this.faultBudget,
       checker: () => this.checker,
+      copies: this.#copies,
+      withdrawDamage: (node) => this.#withdrawDamage(node),
+      report: (event) => this.report(event),
       keys: this.#workload.keys,
       loops: this.#loops,
       readiness: this.#createReadinessCheck(),
@@ -334,7 +358,45 @@ export class Simulation implements SimulationContext {
       this.cluster,
       () => this.#membershipChanger.isChanging || this.#nodeReplacer.isChanging,
       () => this.checker.groups,
+      this.#copies,
     );
+  }
+
+  #createShardCopies(): ShardCopies {
+    return new ShardCopies({
+      nodes: () => this.nodes,
+      groups: () => this.checker.groups,
+      isShardLost: (group) => this.faultBudget.isShardLost(group),
+      withdrawDamage: (node) => this.#withdrawDamage(node),
+      fail: (invariant, message) => this.checker.fail(invariant, message),
+    });
+  }
+
+  #withdrawDamage(node: SimulatedNode): void {
+    this.trace.recordEvent(`the damage to the store of node ${node.id} is withdrawn`);
+    withdrawStoreDamage(this, node);
+  }
+
+  #createOverlapScheduler(): OverlapScheduler {
+    const prng = new Prng(this.options.seed, 'overlap scheduler');
+    const starters = new Starters({
+      sim: this,
+      prng,
+      checker: () => this.checker,
+      copies: this.#copies,
+      placementChanger: this.#placementChanger,
+      membershipChanger: this.#membershipChanger,
+      backupWorkload: this.#backupWorkload,
+      splitKeys: this.#workload.keys,
+      injectFault: (name, targets) => this.#injectFault(name, targets),
+      trace: (text) => this.trace.recordEvent(text),
+    });
+    return new OverlapScheduler({
+      sim: this,
+      prng,
+      start: (activity, focus) => starters.start(activity, focus),
+      trace: (text) => this.trace.log(text),
+    });
   }
 
   get nodes(): readonly SimulatedNode[] {
@@ -403,6 +465,7 @@ export class Simulation implements SimulationContext {
       elections: this.#leaderTerms.size,
       faults: this.#injectedFaults.length,
       crossShardCounts: this.#crossShardCounts,
+      pairs: this.#overlaps.pairs,
       hash: this.trace.hash,
       histories: this.#histories,
       backups: this.#backupWorkload.backups,
@@ -431,6 +494,7 @@ export class Simulation implements SimulationContext {
     this.#placementChanger.start();
     if (this.#isSharded) this.#nodeReplacer.start();
     if (options.faults.length > 0) this.#scheduleNextFault();
+    this.#overlaps.start();
     await this.#stepper.runFor(options.safetyMs);
     this.isHealed = true;
     this.#livenessPhase.healFaults();
@@ -499,6 +563,24 @@ export class Simulation implements SimulationContext {
     await closing;
   }
 
+  #afterEvent(): void {
+    if (this.now() >= this.#nextObservationAt) this.#observe();
+    this.checker.check();
+  }
+
+  #observe(): void {
+    const { nodes, checker } = this;
+    this.#nextObservationAt = this.now() + OBSERVATION_INTERVAL_MS;
+    for (const node of nodes) node.observeStore();
+    this.#copies.check();
+    if (this.isHealed) return;
+    const requestedCountOf = (group: number) => this.#placementChanger.requestedCountOf(group);
+    const isBackupRunning = this.#backupWorkload.isDownloading;
+    this.#overlaps.update(
+      observePhases({ nodes, groups: checker.groups, copies: this.#copies, requestedCountOf, isBackupRunning }),
+    );
+  }
+
   /**
    * Updates the simulator's bookkeeping after a node has processed an event. If the node has failed, tells the
    * supervisor.
@@ -554,16 +636,23 @@ export class Simulation implements SimulationContext {
   #scheduleNextFault(): void {
     this.schedule(this.prng.exponential(this.options.faultEveryMs), () => {
       if (this.isHealed) return;
-      const name = this.prng.pick(this.options.faults);
-      const description = FAULT_INJECTORS[name](this);
-      // Null means that the injector did nothing.
-      if (description !== null) {
-        this.#injectedFaults.push(name);
-        if (name === 'clock-jump') this.#coordination.clockJumps++;
-        this.trace.recordEvent(`fault ${name}: ${description}`);
-        this.report({ event: 'fault', name });
-      }
+      this.#injectFault(this.prng.pick(this.options.faults), /* targets */ []);
       this.#scheduleNextFault();
     });
+  }
+
+  /** Returns false if the fault has found no node to affect. */
+  #injectFault(name: FaultName, targets: readonly SimulatedNode[]): boolean {
+    this.targets = targets;
+    const description = FAULT_INJECTORS[name](this);
+    this.targets = [];
+    if (description === null) return false;
+    this.#injectedFaults.push(name);
+    if (name === 'clock-jump') this.#coordination.clockJumps++;
+    this.trace.recordEvent(`fault ${name}: ${description}`);
+    this.report({ event: 'fault', name });
+    const kind = kindOfFault(name);
+    if (kind !== undefined) this.#overlaps.onStarted(kind);
+    return true;
   }
 }

@@ -11,7 +11,13 @@ export interface StorageObserver {
   onRecords(records: Uint8Array, start: number, end: number): void;
   /** Called when the simulated disk has new work. */
   onWorkQueued(): void;
-  onStoreDiscarded(): void;
+  onDiscardStarted(): void;
+  /** Called when the request to discard the store has succeeded or failed. */
+  onDiscardEnded(): void;
+  /** Draws the additional time that a bulk operation takes. See delayed-responses.ts. */
+  bulkDelayMs(): number;
+  /** Runs `complete` after `ms`, and then tells the node that its storage has made progress. */
+  completeAfter(ms: number, complete: () => void): void;
   /** Sets the engine's clock to the node's lease clock. Called before each call that reads it. */
   updateClock(): void;
   /** Returns the values that replace those of the in-memory disk, which always has room. */

@@ -1,4 +1,5 @@
 import { addCount, CROSS_SHARD_KINDS, type CrossShardCounts } from './cross-shard-counts.js';
+import { addPairs, type PairCounts } from './overlaps/coverage.js';
 import type { RunResult } from './run-seed.js';
 
 /** The minimum number of cross-shard operations of each kind, over all runs. */
@@ -11,6 +12,7 @@ const CROSS_SHARD_COUNT_MIN = 10;
 export class Summary {
   /** The number of runs added. */
   seeds = 0;
+  readonly pairs: PairCounts = {};
   /** The number of simulator events that ran, over all runs. */
   #events = 0;
   #simulatedMs = 0;
@@ -24,7 +26,19 @@ export class Summary {
   readonly #crossShardCounts: CrossShardCounts = {};
   #slowest = { seed: 0, cpuMs: 0 };
 
-  add({ seed, events, simulatedMs, realMs, cpuMs, operations, elections, faults, crossShardCounts }: RunResult): void {
+  add({
+    seed,
+    events,
+    simulatedMs,
+    realMs,
+    cpuMs,
+    operations,
+    elections,
+    faults,
+    crossShardCounts,
+    pairs,
+  }: RunResult): void {
+    addPairs(this.pairs, pairs);
     for (const kind of CROSS_SHARD_KINDS) addCount(this.#crossShardCounts, kind, crossShardCounts[kind] ?? 0);
     this.seeds++;
     this.#cpuMsPerSeed.push(cpuMs);

@@ -53,13 +53,13 @@ export class TimeStepper {
    * Advances time until `condition` holds. Call it only while no faults are injected: if `livenessTimeoutMs` passes
    * first, it rejects with a liveness `Violation`.
    */
-  async runUntil(description: string, condition: () => boolean): Promise<void> {
+  async runUntil(description: string | (() => string), condition: () => boolean): Promise<void> {
     const end = this.#time.now() + this.#livenessTimeoutMs;
     while (!condition()) {
       if (this.#time.now() > end)
         throw new Violation(
           'Liveness',
-          `timed out after ${this.#livenessTimeoutMs} ms without faults, waiting for ${description}`,
+          `timed out after ${this.#livenessTimeoutMs} ms without faults, waiting for ${typeof description === 'string' ? description : description()}`,
         );
       await this.runFor(POLL_MS);
     }

@@ -7,7 +7,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { RunEvent } from '../../simulation/faults/context.js';
-import { applySettings, drawOptions } from '../../simulation/options.js';
+import { applySettings, drawOptionsWithoutOverlaps } from '../../simulation/options.js';
 import { runSeed } from '../../simulation/run-seed.js';
 import { Simulation } from '../../simulation/simulation.js';
 
@@ -24,7 +24,7 @@ async function run(seed: number, ...settings: readonly string[]): Promise<Run> {
   const lines: string[] = [];
   const events: RunEvent[] = [];
   const result = await runSeed(
-    applySettings(drawOptions(seed), [
+    applySettings(drawOptionsWithoutOverlaps(seed), [
       'placementEveryMs=0',
       'checkIntervalMs=0',
       'idleMs=0',
@@ -147,7 +147,7 @@ test('after log repair a node counts as intact again, so bit rot can hit further
     'healAll=true',
     'placementEveryMs=0',
   ];
-  const simulation = new Simulation(applySettings(drawOptions(2), settings));
+  const simulation = new Simulation(applySettings(drawOptionsWithoutOverlaps(2), settings));
   const { violation, faults } = await simulation.run();
   assert.equal(violation, null);
   // The fault budget limits how many nodes may have lost data at once. The other nodes are intact.
@@ -276,7 +276,7 @@ test('a node detects a full disk and recovers when space is available', async ()
     'callbackFraction=0',
     'placementEveryMs=0',
   ];
-  const simulation = new Simulation(applySettings(drawOptions(4), [...settings, ...extraSettings]));
+  const simulation = new Simulation(applySettings(drawOptionsWithoutOverlaps(4), [...settings, ...extraSettings]));
   const { checker } = simulation;
   const check = checker.check.bind(checker);
   // `check` runs after every simulated event, so wrapping it samples the node's state.

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { checkHistory, type History } from '../../simulation/linearizability/index.js';
-import { applySettings, drawOptions } from '../../simulation/options.js';
+import { applySettings, drawOptionsWithoutOverlaps } from '../../simulation/options.js';
 import { type ClusterHistory, Simulation } from '../../simulation/simulation.js';
 
 /**
@@ -35,7 +35,7 @@ function unknownAppendsIn(history: History): number[] {
  */
 async function runWithUnknownAppends(): Promise<ClusterHistory> {
   for (let seed = 1; seed <= 20; seed++) {
-    const runResult = await new Simulation(applySettings(drawOptions(seed), SETTINGS)).run();
+    const runResult = await new Simulation(applySettings(drawOptionsWithoutOverlaps(seed), SETTINGS)).run();
     assert.equal(runResult.violation, null, `seed ${seed} ${SETTINGS.join(' ')}`);
     const [clusterHistory] = runResult.histories;
     if (clusterHistory !== undefined && unknownAppendsIn(clusterHistory.history).length > 0) return clusterHistory;

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { availableParallelism } from 'node:os';
 import { test } from 'node:test';
 import { runJobs } from '../../simulation/jobs.js';
+import { describePairs, missingPairs } from '../../simulation/overlaps/coverage.js';
 import type { RunResult } from '../../simulation/run-seed.js';
 import { Summary } from '../../simulation/summary.js';
 import { consecutiveSeeds } from '../../support/seeds.js';
@@ -24,6 +25,7 @@ test(`${SEEDS} simulated clusters keep every invariant under faults, and recover
     },
   });
   t.diagnostic(summary.line);
+  t.diagnostic(describePairs(summary.pairs));
   const reports = failures.map(
     (failure) =>
       `seed ${failure.seed}: ${failure.violation}\n${failure.options}\n${failure.details}\nreplay: ${failure.replay}`,
@@ -31,4 +33,5 @@ test(`${SEEDS} simulated clusters keep every invariant under faults, and recover
   assert.equal(failures.length, 0, reports.join('\n\n'));
   assert.equal(summary.seeds, SEEDS);
   assert.ok(summary.coverageProblem === '', summary.coverageProblem);
+  assert.deepEqual(missingPairs(summary.pairs), []);
 });

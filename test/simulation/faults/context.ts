@@ -30,6 +30,8 @@ export interface SimulationContext {
   readonly clientIds: readonly number[];
   /** Limits the faults that destroy data, so that the cluster can always recover. */
   readonly faultBudget: FaultBudget;
+  /** The nodes at which the fault that is being injected is aimed. Empty if it may hit any node. */
+  readonly targets: readonly SimulatedNode[];
   /** True once the safety phase has ended. */
   readonly isHealed: boolean;
   /** Returns how often the fault has been injected. */
@@ -57,24 +59,33 @@ export interface SimulationContext {
  */
 export type Fault = (sim: SimulationContext) => string | null;
 
-/** Draws a fault's duration in ms. It is often shorter than an election timeout, and sometimes much longer. */
+/** The protocols besides Raft repeat their messages, and forget those of a silent peer, within this range of times. */
+const PROTOCOL_TIMEOUTS_MS = [1_500, 3_500] as const;
+
+/**
+ * Draws a fault's duration in ms. It is often shorter than an election timeout, and sometimes much longer. A fault that
+ * is aimed at an operation often outlasts the timeouts of that operation.
+ */
 export function drawFaultDuration(sim: SimulationContext): number {
   const { prng, options } = sim;
+  if (sim.targets.length > 0 && prng.chance(0.5)) return prng.between(...PROTOCOL_TIMEOUTS_MS);
   return prng.exponential(options.electionTimeoutMs * prng.pick([0.3, 2, 6]));
 }
 
-/** Picks a random node that is running and has its storage open. Returns null if there is none. */
+/** Picks a random node, or target, that is running and has its storage open. Returns null if there is none. */
 export function pickRunning(sim: SimulationContext): SimulatedNode | null {
-  const running = sim.nodes.filter((node) => node.running && node.storage !== null);
+  const running = (sim.targets.length > 0 ? sim.targets : sim.nodes).filter(
+    (node) => node.running && node.storage !== null,
+  );
   return running.length === 0 ? null : sim.prng.pick(running);
 }
 
 /**
  * Picks a running node: with probability 0.5 the leader of the meta group (the Raft group with the cluster's metadata)
- * if there is one, and otherwise a random node.
+ * if there is one, and otherwise a random node. Targets take precedence.
  */
 export function pickPreferringLeader(sim: SimulationContext): SimulatedNode | null {
   const leaderId = sim.cluster.leader();
-  if (leaderId !== 0 && sim.prng.chance(0.5)) return sim.cluster.node(leaderId);
+  if (leaderId !== 0 && sim.targets.length === 0 && sim.prng.chance(0.5)) return sim.cluster.node(leaderId);
   return pickRunning(sim);
 }

@@ -105,9 +105,7 @@ function pickDiskToLose(
  * Crashes a node by a power failure, and flips bits in log data that it had acknowledged. The node must detect the
  * corruption.
  */
-export const bitRot: Fault = (sim) => {
-  const victim = pickDiskToLose(sim);
-  if (victim === null) return null;
+export function corruptLog(sim: SimulationContext, victim: SimulatedNode): string {
   sim.faultBudget.markLost(victim);
   const seed = sim.prng.nextSeed();
   sim.killAndRestart(victim, 'power', drawFaultDuration(sim));
@@ -116,6 +114,11 @@ export const bitRot: Fault = (sim) => {
     if (victim.injectBitRot(seed) === '') sim.faultBudget.markRepaired(victim);
   });
   return `bits flip in the log of node ${victim.id}`;
+}
+
+export const bitRot: Fault = (sim) => {
+  const victim = pickDiskToLose(sim);
+  return victim && corruptLog(sim, victim);
 };
 
 /**

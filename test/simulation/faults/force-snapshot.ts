@@ -2,7 +2,7 @@ import { drawFaultDuration, type Fault } from './context.js';
 
 /** Forces a snapshot on a random follower of a random group, and cancels that after a while, as a rebuild may. */
 export const forceSnapshot: Fault = (sim) => {
-  const leaders = sim.nodes
+  const leaders = (sim.targets.length > 0 ? sim.targets : sim.nodes)
     .filter(({ running, clock }) => running && clock?.paused === false)
     .flatMap(({ multiRaft }) => multiRaft?.replicas.filter(({ isEstablishedLeader }) => isEstablishedLeader) ?? []);
   if (leaders.length === 0) return null;

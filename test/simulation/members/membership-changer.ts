@@ -67,12 +67,27 @@ export class MembershipChanger {
     return this.#inFlight === 0 && this.joiningNodes.pendingCount === 0;
   }
 
+  /** Requests the removal of a node. Returns false if that is unsafe, or another request is pending. */
+  remove(id: number, force: boolean): boolean {
+    const conf = this.#conf;
+    if (conf === undefined || this.#inFlight > 0) return false;
+    if (!this.#removableIds(conf).includes(id) || !this.#keepsInitialMachine(conf, id)) return false;
+    this.#send({ type: 'remove', id, force });
+    return true;
+  }
+
+  /** The committed configuration of the meta group's leader. */
+  get #conf(): GroupConf | undefined {
+    const { cluster } = this.#deps.sim;
+    const leader = cluster.leader();
+    return leader === 0 ? undefined : cluster.node(leader).multiRaft?.membership.conf;
+  }
+
   #scheduleNext(): void {
     const { sim, prng, meanIntervalMs } = this.#deps;
     sim.schedule(prng.exponential(meanIntervalMs), () => {
       if (this.#isStopped) return;
-      const leader = sim.cluster.leader();
-      const conf = leader === 0 ? undefined : sim.cluster.node(leader).multiRaft?.membership.conf;
+      const conf = this.#conf;
       if (conf !== undefined) this.#performRandomAction(conf);
       this.#scheduleNext();
     });
@@ -125,20 +140,11 @@ export class MembershipChanger {
    * null if the drawn request is unsafe or impossible.
    */
   #drawRequest(conf: GroupConf): MembersRequest | null {
-    const { prng, sim, initialMachines } = this.#deps;
-    // A node is intact unless a fault has wiped, corrupted or rolled back its disk.
-    const { intactNodes } = sim.faultBudget;
+    const { prng } = this.#deps;
     const ids = [...conf.members.keys()];
-    const isIntact = (id: number): boolean => intactNodes.some((node) => node.id === id);
-    const idsWithLostDisk = ids.filter((id) => !isIntact(id));
-    const learners = ids.filter((id) => isIntact(id) && conf.members.get(id)?.role === ROLE.learner);
-    const id = prng.pick(idsWithLostDisk.length > 0 ? idsWithLostDisk : ids);
-    // Whether an initial machine still runs an intact member once node `id` is gone. A node that has not caught up
-    // since its join does not count, because the leader may remove it.
-    const joinedIds = ids.filter((other) => conf.members.get(other)?.isJoining !== true);
-    const keepsInitialMachine = intactNodes.some(
-      (other) => other.id !== id && joinedIds.includes(other.id) && initialMachines.includes(other.machineId),
-    );
+    const learners = ids.filter((id) => this.#isIntact(id) && conf.members.get(id)?.role === ROLE.learner);
+    const id = prng.pick(this.#removableIds(conf));
+    const keepsInitialMachine = this.#keepsInitialMachine(conf, id);
     switch (prng.pick(['remove', 'replace', 'replace', 'lead', 'voters'])) {
       case 'remove':
         return keepsInitialMachine ? { type: 'remove', id } : null;
@@ -153,6 +159,28 @@ export class MembershipChanger {
       default:
         return { type: 'voters', count: prng.pick([1, 3, 3, 5]) };
     }
+  }
+
+  /** A node is intact unless a fault has wiped, corrupted or rolled back its disk. */
+  #isIntact(id: number): boolean {
+    return this.#deps.sim.faultBudget.intactNodes.some((node) => node.id === id);
+  }
+
+  #removableIds({ members }: GroupConf): number[] {
+    const idsWithLostDisk = [...members.keys()].filter((id) => !this.#isIntact(id));
+    return idsWithLostDisk.length > 0 ? idsWithLostDisk : [...members.keys()];
+  }
+
+  /**
+   * Returns whether an initial machine still runs an intact member once node `id` is gone. A node that has not caught up
+   * since its join does not count, because the leader may remove it.
+   */
+  #keepsInitialMachine({ members }: GroupConf, id: number): boolean {
+    const { sim, initialMachines } = this.#deps;
+    const hasJoined = (other: number): boolean => members.has(other) && members.get(other)?.isJoining !== true;
+    return sim.faultBudget.intactNodes.some(
+      (other) => other.id !== id && hasJoined(other.id) && initialMachines.includes(other.machineId),
+    );
   }
 
   #send(request: MembersRequest | null): void {

@@ -22,6 +22,8 @@ const RETRY_MS = 200;
 const SPLIT_ALL_INTERVAL_MS = 1_000;
 const UTILIZATION_CHANGE_MS = 2_000;
 
+export const toBase64 = (key: string): string => Buffer.from(key).toString('base64');
+
 export interface PlacementChangerDeps {
   readonly sim: SimulationContext;
   readonly prng: Prng;
@@ -44,6 +46,8 @@ export class PlacementChanger {
    * the type's name, it is not a Raft configuration.
    */
   #layout: WireConfiguration = { number: 0, shards: [] };
+  /** The replica count that the cluster has last accepted. */
+  #replicaCount: number | undefined;
   #inFlight = 0;
   #isStopped = false;
 
@@ -55,6 +59,7 @@ export class PlacementChanger {
   start(): void {
     this.#isStopped = false;
     this.#layout = { number: 0, shards: [] };
+    this.#replicaCount = undefined;
     const { meanIntervalMs, splitLimits } = this.#deps;
     if (meanIntervalMs === 0) return;
     this.#scheduleNext();
@@ -68,10 +73,9 @@ export class PlacementChanger {
   #splitAtAllKeys(): void {
     const { sim, splitKeys } = this.#deps;
     sim.schedule(SPLIT_ALL_INTERVAL_MS, () => {
-      const starts = new Set(this.#layout.shards.map(({ start }) => start));
-      const missing = splitKeys.map((key) => Buffer.from(key).toString('base64')).filter((key) => !starts.has(key));
+      const missing = splitKeys.filter((key) => !this.isShardStart(key));
       if (this.#isStopped || missing.length === 0) return;
-      for (const key of missing) this.#send({ type: 'split', key, force: true });
+      for (const key of missing) this.#send({ type: 'split', key: toBase64(key), force: true });
       this.#splitAtAllKeys();
     });
   }
@@ -102,6 +106,22 @@ export class PlacementChanger {
     return this.#inFlight === 0;
   }
 
+  /** Sends a request besides the random ones. Returns false if the run has no shards. */
+  request(request: PlacementRequest): boolean {
+    if (this.#deps.meanIntervalMs > 0) this.#send(request);
+    return this.#deps.meanIntervalMs > 0;
+  }
+
+  /** Returns whether the last response has shown a split at this key. */
+  isShardStart(key: string): boolean {
+    return this.#layout.shards.some(({ start }) => start === toBase64(key));
+  }
+
+  /** Returns the replica count that was requested for a shard. Undefined if there is none, or the shard is pinned. */
+  requestedCountOf(group: number): number | undefined {
+    return this.#layout.shards.some(({ shard, pinned }) => shard === group && !pinned) ? this.#replicaCount : undefined;
+  }
+
   #scheduleNext(): void {
     const { sim, prng, meanIntervalMs } = this.#deps;
     sim.schedule(prng.exponential(meanIntervalMs), () => {
@@ -120,7 +140,7 @@ export class PlacementChanger {
     const { prng, splitKeys } = this.#deps;
     const { shards } = this.#layout;
     if (shards.length === 0 || (shards.length < SHARDS_MAX && prng.chance(0.3)))
-      return { type: 'split', key: Buffer.from(prng.pick(splitKeys)).toString('base64') };
+      return { type: 'split', key: toBase64(prng.pick(splitKeys)) };
     const { shard, nodes } = prng.pick(shards);
     const generators: (() => PlacementRequest)[] = [
       () => ({ type: 'move', shard, nodes: this.#pickNodes() }),
@@ -141,7 +161,7 @@ export class PlacementChanger {
     const leader = sim.cluster.leader();
     const conf = leader === 0 ? null : sim.cluster.node(leader).conf;
     const ids = sim.cluster.ids.filter((id) => conf === null || conf.includes(id));
-    return prng.shuffled(ids).slice(0, prng.pick([1, 2, 3, 3, 3]));
+    return prng.shuffled(ids).slice(0, Math.max(sim.options.replicasMin, prng.pick([1, 2, 3, 3, 3])));
   }
 
   #send(request: PlacementRequest): void {
@@ -154,8 +174,10 @@ export class PlacementChanger {
       this.#inFlight--;
       // The first byte of a frame is its kind. The response is null after a timeout.
       const kind = response?.[0] ?? 0;
-      if (response !== null && kind === FRAME.configuration)
+      if (response !== null && kind === FRAME.configuration) {
         this.#layout = decodeConfiguration(frameBody(response.slice()));
+        if (request.type === 'replicas') this.#replicaCount = request.count;
+      }
       const result = response !== null && kind === FRAME.error ? decodeError(frameBody(response)).code : `${kind}`;
       trace(`${description}: ${result}`);
     });

@@ -1,0 +1,139 @@
+// Makes long operations overlap with each other and with faults, and counts the pairs that a run reaches.
+//
+// Independent random events rarely fall into the same few milliseconds on the same node. So whenever an operation
+// enters a phase, the scheduler may start further activities during that phase, aimed at the operation's nodes. It knows
+// no particular sequence, and prefers the pairs that the run has not reached yet.
+import type { Prng } from '../../../ts/simulation/prng.js';
+import type { SimulationContext } from '../faults/context.js';
+import type { PairCounts } from './coverage.js';
+import { type Activity, isOperation, operationOf, type Phase } from './names.js';
+import type { ActivePhase } from './phases.js';
+import type { Focus } from './starters.js';
+
+/** The mean time between operations that start regardless of the others. */
+const OPERATION_EVERY_MS = 1_200;
+/** The mean time between the activities that follow the first one of a phase. */
+const ACTIVITY_EVERY_MS = 400;
+/** A phase of weight 1 that begins again within about this time causes no activity, so that it cannot dominate. */
+const PHASE_PAUSE_MS = 4_000;
+/**
+ * The mean pauses after a fault, and after damage to a store or a log. Without them, the cluster would rarely be well
+ * enough to serve its clients, or to bring an operation to its later phases.
+ */
+const PAUSES_MS = { fault: 1_500, rebuild: 3_500, 'log-repair': 3_500 } as const;
+/** The cluster gets this long to form and to receive some data, before the first of those. */
+const START_DELAY_MS = 1_500;
+/** How often each operation is chosen, both to start and to be disturbed. Those that delete data come first. */
+const WEIGHTS: Partial<Record<Activity, number>> = { rebuild: 4, move: 3, 'log-repair': 3, split: 2, decommission: 2 };
+
+export interface OverlapSchedulerDeps {
+  readonly sim: SimulationContext;
+  readonly prng: Prng;
+  /** Returns false if the activity is not possible now. */
+  readonly start: (activity: Activity, focus: Focus) => boolean;
+  readonly trace: (text: string) => void;
+}
+
+const weightOf = (activity: Activity): number => WEIGHTS[activity] ?? 1;
+const keyOf = ({ phase, subject }: ActivePhase): string => `${phase} of ${subject}`;
+
+function pauseAfter(activity: Activity): keyof typeof PAUSES_MS | undefined {
+  if (!isOperation(activity)) return 'fault';
+  return activity === 'rebuild' || activity === 'log-repair' ? activity : undefined;
+}
+
+export class OverlapScheduler {
+  readonly pairs: PairCounts = {};
+  readonly #deps: OverlapSchedulerDeps;
+  #active = new Map<string, ActivePhase>();
+  readonly #pausedUntil = new Map<Phase, number>();
+  readonly #allowedAt = new Map<keyof typeof PAUSES_MS, number>();
+
+  constructor(deps: OverlapSchedulerDeps) {
+    this.#deps = deps;
+  }
+
+  start(): void {
+    const { overlaps } = this.#deps.sim.options;
+    if (overlaps.length === 0) return;
+    this.#repeat(OPERATION_EVERY_MS, () =>
+      this.#ranked(overlaps.filter(isOperation), weightOf).some((operation) =>
+        this.#tryStart(operation, { nodes: [] }),
+      ),
+    );
+    this.#repeat(ACTIVITY_EVERY_MS, () => {
+      const [active] = this.#ranked([...this.#active.values()], ({ phase }) => weightOf(operationOf(phase)) ** 3);
+      if (active !== undefined) this.#startDuring(active);
+    });
+  }
+
+  #repeat(meanIntervalMs: number, run: () => void): void {
+    const { sim, prng } = this.#deps;
+    sim.schedule(prng.exponential(meanIntervalMs), () => {
+      if (sim.isHealed) return;
+      run();
+      this.#repeat(meanIntervalMs, run);
+    });
+  }
+
+  /** Receives the phases that are in progress. */
+  update(phases: readonly ActivePhase[]): void {
+    const previous = this.#active;
+    this.#active = new Map(phases.map((active) => [keyOf(active), active]));
+    for (const [key, active] of this.#active) {
+      if (previous.has(key)) continue;
+      this.#deps.trace(`${key} begins`);
+      const operation = operationOf(active.phase);
+      const isSame = (other: ActivePhase) => other.subject === active.subject && operationOf(other.phase) === operation;
+      if (![...previous.values()].some(isSame)) this.#count(operation, [...previous.values()]);
+      this.#onPhaseBegun(active);
+    }
+  }
+
+  /** Called when a fault is injected, or an operation is requested. `update` counts those that begin on their own. */
+  onStarted(activity: Activity): void {
+    this.#count(activity, [...this.#active.values()]);
+  }
+
+  #count(activity: Activity, during: readonly ActivePhase[]): void {
+    for (const phase of new Set(during.map(({ phase }) => phase))) {
+      const pair = `${activity} during ${phase}` as const;
+      this.pairs[pair] = (this.pairs[pair] ?? 0) + 1;
+    }
+  }
+
+  #onPhaseBegun(active: ActivePhase): void {
+    const { sim, prng } = this.#deps;
+    if (sim.options.overlaps.length === 0 || sim.now() < (this.#pausedUntil.get(active.phase) ?? 0)) return;
+    this.#pausedUntil.set(
+      active.phase,
+      sim.now() + prng.exponential(PHASE_PAUSE_MS / weightOf(operationOf(active.phase))),
+    );
+    sim.schedule(0, () => this.#startDuring(active));
+  }
+
+  #startDuring(active: ActivePhase): void {
+    const { sim } = this.#deps;
+    if (sim.isHealed) return;
+    const isNew = (activity: Activity): boolean => this.pairs[`${activity} during ${active.phase}`] === undefined;
+    const ranked = this.#ranked(sim.options.overlaps, (activity) => weightOf(activity) * (isNew(activity) ? 2 : 1));
+    ranked.some((activity) => this.#tryStart(activity, active));
+  }
+
+  #tryStart(activity: Activity, focus: Focus): boolean {
+    const { sim, prng, start } = this.#deps;
+    const pause = pauseAfter(activity);
+    const allowedAt = pause === undefined ? 0 : (this.#allowedAt.get(pause) ?? START_DELAY_MS);
+    if (sim.now() < allowedAt || !start(activity, focus)) return false;
+    if (pause !== undefined) this.#allowedAt.set(pause, sim.now() + prng.exponential(PAUSES_MS[pause]));
+    // The simulation reports the faults, because they also occur outside this scheduler.
+    if (isOperation(activity)) this.onStarted(activity);
+    return true;
+  }
+
+  /** Returns the items in random order. Each is the first with a probability that is proportional to its weight. */
+  #ranked<T>(items: readonly T[], weight: (item: T) => number): T[] {
+    const drawn = items.map((item) => ({ item, rank: this.#deps.prng.exponential(1 / weight(item)) }));
+    return drawn.sort((a, b) => a.rank - b.rank).map(({ item }) => item);
+  }
+}

@@ -1,0 +1,158 @@
+// Starts operations and faults. Each one prefers the nodes and the shard of an operation that is in progress.
+import { META_GROUP } from '../../../ts/proto/frame.js';
+import type { Prng } from '../../../ts/simulation/prng.js';
+import type { BackupWorkload } from '../backup-workload.js';
+import type { SimulationContext } from '../faults/context.js';
+import { corruptLog } from '../faults/disk.js';
+import type { FaultName } from '../faults/names.js';
+import { corruptStore, drawStoreDamage } from '../faults/store.js';
+import type { GroupChecker } from '../group-checker.js';
+import type { InvariantChecker } from '../invariant-checker.js';
+import type { MembershipChanger } from '../members/membership-changer.js';
+import { type PlacementChanger, toBase64 } from '../members/placement-changer.js';
+import type { SimulatedNode } from '../node.js';
+import type { ShardCopies } from '../shard-copies.js';
+import { type Activity, FAULTS_BY_KIND } from './names.js';
+import type { ActivePhase } from './phases.js';
+
+const SHARDS_MAX = 6;
+/** A removal leaves at least this many members. Otherwise a node joins instead. */
+const MEMBERS_MIN = 3;
+
+/** What an activity is aimed at. No nodes means any node. */
+export type Focus = Pick<ActivePhase, 'nodes' | 'group'>;
+
+export interface StartersDeps {
+  readonly sim: SimulationContext;
+  readonly prng: Prng;
+  readonly checker: () => InvariantChecker;
+  readonly copies: ShardCopies;
+  readonly placementChanger: PlacementChanger;
+  readonly membershipChanger: MembershipChanger;
+  readonly backupWorkload: BackupWorkload;
+  readonly splitKeys: readonly string[];
+  /** Returns false if the fault has found no target. */
+  readonly injectFault: (name: FaultName, targets: readonly SimulatedNode[]) => boolean;
+  readonly trace: (text: string) => void;
+}
+
+export class Starters {
+  readonly #deps: StartersDeps;
+
+  constructor(deps: StartersDeps) {
+    this.#deps = deps;
+  }
+
+  /** Returns false if the activity is not possible now. */
+  start(activity: Activity, focus: Focus): boolean {
+    const { prng, injectFault, backupWorkload } = this.#deps;
+    switch (activity) {
+      case 'rebuild':
+        return this.#damageStores(focus);
+      case 'log-repair':
+        return this.#damageLog(focus);
+      case 'split':
+        return this.#split(focus);
+      case 'move':
+        return this.#move(focus);
+      case 'replica-count':
+        return this.#changeReplicaCount();
+      case 'decommission':
+        return this.#decommission(focus);
+      case 'snapshot':
+        return injectFault('force-snapshot', focus.nodes);
+      case 'transaction':
+        return false; // the clients start them all the time
+      case 'backup':
+        return backupWorkload.startNow();
+      default:
+        return injectFault(prng.pick<FaultName>(FAULTS_BY_KIND[activity]), focus.nodes);
+    }
+  }
+
+  /** Returns `nodes` in random order, but usually with those of the focus first. */
+  #ranked(nodes: readonly SimulatedNode[], focus: Focus): SimulatedNode[] {
+    const { prng } = this.#deps;
+    const shuffled = prng.shuffled(nodes);
+    const isFocused = (node: SimulatedNode): number => Number(focus.nodes.includes(node));
+    return prng.chance(0.8) ? shuffled.sort((a, b) => isFocused(b) - isFocused(a)) : shuffled;
+  }
+
+  get #shards(): GroupChecker[] {
+    const { groups } = this.#deps.checker();
+    return groups.filter(({ group }) => group !== META_GROUP);
+  }
+
+  get #members(): SimulatedNode[] {
+    const { checker, copies } = this.#deps;
+    return checker().groups.flatMap((group) => (group.group === META_GROUP ? copies.membersOf(group) : []));
+  }
+
+  /** Returns the shard of the focus, or else the shards on its nodes, or else all shards. */
+  #shardsIn({ group, nodes }: Focus): GroupChecker[] {
+    const all = this.#shards;
+    const named = all.filter((shard) => shard.group === group);
+    const hosted = all.filter((shard) => this.#deps.copies.membersOf(shard).some((node) => nodes.includes(node)));
+    return [named, hosted].find(({ length }) => length > 0) ?? all;
+  }
+
+  /** Damages one store, or as many as the fault budget allows. */
+  #damageStores(focus: Focus): boolean {
+    const { sim, prng, trace } = this.#deps;
+    const wanted = prng.pick([1, Number.POSITIVE_INFINITY]);
+    let count = 0;
+    for (const node of this.#ranked(this.#members, focus)) {
+      const damage = drawStoreDamage(sim);
+      if (count === wanted || !sim.faultBudget.canDamageStore(node, damage)) continue;
+      trace(corruptStore(sim, node, damage));
+      count++;
+    }
+    return count > 0;
+  }
+
+  #damageLog(focus: Focus): boolean {
+    const { sim, trace } = this.#deps;
+    const victim = this.#ranked(this.#members, focus).find((node) => sim.faultBudget.canDamageLog(node));
+    if (victim !== undefined) trace(corruptLog(sim, victim));
+    return victim !== undefined;
+  }
+
+  #split(focus: Focus): boolean {
+    const { prng, checker, splitKeys, placementChanger } = this.#deps;
+    if (this.#shards.length >= SHARDS_MAX) return false;
+    const groups = this.#shardsIn(focus).map(({ group }) => group);
+    const unused = splitKeys.filter((key) => !placementChanger.isShardStart(key));
+    const keys = unused.filter((key) => groups.length === 0 || groups.includes(checker().groupOf(key)));
+    if (keys.length === 0) return false;
+    return placementChanger.request({ type: 'split', key: toBase64(prng.pick(keys)), force: true });
+  }
+
+  /** Moves a shard onto the nodes of the focus, or sometimes away from them. */
+  #move(focus: Focus): boolean {
+    const { sim, prng, placementChanger } = this.#deps;
+    const shards = this.#shardsIn(focus);
+    if (shards.length === 0) return false;
+    const ranked = this.#ranked(this.#members, focus).map(({ id }) => id);
+    if (prng.chance(0.2)) ranked.reverse();
+    const nodes = ranked.slice(0, Math.max(sim.options.replicasMin, prng.pick([1, 1, 1, 2, 3])));
+    return placementChanger.request({ type: 'move', shard: prng.pick(shards).group, nodes, force: true });
+  }
+
+  /** Also releases a shard, because a pinned shard ignores the count. */
+  #changeReplicaCount(): boolean {
+    const { sim, prng, placementChanger } = this.#deps;
+    const counts = [1, 2, 3, 4, 5].filter((count) => count >= sim.options.replicasMin && count <= this.#members.length);
+    if (counts.length === 0 || this.#shards.length === 0) return false;
+    placementChanger.request({ type: 'release', shard: prng.pick(this.#shards).group, force: true });
+    return placementChanger.request({ type: 'replicas', count: prng.pick(counts), force: true });
+  }
+
+  #decommission(focus: Focus): boolean {
+    const { membershipChanger, prng, sim } = this.#deps;
+    if (sim.options.membershipEveryMs === 0) return false;
+    if (this.#members.length > MEMBERS_MIN)
+      return this.#ranked(this.#members, focus).some(({ id }) => membershipChanger.remove(id, prng.chance(0.5)));
+    if (membershipChanger.isIdle) membershipChanger.addNode();
+    return false;
+  }
+}

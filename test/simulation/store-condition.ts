@@ -1,0 +1,51 @@
+import type { DamageRecord } from '../../ts/storage/index.js';
+import type { StoreDamage } from '../support/memory-disks.js';
+
+/**
+ * - `unnoticed`: a file is damaged, but the node has not read it yet.
+ * - `unopenable`: the store cannot be opened, so the node's next start replaces it.
+ * - `confirming`, `discarding`, `rebuilding`: the steps in docs/internals/store-repair.md.
+ */
+export type StorePhase = 'intact' | 'unnoticed' | 'unopenable' | 'confirming' | 'discarding' | 'rebuilding';
+
+/** The simulator's view of a node's store, which it keeps while the node is down. */
+export class StoreCondition {
+  phase: StorePhase = 'intact';
+  /** Whether the store has injected damage. */
+  hasDamagedFile = false;
+  #isDiscardPending = false;
+
+  get isDamageKnown(): boolean {
+    return this.phase === 'confirming';
+  }
+
+  /** Whether the state of all groups is gone, or is about to go. */
+  get isStateLost(): boolean {
+    return this.phase === 'unopenable' || this.phase === 'discarding';
+  }
+
+  onDamaged(damage: StoreDamage | undefined): void {
+    this.hasDamagedFile = damage !== undefined;
+    this.phase = damage === undefined ? 'intact' : damage === 'manifest' ? 'unopenable' : 'unnoticed';
+  }
+
+  onDiscardStarted(): void {
+    this.#isDiscardPending = true;
+    this.phase = 'discarding';
+  }
+
+  /** Called when the request to discard the store has succeeded or failed, or its process has ended. */
+  onDiscardEnded(): void {
+    this.#isDiscardPending = false;
+  }
+
+  /** Called while the node is running. */
+  observe({ reason, missing }: DamageRecord): void {
+    if (this.#isDiscardPending) return;
+    if (reason !== null) this.phase = this.phase === 'discarding' ? 'discarding' : 'confirming';
+    else if (missing.length > 0) {
+      this.hasDamagedFile = false;
+      this.phase = 'rebuilding';
+    } else if (this.phase !== 'unopenable') this.phase = this.hasDamagedFile ? 'unnoticed' : 'intact';
+  }
+}
