@@ -13,8 +13,8 @@ export type InjectedFault = DiskFault | 'store';
 const EXPECTED_OPEN_ERRORS: ReadonlySet<string> = new Set(['ERAFT_IO', 'ERAFT_FAILED', 'ERAFT_DISK_FULL']);
 
 /**
- * `snapshot` stands for installing a snapshot or removing a replica. Both use RocksDB as well as WAL or snapshot files.
- * `other` operations use only those files.
+ * `snapshot` stands for installing a snapshot, removing a replica or replacing the store. These use RocksDB as well as
+ * WAL or snapshot files. `other` operations use only those files.
  */
 export type FailedOperation = 'store-write' | 'store-flush' | 'snapshot' | 'other';
 
@@ -25,7 +25,7 @@ export type FailedOperation = 'store-write' | 'store-flush' | 'snapshot' | 'othe
 export function failedOperation({ message }: Error): FailedOperation {
   if (/cannot write the store of /.test(message)) return 'store-write';
   if (/cannot flush the store/.test(message)) return 'store-flush';
-  return /cannot (install the snapshot at|remove the replica of) /.test(message) ? 'snapshot' : 'other';
+  return /cannot (install the snapshot at |remove the replica of |replace the damaged store)/.test(message) ? 'snapshot' : 'other';
 }
 
 export class ExpectedFailures {

@@ -10,6 +10,7 @@ test('the simulator recognizes the messages with which the engine reports storag
   const sources = {
     'native/core/src/engine/apply.rs': 'store-write',
     'native/core/src/engine/maintenance.rs': 'store-flush',
+    'native/core/src/engine/snapshots/discard.rs': 'snapshot',
     'native/core/src/engine/snapshots/install.rs': 'snapshot',
     'native/core/src/engine/snapshots/remove.rs': 'snapshot',
   };
