@@ -25,7 +25,9 @@ export type FailedOperation = 'store-write' | 'store-flush' | 'snapshot' | 'othe
 export function failedOperation({ message }: Error): FailedOperation {
   if (/cannot write the store of /.test(message)) return 'store-write';
   if (/cannot flush the store/.test(message)) return 'store-flush';
-  return /cannot (install the snapshot at |remove the replica of |replace the damaged store)/.test(message) ? 'snapshot' : 'other';
+  return /cannot (install the snapshot at |remove the replica of |replace the damaged store)/.test(message)
+    ? 'snapshot'
+    : 'other';
 }
 
 export class ExpectedFailures {

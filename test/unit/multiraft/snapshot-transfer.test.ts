@@ -8,6 +8,7 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
 import type { SnapshotReceiver } from '../../../ts/multiraft/snapshot/receiver.js';
+import { makeReplicaId } from '../../../ts/proto/replica-ids.js';
 import { decodeSnapshotAck } from '../../../ts/proto/snapshot-frames.js';
 import { stateOf } from './memory-snapshots.js';
 import { SnapshotHarness } from './snapshot-harness.js';
@@ -191,6 +192,18 @@ describe('snapshot transfer', () => {
       harness.run();
       assert.deepEqual([harness.chunksSentTo(2)[0] === 0, harness.traffic.sent], [outcome !== 'resumes', 1]);
     });
+
+  test('a transfer that a removed replica had requested does not delay that to its successor on the same node', () => {
+    const harness = new SnapshotHarness(stateOf(40));
+    harness.requestedIndex = 1;
+    harness.sender.enqueue(2);
+    harness.run(19);
+    harness.requestedIndex = undefined;
+    harness.run();
+    harness.requestSnapshotFor(makeReplicaId(/* node */ 2, /* ordinal */ 1));
+    harness.run();
+    assert.deepEqual([harness.traffic.sent, harness.streams.openStreams.size], [1, 0]);
+  });
 
   for (const phase of ['the installation', 'the catch-up'])
     test(`the log is released a minute after a follower has failed during ${phase}`, () => {

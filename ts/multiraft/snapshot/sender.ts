@@ -157,6 +157,8 @@ export class SnapshotSender {
       this.#interrupt(previous);
       return;
     }
+    // Responses name only the node. A transfer that its earlier, removed replica had requested would receive them.
+    for (const other of [...this.#transfers.values()]) if (nodeOf(other.to) === nodeOf(to)) this.#end(other);
     const times = { lastActivityAt: 0, lastProgressAt: 0 };
     this.#transfers.set(to, { to, phase: { kind: 'queued' }, id: 0, wasRequested: false, ...times });
     this.#options.logger.info('sending a snapshot to a replica that is new or too far behind', this.#logFields(to));
