@@ -602,9 +602,10 @@ export class Replica implements ReplicaHandle, AppendSource {
     origin: ShardOrigin = { from: this.groupId, by: 'manual' },
     firstSplitKey?: string,
   ): string | undefined {
+    // Appends a new leader's no-op entry, which must be applied before the split.
+    if (this.role === 'leader' && this.#blockedReady === null) this.processReady();
     const blocker = this.#proposer.splitBlocker();
     if (blocker !== undefined || this.#blockedReady !== null) return blocker ?? 'the WAL write queue is full';
-    this.processReady(); // appends a new leader's no-op entry, which must precede the split
     const refusal = this.#proposer.proposeSplit(key, childGroupId, origin, firstSplitKey);
     if (refusal === undefined) this.schedule();
     return refusal;
