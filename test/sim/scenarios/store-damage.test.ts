@@ -386,18 +386,19 @@ test('the background check finds damage on a single node', async () => {
 });
 
 test('a node whose store is discarded between two steps of a digest keeps running', async () => {
-  await using harness = await open(7320, { splits: '5' });
+  await using harness = await open(7320, { splits: '5', options: { limits: { checkIntervalMs: 2_000 } } });
   const { snapshots } = harness.sim.node(3).storage ?? assert.fail();
   const advance = snapshots.advanceDigest.bind(snapshots);
-  // A slow step is followed by a pause of the same length, in which the digest of the next shard waits.
+  // A slow step of a background check is followed by a pause of five seconds, in which the next digest waits.
   const steps = mock.method(snapshots, 'advanceDigest', (group: number, tag: number) => {
-    steps.restore();
-    void harness.sleep(3_000).then(() => advance(group, tag));
+    void harness.sleep(100).then(() => advance(group, tag));
   }).mock;
-  const checking = harness.cluster.check();
-  await harness.runFor(3_500);
-  damageAndRead(harness, 3);
-  await harness.runFor(LONG_WAIT_MS);
-  await harness.runUntilDone(checking);
+  await harness.runUntil(() => steps.callCount() === 1, 'a step');
+  const starts = mock.method(snapshots, 'startDigest').mock;
+  await harness.runUntil(() => starts.callCount() === 1, 'the next digest');
+  steps.restore();
+  harness.sim.node(3).damageStore('compaction');
+  harness.sim.node(3).storage?.stateMachine.flush();
+  await harness.runFor(2 * LONG_WAIT_MS);
   await assertRebuilt(harness);
 });
