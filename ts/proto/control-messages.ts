@@ -175,8 +175,11 @@ export interface CopyConfirmation {
   readonly index: number;
   readonly end: string;
   readonly system: boolean;
-  /** The nodes of the members in the replica's committed configuration, and in the later ones in its log. */
-  readonly nodes: readonly number[];
+  /**
+   * The nodes of the members in the replica's committed configuration, and in the later ones in its log. Absent if the
+   * replica has no leader, and so may have missed a change.
+   */
+  readonly nodes?: readonly number[] | undefined;
 }
 
 /** The response of the leader of `term` to a `CopyRequest` for a discard. It names the copies that may be relied on. */
@@ -377,7 +380,14 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   },
   damageReply: { index: isId, isImpaired: isOptional(isBoolean) },
   copyRequest: { id: isId, purpose: (value) => value === 'removal' || value === 'discard' },
-  copyConfirmation: { id: isId, replica: isId, index: isId, end: isKey, system: isBoolean, nodes: isNodeList },
+  copyConfirmation: {
+    id: isId,
+    replica: isId,
+    index: isId,
+    end: isKey,
+    system: isBoolean,
+    nodes: isOptional(isNodeList),
+  },
   discardSources: { id: isId, term: isId, index: isId, members: isListOf(isId, 2 * NODES_MAX) },
   termStart: { term: isId, index: isId },
   replicaMissing: {},

@@ -324,10 +324,10 @@ export class StoreRepair {
   confirmCopy(group: number, id: number): CopyConfirmation | undefined {
     const local = this.#options.find(group);
     if (local === undefined || !local.damage.isIntact || local.isDiverged || this.#isDiscardPlanned) return undefined;
-    const { replicaId: replica, appliedIndex: index, conf, knownMembers } = local;
+    const { replicaId: replica, appliedIndex: index, conf, knownMembers, leader } = local;
     const range = this.#options.storage.stateMachine.keyRange(group);
     if (range === null || index === 0 || !conf.members.has(replica)) return undefined;
-    const nodes = [...new Set(knownMembers.members.map(nodeOf))];
+    const nodes = leader === 0 ? undefined : [...new Set(knownMembers.members.map(nodeOf))];
     return {
       type: 'copyConfirmation',
       group,

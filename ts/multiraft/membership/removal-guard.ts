@@ -75,7 +75,8 @@ export class RemovalGuard {
     const { shardMap, stateMachine } = this.#options.confirmations;
     if (stateMachine.keyRange(META_GROUP)?.system !== true) return true;
     const { confirmations } = step;
-    const isElsewhere = ({ nodes }: CopyConfirmation): boolean => !nodes.some((node) => leavingNodes.includes(node));
+    const isElsewhere = ({ nodes }: CopyConfirmation): boolean =>
+      nodes?.every((node) => !leavingNodes.includes(node)) === true;
     const isAwaited = (shard: ShardDescriptor): boolean => !confirmations.coverShard(shard, isElsewhere);
     for (const { group } of mayRequest ? shardMap.shards : []) {
       const local = this.#options.confirmLocalCopy(group, confirmations.id);
