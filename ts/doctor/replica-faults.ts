@@ -8,7 +8,9 @@ import { type GroupHealth, isParticipating } from './group-health.js';
 type Cause = ReplicaFault['cause'];
 
 /** A node does not vote for these causes until the group has a quorum without it. */
-const NEEDS_QUORUM: readonly Cause[] = ['logRepair', 'lost', 'refused', 'retained'];
+const NEEDS_QUORUM: readonly Cause[] = ['logRepair', 'lost', 'refused'];
+/** A node creates its replica once these causes have ended, which needs no quorum of the group. */
+const TEMPORARY: readonly Cause[] = ['notCreated', 'retained'];
 
 const RECOVERY_ADVICE =
   'restore a backup, or stop the nodes and run `eraft recover --dry-run` on each, to find the one with the most data.';
@@ -23,14 +25,14 @@ function nodesWith(causes: readonly Cause[], shard: number, nodes: readonly Node
 export function nonVotingFinding(group: GroupHealth, nodes: readonly NodeStatus[]): Finding | undefined {
   const { id, nodes: voters, missing } = group;
   const running = nodes.filter((node) => voters.includes(node.id) && !missing.includes(node.id));
-  const [withLoss, waiting] = [nodesWith(NEEDS_QUORUM, id, running), nodesWith(['notCreated'], id, running)];
+  const [withLoss, waiting] = [nodesWith(NEEDS_QUORUM, id, running), nodesWith(TEMPORARY, id, running)];
   const preventQuorum = (count: number): boolean => 2 * count >= voters.length;
   if (!preventQuorum(missing.length + withLoss.length + waiting.length)) return lostDuringMoveFinding(group, nodes);
   const explanations = [
     withLoss.length > 0 &&
-      `the log of ${formatIdList('node', withLoss)} was damaged or rolled back, so votes and acknowledged writes may be missing there.`,
+      `votes and acknowledged writes may be missing on ${formatIdList('node', withLoss)}, usually after a log was damaged or rolled back.`,
     waiting.length > 0 &&
-      `on ${formatIdList('node', waiting)}, the replica is created only once the shard from which it was split has caught up or been rebuilt.`,
+      `on ${formatIdList('node', waiting)}, the replica is created only once the shard from which it was split has caught up or been rebuilt, and an earlier replica has been deleted.`,
   ];
   return {
     code: 'replicas-not-voting',
@@ -51,7 +53,7 @@ function lostDuringMoveFinding({ id, nodes: voters, learners }: GroupHealth, nod
     code: 'replicas-not-voting',
     severity: 'critical',
     summary: `shard ${id} has no leader, and no vote from ${formatIdList('node', withLoss)}`,
-    explanation: `a shard that is moving needs a majority of both its old and its new nodes, but the log of ${formatIdList('node', withLoss)} was damaged or rolled back.`,
+    explanation: `a shard that is moving needs a majority of both its old and its new nodes, but votes and acknowledged writes may be missing on ${formatIdList('node', withLoss)}.`,
     remedy: `Start any nodes that are down. If the shard still has no leader, ${RECOVERY_ADVICE}`,
   } satisfies Finding;
 }
@@ -67,7 +69,7 @@ export function noIntactReplicaFinding(group: GroupHealth, nodes: readonly NodeS
   const isReadableOn = ({ id, damage }: NodeStatus): boolean =>
     running.includes(id) && damage?.store?.ranges.every(({ shard }) => shard !== group.id) === true;
   const move = nodes.some(isReadableOn)
-    ? `If the damage is in other shards, move this one to intact nodes with \`eraft shard move\`. `
+    ? `If only other shards turn out to have damaged keys, copy this one to intact nodes with \`eraft shard move\`. `
     : '';
   const recovery =
     stopped.length > 0
@@ -77,7 +79,7 @@ export function noIntactReplicaFinding(group: GroupHealth, nodes: readonly NodeS
     code: 'no-intact-replica',
     severity: 'critical',
     summary: `shard ${group.id} has no intact replica that is running`,
-    explanation: `no replica can be rebuilt, and no member is removed, until there is one.${stopped.length > 0 ? ` The data of a stopped replica is kept on ${formatIdList('node', stopped)}.` : ''}`,
+    explanation: `until there is one, the nodes of this shard cannot rebuild their stores, and no replica of it is deleted.${stopped.length > 0 ? ` The data of a stopped replica is kept on ${formatIdList('node', stopped)}.` : ''}`,
     remedy: `${startAdvice(down)}${move}Delete nothing. If no other node has the data, restore a backup${recovery}.`,
   };
 }
