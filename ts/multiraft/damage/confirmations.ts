@@ -9,7 +9,7 @@ import { randomInitialId } from '../../proto/peer-frames.js';
 import type { KvStateMachine } from '../../storage/index.js';
 import type { ControlMessageSender } from '../peers/control-messages.js';
 
-/** A confirmation counts for this long, so that a step which has to wait does not rely on an old one. */
+/** A confirmation counts for this long after it arrives, so that a waiting step notices a copy that is damaged since. */
 export const CONFIRMATION_LIFETIME_MS = 2_000;
 /** The interval between requests doubles from the first to the second value. */
 const REQUEST_INTERVAL_MS_MIN = 10;
@@ -27,11 +27,10 @@ export interface ConfirmationsOptions {
 type ReceivedConfirmation = CopyConfirmation & { readonly receivedAt: number };
 
 // SAFETY: several steps delete copies of a shard at the same time, on different nodes.
-// Claim:   no steps rely on each other's copies, so one of the confirmed copies remains.
-// Why:     a confirmation repeats the id of its step, so it was sent after the step began. From its beginning, a step
-//          that deletes a node's own data keeps that node from confirming it. If a step relies on a copy that another
-//          step deletes, that step has therefore begun later, and the last step relies on a copy that none deletes.
-//          `RemovalGuard` establishes the same order for the leader's removal of a member.
+// Claim:   the steps do not depend on each other in a cycle, so the last one relies on a copy that none deletes.
+// Why:     a confirmation repeats the id of its step, so it was sent after the step began. Once a step has begun that
+//          deletes a node's own data, that node does not confirm it. If step A relies on a copy that step B deletes, B
+//          has therefore begun after A. `RemovalGuard` establishes the same order for the leader's removal of a member.
 // Assumes: the confirmed copy is not damaged afterwards, before it has been copied again.
 // Tested:  test/sim/scenarios/last-intact-replica.test.ts
 /** For one step that deletes data, collects the statements of other replicas that their stores hold the same keys. */
@@ -80,13 +79,14 @@ export class Confirmations {
   }
 
   /** Returns whether a confirmation that `accepts` allows, with those of any later splits, covers the local keys. */
-  cover(group: number, accepts: (confirmation: CopyConfirmation) => boolean): boolean {
-    const isConfirmed = (shard: ShardDescriptor) => this.coverShard(shard, () => true);
+  coversLocalRange(group: number, accepts: (confirmation: CopyConfirmation) => boolean): boolean {
+    // Any copy of a new shard is later than the local one, and no step in that shard relies on this node.
+    const isConfirmed = (shard: ShardDescriptor) => this.coversShardRange(shard, () => true);
     return this.#of(group).some((each) => accepts(each) && this.#splitOff(each)?.every(isConfirmed) === true);
   }
 
   /** Returns whether a confirmation that `accepts` allows covers the shard's key range in the shard map. */
-  coverShard({ group, end }: ShardDescriptor, accepts: (confirmation: CopyConfirmation) => boolean): boolean {
+  coversShardRange({ group, end }: ShardDescriptor, accepts: (confirmation: CopyConfirmation) => boolean): boolean {
     return this.#of(group).some((each) => accepts(each) && endsNoLater(end, each.end));
   }
 
@@ -106,6 +106,7 @@ export class Confirmations {
     const localEnd = toLatin1(local.end);
     if (!system && endsNoLater(localEnd, end)) return [];
     const shards: ShardDescriptor[] = [];
+    // The first split leaves only system keys in the meta group. A child's id is above its parent's.
     for (let start = system ? '' : end; ; ) {
       const shard = shardMap.shardOf(start);
       if (shard?.start !== start || shard.group <= group) return undefined;

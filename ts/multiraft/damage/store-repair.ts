@@ -202,25 +202,29 @@ export class StoreRepair {
     return isConfirmed && !storage.hasUnreportedSplitChild();
   }
 
-  // SAFETY: a membership change may remove the peer on which a discard relies, because it relies on this node.
-  // Claim:   the peer is not removed on the basis of a confirmation from before the discard was planned.
-  // Why:     the leader names its members after it has restarted its removals, and this node has confirmed nothing to a
-  //          leader of a later term. No step relies on a replica whose state is older than the term of its leader, so
-  //          a replica that has nothing but the state of its split needs no leader. The group may be unable to elect
-  //          one until other nodes have been rebuilt, which may in turn wait for this node.
+  // SAFETY: this node confirms its copy, so that the leader may remove peer P. It then finds damage, and P confirms its
+  // own copy for the discard. Each step would delete the copy on which the other relies.
+  // Claim:   a discard relies on P only if a removal of P needs a confirmation from after the discard was planned.
+  // Why:     the leader forgets its confirmations before it sends `DiscardSources`, so a removal is either proposed
+  //          already, and P is not listed, or starts again. An earlier leader's proposal cannot commit any more. A later
+  //          leader has no confirmation from this node, whose term would otherwise be higher.
+  //          A replica that has no entry since its split needs no leader: every step with a leader requires an entry of
+  //          that leader's term, so none relies on it. Its group may have no quorum until other nodes are rebuilt.
+  // Assumes: the leader has committed an entry in its term.
+  // Tested:  test/sim/scenarios/last-intact-replica.test.ts
   #isReplaceable(replica: Replica, { confirmations, sources }: Confirming): boolean {
     const { groupId, conf, confIndex, lastIndex, term, damage } = replica;
     if (damage.state.kind === 'conflict') return false;
     const flushedIndex = this.#options.storage.stateMachine.flushedIndex(groupId);
     const continuesInLog = ({ index }: CopyConfirmation) =>
       index >= Math.max(replica.status().firstIndex - 1, flushedIndex);
-    if (conf.isInherited && lastIndex === confIndex) return confirmations.cover(groupId, continuesInLog);
+    if (conf.isInherited && lastIndex === confIndex) return confirmations.coversLocalRange(groupId, continuesInLog);
     // Without a leader, the peer may never reach the end of this log.
     const named = discardSourcesOf(replica, confirmations.id) ?? sources.get(groupId);
     if (named === undefined || named.term < term || replica.leader === 0) return false;
     const isNamed = ({ replica: member, index }: CopyConfirmation) =>
       named.members.includes(member) && index >= named.index;
-    return confirmations.cover(groupId, (copy) => isNamed(copy) && continuesInLog(copy));
+    return confirmations.coversLocalRange(groupId, (copy) => isNamed(copy) && continuesInLog(copy));
   }
 
   #discard(phase: Phase & { kind: 'discarding' }): void {

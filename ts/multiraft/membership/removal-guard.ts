@@ -28,10 +28,10 @@ interface Step {
 // SAFETY: a replica votes and acknowledges entries even if its store is damaged or was discarded.
 // Claim:   no configuration removes the members from which the remaining ones would have to be rebuilt.
 // Why:     a configuration that removes a member, or begins to, is proposed only after a remaining replica has confirmed
-//          that its store holds everything that was committed when the step began. Entering and leaving a joint
-//          configuration are separate steps. A step begins again whenever a node announces the discard of its store
-//          (`StoreRepair`). A discard that relies on a leaving member has therefore begun before the step, and its node
-//          confirms nothing for it. After the proposal, the leader names only the remaining members to such a node.
+//          a store with everything that was committed when the step began. The leader may have a part of that only in
+//          its log. Entering and leaving a joint configuration are separate steps. A step begins again whenever a node
+//          announces the discard of its store. A discard that relies on a leaving member has therefore begun before the
+//          step, and its node confirms nothing for it. After the proposal, `DiscardSources` omits the removed members.
 // Assumes: the leader has committed an entry in its term, and has applied it.
 // Tested:  test/sim/scenarios/last-intact-replica.test.ts
 /** Holds back a leader's configurations that remove a member, until a remaining one has confirmed its copy. */
@@ -62,7 +62,8 @@ export class RemovalGuard {
     const sources = remaining.filter(isUsableSource);
     // The leader's own log has all entries that it has not applied.
     if (sources.includes(leader) && confirmLocalCopy(groupId, confirmations.id) !== undefined) return true;
-    if (confirmations.cover(groupId, (copy) => copy.index >= index && sources.includes(copy.replica))) return true;
+    if (confirmations.coversLocalRange(groupId, (copy) => copy.index >= index && sources.includes(copy.replica)))
+      return true;
     if (mayRequest) confirmations.request(groupId, sources.map(nodeOf));
     return false;
   }
@@ -77,7 +78,7 @@ export class RemovalGuard {
     const { confirmations } = step;
     const isElsewhere = ({ nodes }: CopyConfirmation): boolean =>
       nodes?.every((node) => !leavingNodes.includes(node)) === true;
-    const isAwaited = (shard: ShardDescriptor): boolean => !confirmations.coverShard(shard, isElsewhere);
+    const isAwaited = (shard: ShardDescriptor): boolean => !confirmations.coversShardRange(shard, isElsewhere);
     for (const { group } of mayRequest ? shardMap.shards : []) {
       const local = this.#options.confirmLocalCopy(group, confirmations.id);
       if (local !== undefined) confirmations.add(local);

@@ -56,7 +56,7 @@ export class RetainedReplicas {
     for (const [group, retained] of this.#byGroup) this.#advance(group, retained);
   }
 
-  /** The files of a store that cannot be opened may become readable again. */
+  /** The files of a store that cannot be opened may become readable again. Their index is unknown, so any copy counts. */
   #mayHaveData(group: number): boolean {
     const { stateMachine, storage } = this.#options;
     const { reason, missing } = storage.damage.record();
@@ -66,7 +66,7 @@ export class RetainedReplicas {
   #advance(group: number, { replicaId, nodes, confirmations }: RetainedReplica): void {
     const { stateMachine, shardMap, deleteReplica } = this.#options;
     const isAsNew = ({ index }: CopyConfirmation): boolean => index >= stateMachine.appliedIndex(group);
-    if (!this.#mayHaveData(group) || confirmations.cover(group, isAsNew)) {
+    if (!this.#mayHaveData(group) || confirmations.coversLocalRange(group, isAsNew)) {
       this.#byGroup.delete(group);
       deleteReplica(group, replicaId);
     } else if (confirmations.startRound()) confirmations.request(group, [...nodes, ...shardMap.nodesOf(group)]);
