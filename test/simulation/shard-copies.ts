@@ -81,8 +81,9 @@ export class ShardCopies {
     if (node.wiped || node.storeCondition.isStateLost) this.#appliedIndexes.delete(replica);
     if (runningReplica === null || !node.running || node.wiped || node.storeCondition.isStateLost) return;
     const { appliedIndex, damage, conf, confIndex } = runningReplica;
-    if (appliedIndex === 0 || damage.state.kind === 'missing') this.#appliedIndexes.delete(replica);
-    else this.#appliedIndexes.set(replica, appliedIndex);
+    if (damage.state.kind === 'missing') this.#appliedIndexes.delete(replica);
+    // A crash before the first flush takes the applied index back to 0, but the log then still has every entry.
+    else if (appliedIndex > 0) this.#appliedIndexes.set(replica, appliedIndex);
     const state = this.#groups.get(group);
     if (state === undefined && appliedIndex > 0) this.#groups.set(group, { conf, confIndex, knownDamaged: [] });
     else if (state !== undefined && confIndex > state.confIndex) Object.assign(state, { conf, confIndex });
