@@ -4,6 +4,7 @@ import { ShardMapCache } from '../placement/shard-map-cache.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import { CoalescingTimer } from './coalescing-timer.js';
 import { ConsistencyChecker } from './consistency/checker.js';
+import type { ConfirmationsOptions } from './damage/confirmations.js';
 import { StaleStoreDetector } from './damage/stale-store.js';
 import { StoreRepair } from './damage/store-repair.js';
 import type { MultiRaftOptions } from './dependencies.js';
@@ -48,13 +49,13 @@ interface ComponentOptions extends MultiRaftOptions {
 export type Components = Readonly<ReturnType<typeof createComponents>>;
 
 export function createComponents(options: ComponentOptions) {
-  const shared = createSharedComponents(options);
+  const confirmLocalCopy: ConfirmationsOptions['confirmLocalCopy'] = (request) => storeRepair.confirmCopy(request);
+  const shared = { ...createSharedComponents(options), confirmLocalCopy };
   const { storage, limits, scheduler, shardMap, isConnected } = shared;
   const createReplica = replicaFactory(
     shared,
     () => admission,
     () => links,
-    () => storeRepair,
   );
   const admission: Admission = new Admission({ ...shared, createReplica });
   const { metaReplica, membership } = admission;
@@ -137,10 +138,9 @@ function createSharedComponents(options: ComponentOptions) {
 
 /** @param admission - A function, because `Admission` itself creates the first replica. */
 function replicaFactory(
-  shared: ReturnType<typeof createSharedComponents>,
+  shared: ReturnType<typeof createSharedComponents> & ConfirmationsOptions,
   admission: () => Admission,
   links: () => LinkMonitor,
-  storeRepair: () => StoreRepair,
 ) {
   const { nodeId, storage, tags, scheduler, controlMessages, peerTable, isConnected } = shared;
   const { requestNetworkFlush } = scheduler;
@@ -165,7 +165,6 @@ function replicaFactory(
     peers,
     leases,
     confirmations: shared,
-    confirmLocalCopy: (group, id) => storeRepair().confirmCopy(group, id),
     roomBytesOf,
     compactionBacklogOf: (node) => links().compactionBacklogOf(node),
     // System keys take little space, and include the revocations.

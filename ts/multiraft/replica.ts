@@ -35,7 +35,7 @@ import { MembershipChanges } from './membership/changes.js';
 import { ConfEntries, type PeerView } from './membership/conf-entries.js';
 import type { GroupMembers } from './membership/group-members.js';
 import type { KnownMembers } from './membership/recovery-quorum.js';
-import { RemovalGuard, type RemovalGuardOptions } from './membership/removal-guard.js';
+import { RemovalGuard } from './membership/removal-guard.js';
 import { type RaftTimeouts, TICKS_PER_HEARTBEAT } from './options.js';
 import type { LaggingFollowers } from './peers/catch-up.js';
 import { CommitPiggyback } from './peers/commit-piggyback.js';
@@ -78,7 +78,6 @@ export interface ReplicaOptions extends LogCompactorOptions {
   readonly leases: NodeLeaseOptions;
   readonly wallClocks: WallClocks;
   readonly confirmations: ConfirmationsOptions;
-  readonly confirmLocalCopy: RemovalGuardOptions['confirmLocalCopy'];
   readonly bufferPool: BufferPool;
   readonly laggingFollowers: LaggingFollowers;
   readonly diskHealthLog: DiskHealthLog;
@@ -179,9 +178,9 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#options = options;
     this.#membership = membership;
     const { clusterLeaseMs } = options.leases;
-    const { confirmations, confirmLocalCopy } = options;
+    const { confirmations } = options;
     const isUsableSource = (id: ReplicaId) => this.damage.isUsableSource(id);
-    const removalGuard = new RemovalGuard({ groupId, confirmations, confirmLocalCopy, isUsableSource });
+    const removalGuard = new RemovalGuard({ groupId, confirmations, isUsableSource });
     this.removalGuard = removalGuard;
     const isDamaged = (id: ReplicaId) => this.damage.affects(id);
     const confEntries = new ConfEntries(

@@ -212,6 +212,24 @@ test('a node is not removed from the cluster on the basis of a shard map that ha
   assert.equal(await get(harness, '2'), '5');
 });
 
+test('a retained replica is deleted if its own node has the only copy of a shard that was split off it', async () => {
+  await using harness = await open(7913, { splits: '5' });
+  const { sim, cluster } = harness;
+  await harness.crash(3);
+  await harness.runUntilDone(cluster.move(SHARD, [1, 2], FORCE));
+  await harness.runUntilDone(cluster.split('2', FORCE));
+  assert.notEqual(sim.node(3).injectBitRot(1), '');
+  {
+    using _ = holdMessages(({ type }, to) => type === 'replicaRemoved' && to === 3);
+    await harness.start(3);
+    await harness.runUntilDone(cluster.move(4, [3], FORCE));
+    await harness.runUntil(() => !hasData(harness, 1, 4) && !hasData(harness, 2, 4), 'the move');
+    assert.ok(hasData(harness, 3));
+  }
+  await harness.runUntil(() => !hasData(harness, 3), 'the deletion', REPAIR_TIMEOUT_MS);
+  assert.equal(await get(harness, '2'), '5');
+});
+
 test('a replica with a damaged log is not removed while the other members are damaged', async () => {
   await using harness = await open(7907, { splits: '5' });
   await harness.crash(3);

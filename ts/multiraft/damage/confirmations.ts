@@ -22,6 +22,8 @@ export interface ConfirmationsOptions {
   readonly controlMessages: ControlMessageSender;
   readonly shardMap: ShardMapView;
   readonly stateMachine: Pick<KvStateMachine, 'keyRange'>;
+  /** Returns this node's own response to a request. */
+  readonly confirmLocalCopy: (request: CopyRequest) => CopyConfirmation | undefined;
 }
 
 type ReceivedConfirmation = CopyConfirmation & { readonly receivedAt: number };
@@ -58,7 +60,7 @@ export class Confirmations {
     return true;
   }
 
-  /** Asks the other nodes among `nodes` for a group, and the members of the shards that have since been split off it. */
+  /** Asks `nodes` for a group, and the members of the shards that have since been split off it. This node responds at once. */
   request(group: number, nodes: readonly number[]): void {
     this.#send(group, nodes);
     const splitOff = new Set(this.#of(group).flatMap((confirmation) => this.#splitOff(confirmation) ?? []));
@@ -66,9 +68,11 @@ export class Confirmations {
   }
 
   #send(group: number, nodes: readonly number[]): void {
-    const { nodeId, controlMessages } = this.#options;
+    const { nodeId, controlMessages, confirmLocalCopy } = this.#options;
     const request = { type: 'copyRequest', group, id: this.id, purpose: this.#purpose } as const;
     for (const node of new Set(nodes)) if (node !== nodeId) controlMessages.send(node, request);
+    const local = nodes.includes(nodeId) ? confirmLocalCopy(request) : undefined;
+    if (local !== undefined) this.add(local);
   }
 
   /** Ignores the confirmations of other steps. */

@@ -313,19 +313,20 @@ export class StoreRepair {
     if (message.term >= (phase.sources.get(message.group)?.term ?? 0)) phase.sources.set(message.group, message);
   }
 
-  onCopyRequest(node: number, { group, id, purpose }: CopyRequest): void {
+  onCopyRequest(node: number, request: CopyRequest): void {
+    const { group, id, purpose } = request;
     const replica = this.#options.find(group);
     if (replica === undefined) return;
     this.poll();
     if (purpose === 'discard' && !this.#prepareForDiscard(node, id, replica)) return;
-    const confirmation = this.confirmCopy(group, id);
+    const confirmation = this.confirmCopy(request);
     if (confirmation === undefined) return;
     this.#options.controlMessages.send(node, confirmation);
     replica.applyNow(); // the next request may be for the same step, if this index is too low
   }
 
   /** Returns undefined unless a member on this node has the group's data, in a store that is intact and will be kept. */
-  confirmCopy(group: number, id: number): CopyConfirmation | undefined {
+  confirmCopy({ group, id }: CopyRequest): CopyConfirmation | undefined {
     const local = this.#options.find(group);
     if (local === undefined || !local.damage.isIntact || local.isDiverged || this.#isDiscardPlanned) return undefined;
     const { replicaId: replica, appliedIndex: index, conf, knownMembers, leader } = local;

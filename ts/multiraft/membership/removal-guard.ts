@@ -7,11 +7,9 @@ import type { ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import { CONFIRMATION_LIFETIME_MS, Confirmations, type ConfirmationsOptions } from '../damage/confirmations.js';
 
-export interface RemovalGuardOptions {
+interface RemovalGuardOptions {
   readonly groupId: number;
   readonly confirmations: ConfirmationsOptions;
-  /** Returns what this node would respond to a `CopyRequest`. */
-  readonly confirmLocalCopy: (group: number, id: number) => CopyConfirmation | undefined;
   /** False for a member that is known to be damaged, to have diverged, or to be about to discard its store. */
   readonly isUsableSource: (member: ReplicaId) => boolean;
 }
@@ -58,14 +56,13 @@ export class RemovalGuard {
   }
 
   #keepsGroup({ confirmations, index }: Step, leader: ReplicaId, remaining: ReplicaId[], mayRequest: boolean): boolean {
-    const { groupId, isUsableSource, confirmLocalCopy } = this.#options;
+    const { groupId, isUsableSource } = this.#options;
     const sources = remaining.filter(isUsableSource);
     // The leader's own log has all entries that it has not applied.
-    if (sources.includes(leader) && confirmLocalCopy(groupId, confirmations.id) !== undefined) return true;
-    if (confirmations.coversLocalRange(groupId, (copy) => copy.index >= index && sources.includes(copy.replica)))
-      return true;
+    const isCurrent = (copy: CopyConfirmation): boolean =>
+      sources.includes(copy.replica) && (copy.replica === leader || copy.index >= index);
     if (mayRequest) confirmations.request(groupId, sources.map(nodeOf));
-    return false;
+    return confirmations.coversLocalRange(groupId, isCurrent);
   }
 
   /**
@@ -79,11 +76,7 @@ export class RemovalGuard {
     const isElsewhere = ({ nodes }: CopyConfirmation): boolean =>
       nodes?.every((node) => !leavingNodes.includes(node)) === true;
     const isAwaited = (shard: ShardDescriptor): boolean => !confirmations.coversShardRange(shard, isElsewhere);
-    for (const { group } of mayRequest ? shardMap.shards : []) {
-      const local = this.#options.confirmLocalCopy(group, confirmations.id);
-      if (local !== undefined) confirmations.add(local);
-      if (local === undefined || !isElsewhere(local)) confirmations.request(group, shardMap.nodesOf(group));
-    }
+    if (mayRequest) for (const { group } of shardMap.shards) confirmations.request(group, shardMap.nodesOf(group));
     step.awaitedShard = shardMap.shards.find(isAwaited)?.group;
     return shardMap.isComplete && step.awaitedShard === undefined;
   }
