@@ -165,7 +165,10 @@ export interface CopyRequest {
   readonly purpose: 'removal' | 'discard';
 }
 
-/** The response of an intact replica to a `CopyRequest`. `end` and `system` are as in `ShardDescriptor`. */
+/**
+ * The response of an intact replica to a `CopyRequest`. The fields after `index` are as in `ShardDescriptor`, but the
+ * members are those of the last configuration in the replica's log.
+ */
 export interface CopyConfirmation {
   readonly type: 'copyConfirmation';
   readonly group: number;
@@ -175,11 +178,8 @@ export interface CopyConfirmation {
   readonly index: number;
   readonly end: string;
   readonly system: boolean;
-  /**
-   * The nodes of the members in the replica's committed configuration, and in the later ones in its log. Absent if the
-   * replica has no leader, and so may have missed a change.
-   */
-  readonly nodes?: readonly number[] | undefined;
+  readonly nodes: readonly number[];
+  readonly learners: readonly number[];
 }
 
 /** The response of the leader of `term` to a `CopyRequest` for a discard. It names the copies that may be relied on. */
@@ -386,7 +386,8 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
     index: isId,
     end: isKey,
     system: isBoolean,
-    nodes: isOptional(isNodeList),
+    nodes: isNodeList,
+    learners: isNodeList,
   },
   discardSources: { id: isId, term: isId, index: isId, members: isListOf(isId, 2 * NODES_MAX) },
   termStart: { term: isId, index: isId },

@@ -107,7 +107,17 @@ const CONTROL_MESSAGES: ControlMessage[] = [
   { type: 'damageNotice', group: 2, hasState: false, snapshotIndexMin: 4 },
   { type: 'damageReply', group: 2, index: 4 },
   { type: 'copyRequest', group: 2, id: 3, purpose: 'discard' },
-  { type: 'copyConfirmation', group: 2, id: 3, replica: 1, index: 4, end: 'm', system: false, nodes: [1] },
+  {
+    type: 'copyConfirmation',
+    group: 2,
+    id: 3,
+    replica: 1,
+    index: 4,
+    end: 'm',
+    system: false,
+    nodes: [1],
+    learners: [],
+  },
   { type: 'discardSources', group: 2, id: 3, term: 1, index: 2, members: [1, 2] },
   { type: 'termStart', group: 2, term: 1, index: 2 },
 ];

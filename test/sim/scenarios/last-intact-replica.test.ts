@@ -200,14 +200,17 @@ test('a node that retains the last intact copy is not removed from the cluster',
 test('a node is not removed from the cluster on the basis of a shard map that has missed a move', async () => {
   await using harness = await open(7912, { splits: '5' });
   const { sim, cluster } = harness;
-  for (const _ of [4, 5]) await harness.addNode();
-  await harness.runUntilDone(Promise.all([cluster.move(3, [1, 2, 3], FORCE), cluster.move(SHARD, [4], FORCE)]));
+  for (const _ of [4, 5, 6]) await harness.addNode();
+  await harness.runUntilDone(cluster.move(3, [1, 2, 3], FORCE));
+  await harness.runUntilDone(cluster.move(SHARD, [3, 4, 6], FORCE));
+  await harness.runUntilDone(cluster.lead(4, { shard: SHARD }));
   await harness.runFor(2_000);
   const { confIndex } = replicaOf(harness, 4, SHARD);
-  sim.hub.partition([1, 2, 3], [4, 5]);
+  sim.hub.partition([1, 2, 3], [4, 5, 6]);
   sim.node(4).multiRaft?.sendPlacementCommand({ type: 'place', group: SHARD, nodes: [5], confIndex });
-  await harness.runUntil(() => !hasData(harness, 4), 'the move');
+  // Node 3 has an intact replica, and has not noticed yet that it is cut off from its leader.
   await assert.rejects(harness.runUntilDone(cluster.remove(5, { force: true, timeoutMs: LONG_WAIT_MS })));
+  assert.ok(!hasData(harness, 4));
   sim.hub.heal();
   assert.equal(await get(harness, '2'), '5');
 });

@@ -114,7 +114,7 @@ export class Decommissioner {
   #shardObstacle(): RemovalProgress | undefined {
     const shard = this.#deps.cluster.shardAwaitedForRemoval;
     if (shard === undefined) return undefined;
-    const progress = `it may have the last intact copy of shard ${shard}, which has no leader or no intact replica elsewhere. Start the nodes of that shard, or run eraft doctor`;
+    const progress = `it may have the last intact copy of shard ${shard}, which has no majority of intact replicas running. Start the nodes of that shard, or run eraft doctor`;
     return { progress, isPaused: true };
   }
 

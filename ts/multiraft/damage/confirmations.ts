@@ -6,6 +6,7 @@ import { endsNoLater } from '../../base/key-range.js';
 import type { ShardMapView } from '../../placement/shard-map-cache.js';
 import type { CopyConfirmation, CopyRequest, ShardDescriptor } from '../../proto/control-messages.js';
 import { randomInitialId } from '../../proto/peer-frames.js';
+import { nodeOf } from '../../proto/replica-ids.js';
 import type { KvStateMachine } from '../../storage/index.js';
 import type { ControlMessageSender } from '../peers/control-messages.js';
 
@@ -78,20 +79,22 @@ export class Confirmations {
   /** Ignores the confirmations of other steps. */
   add(confirmation: CopyConfirmation): void {
     if (confirmation.id !== this.id) return;
-    const others = this.#of(confirmation.group).filter(({ replica }) => replica !== confirmation.replica);
+    const others = this.#of(confirmation.group).filter(
+      ({ replica }) => nodeOf(replica) !== nodeOf(confirmation.replica),
+    );
     this.#byGroup.set(confirmation.group, [...others, { ...confirmation, receivedAt: this.#options.clock.now() }]);
   }
 
   /** Returns whether a confirmation that `accepts` allows, with those of any later splits, covers the local keys. */
   coversLocalRange(group: number, accepts: (confirmation: CopyConfirmation) => boolean): boolean {
     // Any copy of a new shard is later than the local one, and no step in that shard relies on this node.
-    const isConfirmed = (shard: ShardDescriptor) => this.coversShardRange(shard, () => true);
+    const isConfirmed = (shard: ShardDescriptor) => this.ofShard(shard).length > 0;
     return this.#of(group).some((each) => accepts(each) && this.#splitOff(each)?.every(isConfirmed) === true);
   }
 
-  /** Returns whether a confirmation that `accepts` allows covers the shard's key range in the shard map. */
-  coversShardRange({ group, end }: ShardDescriptor, accepts: (confirmation: CopyConfirmation) => boolean): boolean {
-    return this.#of(group).some((each) => accepts(each) && endsNoLater(end, each.end));
+  /** Returns the confirmations that cover the whole key range which the shard map has for the shard. */
+  ofShard({ group, end }: ShardDescriptor): readonly CopyConfirmation[] {
+    return this.#of(group).filter((each) => endsNoLater(end, each.end));
   }
 
   #of(group: number): readonly ReceivedConfirmation[] {

@@ -14,7 +14,7 @@ import { nodeOf } from '../../proto/replica-ids.js';
 import type { DamageStatus } from '../../proto/status.js';
 import type { DamageRecord, Storage } from '../../storage/index.js';
 import type { Replica } from '../replica.js';
-import { replicaOnNode } from '../shards/shard-members.js';
+import { nodesOfConf, replicaOnNode } from '../shards/shard-members.js';
 import { Confirmations, type ConfirmationsOptions } from './confirmations.js';
 import { type DataState, NOTICE_LIFETIME_MS } from './replica-damage.js';
 import { Scrubber, type ScrubberOptions } from './scrubber.js';
@@ -329,10 +329,9 @@ export class StoreRepair {
   confirmCopy({ group, id }: CopyRequest): CopyConfirmation | undefined {
     const local = this.#options.find(group);
     if (local === undefined || !local.damage.isIntact || local.isDiverged || this.#isDiscardPlanned) return undefined;
-    const { replicaId: replica, appliedIndex: index, conf, knownMembers, leader } = local;
+    const { replicaId: replica, appliedIndex: index, conf, latestConf } = local;
     const range = this.#options.storage.stateMachine.keyRange(group);
     if (range === null || index === 0 || !conf.members.has(replica)) return undefined;
-    const nodes = leader === 0 ? undefined : [...new Set(knownMembers.members.map(nodeOf))];
     return {
       type: 'copyConfirmation',
       group,
@@ -341,7 +340,7 @@ export class StoreRepair {
       index,
       end: toLatin1(range.end),
       system: range.system,
-      nodes,
+      ...nodesOfConf(latestConf),
     };
   }
 

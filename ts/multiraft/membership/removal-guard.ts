@@ -1,6 +1,7 @@
 import { invariant } from '../../base/invariant.js';
 import type { CopyConfirmation, ShardDescriptor } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
+import { areSameNodes } from '../../proto/placement.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { RaftConfiguration } from '../../raft/configuration.js';
 import type { ReplicaId } from '../../raft/messages.js';
@@ -65,23 +66,30 @@ export class RemovalGuard {
     return confirmations.coversLocalRange(groupId, isCurrent);
   }
 
-  /**
-   * A node that leaves the cluster takes its shard replicas with it. That the shard map lists none there is no evidence,
-   * because the map may have missed a move, and the node may retain the last intact copy of a shard that has left it.
-   */
+  // SAFETY: a node that leaves the cluster takes its shard replicas with it, and the shard map may have missed a move.
+  // Claim:   when the step began, each shard had intact voters elsewhere, and no member on a leaving node.
+  // Why:     a majority of the voters in the shard map confirm the same members. A later configuration would have been
+  //          committed by a majority of those voters, one of whom would report it.
+  // Tested:  test/sim/scenarios/last-intact-replica.test.ts
   #keepsShards(step: Step, leavingNodes: readonly number[], mayRequest: boolean): boolean {
     const { shardMap, stateMachine } = this.#options.confirmations;
     if (stateMachine.keyRange(META_GROUP)?.system !== true) return true;
     const { confirmations } = step;
-    const isElsewhere = ({ nodes }: CopyConfirmation): boolean =>
-      nodes?.every((node) => !leavingNodes.includes(node)) === true;
-    const isAwaited = (shard: ShardDescriptor): boolean => !confirmations.coversShardRange(shard, isElsewhere);
+    const isAwaited = (shard: ShardDescriptor): boolean => {
+      const { nodes, learners } = shard;
+      const agrees = (copy: CopyConfirmation): boolean =>
+        nodes.includes(nodeOf(copy.replica)) &&
+        areSameNodes(copy.nodes, nodes) &&
+        areSameNodes(copy.learners, learners);
+      const isElsewhere = ![...nodes, ...learners].some((node) => leavingNodes.includes(node));
+      return !isElsewhere || 2 * confirmations.ofShard(shard).filter(agrees).length <= nodes.length;
+    };
     if (mayRequest) for (const { group } of shardMap.shards) confirmations.request(group, shardMap.nodesOf(group));
     step.awaitedShard = shardMap.shards.find(isAwaited)?.group;
     return shardMap.isComplete && step.awaitedShard === undefined;
   }
 
-  /** The shard that keeps the meta group from removing a node, because no intact replica elsewhere has responded. */
+  /** The shard that keeps the meta group from removing a node, because too few of its voters have confirmed their copies. */
   get awaitedShard(): number | undefined {
     return this.#activeStep?.awaitedShard;
   }

@@ -8,6 +8,7 @@ import { nodeOf } from '../../proto/replica-ids.js';
 import type { KvStateMachine } from '../../storage/index.js';
 import type { ControlMessageSender } from '../peers/control-messages.js';
 import type { Replica } from '../replica.js';
+import { nodesOfConf } from './shard-members.js';
 
 /** How often the sizes of active shards are measured. */
 const MEASURE_INTERVAL_MS = 5_000;
@@ -158,16 +159,11 @@ export class DescriptorBroadcast {
   #buildDescriptor({ groupId, conf, confIndex, appliedIndex }: Replica, term: number): ShardDescriptor | null {
     const range = this.#options.stateMachine.keyRange(groupId);
     if (range === null) return null;
-    const { voters, outgoing, learners } = confStateOf(conf);
-    const nodes = voters.map(nodeOf);
-    // A joint configuration still needs a quorum of its outgoing voters. Listing them with the learners marks the move
-    // as unfinished, and so keeps their nodes from being removed from the cluster.
-    const outgoingNodes = outgoing.map(nodeOf).filter((node) => !nodes.includes(node));
     const { verdict } = conf;
     const [start, end] = [toLatin1(range.start), toLatin1(range.end)];
     return {
       ...{ group: groupId, start, end, system: range.system },
-      ...{ nodes, learners: [...new Set([...learners.map(nodeOf), ...outgoingNodes])], confIndex },
+      ...{ ...nodesOfConf(confStateOf(conf)), confIndex },
       ...{ leader: term === 0 ? undefined : this.#options.nodeId, term, hasSteppedDown: false },
       ...{ bytes: range.bytes, index: appliedIndex, origin: conf.origin },
       ...(verdict && { verdict: { ...verdict, diverged: verdict.diverged.map(nodeOf) } }),

@@ -1,7 +1,8 @@
 import type { Build } from '../../base/feature-level.js';
+import type { ShardDescriptor } from '../../proto/control-messages.js';
 import type { GroupConf } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import type { ReplicaId } from '../../raft/messages.js';
+import type { ConfState, ReplicaId } from '../../raft/messages.js';
 import type { GroupMembers } from '../membership/group-members.js';
 import type { KnownMembers } from '../membership/recovery-quorum.js';
 
@@ -57,4 +58,15 @@ export class ShardMembers implements GroupMembers {
  */
 export function replicaOnNode({ members }: Pick<GroupConf, 'members'>, node: number): ReplicaId {
   return Math.max(0, ...[...members.keys()].filter((id) => nodeOf(id) === node));
+}
+
+/**
+ * Returns the nodes of a configuration, as a `ShardDescriptor` lists them. A joint configuration still needs a quorum of
+ * its outgoing voters. Listing them with the learners marks the move as unfinished, and so keeps their nodes from being
+ * removed from the cluster.
+ */
+export function nodesOfConf({ voters, outgoing, learners }: ConfState): Pick<ShardDescriptor, 'nodes' | 'learners'> {
+  const nodes = voters.map(nodeOf);
+  const outgoingNodes = outgoing.map(nodeOf).filter((node) => !nodes.includes(node));
+  return { nodes, learners: [...new Set([...learners.map(nodeOf), ...outgoingNodes])] };
 }
