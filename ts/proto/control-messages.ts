@@ -161,8 +161,8 @@ export interface CopyRequest {
   readonly group: number;
   /** Identifies the step that is about to delete data. */
   readonly id: number;
-  /** Before the discard of a store, the receiver reads all its data, once for each id. */
-  readonly purpose: 'removal' | 'discard';
+  /** Once for each id, the receiver first reads the group's data for `lastCopy`, and its whole store for `discard`. */
+  readonly purpose: 'removal' | 'lastCopy' | 'discard';
 }
 
 /**
@@ -379,7 +379,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
     snapshotIndexMin: isOptional(isId),
   },
   damageReply: { index: isId, isImpaired: isOptional(isBoolean) },
-  copyRequest: { id: isId, purpose: (value) => value === 'removal' || value === 'discard' },
+  copyRequest: { id: isId, purpose: (value) => value === 'removal' || value === 'lastCopy' || value === 'discard' },
   copyConfirmation: {
     id: isId,
     replica: isId,

@@ -10,6 +10,7 @@ import {
   get,
   groupOfKey2,
   holdMessages,
+  KEY_2,
   LONG_WAIT_MS,
   open,
   REPAIR_TIMEOUT_MS,
@@ -92,6 +93,15 @@ for (const [name, [splits, shrink]] of Object.entries(SHRINKS))
       await harness.runFor(LONG_WAIT_MS);
       assert.equal(await get(harness, '2'), '5');
     });
+
+for (const [name, [splits, shrink]] of Object.entries(SHRINKS))
+  test(`${name} does not leave only a voter with damage that nothing has read`, async () => {
+    await using harness = await open(7914, { splits });
+    harness.sim.node(3).damageStore(KEY_2);
+    shrink(harness).catch(() => undefined);
+    await harness.runFor(2 * LONG_WAIT_MS);
+    assert.equal(await get(harness, '2'), '5');
+  });
 
 test('a joint configuration is not left while its only incoming voter is being rebuilt', async () => {
   await using harness = await open(7902, { splits: '5' });
@@ -266,7 +276,7 @@ test('a dead node is removed, and its shards move, without a scrub', async () =>
   await harness.crash(2);
   const scrubs = [1, 3, 4].map((id) => mock.method(sim.node(id).storage?.damage ?? assert.fail(), 'scrub').mock);
   await harness.runUntilDone(removeNodes(harness, 2));
-  await harness.runUntilDone(harness.cluster.move(SHARD, [4], FORCE));
+  await harness.runUntilDone(harness.cluster.move(SHARD, [3, 4], FORCE));
   assert.equal(await get(harness, '2'), '5');
   for (const scrub of scrubs) assert.equal(scrub.callCount(), 0);
 });

@@ -40,8 +40,8 @@ type ReceivedConfirmation = CopyConfirmation & { readonly receivedAt: number };
 export class Confirmations {
   /** Identifies the step in requests and replies. */
   readonly id: number;
+  readonly purpose: CopyRequest['purpose'];
   readonly #options: ConfirmationsOptions;
-  readonly #purpose: CopyRequest['purpose'];
   readonly #byGroup = new Map<number, readonly ReceivedConfirmation[]>();
   #intervalMs = REQUEST_INTERVAL_MS_MIN;
   #nextRequestAt = Number.NEGATIVE_INFINITY;
@@ -49,7 +49,7 @@ export class Confirmations {
   constructor(options: ConfirmationsOptions, purpose: CopyRequest['purpose']) {
     this.id = randomInitialId(options.random);
     this.#options = options;
-    this.#purpose = purpose;
+    this.purpose = purpose;
   }
 
   /** Returns whether the requests should be sent again now, and if so starts the next interval. */
@@ -70,7 +70,7 @@ export class Confirmations {
 
   #send(group: number, nodes: readonly number[]): void {
     const { nodeId, controlMessages, confirmLocalCopy } = this.#options;
-    const request = { type: 'copyRequest', group, id: this.id, purpose: this.#purpose } as const;
+    const request = { type: 'copyRequest', group, id: this.id, purpose: this.purpose } as const;
     for (const node of new Set(nodes)) if (node !== nodeId) controlMessages.send(node, request);
     const local = nodes.includes(nodeId) ? confirmLocalCopy(request) : undefined;
     if (local !== undefined) this.add(local);

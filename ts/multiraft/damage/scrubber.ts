@@ -24,6 +24,8 @@ export class Scrubber {
   /** The replicas that the current pass has read. */
   #pass: WeakSet<Replica> | undefined;
   #isReading = false;
+  /** The latest request to read one replica outside a pass. */
+  readonly #requests = new WeakMap<Replica, { readonly id: number; isIntact: boolean }>();
 
   constructor(options: ScrubberOptions) {
     this.#options = options;
@@ -55,6 +57,20 @@ export class Scrubber {
       this.advance();
     });
     storage.damage.scrub(replica.groupId, tag);
+  }
+
+  /** Reads one replica, once for each `id`. Returns true once that has found no damage. */
+  verify(replica: Replica, id: number): boolean {
+    const previous = this.#requests.get(replica);
+    if (previous?.id === id) return previous.isIntact;
+    const request = { id, isIntact: false };
+    this.#requests.set(replica, request);
+    const tag = this.#options.tags.register((error, _, start, end) => {
+      request.isIntact = error === undefined && end === start;
+      if (error !== undefined && this.#requests.get(replica) === request) this.#requests.delete(replica);
+    });
+    this.#options.storage.damage.scrub(replica.groupId, tag);
+    return false;
   }
 
   #onDamaged(group: number, range: Uint8Array): void {

@@ -326,12 +326,13 @@ export class StoreRepair {
   }
 
   /** Returns undefined unless a member on this node has the group's data, in a store that is intact and will be kept. */
-  confirmCopy({ group, id }: CopyRequest): CopyConfirmation | undefined {
+  confirmCopy({ group, id, purpose }: CopyRequest): CopyConfirmation | undefined {
     const local = this.#options.find(group);
     if (local === undefined || !local.damage.isIntact || local.isDiverged || this.#isDiscardPlanned) return undefined;
     const { replicaId: replica, appliedIndex: index, conf, latestConf } = local;
     const range = this.#options.storage.stateMachine.keyRange(group);
     if (range === null || index === 0 || !conf.members.has(replica)) return undefined;
+    if (purpose === 'lastCopy' && !this.#scrubber.verify(local, id)) return undefined;
     return {
       type: 'copyConfirmation',
       group,

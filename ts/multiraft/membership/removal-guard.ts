@@ -1,5 +1,5 @@
 import { invariant } from '../../base/invariant.js';
-import type { CopyConfirmation, ShardDescriptor } from '../../proto/control-messages.js';
+import type { CopyConfirmation, CopyRequest, ShardDescriptor } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
 import { areSameNodes } from '../../proto/placement.js';
 import { nodeOf } from '../../proto/replica-ids.js';
@@ -48,7 +48,7 @@ export class RemovalGuard {
     const leaving = [...raft.conf.allVoters, ...raft.conf.learners].filter((member) => !remaining.includes(member));
     if (leaving.length === 0) return true;
     invariant(raft.termAt(raft.commit) === raft.term, 'a leader removes a member only after a commit in its term');
-    const step = this.#currentStep(raft.commit);
+    const step = this.#currentStep(raft.commit, leavesOneOldCopy(raft.conf, remaining) ? 'lastCopy' : 'removal');
     const mayRequest = step.confirmations.startRound();
     const isGroupKept = this.#keepsGroup(step, raft.id, remaining, mayRequest);
     // A joint configuration of the meta group blocks all its other changes, so leaving it does not wait for a shard.
@@ -109,11 +109,22 @@ export class RemovalGuard {
     return this.#step !== undefined && this.#step.lastCheckedAt >= oldest ? this.#step : undefined;
   }
 
-  #currentStep(index: number): Step {
+  #currentStep(index: number, purpose: CopyRequest['purpose']): Step {
     const { confirmations: options } = this.#options;
     const lastCheckedAt = options.clock.now();
-    const step = this.#activeStep ?? { confirmations: new Confirmations(options, 'removal'), index };
+    const active = this.#activeStep;
+    // The confirmations for a last copy suffice for any other change in the queue.
+    const isUsable = active !== undefined && (purpose === 'removal' || active.confirmations.purpose === purpose);
+    const step = isUsable ? active : { confirmations: new Confirmations(options, purpose), index };
     this.#step = { ...step, lastCheckedAt };
     return this.#step;
   }
+}
+
+/**
+ * Returns whether the change keeps only one of several voters. Its data may have damage that nothing has read yet, unlike
+ * that of a learner, which has just received a snapshot.
+ */
+function leavesOneOldCopy({ voters, isJoint }: RaftConfiguration, remaining: readonly ReplicaId[]): boolean {
+  return !isJoint && voters.length > 1 && remaining.length === 1 && remaining.every((id) => voters.includes(id));
 }
