@@ -66,6 +66,20 @@ const ENDS_BY_ITSELF: Record<string, (harness: ShardedHarness) => Promise<unknow
     await harness.crash(2);
     await harness.runFor(LONG_WAIT_MS);
   },
+  async 'a node has skipped two successive splits, the shard between them has left it, and another node is down'(
+    harness,
+  ) {
+    const { cluster, sim, textKv } = harness;
+    await harness.crash(3);
+    for (const key of '23') await harness.runUntilDone(cluster.split(key, FORCE));
+    await harness.runUntilDone(cluster.move(4, [1, 2], FORCE));
+    await harness.runUntilDone(cluster.setReadLease(500));
+    for (let i = 0; i < 120; i++) await harness.runUntilDone(textKv.put('1', 'x'.repeat(8_000)));
+    for (const id of [1, 2]) sim.node(id).multiRaft?.compact();
+    await harness.runFor(2_000);
+    await harness.crash(2);
+    await harness.start(3);
+  },
   async 'a node without a store has missed the arrival of the leader, and another is down'(harness) {
     await harness.addNode();
     await harness.runUntilDone(harness.cluster.move(PARENT, [1, 2, 3], FORCE));

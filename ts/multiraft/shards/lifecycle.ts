@@ -447,7 +447,9 @@ export class ReplicaLifecycle {
     const isParentId = scheduler.find(origin.from)?.replicaId === replicaId;
     if (storage.damage.record().hasLostLog)
       return isInherited === true && isParentId && !(origin.from === META_GROUP && admission.isRepairing);
-    return isInherited === true || isParentId || this.#isTombstoned(origin.from, replicaId);
+    // Any other voter began as a learner on this node. If it is absent, the node has been rolled back without noticing.
+    const isFounder = ordinalOf(replicaId) === 0;
+    return isInherited === true || isFounder || isParentId || this.#isTombstoned(origin.from, replicaId);
   }
 
   /**
