@@ -289,6 +289,7 @@ export interface DamageStatus {
 
 /** A replica that does not vote, or has no intact data. */
 export interface ReplicaFault {
+  /** The id of the shard, or 1 for the meta group. */
   readonly shard: number;
   /**
    * - `noData`: the replica votes, but its data is damaged or has not arrived yet.
