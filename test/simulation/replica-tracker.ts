@@ -83,18 +83,19 @@ export class ReplicaTracker {
   }
 
   /** Tracks a split child that recovery found, but that the storage had not reported before the crash. */
-  #addRecoveredChild({
-    group,
-    conf,
-    compactedIndex: index,
-    compactedTerm: term,
-  }: GroupRecovery): TrackedReplica | null {
+  #addRecoveredChild(recovered: GroupRecovery): TrackedReplica | null {
+    const { group, conf, compactedIndex: index, compactedTerm: term } = recovered;
     if (conf === undefined) return null;
     const members = decodeGroupConf(conf);
     const id = replicaOnNode(members, this.#node.id);
     if (id === 0) return null;
     // Damage to the log can bring back a removed replica as it was before its first snapshot.
-    if (index === 0) return this.#add(group, id, /* origin */ null);
+    if (index === 0) {
+      const restored = this.#add(group, id, /* origin */ null);
+      // No model of that earlier state is left, so the term and the vote are taken from the disk.
+      restored.image.checkAndReset(recovered);
+      return restored;
+    }
     const replica = this.#add(group, id, { parent: inheritedFrom(members) ?? 0, index, term });
     // The child starts with the parent's entries up to `index`. After the child's first configuration change, `parent`
     // is 0, and the entries are looked up under the child's own group id.
