@@ -393,6 +393,10 @@ export class Replica implements ReplicaHandle, AppendSource {
     return this.#raft.isCaughtUp(member);
   }
 
+  needsSnapshot(member: ReplicaId): boolean {
+    return this.#raft.needsSnapshot(member);
+  }
+
   hasAcknowledged(member: ReplicaId, index: number): boolean {
     return this.#raft.hasAcknowledged(member, index);
   }

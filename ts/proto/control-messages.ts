@@ -188,7 +188,7 @@ export interface DiscardSources {
   readonly group: number;
   readonly id: number;
   readonly term: number;
-  /** The index of the term's first entry, which is committed. */
+  /** A source must have applied this index: that of the term's first entry, or the commit index if that is lower. */
   readonly index: number;
   /** The members of the last configuration in the leader's log. */
   readonly members: readonly number[];

@@ -118,6 +118,15 @@ const ENDS_BY_ITSELF: Record<string, (harness: ShardedHarness) => Promise<unknow
     await harness.waitForStablePlacement();
     await harness.crash(2);
   },
+  async 'a damaged node has fallen behind the log of a new leader, and another is down'(harness) {
+    await harness.crash(3);
+    for (let i = 0; i < 120; i++) await harness.runUntilDone(harness.textKv.put('1', 'x'.repeat(8_000)));
+    harness.sim.node(1).multiRaft?.compact();
+    await harness.runFor(2_000);
+    await harness.crash(1, 2);
+    harness.sim.node(3).damageStore('manifest');
+    await harness.start(1, 3);
+  },
   async 'two nodes that apply nothing have filled their logs'(harness) {
     using _ = holdMessages(({ type }) => type === 'copyRequest');
     for (const id of [2, 3]) harness.sim.node(id).damageStore(KEY_2);

@@ -210,7 +210,7 @@ export class StoreRepair {
   //          leader has no confirmation from this node, whose term would otherwise be higher.
   //          A replica that has no entry since its split needs no leader: every step with a leader requires an entry of
   //          that leader's term, so none relies on it. Its group may have no quorum until other nodes are rebuilt.
-  // Assumes: the leader has committed an entry in its term.
+  // Assumes: the leader has committed an entry in its term. `discardSourcesOf` describes the one exception.
   // Tested:  test/sim/scenarios/last-intact-replica.test.ts
   #isReplaceable(replica: Replica, { confirmations, sources }: Confirming): boolean {
     const { groupId, conf, confIndex, lastIndex, term, damage } = replica;
@@ -220,7 +220,7 @@ export class StoreRepair {
       index >= Math.max(replica.status().firstIndex - 1, flushedIndex);
     if (conf.isInherited && lastIndex === confIndex) return confirmations.coversLocalRange(groupId, continuesInLog);
     // Without a leader, the peer may never reach the end of this log.
-    const named = discardSourcesOf(replica, confirmations.id) ?? sources.get(groupId);
+    const named = discardSourcesOf(replica, confirmations.id, this.#options.nodeId) ?? sources.get(groupId);
     if (named === undefined || named.term < term || replica.leader === 0) return false;
     const isNamed = ({ replica: member, index }: CopyConfirmation) =>
       named.members.includes(member) && index >= named.index;
@@ -355,18 +355,33 @@ export class StoreRepair {
     this.#discardIds.set(node, id);
     if (isNew) this.#restartRemovals();
     if (isNew || clock.now() - (this.#scrubber.finishedAt ?? clock.now()) > SCRUB_LIFETIME_MS) this.#scrubber.restart();
-    const sources = discardSourcesOf(replica, id);
+    const sources = discardSourcesOf(replica, id, node);
     if (sources !== undefined) controlMessages.send(node, sources);
     return this.#scrubber.finishedAt !== undefined && this.#maySupply(node, replica);
   }
 }
 
-/** Returns undefined unless the replica leads, and has committed an entry in its term. */
-function discardSourcesOf(replica: Replica, id: number): DiscardSources | undefined {
-  const { groupId: group, term, termStartIndex: index, commitIndex, latestConf } = replica;
-  if (index === undefined || commitIndex < index) return undefined;
-  const members = [...new Set([...latestConf.allVoters, ...latestConf.learners])];
-  return { type: 'discardSources', group, id, term, index, members };
+/**
+ * Returns the leader's response to `node`, or undefined if the replica does not lead or has to commit an entry first.
+ *
+ * A damaged store takes no snapshot, so a leader whose quorum needs one on that node commits nothing before the discard.
+ * An earlier leader's removal might then still commit, but only if the node has fallen behind the log since it confirmed
+ * it. The outgoing voters are left out for that case, and any other removed replica would be retained.
+ */
+function discardSourcesOf(replica: Replica, id: number, node: number): DiscardSources | undefined {
+  const { groupId: group, term, termStartIndex, commitIndex, latestConf, conf } = replica;
+  if (termStartIndex === undefined) return undefined;
+  const isEstablished = commitIndex >= termStartIndex;
+  if (!isEstablished && !replica.needsSnapshot(replicaOnNode(conf, node))) return undefined;
+  const members = [...new Set([...(isEstablished ? latestConf.allVoters : latestConf.voters), ...latestConf.learners])];
+  return {
+    type: 'discardSources',
+    group,
+    id,
+    term,
+    index: Math.max(1, Math.min(termStartIndex, commitIndex)),
+    members,
+  };
 }
 
 function dataStateOf({ reason, isReadOnly, stopped }: DamageRecord, group: number): DataState {
