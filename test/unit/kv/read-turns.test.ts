@@ -27,7 +27,7 @@ const TURNS: Record<string, (now: () => number, miss: () => number) => void> = {
       stateMachine,
     };
     const executor = new ReadExecutor(deps as never, new Pool(0));
-    const round = new ReadRound({ damage: { state: {} } } as never, bufferPool, /* term */ 0);
+    const round = new ReadRound({ damage: { state: {} }, appliedIndex: 0 } as never, bufferPool, /* term */ 0);
     const pending = { sink: {}, releaseIfAbandoned: () => false };
     for (let tag = 1; tag <= READ_COUNT; tag++) round.addRead(frameBody(FRAME_OF_READ), tag, pending as never);
     executor.add(round);
