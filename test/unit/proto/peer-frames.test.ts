@@ -342,7 +342,7 @@ test('a frame prefix with an excessive length is rejected before the body is rea
     prefix.writeUInt32LE(length, 0);
     prefix.writeUInt32LE(headLength, 4);
     prefix[12] = PEER_FRAME.raft;
-    prefix[13] = 5; // The format version.
+    prefix[13] = 6; // The format version.
     stampPeerFrameSequence(prefix, 0);
     return prefix;
   };
