@@ -57,6 +57,9 @@ for (const leaseMs of [null, 1_000])
 test('every node streams a long list from one snapshot, although it is deleted meanwhile', async () => {
   await using harness = await ShardedHarness.open({ seed: 1, nodes: 4, splits: 'm' });
   await harness.waitForStablePlacement();
+  // A replica that has yet to learn of its removal forwards to a former leader, and so loses the snapshot.
+  const replicaCount = () => harness.sim.nodes.flatMap(({ multiRaft }) => multiRaft?.replicas ?? []).length;
+  await harness.runUntil(() => replicaCount() === 4 + 2 * 3, 'the removed replicas to stop');
   const expected = `*${ELEMENT_COUNT}\r\n${bulk(ELEMENT).repeat(ELEMENT_COUNT)}`;
   for (const id of harness.sim.ids) {
     await pushLongList(harness);
