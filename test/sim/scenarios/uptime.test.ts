@@ -11,8 +11,8 @@ const ROOT_TOKEN = 'the-root-token-of-the-uptime-test-cluster';
 const SURVIVOR = 1;
 const WARM_UP_ROUNDS = 3;
 const ROUNDS = 6;
-/** Longer than the periodic removal of what belongs to former members. */
-const SETTLE_MS = 15_000;
+/** Longer than the periodic removal of what belongs to former members, and than a client keeps an idle connection. */
+const SETTLE_MS = 65_000;
 
 /** The simulator's own objects, which record the whole run. */
 const SIMULATOR_CLASSES =
