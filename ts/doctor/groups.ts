@@ -222,7 +222,7 @@ const REMEDY_BY_ROLE: Partial<Record<NodeRole, string>> = {
   failed: 'Read the log of the node and check its disk, then restart it.',
   identityMismatch:
     'Put the original data directory back, never a copy. If it is lost, start a node with a new id and `--join`, and run `eraft node replace`.',
-  removed: 'Stop the node and delete its data directory.',
+  removed: 'Stop the node. Delete its data directory only if all shards are available.',
   uninitialized:
     'Start the other nodes, and check `--peers`. If this node has lost its data, start it with an empty directory and `--join`.',
 };

@@ -61,7 +61,7 @@ export class MembershipWarnings {
   get rejectedByPeersWarning(): string {
     return (
       `peers report that node ${this.#nodeId} is not a member of their cluster. If it was removed ` +
-      '(check with eraft node list), stop it and delete its data directory'
+      '(check with eraft node list), stop it, and delete its data directory if eraft doctor finds all shards available'
     );
   }
 
@@ -86,8 +86,8 @@ export class MembershipWarnings {
 
   onRemoved(): void {
     this.#exclusionWarning =
-      `node ${this.#nodeId} was removed from the cluster and no longer participates: stop it and delete its data directory. ` +
-      'To add this machine again, start it with an empty data directory and --join';
+      `node ${this.#nodeId} was removed from the cluster and no longer participates: stop it, and delete its data ` +
+      'directory if eraft doctor finds all shards available. To add this machine again, start it with an empty data directory and --join';
     this.#logger.warn(this.#exclusionWarning, { event: 'removed' });
   }
 
