@@ -77,8 +77,16 @@ export class ReplicaTracker {
     }
     for (const replica of this.#replicas.values()) {
       if (groups.some(({ group }) => group === replica.group)) continue;
-      if (replica.isRemoved) this.onRemovalDurable(replica.group);
-      else this.#observer.onRecovered?.(replica, /* recovered */ null);
+      if (replica.isRemoved) {
+        this.onRemovalDurable(replica.group);
+        continue;
+      }
+      // A replica disappears if the corruption has hit all of its records.
+      if (foundBitRot) {
+        replica.lostImage = replica.image;
+        replica.image = new DiskImage();
+      }
+      this.#observer.onRecovered?.(replica, /* recovered */ null);
     }
   }
 
