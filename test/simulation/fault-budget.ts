@@ -93,10 +93,15 @@ export class FaultBudget {
     return this.#groupsOn(node).every((group) => this.#hasCopyWithout(group, node) && !mayRelyOnNode(group));
   }
 
-  /** Like `canLoseDisk`, but stores may be damaged, and the shards of other nodes may be moving. */
-  canDamageLog(node: SimulatedNode): boolean {
+  /**
+   * Like `canLoseDisk`, but stores may be damaged, and shards may be moving.
+   *
+   * @param replicasMin - The lowest number of voters to which a move in progress may lead.
+   */
+  canDamageLog(node: SimulatedNode, replicasMin: number): boolean {
     const survives = (group: GroupChecker): boolean =>
-      this.#hasCopyWithout(group, node) && (group.group === META_GROUP || this.#hasSettledQuorumWithout(group, node));
+      this.#hasCopyWithout(group, node) &&
+      (group.group === META_GROUP || this.#keepsQuorumWithout(group, node, replicasMin));
     return node.running && this.#canMetaGroupLoseDisk(node) && this.#groupsOn(node).every(survives);
   }
 
@@ -128,12 +133,14 @@ export class FaultBudget {
     );
   }
 
-  #hasSettledQuorumWithout(group: GroupChecker, node: SimulatedNode): boolean {
+  #keepsQuorumWithout(group: GroupChecker, node: SimulatedNode, replicasMin: number): boolean {
     const peers = this.#peersOf(group, node);
     const isPeer = (id: number): boolean => peers.some(({ replicaId }) => replicaId === id);
-    return (
-      !mayBeChanging(group) && group.runningReplicas.every(({ latestConf }) => latestConf.voteResult(isPeer) === 'won')
-    );
+    const confs = group.runningReplicas.map(({ latestConf }) => latestConf);
+    if (!confs.every((conf) => conf.voteResult(isPeer) === 'won')) return false;
+    // Whichever three or more voters a change leads to, they have a quorum if only this one is lost.
+    const isOnlyLoss = confs.every(({ allVoters }) => allVoters.every((id) => isPeer(id) || nodeOf(id) === node.id));
+    return !mayBeChanging(group) || (replicasMin >= 3 && isOnlyLoss);
   }
 
   get #isAnyStoreDamaged(): boolean {

@@ -20,6 +20,8 @@ export interface RunOptions {
   readonly bulkDelayMs: number;
   /** The lowest number of replicas that a move or a change of the replica count asks for. */
   readonly replicasMin: number;
+  /** If true, no fault is aimed at an operation while a member is down or paused, so that the others make progress. */
+  readonly serialOutages: boolean;
   /** The duration of the safety phase, in which faults are injected. All times are virtual. */
   readonly safetyMs: number;
   /** The mean time between faults. */
@@ -177,17 +179,19 @@ export function drawOptions(seed: number): RunOptions {
 
 /** Such a run has shards and enough nodes to move them. Fewer calls and heartbeats keep its cost that of other runs. */
 function withOverlaps(options: RunOptions, prng: Prng): RunOptions {
-  const replicasMin = prng.pick([1, 1, 1, 3]);
+  // Logs can rarely be damaged unless all shards keep three replicas, and two at once only among five nodes.
+  const isRedundant = options.seed % 10 === 8;
+  const changesMembers = prng.chance(0.6);
   return {
     ...options,
     overlaps: ACTIVITIES,
-    bulkDelayMs: prng.pick([100, 250, 500]),
-    replicasMin,
-    nodes: replicasMin === 1 ? prng.pick([3, 3, 4]) : prng.pick([4, 5]),
+    bulkDelayMs: prng.pick([100, 250, 500, 1_000]),
+    replicasMin: isRedundant ? 3 : 1,
+    nodes: isRedundant ? 5 : changesMembers ? 4 : 3,
     safetyMs: 16_000,
     faultEveryMs: 5_000,
     healAll: prng.chance(0.3),
-    membershipEveryMs: prng.pick([0, 4_000, 4_000]),
+    membershipEveryMs: changesMembers ? 8_000 : 0,
     placementEveryMs: 3_000,
     splitAllKeys: false,
     splitSize: 0,
@@ -195,7 +199,7 @@ function withOverlaps(options: RunOptions, prng: Prng): RunOptions {
     recreateCluster: false,
     nonVotingMachine: false,
     replaceAfterMs: 600_000,
-    backupWorkload: prng.chance(0.6),
+    backupWorkload: isRedundant || prng.chance(0.8),
     queueClients: 0,
     budgetWorkload: false,
     thinkMs: 3 * options.thinkMs,
@@ -205,6 +209,7 @@ function withOverlaps(options: RunOptions, prng: Prng): RunOptions {
     forwardFramesMax: 65_536,
     heartbeatIntervalMs: 100,
     electionTimeoutMs: 500,
+    serialOutages: !isRedundant && prng.chance(0.6),
   };
 }
 
@@ -221,6 +226,7 @@ export function drawOptionsWithoutOverlaps(seed: number): RunOptions {
     overlaps: [],
     bulkDelayMs: 0,
     replicasMin: 1,
+    serialOutages: false,
     // Runs with shards are shorter, because they have several times as many events per second.
     safetyMs: Math.round(prng.between(14_000, 30_000) * (placementEveryMs > 0 ? 0.6 : 1)),
     faultEveryMs: Math.round(prng.between(250, 1_200)),

@@ -105,10 +105,10 @@ function pickDiskToLose(
  * Crashes a node by a power failure, and flips bits in log data that it had acknowledged. The node must detect the
  * corruption.
  */
-export function corruptLog(sim: SimulationContext, victim: SimulatedNode): string {
+export function corruptLog(sim: SimulationContext, victim: SimulatedNode, downMs?: number): string {
   sim.faultBudget.markLost(victim);
   const seed = sim.prng.nextSeed();
-  sim.killAndRestart(victim, 'power', drawFaultDuration(sim));
+  sim.killAndRestart(victim, 'power', downMs ?? drawFaultDuration(sim));
   sim.enqueueTask(async () => {
     // `injectBitRot` describes what it corrupted. An empty string means that the log had no acknowledged data.
     if (victim.injectBitRot(seed) === '') sim.faultBudget.markRepaired(victim);

@@ -31,21 +31,24 @@ function isExcluded(activity: Activity, phase: Phase): boolean {
   return `${activity} during ${operationOf(phase)}` in EXCLUDED_PAIRS;
 }
 
+/** Returns whether one of the activities has started during one of the phases. */
+export function isReached(counts: PairCounts, activities: readonly Activity[], phases: readonly Phase[]): boolean {
+  return activities.some((activity) => phases.some((phase) => `${activity} during ${phase}` in counts));
+}
+
 /**
  * Describes what the runs have not reached. Each activity must have started during each operation, and some operation
  * and some fault during each phase. Every single pair takes more runs, because some phases last a few milliseconds.
  */
 export function missingPairs(counts: PairCounts): string[] {
-  const isReached = (activities: readonly Activity[], phases: readonly Phase[]): boolean =>
-    activities.some((activity) => phases.some((phase) => `${activity} during ${phase}` in counts));
   const byOperation = OPERATIONS.flatMap((operation) =>
-    ACTIVITIES.filter((activity) => !isReached([activity], phasesOf(operation))).map(
+    ACTIVITIES.filter((activity) => !isReached(counts, [activity], phasesOf(operation))).map(
       (activity) => `${activity} during ${operation}`,
     ),
   );
   const byPhase = ALL_PHASES.flatMap((phase) => [
-    ...(isReached(OPERATIONS, [phase]) ? [] : [`any operation during ${phase}`]),
-    ...(isReached(FAULT_KINDS, [phase]) ? [] : [`any fault during ${phase}`]),
+    ...(isReached(counts, OPERATIONS, [phase]) ? [] : [`any operation during ${phase}`]),
+    ...(isReached(counts, FAULT_KINDS, [phase]) ? [] : [`any fault during ${phase}`]),
   ]);
   return [...byOperation.filter((pair) => !(pair in EXCLUDED_PAIRS)), ...byPhase];
 }

@@ -5,8 +5,8 @@
 // no particular sequence, and prefers the pairs that the run has not reached yet.
 import type { Prng } from '../../../ts/simulation/prng.js';
 import type { SimulationContext } from '../faults/context.js';
-import type { PairCounts } from './coverage.js';
-import { type Activity, isOperation, operationOf, type Phase } from './names.js';
+import { isReached, type PairCounts } from './coverage.js';
+import { type Activity, FAULT_KINDS, isOperation, operationOf, type Phase, phasesOf } from './names.js';
 import type { ActivePhase } from './phases.js';
 import type { Focus } from './starters.js';
 
@@ -14,15 +14,21 @@ import type { Focus } from './starters.js';
 const OPERATION_EVERY_MS = 1_200;
 /** The mean time between the activities that follow the first one of a phase. */
 const ACTIVITY_EVERY_MS = 400;
+/** The mean time between attempts at the pairs that the run lacks. Some are possible only for short periods. */
+const MISSING_PAIR_EVERY_MS = 100;
 /** A phase of weight 1 that begins again within about this time causes no activity, so that it cannot dominate. */
 const PHASE_PAUSE_MS = 4_000;
 /**
  * The mean pauses after a fault, and after damage to a store or a log. Without them, the cluster would rarely be well
- * enough to serve its clients, or to bring an operation to its later phases.
+ * enough to serve its clients, or to bring an operation to its later phases. The pause after a split spreads the few
+ * splits of a run over its length.
  */
-const PAUSES_MS = { fault: 1_500, rebuild: 3_500, 'log-repair': 3_500 } as const;
+const PAUSES_MS = { fault: 1_500, rebuild: 3_500, 'log-repair': 1_500, split: 1_500 } as const;
 /** The cluster gets this long to form and to receive some data, before the first of those. */
 const START_DELAY_MS = 1_500;
+const FIRST_SPLIT_MS = 1_000;
+/** No log is damaged during a decommissioning. The first one therefore waits up to this long for a log repair. */
+const DECOMMISSION_DELAY_MAX_MS = 5_000;
 /** How often each operation is chosen, both to start and to be disturbed. Those that delete data come first. */
 const WEIGHTS: Partial<Record<Activity, number>> = { rebuild: 4, move: 3, 'log-repair': 3, split: 2, decommission: 2 };
 
@@ -39,7 +45,7 @@ const keyOf = ({ phase, subject }: ActivePhase): string => `${phase} of ${subjec
 
 function pauseAfter(activity: Activity): keyof typeof PAUSES_MS | undefined {
   if (!isOperation(activity)) return 'fault';
-  return activity === 'rebuild' || activity === 'log-repair' ? activity : undefined;
+  return activity === 'rebuild' || activity === 'log-repair' || activity === 'split' ? activity : undefined;
 }
 
 export class OverlapScheduler {
@@ -48,14 +54,19 @@ export class OverlapScheduler {
   #active = new Map<string, ActivePhase>();
   readonly #pausedUntil = new Map<Phase, number>();
   readonly #allowedAt = new Map<keyof typeof PAUSES_MS, number>();
+  #decommissionAllowedAt = 0;
 
   constructor(deps: OverlapSchedulerDeps) {
     this.#deps = deps;
   }
 
   start(): void {
-    const { overlaps } = this.#deps.sim.options;
+    const { sim, prng } = this.#deps;
+    const { overlaps } = sim.options;
     if (overlaps.length === 0) return;
+    this.#decommissionAllowedAt = prng.between(0, DECOMMISSION_DELAY_MAX_MS);
+    // Most operations need shards, which a damaged cluster is slow to create.
+    if (overlaps.includes('split')) sim.schedule(FIRST_SPLIT_MS, () => this.#deps.start('split', { nodes: [] }));
     this.#repeat(OPERATION_EVERY_MS, () =>
       this.#ranked(overlaps.filter(isOperation), weightOf).some((operation) =>
         this.#tryStart(operation, { nodes: [] }),
@@ -65,6 +76,7 @@ export class OverlapScheduler {
       const [active] = this.#ranked([...this.#active.values()], ({ phase }) => weightOf(operationOf(phase)) ** 3);
       if (active !== undefined) this.#startDuring(active);
     });
+    this.#repeat(MISSING_PAIR_EVERY_MS, () => this.#startMissingPair([...this.#active.values()]));
   }
 
   #repeat(meanIntervalMs: number, run: () => void): void {
@@ -86,6 +98,7 @@ export class OverlapScheduler {
       const operation = operationOf(active.phase);
       const isSame = (other: ActivePhase) => other.subject === active.subject && operationOf(other.phase) === operation;
       if (![...previous.values()].some(isSame)) this.#count(operation, [...previous.values()]);
+      if (operation === 'log-repair') this.#decommissionAllowedAt = 0;
       this.#onPhaseBegun(active);
     }
   }
@@ -104,12 +117,37 @@ export class OverlapScheduler {
 
   #onPhaseBegun(active: ActivePhase): void {
     const { sim, prng } = this.#deps;
-    if (sim.options.overlaps.length === 0 || sim.now() < (this.#pausedUntil.get(active.phase) ?? 0)) return;
+    if (sim.options.overlaps.length === 0) return;
+    sim.schedule(0, () => this.#disturbNewPhase(active));
+    if (sim.now() < (this.#pausedUntil.get(active.phase) ?? 0)) return;
     this.#pausedUntil.set(
       active.phase,
       sim.now() + prng.exponential(PHASE_PAUSE_MS / weightOf(operationOf(active.phase))),
     );
     sim.schedule(0, () => this.#startDuring(active));
+  }
+
+  /** Short phases would otherwise mostly fall into the pause after a fault, or between two attempts. */
+  #disturbNewPhase(active: ActivePhase): void {
+    const { sim, prng, start } = this.#deps;
+    if (sim.isHealed || sim.now() < START_DELAY_MS) return;
+    // A second log repair is rarely possible, and the first one mostly ends before the pause does.
+    if (active.phase === 'log-repair/repairing' && !isReached(this.pairs, ['log-repair'], [active.phase]))
+      this.#allowedAt.delete('log-repair');
+    this.#startMissingPair([active]);
+    if (isReached(this.pairs, FAULT_KINDS, [active.phase]) || prng.chance(0.6)) return;
+    prng.shuffled(sim.options.overlaps).some((activity) => !isOperation(activity) && start(activity, active));
+  }
+
+  /** Starts an activity that has never started during the operation of one of these phases. */
+  #startMissingPair(during: readonly ActivePhase[]): void {
+    const { sim, prng } = this.#deps;
+    const missing = during.flatMap((active) =>
+      sim.options.overlaps
+        .filter((each) => !isReached(this.pairs, [each], phasesOf(operationOf(active.phase))))
+        .map((activity) => ({ activity, active })),
+    );
+    prng.shuffled(missing).some(({ activity, active }) => this.#tryStart(activity, active));
   }
 
   #startDuring(active: ActivePhase): void {
@@ -122,6 +160,7 @@ export class OverlapScheduler {
 
   #tryStart(activity: Activity, focus: Focus): boolean {
     const { sim, prng, start } = this.#deps;
+    if (activity === 'decommission' && sim.now() < this.#decommissionAllowedAt) return false;
     const pause = pauseAfter(activity);
     const allowedAt = pause === undefined ? 0 : (this.#allowedAt.get(pause) ?? START_DELAY_MS);
     if (sim.now() < allowedAt || !start(activity, focus)) return false;

@@ -12,12 +12,18 @@ import type { MembershipChanger } from '../members/membership-changer.js';
 import { type PlacementChanger, toBase64 } from '../members/placement-changer.js';
 import type { SimulatedNode } from '../node.js';
 import type { ShardCopies } from '../shard-copies.js';
-import { type Activity, FAULTS_BY_KIND } from './names.js';
+import { type Activity, FAULTS_BY_KIND, type FaultKind } from './names.js';
 import type { ActivePhase } from './phases.js';
 
 const SHARDS_MAX = 6;
 /** A removal leaves at least this many members. Otherwise a node joins instead. */
 const MEMBERS_MIN = 3;
+/** With this many replicas, the fault budget allows damage to the store or the log of any one of them. */
+const REDUNDANT_REPLICAS = 3;
+/** The mean time for which a node with a damaged log is down. It is short, so that the repair meets the same phase. */
+const LOG_DAMAGE_DOWN_MS = 150;
+/** A move supersedes the previous one of its shard. A move onto a damaged node gets this long, to outlast an outage. */
+const MOVE_PROTECTION_MS = 5_000;
 
 /** What an activity is aimed at. No nodes means any node. */
 export type Focus = Pick<ActivePhase, 'nodes' | 'group'>;
@@ -36,8 +42,12 @@ export interface StartersDeps {
   readonly trace: (text: string) => void;
 }
 
+const hasDamage = ({ storeCondition }: SimulatedNode): boolean => storeCondition.phase !== 'intact';
+
 export class Starters {
   readonly #deps: StartersDeps;
+  /** The time before which each shard is not moved again. */
+  readonly #protectedUntil = new Map<number, number>();
 
   constructor(deps: StartersDeps) {
     this.#deps = deps;
@@ -45,7 +55,7 @@ export class Starters {
 
   /** Returns false if the activity is not possible now. */
   start(activity: Activity, focus: Focus): boolean {
-    const { prng, injectFault, backupWorkload } = this.#deps;
+    const { injectFault, backupWorkload } = this.#deps;
     switch (activity) {
       case 'rebuild':
         return this.#damageStores(focus);
@@ -54,7 +64,7 @@ export class Starters {
       case 'split':
         return this.#split(focus);
       case 'move':
-        return this.#move(focus);
+        return this.#restoreRedundancy(focus) || this.#move(focus);
       case 'replica-count':
         return this.#changeReplicaCount();
       case 'decommission':
@@ -66,8 +76,15 @@ export class Starters {
       case 'backup':
         return backupWorkload.startNow();
       default:
-        return injectFault(prng.pick<FaultName>(FAULTS_BY_KIND[activity]), focus.nodes);
+        return this.#injectFault(activity, focus);
     }
+  }
+
+  #injectFault(kind: FaultKind, focus: Focus): boolean {
+    const { sim, prng, injectFault } = this.#deps;
+    if (sim.options.serialOutages && this.#members.some(({ running, clock }) => !running || clock?.paused))
+      return false;
+    return injectFault(prng.pick<FaultName>(FAULTS_BY_KIND[kind]), focus.nodes);
   }
 
   /** Returns `nodes` in random order, but usually with those of the focus first. */
@@ -111,9 +128,11 @@ export class Starters {
   }
 
   #damageLog(focus: Focus): boolean {
-    const { sim, trace } = this.#deps;
-    const victim = this.#ranked(this.#members, focus).find((node) => sim.faultBudget.canDamageLog(node));
-    if (victim !== undefined) trace(corruptLog(sim, victim));
+    const { sim, prng, trace } = this.#deps;
+    const victim = this.#ranked(this.#members, focus).find((node) =>
+      sim.faultBudget.canDamageLog(node, sim.options.replicasMin),
+    );
+    if (victim !== undefined) trace(corruptLog(sim, victim, prng.exponential(LOG_DAMAGE_DOWN_MS)));
     return victim !== undefined;
   }
 
@@ -127,15 +146,36 @@ export class Starters {
     return placementChanger.request({ type: 'split', key: toBase64(prng.pick(keys)), force: true });
   }
 
+  /**
+   * Usually gives a shard with few replicas more of them, unless a node of the focus is damaged. Such shards would
+   * otherwise accumulate, until no node may be damaged any more.
+   */
+  #restoreRedundancy(focus: Focus): boolean {
+    const { prng, copies, placementChanger } = this.#deps;
+    const shard = prng
+      .shuffled(this.#movable(this.#shards))
+      .find((each) => copies.membersOf(each).length < REDUNDANT_REPLICAS);
+    if (shard === undefined || focus.nodes.some(hasDamage) || prng.chance(0.2)) return false;
+    const ranked = this.#ranked(this.#members, { nodes: copies.membersOf(shard) });
+    const nodes = ranked.slice(0, REDUNDANT_REPLICAS).map(({ id }) => id);
+    return placementChanger.request({ type: 'move', shard: shard.group, nodes, force: true });
+  }
+
   /** Moves a shard onto the nodes of the focus, or sometimes away from them. */
   #move(focus: Focus): boolean {
     const { sim, prng, placementChanger } = this.#deps;
-    const shards = this.#shardsIn(focus);
+    const shards = this.#movable(this.#shardsIn(focus));
     if (shards.length === 0) return false;
-    const ranked = this.#ranked(this.#members, focus).map(({ id }) => id);
+    const ranked = this.#ranked(this.#members, focus);
     if (prng.chance(0.2)) ranked.reverse();
     const nodes = ranked.slice(0, Math.max(sim.options.replicasMin, prng.pick([1, 1, 1, 2, 3])));
-    return placementChanger.request({ type: 'move', shard: prng.pick(shards).group, nodes, force: true });
+    const shard = prng.pick(shards).group;
+    if (nodes.every(hasDamage)) this.#protectedUntil.set(shard, sim.now() + MOVE_PROTECTION_MS);
+    return placementChanger.request({ type: 'move', shard, nodes: nodes.map(({ id }) => id), force: true });
+  }
+
+  #movable(shards: readonly GroupChecker[]): GroupChecker[] {
+    return shards.filter(({ group }) => this.#deps.sim.now() >= (this.#protectedUntil.get(group) ?? 0));
   }
 
   /** Also releases a shard, because a pinned shard ignores the count. */
