@@ -1,7 +1,7 @@
 // The liveness invariant for shards: once the faults have ended, a group becomes available if it has one intact copy,
 // and a quorum of its nodes runs with intact logs. `UnavailabilityCause` lists all exceptions.
 import { confStateOf } from '../../ts/proto/group-conf.js';
-import { nodeOf } from '../../ts/proto/replica-ids.js';
+import { nodeOf, ordinalOf } from '../../ts/proto/replica-ids.js';
 import { RaftConfiguration } from '../../ts/raft/configuration.js';
 import type { ReplicaId } from '../../ts/raft/index.js';
 import type { FaultBudget } from './fault-budget.js';
@@ -25,7 +25,22 @@ export type UnavailabilityCause =
    */
   | 'rebuild-waits-for-other-group'
   /** The quorum needs a node that has yet to learn of the split from the parent shard, which has one of the first causes. */
-  | 'split-waits-for-parent';
+  | 'split-waits-for-parent'
+  /**
+   * The quorum needs a node that joined later, and has missed two successive splits. The shard between them has left it,
+   * so it cannot tell whether it has had the replica before.
+   */
+  | 'voter-missed-two-splits'
+  /** Two damaged nodes have each missed a split, and each needs the other's vote in that new shard to discard its store. */
+  | 'rebuilds-wait-for-each-other'
+  /** One node waits for a shard's state before it creates a replica of a descendant, and another does the reverse. */
+  | 'creations-wait-for-each-other';
+
+/** Returns whether the node's replica of `held` keeps it from creating one of `lacked`. */
+type Obstacle = (node: SimulatedNode, held: GroupChecker, lacked: GroupChecker) => boolean;
+
+/** With fewer voters, the two nodes that wait for each other and one that is down leave no voter with the state. */
+const MUTUAL_WAIT_VOTERS_MIN = 4;
 
 export interface AvailabilityDeps {
   readonly nodes: readonly SimulatedNode[];
@@ -65,17 +80,75 @@ export class Availability {
     const others = nodes.filter((node) => !cannotRebuild(node));
     if (!this.#hasQuorum(group, others)) return 'rebuild-waits-for-other-group';
     const informed = others.filter((node) => !this.#waitsForParent(group, node));
-    return this.#hasQuorum(group, informed) ? undefined : 'split-waits-for-parent';
+    return this.#hasQuorum(group, informed) ? this.#causeInNewShard(group, informed) : 'split-waits-for-parent';
   }
 
-  #waitsForParent({ group, origin }: GroupChecker, node: SimulatedNode): boolean {
-    const parent = this.#deps.groups.find((other) => other.group === origin?.parent);
+  /** The cases at the end of docs/internals/replica-safety.md, which last only while a member is down. */
+  #causeInNewShard(group: GroupChecker, nodes: readonly SimulatedNode[]): UnavailabilityCause | undefined {
+    if (this.#deps.copies.membersOf(group).every(({ running }) => running)) return undefined;
+    const isDamaged: Obstacle = (node, held) =>
+      node.storeCondition.phase === 'confirming' && node.multiRaft?.find(held.group) !== undefined;
+    const awaitsRelative: Obstacle = (node, held, lacked) =>
+      (this.#descendsFrom(held, lacked) || this.#descendsFrom(lacked, held)) &&
+      node.multiRaft?.find(held.group) !== undefined &&
+      !hasState(node, held);
+    const refusals: [UnavailabilityCause, (node: SimulatedNode) => boolean][] = [
+      ['voter-missed-two-splits', (node) => this.#hasMissedTwoSplits(group, node)],
+      ['rebuilds-wait-for-each-other', (node) => this.#waitsMutually(group, node, isDamaged)],
+      ['creations-wait-for-each-other', (node) => this.#waitsMutually(group, node, awaitsRelative)],
+    ];
+    let willing = nodes;
+    for (const [cause, refuses] of refusals) {
+      willing = willing.filter((node) => !refuses(node));
+      if (!this.#hasQuorum(group, willing)) return cause;
+    }
+    return undefined;
+  }
+
+  #hasMissedTwoSplits(group: GroupChecker, node: SimulatedNode): boolean {
+    const { copies } = this.#deps;
+    const parent = this.#parentOf(group);
+    const conf = copies.confOf(group);
+    if (parent?.origin == null || conf === undefined || conf.isInherited) return false;
+    return (
+      confStateOf(conf).voters.some((id) => nodeOf(id) === node.id && ordinalOf(id) > 0) &&
+      [group, parent].every((each) => node.tracker.find(each.group) === undefined) &&
+      !copies.membersOf(parent).includes(node)
+    );
+  }
+
+  /** Returns whether another unavailable group keeps `node` out of `group`, which in turn keeps a peer out of that one. */
+  #waitsMutually(group: GroupChecker, node: SimulatedNode, isObstacle: Obstacle): boolean {
+    const { nodes, groups, copies } = this.#deps;
+    const waits = (waiting: SimulatedNode, held: GroupChecker, lacked: GroupChecker): boolean => {
+      const conf = copies.confOf(lacked);
+      const voters = conf === undefined ? [] : confStateOf(conf).voters.map(nodeOf);
+      const isAbsentVoter = voters.includes(waiting.id) && waiting.multiRaft?.find(lacked.group) === undefined;
+      return voters.length >= MUTUAL_WAIT_VOTERS_MIN && isAbsentVoter && isObstacle(waiting, held, lacked);
+    };
+    return groups.some(
+      (other) => !isAvailable(other) && waits(node, other, group) && nodes.some((peer) => waits(peer, group, other)),
+    );
+  }
+
+  #parentOf({ origin }: GroupChecker): GroupChecker | undefined {
+    return this.#deps.groups.find(({ group }) => group === origin?.parent);
+  }
+
+  #descendsFrom(group: GroupChecker, ancestor: GroupChecker): boolean {
+    const parent = this.#parentOf(group);
+    return parent !== undefined && (parent === ancestor || this.#descendsFrom(parent, ancestor));
+  }
+
+  #waitsForParent(child: GroupChecker, node: SimulatedNode): boolean {
+    const { group, origin } = child;
+    const parent = this.#parentOf(child);
     if (origin === null || parent === undefined || node.multiRaft?.find(group) !== undefined) return false;
     const replica = node.multiRaft?.find(parent.group);
-    if (replica === undefined) return this.#waitsForParent(parent, node);
-    return (
-      replica.appliedIndex < origin.index && (this.#ownCause(parent) ?? this.#causeInOtherGroup(parent)) !== undefined
-    );
+    if (replica === undefined && !hasState(node, parent)) return this.#waitsForParent(parent, node);
+    // A retained replica does not run, but has its state.
+    const appliedIndex = replica?.appliedIndex ?? node.storage?.stateMachine.flushedIndex(parent.group) ?? 0;
+    return appliedIndex < origin.index && (this.#ownCause(parent) ?? this.#causeInOtherGroup(parent)) !== undefined;
   }
 
   /** Requires a quorum both in the committed configuration, and in the last one of the most up-to-date running log. */
@@ -103,6 +176,10 @@ function isAvailable({ leader, runningReplicas }: GroupChecker): boolean {
   if (!replica?.isEstablishedLeader || !replica.damage.isIntact) return false;
   const followers = runningReplicas.filter(({ term, leader }) => term === replica.term && leader === replica.replicaId);
   return replica.latestConf.voteResult((id) => followers.some(({ replicaId }) => replicaId === id)) === 'won';
+}
+
+function hasState({ running, storage }: SimulatedNode, { group }: GroupChecker): boolean {
+  return running && storage?.stateMachine.keyRange(group) != null;
 }
 
 function isOutdated({ group, runningReplicas }: GroupChecker, node: SimulatedNode): boolean {
