@@ -109,8 +109,8 @@ export class Starters {
   #shardsIn({ group, nodes }: Focus): GroupChecker[] {
     const all = this.#shards;
     const named = all.filter((shard) => shard.group === group);
-    const hosted = all.filter((shard) => this.#deps.copies.membersOf(shard).some((node) => nodes.includes(node)));
-    return [named, hosted].find(({ length }) => length > 0) ?? all;
+    const onNodes = all.filter((shard) => this.#deps.copies.membersOf(shard).some((node) => nodes.includes(node)));
+    return [named, onNodes].find(({ length }) => length > 0) ?? all;
   }
 
   /** Damages one store, or as many as the fault budget allows. */
