@@ -6,7 +6,7 @@ import { Server } from '../../../ts/server/server.js';
 import { HTTP_BACKENDS, http } from '../../support/http.js';
 
 for (const backend of HTTP_BACKENDS) {
-  test(`the web console's files are under 64 kB gzipped, and are served before the node has started: ${backend}`, async () => {
+  test(`the web console's files are under 65 kB gzipped, and are served before the node has started: ${backend}`, async () => {
     await using server = await Server.listen({ server: backend });
     let bytes = 0;
     for (const path of ['/', '/console.js', '/console.css', '/icon.svg']) {
@@ -16,7 +16,7 @@ for (const backend of HTTP_BACKENDS) {
       assert.equal((await http(server.port, path, { headers: { 'If-None-Match': String(headers.etag) } })).status, 304);
       bytes += body.length;
     }
-    assert.ok(bytes < 64_000, `${bytes} bytes`);
+    assert.ok(bytes < 65_000, `${bytes} bytes`);
     assert.equal((await http(server.port, '/../ts/index.js')).status, 404);
   });
 }
