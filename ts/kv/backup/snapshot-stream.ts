@@ -30,23 +30,29 @@ export async function* streamSnapshot(
 ): AsyncGenerator<Uint8Array, void, undefined> {
   const streams = provider.snapshotsOf(snapshotId === undefined ? group : META_GROUP)?.streams;
   if (streams === undefined) throw new EraftError('ERAFT_NOT_LEADER', `group ${group} has no replica on this node`);
-  const streamId = await fromCallback<number>((done) => streams.openBackup(done, { snapshotId, group, content }));
+  // The store may be discarded at any time, and the engine's error would then hide the cause.
+  const explain = (error: unknown): never => {
+    throw provider.find(group)?.isQuarantined ? quarantineError(group) : error;
+  };
+  const request = { snapshotId, group, content };
+  const streamId = await fromCallback<number>((done) => streams.openBackup(done, request)).catch(explain);
   try {
     for (;;) {
-      const bytes = await fromCallback<Uint8Array>((done) => streams.read(streamId, done)).catch((error) => {
-        if (!provider.find(group)?.isQuarantined) throw error;
-      });
-      if (bytes === undefined || provider.find(group)?.isQuarantined)
-        throw new EraftError(
-          'ERAFT_SNAPSHOT_LOST',
-          `the replica of shard ${group} that this backup was reading is damaged or has diverged. Start a new backup`,
-        );
+      const bytes = await fromCallback<Uint8Array>((done) => streams.read(streamId, done)).catch(explain);
+      if (provider.find(group)?.isQuarantined) throw quarantineError(group);
       if (bytes.length === 0) return;
       yield bytes;
     }
   } finally {
     streams.close(streamId);
   }
+}
+
+function quarantineError(group: number): EraftError {
+  return new EraftError(
+    'ERAFT_SNAPSHOT_LOST',
+    `the replica of shard ${group} that this backup was reading is damaged or has diverged. Start a new backup`,
+  );
 }
 
 function fromCallback<T>(start: (done: Callback<T>) => void): Promise<T> {
