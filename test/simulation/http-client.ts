@@ -79,9 +79,7 @@ export class HttpClient {
       const timeoutMs = Math.min(remainingMs, attemptMs);
       const response =
         remainingMs <= 0 ? null : await sendOnce(network, { id, clock }, this.#address, request, timeoutMs);
-      // A damaged replica refuses a write without looking up its Idempotency-Key, so an earlier attempt stays in doubt.
-      const isInDoubt = mayBeApplied && response?.body.includes('"ERAFT_DATA_DAMAGED"') === true;
-      if (response !== null && !isRetryable(response) && !isInDoubt) return response;
+      if (response !== null && !isRetryable(response)) return response;
       // An attempt that was sent may have been applied, unless its error response says "not-applied".
       mayBeApplied ||= remainingMs > 0 && (response === null || !response.body.includes('"not-applied"'));
       if (clock.now() >= deadline) {

@@ -34,6 +34,14 @@ test('an error body has code, outcome and retryable; an unknown outcome is retry
   assert.deepEqual([unexpectedError.code, unexpectedError.outcome], ['ERAFT_FAILED', 'unknown']);
 });
 
+test('a final refusal of a write with an Idempotency-Key does not claim that no earlier attempt was applied', () => {
+  for (const code of ['ERAFT_DATA_DAMAGED', 'ERAFT_UNAUTHENTICATED', 'ERAFT_FORBIDDEN'] as const) {
+    const error = new EraftError(code, 'refused', { outcome: 'not-applied' });
+    const outcomes = [false, true].map((hasKey) => JSON.parse(String(errorResponse(error, hasKey).body)).outcome);
+    assert.deepEqual(outcomes, ['not-applied', 'unknown'], code);
+  }
+});
+
 test("docs/reference/http.md states the server's default limits", () => {
   const formatNumber = (value: number): string => value.toLocaleString('en-US');
   assert.ok(httpDocs.includes(`${formatNumber(DEFAULT_SERVER_LIMITS.httpDownloadsMax)} scans`));

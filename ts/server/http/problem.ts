@@ -121,10 +121,12 @@ export function errorResponse(error: unknown, isIdempotent = false): HttpRespons
   const headers: Record<string, string> = {};
   if (shouldRetry) headers['Retry-After'] = RETRY_AFTER_SECONDS;
   if (status === 401) headers['WWW-Authenticate'] = 'Bearer realm="eraft"';
+  // These errors are final, but the Idempotency-Key was not looked up, so an earlier attempt may have been applied.
+  const isInDoubt = isIdempotent && error.outcome !== undefined && [401, 403, 500].includes(status);
   const body = {
     code: error.code,
     message: error.message,
-    outcome: error.outcome ?? null,
+    outcome: isInDoubt ? 'unknown' : (error.outcome ?? null),
     retryable: error.retryable || (isIdempotent && shouldRetry),
     leader: error.leader,
     bytes: error.bytes,
