@@ -134,7 +134,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   readonly #pendingWrites = new PendingWrites();
   readonly #splits = new SplitTracker();
   /** The queue of requested membership changes. */
-  readonly changes = new MembershipChanges();
+  readonly changes: MembershipChanges;
   readonly removalGuard: RemovalGuard;
   #appliedObserver: ((applied: number) => void) | null = null;
   readonly #nodeId: number;
@@ -170,7 +170,8 @@ export class Replica implements ReplicaHandle, AppendSource {
   constructor(options: ReplicaOptions, init: ReplicaInit, createSnapshotManager: SnapshotManagerFactory) {
     const { groupId, recovery, membership, onConfCommitted } = init;
     const { storage, limits, times, clock, bufferPool, scheduler, timers, peers, wallClocks, diskHealthLog } = options;
-    const { changes } = this;
+    const changes = new MembershipChanges(groupId);
+    this.changes = changes;
     const splits = this.#splits;
     const pendingWrites = this.#pendingWrites;
     this.groupId = groupId;

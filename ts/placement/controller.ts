@@ -16,6 +16,8 @@ export interface PlacementControllerDeps extends ClusterFacts {
   readonly systemKeys: SystemKeys;
   /** Returns whether this node leads the meta group and has all entries that earlier leaders committed. */
   readonly isLeader: () => boolean;
+  /** Returns whether the node is a member whose removal is not in the meta group's log, committed or not. */
+  readonly isStaying: (node: number) => boolean;
   /** Sends a command, such as a split, a move or a leader change, to the leader of the group that it names. */
   readonly sendCommand: (command: ControlMessage) => void;
   /** Returns `GroupConf.firstSplitKey` of the first shard, which starts with a replica on every node. */
@@ -171,7 +173,7 @@ export class PlacementController {
     if (inputs === this.#lastPlan.inputs && (this.#lastPlan.converged || now - this.#lastPlan.at < RESEND_INTERVAL_MS))
       return;
     this.#lastPlan = { inputs, at: now, converged: false };
-    const converged = this.#sendPlacementCommands(now);
+    const converged = await this.#sendPlacementCommands(now);
     await this.#history.record(this.currentLayout.shards);
     // The planner ignores obsolete assignments, so a failure to remove them must not hold back its commands.
     await this.#overrides.leadersByLoad.removeWhere(
@@ -228,13 +230,32 @@ export class PlacementController {
   }
 
   /** Sends the commands that move the actual placement toward the plan. Returns true if none were needed. */
-  #sendPlacementCommands(now: number): boolean {
+  async #sendPlacementCommands(now: number): Promise<boolean> {
     const { shardMap, sendCommand } = this.#deps;
     const { nodes, reasons } = pauseUnsafeDrains(this.#view.planInput(shardMap.shards));
     this.pausedDrains = reasons;
     const { replicationFactor, smallShardBytes } = this.#view;
     const commands = this.#moves.nextCommands(nodes, shardMap.shards, replicationFactor, now, smallShardBytes);
-    for (const command of commands) sendCommand(command);
+    for (const command of commands) if (command.type !== 'place') sendCommand(command);
+    await this.#sendMoves(commands.filter((command) => command.type === 'place'));
     return commands.length === 0;
+  }
+
+  // SAFETY: a shard moves to a node while the meta group removes that node.
+  // Claim:   no replica becomes a voter on a node whose removal can still commit.
+  // Why:     a learner is promoted only by a command that names a configuration which already has it. This leader sends
+  //          none after it has proposed the removal, and proposes no removal while it knows of the learner. The read shows
+  //          that no later leader existed when the learner was committed, so any such leader will learn of it from a
+  //          majority of the shard (`RemovalGuard`).
+  // Tested:  test/sim/scenarios/last-intact-replica.test.ts
+  async #sendMoves(moves: readonly (ControlMessage & { type: 'place' })[]): Promise<void> {
+    if (moves.length === 0) return;
+    const { systemKeys, shardMap, isLeader, isStaying, sendCommand } = this.#deps;
+    await systemKeys.scan('setting/', /* limit */ 1);
+    if (!isLeader()) return;
+    for (const move of moves) {
+      const voters = shardMap.find(move.group)?.nodes ?? [];
+      if (move.nodes.every((node) => isStaying(node) || voters.includes(node))) sendCommand(move);
+    }
   }
 }

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
 import { StaleStoreDetector } from '../../../ts/multiraft/damage/stale-store.js';
+import { nodeOf } from '../../../ts/proto/replica-ids.js';
 import type { StoreDamage } from '../../support/memory-disks.js';
 import {
   damageAndRead,
@@ -215,14 +216,62 @@ test('a node is not removed from the cluster on the basis of a shard map that ha
   await harness.runUntilDone(cluster.move(SHARD, [3, 4, 6], FORCE));
   await harness.runUntilDone(cluster.lead(4, { shard: SHARD }));
   await harness.runFor(2_000);
-  const { confIndex } = replicaOf(harness, 4, SHARD);
   sim.hub.partition([1, 2, 3], [4, 5, 6]);
-  sim.node(4).multiRaft?.sendPlacementCommand({ type: 'place', group: SHARD, nodes: [5], confIndex });
+  for (const _step of ['add the learner', 'promote it']) {
+    const replica = replicaOf(harness, 4, SHARD);
+    const { confIndex } = replica;
+    sim.node(4).multiRaft?.sendPlacementCommand({ type: 'place', group: SHARD, nodes: [5], confIndex });
+    await harness.runUntil(() => replica.confIndex > confIndex, 'the next configuration');
+  }
   // Node 3 has an intact replica, and has not noticed yet that it is cut off from its leader.
   await assert.rejects(harness.runUntilDone(cluster.remove(5, { force: true, timeoutMs: LONG_WAIT_MS })));
   assert.ok(!hasData(harness, 4));
   sim.hub.heal();
   assert.equal(await get(harness, '2'), '5');
+});
+
+/** The shard is on nodes 1 and 4, and node 4 leads it. Nodes 1 to 3 are the voters of the meta group. */
+async function openWithSpareNode5(seed: number): Promise<ShardedHarness> {
+  const harness = await open(seed, { splits: '5' });
+  const { cluster } = harness;
+  for (const _ of [4, 5]) await harness.addNode();
+  await harness.runUntilDone(cluster.move(3, [1, 2, 3], FORCE));
+  await harness.runUntilDone(cluster.move(SHARD, [1, 4], FORCE));
+  await harness.runUntilDone(cluster.lead(4, { shard: SHARD }));
+  await harness.runFor(2_000);
+  return harness;
+}
+
+const votersOf = (harness: ShardedHarness, node: number) =>
+  replicaOf(harness, node, SHARD).latestConf.voters.map(nodeOf);
+
+test('a delayed move does not give a shard to a node whose removal is waiting for a quorum', async () => {
+  await using harness = await openWithSpareNode5(7914);
+  const { sim, cluster } = harness;
+  using delayed = holdMessages(({ type }) => type === 'place');
+  cluster.move(SHARD, [5], FORCE).catch(() => undefined);
+  await harness.runUntil(() => delayed.count() > 0, 'the command');
+  for (const id of [2, 3]) sim.node(id).isDiskStalled = true;
+  cluster.remove(5, FORCE).catch(() => undefined);
+  await harness.runUntil(() => !replicaOf(harness, 1).latestConf.includes(5), 'the proposal');
+  delayed.release();
+  await harness.runFor(900);
+  assert.deepEqual(votersOf(harness, 4), [1, 4]);
+  for (const id of [2, 3]) sim.node(id).isDiskStalled = false;
+  await harness.runUntil(() => !replicaOf(harness, 4).conf.members.has(5), 'the removal');
+  assert.equal(await get(harness, '2'), '5');
+});
+
+test('a leader of the meta group that has lost its quorum does not complete a move', async () => {
+  await using harness = await openWithSpareNode5(7915);
+  const { sim, cluster } = harness;
+  using delayed = holdMessages(({ type }) => type === 'place');
+  cluster.move(SHARD, [5], FORCE).catch(() => undefined);
+  await harness.runUntil(() => delayed.count() > 0, 'the command');
+  sim.hub.partition([1, 4, 5], [2, 3]);
+  delayed.release();
+  await harness.runFor(LONG_WAIT_MS);
+  assert.deepEqual(votersOf(harness, 4), [1, 4]);
 });
 
 test('a retained replica is deleted if its own node has the only copy of a shard that was split off it', async () => {

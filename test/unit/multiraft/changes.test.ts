@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { applyChange, MembershipChanges } from '../../../ts/multiraft/membership/changes.js';
+import { META_GROUP } from '../../../ts/proto/frame.js';
 import { confStateOf, type GroupConf, initialConf, ROLE } from '../../../ts/proto/group-conf.js';
 import { goldenFile } from '../../support/golden.js';
 import { goldenErrors } from '../../support/messages.js';
@@ -136,7 +137,7 @@ test('a removal fails with an error that names the nodes if another initial node
 
 test('a change that Raft cannot begin yet stays queued, and does not delay the next change', () => {
   const peerState = { labelsOf: () => ({}), isConnected: () => true, isCaughtUp: () => true };
-  const changes = new MembershipChanges();
+  const changes = new MembershipChanges(META_GROUP);
   for (const id of [3, 4])
     changes.request({ type: 'remove', id, force: true }, /* isWanted */ () => true, assert.ifError);
   // Returns the members of the next configuration to propose. `canBegin` stands in for Raft's check of a target

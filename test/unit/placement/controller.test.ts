@@ -44,6 +44,7 @@ function setUpController(targetNodes: Readonly<Record<number, number>>) {
     isSharded: () => true,
     firstSplitKey: () => undefined,
     isLeader: () => true,
+    isStaying: () => true,
     nodes: () => nodes,
     sendCommand: (command) => commands.push(command),
     loadReportIntervalMs: 2_000,

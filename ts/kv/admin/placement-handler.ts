@@ -67,6 +67,10 @@ export class PlacementHandler {
       isSharded: () => stateMachine.keyRange(META_GROUP)?.system === true,
       firstSplitKey: () => cluster.find(FIRST_SHARD)?.conf.firstSplitKey,
       isLeader: () => cluster.metaReplica.isEstablishedLeader,
+      isStaying: (node) => {
+        const { voters, learners } = cluster.metaReplica.latestConf;
+        return voters.includes(node) || learners.includes(node);
+      },
       nodes: () => this.#describeNodes(),
       sendCommand,
       loadReportIntervalMs: deps.loadReportIntervalMs,

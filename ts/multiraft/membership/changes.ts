@@ -14,6 +14,7 @@ import { chooseNewVoters, type MemberStep } from '../../placement/voters.js';
 import { NO_VERDICT, type Verdict } from '../../proto/consistency.js';
 import { changedBackupSetting } from '../../proto/continuous-backup.js';
 import { type CostBudgets, DEFAULT_COST_BUDGETS, pickCostBudgets } from '../../proto/cost-budgets.js';
+import { META_GROUP } from '../../proto/frame.js';
 import {
   type GroupConf,
   isDecommissioning,
@@ -164,14 +165,23 @@ interface PendingChange {
   readonly done: ChangeCallback;
 }
 
-/** The leader's queue of membership changes, which run one at a time. Also promotes learners that have caught up. */
+/**
+ * The leader's queue of membership changes, which run one at a time. In the meta group, it also promotes learners that have
+ * caught up.
+ */
 export class MembershipChanges {
+  readonly #promotesLearners: boolean;
   #queue: PendingChange[] = [];
   #promotionCheckDue = false;
   /**
    * The last configuration found to have no learners. Cached because the check runs often, and for very many groups.
    */
   #confWithoutLearners: GroupConf | null = null;
+
+  /** @param group - A shard's learners are promoted only on request (`PlacementController.#sendMoves`). */
+  constructor(group: number) {
+    this.#promotesLearners = group === META_GROUP;
+  }
 
   /**
    * Queues a change. Calls `done` when a committed, non-joint configuration satisfies it, or when it fails.
@@ -216,7 +226,7 @@ export class MembershipChanges {
       return result !== conf;
     });
     if (toPropose !== null) return toPropose;
-    if (conf === this.#confWithoutLearners) return null;
+    if (!this.#promotesLearners || conf === this.#confWithoutLearners) return null;
     const afterPromotion = promoteLearners(conf, view);
     if (afterPromotion !== conf) return afterPromotion;
     const afterJoins = completeJoins(conf, view);

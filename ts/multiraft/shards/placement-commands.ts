@@ -46,13 +46,14 @@ export class PlacementCommandHandler {
   }
 
   /**
-   * Starts moving the shard's replicas to `nodes`. Returns false if the command was planned for another Raft
-   * configuration than the current one (`confIndex` is its log index), so that a delayed command cannot undo a later
-   * change.
+   * Takes the next step in moving the shard's replicas to `nodes`: adds learners, or promotes them. Returns false if the
+   * command was planned for another Raft configuration than the current one (`confIndex` is its log index). A delayed
+   * command therefore cannot undo a later change, or complete a move of which its sender has not seen the beginning.
    */
   #moveReplicas(replica: Replica, { nodes, confIndex }: ControlMessage & { type: 'place' }): boolean {
     if (replica.groupId === META_GROUP || replica.confIndex !== confIndex) return false;
-    this.#requestLatest(replica, { type: 'place', nodes }, `${replica.groupId}`);
+    const isCurrent = (): boolean => replica.confIndex === confIndex;
+    this.#requestLatest(replica, { type: 'place', nodes }, `${replica.groupId}`, isCurrent);
     return true;
   }
 
@@ -71,9 +72,14 @@ export class PlacementCommandHandler {
   }
 
   /** Requests a membership change. An earlier one with the same `key` is dropped, unless it has started. */
-  #requestLatest({ changes }: Replica, change: PlacementChange, key: string): void {
+  #requestLatest({ changes }: Replica, change: PlacementChange, key: string, isCurrent = () => true): void {
     this.#latestRequests.set(key, change);
     const isLatest = (): boolean => this.#latestRequests.get(key) === change;
-    changes.request(change, isLatest, /* done */ () => isLatest() && this.#latestRequests.delete(key));
+    const forget = (): void => void (isLatest() && this.#latestRequests.delete(key));
+    const isWanted = (): boolean => {
+      if (!isCurrent()) forget();
+      return isLatest();
+    };
+    changes.request(change, isWanted, forget);
   }
 }
