@@ -158,7 +158,7 @@ export class KvNode {
         logger.info('ignoring the join option: the data directory already belongs to a cluster');
       const node = new KvNode(options, settings, storage, joined);
       // Earlier progress is not lost, because `MultiRaft` polls the storage engine in its first turn.
-      storageEvents.on('progress', () => node.#multiRaft.requestTurn());
+      storageEvents.on('progress', () => node.#multiRaft.onStorageSignal());
       await node.#multiRaft.start(node.service);
       if (storage.incarnations.followsCrash)
         node.service.eventLog.record({ type: 'crash', message: `node ${nodeId} restarted after an unclean shutdown` });

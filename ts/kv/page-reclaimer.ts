@@ -45,7 +45,7 @@ export class PageReclaimer {
     this.#deps = deps;
   }
 
-  /** Called in each turn in which the replica is active. */
+  /** Called in each control turn of the replica. */
   onApplied(replica: ReplicaHandle): void {
     if (!isLeading(replica) || this.#sweptIndexes.get(replica) === replica.appliedIndex) return;
     if (this.#sweeps.has(replica)) return;

@@ -625,15 +625,25 @@ export class KvService implements MultiRaftService {
   }
 
   beforeTurn(): void {
-    this.#placement.beforeTurn();
     this.#localShards.beforeTurn();
   }
 
   afterApply(): boolean {
+    return this.#localShards.afterApply();
+  }
+
+  beforeControlTurn(): void {
+    this.#placement.beforeControlTurn();
+  }
+
+  afterControlApply(): boolean {
     this.readRoutes.sync();
     this.#handshakes.tick();
-    const applyRequested = this.#snapshotParticipant.afterApply();
-    return this.#localShards.afterApply() || applyRequested || this.#handshakes.applyNowIfNotFormed();
+    return this.#snapshotParticipant.afterApply() || this.#handshakes.applyNowIfNotFormed();
+  }
+
+  get needsControlTurns(): boolean {
+    return this.#snapshotParticipant.isWaiting;
   }
 
   onRoleChange(replica: ReplicaHandle): void {

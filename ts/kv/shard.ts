@@ -73,12 +73,15 @@ export class LocalShard implements ReplicaListener {
   }
 
   onApplied(): void {
-    this.#deps.readRoutes.onReplicaActive(this.replica);
     this.expiry.onApplied();
-    this.#deps.pageReclaimer.onApplied(this.replica);
     this.reads.onApplied();
-    this.transactions.onApplied();
     this.#changeFeed?.onApplied();
+  }
+
+  onControlTurn(): void {
+    this.#deps.readRoutes.onReplicaActive(this.replica);
+    this.#deps.pageReclaimer.onApplied(this.replica);
+    this.transactions.onApplied();
   }
 
   /** Sends the waiting reads and watches to another replica. `LeaderWritePipeline` withholds the results of writes. */

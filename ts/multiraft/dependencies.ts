@@ -29,6 +29,11 @@ export interface MultiRaftService {
    * storage engine, in which case the turn processes its replicas once more.
    */
   afterApply(): boolean;
+  /** In a control turn, these are called before `beforeTurn` and before `afterApply`. */
+  beforeControlTurn(): void;
+  afterControlApply(): boolean;
+  /** True while `afterControlApply` must be called in every turn. Read at the end of each control turn. */
+  readonly needsControlTurns: boolean;
   /** Called when the role, term or leader of a replica has changed. */
   onRoleChange(replica: ReplicaHandle): void;
   onTick(now: number): void;

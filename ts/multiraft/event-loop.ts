@@ -8,13 +8,29 @@ import type { Tick } from './tick-pacer.js';
 
 const FORGET_INTERVAL_MS = 5_000;
 
-/** The main loop of a node: the order of the steps in a turn, which `Scheduler` starts, and in a tick. */
+// SAFETY: most turns skip the control steps.
+// Claim:   a data turn does nothing that the control steps would have prevented, and leaves no control work undone.
+// Why:     a change of term, role, configuration, key range or quarantine requests a control turn, which then replaces the
+//          data turn. While such a change waits for entries to be written, committed or applied, every turn of its replica
+//          is a control turn (`Replica.needsControlTurn`). Leases and the next expiry are updated in both kinds.
+// Tested:  the simulator's check ControlWorkIsTriggered, which runs a control turn after data turns, and fails if that
+//          changes anything
+/**
+ * The main loop of a node: the order of the steps in a turn, which `Scheduler` starts, and in a tick.
+ *
+ * A data turn proposes, handles each `Ready`, flushes, executes and responds. Everything else belongs in the control turn,
+ * which only ticks and control events cause, so that a request does not pay for it.
+ */
 export class EventLoop {
   readonly #components: Components;
   readonly #service: MultiRaftService;
   readonly #storageResponses: StorageResponses;
   /** The number of groups that splits have created, as of the last turn. */
   #splitCount = 0;
+  /** True while the node itself, rather than one replica, has control work that any turn may advance. */
+  #needsControlTurns = true;
+  /** The cluster's lease duration, as of the last control turn. */
+  #clusterLeaseMs: number | undefined;
   #nextForgetAt = 0;
 
   constructor(components: Components, service: MultiRaftService) {
@@ -28,46 +44,81 @@ export class EventLoop {
   turn(): void {
     const { scheduler, fail } = this.#components;
     try {
-      this.#pollStorage();
-      const { scheduled } = scheduler;
+      const isPolled = scheduler.mayHaveStorageProgress;
+      const hasControlEvent = isPolled && this.#pollStorage();
       scheduler.resumeDelayedProposals();
-      for (const replica of scheduled) replica.advanceSnapshots();
-      this.#service.beforeTurn();
-      for (const replica of scheduled) replica.propose();
-      this.#processScheduled();
-      scheduler.endTurn();
+      if (!scheduler.takeControlTurnRequest() && !hasControlEvent && !this.#needsControlTurns) this.#dataTurn();
+      else {
+        if (!isPolled) this.#pollStorage();
+        this.#controlTurn();
+      }
     } catch (error) {
       fail(error);
     }
   }
 
-  /** Processes what the storage engine has completed since the last turn. */
-  #pollStorage(): void {
-    const { storage, scheduler, admission, syncTimer } = this.#components;
+  /** Repeats its steps while they create more work. */
+  #dataTurn(): void {
+    const { scheduler } = this.#components;
+    const { scheduled } = scheduler;
+    this.#service.beforeTurn();
+    for (const replica of scheduled) if (replica.hasProposals) replica.proposeCommands();
+    do {
+      this.#processReady();
+      for (const replica of scheduled) replica.apply();
+    } while (this.#hasMoreWork(this.#service.afterApply()));
+    this.#flush();
+    scheduler.endTurn('data');
+  }
+
+  /** Has the steps of a data turn, in the same order. */
+  #controlTurn(): void {
+    const { scheduler, admission } = this.#components;
+    const { scheduled } = scheduler;
+    admission.onDurable(scheduler.progress.durableSeq);
+    for (const replica of scheduled) replica.beginControlTurn();
+    this.#service.beforeControlTurn();
+    this.#service.beforeTurn();
+    for (const replica of scheduled) replica.proposeCommandsAndConf();
+    for (let submittedWork = true; submittedWork; ) {
+      this.#processReady();
+      for (const replica of scheduled) replica.applyInControlTurn();
+      // The cluster id becomes known when the meta group's first entry is applied.
+      admission.loadClusterId();
+      const submittedControlWork = this.#service.afterControlApply();
+      submittedWork = this.#hasMoreWork(this.#service.afterApply() || submittedControlWork);
+    }
+    this.#reportChanges();
+    this.#flush();
+    this.#recordControlWork();
+    scheduler.endTurn('control');
+  }
+
+  /** Processes what the storage engine has completed. Returns true if any of it needs a control turn. */
+  #pollStorage(): boolean {
+    const { storage, scheduler, syncTimer } = this.#components;
     const progress = storage.poll();
     if (progress.hasFailed) throw storage.failure() ?? new Error('the storage engine has failed');
     scheduler.onProgress(progress);
-    if (progress.splitCount !== this.#splitCount) this.#onSplitsApplied(storage.takeSplitChildren());
+    const hasSplit = progress.splitCount !== this.#splitCount;
+    if (hasSplit) this.#onSplitsApplied(storage.takeSplitChildren());
     this.#splitCount = progress.splitCount;
     syncTimer.onDurable(progress.durableSeq);
-    admission.onDurable(progress.durableSeq);
     if (progress.responsesBytes > 0) this.#storageResponses.drain();
+    return hasSplit || progress.responsesBytes > 0 || progress.diskFull;
   }
 
-  /** Handles each `Ready`, applies entries and lets the service respond, and repeats while that creates more work. */
-  #processScheduled(): void {
+  #processReady(): void {
+    const { scheduled } = this.#components.scheduler;
+    if (scheduled.size > 1) this.#submitEntriesTogether();
+    for (const replica of scheduled) replica.processReady();
+    this.#flush();
+  }
+
+  /** Passes on what the control turn has changed: the progress of log repair, roles, and shard descriptors. */
+  #reportChanges(): void {
     const { scheduler, admission, metaReplica, lifecycle, descriptorBroadcast } = this.#components;
     const { scheduled } = scheduler;
-    for (;;) {
-      if (scheduled.size > 1) this.#submitEntriesTogether();
-      for (const replica of scheduled) replica.processReady();
-      this.#flush();
-      for (const replica of scheduled) replica.apply();
-      // The cluster id becomes known when the meta group's first entry is applied.
-      admission.loadClusterId();
-      const submittedWork = this.#service.afterApply();
-      if (!this.#hasMoreWork(submittedWork)) break;
-    }
     // Replaying a repaired meta log could recreate a lost replica of the first shard under its old id, so the repair
     // ends only once that replica's tombstone is durable.
     const canFinishRepair =
@@ -76,7 +127,17 @@ export class EventLoop {
     for (const replica of scheduled) if (replica.detectRoleChange()) this.#service.onRoleChange(replica);
     // If the shard map has changed, run another turn, because a request may be waiting for the change.
     if (descriptorBroadcast.broadcastChanges(scheduled)) scheduler.requestTurn();
-    this.#flush();
+  }
+
+  /** Decides whose next turn must be a control turn too. */
+  #recordControlWork(): void {
+    const { scheduler, admission, metaReplica } = this.#components;
+    this.#needsControlTurns = admission.needsControlTurns || this.#service.needsControlTurns;
+    for (const replica of scheduler.scheduled) replica.endControlTurn();
+    // Each shard's leader copies this setting in its next turn. A quiescent shard is not woken for that.
+    const { readLeaseMs } = metaReplica.conf;
+    if (readLeaseMs !== this.#clusterLeaseMs) for (const replica of scheduler.all) replica.needsControlTurn = true;
+    this.#clusterLeaseMs = readLeaseMs;
   }
 
   #submitEntriesTogether(): void {

@@ -49,6 +49,7 @@ export type { PeerInfo } from './peers/peer-table.js';
 export class MultiRaft implements TurnRequests, NodeCommands {
   readonly cluster: ClusterView;
   readonly requestTurn: () => void;
+  readonly requestDataTurn: () => void;
   readonly requestNetworkFlush: () => void;
   readonly nodeId: number;
   readonly tags: RequestTags;
@@ -60,6 +61,7 @@ export class MultiRaft implements TurnRequests, NodeCommands {
   readonly #runState: RunState = { isStopped: false, failure: null };
   readonly #components: Components;
   readonly #scheduler: Scheduler;
+  #loop: EventLoop | undefined;
   #tickPacer: TickPacer | undefined;
   #service: MultiRaftService | null = null;
 
@@ -75,6 +77,7 @@ export class MultiRaft implements TurnRequests, NodeCommands {
     this.#scheduler = components.scheduler;
     this.cluster = new ClusterView(components, this.#runState);
     this.requestTurn = this.#scheduler.requestTurn;
+    this.requestDataTurn = this.#scheduler.requestDataTurn;
     this.requestNetworkFlush = this.#scheduler.requestNetworkFlush;
     this.nodeId = options.nodeId;
     this.tags = components.tags;
@@ -102,6 +105,7 @@ export class MultiRaft implements TurnRequests, NodeCommands {
       needsTicks: () => this.#needsTicks || service.needsTicks,
       tick: (tick) => loop.tick(tick),
     });
+    this.#loop = loop;
     this.#tickPacer = tickPacer;
     scheduler.start(() => {
       loop.turn();
@@ -130,6 +134,12 @@ export class MultiRaft implements TurnRequests, NodeCommands {
 
   get replicas(): readonly Replica[] {
     return [...this.#scheduler.all];
+  }
+
+  /** For the simulator, which checks that a data turn leaves no control work undone. */
+  inspect(): Pick<Components, 'scheduler' | 'controlMessages'> & { readonly loop: EventLoop | undefined } {
+    const { scheduler, controlMessages } = this.#components;
+    return { scheduler, controlMessages, loop: this.#loop };
   }
 
   /** The number of quiescent replicas, for tests. */
@@ -167,6 +177,11 @@ export class MultiRaft implements TurnRequests, NodeCommands {
     if (leader === this.nodeId) this.#service?.onLoadReport(leader, report);
     else if (leader !== 0) this.#components.controlMessages.send(leader, report);
     this.requestTurn();
+  }
+
+  /** Called when the storage engine's threads have completed something. */
+  onStorageSignal(): void {
+    this.#scheduler.onStorageSignal();
   }
 
   afterNextTurn(callback: () => void): void {

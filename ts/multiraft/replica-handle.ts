@@ -109,8 +109,10 @@ export interface ReplicaHandle extends ReplicaView {
   applyNow(): void;
   /** This replica's read lease. The service calls `request` for each linearizable read, which is cheap. */
   readonly lease: { readonly isHeld: boolean; readonly leaderLogTime: number; request(): void };
-  /** Requests a turn for this replica. */
+  /** Requests a control turn for this replica. */
   schedule(): void;
+  /** Requests a data turn for this replica. */
+  scheduleData(): void;
 
   // ---- For the leader
 
@@ -158,6 +160,8 @@ export interface ReplicaListener {
   wantsResults(from: number, to: number): boolean;
   /** Called in each turn of the replica, after committed entries were passed to the state machine. */
   onApplied(): void;
+  /** Called after `onApplied` in a control turn, which each tick of an active replica causes. */
+  onControlTurn(): void;
   /** Called when `ReplicaHandle.isQuarantined` has become true. */
   onQuarantined(): void;
   /** Called when damage has stopped the replica from applying entries, so that the pending results will not come. */

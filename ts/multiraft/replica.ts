@@ -51,8 +51,10 @@ import type { SnapshotManager, SnapshotTarget } from './snapshot/manager.js';
 /** Decides in which turn a replica runs. `Scheduler` implements and documents it. */
 export interface ReplicaScheduler {
   schedule(replica: Replica): void;
+  scheduleData(replica: Replica): void;
   enqueue(replica: Replica): void;
   scheduleQuietly(replica: Replica): void;
+  scheduleDataQuietly(replica: Replica): void;
   joinGroupCommit(replica: Replica): void;
   readonly isGroupCommitInFlight: boolean;
 }
@@ -121,11 +123,15 @@ const GROUP_COMMIT_BYTES_MAX = 64 * 1024;
  * One Raft group's replica on this node. It owns the Raft core (`RaftNode`, which does no I/O) and turns each `Ready`
  * into WAL writes, outgoing messages and applied entries. It also manages the group's snapshots and log compaction.
  *
- * In a turn, `EventLoop` calls `onProgress`, `advanceSnapshots`, `propose`, `batchReady`, `processReady`, `apply` and
- * `endTurn`. The Raft core sees only the index, term and size of an entry; its record is buffered here.
+ * In a data turn, `EventLoop` calls `onProgress`, `proposeCommands`, `batchReady`, `processReady`, `apply` and `endTurn`.
+ * The Raft core sees only the index, term and size of an entry; its record is buffered here.
  */
 export class Replica implements ReplicaHandle, AppendSource {
   readonly groupId: number;
+  /** True if the next turn in which this replica runs must be a control turn. */
+  needsControlTurn = true;
+  /** True if a step of the current control turn may have had to wait for something that a later step has done. */
+  #mustRepeatControlTurn = false;
   readonly #raft: RaftNode;
   readonly #applier: Applier;
   readonly #proposals: Proposals;
@@ -190,11 +196,11 @@ export class Replica implements ReplicaHandle, AppendSource {
     );
     const proposals = new Proposals(bufferPool);
     const tickMs = times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
-    this.#commitPiggyback = new CommitPiggyback(timers.commitNotice, tickMs, () => scheduler.scheduleQuietly(this));
+    this.#commitPiggyback = new CommitPiggyback(timers.commitNotice, tickMs, () => scheduler.scheduleDataQuietly(this));
     const initialState = initialRaftState(recovery, confEntries.initialConfs(recovery.lastIndex));
     const raft = new RaftNode(this.#raftConfig(tickMs), initialState);
     this.damage = new ReplicaDamage({ ...peers, groupId, raft, clock, isDiverged: (id) => confEntries.isDiverged(id) });
-    const schedule = () => this.schedule();
+    const schedule = () => this.scheduleData();
     const applier = new Applier(storage.stateMachine, groupId, recovery.appliedIndex, limits, schedule, timers.apply);
     this.#confEntries = confEntries;
     this.#proposals = proposals;
@@ -531,11 +537,17 @@ export class Replica implements ReplicaHandle, AppendSource {
     };
   }
 
-  /** Returns whether the role, term or leader has changed since the last call. Logs a change of role or leader. */
-  detectRoleChange(): boolean {
+  get #hasRoleChanged(): boolean {
     const { role, term, leader } = this.#raft;
     const previous = this.#lastRoleState;
-    if (previous.role === role && previous.term === term && previous.leader === leader) return false;
+    return previous.role !== role || previous.term !== term || previous.leader !== leader;
+  }
+
+  /** Returns whether the role, term or leader has changed since the last call. Logs a change of role or leader. */
+  detectRoleChange(): boolean {
+    if (!this.#hasRoleChanged) return false;
+    const { role, term, leader } = this.#raft;
+    const previous = this.#lastRoleState;
     if (previous.role !== role || previous.leader !== leader) {
       const { logger } = this.#options;
       const groupField = this.groupId === META_GROUP ? {} : { group: this.groupId };
@@ -551,11 +563,15 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#options.scheduler.schedule(this);
   }
 
+  scheduleData(): void {
+    this.#options.scheduler.scheduleData(this);
+  }
+
   proposeBatch(batch: Uint8Array, budgets: CostBudgets, commandCount: number, rangeCount?: number): void {
     this.#proposals.add(batch, budgets, commandCount, rangeCount);
     // Delayed commands need no turn of their own: the event that ends the delay causes one.
     if (this.#shouldDelayProposals) this.#options.scheduler.enqueue(this);
-    else this.#options.scheduler.schedule(this);
+    else this.scheduleData();
   }
 
   get pacingDelayMs(): number {
@@ -673,8 +689,8 @@ export class Replica implements ReplicaHandle, AppendSource {
   // ---- Input from peers, storage and the ticker
 
   /**
-   * Passes a message that `receive` has returned to the Raft core. A snapshot's data is transferred separately, and the
-   * snapshot message is withheld until all of it has arrived.
+   * Passes a message that `receive` has returned to the Raft core, and requests the turn that it needs, if any. A
+   * snapshot's data is transferred separately, and the snapshot message is withheld until all of it has arrived.
    */
   step(message: Message): void {
     invariant(
@@ -682,8 +698,14 @@ export class Replica implements ReplicaHandle, AppendSource {
       'a replica that the leader contradicts must keep its log and its state: group',
       this.groupId,
     );
-    if (message.type !== 'snapshot' || this.snapshots.mayStep(message)) this.#raft.step(message);
+    const raft = this.#raft;
+    const { commit } = raft;
+    if (message.type !== 'snapshot' || this.snapshots.mayStep(message)) raft.step(message);
     this.#leases.onRaftMessage(message);
+    const { scheduler } = this.#options;
+    if (this.needsControlTurn || !isDataMessage(message) || this.#hasRoleChanged) scheduler.scheduleQuietly(this);
+    // An append has records to release, and a commit ends a group commit, even if neither causes a `Ready`.
+    else if (message.type === 'append' || raft.commit !== commit || raft.hasReady()) scheduler.scheduleDataQuietly(this);
   }
 
   onLeaseMessage(fromNode: number, message: LeaseMessage): void {
@@ -798,15 +820,15 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   // ---- Proposing, handling `Ready` and applying
 
-  /** Proposes the accumulated commands, and then the next configuration change, if any. */
-  propose(): void {
-    if (this.#blockedReady !== null) return;
+  /** Proposes the accumulated commands. Returns false if they have to wait. */
+  proposeCommands(): boolean {
+    if (this.#blockedReady !== null) return false;
     // A new leader's no-op entry must precede the commands. `processReady` creates its record.
     if (this.#raft.role === 'leader' && this.#proposer.noopEntry.term !== this.#raft.term) this.processReady();
-    if (this.#shouldDelayProposals) return;
+    if (this.#shouldDelayProposals) return false;
     if (this.#raft.role !== 'leader' || this.#raft.transferee !== 0) this.#pacer.setBacklog(0);
     if (this.hasProposals) this.#pacer.propose(this.#proposeCommands);
-    this.#proposer.proposeConf();
+    return true;
   }
 
   readonly #proposeCommands = (): void => {
@@ -895,8 +917,10 @@ export class Replica implements ReplicaHandle, AppendSource {
     else this.#pendingWrites.add({ walSeq: this.#logTail.lastWalSeq, persist, messages, submittedAt: clock.now() });
     this.#allowApply(ready);
     // Make the configurations that have now committed current.
-    this.#confEntries.adoptUpTo(ready.applyUpTo, this.#raft);
-    this.#leases.releaseRemovedMembers();
+    if (this.#confEntries.hasPending) {
+      this.#confEntries.adoptUpTo(ready.applyUpTo, this.#raft);
+      this.#leases.releaseRemovedMembers();
+    }
     this.#reportReadRounds(ready);
     for (const follower of ready.needSnapshot) this.snapshots.sendTo(follower);
     if (ready.needSnapshot.length > 0) this.schedule();
@@ -930,7 +954,6 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   /** Passes committed entries to the state machine. */
   apply(): void {
-    if (this.isQuarantined || this.#wasQuarantined) this.#handleQuarantine();
     if (DEBUG_ASSERTIONS) this.#assertMayApply();
     if (this.#applier.run(this.#wantsResults)) this.#raft.onApplied(this.#applier.applied);
     this.#listener?.onApplied();
@@ -954,6 +977,46 @@ export class Replica implements ReplicaHandle, AppendSource {
     );
   }
 
+  /** Releases this turn's buffers, unless a blocked `Ready` still needs them. */
+  endTurn(): void {
+    if (this.#blockedReady !== null) return;
+    this.#logTail.endTurn();
+    this.#proposals.clear();
+  }
+
+  // ---- The steps of a control turn, in their order
+
+  beginControlTurn(): void {
+    this.#mustRepeatControlTurn = this.#hasControlWork;
+    this.#snapshots?.advance();
+  }
+
+  proposeCommandsAndConf(): void {
+    if (this.proposeCommands()) this.#proposer.proposeConf();
+    else this.#mustRepeatControlTurn = true;
+  }
+
+  applyInControlTurn(): void {
+    if (this.isQuarantined || this.#wasQuarantined) this.#handleQuarantine();
+    this.apply();
+    this.#listener?.onControlTurn();
+  }
+
+  endControlTurn(): void {
+    this.needsControlTurn = this.#mustRepeatControlTurn || this.#hasControlWork;
+  }
+
+  /** True while a control step may be waiting for an entry to be written, acknowledged, committed or applied. */
+  get #hasControlWork(): boolean {
+    const { role, leader, transferee, conf } = this.#raft;
+    const { applied } = this.#applier;
+    const hasStableLeader = role === 'follower' ? leader !== 0 : this.isEstablishedLeader && transferee === 0;
+    if (!hasStableLeader || this.#hasRoleChanged) return true;
+    if (!this.changes.isEmpty || conf.isJoint || this.#confEntries.hasPending || applied < this.confIndex) return true;
+    if (!this.#splits.isComplete(applied) || this.#snapshots?.isBusy === true) return true;
+    return !this.damage.isIntact || this.isDiverged || this.#wasQuarantined || this.isDiskUnhealthy;
+  }
+
   /** Reports a change of the quarantine, and makes a quarantined leader hand over as soon as a follower can lead. */
   #handleQuarantine(): void {
     const { isQuarantined } = this;
@@ -965,13 +1028,6 @@ export class Replica implements ReplicaHandle, AppendSource {
     const { logger } = this.#options;
     if (this.isDiverged) logger.error(this.quarantineError().message, { node: this.#nodeId, group: this.groupId });
     else logger.info('the replica agrees with a quorum again', { node: this.#nodeId, group: this.groupId });
-  }
-
-  /** Releases this turn's buffers, unless a blocked `Ready` still needs them. */
-  endTurn(): void {
-    if (this.#blockedReady !== null) return;
-    this.#logTail.endTurn();
-    this.#proposals.clear();
   }
 
   // ---- Damaged data
@@ -1103,11 +1159,6 @@ export class Replica implements ReplicaHandle, AppendSource {
       });
   }
 
-  /** Advances snapshot transfers and installation. Called once per turn. */
-  advanceSnapshots(): void {
-    this.#snapshots?.advance();
-  }
-
   get hasRecoveringFollower(): boolean {
     return this.#snapshots?.hasRecoveringFollower === true;
   }
@@ -1136,4 +1187,10 @@ export class Replica implements ReplicaHandle, AppendSource {
   compactQuiescentLog(now: number, progress: StorageProgress): void {
     this.#compactor.maybeCompact(now, progress, /* isQuiescent */ true, this.#snapshots);
   }
+}
+
+/** Returns whether the message only replicates commands, unless it changes the term or the leader. */
+function isDataMessage(message: Message): boolean {
+  if (message.type === 'append') return message.entries.every(({ conf }) => conf === undefined);
+  return message.type === 'appendReply' || message.type === 'heartbeat' || message.type === 'heartbeatReply';
 }

@@ -10,8 +10,12 @@ import type { Quiescence } from './shards/quiescence.js';
 /** The number of replicas that one tick visits, to compact the logs of those that are quiescent. */
 const COMPACTION_CHECKS_PER_TICK = 16;
 
+/** A *data turn* runs only the steps that requests need. A *control turn* also runs all others (see `EventLoop`). */
+export type TurnKind = 'data' | 'control';
+
 /**
- * Holds all replicas of a node and decides which of them run in a turn.
+ * Holds all replicas of a node, and decides which of them run in a turn, and the kind of that turn. Only the methods with
+ * `Data` in their names request a data turn, so code that is not on a request's path gets a control turn by default.
  *
  * It also implements *group commit* across Raft groups. All groups share one WAL, and the entries that are proposed in
  * one turn form one group commit. An entry proposed right afterwards would only queue behind it, and would cost each
@@ -21,11 +25,13 @@ const COMPACTION_CHECKS_PER_TICK = 16;
 export class Scheduler implements ReplicaScheduler {
   /** The replicas that run in the current or next turn. */
   readonly scheduled = new Set<Replica>();
-  /** The storage engine's progress counters, as of the start of the last turn. */
+  /** The storage engine's progress counters, as of the last turn that polled them. */
   progress: StorageProgress;
   /** Set by `requestNetworkFlush`, and cleared by the event loop once it has flushed. */
   needsNetworkFlush = false;
   #isTurnRequested = false;
+  #isControlTurnRequested = false;
+  #hasStorageSignalled = true;
   #isStopped = false;
   #runTurn: (() => void) | undefined;
   readonly #afterTurnCallbacks: (() => void)[] = [];
@@ -75,8 +81,18 @@ export class Scheduler implements ReplicaScheduler {
     if (this.#afterTurnCallbacks.length > 0) for (const callback of this.#afterTurnCallbacks.splice(0)) callback();
   }
 
-  /** Schedules a turn to run after the I/O events of the current event-loop iteration. */
+  get isTurnRequested(): boolean {
+    return this.#isTurnRequested;
+  }
+
+  /** Makes the next turn a control turn, and requests it. */
   readonly requestTurn = (): void => {
+    this.#isControlTurnRequested = true;
+    this.requestDataTurn();
+  };
+
+  /** Schedules a turn to run after the I/O events of the current event-loop iteration. */
+  readonly requestDataTurn = (): void => {
     if (this.#isTurnRequested || this.#isStopped) return;
     this.#isTurnRequested = true;
     this.#busyPoller?.endWait();
@@ -90,8 +106,27 @@ export class Scheduler implements ReplicaScheduler {
   /** Requests a turn that flushes the network. Call it after queueing a frame outside a turn. */
   readonly requestNetworkFlush = (): void => {
     this.needsNetworkFlush = true;
-    this.requestTurn();
+    this.requestDataTurn();
   };
+
+  /** Called when the storage engine's threads have completed something. */
+  onStorageSignal(): void {
+    this.#hasStorageSignalled = true;
+    this.requestDataTurn();
+  }
+
+  /** False if polling the storage engine cannot reveal anything that a data turn needs. */
+  get mayHaveStorageProgress(): boolean {
+    return this.#hasStorageSignalled || this.#awaitingStorage.size > 0;
+  }
+
+  /** Returns whether the turn that is beginning must be a control turn, and if so counts the request as met. */
+  takeControlTurnRequest(): boolean {
+    let isRequested = this.#isControlTurnRequested;
+    this.#isControlTurnRequested = false;
+    for (const replica of this.scheduled) isRequested ||= replica.needsControlTurn;
+    return isRequested;
+  }
 
   add(replica: Replica): void {
     this.#replicas.set(replica.groupId, replica);
@@ -125,10 +160,16 @@ export class Scheduler implements ReplicaScheduler {
     return this.#replicas.get(groupId);
   }
 
-  /** Adds the replica to the next turn, and requests that turn. */
+  /** Adds the replica to the next turn, and requests it as a control turn. */
   schedule(replica: Replica): void {
+    this.#quiescence.onWork(replica);
+    this.scheduleQuietly(replica);
+  }
+
+  /** Like `schedule`, for a data turn. */
+  scheduleData(replica: Replica): void {
     this.enqueue(replica);
-    this.requestTurn();
+    this.requestDataTurn();
   }
 
   /**
@@ -141,14 +182,20 @@ export class Scheduler implements ReplicaScheduler {
 
   /** Like `schedule`, but a quiescent replica stays quiescent. */
   scheduleQuietly(replica: Replica): void {
+    replica.needsControlTurn = true;
     this.scheduled.add(replica);
     this.requestTurn();
   }
 
+  /** Like `scheduleQuietly`, for a data turn. */
+  scheduleDataQuietly(replica: Replica): void {
+    this.scheduled.add(replica);
+    this.requestDataTurn();
+  }
+
   /** Schedules every replica, after an event that may affect any of them. */
   scheduleAll(): void {
-    for (const replica of this.#replicas.values()) this.scheduled.add(replica);
-    this.requestTurn();
+    for (const replica of this.#replicas.values()) this.scheduleQuietly(replica);
   }
 
   /**
@@ -156,6 +203,7 @@ export class Scheduler implements ReplicaScheduler {
    */
   onProgress(progress: StorageProgress): void {
     this.progress = progress;
+    this.#hasStorageSignalled = false;
     for (const replica of this.#awaitingStorage) if (replica.isAffectedBy(progress)) this.scheduled.add(replica);
     for (const replica of this.scheduled) {
       const { durableIndex } = replica;
@@ -208,7 +256,7 @@ export class Scheduler implements ReplicaScheduler {
   /**
    * Records what each replica of this turn still waits for, and clears the schedule so that idle replicas cost nothing.
    */
-  endTurn(): void {
+  endTurn(kind: TurnKind): void {
     // Spin briefly instead of sleeping. The next event is a response from the disk or a peer, or else a new request.
     if (!this.#isTurnRequested) this.#busyPoller?.beginWait(this.#awaitsDiskOrQuorum ? 'response' : 'request');
     for (const replica of this.scheduled) {
@@ -216,9 +264,11 @@ export class Scheduler implements ReplicaScheduler {
       if (replica.awaitsStorage || replica.isBlocked) this.#awaitingStorage.add(replica);
       else this.#awaitingStorage.delete(replica);
       if (replica.hasProposals) this.#awaitingGroupCommit.add(replica);
-      this.#quiescence.afterTurn(replica);
+      if (kind === 'control' || this.#quiescence.quiescentCount > 0) this.#quiescence.afterTurn(replica);
+      // Control work that has come up during a data turn gets its turn at once.
+      if (kind === 'data' && replica.needsControlTurn) this.requestTurn();
+      else this.scheduled.delete(replica);
     }
-    this.scheduled.clear();
   }
 
   /**

@@ -220,10 +220,10 @@ export class PlacementHandler {
   }
 
   /**
-   * Called at the start of each event-loop turn. Runs the controller if a request is waiting, so that the request is
+   * Called at the start of each control turn. Runs the controller if a request is waiting, so that the request is
    * not delayed until the next tick.
    */
-  beforeTurn(): void {
+  beforeControlTurn(): void {
     if (this.#controller.hasPendingRequests) this.#controller.tick(this.#deps.clock.now());
   }
 

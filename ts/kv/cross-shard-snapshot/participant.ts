@@ -242,8 +242,13 @@ export class SnapshotParticipant {
     if (this.#rangeOf(group)?.end !== end) throw snapshotError(group, 'has split');
   }
 
+  /** True while a snapshot waits for a shard's writes. */
+  get isWaiting(): boolean {
+    return this.#waits.size > 0;
+  }
+
   /**
-   * Called in each event-loop turn to settle the waits. Returns whether it asked a replica to apply its committed
+   * Called in each control turn to settle the waits. Returns whether it asked a replica to apply its committed
    * entries immediately.
    */
   afterApply(): boolean {

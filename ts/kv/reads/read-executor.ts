@@ -105,7 +105,7 @@ export class ReadExecutor {
 
   /** Schedules a turn if reads are parked, because a sink may have regained send capacity. */
   resume(): void {
-    if (!this.#parked.isEmpty) this.#deps.turns.requestTurn();
+    if (!this.#parked.isEmpty) this.#deps.turns.requestDataTurn();
   }
 
   serve(): void {
@@ -121,7 +121,7 @@ export class ReadExecutor {
     // At `ASYNC_READS_MAX` these request no turn, because the next read that completes requests one.
     const needsThreads = hasUnparked || this.#deferredReads.length > 0 || this.#deferredRounds.length > 0;
     if (this.#readyRounds.length > 0 || (needsThreads && this.#asyncReads.length < ASYNC_READS_MAX))
-      this.#deps.turns.requestTurn();
+      this.#deps.turns.requestDataTurn();
   }
 
   /**

@@ -225,7 +225,7 @@ export class ReadQueue {
   onReadIndex(readId: number, index: number): void {
     const round = this.#awaitingReadIndex.remove(readId);
     if (round === undefined) return;
-    if (this.#openRound !== null) this.#replica.schedule(); // the open round may have been held back by `ROUNDS_MAX`
+    if (this.#openRound !== null) this.#replica.scheduleData(); // the open round may have been held back by `ROUNDS_MAX`
     this.#confirm(round, index);
   }
 
@@ -245,7 +245,7 @@ export class ReadQueue {
   onReadAborted(readId: number): void {
     const round = this.#awaitingReadIndex.remove(readId);
     if (round !== undefined) this.#deps.executor.rejectNotLeader(round);
-    if (this.#openRound !== null) this.#replica.schedule();
+    if (this.#openRound !== null) this.#replica.scheduleData();
   }
 
   onRangeDeletionProposed(index: number): void {
@@ -426,7 +426,7 @@ export class ReadQueue {
 
   #markActive(): void {
     this.#deps.activeReads.add(this);
-    this.#replica.schedule();
+    this.#replica.scheduleData();
   }
 }
 

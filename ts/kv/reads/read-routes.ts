@@ -47,7 +47,7 @@ export class ReadRoutePublisher {
     };
   }
 
-  /** Called in each turn in which the replica is active. */
+  /** Called in each control turn of the replica. */
   onReplicaActive(replica: ReplicaHandle): void {
     const role = replica.role === 'leader' ? 'leader' : 'other';
     this.#setRole(replica.groupId, isReadableSynchronously(replica) ? role : undefined);

@@ -114,7 +114,7 @@ export class Transactions {
   }
 
   /**
-   * Called in each turn in which the replica is active. A new leader resolves the locks that it finds, as soon as it is
+   * Called in each control turn of the replica. A new leader resolves the locks that it finds, as soon as it is
    * established.
    */
   onApplied(): void {

@@ -138,7 +138,7 @@ export class ChangeFeed {
     const round = new ReadRound(this.#replica, bufferPool, /* term */ 0);
     round.scans.push({ pending, body: frameBody(encodeChangeRequest(request)), onSnapshotMissing: null });
     this.#readExecutor.add(round);
-    turns.requestTurn();
+    turns.requestDataTurn();
   }
 
   #renewRetention(): void {
@@ -168,7 +168,7 @@ export class ChangeFeed {
       if (!this.#watchers.isEmpty) this.#requestApply();
     });
     this.#replica.applyNow();
-    this.#replica.schedule();
+    this.#replica.scheduleData();
   }
 
   /** Reads the keys of one page of changes, for all watchers positioned within it. Only one scan runs at a time. */

@@ -137,6 +137,11 @@ export class Admission {
     return this.#repair.isCollectingTerms;
   }
 
+  /** True while the cluster id, a saved configuration or log repair waits for the log or the disk. */
+  get needsControlTurns(): boolean {
+    return this.membership.clusterId === undefined || this.#persistence.isSaving || this.#repair.phase !== 'intact';
+  }
+
   /** True in the last phase of log repair. */
   get isPersistingRepair(): boolean {
     return this.#repair.phase === 'persisting';

@@ -84,6 +84,11 @@ export class ConfEntries {
     return [this.#options.membership.conf, ...this.#pending.map(({ conf }) => conf)];
   }
 
+  /** True if the log has a configuration that is not adopted yet. */
+  get hasPending(): boolean {
+    return this.#pending.length > 0;
+  }
+
   /** The members of the adopted configuration and of all later ones in the log, with the next unused member id. */
   get knownMembers(): KnownMembers {
     const { members, nextId } = this.#options.membership.knownMembers;

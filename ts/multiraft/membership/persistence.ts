@@ -35,6 +35,10 @@ export class MembershipPersistence {
     return this.#retryAt !== Number.NEGATIVE_INFINITY;
   }
 
+  get isSaving(): boolean {
+    return this.#pendingSaves.length > 0;
+  }
+
   /** Submits the current configuration to the WAL. */
   saveMembers(): void {
     const { log, membership } = this.#options;

@@ -1,15 +1,18 @@
 import { EraftError } from '../../base/errors.js';
 import { type ControlMessage, type CopyConfirmation, decodeControlMessages } from '../../proto/control-messages.js';
-import { decodeRaftFrame, PEER_FRAME } from '../../proto/peer-frames.js';
+import { META_GROUP } from '../../proto/frame.js';
+import { decodeRaftFrame, type IncomingMessage, PEER_FRAME } from '../../proto/peer-frames.js';
 import type { PeerHello } from '../../proto/peer-hello.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import { decodeSnapshotFrame } from '../../proto/snapshot-frames.js';
 import { malformed } from '../../proto/table-reader.js';
+import type { Message } from '../../raft/messages.js';
 import type { JoinConnection, NetworkHandler } from '../../transport/network.js';
 import type { PeerError, Refusal } from '../../transport/peer-error.js';
 import type { Components } from '../components.js';
 import type { MultiRaftService } from '../dependencies.js';
 import { hasLostPosition } from '../membership/durable-position.js';
+import type { Replica } from '../replica.js';
 import type { QuiesceMessage } from '../shards/quiescence.js';
 import { replicaOnNode } from '../shards/shard-members.js';
 import type { TickPacer } from '../tick-pacer.js';
@@ -117,21 +120,25 @@ export class PeerEvents implements NetworkHandler {
   }
 
   onFrame(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void {
-    const { service, quiescence } = this.#options;
+    const { service, scheduler, quiescence } = this.#options;
     if (this.localNode.isStopped) return;
     quiescence.markAlive(from);
     try {
       if (kind === PEER_FRAME.raft) this.#onRaftFrame(from, head, tail);
-      else if (kind === PEER_FRAME.controlMessages) this.#onControlMessages(from, head);
-      // The other kinds are snapshot frames (`snapshotOffer` and higher), and forwarded client requests and replies.
-      else if (kind >= PEER_FRAME.snapshotOffer) this.#onSnapshotFrame(from, kind, head, tail);
-      else service.onForward(from, kind, head, tail);
+      else if (kind === PEER_FRAME.forwardReply) service.onForward(from, kind, head, tail);
+      else if (kind === PEER_FRAME.forwardRequest) {
+        scheduler.requestDataTurn(); // an idle node resumes its ticks, which enforce the deadline, only after a turn
+        service.onForward(from, kind, head, tail);
+      } else {
+        scheduler.requestTurn();
+        if (kind === PEER_FRAME.controlMessages) this.#onControlMessages(from, head);
+        else this.#onSnapshotFrame(from, kind, head, tail);
+      }
     } catch (error) {
       // If the local storage engine has failed, stop this node. Other errors are rethrown, which closes the connection.
       if (!EraftError.is(error) || error.code !== 'ERAFT_FAILED') throw error;
       this.localNode.fail(error);
     }
-    this.#options.scheduler.requestTurn();
   }
 
   /**
@@ -142,39 +149,52 @@ export class PeerEvents implements NetworkHandler {
    *   node.
    */
   #onRaftFrame(from: number, head: Uint8Array, tail: Uint8Array): void {
-    const { nodeId, scheduler, lifecycle, admission, quiescence, metaReplica } = this.#options;
     let hasMetaLeaderMessage = false;
     for (const incoming of decodeRaftFrame(head, tail.length)) {
-      const { message } = incoming;
-      if (nodeOf(message.from) !== from || nodeOf(message.to) !== nodeId)
-        throw malformed(
-          `message from replica ${message.from} to replica ${message.to} arrived on the wrong connection`,
-        );
-      const replica = scheduler.find(incoming.group);
-      if (replica?.replicaId !== message.to) {
-        lifecycle.onUnknownReplica(from, incoming.group, message); // the replica was removed, or is not created yet
-        continue;
-      }
-      // Reject a term that is implausibly far ahead of the replica's own.
-      const termError = replica.checkTerm(message.term);
-      if (termError !== null) throw malformed(termError);
-      if (!admission.isParticipating || !lifecycle.acceptsSender(replica, message)) continue;
-      try {
-        const validated = replica.receive(incoming, tail);
-        if (validated === null) continue;
-        // A node that is repairing its log tracks the leader's commit index, to learn when it has caught up.
-        if (replica === metaReplica) admission.onMetaMessage(validated);
-        quiescence.onMessage(replica, validated);
-        scheduler.scheduleQuietly(replica);
-        replica.step(validated);
-        if (replica === metaReplica && message.from === replica.leader) hasMetaLeaderMessage = true;
-      } catch (error) {
-        if (EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST') throw error;
-        this.localNode.fail(error);
-        return;
-      }
+      const { group, message } = incoming;
+      const isStepped = this.#onRaftMessage(from, incoming, tail);
+      if (this.localNode.isStopped) return;
+      if (isStepped && group === META_GROUP && message.from === this.#options.metaReplica.leader)
+        hasMetaLeaderMessage = true;
     }
     if (hasMetaLeaderMessage) this.#options.tickPacer.onLeaderMessage();
+  }
+
+  /** Returns whether the message has reached a Raft core. */
+  #onRaftMessage(from: number, incoming: IncomingMessage, tail: Uint8Array): boolean {
+    const { scheduler, lifecycle, admission, quiescence, metaReplica } = this.#options;
+    const { group, message } = incoming;
+    const replica = this.#recipientOf(from, group, message);
+    // The replica was removed, or is not created yet.
+    if (replica === undefined) lifecycle.onUnknownReplica(from, group, message);
+    // Reject a term that is implausibly far ahead of the replica's own.
+    const termError = replica?.checkTerm(message.term) ?? null;
+    if (termError !== null) throw malformed(termError);
+    if (replica === undefined || !admission.isParticipating || !lifecycle.acceptsSender(replica, message)) {
+      scheduler.requestTurn(); // `lifecycle` may have queued a notice for the sender
+      return false;
+    }
+    try {
+      const validated = replica.receive(incoming, tail);
+      if (validated === null) return false;
+      // A node that is repairing its log tracks the leader's commit index, to learn when it has caught up.
+      if (replica === metaReplica) admission.onMetaMessage(validated);
+      quiescence.onMessage(replica, validated);
+      replica.step(validated);
+      return true;
+    } catch (error) {
+      if (EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST') throw error;
+      this.localNode.fail(error);
+      return false;
+    }
+  }
+
+  /** @throws EraftError `ERAFT_BAD_REQUEST` if the message is not from `node`, or not for this node. */
+  #recipientOf(node: number, group: number, { from, to }: Pick<Message, 'from' | 'to'>): Replica | undefined {
+    if (nodeOf(from) !== node || nodeOf(to) !== this.#options.nodeId)
+      throw malformed(`message from replica ${from} to replica ${to} arrived on the wrong connection`);
+    const replica = this.#options.scheduler.find(group);
+    return replica?.replicaId === to ? replica : undefined;
   }
 
   #onControlMessages(from: number, head: Uint8Array): void {

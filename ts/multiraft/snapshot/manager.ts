@@ -96,6 +96,11 @@ export class SnapshotManager {
     return this.#sender.isBusy;
   }
 
+  /** True while a snapshot is being sent, received or installed. */
+  get isBusy(): boolean {
+    return this.#sender.isBusy || this.#receiver.isBusy || this.#target.raft.installing;
+  }
+
   get hasRecoveringFollower(): boolean {
     return this.#sender.hasRecoveringFollower;
   }
@@ -156,7 +161,7 @@ export class SnapshotManager {
     this.#pendingInstall = position;
   }
 
-  /** Advances the pending installation and all transfers. Called each time the replica is processed. */
+  /** Advances the pending installation and all transfers. Called in each control turn of the replica. */
   advance(): void {
     const position = this.#pendingInstall;
     // A damaged store may never finish its batches. It refuses the installation.

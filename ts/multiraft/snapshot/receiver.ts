@@ -187,6 +187,10 @@ export class SnapshotReceiver {
     return (header?.index ?? 0) >= restoreIndexMin() && clock.now() >= this.#retryAt ? header : null;
   }
 
+  get isBusy(): boolean {
+    return this.#incoming !== null;
+  }
+
   /** The progress of the incoming snapshot, for the node's status. Undefined if there is none. */
   get statusNote(): string | undefined {
     const incoming = this.#incoming;
