@@ -161,6 +161,15 @@ export class LocalShards {
    */
   afterApply(): boolean {
     this.#deps.results.drain(this.#deps.cluster.progress.resultsBytes);
+    return this.#serveReads();
+  }
+
+  serveReadsBetweenTurns(): boolean {
+    this.#deps.readExecutor.startTurn();
+    return this.#serveReads();
+  }
+
+  #serveReads(): boolean {
     let applyRequested = false;
     for (const reads of this.activeReads) {
       // The queue passes its ready reads to the executor, which performs them below.

@@ -632,6 +632,10 @@ export class KvService implements MultiRaftService {
     return this.#localShards.afterApply();
   }
 
+  serveReads(): boolean {
+    return this.#localShards.serveReadsBetweenTurns();
+  }
+
   beforeControlTurn(): void {
     this.#placement.beforeControlTurn();
   }
@@ -786,6 +790,7 @@ export class KvService implements MultiRaftService {
     const reads = new ReadQueue(
       {
         cluster,
+        turns,
         client,
         bufferPool,
         log,

@@ -23,6 +23,7 @@ import { LinkMonitor } from './peers/link-monitor.js';
 import { Outbox } from './peers/outbox.js';
 import { PartitionDetector } from './peers/partial-partition.js';
 import { PeerTable } from './peers/peer-table.js';
+import { ReadRoundOutbox, ReadRoundTimer } from './peers/read-rounds.js';
 import { SlowLeaderDetector } from './peers/slow-leader.js';
 import { WallClocks } from './peers/wall-clocks.js';
 import { Replica, type ReplicaInit, type ReplicaOptions } from './replica.js';
@@ -120,8 +121,9 @@ function createSharedComponents(options: ComponentOptions) {
     isConnected,
     quiescence,
     scheduler: new Scheduler(quiescence, clock, busyPoller, storage.poll()),
-    timers: { apply: new CoalescingTimer(clock), commitNotice: new CoalescingTimer(clock) },
+    timers: { apply: new CoalescingTimer(clock), commitNotice: new CoalescingTimer(clock), readRounds: new ReadRoundTimer(clock) },
     outbox: new Outbox(network, storage.log, tags),
+    readRoundOutbox: new ReadRoundOutbox(network),
     syncTimer,
     walBatch: new WalBatch(storage.log, syncTimer),
     bufferPool: new BufferPool(),

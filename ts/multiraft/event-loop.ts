@@ -31,6 +31,7 @@ export class EventLoop {
   #needsControlTurns = true;
   /** The cluster's lease duration, as of the last control turn. */
   #clusterLeaseMs: number | undefined;
+  #hasSentReadRound = false;
   #nextForgetAt = 0;
 
   constructor(components: Components, service: MultiRaftService) {
@@ -43,6 +44,7 @@ export class EventLoop {
 
   turn(): void {
     const { scheduler, fail } = this.#components;
+    this.#hasSentReadRound = false;
     try {
       const isPolled = scheduler.mayHaveStorageProgress;
       const hasControlEvent = isPolled && this.#pollStorage();
@@ -68,7 +70,7 @@ export class EventLoop {
       for (const replica of scheduled) replica.apply();
     } while (this.#hasMoreWork(this.#service.afterApply()));
     this.#flush();
-    scheduler.endTurn('data');
+    scheduler.endTurn('data', this.#hasSentReadRound);
   }
 
   /** Has the steps of a data turn, in the same order. */
@@ -91,7 +93,24 @@ export class EventLoop {
     this.#reportChanges();
     this.#flush();
     this.#recordControlWork();
-    scheduler.endTurn('control');
+    scheduler.endTurn('control', this.#hasSentReadRound);
+  }
+
+  // SAFETY: confirmed reads are served between two turns.
+  // Claim:   they pass the checks that they would pass in a turn, against a state that is as current.
+  // Why:     the service runs the same step as in a turn. Every change that this step depends on is made in a turn, or
+  //          requests one. In the latter case the reads are left to that turn.
+  // Tested:  test/unit/kv/read-rounds.test.ts
+  /** Called after a frame with read rounds. Sends its replies, and serves the reads that it has confirmed. */
+  afterReadRounds(hasReplies: boolean): void {
+    const { scheduler, readRoundOutbox, network, fail } = this.#components;
+    try {
+      if (readRoundOutbox.flush()) network.flush();
+      if (hasReplies && !scheduler.isTurnRequested && this.#service.serveReads()) scheduler.requestDataTurn();
+      scheduler.onHandledWithoutTurn();
+    } catch (error) {
+      fail(error);
+    }
   }
 
   /** Processes what the storage engine has completed. Returns true if any of it needs a control turn. */
@@ -163,9 +182,11 @@ export class EventLoop {
    * WAL's writer thread may preempt this thread. Finally starts the applies that were queued as non-urgent.
    */
   #flush(): void {
-    const { controlMessages, outbox, scheduler, network, storage } = this.#components;
+    const { controlMessages, readRoundOutbox, outbox, scheduler, network, storage } = this.#components;
+    const sentReadRounds = readRoundOutbox.flush();
     const sentControlMessages = controlMessages.flush();
-    if (outbox.flush() || sentControlMessages || scheduler.needsNetworkFlush) network.flush();
+    if (outbox.flush() || sentReadRounds || sentControlMessages || scheduler.needsNetworkFlush) network.flush();
+    this.#hasSentReadRound ||= sentReadRounds;
     scheduler.needsNetworkFlush = false;
     storage.log.startWrite();
     storage.stateMachine.startDeferredApply();

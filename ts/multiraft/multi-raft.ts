@@ -113,7 +113,7 @@ export class MultiRaft implements TurnRequests, NodeCommands {
     });
     for (const replica of scheduler.all) replica.setListener(service.onReplicaAdded(replica));
     admission.start();
-    await network.start(new PeerEvents(this, { ...this.#components, service, tickPacer }));
+    await network.start(new PeerEvents(this, { ...this.#components, service, loop, tickPacer }));
     if (!this.isStopped) tickPacer.start();
     scheduler.schedule(this.metaReplica);
     if (this.membership.ids.length > 1) return;

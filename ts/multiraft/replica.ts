@@ -13,9 +13,10 @@ import type { ShardOrigin } from '../proto/splitting.js';
 import { malformed } from '../proto/table-reader.js';
 import type { RaftConfig } from '../raft/config.js';
 import type { RaftConfiguration } from '../raft/configuration.js';
-import type { Append, Health, Message, ReplicaId } from '../raft/messages.js';
+import type { Append, Health, Message, ReadRoundMessage, ReplicaId } from '../raft/messages.js';
 import type { ProgressStatus } from '../raft/progress.js';
 import { RaftNode } from '../raft/raft-node.js';
+import type { ReadResult } from '../raft/read-only.js';
 import type { Ready, Role } from '../raft/ready.js';
 import type { GroupRecovery, Storage, StorageProgress } from '../storage/index.js';
 import type { CoalescingTimer } from './coalescing-timer.js';
@@ -40,6 +41,7 @@ import { type RaftTimeouts, TICKS_PER_HEARTBEAT } from './options.js';
 import type { LaggingFollowers } from './peers/catch-up.js';
 import { CommitPiggyback } from './peers/commit-piggyback.js';
 import type { AppendSource, Outbox } from './peers/outbox.js';
+import { type ReadRoundOutbox, type ReadRoundTimer, ReplicaReadRounds } from './peers/read-rounds.js';
 import { TermGuard } from './peers/term-guard.js';
 import type { WallClocks } from './peers/wall-clocks.js';
 import { initialRaftState } from './raft-recovery.js';
@@ -53,6 +55,7 @@ export interface ReplicaScheduler {
   schedule(replica: Replica): void;
   scheduleData(replica: Replica): void;
   enqueue(replica: Replica): void;
+  keepActive(replica: Replica): void;
   scheduleQuietly(replica: Replica): void;
   scheduleDataQuietly(replica: Replica): void;
   joinGroupCommit(replica: Replica): void;
@@ -65,6 +68,7 @@ export interface ReplicaTimers {
   readonly apply: CoalescingTimer;
   /** Sends the commit index to followers if no append has carried it. */
   readonly commitNotice: CoalescingTimer;
+  readonly readRounds: ReadRoundTimer;
 }
 
 export interface ReplicaOptions extends LogCompactorOptions {
@@ -75,6 +79,7 @@ export interface ReplicaOptions extends LogCompactorOptions {
   readonly scheduler: ReplicaScheduler;
   readonly timers: ReplicaTimers;
   readonly outbox: Outbox;
+  readonly readRoundOutbox: ReadRoundOutbox;
   readonly walBatch: WalBatch;
   readonly peers: PeerView;
   readonly leases: NodeLeaseOptions;
@@ -154,6 +159,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   readonly #pacer: ProposalPacer;
   readonly #confEntries: ConfEntries;
   readonly #commitPiggyback: CommitPiggyback;
+  readonly #readRounds: ReplicaReadRounds;
   readonly #leases: ReadLeases;
   readonly #compactor: LogCompactor;
   readonly #diskHealth: DiskHealthMonitor;
@@ -229,11 +235,25 @@ export class Replica implements ReplicaHandle, AppendSource {
     const stallMs = times.electionTimeoutMs;
     this.#diskHealth = new DiskHealthMonitor({ groupId, raft, pendingWrites, clock, diskHealthLog, stallMs });
     this.#termGuard = new TermGuard(clock, () => this.#raft.term);
+    this.#readRounds = this.#createReadRounds();
     this.#leases = this.#createLeases();
   }
 
   forgetRemovedMembers(): void {
     this.#commitPiggyback.forgetFollowers((id) => !this.latestConf.includes(id));
+  }
+
+  #createReadRounds(): ReplicaReadRounds {
+    const { clock, readRoundOutbox, timers } = this.#options;
+    return new ReplicaReadRounds({
+      groupId: this.groupId,
+      raft: this.#raft,
+      clock,
+      outbox: readRoundOutbox,
+      timer: timers.readRounds,
+      onResult: (result) => this.#onReadResult(result),
+      scheduleReplica: () => this.#isStopped || this.scheduleData(),
+    });
   }
 
   #createLeases(): ReadLeases {
@@ -514,6 +534,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     if (
       !this.isEstablishedLeader ||
       !this.isSettled ||
+      this.#raft.awaitsQuorum ||
       this.#raft.transferee !== 0 ||
       !this.#splits.isComplete(this.#applier.applied)
     )
@@ -583,7 +604,10 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   readIndex(context: number): boolean {
-    return this.#raft.readIndex(context);
+    if (!this.#raft.readIndex(context)) return false;
+    this.#options.scheduler.keepActive(this); // ticks repeat a round that is lost, and detect a lost quorum
+    this.#readRounds.advance();
+    return true;
   }
 
   get lease(): LeaseHolder {
@@ -706,6 +730,19 @@ export class Replica implements ReplicaHandle, AppendSource {
     if (this.needsControlTurn || !isDataMessage(message) || this.#hasRoleChanged) scheduler.scheduleQuietly(this);
     // An append has records to release, and a commit ends a group commit, even if neither causes a `Ready`.
     else if (message.type === 'append' || raft.commit !== commit || raft.hasReady()) scheduler.scheduleDataQuietly(this);
+  }
+
+  /** Replies to a leader's request if Raft allows that now, and returns whether it did. */
+  tryEcho(request: ReadRoundMessage): boolean {
+    if (this.#hasConflict || !this.#raft.mayEcho(request)) return false;
+    const { from, to, term, session, commit, round } = request;
+    const reply = { type: 'readRoundReply', from: to, to: from, term, session, commit, round } as const;
+    this.#options.readRoundOutbox.add(this.groupId, reply);
+    return true;
+  }
+
+  onReadRoundReply(reply: ReadRoundMessage): void {
+    this.#readRounds.onReply(reply);
   }
 
   onLeaseMessage(fromNode: number, message: LeaseMessage): void {
@@ -893,13 +930,18 @@ export class Replica implements ReplicaHandle, AppendSource {
   /** Handles each `Ready` of the Raft core, until there is none left or the WAL's queue is full. */
   processReady(): void {
     this.#options.outbox.add(this, this.#commitPiggyback.takeDue());
-    if (this.#blockedReady !== null && !this.#handleReady(this.#blockedReady)) return;
-    while (this.#raft.hasReady()) if (!this.#handleReady(this.#takeReady())) return;
-    this.lease.advance();
+    if (this.#handleAllReadys()) this.lease.advance();
+    this.#readRounds.advance();
+  }
+
+  #handleAllReadys(): boolean {
+    if (this.#blockedReady !== null && !this.#handleReady(this.#blockedReady)) return false;
+    while (this.#raft.hasReady()) if (!this.#handleReady(this.#takeReady())) return false;
+    return true;
   }
 
   /**
-   * Submits the writes of a `Ready`, then handles its messages, committed entries, reads and snapshots. Returns false
+   * Submits the writes of a `Ready`, then handles its messages, committed entries and snapshots. Returns false
    * if the WAL's queue is full, in which case the `Ready` is kept for a later turn.
    */
   #handleReady(ready: Ready): boolean {
@@ -921,18 +963,16 @@ export class Replica implements ReplicaHandle, AppendSource {
       this.#confEntries.adoptUpTo(ready.applyUpTo, this.#raft);
       this.#leases.releaseRemovedMembers();
     }
-    this.#reportReadRounds(ready);
     for (const follower of ready.needSnapshot) this.snapshots.sendTo(follower);
     if (ready.needSnapshot.length > 0) this.schedule();
     if (ready.install !== null) this.snapshots.install(ready.install);
     return true;
   }
 
-  #reportReadRounds({ reads, readsLost }: Ready): void {
-    for (const { context, index } of reads)
-      if (!this.#leases.onRoundEnded(context, /* isConfirmed */ true)) this.#listener?.onReadIndex(context, index);
-    for (const context of readsLost)
-      if (!this.#leases.onRoundEnded(context, /* isConfirmed */ false)) this.#listener?.onReadAborted(context);
+  #onReadResult({ context, index }: ReadResult): void {
+    if (this.#leases.onRoundEnded(context, /* isConfirmed */ index !== undefined)) return;
+    if (index === undefined) this.#listener?.onReadAborted(context);
+    else this.#listener?.onReadIndex(context, index);
   }
 
   #allowApply(ready: Ready): void {

@@ -180,6 +180,11 @@ export class Scheduler implements ReplicaScheduler {
     this.#quiescence.onWork(replica);
   }
 
+  /** Makes a quiescent leader active again, without adding it to a turn. */
+  keepActive(replica: Replica): void {
+    this.#quiescence.onWork(replica);
+  }
+
   /** Like `schedule`, but a quiescent replica stays quiescent. */
   scheduleQuietly(replica: Replica): void {
     replica.needsControlTurn = true;
@@ -256,9 +261,10 @@ export class Scheduler implements ReplicaScheduler {
   /**
    * Records what each replica of this turn still waits for, and clears the schedule so that idle replicas cost nothing.
    */
-  endTurn(kind: TurnKind): void {
+  endTurn(kind: TurnKind, hasSentReadRound: boolean): void {
     // Spin briefly instead of sleeping. The next event is a response from the disk or a peer, or else a new request.
-    if (!this.#isTurnRequested) this.#busyPoller?.beginWait(this.#awaitsDiskOrQuorum ? 'response' : 'request');
+    if (!this.#isTurnRequested)
+      this.#busyPoller?.beginWait(hasSentReadRound || this.#awaitsDiskOrQuorum ? 'response' : 'request');
     for (const replica of this.scheduled) {
       replica.endTurn();
       if (replica.awaitsStorage || replica.isBlocked) this.#awaitingStorage.add(replica);
@@ -269,6 +275,13 @@ export class Scheduler implements ReplicaScheduler {
       if (kind === 'data' && replica.needsControlTurn) this.requestTurn();
       else this.scheduled.delete(replica);
     }
+  }
+
+  /** Called after an event that needed no turn. It ends a busy wait, and begins the next, as a turn would. */
+  onHandledWithoutTurn(): void {
+    if (this.#isTurnRequested) return;
+    this.#busyPoller?.endWait();
+    this.#busyPoller?.beginWait('request');
   }
 
   /**

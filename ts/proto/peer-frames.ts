@@ -1,5 +1,5 @@
 // Codecs for the frames between nodes (proto/peer.fbs): the frame prefix, Raft messages and forwarded client frames.
-// The other frames are in peer-hello.ts, snapshot-frames.ts and control-messages.ts.
+// The other frames are in peer-hello.ts, snapshot-frames.ts, control-messages.ts and read-round-frames.ts.
 //
 // A frame has a fixed 24-byte prefix, a head and an optional tail. The head is the message, usually a FlatBuffer. The
 // tail is bulk data: log records, a snapshot chunk or a client frame.
@@ -27,7 +27,7 @@ export const PEER_PREFIX_BYTES = 24;
  * Not negotiated: nodes with different values cannot connect. Changes between releases must use a feature level
  * instead, so that rolling upgrades work (docs/internals/add-a-command.md).
  */
-const PEER_VERSION = 6;
+const PEER_VERSION = 7;
 export const PEER_FRAME = {
   hello: 1,
   raft: 2,
@@ -40,6 +40,7 @@ export const PEER_FRAME = {
   joinRequest: 9,
   joinReply: 10,
   controlMessages: 11,
+  readRounds: 12,
 } as const;
 
 const BODY_CRC_OFFSET = 8;
@@ -74,7 +75,7 @@ export function readPeerPrefix(bytes: Uint8Array, offset: number, frameBytesMax:
   const length = u32At(bytes, offset);
   const headLength = u32At(bytes, offset + 4);
   const kind = bytes[offset + 12] ?? 0;
-  if (kind < PEER_FRAME.hello || kind > PEER_FRAME.controlMessages) throw malformed(`unknown frame kind ${kind}`);
+  if (kind < PEER_FRAME.hello || kind > PEER_FRAME.readRounds) throw malformed(`unknown frame kind ${kind}`);
   if (u16At(bytes, offset + 14) !== 0) throw malformed('reserved bits are set in the frame prefix');
   if (length > frameBytesMax) throw malformed(`the frame has ${length} bytes; the limit is ${frameBytesMax}`);
   if (headLength > length) throw malformed(`the head length ${headLength} exceeds the frame length ${length}`);
@@ -99,7 +100,7 @@ function bodyCrcOf(kind: number, head: Uint8Array, tail: Uint8Array): number {
  * @param tail - The tail's bytes. For log records and snapshot chunks, which have their own checksums, pass only the
  *   length.
  */
-function sealPeerFrame(frame: Uint8Array, kind: number, tail: Uint8Array | number): Uint8Array {
+export function sealPeerFrame(frame: Uint8Array, kind: number, tail: Uint8Array | number): Uint8Array {
   const headLength = frame.length - PEER_PREFIX_BYTES;
   const bytes = typeof tail === 'number' ? NO_BYTES : tail;
   putU32(frame, 0, headLength + (typeof tail === 'number' ? tail : tail.length));
@@ -270,10 +271,10 @@ const TYPE = {
   appendRejected: 11,
 } as const;
 
-export const RAFT_MESSAGE_BYTES = 96;
+export const RAFT_MESSAGE_BYTES = 88;
 /** The offset of `RaftMessage.body`. */
 const BODY = 32;
-const RECORD_BYTES_OFFSET = BODY + 56;
+const RECORD_BYTES_OFFSET = BODY + 48;
 const RAFT_MESSAGES_MAX = 65_536; // per frame
 const MESSAGES_OFFSET = 32;
 
@@ -324,18 +325,18 @@ function writeMessage(view: DataView, offset: number, { group, message: m, recor
     case 'append':
     case 'heartbeat':
     case 'snapshot':
-      writePair(view, body, m.session, m.round);
-      writePair(view, body + 16, m.commit, m.compactionLimit);
-      if (m.type !== 'heartbeat') writePair(view, body + 32, m.index, m.logTerm);
-      if (m.type === 'append') writePair(view, body + 48, m.last, recordBytes);
+      writeI64(view, body, m.session);
+      writePair(view, body + 8, m.commit, m.compactionLimit);
+      if (m.type !== 'heartbeat') writePair(view, body + 24, m.index, m.logTerm);
+      if (m.type === 'append') writePair(view, body + 40, m.last, recordBytes);
       break;
     case 'appendReply':
     case 'heartbeatReply':
-      writePair(view, body, m.session, m.round);
+      writeI64(view, body, m.session);
       if (m.type === 'appendReply' && !m.granted) {
-        writePair(view, body + 16, HEALTH.indexOf(m.health), m.prevIndex);
-        writePair(view, body + 32, m.hintIndex, m.hintTerm);
-      } else writePair(view, body + 16, HEALTH.indexOf(m.health), m.index);
+        writePair(view, body + 8, HEALTH.indexOf(m.health), m.prevIndex);
+        writePair(view, body + 24, m.hintIndex, m.hintTerm);
+      } else writePair(view, body + 8, HEALTH.indexOf(m.health), m.index);
       break;
     case 'preVote':
     case 'vote':
@@ -405,30 +406,28 @@ function readMessageFields(head: Uint8Array, offset: number, entries: LogEntry[]
     case TYPE.heartbeat:
     case TYPE.snapshot: {
       const session = readU64(head, body);
-      const round = readU64(head, body + 8);
-      const commit = readU64(head, body + 16);
-      const compactionLimit = readU64(head, body + 24);
-      if (tag === TYPE.heartbeat) return { type: 'heartbeat', from, to, term, session, commit, compactionLimit, round };
-      const index = readU64(head, body + 32);
-      const logTerm = readU64(head, body + 40);
+      const commit = readU64(head, body + 8);
+      const compactionLimit = readU64(head, body + 16);
+      if (tag === TYPE.heartbeat) return { type: 'heartbeat', from, to, term, session, commit, compactionLimit };
+      const index = readU64(head, body + 24);
+      const logTerm = readU64(head, body + 32);
       if (tag === TYPE.snapshot)
-        return { type: 'snapshot', from, to, term, session, commit, compactionLimit, round, index, logTerm };
-      const last = readU64(head, body + 48);
-      return { type: 'append', from, to, term, session, commit, compactionLimit, round, index, logTerm, entries, last };
+        return { type: 'snapshot', from, to, term, session, commit, compactionLimit, index, logTerm };
+      const last = readU64(head, body + 40);
+      return { type: 'append', from, to, term, session, commit, compactionLimit, index, logTerm, entries, last };
     }
     case TYPE.appendAccepted:
     case TYPE.appendRejected:
     case TYPE.heartbeatReply: {
       const session = readU64(head, body);
-      const round = readU64(head, body + 8);
-      const health = HEALTH[head[body + 16] ?? 0];
+      const health = HEALTH[head[body + 8] ?? 0];
       if (health === undefined) throw malformed('a Raft message has an unknown disk health');
-      const index = readU64(head, body + 24);
-      if (tag === TYPE.heartbeatReply) return { type: 'heartbeatReply', from, to, term, session, index, round, health };
+      const index = readU64(head, body + 16);
+      if (tag === TYPE.heartbeatReply) return { type: 'heartbeatReply', from, to, term, session, index, health };
       if (tag === TYPE.appendAccepted)
-        return { type: 'appendReply', from, to, term, session, granted: true, index, round, health };
-      const conflict = { prevIndex: index, hintIndex: readU64(head, body + 32), hintTerm: readU64(head, body + 40) };
-      return { type: 'appendReply', from, to, term, session, granted: false, ...conflict, round, health };
+        return { type: 'appendReply', from, to, term, session, granted: true, index, health };
+      const conflict = { prevIndex: index, hintIndex: readU64(head, body + 24), hintTerm: readU64(head, body + 32) };
+      return { type: 'appendReply', from, to, term, session, granted: false, ...conflict, health };
     }
     case TYPE.preVote:
     case TYPE.vote: {

@@ -199,7 +199,6 @@ export function replyToStaleTerm(m: Message, term: number): Message | null {
         prevIndex: 0,
         hintIndex: 0,
         hintTerm: 0,
-        round: 0,
         health: 'healthy',
       };
     default:

@@ -37,7 +37,6 @@ export class FollowerState {
   #lastAcked = -1; // The last index acknowledged in this session, or -1 if none.
   #ackPending = false;
   #heartbeatReplyPending = false;
-  #readRound = 0;
 
   constructor(log: RaftLog, id: ReplicaId, term: number, compactionLimit: number) {
     this.#log = log;
@@ -166,19 +165,17 @@ export class FollowerState {
     return this.#heartbeatReplyPending || this.#canAcknowledge();
   }
 
-  /**
-   * Returns the pending reply to the leader, or null. A read round is echoed without waiting for entries to be durable.
-   */
+  /** Returns the pending reply to the leader, or null. A heartbeat is answered without waiting for any write. */
   takeReply(health: Health): AppendReply | HeartbeatReply | null {
     if (!this.hasPendingReply) return null;
     const isAck = this.#canAcknowledge();
-    const [from, to, term, session, round] = [this.#id, this.#leader, this.#term, this.#session, this.#readRound];
+    const [from, to, term, session] = [this.#id, this.#leader, this.#term, this.#session];
     const index = this.#ackIndex();
     this.#heartbeatReplyPending = false;
-    if (!isAck) return { type: 'heartbeatReply', from, to, term, session, index, round, health };
+    if (!isAck) return { type: 'heartbeatReply', from, to, term, session, index, health };
     this.#ackPending = this.#log.durable < this.#matchIndex;
     this.#lastAcked = index;
-    return { type: 'appendReply', from, to, term, session, granted: true, index, round, health };
+    return { type: 'appendReply', from, to, term, session, granted: true, index, health };
   }
 
   #dispatch(m: LeaderMessage, health: Health): AppendReply | null {
@@ -189,13 +186,11 @@ export class FollowerState {
   }
 
   /**
-   * Resets the session and read round that replies echo, after the connection to the leader broke. Both numbers
-   * otherwise only grow, so without a reset, one forged message with too high a number would make the leader discard
-   * every reply until the next term.
+   * Resets the session that replies echo, after the connection to the leader broke. It otherwise only grows, so without
+   * a reset, one forged message with too high a number would make the leader discard every reply until the next term.
    */
   #resetSession(): void {
     this.#session = 0;
-    this.#readRound = 0;
     this.#lastAcked = -1;
   }
 
@@ -234,7 +229,6 @@ export class FollowerState {
     this.#matchIndex = Math.max(this.#matchIndex, m.last);
     log.commitTo(Math.min(m.commit, this.#matchIndex));
     this.#ackPending = true;
-    this.#recordReadRound(m);
     return null;
   }
 
@@ -250,7 +244,6 @@ export class FollowerState {
   /** Returns true if the snapshot must be installed. Otherwise the log already covers it, and it is acknowledged. */
   #onSnapshot(m: SnapshotMessage): boolean {
     this.#recordLeader(m);
-    this.#recordReadRound(m);
     const log = this.#log;
     if (m.index > log.commit && !log.matchesTerm(m.index, m.logTerm)) {
       invariant(
@@ -272,7 +265,6 @@ export class FollowerState {
     this.#recordLeader(m);
     this.#log.commitTo(Math.min(m.commit, this.#matchIndex));
     this.#heartbeatReplyPending = true;
-    this.#readRound = Math.max(this.#readRound, m.round);
   }
 
   /**
@@ -281,12 +273,6 @@ export class FollowerState {
    */
   #canAcknowledge(): boolean {
     return this.#ackPending && (this.#log.durable >= this.#matchIndex || this.#ackIndex() > this.#lastAcked);
-  }
-
-  /** Schedules an immediate reply if `m` carries a new read round. */
-  #recordReadRound(m: LeaderMessage): void {
-    this.#heartbeatReplyPending ||= m.round > this.#readRound;
-    this.#readRound = Math.max(this.#readRound, m.round);
   }
 
   #recordLeader(m: LeaderMessage): void {
@@ -325,7 +311,6 @@ export class FollowerState {
       prevIndex: m.index,
       hintIndex,
       hintTerm: this.#log.termAt(hintIndex),
-      round: Math.max(this.#readRound, m.round),
       health,
     };
   }

@@ -1,7 +1,7 @@
 // The Raft core: the protocol of one replica as a deterministic state machine.
 //
 // Inputs are method calls on RaftNode, such as step(), tick(), propose(), readIndex() and onDurable(). The output is
-// one Ready per event-loop turn, and the same inputs in the same order always produce the same Ready. The core has no
+// one Ready per event-loop turn, apart from read rounds, and the same inputs always produce the same output. The core has no
 // clock, randomness, promises or logging, and never sees entry payloads or encoded messages. It imports nothing from
 // other directories; logic that needs a timer belongs in ts/multiraft.
 //
@@ -13,7 +13,7 @@
 // - hard-state.ts: the term and vote, and their durability.
 // - raft-log.ts: the log, as the index, term and size of each entry.
 // - candidate.ts: the election timer and vote counting.
-// - leader.ts: commit, reads, configuration changes and messages to followers.
+// - leader.ts: commit, configuration changes and messages to followers.
 // - progress.ts: the leader's view of each follower.
 // - catch-up-limiter.ts: the rate limit for a lagging follower that the quorum does not need.
 // - follower.ts: validating and handling the leader's messages.
@@ -36,6 +36,7 @@ export type {
   LeaderMessage,
   LogEntry,
   Message,
+  ReadRoundMessage,
   ReplicaId,
   SnapshotMessage,
   TimeoutNow,
@@ -45,4 +46,5 @@ export type {
 export { type ConfState, HEALTH } from './messages.js';
 export type { ProgressState, ProgressStatus } from './progress.js';
 export { RaftNode } from './raft-node.js';
-export type { PersistMarker, ProposeResult, ReadState, Ready, Role, SnapshotPosition } from './ready.js';
+export { heartbeatOf, type ReadResult } from './read-only.js';
+export type { PersistMarker, ProposeResult, Ready, Role, SnapshotPosition } from './ready.js';

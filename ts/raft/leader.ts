@@ -16,7 +16,7 @@ import {
 } from './messages.js';
 import { type Progress, type ProgressStatus, ProgressTracker } from './progress.js';
 import type { RaftLog } from './raft-log.js';
-import type { ReadIndexQueue } from './read-only.js';
+import { type ReadResult, ReadRounds } from './read-only.js';
 import type { ProposeResult, SnapshotPosition } from './ready.js';
 import { LeadershipTransfer } from './transfer.js';
 
@@ -33,13 +33,13 @@ export type ConfChangeRejection = 'pending' | 'behind' | 'no-quorum';
  * The state of a leader for one term: follower progress, commit, reads and leadership transfer.
  *
  * Handling an input only updates state. Messages are built by `sendMessages`, which runs once per Ready. All proposals
- * of one event-loop turn therefore share an append, and every message carries the latest commit index and read round.
+ * of one event-loop turn therefore share an append, and every message carries the latest commit index.
  */
 export class LeaderState {
   readonly term: number;
+  readonly reads: ReadRounds;
   readonly #config: RaftConfig;
   readonly #log: RaftLog;
-  readonly #reads: ReadIndexQueue;
   readonly #catchUpLimiter: CatchUpLimiter;
   readonly #checkQuorum: CheckQuorumTimer;
   readonly #transfer: LeadershipTransfer;
@@ -51,7 +51,7 @@ export class LeaderState {
   #confUncommitted: boolean; // True while the latest configuration is uncommitted.
 
   /** The log must not yet contain an entry of `term`. */
-  constructor(config: RaftConfig, log: RaftLog, reads: ReadIndexQueue, term: number, compactionLimit: number) {
+  constructor(config: RaftConfig, log: RaftLog, term: number, compactionLimit: number, onReadResult: (result: ReadResult) => void) {
     invariant(
       log.lastTerm < term,
       'a new leader must have no entries of its term: last term, term',
@@ -68,9 +68,9 @@ export class LeaderState {
     this.term = term;
     this.#config = config;
     this.#log = log;
-    this.#reads = reads;
     this.#compactionLimit = compactionLimit;
     this.#followers = new ProgressTracker(config, log);
+    this.reads = new ReadRounds(config.id, term, log, this.#followers, onReadResult);
     this.#catchUpLimiter = new CatchUpLimiter(config, log, this.#followers);
     this.#confUncommitted = log.confs.index > log.commit;
     this.#checkQuorum = new CheckQuorumTimer(config.electionTicks);
@@ -222,6 +222,7 @@ export class LeaderState {
     const index = this.#log.append(this.term, bytes, conf);
     this.#confUncommitted = true;
     this.#followers.syncWithConfiguration();
+    this.reads.askAllVoters();
     this.onLogChanged();
     return index;
   }
@@ -240,22 +241,15 @@ export class LeaderState {
 
   /** Whether an entry or a read is waiting for a quorum. */
   get awaitsQuorum(): boolean {
-    return this.#log.commit < this.#log.last || this.#reads.hasPendingRound;
-  }
-
-  /** Called when a read is waiting for the next ReadIndex round. */
-  onReadRequested(): void {
-    this.#mayHaveMessages = true;
+    return this.#log.commit < this.#log.last || this.reads.oldestOpenRound !== undefined;
   }
 
   /** Returns a description of how the reply violates the protocol, or undefined if it does not. */
   validateReply(m: AppendReply | HeartbeatReply): string | undefined {
-    const { session, round, from } = m;
+    const { session, from } = m;
     const { lastSession } = this.#followers;
     if (session > lastSession) return `the reply has session ${session}, but the latest session is ${lastSession}`;
     if (this.#followers.get(from)?.session !== session) return undefined; // `onReply` ignores a reply from a stale session.
-    if (round > this.#reads.round)
-      return `the reply has read round ${round}, but the latest round is ${this.#reads.round}`;
     const index = m.type === 'appendReply' && !m.granted ? m.prevIndex : m.index;
     return index > this.#log.last ? `the reply has index ${index}, but the log ends at ${this.#log.last}` : undefined;
   }
@@ -266,10 +260,6 @@ export class LeaderState {
     this.#mayHaveMessages = true;
     follower.markActive();
     this.#followers.updateHealth(follower, m.health);
-    if (m.round > follower.ackedRound) {
-      follower.ackedRound = m.round;
-      this.#confirmReads();
-    }
     if (m.type === 'heartbeatReply') {
       this.#onAcknowledged(follower, m.index);
       follower.onHeartbeatReply();
@@ -351,6 +341,7 @@ export class LeaderState {
     const follower = this.#followers.get(id);
     if (follower?.state === 'replicate') follower.becomeProbe();
     if (id === this.#transfer.transferee) this.#transfer.abort();
+    this.reads.resend();
     this.#mayHaveMessages = true;
   }
 
@@ -364,6 +355,7 @@ export class LeaderState {
     if (this.#followers.get(id) === undefined) return;
     if (id === this.#transfer.transferee) this.#transfer.abort();
     this.#followers.resetProgress(id);
+    this.reads.askAllVoters();
     this.#mayHaveMessages = true;
   }
 
@@ -373,6 +365,7 @@ export class LeaderState {
     if (this.#heartbeatElapsed >= this.#config.heartbeatTicks) {
       this.#heartbeatElapsed = 0;
       for (const follower of this.#followers) follower.heartbeatDue = true;
+      this.reads.resend();
       this.#mayHaveMessages = true;
     }
     if (this.#catchUpLimiter.tick()) this.#mayHaveMessages = true;
@@ -387,13 +380,9 @@ export class LeaderState {
     return result === 'won';
   }
 
-  /** Sends each follower its pending entries, commit index and read round, and the transferee its `timeoutNow`. */
+  /** Sends each follower its pending entries and the commit index, and the transferee its `timeoutNow`. */
   sendMessages(send: (m: Message) => void): void {
     this.#mayHaveMessages = false;
-    if (this.#reads.hasQueued && this.hasCommittedInTerm) {
-      this.#reads.startRound(this.#log.commit);
-      this.#confirmReads();
-    }
     for (const follower of this.#followers) {
       if (this.#sendTo(follower, send)) this.#snapshotRequests.push(follower.id);
     }
@@ -416,20 +405,6 @@ export class LeaderState {
         follower.becomeSnapshot();
     }
     if (advanced) this.#maybeCommit();
-  }
-
-  // SAFETY: linearizable reads use ReadIndex instead of log entries (Raft thesis, §6.4).
-  // Claim:   a read's index is at least that of every entry that was committed before the read was requested.
-  // Why:     the read index is the commit index at the start of the round, which is after the request. It covers the
-  //          entries that earlier leaders committed, because an entry of this term is committed. No later leader can
-  //          have committed anything before the round started, because a quorum was still in this term when it echoed
-  //          the round.
-  // Assumes: round numbers are never reused. A reply counts only within its term and session. A follower replies in its
-  //          current term, and only once that term is durable (`ReadyMessages.sendWhenDurable`).
-  // Tested:  transcripts/read-new-leader.txt, read-without-quorum.txt, read-reordered.txt; reads.test.ts.
-  #confirmReads(): void {
-    const round = this.#log.confs.current.quorumValue(this.#ackedRoundOf);
-    this.#reads.confirm(round);
   }
 
   // SAFETY: the leader sends entries before its own write completes (Raft thesis, §10.2.1), and never commits an entry
@@ -465,9 +440,6 @@ export class LeaderState {
   readonly #matchOf = (id: ReplicaId): number =>
     id === this.#config.id ? this.#log.durable : (this.#followers.get(id)?.match ?? 0);
 
-  readonly #ackedRoundOf = (id: ReplicaId): number =>
-    id === this.#config.id ? this.#reads.round : (this.#followers.get(id)?.ackedRound ?? 0);
-
   // ---- Messages to followers
 
   /** Sends all messages that are due for the follower. Returns true if a snapshot should now be requested for it. */
@@ -482,8 +454,7 @@ export class LeaderState {
       if (bytesMax === 0) break;
       send(this.#buildAppend(follower, bytesMax));
     }
-    const needsRound = this.#reads.round > follower.sentRound;
-    if (follower.heartbeatDue || needsRound || follower.needsCommitUpdate(log.commit)) {
+    if (follower.heartbeatDue || follower.needsCommitUpdate(log.commit)) {
       if (follower.heartbeatDue) follower.onHeartbeatSent();
       send(this.#buildHeartbeat(follower));
     }
@@ -497,7 +468,7 @@ export class LeaderState {
     const bytes = this.#log.bytesBetween(index, last);
     this.#catchUpLimiter.onSent(follower, index, bytes);
     follower.onAppendSent(last, bytes);
-    const { from, to, term, session, commit, compactionLimit, round } = this.#buildHeartbeat(follower);
+    const { from, to, term, session, commit, compactionLimit } = this.#buildHeartbeat(follower);
     return {
       type: 'append',
       from,
@@ -506,7 +477,6 @@ export class LeaderState {
       session,
       commit,
       compactionLimit,
-      round,
       index,
       logTerm,
       entries: [],
@@ -515,22 +485,17 @@ export class LeaderState {
   }
 
   #buildSnapshot(follower: Progress, snapshot: SnapshotPosition): SnapshotMessage {
-    const { from, to, term, session, commit, compactionLimit, round } = this.#buildHeartbeat(follower);
+    const { from, to, term, session, commit, compactionLimit } = this.#buildHeartbeat(follower);
     const { index, term: logTerm } = snapshot;
-    return { type: 'snapshot', from, to, term, session, commit, compactionLimit, round, index, logTerm };
+    return { type: 'snapshot', from, to, term, session, commit, compactionLimit, index, logTerm };
   }
 
-  /**
-   * Builds a heartbeat, whose fields the other messages reuse, and records its commit index and ReadIndex round as
-   * sent.
-   */
+  /** Builds a heartbeat, whose fields the other messages reuse, and records its commit index as sent. */
   #buildHeartbeat(follower: Progress): Heartbeat {
     const { commit } = this.#log;
-    const { round } = this.#reads;
     const { id: to, session } = follower;
     follower.onCommitSent(commit);
-    follower.sentRound = round;
     const { term, compactionLimit } = this;
-    return { type: 'heartbeat', from: this.#config.id, to, term, session, commit, compactionLimit, round };
+    return { type: 'heartbeat', from: this.#config.id, to, term, session, commit, compactionLimit };
   }
 }

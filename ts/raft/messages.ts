@@ -72,10 +72,6 @@ interface LeaderEnvelope extends Envelope {
   readonly commit: number;
   /** The index up to which the follower may compact its log, because no member needs those entries from it. */
   readonly compactionLimit: number;
-  /**
-   * The latest ReadIndex round. A reply that echoes it confirms leadership for the reads of this and earlier rounds.
-   */
-  readonly round: number;
 }
 
 /**
@@ -117,10 +113,9 @@ export interface TimeoutNow extends Envelope {
   readonly type: 'timeoutNow';
 }
 
-/** The fields that every reply to a leader's message carries. `session` and `round` echo the leader's values. */
+/** The fields that every reply to a leader's message carries. `session` echoes the leader's value. */
 interface FollowerEnvelope extends Envelope {
   readonly session: number;
-  readonly round: number;
   readonly health: Health;
 }
 
@@ -152,6 +147,19 @@ export interface HeartbeatReply extends FollowerEnvelope {
 }
 
 export type Message = VoteRequest | VoteReply | LeaderMessage | TimeoutNow | AppendReply | HeartbeatReply;
+
+/**
+ * A leader's request to confirm its term for a ReadIndex round, or a follower's reply, which echoes all numbers. These
+ * messages depend on no write, so they are not part of a `Ready`.
+ */
+export interface ReadRoundMessage extends Envelope {
+  readonly type: 'readRound' | 'readRoundReply';
+  /** As in an append or a heartbeat. */
+  readonly session: number;
+  readonly commit: number;
+  /** A reply confirms leadership for the reads of this and all earlier rounds. */
+  readonly round: number;
+}
 
 /** The shared empty list, so that an output without items allocates nothing. */
 export const EMPTY: readonly never[] = []; // Not frozen, because V8 iterates over frozen arrays slowly.

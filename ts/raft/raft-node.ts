@@ -12,12 +12,13 @@ import {
   type LeaderMessage,
   type LogEntry,
   type Message,
+  type ReadRoundMessage,
   type ReplicaId,
   type VoteRequest,
 } from './messages.js';
 import type { ProgressStatus } from './progress.js';
 import { RaftLog } from './raft-log.js';
-import { ReadIndexQueue } from './read-only.js';
+import type { ReadResult } from './read-only.js';
 import type { PersistMarker, ProposeResult, Ready, Role, SnapshotPosition } from './ready.js';
 
 /**
@@ -40,7 +41,7 @@ export class RaftNode {
   readonly #candidateState: CandidateState;
   /** Null unless this replica is the leader. */
   #leaderState: LeaderState | null = null;
-  readonly #reads = new ReadIndexQueue();
+  #readResults: ReadResult[] = [];
   readonly #outbox = new ReadyMessages();
   #applyUpTo: number; // The highest `Ready.applyUpTo` so far.
   /** The no-op entry that was appended on winning an election, until a Ready takes it. */
@@ -344,7 +345,6 @@ export class RaftNode {
       this.#hardState.hasUnemittedChange ||
       this.#log.emitted < this.#log.last ||
       this.#applyUpTo < this.#applicableIndex() ||
-      this.#reads.hasResults ||
       this.#followerState.hasPendingInstall(this.#hardState.durable) ||
       (this.#leaderState?.mayHaveMessages ?? this.#followerState.hasPendingReply)
     );
@@ -378,8 +378,6 @@ export class RaftNode {
       sendNow: messages.now,
       sendWhenDurable: messages.whenDurable,
       applyUpTo: this.#applyUpTo,
-      reads: this.#reads.takeConfirmed(),
-      readsLost: this.#reads.takeLost(),
       needSnapshot: this.#leaderState?.takeSnapshotRequests() ?? EMPTY,
       install: this.#followerState.takeInstall(this.#hardState.durable),
     };
@@ -410,6 +408,58 @@ export class RaftNode {
     return noopEntry !== null && this.#log.matchesTerm(noopEntry.index, noopEntry.term) ? noopEntry : null;
   }
 
+  // ---- Linearizable reads (read-only.ts). They need no write, so their messages and results are not part of a Ready.
+
+  /**
+   * Requests the index at which a linearizable read can be served. `takeReadResults` reports it under `context`. A new
+   * leader delays reads until an entry of its term is committed.
+   *
+   * @returns False if this replica is not the leader, in which case no result follows.
+   */
+  readIndex(context: number): boolean {
+    this.#leaderState?.reads.enqueue(context);
+    return this.#leaderState !== null;
+  }
+
+  /** Starts one round for all new reads, and sends the requests that are due. Call it after `readIndex` and each Ready. */
+  sendReadRounds(send: (m: ReadRoundMessage) => void): void {
+    this.#leaderState?.reads.sendRequests(send);
+  }
+
+  /**
+   * Returns whether this replica may echo a leader's request now. If not, the caller steps `heartbeatOf(request)`, which
+   * lets either side learn of a newer term. The leader repeats the request.
+   */
+  mayEcho({ from, term }: ReadRoundMessage): boolean {
+    return term === this.term && this.#hardState.durable && from === this.#leader && this.#role === 'follower';
+  }
+
+  onReadRoundReply(m: ReadRoundMessage): void {
+    this.#leaderState?.reads.onReply(m);
+  }
+
+  /** The oldest round that waits for a quorum. Rounds are numbered from 1 in each term. */
+  get oldestOpenReadRound(): number | undefined {
+    return this.#leaderState?.reads.oldestOpenRound;
+  }
+
+  /** Whether rounds go only to a quorum. The caller then calls `askAllVoters` if one stays open for too long. */
+  get asksOnlyQuorum(): boolean {
+    return this.#leaderState?.reads.asksOnlyQuorum ?? false;
+  }
+
+  askAllVoters(): void {
+    this.#leaderState?.reads.askAllVoters();
+  }
+
+  /** Returns the reads that were confirmed, or have failed, since the last call. */
+  takeReadResults(): readonly ReadResult[] {
+    const results = this.#readResults;
+    if (results.length === 0) return EMPTY;
+    this.#readResults = [];
+    return results;
+  }
+
   // ---- Leader operations, which have no effect on a non-leader
 
   /**
@@ -420,22 +470,6 @@ export class RaftNode {
    */
   propose(bytes: number, exemptBytes = 0): ProposeResult {
     return this.#leaderState?.propose(bytes, exemptBytes) ?? { rejected: 'not-leader' };
-  }
-
-  /**
-   * Requests the index at which a linearizable read can be served. The result appears under `context` in `Ready.reads`,
-   * or in `Ready.readsLost` if leadership is lost first.
-   *
-   * All reads of a turn share one ReadIndex round, and no disk write is needed. A new leader delays reads until an
-   * entry of its term is committed.
-   *
-   * @returns False if this replica is not the leader, in which case no result follows.
-   */
-  readIndex(context: number): boolean {
-    if (this.#leaderState === null) return false;
-    this.#reads.enqueue(context);
-    this.#leaderState.onReadRequested();
-    return true;
   }
 
   /**
@@ -675,7 +709,7 @@ export class RaftNode {
     this.#setRole('leader', this.id);
     const { term, compactionLimit } = this;
     this.#lastLeaderTerm = term;
-    this.#leaderState = new LeaderState(this.#config, this.#log, this.#reads, term, compactionLimit);
+    this.#leaderState = new LeaderState(this.#config, this.#log, term, compactionLimit, (result) => this.#readResults.push(result));
     // Committing a no-op entry of the new term also commits the entries of earlier terms, and allows reads to be served
     // (Raft paper, §5.4.2 and §8).
     const bytes = this.#config.noopEntryBytes;
@@ -687,8 +721,8 @@ export class RaftNode {
     if (this.#leaderState !== null) {
       this.#followerState.raiseCompactionLimit(this.#leaderState.compactionLimit);
       this.#recordTransfer(this.#leaderState);
+      this.#leaderState.reads.abortAll();
       this.#leaderState = null;
-      this.#reads.abortAll();
     }
     this.#role = role;
     this.#leader = leader;

@@ -1,90 +1,158 @@
-import { EMPTY } from './messages.js';
-import type { ReadState } from './ready.js';
+// Linearizable reads with ReadIndex (Raft thesis, §6.4). Reads are confirmed in numbered *rounds*: the leader sends the
+// round's number, and followers echo it. Once a quorum has done so, the round's reads can be served at the commit index
+// from the start of that round.
 
-interface ReadRound {
-  readonly round: number;
+import type { Heartbeat, ReadRoundMessage, ReplicaId } from './messages.js';
+import type { Progress, ProgressTracker } from './progress.js';
+import type { RaftLog } from './raft-log.js';
+
+/** The outcome of a read. `context` is the argument of `RaftNode.readIndex`. */
+export interface ReadResult {
+  readonly context: number;
+  /** The read may be served once this index is applied locally. Undefined if leadership was lost first. */
+  readonly index: number | undefined;
+}
+
+interface Round {
+  readonly number: number;
   readonly index: number;
   readonly contexts: readonly number[];
 }
 
+/** Returns the heartbeat that a request implies. A replica that cannot echo the request handles this instead. */
+export function heartbeatOf({ from, to, term, session, commit }: ReadRoundMessage): Heartbeat {
+  return { type: 'heartbeat', from, to, term, session, commit, compactionLimit: 0 };
+}
+
+// SAFETY: linearizable reads use ReadIndex instead of log entries.
+// Claim:   a read's index is at least that of every entry that was committed before the read was requested.
+// Why:     the read index is the commit index at the start of the round, which is after the request. It covers the
+//          entries that earlier leaders committed, because an entry of this term is committed. No later leader can
+//          have committed anything before the round started, because a quorum was still in this term when it echoed
+//          the round. Which voters are asked affects only how long that takes.
+// Assumes: a term has one leader, which does not resume it after a restart, so no round number is used twice in a term. A
+//          reply counts only within its term and session. A follower echoes only its durable term (`RaftNode.mayEcho`).
+// Tested:  transcripts/read-new-leader.txt, read-without-quorum.txt, read-reordered.txt; reads.test.ts.
 /**
- * The linearizable reads that are waiting for ReadIndex confirmation (Raft thesis, §6.4). Reads are confirmed in
- * numbered rounds: the leader puts the round number into its messages, and followers echo it. Once a quorum has done
- * so, the round's reads can be served at the commit index from the start of that round.
+ * The ReadIndex rounds of a leader in one term.
  *
- * All reads of one event-loop turn share a round. Round numbers are not reused, even in later terms, so a delayed reply
- * cannot confirm a newer round. Each read is identified by a `context`, a number that the caller chooses.
+ * A round goes only to the followers that completed the quorum when a round last went to all voters. `askAllVoters` ends
+ * that choice. The caller uses it when a round takes too long, and the leader whenever the choice may be outdated.
  */
-export class ReadIndexQueue {
-  #round = 0;
+export class ReadRounds {
+  readonly #id: ReplicaId;
+  readonly #term: number;
+  readonly #log: RaftLog;
+  readonly #followers: ProgressTracker;
+  readonly #onResult: (result: ReadResult) => void;
+  /** The contexts of the reads that wait for a round to start. */
   #queued: number[] = [];
-  #pendingRounds: ReadRound[] = []; // Oldest first.
-  #confirmed: ReadState[] = [];
-  #lost: number[] = [];
+  /** The rounds that wait for a quorum, oldest first. */
+  readonly #open: Round[] = [];
+  #latestRound = 0;
+  /** The followers that get new rounds. After `askAllVoters`, the first round that starts chooses them again. */
+  #recipients:
+    | { readonly kind: 'quorum'; readonly followers: readonly Progress[] }
+    | { readonly kind: 'allVoters'; readonly firstRound: number } = { kind: 'allVoters', firstRound: 1 };
+  #mayHaveRequests = false;
 
-  /** The latest round number. Every append, heartbeat and snapshot message carries it. */
-  get round(): number {
-    return this.#round;
+  constructor(
+    id: ReplicaId,
+    term: number,
+    log: RaftLog,
+    followers: ProgressTracker,
+    onResult: (result: ReadResult) => void,
+  ) {
+    this.#id = id;
+    this.#term = term;
+    this.#log = log;
+    this.#followers = followers;
+    this.#onResult = onResult;
   }
 
-  /** Whether any reads are waiting for a round to start. */
-  get hasQueued(): boolean {
-    return this.#queued.length > 0;
+  /** The oldest round that waits for a quorum. */
+  get oldestOpenRound(): number | undefined {
+    return this.#open[0]?.number;
   }
 
-  /** Whether a round is waiting for a quorum. */
-  get hasPendingRound(): boolean {
-    return this.#pendingRounds.length > 0;
-  }
-
-  /** Whether there are confirmed or lost reads for the next Ready. */
-  get hasResults(): boolean {
-    return this.#confirmed.length > 0 || this.#lost.length > 0;
+  /** Whether some voters may not have been sent the open rounds. */
+  get asksOnlyQuorum(): boolean {
+    return this.#recipients.kind === 'quorum';
   }
 
   enqueue(context: number): void {
     this.#queued.push(context);
   }
 
-  /** Starts a round for all queued reads, with `index` as their read index. */
-  startRound(index: number): void {
-    if (this.#queued.length === 0) return;
-    this.#round += 1;
-    this.#pendingRounds.push({ round: this.#round, index, contexts: this.#queued });
-    this.#queued = [];
-  }
-
-  /** Records that a quorum has echoed `round`, which also confirms all earlier rounds. */
-  confirm(round: number): void {
-    let count = 0;
-    for (const pending of this.#pendingRounds) {
-      if (pending.round > round) break;
-      for (const context of pending.contexts) this.#confirmed.push({ context, index: pending.index });
-      count += 1;
+  /** Starts one round for all queued reads, and sends the latest round to each recipient that lacks it. */
+  sendRequests(send: (m: ReadRoundMessage) => void): void {
+    const { commit } = this.#log;
+    if (this.#queued.length > 0 && this.#log.termAt(commit) === this.#term) this.#startRound(commit);
+    if (!this.#mayHaveRequests) return;
+    this.#mayHaveRequests = false;
+    // A sole voter needs no reply, and a new configuration may need fewer than have arrived.
+    this.#confirm();
+    if (this.#open.length === 0) return;
+    const [from, term, round] = [this.#id, this.#term, this.#latestRound];
+    for (const follower of this.#recipients.kind === 'quorum' ? this.#recipients.followers : this.#otherVoters) {
+      if (follower.sentRound >= round) continue;
+      follower.sentRound = round;
+      send({ type: 'readRound', from, to: follower.id, term, session: follower.session, commit, round });
     }
-    if (count > 0) this.#pendingRounds.splice(0, count);
   }
 
-  /** Marks all unconfirmed reads as lost. Called when the replica stops being the leader. */
-  abortAll(): void {
-    for (const pending of this.#pendingRounds) this.#lost.push(...pending.contexts);
-    this.#lost.push(...this.#queued);
-    // Confirmed reads remain valid, because this replica was the leader when the quorum confirmed them.
-    this.#pendingRounds = [];
+  #startRound(index: number): void {
+    this.#latestRound += 1;
+    this.#open.push({ number: this.#latestRound, index, contexts: this.#queued });
     this.#queued = [];
+    this.#mayHaveRequests = true;
   }
 
-  takeConfirmed(): readonly ReadState[] {
-    if (this.#confirmed.length === 0) return EMPTY;
-    const confirmed = this.#confirmed;
-    this.#confirmed = [];
-    return confirmed;
+  /** Ignores a reply from another term or session, from a non-member, or to a round that has not started. */
+  onReply({ from, term, session, round }: ReadRoundMessage): void {
+    const follower = this.#followers.get(from);
+    if (term !== this.#term || follower?.session !== session) return;
+    if (round <= follower.ackedRound || round > this.#latestRound) return;
+    follower.ackedRound = round;
+    this.#confirm();
   }
 
-  takeLost(): readonly number[] {
-    if (this.#lost.length === 0) return EMPTY;
-    const lost = this.#lost;
-    this.#lost = [];
-    return lost;
+  /** Makes the open rounds, and the next one, go to all voters. */
+  askAllVoters(): void {
+    if (this.#recipients.kind === 'quorum') this.#recipients = { kind: 'allVoters', firstRound: this.#latestRound + 1 };
+    this.#mayHaveRequests = true;
   }
+
+  /** Like `askAllVoters`, and repeats the requests that have no reply, because they may be lost. */
+  resend(): void {
+    for (const follower of this.#followers) follower.sentRound = follower.ackedRound;
+    this.askAllVoters();
+  }
+
+  /** Fails all unconfirmed reads. Confirmed ones remain valid, because this replica led when the quorum replied. */
+  abortAll(): void {
+    const contexts = [...this.#open.splice(0).flatMap((round) => round.contexts), ...this.#queued.splice(0)];
+    for (const context of contexts) this.#onResult({ context, index: undefined });
+  }
+
+  #confirm(): void {
+    const conf = this.#log.confs.current;
+    const confirmed = conf.quorumValue(this.#ackedRoundOf);
+    for (let round = this.#open[0]; round !== undefined && round.number <= confirmed; round = this.#open[0]) {
+      this.#open.shift();
+      for (const context of round.contexts) this.#onResult({ context, index: round.index });
+      // Only a round that went to all voters at once shows which of them are fastest.
+      if (this.#recipients.kind === 'allVoters' && round.number >= this.#recipients.firstRound && !conf.isJoint) {
+        const followers = this.#otherVoters.filter(({ ackedRound }) => ackedRound >= confirmed);
+        this.#recipients = { kind: 'quorum', followers };
+      }
+    }
+  }
+
+  get #otherVoters(): readonly Progress[] {
+    return this.#log.confs.current.allVoters.flatMap((id) => this.#followers.get(id) ?? []);
+  }
+
+  readonly #ackedRoundOf = (id: ReplicaId): number =>
+    id === this.#id ? this.#latestRound : (this.#followers.get(id)?.ackedRound ?? 0);
 }

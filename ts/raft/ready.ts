@@ -16,12 +16,6 @@ export interface PersistMarker {
   readonly lastTerm: number;
 }
 
-/** A confirmed read, which may be served once `index` is applied locally. `context` is the argument of `readIndex`. */
-export interface ReadState {
-  readonly context: number;
-  readonly index: number;
-}
-
 /** The index and term of the last entry that a snapshot covers. */
 export interface SnapshotPosition {
   readonly index: number;
@@ -50,9 +44,6 @@ export interface Ready {
   readonly sendWhenDurable: readonly Message[];
   /** The index up to which entries are committed and locally durable, and may be applied. Never decreases. */
   readonly applyUpTo: number;
-  readonly reads: readonly ReadState[];
-  /** The contexts of reads that failed because leadership was lost. */
-  readonly readsLost: readonly number[];
   /**
    * Followers that need a snapshot. For each one, the caller must call `offerSnapshot` once the follower's node has
    * received a snapshot, or else `onSnapshotFailed`. A follower is not listed again until then, or until

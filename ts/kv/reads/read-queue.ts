@@ -29,7 +29,7 @@ const ROUNDS_MAX = 64;
 /** The most request bytes of one round whose keys are compared with the unapplied writes. Further reads wait. */
 const COMPARED_READ_BYTES_MAX = 64 * 1024;
 
-interface ReadQueueDeps extends NodeDeps<'cluster' | 'bufferPool' | 'log' | 'stateMachine' | 'counters'> {
+interface ReadQueueDeps extends NodeDeps<'cluster' | 'turns' | 'bufferPool' | 'log' | 'stateMachine' | 'counters'> {
   readonly executor: ReadExecutor;
   readonly client: InternalClient;
   readonly readPool: Pool;
@@ -51,7 +51,7 @@ interface ReadQueueDeps extends NodeDeps<'cluster' | 'bufferPool' | 'log' | 'sta
  * SAFETY: linearizable reads.
  * Claim:   a read sees every write that was acknowledged before the read was sent.
  * Why:     the reads of one turn share a ReadIndex request, which is issued after all of them have arrived. The Raft
- *          core returns an index once a quorum has confirmed this leader after the request (raft/leader.ts). The reads
+ *          core returns an index once a quorum has confirmed this leader after the request (raft/read-only.ts). The reads
  *          run when that index has been applied, not merely handed to the apply thread. If leadership is lost in
  *          between, the result would still be correct. The read is rejected anyway, so that the argument does not
  *          depend on a later leader (see etcd-io/etcd#20418 for a bug caused by a missing check here).
@@ -214,18 +214,15 @@ export class ReadQueue {
       this.#confirm(round, replica.commitIndex);
       return;
     }
-    if (!replica.readIndex(readId)) {
-      this.#deps.executor.rejectNotLeader(round);
-      return;
-    }
-    this.#deps.counters.readIndexRounds++;
     this.#awaitingReadIndex.add(readId, round);
+    if (replica.readIndex(readId)) this.#deps.counters.readIndexRounds++;
+    else this.onReadAborted(readId);
   }
 
   onReadIndex(readId: number, index: number): void {
     const round = this.#awaitingReadIndex.remove(readId);
     if (round === undefined) return;
-    if (this.#openRound !== null) this.#replica.scheduleData(); // the open round may have been held back by `ROUNDS_MAX`
+    if (this.#openRound !== null) this.#deps.turns.requestDataTurn(); // the open round may have been held back by `ROUNDS_MAX`
     this.#confirm(round, index);
   }
 
@@ -245,7 +242,7 @@ export class ReadQueue {
   onReadAborted(readId: number): void {
     const round = this.#awaitingReadIndex.remove(readId);
     if (round !== undefined) this.#deps.executor.rejectNotLeader(round);
-    if (this.#openRound !== null) this.#replica.scheduleData();
+    if (this.#openRound !== null) this.#deps.turns.requestDataTurn();
   }
 
   onRangeDeletionProposed(index: number): void {
@@ -426,7 +423,7 @@ export class ReadQueue {
 
   #markActive(): void {
     this.#deps.activeReads.add(this);
-    this.#replica.scheduleData();
+    this.#deps.turns.requestDataTurn();
   }
 }
 

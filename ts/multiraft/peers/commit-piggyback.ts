@@ -13,7 +13,6 @@ const NO_MESSAGES: readonly Message[] = [];
 interface FollowerState {
   /** The term and ReadIndex round of the last message sent to this follower. */
   term: number;
-  round: number;
   /** The heartbeat that is being held back. A newer one replaces it. */
   delayed: Heartbeat | null;
 }
@@ -91,7 +90,7 @@ export class CommitPiggyback {
 
   #tryDelay(message: Heartbeat): boolean {
     const follower = this.#followers.get(message.to);
-    if (follower === undefined || follower.term !== message.term || follower.round !== message.round) return false;
+    if (follower === undefined || follower.term !== message.term) return false;
     follower.delayed = message;
     // `lastBatchSize`, the number of groups for which the timer last fired, estimates the number of active groups.
     this.#timer.schedule(
@@ -105,7 +104,7 @@ export class CommitPiggyback {
     if (message.type !== 'append' && message.type !== 'heartbeat') return;
     const follower = this.#followers.get(message.to);
     if (follower === undefined)
-      this.#followers.set(message.to, { term: message.term, round: message.round, delayed: null });
+      this.#followers.set(message.to, { term: message.term, delayed: null });
     else {
       const { delayed } = follower;
       invariant(
@@ -115,7 +114,6 @@ export class CommitPiggyback {
         delayed?.commit,
       );
       follower.term = message.term;
-      follower.round = message.round;
       follower.delayed = null;
     }
   }

@@ -3,14 +3,17 @@ import { type ControlMessage, type CopyConfirmation, decodeControlMessages } fro
 import { META_GROUP } from '../../proto/frame.js';
 import { decodeRaftFrame, type IncomingMessage, PEER_FRAME } from '../../proto/peer-frames.js';
 import type { PeerHello } from '../../proto/peer-hello.js';
+import { decodeReadRounds } from '../../proto/read-round-frames.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import { decodeSnapshotFrame } from '../../proto/snapshot-frames.js';
 import { malformed } from '../../proto/table-reader.js';
 import type { Message } from '../../raft/messages.js';
+import { heartbeatOf } from '../../raft/read-only.js';
 import type { JoinConnection, NetworkHandler } from '../../transport/network.js';
 import type { PeerError, Refusal } from '../../transport/peer-error.js';
 import type { Components } from '../components.js';
 import type { MultiRaftService } from '../dependencies.js';
+import type { EventLoop } from '../event-loop.js';
 import { hasLostPosition } from '../membership/durable-position.js';
 import type { Replica } from '../replica.js';
 import type { QuiesceMessage } from '../shards/quiescence.js';
@@ -24,6 +27,7 @@ export interface LocalNode {
 }
 
 interface PeerEventsOptions extends Components {
+  readonly loop: Pick<EventLoop, 'afterReadRounds'>;
   readonly tickPacer: TickPacer;
   readonly service: MultiRaftService;
 }
@@ -125,6 +129,7 @@ export class PeerEvents implements NetworkHandler {
     quiescence.markAlive(from);
     try {
       if (kind === PEER_FRAME.raft) this.#onRaftFrame(from, head, tail);
+      else if (kind === PEER_FRAME.readRounds) this.#onReadRounds(from, head, tail);
       else if (kind === PEER_FRAME.forwardReply) service.onForward(from, kind, head, tail);
       else if (kind === PEER_FRAME.forwardRequest) {
         scheduler.requestDataTurn(); // an idle node resumes its ticks, which enforce the deadline, only after a turn
@@ -187,6 +192,25 @@ export class PeerEvents implements NetworkHandler {
       this.localNode.fail(error);
       return false;
     }
+  }
+
+  /** A request that cannot be echoed at once takes the path of a heartbeat, with all its checks. */
+  #onReadRounds(from: number, head: Uint8Array, tail: Uint8Array): void {
+    const { admission, loop } = this.#options;
+    let hasReplies = false;
+    for (const { group, message } of decodeReadRounds(head)) {
+      const recipient = this.#recipientOf(from, group, message);
+      const replica = admission.isParticipating ? recipient : undefined;
+      if (message.type === 'readRoundReply') {
+        replica?.onReadRoundReply(message);
+        hasReplies = true;
+      } else if (replica?.tryEcho(message) !== true) {
+        const heartbeat = { group, message: heartbeatOf(message), entries: [], start: 0, end: 0 };
+        if (this.#onRaftMessage(from, heartbeat, tail)) replica?.tryEcho(message);
+        if (this.localNode.isStopped) return;
+      }
+    }
+    loop.afterReadRounds(hasReplies);
   }
 
   /** @throws EraftError `ERAFT_BAD_REQUEST` if the message is not from `node`, or not for this node. */
