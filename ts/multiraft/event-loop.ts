@@ -229,11 +229,10 @@ export class EventLoop {
 
   /** Runs periodically, because a replica that lags may still address a peer after its removal. */
   #forgetRemovedPeers(now: number): void {
-    const { nodeId, admission, peerTable, outbox, quiescence, storeRepair, scheduler } = this.#components;
+    const { nodeId, admission, peerTable, outbox, quiescence, storeRepair } = this.#components;
     this.#nextForgetAt = now + FORGET_INTERVAL_MS;
     const isRemovedPeer = (node: number): boolean => node !== nodeId && isRemoved(admission.membership.conf, node);
     for (const part of [admission, peerTable, outbox, quiescence, storeRepair]) part.forgetNodes(isRemovedPeer);
-    for (const replica of scheduler.all) replica.forgetRemovedMembers();
   }
 
   #onSplitsApplied(children: readonly SplitChild[]): void {

@@ -202,9 +202,9 @@ export class Replica implements ReplicaHandle, AppendSource {
     );
     const proposals = new Proposals(bufferPool);
     const tickMs = times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
-    this.#commitPiggyback = new CommitPiggyback(timers.commitNotice, tickMs, () => scheduler.scheduleDataQuietly(this));
     const initialState = initialRaftState(recovery, confEntries.initialConfs(recovery.lastIndex));
     const raft = new RaftNode(this.#raftConfig(tickMs), initialState);
+    this.#commitPiggyback = new CommitPiggyback(raft, timers.commitNotice, tickMs, () => scheduler.scheduleDataQuietly(this));
     this.damage = new ReplicaDamage({ ...peers, groupId, raft, clock, isDiverged: (id) => confEntries.isDiverged(id) });
     const schedule = () => this.scheduleData();
     const applier = new Applier(storage.stateMachine, groupId, recovery.appliedIndex, limits, schedule, timers.apply);
@@ -237,10 +237,6 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#termGuard = new TermGuard(clock, () => this.#raft.term);
     this.#readRounds = this.#createReadRounds();
     this.#leases = this.#createLeases();
-  }
-
-  forgetRemovedMembers(): void {
-    this.#commitPiggyback.forgetFollowers((id) => !this.latestConf.includes(id));
   }
 
   #createReadRounds(): ReplicaReadRounds {
@@ -929,7 +925,6 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   /** Handles each `Ready` of the Raft core, until there is none left or the WAL's queue is full. */
   processReady(): void {
-    this.#options.outbox.add(this, this.#commitPiggyback.takeDue());
     if (this.#handleAllReadys()) this.lease.advance();
     this.#readRounds.advance();
   }
@@ -951,8 +946,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     }
     this.#blockedReady = null;
     const { outbox, clock } = this.#options;
-    // Heartbeats that carry only a new commit index are held back briefly, in case an append can carry it instead.
-    outbox.add(this, this.#commitPiggyback.filterOutgoing(ready.sendNow));
+    outbox.add(this, ready.sendNow);
     const messages = ready.sendWhenDurable;
     const { persist } = ready;
     if (persist === null && this.#pendingWrites.isEmpty) outbox.add(this, messages);
@@ -988,8 +982,8 @@ export class Replica implements ReplicaHandle, AppendSource {
     const isObserved = this.#appliedObserver !== null && applied < ready.applyUpTo;
     if (isObserved || isNewLeader || this.#splits.hasSplitToApply(applied, ready.applyUpTo)) {
       this.#applier.requestApply();
-      this.#commitPiggyback.flushSoon();
-    }
+      this.#raft.announceCommit();
+    } else this.#commitPiggyback.onReady();
   }
 
   /** Passes committed entries to the state machine. */

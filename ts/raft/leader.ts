@@ -47,6 +47,8 @@ export class LeaderState {
   #compactionLimit: number;
   #snapshotRequests: ReplicaId[] = []; // Followers to list in the next `Ready.needSnapshot`.
   #mayHaveMessages = true;
+  /** A follower that lacks this commit index, and gets no append, is sent a heartbeat with it. */
+  #announcedCommit = 0;
   #heartbeatElapsed = 0;
   #confUncommitted: boolean; // True while the latest configuration is uncommitted.
 
@@ -233,10 +235,23 @@ export class LeaderState {
     return confs.index <= commit && !confs.current.isVoter(this.#config.id);
   }
 
-  /** Called after entries were appended, became durable or were compacted. */
+  /** Called after entries were appended or compacted. */
   onLogChanged(): void {
     this.#mayHaveMessages = true;
     this.#maybeCommit();
+  }
+
+  onLogDurable(): void {
+    this.#maybeCommit();
+  }
+
+  get hasUnannouncedCommit(): boolean {
+    return this.#log.commit > this.#announcedCommit && !this.#followers.isEmpty;
+  }
+
+  announceCommit(): void {
+    this.#announcedCommit = this.#log.commit;
+    for (const follower of this.#followers) this.#mayHaveMessages ||= follower.needsCommitUpdate(this.#announcedCommit);
   }
 
   /** Whether an entry or a read is waiting for a quorum. */
@@ -257,7 +272,6 @@ export class LeaderState {
   onReply(m: AppendReply | HeartbeatReply): void {
     const follower = this.#followers.get(m.from);
     if (follower === undefined || follower.session !== m.session) return; // A non-member, or a stale session.
-    this.#mayHaveMessages = true;
     follower.markActive();
     this.#followers.updateHealth(follower, m.health);
     if (m.type === 'heartbeatReply') {
@@ -269,6 +283,13 @@ export class LeaderState {
     } else {
       follower.onAppendRejected(m.prevIndex, this.#log.findConflictByTerm(m.hintIndex, m.hintTerm));
     }
+    this.#mayHaveMessages ||= !this.#needsNothing(follower) || this.#transfer.transferee !== 0;
+  }
+
+  /** Returns whether the follower has been sent everything, as the slower one has when it acknowledges an entry. */
+  #needsNothing(follower: Progress): boolean {
+    if (follower.state !== 'replicate' || follower.lossSuspected) return false;
+    return follower.next > this.#log.last && !follower.needsCommitUpdate(this.#announcedCommit);
   }
 
   /** Returns the index up to which a follower has acknowledged all entries. */
@@ -454,7 +475,7 @@ export class LeaderState {
       if (bytesMax === 0) break;
       send(this.#buildAppend(follower, bytesMax));
     }
-    if (follower.heartbeatDue || follower.needsCommitUpdate(log.commit)) {
+    if (follower.heartbeatDue || follower.needsCommitUpdate(this.#announcedCommit)) {
       if (follower.heartbeatDue) follower.onHeartbeatSent();
       send(this.#buildHeartbeat(follower));
     }

@@ -424,6 +424,10 @@ export class ProgressTracker {
     return this.#byId.get(id);
   }
 
+  get isEmpty(): boolean {
+    return this.#all.length === 0;
+  }
+
   [Symbol.iterator](): Iterator<Progress> {
     return this.#all.values();
   }

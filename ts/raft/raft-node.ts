@@ -308,7 +308,7 @@ export class RaftNode {
     // A notification from an older term can be ignored (safety rule 3): entering a term causes another write, whose
     // notification covers the whole log.
     if (marker.term !== this.term) return;
-    if (this.#log.markDurable(marker.lastIndex, marker.lastTerm, marker.epoch)) this.#leaderState?.onLogChanged();
+    if (this.#log.markDurable(marker.lastIndex, marker.lastTerm, marker.epoch)) this.#leaderState?.onLogDurable();
     if (this.#hardState.markDurable(marker.vote) && this.#role === 'candidate') this.#countVote(this.id, true);
   }
 
@@ -495,6 +495,19 @@ export class RaftNode {
   proposeConf(bytes: number, conf: RaftConfiguration): ProposeResult {
     if (this.#leaderState === null || this.#leaderState.sentTimeoutNow) return { rejected: 'not-leader' };
     return { index: this.#leaderState.proposeConf(bytes, conf) };
+  }
+
+  /** Whether the commit index has advanced since the last `announceCommit`. */
+  get hasUnannouncedCommit(): boolean {
+    return this.#leaderState?.hasUnannouncedCommit ?? false;
+  }
+
+  /**
+   * Sends the commit index to the followers that no other message brings it to. Until this is called, they learn it only
+   * from the next append or periodic heartbeat.
+   */
+  announceCommit(): void {
+    this.#leaderState?.announceCommit();
   }
 
   /** Whether this replica is the leader and has an entry or a read that is waiting for a quorum. */
