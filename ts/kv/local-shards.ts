@@ -13,9 +13,9 @@ import type { PendingRequest } from './pending-request.js';
 import { currentLogTime, isReadableSynchronously } from './reads/local-reads.js';
 import type { ReadExecutor } from './reads/read-executor.js';
 import type { ReadQueue } from './reads/read-queue.js';
-import type { ReadBarrier } from './reads/read-round.js';
+import { copyFrame, type ReadBarrier, summaryIfRow } from './reads/read-rows.js';
 import type { ScanHandler } from './reads/scan-handler.js';
-import { isEmbedded } from './requester.js';
+import { isEmbedded, type Requester } from './requester.js';
 import type { LeaderDispatcher } from './routing/leader-dispatcher.js';
 import type { LocalShard } from './shard.js';
 import type { ResultDispatcher } from './write-pipeline.js';
@@ -62,6 +62,20 @@ export class LocalShards {
       shard.enableRetryIfBlocked(frame, pending);
       shard.writes.propose(frame, pending);
     } else shard.transactions.handleWrite(kind, frame, pending);
+  }
+
+  /** Takes a plain point read as a row (read-rows.ts) if this node can serve it. Otherwise it goes to `read`. */
+  tryAddReadRow(frame: Uint8Array, group: number, requester: Requester, deadline: number, mustNotForward: boolean): boolean {
+    const { shards, dispatcher } = this.#deps;
+    const shard = shards.get(group);
+    if (shard === undefined || !shard.replica.isEstablishedLeader || !dispatcher.servesAtOnce(shard.replica)) return false;
+    const summary = summaryIfRow(frame);
+    if (summary === undefined) return false;
+    // Under a lease, most reads need no round.
+    shard.replica.lease.request();
+    if (shard.replica.lease.isHeld) return false;
+    const fairShare = requester.caller?.fairShare;
+    return shard.reads.tryAddRow({ frame: copyFrame(frame), summary, requester, group, fairShare, deadline, mustNotForward });
   }
 
   read(frame: Uint8Array, pending: PendingRequest): void {
@@ -164,9 +178,12 @@ export class LocalShards {
     return this.#serveReads();
   }
 
+  /** Returns true if reads wait for an apply. They then need a turn, which also finds out whether it is slow. */
   serveReadsBetweenTurns(): boolean {
     this.#deps.readExecutor.startTurn();
-    return this.#serveReads();
+    let needsTurn = this.#serveReads();
+    for (const reads of this.activeReads) needsTurn ||= reads.awaitsApply;
+    return needsTurn;
   }
 
   #serveReads(): boolean {
@@ -178,6 +195,10 @@ export class LocalShards {
     }
     this.#deps.readExecutor.serve();
     return applyRequested;
+  }
+
+  convertWaitingRows(): void {
+    for (const reads of this.activeReads) reads.convertWaitingRows();
   }
 
   /** Drops the reads that have timed out or whose client has disconnected, and retries those that are parked. */

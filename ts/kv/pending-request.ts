@@ -6,7 +6,7 @@ import { Pool } from '../base/pool.js';
 import { encodeError } from '../proto/connection-frames.js';
 import { FRAME } from '../proto/frame.js';
 import type { FairShare } from './auth/quota.js';
-import type { Requester, ResponseSink } from './requester.js';
+import { type Requester, type ResponseSink, sinkOf } from './requester.js';
 
 /** The estimated memory of a pending request besides its frame: its objects, list entries and callbacks. */
 export const REQUEST_OVERHEAD_BYTES = 512;
@@ -94,12 +94,8 @@ export class PendingRequest {
     return true;
   }
 
-  /**
-   * The connection on which the response is sent, and to which backpressure applies. A requester has a separate `sink`
-   * only if it shares its connection with others.
-   */
   get sink(): ResponseSink {
-    return this.requester.sink ?? this.requester;
+    return sinkOf(this.requester);
   }
 
   /** True if the requester expects a response soon, which is not the case for a watch. */
@@ -257,7 +253,7 @@ export function requestPool(bytes: number, requestsMax = Number.POSITIVE_INFINIT
  * A Redis request can be larger than a small pool. It then counts as just over half of the pool, which so admits one
  * such request at a time, even while it is never empty.
  */
-function costIn(pool: Pool, frameBytes: number): number {
+export function costIn(pool: Pool, frameBytes: number): number {
   const bytes = Math.min(frameBytes, Math.max(LIMITS.batchBytesMax, Math.ceil(pool.capacity / 2)));
   return Math.max(bytes + REQUEST_OVERHEAD_BYTES, pool.itemMin);
 }

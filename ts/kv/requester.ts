@@ -36,6 +36,11 @@ export interface ResponseSink {
   readonly sendCapacity?: SendCapacity | undefined;
 }
 
+/** Returns the connection on which a response is sent, and to which backpressure applies. */
+export function sinkOf(requester: Requester): ResponseSink {
+  return requester.sink ?? requester;
+}
+
 /** Identifies who holds a shared resource: a user that has a fair share, over all its connections, or else a requester. */
 export function holderOf(requester: Requester): object {
   return requester.caller?.fairShare ?? requester;

@@ -39,7 +39,7 @@ import { decodeConsistencyRequest, encodeConsistencyReply } from '../proto/consi
 import type { BackupStatus } from '../proto/continuous-backup.js';
 import type { LoadReport } from '../proto/control-messages.js';
 import { type CostBudgets, effectiveCostBudgets } from '../proto/cost-budgets.js';
-import { FRAME, frameBody, META_GROUP } from '../proto/frame.js';
+import { FRAME, frameBody, META_GROUP, readFrameHeader } from '../proto/frame.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
 import type { StopSafety } from '../proto/replication.js';
 import { encodeShardMap, type ShardMap } from '../proto/shard-map.js';
@@ -88,8 +88,9 @@ import { CachedReads } from './reads/cached-reads.js';
 import { LeasedReads } from './reads/leased-reads.js';
 import { ReadExecutor } from './reads/read-executor.js';
 import { ReadQueue } from './reads/read-queue.js';
-import type { ReadBarrier } from './reads/read-round.js';
+import type { QueuedRow } from './reads/read-round.js';
 import { ReadRoutePublisher } from './reads/read-routes.js';
+import type { ReadBarrier } from './reads/read-rows.js';
 import type { ReadSnapshotTracker } from './reads/read-snapshots.js';
 import { RevisionWaits } from './reads/revision-waits.js';
 import { ScanHandler } from './reads/scan-handler.js';
@@ -218,7 +219,9 @@ export class KvService implements MultiRaftService {
     const leaders = new LeaderTracker({ cluster, network, clock, counters });
     const forwarder = new Forwarder({ cluster, turns, network, clock, random, limits, pools, counters });
     const onCancel = (requester: Requester, requestId: number): void => this.#dispatcher.recall(requester, requestId);
-    const router = new Router({ cluster, clock, counters, leaders, forwarder, onRequest, onCancel, fail });
+    const tryAddReadRow: LocalShards['tryAddReadRow'] = (frame, group, from, deadline, mustNotForward) =>
+      this.#localShards.tryAddReadRow(frame, group, from, deadline, mustNotForward);
+    const router = new Router({ cluster, clock, counters, leaders, forwarder, onRequest, onCancel, tryAddReadRow, fail });
     const client = new InternalClient(router);
     const { leaderWaits: leaderWaitPool, parkedReads: parkedPool } = pools;
     const dispatcher = new LeaderDispatcher({ cluster, turns, network, router, forwarder, leaders, leaderWaitPool });
@@ -671,6 +674,7 @@ export class KvService implements MultiRaftService {
   }
 
   onTick(now: number): void {
+    this.#localShards.convertWaitingRows();
     for (const ticker of this.#tickers) ticker.tick(now);
     const { wallClocks } = this.#deps;
     if (wallClocks.hasJumped) for (const { expiry } of this.#shards.values()) expiry.onWallClockJump();
@@ -787,6 +791,12 @@ export class KvService implements MultiRaftService {
     });
     const expiry = new KeyExpiry({ tags, stateMachine, clock, counters, client }, replica);
     const revisionWaits = new RevisionWaits({ cluster, stateMachine, client }, replica, parkedReads);
+    const toRequest = ({ frame, requester, deadline, mustNotForward }: QueuedRow): PendingRequest => {
+      const pending = this.#router.createPending(requester, readFrameHeader(frame), deadline);
+      pending.mustNotForward = mustNotForward;
+      if (transactions.isActive) blockedRequests.enableRetryIfBlocked(frame, pending);
+      return pending;
+    };
     const reads = new ReadQueue(
       {
         cluster,
@@ -798,6 +808,7 @@ export class KvService implements MultiRaftService {
         counters,
         executor,
         readPool,
+        toRequest,
         activeReads,
         revisionWaits,
         leasedReads: new LeasedReads(replica, storage.leases, this.#router),

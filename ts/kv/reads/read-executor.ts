@@ -9,9 +9,10 @@ import { BATCH_HEADER_BYTES } from '../../storage/index.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { ResponseSink } from '../requester.js';
-import { checkLocalReadsAllowed, currentLogTime } from './local-reads.js';
+import { checkLocalReadsAllowed, currentLogTime, isReadableSynchronously } from './local-reads.js';
 import { canAccept, type ParkedRead, ParkedReads } from './parked.js';
-import { type PendingScan, paddedReadBytes, READ_BYTES_PER_MS, ReadRound } from './read-round.js';
+import { type PendingScan, type QueuedRow, ReadRound } from './read-round.js';
+import { paddedReadBytes, READ_BYTES_PER_MS, RowReader, TURN_BYTES } from './read-rows.js';
 
 const OUTPUT_BUFFER_BYTES = 256 * 1024;
 const OUTPUT_RETAINED_BYTES_MAX = 8 * 1024 * 1024;
@@ -21,8 +22,6 @@ const OUTPUT_RETAINED_BYTES_MAX = 8 * 1024 * 1024;
  */
 const OUTPUT_START_OFFSET = FRAME_HEADER_BYTES - BATCH_HEADER_BYTES;
 
-/** The budget of response bytes per turn. Further reads wait for the next turn, so that other work is not starved. */
-const TURN_BYTES = 4 * 1024 * 1024;
 /**
  * The per-turn budget for unparked reads. They are usually large, and are served after the other reads. The budget is
  * separate, so that those cannot starve them.
@@ -59,6 +58,7 @@ type ReadExecutorDeps = NodeDeps<'cluster' | 'turns' | 'tags' | 'bufferPool' | '
  */
 export class ReadExecutor {
   readonly #deps: ReadExecutorDeps;
+  readonly #rowReader: RowReader<QueuedRow>;
   readonly #parked = new ParkedReads();
   readonly #parkedPool: Pool;
   /** Scans are served round-robin by sink, so that one client's scans cannot starve another's. */
@@ -83,6 +83,8 @@ export class ReadExecutor {
   #deferredRounds: ReadRound[] = [];
   /** The unparked read that was most recently passed to the read threads. */
   #lastAsyncUnparked: PendingRequest | undefined;
+  /** True if the previous turn's budget did not suffice for its rounds. */
+  #hasBacklog = false;
   #turnBytesLeft = TURN_BYTES;
   #unparkedTurnBytesLeft = UNPARKED_TURN_BYTES;
   #output = new Uint8Array(OUTPUT_BUFFER_BYTES);
@@ -91,6 +93,13 @@ export class ReadExecutor {
   constructor(deps: ReadExecutorDeps, parkedPool: Pool) {
     this.#deps = deps;
     this.#parkedPool = parkedPool;
+    this.#rowReader = new RowReader({
+      clock: deps.clock,
+      readBatches(group, batches, out, barrier) {
+        const output = deps.stateMachine.readDirect(group, batches, out, barrier?.index, barrier?.dueCutoff);
+        return output.kind === 'written' ? output.bytes : 0;
+      },
+    });
   }
 
   /** Queues a round whose reads may now be executed. */
@@ -98,7 +107,20 @@ export class ReadExecutor {
     this.#readyRounds.push(round);
   }
 
+  /** Serves the rows of a round whose index is applied. Returns those that must become requests. */
+  serveRows(round: ReadRound, rows: QueuedRow[]): QueuedRow[] {
+    const { replica, readIndex: index, dueCutoff } = round;
+    const isReadable = isReadableSynchronously(replica) && checkLocalReadsAllowed(this.#deps.cluster) === null;
+    // Reads that are left from an earlier turn go first.
+    if (round.isInvalid || !isReadable || this.#hasBacklog) return rows;
+    const logTime = currentLogTime(replica);
+    const served = this.#rowReader.serve(replica.groupId, rows, logTime, { index, dueCutoff, logTime }, this.#turnBytesLeft);
+    this.#turnBytesLeft -= served.spentBytes;
+    return served.triedCount === rows.length ? served.missed : served.missed.concat(rows.slice(served.triedCount));
+  }
+
   startTurn(): void {
+    this.#hasBacklog = this.#readyRounds.length > 0;
     this.#turnBytesLeft = TURN_BYTES;
     this.#unparkedTurnBytesLeft = UNPARKED_TURN_BYTES;
   }

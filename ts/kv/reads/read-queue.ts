@@ -3,21 +3,22 @@ import { invariant } from '../../base/invariant.js';
 import { NumberMap } from '../../base/number-map.js';
 import type { Pool } from '../../base/pool.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
-import { frameBody } from '../../proto/frame.js';
+import { FRAME_HEADER_BYTES, frameBody } from '../../proto/frame.js';
 import { decodeReadKeys, type ReadSummary } from '../../proto/read-batch.js';
-import { readsUndeclaredKeys } from '../../proto/redis-reads.js';
+import { readsUndeclaredKeys, setRedisLogTime } from '../../proto/redis-reads.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { KeyExpiry } from '../expiry.js';
 import type { InternalClient } from '../internal-client.js';
 import type { NodeDeps } from '../node-deps.js';
-import type { PendingRequest } from '../pending-request.js';
+import { costIn, type PendingRequest } from '../pending-request.js';
 import type { LoadMeter } from '../split/load-meter.js';
 import type { LeasedReads } from './leased-reads.js';
 import { checkLocalReadsAllowed, currentLogTime } from './local-reads.js';
 import { ReadsAwaitingExpiry } from './overdue-reads.js';
 import type { ReadExecutor } from './read-executor.js';
-import { type PendingScan, type ReadBarrier, ReadRound } from './read-round.js';
+import { type PendingScan, type QueuedRow, ReadRound } from './read-round.js';
+import type { ReadBarrier } from './read-rows.js';
 import { type RevisionWaits, readKeyCoverage, scanKeyCoverage } from './revision-waits.js';
 import { UnappliedWrites } from './unapplied-writes.js';
 
@@ -33,6 +34,8 @@ interface ReadQueueDeps extends NodeDeps<'cluster' | 'turns' | 'bufferPool' | 'l
   readonly executor: ReadExecutor;
   readonly client: InternalClient;
   readonly readPool: Pool;
+  /** Creates the request for a row that has to wait. */
+  readonly toRequest: (row: QueuedRow) => PendingRequest;
   /** The queues that the node processes in every turn, until they are idle. */
   readonly activeReads: Set<ReadQueue>;
   /** The stale reads that wait for their minimum revision to be applied. */
@@ -80,13 +83,64 @@ export class ReadQueue {
   /** True if no read is queued or waiting. */
   get isIdle(): boolean {
     const hasOpenRound = this.#openRound !== null || this.#openStaleRound !== null;
-    const isWaiting = this.#awaitsApply || !this.#overdue.isEmpty || !this.#deps.revisionWaits.isEmpty;
+    const isWaiting = this.awaitsApply || !this.#overdue.isEmpty || !this.#deps.revisionWaits.isEmpty;
     return !hasOpenRound && this.#awaitingReadIndex.size === 0 && !isWaiting;
   }
 
   /** True if a linearizable read waits for committed entries to be applied. */
-  get #awaitsApply(): boolean {
+  get awaitsApply(): boolean {
     return this.#confirmed.length > 0 || this.#deps.leasedReads.isWaiting;
+  }
+
+  /** Adds a row to this turn's round. Returns false if the pool is full. The replica must be an established leader. */
+  tryAddRow(row: QueuedRow): boolean {
+    const { readPool, counters, meter } = this.#deps;
+    const { frame, summary } = row;
+    const cost = this.#costOf(row);
+    if (!readPool.admits(cost, row)) return false;
+    readPool.adjust(cost, row, 1);
+    meter.onRead(frameBody(frame), summary.keyCount);
+    counters.reads++;
+    counters.readKeys += summary.keyCount;
+    const round = this.#linearizableRound();
+    round.keyCount += summary.keyCount;
+    if (round.rows.push(row) === 1) this.#markActive();
+    return true;
+  }
+
+  #costOf({ frame }: QueuedRow): number {
+    return costIn(this.#deps.readPool, frame.length - FRAME_HEADER_BYTES);
+  }
+
+  /** Removes the rows from a round, and from the pool. */
+  #takeRows(round: ReadRound): QueuedRow[] {
+    const { rows } = round;
+    round.rows = [];
+    for (const row of rows) this.#deps.readPool.adjust(-this.#costOf(row), row, -1);
+    return rows;
+  }
+
+  /** Makes requests of a round's rows. They stay in that round, which has started after they arrived, or has yet to. */
+  #convertRows(round: ReadRound, rows = this.#takeRows(round)): ReadRound {
+    const { toRequest, readPool, expiry } = this.#deps;
+    for (const row of rows) {
+      const pending = toRequest(row);
+      const body = frameBody(row.frame);
+      if (row.summary.hasRedisCommands) setRedisLogTime(body, currentLogTime(this.#replica));
+      pending.charge(readPool, body.length);
+      this.#addLinearizableRead(round, body, pending, round === this.#openRound ? expiry.dueCutoff : round.dueCutoff);
+    }
+    return round;
+  }
+
+  /** Turns the waiting rows into requests, whose deadlines are then enforced. Called once per tick. */
+  convertWaitingRows(): void {
+    for (const round of this.#rounds) this.#convertRows(round);
+  }
+
+  get #rounds(): ReadRound[] {
+    const unconfirmed = this.#awaitingReadIndex.entries().map(([, round]) => round);
+    return [...unconfirmed, ...this.#confirmed, this.#openRound, this.#openStaleRound].filter((round) => round !== null);
   }
 
   /**
@@ -120,8 +174,11 @@ export class ReadQueue {
     if (linearizable) this.#deps.meter.onRead(body, keyCount);
     this.#deps.counters.reads++;
     this.#deps.counters.readKeys += keyCount;
-    if (linearizable) this.#addLinearizableRead(body, keyCount, pending);
-    else if (this.#hasApplied(minRevision)) this.#addToRound(this.#staleRound(), body, pending);
+    if (linearizable) {
+      const round = this.#linearizableRound();
+      round.keyCount += keyCount;
+      this.#addLinearizableRead(round, body, pending, this.#deps.expiry.dueCutoff);
+    } else if (this.#hasApplied(minRevision)) this.#addToRound(this.#staleRound(), body, pending);
     else {
       const copy = copySlice(body, 0, body.length);
       // A split may move the keys to another shard while the read waits.
@@ -168,11 +225,8 @@ export class ReadQueue {
     this.#markActive();
   }
 
-  #addLinearizableRead(body: Uint8Array, keyCount: number, pending: PendingRequest): void {
-    const round = this.#linearizableRound();
-    round.keyCount += keyCount;
+  #addLinearizableRead(round: ReadRound, body: Uint8Array, pending: PendingRequest, dueCutoff?: number): void {
     this.#addToRound(round, body, pending);
-    const { dueCutoff } = this.#deps.expiry;
     if (dueCutoff === undefined) return;
     const copy = copySlice(body, 0, body.length);
     const resume = (): void => {
@@ -209,6 +263,7 @@ export class ReadQueue {
     const readId = this.#nextReadId++;
     round.term = replica.term;
     round.readIndex = replica.commitIndex;
+    if (round.rows.length > 0) round.dueCutoff = this.#deps.expiry.dueCutoff;
     if (this.#deps.leasedReads.confirmsCommitIndex()) {
       this.#deps.counters.leaseReads += round.keyCount;
       this.#confirm(round, replica.commitIndex);
@@ -241,7 +296,7 @@ export class ReadQueue {
 
   onReadAborted(readId: number): void {
     const round = this.#awaitingReadIndex.remove(readId);
-    if (round !== undefined) this.#deps.executor.rejectNotLeader(round);
+    if (round !== undefined) this.#deps.executor.rejectNotLeader(this.#convertRows(round));
     if (this.#openRound !== null) this.#deps.turns.requestDataTurn();
   }
 
@@ -267,6 +322,7 @@ export class ReadQueue {
    */
   serve(): boolean {
     const replica = this.#replica;
+    const { executor } = this.#deps;
     this.#deps.leasedReads.resumeReady();
     this.#serveStale();
     if (!replica.damage.canApply) this.#stopWaitingForApply();
@@ -275,12 +331,13 @@ export class ReadQueue {
     for (let round = this.#confirmed[0]; round !== undefined; round = this.#confirmed[0]) {
       if (round.readIndex > replica.appliedIndex && !round.isInvalid) break;
       this.#confirmed.shift();
-      this.#deps.executor.add(round);
+      if (round.rows.length > 0) this.#convertRows(round, executor.serveRows(round, this.#takeRows(round)));
+      if (round.hasRequests) executor.add(round);
     }
     if (this.#confirmed.length > 0 && this.#isApplySlow) this.#serveUnaffectedReads();
     // Applying early causes many small RocksDB writes, so do it only if a read waits for an entry that is already in
     // the log.
-    if (!this.#awaitsApply && this.#deps.revisionWaits.lowestAwaited > replica.lastRevision) return false;
+    if (!this.awaitsApply && this.#deps.revisionWaits.lowestAwaited > replica.lastRevision) return false;
     if (!replica.hasEntriesToApply) return false;
     replica.applyNow();
     return true;
@@ -299,6 +356,7 @@ export class ReadQueue {
     const { damage, conf, confIndex, appliedIndex } = this.#replica;
     const lastObservableIndex = damage.state.kind === 'stopped' ? damage.state.lastObservableIndex : undefined;
     for (const round of this.#confirmed.splice(0)) {
+      this.#convertRows(round);
       if (lastObservableIndex !== undefined && conf.members.size === 1)
         round.readIndex = Math.max(lastObservableIndex, confIndex);
       if (round.readIndex <= appliedIndex) this.#confirmed.push(round);
@@ -328,7 +386,7 @@ export class ReadQueue {
     const writes = this.#unappliedWrites;
     if (!writes.extendTo(commitIndex)) return;
     this.#confirmed = this.#confirmed
-      .map((round) => (round.isExamined ? round : this.#serveUnaffectedReadsOf(round, writes)))
+      .map((round) => (round.isExamined ? round : this.#serveUnaffectedReadsOf(this.#convertRows(round), writes)))
       .filter(({ reads, scans }) => reads.length + scans.length > 0);
   }
 
@@ -362,10 +420,8 @@ export class ReadQueue {
 
   /** Fails all queued reads. */
   failAll(makeError: (inDoubt: boolean) => EraftError): void {
-    const unconfirmed = this.#awaitingReadIndex.entries().map(([, round]) => round);
-    const rounds = [...unconfirmed, ...this.#confirmed, this.#openRound, this.#openStaleRound];
     const fail = (pending: PendingRequest): void => pending.fail(makeError(/* inDoubt */ false));
-    for (const round of rounds) if (round !== null) this.#deps.executor.failRound(round, fail);
+    for (const round of this.#rounds) this.#deps.executor.failRound(this.#convertRows(round), fail);
     this.#deps.revisionWaits.failAll(() => makeError(/* inDoubt */ false));
     this.#deps.leasedReads.failAll(fail);
     this.#overdue.failAll(fail);

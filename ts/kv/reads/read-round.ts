@@ -1,8 +1,10 @@
+import type { Holder } from '../../base/pool.js';
 import { type BufferPool, Slab } from '../../multiraft/log/staging.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { putU32, u32At } from '../../proto/integers.js';
 import { BATCH_HEADER_BYTES } from '../../storage/index.js';
 import type { PendingRequest } from '../pending-request.js';
+import { paddedReadBytes, type ReadRow } from './read-rows.js';
 
 /** A request for a page of keys, or a watch's request for a page of recent changes. `body` is the encoded request. */
 export interface PendingScan {
@@ -15,14 +17,12 @@ export interface PendingScan {
   readonly onSnapshotMissing: (() => boolean) | null;
 }
 
-/** Lets another thread serve the linearizable reads that it received before it asked for the barrier. */
-export interface ReadBarrier {
-  /** The read index, which the replica has applied. */
-  readonly index: number;
-  /** A read of a key that expires by this log time must be sent as a request (overdue-reads.ts). */
-  readonly dueCutoff: number | undefined;
-  /** The log time from which remaining TTLs are computed. */
-  readonly logTime: number;
+/** A row on the node's own thread, with what it needs to be charged to a pool, and to become a request. */
+export interface QueuedRow extends ReadRow, Holder {
+  readonly group: number;
+  /** The same as in `PendingRequest`. */
+  readonly deadline: number;
+  readonly mustNotForward: boolean;
 }
 
 /**
@@ -39,6 +39,10 @@ export class ReadRound {
   readonly slab: Slab;
   readonly reads: PendingRequest[] = [];
   readonly scans: PendingScan[] = [];
+  /** `ReadQueue` serves these, or turns them into `reads`, before it passes the round to the executor. */
+  rows: QueuedRow[] = [];
+  /** `KeyExpiry.dueCutoff` when the round started, for its rows. */
+  dueCutoff: number | undefined;
   /** Each is called once: with the read index when it is applied, or with undefined if the round fails. */
   readonly barriers: ((index: number | undefined) => void)[] = [];
   /** The Raft term in which this replica must still be the leader, or zero for stale reads. */
@@ -68,6 +72,10 @@ export class ReadRound {
     );
   }
 
+  get hasRequests(): boolean {
+    return this.reads.length + this.scans.length + this.barriers.length > 0;
+  }
+
   endBarriers(index: number | undefined): void {
     if (this.barriers.length > 0) for (const end of this.barriers.splice(0)) end(index);
   }
@@ -93,14 +101,3 @@ export class ReadRound {
     }
   }
 }
-
-/** Returns the space that a read with a body of `bodyBytes` occupies in a slab. */
-export function paddedReadBytes(bodyBytes: number): number {
-  return BATCH_HEADER_BYTES + Math.ceil(bodyBytes / 8) * 8;
-}
-
-/**
- * The bytes of a turn's budget that one millisecond in the storage engine uses up. A Redis command can do much work for
- * a short reply, and a read that misses has no reply that could report its work.
- */
-export const READ_BYTES_PER_MS = 512 * 1024;

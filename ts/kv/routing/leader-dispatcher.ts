@@ -61,6 +61,11 @@ export class LeaderDispatcher {
     return false;
   }
 
+  /** Returns whether `serveOrForward` would let this leader serve any request now. */
+  servesAtOnce(leader: ReplicaView): boolean {
+    return leader.transferee === 0 && !leader.isQuarantined && !this.#queues.has(leader);
+  }
+
   /** Forwards, queues or rejects a request that this node cannot serve. By default, it follows the shard map. */
   forward(frame: Uint8Array, pending: PendingRequest, route: Route = pending.group): void {
     if (pending.mustNotForward && !this.#mayForwardAgain(pending, route)) pending.rejectNotLeader();

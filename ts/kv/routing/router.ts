@@ -44,6 +44,8 @@ interface RouterDeps extends NodeDeps<'cluster' | 'clock' | 'counters'> {
   readonly onRequest: FrameHandler;
   /** Receives the `cancelWatch` frames of this node's listeners, which also cancel writes that wait for a leader. */
   readonly onCancel: (requester: Requester, requestId: number) => void;
+  /** Offers a read to `LocalShards` before a `PendingRequest` is created for it. */
+  readonly tryAddReadRow: (frame: Uint8Array, group: number, from: Requester, deadline: number, mustNotForward: boolean) => boolean;
   /** Stops the node, because an assertion has failed in a handler. */
   readonly fail: (error: InvariantError) => void;
 }
@@ -103,7 +105,7 @@ export class Router implements Rejector {
   /** Passes a peer's request on to node `to`, which that peer cannot reach, and returns the response. */
   #relay(frame: Uint8Array, requester: Requester, to: ReplicaId, deadlineMs: number | undefined): void {
     const { forwarder, cluster } = this.#deps;
-    const pending = this.#createPending(requester, readFrameHeader(frame), deadlineMs);
+    const pending = this.createPending(requester, readFrameHeader(frame), this.#deadlineIn(deadlineMs));
     pending.mustNotForward = true;
     // The body is not decoded here, so any administrative request counts as a change whose outcome can be unknown.
     pending.isAdminChange = CLUSTER_FRAME_KINDS.has(pending.kind);
@@ -114,7 +116,7 @@ export class Router implements Rejector {
 
   /** Sends a request of this node to a peer. Returns false if the peer is unreachable. */
   sendToPeer(frame: Uint8Array, requester: Requester, to: ReplicaId, timeoutMs: number): boolean {
-    return this.#deps.forwarder.forward(frame, this.#createPending(requester, readFrameHeader(frame), timeoutMs), to);
+    return this.#deps.forwarder.forward(frame, this.createPending(requester, readFrameHeader(frame), this.#deadlineIn(timeoutMs)), to);
   }
 
   /** Passes a request that has been accepted to its handler. */
@@ -151,10 +153,14 @@ export class Router implements Rejector {
    * Tested:  test/unit/scenarios/shards/stale-shard-map.test.ts
    */
   rejectIfStaleRoute(frame: Uint8Array, pending: PendingRequest): boolean {
-    if (!this.#deps.cluster.shardMap.hasSplit(pending.group, readNeighbor(frame))) return false;
+    if (!this.#hasStaleRoute(frame, pending.group)) return false;
     const message = `shard ${pending.group} has been split. Refresh the shard map`;
     pending.reject(new EraftError('ERAFT_WRONG_SHARD', message));
     return true;
+  }
+
+  #hasStaleRoute(frame: Uint8Array, group: number): boolean {
+    return this.#deps.cluster.shardMap.hasSplit(group, readNeighbor(frame));
   }
 
   countRejection(code: ErrorCode): void {
@@ -213,7 +219,10 @@ export class Router implements Rejector {
       if (from.isShared) this.#deps.onCancel(from, header.request);
       return;
     }
-    const pending = this.#createPending(from, header, deadlineMs);
+    const deadline = this.#deadlineIn(deadlineMs);
+    const mayBeRow = header.kind === FRAME.read && !this.isClosed && !this.#hasStaleRoute(frame, header.group);
+    if (mayBeRow && this.#deps.tryAddReadRow(frame, header.group, from, deadline, mustNotForward)) return;
+    const pending = this.createPending(from, header, deadline);
     pending.mustNotForward = mustNotForward;
     try {
       if (from.forwardId === undefined) this.#deps.onRequest(frame, pending);
@@ -224,13 +233,13 @@ export class Router implements Rejector {
     this.route(frame, pending);
   }
 
-  #createPending(
-    requester: Requester,
-    { kind, group, request }: FrameHeader,
-    deadlineMs: number | undefined,
-  ): PendingRequest {
-    const timeoutMs = Math.min(deadlineMs ?? DEADLINE_MS_DEFAULT, DEADLINE_MS_MAX);
-    const pending = new PendingRequest(this, requester, kind, group, request, this.#deps.clock.now() + timeoutMs);
+  #deadlineIn(timeoutMs: number | undefined): number {
+    return this.#deps.clock.now() + Math.min(timeoutMs ?? DEADLINE_MS_DEFAULT, DEADLINE_MS_MAX);
+  }
+
+  /** Creates a request that fails at `deadline`, or when the node stops. */
+  createPending(requester: Requester, { kind, group, request }: FrameHeader, deadline: number): PendingRequest {
+    const pending = new PendingRequest(this, requester, kind, group, request, deadline);
     this.#deadlines.add(pending);
     if (pending.isWatch) this.#watches.add(pending);
     return pending;

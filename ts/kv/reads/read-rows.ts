@@ -1,0 +1,171 @@
+// Most reads are small, linearizable point reads whose keys are in memory. Such a read is only a *row* of its batch. It
+// becomes a `PendingRequest` if it has to wait: for the disk, a lock, an expiry, its client or a slow quorum. The node's own
+// thread (read-queue.ts) and listener threads (ts/server/threads/direct-read-queue.ts) both serve rows with this code.
+
+import type { Clock } from '../../base/clock.js';
+import { KiB, MiB } from '../../base/limits.js';
+import { SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
+import { FRAME, FRAME_HEADER_BYTES, frameBody, readRequestId, writeFrameHeader } from '../../proto/frame.js';
+import { putU32, putU64, u32At } from '../../proto/integers.js';
+import { decodeReadSummary, type ReadSummary } from '../../proto/read-batch.js';
+import { hasOverdueRedisKey, redisLogTimeOffset } from '../../proto/redis-reads.js';
+import { setLogTime } from '../../proto/response-log-time.js';
+import { BATCH_HEADER_BYTES } from '../../storage/index.js';
+import { type Requester, sinkOf } from '../requester.js';
+
+const FRAME_BYTES_MAX = 64 * KiB;
+const CALL_READS_MAX = 256;
+const OUTPUT_BYTES = 256 * KiB;
+/** Leaves room to replace the prefix of the first result with the longer header of its frame. */
+const OUTPUT_START = FRAME_HEADER_BYTES - BATCH_HEADER_BYTES;
+
+/** The budget of response bytes per turn. Further reads wait for the next turn, so that other work is not starved. */
+export const TURN_BYTES = 4 * MiB;
+/**
+ * The bytes of a turn's budget that one millisecond in the storage engine uses up. A Redis command can do much work for
+ * a short reply, and a read that misses has no reply that could report its work.
+ */
+export const READ_BYTES_PER_MS = 512 * KiB;
+
+export interface ReadRow {
+  /** The row's own copy of the request. */
+  readonly frame: Uint8Array;
+  readonly summary: ReadSummary;
+  readonly requester: Requester;
+}
+
+/** The conditions under which the reads that arrived before a ReadIndex round may be served. */
+export interface ReadBarrier {
+  /** The read index, which the replica has applied. */
+  readonly index: number;
+  /** A read of a key that expires by this log time must be sent as a request (overdue-reads.ts). */
+  readonly dueCutoff: number | undefined;
+  /** The log time from which remaining TTLs are computed. */
+  readonly logTime: number;
+}
+
+/** Returns the summary of a frame that can be a row, and otherwise undefined. */
+export function summaryIfRow(frame: Uint8Array): ReadSummary | undefined {
+  if (frame[0] !== FRAME.read || frame.length > FRAME_BYTES_MAX) return undefined;
+  try {
+    const body = frameBody(frame);
+    const summary = decodeReadSummary(body);
+    if (summary.hasRedisCommands) redisLogTimeOffset(body); // throws if the commands are truncated
+    return summary.linearizable && summary.snapshotId === undefined ? summary : undefined;
+  } catch {
+    return undefined; // As a request, it is rejected with the reason.
+  }
+}
+
+/** Uses Node's buffer pool, because a separate allocation would cost more than the rest of a read. */
+export function copyFrame(frame: Uint8Array): Uint8Array {
+  const copy = Buffer.allocUnsafe(frame.length);
+  copy.set(frame);
+  return copy;
+}
+
+/** Returns the space that a read with a body of `bodyBytes` occupies in the storage engine's input or output. */
+export function paddedReadBytes(bodyBytes: number): number {
+  return BATCH_HEADER_BYTES + Math.ceil(bodyBytes / 8) * 8;
+}
+
+export interface RowReaderDeps<Row> {
+  readonly clock: Clock;
+  /** See `KvStateMachine.readDirect`. Returns the number of bytes in `out`, or zero if the first batch cannot be read. */
+  readonly readBatches: (group: number, batches: Uint8Array, out: Uint8Array, barrier: ReadBarrier | undefined) => number;
+  /** Called just before a row receives its response. */
+  readonly onServed?: (group: number, row: Row, isLeased: boolean) => void;
+}
+
+export interface RowsServed<Row> {
+  /** The rows that cannot be served from memory now. */
+  readonly missed: Row[];
+  /** The number of rows that were tried. The others exceeded the budget. */
+  readonly triedCount: number;
+  readonly spentBytes: number;
+}
+
+/** Serves rows from the storage engine's memory. Up to `CALL_READS_MAX` of them cross the native boundary together. */
+export class RowReader<Row extends ReadRow> {
+  readonly #deps: RowReaderDeps<Row>;
+  readonly #input = new Uint8Array(2 * FRAME_BYTES_MAX);
+  readonly #output = new Uint8Array(OUTPUT_START + OUTPUT_BYTES);
+  readonly #results = this.#output.subarray(OUTPUT_START);
+
+  constructor(deps: RowReaderDeps<Row>) {
+    this.#deps = deps;
+  }
+
+  /**
+   * The engine writes one result for each of the first reads of a call: its length, which is zero for a miss, and its
+   * body. It writes nothing if it cannot serve the first. Each response's frame header is written over the end of the
+   * previous result, which `reply` has copied by then.
+   *
+   * @param barrier - Undefined if only the group's lease may cover the reads.
+   */
+  serve(
+    group: number,
+    rows: readonly Row[],
+    logTime: number,
+    barrier: ReadBarrier | undefined,
+    budgetBytes: number,
+  ): RowsServed<Row> {
+    const { readBatches, onServed, clock } = this.#deps;
+    const output = this.#output;
+    const missed: Row[] = [];
+    let [next, spentBytes] = [0, 0];
+    while (next < rows.length && spentBytes < budgetBytes) {
+      const input = this.#packInput(rows, next, logTime);
+      const startedAt = clock.now();
+      const written = input.length === 0 ? 0 : readBatches(group, input, this.#results, barrier);
+      spentBytes += (clock.now() - startedAt) * READ_BYTES_PER_MS;
+      if (written === 0) missed.push(rows[next++] as Row);
+      for (let offset = OUTPUT_START; offset < OUTPUT_START + written; ) {
+        const [row, length] = [rows[next++] as Row, u32At(output, offset)];
+        const start = offset + BATCH_HEADER_BYTES;
+        const response = output.subarray(start - FRAME_HEADER_BYTES, start + length);
+        offset += paddedReadBytes(length);
+        if (length === 0 || mustWait(row, response)) missed.push(row);
+        else {
+          onServed?.(group, row, /* isLeased */ barrier === undefined);
+          respond(group, row, response, logTime);
+        }
+      }
+      // A miss may have read as much as fits before it gave up.
+      spentBytes += written === 0 && input.length > 0 ? OUTPUT_BYTES : written;
+    }
+    return { missed, triedCount: next, spentBytes };
+  }
+
+  /** Encodes some rows from `first` on for the storage engine. Stops before one whose client cannot accept a response. */
+  #packInput(rows: readonly Row[], first: number, logTime: number): Uint8Array {
+    const input = this.#input;
+    let end = 0;
+    for (let i = first; i < rows.length && i < first + CALL_READS_MAX; i++) {
+      const { frame, summary, requester } = rows[i] as Row;
+      const body = frameBody(frame);
+      if (end + paddedReadBytes(body.length) > input.length || !requester.alive) break;
+      if (sinkOf(requester).sendCapacity === 'none') break;
+      putU32(input, end, body.length);
+      input.set(body, end + BATCH_HEADER_BYTES);
+      // Only the copy changes, so that the frame stays as it was validated.
+      if (summary.hasRedisCommands)
+        putU64(input, end + BATCH_HEADER_BYTES + redisLogTimeOffset(body), Math.floor(logTime));
+      end += paddedReadBytes(body.length);
+    }
+    return input.subarray(0, end);
+  }
+}
+
+/** Returns whether the read must wait, for its client or for the expiry of a key. */
+function mustWait({ summary, requester }: ReadRow, response: Uint8Array): boolean {
+  const { sendCapacity = 'any' } = sinkOf(requester);
+  const fits = sendCapacity === 'any' || (sendCapacity === 'small' && response.length <= SMALL_RESPONSE_BYTES);
+  return !fits || (summary.hasRedisCommands && hasOverdueRedisKey(frameBody(response)));
+}
+
+function respond(group: number, { frame, requester }: ReadRow, response: Uint8Array, logTime: number): void {
+  writeFrameHeader(response, 0, FRAME.readReply, group, readRequestId(frame), /* deadlineMs */ 0);
+  setLogTime(response, logTime);
+  if (requester.alive) requester.reply(response);
+}
