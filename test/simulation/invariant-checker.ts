@@ -3,7 +3,9 @@
 // group, which also stores the cluster's metadata. Each shard split adds a child group. A node's `tracker` holds the
 // simulator's view of its replicas.
 import { META_GROUP } from '../../ts/proto/frame.js';
-import { decodeRaftFrame, type IncomingMessage, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
+import { decodeRaftFrame, type IncomingMessage, PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
+import { decodeReadRounds, type GroupReadRound } from '../../ts/proto/read-round-frames.js';
+import { heartbeatOf } from '../../ts/raft/index.js';
 import type { SplitChild } from '../../ts/storage/index.js';
 import { isRaftFrame } from '../../ts/transport/memory-network.js';
 import type { EntryHeader, RecoveredLog, WalSubmission } from './disk-image.js';
@@ -211,11 +213,21 @@ export class InvariantChecker implements ReplicaObserver {
   }
 }
 
-/** Decodes a peer frame, which consists of a prefix, a header with the messages, and a tail with their log entries. */
+/**
+ * Decodes a peer frame, which consists of a prefix, a header with the messages, and a tail with their log entries. A read
+ * round and its reply claim as much as a heartbeat and its reply do, so they are returned as those.
+ */
 export function decodeRaftMessages(frame: Uint8Array): readonly IncomingMessage[] {
+  if (frame[12] === PEER_FRAME.readRounds) return decodeReadRounds(frame.subarray(PEER_PREFIX_BYTES)).map(asHeartbeat);
   const view = new DataView(frame.buffer, frame.byteOffset);
   // The prefix has the header's length at offset 4.
   const headerLength = view.getUint32(4, true);
   const headerEnd = PEER_PREFIX_BYTES + headerLength;
   return decodeRaftFrame(frame.subarray(PEER_PREFIX_BYTES, headerEnd), /* tailLength */ frame.length - headerEnd);
+}
+
+function asHeartbeat({ group, message: round }: GroupReadRound): IncomingMessage {
+  const { from, to, term, session } = round;
+  const reply = { type: 'heartbeatReply', from, to, term, session, index: 0, health: 'healthy' } as const;
+  return { group, message: round.type === 'readRound' ? heartbeatOf(round) : reply, entries: [], start: 0, end: 0 };
 }

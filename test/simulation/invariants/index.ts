@@ -8,6 +8,7 @@ import { AckIsDurable } from './ack-is-durable.js';
 import { AppliedStateMatches } from './applied-state-matches.js';
 import { CommitsOwnTerm } from './commits-own-term.js';
 import { CommittedOnQuorum } from './committed-on-quorum.js';
+import { ControlWorkIsTriggered } from './control-work-is-triggered.js';
 import { DurableAsReported } from './durable-as-reported.js';
 import { ElectionSafety } from './election-safety.js';
 import { IndexOrder } from './index-order.js';
@@ -70,4 +71,5 @@ export const CLUSTER_INVARIANTS: readonly ((context: Pick<GroupContext, 'fail'>)
   (context) => new RejectedNotApplied(context),
   (context) => new ResponseMatchesRequest(context),
   (context) => new QueuesBounded(context),
+  (context) => new ControlWorkIsTriggered(context),
 ];

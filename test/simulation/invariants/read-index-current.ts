@@ -21,16 +21,16 @@ export class ReadIndexCurrent implements Invariant {
     this.#instrumented.add(raft);
     // The group's commit index at the time of each ReadIndex request, by request id (the request's `context`).
     const commitAtRequest = new Map<number, number>();
-    const [originalReadIndex, originalReady] = [raft.readIndex.bind(raft), raft.ready.bind(raft)];
+    const [originalReadIndex, originalTake] = [raft.readIndex.bind(raft), raft.takeReadResults.bind(raft)];
     raft.readIndex = (requestId) => {
       commitAtRequest.set(requestId, this.#context.committed.length);
       return originalReadIndex(requestId);
     };
-    raft.ready = () => {
-      const ready = originalReady();
-      for (const { context: requestId, index } of ready.reads)
-        this.#check(id, index, commitAtRequest.get(requestId) ?? 0);
-      return ready;
+    raft.takeReadResults = () => {
+      const results = originalTake();
+      for (const { context: requestId, index } of results)
+        if (index !== undefined) this.#check(id, index, commitAtRequest.get(requestId) ?? 0);
+      return results;
     };
   }
 

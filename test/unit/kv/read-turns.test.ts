@@ -22,7 +22,7 @@ const TURNS: Record<string, (now: () => number, miss: () => number) => void> = {
     const deps = {
       clock: { now },
       cluster: { membership: {} },
-      turns: { requestTurn: () => undefined },
+      turns: { requestDataTurn: () => undefined },
       bufferPool,
       stateMachine,
     };

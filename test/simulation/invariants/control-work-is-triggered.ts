@@ -1,0 +1,77 @@
+import type { MultiRaft } from '../../../ts/multiraft/multi-raft.js';
+import { ControlMessageSender } from '../../../ts/multiraft/peers/control-messages.js';
+import type { Replica } from '../../../ts/multiraft/replica.js';
+import { Scheduler } from '../../../ts/multiraft/scheduler.js';
+import type { Storage, StorageProgress } from '../../../ts/storage/index.js';
+import type { GroupContext, Invariant } from '../group-checker.js';
+import type { TrackedReplica } from '../tracked-replica.js';
+
+/** A forgotten trigger leaves its work undone until the next tick, and so for many turns. */
+const CHECK_INTERVAL_TURNS = 4;
+
+/**
+ * Control work does not wait for a tick: after a data turn that has requested no other, a control turn changes nothing.
+ * It runs for all replicas that do not expect one.
+ */
+export class ControlWorkIsTriggered implements Invariant {
+  readonly #context: Pick<GroupContext, 'fail'>;
+  readonly #instrumented = new WeakSet<MultiRaft>();
+
+  constructor(context: Pick<GroupContext, 'fail'>) {
+    this.#context = context;
+  }
+
+  afterEvent({ node: { multiRaft, storage } }: TrackedReplica): void {
+    if (multiRaft === null || storage === null || this.#instrumented.has(multiRaft)) return;
+    const { loop, scheduler, controlMessages } = multiRaft.inspect();
+    if (loop === undefined) return;
+    this.#instrumented.add(multiRaft);
+    const turn = loop.turn.bind(loop);
+    let [dataTurnCount, lastMessage] = [0, ''];
+    // The prototypes are looked up in each call, because tests replace their methods.
+    scheduler.endTurn = (kind, hasSentReadRound) => {
+      if (kind === 'data') dataTurnCount++;
+      Scheduler.prototype.endTurn.call(scheduler, kind, hasSentReadRound);
+    };
+    controlMessages.send = (to, message) => {
+      lastMessage = message.type;
+      ControlMessageSender.prototype.send.call(controlMessages, to, message);
+    };
+    loop.turn = () => {
+      const previousCount = dataTurnCount;
+      turn();
+      if (dataTurnCount === previousCount || dataTurnCount % CHECK_INTERVAL_TURNS !== 0) return;
+      if (multiRaft.isStopped || scheduler.isTurnRequested || hasUnseenProgress(storage, scheduler.progress)) return;
+      // Commands that wait for a group commit are not control work.
+      const replicas = [...scheduler.all].filter((replica) => !replica.needsControlTurn && !replica.hasProposals);
+      const unnoticed = replicas.find((replica) => replica.detectRoleChange() || replica.isQuarantined);
+      if (unnoticed !== undefined) this.#fail(multiRaft, `a change of role or quarantine in group ${unnoticed.groupId}`);
+      const before = stateOf(multiRaft, replicas);
+      lastMessage = '';
+      for (const replica of replicas) scheduler.scheduled.add(Object.assign(replica, { needsControlTurn: true }));
+      turn();
+      const after = stateOf(multiRaft, replicas);
+      if (multiRaft.isStopped) return;
+      if (lastMessage !== '') this.#fail(multiRaft, `a ${lastMessage} message`);
+      else if (after !== before) this.#fail(multiRaft, `the change from ${before} to ${after}`);
+    };
+  }
+
+  #fail({ nodeId }: MultiRaft, work: string): void {
+    this.#context.fail('ControlWorkIsTriggered', `on node ${nodeId}, nothing has requested a control turn for ${work}`);
+  }
+}
+
+/** Such progress has its own signal, which is on its way. */
+function hasUnseenProgress(storage: Storage, seen: StorageProgress): boolean {
+  const { hasFailed, responsesBytes, durableSeq, splitCount, diskFull } = storage.poll();
+  return hasFailed || responsesBytes > 0 || diskFull || durableSeq !== seen.durableSeq || splitCount !== seen.splitCount;
+}
+
+function stateOf({ shardMap, membership }: MultiRaft, replicas: readonly Replica[]): string {
+  const states = replicas.map(
+    ({ groupId, role, term, lastIndex, transferee, confIndex, isInstallingSnapshot }) =>
+      `group ${groupId}: ${[role, term, lastIndex, transferee, confIndex, isInstallingSnapshot].join(' ')}`,
+  );
+  return `[map ${shardMap.version}, ${membership.state} of ${membership.clusterId}, ${states.join(', ')}]`;
+}
