@@ -11,9 +11,9 @@ import { decodeScanRequest } from '../proto/scan-frames.js';
 import type { CrossShardSnapshotHandler } from './cross-shard-snapshot/handler.js';
 import type { PendingRequest } from './pending-request.js';
 import { currentLogTime, isReadableSynchronously } from './reads/local-reads.js';
+import { copyFrame, type ReadBarrier, summaryIfPlain } from './reads/plain-reads.js';
 import type { ReadExecutor } from './reads/read-executor.js';
 import type { ReadQueue } from './reads/read-queue.js';
-import { copyFrame, type ReadBarrier, summaryIfRow } from './reads/read-rows.js';
 import type { ScanHandler } from './reads/scan-handler.js';
 import { isEmbedded, type Requester } from './requester.js';
 import type { LeaderDispatcher } from './routing/leader-dispatcher.js';
@@ -64,18 +64,33 @@ export class LocalShards {
     } else shard.transactions.handleWrite(kind, frame, pending);
   }
 
-  /** Takes a plain point read as a row (read-rows.ts) if this node can serve it. Otherwise it goes to `read`. */
-  tryAddReadRow(frame: Uint8Array, group: number, requester: Requester, deadline: number, mustNotForward: boolean): boolean {
+  /** Takes a plain read (plain-reads.ts) if this node can serve it. Any other read goes to `read`. */
+  tryAddPlainRead(
+    frame: Uint8Array,
+    group: number,
+    requester: Requester,
+    deadline: number,
+    mustNotForward: boolean,
+  ): boolean {
     const { shards, dispatcher } = this.#deps;
     const shard = shards.get(group);
-    if (shard === undefined || !shard.replica.isEstablishedLeader || !dispatcher.servesAtOnce(shard.replica)) return false;
-    const summary = summaryIfRow(frame);
+    if (shard === undefined || !shard.replica.isEstablishedLeader || !dispatcher.servesAtOnce(shard.replica))
+      return false;
+    const summary = summaryIfPlain(frame);
     if (summary === undefined) return false;
     // Under a lease, most reads need no round.
     shard.replica.lease.request();
     if (shard.replica.lease.isHeld) return false;
     const fairShare = requester.caller?.fairShare;
-    return shard.reads.tryAddRow({ frame: copyFrame(frame), summary, requester, group, fairShare, deadline, mustNotForward });
+    return shard.reads.tryAddPlainRead({
+      frame: copyFrame(frame),
+      summary,
+      requester,
+      group,
+      fairShare,
+      deadline,
+      mustNotForward,
+    });
   }
 
   read(frame: Uint8Array, pending: PendingRequest): void {
@@ -197,8 +212,8 @@ export class LocalShards {
     return applyRequested;
   }
 
-  convertWaitingRows(): void {
-    for (const reads of this.activeReads) reads.convertWaitingRows();
+  convertPlainReads(): void {
+    for (const reads of this.activeReads) reads.convertPlainReads();
   }
 
   /** Drops the reads that have timed out or whose client has disconnected, and retries those that are parked. */

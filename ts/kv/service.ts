@@ -86,11 +86,11 @@ import type { PendingRequest } from './pending-request.js';
 import { createRequestPools, type RequestPools } from './pools.js';
 import { CachedReads } from './reads/cached-reads.js';
 import { LeasedReads } from './reads/leased-reads.js';
+import type { ReadBarrier } from './reads/plain-reads.js';
 import { ReadExecutor } from './reads/read-executor.js';
 import { ReadQueue } from './reads/read-queue.js';
-import type { QueuedRow } from './reads/read-round.js';
+import type { QueuedPlainRead } from './reads/read-round.js';
 import { ReadRoutePublisher } from './reads/read-routes.js';
-import type { ReadBarrier } from './reads/read-rows.js';
 import type { ReadSnapshotTracker } from './reads/read-snapshots.js';
 import { RevisionWaits } from './reads/revision-waits.js';
 import { ScanHandler } from './reads/scan-handler.js';
@@ -219,9 +219,19 @@ export class KvService implements MultiRaftService {
     const leaders = new LeaderTracker({ cluster, network, clock, counters });
     const forwarder = new Forwarder({ cluster, turns, network, clock, random, limits, pools, counters });
     const onCancel = (requester: Requester, requestId: number): void => this.#dispatcher.recall(requester, requestId);
-    const tryAddReadRow: LocalShards['tryAddReadRow'] = (frame, group, from, deadline, mustNotForward) =>
-      this.#localShards.tryAddReadRow(frame, group, from, deadline, mustNotForward);
-    const router = new Router({ cluster, clock, counters, leaders, forwarder, onRequest, onCancel, tryAddReadRow, fail });
+    const tryAddPlainRead: LocalShards['tryAddPlainRead'] = (frame, group, from, deadline, mustNotForward) =>
+      this.#localShards.tryAddPlainRead(frame, group, from, deadline, mustNotForward);
+    const router = new Router({
+      cluster,
+      clock,
+      counters,
+      leaders,
+      forwarder,
+      onRequest,
+      onCancel,
+      tryAddPlainRead,
+      fail,
+    });
     const client = new InternalClient(router);
     const { leaderWaits: leaderWaitPool, parkedReads: parkedPool } = pools;
     const dispatcher = new LeaderDispatcher({ cluster, turns, network, router, forwarder, leaders, leaderWaitPool });
@@ -674,7 +684,7 @@ export class KvService implements MultiRaftService {
   }
 
   onTick(now: number): void {
-    this.#localShards.convertWaitingRows();
+    this.#localShards.convertPlainReads();
     for (const ticker of this.#tickers) ticker.tick(now);
     const { wallClocks } = this.#deps;
     if (wallClocks.hasJumped) for (const { expiry } of this.#shards.values()) expiry.onWallClockJump();
@@ -791,7 +801,7 @@ export class KvService implements MultiRaftService {
     });
     const expiry = new KeyExpiry({ tags, stateMachine, clock, counters, client }, replica);
     const revisionWaits = new RevisionWaits({ cluster, stateMachine, client }, replica, parkedReads);
-    const toRequest = ({ frame, requester, deadline, mustNotForward }: QueuedRow): PendingRequest => {
+    const toRequest = ({ frame, requester, deadline, mustNotForward }: QueuedPlainRead): PendingRequest => {
       const pending = this.#router.createPending(requester, readFrameHeader(frame), deadline);
       pending.mustNotForward = mustNotForward;
       if (transactions.isActive) blockedRequests.enableRetryIfBlocked(frame, pending);

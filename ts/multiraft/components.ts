@@ -121,7 +121,11 @@ function createSharedComponents(options: ComponentOptions) {
     isConnected,
     quiescence,
     scheduler: new Scheduler(quiescence, clock, busyPoller, storage.poll()),
-    timers: { apply: new CoalescingTimer(clock), commitNotice: new CoalescingTimer(clock), readRounds: new ReadRoundTimer(clock) },
+    timers: {
+      apply: new CoalescingTimer(clock),
+      commitNotice: new CoalescingTimer(clock),
+      readRounds: new ReadRoundTimer(clock),
+    },
     outbox: new Outbox(network, storage.log, tags),
     readRoundOutbox: new ReadRoundOutbox(network),
     syncTimer,

@@ -204,7 +204,9 @@ export class Replica implements ReplicaHandle, AppendSource {
     const tickMs = times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
     const initialState = initialRaftState(recovery, confEntries.initialConfs(recovery.lastIndex));
     const raft = new RaftNode(this.#raftConfig(tickMs), initialState);
-    this.#commitPiggyback = new CommitPiggyback(raft, timers.commitNotice, tickMs, () => scheduler.scheduleDataQuietly(this));
+    this.#commitPiggyback = new CommitPiggyback(raft, timers.commitNotice, tickMs, () =>
+      scheduler.scheduleDataQuietly(this),
+    );
     this.damage = new ReplicaDamage({ ...peers, groupId, raft, clock, isDiverged: (id) => confEntries.isDiverged(id) });
     const schedule = () => this.scheduleData();
     const applier = new Applier(storage.stateMachine, groupId, recovery.appliedIndex, limits, schedule, timers.apply);
@@ -725,7 +727,8 @@ export class Replica implements ReplicaHandle, AppendSource {
     const { scheduler } = this.#options;
     if (this.needsControlTurn || !isDataMessage(message) || this.#hasRoleChanged) scheduler.scheduleQuietly(this);
     // An append has records to release, and a commit ends a group commit, even if neither causes a `Ready`.
-    else if (message.type === 'append' || raft.commit !== commit || raft.hasReady()) scheduler.scheduleDataQuietly(this);
+    else if (message.type === 'append' || raft.commit !== commit || raft.hasReady())
+      scheduler.scheduleDataQuietly(this);
   }
 
   /** Replies to a leader's request if Raft allows that now, and returns whether it did. */

@@ -53,7 +53,13 @@ export class LeaderState {
   #confUncommitted: boolean; // True while the latest configuration is uncommitted.
 
   /** The log must not yet contain an entry of `term`. */
-  constructor(config: RaftConfig, log: RaftLog, term: number, compactionLimit: number, onReadResult: (result: ReadResult) => void) {
+  constructor(
+    config: RaftConfig,
+    log: RaftLog,
+    term: number,
+    compactionLimit: number,
+    onReadResult: (result: ReadResult) => void,
+  ) {
     invariant(
       log.lastTerm < term,
       'a new leader must have no entries of its term: last term, term',

@@ -722,7 +722,9 @@ export class RaftNode {
     this.#setRole('leader', this.id);
     const { term, compactionLimit } = this;
     this.#lastLeaderTerm = term;
-    this.#leaderState = new LeaderState(this.#config, this.#log, term, compactionLimit, (result) => this.#readResults.push(result));
+    this.#leaderState = new LeaderState(this.#config, this.#log, term, compactionLimit, (result) =>
+      this.#readResults.push(result),
+    );
     // Committing a no-op entry of the new term also commits the entries of earlier terms, and allows reads to be served
     // (Raft paper, §5.4.2 and §8).
     const bytes = this.#config.noopEntryBytes;

@@ -12,7 +12,7 @@ import type { Bytes } from '../base/bytes.js';
 import { invariant } from '../base/invariant.js';
 import { partitionPoint } from '../base/search.js';
 import { type CachedEntries, EntryLookup } from '../kv/reads/entry-lookup.js';
-import type { ReadBarrier } from '../kv/reads/read-rows.js';
+import type { ReadBarrier } from '../kv/reads/plain-reads.js';
 import type { ReadRoutePublisher, ReadRoutes } from '../kv/reads/read-routes.js';
 import { type CachedValue, LEASED, RedisLookup, STALE } from '../kv/reads/value-lookup.js';
 import type { RedisReplies } from '../proto/redis-reads.js';

@@ -21,7 +21,7 @@ import { putU32, u32At } from '../../proto/integers.js';
 import { CONSISTENCY, decodeReadResult, READ_FLAG, ReadKeyBuffer } from '../../proto/read-batch.js';
 import { remainingTtlMs } from '../../proto/response-log-time.js';
 import { BATCH_HEADER_BYTES, type KvStateMachine, type Output } from '../../storage/index.js';
-import { paddedReadBytes } from './read-rows.js';
+import { paddedReadBytes } from './plain-reads.js';
 import { type Freshness, ValueLookup, type ValueSource } from './value-lookup.js';
 
 /** A call misses if it exceeds one of these limits, which bound the time for which it blocks its thread. */

@@ -11,8 +11,8 @@ import type { PendingRequest } from '../pending-request.js';
 import type { ResponseSink } from '../requester.js';
 import { checkLocalReadsAllowed, currentLogTime, isReadableSynchronously } from './local-reads.js';
 import { canAccept, type ParkedRead, ParkedReads } from './parked.js';
-import { type PendingScan, type QueuedRow, ReadRound } from './read-round.js';
-import { paddedReadBytes, READ_BYTES_PER_MS, RowReader, TURN_BYTES } from './read-rows.js';
+import { PlainReader, paddedReadBytes, READ_BYTES_PER_MS, TURN_BYTES } from './plain-reads.js';
+import { type PendingScan, type QueuedPlainRead, ReadRound } from './read-round.js';
 
 const OUTPUT_BUFFER_BYTES = 256 * 1024;
 const OUTPUT_RETAINED_BYTES_MAX = 8 * 1024 * 1024;
@@ -58,7 +58,7 @@ type ReadExecutorDeps = NodeDeps<'cluster' | 'turns' | 'tags' | 'bufferPool' | '
  */
 export class ReadExecutor {
   readonly #deps: ReadExecutorDeps;
-  readonly #rowReader: RowReader<QueuedRow>;
+  readonly #plainReader: PlainReader<QueuedPlainRead>;
   readonly #parked = new ParkedReads();
   readonly #parkedPool: Pool;
   /** Scans are served round-robin by sink, so that one client's scans cannot starve another's. */
@@ -93,7 +93,7 @@ export class ReadExecutor {
   constructor(deps: ReadExecutorDeps, parkedPool: Pool) {
     this.#deps = deps;
     this.#parkedPool = parkedPool;
-    this.#rowReader = new RowReader({
+    this.#plainReader = new PlainReader({
       clock: deps.clock,
       readBatches(group, batches, out, barrier) {
         const output = deps.stateMachine.readDirect(group, batches, out, barrier?.index, barrier?.dueCutoff);
@@ -107,16 +107,22 @@ export class ReadExecutor {
     this.#readyRounds.push(round);
   }
 
-  /** Serves the rows of a round whose index is applied. Returns those that must become requests. */
-  serveRows(round: ReadRound, rows: QueuedRow[]): QueuedRow[] {
+  /** Serves the plain reads of a round whose index is applied. Returns those that must become requests. */
+  servePlainReads(round: ReadRound, reads: QueuedPlainRead[]): QueuedPlainRead[] {
     const { replica, readIndex: index, dueCutoff } = round;
     const isReadable = isReadableSynchronously(replica) && checkLocalReadsAllowed(this.#deps.cluster) === null;
     // Reads that are left from an earlier turn go first.
-    if (round.isInvalid || !isReadable || this.#hasBacklog) return rows;
+    if (round.isInvalid || !isReadable || this.#hasBacklog) return reads;
     const logTime = currentLogTime(replica);
-    const served = this.#rowReader.serve(replica.groupId, rows, logTime, { index, dueCutoff, logTime }, this.#turnBytesLeft);
+    const served = this.#plainReader.serve(
+      replica.groupId,
+      reads,
+      logTime,
+      { index, dueCutoff, logTime },
+      this.#turnBytesLeft,
+    );
     this.#turnBytesLeft -= served.spentBytes;
-    return served.triedCount === rows.length ? served.missed : served.missed.concat(rows.slice(served.triedCount));
+    return served.triedCount === reads.length ? served.missed : served.missed.concat(reads.slice(served.triedCount));
   }
 
   startTurn(): void {
@@ -223,7 +229,7 @@ export class ReadExecutor {
     } else if (pending.checkReadResult?.(frame) !== 'withhold') pending.reply(frame);
   }
 
-  /** A malformed row, unlike a damaged file, is not routed around. */
+  /** A malformed read, unlike a damaged file, is not routed around. */
   #damageError({ group }: PendingRequest, error: EraftError): EraftError {
     const { damage } = this.#deps.cluster.find(group) ?? this.#deps.cluster.metaReplica;
     return damage.isIntact ? error : damage.readError();

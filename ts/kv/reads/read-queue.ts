@@ -16,9 +16,9 @@ import type { LoadMeter } from '../split/load-meter.js';
 import type { LeasedReads } from './leased-reads.js';
 import { checkLocalReadsAllowed, currentLogTime } from './local-reads.js';
 import { ReadsAwaitingExpiry } from './overdue-reads.js';
+import type { ReadBarrier } from './plain-reads.js';
 import type { ReadExecutor } from './read-executor.js';
-import { type PendingScan, type QueuedRow, ReadRound } from './read-round.js';
-import type { ReadBarrier } from './read-rows.js';
+import { type PendingScan, type QueuedPlainRead, ReadRound } from './read-round.js';
 import { type RevisionWaits, readKeyCoverage, scanKeyCoverage } from './revision-waits.js';
 import { UnappliedWrites } from './unapplied-writes.js';
 
@@ -34,8 +34,8 @@ interface ReadQueueDeps extends NodeDeps<'cluster' | 'turns' | 'bufferPool' | 'l
   readonly executor: ReadExecutor;
   readonly client: InternalClient;
   readonly readPool: Pool;
-  /** Creates the request for a row that has to wait. */
-  readonly toRequest: (row: QueuedRow) => PendingRequest;
+  /** Creates the request for a plain read that has to wait. */
+  readonly toRequest: (read: QueuedPlainRead) => PendingRequest;
   /** The queues that the node processes in every turn, until they are idle. */
   readonly activeReads: Set<ReadQueue>;
   /** The stale reads that wait for their minimum revision to be applied. */
@@ -92,55 +92,57 @@ export class ReadQueue {
     return this.#confirmed.length > 0 || this.#deps.leasedReads.isWaiting;
   }
 
-  /** Adds a row to this turn's round. Returns false if the pool is full. The replica must be an established leader. */
-  tryAddRow(row: QueuedRow): boolean {
+  /** Adds a plain read to this turn's round. Returns false if the pool is full. The replica must be an established leader. */
+  tryAddPlainRead(read: QueuedPlainRead): boolean {
     const { readPool, counters, meter } = this.#deps;
-    const { frame, summary } = row;
-    const cost = this.#costOf(row);
-    if (!readPool.admits(cost, row)) return false;
-    readPool.adjust(cost, row, 1);
+    const { frame, summary } = read;
+    const cost = this.#costOf(read);
+    if (!readPool.admits(cost, read)) return false;
+    readPool.adjust(cost, read, 1);
     meter.onRead(frameBody(frame), summary.keyCount);
     counters.reads++;
     counters.readKeys += summary.keyCount;
     const round = this.#linearizableRound();
     round.keyCount += summary.keyCount;
-    if (round.rows.push(row) === 1) this.#markActive();
+    if (round.plainReads.push(read) === 1) this.#markActive();
     return true;
   }
 
-  #costOf({ frame }: QueuedRow): number {
+  #costOf({ frame }: QueuedPlainRead): number {
     return costIn(this.#deps.readPool, frame.length - FRAME_HEADER_BYTES);
   }
 
-  /** Removes the rows from a round, and from the pool. */
-  #takeRows(round: ReadRound): QueuedRow[] {
-    const { rows } = round;
-    round.rows = [];
-    for (const row of rows) this.#deps.readPool.adjust(-this.#costOf(row), row, -1);
-    return rows;
+  /** Removes the plain reads from a round, and from the pool. */
+  #takePlainReads(round: ReadRound): QueuedPlainRead[] {
+    const reads = round.plainReads;
+    round.plainReads = [];
+    for (const read of reads) this.#deps.readPool.adjust(-this.#costOf(read), read, -1);
+    return reads;
   }
 
-  /** Makes requests of a round's rows. They stay in that round, which has started after they arrived, or has yet to. */
-  #convertRows(round: ReadRound, rows = this.#takeRows(round)): ReadRound {
+  /** Makes requests of a round's plain reads. They stay in that round, which has started after they arrived, or has yet to. */
+  #convertToRequests(round: ReadRound, reads = this.#takePlainReads(round)): ReadRound {
     const { toRequest, readPool, expiry } = this.#deps;
-    for (const row of rows) {
-      const pending = toRequest(row);
-      const body = frameBody(row.frame);
-      if (row.summary.hasRedisCommands) setRedisLogTime(body, currentLogTime(this.#replica));
+    for (const read of reads) {
+      const pending = toRequest(read);
+      const body = frameBody(read.frame);
+      if (read.summary.hasRedisCommands) setRedisLogTime(body, currentLogTime(this.#replica));
       pending.charge(readPool, body.length);
       this.#addLinearizableRead(round, body, pending, round === this.#openRound ? expiry.dueCutoff : round.dueCutoff);
     }
     return round;
   }
 
-  /** Turns the waiting rows into requests, whose deadlines are then enforced. Called once per tick. */
-  convertWaitingRows(): void {
-    for (const round of this.#rounds) this.#convertRows(round);
+  /** Turns the waiting plain reads into requests, whose deadlines are then enforced. Called once per tick. */
+  convertPlainReads(): void {
+    for (const round of this.#rounds) this.#convertToRequests(round);
   }
 
   get #rounds(): ReadRound[] {
     const unconfirmed = this.#awaitingReadIndex.entries().map(([, round]) => round);
-    return [...unconfirmed, ...this.#confirmed, this.#openRound, this.#openStaleRound].filter((round) => round !== null);
+    return [...unconfirmed, ...this.#confirmed, this.#openRound, this.#openStaleRound].filter(
+      (round) => round !== null,
+    );
   }
 
   /**
@@ -263,7 +265,7 @@ export class ReadQueue {
     const readId = this.#nextReadId++;
     round.term = replica.term;
     round.readIndex = replica.commitIndex;
-    if (round.rows.length > 0) round.dueCutoff = this.#deps.expiry.dueCutoff;
+    if (round.plainReads.length > 0) round.dueCutoff = this.#deps.expiry.dueCutoff;
     if (this.#deps.leasedReads.confirmsCommitIndex()) {
       this.#deps.counters.leaseReads += round.keyCount;
       this.#confirm(round, replica.commitIndex);
@@ -296,7 +298,7 @@ export class ReadQueue {
 
   onReadAborted(readId: number): void {
     const round = this.#awaitingReadIndex.remove(readId);
-    if (round !== undefined) this.#deps.executor.rejectNotLeader(this.#convertRows(round));
+    if (round !== undefined) this.#deps.executor.rejectNotLeader(this.#convertToRequests(round));
     if (this.#openRound !== null) this.#deps.turns.requestDataTurn();
   }
 
@@ -331,7 +333,8 @@ export class ReadQueue {
     for (let round = this.#confirmed[0]; round !== undefined; round = this.#confirmed[0]) {
       if (round.readIndex > replica.appliedIndex && !round.isInvalid) break;
       this.#confirmed.shift();
-      if (round.rows.length > 0) this.#convertRows(round, executor.serveRows(round, this.#takeRows(round)));
+      if (round.plainReads.length > 0)
+        this.#convertToRequests(round, executor.servePlainReads(round, this.#takePlainReads(round)));
       if (round.hasRequests) executor.add(round);
     }
     if (this.#confirmed.length > 0 && this.#isApplySlow) this.#serveUnaffectedReads();
@@ -356,7 +359,7 @@ export class ReadQueue {
     const { damage, conf, confIndex, appliedIndex } = this.#replica;
     const lastObservableIndex = damage.state.kind === 'stopped' ? damage.state.lastObservableIndex : undefined;
     for (const round of this.#confirmed.splice(0)) {
-      this.#convertRows(round);
+      this.#convertToRequests(round);
       if (lastObservableIndex !== undefined && conf.members.size === 1)
         round.readIndex = Math.max(lastObservableIndex, confIndex);
       if (round.readIndex <= appliedIndex) this.#confirmed.push(round);
@@ -386,7 +389,7 @@ export class ReadQueue {
     const writes = this.#unappliedWrites;
     if (!writes.extendTo(commitIndex)) return;
     this.#confirmed = this.#confirmed
-      .map((round) => (round.isExamined ? round : this.#serveUnaffectedReadsOf(this.#convertRows(round), writes)))
+      .map((round) => (round.isExamined ? round : this.#serveUnaffectedReadsOf(this.#convertToRequests(round), writes)))
       .filter(({ reads, scans }) => reads.length + scans.length > 0);
   }
 
@@ -421,7 +424,7 @@ export class ReadQueue {
   /** Fails all queued reads. */
   failAll(makeError: (inDoubt: boolean) => EraftError): void {
     const fail = (pending: PendingRequest): void => pending.fail(makeError(/* inDoubt */ false));
-    for (const round of this.#rounds) this.#deps.executor.failRound(this.#convertRows(round), fail);
+    for (const round of this.#rounds) this.#deps.executor.failRound(this.#convertToRequests(round), fail);
     this.#deps.revisionWaits.failAll(() => makeError(/* inDoubt */ false));
     this.#deps.leasedReads.failAll(fail);
     this.#overdue.failAll(fail);

@@ -4,7 +4,7 @@ import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { putU32, u32At } from '../../proto/integers.js';
 import { BATCH_HEADER_BYTES } from '../../storage/index.js';
 import type { PendingRequest } from '../pending-request.js';
-import { paddedReadBytes, type ReadRow } from './read-rows.js';
+import { type PlainRead, paddedReadBytes } from './plain-reads.js';
 
 /** A request for a page of keys, or a watch's request for a page of recent changes. `body` is the encoded request. */
 export interface PendingScan {
@@ -17,8 +17,8 @@ export interface PendingScan {
   readonly onSnapshotMissing: (() => boolean) | null;
 }
 
-/** A row on the node's own thread, with what it needs to be charged to a pool, and to become a request. */
-export interface QueuedRow extends ReadRow, Holder {
+/** A plain read on the node's own thread, with what it needs to be charged to a pool, and to become a request. */
+export interface QueuedPlainRead extends PlainRead, Holder {
   readonly group: number;
   /** The same as in `PendingRequest`. */
   readonly deadline: number;
@@ -40,8 +40,8 @@ export class ReadRound {
   readonly reads: PendingRequest[] = [];
   readonly scans: PendingScan[] = [];
   /** `ReadQueue` serves these, or turns them into `reads`, before it passes the round to the executor. */
-  rows: QueuedRow[] = [];
-  /** `KeyExpiry.dueCutoff` when the round started, for its rows. */
+  plainReads: QueuedPlainRead[] = [];
+  /** `KeyExpiry.dueCutoff` when the round started, for its plain reads. */
   dueCutoff: number | undefined;
   /** Each is called once: with the read index when it is applied, or with undefined if the round fails. */
   readonly barriers: ((index: number | undefined) => void)[] = [];

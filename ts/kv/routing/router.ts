@@ -45,7 +45,13 @@ interface RouterDeps extends NodeDeps<'cluster' | 'clock' | 'counters'> {
   /** Receives the `cancelWatch` frames of this node's listeners, which also cancel writes that wait for a leader. */
   readonly onCancel: (requester: Requester, requestId: number) => void;
   /** Offers a read to `LocalShards` before a `PendingRequest` is created for it. */
-  readonly tryAddReadRow: (frame: Uint8Array, group: number, from: Requester, deadline: number, mustNotForward: boolean) => boolean;
+  readonly tryAddPlainRead: (
+    frame: Uint8Array,
+    group: number,
+    from: Requester,
+    deadline: number,
+    mustNotForward: boolean,
+  ) => boolean;
   /** Stops the node, because an assertion has failed in a handler. */
   readonly fail: (error: InvariantError) => void;
 }
@@ -116,7 +122,11 @@ export class Router implements Rejector {
 
   /** Sends a request of this node to a peer. Returns false if the peer is unreachable. */
   sendToPeer(frame: Uint8Array, requester: Requester, to: ReplicaId, timeoutMs: number): boolean {
-    return this.#deps.forwarder.forward(frame, this.createPending(requester, readFrameHeader(frame), this.#deadlineIn(timeoutMs)), to);
+    return this.#deps.forwarder.forward(
+      frame,
+      this.createPending(requester, readFrameHeader(frame), this.#deadlineIn(timeoutMs)),
+      to,
+    );
   }
 
   /** Passes a request that has been accepted to its handler. */
@@ -220,8 +230,8 @@ export class Router implements Rejector {
       return;
     }
     const deadline = this.#deadlineIn(deadlineMs);
-    const mayBeRow = header.kind === FRAME.read && !this.isClosed && !this.#hasStaleRoute(frame, header.group);
-    if (mayBeRow && this.#deps.tryAddReadRow(frame, header.group, from, deadline, mustNotForward)) return;
+    const mayBePlain = header.kind === FRAME.read && !this.isClosed && !this.#hasStaleRoute(frame, header.group);
+    if (mayBePlain && this.#deps.tryAddPlainRead(frame, header.group, from, deadline, mustNotForward)) return;
     const pending = this.createPending(from, header, deadline);
     pending.mustNotForward = mustNotForward;
     try {

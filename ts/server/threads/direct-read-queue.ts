@@ -9,7 +9,14 @@
 //          contains only committed entries.
 // Tested:  the simulator's option `directReads`, and test/integration/server/listener-threads.test.ts
 import type { Clock } from '../../base/clock.js';
-import { copyFrame, type ReadBarrier, type ReadRow, RowReader, summaryIfRow, TURN_BYTES } from '../../kv/reads/read-rows.js';
+import {
+  copyFrame,
+  type PlainRead,
+  PlainReader,
+  type ReadBarrier,
+  summaryIfPlain,
+  TURN_BYTES,
+} from '../../kv/reads/plain-reads.js';
 import type { Requester } from '../../kv/requester.js';
 import type { KvService } from '../../kv/service.js';
 import { frameBody } from '../../proto/frame.js';
@@ -33,8 +40,8 @@ export interface DirectReadQueueDeps extends Pick<KvService, 'readBarrier' | 'me
 export class DirectReadQueue {
   readonly #deps: DirectReadQueueDeps;
   /** The reads of this turn, by group. */
-  #arrived = new Map<number, ReadRow[]>();
-  readonly #reader: RowReader<ReadRow>;
+  #arrived = new Map<number, PlainRead[]>();
+  readonly #reader: PlainReader<PlainRead>;
   /** The keys that were read in each group that this node leads, and that the node has not been told about. */
   readonly #unmeteredKeys = new Map<number, number>();
   #meterAt = 0;
@@ -42,7 +49,7 @@ export class DirectReadQueue {
   constructor(deps: DirectReadQueueDeps) {
     const { storage, clock } = deps;
     this.#deps = deps;
-    this.#reader = new RowReader({
+    this.#reader = new PlainReader({
       clock,
       readBatches: (...args) => storage.readBatches(...args),
       onServed: (group, { frame, summary }, isLeased) => {
@@ -55,16 +62,16 @@ export class DirectReadQueue {
   /** Handles any request. `frame` is valid only during the call. */
   handle(frame: Uint8Array, requester: Requester): void {
     const group = u32At(frame, GROUP_OFFSET);
-    const summary = this.#deps.storage.roleIn(group) && summaryIfRow(frame);
+    const summary = this.#deps.storage.roleIn(group) && summaryIfPlain(frame);
     if (summary === undefined) {
       this.#deps.send(frame, requester);
       return;
     }
     if (this.#arrived.size === 0) this.#deps.clock.endOfTurn(() => this.#startRounds());
-    const row = { frame: copyFrame(frame), summary, requester };
+    const read = { frame: copyFrame(frame), summary, requester };
     const reads = this.#arrived.get(group);
-    if (reads === undefined) this.#arrived.set(group, [row]);
-    else reads.push(row);
+    if (reads === undefined) this.#arrived.set(group, [read]);
+    else reads.push(read);
   }
 
   /** See `CachedReads.tryReadRedis`. */
@@ -86,7 +93,7 @@ export class DirectReadQueue {
   }
 
   /** Also for the reads that a lease has not covered, such as those of a key that is being written all the time. */
-  #awaitBarrier(group: number, reads: ReadRow[]): void {
+  #awaitBarrier(group: number, reads: PlainRead[]): void {
     if (this.#deps.storage.roleIn(group) !== 'leader') {
       this.#send(reads);
       return;
@@ -106,7 +113,7 @@ export class DirectReadQueue {
     this.#deps.readBarrier(group).then(finish, () => finish());
   }
 
-  #serve(group: number, reads: ReadRow[], logTime: number, barrier: ReadBarrier | undefined): void {
+  #serve(group: number, reads: PlainRead[], logTime: number, barrier: ReadBarrier | undefined): void {
     const { missed, triedCount } = this.#reader.serve(group, reads, logTime, barrier, TURN_BYTES);
     if (triedCount < reads.length)
       this.#deps.clock.endOfTurn(() => this.#serve(group, reads.slice(triedCount), logTime, barrier));
@@ -114,7 +121,7 @@ export class DirectReadQueue {
     else this.#send(missed);
   }
 
-  #send(reads: readonly ReadRow[], elapsedMs = 0): void {
+  #send(reads: readonly PlainRead[], elapsedMs = 0): void {
     for (const { frame, requester } of reads) {
       const deadlineMs = u32At(frame, DEADLINE_OFFSET);
       if (deadlineMs > 0) putU32(frame, DEADLINE_OFFSET, Math.max(1, deadlineMs - elapsedMs));

@@ -9,7 +9,7 @@ import { clearInterval, setInterval } from '../../base/timers.js';
 import { AccessControl, ADMIN, ALLOW_ALL_POLICY } from '../../kv/auth/access-control.js';
 import { Accounts, type AccountsCopy } from '../../kv/auth/accounts.js';
 import { AuditLog } from '../../kv/auth/audit.js';
-import type { ReadBarrier } from '../../kv/reads/read-rows.js';
+import type { ReadBarrier } from '../../kv/reads/plain-reads.js';
 import type { Requester } from '../../kv/requester.js';
 import type { LeaderNotice } from '../../proto/connection-frames.js';
 import type { DirectReads } from '../../threads/direct-reads.js';

@@ -1,6 +1,6 @@
-// Most reads are small, linearizable point reads whose keys are in memory. Such a read is only a *row* of its batch. It
-// becomes a `PendingRequest` if it has to wait: for the disk, a lock, an expiry, its client or a slow quorum. The node's own
-// thread (read-queue.ts) and listener threads (ts/server/threads/direct-read-queue.ts) both serve rows with this code.
+// A *plain read* is a small, linearizable point read that is only a member of its round. It becomes a `PendingRequest` if it
+// has to wait: for the disk, a lock, an expiry, its client or a slow quorum. The node's own thread (read-queue.ts) and
+// listener threads (ts/server/threads/direct-read-queue.ts) both serve plain reads with this code.
 
 import type { Clock } from '../../base/clock.js';
 import { KiB, MiB } from '../../base/limits.js';
@@ -27,8 +27,8 @@ export const TURN_BYTES = 4 * MiB;
  */
 export const READ_BYTES_PER_MS = 512 * KiB;
 
-export interface ReadRow {
-  /** The row's own copy of the request. */
+export interface PlainRead {
+  /** The read's own copy of the request. */
   readonly frame: Uint8Array;
   readonly summary: ReadSummary;
   readonly requester: Requester;
@@ -44,8 +44,8 @@ export interface ReadBarrier {
   readonly logTime: number;
 }
 
-/** Returns the summary of a frame that can be a row, and otherwise undefined. */
-export function summaryIfRow(frame: Uint8Array): ReadSummary | undefined {
+/** Returns the summary of a frame that can be a plain read, and otherwise undefined. */
+export function summaryIfPlain(frame: Uint8Array): ReadSummary | undefined {
   if (frame[0] !== FRAME.read || frame.length > FRAME_BYTES_MAX) return undefined;
   try {
     const body = frameBody(frame);
@@ -69,30 +69,35 @@ export function paddedReadBytes(bodyBytes: number): number {
   return BATCH_HEADER_BYTES + Math.ceil(bodyBytes / 8) * 8;
 }
 
-export interface RowReaderDeps<Row> {
+export interface PlainReaderDeps<Read> {
   readonly clock: Clock;
   /** See `KvStateMachine.readDirect`. Returns the number of bytes in `out`, or zero if the first batch cannot be read. */
-  readonly readBatches: (group: number, batches: Uint8Array, out: Uint8Array, barrier: ReadBarrier | undefined) => number;
-  /** Called just before a row receives its response. */
-  readonly onServed?: (group: number, row: Row, isLeased: boolean) => void;
+  readonly readBatches: (
+    group: number,
+    batches: Uint8Array,
+    out: Uint8Array,
+    barrier: ReadBarrier | undefined,
+  ) => number;
+  /** Called just before a read receives its response. */
+  readonly onServed?: (group: number, read: Read, isLeased: boolean) => void;
 }
 
-export interface RowsServed<Row> {
-  /** The rows that cannot be served from memory now. */
-  readonly missed: Row[];
-  /** The number of rows that were tried. The others exceeded the budget. */
+export interface ServedReads<Read> {
+  /** The reads that cannot be served from memory now. */
+  readonly missed: Read[];
+  /** The number of reads that were tried. The others exceeded the budget. */
   readonly triedCount: number;
   readonly spentBytes: number;
 }
 
-/** Serves rows from the storage engine's memory. Up to `CALL_READS_MAX` of them cross the native boundary together. */
-export class RowReader<Row extends ReadRow> {
-  readonly #deps: RowReaderDeps<Row>;
+/** Serves plain reads from the storage engine's memory. Up to `CALL_READS_MAX` of them cross the native boundary together. */
+export class PlainReader<Read extends PlainRead> {
+  readonly #deps: PlainReaderDeps<Read>;
   readonly #input = new Uint8Array(2 * FRAME_BYTES_MAX);
   readonly #output = new Uint8Array(OUTPUT_START + OUTPUT_BYTES);
   readonly #results = this.#output.subarray(OUTPUT_START);
 
-  constructor(deps: RowReaderDeps<Row>) {
+  constructor(deps: PlainReaderDeps<Read>) {
     this.#deps = deps;
   }
 
@@ -105,30 +110,30 @@ export class RowReader<Row extends ReadRow> {
    */
   serve(
     group: number,
-    rows: readonly Row[],
+    reads: readonly Read[],
     logTime: number,
     barrier: ReadBarrier | undefined,
     budgetBytes: number,
-  ): RowsServed<Row> {
+  ): ServedReads<Read> {
     const { readBatches, onServed, clock } = this.#deps;
     const output = this.#output;
-    const missed: Row[] = [];
+    const missed: Read[] = [];
     let [next, spentBytes] = [0, 0];
-    while (next < rows.length && spentBytes < budgetBytes) {
-      const input = this.#packInput(rows, next, logTime);
+    while (next < reads.length && spentBytes < budgetBytes) {
+      const input = this.#packInput(reads, next, logTime);
       const startedAt = clock.now();
       const written = input.length === 0 ? 0 : readBatches(group, input, this.#results, barrier);
       spentBytes += (clock.now() - startedAt) * READ_BYTES_PER_MS;
-      if (written === 0) missed.push(rows[next++] as Row);
+      if (written === 0) missed.push(reads[next++] as Read);
       for (let offset = OUTPUT_START; offset < OUTPUT_START + written; ) {
-        const [row, length] = [rows[next++] as Row, u32At(output, offset)];
+        const [read, length] = [reads[next++] as Read, u32At(output, offset)];
         const start = offset + BATCH_HEADER_BYTES;
         const response = output.subarray(start - FRAME_HEADER_BYTES, start + length);
         offset += paddedReadBytes(length);
-        if (length === 0 || mustWait(row, response)) missed.push(row);
+        if (length === 0 || mustWait(read, response)) missed.push(read);
         else {
-          onServed?.(group, row, /* isLeased */ barrier === undefined);
-          respond(group, row, response, logTime);
+          onServed?.(group, read, /* isLeased */ barrier === undefined);
+          respond(group, read, response, logTime);
         }
       }
       // A miss may have read as much as fits before it gave up.
@@ -137,12 +142,12 @@ export class RowReader<Row extends ReadRow> {
     return { missed, triedCount: next, spentBytes };
   }
 
-  /** Encodes some rows from `first` on for the storage engine. Stops before one whose client cannot accept a response. */
-  #packInput(rows: readonly Row[], first: number, logTime: number): Uint8Array {
+  /** Encodes some reads from `first` on for the storage engine. Stops before one whose client cannot accept a response. */
+  #packInput(reads: readonly Read[], first: number, logTime: number): Uint8Array {
     const input = this.#input;
     let end = 0;
-    for (let i = first; i < rows.length && i < first + CALL_READS_MAX; i++) {
-      const { frame, summary, requester } = rows[i] as Row;
+    for (let i = first; i < reads.length && i < first + CALL_READS_MAX; i++) {
+      const { frame, summary, requester } = reads[i] as Read;
       const body = frameBody(frame);
       if (end + paddedReadBytes(body.length) > input.length || !requester.alive) break;
       if (sinkOf(requester).sendCapacity === 'none') break;
@@ -158,13 +163,13 @@ export class RowReader<Row extends ReadRow> {
 }
 
 /** Returns whether the read must wait, for its client or for the expiry of a key. */
-function mustWait({ summary, requester }: ReadRow, response: Uint8Array): boolean {
+function mustWait({ summary, requester }: PlainRead, response: Uint8Array): boolean {
   const { sendCapacity = 'any' } = sinkOf(requester);
   const fits = sendCapacity === 'any' || (sendCapacity === 'small' && response.length <= SMALL_RESPONSE_BYTES);
   return !fits || (summary.hasRedisCommands && hasOverdueRedisKey(frameBody(response)));
 }
 
-function respond(group: number, { frame, requester }: ReadRow, response: Uint8Array, logTime: number): void {
+function respond(group: number, { frame, requester }: PlainRead, response: Uint8Array, logTime: number): void {
   writeFrameHeader(response, 0, FRAME.readReply, group, readRequestId(frame), /* deadlineMs */ 0);
   setLogTime(response, logTime);
   if (requester.alive) requester.reply(response);
