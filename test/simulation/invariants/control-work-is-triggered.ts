@@ -45,7 +45,8 @@ export class ControlWorkIsTriggered implements Invariant {
       // Commands that wait for a group commit are not control work.
       const replicas = [...scheduler.all].filter((replica) => !replica.needsControlTurn && !replica.hasProposals);
       const unnoticed = replicas.find((replica) => replica.detectRoleChange() || replica.isQuarantined);
-      if (unnoticed !== undefined) this.#fail(multiRaft, `a change of role or quarantine in group ${unnoticed.groupId}`);
+      if (unnoticed !== undefined)
+        this.#fail(multiRaft, `a change of role or quarantine in group ${unnoticed.groupId}`);
       const before = stateOf(multiRaft, replicas);
       lastMessage = '';
       for (const replica of replicas) scheduler.scheduled.add(Object.assign(replica, { needsControlTurn: true }));
@@ -65,7 +66,9 @@ export class ControlWorkIsTriggered implements Invariant {
 /** Such progress has its own signal, which is on its way. */
 function hasUnseenProgress(storage: Storage, seen: StorageProgress): boolean {
   const { hasFailed, responsesBytes, durableSeq, splitCount, diskFull } = storage.poll();
-  return hasFailed || responsesBytes > 0 || diskFull || durableSeq !== seen.durableSeq || splitCount !== seen.splitCount;
+  return (
+    hasFailed || responsesBytes > 0 || diskFull || durableSeq !== seen.durableSeq || splitCount !== seen.splitCount
+  );
 }
 
 function stateOf({ shardMap, membership }: MultiRaft, replicas: readonly Replica[]): string {

@@ -1,0 +1,118 @@
+// Read rounds between whole nodes. test/unit/raft/reads.test.ts has the rules of the Raft core.
+import assert from 'node:assert/strict';
+import { mock, test } from 'node:test';
+import { Admission } from '../../../ts/multiraft/membership/admission.js';
+import { Scheduler } from '../../../ts/multiraft/scheduler.js';
+import { PEER_FRAME } from '../../../ts/proto/peer-frames.js';
+import { errorCodeOrKind, putFrame, readFrame } from '../../support/simulated/frames.js';
+import { FrameClient, Simulation } from '../../support/simulated/simulation.js';
+
+const isReadRounds = (frame: Uint8Array): boolean => frame[12] === PEER_FRAME.readRounds;
+
+/** The key 'k' is applied everywhere. The last read has just shown the leader which follower is faster. */
+async function start(seed: number) {
+  const sim = await Simulation.start({ seed });
+  const leader = sim.waitForLeader();
+  const client = new FrameClient(sim);
+  client.call(leader, putFrame([{ key: 'k', value: 'old' }]));
+  sim.run(300);
+  const recipients: number[] = [];
+  const { onSend } = sim.hub;
+  sim.hub.onSend = (from, to, frame) => {
+    if (from === leader && isReadRounds(frame)) recipients.push(to);
+    onSend?.(from, to, frame);
+  };
+  const read = () => client.call(leader, readFrame(['k']));
+  /** Reads until a round goes to only one follower, and returns that follower. */
+  const preferredFollower = (): number => {
+    do {
+      recipients.length = 0;
+      read();
+    } while (recipients.length !== 1);
+    return recipients.pop() ?? 0;
+  };
+  const followers = sim.ids.filter((id) => id !== leader);
+  const dispose = () => sim[Symbol.asyncDispose]();
+  return { sim, leader, followers, client, recipients, read, preferredFollower, [Symbol.asyncDispose]: dispose };
+}
+
+test('a read takes one request to one follower, and one data turn in the whole cluster', async (t) => {
+  await using cluster = await start(8001);
+  const follower = cluster.preferredFollower();
+  const endTurn = t.mock.method(Scheduler.prototype, 'endTurn').mock;
+  assert.equal(errorCodeOrKind(cluster.read()), 'values');
+  assert.deepEqual(cluster.recipients, [follower]);
+  assert.deepEqual(
+    endTurn.calls.map((call) => call.arguments[0]),
+    ['data'],
+  );
+});
+
+test('a frozen follower delays one read by a few milliseconds, and later rounds go to the other', async () => {
+  await using cluster = await start(8002);
+  const { sim, read, recipients, followers } = cluster;
+  const frozen = cluster.preferredFollower();
+  const other = followers.find((id) => id !== frozen);
+  sim.node(frozen).clock?.pause();
+  const startedAt = sim.time.now();
+  assert.equal(errorCodeOrKind(read()), 'values');
+  assert.deepEqual(recipients, [frozen, other]);
+  const elapsedMs = sim.time.now() - startedAt;
+  assert.ok(elapsedMs >= 2 && elapsedMs < 10, `${elapsedMs} ms`);
+  assert.equal(cluster.preferredFollower(), other);
+});
+
+test('a plain read without a quorum fails at its deadline, and releases its memory', async () => {
+  await using cluster = await start(8003);
+  const { sim, leader, followers, client } = cluster;
+  sim.hub.partition([leader], followers);
+  const startedAt = sim.time.now();
+  assert.equal(errorCodeOrKind(client.call(leader, readFrame(['k'], { deadlineMs: 200 }))), 'ERAFT_READ_TIMEOUT');
+  assert.ok(sim.time.now() - startedAt < 300);
+  assert.equal(sim.kvNode(leader).service.gauges.readsWaiting, 0);
+});
+
+test('a round that is lost on the way to all followers is repeated', async () => {
+  await using cluster = await start(8004);
+  const { sim, leader, client } = cluster;
+  sim.hub.faultModel = (_from, _to, frame) => ({ delays: isReadRounds(frame) ? [] : [0.2], inOrder: true });
+  const id = client.send(leader, readFrame(['k']));
+  sim.run(20);
+  sim.hub.faultModel = null;
+  sim.runUntil(() => client.responses.has(id), 'the response', 200);
+  assert.equal(client.responses.get(id)?.kind, 'values');
+});
+
+test('followers that do not take part in the cluster confirm no read', async () => {
+  await using cluster = await start(8005);
+  const { leader, client } = cluster;
+  const isParticipating = mock.getter(Admission.prototype, 'isParticipating', function (this: Admission) {
+    return this.membership.id === leader;
+  }).mock;
+  const response = client.call(leader, readFrame(['k'], { deadlineMs: 200 }));
+  isParticipating.restore();
+  assert.equal(errorCodeOrKind(response), 'ERAFT_READ_TIMEOUT');
+});
+
+test('a deposed leader learns of the new term from its own round, and serves no old value', async () => {
+  await using cluster = await start(8006);
+  const { sim, leader, followers, client } = cluster;
+  sim.node(leader).clock?.suspend();
+  sim.hub.faultModel = (_from, to) => ({ delays: to === leader ? [] : [0.2], inOrder: true });
+  client.call(sim.waitForLeader(followers), putFrame([{ key: 'k', value: 'new' }]));
+  sim.hub.faultModel = null;
+  sim.node(leader).resume();
+  const id = client.send(leader, readFrame(['k']));
+  sim.runUntil(() => client.responses.has(id), 'the response', 10);
+  assert.equal(errorCodeOrKind(client.responses.get(id) ?? assert.fail()), 'ERAFT_NOT_LEADER');
+});
+
+test('a replica that is quarantined just before its round is confirmed does not serve it', async () => {
+  await using cluster = await start(8007);
+  const { sim, leader, read } = cluster;
+  cluster.preferredFollower();
+  sim.hub.onDelivery = (_from, to, frame) => {
+    if (to === leader && isReadRounds(frame)) sim.node(leader).multiRaft?.metaReplica.setDataState({ kind: 'damaged' });
+  };
+  assert.equal(errorCodeOrKind(read()), 'ERAFT_NOT_LEADER');
+});
