@@ -5,7 +5,7 @@
 import { meanInterval } from '../../ts/cli/bench/statistics.js';
 import type { Row } from './rounds.js';
 import { busyThreads, keysOf, median } from './samples.js';
-import { type Figures, RATE, type Sample } from './scenario.js';
+import { CLIENT_CPU, CPU, type Figures, RATE, type Sample, TOTAL_CPU } from './scenario.js';
 import { formatNumber, formatRatio, type Table } from './tables.js';
 
 /** A smaller ratio does not count as a change, however certain it is. */
@@ -65,13 +65,18 @@ function seriesOf(older: Row, newer: Row) {
   const samples = [...newer.rounds, ...older.rounds];
   const busy = keysOf(samples.map(({ threads = {} }) => busyThreads(threads))).sort();
   const withThreads = ({ figures, threads }: Sample): Figures => ({
-    ...figures,
+    ...withTotalCpu(figures),
     ...Object.fromEntries(busy.map((name) => [`${name}, µs`, threads?.[name] ?? 0])),
   });
   return keysOf(samples.map(withThreads)).map((figure) => {
     const valuesOf = ({ rounds }: Row): number[] => rounds.map((sample) => withThreads(sample)[figure] ?? 0);
     return { case: newer.case, system: newer.system, figure, before: valuesOf(older), after: valuesOf(newer) };
   });
+}
+
+function withTotalCpu(figures: Figures): Figures {
+  const { [CPU]: servers, [CLIENT_CPU]: client } = figures;
+  return servers === undefined || client === undefined ? figures : { ...figures, [TOTAL_CPU]: servers + client };
 }
 
 function judge(figure: string, before: readonly number[], after: readonly number[], confidence: number) {

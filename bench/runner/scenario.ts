@@ -10,6 +10,8 @@ export const RATE = 'Per second';
 /** The CPU time that the system under test used per operation, in all of its processes. */
 export const CPU = 'CPU, µs';
 export const CLIENT_CPU = 'Client CPU, µs';
+/** The sum of `CPU` and `CLIENT_CPU`, which `--against` adds to the figures. */
+export const TOTAL_CPU = 'Total CPU, µs';
 /** The share of operations that failed, in the scenarios that do not end at the first failure. */
 export const FAILED = 'Failed, %';
 export const P50 = 'p50, ms';

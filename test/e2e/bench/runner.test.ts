@@ -10,7 +10,7 @@ import type { ManagedProcess } from '../../../bench/lib/processes.js';
 import { Workspace } from '../../../bench/lib/workspace.js';
 import { compareBuilds, isDecided, type Verdict } from '../../../bench/runner/comparison.js';
 import { type Row, runRounds, type Subject } from '../../../bench/runner/rounds.js';
-import { CPU, FAILED, P99, RATE } from '../../../bench/runner/scenario.js';
+import { CLIENT_CPU, CPU, FAILED, P99, RATE, TOTAL_CPU } from '../../../bench/runner/scenario.js';
 import { ratiosTable, renderTable } from '../../../bench/runner/tables.js';
 import { seededRandom } from '../../../ts/base/random.js';
 import { ROOT } from '../../support/sources.js';
@@ -71,6 +71,16 @@ test('the verdict follows from the interval of the ratio, and from the direction
     );
     assert.equal(comparison.verdict, verdict, `${figure} ${after}`);
   }
+});
+
+test('the CPU time of the servers and the client is also compared as a sum', () => {
+  const rowWith = (servers: number, client: number): Row => {
+    const sample = { figures: { [CPU]: servers, [CLIENT_CPU]: client } };
+    return { ...rowOf('eraft', CPU, []), rounds: [sample, sample] };
+  };
+  const { changes } = compareBuilds([rowWith(90, 10), rowWith(30, 20)], [CPU]);
+  const total = changes.find(({ figure }) => figure === TOTAL_CPU);
+  assert.deepEqual([total?.before, total?.after, total?.ratio?.mean.toFixed(3)], [100, 50, '0.500']);
 });
 
 test('failures that appear are a change for the worse, although they have no ratio', () => {
