@@ -10,7 +10,7 @@ import { compareBuilds, comparisonTable, isDecided, type Verdict } from './runne
 import { parseOptions, type RunOptions, select } from './runner/options.js';
 import { publishedPath, type Results, writeResults } from './runner/results.js';
 import { type Plan, type Row, runRounds } from './runner/rounds.js';
-import { gatesOf, type Scenario } from './runner/scenario.js';
+import { gatesOf, isDivisible, type Scenario } from './runner/scenario.js';
 import { detailsTable, figuresTable, ratiosTable, renderTable, type Table, threadsTable } from './runner/tables.js';
 
 const EXIT = { ok: 0, failure: 1, usage: 2 } as const;
@@ -45,7 +45,7 @@ function planRun(scenario: Scenario, options: RunOptions, build: Build): Plan {
   return {
     subjects: Object.entries(systems).map(([system, start]) => ({ system, start, build })),
     cases: select(scenario.cases, options.only),
-    turns: 1,
+    turnsOf: () => 1,
     timeoutMinutes: options.timeoutMinutes,
     isComplete: (_, rounds) => rounds >= (options.rounds ?? scenario.rounds),
   };
@@ -63,7 +63,7 @@ async function planComparison(scenario: Scenario, options: RunOptions, getBuilds
     subjects: Object.entries(systems).flatMap(([system, start]) => builds.map((build) => ({ system, start, build }))),
     cases,
     timeoutMinutes: options.timeoutMinutes,
-    turns: scenario.isDivisible === true ? Math.ceil(options.seconds / TURN_SECONDS) : 1,
+    turnsOf: (testCase) => (isDivisible(scenario, testCase) ? Math.ceil(options.seconds / TURN_SECONDS) : 1),
     isComplete: (rows, rounds) => rounds >= max || (rounds >= min && isDecided(compareBuilds(rows, gates))),
   } satisfies Plan;
 }

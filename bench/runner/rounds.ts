@@ -18,10 +18,10 @@ export interface Subject {
 export interface Plan {
   readonly subjects: readonly Subject[];
   readonly cases: Readonly<Record<string, unknown>>;
-  /** The number of turns that each subject has per case and round. They share the round's `seconds`. */
-  readonly turns: number;
   /** The limit on starting a system, and on one measurement. */
   readonly timeoutMinutes: number;
+  /** Returns the number of turns that each subject has for a case in a round. They share the round's `seconds`. */
+  turnsOf(testCase: unknown): number;
   /** Decides after each round whether to stop. */
   isComplete(rows: readonly Row[], rounds: number): boolean;
 }
@@ -47,7 +47,7 @@ export async function runRounds(plan: Plan, context: RunContext): Promise<Row[]>
 }
 
 async function runRound(plan: Plan, round: number, context: RunContext): Promise<Row[]> {
-  const { subjects, cases, turns, timeoutMinutes } = plan;
+  const { subjects, cases, timeoutMinutes } = plan;
   await using workspace = context.workspace.child();
   const running = [];
   for (const subject of inTurn(subjects, round - 1)) {
@@ -56,6 +56,7 @@ async function runRound(plan: Plan, round: number, context: RunContext): Promise
   }
   const rows: Row[] = [];
   for (const [name, testCase] of Object.entries(cases)) {
+    const turns = plan.turnsOf(testCase);
     const samples = new Map(subjects.map((subject) => [subject, [] as Sample[]]));
     for (let turn = 0; turn < turns; turn++) {
       for (const { subject, measure } of inTurn(running, turn)) {

@@ -76,7 +76,7 @@ export interface Scenario<Case = unknown, OptionName extends string = string> {
   /** The default of `Context.seconds`, if the scenario uses it. */
   readonly seconds?: number;
   /** True if a case is a steady load that can be measured in many short parts, which `--against` then does. */
-  readonly isDivisible?: boolean;
+  readonly isDivisible?: boolean | ((testCase: Case) => boolean);
   /**
    * The figures that decide the exit code of `--against`. Default: `DEFAULT_GATES`. A scenario without
    * any cannot be run against another build.
@@ -99,6 +99,9 @@ export function defineScenario<Case, OptionName extends string = never>(
 export const DEFAULT_GATES = [RATE, CPU, CLIENT_CPU, FAILED];
 
 export const gatesOf = (scenario: Pick<Scenario, 'gates'>): readonly string[] => scenario.gates ?? DEFAULT_GATES;
+
+export const isDivisible = (scenario: Scenario, testCase: unknown): boolean =>
+  typeof scenario.isDivisible === 'function' ? scenario.isDivisible(testCase) : scenario.isDivisible === true;
 
 /** Returns the option for the number of keys. */
 export const keysOption = (keys: number): ScenarioOption => ({

@@ -9,7 +9,8 @@ export default defineScenario({
   summary: 'puts and linearizable gets on three nodes, beside etcd',
   rounds: 3,
   seconds: 5,
-  isDivisible: true,
+  // At a low rate, a short turn has too few operations for a 99th percentile.
+  isDivisible: ({ rate }: Load) => rate === undefined,
   options: {
     keys: keysOption(200_000),
     valueSize: { description: 'bytes per value', default: '256', smoke: '256' },
@@ -22,6 +23,9 @@ export default defineScenario({
     'put, 8 callers': { operation: 'put', callers: 8 },
     'put, 64 callers': { operation: 'put', callers: 64 },
     'put, 1000 callers': { operation: 'put', callers: 1_000 },
+    'mixed, 64 callers': { operation: 'get', mixedWith: 'put', callers: 64 },
+    '100 gets per second': { operation: 'get', callers: 1, rate: 100 },
+    '100 puts per second': { operation: 'put', callers: 1, rate: 100 },
   } as Record<string, Load>,
   systems: {
     async eraft(context) {

@@ -10,7 +10,7 @@ const withShards =
   };
 
 export default defineScenario({
-  summary: 'the same puts on three nodes with 64, 8 and 1 shards',
+  summary: 'the same puts and gets on three nodes with 64, 8 and 1 shards',
   rounds: 3,
   seconds: 5,
   isDivisible: true,
@@ -19,6 +19,7 @@ export default defineScenario({
   cases: {
     'put, 512 callers': { operation: 'put', callers: 512, connections: 8 },
     'put, 5000 per second': { operation: 'put', callers: 512, connections: 8, rate: 5_000 },
+    'get, 512 callers': { operation: 'get', callers: 512, connections: 8 },
   } as Record<string, Load>,
   systems: { '64 shards': withShards(64), '8 shards': withShards(8), '1 shard': withShards(1) },
 });

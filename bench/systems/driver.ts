@@ -6,10 +6,20 @@ import { type Remote, startWorker } from '../lib/worker.js';
 import { sum } from '../runner/samples.js';
 import { CLIENT_CPU, type Context, CPU, type Figures, P50, P99, RATE, type Sample } from '../runner/scenario.js';
 import { type Credentials, EraftCluster } from './eraft-cluster.js';
-import { connectClients, type DataSet, type Extent, keyAt, type Load, type LoadMethods } from './load.js';
+import {
+  connectClients,
+  type DataSet,
+  type Extent,
+  keyAt,
+  type Load,
+  type LoadMethods,
+  type Operation,
+} from './load.js';
 
 /** The lengths of the shorter phases of a warm-up, as shares of its main phase. Each takes a few seconds. */
 const WARMUP_SHARES = { fewCallers: 1 / 40, oneCaller: 1 / 150 };
+/** A warm-up is a number of operations, which would take too long at a lower rate. */
+const WARMUP_RATE_MIN = 1_000;
 
 /** What a load has achieved, whichever program generated it. */
 export interface Outcome {
@@ -24,16 +34,20 @@ function assertSucceeded({ errors, operations }: Measurement): void {
 }
 
 /**
- * Latency counts from the time at which an operation was due.
+ * Latency counts from the time at which an operation was due. A mixed load has figures such as `get p99, ms`.
  *
  * @throws BenchError if an operation failed.
  */
 export function outcomeOf(measurement: Measurement): Outcome & { readonly maxMs: number } {
   assertSucceeded(measurement);
   const { operations, seconds, kinds } = measurement;
-  const { percentilesUs, maxUs = Number.NaN } = Object.values(kinds)[0]?.latency ?? {};
-  const msAt = (name: string): number => (percentilesUs?.[name] ?? Number.NaN) / 1_000;
-  const figures = { [RATE]: operations / seconds, [P50]: msAt('p50'), [P99]: msAt('p99') };
+  const figures: Record<string, number> = { [RATE]: operations / seconds };
+  for (const [kind, { latency }] of Object.entries(kinds)) {
+    const prefix = Object.keys(kinds).length > 1 ? `${kind} ` : '';
+    figures[prefix + P50] = (latency?.percentilesUs.p50 ?? Number.NaN) / 1_000;
+    figures[prefix + P99] = (latency?.percentilesUs.p99 ?? Number.NaN) / 1_000;
+  }
+  const maxUs = Math.max(...Object.values(kinds).map(({ latency }) => latency?.maxUs ?? Number.NaN));
   return { operations, figures, maxMs: maxUs / 1_000 };
 }
 
@@ -57,7 +71,7 @@ export async function measureCpu(roles: Roles, run: () => Promise<Outcome>, idle
 export class Driver {
   readonly worker: Remote<LoadMethods>;
   readonly #roles: () => Promise<Roles>;
-  readonly #warmOperations = new Set<Load['operation']>();
+  readonly #warmOperations = new Set<Operation>();
   readonly #warmLoads = new Set<Load>();
 
   /** @param roles - Returns the processes whose CPU time counts. */
@@ -109,17 +123,21 @@ export class Driver {
    */
   async warmUp(load: Load, operations: number): Promise<void> {
     if (this.#warmLoads.has(load)) return;
-    const { operation, callers, rate, keys } = load;
+    const { callers, rate, keys } = load;
     const share = (fraction: number): Extent => ({ operations: Math.ceil(fraction * operations) });
-    if (!this.#warmOperations.has(operation)) {
+    for (const operation of [load.operation, load.mixedWith]) {
+      if (operation === undefined || this.#warmOperations.has(operation)) continue;
       await this.run({ operation, callers: 4 }, share(WARMUP_SHARES.fewCallers));
       await this.run({ operation, callers: 512, connections: 8 }, share(1));
+      this.#warmOperations.add(operation);
     }
     // At a fixed rate, or on one contended key, batches stay small however many callers there are.
     const batchFactor = rate === undefined && keys !== 1 ? Math.sqrt(callers) : 1;
-    await this.run(load, share(WARMUP_SHARES.oneCaller * batchFactor));
+    await this.run(
+      { ...load, rate: rate && Math.max(rate, WARMUP_RATE_MIN) },
+      share(WARMUP_SHARES.oneCaller * batchFactor),
+    );
     await waitUntilIdle(Object.values(await this.#roles()).flat());
-    this.#warmOperations.add(operation);
     this.#warmLoads.add(load);
   }
 }

@@ -35,7 +35,8 @@ export async function startEtcd(context: Context, { keys, valueBytes }: DataSet)
   const estimates = new RateEstimates();
   const putArgs = ['put', `--key-size=${KEY_BYTES}`, `--val-size=${valueBytes}`, `--key-space-size=${keys}`];
   return async (load, { workspace, seconds }) => {
-    const { operation, callers, rate } = load;
+    const { operation, mixedWith, callers, rate } = load;
+    if (mixedWith !== undefined) return { figures: {} }; // The tool mixes operations only as transactions.
     const args = [
       ...[`--endpoints=${await cluster.leaderEndpoint()}`, '--precise'],
       ...[`--clients=${callers}`, `--conns=${load.connections ?? Math.min(callers, 100)}`],

@@ -55,8 +55,12 @@ function expect(problem: string, isAsExpected: boolean): void {
   if (!isAsExpected) throw Object.assign(new Error(problem), { name: problem });
 }
 
+export type Operation = keyof typeof OPERATIONS;
+
 export interface Load extends Pick<Schedule, 'callers' | 'rate'> {
-  readonly operation: keyof typeof OPERATIONS;
+  readonly operation: Operation;
+  /** Replaces a random half of the operations. The latency of each kind is then reported separately. */
+  readonly mixedWith?: Operation;
   /** The callers share this many connections. Default: one each, up to 100. */
   readonly connections?: number;
   /** Limits the load to this many keys. Default: all. */
@@ -99,17 +103,18 @@ export function createLoadMethods(data: DataSet, connect: (count: number) => Pro
     const wanted = load.connections ?? Math.min(load.callers, 100);
     const stores = (await connect(wanted)).slice(0, wanted);
     const { seconds, operations } = { seconds: Infinity, operations: Infinity, ...extent };
-    const operation = OPERATIONS[load.operation];
+    const { operation, mixedWith } = load;
     const inputs = { key, value };
     let sent = 0;
     completions.lastAtMs = performance.now();
-    const sendOne = (_: string, caller: number): Promise<unknown> => {
+    const sendOne = (kind: string, caller: number): Promise<unknown> => {
       if (++sent === operations) end.abort();
-      const result = operation(stores[caller % stores.length] as KeyValue, inputs);
+      const result = OPERATIONS[kind as Operation](stores[caller % stores.length] as KeyValue, inputs);
       return data.tracksCompletions === true ? result.then(onCompleted) : result;
     };
-    const source = { chooseKind: () => load.operation, send: sendOne };
+    const chooseKind = () => (mixedWith !== undefined && Math.random() < 0.5 ? mixedWith : operation);
     const schedule = { ...load, callers: Math.min(load.callers, operations), seconds };
+    const source = { chooseKind, send: sendOne };
     return measure(schedule, source, { signal: end.signal }).finally(() => running.delete(end));
   }
 

@@ -45,7 +45,7 @@ test('every round starts the systems again, their order alternates, and a round 
       return async (_, { seconds }) => ({ figures: { seconds, position: events.push(system) } });
     },
   });
-  const plan = { subjects: [subject('a'), subject('b')], cases: { only: null }, turns: 2, timeoutMinutes: 1 };
+  const plan = { subjects: [subject('a'), subject('b')], cases: { only: null }, turnsOf: () => 2, timeoutMinutes: 1 };
   const rows = await runRounds({ ...plan, isComplete: (_, rounds) => rounds === 2 }, contextIn(workspace));
   assert.equal(events.join(), 'start a,start b,a,b,b,a,stop b,stop a,start b,start a,b,a,a,b,stop a,stop b');
   assert.deepEqual(
@@ -100,7 +100,7 @@ test('a measurement that never ends fails the run, and its processes are killed'
     return new Promise(() => undefined);
   };
   const subjects = [{ system: 'a', build: { name: 'any', root: ROOT }, start }];
-  const plan = { subjects, cases: { only: null }, turns: 1, timeoutMinutes: 0.001, isComplete: () => true };
+  const plan = { subjects, cases: { only: null }, turnsOf: () => 1, timeoutMinutes: 0.001, isComplete: () => true };
   await assert.rejects(runRounds(plan, contextIn(workspace)), BenchError);
   assert.equal(sleeper?.running, false);
 });

@@ -39,6 +39,20 @@ test('a load on a store that answers at once still ends, and a get of a missing 
   assert.ok((await gets()).operations > 0);
 });
 
+test('a mixed load reports the latency of each operation, and counts both', async () => {
+  const load = loadOn(new Map(), 100);
+  await load.write(100);
+  const mixed = outcomeOf(await load.run({ operation: 'get', mixedWith: 'put', callers: 4 }, { operations: 200 }));
+  assert.deepEqual(Object.keys(mixed.figures), [
+    'Per second',
+    'get p50, ms',
+    'get p99, ms',
+    'put p50, ms',
+    'put p99, ms',
+  ]);
+  assert.ok(mixed.operations >= 200 && Object.values(mixed.figures).every(Number.isFinite));
+});
+
 const TOOL_OUTPUT = `bench with linearizable range
 
 Summary:
