@@ -230,7 +230,7 @@ test('a node is not removed from the cluster on the basis of a shard map that ha
   assert.equal(await get(harness, '2'), '5');
 });
 
-/** The shard is on nodes 1 and 4, and node 4 leads it. Nodes 1 to 3 are the voters of the meta group. */
+/** The shard is on nodes 1 and 4, and node 4 leads it. Nodes 1 to 3 vote in the meta group, which node 1 leads. */
 async function openWithSpareNode5(seed: number): Promise<ShardedHarness> {
   const harness = await open(seed, { splits: '5' });
   const { cluster } = harness;
@@ -238,40 +238,57 @@ async function openWithSpareNode5(seed: number): Promise<ShardedHarness> {
   await harness.runUntilDone(cluster.move(3, [1, 2, 3], FORCE));
   await harness.runUntilDone(cluster.move(SHARD, [1, 4], FORCE));
   await harness.runUntilDone(cluster.lead(4, { shard: SHARD }));
+  await harness.runUntilDone(cluster.lead(1));
   await harness.runFor(2_000);
   return harness;
 }
 
-const votersOf = (harness: ShardedHarness, node: number) =>
-  replicaOf(harness, node, SHARD).latestConf.voters.map(nodeOf);
+/** Requests a move of the shard to node 5 alone, and holds back the first command. */
+async function delayMoveToNode5(harness: ShardedHarness) {
+  const delayed = holdMessages(({ type }) => type === 'place');
+  harness.cluster.move(SHARD, [5], FORCE).catch(() => undefined);
+  await harness.runUntil(() => delayed.count() > 0, 'the command', LONG_WAIT_MS);
+  return delayed;
+}
+
+/** Makes a replica of the meta group drop all entries, until the result is restored. It still answers heartbeats. */
+function dropEntries(harness: ShardedHarness, node: number) {
+  const replica = replicaOf(harness, node);
+  const receive = replica.receive.bind(replica);
+  const filter: typeof receive = (incoming, tail) => (incoming.end > incoming.start ? null : receive(incoming, tail));
+  return mock.method(replica, 'receive', filter).mock;
+}
+
+function assertNode5IsOnlyLearner(harness: ShardedHarness): void {
+  const { voters, learners } = replicaOf(harness, 4, SHARD).latestConf;
+  assert.deepEqual([voters.map(nodeOf), learners.map(nodeOf)], [[1, 4], [5]]);
+}
 
 test('a delayed move does not give a shard to a node whose removal is waiting for a quorum', async () => {
   await using harness = await openWithSpareNode5(7914);
-  const { sim, cluster } = harness;
-  using delayed = holdMessages(({ type }) => type === 'place');
-  cluster.move(SHARD, [5], FORCE).catch(() => undefined);
-  await harness.runUntil(() => delayed.count() > 0, 'the command');
-  for (const id of [2, 3]) sim.node(id).isDiskStalled = true;
-  cluster.remove(5, FORCE).catch(() => undefined);
-  await harness.runUntil(() => !replicaOf(harness, 1).latestConf.includes(5), 'the proposal');
+  using delayed = await delayMoveToNode5(harness);
+  await harness.runFor(200); // lets the meta group commit the layout
+  const drops = [2, 3].map((id) => dropEntries(harness, id));
+  harness.cluster.remove(5, FORCE).catch(() => undefined);
+  await harness.runUntil(() => !replicaOf(harness, 1).latestConf.includes(5), 'the proposal', LONG_WAIT_MS);
   delayed.release();
   await harness.runFor(900);
-  assert.deepEqual(votersOf(harness, 4), [1, 4]);
-  for (const id of [2, 3]) sim.node(id).isDiskStalled = false;
-  await harness.runUntil(() => !replicaOf(harness, 4).conf.members.has(5), 'the removal');
+  assertNode5IsOnlyLearner(harness);
+  for (const drop of drops) drop.restore();
+  const isAborted = () => !harness.sim.node(1).multiRaft?.shardMap.nodesOf(SHARD).includes(5);
+  await harness.runUntil(isAborted, 'the removal of the learner', LONG_WAIT_MS);
+  assert.ok(!replicaOf(harness, 1).conf.members.has(5));
   assert.equal(await get(harness, '2'), '5');
 });
 
 test('a leader of the meta group that has lost its quorum does not complete a move', async () => {
   await using harness = await openWithSpareNode5(7915);
-  const { sim, cluster } = harness;
-  using delayed = holdMessages(({ type }) => type === 'place');
-  cluster.move(SHARD, [5], FORCE).catch(() => undefined);
-  await harness.runUntil(() => delayed.count() > 0, 'the command');
-  sim.hub.partition([1, 4, 5], [2, 3]);
+  using delayed = await delayMoveToNode5(harness);
+  await harness.runFor(200); // lets the meta group commit the layout
+  harness.sim.hub.partition([1, 4, 5], [2, 3]);
   delayed.release();
   await harness.runFor(LONG_WAIT_MS);
-  assert.deepEqual(votersOf(harness, 4), [1, 4]);
+  assertNode5IsOnlyLearner(harness);
 });
 
 test('a retained replica is deleted if its own node has the only copy of a shard that was split off it', async () => {
