@@ -104,6 +104,15 @@ for (const [name, [splits, shrink]] of Object.entries(SHRINKS))
     assert.equal(await get(harness, '2'), '5');
   });
 
+test('a learner that is down does not prevent the scrub of the only remaining voter', async () => {
+  await using harness = await open(7916);
+  await harness.crash(await harness.addNode());
+  await harness.runUntilDone(removeNodes(harness, 2));
+  harness.sim.node(3).damageStore(KEY_2);
+  await harness.runUntilDone(removeNodes(harness, 1).catch(() => undefined));
+  assert.equal(await get(harness, '2'), '5');
+});
+
 test('a joint configuration is not left while its only incoming voter is being rebuilt', async () => {
   await using harness = await open(7902, { splits: '5' });
   const leader = replicaOf(harness, 1, SHARD);

@@ -48,7 +48,7 @@ export class RemovalGuard {
     const leaving = [...raft.conf.allVoters, ...raft.conf.learners].filter((member) => !remaining.includes(member));
     if (leaving.length === 0) return true;
     invariant(raft.termAt(raft.commit) === raft.term, 'a leader removes a member only after a commit in its term');
-    const step = this.#currentStep(raft.commit, leavesOneOldCopy(raft.conf, remaining) ? 'lastCopy' : 'removal');
+    const step = this.#currentStep(raft.commit, leavesOneOldVoter(raft.conf, next) ? 'lastCopy' : 'removal');
     const mayRequest = step.confirmations.startRound();
     const isGroupKept = this.#keepsGroup(step, raft.id, remaining, mayRequest);
     // A joint configuration of the meta group blocks all its other changes, so leaving it does not wait for a shard.
@@ -123,8 +123,8 @@ export class RemovalGuard {
 
 /**
  * Returns whether the change keeps only one of several voters. Its data may have damage that nothing has read yet, unlike
- * that of a learner, which has just received a snapshot.
+ * that of a promoted learner, which has usually just received a snapshot. A learner that stays may have no data at all.
  */
-function leavesOneOldCopy({ voters, isJoint }: RaftConfiguration, remaining: readonly ReplicaId[]): boolean {
-  return !isJoint && voters.length > 1 && remaining.length === 1 && remaining.every((id) => voters.includes(id));
+function leavesOneOldVoter({ voters, isJoint }: RaftConfiguration, next: RaftConfiguration): boolean {
+  return !isJoint && voters.length > 1 && next.voters.length === 1 && next.voters.every((id) => voters.includes(id));
 }
