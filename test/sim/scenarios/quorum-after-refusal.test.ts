@@ -34,6 +34,14 @@ async function splitDuringRebuild(harness: ShardedHarness, damaged: readonly num
 const areRebuilt = ({ sim }: ShardedHarness, ids: readonly number[]) =>
   ids.every((id) => !sim.node(id).hasDamagedStore);
 
+/** Writes `key` repeatedly, and compacts the logs, so that a replica which has missed the writes needs a snapshot. */
+async function writeAndCompact(harness: ShardedHarness, key: string, count: number): Promise<void> {
+  for (let i = 0; i < count; i++) await harness.runUntilDone(harness.textKv.put(key, 'x'.repeat(8_000)));
+  await harness.runFor(200);
+  for (const node of harness.sim.nodes) if (!node.hasDamagedStore) node.multiRaft?.compact();
+  await harness.runFor(2_000);
+}
+
 /** After each of these, the shard of key 3 needs a node that has declined to take part. */
 const ENDS_BY_ITSELF: Record<string, (harness: ShardedHarness) => Promise<unknown>> = {
   'two nodes rebuild during a split': (harness) => splitDuringRebuild(harness, [2, 3]),
@@ -126,6 +134,40 @@ const ENDS_BY_ITSELF: Record<string, (harness: ShardedHarness) => Promise<unknow
     await harness.crash(1, 2);
     harness.sim.node(3).damageStore('manifest');
     await harness.start(1, 3);
+  },
+  async 'the only incoming voter of a move has fallen behind the log, and is damaged'(harness) {
+    const { cluster, sim } = harness;
+    using confirmations = holdMessages(({ type }) => type === 'copyConfirmation');
+    cluster.move(PARENT, [3], FORCE).catch(() => undefined);
+    await harness.runUntil(() => confirmations.count() > 0, 'the confirmation');
+    sim.node(3).isDiskStalled = true;
+    await writeAndCompact(harness, '1', 12);
+    confirmations.release();
+    await harness.runUntil(() => replicaOf(harness, 1, PARENT).latestConf.isJoint, 'the joint configuration');
+    await harness.crash(3);
+    sim.node(3).isDiskStalled = false;
+    sim.node(3).damageStore('manifest');
+    await harness.runFor(LONG_WAIT_MS);
+    await harness.start(3);
+  },
+  async 'two of five nodes are damaged and have fallen behind in different shards, and two are down'(harness) {
+    const { cluster, sim } = harness;
+    for (const _ of [4, 5]) await harness.addNode();
+    await harness.runUntilDone(Promise.all([cluster.setVoters(5), cluster.setReplicas(5, FORCE)]));
+    await harness.waitForStablePlacement(5);
+    using _ = holdMessages(({ type }) => type === 'copyRequest');
+    await harness.crash(2);
+    await writeAndCompact(harness, '1', 120);
+    await harness.crash(3);
+    for (const id of [2, 3]) sim.node(id).damageStore('manifest');
+    await harness.start(2);
+    await writeAndCompact(harness, '6', 12);
+    await harness.crash(1, 2, 4, 5);
+    await harness.start(1, 2, 3);
+    await harness.runFor(200);
+    // A damaged leader would still have the entries that the other damaged node lacks.
+    for (const group of [PARENT, 3]) replicaOf(harness, 1, group).campaign();
+    await harness.runFor(200);
   },
   async 'two nodes that apply nothing have filled their logs'(harness) {
     using _ = holdMessages(({ type }) => type === 'copyRequest');

@@ -10,6 +10,7 @@ import type {
   DiscardSources,
 } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
+import { isJoint } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { DamageStatus } from '../../proto/status.js';
 import type { DamageRecord, Storage } from '../../storage/index.js';
@@ -364,16 +365,21 @@ export class StoreRepair {
 /**
  * Returns the leader's response to `node`, or undefined if the replica does not lead or has to commit an entry first.
  *
- * A damaged store takes no snapshot, so a leader whose quorum needs one on that node commits nothing before the discard.
- * An earlier leader's removal might then still commit, but only if the node has fallen behind the log since it confirmed
- * it. The outgoing voters are left out for that case, and any other removed replica would be retained.
+ * A damaged store takes no snapshot, so a leader whose quorum needs one commits nothing before a discard. It then responds
+ * to every node, because two nodes may each need a snapshot in one group, and a response in the other's.
+ *
+ * An earlier leader's end of a joint configuration might still commit, so the outgoing voters are left out, unless the node
+ * cannot have confirmed that step. Any other removed replica would be retained.
  */
 function discardSourcesOf(replica: Replica, id: number, node: number): DiscardSources | undefined {
   const { groupId: group, term, termStartIndex, commitIndex, latestConf, conf } = replica;
   if (termStartIndex === undefined) return undefined;
   const isEstablished = commitIndex >= termStartIndex;
-  if (!isEstablished && !replica.needsSnapshot(replicaOnNode(conf, node))) return undefined;
-  const members = [...new Set([...(isEstablished ? latestConf.allVoters : latestConf.voters), ...latestConf.learners])];
+  if (!isEstablished && !latestConf.allVoters.some((voter) => replica.needsSnapshot(voter))) return undefined;
+  // A node that needs a snapshot lacks a compacted entry, and so any configuration after the committed one.
+  const lacksJointConf = !isJoint(conf) && replica.needsSnapshot(replicaOnNode(conf, node));
+  const voters = isEstablished || lacksJointConf ? latestConf.allVoters : latestConf.voters;
+  const members = [...new Set([...voters, ...latestConf.learners])];
   return {
     type: 'discardSources',
     group,
