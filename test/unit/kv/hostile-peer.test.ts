@@ -3,7 +3,7 @@
 // file.
 //
 // Two message fields are not in the Raft paper. `session` is a number that the leader assigns to each follower, and
-// that the follower's replies echo. `round` numbers the ReadIndex rounds.
+// that the follower's replies echo.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
@@ -41,10 +41,10 @@ test('a message with the maximum term is rejected, and later elections still suc
   const maxTerm = Number.MAX_SAFE_INTEGER;
   const header = { from, to: leader, term: maxTerm };
   // `compactionLimit` is the index up to which the follower may compact its log.
-  const leaderFields = { session: 1, commit: 0, compactionLimit: 0, round: 0 };
+  const leaderFields = { session: 1, commit: 0, compactionLimit: 0 };
   const logPosition = { index: 1, logTerm: 1 };
   const messages: Message[] = [
-    { type: 'heartbeatReply', ...header, session: 1, index: 0, round: 0, health: 'healthy' },
+    { type: 'heartbeatReply', ...header, session: 1, index: 0, health: 'healthy' },
     { type: 'heartbeat', ...header, ...leaderFields },
     { type: 'append', ...header, ...leaderFields, ...logPosition, entries: [], last: 1 },
     { type: 'vote', ...header, ...logPosition, isTransfer: true },
@@ -67,10 +67,10 @@ test('a message that contradicts the state of the leader is rejected, and the le
   const term = sim.node(leader).raft?.term ?? 0;
   for (const from of sim.ids.filter((id) => id !== leader)) {
     const header = { from, to: leader, term };
-    const reply = { ...header, index: 0, round: 0, health: 'healthy' } as const;
+    const reply = { ...header, index: 0, health: 'healthy' } as const;
     assertGolden(
       'heartbeat to the leader of its term',
-      maskNumbers(deliver(sim, { type: 'heartbeat', ...header, session: 9, commit: 0, compactionLimit: 0, round: 0 })),
+      maskNumbers(deliver(sim, { type: 'heartbeat', ...header, session: 9, commit: 0, compactionLimit: 0 })),
     );
     assertGolden(
       'reply in an unknown session',
@@ -115,7 +115,7 @@ test('an append that contradicts a committed entry stops only that replica', asy
   sim.run(500);
   sim.node(to).hasAlteredData = true;
   const term = (sim.node(to).raft?.term ?? 0) + 1;
-  const leaderFields = { session: 1, commit: 0, compactionLimit: 0, round: 0 };
+  const leaderFields = { session: 1, commit: 0, compactionLimit: 0 };
   deliver(sim, { type: 'append', from, to, term, ...leaderFields, index: 1, logTerm: term, entries: [], last: 1 });
   assert.equal(errorCodeOrKind(new FrameClient(sim).call(to, putFrame([{ key: 'k', value: 'v' }]))), 'written');
   sim.run(500);

@@ -19,9 +19,11 @@ export class SafetyChecker {
   readonly #votes = new Map<string, ReplicaId>(); // Durable votes, keyed by "replica/term".
   /** Each replica's last observed commit index. `raft` identifies the RaftNode instance, which a restart replaces. */
   readonly #lastCommits = new Map<ReplicaId, { readonly raft: object; readonly commit: number }>();
-  // For each ReadIndex read, the highest committed index when it was requested. The key is the read's id, its
-  // `context`.
-  readonly #committedAtRead = new Map<number, number>();
+  /** For each read's `context`, the highest committed index and the number of echoes when it was requested. */
+  readonly #readRequests = new Map<number, { readonly committed: number; readonly echoCount: number }>();
+  #echoCount = 0;
+  /** The value of `#echoCount` after a replica's latest echo of a read round, keyed by "replica/term". */
+  readonly #lastEchoes = new Map<string, number>();
   checkedReads = 0;
 
   constructor(cluster: TestCluster) {
@@ -33,21 +35,24 @@ export class SafetyChecker {
     return this.#committed.length;
   }
 
-  /** Checks a message that a replica sends, or a Ready (a batch of the Raft core's output) that it processes. */
+  /** Checks a message that a replica sends, a read that it confirms, or a Ready that it processes. */
   observe(event: ReplicaEvent): void {
     if (event.kind === 'send') {
       this.#checkSend(this.#cluster.replica(event.message.from), event.message);
       return;
     }
     const replica = this.#cluster.replica(event.id);
+    if (event.kind === 'read') {
+      if (event.result.index !== undefined) this.#checkRead(replica, event.result.context, event.result.index);
+      return;
+    }
     this.#checkLog(replica, event.records);
     this.#checkCommit(replica);
     this.#checkPersistedCommit(replica, event.ready.hardState);
-    for (const { context, index } of event.ready.reads) this.#checkRead(context, index);
   }
 
   onReadRequested(context: number): void {
-    this.#committedAtRead.set(context, this.#committed.length);
+    this.#readRequests.set(context, { committed: this.#committed.length, echoCount: this.#echoCount });
   }
 
   /** Checks the state of all replicas. Call it after every step. */
@@ -181,18 +186,26 @@ export class SafetyChecker {
       hardState.term >= message.term,
       `safety rule 1: ${description} was sent while the durable term is ${hardState.term}`,
     );
+    if (message.type === 'readRoundReply') this.#checkEcho(replica, message.term, description);
     const expectedVote = message.type === 'voteReply' ? message.to : message.from;
     // A candidate or leader has voted for itself, and the sender of a granted vote for its recipient.
     const impliesVote =
       message.type === 'vote' ||
       message.type === 'append' ||
       message.type === 'heartbeat' ||
+      message.type === 'readRound' ||
       (message.type === 'voteReply' && message.granted);
     if (impliesVote && hardState.term === message.term)
       assert.equal(hardState.vote, expectedVote, `safety rule 1: ${description} was sent before the vote was durable`);
     // Unlike in the Raft paper, a heartbeat reply also acknowledges the entries up to its `index`.
     if (message.type === 'heartbeatReply' || (message.type === 'appendReply' && message.granted))
       this.#checkAck(replica, message, description);
+  }
+
+  #checkEcho(replica: TestReplica, term: number, description: string): void {
+    assert.equal(replica.raft.term, term, `${description} was sent in term ${replica.raft.term}`);
+    this.#echoCount += 1;
+    this.#lastEchoes.set(`${replica.id}/${term}`, this.#echoCount);
   }
 
   #checkAck(replica: TestReplica, message: WireMessage & { index: number }, description: string): void {
@@ -223,12 +236,23 @@ export class SafetyChecker {
     );
   }
 
-  /** Checks that a read's index covers everything that was committed before the read was requested. */
-  #checkRead(context: number, index: number): void {
-    const committedAtRequest = this.#committedAtRead.get(context) ?? 0;
+  /**
+   * Checks that a read's index covers everything that was committed before the read was requested, and that a quorum
+   * has echoed the leader's term since then.
+   */
+  #checkRead({ id: leader, raft }: TestReplica, context: number, index: number): void {
+    const request = this.#readRequests.get(context);
+    assert.ok(request, `read ${context} was confirmed twice, or was not requested`);
+    this.#readRequests.delete(context);
     assert.ok(
-      index >= committedAtRequest,
-      `stale read ${context}: its index is ${index}, but ${committedAtRequest} was committed before the request`,
+      index >= request.committed,
+      `stale read ${context}: its index is ${index}, but ${request.committed} was committed before the request`,
+    );
+    const hasEchoed = (id: ReplicaId) => (this.#lastEchoes.get(`${id}/${raft.term}`) ?? 0) > request.echoCount;
+    assert.equal(
+      raft.conf.voteResult((id) => id === leader || hasEchoed(id)),
+      'won',
+      `read ${context} was confirmed without echoes from a quorum after the request`,
     );
     this.checkedReads += 1;
   }

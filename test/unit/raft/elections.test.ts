@@ -1,7 +1,7 @@
 // Election edge cases. A name in parentheses is the test in etcd-io/raft, raft-rs or the MIT 6.824 labs from which the
 // scenario comes. Longer scenarios are in transcripts/. `stabilize()` delivers all messages and completes all disk
 // writes. `elect(id)` campaigns and asserts that `id` wins. With `slowDisks`, a write is durable only after
-// `completeWrites(id)`. In heartbeats, `session`, `compactionLimit` and `round` play no part in elections.
+// `completeWrites(id)`. In heartbeats, `session` and `compactionLimit` play no part in elections.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -52,7 +52,6 @@ describe('elections', () => {
       session: 1,
       commit: 0,
       compactionLimit: 0,
-      round: 0,
     } as const;
     cluster.replica(1).step(heartbeat);
     cluster.completeWrites(1);
@@ -82,7 +81,6 @@ describe('elections', () => {
       session: 1,
       commit: 0,
       compactionLimit: 0,
-      round: 0,
     } as const;
     cluster.replica(1).step(heartbeat);
     cluster.completeWrites(1);
@@ -196,9 +194,7 @@ describe('check-quorum and pre-vote', () => {
     const cluster = new TestCluster({ voters: [1, 2, 3] });
     cluster.raft(1).campaign();
     const grant = { type: 'preVoteReply', from: 2, to: 1, term: 1, granted: true } as const;
-    cluster
-      .replica(1)
-      .step({ type: 'heartbeat', from: 3, to: 1, term: 4, session: 1, commit: 0, compactionLimit: 0, round: 0 });
+    cluster.replica(1).step({ type: 'heartbeat', from: 3, to: 1, term: 4, session: 1, commit: 0, compactionLimit: 0 });
     cluster.raft(1).campaign();
     cluster.replica(1).step(grant);
     assert.deepEqual([cluster.raft(1).role, cluster.raft(1).term], ['preCandidate', 4]);

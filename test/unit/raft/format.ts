@@ -14,13 +14,12 @@ export function formatEntry(entry: TestEntry): string {
     : `${entry.term}/${entry.index} ${entry.text === 'noop' ? 'noop' : `"${entry.text}"`}`;
 }
 
-/** Formats a message as one line. `round`, the ReadIndex round, is omitted if zero, and `transfer` if false. */
+/** Formats a message as one line. `transfer` is omitted if false. */
 export function formatMessage(message: WireMessage): string {
   return `${message.from}->${message.to} ${formatMessageBody(message)}`;
 }
 
 function formatMessageBody(message: WireMessage): string {
-  const round = 'round' in message && message.round > 0 ? ` round=${message.round}` : '';
   switch (message.type) {
     case 'preVote':
     case 'vote':
@@ -30,19 +29,22 @@ function formatMessageBody(message: WireMessage): string {
       return `${message.type} term=${message.term} ${message.granted ? 'granted' : 'rejected'}`;
     case 'append': {
       const entries = (message.records ?? []).map(formatEntry).join(', ');
-      return `append term=${message.term} prev=${message.logTerm}/${message.index} [${entries}] commit=${message.commit}${round}`;
+      return `append term=${message.term} prev=${message.logTerm}/${message.index} [${entries}] commit=${message.commit}`;
     }
     case 'snapshot':
-      return `snapshot term=${message.term} last=${message.logTerm}/${message.index} commit=${message.commit}${round}`;
+      return `snapshot term=${message.term} last=${message.logTerm}/${message.index} commit=${message.commit}`;
     case 'heartbeat':
-      return `heartbeat term=${message.term} commit=${message.commit}${round}`;
+      return `heartbeat term=${message.term} commit=${message.commit}`;
     case 'appendReply':
-      if (message.granted) return `ack term=${message.term} durable=${message.index}${round}`;
-      return `reject term=${message.term} prev=${message.prevIndex} hint=${message.hintTerm}/${message.hintIndex}${round}`;
+      if (message.granted) return `ack term=${message.term} durable=${message.index}`;
+      return `reject term=${message.term} prev=${message.prevIndex} hint=${message.hintTerm}/${message.hintIndex}`;
+    case 'readRound':
+    case 'readRoundReply':
+      return `${message.type} term=${message.term} round=${message.round}`;
     case 'timeoutNow':
       return `timeoutNow term=${message.term}`;
     case 'heartbeatReply':
-      return `heartbeatReply term=${message.term} durable=${message.index}${round}`;
+      return `heartbeatReply term=${message.term} durable=${message.index}`;
   }
 }
 

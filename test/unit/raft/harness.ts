@@ -47,7 +47,7 @@ export class TestCluster {
     this.#slowDisks = slowDisks ?? false;
     const onReplicaEvent = (event: ReplicaEvent): void => {
       if (event.kind === 'send') this.#enqueue(event.message);
-      else this.#recordAppliedConfs(event.id, event.ready.applyUpTo);
+      else if (event.kind === 'ready') this.#recordAppliedConfs(event.id, event.ready.applyUpTo);
       onEvent?.(event);
     };
     // The configuration of a snapshot: the last one applied at or before its index.

@@ -10,7 +10,7 @@ describe('invariant violations', () => {
    * Builds an append to replica 1. `index` is the index before its entries, and `last` is the index of its last entry.
    */
   const append = (overrides: Partial<Append>): Message => ({
-    ...{ type: 'append', from: 2, to: 1, term: 2, session: 1, commit: 0, compactionLimit: 0, round: 0 },
+    ...{ type: 'append', from: 2, to: 1, term: 2, session: 1, commit: 0, compactionLimit: 0 },
     ...{ index: 0, logTerm: 0, entries: [], last: 0, ...overrides },
   });
   /** Returns replica 1, in term 2, with two committed entries of term 1. */

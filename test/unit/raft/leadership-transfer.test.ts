@@ -216,3 +216,23 @@ test('the leader reports full disks only if they, together with unreachable vote
   for (let i = 0; i < 2 * ELECTION_TICKS; i++) fullDisksAfterHeartbeat();
   assert.deepEqual(fullDisksAfterHeartbeat(), [2]);
 });
+
+test("a transfer that waits only for the leader's own write continues when that is durable, without a tick", () => {
+  const cluster = new TestCluster({ voters: [1, 2, 3], slowDisks: true });
+  cluster.elect(1);
+  cluster.replica(1).propose('x');
+  assert.equal(cluster.raft(1).transferLeadershipTo(2), true);
+  cluster.turn(1);
+  for (const id of [2, 3]) {
+    cluster.deliver(1, id);
+    cluster.completeWrites(id);
+    cluster.deliver(id, 1);
+  }
+  const hasSentTimeoutNow = () => cluster.takeMessages(1, 2).some(({ type }) => type === 'timeoutNow');
+  assert.deepEqual([cluster.raft(1).commit, hasSentTimeoutNow()], [2, false]);
+  cluster.replica(1).completeWrites();
+  cluster.replica(1).notifyDurable();
+  assert.equal(cluster.raft(1).hasReady(), true);
+  cluster.turn(1);
+  assert.equal(hasSentTimeoutNow(), true);
+});

@@ -6,7 +6,7 @@
 // log with one entry per element of `terms`. A vote or leader of 0 means none.
 //
 // In a message, `index` and `logTerm` identify the entry before an append, or a candidate's last entry. An append ends
-// at index `last`. The message fields that the paper lacks (`session`, `compactionLimit`, `round`, `health`,
+// at index `last`. The message fields that the paper lacks (`session`, `compactionLimit`, `health`,
 // `isTransfer`) do not matter here; ts/raft/messages.ts describes them.
 
 import assert from 'node:assert/strict';
@@ -29,7 +29,6 @@ const emptyAppend = (from: number, to: number, term: number): Message => ({
   session: 1,
   commit: 0,
   compactionLimit: 0,
-  round: 0,
   index: 0,
   logTerm: 0,
   entries: [],
@@ -73,7 +72,7 @@ describe('§5.1 basics', () => {
     const { term, lastIndex } = cluster.raft(1);
     cluster.replica(1).propose('x');
     const staleReply = { from: 2, to: 1, term: term - 1, session: 1, granted: true, index: lastIndex + 1 } as const;
-    cluster.replica(1).step({ type: 'appendReply', health: 'healthy', ...staleReply, round: 0 });
+    cluster.replica(1).step({ type: 'appendReply', health: 'healthy', ...staleReply });
     assert.equal(cluster.raft(1).commit, lastIndex);
   });
 });
@@ -363,7 +362,6 @@ describe('§5.4 safety', () => {
       term: 3,
       session: 1,
       granted: true,
-      round: 0,
     } as const;
     cluster.replica(1).step({ ...ack, index: 1 });
     cluster.replica(1).step({ ...ack, index: 2 });

@@ -7,7 +7,7 @@ import { seededRandom } from '../../../ts/base/random.js';
 import { HEALTH } from '../../../ts/raft/index.js';
 import { consecutiveSeeds } from '../../support/seeds.js';
 import { SafetyChecker } from './checker.js';
-import { TestCluster, type TestReplica, type WireMessage } from './harness.js';
+import { isReadRoundMessage, TestCluster, type TestReplica, type WireMessage } from './harness.js';
 
 const SEEDS = 60;
 const STEPS = 1_500;
@@ -26,6 +26,10 @@ class RandomRun {
   readonly #changesMembership: boolean;
   #proposalCount = 0;
   #readCount = 0;
+  #lastConfirmedRead = 0;
+  /** Copies of read round messages, which can arrive at any later time, even across a partition. */
+  readonly #delayedRounds: WireMessage[] = [];
+  jointReads = 0;
   snapshotsInstalled = 0;
   confChanges = 0;
 
@@ -55,16 +59,23 @@ class RandomRun {
       checkQuorum: random() < 0.7,
       onEvent: (event) => {
         if (event.kind === 'ready' && event.ready.install !== null) this.snapshotsInstalled += 1;
+        if (event.kind === 'send' && isReadRoundMessage(event.message)) this.#delayedRounds.push(event.message);
+        if (event.kind === 'read' && event.result.index !== undefined) {
+          this.#lastConfirmedRead = event.result.context;
+          if (this.cluster.raft(event.id).conf.isJoint) this.jointReads += 1;
+        }
         this.checker.observe(event);
       },
     });
+    for (const replica of this.cluster.replicas.values()) replica.announcesCommit = random() < 0.5;
     this.checker = new SafetyChecker(this.cluster);
   }
 
-  /** Performs one random action, then checks safety. */
+  /** Performs one random action, and sometimes another that concerns reads, then checks safety. */
   step(): void {
     const replica = this.cluster.replica(this.#pick(this.#ids));
     this.#randomAction(replica);
+    this.#randomReadAction();
     for (const id of this.#ids) this.cluster.replica(id).processReady();
     this.checker.check();
   }
@@ -83,7 +94,7 @@ class RandomRun {
     else if (roll < 62) this.#completeWrites(replica);
     else if (roll < 80) replica.raft.tick(this.#random() < 0.05);
     else if (roll < 85) this.#changeMembers(replica);
-    else if (roll < 92) this.#proposeAndRead(replica);
+    else if (roll < 92) this.#propose(replica);
     else if (roll < 93.5) replica.raft.onUnreachable(this.#pick(this.#ids));
     else if (roll < 96) this.#compact();
     else if (roll < 98) this.#transferSnapshots();
@@ -117,14 +128,34 @@ class RandomRun {
     replica.notifyDurable(this.#random() < 0.8 ? undefined : 1);
   }
 
-  #proposeAndRead(replica: TestReplica): void {
+  #propose(replica: TestReplica): void {
     if (replica.raft.role !== 'leader') return;
     this.#proposalCount += 1;
     replica.propose(`${this.#proposalCount}`, 60 + Math.floor(this.#random() * 200));
-    if (this.#random() < 0.5) return;
+  }
+
+  /** Acts on any replica that considers itself the leader, which includes those that have been replaced. */
+  #randomReadAction(): void {
+    const leaders = [...this.cluster.replicas.values()].filter(({ alive, raft }) => alive && raft.role === 'leader');
+    const roll = this.#random() * 100;
+    if (roll < 10) this.#deliverDelayedRound();
+    else if (leaders.length === 0) return;
+    else if (roll < 14) this.#read(this.#pick(leaders));
+    else if (roll < 16) this.#pick(leaders).raft.askAllVoters();
+    else if (roll < 20) this.#pick(leaders).raft.announceCommit();
+  }
+
+  #read(replica: TestReplica): void {
     this.#readCount += 1;
     this.checker.onReadRequested(this.#readCount);
     replica.raft.readIndex(this.#readCount);
+  }
+
+  /** Delivers a copy of a recent read round message, or of one from any time in the run. */
+  #deliverDelayedRound(): void {
+    if (this.#delayedRounds.length === 0) return;
+    const message = this.#pick(this.#random() < 0.5 ? this.#delayedRounds.slice(-8) : this.#delayedRounds);
+    this.cluster.replica(message.to).step(message);
   }
 
   /** Proposes a random membership change. It either only adds learners, or promotes learners and removes voters. */
@@ -207,12 +238,13 @@ class RandomRun {
     return items[Math.floor(this.#random() * items.length)] as T;
   }
 
-  /** Removes all faults, and asserts that a leader is elected and replicates a proposal to all members. */
+  /** Removes all faults, and asserts that a leader confirms a read and replicates a proposal to all members. */
   recover(): void {
     this.cluster.heal();
     for (const replica of this.cluster.replicas.values()) {
       if (!replica.alive) replica.restart();
       replica.raft.setHealth('healthy');
+      replica.announcesCommit = true;
     }
     for (let tick = 0; tick < TICKS_TO_RECOVER; tick++) {
       for (const id of this.#ids) {
@@ -223,7 +255,7 @@ class RandomRun {
       this.checker.check();
       if (this.#tryToReplicate()) return;
     }
-    assert.fail(`no proposal was replicated within ${TICKS_TO_RECOVER} ticks after the faults ended`);
+    assert.fail(`no proposal and read succeeded within ${TICKS_TO_RECOVER} ticks after the faults ended`);
   }
 
   #tryToReplicate(): boolean {
@@ -238,12 +270,14 @@ class RandomRun {
     }
     this.#proposalCount += 1;
     const index = leader.propose(`${this.#proposalCount}`);
+    this.#read(leader);
     this.cluster.stabilize();
     this.checker.check();
     const isAppliedByAllMembers = [...this.cluster.replicas.values()].every(
       (replica) => replica.applied >= index || !leader.raft.conf.includes(replica.id),
     );
-    return index > 0 && isAppliedByAllMembers && leader.raft.role === 'leader';
+    const isReadConfirmed = this.#lastConfirmedRead === this.#readCount;
+    return index > 0 && isReadConfirmed && isAppliedByAllMembers && leader.raft.role === 'leader';
   }
 }
 
@@ -251,6 +285,7 @@ const committed: number[] = [];
 const reads: number[] = [];
 let snapshotsInstalled = 0;
 let confChanges = 0;
+let jointReads = 0;
 
 for (const seed of consecutiveSeeds(SEEDS)) {
   test(`under random faults, safety holds and the group recovers afterwards, seed ${seed}`, () => {
@@ -261,13 +296,15 @@ for (const seed of consecutiveSeeds(SEEDS)) {
     reads.push(run.checker.checkedReads);
     snapshotsInstalled += run.snapshotsInstalled;
     confChanges += run.confChanges;
+    jointReads += run.jointReads;
   });
 }
 
 test('across all seeds, the runs exercise commits, reads, membership changes and snapshots', () => {
   const sum = (numbers: readonly number[]) => numbers.reduce((a, b) => a + b, 0);
   assert.ok(sum(committed) > 10 * SEEDS, `${sum(committed)} entries committed in ${SEEDS} runs`);
-  assert.ok(sum(reads) > SEEDS, `${sum(reads)} reads confirmed in ${SEEDS} runs`);
+  assert.ok(sum(reads) > 5 * SEEDS, `${sum(reads)} reads confirmed in ${SEEDS} runs`);
+  assert.ok(jointReads > SEEDS / 10, `${jointReads} reads confirmed in a joint configuration in ${SEEDS} runs`);
   assert.ok(confChanges > SEEDS / 3, `${confChanges} membership changes in ${SEEDS} runs`);
   assert.ok(snapshotsInstalled > SEEDS, `${snapshotsInstalled} snapshots installed in ${SEEDS} runs`);
 });

@@ -62,7 +62,7 @@ describe('replication', () => {
     cluster.replica(1).propose('x');
     cluster.turn(1);
     assert.equal(cluster.takeMessages(1, 2).length, 0);
-    // `health` is the state of the sender's disk, and `round` echoes the leader's latest ReadIndex round.
+    // `health` is the state of the sender's disk.
     const m = {
       type: 'appendReply',
       health: 'healthy',
@@ -73,7 +73,7 @@ describe('replication', () => {
       granted: true,
       index: 1,
     } as const;
-    cluster.replica(1).step({ ...m, round: 0 });
+    cluster.replica(1).step(m);
     cluster.turn(1);
     assert.deepEqual(
       cluster.takeMessages(1, 2).map((a) => a.type === 'append' && a.last),
@@ -141,7 +141,7 @@ describe('replication', () => {
       granted: true,
       index: 2,
     } as const;
-    cluster.replica(1).step({ ...staleReply, round: 0 });
+    cluster.replica(1).step(staleReply);
     assert.equal(cluster.raft(1).progress()[1]?.match, 1);
   });
 
@@ -156,7 +156,6 @@ describe('replication', () => {
       term: 1,
       granted: true,
       index: 2,
-      round: 0,
     } as const;
     for (const session of [0, 1, 2, 3]) cluster.replica(1).step({ ...ack, from: 9, session });
     assert.equal(cluster.raft(1).commit, 1);

@@ -6,8 +6,8 @@
 // that can be compacted without making a follower need a snapshot.
 //
 // `diskWith(terms, hardState)` has one entry per element of `terms`. `cluster.tick(id, count)` ticks a replica, and
-// `raft.tick(true)` is the first tick after a process pause. The message fields `session` (replication session) and
-// `round` (ReadIndex round) do not matter here.
+// `raft.tick(true)` is the first tick after a process pause. The message field `session` (replication session)
+// does not matter here.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -31,7 +31,7 @@ function append(fields: {
 }) {
   const records = fields.terms.map((term, i) => ({ index: fields.index + 1 + i, term, bytes: 100, text: '' }));
   const { from, term, index, logTerm, commit = 0 } = fields;
-  const envelope = { from, to: 1, term, session: 1, commit, compactionLimit: 0, round: 0 };
+  const envelope = { from, to: 1, term, session: 1, commit, compactionLimit: 0 };
   return {
     type: 'append',
     ...envelope,
@@ -114,9 +114,7 @@ describe('safety rule 1: a term is asserted only once it is durable', () => {
   test('a candidate that learns of a higher term before its Ready drops its vote requests', () => {
     const cluster = slowDiskCluster([1, 2, 3]);
     cluster.raft(1).campaign();
-    cluster
-      .replica(1)
-      .step({ type: 'heartbeat', from: 2, to: 1, term: 7, session: 1, commit: 0, compactionLimit: 0, round: 0 });
+    cluster.replica(1).step({ type: 'heartbeat', from: 2, to: 1, term: 7, session: 1, commit: 0, compactionLimit: 0 });
     cluster.replica(1).processReady();
     cluster.completeWrites(1);
     assert.equal(
@@ -150,9 +148,7 @@ describe('safety rule 2: an acknowledgement covers only entries that are durable
       takeAcks(cluster, 2).map((m) => m.index),
       [2],
     );
-    cluster
-      .replica(1)
-      .step({ type: 'heartbeat', from: 2, to: 1, term: 2, session: 1, commit: 5, compactionLimit: 0, round: 0 });
+    cluster.replica(1).step({ type: 'heartbeat', from: 2, to: 1, term: 2, session: 1, commit: 5, compactionLimit: 0 });
     cluster.turn(1);
     assert.deepEqual(
       cluster.takeMessages(1, 2).map((m) => 'index' in m && m.index),
@@ -167,9 +163,7 @@ describe('safety rule 2: an acknowledgement covers only entries that are durable
     cluster.replica(1).step(append({ from: 2, term: 2, index: 2, logTerm: 1, terms: [2, 2] }));
     cluster.turn(1);
     assert.equal(takeAcks(cluster, 2).at(-1)?.index, 4);
-    cluster
-      .replica(1)
-      .step({ type: 'heartbeat', from: 3, to: 1, term: 3, session: 1, commit: 4, compactionLimit: 0, round: 0 });
+    cluster.replica(1).step({ type: 'heartbeat', from: 3, to: 1, term: 3, session: 1, commit: 4, compactionLimit: 0 });
     cluster.turn(1);
     assert.deepEqual(
       cluster.takeMessages(1, 3).map((m) => 'index' in m && m.index),
@@ -185,9 +179,7 @@ describe('safety rule 3: a durability notification names its log epoch, group, t
     const cluster = new TestCluster({ voters: [1, 2, 3], disks, slowDisks: true });
     // The hard state for term 2 is submitted while the log has 5 entries. Entries 4 and 5 are then replaced in the same
     // term.
-    cluster
-      .replica(1)
-      .step({ type: 'heartbeat', from: 2, to: 1, term: 2, session: 1, commit: 0, compactionLimit: 0, round: 0 });
+    cluster.replica(1).step({ type: 'heartbeat', from: 2, to: 1, term: 2, session: 1, commit: 0, compactionLimit: 0 });
     cluster.replica(1).processReady();
     cluster.replica(1).step(append({ from: 2, term: 2, index: 3, logTerm: 1, terms: [2, 2] }));
     cluster.replica(1).processReady();
@@ -292,9 +284,7 @@ describe('safety rule 5: the log is not compacted past entries that are still ne
 
   test("a follower's compaction limit does not exceed its own commit index", () => {
     const cluster = new TestCluster({ voters: [1, 2, 3] });
-    cluster
-      .replica(1)
-      .step({ type: 'heartbeat', from: 2, to: 1, term: 1, session: 1, commit: 9, compactionLimit: 9, round: 0 });
+    cluster.replica(1).step({ type: 'heartbeat', from: 2, to: 1, term: 1, session: 1, commit: 9, compactionLimit: 9 });
     assert.equal(cluster.raft(1).compactionLimit, 0);
   });
 

@@ -41,17 +41,11 @@ function clusterWithFollowerNeedingSnapshot(options: Partial<ClusterOptions> = {
 }
 
 /**
- * Returns a snapshot message from the leader of `term` to replica 1. `round` is the leader's ReadIndex round, and
- * `session` numbers its replication sessions with the follower.
+ * Returns a snapshot message from the leader of `term` to replica 1. `session` numbers its replication sessions
+ * with the follower.
  */
-function snapshotMessage(fields: {
-  from: number;
-  term: number;
-  index: number;
-  logTerm: number;
-  round?: number;
-}): SnapshotMessage {
-  return { type: 'snapshot', to: 1, session: 1, commit: fields.index, compactionLimit: 0, round: 0, ...fields };
+function snapshotMessage(fields: { from: number; term: number; index: number; logTerm: number }): SnapshotMessage {
+  return { type: 'snapshot', to: 1, session: 1, commit: fields.index, compactionLimit: 0, ...fields };
 }
 
 describe('a leader that has compacted entries that a follower needs', () => {
@@ -136,7 +130,7 @@ describe('a leader that has compacted entries that a follower needs', () => {
       granted: true,
       index: 4,
     } as const;
-    cluster.replica(1).step({ ...reply, round: 0 });
+    cluster.replica(1).step(reply);
     assert.equal(progressState(cluster, 3), 'snapshot');
   });
 
@@ -162,7 +156,7 @@ describe('a follower that receives a snapshot', () => {
     const disks = { 1: diskWith([1, 1, 1], { term: 1, vote: 0, commit: 1 }) };
     const cluster = new TestCluster({ voters: [1, 2, 3], disks, slowDisks: true });
     const follower = cluster.replica(1);
-    const leaderFields = { from: 2, to: 1, term: 1, session: 1, compactionLimit: 0, round: 0 } as const;
+    const leaderFields = { from: 2, to: 1, term: 1, session: 1, compactionLimit: 0 } as const;
     follower.step({ type: 'append', ...leaderFields, commit: 1, index: 3, logTerm: 1, entries: [], last: 3 });
     follower.processReady();
     assert.equal(follower.applied, 1);
@@ -190,7 +184,7 @@ describe('a follower that receives a snapshot', () => {
     // The harness takes an append's log entries from `records`, so `entries` stays empty. `last` is the last one's
     // index.
     const records = [1, 2, 3].map((index) => ({ index, term: 1, bytes: 100, text: '' }));
-    const leaderFields = { from: 2, to: 1, term: 1, session: 1, commit: 0, compactionLimit: 0, round: 0 } as const;
+    const leaderFields = { from: 2, to: 1, term: 1, session: 1, commit: 0, compactionLimit: 0 } as const;
     follower.step({ type: 'append', ...leaderFields, index: 0, logTerm: 0, entries: [], last: 3, records });
     follower.processReady();
     cluster.completeWrites(1, 1);
@@ -263,18 +257,17 @@ describe('a follower that receives a snapshot', () => {
     assert.equal(follower.raft.lastIndex, 8);
   });
 
-  test('acknowledges ReadIndex rounds during the install', () => {
+  test('echoes read rounds during the install', () => {
     const cluster = new TestCluster({ voters: [1, 2, 3], slowDisks: true });
     const follower = cluster.replica(1);
-    follower.step(snapshotMessage({ from: 2, term: 1, index: 6, logTerm: 1, round: 3 }));
+    follower.step(snapshotMessage({ from: 2, term: 1, index: 6, logTerm: 1 }));
     follower.processReady();
     cluster.completeWrites(1, 1);
-    const rounds = () => cluster.takeMessages(1, 2).flatMap((m) => ('round' in m ? [m.round] : []));
-    assert.deepEqual(rounds(), [3]);
-    const leaderFields = { from: 2, to: 1, term: 1, session: 1, commit: 0, compactionLimit: 0 } as const;
-    follower.step({ type: 'append', ...leaderFields, round: 4, index: 6, logTerm: 1, entries: [], last: 6 });
-    follower.processReady();
-    assert.deepEqual(rounds(), [4]);
+    follower.step({ type: 'readRound', from: 2, to: 1, term: 1, session: 1, commit: 6, round: 3 });
+    assert.deepEqual(
+      cluster.takeMessages(1, 2).flatMap((m) => (m.type === 'readRoundReply' ? [m.round] : [])),
+      [3],
+    );
     assert.equal(follower.raft.installing, true);
   });
 

@@ -7,6 +7,7 @@ import {
   type ConfChangeRejection,
   type ConfState,
   type HardState,
+  heartbeatOf,
   type InitialState,
   type LogEntry,
   type Members,
@@ -15,6 +16,8 @@ import {
   type RaftConfig,
   type RaftConfiguration,
   RaftNode,
+  type ReadResult,
+  type ReadRoundMessage,
   type Ready,
   type ReplicaId,
   type SnapshotPosition,
@@ -27,7 +30,10 @@ export interface TestEntry extends LogEntry {
 }
 
 /** A message as it is sent between replicas: an append also carries its entries' payloads. */
-export type WireMessage = Message & { readonly records?: readonly TestEntry[] };
+export type WireMessage = (Message | ReadRoundMessage) & { readonly records?: readonly TestEntry[] };
+
+export const isReadRoundMessage = (m: WireMessage): m is ReadRoundMessage =>
+  m.type === 'readRound' || m.type === 'readRoundReply';
 
 interface PendingWrite {
   readonly ready: Ready;
@@ -50,6 +56,7 @@ export interface Disk {
 
 export type ReplicaEvent =
   | { readonly kind: 'ready'; readonly id: ReplicaId; readonly ready: Ready; readonly records: readonly TestEntry[] }
+  | { readonly kind: 'read'; readonly id: ReplicaId; readonly result: ReadResult }
   | { readonly kind: 'send'; readonly message: WireMessage };
 
 export const ENTRY_BYTES = 100;
@@ -97,6 +104,10 @@ export function initialStateOf(disk: Disk, conf = confWithVoters(1, 2, 3)): Init
   };
 }
 
+export function echoOf(request: ReadRoundMessage): ReadRoundMessage {
+  return { ...request, type: 'readRoundReply', from: request.to, to: request.from };
+}
+
 /** Appends `records` to `log`, first truncating any entries at or after their first index. */
 function truncateAndAppend(log: TestEntry[], records: readonly TestEntry[]): void {
   const first = records[0];
@@ -117,6 +128,8 @@ export class TestReplica {
   readonly #confOfSnapshot: (snapshot: SnapshotPosition) => ConfState;
   raft: RaftNode;
   alive = true;
+  /** Whether `announceCommit` is called before each Ready. A node calls it only after a delay. */
+  announcesCommit = true;
   /** Writes that are not yet durable, oldest first. */
   pendingWrites: PendingWrite[] = [];
   /**
@@ -177,21 +190,44 @@ export class TestReplica {
 
   step(m: WireMessage): void {
     if (!this.alive) return;
-    const { records, ...message } = m;
+    if (!isReadRoundMessage(m)) this.#stepMessage(m);
+    else if (m.type === 'readRound') this.#onReadRound(m);
+    else {
+      this.raft.onReadRoundReply(m);
+      this.#reportReads();
+    }
+  }
+
+  #stepMessage({ records, ...message }: Exclude<WireMessage, ReadRoundMessage>): void {
     for (const r of records ?? []) this.#pendingTexts.set(`${r.term}/${r.index}`, r.text);
     const entries = records?.map(({ text: _, ...entry }) => entry);
     this.raft.step(entries === undefined ? message : ({ ...message, entries } as Append));
   }
 
-  /** Handles Readys until none is left. Committed entries are applied immediately. */
+  /** Handles a request as a node does (ts/multiraft/peers/events.ts). The echo waits for no Ready and no write. */
+  #onReadRound(request: ReadRoundMessage): void {
+    if (!this.raft.mayEcho(request)) this.raft.step(heartbeatOf(request));
+    if (this.raft.mayEcho(request)) this.#send(echoOf(request));
+  }
+
+  #reportReads(): void {
+    for (const result of this.raft.takeReadResults()) this.#onEvent({ kind: 'read', id: this.id, result });
+  }
+
+  /** Handles Readys until none is left, and then sends read rounds. Committed entries are applied immediately. */
   processReady(): void {
-    for (let turns = 0; this.alive && this.raft.hasReady(); turns++) {
+    if (!this.alive) return;
+    for (let turns = 0; ; turns++) {
+      if (this.announcesCommit) this.raft.announceCommit();
+      if (!this.raft.hasReady()) break;
       assert.ok(turns < 100, `replica ${this.id} still has a Ready after 100 turns`);
       this.#handleReady(this.raft.ready());
       // Once a joint configuration is committed, this is the configuration that leaves it.
       const finalConf = this.raft.planLeaveJoint();
       if (finalConf !== null) this.#proposeConf(finalConf);
     }
+    this.raft.sendReadRounds((m) => this.#send(m));
+    this.#reportReads();
   }
 
   /**

@@ -176,6 +176,11 @@ class Interpreter {
       if (!this.#quiet) this.#output.push(formatMessage(event.message));
       return;
     }
+    if (event.kind === 'read') {
+      const { context, index } = event.result;
+      this.#output.push(`${event.id}: read ${context} ${index === undefined ? 'aborted' : `at ${index}`}`);
+      return;
+    }
     const { id, ready } = event;
     const { hardState } = ready;
     if (hardState !== null && !this.#quiet && this.#hasSlowDisks) {
@@ -183,8 +188,6 @@ class Interpreter {
     }
     if (event.records.length > 0 && !this.#quiet)
       this.#output.push(`${id}: append ${event.records.map(formatEntry).join(', ')}`);
-    for (const { context, index } of ready.reads) this.#output.push(`${id}: read ${context} at ${index}`);
-    for (const context of ready.readsLost) this.#output.push(`${id}: read ${context} aborted`);
     for (const to of ready.needSnapshot) this.#output.push(`${id}: needs a snapshot for ${to}`);
     if (ready.install !== null) this.#output.push(`${id}: install ${ready.install.term}/${ready.install.index}`);
   }
@@ -254,8 +257,8 @@ const COMMANDS: { readonly [verb: string]: (context: CommandContext) => void } =
         .progress()
         .filter((p) => p.id !== from)
         .findIndex((p) => p.id === to) + 1;
-    // The zeros mean that the message permits no log compaction and confirms no ReadIndex round.
-    cluster.replica(to).step({ type: 'snapshot', from, to, term, session, compactionLimit: 0, round: 0, ...position });
+    // The zero means that the message permits no log compaction.
+    cluster.replica(to).step({ type: 'snapshot', from, to, term, session, compactionLimit: 0, ...position });
     cluster.turn(to);
   },
   'snapshot-failed': ({ cluster, id, args }) => cluster.raft(id).onSnapshotFailed(Number(args[1])),

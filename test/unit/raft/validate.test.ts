@@ -4,10 +4,18 @@
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { type Append, HEALTH, InvariantError, type Message, type ReplicaId } from '../../../ts/raft/index.js';
+import {
+  type Append,
+  HEALTH,
+  heartbeatOf,
+  InvariantError,
+  type Message,
+  type ReadRoundMessage,
+  type ReplicaId,
+} from '../../../ts/raft/index.js';
 import { fc } from '../../support/fast-check.js';
 import { goldenFile } from '../../support/golden.js';
-import { diskWith, ENTRY_BYTES, TestCluster } from './harness.js';
+import { diskWith, ENTRY_BYTES, isReadRoundMessage, TestCluster } from './harness.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
@@ -16,14 +24,12 @@ const anyNumber = fc.oneof({ weight: 6, arbitrary: smallNumber }, fc.constantFro
 const term = fc.nat({ max: 7 });
 const envelope = { from: fc.constantFrom(2, 3), to: fc.constant(1), term };
 // The fields of a leader's messages. `session` changes when the leader resets the follower's progress, and replies echo
-// it. `compactionLimit` is the index up to which the follower may compact its log. `round` is the latest ReadIndex
-// round.
+// it. `compactionLimit` is the index up to which the follower may compact its log.
 const leaderFields = {
   ...envelope,
   session: anyNumber,
   commit: anyNumber,
   compactionLimit: anyNumber,
-  round: anyNumber,
 };
 
 /**
@@ -72,7 +78,6 @@ const message: fc.Arbitrary<Message> = fc.oneof(
       prevIndex: anyNumber,
       hintIndex: anyNumber,
       hintTerm: anyNumber,
-      round: anyNumber,
       health: fc.constantFrom(...HEALTH),
     },
   }),
@@ -82,23 +87,34 @@ const message: fc.Arbitrary<Message> = fc.oneof(
       ...envelope,
       session: fc.nat({ max: 3 }),
       index: anyNumber,
-      round: anyNumber,
     },
     health: fc.constantFrom(...HEALTH),
   }),
 );
 
+const readRoundMessage: fc.Arbitrary<ReadRoundMessage> = fc.record({
+  type: fc.constantFrom('readRound', 'readRoundReply'),
+  ...envelope,
+  session: fc.nat({ max: 3 }),
+  commit: anyNumber,
+  round: anyNumber,
+});
+
 /** A message, or a local event that occurs between messages. */
 const event = fc.oneof(
   { weight: 8, arbitrary: message },
+  readRoundMessage,
   fc.constantFrom('tick', 'campaign', 'win', 'win', 'propose', 'read', 'restart', 'compact', 'disconnect', 'transfer'),
 );
 
-function applyEvent(cluster: TestCluster, action: Message | string): void {
+function applyEvent(cluster: TestCluster, action: Message | ReadRoundMessage | string): void {
   const replica = cluster.replica(1);
   const { raft } = replica;
   if (typeof action !== 'string') {
-    if (raft.validateMessage(action) === undefined) raft.step(action);
+    if (!isReadRoundMessage(action)) {
+      if (raft.validateMessage(action) === undefined) raft.step(action);
+    } else if (action.type === 'readRoundReply' || raft.validateMessage(heartbeatOf(action)) === undefined)
+      replica.step(action);
   } else if (action === 'tick') for (let i = 0; i < 12; i++) raft.tick();
   else if (action === 'campaign') raft.campaign();
   else if (action === 'win') winElection(cluster);
@@ -151,10 +167,10 @@ describe('validateMessage', () => {
   };
   const heartbeat = (from: ReplicaId, to: ReplicaId, leaderTerm: number): Message => ({
     ...{ type: 'heartbeat', from, to, term: leaderTerm },
-    ...{ session: 1, commit: 0, compactionLimit: 0, round: 0 },
+    ...{ session: 1, commit: 0, compactionLimit: 0 },
   });
-  const heartbeatReply = (overrides: { index?: number; round?: number; session?: number }): Message => ({
-    ...{ type: 'heartbeatReply', from: 2, to: 1, term: 1, session: 1, index: 1, round: 0, health: 'healthy' },
+  const heartbeatReply = (overrides: { index?: number; session?: number }): Message => ({
+    ...{ type: 'heartbeatReply', from: 2, to: 1, term: 1, session: 1, index: 1, health: 'healthy' },
     ...overrides,
   });
 
@@ -179,28 +195,26 @@ describe('validateMessage', () => {
     assert.equal(cluster.raft(1).validateMessage(heartbeat(3, 1, 2)), undefined);
   });
 
-  test('a reply with an unsent index, an unknown ReadIndex round or an unknown session is rejected', () => {
+  test('a reply with an unsent index or an unknown session is rejected', () => {
     const raft = clusterWithLeader().raft(1);
     assert.equal(raft.validateMessage(heartbeatReply({})), undefined);
     assertGolden('acknowledgement of an unsent index', String(raft.validateMessage(heartbeatReply({ index: 2 }))));
-    assertGolden('reply to an unknown read round', String(raft.validateMessage(heartbeatReply({ round: 1 }))));
     assertGolden('reply in an unknown session', String(raft.validateMessage(heartbeatReply({ session: 9 }))));
   });
 
-  test('a follower that received a forged session and round resumes replication after the connection is reset', () => {
+  test('a follower that received a forged session resumes replication after the connection is reset', () => {
     const cluster = clusterWithLeader();
     const { raft } = cluster.replica(2);
-    raft.step({ ...heartbeat(1, 2, 1), session: 2 ** 50, round: 2 ** 50 } as Message);
+    raft.step({ ...heartbeat(1, 2, 1), session: 2 ** 50 } as Message);
     cluster.turn(2);
     const [replyWithForgedFields] = cluster.takeMessages(2, 1);
-    assert.ok(replyWithForgedFields !== undefined);
+    assert.ok(replyWithForgedFields?.type === 'heartbeatReply');
     // The leader would close the connection.
     assert.notEqual(cluster.raft(1).validateMessage(replyWithForgedFields), undefined);
     // Replicas 1 and 2 each learn that the connection to the other was lost.
     for (const id of [1, 2]) cluster.raft(id).onUnreachable(3 - id);
     cluster.stabilize();
     cluster.isolate(3);
-    cluster.raft(1).readIndex(/* context */ 7);
     cluster.replica(1).propose('x');
     cluster.stabilize();
     assert.equal(cluster.raft(1).commit, 2);
