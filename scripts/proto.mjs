@@ -38,6 +38,7 @@ const TEST_ONLY_TYPES = new Set([
   'peer/forward',
   'peer/raft-frame',
   'peer/raft-message',
+  'peer/read-round',
   ...RAFT_MESSAGE_BODIES.map((name) => `peer/${name}`),
 ]);
 /** These structs only specify a byte layout. */

@@ -26,6 +26,7 @@ import {
   encodePeerHello,
   encodePeerRefusal,
 } from '../../../ts/proto/peer-hello.js';
+import { decodeReadRounds, encodeReadRounds } from '../../../ts/proto/read-round-frames.js';
 import {
   decodeSnapshotAck,
   decodeSnapshotChunk,
@@ -60,7 +61,6 @@ const MESSAGE_FIELDS = {
   session: 4,
   commit: 5,
   compactionLimit: 1,
-  round: 6,
   index: 7,
   logTerm: 2,
 };
@@ -69,6 +69,7 @@ const NON_APPEND_MESSAGES: Message[] = [
   { ...MESSAGE_FIELDS, type: 'vote', isTransfer: true },
   { ...MESSAGE_FIELDS, type: 'snapshot' },
 ];
+const READ_ROUND = { from: 1, to: 2, term: 3, session: 4, commit: 5, round: 6 };
 const CONTROL_MESSAGES: ControlMessage[] = [
   { type: 'createReplica', group: 2, replica: 3, isVoter: true, index: 4, conf: 'AA==', start: 'é' },
   { type: 'place', group: 2, nodes: [1, 2], confIndex: 3 },
@@ -238,6 +239,10 @@ export const PEERS: Target = {
       { group: 2, message: APPEND, recordBytes: TAIL_BYTES },
     ]),
   ),
+  'read-rounds': peerFrameDecoder(decodeReadRounds, encodeReadRounds, [
+    { group: 1, message: { type: 'readRound', ...READ_ROUND } },
+    { group: 2, message: { type: 'readRoundReply', ...READ_ROUND } },
+  ]),
   forward: peerFrameDecoder(decodeForward, (head) => encodeForward(PEER_FRAME.forwardRequest, head, EMPTY), FORWARD),
   'snapshot-offer': peerFrameDecoder(decodeSnapshotOffer, encodeSnapshotOffer, OFFER),
   'snapshot-ack': peerFrameDecoder(

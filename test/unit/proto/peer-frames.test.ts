@@ -24,6 +24,13 @@ import {
   encodePeerRefusal,
   KNOWN_INCARNATIONS_MAX,
 } from '../../../ts/proto/peer-hello.js';
+import {
+  decodeReadRounds,
+  encodeReadRounds,
+  type GroupReadRound,
+  READ_ROUND_BYTES,
+  READ_ROUNDS_PER_FRAME_MAX,
+} from '../../../ts/proto/read-round-frames.js';
 import { HEALTH, type Message } from '../../../ts/raft/messages.js';
 import { fc } from '../../support/fast-check.js';
 import { Append } from '../../support/proto/generated/peer/append.js';
@@ -31,14 +38,15 @@ import { AppendRejected } from '../../support/proto/generated/peer/append-reject
 import { Forward } from '../../support/proto/generated/peer/forward.js';
 import { LeaderState } from '../../support/proto/generated/peer/leader-state.js';
 import { RaftFrame } from '../../support/proto/generated/peer/raft-frame.js';
+import { ReadRound } from '../../support/proto/generated/peer/read-round.js';
 import { VoteRequest } from '../../support/proto/generated/peer/vote-request.js';
 
 const number = fc.nat({ max: Number.MAX_SAFE_INTEGER });
 const id = fc.integer({ min: 1, max: 0xffff_ffff });
 const optional = <T>(value: fc.Arbitrary<T>) => fc.option(value, { nil: undefined });
 const envelope = { from: id, to: id, term: number };
-// `session` is the leader's replication session with the follower, and `round` the latest ReadIndex round.
-const leaderFields = { ...envelope, session: number, commit: number, compactionLimit: number, round: number };
+// `session` is the leader's replication session with the follower.
+const leaderFields = { ...envelope, session: number, commit: number, compactionLimit: number };
 
 const message: fc.Arbitrary<Message> = fc.oneof(
   fc.record({
@@ -65,7 +73,6 @@ const message: fc.Arbitrary<Message> = fc.oneof(
     session: number,
     granted: fc.constant(true as const),
     index: number,
-    round: number,
     health: fc.constantFrom(...HEALTH),
   }),
   fc.record({
@@ -76,7 +83,6 @@ const message: fc.Arbitrary<Message> = fc.oneof(
     prevIndex: number,
     hintIndex: number,
     hintTerm: number,
-    round: number,
     health: fc.constantFrom(...HEALTH),
   }),
   fc.record({
@@ -84,7 +90,6 @@ const message: fc.Arbitrary<Message> = fc.oneof(
     ...envelope,
     session: number,
     index: number,
-    round: number,
     health: fc.constantFrom(...HEALTH),
   }),
 );
@@ -139,7 +144,6 @@ function bodyFields(m: Message, recordBytes: number, offset: number, bytes: Byte
     return pair(
       [
         leader.session(),
-        leader.round(),
         leader.commit(),
         leader.compactionLimit(),
         body.prevIndex(),
@@ -147,7 +151,7 @@ function bodyFields(m: Message, recordBytes: number, offset: number, bytes: Byte
         body.lastIndex(),
         body.recordBytes(),
       ],
-      [m.session, m.round, m.commit, m.compactionLimit, m.index, m.logTerm, m.last, recordBytes],
+      [m.session, m.commit, m.compactionLimit, m.index, m.logTerm, m.last, recordBytes],
     );
   }
   if (m.type === 'appendReply' && !m.granted) {
@@ -186,6 +190,50 @@ test('Raft and forward frames from the hand-written encoders are read correctly 
   }
 });
 
+const readRound: fc.Arbitrary<GroupReadRound> = fc.record(
+  {
+    group: id,
+    message: fc.record(
+      {
+        type: fc.constantFrom('readRound' as const, 'readRoundReply' as const),
+        ...{ from: number, to: number, term: number, session: number, commit: number, round: number },
+      },
+      { noNullPrototype: true },
+    ),
+  },
+  { noNullPrototype: true },
+);
+
+test('read rounds decode to the encoded values, and the generated code reads the same', () => {
+  assert.equal(READ_ROUND_BYTES, ReadRound.sizeOf());
+  fc.assert(
+    fc.property(fc.array(readRound, { maxLength: 20 }), (rounds) => {
+      const frame = encodeReadRounds(rounds);
+      const head = headOf(frame);
+      assert.equal(readPeerPrefix(frame, /* offset */ 0, /* frameBytesMax */ 0xffff).kind, PEER_FRAME.readRounds);
+      assert.deepEqual(decodeReadRounds(head), rounds);
+      for (const [i, { group, message: m }] of rounds.entries()) {
+        const r = new ReadRound().__init(i * READ_ROUND_BYTES, new ByteBuffer(head));
+        assert.deepEqual(
+          [r.type(), r.group(), r.from(), r.to(), r.term(), r.session(), r.commit(), r.round()].map(Number),
+          [m.type === 'readRound' ? 1 : 2, group, m.from, m.to, m.term, m.session, m.commit, m.round],
+        );
+      }
+    }),
+  );
+});
+
+test('read rounds are rejected if one is incomplete, has an unknown type or an unsafe number, or if they are too many', () => {
+  const message = { type: 'readRound', from: 1, to: 2, term: 3, session: 4, commit: 5, round: 6 } as const;
+  const headWith = (count: number) => headOf(encodeReadRounds(new Array(count).fill({ group: 1, message })));
+  assert.equal(decodeReadRounds(headWith(READ_ROUNDS_PER_FRAME_MAX)).length, READ_ROUNDS_PER_FRAME_MAX);
+  const heads = [headWith(READ_ROUNDS_PER_FRAME_MAX + 1), headWith(2).subarray(0, -1)];
+  for (const type of [0, 3]) heads.push(headWith(1).fill(type, 0, 1));
+  // Sets the highest byte of each 64-bit field.
+  for (let end = 16; end <= READ_ROUND_BYTES; end += 8) heads.push(headWith(1).fill(1, end - 1, end));
+  for (const head of heads) assert.throws(() => decodeReadRounds(head), isMalformed);
+});
+
 test('a corrupt frame head fails its checksum, and decoding it anyway throws nothing but ERAFT_BAD_REQUEST', () => {
   fc.assert(
     fc.property(
@@ -215,6 +263,7 @@ test('random bytes as a frame head or prefix either decode or throw ERAFT_BAD_RE
     fc.property(fc.uint8Array({ maxLength: 300 }), fc.nat({ max: 1000 }), (bytes, tail) => {
       const attempts = [
         () => decodeRaftFrame(bytes, tail),
+        () => decodeReadRounds(bytes),
         () => decodeForward(bytes),
         () => decodePeerHello(bytes),
         () => decodePeerRefusal(bytes),
@@ -342,7 +391,7 @@ test('a frame prefix with an excessive length is rejected before the body is rea
     prefix.writeUInt32LE(length, 0);
     prefix.writeUInt32LE(headLength, 4);
     prefix[12] = PEER_FRAME.raft;
-    prefix[13] = 6; // The format version.
+    prefix[13] = 7; // The format version.
     stampPeerFrameSequence(prefix, 0);
     return prefix;
   };
@@ -353,7 +402,7 @@ test('a frame prefix with an excessive length is rejected before the body is rea
 
 test('a frame of an earlier protocol version is rejected', () => {
   const frame = encodeForward(PEER_FRAME.forwardReply, { requestId: 1, deadlineMs: 0 }, new Uint8Array(0));
-  frame[13] = 2;
+  frame[13] = 6;
   stampPeerFrameSequence(frame, 0);
   assert.throws(() => readPeerPrefix(frame, /* offset */ 0, /* frameBytesMax */ 1000), isMalformed);
 });

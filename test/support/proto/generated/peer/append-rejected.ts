@@ -24,30 +24,29 @@ follower(obj?:FollowerState):FollowerState|null {
 }
 
 prevIndex():bigint {
-  return this.bb!.readUint64(this.bb_pos + 24);
+  return this.bb!.readUint64(this.bb_pos + 16);
 }
 
 hintIndex():bigint {
-  return this.bb!.readUint64(this.bb_pos + 32);
+  return this.bb!.readUint64(this.bb_pos + 24);
 }
 
 hintTerm():bigint {
-  return this.bb!.readUint64(this.bb_pos + 40);
+  return this.bb!.readUint64(this.bb_pos + 32);
 }
 
 static sizeOf():number {
-  return 48;
+  return 40;
 }
 
-static createAppendRejected(builder:flatbuffers.Builder, follower_session: bigint, follower_round: bigint, follower_disk_health: number, prev_index: bigint, hint_index: bigint, hint_term: bigint):flatbuffers.Offset {
-  builder.prep(8, 48);
+static createAppendRejected(builder:flatbuffers.Builder, follower_session: bigint, follower_disk_health: number, prev_index: bigint, hint_index: bigint, hint_term: bigint):flatbuffers.Offset {
+  builder.prep(8, 40);
   builder.writeInt64(BigInt(hint_term ?? 0));
   builder.writeInt64(BigInt(hint_index ?? 0));
   builder.writeInt64(BigInt(prev_index ?? 0));
-  builder.prep(8, 24);
+  builder.prep(8, 16);
   builder.pad(7);
   builder.writeInt8(follower_disk_health);
-  builder.writeInt64(BigInt(follower_round ?? 0));
   builder.writeInt64(BigInt(follower_session ?? 0));
   return builder.offset();
 }

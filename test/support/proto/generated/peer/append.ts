@@ -24,36 +24,35 @@ leader(obj?:LeaderState):LeaderState|null {
 }
 
 prevIndex():bigint {
-  return this.bb!.readUint64(this.bb_pos + 32);
+  return this.bb!.readUint64(this.bb_pos + 24);
 }
 
 prevTerm():bigint {
-  return this.bb!.readUint64(this.bb_pos + 40);
+  return this.bb!.readUint64(this.bb_pos + 32);
 }
 
 lastIndex():bigint {
-  return this.bb!.readUint64(this.bb_pos + 48);
+  return this.bb!.readUint64(this.bb_pos + 40);
 }
 
 recordBytes():number {
-  return this.bb!.readUint32(this.bb_pos + 56);
+  return this.bb!.readUint32(this.bb_pos + 48);
 }
 
 static sizeOf():number {
-  return 64;
+  return 56;
 }
 
-static createAppend(builder:flatbuffers.Builder, leader_session: bigint, leader_round: bigint, leader_commit: bigint, leader_compaction_limit: bigint, prev_index: bigint, prev_term: bigint, last_index: bigint, record_bytes: number):flatbuffers.Offset {
-  builder.prep(8, 64);
+static createAppend(builder:flatbuffers.Builder, leader_session: bigint, leader_commit: bigint, leader_compaction_limit: bigint, prev_index: bigint, prev_term: bigint, last_index: bigint, record_bytes: number):flatbuffers.Offset {
+  builder.prep(8, 56);
   builder.pad(4);
   builder.writeInt32(record_bytes);
   builder.writeInt64(BigInt(last_index ?? 0));
   builder.writeInt64(BigInt(prev_term ?? 0));
   builder.writeInt64(BigInt(prev_index ?? 0));
-  builder.prep(8, 32);
+  builder.prep(8, 24);
   builder.writeInt64(BigInt(leader_compaction_limit ?? 0));
   builder.writeInt64(BigInt(leader_commit ?? 0));
-  builder.writeInt64(BigInt(leader_round ?? 0));
   builder.writeInt64(BigInt(leader_session ?? 0));
   return builder.offset();
 }

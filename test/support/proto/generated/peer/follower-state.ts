@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * Repeats `session` and `round`. disk_health: 0 healthy, 1 recently full or stalled, 2 full, 3 stalled.
+ * Repeats `session`. disk_health: 0 healthy, 1 recently full or stalled, 2 full, 3 stalled.
  */
 export class FollowerState {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -20,23 +20,18 @@ session():bigint {
   return this.bb!.readUint64(this.bb_pos);
 }
 
-round():bigint {
-  return this.bb!.readUint64(this.bb_pos + 8);
-}
-
 diskHealth():number {
-  return this.bb!.readUint8(this.bb_pos + 16);
+  return this.bb!.readUint8(this.bb_pos + 8);
 }
 
 static sizeOf():number {
-  return 24;
+  return 16;
 }
 
-static createFollowerState(builder:flatbuffers.Builder, session: bigint, round: bigint, disk_health: number):flatbuffers.Offset {
-  builder.prep(8, 24);
+static createFollowerState(builder:flatbuffers.Builder, session: bigint, disk_health: number):flatbuffers.Offset {
+  builder.prep(8, 16);
   builder.pad(7);
   builder.writeInt8(disk_health);
-  builder.writeInt64(BigInt(round ?? 0));
   builder.writeInt64(BigInt(session ?? 0));
   return builder.offset();
 }

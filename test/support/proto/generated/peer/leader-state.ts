@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * `session` is the replication session between this leader and this follower, and `round` the latest ReadIndex round.
+ * `session` is the replication session between this leader and this follower.
  */
 export class LeaderState {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -20,27 +20,22 @@ session():bigint {
   return this.bb!.readUint64(this.bb_pos);
 }
 
-round():bigint {
+commit():bigint {
   return this.bb!.readUint64(this.bb_pos + 8);
 }
 
-commit():bigint {
+compactionLimit():bigint {
   return this.bb!.readUint64(this.bb_pos + 16);
 }
 
-compactionLimit():bigint {
-  return this.bb!.readUint64(this.bb_pos + 24);
-}
-
 static sizeOf():number {
-  return 32;
+  return 24;
 }
 
-static createLeaderState(builder:flatbuffers.Builder, session: bigint, round: bigint, commit: bigint, compaction_limit: bigint):flatbuffers.Offset {
-  builder.prep(8, 32);
+static createLeaderState(builder:flatbuffers.Builder, session: bigint, commit: bigint, compaction_limit: bigint):flatbuffers.Offset {
+  builder.prep(8, 24);
   builder.writeInt64(BigInt(compaction_limit ?? 0));
   builder.writeInt64(BigInt(commit ?? 0));
-  builder.writeInt64(BigInt(round ?? 0));
   builder.writeInt64(BigInt(session ?? 0));
   return builder.offset();
 }

@@ -24,20 +24,19 @@ follower(obj?:FollowerState):FollowerState|null {
 }
 
 matchIndex():bigint {
-  return this.bb!.readUint64(this.bb_pos + 24);
+  return this.bb!.readUint64(this.bb_pos + 16);
 }
 
 static sizeOf():number {
-  return 32;
+  return 24;
 }
 
-static createMatchReply(builder:flatbuffers.Builder, follower_session: bigint, follower_round: bigint, follower_disk_health: number, match_index: bigint):flatbuffers.Offset {
-  builder.prep(8, 32);
-  builder.writeInt64(BigInt(match_index ?? 0));
+static createMatchReply(builder:flatbuffers.Builder, follower_session: bigint, follower_disk_health: number, match_index: bigint):flatbuffers.Offset {
   builder.prep(8, 24);
+  builder.writeInt64(BigInt(match_index ?? 0));
+  builder.prep(8, 16);
   builder.pad(7);
   builder.writeInt8(follower_disk_health);
-  builder.writeInt64(BigInt(follower_round ?? 0));
   builder.writeInt64(BigInt(follower_session ?? 0));
   return builder.offset();
 }

@@ -27,7 +27,7 @@ static getSizePrefixedRootAsRaftFrame(bb:flatbuffers.ByteBuffer, obj?:RaftFrame)
 
 messages(index: number, obj?:RaftMessage):RaftMessage|null {
   const offset = this.bb!.__offset(this.bb_pos, 4);
-  return offset ? (obj || new RaftMessage()).__init(this.bb!.__vector(this.bb_pos + offset) + index * 96, this.bb!) : null;
+  return offset ? (obj || new RaftMessage()).__init(this.bb!.__vector(this.bb_pos + offset) + index * 88, this.bb!) : null;
 }
 
 messagesLength():number {
@@ -44,7 +44,7 @@ static addMessages(builder:flatbuffers.Builder, messagesOffset:flatbuffers.Offse
 }
 
 static startMessagesVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(96, numElems, 8);
+  builder.startVector(88, numElems, 8);
 }
 
 static endRaftFrame(builder:flatbuffers.Builder):flatbuffers.Offset {

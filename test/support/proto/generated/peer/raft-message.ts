@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * One Raft message, in 96 bytes. It is a tagged union: `type` selects the struct that `body` holds, padded with zeros.
+ * One Raft message, in 88 bytes. It is a tagged union: `type` selects the struct that `body` holds, padded with zeros.
  *
  * ```text
  * type: 1 preVote, 2 vote             VoteRequest       7 appendAccepted   MatchReply
@@ -49,13 +49,13 @@ body(index: number):bigint|null {
 }
 
 static sizeOf():number {
-  return 96;
+  return 88;
 }
 
 static createRaftMessage(builder:flatbuffers.Builder, type: number, group: number, from: bigint, to: bigint, term: bigint, body: bigint[]):flatbuffers.Offset {
-  builder.prep(8, 96);
+  builder.prep(8, 88);
 
-  for (let i = 7; i >= 0; --i) {
+  for (let i = 6; i >= 0; --i) {
     builder.writeInt64(BigInt(body?.[i] ?? 0));
   }
 

@@ -24,25 +24,24 @@ leader(obj?:LeaderState):LeaderState|null {
 }
 
 lastIndex():bigint {
-  return this.bb!.readUint64(this.bb_pos + 32);
+  return this.bb!.readUint64(this.bb_pos + 24);
 }
 
 lastTerm():bigint {
-  return this.bb!.readUint64(this.bb_pos + 40);
+  return this.bb!.readUint64(this.bb_pos + 32);
 }
 
 static sizeOf():number {
-  return 48;
+  return 40;
 }
 
-static createSnapshot(builder:flatbuffers.Builder, leader_session: bigint, leader_round: bigint, leader_commit: bigint, leader_compaction_limit: bigint, last_index: bigint, last_term: bigint):flatbuffers.Offset {
-  builder.prep(8, 48);
+static createSnapshot(builder:flatbuffers.Builder, leader_session: bigint, leader_commit: bigint, leader_compaction_limit: bigint, last_index: bigint, last_term: bigint):flatbuffers.Offset {
+  builder.prep(8, 40);
   builder.writeInt64(BigInt(last_term ?? 0));
   builder.writeInt64(BigInt(last_index ?? 0));
-  builder.prep(8, 32);
+  builder.prep(8, 24);
   builder.writeInt64(BigInt(leader_compaction_limit ?? 0));
   builder.writeInt64(BigInt(leader_commit ?? 0));
-  builder.writeInt64(BigInt(leader_round ?? 0));
   builder.writeInt64(BigInt(leader_session ?? 0));
   return builder.offset();
 }
