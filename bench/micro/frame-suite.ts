@@ -10,6 +10,7 @@ import {
   stampPeerFrameSequence,
 } from '../../ts/proto/peer-frames.js';
 import { CONSISTENCY, decodeReadResult, decodeReadSummary, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
+import { decodeReadRounds, encodeReadRounds } from '../../ts/proto/read-round-frames.js';
 import { decodeResultBatch } from '../../ts/proto/result-batch.js';
 import type { Message } from '../../ts/raft/index.js';
 import { BATCH_HEADER_BYTES, RESULT_RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
@@ -35,7 +36,7 @@ const ENVELOPE = { from: 1, to: 2, term: 3 } as const;
 
 /** Decodes received bytes into Raft messages. This excludes the records of an append, which Rust code inspects. */
 function peerCases(): BenchCase[] {
-  const leaderFields = { ...ENVELOPE, session: 4, commit: 1_000, compactionLimit: 900, round: 50 };
+  const leaderFields = { ...ENVELOPE, session: 4, commit: 1_000, compactionLimit: 900 };
   const append: Message = { type: 'append', ...leaderFields, index: 1_000, logTerm: 3, entries: [], last: 1_001 };
   const reply: Message = {
     type: 'appendReply',
@@ -44,11 +45,11 @@ function peerCases(): BenchCase[] {
     session: 4,
     granted: true,
     index: 1_001,
-    round: 50,
   };
   return [
     peerCase('peer: append with 4 KiB of records', { group: GROUP, message: append, recordBytes: 4_096 }),
     peerCase('peer: acknowledgement', { group: GROUP, message: reply, recordBytes: 0 }),
+    readRoundCase(),
   ];
 }
 
@@ -67,6 +68,22 @@ function peerCase(name: string, outgoing: OutgoingMessage): BenchCase {
     return messages;
   };
   return { name, unit: 'frame', unitsPerCall: 1, call };
+}
+
+function readRoundCase(): BenchCase {
+  const message = { type: 'readRound', ...ENVELOPE, session: 4, commit: 1_000, round: 50 } as const;
+  const bytes = encodeReadRounds([{ group: GROUP, message }]);
+  const reader = new FrameReader(PEER_FRAME_BYTES_MAX);
+  let rounds = 0;
+  let frameNumber = 0;
+  const call = (): number => {
+    stampPeerFrameSequence(bytes, frameNumber++);
+    reader.push(bytes, (_, head) => {
+      rounds += decodeReadRounds(head).length;
+    });
+    return rounds;
+  };
+  return { name: 'peer: read round', unit: 'frame', unitsPerCall: 1, call };
 }
 
 function requestCases(): BenchCase[] {

@@ -1,6 +1,13 @@
 // Microbenchmarks of the Raft core alone, without disk, network or encoding. Every write is durable immediately.
 
-import { type Append, type AppendReply, type Message, RaftNode, type Ready } from '../../ts/raft/index.js';
+import {
+  type Append,
+  type AppendReply,
+  type Message,
+  RaftNode,
+  type ReadRoundMessage,
+  type Ready,
+} from '../../ts/raft/index.js';
 import { BenchError } from '../lib/errors.js';
 import { statelessSuite } from './suite.js';
 
@@ -35,20 +42,14 @@ function newRaftNode(id: number): RaftNode {
   });
 }
 
-/**
- * Processes every pending `Ready`.
- *
- * @param onReads - Called with the number of confirmed ReadIndex requests.
- * @returns The outgoing messages.
- */
-function drainReady(raft: RaftNode, onReads: (count: number) => void = () => undefined): Message[] {
+/** Processes every pending `Ready`, and returns the outgoing messages. */
+function drainReady(raft: RaftNode): Message[] {
   const sent: Message[] = [];
   while (raft.hasReady()) {
     const ready: Ready = raft.ready();
     if (ready.persist !== null) raft.onDurable(ready.persist);
     sent.push(...ready.sendNow, ...ready.sendWhenDurable);
     raft.onApplied(ready.applyUpTo);
-    if (ready.reads.length > 0) onReads(ready.reads.length);
   }
   return sent;
 }
@@ -63,7 +64,6 @@ function appendReplyFor(message: Append): AppendReply {
     session: message.session,
     granted: true,
     index: message.last,
-    round: message.round,
   };
 }
 
@@ -109,7 +109,7 @@ function followerStep(raft: RaftNode): () => number {
     const entry = { index: index + 1, term: 1, bytes: ENTRY_BYTES };
     const logTerm = index === 0 ? 0 : 1;
     const position = { index, logTerm, entries: [entry], last: index + 1 };
-    const leaderFields = { from: 1, to: 2, term: 1, session: 1, commit: index, compactionLimit: 0, round: 0 };
+    const leaderFields = { from: 1, to: 2, term: 1, session: 1, commit: index, compactionLimit: 0 };
     raft.step({ type: 'append', ...leaderFields, ...position });
     const sent = drainReady(raft).length;
     index += 1;
@@ -118,7 +118,7 @@ function followerStep(raft: RaftNode): () => number {
   };
 }
 
-/** Returns a step that runs one ReadIndex round, from the request to the heartbeat replies that confirm it. */
+/** Returns a step that runs one ReadIndex round, from the request to the replies that confirm it. */
 function readStep(raft: RaftNode): () => number {
   let context = 0;
   let confirmed = 0;
@@ -126,15 +126,11 @@ function readStep(raft: RaftNode): () => number {
     if (context !== confirmed) throw new BenchError('the previous ReadIndex round was not confirmed');
     context += 1;
     raft.readIndex(context);
-    const outgoing = drainReady(raft);
-    for (const message of outgoing) {
-      if (message.type !== 'heartbeat') continue;
-      const { to: from, from: to, term, session, round } = message;
-      raft.step({ type: 'heartbeatReply', from, to, term, session, index: raft.lastIndex, round, health: 'healthy' });
-    }
-    drainReady(raft, (count) => {
-      confirmed += count;
-    });
+    const requests: ReadRoundMessage[] = [];
+    raft.sendReadRounds((request) => requests.push(request));
+    for (const { from, to, term, session, commit, round } of requests)
+      raft.onReadRoundReply({ type: 'readRoundReply', from: to, to: from, term, session, commit, round });
+    confirmed += raft.takeReadResults().length;
     return confirmed;
   };
 }
