@@ -265,6 +265,7 @@ export class Replica implements ReplicaHandle, AppendSource {
       clock,
       random,
       logTime: () => this.logTime.now,
+      confirmLeadership: (onConfirmed) => this.confirmLeadership((isConfirmed) => isConfirmed && onConfirmed()),
       scheduleReplica: () => scheduler.scheduleQuietly(this),
       wakeReplica: () => this.schedule(),
       // The entries from before the lease block all keys until they are applied.
@@ -606,6 +607,12 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#options.scheduler.keepActive(this); // ticks repeat a round that is lost, and detect a lost quorum
     this.#readRounds.advance();
     return true;
+  }
+
+  /** Asks a quorum whether this replica still leads. `done` may be called between two turns. */
+  confirmLeadership(done: (isConfirmed: boolean) => void): void {
+    this.#readRounds.confirmLeadership(done);
+    this.scheduleData();
   }
 
   get lease(): LeaseHolder {
@@ -967,7 +974,6 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   #onReadResult({ context, index }: ReadResult): void {
-    if (this.#leases.onRoundEnded(context, /* isConfirmed */ index !== undefined)) return;
     if (index === undefined) this.#listener?.onReadAborted(context);
     else this.#listener?.onReadIndex(context, index);
   }

@@ -355,3 +355,47 @@ test('a dead node is removed, and its shards move, without a scrub', async () =>
   assert.equal(await get(harness, '2'), '5');
   for (const scrub of scrubs) assert.equal(scrub.callCount(), 0);
 });
+
+test('a paused former leader does not recreate a promoted learner on a node that was rolled back', async () => {
+  await using harness = await open(7930, { splits: '5' });
+  const { sim, cluster } = harness;
+  const cut = (a: number, b: number) => {
+    sim.hub.partitionOneWay(a, b);
+    sim.hub.partitionOneWay(b, a);
+  };
+  await harness.runUntilDone(cluster.move(SHARD, [1, 2, 3], FORCE));
+  await harness.runUntilDone(cluster.move(3, [1, 2, 3], FORCE));
+  for (const _ of [4, 5, 6]) await harness.addNode();
+  await harness.runUntilDone(cluster.move(SHARD, [3, 4, 5], FORCE));
+  await harness.runUntilDone(cluster.lead(4, { shard: SHARD }));
+  await sim.node(6).stop();
+  sim.node(6).copyDirectory();
+  await harness.start(6);
+  await harness.runFor(1_000);
+  {
+    // Node 4 adds node 6 as a learner, and is paused before the promotion.
+    const former = replicaOf(harness, 4, SHARD);
+    using _ = holdMessages(({ type }) => type === 'place' && former.conf.members.size === 4);
+    cluster.move(SHARD, [3, 5, 6], FORCE).catch(() => undefined);
+    await harness.runUntil(() => former.conf.members.size === 4, 'the learner');
+    await harness.runFor(300);
+    sim.node(4).clock?.pause();
+    for (const id of [3, 5]) cut(4, id);
+  }
+  await harness.runUntilDone(cluster.move(SHARD, [3, 5, 6], FORCE));
+  await harness.runUntilDone(cluster.lead(5, { shard: SHARD }));
+  cut(3, 5);
+  await harness.runUntilDone(harness.textKv.put('2', 'acknowledged'));
+  await sim.node(6).stop();
+  sim.node(6).rollBack();
+  await harness.start(6);
+  await harness.runFor(1_000);
+  assert.ok(sim.node(6).storage?.damage.record().hasLostLog);
+  sim.node(4).resume();
+  await harness.runFor(2_000);
+  await harness.crash(5);
+  sim.hub.heal();
+  await harness.runFor(LONG_WAIT_MS);
+  await harness.start(5);
+  assert.equal(await get(harness, '2'), 'acknowledged');
+});

@@ -38,6 +38,8 @@ interface ReadLeasesOptions extends NodeLeaseOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly logTime: () => number;
+  /** Starts a ReadIndex round, and calls back if a quorum confirms it. */
+  readonly confirmLeadership: (onConfirmed: () => void) => void;
   /** Requests a turn for the replica. Only `wakeReplica` makes a quiescent leader tick again. */
   readonly scheduleReplica: () => void;
   readonly wakeReplica: () => void;
@@ -49,9 +51,6 @@ export class ReadLeases {
   readonly #options: ReadLeasesOptions;
   /** The grantor of the last term in which this replica has led. */
   #grantor: LeaseGrantor | undefined;
-  /** The grants that await a ReadIndex round, by context. Lease contexts are negative; client reads use the others. */
-  readonly #awaitingRound = new Map<number, () => void>();
-  #lastContext = 0;
 
   constructor(options: ReadLeasesOptions) {
     this.#options = options;
@@ -64,11 +63,8 @@ export class ReadLeases {
   }
 
   onBecomeLeader(): void {
-    const { raft, clock, logTime, scheduleReplica, confEntries } = this.#options;
+    const { raft, clock, logTime, scheduleReplica, confEntries, confirmLeadership } = this.#options;
     const grantableMs = (member: ReplicaId) => this.#grantableMs(member);
-    const confirmLeadership = (onConfirmed: () => void): void => {
-      if (raft.readIndex(--this.#lastContext)) this.#awaitingRound.set(this.#lastContext, onConfirmed);
-    };
     this.#grantor?.stop();
     const options = { raft, clock, logTime, scheduleReplica, grantableMs, confirmLeadership, send: this.#send };
     this.#grantor = new LeaseGrantor(options, confEntries.recentConfs);
@@ -93,14 +89,6 @@ export class ReadLeases {
       // Even a refused request wakes the leader, which may still have to propose the cluster's lease duration.
       wakeReplica();
     }
-  }
-
-  /** Called when a ReadIndex round has ended. Returns false if `context` belongs to the service. */
-  onRoundEnded(context: number, isConfirmed: boolean): boolean {
-    if (context >= 0) return false;
-    if (isConfirmed) this.#awaitingRound.get(context)?.();
-    this.#awaitingRound.delete(context);
-    return true;
   }
 
   stop(): void {

@@ -87,6 +87,7 @@ export class PeerEvents implements NetworkHandler {
       this.#announceTerms(node);
     } else {
       shardMap.onNodeUnreachable(node);
+      this.#options.lifecycle.onDisconnected(node);
       partitionDetector.onDisconnected(node, this.#options.clock.now());
       for (const replica of scheduler.all) replica.onDisconnected(node);
     }

@@ -95,6 +95,9 @@ export class ReplicaReadRounds {
   #latest: SentRound | undefined;
   #timed: SentRound | undefined;
   #roundTripMs = 0;
+  /** The callbacks of `confirmLeadership`, by context. These contexts are negative, and the service uses the others. */
+  readonly #callbacks = new Map<number, (isConfirmed: boolean) => void>();
+  #lastContext = 0;
 
   constructor(options: ReplicaReadRoundsOptions) {
     this.#options = options;
@@ -104,6 +107,12 @@ export class ReplicaReadRounds {
   advance(): void {
     this.#options.raft.sendReadRounds(this.#send);
     this.#reportResults();
+  }
+
+  /** Calls `done` when a round that starts in the next `advance` has ended, or at once if this replica does not lead. */
+  confirmLeadership(done: (isConfirmed: boolean) => void): void {
+    if (this.#options.raft.readIndex(--this.#lastContext)) this.#callbacks.set(this.#lastContext, done);
+    else done(false);
   }
 
   onReply(message: ReadRoundMessage): void {
@@ -140,7 +149,13 @@ export class ReplicaReadRounds {
     const results = raft.takeReadResults();
     if (results.length === 0) return;
     this.#updateRoundTrip();
-    for (const result of results) onResult(result);
+    for (const result of results) {
+      if (result.context >= 0) onResult(result);
+      else {
+        this.#callbacks.get(result.context)?.(result.index !== undefined);
+        this.#callbacks.delete(result.context);
+      }
+    }
   }
 
   /** A sample counts as at most the present wait, so that one stall does not lengthen many later waits. */

@@ -47,6 +47,8 @@ interface TrackedReplica {
   readonly start: Uint8Array;
   /** When the peers were last asked whether this replica is still a member. */
   lastMembershipCheckAt: number;
+  /** The nodes that lack their learner, each with a token for the confirmation of leadership that it waits for. */
+  readonly missingLearners: Map<number, symbol>;
 }
 
 /** How often a replica without a leader asks whether it is still a member. */
@@ -232,7 +234,7 @@ export class ReplicaLifecycle {
 
   onControlMessage(from: number, message: ControlMessage): void {
     const shard = this.#shards.get(message.group);
-    if (message.type === 'replicaMissing' && shard !== undefined) this.#requestCreation(from, shard);
+    if (message.type === 'replicaMissing' && shard !== undefined) this.#onReplicaMissing(from, shard);
     else if (message.type === 'replicaCreated' && shard !== undefined) this.#onPeerReplicaCreated(from, shard);
     // `acceptsSender` is called only for its side effect: it sends a removal notice if that replica was removed.
     else if ((message.type === 'checkMembership' || message.type === 'replicaLost') && shard !== undefined)
@@ -284,6 +286,32 @@ export class ReplicaLifecycle {
     peers.delete(this.#options.nodeId);
     for (const peer of peers)
       this.#options.controlMessages.send(peer, { type: 'checkMembership', group, replica: members.id });
+  }
+
+  // SAFETY: a former leader takes a replica for a learner, which has since been promoted and has lost its data.
+  // Claim:   no node is asked to create a learner under an id with which it has voted or acknowledged as a voter.
+  // Why:     a quorum confirms the leader after the node's present process has reported the replica as missing. Any
+  //          promotion before that process started is therefore in this leader's log, or can never commit.
+  // Tested:  test/sim/scenarios/last-intact-replica.test.ts
+  #onReplicaMissing(node: number, shard: TrackedReplica): void {
+    const { localReplica, members, missingLearners } = shard;
+    if (localReplica.latestConf.isVoter(replicaOnNode(members.conf, node))) this.#requestCreation(node, shard);
+    else if (!missingLearners.has(node)) {
+      const token = Symbol();
+      missingLearners.set(node, token);
+      localReplica.confirmLeadership((isConfirmed) => {
+        if (missingLearners.get(node) !== token) return;
+        missingLearners.delete(node);
+        if (!isConfirmed) return;
+        this.#requestCreation(node, shard);
+        localReplica.schedule();
+      });
+    }
+  }
+
+  /** The node's next connection may be from another process. */
+  onDisconnected(node: number): void {
+    for (const { missingLearners } of this.#shards.values()) missingLearners.delete(node);
   }
 
   /** Asks `node` to create its missing replica. The leader does this, as does any replica that needs that node's vote. */
@@ -375,7 +403,8 @@ export class ReplicaLifecycle {
       onSnapshotConfSaved: (snapshotIndex, savedConf) => members.adopt(decodeGroupConf(savedConf), snapshotIndex),
     });
     localReplica.setVotingEnabled(this.#options.admission.isParticipating);
-    this.#shards.set(group, { localReplica, members, start, lastMembershipCheckAt: this.#options.clock.now() });
+    const lastMembershipCheckAt = this.#options.clock.now();
+    this.#shards.set(group, { localReplica, members, start, lastMembershipCheckAt, missingLearners: new Map() });
     logger.info('added a shard replica', { event: 'replica-added', node, group });
     this.#options.onReplicaAdded(localReplica);
     // If a leader's messages were dropped before the replica existed, ask that leader to resend.
@@ -427,8 +456,8 @@ export class ReplicaLifecycle {
 
   // SAFETY: a node creates a replica, after its store was discarded or its log was corrupt or rolled back.
   // Claim:   the replica does not reuse an id under which this node has voted or acknowledged.
-  // Why:     a new replica is either a learner or a voter from a split. A learner is harmless: its acknowledgements do
-  //          not count, and the leader that creates it resets its progress (`#requestCreation`). A node that has never
+  // Why:     a new replica is either a learner or a voter from a split. A learner has not been a voter before
+  //          (`#onReplicaMissing`), and the leader that creates it resets its progress. A node that has never
   //          lost a part of its log has a log or a tombstone for each id that it has used, and a discard keeps both.
   //          Any other node creates a voter only with the configuration of the split, and only if the parent's local
   //          replica still has the same id. After a loss it would not, because a damaged shard replica is replaced by
