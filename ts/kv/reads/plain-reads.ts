@@ -69,7 +69,7 @@ export function paddedReadBytes(bodyBytes: number): number {
   return BATCH_HEADER_BYTES + Math.ceil(bodyBytes / 8) * 8;
 }
 
-export interface PlainReaderDeps<Read> {
+export interface PlainReadExecutorDeps<Read> {
   readonly clock: Clock;
   /** See `KvStateMachine.readDirect`. Returns the number of bytes in `out`, or zero if the first batch cannot be read. */
   readonly readBatches: (
@@ -91,13 +91,13 @@ export interface ServedReads<Read> {
 }
 
 /** Serves plain reads from the storage engine's memory. Up to `CALL_READS_MAX` of them cross the native boundary together. */
-export class PlainReader<Read extends PlainRead> {
-  readonly #deps: PlainReaderDeps<Read>;
+export class PlainReadExecutor<Read extends PlainRead> {
+  readonly #deps: PlainReadExecutorDeps<Read>;
   readonly #input = new Uint8Array(2 * FRAME_BYTES_MAX);
   readonly #output = new Uint8Array(OUTPUT_START + OUTPUT_BYTES);
   readonly #results = this.#output.subarray(OUTPUT_START);
 
-  constructor(deps: PlainReaderDeps<Read>) {
+  constructor(deps: PlainReadExecutorDeps<Read>) {
     this.#deps = deps;
   }
 

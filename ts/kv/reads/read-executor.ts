@@ -11,7 +11,7 @@ import type { PendingRequest } from '../pending-request.js';
 import type { ResponseSink } from '../requester.js';
 import { checkLocalReadsAllowed, currentLogTime, isReadableSynchronously } from './local-reads.js';
 import { canAccept, type ParkedRead, ParkedReads } from './parked.js';
-import { PlainReader, paddedReadBytes, READ_BYTES_PER_MS, TURN_BYTES } from './plain-reads.js';
+import { PlainReadExecutor, paddedReadBytes, READ_BYTES_PER_MS, TURN_BYTES } from './plain-reads.js';
 import { type PendingScan, type QueuedPlainRead, ReadRound } from './read-round.js';
 
 const OUTPUT_BUFFER_BYTES = 256 * 1024;
@@ -58,7 +58,7 @@ type ReadExecutorDeps = NodeDeps<'cluster' | 'turns' | 'tags' | 'bufferPool' | '
  */
 export class ReadExecutor {
   readonly #deps: ReadExecutorDeps;
-  readonly #plainReader: PlainReader<QueuedPlainRead>;
+  readonly #plainReads: PlainReadExecutor<QueuedPlainRead>;
   readonly #parked = new ParkedReads();
   readonly #parkedPool: Pool;
   /** Scans are served round-robin by sink, so that one client's scans cannot starve another's. */
@@ -93,7 +93,7 @@ export class ReadExecutor {
   constructor(deps: ReadExecutorDeps, parkedPool: Pool) {
     this.#deps = deps;
     this.#parkedPool = parkedPool;
-    this.#plainReader = new PlainReader({
+    this.#plainReads = new PlainReadExecutor({
       clock: deps.clock,
       readBatches(group, batches, out, barrier) {
         const output = deps.stateMachine.readDirect(group, batches, out, barrier?.index, barrier?.dueCutoff);
@@ -114,7 +114,7 @@ export class ReadExecutor {
     // Reads that are left from an earlier turn go first.
     if (round.isInvalid || !isReadable || this.#hasBacklog) return reads;
     const logTime = currentLogTime(replica);
-    const served = this.#plainReader.serve(
+    const served = this.#plainReads.serve(
       replica.groupId,
       reads,
       logTime,

@@ -12,7 +12,7 @@ import type { Clock } from '../../base/clock.js';
 import {
   copyFrame,
   type PlainRead,
-  PlainReader,
+  PlainReadExecutor,
   type ReadBarrier,
   summaryIfPlain,
   TURN_BYTES,
@@ -41,7 +41,7 @@ export class DirectReadQueue {
   readonly #deps: DirectReadQueueDeps;
   /** The reads of this turn, by group. */
   #arrived = new Map<number, PlainRead[]>();
-  readonly #reader: PlainReader<PlainRead>;
+  readonly #executor: PlainReadExecutor<PlainRead>;
   /** The keys that were read in each group that this node leads, and that the node has not been told about. */
   readonly #unmeteredKeys = new Map<number, number>();
   #meterAt = 0;
@@ -49,7 +49,7 @@ export class DirectReadQueue {
   constructor(deps: DirectReadQueueDeps) {
     const { storage, clock } = deps;
     this.#deps = deps;
-    this.#reader = new PlainReader({
+    this.#executor = new PlainReadExecutor({
       clock,
       readBatches: (...args) => storage.readBatches(...args),
       onServed: (group, { frame, summary }, isLeased) => {
@@ -114,7 +114,7 @@ export class DirectReadQueue {
   }
 
   #serve(group: number, reads: PlainRead[], logTime: number, barrier: ReadBarrier | undefined): void {
-    const { missed, triedCount } = this.#reader.serve(group, reads, logTime, barrier, TURN_BYTES);
+    const { missed, triedCount } = this.#executor.serve(group, reads, logTime, barrier, TURN_BYTES);
     if (triedCount < reads.length)
       this.#deps.clock.endOfTurn(() => this.#serve(group, reads.slice(triedCount), logTime, barrier));
     if (barrier === undefined && missed.length > 0) this.#awaitBarrier(group, missed);
