@@ -19,6 +19,7 @@ import type { Builder } from 'flatbuffers';
 import type { OwnedBytes } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
 import { HEALTH, type LogEntry, type Message } from '../raft/messages.js';
+import { crc32OfRange } from './crc32.js';
 import { putU32, u16At, u32At } from './integers.js';
 import { malformed, readU64, TableReader, writeI64 } from './table-reader.js';
 
@@ -64,7 +65,7 @@ export interface PeerPrefix {
  * @throws ERAFT_BAD_REQUEST
  */
 export function readPeerPrefix(bytes: Uint8Array, offset: number, frameBytesMax: number): PeerPrefix {
-  if (crc32(bytes.subarray(offset, offset + PREFIX_CRC_OFFSET)) !== u32At(bytes, offset + PREFIX_CRC_OFFSET)) {
+  if (crc32OfRange(bytes, offset, offset + PREFIX_CRC_OFFSET) !== u32At(bytes, offset + PREFIX_CRC_OFFSET)) {
     throw malformed('frame prefix checksum mismatch');
   }
   const version = bytes[offset + 13];
@@ -85,11 +86,12 @@ export function readPeerPrefix(bytes: Uint8Array, offset: number, frameBytesMax:
 
 /** @throws ERAFT_BAD_REQUEST if head and tail do not match the checksum in the prefix. */
 export function checkPeerBody({ kind, bodyCrc }: PeerPrefix, head: Uint8Array, tail: Uint8Array): void {
-  if (bodyCrcOf(kind, head, tail) !== bodyCrc) throw malformed('frame body checksum mismatch');
+  if (bodyCrcOf(kind, head, /* headStart */ 0, tail) !== bodyCrc) throw malformed('frame body checksum mismatch');
 }
 
-function bodyCrcOf(kind: number, head: Uint8Array, tail: Uint8Array): number {
-  const crc = crc32(head);
+/** The head is the part of `bytes` from `headStart` on. */
+function bodyCrcOf(kind: number, bytes: Uint8Array, headStart: number, tail: Uint8Array): number {
+  const crc = crc32OfRange(bytes, headStart, bytes.length);
   return tail.length === 0 || SELF_CHECKSUMMED_TAILS.has(kind) ? crc : crc32(tail, crc);
 }
 
@@ -105,7 +107,7 @@ export function sealPeerFrame(frame: Uint8Array, kind: number, tail: Uint8Array 
   const bytes = typeof tail === 'number' ? NO_BYTES : tail;
   putU32(frame, 0, headLength + (typeof tail === 'number' ? tail : tail.length));
   putU32(frame, 4, headLength);
-  putU32(frame, BODY_CRC_OFFSET, bodyCrcOf(kind, frame.subarray(PEER_PREFIX_BYTES), bytes));
+  putU32(frame, BODY_CRC_OFFSET, bodyCrcOf(kind, frame, PEER_PREFIX_BYTES, bytes));
   frame[12] = kind;
   frame[13] = PEER_VERSION;
   return frame;
@@ -114,7 +116,7 @@ export function sealPeerFrame(frame: Uint8Array, kind: number, tail: Uint8Array 
 /** Writes the sequence number and the prefix checksum into a sealed frame. */
 export function stampPeerFrameSequence(sealed: Uint8Array, sequence: number): void {
   putU32(sealed, SEQUENCE_OFFSET, sequence);
-  putU32(sealed, PREFIX_CRC_OFFSET, crc32(sealed.subarray(0, PREFIX_CRC_OFFSET)));
+  putU32(sealed, PREFIX_CRC_OFFSET, crc32OfRange(sealed, 0, PREFIX_CRC_OFFSET));
 }
 
 const NO_BYTES = new Uint8Array(0);
@@ -169,7 +171,7 @@ export class FrameReader {
 
   /** Returns the part of the buffer into which the next bytes must be received. It is never empty. */
   freeSpace(): Uint8Array {
-    return this.#buffer.subarray(this.#usedBytes);
+    return this.#usedBytes === 0 ? this.#buffer : this.#buffer.subarray(this.#usedBytes);
   }
 
   /**
@@ -189,7 +191,7 @@ export class FrameReader {
       const headStart = start + PEER_PREFIX_BYTES;
       start = headStart + length;
       const head = this.#buffer.subarray(headStart, headStart + headLength);
-      const tail = this.#buffer.subarray(headStart + headLength, start);
+      const tail = headLength === length ? NO_BYTES : this.#buffer.subarray(headStart + headLength, start);
       // Throws if the checksum does not match.
       checkPeerBody(this.#prefix, head, tail);
       this.#prefix = null;
@@ -230,7 +232,7 @@ export class FrameReader {
       const resized = new Uint8Array(Math.max(needed, this.#initialBytes));
       resized.set(this.#buffer.subarray(start, this.#usedBytes));
       this.#buffer = resized;
-    } else if (start > 0) {
+    } else if (start > 0 && remaining > 0) {
       this.#buffer.copyWithin(0, start, this.#usedBytes);
     }
     this.#usedBytes = remaining;
