@@ -47,8 +47,8 @@ test('a connection that closes in the middle of a bundle holds no memory', () =>
 authNodeTest("a client's requests of one turn share a message, and are authorized separately", async (node) => {
   const kv = await node.client(await createUserWithToken(node.store, 'ada', { write: ['a/'] }));
   await kv.put('a/1', 'opens the session');
-  const sends = mock.method(WebSocketClient.prototype, 'send');
+  const sends = mock.method(WebSocketClient.prototype, 'sendNow');
   using _ = { [Symbol.dispose]: () => sends.mock.restore() };
   await Promise.all([kv.put('a/1', 'x'), assert.rejects(kv.get('b'), { code: 'ERAFT_FORBIDDEN' })]);
-  assert.equal(splitBundle(sends.mock.calls[0]?.arguments[0] ?? Buffer.of())?.length, 2);
+  assert.equal(splitBundle(sends.mock.calls[0]?.arguments[0][0] ?? Buffer.of())?.length, 2);
 });

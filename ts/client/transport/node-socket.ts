@@ -24,6 +24,8 @@ import { WebSocketClient, type WebSocketEvents, type WebSocketOptions } from './
 /** A message-oriented connection: a WebSocket, or a simulated one in tests. */
 export interface MessageSocket {
   send(payload: Uint8Array): void;
+  /** Like `send` for each payload, when no more are expected in this turn. */
+  sendNow?(payloads: readonly Uint8Array[]): void;
   ping(): void;
   close(): void;
   terminate(): void;
@@ -121,7 +123,10 @@ export class NodeSocket {
   uncork(): void {
     const frames = this.#corkedFrames;
     this.#corkedFrames = undefined;
-    if (frames !== undefined) for (const message of bundleFrames(frames)) this.#socket.send(message);
+    if (frames === undefined || frames.length === 0) return;
+    const messages = bundleFrames(frames);
+    if (this.#socket.sendNow !== undefined) this.#socket.sendNow(messages);
+    else for (const message of messages) this.#socket.send(message);
   }
 
   /** Closes the connection without emitting an event. */

@@ -1,8 +1,8 @@
 // A minimal WebSocket client (RFC 6455), optimized for many small messages. It supports no extensions, subprotocols,
 // redirects or proxies.
 //
-// Sending: messages are copied into a reusable buffer, which is flushed in one write on the next tick. The caller may
-// modify its bytes as soon as send() returns, even if the connection is slow.
+// Sending: messages are copied into a reusable buffer, which is flushed in one write, at the latest on the next tick.
+// The caller may modify its bytes as soon as send() returns, even if the connection is slow.
 //
 // Receiving: the socket reads into one long-lived buffer, and messages are delivered as views of it. message-reader.ts
 // validates the server's frames.
@@ -10,6 +10,7 @@ import { randomBytes, randomInt } from 'node:crypto';
 import { connect, type Socket, type TcpSocketConnectOpts } from 'node:net';
 import { EraftError } from '../../base/errors.js';
 import { describeNetworkError } from '../../base/network-errors.js';
+import { SendBuffer } from '../../base/send-buffer.js';
 import { clearTimeout, nextTick, setTimeout } from '../../base/timers.js';
 import { describeTlsError } from '../../tls/error-messages.js';
 import { requiresTls, TLS_REQUIRED_MESSAGE } from '../../tls/probe.js';
@@ -74,8 +75,7 @@ export class WebSocketClient implements MessageSink {
   #state: State = 'dialling';
   /** The bytes of the handshake response that have arrived so far. */
   #handshakeResponse = EMPTY;
-  #sendBuffer = Buffer.allocUnsafeSlow(SEND_BUFFER_BYTES);
-  #sendBufferBytes = 0;
+  readonly #sendBuffer: SendBuffer;
   #isFlushScheduled = false;
   /** True once `onClosed` has been emitted, or the owner has closed the connection. */
   #suppressEvents = false;
@@ -100,6 +100,7 @@ export class WebSocketClient implements MessageSink {
       },
     };
     this.#socket = tls?.connect(target) ?? connect(target);
+    this.#sendBuffer = new SendBuffer(this.#socket, SEND_BUFFER_BYTES);
     // An idle client should not keep the process alive, so the socket is unref'd; pending calls do so with their own
     // timers. For a host name with several addresses, each connection attempt creates a new native handle, which has to
     // be unref'd again.
@@ -143,6 +144,13 @@ export class WebSocketClient implements MessageSink {
   /** Copies a message into the send buffer, which is flushed on the next tick. */
   send(payload: Uint8Array): void {
     if (this.#state === 'open') this.#writeFrame(OPCODE.binary, payload);
+  }
+
+  /** Sends the messages in one write, without waiting for the next tick. */
+  sendNow(payloads: readonly Uint8Array[]): void {
+    if (this.#state !== 'open') return;
+    for (const payload of payloads) this.#bufferFrame(OPCODE.binary, payload);
+    this.#sendBuffer.flush();
   }
 
   ping(): void {
@@ -226,47 +234,34 @@ export class WebSocketClient implements MessageSink {
   // Sending.
 
   #writeFrame(opcode: number, payload: Uint8Array): void {
-    const payloadBytes = payload.length;
-    if (this.#sendBufferBytes + HEADER_BYTES_MAX + payloadBytes > SEND_BUFFER_BYTES) this.#flush();
-    if (HEADER_BYTES_MAX + payloadBytes > SEND_BUFFER_BYTES) {
-      const frame = Buffer.allocUnsafeSlow(HEADER_BYTES_MAX + payloadBytes);
-      this.#socket.write(frame.subarray(0, encodeFrame(frame, 0, opcode, payload)));
-      return;
-    }
-    this.#sendBufferBytes = encodeFrame(this.#sendBuffer, this.#sendBufferBytes, opcode, payload);
+    this.#bufferFrame(opcode, payload);
     if (this.#isFlushScheduled) return;
     this.#isFlushScheduled = true;
     nextTick(this.#scheduledFlush);
   }
 
+  /** A frame that is larger than the send buffer is written at once. */
+  #bufferFrame(opcode: number, payload: Uint8Array): void {
+    const buffer = this.#sendBuffer;
+    const frameBytesMax = HEADER_BYTES_MAX + payload.length;
+    if (frameBytesMax > buffer.freeBytes) buffer.flush();
+    if (frameBytesMax <= SEND_BUFFER_BYTES) buffer.length = encodeFrame(buffer.bytes, buffer.length, opcode, payload);
+    else {
+      const frame = Buffer.allocUnsafeSlow(frameBytesMax);
+      this.#socket.write(frame.subarray(0, encodeFrame(frame, 0, opcode, payload)));
+    }
+  }
+
   readonly #scheduledFlush = (): void => {
     this.#isFlushScheduled = false;
-    if (this.#state === 'open') this.#flush();
+    if (this.#state === 'open') this.#sendBuffer.flush();
   };
-
-  /**
-   * Writes the send buffer to the socket.
-   *
-   * Claim:   the buffer is not overwritten before the kernel has consumed its bytes.
-   * Why:     the buffer is reused only if the write completed synchronously, which an empty socket queue shows.
-   *          Otherwise the socket keeps it and a new one is allocated. Writes with TLS or behind queued data never
-   *          complete synchronously, so they get a copy, which is cheaper than a new buffer each time.
-   */
-  #flush(): void {
-    if (this.#sendBufferBytes === 0) return;
-    const socket = this.#socket;
-    const bytes = this.#sendBuffer.subarray(0, this.#sendBufferBytes);
-    this.#sendBufferBytes = 0;
-    const needsCopy = socket.writableLength > 0 || this.#isEncrypted;
-    socket.write(needsCopy ? Buffer.from(bytes) : bytes);
-    if (!needsCopy && socket.writableLength > 0) this.#sendBuffer = Buffer.allocUnsafeSlow(SEND_BUFFER_BYTES);
-  }
 
   // Closing.
 
   #startClose(code: number): void {
-    this.#writeFrame(OPCODE.close, Buffer.of(code >>> 8, code & 0xff));
-    this.#flush();
+    this.#bufferFrame(OPCODE.close, Buffer.of(code >>> 8, code & 0xff));
+    this.#sendBuffer.flush();
     this.#markClosed();
     this.#socket.end();
     const timer = setTimeout(() => this.#socket.destroy(), CLOSE_TIMEOUT_MS).unref();
