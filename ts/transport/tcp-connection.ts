@@ -1,5 +1,6 @@
 import type { Socket } from 'node:net';
 import { KiB } from '../base/limits.js';
+import { SendBuffer } from '../base/send-buffer.js';
 import type { FrameReader } from '../proto/peer-frames.js';
 import { encodeRaftFrame, PEER_FRAME, stampPeerFrameSequence } from '../proto/peer-frames.js';
 import {
@@ -13,6 +14,8 @@ import {
 import type { NodeId } from './address.js';
 
 const END_TIMEOUT_MS = 2_000;
+/** Up to this many bytes per flush are copied into one buffer, which costs less than writing several parts. */
+const SEND_BUFFER_BYTES = 16 * KiB;
 /**
  * The events of a connection. `onClosed` is called exactly once, last. Its reason is empty if the other side closed
  * normally.
@@ -75,6 +78,8 @@ export class TcpConnection {
   readonly socket: Socket;
   readonly #reader: FrameReader;
   readonly #events: TcpConnectionEvents;
+  /** Allocated after the handshake. It is empty while the socket is corked, which keeps the frames in order. */
+  #sendBuffer: SendBuffer | undefined;
   #corked = false;
   #closed = false;
   #closeReason = '';
@@ -112,6 +117,7 @@ export class TcpConnection {
     this.peerId = peerId;
     this.incarnation = incarnation;
     this.#reader.frameBytesMax = frameBytesMax;
+    this.#sendBuffer ??= new SendBuffer(this.socket, SEND_BUFFER_BYTES);
   }
 
   /**
@@ -144,19 +150,23 @@ export class TcpConnection {
     }
   }
 
-  /** The bytes that were written to the socket object but are still buffered in this process. */
+  /** The bytes that were passed to `send` but are still buffered in this process. */
   get queuedBytes(): number {
-    return this.socket.writableLength;
+    return this.socket.writableLength + (this.#sendBuffer?.length ?? 0);
+  }
+
+  get needsFlush(): boolean {
+    return this.#corked || (this.#sendBuffer?.length ?? 0) > 0;
   }
 
   /** Processes `bytes` bytes that were received directly into the frame reader's buffer. */
   onReceived(bytes: number): void {
-    this.#read(() => this.#reader.onReceived(bytes, this.#handleFrame), bytes);
+    this.#read(bytes, /* chunk */ undefined);
   }
 
   /** Processes bytes that were received in a separate buffer. */
   push(chunk: Uint8Array): void {
-    this.#read(() => this.#reader.push(chunk, this.#handleFrame), chunk.length);
+    this.#read(chunk.length, chunk);
   }
 
   /**
@@ -165,20 +175,29 @@ export class TcpConnection {
    */
   send(prefixAndHead: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): void {
     if (this.#closed) return;
+    // The frames of a connection are numbered modulo 2^32.
+    stampPeerFrameSequence(prefixAndHead, this.sentFrames >>> 0);
+    let bytes = prefixAndHead.length;
+    for (const part of tail) bytes += part.length;
+    const buffer = this.#sendBuffer;
+    if (buffer !== undefined && bytes <= buffer.freeBytes && onWritten === undefined && !this.#corked) {
+      buffer.append(prefixAndHead);
+      for (const part of tail) buffer.append(part);
+    } else this.#queueParts(prefixAndHead, tail, onWritten);
+    this.sentBytes += bytes;
+    this.sentFrames++;
+    this.ticksSinceSend = 0;
+  }
+
+  /** Queues a frame in the socket, without copying it. */
+  #queueParts(prefixAndHead: Uint8Array, tail: readonly Uint8Array[], onWritten: (() => void) | undefined): void {
     if (!this.#corked) {
       this.#corked = true;
       this.socket.cork();
+      this.#sendBuffer?.flush();
     }
-    // The frames of a connection are numbered modulo 2^32.
-    stampPeerFrameSequence(prefixAndHead, this.sentFrames >>> 0);
     this.socket.write(prefixAndHead);
-    this.sentBytes += prefixAndHead.length;
-    for (const [i, part] of tail.entries()) {
-      this.socket.write(part, i === tail.length - 1 ? onWritten : undefined);
-      this.sentBytes += part.length;
-    }
-    this.sentFrames++;
-    this.ticksSinceSend = 0;
+    for (const [i, part] of tail.entries()) this.socket.write(part, i === tail.length - 1 ? onWritten : undefined);
   }
 
   sendHello(hello: PeerHello): void {
@@ -194,6 +213,7 @@ export class TcpConnection {
   }
 
   flush(): void {
+    this.#sendBuffer?.flush();
     if (!this.#corked) return;
     this.#corked = false;
     this.socket.uncork();
@@ -225,15 +245,17 @@ export class TcpConnection {
   #finish(): void {
     if (this.#closed) return;
     this.#closed = true;
+    this.#sendBuffer = undefined;
     this.#events.onClosed(this, this.#closeReason);
   }
 
-  #read(read: () => void, bytes: number): void {
+  #read(bytes: number, chunk: Uint8Array | undefined): void {
     if (this.#closed) return;
     this.receivedBytes += bytes;
     this.ticksSinceReceive = 0;
     try {
-      read();
+      if (chunk === undefined) this.#reader.onReceived(bytes, this.#handleFrame);
+      else this.#reader.push(chunk, this.#handleFrame);
     } catch (error) {
       if (!this.#closed) this.#events.onInvalidFrame(this, error);
       this.close('received an invalid frame');

@@ -47,7 +47,8 @@ type State =
 export class TcpNetwork implements Network {
   readonly #options: TcpNetworkOptions;
   readonly #peers = new Map<NodeId, TcpPeer>();
-  readonly #unflushed = new Set<TcpConnection>();
+  /** May include connections that have since been flushed or closed. */
+  #unflushed: TcpConnection[] = [];
   #state: State = { name: 'starting', addresses: new Map() };
   #listener: PeerListener | undefined;
   #watchdog: Timer | undefined;
@@ -113,14 +114,14 @@ export class TcpNetwork implements Network {
   send(to: NodeId, prefixAndHead: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean {
     const connection = this.#peers.get(to)?.admitFrame(this.#options.queueBytesMax);
     if (connection === undefined) return false;
+    if (!connection.needsFlush) this.#unflushed.push(connection);
     connection.send(prefixAndHead, tail, onWritten);
-    this.#unflushed.add(connection);
     return true;
   }
 
   flush(): void {
     for (const connection of this.#unflushed) connection.flush();
-    this.#unflushed.clear();
+    this.#unflushed = [];
   }
 
   announce(): void {
@@ -171,7 +172,6 @@ export class TcpNetwork implements Network {
       onInvalidFrame: this.#onInvalidFrame,
       onClosed: (connection) => {
         this.#listener?.untrack(connection);
-        this.#unflushed.delete(connection);
         this.#peers.get(connection.peerId)?.onAcceptedClosed(connection);
       },
     };

@@ -7,6 +7,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import type { Socket } from 'node:net';
 import { test } from 'node:test';
+import { KiB } from '../../../ts/base/limits.js';
 import { encodeForward, encodeRaftFrame, PEER_FRAME } from '../../../ts/proto/peer-frames.js';
 import { encodePeerHello, encodePeerRefusal } from '../../../ts/proto/peer-hello.js';
 import type { PeerError } from '../../../ts/transport/peer-error.js';
@@ -47,6 +48,34 @@ test('two nodes connect, exchange hellos, and deliver frames in order in both di
   );
   const helloEvent = a.handler.events.find((event) => event.kind === 'hello');
   assert.equal((helloEvent as { value: { clientAddress: string } }).value.clientAddress, 'client-2');
+  await closeAll(a, b);
+});
+
+test('small frames arrive intact and in order between large ones, also while the socket is full', async () => {
+  const [a, b] = [createTestNode(1), createTestNode(2)];
+  await startAndConnect(a, b);
+  await Promise.all([a.handler.waitForConnected(2), b.handler.waitForConnected(1)]);
+  const tails: string[] = [];
+  const send = (bytes: number): void => {
+    const tail = `${tails.length}`.padEnd(bytes, '.');
+    tails.push(tail);
+    assert.ok(a.network.send(2, forwardFrame(tails.length, tail), [Buffer.from(tail)]));
+  };
+  for (const bytes of [10, 100 * KiB, 10]) send(bytes);
+  // The peer cannot read during this loop, so its last writes stay queued.
+  for (let queuedWrites = 0; queuedWrites < 3; ) {
+    send(10 * KiB);
+    a.network.flush();
+    if (a.network.queuedBytes(2) > 0) queuedWrites++;
+  }
+  const received = () => b.handler.events.filter(({ kind }) => kind === 'frame');
+  await b.handler.waitFor(({ kind, value }) => kind === 'frame' && (value as { tail: string }).tail === tails.at(-1));
+  assert.deepEqual(
+    received()
+      .map(({ value }) => (value as { tail: string }).tail)
+      .filter((tail) => tail !== ''),
+    tails,
+  );
   await closeAll(a, b);
 });
 
