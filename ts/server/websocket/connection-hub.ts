@@ -9,7 +9,7 @@ import type { BackendSocket, UpgradeRequest } from '../backends/backend.js';
 import type { ServerContext } from '../context.js';
 import { parseCredentials } from '../credentials.js';
 import type { ListenerService } from '../node-interface.js';
-import { CLOSE_CODE, ClientConnection, ConnectionBatch, ConnectionStats } from './connection.js';
+import { CLOSE_CODE, ClientConnection, ConnectionBatch, type ConnectionDeps, ConnectionStats } from './connection.js';
 
 export class ConnectionHub {
   readonly stats = new ConnectionStats();
@@ -20,6 +20,8 @@ export class ConnectionHub {
   readonly #turnEnds: ConnectionBatch;
   /** Undefined until the node has recovered its data. */
   #service: ListenerService | undefined;
+  /** Set together with `#service`. One object for all connections keeps V8's property accesses monomorphic. */
+  #connectionDeps: ConnectionDeps | undefined;
   /** The encoded announcement of the current leader and all nodes' addresses. */
   #leaderFrame: Uint8Array = encodeLeader({ target: undefined, endpoints: '' }, META_GROUP);
   #unsubscribe: (() => void) | undefined;
@@ -38,6 +40,16 @@ export class ConnectionHub {
 
   attach(service: ListenerService): void {
     this.#service = service;
+    this.#connectionDeps = {
+      ...this.#context,
+      service,
+      stats: this.stats,
+      flushes: this.#flushes,
+      turnEnds: this.#turnEnds,
+      authenticate: (socket, onRevoked) => this.#authenticate(socket, onRevoked),
+      leaderFrame: () => this.#leaderFrame,
+      onClosed: (connection, code, unanswered) => this.#onClosed(connection, code, unanswered),
+    };
     this.#unsubscribe = service.onLeaderChange((notice) => this.#onLeaderChange(notice));
     this.#onLeaderChange(service.leaderNotice);
   }
@@ -71,27 +83,20 @@ export class ConnectionHub {
 
   /** Serves a socket whose upgrade `checkUpgrade` has accepted. */
   open(socket: BackendSocket): ClientConnection {
-    if (this.#service === undefined) throw new Error('a WebSocket was opened before the node was attached');
-    const connection = new ClientConnection(socket, {
-      ...this.#context,
-      service: this.#service,
-      stats: this.stats,
-      flushes: this.#flushes,
-      turnEnds: this.#turnEnds,
-      authenticate: (onRevoked) => this.#authenticate(socket, onRevoked),
-      leaderFrame: () => this.#leaderFrame,
-      onClosed: (closed, code, unanswered) => {
-        this.#connections.delete(closed);
-        this.#context.counts.webSockets.add(-1);
-        this.stats.openConnections.add(-1);
-        this.#context.logger.debug('client connection closed', { code, unanswered });
-      },
-    });
+    if (this.#connectionDeps === undefined) throw new Error('a WebSocket was opened before the node was attached');
+    const connection = new ClientConnection(socket, this.#connectionDeps);
     this.#connections.add(connection);
     this.#context.counts.webSockets.add(1);
     this.stats.opened += 1;
     this.stats.openConnections.add(1);
     return connection;
+  }
+
+  #onClosed(connection: ClientConnection, code: number, unanswered: number): void {
+    this.#connections.delete(connection);
+    this.#context.counts.webSockets.add(-1);
+    this.stats.openConnections.add(-1);
+    this.#context.logger.debug('client connection closed', { code, unanswered });
   }
 
   /** Resolves when the last client has disconnected, or after `timeoutMs`. */

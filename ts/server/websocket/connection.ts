@@ -69,7 +69,7 @@ export class ConnectionBatch {
   }
 }
 
-interface ConnectionDeps extends ServerContext {
+export interface ConnectionDeps extends ServerContext {
   readonly service: NodeFrameHandler;
   readonly stats: ConnectionStats;
   /** Calls `flush` before control returns to the event loop. */
@@ -77,7 +77,7 @@ interface ConnectionDeps extends ServerContext {
   /** Calls `onTurnEnd` at the end of this turn, after the other connections were served. */
   readonly turnEnds: ConnectionBatch;
   /** Authenticates the client. `onRevoked` is called if its token or rights change later. */
-  authenticate(onRevoked: () => void): Caller | EraftError;
+  authenticate(socket: BackendSocket, onRevoked: () => void): Caller | EraftError;
   /** Returns the encoded frame that tells the client which node is the current leader. */
   leaderFrame(): Uint8Array;
   /** Called once, with the WebSocket close code and the number of requests that were still in flight. */
@@ -115,7 +115,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.#deps = deps;
     this.#socket = socket;
     this.#writer = new ResponseWriter(socket, deps);
-    const caller = deps.authenticate(() => this.#closeAfterRevocation());
+    const caller = deps.authenticate(socket, () => this.#closeAfterRevocation());
     if (EraftError.is(caller)) this.#authError = caller;
     else this.caller = caller;
     if (this.caller?.hasQuota || this.caller?.fairShare) this.#workMeter = new WorkMeter(this.caller);
