@@ -105,7 +105,8 @@ export class ClientConnection implements ConnectionEvents, Requester {
   #inFlightBytes = 0;
   /** The requests in flight that are watches. */
   readonly #watches = new NumberMap<true>();
-  #framesThisTurn = 0;
+  /** The frames since the last `onTurnEnd`. They include all those of this turn. */
+  #recentFrames = 0;
   #shouldCloseWhenIdle = false;
   /** True from the welcome frame until the client is told who the leader is. */
   #needsLeader = false;
@@ -150,21 +151,24 @@ export class ClientConnection implements ConnectionEvents, Requester {
   /**
    * Pauses the socket until the next turn once the client has sent `framesInFlightMax` frames in this one. One socket
    * read can deliver tens of thousands of small frames, and even rejecting them would starve other connections.
+   *
+   * The reset of the count is scheduled only at an eighth of the limit, so that most turns need no callback. Frames of
+   * earlier turns can therefore bring the pause forward by that much, but never postpone it.
    */
   #countFrame(): void {
-    this.#framesThisTurn += 1;
-    if (this.#framesThisTurn === 1) this.#deps.turnEnds.add(this);
+    this.#recentFrames += 1;
+    if (this.#recentFrames === Math.ceil(this.#deps.limits.framesInFlightMax / 8)) this.#deps.turnEnds.add(this);
     if (this.#hasReachedTurnLimit()) this.#socket.pause();
   }
 
   #hasReachedTurnLimit(): boolean {
-    return this.#framesThisTurn >= this.#deps.limits.framesInFlightMax;
+    return this.#recentFrames >= this.#deps.limits.framesInFlightMax;
   }
 
-  /** Resets the per-turn frame count, and resumes the socket if that count had paused it. */
+  /** Resets the frame count, and resumes the socket if that count had paused it. */
   onTurnEnd(): void {
     const wasThrottled = this.#hasReachedTurnLimit();
-    this.#framesThisTurn = 0;
+    this.#recentFrames = 0;
     if (wasThrottled && !this.#writer.isPaused) this.#socket.resume();
   }
 
