@@ -52,6 +52,29 @@ test('responses of the same turn share one socket write, and those of the next t
   connection.onClose(/* code: normal closure */ 1000);
 });
 
+test('the only response is sent at once, but a response waits while another request is in flight', async () => {
+  const socketWrites: number[][] = [];
+  const noop = (): undefined => undefined;
+  const hub = newHub(new Pool(MiB));
+  const node = new FakeNode();
+  hub.attach(node);
+  const connection = hub.open({
+    ...{ remote: '', bufferedBytes: 0, copiesOnSend: true, pause: noop, resume: noop, close: noop, terminate: noop },
+    send: (frames) => socketWrites.push(frames.map((frame) => readFrameHeader(frame).request)) > 0,
+  });
+  connection.onFrame(encodeHello(HELLO), /* isBinary */ true);
+  await new Promise(setImmediate);
+  socketWrites.length = 0;
+  connection.onFrame(writeFrame(1), /* isBinary */ true);
+  node.pending[0]?.respond();
+  assert.deepEqual(socketWrites, [[1]]);
+  for (const n of [2, 3]) connection.onFrame(writeFrame(n), /* isBinary */ true);
+  for (const frame of node.pending.slice(1)) frame.respond();
+  await new Promise(setImmediate);
+  assert.deepEqual(socketWrites, [[1], [2, 3]]);
+  connection.onClose(/* code: normal closure */ 1000);
+});
+
 test('when some clients flood the server, a request from another client is still admitted', () => {
   const requestMemory = new Pool(100 * KiB);
   const hub = newHub(requestMemory);

@@ -107,6 +107,8 @@ export class ClientConnection implements ConnectionEvents, Requester {
   readonly #watches = new NumberMap<true>();
   /** The frames since the last `onTurnEnd`. They include all those of this turn. */
   #recentFrames = 0;
+  /** True while the service handles a frame, which may be one of several in a message. */
+  #isSubmitting = false;
   #shouldCloseWhenIdle = false;
   /** True from the welcome frame until the client is told who the leader is. */
   #needsLeader = false;
@@ -219,14 +221,22 @@ export class ClientConnection implements ConnectionEvents, Requester {
     // A leader announcement is unsolicited, so it completes no request.
     if (kind === FRAME.leader) this.#needsLeader = false;
     else this.#release(readRequestId(frame));
-    // Copy the frame and send it later, unless it is large and the socket makes its own copy.
-    if (frame.length < LARGE_FRAME_BYTES || this.#socket.copiesOnSend !== true) this.#enqueue(Buffer.from(frame));
-    else {
-      this.#enqueue(frame);
-      this.flush(); // `frame` is valid only during this call
-    }
+    // `frame` is valid only during this call, so it is either sent at once or copied.
+    if (this.#shouldSendAtOnce(frame)) {
+      this.#writer.enqueue(frame);
+      this.flush();
+    } else this.#enqueue(Buffer.from(frame));
     if (this.#shouldCloseWhenIdle) this.closeWhenIdle();
     if (this.caller?.isClosed) this.#closeAfterRevocation();
+  }
+
+  /**
+   * A small response waits if others may join it. It also waits while other clients have requests in flight, so that
+   * the node writes to its peers and its disk before it writes to many clients.
+   */
+  #shouldSendAtOnce(frame: Uint8Array): boolean {
+    if (this.#socket.copiesOnSend !== true) return false;
+    return frame.length >= LARGE_FRAME_BYTES || (this.#deps.stats.framesInFlight === 0 && !this.#isSubmitting);
   }
 
   /**
@@ -358,10 +368,12 @@ export class ClientConnection implements ConnectionEvents, Requester {
   /** Passes a frame to the key-value service, which responds by calling `reply`. */
   #submit({ group, request }: FrameHeader, frame: Uint8Array): void {
     this.#deps.stats.frames += 1;
+    this.#isSubmitting = true;
     if (this.#shouldCloseWhenIdle) {
       const error = new EraftError('ERAFT_UNAVAILABLE', 'the server is shutting down; retry on another node');
       this.reply(encodeError(error, group, request));
     } else this.#deps.service.handle(frame, this);
+    this.#isSubmitting = false;
   }
 
   #checkLimits(isWatch: boolean): EraftError | undefined {
