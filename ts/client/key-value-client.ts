@@ -230,10 +230,11 @@ function createComponents(options: KeyValueClientOptions) {
   const pending = new PendingCalls(keepAliveClock, () => turn.scheduleEnd(), onException);
   const lifecycle: ClientLifecycle = new ClientLifecycle(channel, pending, keepAliveClock, options.onFailed);
   const settings = { clock, keepAliveClock, random, secretRandom, timeoutMs, waitsInQueue, traceSource };
-  const core = { ...settings, channel, pending, turn, lifecycle };
+  // Each spread comes last. If a literal starts with one, V8 gives each client's object its own hidden class.
+  const core = { channel, pending, turn, lifecycle, ...settings };
   const shardMap = new ClientShardMap(core);
   const singleRequests = new SingleRequests(core);
-  const deps = { ...core, shardMap, singleRequests };
+  const deps = { shardMap, singleRequests, ...core };
 
   const backlog = new WriteBacklog(queueCommandsMax, queueBytesMax);
   const framesMax = (): number => Math.min(channel.limits.inflightBatchesMax, LIMITS.sessionWindow);
@@ -241,7 +242,7 @@ function createComponents(options: KeyValueClientOptions) {
   const inflight = new InflightLimiter(framesMax, hasSeveralGroups);
   const dependencies = new DependencyQueue(channel, backlog, inflight.progress);
   const { sessionBatchesMax = LIMITS.sessionWindow } = options;
-  const writeDeps = { ...deps, sessionBatchesMax, backlog, inflight, dependencies };
+  const writeDeps = { sessionBatchesMax, backlog, inflight, dependencies, ...deps };
   const createWritePipeline = (shard: Shard, lane: Lane) => new WritePipeline(writeDeps, shard, lane);
   const writePipelines = new PipelinePool(turn, createWritePipeline, () => channel.isUp && !inflight.isFull);
   const writes = new WriteRouter(writeDeps, writePipelines);
@@ -275,8 +276,8 @@ function createComponents(options: KeyValueClientOptions) {
   });
   channel.open([shardMap, writePipelines, readPipelines, singleRequests, lifecycle]);
   return {
-    services: { ...deps, reads, cachedReads, writes, backlog, transactions, scanner, watcher, poller, locks },
+    services: { reads, cachedReads, writes, backlog, transactions, scanner, watcher, poller, locks, ...deps },
     admin,
-    extension: { ...deps, redis, poller, locks, multipartReads: new MultipartReads(deps, readPipelines) },
+    extension: { redis, poller, locks, multipartReads: new MultipartReads(deps, readPipelines), ...deps },
   };
 }
