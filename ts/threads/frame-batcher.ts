@@ -4,16 +4,27 @@ import { putU32, u32At } from '../proto/integers.js';
 
 const HEADER_BYTES = 8;
 const MESSAGE_BYTES_MAX = 64 * KiB;
+const STRING_BYTES_MAX = 4 * KiB;
+
+/**
+ * A short message is a Latin-1 string, with one character per byte. An `ArrayBuffer` costs each of the two threads an
+ * allocation outside the heap, which takes longer than copying a short message once more.
+ */
+export type FrameMessage = string | ArrayBuffer;
+
+export function sizeOf(message: FrameMessage): number {
+  return typeof message === 'string' ? message.length : message.byteLength;
+}
 
 /** Combines frames into few messages, because each message wakes the other thread. */
 export class FrameBatcher {
-  readonly #post: (message: ArrayBuffer) => void;
+  readonly #post: (message: FrameMessage) => void;
   readonly #defer: (flush: () => void) => void;
-  readonly #message = new Uint8Array(MESSAGE_BYTES_MAX);
+  readonly #message = Buffer.from(new ArrayBuffer(MESSAGE_BYTES_MAX));
   #length = 0;
 
   /** @param defer - Schedules the message, after its first frame. */
-  constructor(post: (message: ArrayBuffer) => void, defer: (flush: () => void) => void) {
+  constructor(post: (message: FrameMessage) => void, defer: (flush: () => void) => void) {
     this.#post = post;
     this.#defer = defer;
   }
@@ -32,10 +43,11 @@ export class FrameBatcher {
   }
 
   readonly flush = (): void => {
-    if (this.#length === 0) return;
-    const message = this.#message.buffer.slice(0, this.#length);
+    const length = this.#length;
+    if (length === 0) return;
     this.#length = 0;
-    this.#post(message);
+    const message = this.#message;
+    this.#post(length <= STRING_BYTES_MAX ? message.toString('latin1', 0, length) : message.buffer.slice(0, length));
   };
 }
 
@@ -46,11 +58,12 @@ function writeFrame<T extends Uint8Array>(message: T, offset: number, connection
   return message;
 }
 
-export function forEachFrame(message: ArrayBuffer, visit: (connectionId: number, frame: Uint8Array) => void): void {
-  const bytes = new Uint8Array(message);
+export function forEachFrame(message: FrameMessage, visit: (connectionId: number, frame: Uint8Array) => void): void {
+  const bytes = typeof message === 'string' ? Buffer.from(message, 'latin1') : Buffer.from(message);
+  const { buffer, byteOffset } = bytes;
   for (let offset = 0; offset < bytes.length; ) {
     const length = u32At(bytes, offset + 4);
-    visit(u32At(bytes, offset), new Uint8Array(message, offset + HEADER_BYTES, length));
+    visit(u32At(bytes, offset), new Uint8Array(buffer, byteOffset + offset + HEADER_BYTES, length));
     offset += HEADER_BYTES + length;
   }
 }

@@ -7,7 +7,7 @@ import { types } from 'node:util';
 import { MiB } from '../base/limits.js';
 import { createLogger, type LogFields, type Logger, type LogLevel } from '../base/logger.js';
 import { nextTick } from '../base/timers.js';
-import { FrameBatcher, forEachFrame } from './frame-batcher.js';
+import { FrameBatcher, forEachFrame, sizeOf } from './frame-batcher.js';
 import { deserialize, serialize } from './serialize.js';
 
 /** When the amount that is unread falls below one of these limits, the receiver tells the sender. */
@@ -22,7 +22,7 @@ export const createLinkMemory = (): SharedArrayBuffer => new SharedArrayBuffer(4
 
 type Methods<T> = Record<keyof T, (...args: never[]) => unknown>;
 
-/** Any message other than an `ArrayBuffer` of frames. A call without an id has no result. */
+/** Any message other than a `FrameMessage`. A call without an id has no result. */
 type Message =
   | { readonly kind: 'call'; readonly id?: number; readonly method: PropertyKey; readonly args: readonly unknown[] }
   | { readonly kind: 'result'; readonly id: number; readonly value: unknown }
@@ -77,7 +77,7 @@ export class ThreadLink<Remote extends Methods<Remote>> {
     [this.#outbound, this.#inbound] = side === 'parent' ? [toWorker, toParent] : [toParent, toWorker];
     this.#options = options;
     this.#frames = new FrameBatcher((message) => {
-      Atomics.add(this.#outbound, UNREAD.bytes, message.byteLength);
+      Atomics.add(this.#outbound, UNREAD.bytes, sizeOf(message));
       port.postMessage(message);
     }, defer);
     port.on('message', (message) => this.#receive(message));
@@ -164,10 +164,10 @@ export class ThreadLink<Remote extends Methods<Remote>> {
 
   #receive(message: unknown): void {
     if (this.#endReason !== undefined) return;
-    if (types.isArrayBuffer(message)) {
+    if (typeof message === 'string' || types.isArrayBuffer(message)) {
       forEachFrame(message, this.#options.onFrame);
       this.#options.afterFrames?.();
-      this.#markRead(UNREAD.bytes, message.byteLength, UNREAD_BYTES_MAX);
+      this.#markRead(UNREAD.bytes, sizeOf(message), UNREAD_BYTES_MAX);
     } else {
       this.#markRead(UNREAD.messages, 1, UNREAD_MESSAGES_MAX);
       this.#onMessage(deserialize(message) as Message);
