@@ -16,6 +16,8 @@ export interface FrameService {
    * later.
    */
   handle(frame: Uint8Array, connection: ServiceConnection): void;
+  /** See `ClientTransport.cork`. */
+  cork?(sendFrames: () => void): void;
   /** Called when a connection is no longer `alive`. */
   release?(connection: ServiceConnection): void;
   /** Continues the responses that were held back because of `sendCapacity`. */
@@ -88,6 +90,11 @@ export class LocalTransport implements ClientTransport {
 
   send(frame: Uint8Array): void {
     if (this.#connection !== undefined) this.#service?.handle(frame, this.#connection);
+  }
+
+  cork(sendFrames: () => void): void {
+    if (this.#service?.cork === undefined) sendFrames();
+    else this.#service.cork(sendFrames);
   }
 
   pinConnection(): () => void {

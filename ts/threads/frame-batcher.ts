@@ -22,6 +22,7 @@ export class FrameBatcher {
   readonly #defer: (flush: () => void) => void;
   readonly #message = Buffer.from(new ArrayBuffer(MESSAGE_BYTES_MAX));
   #length = 0;
+  #isCorked = false;
 
   /** @param defer - Schedules the message, after its first frame. */
   constructor(post: (message: FrameMessage) => void, defer: (flush: () => void) => void) {
@@ -37,9 +38,20 @@ export class FrameBatcher {
       this.#post(writeFrame(new Uint8Array(bytes), 0, connectionId, frame).buffer);
       return;
     }
-    if (this.#length === 0) this.#defer(this.flush);
+    if (this.#length === 0 && !this.#isCorked) this.#defer(this.flush);
     writeFrame(this.#message, this.#length, connectionId, frame);
     this.#length += bytes;
+  }
+
+  /** Runs `sendFrames`, and posts its frames at once afterwards. */
+  cork(sendFrames: () => void): void {
+    this.#isCorked = true;
+    try {
+      sendFrames();
+    } finally {
+      this.#isCorked = false;
+      this.flush();
+    }
   }
 
   readonly flush = (): void => {

@@ -98,6 +98,11 @@ export class ThreadLink<Remote extends Methods<Remote>> {
     this.#frames.send(connectionId, frame);
   }
 
+  /** See `FrameBatcher.cork`. */
+  cork(sendFrames: () => void): void {
+    this.#frames.cork(sendFrames);
+  }
+
   call<M extends keyof Remote>(method: M, ...args: Parameters<Remote[M]>): Promise<Awaited<ReturnType<Remote[M]>>> {
     return new Promise((resolve, reject) => {
       if (this.#endReason !== undefined) throw this.#endReason;

@@ -27,3 +27,13 @@ test('frames of any size and content arrive unchanged, and stay valid after late
   for (const message of messages) forEachFrame(message, (id, frame) => received.push({ id, frame }));
   assert.deepEqual(received, sent);
 });
+
+test('corked frames share one message, which is posted without being deferred', () => {
+  const { batcher, messages, deferred } = createBatcher();
+  batcher.cork(() => {
+    for (const id of [1, 2]) batcher.send(id, Uint8Array.of(id));
+  });
+  assert.deepEqual([messages.length, deferred.length], [1, 0]);
+  batcher.send(/* connectionId */ 3, Uint8Array.of(3));
+  assert.deepEqual([messages.length, deferred.length], [1, 1]);
+});

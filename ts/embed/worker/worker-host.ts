@@ -139,6 +139,7 @@ export class WorkerHost implements NodeHost {
             this.#requester = requester;
             this.#link.sendFrame(connectionId, frame);
           },
+          cork: (sendFrames) => this.#link.cork(sendFrames),
         }),
       onDown: (reason) => this.transport.detach(reason),
       onState: (state) => {
