@@ -73,7 +73,7 @@ export function createComponents(options: ComponentOptions) {
   };
   const partitionDetector = new PartitionDetector(deps);
   const hasBrokenLink = (node: number) => partitionDetector.hasBrokenLink(node);
-  const replicationMonitor = new ReplicationMonitor(deps);
+  const replicationMonitor = new ReplicationMonitor({ ...deps, lostGroups: () => lifecycle.lostGroups });
   const links: LinkMonitor = new LinkMonitor({
     ...deps,
     replicationFault: () => replicationMonitor.fault,
@@ -85,7 +85,7 @@ export function createComponents(options: ComponentOptions) {
   });
   const { checkIntervalMs } = limits;
   const staleStore = new StaleStoreDetector({ ...deps, links, progress: () => scheduler.progress });
-  const lifecycle = new ReplicaLifecycle(deps);
+  const lifecycle: ReplicaLifecycle = new ReplicaLifecycle(deps);
   const storeRepair: StoreRepair = new StoreRepair({
     ...deps,
     staleStore,

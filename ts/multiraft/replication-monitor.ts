@@ -9,6 +9,8 @@ import type { Scheduler } from './scheduler.js';
 const CHECK_INTERVAL_MS = 1_000;
 
 interface ReplicationMonitorOptions {
+  /** Returns the groups whose local replicas may have lost data, and do not run. */
+  readonly lostGroups: () => readonly number[];
   readonly nodeId: number;
   readonly admission: Pick<Admission, 'isParticipating' | 'isRepairing'>;
   readonly scheduler: Pick<Scheduler, 'progress'>;
@@ -53,6 +55,8 @@ export class ReplicationMonitor {
     // The shard map also lists the replicas that this node should have, but has lost or not yet received.
     for (const { group, nodes } of shardMap.shards)
       if (group !== META_GROUP && nodes.includes(nodeId) && !this.#checkReplica(group)) groups.push(group);
+    // Just after a start, the shard map may not list those yet.
+    groups.push(...this.#options.lostGroups().filter((group) => !groups.includes(group)));
     this.#behind = groups.length === 0 ? undefined : { groups, since: this.#behind?.since ?? now };
   }
 

@@ -121,6 +121,10 @@ export class ReplicaLifecycle {
     return this.#lostReplicas.warning;
   }
 
+  get lostGroups(): readonly number[] {
+    return this.#lostReplicas.groups;
+  }
+
   /** True if the store has data of replicas that are lost, or that are removed but still kept. */
   get hasStoppedReplicas(): boolean {
     return this.#lostReplicas.groups.length > 0 || this.#retainedReplicas.groups.length > 0;
