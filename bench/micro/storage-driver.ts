@@ -56,7 +56,7 @@ export class StorageDriver {
     for (const batch of batches) {
       view.setUint32(offset, batch.length, true);
       buffer.set(batch, offset + BATCH_HEADER_BYTES);
-      count += log.verifyBatch(batch, 0, batch.length);
+      count += log.verifyBatch(batch, 0, batch.length).commandCount;
       offset += BATCH_HEADER_BYTES + padded(batch.length);
     }
     this.lastIndex += 1;

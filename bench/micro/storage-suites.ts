@@ -55,7 +55,7 @@ export const verificationSuite: Suite = {
     const scratch = new CommandBuffer();
     const batchCases = BATCH_SIZES.map((count): BenchCase => {
       const batch = batchOf(encodePuts(scratch, sampleKeys(count), VALUE));
-      const call = (): number => log.verifyBatch(batch, 0, batch.length);
+      const call = (): number => log.verifyBatch(batch, 0, batch.length).commandCount;
       return { name: `batch of ${count} puts`, unit: 'command', unitsPerCall: count, call };
     });
     return { cases: [...batchCases, ...recordCases(driver)], close: () => driver.close() };

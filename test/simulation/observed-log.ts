@@ -1,7 +1,7 @@
 import { recordBytes } from '../../ts/multiraft/log/staging.js';
 import { u32At } from '../../ts/proto/integers.js';
 import type { HardState } from '../../ts/raft/index.js';
-import type { LogStore } from '../../ts/storage/index.js';
+import type { LogStore, VerifiedBatch } from '../../ts/storage/index.js';
 import { readBatchIds, readEntryHeaders } from './disk-image.js';
 import type { ReplicaTracker } from './replica-tracker.js';
 import type { StorageObserver } from './storage-observer.js';
@@ -47,7 +47,7 @@ export class ObservedLog implements LogStore {
     this.#observer = observer;
   }
 
-  verifyBatch(bytes: Uint8Array, start: number, end: number): number {
+  verifyBatch(bytes: Uint8Array, start: number, end: number): VerifiedBatch {
     return this.#inner.verifyBatch(bytes, start, end);
   }
 

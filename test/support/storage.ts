@@ -176,7 +176,7 @@ export class StorageDriver {
     for (const batch of batches) {
       record.set(encodeFramedBatch(/* tag */ 0, batch), offset);
       offset += BATCH_HEADER_BYTES + paddedTo8(batch.length);
-      totalCommands += this.storage.log.verifyBatch(batch, 0, batch.length);
+      totalCommands += this.storage.log.verifyBatch(batch, 0, batch.length).commandCount;
     }
     this.lastIndex++;
     const kind = batches.length === 0 ? RECORD_KINDS.noop : RECORD_KINDS.commands;

@@ -5,19 +5,18 @@ import { isOutOfDescriptors } from '../base/process-limits.js';
 import { isUnhealthy } from '../multiraft/disk-health.js';
 import type { PendingRecord } from '../multiraft/log/staging.js';
 import type { ReplicaHandle } from '../multiraft/replica-handle.js';
-import { COMMAND, countRangeConditions, decodeBatchSummary, hasCommandKind } from '../proto/command-batch.js';
+import { decodeBatchSummary } from '../proto/command-batch.js';
 import type { CostBudgets } from '../proto/cost-budgets.js';
 import { FRAME, FRAME_HEADER_BYTES, frameBody, writeFrameHeader } from '../proto/frame.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import type { ReplicaId } from '../raft/messages.js';
-import { type KvStateMachine, ResultCursor } from '../storage/index.js';
+import { type KvStateMachine, ResultCursor, type VerifiedBatch } from '../storage/index.js';
 import type { GrowthLimiter } from './growth.js';
 import type { NodeDeps } from './node-deps.js';
 import type { PendingRequest } from './pending-request.js';
 import { userOf } from './requester.js';
 import type { LoadMeter } from './split/load-meter.js';
 
-const RANGE_DELETION = [COMMAND.deleteRange];
 /** The size of the writes that may be in flight however little room the disks have. */
 const IN_FLIGHT_BYTES_MIN = 2 * MiB;
 /** A frame of this size, such as a lock renewal, does not wait for the writes in flight. */
@@ -73,12 +72,13 @@ export class LeaderWritePipeline {
    */
   propose(frame: Uint8Array, pending: PendingRequest): boolean {
     const pool = pending.isTxnStep ? this.#deps.txnStepPool : this.#deps.proposalPool;
-    const commandCount = this.admit(frame, pending, pool);
-    if (commandCount === undefined) return false;
+    const batch = this.admit(frame, pending, pool);
+    if (batch === undefined) return false;
     const body = this.#withoutRefusedData(frameBody(frame), pending);
     if (body === undefined) return false;
-    pending.deletesRange = hasCommandKind(body, RANGE_DELETION);
-    this.#replica.proposeBatch(body, this.#deps.costBudgets(), commandCount, countRangeConditions(body));
+    const { commandCount, rangeConditionCount, deletesRange } = batch;
+    pending.deletesRange = deletesRange;
+    this.#replica.proposeBatch(body, this.#deps.costBudgets(), commandCount, rangeConditionCount);
     // Requests are matched to batches by position, so a request whose batch the replica did not take must not be added.
     this.#unproposed.push(pending);
     // From here on, the write may be applied even if the request fails.
@@ -118,11 +118,8 @@ export class LeaderWritePipeline {
     return new EraftError('ERAFT_OVERLOADED', 'writes arrive faster than the disks can compact them. Retry later');
   }
 
-  /**
-   * Validates a write, and charges it to `pool`. Returns the number of revisions that it takes, or undefined if it
-   * rejected the request.
-   */
-  admit(frame: Uint8Array, pending: PendingRequest, pool: Pool): number | undefined {
+  /** Validates a write, and charges it to `pool`. Returns undefined if it rejected the request. */
+  admit(frame: Uint8Array, pending: PendingRequest, pool: Pool): VerifiedBatch | undefined {
     const { damage } = this.#replica;
     // The node's own writes continue while they can be applied, so that keys still expire.
     if (!(pending.requester.isInternal ? damage.canApply : damage.isIntact)) {
@@ -139,9 +136,9 @@ export class LeaderWritePipeline {
       return undefined;
     }
     try {
-      const commandCount = this.#deps.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
+      const batch = this.#deps.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
       pending.charge(pool, frame.length);
-      return commandCount;
+      return batch;
     } catch (invalid) {
       if (!EraftError.is(invalid)) throw invalid;
       pending.reject(invalid);

@@ -39,7 +39,7 @@ export {
   type StorageOptions,
   type StorageTuning,
 } from './options.js';
-export { CACHED_HEADER_BYTES, type LeaseCheck, type Lookup, type Output } from './outcomes.js';
+export { CACHED_HEADER_BYTES, type LeaseCheck, type Lookup, type Output, type VerifiedBatch } from './outcomes.js';
 export type { SnapshotAnnouncement, SnapshotStore } from './snapshot-store.js';
 export {
   BATCH_HEADER_BYTES,

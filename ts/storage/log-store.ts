@@ -1,4 +1,4 @@
-import type { Lookup } from './outcomes.js';
+import type { Lookup, VerifiedBatch } from './outcomes.js';
 
 /** The size of a record's header, which precedes its payload. */
 export const RECORD_HEADER_BYTES = 56;
@@ -28,12 +28,11 @@ export const RECORD_INFO = {
  */
 export interface LogStore {
   /**
-   * Verifies the encoded batch of client commands in bytes[start..end). Returns its number of commands, counting a
-   * transaction as one.
+   * Verifies the encoded batch of client commands in bytes[start..end).
    *
    * @throws {@link EraftError} `ERAFT_BAD_REQUEST`, or the code of the limit that the batch exceeds.
    */
-  verifyBatch(bytes: Uint8Array, start: number, end: number): number;
+  verifyBatch(bytes: Uint8Array, start: number, end: number): VerifiedBatch;
   /**
    * Finishes a record in place: writes its header and checksum to the RECORD_HEADER_BYTES at `start`, and pads the
    * payload with zeros to a multiple of 8 bytes. Returns the end offset of the record.

@@ -11,7 +11,7 @@ import type { LeaseStore } from './lease-store.js';
 import type { LogStore } from './log-store.js';
 import { awaitNative, callNative, type Engine, loadAddon, toEraftError } from './native.js';
 import { type StorageOptions, toEngineOptions } from './options.js';
-import { toLeaseCheck, toLookup, toOutput } from './outcomes.js';
+import { toLeaseCheck, toLookup, toOutput, toVerifiedBatch } from './outcomes.js';
 import type { SnapshotStore } from './snapshot-store.js';
 import type { KvStateMachine } from './state-machine.js';
 import type { Storage } from './storage.js';
@@ -149,10 +149,11 @@ function bindPoll(engine: Engine): Storage['poll'] {
 function bindLog(engine: Engine, native: BoundEngine): LogStore {
   // These are static, because checking the receiver is about half the cost of a native call.
   const { verifyBatch, sealRecord, inspectRecords } = loadAddon().Engine;
+  const verify = bind(engine, verifyBatch);
   let hasUnstartedWrite = false;
   return {
     ...native,
-    verifyBatch: bind(engine, verifyBatch),
+    verifyBatch: (bytes, start, end) => toVerifiedBatch(verify(bytes, start, end)),
     sealRecord,
     inspectRecords: bind(engine, inspectRecords),
     readTail: (...args) => toLookup(native.readTail(...args)),

@@ -1,4 +1,4 @@
-// The outcomes of synchronous reads. The addon returns each as one number, `4 * field + tag`, because creating an
+// The outcomes of synchronous calls. The addon returns each as one number, `4 * field + tag`, because creating an
 // object through Node-API would cost more than the call (native/binding/src/convert.rs). Only this file decodes those
 // numbers.
 
@@ -21,6 +21,27 @@ export type LeaseCheck =
   | { readonly kind: 'afterApplying'; readonly index: number }
   /** There is no usable lease, a key is locked or may have expired, or the batch is not a plain read of client keys. */
   | { readonly kind: 'refused' };
+
+const BATCH_KINDS = ['singleShard', 'system', 'crossShard', 'txnStep'] as const;
+
+/** What a valid batch of commands contains. */
+export interface VerifiedBatch {
+  /** `singleShard` for client keys of one shard, `system` for cluster metadata, `txnStep` for the two-phase commit. */
+  readonly kind: (typeof BATCH_KINDS)[number];
+  /** The number of revisions that the batch takes. A transaction counts as one command. */
+  readonly commandCount: number;
+  readonly rangeConditionCount: number;
+  readonly deletesRange: boolean;
+}
+
+export function toVerifiedBatch(encoded: number): VerifiedBatch {
+  return {
+    kind: BATCH_KINDS[(encoded & 3) as 0 | 1 | 2 | 3],
+    commandCount: encoded >>> 11,
+    rangeConditionCount: (encoded >>> 3) & 0xff,
+    deletesRange: (encoded & 4) !== 0,
+  };
+}
 
 export function toOutput(encoded: number): Output {
   const bytes = Math.floor(encoded / 4);

@@ -1,6 +1,7 @@
 //! Converts and validates the numbers, byte ranges and errors that pass between JavaScript and
 //! Rust.
 
+use eraft_core::command::{BatchView, limits};
 use eraft_core::engine::{EngineError, ErrorCode, LeaseCheck, Lookup, Output};
 use napi::bindgen_prelude::Uint8ArraySlice;
 use napi::{Error, JsError};
@@ -78,6 +79,25 @@ pub fn encode_lease_check(check: LeaseCheck) -> f64 {
         LeaseCheck::AfterApplying(index) => tagged(1, index),
         LeaseCheck::Refused => tagged(2, 0),
     }
+}
+
+/// From the lowest bit: the kind (2 bits), whether a range is deleted (1), the number of range
+/// conditions (8) and the number of commands.
+pub fn encode_verified_batch(batch: &BatchView<'_>) -> u32 {
+    const _: () = assert!(limits::TRANSACTION_RANGES_MAX < 1 << 8);
+    const _: () = assert!(limits::BATCH_COMMANDS_MAX < 1 << 19);
+    let kind = match batch {
+        BatchView {
+            is_txn_step: true, ..
+        } => 3,
+        BatchView {
+            cross_shard: true, ..
+        } => 2,
+        BatchView { system: true, .. } => 1,
+        _ => 0,
+    };
+    let deletes_range = u32::from(batch.delete_range_count > 0);
+    kind | deletes_range << 2 | (batch.range_condition_count as u32) << 3 | batch.count << 11
 }
 
 /// Returns `buffer[start..end]`, after a bounds check.

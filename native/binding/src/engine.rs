@@ -21,7 +21,8 @@ use napi_derive::napi;
 
 use crate::convert::{
     Exception, Result, bad_request, check_disjoint, encode_lease_check, encode_lookup,
-    encode_output, input_slice, output_slice, overlaps, to_js_number, to_u64,
+    encode_output, encode_verified_batch, input_slice, output_slice, overlaps, to_js_number,
+    to_u64,
 };
 use crate::objects::{
     EngineDescriptor, EngineDigest, EngineDurable, EngineGroup, EngineIdentity, EngineSplitChild,
@@ -36,8 +37,8 @@ use crate::tasks::{Blocking, to_notify};
 /// Indexes, terms, revisions and WAL sequence numbers are integers below 2^53. Buffers are borrowed
 /// only for the duration of a call; data that is needed later is copied. Only `open`, `close`,
 /// `markInitialized`, `setRepaired` and `digest` wait for the disk.
-/// Thrown errors have an ERAFT_* name as their `code`. An `Output`, `Lookup` or `LeaseCheck` is
-/// returned as a number, which ts/storage/outcomes.ts decodes.
+/// Thrown errors have an ERAFT_* name as their `code`. An `Output`, `Lookup`, `LeaseCheck` or
+/// `VerifiedBatch` is returned as a number, which ts/storage/outcomes.ts decodes.
 #[napi]
 pub struct Engine {
     handle: Arc<EngineHandle>,
@@ -457,14 +458,13 @@ const FIELDS_PER_RECORD: usize = 8;
 
 #[napi]
 impl Engine {
-    /// Validates the CommandBatch in bytes[start..end). Returns its number of commands, not
-    /// counting sub-commands such as those of a transaction. Throws if the batch is invalid.
+    /// Validates the CommandBatch in bytes[start..end), and returns a `VerifiedBatch`. Throws if
+    /// the batch is invalid.
     #[napi(catch_unwind)]
     pub fn verify_batch(bytes: Uint8ArraySlice<'_>, start: u32, end: u32) -> Result<u32> {
         let batch = eraft_core::command::parse_batch(input_slice(&bytes, start, end)?);
-        Ok(batch
-            .map_err(|error| EngineError::from(StoreError::from(error)))?
-            .count)
+        let batch = batch.map_err(|error| EngineError::from(StoreError::from(error)))?;
+        Ok(encode_verified_batch(&batch))
     }
 
     /// Completes (*seals*) a record in place. Its payload must already be in `buffer`, ending at

@@ -12,7 +12,8 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { EraftError, errorCodeFromWire } from '../../../ts/base/errors.js';
-import { MiB } from '../../../ts/base/limits.js';
+import { LIMITS, MiB } from '../../../ts/base/limits.js';
+import { COMMAND, COMMAND_FLAG, type Command, createCommand, encodeCommands } from '../../../ts/proto/command-batch.js';
 import { FRAME_HEADER_BYTES } from '../../../ts/proto/frame.js';
 import { CONSISTENCY, decodeReadResult, ReadKeyBuffer } from '../../../ts/proto/read-batch.js';
 import { decodeResultBatch } from '../../../ts/proto/result-batch.js';
@@ -100,12 +101,32 @@ test('inspect reports the offset of the first invalid record, and rejects an out
   await driver.close();
 });
 
+test('verifyBatch reports the kind of a batch, its range deletions and its range conditions', async (t) => {
+  const driver = await StorageDriver.open({ dir: makeTempDir(t) });
+  const verify = (...commands: Command[]) => {
+    const frame = encodeCommands(GROUP, commands);
+    return driver.storage.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
+  };
+  const plain = { kind: 'singleShard', commandCount: 1, rangeConditionCount: 0, deletesRange: false };
+  const put = createCommand(COMMAND.put, 'a', '1');
+  const puts = Array.from({ length: LIMITS.batchCommandsMax }, () => put);
+  assert.deepEqual(verify(...puts), { ...plain, commandCount: puts.length });
+  const deletion = createCommand(COMMAND.deleteRange, 'a', 'b');
+  assert.deepEqual(verify(put, deletion), { ...plain, commandCount: 2, deletesRange: true });
+  const countIs = createCommand(COMMAND.countIs, 'a', 'b', { count: 0 });
+  const conditions = Array.from({ length: LIMITS.transactionRangesMax }, () => countIs);
+  const transact = { ...createCommand(COMMAND.transact, ''), parts: conditions.length + 1 };
+  assert.deepEqual(verify(transact, ...conditions, put), { ...plain, rangeConditionCount: conditions.length });
+  assert.deepEqual(verify({ ...put, flags: COMMAND_FLAG.crossShard }), { ...plain, kind: 'crossShard' });
+  await driver.close();
+});
+
 test('verifyBatch returns the command count of a valid batch, and throws for an invalid one', async (t) => {
   const driver = await StorageDriver.open({ dir: makeTempDir(t) });
   const { log } = driver.storage;
   const batch = putBatch({ a: '1', b: '2' });
   const buffer = Buffer.concat([Buffer.from('before--'), batch, Buffer.from('behind')]);
-  assert.equal(log.verifyBatch(buffer, 8, 8 + batch.length), 2);
+  assert.equal(log.verifyBatch(buffer, 8, 8 + batch.length).commandCount, 2);
   // This range includes the surrounding bytes, so it is invalid.
   assert.throws(() => log.verifyBatch(buffer, 0, buffer.length), errorWithCode('ERAFT_BAD_REQUEST'));
   const large = putBatch({ ['k'.repeat(5000)]: 'v' });

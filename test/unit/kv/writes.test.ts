@@ -53,7 +53,7 @@ function setUp(proposeBatch = (): void => undefined): {
     counters: new Counters(),
     costBudgets: () => DEFAULT_COST_BUDGETS,
     growth: { hasRoomFor: () => true, restrict: () => undefined },
-    log: { verifyBatch: () => 1 },
+    log: { verifyBatch: () => ({ kind: 'singleShard', commandCount: 1, rangeConditionCount: 0, deletesRange: false }) },
     proposalPool: requestPool(100_000, 10),
   } as unknown as WritePipelineDeps;
   const replica = {

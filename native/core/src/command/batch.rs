@@ -38,6 +38,8 @@ pub struct BatchView<'a> {
     pub new_session_secret: Option<u64>,
     /// The number of commands, excluding sub-commands.
     pub count: u32,
+    pub delete_range_count: usize,
+    pub range_condition_count: usize,
     /// True if the results can be derived from the revision of the first command, and so need not
     /// be encoded or stored. This holds for puts and deletes that do not ask for the previous
     /// value, because they return only their revision. It also holds for the command that registers
@@ -48,6 +50,8 @@ pub struct BatchView<'a> {
     /// True if the batch is part of a cross-shard transaction, so that its keys may belong to other
     /// shards.
     pub cross_shard: bool,
+    /// True if the batch is a step of the two-phase commit.
+    pub is_txn_step: bool,
     /// Set if the batch is one transaction with an idempotency key.
     pub idempotency: Option<Idempotency<'a>>,
     commands: Commands<'a>,
@@ -139,6 +143,9 @@ pub fn parse_batch(bytes: &[u8]) -> Result<BatchView<'_>, BatchError> {
         commands: Commands { headers, data },
         // `check_commands` computes the remaining fields.
         count: 0,
+        delete_range_count: 0,
+        range_condition_count: 0,
+        is_txn_step: false,
         has_implied_results: true,
         new_session_secret: None,
         idempotency: None,
@@ -183,7 +190,6 @@ fn parse_session(table: &fbs::CommandBatch<'_>) -> Result<Option<SessionHeader>,
 /// Validates all commands, and sets the fields of the batch that depend on them.
 fn check_commands(batch: &mut BatchView<'_>, secret: u64) -> Result<(), BatchError> {
     let mut rest = batch.commands;
-    let (mut delete_range_count, mut range_condition_count) = (0, 0);
     while let Some(header) = rest.next_header() {
         let command = header.decode(&mut rest.data)?;
         if header.is_cross_shard() != batch.cross_shard || (batch.cross_shard && batch.system) {
@@ -192,9 +198,10 @@ fn check_commands(batch: &mut BatchView<'_>, secret: u64) -> Result<(), BatchErr
             );
         }
         check_allowed_in_batch(&command, batch)?;
-        range_condition_count += check_sub_commands(&command, &mut rest)?;
+        batch.range_condition_count += check_sub_commands(&command, &mut rest)?;
         match command.action {
-            Action::DeleteRange(_) => delete_range_count += 1,
+            Action::DeleteRange(_) => batch.delete_range_count += 1,
+            Action::TxnStep(_) => batch.is_txn_step = true,
             Action::Register => batch.new_session_secret = Some(secret),
             Action::Transact { idempotency } => batch.idempotency = idempotency,
             _ => {}
@@ -214,7 +221,7 @@ fn check_commands(batch: &mut BatchView<'_>, secret: u64) -> Result<(), BatchErr
     if !rest.data.is_empty() {
         return malformed("the key and value lengths do not add up to the data length");
     }
-    if range_condition_count > 0 && batch.system {
+    if batch.range_condition_count > 0 && batch.system {
         return malformed("a range condition cannot use system keys");
     }
     // Each kind of range has its own limit. The error reports only the count of that kind.
@@ -225,8 +232,8 @@ fn check_commands(batch: &mut BatchView<'_>, secret: u64) -> Result<(), BatchErr
         }),
         false => Ok(()),
     };
-    check_count(delete_range_count, BATCH_RANGES_MAX)?;
-    check_count(range_condition_count, TRANSACTION_RANGES_MAX)
+    check_count(batch.delete_range_count, BATCH_RANGES_MAX)?;
+    check_count(batch.range_condition_count, TRANSACTION_RANGES_MAX)
 }
 
 /// Checks that a top-level command is compatible with the batch's fields and its other commands.
