@@ -176,6 +176,12 @@ export class LeaderWritePipeline {
     return this.#proposed.length > 0;
   }
 
+  /** False while no proposed entry can have results, because the replica may not execute any of them yet. */
+  get expectsResults(): boolean {
+    const oldest = this.#proposed[0];
+    return oldest !== undefined && oldest.index <= this.#replica.applyTarget;
+  }
+
   /**
    * Returns whether a request is waiting for an entry in the index range (`from`, `to`]. The loop skips proposals up to
    * `from`, which stay in `#proposed` while another thread executes them.
@@ -296,16 +302,24 @@ export class ResultDispatcher {
   }
 
   /**
-   * Dispatches all available results.
+   * Dispatches the available results.
    *
    * @param availableBytes - The size of the results that the storage engine has reported as ready. More may have
-   *   arrived since, so the queue is also checked whenever a proposal is waiting.
+   *   arrived since, so the queue is also checked while a proposed entry may have been executed.
    */
   drain(availableBytes: number): void {
-    if (availableBytes === 0 && this.#waiting.size === 0) return;
     const results = this.#results;
-    while (results.nextEntry()) this.#waiting.get(results.group)?.onResults(results);
-    for (const [group, pipeline] of this.#waiting) if (!pipeline.hasPendingProposals) this.#waiting.delete(group);
+    while ((this.#expectsResults() || availableBytes > 0) && results.take())
+      while (results.nextEntry()) this.#waiting.get(results.group)?.onResults(results);
+  }
+
+  /** Also forgets the pipelines that no longer wait. */
+  #expectsResults(): boolean {
+    for (const [group, pipeline] of this.#waiting) {
+      if (pipeline.expectsResults) return true;
+      if (!pipeline.hasPendingProposals) this.#waiting.delete(group);
+    }
+    return false;
   }
 }
 

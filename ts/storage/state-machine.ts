@@ -223,9 +223,24 @@ export class ResultCursor {
     this.#stateMachine = stateMachine;
   }
 
-  /** Moves to the next entry. Returns false if the state machine has no further results at the moment. */
+  /** Replaces the buffer's contents with the oldest queued results. Returns false if there are none at the moment. */
+  take(): boolean {
+    const output = this.#stateMachine.takeResults(this.buffer, /* outStart */ 0);
+    if (output.kind === 'tooSmall') {
+      this.#replaceBuffer(Math.max(output.bytesNeeded, 2 * this.buffer.length));
+      return this.take();
+    }
+    this.#entryEnd = 0;
+    this.#filledBytes = output.bytes;
+    return output.bytes > 0;
+  }
+
+  /** Moves to the next entry that `take` has fetched. Returns false after the last one. */
   nextEntry(): boolean {
-    if (this.#entryEnd >= this.#filledBytes && !this.#refill()) return false;
+    if (this.#entryEnd >= this.#filledBytes) {
+      if (this.buffer.length > RESULT_BUFFER_RETAINED_BYTES_MAX) this.#replaceBuffer(RESULT_BUFFER_BYTES);
+      return false;
+    }
     const offset = this.#entryEnd;
     const view = this.#view;
     this.index = view.getUint32(offset, true) + view.getUint32(offset + 4, true) * 2 ** 32;
@@ -246,19 +261,6 @@ export class ResultCursor {
     this.batchEnd = this.batchStart + this.#view.getUint32(offset, true);
     this.batchMicros = this.#view.getUint32(offset + 4, true);
     return true;
-  }
-
-  #refill(): boolean {
-    const output = this.#stateMachine.takeResults(this.buffer, /* outStart */ 0);
-    if (output.kind === 'tooSmall') {
-      this.#replaceBuffer(Math.max(output.bytesNeeded, 2 * this.buffer.length));
-      return this.#refill();
-    }
-    if (output.bytes === 0 && this.buffer.length > RESULT_BUFFER_RETAINED_BYTES_MAX)
-      this.#replaceBuffer(RESULT_BUFFER_BYTES);
-    this.#entryEnd = 0;
-    this.#filledBytes = output.bytes;
-    return output.bytes > 0;
   }
 
   #replaceBuffer(bytes: number): void {

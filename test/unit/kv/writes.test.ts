@@ -61,6 +61,7 @@ function setUp(proposeBatch = (): void => undefined): {
     blockingFullDisks: [],
     damage: { isIntact: true },
     commitIndex: 0,
+    applyTarget: 0,
     status: () => ({ durableIndex: 0 }),
   } as unknown as Replica;
   const writes = new LeaderWritePipeline(deps, replica, new LoadMeter(seededRandom(SEED)));
