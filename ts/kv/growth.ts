@@ -73,9 +73,14 @@ export class GrowthLimiter {
     return Math.max(0, ...candidates.filter((bytes) => this.#doVotersHaveSpace((node) => leftOn(node) >= bytes)));
   }
 
+  /** False while every node has room, so that `restrict` changes no batch. */
+  get mayRestrict(): boolean {
+    return this.#cluster.links.leastRoomBytes <= 0;
+  }
+
   /** Returns what to propose instead of the valid batch `body`, or undefined if it may be proposed as it is. */
   restrict(body: Uint8Array): { readonly body: Uint8Array; readonly hasRefusal: boolean } | undefined {
-    if (this.#cluster.links.leastRoomBytes > 0 || isSystemRequest(FRAME.write, body)) return undefined;
+    if (!this.mayRestrict || isSystemRequest(FRAME.write, body)) return undefined;
     const hasRoom = this.hasRoomFor(1);
     if (hasRoom && decodeBatchKind(body) !== 'crossShard') return undefined;
     const lacksRoom = ({ kind, key }: DecodedCommand): boolean =>

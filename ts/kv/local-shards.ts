@@ -4,7 +4,7 @@ import type { ReplicaHandle } from '../multiraft/replica-handle.js';
 import { decodeChangeRequest } from '../proto/change-frames.js';
 import { decodeBatchKind } from '../proto/command-batch.js';
 import { decodeCrossShardSnapshotRequest } from '../proto/cross-shard-snapshot.js';
-import { FRAME, frameBody, META_GROUP } from '../proto/frame.js';
+import { FRAME, type FrameHeader, frameBody, META_GROUP } from '../proto/frame.js';
 import { decodeReadSummary } from '../proto/read-batch.js';
 import { setRedisLogTime } from '../proto/redis-reads.js';
 import { decodeScanRequest } from '../proto/scan-frames.js';
@@ -18,7 +18,7 @@ import type { ScanHandler } from './reads/scan-handler.js';
 import { isEmbedded, type Requester } from './requester.js';
 import type { LeaderDispatcher } from './routing/leader-dispatcher.js';
 import type { LocalShard } from './shard.js';
-import type { ResultDispatcher } from './write-pipeline.js';
+import type { LeaderWritePipeline, ResultDispatcher } from './write-pipeline.js';
 
 const BLOCKED_TRANSACTIONS_LISTED_MAX = 32;
 
@@ -40,6 +40,8 @@ export class LocalShards {
   /** The read queues (one per shard) that have work to do in this turn. */
   readonly activeReads = new Set<ReadQueue>();
   readonly #deps: LocalShardsDeps;
+  /** The pipelines that have accepted a plain write since the last tick. */
+  readonly #withPlainWrites = new Set<LeaderWritePipeline>();
 
   constructor(deps: LocalShardsDeps) {
     this.#deps = deps;
@@ -64,33 +66,30 @@ export class LocalShards {
     } else shard.transactions.handleWrite(kind, frame, pending);
   }
 
-  /** Takes a plain read (plain-reads.ts) if this node can serve it. Any other read goes to `read`. */
-  tryAddPlainRead(
-    frame: Uint8Array,
-    group: number,
-    requester: Requester,
-    deadline: number,
-    mustNotForward: boolean,
-  ): boolean {
-    const { shards, dispatcher } = this.#deps;
-    const shard = shards.get(group);
-    if (shard === undefined || !shard.replica.isEstablishedLeader || !dispatcher.servesAtOnce(shard.replica))
-      return false;
-    const summary = summaryIfPlain(frame);
-    if (summary === undefined) return false;
-    // Under a lease, most reads need no round.
-    shard.replica.lease.request();
-    if (shard.replica.lease.isHeld) return false;
-    const fairShare = requester.caller?.fairShare;
-    return shard.reads.tryAddPlainRead({
-      frame: copyFrame(frame),
-      summary,
-      requester,
-      group,
-      fairShare,
-      deadline,
-      mustNotForward,
-    });
+  /**
+   * Takes a plain read or a plain write, and returns whether it did. The first two steps of `write`, and all routing in
+   * `read`, have nothing to do for those.
+   */
+  tryPlainRequest(frame: Uint8Array, header: FrameHeader, from: Requester, deadline: number, mustNotForward: boolean): boolean {
+    const { group, kind } = header;
+    const shard = this.#deps.shards.get(group);
+    if (shard === undefined || !this.#deps.dispatcher.servesAtOnce(shard.replica)) return false;
+    if (kind === FRAME.read) return tryPlainRead(shard, frame, from, deadline, mustNotForward);
+    if (shard.transactions.isActive || !this.#isUsable(shard.replica, frame)) return false;
+    if (!shard.writes.tryProposePlain(frame, header, from, deadline)) return false;
+    this.#withPlainWrites.add(shard.writes);
+    return true;
+  }
+
+  get mayHavePlainWrites(): boolean {
+    return this.#withPlainWrites.size > 0;
+  }
+
+  /** Turns the plain reads and writes that are still waiting into requests. Must precede each tick of the router. */
+  convertPlainRequests(): void {
+    for (const reads of this.activeReads) reads.convertPlainReads();
+    for (const writes of this.#withPlainWrites) writes.convertPlainWrites();
+    this.#withPlainWrites.clear();
   }
 
   read(frame: Uint8Array, pending: PendingRequest): void {
@@ -212,10 +211,6 @@ export class LocalShards {
     return applyRequested;
   }
 
-  convertPlainReads(): void {
-    for (const reads of this.activeReads) reads.convertPlainReads();
-  }
-
   /** Drops the reads that have timed out or whose client has disconnected, and retries those that are parked. */
   tick(): void {
     for (const reads of this.activeReads) reads.sweep();
@@ -255,6 +250,16 @@ export class LocalShards {
     const isCutOff = this.#deps.dispatcher.isCutOffFromLeader(replica);
     return replica.groupId === META_GROUP ? !isCutOff || isStaleRead(frame) : !isCutOff && replica.appliedIndex > 0;
   }
+}
+
+function tryPlainRead({ replica, reads }: LocalShard, frame: Uint8Array, requester: Requester, deadline: number, mustNotForward: boolean): boolean {
+  const summary = replica.isEstablishedLeader ? summaryIfPlain(frame) : undefined;
+  if (summary === undefined) return false;
+  // Under a lease, most reads need no round.
+  replica.lease.request();
+  if (replica.lease.isHeld) return false;
+  const [group, fairShare] = [replica.groupId, requester.caller?.fairShare];
+  return reads.tryAddPlainRead({ frame: copyFrame(frame), summary, requester, group, fairShare, deadline, mustNotForward });
 }
 
 function isStaleRead(frame: Uint8Array): boolean {

@@ -39,7 +39,7 @@ import { decodeConsistencyRequest, encodeConsistencyReply } from '../proto/consi
 import type { BackupStatus } from '../proto/continuous-backup.js';
 import type { LoadReport } from '../proto/control-messages.js';
 import { type CostBudgets, effectiveCostBudgets } from '../proto/cost-budgets.js';
-import { FRAME, frameBody, META_GROUP, readFrameHeader } from '../proto/frame.js';
+import { FRAME, frameBody, META_GROUP, readRequestId } from '../proto/frame.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
 import type { StopSafety } from '../proto/replication.js';
 import { encodeShardMap, type ShardMap } from '../proto/shard-map.js';
@@ -101,7 +101,7 @@ import { LeaderDispatcher } from './routing/leader-dispatcher.js';
 import type { LeaderListener } from './routing/leader-hints.js';
 import { LeaderTracker } from './routing/leader-tracker.js';
 import { PeerRequesters } from './routing/peer-requesters.js';
-import { Router } from './routing/router.js';
+import { type PlainRequestHandler, Router } from './routing/router.js';
 import { LocalShard } from './shard.js';
 import { skipTime } from './skip-time.js';
 import { LoadMeter } from './split/load-meter.js';
@@ -219,19 +219,10 @@ export class KvService implements MultiRaftService {
     const leaders = new LeaderTracker({ cluster, network, clock, counters });
     const forwarder = new Forwarder({ cluster, turns, network, clock, random, limits, pools, counters });
     const onCancel = (requester: Requester, requestId: number): void => this.#dispatcher.recall(requester, requestId);
-    const tryAddPlainRead: LocalShards['tryAddPlainRead'] = (frame, group, from, deadline, mustNotForward) =>
-      this.#localShards.tryAddPlainRead(frame, group, from, deadline, mustNotForward);
-    const router = new Router({
-      cluster,
-      clock,
-      counters,
-      leaders,
-      forwarder,
-      onRequest,
-      onCancel,
-      tryAddPlainRead,
-      fail,
-    });
+    const tryPlainRequest: PlainRequestHandler = (frame, header, from, deadline, mustNotForward) =>
+      this.#localShards.tryPlainRequest(frame, header, from, deadline, mustNotForward);
+    const routerDeps = { cluster, clock, counters, leaders, forwarder, onRequest, onCancel, fail };
+    const router = new Router({ ...routerDeps, tryPlainRequest });
     const client = new InternalClient(router);
     const { leaderWaits: leaderWaitPool, parkedReads: parkedPool } = pools;
     const dispatcher = new LeaderDispatcher({ cluster, turns, network, router, forwarder, leaders, leaderWaitPool });
@@ -680,11 +671,11 @@ export class KvService implements MultiRaftService {
   }
 
   get needsTicks(): boolean {
-    return this.#router.needsTicks;
+    return this.#localShards.mayHavePlainWrites || this.#router.needsTicks;
   }
 
   onTick(now: number): void {
-    this.#localShards.convertPlainReads();
+    this.#localShards.convertPlainRequests();
     for (const ticker of this.#tickers) ticker.tick(now);
     const { wallClocks } = this.#deps;
     if (wallClocks.hasJumped) for (const { expiry } of this.#shards.values()) expiry.onWallClockJump();
@@ -780,8 +771,9 @@ export class KvService implements MultiRaftService {
     const meter = new LoadMeter(random);
     const costBudgets = () => this.costBudgets;
     const growth = new GrowthLimiter(cluster, replica, (command) => this.reservePolicy(command));
+    const { logger } = this.#settings;
     const writes = new LeaderWritePipeline(
-      { log, clock, logger: this.#settings.logger, counters, costBudgets, proposalPool, txnStepPool, growth },
+      { log, clock, logger, counters, costBudgets, proposalPool, txnStepPool, growth, router: this.#router },
       replica,
       meter,
     );
@@ -801,8 +793,8 @@ export class KvService implements MultiRaftService {
     });
     const expiry = new KeyExpiry({ tags, stateMachine, clock, counters, client }, replica);
     const revisionWaits = new RevisionWaits({ cluster, stateMachine, client }, replica, parkedReads);
-    const toRequest = ({ frame, requester, deadline, mustNotForward }: QueuedPlainRead): PendingRequest => {
-      const pending = this.#router.createPending(requester, readFrameHeader(frame), deadline);
+    const toRequest = ({ frame, requester, group, deadline, mustNotForward }: QueuedPlainRead): PendingRequest => {
+      const pending = this.#router.createRequest(requester, FRAME.read, group, readRequestId(frame), deadline);
       pending.mustNotForward = mustNotForward;
       if (transactions.isActive) blockedRequests.enableRetryIfBlocked(frame, pending);
       return pending;

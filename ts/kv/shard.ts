@@ -4,7 +4,7 @@ import type { ReplicaHandle, ReplicaListener } from '../multiraft/replica-handle
 import type { KeyExpiry } from './expiry.js';
 import type { BlockedRequests } from './locks/blocked-requests.js';
 import type { PageReclaimer } from './page-reclaimer.js';
-import type { PendingRequest } from './pending-request.js';
+import { PendingRequest } from './pending-request.js';
 import type { ReadQueue } from './reads/read-queue.js';
 import type { ReadRoutePublisher } from './reads/read-routes.js';
 import type { LeaderDispatcher } from './routing/leader-dispatcher.js';
@@ -98,8 +98,9 @@ export class LocalShard implements ReplicaListener {
   }
 
   onProposed(index: number, term: number, record: PendingRecord): void {
-    const requests = this.writes.takeRequests(record);
-    this.writes.onProposed(index, term, record, requests);
+    const waiters = this.writes.takeWaiters(record);
+    this.writes.onProposed(index, term, record, waiters);
+    const requests = waiters.filter((waiter) => waiter instanceof PendingRequest);
     if (requests.some((pending) => pending.deletesRange)) this.reads.onRangeDeletionProposed(index);
     if (requests.some((pending) => pending.isTxnStep)) this.transactions.onProposed(index, requests);
     this.#deps.results.markWaiting(this.replica.groupId, this.writes);
@@ -110,11 +111,12 @@ export class LocalShard implements ReplicaListener {
    * entries.
    */
   onNotProposed(record: PendingRecord, reason: 'not-leader' | 'uncommitted-limit'): void {
-    const requests = this.writes.takeRequests(record);
+    const waiters = this.writes.takeWaiters(record);
+    const requests = waiters.filter((waiter) => waiter instanceof PendingRequest);
     // Transactions only need to know that these requests have left the proposal queue. None of them can enter the log
     // after `lastIndex`.
     if (requests.some((pending) => pending.isTxnStep)) this.transactions.onProposed(this.replica.lastIndex, requests);
-    this.writes.onNotProposed(requests, reason);
+    this.writes.onNotProposed(waiters, reason);
   }
 
   onReadIndex(readId: number, index: number): void {

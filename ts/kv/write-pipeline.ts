@@ -1,20 +1,21 @@
 import { EraftError, noRoomError } from '../base/errors.js';
 import { KiB, MiB } from '../base/limits.js';
-import type { Pool } from '../base/pool.js';
+import type { Holder, Pool } from '../base/pool.js';
 import { isOutOfDescriptors } from '../base/process-limits.js';
 import { isUnhealthy } from '../multiraft/disk-health.js';
 import type { PendingRecord } from '../multiraft/log/staging.js';
 import type { ReplicaHandle } from '../multiraft/replica-handle.js';
 import { decodeBatchSummary } from '../proto/command-batch.js';
 import type { CostBudgets } from '../proto/cost-budgets.js';
-import { FRAME, FRAME_HEADER_BYTES, frameBody, writeFrameHeader } from '../proto/frame.js';
+import { FRAME, FRAME_HEADER_BYTES, type FrameHeader, frameBody, writeFrameHeader } from '../proto/frame.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { type KvStateMachine, ResultCursor, type VerifiedBatch } from '../storage/index.js';
 import type { GrowthLimiter } from './growth.js';
 import type { NodeDeps } from './node-deps.js';
-import type { PendingRequest } from './pending-request.js';
-import { userOf } from './requester.js';
+import { costIn, PendingRequest } from './pending-request.js';
+import { type Requester, userOf } from './requester.js';
+import type { Router } from './routing/router.js';
 import type { LoadMeter } from './split/load-meter.js';
 
 /** The size of the writes that may be in flight however little room the disks have. */
@@ -27,18 +28,34 @@ const PACING_DELAY_MS_MAX = 1_000;
 const SLOW_ENTRY_MICROS = 100_000;
 const SLOW_LOG_INTERVAL_MS = 1_000;
 
-/** A log entry that this replica proposed, and the requests that wait for its results. */
+/**
+ * A write to client keys of one shard that was proposed on arrival, and whose response nothing observes. It can only
+ * receive its result. For anything else, it becomes a `PendingRequest`.
+ */
+interface PlainWrite extends Holder {
+  readonly requester: Requester;
+  readonly group: number;
+  readonly requestId: number;
+  readonly deadline: number;
+  readonly frameBytes: number;
+}
+
+/** A write that waits for the result of its batch. */
+export type Waiter = PlainWrite | PendingRequest;
+
+/** A log entry that this replica proposed, and the writes that wait for its results. */
 interface ProposedEntry {
   readonly index: number;
   readonly term: number;
-  readonly waiters: readonly PendingRequest[];
+  readonly waiters: Waiter[];
   readonly proposedAt: number;
 }
 
 export interface WritePipelineDeps extends NodeDeps<'log' | 'clock' | 'logger' | 'counters'> {
   readonly proposalPool: Pool;
   readonly txnStepPool: Pool;
-  readonly growth: Pick<GrowthLimiter, 'hasRoomFor' | 'restrict'>;
+  readonly growth: Pick<GrowthLimiter, 'hasRoomFor' | 'mayRestrict' | 'restrict'>;
+  readonly router: Pick<Router, 'createRequest'>;
   /** Returns the cluster's setting, as this node knows it. */
   readonly costBudgets: () => CostBudgets;
 }
@@ -54,8 +71,8 @@ export class LeaderWritePipeline {
   readonly #meter: LoadMeter;
   readonly #deps: WritePipelineDeps;
   readonly #replica: ReplicaHandle;
-  /** The requests whose batches the replica has not yet put into a log entry, oldest first. */
-  readonly #unproposed: PendingRequest[] = [];
+  /** The writes whose batches the replica has not yet put into a log entry, oldest first. */
+  readonly #unproposed: Waiter[] = [];
   /** The entries that wait for their results, oldest first. */
   #proposed: ProposedEntry[] = [];
   #lastSlowLogAt = Number.NEGATIVE_INFINITY;
@@ -76,17 +93,74 @@ export class LeaderWritePipeline {
     if (batch === undefined) return false;
     const body = this.#withoutRefusedData(frameBody(frame), pending);
     if (body === undefined) return false;
-    const { commandCount, rangeConditionCount, deletesRange } = batch;
-    pending.deletesRange = deletesRange;
-    this.#replica.proposeBatch(body, this.#deps.costBudgets(), commandCount, rangeConditionCount);
-    // Requests are matched to batches by position, so a request whose batch the replica did not take must not be added.
-    this.#unproposed.push(pending);
+    pending.deletesRange = batch.deletesRange;
+    this.#addToProposal(body, batch, pending);
     // From here on, the write may be applied even if the request fails.
     pending.markDispatched();
-    this.#deps.counters.proposedBatches++;
     if (pending.isTxnStep) this.#meter.onTxnStep(frame);
-    else if (commandCount > 0) this.#meter.onWrite(frame, commandCount);
+    else if (batch.commandCount > 0) this.#meter.onWrite(frame, batch.commandCount);
     return true;
+  }
+
+  // SAFETY: a plain write is proposed without a `PendingRequest`, and its deadline is in no timer.
+  // Claim:   it is admitted, times out and fails exactly as a request would.
+  // Why:     it is accepted only if `propose` would accept the batch unchanged, and has the same charge. Deadlines
+  //          and disconnections are checked only at ticks, and `convertPlainWrites` runs first. Every outcome other than a
+  //          result goes through `#toRequest`.
+  // Tested:  test/unit/kv/plain-writes.test.ts
+  /**
+   * Like `propose`, for a plain write. Returns false and changes nothing if the write is not plain, or would be
+   * rejected. The caller must call `convertPlainWrites` before the router's next tick.
+   */
+  tryProposePlain(frame: Uint8Array, { group, request }: FrameHeader, requester: Requester, deadline: number): boolean {
+    const { proposalPool, growth } = this.#deps;
+    const { damage, blockingFullDisks } = this.#replica;
+    if (!damage.isIntact || blockingFullDisks.length > 0 || growth.mayRestrict) return false;
+    const fairShare = requester.caller?.fairShare;
+    const write: PlainWrite = { requester, fairShare, group, requestId: request, deadline, frameBytes: frame.length };
+    const cost = costIn(proposalPool, frame.length);
+    if (!proposalPool.admits(cost, write) || this.#mayExhaustRoom(frame) || this.#wouldWaitTooLong(frame)) return false;
+    const batch = this.#verify(frame);
+    if (batch instanceof EraftError || batch.kind !== 'singleShard' || batch.deletesRange) return false;
+    this.#meter.onWrite(frame, batch.commandCount);
+    this.#addToProposal(frameBody(frame), batch, write);
+    proposalPool.adjust(cost, write, 1);
+    return true;
+  }
+
+  #addToProposal(body: Uint8Array, { commandCount, rangeConditionCount }: VerifiedBatch, waiter: Waiter): void {
+    this.#replica.proposeBatch(body, this.#deps.costBudgets(), commandCount, rangeConditionCount);
+    // Waiters are matched to batches by position, so one whose batch the replica did not take must not be added.
+    this.#unproposed.push(waiter);
+    this.#deps.counters.proposedBatches++;
+  }
+
+  /** Turns all plain writes into requests, whose deadlines the router watches. */
+  convertPlainWrites(): void {
+    for (const { waiters } of this.#proposed) this.#toRequests(waiters);
+    this.#toRequests(this.#unproposed);
+  }
+
+  /** Works in place, so that no write is converted twice. */
+  #toRequests(waiters: Waiter[]): PendingRequest[] {
+    for (const [i, waiter] of waiters.entries()) waiters[i] = this.#toRequest(waiter);
+    return waiters as PendingRequest[];
+  }
+
+  /** Returns the request that `propose` would have left waiting. It takes over the charge. */
+  #toRequest(waiter: Waiter): PendingRequest {
+    if (waiter instanceof PendingRequest) return waiter;
+    const { requester, group, requestId, deadline, frameBytes } = waiter;
+    const pending = this.#deps.router.createRequest(requester, FRAME.write, group, requestId, deadline);
+    this.#releaseCharge(waiter);
+    pending.charge(this.#deps.proposalPool, frameBytes);
+    pending.markDispatched();
+    return pending;
+  }
+
+  #releaseCharge(write: PlainWrite): void {
+    const { proposalPool } = this.#deps;
+    proposalPool.adjust(-costIn(proposalPool, write.frameBytes), write, -1);
   }
 
   /** Returns undefined if it rejected the request. Without a session, no later batch depends on this one. */
@@ -103,18 +177,22 @@ export class LeaderWritePipeline {
   }
 
   /** The measured room does not reflect the writes in flight, which will take space in both the log and the store. */
-  #burstError(pending: PendingRequest, frame: Uint8Array): EraftError | null {
+  #mayExhaustRoom(frame: Uint8Array): boolean {
     const { proposalPool, growth } = this.#deps;
-    if (pending.isTxnStep || frame.length <= SMALL_FRAME_BYTES) return null;
-    if (growth.hasRoomFor(4 * (proposalPool.used - IN_FLIGHT_BYTES_MIN))) return null;
-    return new EraftError('ERAFT_OVERLOADED', 'the pending writes may need all remaining disk space. Retry later');
+    return frame.length > SMALL_FRAME_BYTES && !growth.hasRoomFor(4 * (proposalPool.used - IN_FLIGHT_BYTES_MIN));
   }
 
   /** A long queue would delay lock renewals, and the writes of log time for which some reads wait. */
-  #pacingError({ isTxnStep, requester }: PendingRequest, frame: Uint8Array): EraftError | null {
+  #wouldWaitTooLong(frame: Uint8Array): boolean {
     const delayMsMax = frame.length <= SMALL_FRAME_BYTES ? 2 * PACING_DELAY_MS_MAX : PACING_DELAY_MS_MAX;
-    const isTooLate = this.#replica.pacingDelayMs > delayMsMax;
-    if (!isTooLate || isTxnStep || requester.isInternal) return null;
+    return this.#replica.pacingDelayMs > delayMsMax;
+  }
+
+  #backpressureError({ isTxnStep, requester }: PendingRequest, frame: Uint8Array): EraftError | null {
+    if (isTxnStep) return null;
+    if (this.#mayExhaustRoom(frame))
+      return new EraftError('ERAFT_OVERLOADED', 'the pending writes may need all remaining disk space. Retry later');
+    if (requester.isInternal || !this.#wouldWaitTooLong(frame)) return null;
     return new EraftError('ERAFT_OVERLOADED', 'writes arrive faster than the disks can compact them. Retry later');
   }
 
@@ -126,33 +204,35 @@ export class LeaderWritePipeline {
       pending.reject(damage.writeError());
       return undefined;
     }
-    const error =
+    const outcome =
       diskFullError(this.#replica.blockingFullDisks) ??
       overloadError(pool, pending, frame) ??
-      this.#burstError(pending, frame) ??
-      this.#pacingError(pending, frame);
-    if (error !== null) {
-      pending.reject(error);
+      this.#backpressureError(pending, frame) ??
+      this.#verify(frame);
+    if (outcome instanceof EraftError) {
+      pending.reject(outcome);
       return undefined;
     }
+    pending.charge(pool, frame.length);
+    return outcome;
+  }
+
+  #verify(frame: Uint8Array): VerifiedBatch | EraftError {
     try {
-      const batch = this.#deps.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
-      pending.charge(pool, frame.length);
-      return batch;
+      return this.#deps.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
     } catch (invalid) {
-      if (!EraftError.is(invalid)) throw invalid;
-      pending.reject(invalid);
-      return undefined;
+      if (invalid instanceof EraftError) return invalid;
+      throw invalid;
     }
   }
 
-  /** Removes and returns the requests whose batches are in `record`. Must be called once for each reported record. */
-  takeRequests(record: PendingRecord): PendingRequest[] {
+  /** Removes and returns the writes whose batches are in `record`. Must be called once for each reported record. */
+  takeWaiters(record: PendingRecord): Waiter[] {
     return this.#unproposed.splice(0, record.batchCount);
   }
 
   /** Called when `record`, this turn's batches encoded as one log entry, has been appended to the leader's log. */
-  onProposed(index: number, term: number, record: PendingRecord, waiters: readonly PendingRequest[]): void {
+  onProposed(index: number, term: number, record: PendingRecord, waiters: Waiter[]): void {
     const { counters, clock } = this.#deps;
     counters.proposals++;
     counters.proposedCommands += record.commandCount;
@@ -161,8 +241,8 @@ export class LeaderWritePipeline {
     this.#proposed.push({ index, term, waiters, proposedAt: clock.now() });
   }
 
-  onNotProposed(waiters: readonly PendingRequest[], reason: 'not-leader' | 'uncommitted-limit'): void {
-    for (const pending of waiters) {
+  onNotProposed(waiters: Waiter[], reason: 'not-leader' | 'uncommitted-limit'): void {
+    for (const pending of this.#toRequests(waiters)) {
       if (reason === 'not-leader') pending.rejectNotLeader();
       else
         pending.reject(
@@ -221,16 +301,17 @@ export class LeaderWritePipeline {
 
   /** Fails all pending writes. `inDoubt` is true for those that were proposed, and so may still be applied. */
   failAll(makeError: (inDoubt: boolean) => EraftError): void {
-    for (const proposed of this.#proposed)
-      for (const pending of proposed.waiters) pending.fail(makeError(/* inDoubt */ true));
+    for (const { waiters } of this.#proposed)
+      for (const pending of this.#toRequests(waiters)) pending.fail(makeError(/* inDoubt */ true));
     this.#proposed = [];
-    const abandoned = this.#unproposed.splice(this.#unproposed.length - this.#replica.abandonBatches());
+    const unproposed = this.#toRequests(this.#unproposed);
+    const abandoned = unproposed.splice(unproposed.length - this.#replica.abandonBatches());
     for (const pending of abandoned) pending.fail(makeError(/* inDoubt */ false));
   }
 
   #rejectOutcomeUnknown({ waiters }: ProposedEntry): void {
     const message = 'leadership was lost while the write was in progress. The write may have been applied';
-    for (const pending of waiters) pending.reject(new EraftError('ERAFT_OUTCOME_UNKNOWN', message));
+    for (const pending of this.#toRequests(waiters)) pending.reject(new EraftError('ERAFT_OUTCOME_UNKNOWN', message));
   }
 
   /**
@@ -253,27 +334,38 @@ export class LeaderWritePipeline {
    */
   #respondToEntry({ index, waiters, proposedAt }: ProposedEntry, results: ResultCursor): void {
     const { buffer, batchCount } = results;
-    if (batchCount > waiters.length) throw new Error(`${batchCount} results for ${waiters.length} batches`);
+    if (batchCount > waiters.length) {
+      this.#toRequests(waiters); // so that they fail when the node stops
+      throw new Error(`${batchCount} results for ${waiters.length} batches`);
+    }
     let [entryMicros, slowestMicros, slowest] = [0, 0, waiters[0]];
-    for (const pending of waiters) {
+    for (const waiter of waiters) {
       if (!results.nextBatch()) {
         const message =
           'the batch was not applied: it is malformed, or follows a malformed batch in the same log entry';
-        pending.reject(new EraftError('ERAFT_BAD_REQUEST', message));
+        this.#toRequest(waiter).reject(new EraftError('ERAFT_BAD_REQUEST', message));
         continue;
       }
       entryMicros += results.batchMicros;
-      if (results.batchMicros > slowestMicros) [slowestMicros, slowest] = [results.batchMicros, pending];
+      if (results.batchMicros > slowestMicros) [slowestMicros, slowest] = [results.batchMicros, waiter];
       const start = results.batchStart - FRAME_HEADER_BYTES;
-      writeFrameHeader(buffer, start, FRAME.writeReply, pending.group, pending.requestId, /* deadlineMs */ 0);
-      pending.reply(buffer.subarray(start, results.batchEnd));
+      writeFrameHeader(buffer, start, FRAME.writeReply, waiter.group, waiter.requestId, /* deadlineMs */ 0);
+      this.#reply(waiter, buffer.subarray(start, results.batchEnd));
     }
     this.#deps.counters.commitSeconds.observe((this.#deps.clock.now() - proposedAt) / 1000);
     if (entryMicros >= SLOW_ENTRY_MICROS) this.#logSlowEntry(index, entryMicros, slowest, slowestMicros);
   }
 
+  #reply(waiter: Waiter, frame: Uint8Array): void {
+    if (waiter instanceof PendingRequest) waiter.reply(frame);
+    else {
+      this.#releaseCharge(waiter);
+      if (waiter.requester.alive) waiter.requester.reply(frame);
+    }
+  }
+
   /** Names the user whose batch took the largest part of the entry's time. */
-  #logSlowEntry(index: number, entryMicros: number, slowest: PendingRequest | undefined, batchMicros: number): void {
+  #logSlowEntry(index: number, entryMicros: number, slowest: Waiter | undefined, batchMicros: number): void {
     const { clock, logger } = this.#deps;
     if (clock.now() - this.#lastSlowLogAt < SLOW_LOG_INTERVAL_MS) return;
     this.#lastSlowLogAt = clock.now();

@@ -121,7 +121,7 @@ test('a write whose batch the replica fails to take is not matched with the next
   assert.throws(() => writes.propose(frame, failed), RangeError);
   writes.propose(frame, next);
   const record = { slab: new Slab(new BufferPool()), start: 0, end: 8, commandCount: 1, batchCount: 1 };
-  assert.equal(writes.takeRequests(record)[0], next);
+  assert.equal(writes.takeWaiters(record)[0], next);
   assert.equal(failed.mayBeApplied, false);
 });
 

@@ -61,9 +61,11 @@ export class LeaderDispatcher {
     return false;
   }
 
-  /** Returns whether `serveOrForward` would let this leader serve any request now. */
-  servesAtOnce(leader: ReplicaView): boolean {
-    return leader.transferee === 0 && !leader.isQuarantined && !this.#queues.has(leader);
+  /** Returns true only if `serveOrForward` would let `replica` serve any request now. */
+  servesAtOnce(replica: ReplicaView): boolean {
+    return (
+      replica.role === 'leader' && replica.transferee === 0 && !replica.isQuarantined && !this.#queues.has(replica)
+    );
   }
 
   /** Forwards, queues or rejects a request that this node cannot serve. By default, it follows the shard map. */

@@ -27,6 +27,9 @@ import type { LeaderTracker } from './leader-tracker.js';
  */
 export type FrameHandler = (frame: Uint8Array, pending: PendingRequest) => void;
 
+/** Takes a read or write that needs no `PendingRequest`, and returns true. Otherwise, or if it throws, it takes nothing. */
+export type PlainRequestHandler = (frame: Uint8Array, header: FrameHeader, from: Requester, deadline: number, mustNotForward: boolean) => boolean;
+
 /** The frame kinds that concern the whole cluster, whatever group their header names. */
 const CLUSTER_FRAME_KINDS: ReadonlySet<number> = new Set([
   ...[FRAME.hello, FRAME.status, FRAME.members, FRAME.shards, FRAME.placement, FRAME.compact, FRAME.users],
@@ -40,18 +43,11 @@ const DEADLINE_MS_MAX = 600_000;
 interface RouterDeps extends NodeDeps<'cluster' | 'clock' | 'counters'> {
   readonly leaders: LeaderTracker;
   readonly forwarder: Forwarder;
-  /** Sees each request that no peer has forwarded, once, before it is routed. */
+  readonly tryPlainRequest: PlainRequestHandler;
+  /** Sees each other request that no peer has forwarded, once, before it is routed. */
   readonly onRequest: FrameHandler;
   /** Receives the `cancelWatch` frames of this node's listeners, which also cancel writes that wait for a leader. */
   readonly onCancel: (requester: Requester, requestId: number) => void;
-  /** Offers a read to `LocalShards` before a `PendingRequest` is created for it. */
-  readonly tryAddPlainRead: (
-    frame: Uint8Array,
-    group: number,
-    from: Requester,
-    deadline: number,
-    mustNotForward: boolean,
-  ) => boolean;
   /** Stops the node, because an assertion has failed in a handler. */
   readonly fail: (error: InvariantError) => void;
 }
@@ -80,15 +76,19 @@ export class Router implements Rejector {
 
   /** Handles a frame from a client or from this node. Only nodes may send transaction steps. */
   handle(frame: Uint8Array, requester: Requester): void {
+    const isDirect = this.#directRequesters.has(requester);
     let header: FrameHeader;
     try {
-      header = readValidHeader(frame, requester.isInternal === true);
+      header = readValidHeader(frame);
+      if (this.#tryPlainRequest(frame, header, requester, header.deadlineMs, isDirect)) return;
+      if (header.kind === FRAME.write && !requester.isInternal && decodeBatchKind(frameBody(frame)) === 'txnStep')
+        throw malformed('a transaction step, which only nodes may send');
     } catch (error) {
       const requestId = frame.length >= REQUEST_ID_END_OFFSET ? readRequestId(frame) : 0;
       requester.reply(encodeError(asEraftError(error), META_GROUP, requestId));
       return;
     }
-    this.#accept(frame, header, requester, header.deadlineMs, this.#directRequesters.has(requester));
+    this.#accept(frame, header, requester, header.deadlineMs, /* mustNotForward */ isDirect);
   }
 
   /** Handles a frame that a peer has forwarded, because it expects this node or else `relayTo` to be the leader. */
@@ -99,8 +99,22 @@ export class Router implements Rejector {
     relayTo: ReplicaId | undefined,
   ): void {
     if (frame[0] !== FRAME.status) this.#deps.counters.forwardsReceived++;
+    const header = readFrameHeader(frame);
     if (relayTo !== undefined) this.#relay(frame, requester, relayTo, deadlineMs);
-    else this.#accept(frame, readFrameHeader(frame), requester, deadlineMs, /* mustNotForward */ true);
+    else if (!this.#tryPlainRequest(frame, header, requester, deadlineMs, /* mustNotForward */ true))
+      this.#accept(frame, header, requester, deadlineMs, /* mustNotForward */ true);
+  }
+
+  /** Returns false if the frame must be accepted as a request. */
+  #tryPlainRequest(frame: Uint8Array, header: FrameHeader, from: Requester, deadlineMs: number | undefined, mustNotForward: boolean): boolean {
+    if ((header.kind !== FRAME.write && header.kind !== FRAME.read) || this.isClosed) return false;
+    if (this.#deps.cluster.shardMap.hasSplit(header.group, readNeighbor(frame))) return false;
+    try {
+      return this.#deps.tryPlainRequest(frame, header, from, this.#deadlineAfter(deadlineMs), mustNotForward);
+    } catch (error) {
+      this.#onHandlerException(error, this.#createPending(from, header, deadlineMs));
+      return true;
+    }
   }
 
   /** Marks a client that connects to leaders directly. Its requests are rejected instead of forwarded. */
@@ -111,7 +125,7 @@ export class Router implements Rejector {
   /** Passes a peer's request on to node `to`, which that peer cannot reach, and returns the response. */
   #relay(frame: Uint8Array, requester: Requester, to: ReplicaId, deadlineMs: number | undefined): void {
     const { forwarder, cluster } = this.#deps;
-    const pending = this.createPending(requester, readFrameHeader(frame), this.#deadlineIn(deadlineMs));
+    const pending = this.#createPending(requester, readFrameHeader(frame), deadlineMs);
     pending.mustNotForward = true;
     // The body is not decoded here, so any administrative request counts as a change whose outcome can be unknown.
     pending.isAdminChange = CLUSTER_FRAME_KINDS.has(pending.kind);
@@ -122,11 +136,7 @@ export class Router implements Rejector {
 
   /** Sends a request of this node to a peer. Returns false if the peer is unreachable. */
   sendToPeer(frame: Uint8Array, requester: Requester, to: ReplicaId, timeoutMs: number): boolean {
-    return this.#deps.forwarder.forward(
-      frame,
-      this.createPending(requester, readFrameHeader(frame), this.#deadlineIn(timeoutMs)),
-      to,
-    );
+    return this.#deps.forwarder.forward(frame, this.#createPending(requester, readFrameHeader(frame), timeoutMs), to);
   }
 
   /** Passes a request that has been accepted to its handler. */
@@ -163,14 +173,10 @@ export class Router implements Rejector {
    * Tested:  test/unit/scenarios/shards/stale-shard-map.test.ts
    */
   rejectIfStaleRoute(frame: Uint8Array, pending: PendingRequest): boolean {
-    if (!this.#hasStaleRoute(frame, pending.group)) return false;
+    if (!this.#deps.cluster.shardMap.hasSplit(pending.group, readNeighbor(frame))) return false;
     const message = `shard ${pending.group} has been split. Refresh the shard map`;
     pending.reject(new EraftError('ERAFT_WRONG_SHARD', message));
     return true;
-  }
-
-  #hasStaleRoute(frame: Uint8Array, group: number): boolean {
-    return this.#deps.cluster.shardMap.hasSplit(group, readNeighbor(frame));
   }
 
   countRejection(code: ErrorCode): void {
@@ -229,10 +235,7 @@ export class Router implements Rejector {
       if (from.isShared) this.#deps.onCancel(from, header.request);
       return;
     }
-    const deadline = this.#deadlineIn(deadlineMs);
-    const mayBePlain = header.kind === FRAME.read && !this.isClosed && !this.#hasStaleRoute(frame, header.group);
-    if (mayBePlain && this.#deps.tryAddPlainRead(frame, header.group, from, deadline, mustNotForward)) return;
-    const pending = this.createPending(from, header, deadline);
+    const pending = this.#createPending(from, header, deadlineMs);
     pending.mustNotForward = mustNotForward;
     try {
       if (from.forwardId === undefined) this.#deps.onRequest(frame, pending);
@@ -243,13 +246,27 @@ export class Router implements Rejector {
     this.route(frame, pending);
   }
 
-  #deadlineIn(timeoutMs: number | undefined): number {
-    return this.#deps.clock.now() + Math.min(timeoutMs ?? DEADLINE_MS_DEFAULT, DEADLINE_MS_MAX);
+  #createPending(
+    requester: Requester,
+    { kind, group, request }: FrameHeader,
+    deadlineMs: number | undefined,
+  ): PendingRequest {
+    return this.createRequest(requester, kind, group, request, this.#deadlineAfter(deadlineMs));
   }
 
-  /** Creates a request that fails at `deadline`, or when the node stops. */
-  createPending(requester: Requester, { kind, group, request }: FrameHeader, deadline: number): PendingRequest {
-    const pending = new PendingRequest(this, requester, kind, group, request, deadline);
+  #deadlineAfter(deadlineMs: number | undefined): number {
+    return this.#deps.clock.now() + Math.min(deadlineMs ?? DEADLINE_MS_DEFAULT, DEADLINE_MS_MAX);
+  }
+
+  /** Returns a request that fails at `deadline`, a time on the node's clock, or when the router closes. */
+  createRequest(
+    requester: Requester,
+    kind: number,
+    group: number,
+    requestId: number,
+    deadline: number,
+  ): PendingRequest {
+    const pending = new PendingRequest(this, requester, kind, group, requestId, deadline);
     this.#deadlines.add(pending);
     if (pending.isWatch) this.#watches.add(pending);
     return pending;
@@ -257,14 +274,11 @@ export class Router implements Rejector {
 }
 
 /** @throws EraftError ERAFT_FRAME_TOO_LARGE, ERAFT_BAD_REQUEST */
-function readValidHeader(frame: Uint8Array, isInternal: boolean): FrameHeader {
+function readValidHeader(frame: Uint8Array): FrameHeader {
   const bytesMax = frame[0] === FRAME.write ? LIMITS.redisFrameBytesMax : LIMITS.clientFrameBytesMax;
   if (frame.length > bytesMax) {
     const message = `the request has ${frame.length} bytes, but the limit is ${bytesMax}`;
     throw new EraftError('ERAFT_FRAME_TOO_LARGE', message, { bytes: frame.length, bytesMax });
   }
-  const header = readFrameHeader(frame);
-  if (header.kind === FRAME.write && !isInternal && decodeBatchKind(frameBody(frame)) === 'txnStep')
-    throw malformed('a transaction step, which only nodes may send');
-  return header;
+  return readFrameHeader(frame);
 }
