@@ -109,7 +109,7 @@ test('the plain writes of one user leave room in the pool for other users', asyn
     client.send(leader, put());
     sim.run(100);
   });
-  assert.equal(outcomes.filter((outcome) => outcome === 'written').length, WRITES_MAX);
+  assert.equal(outcomes.filter((outcome) => outcome === 'written').length, 0.75 * WRITES_MAX + 1);
 });
 
 test('the plain write of a client that has disconnected gets no response, and releases its charge', async (t) => {
