@@ -43,6 +43,9 @@ pub fn parse(batch: Batch) -> Result<ParsedBatch, WalError> {
 
 /// Keeps only the last hard state and the last configuration of each group.
 fn keep_last_per_group(batch: Batch) -> Batch {
+    if batch.hard_states.len() <= 1 && batch.confs.len() <= 1 {
+        return batch;
+    }
     let hard_states: BTreeMap<u32, HardState> = batch.hard_states.into_iter().collect();
     let confs: BTreeMap<u32, _> = batch.confs.into_iter().map(|conf| (conf.0, conf)).collect();
     Batch {
