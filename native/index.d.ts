@@ -21,8 +21,8 @@ export declare class BackupFilter {
  * Indexes, terms, revisions and WAL sequence numbers are integers below 2^53. Buffers are borrowed
  * only for the duration of a call; data that is needed later is copied. Only `open`, `close`,
  * `markInitialized`, `setRepaired` and `digest` wait for the disk.
- * Thrown errors have an ERAFT_* name as their `code`. An `Output`, `Lookup` or `LeaseCheck` is
- * returned as a number, which ts/storage/outcomes.ts decodes.
+ * Thrown errors have an ERAFT_* name as their `code`. An `Output`, `Lookup`, `LeaseCheck` or
+ * `VerifiedBatch` is returned as a number, which ts/storage/outcomes.ts decodes.
  */
 export declare class Engine {
   /**
@@ -87,6 +87,12 @@ export declare class Engine {
   /** Identifies this engine within the process, for `attach`. */
   get token(): number
   /**
+   * Returns the `handleId` for the methods that every request calls. Those are static, because
+   * checking the receiver is about half the cost of a native call. The id is valid on this thread
+   * while this object is reachable, and may be reused afterwards.
+   */
+  registerHandle(): number
+  /**
    * Returns the identity of the data directory. Also returns a random candidate cluster id,
    * which becomes the cluster's id if this node bootstraps the cluster.
    */
@@ -127,7 +133,7 @@ export declare class Engine {
    * reserveBytes, isReserveLow, reserveLeftBytes, compactionBacklog, isApplyReadingDisk. See
    * `StorageProgress` in ts/storage/storage.ts.
    */
-  poll(out: Float64Array): void
+  static poll(handleId: number, out: Float64Array): void
   /** Throws the failure that `poll` reports, if there is one. */
   throwIfFailed(): void
   /** Returns statistics for metrics. Allocates JavaScript objects, so avoid it on hot paths. */
@@ -188,8 +194,8 @@ export declare class Engine {
   /** Starts to replace the store with an empty one. */
   discardStore(tag: number): void
   /**
-   * Validates the CommandBatch in bytes[start..end). Returns its number of commands, not
-   * counting sub-commands such as those of a transaction. Throws if the batch is invalid.
+   * Validates the CommandBatch in bytes[start..end), and returns a `VerifiedBatch`. Throws if
+   * the batch is invalid.
    */
   static verifyBatch(bytes: Uint8Array, start: number, end: number): number
   /**
@@ -216,9 +222,9 @@ export declare class Engine {
    * Throws ERAFT_OVERLOADED (only if there are records; nothing is queued), ERAFT_FAILED,
    * ERAFT_CLOSED, ERAFT_BAD_REQUEST.
    */
-  submit(buffer: Uint8Array, start: number, end: number, hardStates: Float64Array, hardStateCount: number): number
+  static submit(handleId: number, buffer: Uint8Array, start: number, end: number, hardStates: Float64Array, hardStateCount: number): number
   /** Wakes the WAL thread to write the queued submissions. Does not wait. */
-  startWrite(): void
+  static startWrite(handleId: number): void
   /** Queues the group's configuration as of `index`. Returns the WAL sequence number. */
   saveConf(group: number, index: number, conf: Uint8Array): number
   /**
@@ -340,7 +346,7 @@ export declare class Engine {
    *
    * Throws ERAFT_BAD_REQUEST if `to` is not durable on this node.
    */
-  execute(group: number, to: number): boolean
+  static execute(handleId: number, group: number, to: number): boolean
   /**
    * Executes the committed, durable entries up to index `to`, and writes them to RocksDB.
    * Returns true if they are written when the call returns, and false if the work was queued;
@@ -360,14 +366,14 @@ export declare class Engine {
    * u32, micros u32, ResultBatch, padding to 8 }. Only whole entries are written. Returns an
    * `Output`.
    */
-  takeResults(out: Uint8Array, outStart: number): number
+  static takeResults(handleId: number, out: Uint8Array, outStart: number): number
   /**
    * Runs ReadBatches on one read snapshot. Both buffer[start..end) and `out` hold frames of {
    * length u32, tag u32, bytes, padding to 8 }. Serves batches in order until `out` is full, and
    * returns an `Output`. An empty output frame means that the response arrives later
    * through `takeResponses`, from the same read snapshot. With `isMemoryOnly`, there is none.
    */
-  read(group: number, buffer: Uint8Array, start: number, end: number, out: Uint8Array, outStart: number, isMemoryOnly?: boolean | undefined | null): number
+  static read(handleId: number, group: number, buffer: Uint8Array, start: number, end: number, out: Uint8Array, outStart: number, isMemoryOnly?: boolean | undefined | null): number
   /**
    * Like `read` with `isMemoryOnly`, for linearizable reads on any thread. With `appliedIndexMin`,
    * a batch misses unless that entry is applied and none of its keys expires by `dueCutoff`.
@@ -406,7 +412,7 @@ export declare class Engine {
    * Returns a time before which no key of the group expires, or Infinity if no key has a TTL.
    * The time is in log time.
    */
-  nextExpiry(group: number): number
+  static nextExpiry(handleId: number, group: number): number
   /**
    * Pins a read snapshot of the group's applied state, as part of the cross-shard snapshot
    * `snapshot_id`. Returns the transaction locks on the group's keys.
@@ -434,7 +440,7 @@ export declare class Engine {
    * Reads a key's revision u64, expiry u64 and value into `out` without disk I/O. Returns
    * a `Lookup`, which misses if the read needs the disk or acknowledged writes are unapplied.
    */
-  getCached(group: number, key: Uint8Array, out: Uint8Array, dueCutoff?: number | undefined | null): number
+  static getCached(handleId: number, group: number, key: Uint8Array, out: Uint8Array, dueCutoff?: number | undefined | null): number
   /**
    * Runs the Redis commands of a ReadBatch without disk I/O, on any thread, and returns a `Lookup`
    * of the ReadResult. `freshness` is 0 for applied, 1 for acknowledged and 2 for leased.
@@ -487,13 +493,8 @@ export declare class Engine {
   leaseReadCount(): number
   /** Returns a `LeaseCheck` for a `ReadBatch`. */
   checkLeasedRead(group: number, batch: Uint8Array): number
-  /** Returns an id for `getLeased`. It is valid on this thread while this object is reachable. */
-  registerReader(): number
-  /**
-   * Like `getCached`, but linearizable. It misses if the group's lease does not cover the read.
-   * It is static, because checking the receiver is about half the cost of a native call.
-   */
-  static getLeased(readerId: number, group: number, key: Uint8Array, out: Uint8Array): number
+  /** Like `getCached`, but linearizable. It misses if the group's lease does not cover the read. */
+  static getLeased(handleId: number, group: number, key: Uint8Array, out: Uint8Array): number
 }
 
 /** A configuration entry in the log. */

@@ -19,6 +19,15 @@ import type { Storage } from './storage.js';
 /** The methods of an `Engine`, bound to it. Most implement the method of the same name in `Storage` or its parts. */
 type BoundEngine = Omit<Engine, 'token'>;
 
+/**
+ * Identifies an `Engine` to the addon's static methods, which are cheaper to call. The id is valid only while the engine
+ * is reachable, so a function must keep this object, and never only the id.
+ */
+interface EngineHandle {
+  readonly id: number;
+  readonly engine: Engine;
+}
+
 /** The number of values that the addon's `poll` writes. `bindPoll` shows their order. */
 const PROGRESS_FIELD_COUNT = 19;
 
@@ -64,7 +73,10 @@ function progressCallback(callback: (() => void) | undefined) {
   return { invoke: (): void => onProgress?.(), disable };
 }
 
-/** Binds a method of the addon, so that it throws an `EraftError`. */
+/**
+ * Binds a method of the addon, so that it throws an `EraftError`. The methods that every request calls have their own
+ * wrappers, because V8 calls a native function directly only from a call site that has no other target.
+ */
 function bind<A extends unknown[], R>(engine: Engine, method: (...args: A) => R): (...args: A) => R {
   return (...args) => {
     try {
@@ -83,18 +95,19 @@ function bindAll(engine: Engine): BoundEngine {
 
 function bindStorage(engine: Engine, callback: { disable(): void }, options?: StorageOptions): Storage {
   const native = bindAll(engine);
+  const handle: EngineHandle = { id: native.registerHandle(), engine };
   let closing: Promise<void> | undefined;
   const storage = {
     ...native,
-    log: bindLog(engine, native),
-    stateMachine: bindStateMachine(native),
+    log: bindLog(handle, native),
+    stateMachine: bindStateMachine(handle, native),
     snapshots: bindSnapshots(native, options),
     leases: bindLeases(native),
     damage: bindDamage(native),
     incarnations: bindIncarnations(native),
     token: engine.token,
     identity: native.identity(),
-    poll: bindPoll(engine),
+    poll: bindPoll(handle),
     takeResponses: (out: Uint8Array, outStart: number) => toOutput(native.takeResponses(out, outStart)),
     failure(): EraftError | undefined {
       try {
@@ -118,10 +131,11 @@ function bindStorage(engine: Engine, callback: { disable(): void }, options?: St
   return storage;
 }
 
-function bindPoll(engine: Engine): Storage['poll'] {
+function bindPoll(handle: EngineHandle): Storage['poll'] {
+  const { poll } = loadAddon().Engine;
   const values = new Float64Array(PROGRESS_FIELD_COUNT);
   return () => {
-    engine.poll(values);
+    poll(handle.id, values);
     return {
       durableSeq: values[0] as number,
       hasFailed: values[1] !== 0,
@@ -146,39 +160,105 @@ function bindPoll(engine: Engine): Storage['poll'] {
   };
 }
 
-function bindLog(engine: Engine, native: BoundEngine): LogStore {
-  // These are static, because checking the receiver is about half the cost of a native call.
-  const { verifyBatch, sealRecord, inspectRecords } = loadAddon().Engine;
-  const verify = bind(engine, verifyBatch);
+function bindLog(handle: EngineHandle, native: BoundEngine): LogStore {
+  const { verifyBatch, sealRecord, inspectRecords, submit, startWrite } = loadAddon().Engine;
   let hasUnstartedWrite = false;
   return {
     ...native,
-    verifyBatch: (bytes, start, end) => toVerifiedBatch(verify(bytes, start, end)),
     sealRecord,
-    inspectRecords: bind(engine, inspectRecords),
     readTail: (...args) => toLookup(native.readTail(...args)),
+    verifyBatch(bytes, start, end) {
+      try {
+        return toVerifiedBatch(verifyBatch(bytes, start, end));
+      } catch (error) {
+        throw toEraftError(error);
+      }
+    },
+    inspectRecords(buffer, start, end, out) {
+      try {
+        return inspectRecords(buffer, start, end, out);
+      } catch (error) {
+        throw toEraftError(error);
+      }
+    },
     submit(buffer, start, end, hardStates, hardStateCount) {
       hasUnstartedWrite = true;
-      return native.submit(buffer, start, end, hardStates, hardStateCount);
+      try {
+        return submit(handle.id, buffer, start, end, hardStates, hardStateCount);
+      } catch (error) {
+        throw toEraftError(error);
+      }
     },
     startWrite() {
       if (!hasUnstartedWrite) return;
       hasUnstartedWrite = false;
-      native.startWrite();
+      try {
+        startWrite(handle.id);
+      } catch (error) {
+        throw toEraftError(error);
+      }
     },
   };
 }
 
-function bindStateMachine(native: BoundEngine): KvStateMachine {
+/** The methods of the state machine that every write or read calls. */
+function bindRequestMethods(
+  handle: EngineHandle,
+): Pick<KvStateMachine, 'execute' | 'takeResults' | 'nextExpiry' | 'read' | 'getCached' | 'getLeased'> {
+  const { execute, takeResults, nextExpiry, read, getCached, getLeased } = loadAddon().Engine;
+  return {
+    execute(group, to) {
+      try {
+        return execute(handle.id, group, to);
+      } catch (error) {
+        throw toEraftError(error);
+      }
+    },
+    takeResults(out, outStart) {
+      try {
+        return toOutput(takeResults(handle.id, out, outStart));
+      } catch (error) {
+        throw toEraftError(error);
+      }
+    },
+    nextExpiry(group) {
+      try {
+        return nextExpiry(handle.id, group);
+      } catch (error) {
+        throw toEraftError(error);
+      }
+    },
+    read(group, buffer, start, end, out, outStart, isMemoryOnly) {
+      try {
+        return toOutput(read(handle.id, group, buffer, start, end, out, outStart, isMemoryOnly));
+      } catch (error) {
+        throw toEraftError(error);
+      }
+    },
+    getCached(group, key, out, dueCutoff) {
+      try {
+        return toLookup(getCached(handle.id, group, key, out, dueCutoff));
+      } catch (error) {
+        throw toEraftError(error);
+      }
+    },
+    getLeased(group, key, out) {
+      try {
+        return toLookup(getLeased(handle.id, group, key, out));
+      } catch (error) {
+        throw toEraftError(error);
+      }
+    },
+  };
+}
+
+function bindStateMachine(handle: EngineHandle, native: BoundEngine): KvStateMachine {
   let hasDeferredApply = false;
   return {
     ...native,
-    takeResults: (out, outStart) => toOutput(native.takeResults(out, outStart)),
-    read: (...args) => toOutput(native.read(...args)),
+    ...bindRequestMethods(handle),
     readDirect: (...args) => toOutput(native.readDirect(...args)),
-    getCached: (group, key, out, dueCutoff) => toLookup(native.getCached(group, key, out, dueCutoff)),
     readRedis: (group, batch, freshness, out) => toLookup(native.readRedis(group, batch, FRESHNESS[freshness], out)),
-    getLeased: bindGetLeased(native),
     clusterId: (group) => native.clusterId(group) ?? undefined,
     apply(group, to, wantResults, isUrgent) {
       const done = native.apply(group, to, wantResults, isUrgent);
@@ -201,20 +281,6 @@ function bindStateMachine(native: BoundEngine): KvStateMachine {
 }
 
 const FRESHNESS = { applied: 0, acknowledged: 1, leased: 2 } as const;
-
-function bindGetLeased(native: BoundEngine): KvStateMachine['getLeased'] {
-  const { getLeased } = loadAddon().Engine;
-  let readerId: number | undefined;
-  return (group, key, out) => {
-    try {
-      // This reference also keeps the engine reachable, which the id requires.
-      readerId ??= native.registerReader();
-      return toLookup(getLeased(readerId, group, key, out));
-    } catch (error) {
-      throw toEraftError(error);
-    }
-  };
-}
 
 function bindLeases(native: BoundEngine): LeaseStore {
   return {

@@ -46,6 +46,16 @@ pub struct Engine {
     is_owner: bool,
 }
 
+thread_local! {
+    /// The handles that `Engine::register_handle` has registered on this thread, by id.
+    static HANDLES: RefCell<Vec<Weak<EngineHandle>>> = const { RefCell::new(Vec::new()) };
+}
+
+fn handle_of(id: u32) -> Result<Arc<EngineHandle>> {
+    let handle = HANDLES.with_borrow(|handles| handles.get(id as usize)?.upgrade());
+    Ok(handle.ok_or_else(EngineError::closed)?)
+}
+
 /// Detaches the engine's handle if its JavaScript environment ends without `close`.
 fn detach_on_exit(env: &Env, engine: &Engine) -> napi::Result<()> {
     env.add_env_cleanup_hook(Arc::downgrade(&engine.handle), |weak| {
@@ -178,6 +188,22 @@ impl Engine {
         self.handle.engine().token()
     }
 
+    /// Returns the `handleId` for the methods that every request calls. Those are static, because
+    /// checking the receiver is about half the cost of a native call. The id is valid on this thread
+    /// while this object is reachable, and may be reused afterwards.
+    #[napi(catch_unwind)]
+    pub fn register_handle(&self) -> u32 {
+        HANDLES.with_borrow_mut(|handles| {
+            let unused = handles.iter().position(|handle| handle.strong_count() == 0);
+            let id = unused.unwrap_or_else(|| {
+                handles.push(Weak::new());
+                handles.len() - 1
+            });
+            handles[id] = Arc::downgrade(&self.handle);
+            id as u32
+        })
+    }
+
     /// Returns the identity of the data directory. Also returns a random candidate cluster id,
     /// which becomes the cluster's id if this node bootstraps the cluster.
     #[napi(catch_unwind)]
@@ -253,8 +279,9 @@ impl Engine {
     /// reserveBytes, isReserveLow, reserveLeftBytes, compactionBacklog, isApplyReadingDisk. See
     /// `StorageProgress` in ts/storage/storage.ts.
     #[napi(catch_unwind)]
-    pub fn poll(&self, mut out: Float64ArraySlice<'_>) -> Result<()> {
-        let progress: Progress = self.handle.poll();
+    pub fn poll(handle_id: u32, mut out: Float64ArraySlice<'_>) -> Result<()> {
+        let handle = handle_of(handle_id)?;
+        let progress: Progress = handle.poll();
         let numbers = [
             to_js_number(progress.durable_seq),
             f64::from(u8::from(progress.has_failed)),
@@ -566,13 +593,14 @@ impl Engine {
     /// ERAFT_CLOSED, ERAFT_BAD_REQUEST.
     #[napi(catch_unwind)]
     pub fn submit(
-        &self,
+        handle_id: u32,
         buffer: Uint8ArraySlice<'_>,
         start: u32,
         end: u32,
         hard_states: Float64ArraySlice<'_>,
         hard_state_count: u32,
     ) -> Result<f64> {
+        let handle = handle_of(handle_id)?;
         let states = hard_states
             .get(..hard_state_count as usize * 4)
             .ok_or_else(|| bad_request("hardStates is shorter than hardStateCount requires"))?;
@@ -581,13 +609,14 @@ impl Engine {
             .map(parse_hard_state)
             .collect::<Result<Vec<_>>>()?;
         let records = input_slice(&buffer, start, end)?;
-        Ok(to_js_number(self.handle.submit(records, states)?))
+        Ok(to_js_number(handle.submit(records, states)?))
     }
 
     /// Wakes the WAL thread to write the queued submissions. Does not wait.
     #[napi(catch_unwind)]
-    pub fn start_write(&self) -> Result<()> {
-        Ok(self.handle.start_wal_write()?)
+    pub fn start_write(handle_id: u32) -> Result<()> {
+        let handle = handle_of(handle_id)?;
+        Ok(handle.start_wal_write()?)
     }
 
     /// Queues the group's configuration as of `index`. Returns the WAL sequence number.
@@ -925,8 +954,9 @@ impl Engine {
     ///
     /// Throws ERAFT_BAD_REQUEST if `to` is not durable on this node.
     #[napi(catch_unwind)]
-    pub fn execute(&self, group: u32, to: f64) -> Result<bool> {
-        Ok(self.handle.execute(group, to_u64("to", to)?)?)
+    pub fn execute(handle_id: u32, group: u32, to: f64) -> Result<bool> {
+        let handle = handle_of(handle_id)?;
+        Ok(handle.execute(group, to_u64("to", to)?)?)
     }
 
     /// Executes the committed, durable entries up to index `to`, and writes them to RocksDB.
@@ -954,9 +984,14 @@ impl Engine {
     /// u32, micros u32, ResultBatch, padding to 8 }. Only whole entries are written. Returns an
     /// `Output`.
     #[napi(catch_unwind)]
-    pub fn take_results(&self, mut out: Uint8ArraySlice<'_>, out_start: u32) -> Result<f64> {
+    pub fn take_results(
+        handle_id: u32,
+        mut out: Uint8ArraySlice<'_>,
+        out_start: u32,
+    ) -> Result<f64> {
+        let handle = handle_of(handle_id)?;
         let out = output_slice(&mut out, out_start)?;
-        Ok(encode_output(self.handle.take_results(out)))
+        Ok(encode_output(handle.take_results(out)))
     }
 
     /// Runs ReadBatches on one read snapshot. Both buffer[start..end) and `out` hold frames of {
@@ -966,7 +1001,7 @@ impl Engine {
     #[napi(catch_unwind)]
     #[allow(clippy::too_many_arguments)] // passing an object would be slower
     pub fn read(
-        &self,
+        handle_id: u32,
         group: u32,
         buffer: Uint8ArraySlice<'_>,
         start: u32,
@@ -975,12 +1010,13 @@ impl Engine {
         out_start: u32,
         is_memory_only: Option<bool>,
     ) -> Result<f64> {
+        let handle = handle_of(handle_id)?;
         check_disjoint(&buffer, &out)?;
         let frames = input_slice(&buffer, start, end)?;
         let out = output_slice(&mut out, out_start)?;
         let outcome = match is_memory_only {
-            Some(true) => self.handle.read_from_memory(group, frames, out),
-            _ => self.handle.read(group, frames, out),
+            Some(true) => handle.read_from_memory(group, frames, out),
+            _ => handle.read(group, frames, out),
         };
         Ok(encode_output(outcome?))
     }
@@ -1085,10 +1121,9 @@ impl Engine {
     /// Returns a time before which no key of the group expires, or Infinity if no key has a TTL.
     /// The time is in log time.
     #[napi(catch_unwind)]
-    pub fn next_expiry(&self, group: u32) -> Result<f64> {
-        let expiry = self
-            .handle
-            .with_store(|store| store.earliest_expiry(group))?;
+    pub fn next_expiry(handle_id: u32, group: u32) -> Result<f64> {
+        let handle = handle_of(handle_id)?;
+        let expiry = handle.with_store(|store| store.earliest_expiry(group))?;
         Ok(expiry.map_or(f64::INFINITY, |time| time as f64))
     }
 
@@ -1168,16 +1203,17 @@ impl Engine {
     /// a `Lookup`, which misses if the read needs the disk or acknowledged writes are unapplied.
     #[napi(catch_unwind)]
     pub fn get_cached(
-        &self,
+        handle_id: u32,
         group: u32,
         key: Uint8ArraySlice<'_>,
         mut out: Uint8ArraySlice<'_>,
         due_cutoff: Option<f64>,
     ) -> Result<f64> {
+        let handle = handle_of(handle_id)?;
         check_disjoint(&key, &out)?;
         let out = output_slice(&mut out, 0)?;
         let due_cutoff = due_cutoff.map(|time| time as u64); // saturates
-        let lookup = self.handle.get_cached(group, &key, out, due_cutoff)?;
+        let lookup = handle.get_cached(group, &key, out, due_cutoff)?;
         Ok(encode_lookup(lookup))
     }
 
@@ -1266,11 +1302,6 @@ impl Engine {
     }
 }
 
-thread_local! {
-    /// The handles that `Engine::register_reader` has registered on this thread, by reader id.
-    static READERS: RefCell<Vec<Weak<EngineHandle>>> = const { RefCell::new(Vec::new()) };
-}
-
 // The `Engine` methods for read leases. `LeaseStore` in ts/storage/lease-store.ts has the details.
 
 #[napi]
@@ -1336,32 +1367,16 @@ impl Engine {
         encode_lease_check(self.handle.check_leased_read(group, &batch))
     }
 
-    /// Returns an id for `getLeased`. It is valid on this thread while this object is reachable.
-    #[napi(catch_unwind)]
-    pub fn register_reader(&self) -> u32 {
-        READERS.with_borrow_mut(|readers| {
-            let unused = readers.iter().position(|reader| reader.strong_count() == 0);
-            let id = unused.unwrap_or_else(|| {
-                readers.push(Weak::new());
-                readers.len() - 1
-            });
-            readers[id] = Arc::downgrade(&self.handle);
-            id as u32
-        })
-    }
-
     /// Like `getCached`, but linearizable. It misses if the group's lease does not cover the read.
-    /// It is static, because checking the receiver is about half the cost of a native call.
     #[napi(catch_unwind)]
     pub fn get_leased(
-        reader_id: u32,
+        handle_id: u32,
         group: u32,
         key: Uint8ArraySlice<'_>,
         mut out: Uint8ArraySlice<'_>,
     ) -> Result<f64> {
         check_disjoint(&key, &out)?;
-        let handle = READERS.with_borrow(|readers| readers.get(reader_id as usize)?.upgrade());
-        let handle = handle.ok_or_else(EngineError::closed)?;
+        let handle = handle_of(handle_id)?;
         let out = output_slice(&mut out, 0)?;
         Ok(encode_lookup(handle.get_leased(group, &key, out)?))
     }
