@@ -208,12 +208,12 @@ export class Applier {
       if (!this.#stateMachine.execute(this.#groupId, this.#targetIndex)) this.#awaitedResultIndex = this.#targetIndex;
       this.#submittedForExecution = this.#targetIndex;
     }
-    if (!due) this.#timer.schedule(this.#onTimer, this.#delayMs);
+    if (!due) this.#timer.schedule(this.#onTimer, this.#delayMs());
     return false;
   }
 
   /** The longest wait for an apply. The groups for which the timer last fired count as busy. */
-  get #delayMs(): number {
+  #delayMs(): number {
     const factor = Math.floor(this.#timer.lastBatchSize / GROUPS_PER_DELAY);
     return this.#limits.applyIdleMs * Math.min(Math.max(1, factor), DELAY_FACTOR_MAX);
   }

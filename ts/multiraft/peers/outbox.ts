@@ -45,14 +45,15 @@ interface QueuedAppend {
 
 /** The outgoing messages for one node. */
 interface PeerQueue {
+  readonly node: number;
   messages: OutgoingMessage[];
   /** The records of the appends, which follow the messages in the frame. */
   tail: Uint8Array[];
   tailBytes: number;
   /** The pooled buffers that `tail` refers to. */
   pooled: Uint8Array[];
-  /** The local replicas with appends in `messages`, and the recipient of each. */
-  readonly sources: Map<AppendSource, ReplicaId>;
+  /** The local replica and the recipient of each append in `messages`. */
+  sources: [AppendSource, ReplicaId][];
   /** The local replicas with a disk read in progress, and the appends that wait for each read. */
   readonly awaitingDisk: Map<AppendSource, QueuedAppend[]>;
 }
@@ -70,7 +71,8 @@ export class Outbox {
   readonly #tags: RequestTags;
   /** Keyed by node id. */
   readonly #queues = new Map<number, PeerQueue>();
-  readonly #nodesToFlush = new Set<number>();
+  /** The queues that have received a message since the last flush. */
+  #queuesToFlush: PeerQueue[] = [];
   /** An append-only buffer for records that are read from memory. It is replaced when it is full. */
   #arena: Uint8Array<ArrayBuffer> = new Uint8Array(ARENA_BYTES);
   #arenaUsed = 0;
@@ -99,9 +101,9 @@ export class Outbox {
   /** Passes each peer's frame to the network. Returns whether there was anything to send. */
   flush(): boolean {
     this.#lastRead = null;
-    if (this.#nodesToFlush.size === 0) return false;
-    for (const node of this.#nodesToFlush) this.#send(node, this.#queueFor(node));
-    this.#nodesToFlush.clear();
+    if (this.#queuesToFlush.length === 0) return false;
+    for (const queue of this.#queuesToFlush) this.#send(queue);
+    this.#queuesToFlush = [];
     return true;
   }
 
@@ -112,7 +114,7 @@ export class Outbox {
   #queueFor(node: number): PeerQueue {
     let queue = this.#queues.get(node);
     if (queue === undefined) {
-      queue = { messages: [], tail: [], tailBytes: 0, pooled: [], sources: new Map(), awaitingDisk: new Map() };
+      queue = { node, messages: [], tail: [], tailBytes: 0, pooled: [], sources: [], awaitingDisk: new Map() };
       this.#queues.set(node, queue);
     }
     return queue;
@@ -135,29 +137,29 @@ export class Outbox {
   ): void {
     const recordBytes = bytes?.length ?? 0;
     const headBytes = FRAME_OVERHEAD_BYTES + (queue.messages.length + 1) * RAFT_MESSAGE_BYTES;
-    if (headBytes + queue.tailBytes + recordBytes > LIMITS.peerFrameBytesMax) this.#send(nodeOf(message.to), queue);
+    if (headBytes + queue.tailBytes + recordBytes > LIMITS.peerFrameBytesMax) this.#send(queue);
+    if (queue.messages.length === 0) this.#queuesToFlush.push(queue);
     queue.messages.push({ group, message, recordBytes });
     if (bytes !== null) queue.tail.push(bytes);
     if (pooled !== null) queue.pooled.push(pooled);
     queue.tailBytes += recordBytes;
-    if (source !== undefined) queue.sources.set(source, message.to);
-    this.#nodesToFlush.add(nodeOf(message.to));
+    if (source !== undefined) queue.sources.push([source, message.to]);
   }
 
-  #send(node: number, queue: PeerQueue): void {
+  #send(queue: PeerQueue): void {
     if (queue.messages.length === 0) return;
-    const { pooled } = queue;
+    const { node, pooled } = queue;
     const onWritten = pooled.length === 0 ? undefined : () => this.#returnToPool(pooled);
     const sent = this.#network.send(node, encodeRaftFrame(queue.messages), joinAdjacent(queue.tail), onWritten);
     if (!sent) {
       onWritten?.();
-      for (const [source, to] of queue.sources) source.onSendFailed(to);
+      for (const [source, to] of new Map(queue.sources)) source.onSendFailed(to);
     }
     queue.pooled = [];
     queue.messages = [];
     queue.tail = [];
     queue.tailBytes = 0;
-    queue.sources.clear();
+    queue.sources = [];
   }
 
   /**
