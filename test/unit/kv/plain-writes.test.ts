@@ -8,7 +8,8 @@ import { LocalShards } from '../../../ts/kv/local-shards.js';
 import { Router } from '../../../ts/kv/routing/router.js';
 import { Replica } from '../../../ts/multiraft/replica.js';
 import { COMMAND, encodeSingleCommand } from '../../../ts/proto/command-batch.js';
-import { META_GROUP } from '../../../ts/proto/frame.js';
+import { FRAME_HEADER_BYTES, META_GROUP } from '../../../ts/proto/frame.js';
+import { encodeEventsWrite } from '../../../ts/proto/system-frames.js';
 import { errorCodeOrKind, putFrame } from '../../support/simulated/frames.js';
 import { FrameClient, Simulation } from '../../support/simulated/simulation.js';
 
@@ -76,6 +77,21 @@ test('a put on the leader creates no request, but a range deletion does', async 
   assert.equal(requestCount(), 1);
   sim.runUntil(() => client.responses.size === 2, 'both responses');
   assert.deepEqual([...client.responses.values()].map(errorCodeOrKind), ['written', 'written']);
+});
+
+test('a valid command that only nodes may send is not proposed as a plain write', async () => {
+  await using sim = await start();
+  const leader = sim.leader();
+  const { log } = sim.node(leader).storage ?? assert.fail('the leader is not running');
+  const lockId = 'x'.repeat(16);
+  const frames = {
+    txnStep: encodeSingleCommand(META_GROUP, COMMAND.forget, '', lockId),
+    system: Buffer.from(encodeEventsWrite('x'.repeat(24), 'line')),
+  };
+  for (const [kind, frame] of Object.entries(frames)) {
+    assert.equal(log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length).kind, kind);
+    assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, frame)), 'ERAFT_BAD_REQUEST');
+  }
 });
 
 test('the plain writes of one entry time out at their own deadlines, and the others still get their results', async (t) => {
