@@ -105,8 +105,8 @@ export class LeaderWritePipeline {
   // SAFETY: a plain write is proposed without a `PendingRequest`, and its deadline is in no timer.
   // Claim:   it is admitted, times out and fails exactly as a request would.
   // Why:     it is accepted only if `propose` would accept the batch unchanged, and has the same charge. Deadlines
-  //          and disconnections are checked only at ticks, and `convertPlainWrites` runs first. Every outcome other than a
-  //          result goes through `#toRequest`.
+  //          and disconnections are checked only at ticks, and `convertPlainWrites` runs first. Every outcome other
+  //          than a result goes through `#toRequest`.
   // Tested:  test/unit/kv/plain-writes.test.ts
   /**
    * Like `propose`, for a plain write. Returns false and changes nothing if the write is not plain, or would be

@@ -20,8 +20,8 @@ import type { Storage } from './storage.js';
 type BoundEngine = Omit<Engine, 'token'>;
 
 /**
- * Identifies an `Engine` to the addon's static methods, which are cheaper to call. The id is valid only while the engine
- * is reachable, so a function must keep this object, and never only the id.
+ * Identifies an `Engine` to the addon's static methods, which are cheaper to call. The id is valid only while the
+ * engine is reachable, so a function must keep this object, and never only the id.
  */
 interface EngineHandle {
   readonly id: number;

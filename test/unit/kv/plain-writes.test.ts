@@ -55,7 +55,7 @@ async function observe(scenario: Scenario) {
   return { events: client.events, proposalsInFlight, pools };
 }
 
-/** Runs the scenario with plain writes and without, checks that nothing differs, and returns the outcomes of its writes. */
+/** Runs the scenario with plain writes and without, checks that nothing differs, and returns the outcomes. */
 async function outcomesOf(t: TestContext, scenario: Scenario): Promise<string[]> {
   const withPlainWrites = await observe(scenario);
   t.mock.method(LocalShards.prototype, 'tryPlainWrite', () => false);
