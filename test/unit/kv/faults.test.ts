@@ -165,7 +165,7 @@ test('an assertion that fails in a request handler stops the node, and the write
     write.apply(this, request);
     invariant(false, 'a claim of this test');
   }
-  t.mock.method(LocalShards.prototype, 'tryPlainWrite', () => false, { times: 1 });
+  t.mock.method(LocalShards.prototype, 'tryPlainRequest', () => false, { times: 1 });
   t.mock.method(LocalShards.prototype, 'write', writeAndFail, { times: 1 });
   const response = client.call(leader, putFrame([{ key: 'a', value: '1' }]));
   assert.deepEqual(response.kind === 'error' && [response.error.code, response.error.outcome], [

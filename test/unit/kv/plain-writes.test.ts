@@ -58,7 +58,7 @@ async function observe(scenario: Scenario) {
 /** Runs the scenario with plain writes and without, checks that nothing differs, and returns the outcomes. */
 async function outcomesOf(t: TestContext, scenario: Scenario): Promise<string[]> {
   const withPlainWrites = await observe(scenario);
-  t.mock.method(LocalShards.prototype, 'tryPlainWrite', () => false);
+  t.mock.method(LocalShards.prototype, 'tryPlainRequest', () => false);
   assert.deepEqual(withPlainWrites, await observe(scenario));
   assert.equal(withPlainWrites.proposalsInFlight, 0);
   return withPlainWrites.events.map(({ outcome }) => outcome);

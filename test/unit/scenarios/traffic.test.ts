@@ -8,7 +8,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { COMMAND_HEADER_BYTES, EMPTY_BATCH_BYTES } from '../../../ts/proto/command-batch.js';
 import { FRAME_HEADER_BYTES } from '../../../ts/proto/frame.js';
-import { encodeRaftFrame, RAFT_MESSAGE_BYTES } from '../../../ts/proto/peer-frames.js';
+import { encodeRaftFrame, PEER_PREFIX_BYTES, RAFT_MESSAGE_BYTES } from '../../../ts/proto/peer-frames.js';
+import { READ_ROUND_BYTES } from '../../../ts/proto/read-round-frames.js';
 import { RECORD_HEADER_BYTES } from '../../../ts/storage/index.js';
 import { readFrame } from '../../support/simulated/frames.js';
 import { type Proposal, RaftHarness } from '../../support/simulated/raft-harness.js';
@@ -18,6 +19,7 @@ const FOLLOWERS = 2;
 const MESSAGES_PER_ROUND = 2 * FOLLOWERS; // One request to each follower, and its response.
 const HEARTBEAT_MS = 100;
 const FRAME_BYTES = encodeRaftFrame([]).length + RAFT_MESSAGE_BYTES; // A frame with one message.
+const ROUND_FRAME_BYTES = PEER_PREFIX_BYTES + READ_ROUND_BYTES;
 // The overhead of one log entry with one put. 64 bytes allow for the key and padding.
 const ENTRY_OVERHEAD_BYTES = RECORD_HEADER_BYTES + EMPTY_BATCH_BYTES + COMMAND_HEADER_BYTES + FRAME_HEADER_BYTES + 64;
 
@@ -128,12 +130,13 @@ test('Count2B: fifty reads in one turn share one ReadIndex round of at most 4 me
   const requests = Array.from({ length: 50 }, () => client.send(leader, readFrame(['a'])));
   harness.runUntil(() => requests.every((request) => client.responses.get(request)?.kind === 'values'), 'the values');
   const { messages, bytes } = harness.trafficSince(before);
-  assert.ok(messages <= MESSAGES_PER_ROUND + heartbeatMessages(harness.now - start), `${messages} messages`);
-  assert.equal(bytes, messages * FRAME_BYTES);
+  assert.ok(messages <= heartbeatMessages(harness.now - start), `${messages} messages`);
+  const roundBytes = bytes - messages * FRAME_BYTES;
+  assert.ok(roundBytes > 0 && roundBytes <= MESSAGES_PER_ROUND * ROUND_FRAME_BYTES, `${roundBytes} bytes`);
   assert.equal(harness.raft(leader).lastIndex, lastIndex);
 });
 
-test('RPCBytes2B: each 5,000-byte value is sent once per follower, with under 260 bytes of overhead and 152 per message', async () => {
+test('RPCBytes2B: each 5,000-byte value is sent once per follower, with under 260 bytes of overhead and 144 per message', async () => {
   const { harness } = await openIdleCluster(2609);
   await using _ = harness;
   const firstIndex = harness.commitOne(3, { retry: false });
@@ -141,10 +144,10 @@ test('RPCBytes2B: each 5,000-byte value is sent once per follower, with under 26
   for (let i = 0; i < 10; i++) assert.equal(harness.commitOne(3, { retry: false, bytes: 5_000 }), firstIndex + 1 + i);
   const { messages, bytes } = harness.trafficSince(before);
   assert.ok(messages <= 10 * 2 * MESSAGES_PER_ROUND + heartbeatMessages(harness.now - start), `${messages} messages`);
-  // Each copy of an entry adds under 260 bytes to its value, and each message adds 152 bytes.
+  // Each copy of an entry adds under 260 bytes to its value, and each message adds 144 bytes.
   const limit = FOLLOWERS * 10 * (5_000 + ENTRY_OVERHEAD_BYTES) + messages * FRAME_BYTES;
   // The ten values total 50,000 bytes, so the limit is too low for a third copy of them.
   assert.ok(bytes <= limit && limit < 3 * 50_000, `${bytes} bytes, at most ${limit}`);
-  assert.ok(ENTRY_OVERHEAD_BYTES < 260 && FRAME_BYTES === 152);
+  assert.ok(ENTRY_OVERHEAD_BYTES < 260 && FRAME_BYTES === 144);
   harness.verify();
 });
