@@ -557,7 +557,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     };
   }
 
-  get #hasRoleChanged(): boolean {
+  #hasRoleChanged(): boolean {
     const { role, term, leader } = this.#raft;
     const previous = this.#lastRoleState;
     return previous.role !== role || previous.term !== term || previous.leader !== leader;
@@ -565,7 +565,7 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   /** Returns whether the role, term or leader has changed since the last call. Logs a change of role or leader. */
   detectRoleChange(): boolean {
-    if (!this.#hasRoleChanged) return false;
+    if (!this.#hasRoleChanged()) return false;
     const { role, term, leader } = this.#raft;
     const previous = this.#lastRoleState;
     if (previous.role !== role || previous.leader !== leader) {
@@ -590,7 +590,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   proposeBatch(batch: Uint8Array, budgets: CostBudgets, commandCount: number, rangeCount?: number): void {
     this.#proposals.add(batch, budgets, commandCount, rangeCount);
     // Delayed commands need no turn of their own: the event that ends the delay causes one.
-    if (this.#shouldDelayProposals) this.#options.scheduler.enqueue(this);
+    if (this.#shouldDelayProposals()) this.#options.scheduler.enqueue(this);
     else this.scheduleData();
   }
 
@@ -698,7 +698,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   setVotingEnabled(enabled: boolean, minTerm = 0): void {
-    this.#raft.setVotingEnabled(enabled && !this.#hasConflict, minTerm);
+    this.#raft.setVotingEnabled(enabled && !this.#hasConflict(), minTerm);
     this.lease.endIfInvalid();
   }
 
@@ -723,7 +723,7 @@ export class Replica implements ReplicaHandle, AppendSource {
    */
   step(message: Message): void {
     invariant(
-      !this.#hasConflict || (message.type !== 'append' && message.type !== 'snapshot'),
+      !this.#hasConflict() || (message.type !== 'append' && message.type !== 'snapshot'),
       'a replica that the leader contradicts must keep its log and its state: group',
       this.groupId,
     );
@@ -732,7 +732,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     if (message.type !== 'snapshot' || this.snapshots.mayStep(message)) raft.step(message);
     this.#leases.onRaftMessage(message);
     const { scheduler } = this.#options;
-    if (this.needsControlTurn || !isDataMessage(message) || this.#hasRoleChanged) scheduler.scheduleQuietly(this);
+    if (this.needsControlTurn || !isDataMessage(message) || this.#hasRoleChanged()) scheduler.scheduleQuietly(this);
     // An append has records to release, and a commit ends a group commit, even if neither causes a `Ready`.
     else if (message.type === 'append' || raft.commit !== commit || raft.hasReady())
       scheduler.scheduleDataQuietly(this);
@@ -740,7 +740,7 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   /** Replies to a leader's request if Raft allows that now, and returns whether it did. */
   tryEcho(request: ReadRoundMessage): boolean {
-    if (this.#hasConflict || !this.#raft.mayEcho(request)) return false;
+    if (this.#hasConflict() || !this.#raft.mayEcho(request)) return false;
     const { from, to, term, session, commit, round } = request;
     const reply = { type: 'readRoundReply', from: to, to: from, term, session, commit, round } as const;
     this.#options.readRoundOutbox.add(this.groupId, reply);
@@ -771,7 +771,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     // While the WAL's queue is full, drop any message that carries records.
     if (this.#blockedReady !== null && incoming.end > incoming.start) return null;
     if (this.#isFallingBehind && incoming.end > incoming.start) return null;
-    if (this.#hasConflict || this.#isBacklogFull(incoming) || this.#stopIfContradicted(incoming.message)) return null;
+    if (this.#hasConflict() || this.#isBacklogFull(incoming) || this.#stopIfContradicted(incoming.message)) return null;
     const hasPrevEntry = incoming.message.type === 'append' && this.#hasPrevEntry(incoming.message);
     const message = this.#logTail.receive(incoming, tail, hasPrevEntry);
     if (this.#stopIfContradicted(message)) return null;
@@ -838,7 +838,7 @@ export class Replica implements ReplicaHandle, AppendSource {
    * @param isAdmitted - False if this node may not participate in the cluster. The Raft core then does not tick.
    */
   tick(now: number, afterPause: boolean, progress: StorageProgress, isAdmitted: boolean): void {
-    if (this.#hasConflict) return;
+    if (this.#hasConflict()) return;
     this.#isFallingBehind =
       progress.isReserveLow && this.#options.shouldFallBehind(this.groupId, this.#raft, this.#isFallingBehind);
     if (!afterPause) this.#diskHealth.update(now, progress.diskFull || this.#isFallingBehind);
@@ -868,7 +868,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     if (this.#blockedReady !== null) return false;
     // A new leader's no-op entry must precede the commands. `processReady` creates its record.
     if (this.#raft.role === 'leader' && this.#proposer.noopEntry.term !== this.#raft.term) this.processReady();
-    if (this.#shouldDelayProposals) return false;
+    if (this.#shouldDelayProposals()) return false;
     if (this.#raft.role !== 'leader' || this.#raft.transferee !== 0) this.#pacer.setBacklog(0);
     if (this.hasProposals) this.#pacer.propose(this.#proposeCommands);
     return true;
@@ -890,7 +890,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   // Assumes: a single sequential client gets its response only after its entry commits, so its next command is not
   //          delayed.
   // Tested:  test/unit/multiraft/group-commit.test.ts
-  get #shouldDelayProposals(): boolean {
+  #shouldDelayProposals(): boolean {
     const { role, transferee } = this.#raft;
     // A leadership transfer completes only when the transferee has every entry, so do not delay commands during one.
     if (role !== 'leader' || transferee !== 0) return false;
@@ -1054,7 +1054,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     const { role, leader, transferee, conf } = this.#raft;
     const { applied } = this.#applier;
     const hasStableLeader = role === 'follower' ? leader !== 0 : this.isEstablishedLeader && transferee === 0;
-    if (!hasStableLeader || this.#hasRoleChanged) return true;
+    if (!hasStableLeader || this.#hasRoleChanged()) return true;
     if (!this.changes.isEmpty || conf.isJoint || this.#confEntries.hasPending || applied < this.confIndex) return true;
     if (!this.#splits.isComplete(applied) || this.#snapshots?.isBusy === true) return true;
     return !this.damage.isIntact || this.isDiverged || this.#wasQuarantined || this.isDiskUnhealthy;
@@ -1121,7 +1121,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     return this.#options.logUsage.bytes > 2 * this.#options.logUsage.limitBytes;
   }
 
-  get #hasConflict(): boolean {
+  #hasConflict(): boolean {
     return this.damage.state.kind === 'conflict';
   }
 
@@ -1136,7 +1136,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.checkLeaderEntry(m.from, m.term, m.index, m.logTerm);
     if (m.type === 'append' && m.index < this.commitIndex)
       for (const { index, term } of m.entries) this.checkLeaderEntry(m.from, m.term, index, term);
-    return this.#hasConflict;
+    return this.#hasConflict();
   }
 
   // SAFETY: a leader lacks committed entries, because a disk has lost synced writes. Raft assumes that none does.
@@ -1146,7 +1146,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   // Tested:  test/sim/scenarios/store-damage.test.ts
   /** Stops this replica if the entry (`index`, `term`) in the log of `leader` contradicts a committed one. */
   checkLeaderEntry(leader: ReplicaId, leaderTerm: number, index: number, term: number): void {
-    if (this.#hasConflict || !this.#raft.hasLostCommitted(leader, leaderTerm, index, term)) return;
+    if (this.#hasConflict() || !this.#raft.hasLostCommitted(leader, leaderTerm, index, term)) return;
     const { groupId: group, commitIndex } = this;
     const description = `entry ${index} has term ${term} on node ${nodeOf(leader)}, but node ${this.#nodeId} has committed other entries, up to entry ${commitIndex} of term ${this.termAt(commitIndex)}`;
     this.#options.storage.damage.recordConflict(group, description);

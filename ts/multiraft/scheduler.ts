@@ -253,7 +253,7 @@ export class Scheduler implements ReplicaScheduler {
   }
 
   /** True if any replica of this turn waits for the disk or for a quorum. */
-  get #awaitsDiskOrQuorum(): boolean {
+  #awaitsDiskOrQuorum(): boolean {
     for (const replica of this.scheduled) if (replica.awaitsDiskOrQuorum) return true;
     return false;
   }
@@ -264,7 +264,7 @@ export class Scheduler implements ReplicaScheduler {
   endTurn(kind: TurnKind, hasSentReadRound: boolean): void {
     // Spin briefly instead of sleeping. The next event is a response from the disk or a peer, or else a new request.
     if (!this.#isTurnRequested)
-      this.#busyPoller?.beginWait(hasSentReadRound || this.#awaitsDiskOrQuorum ? 'response' : 'request');
+      this.#busyPoller?.beginWait(hasSentReadRound || this.#awaitsDiskOrQuorum() ? 'response' : 'request');
     for (const replica of this.scheduled) {
       replica.endTurn();
       if (replica.awaitsStorage || replica.isBlocked) this.#awaitingStorage.add(replica);

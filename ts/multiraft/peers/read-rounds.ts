@@ -123,7 +123,7 @@ export class ReplicaReadRounds {
   onTimer(): void {
     const { raft, clock, timer, scheduleReplica } = this.#options;
     if (this.#timed === undefined || !raft.asksOnlyQuorum) return;
-    const deadline = this.#timed.sentAt + this.#waitMs;
+    const deadline = this.#timed.sentAt + this.#waitMs();
     if (clock.now() < deadline) timer.watch(this, deadline);
     else {
       raft.askAllVoters();
@@ -131,7 +131,7 @@ export class ReplicaReadRounds {
     }
   }
 
-  get #waitMs(): number {
+  #waitMs(): number {
     return Math.max(WAIT_MS_MIN, WAIT_ROUND_TRIPS * this.#roundTripMs);
   }
 
@@ -141,7 +141,7 @@ export class ReplicaReadRounds {
     if (message.round === this.#latest?.round) return;
     this.#latest = { round: message.round, sentAt: clock.now() };
     this.#timed ??= this.#latest;
-    if (raft.asksOnlyQuorum) timer.watch(this, this.#timed.sentAt + this.#waitMs);
+    if (raft.asksOnlyQuorum) timer.watch(this, this.#timed.sentAt + this.#waitMs());
   };
 
   #reportResults(): void {
@@ -164,7 +164,7 @@ export class ReplicaReadRounds {
     const { oldestOpenReadRound } = raft;
     const timed = this.#timed;
     if (timed === undefined || (oldestOpenReadRound !== undefined && oldestOpenReadRound <= timed.round)) return;
-    this.#roundTripMs += SAMPLE_WEIGHT * (Math.min(clock.now() - timed.sentAt, this.#waitMs) - this.#roundTripMs);
+    this.#roundTripMs += SAMPLE_WEIGHT * (Math.min(clock.now() - timed.sentAt, this.#waitMs()) - this.#roundTripMs);
     if (oldestOpenReadRound === undefined) this.#latest = undefined;
     this.#timed = this.#latest;
   }
