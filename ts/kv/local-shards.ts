@@ -70,7 +70,13 @@ export class LocalShards {
    * Takes a plain read or a plain write, and returns whether it did. The first two steps of `write`, and all routing in
    * `read`, have nothing to do for those.
    */
-  tryPlainRequest(frame: Uint8Array, header: FrameHeader, from: Requester, deadline: number, mustNotForward: boolean): boolean {
+  tryPlainRequest(
+    frame: Uint8Array,
+    header: FrameHeader,
+    from: Requester,
+    deadline: number,
+    mustNotForward: boolean,
+  ): boolean {
     const { group, kind } = header;
     const shard = this.#deps.shards.get(group);
     if (shard === undefined || !this.#deps.dispatcher.servesAtOnce(shard.replica)) return false;
@@ -252,14 +258,28 @@ export class LocalShards {
   }
 }
 
-function tryPlainRead({ replica, reads }: LocalShard, frame: Uint8Array, requester: Requester, deadline: number, mustNotForward: boolean): boolean {
+function tryPlainRead(
+  { replica, reads }: LocalShard,
+  frame: Uint8Array,
+  requester: Requester,
+  deadline: number,
+  mustNotForward: boolean,
+): boolean {
   const summary = replica.isEstablishedLeader ? summaryIfPlain(frame) : undefined;
   if (summary === undefined) return false;
   // Under a lease, most reads need no round.
   replica.lease.request();
   if (replica.lease.isHeld) return false;
   const [group, fairShare] = [replica.groupId, requester.caller?.fairShare];
-  return reads.tryAddPlainRead({ frame: copyFrame(frame), summary, requester, group, fairShare, deadline, mustNotForward });
+  return reads.tryAddPlainRead({
+    frame: copyFrame(frame),
+    summary,
+    requester,
+    group,
+    fairShare,
+    deadline,
+    mustNotForward,
+  });
 }
 
 function isStaleRead(frame: Uint8Array): boolean {

@@ -28,7 +28,13 @@ import type { LeaderTracker } from './leader-tracker.js';
 export type FrameHandler = (frame: Uint8Array, pending: PendingRequest) => void;
 
 /** Takes a read or write that needs no `PendingRequest`, and returns true. Otherwise, or if it throws, it takes nothing. */
-export type PlainRequestHandler = (frame: Uint8Array, header: FrameHeader, from: Requester, deadline: number, mustNotForward: boolean) => boolean;
+export type PlainRequestHandler = (
+  frame: Uint8Array,
+  header: FrameHeader,
+  from: Requester,
+  deadline: number,
+  mustNotForward: boolean,
+) => boolean;
 
 /** The frame kinds that concern the whole cluster, whatever group their header names. */
 const CLUSTER_FRAME_KINDS: ReadonlySet<number> = new Set([
@@ -106,7 +112,13 @@ export class Router implements Rejector {
   }
 
   /** Returns false if the frame must be accepted as a request. */
-  #tryPlainRequest(frame: Uint8Array, header: FrameHeader, from: Requester, deadlineMs: number | undefined, mustNotForward: boolean): boolean {
+  #tryPlainRequest(
+    frame: Uint8Array,
+    header: FrameHeader,
+    from: Requester,
+    deadlineMs: number | undefined,
+    mustNotForward: boolean,
+  ): boolean {
     if ((header.kind !== FRAME.write && header.kind !== FRAME.read) || this.isClosed) return false;
     if (this.#deps.cluster.shardMap.hasSplit(header.group, readNeighbor(frame))) return false;
     try {
