@@ -6,7 +6,7 @@ import type { Logger } from '../../base/logger.js';
 import { FIRST_SHARD, type ShardMapCache } from '../../placement/shard-map-cache.js';
 import type { ControlMessage, CopyConfirmation } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
-import { decodeGroupConf, encodeGroupConf, type GroupConf, isRemoved } from '../../proto/group-conf.js';
+import { confStateOf, decodeGroupConf, encodeGroupConf, type GroupConf, isRemoved } from '../../proto/group-conf.js';
 import { makeReplicaId, nodeOf, ordinalOf } from '../../proto/replica-ids.js';
 import type { ReplicaFault } from '../../proto/status.js';
 import type { Message, ReplicaId } from '../../raft/messages.js';
@@ -298,8 +298,8 @@ export class ReplicaLifecycle {
   //          promotion before that process started is therefore in this leader's log, or can never commit.
   // Tested:  test/sim/scenarios/last-intact-replica.test.ts
   #onReplicaMissing(node: number, shard: TrackedReplica): void {
-    const { localReplica, members, missingLearners } = shard;
-    if (localReplica.latestConf.isVoter(replicaOnNode(members.conf, node))) this.#requestCreation(node, shard);
+    const { localReplica, missingLearners } = shard;
+    if (hasVoterOn(localReplica, node)) this.#requestCreation(node, shard);
     else if (!missingLearners.has(node)) {
       const token = Symbol();
       missingLearners.set(node, token);
@@ -324,7 +324,7 @@ export class ReplicaLifecycle {
     const { groupId: group } = localReplica;
     const replicaId = replicaOnNode(conf, node);
     const range = this.#options.storage.stateMachine.keyRange(group);
-    const isVoter = localReplica.latestConf.isVoter(replicaId);
+    const isVoter = hasVoterOn(localReplica, node);
     const mayAsk = localReplica.role === 'leader' || (isVoter && localReplica.leader === 0);
     if (!mayAsk || replicaId === 0 || range === null) return;
     // A replica that is not a voter is a learner, and will start with an empty log. Reset the leader's progress for it.
@@ -554,4 +554,11 @@ export class ReplicaLifecycle {
     for (const [group, { start }] of this.#shards) yield [group, start];
     for (const group of [...this.#retainedReplicas.groups, ...this.#deleting]) yield [group, NO_KEY];
   }
+}
+
+/** A voter that is being promoted or removed counts, because it may vote under either configuration. */
+function hasVoterOn({ conf, latestConf }: Replica, node: number): boolean {
+  const replicaId = replicaOnNode(conf, node);
+  const { voters, outgoing } = confStateOf(conf);
+  return latestConf.isVoter(replicaId) || voters.includes(replicaId) || outgoing.includes(replicaId);
 }
