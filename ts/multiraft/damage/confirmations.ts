@@ -62,15 +62,15 @@ export class Confirmations {
   }
 
   /** Asks `nodes` for a group, and the members of the shards that have since been split off it. This node responds at once. */
-  request(group: number, nodes: readonly number[]): void {
-    this.#send(group, nodes);
+  request(group: number, nodes: readonly number[], purpose = this.purpose): void {
+    this.#send(group, nodes, purpose);
     const splitOff = new Set(this.#of(group).flatMap((confirmation) => this.#splitOff(confirmation) ?? []));
-    for (const shard of splitOff) this.#send(shard.group, this.#options.shardMap.nodesOf(shard.group));
+    for (const shard of splitOff) this.#send(shard.group, this.#options.shardMap.nodesOf(shard.group), purpose);
   }
 
-  #send(group: number, nodes: readonly number[]): void {
+  #send(group: number, nodes: readonly number[], purpose: CopyRequest['purpose']): void {
     const { nodeId, controlMessages, confirmLocalCopy } = this.#options;
-    const request = { type: 'copyRequest', group, id: this.id, purpose: this.purpose } as const;
+    const request = { type: 'copyRequest', group, id: this.id, purpose } as const;
     for (const node of new Set(nodes)) if (node !== nodeId) controlMessages.send(node, request);
     const local = nodes.includes(nodeId) ? confirmLocalCopy(request) : undefined;
     if (local !== undefined) this.add(local);

@@ -48,15 +48,16 @@ export class RemovalGuard {
     const leaving = [...raft.conf.allVoters, ...raft.conf.learners].filter((member) => !remaining.includes(member));
     if (leaving.length === 0) return true;
     invariant(raft.termAt(raft.commit) === raft.term, 'a leader removes a member only after a commit in its term');
-    const step = this.#currentStep(raft.commit, leavesOneOldVoter(raft.conf, next) ? 'lastCopy' : 'removal');
+    const isLastCopy = leavesOneOldVoter(raft.conf, next);
+    const step = this.#currentStep(raft.commit, isLastCopy ? 'lastCopy' : 'removal');
     const mayRequest = step.confirmations.startRound();
-    const isGroupKept = this.#keepsGroup(step, raft.id, remaining, mayRequest);
+    const isGroupKept = this.#keepsGroup(step, raft.id, isLastCopy ? next.voters : remaining, mayRequest);
     // A joint configuration of the meta group blocks all its other changes, so leaving it does not wait for a shard.
     const removesNodes = this.#options.groupId === META_GROUP && !raft.conf.isJoint;
     return (!removesNodes || this.#keepsShards(step, leaving, mayRequest)) && isGroupKept;
   }
 
-  #keepsGroup({ confirmations, index }: Step, leader: ReplicaId, remaining: ReplicaId[], mayRequest: boolean): boolean {
+  #keepsGroup({ confirmations, index }: Step, leader: ReplicaId, remaining: readonly ReplicaId[], mayRequest: boolean): boolean {
     const { groupId, isUsableSource } = this.#options;
     const sources = remaining.filter(isUsableSource);
     // The leader's own log has all entries that it has not applied.
@@ -84,7 +85,9 @@ export class RemovalGuard {
       const isElsewhere = ![...nodes, ...learners].some((node) => leavingNodes.includes(node));
       return !isElsewhere || 2 * confirmations.ofShard(shard).filter(agrees).length <= nodes.length;
     };
-    if (mayRequest) for (const { group } of shardMap.shards) confirmations.request(group, shardMap.nodesOf(group));
+    // No shard loses a replica in this step, so none is scrubbed for it.
+    if (mayRequest)
+      for (const { group } of shardMap.shards) confirmations.request(group, shardMap.nodesOf(group), 'removal');
     step.awaitedShard = shardMap.shards.find(isAwaited)?.group;
     return shardMap.isComplete && step.awaitedShard === undefined;
   }
