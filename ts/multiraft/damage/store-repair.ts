@@ -366,19 +366,23 @@ export class StoreRepair {
  * Returns the leader's response to `node`, or undefined if the replica does not lead or has to commit an entry first.
  *
  * A damaged store takes no snapshot, so a leader whose quorum needs one commits nothing before a discard. It then responds
- * to every node, because two nodes may each need a snapshot in one group, and a response in the other's.
+ * to every other node, because two nodes may each need a snapshot in one group, and a response in the other's. Its own
+ * store must stay, as the source of that snapshot.
  *
  * An earlier leader's end of a joint configuration might still commit, so the outgoing voters are left out, unless the node
- * cannot have confirmed that step. Any other removed replica would be retained.
+ * cannot have confirmed that step, or the step cannot have begun. Any other removed replica would be retained.
  */
 function discardSourcesOf(replica: Replica, id: number, node: number): DiscardSources | undefined {
   const { groupId: group, term, termStartIndex, commitIndex, latestConf, conf } = replica;
   if (termStartIndex === undefined) return undefined;
   const isEstablished = commitIndex >= termStartIndex;
-  if (!isEstablished && !latestConf.allVoters.some((voter) => replica.needsSnapshot(voter))) return undefined;
-  // A node that needs a snapshot lacks a compacted entry, and so any configuration after the committed one.
-  const lacksJointConf = !isJoint(conf) && replica.needsSnapshot(replicaOnNode(conf, node));
-  const voters = isEstablished || lacksJointConf ? latestConf.allVoters : latestConf.voters;
+  const needsSnapshot = (member: number): boolean => replica.needsSnapshot(member);
+  if (!isEstablished && (node === nodeOf(replica.replicaId) || !latestConf.allVoters.some(needsSnapshot)))
+    return undefined;
+  // A member that needs a snapshot lacks a compacted entry, and so any configuration after the committed one.
+  const mayQuorumHaveConf = latestConf.voteResult((voter) => !needsSnapshot(voter)) === 'won';
+  const mayHaveConfirmedEnd = isJoint(conf) || (mayQuorumHaveConf && !needsSnapshot(replicaOnNode(conf, node)));
+  const voters = isEstablished || !mayHaveConfirmedEnd ? latestConf.allVoters : latestConf.voters;
   const members = [...new Set([...voters, ...latestConf.learners])];
   return {
     type: 'discardSources',
