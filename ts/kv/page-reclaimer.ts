@@ -87,7 +87,7 @@ export class PageReclaimer {
     });
     try {
       stateMachine.findUnreferencedPages(replica.groupId, tag, cursor);
-      turns.requestTurn();
+      turns.requestControlTurn();
     } catch (error) {
       tags.release(tag);
       if (!EraftError.is(error)) throw error;

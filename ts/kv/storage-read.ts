@@ -21,7 +21,7 @@ export function readFromStorage(deps: StorageReadDeps, subject: string, start: (
     });
     try {
       start(tag);
-      turns.requestTurn();
+      turns.requestControlTurn();
     } catch (error) {
       tags.release(tag);
       throw error;

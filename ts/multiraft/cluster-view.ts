@@ -235,7 +235,7 @@ export interface NodeCommands {
 /** Lets the service ask for work that belongs to no single replica. */
 export interface TurnRequests {
   /** Requests a control turn. */
-  requestTurn(): void;
+  requestControlTurn(): void;
   requestDataTurn(): void;
   /** Sends the queued peer messages at the end of this turn. */
   requestNetworkFlush(): void;

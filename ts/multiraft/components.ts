@@ -163,7 +163,7 @@ function replicaFactory(
     isParticipating: () => admission().isParticipating,
     send: (node, message) => {
       controlMessages.send(node, message);
-      scheduler.requestTurn();
+      scheduler.requestControlTurn();
     },
   };
   const options: ReplicaOptions = {

@@ -18,8 +18,8 @@ const FORGET_INTERVAL_MS = 5_000;
 /**
  * The main loop of a node: the order of the steps in a turn, which `Scheduler` starts, and in a tick.
  *
- * A data turn proposes, handles each `Ready`, flushes, executes and responds. Everything else belongs in the control turn,
- * which only ticks and control events cause, so that a request does not pay for it.
+ * A data turn proposes, handles each `Ready`, flushes, executes and responds. Everything else belongs in the control
+ * turn, so that a request does not pay for it. docs/internals/multi-raft.md lists the events that cause one.
  */
 export class EventLoop {
   readonly #components: Components;
@@ -59,7 +59,7 @@ export class EventLoop {
     }
   }
 
-  /** Repeats its steps while they create more work. */
+  /** Repeats the steps after the proposals while they create more work. */
   #dataTurn(): void {
     const { scheduler } = this.#components;
     const { scheduled } = scheduler;
@@ -73,7 +73,7 @@ export class EventLoop {
     scheduler.endTurn('data', this.#hasSentReadRound);
   }
 
-  /** Has the steps of a data turn, in the same order. */
+  /** Runs the steps of a data turn in the same order, with the control steps in between. */
   #controlTurn(): void {
     const { scheduler, admission } = this.#components;
     const { scheduled } = scheduler;
@@ -101,12 +101,12 @@ export class EventLoop {
   // Why:     the service runs the same step as in a turn. Every change that this step depends on is made in a turn, or
   //          requests one. In the latter case the reads are left to that turn.
   // Tested:  test/unit/kv/read-rounds.test.ts
-  /** Called after a frame with read rounds. Sends its replies, and serves the reads that it has confirmed. */
-  afterReadRounds(hasReplies: boolean): void {
+  /** Called after a frame with read rounds. Sends the echoes that it asked for, and serves what its echoes confirm. */
+  afterReadRounds(hasEchoes: boolean): void {
     const { scheduler, readRoundOutbox, network, fail } = this.#components;
     try {
       if (readRoundOutbox.flush()) network.flush();
-      if (hasReplies && !scheduler.isTurnRequested && this.#service.serveReads()) scheduler.requestDataTurn();
+      if (hasEchoes && !scheduler.isTurnRequested && this.#service.serveReads()) scheduler.requestDataTurn();
       scheduler.onHandledWithoutTurn();
     } catch (error) {
       fail(error);
@@ -145,7 +145,7 @@ export class EventLoop {
     if (admission.advanceRepair(canFinishRepair)) scheduler.schedule(metaReplica);
     for (const replica of scheduled) if (replica.detectRoleChange()) this.#service.onRoleChange(replica);
     // If the shard map has changed, run another turn, because a request may be waiting for the change.
-    if (descriptorBroadcast.broadcastChanges(scheduled)) scheduler.requestTurn();
+    if (descriptorBroadcast.broadcastChanges(scheduled)) scheduler.requestControlTurn();
   }
 
   /** Decides whose next turn must be a control turn too. */
@@ -224,7 +224,7 @@ export class EventLoop {
     } catch (error) {
       fail(error);
     }
-    scheduler.requestTurn();
+    scheduler.requestControlTurn();
   }
 
   /** Runs periodically, because a replica that lags may still address a peer after its removal. */

@@ -48,7 +48,7 @@ export type { PeerInfo } from './peers/peer-table.js';
 /** Starts and stops the components of the multi-Raft layer, and connects them to the service. */
 export class MultiRaft implements TurnRequests, NodeCommands {
   readonly cluster: ClusterView;
-  readonly requestTurn: () => void;
+  readonly requestControlTurn: () => void;
   readonly requestDataTurn: () => void;
   readonly requestNetworkFlush: () => void;
   readonly nodeId: number;
@@ -76,7 +76,7 @@ export class MultiRaft implements TurnRequests, NodeCommands {
     this.#components = components;
     this.#scheduler = components.scheduler;
     this.cluster = new ClusterView(components, this.#runState);
-    this.requestTurn = this.#scheduler.requestTurn;
+    this.requestControlTurn = this.#scheduler.requestControlTurn;
     this.requestDataTurn = this.#scheduler.requestDataTurn;
     this.requestNetworkFlush = this.#scheduler.requestNetworkFlush;
     this.nodeId = options.nodeId;
@@ -169,14 +169,14 @@ export class MultiRaft implements TurnRequests, NodeCommands {
     const leader = this.shardMap.find(command.group)?.leader;
     if (leader === this.nodeId) this.#components.placementCommands.handle(command);
     else if (leader !== undefined) this.#components.controlMessages.send(leader, command);
-    this.requestTurn();
+    this.requestControlTurn();
   }
 
   sendLoadReport(report: LoadReport): void {
     const { leader } = this.metaReplica;
     if (leader === this.nodeId) this.#service?.onLoadReport(leader, report);
     else if (leader !== 0) this.#components.controlMessages.send(leader, report);
-    this.requestTurn();
+    this.requestControlTurn();
   }
 
   /** Called when the storage engine's threads have completed something. */

@@ -16,7 +16,7 @@ import type { RaftConfiguration } from '../raft/configuration.js';
 import type { Append, Health, Message, ReadRoundMessage, ReplicaId } from '../raft/messages.js';
 import type { ProgressStatus } from '../raft/progress.js';
 import { RaftNode } from '../raft/raft-node.js';
-import type { ReadResult } from '../raft/read-only.js';
+import type { ReadIndexResult } from '../raft/read-only.js';
 import type { Ready, Role } from '../raft/ready.js';
 import type { GroupRecovery, Storage, StorageProgress } from '../storage/index.js';
 import type { CoalescingTimer } from './coalescing-timer.js';
@@ -973,7 +973,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     return true;
   }
 
-  #onReadResult({ context, index }: ReadResult): void {
+  #onReadResult({ context, index }: ReadIndexResult): void {
     if (index === undefined) this.#listener?.onReadAborted(context);
     else this.#listener?.onReadIndex(context, index);
   }

@@ -14,8 +14,8 @@ const COMPACTION_CHECKS_PER_TICK = 16;
 export type TurnKind = 'data' | 'control';
 
 /**
- * Holds all replicas of a node, and decides which of them run in a turn, and the kind of that turn. Only the methods with
- * `Data` in their names request a data turn, so code that is not on a request's path gets a control turn by default.
+ * Holds all replicas of a node, and decides which of them run in a turn, and the kind of that turn. A data turn is
+ * requested only by the methods with `Data` in their names, by a network flush and by the storage engine's signal.
  *
  * It also implements *group commit* across Raft groups. All groups share one WAL, and the entries that are proposed in
  * one turn form one group commit. An entry proposed right afterwards would only queue behind it, and would cost each
@@ -86,7 +86,7 @@ export class Scheduler implements ReplicaScheduler {
   }
 
   /** Makes the next turn a control turn, and requests it. */
-  readonly requestTurn = (): void => {
+  readonly requestControlTurn = (): void => {
     this.#isControlTurnRequested = true;
     this.requestDataTurn();
   };
@@ -189,7 +189,7 @@ export class Scheduler implements ReplicaScheduler {
   scheduleQuietly(replica: Replica): void {
     replica.needsControlTurn = true;
     this.scheduled.add(replica);
-    this.requestTurn();
+    this.requestControlTurn();
   }
 
   /** Like `scheduleQuietly`, for a data turn. */
@@ -272,7 +272,7 @@ export class Scheduler implements ReplicaScheduler {
       if (replica.hasProposals) this.#awaitingGroupCommit.add(replica);
       if (kind === 'control' || this.#quiescence.quiescentCount > 0) this.#quiescence.afterTurn(replica);
       // Control work that has come up during a data turn gets its turn at once.
-      if (kind === 'data' && replica.needsControlTurn) this.requestTurn();
+      if (kind === 'data' && replica.needsControlTurn) this.requestControlTurn();
       else this.scheduled.delete(replica);
     }
   }

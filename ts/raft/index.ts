@@ -46,5 +46,5 @@ export type {
 export { type ConfState, HEALTH } from './messages.js';
 export type { ProgressState, ProgressStatus } from './progress.js';
 export { RaftNode } from './raft-node.js';
-export { heartbeatOf, type ReadResult } from './read-only.js';
+export { heartbeatOf, type ReadIndexResult } from './read-only.js';
 export type { PersistMarker, ProposeResult, Ready, Role, SnapshotPosition } from './ready.js';

@@ -16,7 +16,7 @@ import {
 } from './messages.js';
 import { type Progress, type ProgressStatus, ProgressTracker } from './progress.js';
 import type { RaftLog } from './raft-log.js';
-import { type ReadResult, ReadRounds } from './read-only.js';
+import { type ReadIndexResult, ReadRounds } from './read-only.js';
 import type { ProposeResult, SnapshotPosition } from './ready.js';
 import { LeadershipTransfer } from './transfer.js';
 
@@ -58,7 +58,7 @@ export class LeaderState {
     log: RaftLog,
     term: number,
     compactionLimit: number,
-    onReadResult: (result: ReadResult) => void,
+    onReadResult: (result: ReadIndexResult) => void,
   ) {
     invariant(
       log.lastTerm < term,
@@ -262,7 +262,7 @@ export class LeaderState {
 
   /** Whether an entry or a read is waiting for a quorum. */
   get awaitsQuorum(): boolean {
-    return this.#log.commit < this.#log.last || this.reads.oldestOpenRound !== undefined;
+    return this.#log.commit < this.#log.last || this.reads.oldestUnconfirmedRound !== undefined;
   }
 
   /** Returns a description of how the reply violates the protocol, or undefined if it does not. */

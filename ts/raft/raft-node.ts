@@ -18,7 +18,7 @@ import {
 } from './messages.js';
 import type { ProgressStatus } from './progress.js';
 import { RaftLog } from './raft-log.js';
-import type { ReadResult } from './read-only.js';
+import type { ReadIndexResult } from './read-only.js';
 import type { PersistMarker, ProposeResult, Ready, Role, SnapshotPosition } from './ready.js';
 
 /**
@@ -41,7 +41,7 @@ export class RaftNode {
   readonly #candidateState: CandidateState;
   /** Null unless this replica is the leader. */
   #leaderState: LeaderState | null = null;
-  #readResults: ReadResult[] = [];
+  #readResults: ReadIndexResult[] = [];
   readonly #outbox = new ReadyMessages();
   #applyUpTo: number; // The highest `Ready.applyUpTo` so far.
   /** The no-op entry that was appended on winning an election, until a Ready takes it. */
@@ -439,11 +439,11 @@ export class RaftNode {
   }
 
   /** The oldest round that waits for a quorum. Rounds are numbered from 1 in each term. */
-  get oldestOpenReadRound(): number | undefined {
-    return this.#leaderState?.reads.oldestOpenRound;
+  get oldestUnconfirmedRound(): number | undefined {
+    return this.#leaderState?.reads.oldestUnconfirmedRound;
   }
 
-  /** Whether rounds go only to a quorum. The caller then calls `askAllVoters` if one stays open for too long. */
+  /** Whether rounds go only to a quorum. The caller then calls `askAllVoters` if one stays unconfirmed for too long. */
   get asksOnlyQuorum(): boolean {
     return this.#leaderState?.reads.asksOnlyQuorum ?? false;
   }
@@ -453,7 +453,7 @@ export class RaftNode {
   }
 
   /** Returns the reads that were confirmed, or have failed, since the last call. */
-  takeReadResults(): readonly ReadResult[] {
+  takeReadResults(): readonly ReadIndexResult[] {
     const results = this.#readResults;
     if (results.length === 0) return EMPTY;
     this.#readResults = [];

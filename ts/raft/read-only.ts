@@ -7,7 +7,7 @@ import type { Progress, ProgressTracker } from './progress.js';
 import type { RaftLog } from './raft-log.js';
 
 /** The outcome of a read. `context` is the argument of `RaftNode.readIndex`. */
-export interface ReadResult {
+export interface ReadIndexResult {
   readonly context: number;
   /** The read may be served once this index is applied locally. Undefined if leadership was lost first. */
   readonly index: number | undefined;
@@ -37,18 +37,19 @@ export function heartbeatOf({ from, to, term, session, commit }: ReadRoundMessag
  * The ReadIndex rounds of a leader in one term.
  *
  * A round goes only to the followers that completed the quorum when a round last went to all voters. `askAllVoters` ends
- * that choice. The caller uses it when a round takes too long, and the leader whenever the choice may be outdated.
+ * that choice. The caller uses it when a round takes too long. The leader does so in each heartbeat interval, and when a
+ * follower disconnects or the configuration changes.
  */
 export class ReadRounds {
   readonly #id: ReplicaId;
   readonly #term: number;
   readonly #log: RaftLog;
   readonly #followers: ProgressTracker;
-  readonly #onResult: (result: ReadResult) => void;
+  readonly #onResult: (result: ReadIndexResult) => void;
   /** The contexts of the reads that wait for a round to start. */
   #queued: number[] = [];
   /** The rounds that wait for a quorum, oldest first. */
-  readonly #open: Round[] = [];
+  readonly #unconfirmed: Round[] = [];
   #latestRound = 0;
   /** The followers that get new rounds. After `askAllVoters`, the first round that starts chooses them again. */
   #recipients:
@@ -61,7 +62,7 @@ export class ReadRounds {
     term: number,
     log: RaftLog,
     followers: ProgressTracker,
-    onResult: (result: ReadResult) => void,
+    onResult: (result: ReadIndexResult) => void,
   ) {
     this.#id = id;
     this.#term = term;
@@ -71,11 +72,11 @@ export class ReadRounds {
   }
 
   /** The oldest round that waits for a quorum. */
-  get oldestOpenRound(): number | undefined {
-    return this.#open[0]?.number;
+  get oldestUnconfirmedRound(): number | undefined {
+    return this.#unconfirmed[0]?.number;
   }
 
-  /** Whether some voters may not have been sent the open rounds. */
+  /** Whether some voters may not have been sent the unconfirmed rounds. */
   get asksOnlyQuorum(): boolean {
     return this.#recipients.kind === 'quorum';
   }
@@ -84,7 +85,10 @@ export class ReadRounds {
     this.#queued.push(context);
   }
 
-  /** Starts one round for all queued reads, and sends the latest round to each recipient that lacks it. */
+  /**
+   * Starts one round for all queued reads, if an entry of this term is committed. Sends the latest round to each
+   * recipient that lacks it.
+   */
   sendRequests(send: (m: ReadRoundMessage) => void): void {
     const { commit } = this.#log;
     if (this.#queued.length > 0 && this.#log.termAt(commit) === this.#term) this.#startRound(commit);
@@ -92,7 +96,7 @@ export class ReadRounds {
     this.#mayHaveRequests = false;
     // A sole voter needs no reply, and a new configuration may need fewer than have arrived.
     this.#confirm();
-    if (this.#open.length === 0) return;
+    if (this.#unconfirmed.length === 0) return;
     const [from, term, round] = [this.#id, this.#term, this.#latestRound];
     for (const follower of this.#recipients.kind === 'quorum' ? this.#recipients.followers : this.#otherVoters) {
       if (follower.sentRound >= round) continue;
@@ -103,7 +107,7 @@ export class ReadRounds {
 
   #startRound(index: number): void {
     this.#latestRound += 1;
-    this.#open.push({ number: this.#latestRound, index, contexts: this.#queued });
+    this.#unconfirmed.push({ number: this.#latestRound, index, contexts: this.#queued });
     this.#queued = [];
     this.#mayHaveRequests = true;
   }
@@ -117,7 +121,7 @@ export class ReadRounds {
     this.#confirm();
   }
 
-  /** Makes the open rounds, and the next one, go to all voters. */
+  /** Makes rounds go to all voters, until a new one is confirmed outside a joint configuration. */
   askAllVoters(): void {
     if (this.#recipients.kind === 'quorum') this.#recipients = { kind: 'allVoters', firstRound: this.#latestRound + 1 };
     this.#mayHaveRequests = true;
@@ -131,15 +135,15 @@ export class ReadRounds {
 
   /** Fails all unconfirmed reads. Confirmed ones remain valid, because this replica led when the quorum replied. */
   abortAll(): void {
-    const contexts = [...this.#open.splice(0).flatMap((round) => round.contexts), ...this.#queued.splice(0)];
+    const contexts = [...this.#unconfirmed.splice(0).flatMap((round) => round.contexts), ...this.#queued.splice(0)];
     for (const context of contexts) this.#onResult({ context, index: undefined });
   }
 
   #confirm(): void {
     const conf = this.#log.confs.current;
     const confirmed = conf.quorumValue(this.#ackedRoundOf);
-    for (let round = this.#open[0]; round !== undefined && round.number <= confirmed; round = this.#open[0]) {
-      this.#open.shift();
+    for (let round = this.#unconfirmed[0]; round !== undefined && round.number <= confirmed; round = this.#unconfirmed[0]) {
+      this.#unconfirmed.shift();
       for (const context of round.contexts) this.#onResult({ context, index: round.index });
       // Only a round that went to all voters at once shows which of them are fastest.
       if (this.#recipients.kind === 'allVoters' && round.number >= this.#recipients.firstRound && !conf.isJoint) {

@@ -158,7 +158,7 @@ export const transferLeadership: Fault = (sim) => {
   if (leader?.raft?.transferLeadership() !== true) return null;
   const transferee = leader.raft.transferee;
   // The Raft core was called directly, so wake the node to send the resulting messages.
-  leader.multiRaft?.requestTurn();
+  leader.multiRaft?.requestControlTurn();
   const { prng, options } = sim;
   const delayMs = options.latencyMs * prng.between(0, 6);
   const interference = prng.pick(['nothing', 'nothing', 'crash', 'partition']);

@@ -261,7 +261,7 @@ test('a leader that steps down releases the read snapshots of forwarded scans', 
   followerClient.send(encodeScanRequest({ linearizable: true, ...openScan }));
   sim.node(leader).raft?.transferLeadership();
   // The transfer was started directly on the Raft core, so make the node process the core's output.
-  sim.node(leader).multiRaft?.requestTurn();
+  sim.node(leader).multiRaft?.requestControlTurn();
   sim.runUntil(() => ![0, leader].includes(sim.leader()), 'a new leader');
   await followerClient.waitForResponses();
   followerClient.alive = false;

@@ -80,7 +80,7 @@ test('a former leader forwards requests to the transferee only while it is conne
   sim.kvNode(oldLeader).service.handle(encodeHello(hello), client);
   sim.node(oldLeader).raft?.transferLeadership();
   // Makes the node send the messages that its Raft core has just produced.
-  sim.node(oldLeader).multiRaft?.requestTurn();
+  sim.node(oldLeader).multiRaft?.requestControlTurn();
   sim.run(100);
   const put = (): Buffer => putFrame([{ key: 'k', value: 'v' }], { deadlineMs });
   assert.notEqual(sim.leader(), oldLeader);

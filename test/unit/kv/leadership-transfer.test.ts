@@ -1,5 +1,5 @@
 // Leadership transfer: requests that arrive during a transfer are held briefly, and then served by the new leader.
-// Calling the Raft core (`raft`) directly sends nothing, so the tests then call `requestTurn()`, which makes the node
+// Calling the Raft core (`raft`) directly sends nothing, so the tests then call `requestControlTurn()`, which makes the node
 // process the core's output. `sim.run(ms)` advances virtual time, and `sim.leader()` returns 0 if there is no leader.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -22,7 +22,7 @@ async function startWithoutElectionTimeout(
     'all nodes to become followers',
   );
   sim.node(1).raft?.campaign();
-  sim.node(1).multiRaft?.requestTurn();
+  sim.node(1).multiRaft?.requestControlTurn();
   return { sim, client: new FrameClient(sim), leader: sim.waitForLeader() };
 }
 
@@ -56,7 +56,7 @@ test('during a leadership transfer, requests to any node succeed', async () => {
     await using _ = sim;
     const requestsBefore = sendToAllNodes(sim, client, 3);
     sim.node(leader).raft?.transferLeadership();
-    sim.node(leader).multiRaft?.requestTurn();
+    sim.node(leader).multiRaft?.requestControlTurn();
     const requestsDuring = sendToAllNodes(sim, client, 20);
     sim.run(100);
     assert.notEqual(sim.leader(), leader);
@@ -112,7 +112,7 @@ test('when a leader that is slow to apply transfers leadership, no write fails',
   }
   requests.push(write()); // This write is queued, because too many entries are waiting to be applied.
   sim.node(leader).raft?.transferLeadership();
-  sim.node(leader).multiRaft?.requestTurn();
+  sim.node(leader).multiRaft?.requestControlTurn();
   sim.run(100);
   assert.notEqual(sim.leader(), leader);
   Object.assign(stateMachine, { takeResults, execute, executedIndex });

@@ -45,7 +45,7 @@ function writeUntilCompacted(sim: Simulation, client: FrameClient, leader: numbe
 
 function transferLeadership(sim: Simulation, from: number): void {
   raft(sim, from).transferLeadership();
-  sim.node(from).multiRaft?.requestTurn();
+  sim.node(from).multiRaft?.requestControlTurn();
 }
 
 /** Makes a node start to compact its log. */

@@ -16,7 +16,7 @@ import {
   type RaftConfig,
   type RaftConfiguration,
   RaftNode,
-  type ReadResult,
+  type ReadIndexResult,
   type ReadRoundMessage,
   type Ready,
   type ReplicaId,
@@ -56,7 +56,7 @@ export interface Disk {
 
 export type ReplicaEvent =
   | { readonly kind: 'ready'; readonly id: ReplicaId; readonly ready: Ready; readonly records: readonly TestEntry[] }
-  | { readonly kind: 'read'; readonly id: ReplicaId; readonly result: ReadResult }
+  | { readonly kind: 'read'; readonly id: ReplicaId; readonly result: ReadIndexResult }
   | { readonly kind: 'send'; readonly message: WireMessage };
 
 export const ENTRY_BYTES = 100;

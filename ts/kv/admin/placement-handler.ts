@@ -74,7 +74,7 @@ export class PlacementHandler {
       nodes: () => this.#describeNodes(),
       sendCommand,
       loadReportIntervalMs: deps.loadReportIntervalMs,
-      scheduleTick: () => turns.requestTurn(),
+      scheduleTick: () => turns.requestControlTurn(),
       logger,
     });
   }

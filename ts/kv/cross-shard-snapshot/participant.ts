@@ -278,7 +278,7 @@ export class SnapshotParticipant {
       if (now - snapshot.renewedAt > PIN_TIMEOUT_MS) this.#onTimeout(snapshot);
     for (const [node, seenAt] of this.#coordinatorSeenAt)
       if (now - seenAt > COORDINATOR_ACTIVE_MS) this.#coordinatorSeenAt.delete(node);
-    if (this.#waits.size > 0) this.#deps.turns.requestTurn();
+    if (this.#waits.size > 0) this.#deps.turns.requestControlTurn();
   }
 
   close(error: EraftError): void {
@@ -289,7 +289,7 @@ export class SnapshotParticipant {
 
   async #waitUntil(leadership: Leadership, deadline: number, isSatisfied: () => boolean): Promise<void> {
     if (isSatisfied()) return;
-    this.#deps.turns.requestTurn();
+    this.#deps.turns.requestControlTurn();
     await new Promise<void>((resolve, reject) =>
       this.#waits.add({ leadership, deadline, isSatisfied, resolve, reject }),
     );

@@ -1,6 +1,6 @@
-// A *plain read* is a small, linearizable point read that is only a member of its round. It becomes a `PendingRequest` if it
-// has to wait: for the disk, a lock, an expiry, its client or a slow quorum. The node's own thread (read-queue.ts) and
-// listener threads (ts/server/threads/direct-read-queue.ts) both serve plain reads with this code.
+// A *plain read* is a small, linearizable point read for which no `PendingRequest` is allocated, unless it has to wait:
+// for the disk, a lock, an expiry, its client or a slow quorum. The node's own thread (read-queue.ts) and listener
+// threads (ts/server/threads/direct-read-queue.ts) both serve plain reads with this code.
 
 import type { Clock } from '../../base/clock.js';
 import { KiB, MiB } from '../../base/limits.js';
@@ -83,8 +83,8 @@ export interface PlainReadExecutorDeps<Read> {
 }
 
 export interface ServedReads<Read> {
-  /** The reads that cannot be served from memory now. */
-  readonly missed: Read[];
+  /** The reads that are not in memory, or must wait for something else. */
+  readonly unserved: Read[];
   /** The number of reads that were tried. The others exceeded the budget. */
   readonly triedCount: number;
   readonly spentBytes: number;
@@ -102,6 +102,8 @@ export class PlainReadExecutor<Read extends PlainRead> {
   }
 
   /**
+   * Responds to each read that can be served from memory, within `budgetBytes`.
+   *
    * The engine writes one result for each of the first reads of a call: its length, which is zero for a miss, and its
    * body. It writes nothing if it cannot serve the first. Each response's frame header is written over the end of the
    * previous result, which `reply` has copied by then.
@@ -117,20 +119,20 @@ export class PlainReadExecutor<Read extends PlainRead> {
   ): ServedReads<Read> {
     const { readBatches, onServed, clock } = this.#deps;
     const output = this.#output;
-    const missed: Read[] = [];
+    const unserved: Read[] = [];
     let [next, spentBytes] = [0, 0];
     while (next < reads.length && spentBytes < budgetBytes) {
       const input = this.#packInput(reads, next, logTime);
       const startedAt = clock.now();
       const written = input.length === 0 ? 0 : readBatches(group, input, this.#results, barrier);
       spentBytes += (clock.now() - startedAt) * READ_BYTES_PER_MS;
-      if (written === 0) missed.push(reads[next++] as Read);
+      if (written === 0) unserved.push(reads[next++] as Read);
       for (let offset = OUTPUT_START; offset < OUTPUT_START + written; ) {
         const [read, length] = [reads[next++] as Read, u32At(output, offset)];
         const start = offset + BATCH_HEADER_BYTES;
         const response = output.subarray(start - FRAME_HEADER_BYTES, start + length);
         offset += paddedReadBytes(length);
-        if (length === 0 || mustWait(read, response)) missed.push(read);
+        if (length === 0 || mustWait(read, response)) unserved.push(read);
         else {
           onServed?.(group, read, /* isLeased */ barrier === undefined);
           respond(group, read, response, logTime);
@@ -139,7 +141,7 @@ export class PlainReadExecutor<Read extends PlainRead> {
       // A miss may have read as much as fits before it gave up.
       spentBytes += written === 0 && input.length > 0 ? OUTPUT_BYTES : written;
     }
-    return { missed, triedCount: next, spentBytes };
+    return { unserved, triedCount: next, spentBytes };
   }
 
   /** Encodes some reads from `first` on for the storage engine. Stops before one whose client cannot accept a response. */

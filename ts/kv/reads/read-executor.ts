@@ -114,15 +114,15 @@ export class ReadExecutor {
     // Reads that are left from an earlier turn go first.
     if (round.isInvalid || !isReadable || this.#hasBacklog) return reads;
     const logTime = currentLogTime(replica);
-    const served = this.#plainReads.serve(
+    const result = this.#plainReads.serve(
       replica.groupId,
       reads,
       logTime,
       { index, dueCutoff, logTime },
       this.#turnBytesLeft,
     );
-    this.#turnBytesLeft -= served.spentBytes;
-    return served.triedCount === reads.length ? served.missed : served.missed.concat(reads.slice(served.triedCount));
+    this.#turnBytesLeft -= result.spentBytes;
+    return result.triedCount === reads.length ? result.unserved : result.unserved.concat(reads.slice(result.triedCount));
   }
 
   startTurn(): void {

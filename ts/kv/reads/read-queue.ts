@@ -120,7 +120,7 @@ export class ReadQueue {
     return reads;
   }
 
-  /** Makes requests of a round's plain reads. They stay in that round, which has started after they arrived, or has yet to. */
+  /** Makes requests of plain reads. They keep their round, because its ReadIndex request follows their arrival. */
   #convertToRequests(round: ReadRound, reads = this.#takePlainReads(round)): ReadRound {
     const { toRequest, readPool, expiry } = this.#deps;
     for (const read of reads) {
@@ -279,7 +279,8 @@ export class ReadQueue {
   onReadIndex(readId: number, index: number): void {
     const round = this.#awaitingReadIndex.remove(readId);
     if (round === undefined) return;
-    if (this.#openRound !== null) this.#deps.turns.requestDataTurn(); // the open round may have been held back by `ROUNDS_MAX`
+    // The open round may have been held back by `ROUNDS_MAX`.
+    if (this.#openRound !== null) this.#deps.turns.requestDataTurn();
     this.#confirm(round, index);
   }
 

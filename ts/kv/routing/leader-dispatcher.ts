@@ -90,7 +90,7 @@ export class LeaderDispatcher {
     const queue = this.#queues.get(route) ?? [];
     queue.push({ frame: copySlice(frame, 0, frame.length), pending });
     // Ticks retry and expire the queued requests. An idle node resumes its ticks only after a turn.
-    this.#deps.turns.requestTurn();
+    this.#deps.turns.requestControlTurn();
     this.#queues.set(route, queue);
   }
 

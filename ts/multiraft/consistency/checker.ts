@@ -94,7 +94,7 @@ export class ConsistencyChecker {
     const send = (node: number, message: ReplicaTaskRequest | ReplicaTaskReport): void => {
       if (node === nodeId) this.onControlMessage(node, message);
       else options.controlMessages.send(node, message);
-      scheduler.requestTurn();
+      scheduler.requestControlTurn();
     };
     this.#localTasks = new LocalTasks({ snapshots, tags, clock, logger, scheduler, fail, sendReport: send });
     this.#procedureOptions = {

@@ -121,7 +121,7 @@ export class PeerEvents implements NetworkHandler {
 
   onJoinRequest(frame: Uint8Array, request: JoinConnection): void {
     this.#options.service.onJoinRequest(frame, request);
-    this.#options.scheduler.requestTurn();
+    this.#options.scheduler.requestControlTurn();
   }
 
   onFrame(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void {
@@ -136,7 +136,7 @@ export class PeerEvents implements NetworkHandler {
         scheduler.requestDataTurn(); // an idle node resumes its ticks, which enforce the deadline, only after a turn
         service.onForward(from, kind, head, tail);
       } else {
-        scheduler.requestTurn();
+        scheduler.requestControlTurn();
         if (kind === PEER_FRAME.controlMessages) this.#onControlMessages(from, head);
         else this.#onSnapshotFrame(from, kind, head, tail);
       }
@@ -177,7 +177,7 @@ export class PeerEvents implements NetworkHandler {
     const termError = replica?.checkTerm(message.term) ?? null;
     if (termError !== null) throw malformed(termError);
     if (replica === undefined || !admission.isParticipating || !lifecycle.acceptsSender(replica, message)) {
-      scheduler.requestTurn(); // `lifecycle` may have queued a notice for the sender
+      scheduler.requestControlTurn(); // `lifecycle` may have queued a notice for the sender
       return false;
     }
     try {
@@ -198,20 +198,20 @@ export class PeerEvents implements NetworkHandler {
   /** A request that cannot be echoed at once takes the path of a heartbeat, with all its checks. */
   #onReadRounds(from: number, head: Uint8Array, tail: Uint8Array): void {
     const { admission, loop } = this.#options;
-    let hasReplies = false;
+    let hasEchoes = false;
     for (const { group, message } of decodeReadRounds(head)) {
       const recipient = this.#recipientOf(from, group, message);
       const replica = admission.isParticipating ? recipient : undefined;
       if (message.type === 'readRoundReply') {
         replica?.onReadRoundReply(message);
-        hasReplies = true;
+        hasEchoes = true;
       } else if (replica?.tryEcho(message) !== true) {
         const heartbeat = { group, message: heartbeatOf(message), entries: [], start: 0, end: 0 };
         if (this.#onRaftMessage(from, heartbeat, tail)) replica?.tryEcho(message);
         if (this.localNode.isStopped) return;
       }
     }
-    loop.afterReadRounds(hasReplies);
+    loop.afterReadRounds(hasEchoes);
   }
 
   /** @throws EraftError `ERAFT_BAD_REQUEST` if the message is not from `node`, or not for this node. */

@@ -1,12 +1,13 @@
-// Carries the Raft core's ReadIndex rounds (ts/raft/read-only.ts) between nodes. A follower echoes a request, and the leader
-// serves the confirmed reads, in the handler of the frame. Neither runs a turn for it.
+// Carries the Raft core's ReadIndex rounds (ts/raft/read-only.ts) between nodes. A follower echoes a request, and the
+// leader serves the confirmed reads, in the handler of the frame. Neither runs a turn, unless the follower cannot echo
+// yet or the reads wait for an apply.
 
 import type { Clock, Timer } from '../../base/clock.js';
 import { encodeReadRounds, type GroupReadRound, READ_ROUNDS_PER_FRAME_MAX } from '../../proto/read-round-frames.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReadRoundMessage } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
-import type { ReadResult } from '../../raft/read-only.js';
+import type { ReadIndexResult } from '../../raft/read-only.js';
 import type { Network } from '../../transport/network.js';
 
 /** A round that went only to a quorum goes to the other voters after this many round trips, and at least this long. */
@@ -40,7 +41,7 @@ export class ReadRoundOutbox {
   }
 }
 
-/** One timer for the open rounds of all groups. A round that is confirmed in time does not cancel it. */
+/** One timer for the unconfirmed rounds of all groups. A round that is confirmed in time does not cancel it. */
 export class ReadRoundTimer {
   readonly #clock: Clock;
   readonly #watched = new Set<ReplicaReadRounds>();
@@ -78,7 +79,7 @@ interface ReplicaReadRoundsOptions {
   readonly clock: Clock;
   readonly outbox: ReadRoundOutbox;
   readonly timer: ReadRoundTimer;
-  readonly onResult: (result: ReadResult) => void;
+  readonly onResult: (result: ReadIndexResult) => void;
   /** Requests a turn in which `advance` is called. */
   readonly scheduleReplica: () => void;
 }
@@ -91,7 +92,7 @@ interface SentRound {
 /** Sends one replica's rounds, reports their results, and asks all voters when a quorum is slow to reply. */
 export class ReplicaReadRounds {
   readonly #options: ReplicaReadRoundsOptions;
-  /** The latest open round, and the one whose duration is being measured. Both are undefined if none is open. */
+  /** The latest unconfirmed round, and the one whose duration is being measured. Both are undefined if there is none. */
   #latest: SentRound | undefined;
   #timed: SentRound | undefined;
   #roundTripMs = 0;
@@ -109,7 +110,10 @@ export class ReplicaReadRounds {
     this.#reportResults();
   }
 
-  /** Calls `done` when a round that starts in the next `advance` has ended, or at once if this replica does not lead. */
+  /**
+   * Calls `done` when a new round has ended, or at once if this replica does not lead. The round starts in the next
+   * `advance`, but not before the leader has committed an entry in its term.
+   */
   confirmLeadership(done: (isConfirmed: boolean) => void): void {
     if (this.#options.raft.readIndex(--this.#lastContext)) this.#callbacks.set(this.#lastContext, done);
     else done(false);
@@ -161,11 +165,11 @@ export class ReplicaReadRounds {
   /** A sample counts as at most the present wait, so that one stall does not lengthen many later waits. */
   #updateRoundTrip(): void {
     const { raft, clock } = this.#options;
-    const { oldestOpenReadRound } = raft;
+    const { oldestUnconfirmedRound } = raft;
     const timed = this.#timed;
-    if (timed === undefined || (oldestOpenReadRound !== undefined && oldestOpenReadRound <= timed.round)) return;
+    if (timed === undefined || (oldestUnconfirmedRound !== undefined && oldestUnconfirmedRound <= timed.round)) return;
     this.#roundTripMs += SAMPLE_WEIGHT * (Math.min(clock.now() - timed.sentAt, this.#waitMs()) - this.#roundTripMs);
-    if (oldestOpenReadRound === undefined) this.#latest = undefined;
+    if (oldestUnconfirmedRound === undefined) this.#latest = undefined;
     this.#timed = this.#latest;
   }
 }

@@ -114,11 +114,11 @@ export class DirectReadQueue {
   }
 
   #serve(group: number, reads: PlainRead[], logTime: number, barrier: ReadBarrier | undefined): void {
-    const { missed, triedCount } = this.#executor.serve(group, reads, logTime, barrier, TURN_BYTES);
+    const { unserved, triedCount } = this.#executor.serve(group, reads, logTime, barrier, TURN_BYTES);
     if (triedCount < reads.length)
       this.#deps.clock.endOfTurn(() => this.#serve(group, reads.slice(triedCount), logTime, barrier));
-    if (barrier === undefined && missed.length > 0) this.#awaitBarrier(group, missed);
-    else this.#send(missed);
+    if (barrier === undefined && unserved.length > 0) this.#awaitBarrier(group, unserved);
+    else this.#send(unserved);
   }
 
   #send(reads: readonly PlainRead[], elapsedMs = 0): void {
