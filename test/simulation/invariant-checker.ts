@@ -214,8 +214,8 @@ export class InvariantChecker implements ReplicaObserver {
 }
 
 /**
- * Decodes a peer frame, which consists of a prefix, a header with the messages, and a tail with their log entries. A read
- * round and its reply claim as much as a heartbeat and its reply do, so they are returned as those.
+ * Decodes a peer frame, which consists of a prefix, a header with the messages, and a tail with their log entries. A
+ * read round and its reply claim as much as a heartbeat and its reply do, so they are returned as those.
  */
 export function decodeRaftMessages(frame: Uint8Array): readonly IncomingMessage[] {
   if (frame[12] === PEER_FRAME.readRounds) return decodeReadRounds(frame.subarray(PEER_PREFIX_BYTES)).map(asHeartbeat);

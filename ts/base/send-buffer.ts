@@ -30,7 +30,8 @@ export class SendBuffer {
    * Claim:   the buffer is not overwritten before the kernel has consumed its bytes.
    * Why:     the buffer is reused only if the write completed synchronously, which an empty socket queue shows.
    *          Otherwise the socket keeps it and a new one is allocated. Writes with TLS, to a corked socket or behind
-   *          queued data never complete synchronously, so they get a copy, which is cheaper than a new buffer each time.
+   *          queued data never complete synchronously, so they get a copy, which is cheaper than a new buffer each
+   *          time.
    */
   flush(): void {
     if (this.length === 0) return;

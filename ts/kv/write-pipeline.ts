@@ -41,13 +41,13 @@ interface PlainWrite extends Holder {
 }
 
 /** A write that waits for the result of its batch. */
-export type WaitingWrite = PlainWrite | PendingRequest;
+export type BatchWaiter = PlainWrite | PendingRequest;
 
 /** A log entry that this replica proposed, and the writes that wait for its results. */
 interface ProposedEntry {
   readonly index: number;
   readonly term: number;
-  readonly waiters: WaitingWrite[];
+  readonly waiters: BatchWaiter[];
   readonly proposedAt: number;
 }
 
@@ -72,7 +72,7 @@ export class LeaderWritePipeline {
   readonly #deps: WritePipelineDeps;
   readonly #replica: ReplicaHandle;
   /** The writes whose batches the replica has not yet put into a log entry, oldest first. */
-  readonly #unproposed: WaitingWrite[] = [];
+  readonly #unproposed: BatchWaiter[] = [];
   /** The entries that wait for their results, oldest first. */
   #proposed: ProposedEntry[] = [];
   #lastSlowLogAt = Number.NEGATIVE_INFINITY;
@@ -128,7 +128,7 @@ export class LeaderWritePipeline {
     return true;
   }
 
-  #addToProposal(body: Uint8Array, { commandCount, rangeConditionCount }: VerifiedBatch, waiter: WaitingWrite): void {
+  #addToProposal(body: Uint8Array, { commandCount, rangeConditionCount }: VerifiedBatch, waiter: BatchWaiter): void {
     this.#replica.proposeBatch(body, this.#deps.costBudgets(), commandCount, rangeConditionCount);
     // Waiters are matched to batches by position, so one whose batch the replica did not take must not be added.
     this.#unproposed.push(waiter);
@@ -142,13 +142,13 @@ export class LeaderWritePipeline {
   }
 
   /** Works in place, so that no write is converted twice. */
-  #toRequests(waiters: WaitingWrite[]): PendingRequest[] {
+  #toRequests(waiters: BatchWaiter[]): PendingRequest[] {
     for (const [i, waiter] of waiters.entries()) waiters[i] = this.#toRequest(waiter);
     return waiters as PendingRequest[];
   }
 
   /** Returns the request that `propose` would have left waiting. It takes over the charge. */
-  #toRequest(waiter: WaitingWrite): PendingRequest {
+  #toRequest(waiter: BatchWaiter): PendingRequest {
     if (waiter instanceof PendingRequest) return waiter;
     const { requester, group, requestId, deadline, frameBytes } = waiter;
     const pending = this.#deps.router.createRequest(requester, FRAME.write, group, requestId, deadline);
@@ -227,12 +227,12 @@ export class LeaderWritePipeline {
   }
 
   /** Removes and returns the writes whose batches are in `record`. Must be called once for each reported record. */
-  takeWaiters(record: PendingRecord): WaitingWrite[] {
+  takeWaiters(record: PendingRecord): BatchWaiter[] {
     return this.#unproposed.splice(0, record.batchCount);
   }
 
   /** Called when `record`, this turn's batches encoded as one log entry, has been appended to the leader's log. */
-  onProposed(index: number, term: number, record: PendingRecord, waiters: WaitingWrite[]): void {
+  onProposed(index: number, term: number, record: PendingRecord, waiters: BatchWaiter[]): void {
     const { counters, clock } = this.#deps;
     counters.proposals++;
     counters.proposedCommands += record.commandCount;
@@ -241,7 +241,7 @@ export class LeaderWritePipeline {
     this.#proposed.push({ index, term, waiters, proposedAt: clock.now() });
   }
 
-  onNotProposed(waiters: WaitingWrite[], reason: 'not-leader' | 'uncommitted-limit'): void {
+  onNotProposed(waiters: BatchWaiter[], reason: 'not-leader' | 'uncommitted-limit'): void {
     for (const pending of this.#toRequests(waiters)) {
       if (reason === 'not-leader') pending.rejectNotLeader();
       else
@@ -356,7 +356,7 @@ export class LeaderWritePipeline {
     if (entryMicros >= SLOW_ENTRY_MICROS) this.#logSlowEntry(index, entryMicros, slowest, slowestMicros);
   }
 
-  #reply(waiter: WaitingWrite, frame: Uint8Array): void {
+  #reply(waiter: BatchWaiter, frame: Uint8Array): void {
     if (waiter instanceof PendingRequest) waiter.reply(frame);
     else {
       this.#releaseCharge(waiter);
@@ -365,7 +365,7 @@ export class LeaderWritePipeline {
   }
 
   /** Names the user whose batch took the largest part of the entry's time. */
-  #logSlowEntry(index: number, entryMicros: number, slowest: WaitingWrite | undefined, batchMicros: number): void {
+  #logSlowEntry(index: number, entryMicros: number, slowest: BatchWaiter | undefined, batchMicros: number): void {
     const { clock, logger } = this.#deps;
     if (clock.now() - this.#lastSlowLogAt < SLOW_LOG_INTERVAL_MS) return;
     this.#lastSlowLogAt = clock.now();

@@ -29,7 +29,9 @@ export interface MultiRaftService {
    * storage engine, in which case the turn processes its replicas once more.
    */
   afterApply(): boolean;
-  /** Does what `afterApply` does for reads, when a ReadIndex round has ended between two turns. True requests a turn. */
+  /**
+   * Does what `afterApply` does for reads, when a ReadIndex round has ended between two turns. True requests a turn.
+   */
   serveReads(): boolean;
   /** In a control turn, these are called before `beforeTurn` and before `afterApply`. */
   beforeControlTurn(): void;

@@ -98,8 +98,9 @@ export interface ReplicaHandle extends ReplicaView {
    */
   pauseProposing(): () => void;
   /**
-   * Starts a ReadIndex round, which ends with `ReplicaListener.onReadIndex` or `onReadAborted`, possibly during this call.
-   * Returns false if none can start now. `context` must not be negative. Call it from `MultiRaftService.beforeTurn`.
+   * Starts a ReadIndex round, which ends with `ReplicaListener.onReadIndex` or `onReadAborted`, possibly during this
+   * call. Returns false if none can start now. `context` must not be negative. Call it from
+   * `MultiRaftService.beforeTurn`.
    */
   readIndex(context: number): boolean;
   /**

@@ -128,8 +128,8 @@ const GROUP_COMMIT_BYTES_MAX = 64 * 1024;
  * One Raft group's replica on this node. It owns the Raft core (`RaftNode`, which does no I/O) and turns each `Ready`
  * into WAL writes, outgoing messages and applied entries. It also manages the group's snapshots and log compaction.
  *
- * In a data turn, `EventLoop` calls `onProgress`, `proposeCommands`, `batchReady`, `processReady`, `apply` and `endTurn`.
- * The Raft core sees only the index, term and size of an entry; its record is buffered here.
+ * In a data turn, `EventLoop` calls `onProgress`, `proposeCommands`, `batchReady`, `processReady`, `apply` and
+ * `endTurn`. The Raft core sees only the index, term and size of an entry; its record is buffered here.
  */
 export class Replica implements ReplicaHandle, AppendSource {
   readonly groupId: number;

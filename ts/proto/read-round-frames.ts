@@ -1,5 +1,5 @@
-// The frame with the ReadIndex requests and replies of one node for another. Its head is an array of `ReadRound` structs
-// (proto/peer.fbs), one for each group.
+// The frame with the ReadIndex requests and replies of one node for another. Its head is an array of `ReadRound`
+// structs (proto/peer.fbs), one for each group.
 
 import type { ReadRoundMessage } from '../raft/messages.js';
 import { putU32, putU64, u32At } from './integers.js';

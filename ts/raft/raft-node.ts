@@ -421,14 +421,16 @@ export class RaftNode {
     return this.#leaderState !== null;
   }
 
-  /** Starts one round for all new reads, and sends the requests that are due. Call it after `readIndex` and each Ready. */
+  /**
+   * Starts one round for all new reads, and sends the requests that are due. Call it after `readIndex` and each Ready.
+   */
   sendReadRounds(send: (m: ReadRoundMessage) => void): void {
     this.#leaderState?.reads.sendRequests(send);
   }
 
   /**
-   * Returns whether this replica may echo a leader's request now. If not, the caller steps `heartbeatOf(request)`, which
-   * lets either side learn of a newer term. The leader repeats the request.
+   * Returns whether this replica may echo a leader's request now. If not, the caller steps `heartbeatOf(request)`,
+   * which lets either side learn of a newer term. The leader repeats the request.
    */
   mayEcho({ from, term }: ReadRoundMessage): boolean {
     return term === this.term && this.#hardState.durable && from === this.#leader && this.#role === 'follower';
@@ -503,8 +505,8 @@ export class RaftNode {
   }
 
   /**
-   * Sends the commit index to the followers that no other message brings it to. Until this is called, they learn it only
-   * from the next append or periodic heartbeat.
+   * Sends the commit index to the followers that no other message brings it to. Until this is called, they learn it
+   * only from the next append or periodic heartbeat.
    */
   announceCommit(): void {
     this.#leaderState?.announceCommit();

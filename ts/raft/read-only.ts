@@ -30,15 +30,16 @@ export function heartbeatOf({ from, to, term, session, commit }: ReadRoundMessag
 //          entries that earlier leaders committed, because an entry of this term is committed. No later leader can
 //          have committed anything before the round started, because a quorum was still in this term when it echoed
 //          the round. Which voters are asked affects only how long that takes.
-// Assumes: a term has one leader, which does not resume it after a restart, so no round number is used twice in a term. A
-//          reply counts only within its term and session. A follower echoes only its durable term (`RaftNode.mayEcho`).
+// Assumes: a term has one leader, which does not resume it after a restart, so no round number is used twice in a term.
+//          A reply counts only within its term and session. A follower echoes only its durable term
+//          (`RaftNode.mayEcho`).
 // Tested:  transcripts/read-new-leader.txt, read-without-quorum.txt, read-reordered.txt; reads.test.ts.
 /**
  * The ReadIndex rounds of a leader in one term.
  *
- * A round goes only to the followers that completed the quorum when a round last went to all voters. `askAllVoters` ends
- * that choice. The caller uses it when a round takes too long. The leader does so in each heartbeat interval, and when a
- * follower disconnects or the configuration changes.
+ * A round goes only to the followers that completed the quorum when a round last went to all voters. `askAllVoters`
+ * ends that choice. The caller uses it when a round takes too long. The leader does so in each heartbeat interval, and
+ * when a follower disconnects or the configuration changes.
  */
 export class ReadRounds {
   readonly #id: ReplicaId;

@@ -271,7 +271,9 @@ function refuse(refuser: MemoryNetwork, refused: MemoryNetwork, refusal: Refusal
   );
 }
 
-/** Only the Raft core's frames may be lost, duplicated or reordered. Others rely on the guarantees of a TCP connection. */
+/**
+ * Only the Raft core's frames may be lost, duplicated or reordered. Others rely on the guarantees of a TCP connection.
+ */
 export function isRaftFrame(frame: Uint8Array): boolean {
   return frame[KIND_OFFSET] === PEER_FRAME.raft || frame[KIND_OFFSET] === PEER_FRAME.readRounds;
 }

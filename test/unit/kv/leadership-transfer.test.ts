@@ -1,6 +1,7 @@
 // Leadership transfer: requests that arrive during a transfer are held briefly, and then served by the new leader.
-// Calling the Raft core (`raft`) directly sends nothing, so the tests then call `requestControlTurn()`, which makes the node
-// process the core's output. `sim.run(ms)` advances virtual time, and `sim.leader()` returns 0 if there is no leader.
+// Calling the Raft core (`raft`) directly sends nothing, so the tests then call `requestControlTurn()`, which makes the
+// node process the core's output. `sim.run(ms)` advances virtual time, and `sim.leader()` returns 0 if there is no
+// leader.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../../support/golden.js';

@@ -1,5 +1,5 @@
-// A leader sends a heartbeat that only carries a new commit index after `announceCommit`, and not before. The other tests
-// of the Raft core call that method before each Ready.
+// A leader sends a heartbeat that only carries a new commit index after `announceCommit`, and not before. The other
+// tests of the Raft core call that method before each Ready.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -71,7 +71,9 @@ export function paddedReadBytes(bodyBytes: number): number {
 
 export interface PlainReadExecutorDeps<Read> {
   readonly clock: Clock;
-  /** See `KvStateMachine.readDirect`. Returns the number of bytes in `out`, or zero if the first batch cannot be read. */
+  /**
+   * See `KvStateMachine.readDirect`. Returns the number of bytes in `out`, or zero if the first batch cannot be read.
+   */
   readonly readBatches: (
     group: number,
     batches: Uint8Array,
@@ -90,7 +92,10 @@ export interface ServedReads<Read> {
   readonly spentBytes: number;
 }
 
-/** Serves plain reads from the storage engine's memory. Up to `CALL_READS_MAX` of them cross the native boundary together. */
+/**
+ * Serves plain reads from the storage engine's memory. Up to `CALL_READS_MAX` of them cross the native boundary
+ * together.
+ */
 export class PlainReadExecutor<Read extends PlainRead> {
   readonly #deps: PlainReadExecutorDeps<Read>;
   readonly #input = new Uint8Array(2 * FRAME_BYTES_MAX);
@@ -144,7 +149,9 @@ export class PlainReadExecutor<Read extends PlainRead> {
     return { unserved, triedCount: next, spentBytes };
   }
 
-  /** Encodes some reads from `first` on for the storage engine. Stops before one whose client cannot accept a response. */
+  /**
+   * Encodes some reads from `first` on for the storage engine. Stops before one whose client cannot accept a response.
+   */
   #packInput(reads: readonly Read[], first: number, logTime: number): Uint8Array {
     const input = this.#input;
     let end = 0;

@@ -54,8 +54,8 @@ interface ReadQueueDeps extends NodeDeps<'cluster' | 'turns' | 'bufferPool' | 'l
  * SAFETY: linearizable reads.
  * Claim:   a read sees every write that was acknowledged before the read was sent.
  * Why:     the reads of one turn share a ReadIndex request, which is issued after all of them have arrived. The Raft
- *          core returns an index once a quorum has confirmed this leader after the request (raft/read-only.ts). The reads
- *          run when that index has been applied, not merely handed to the apply thread. If leadership is lost in
+ *          core returns an index once a quorum has confirmed this leader after the request (raft/read-only.ts). The
+ *          reads run when that index has been applied, not merely handed to the apply thread. If leadership is lost in
  *          between, the result would still be correct. The read is rejected anyway, so that the argument does not
  *          depend on a later leader (see etcd-io/etcd#20418 for a bug caused by a missing check here).
  * Tested:  test/unit/kv/linearizable.test.ts
@@ -92,7 +92,10 @@ export class ReadQueue {
     return this.#confirmed.length > 0 || this.#deps.leasedReads.isWaiting;
   }
 
-  /** Adds a plain read to this turn's round. Returns false if the pool is full. The replica must be an established leader. */
+  /**
+   * Adds a plain read to this turn's round. Returns false if the pool is full. The replica must be an established
+   * leader.
+   */
   tryAddPlainRead(read: QueuedPlainRead): boolean {
     const { readPool, counters, meter } = this.#deps;
     const { frame, summary } = read;

@@ -27,7 +27,9 @@ import type { LeaderTracker } from './leader-tracker.js';
  */
 export type FrameHandler = (frame: Uint8Array, pending: PendingRequest) => void;
 
-/** Takes a read or write that needs no `PendingRequest`, and returns true. Otherwise, or if it throws, it takes nothing. */
+/**
+ * Takes a read or write that needs no `PendingRequest`, and returns true. Otherwise, or if it throws, it takes nothing.
+ */
 export type PlainRequestHandler = (
   frame: Uint8Array,
   header: FrameHeader,

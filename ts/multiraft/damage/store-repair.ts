@@ -365,12 +365,12 @@ export class StoreRepair {
 /**
  * Returns the leader's response to `node`, or undefined if the replica does not lead or has to commit an entry first.
  *
- * A damaged store takes no snapshot, so a leader whose quorum needs one commits nothing before a discard. It then responds
- * to every other node, because two nodes may each need a snapshot in one group, and a response in the other's. Its own
- * store must stay, as the source of that snapshot.
+ * A damaged store takes no snapshot, so a leader whose quorum needs one commits nothing before a discard. It then
+ * responds to every other node, because two nodes may each need a snapshot in one group, and a response in the other's.
+ * Its own store must stay, as the source of that snapshot.
  *
- * An earlier leader's end of a joint configuration might still commit, so the outgoing voters are left out, unless the node
- * cannot have confirmed that step, or the step cannot have begun. Any other removed replica would be retained.
+ * An earlier leader's end of a joint configuration might still commit, so the outgoing voters are left out, unless the
+ * node cannot have confirmed that step, or the step cannot have begun. Any other removed replica would be retained.
  */
 function discardSourcesOf(replica: Replica, id: number, node: number): DiscardSources | undefined {
   const { groupId: group, term, termStartIndex, commitIndex, latestConf, conf } = replica;

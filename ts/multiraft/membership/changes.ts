@@ -166,8 +166,8 @@ interface PendingChange {
 }
 
 /**
- * The leader's queue of membership changes, which run one at a time. In the meta group, it also promotes learners that have
- * caught up.
+ * The leader's queue of membership changes, which run one at a time. In the meta group, it also promotes learners that
+ * have caught up.
  */
 export class MembershipChanges {
   readonly #promotesLearners: boolean;

@@ -92,7 +92,9 @@ interface SentRound {
 /** Sends one replica's rounds, reports their results, and asks all voters when a quorum is slow to reply. */
 export class ReplicaReadRounds {
   readonly #options: ReplicaReadRoundsOptions;
-  /** The latest unconfirmed round, and the one whose duration is being measured. Both are undefined if there is none. */
+  /**
+   * The latest unconfirmed round, and the one whose duration is being measured. Both are undefined if there is none.
+   */
   #latest: SentRound | undefined;
   #timed: SentRound | undefined;
   #roundTripMs = 0;

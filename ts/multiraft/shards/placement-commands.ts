@@ -46,9 +46,10 @@ export class PlacementCommandHandler {
   }
 
   /**
-   * Takes the next step in moving the shard's replicas to `nodes`: adds learners, or promotes them. Returns false if the
-   * command was planned for another Raft configuration than the current one (`confIndex` is its log index). A delayed
-   * command therefore cannot undo a later change, or complete a move of which its sender has not seen the beginning.
+   * Takes the next step in moving the shard's replicas to `nodes`: adds learners, or promotes them. Returns false if
+   * the command was planned for another Raft configuration than the current one (`confIndex` is its log index). A
+   * delayed command therefore cannot undo a later change, or complete a move of which its sender has not seen the
+   * beginning.
    */
   #moveReplicas(replica: Replica, { nodes, confIndex }: ControlMessage & { type: 'place' }): boolean {
     if (replica.groupId === META_GROUP || replica.confIndex !== confIndex) return false;
