@@ -1,6 +1,7 @@
 // Read rounds between whole nodes. test/unit/raft/reads.test.ts has the rules of the Raft core.
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
+import { EraftError } from '../../../ts/base/errors.js';
 import { Admission } from '../../../ts/multiraft/membership/admission.js';
 import { Scheduler } from '../../../ts/multiraft/scheduler.js';
 import { PEER_FRAME } from '../../../ts/proto/peer-frames.js';
@@ -115,4 +116,20 @@ test('a replica that is quarantined just before its round is confirmed does not 
     if (to === leader && isReadRounds(frame)) sim.node(leader).multiRaft?.metaReplica.setDataState({ kind: 'damaged' });
   };
   assert.equal(errorCodeOrKind(read()), 'ERAFT_NOT_LEADER');
+});
+
+test('a plain read that finds the storage engine failed gets an error, and releases its memory', async (t) => {
+  await using cluster = await start(8008);
+  const { sim, leader, client } = cluster;
+  const { service } = sim.kvNode(leader);
+  const { stateMachine } = sim.node(leader).storage ?? assert.fail();
+  for (const method of ['read', 'readDirect'] as const)
+    t.mock.method(stateMachine, method, () => {
+      throw new EraftError('ERAFT_FAILED', 'the storage engine has failed');
+    });
+  sim.ignoreViolations();
+  const id = client.send(leader, readFrame(['k']));
+  sim.runUntil(() => service.isStopped, 'the failure of the node');
+  assert.equal(errorCodeOrKind(client.responses.get(id) ?? assert.fail('no response')), 'ERAFT_FAILED');
+  assert.equal(service.gauges.readsWaiting, 0);
 });

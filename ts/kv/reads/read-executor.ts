@@ -96,8 +96,14 @@ export class ReadExecutor {
     this.#plainReads = new PlainReadExecutor({
       clock: deps.clock,
       readBatches(group, batches, out, barrier) {
-        const output = deps.stateMachine.readDirect(group, batches, out, barrier?.index, barrier?.dueCutoff);
-        return output.kind === 'written' ? output.bytes : 0;
+        try {
+          const output = deps.stateMachine.readDirect(group, batches, out, barrier?.index, barrier?.dueCutoff);
+          return output.kind === 'written' ? output.bytes : 0;
+        } catch (error) {
+          // The reads have left their round. As misses they become requests, which fail when the node stops.
+          if (EraftError.is(error) && error.code === 'ERAFT_FAILED') return 0;
+          throw error;
+        }
       },
     });
   }
