@@ -10,10 +10,10 @@ const FORGET_INTERVAL_MS = 5_000;
 
 // SAFETY: most turns skip the control steps.
 // Claim:   a data turn does nothing that the control steps would have prevented, and leaves no control work undone.
-// Why:     a change of term, role, configuration, key range or quarantine requests a control turn, which then replaces
-//          the data turn. While such a change waits for entries to be written, committed or applied, every turn of its
-//          replica is a control turn (`Replica.needsControlTurn`). Leases and the next expiry are updated in both
-//          kinds.
+// Why:     a change of term, role, configuration or quarantine requests a control turn, which then replaces the data
+//          turn. While such a change waits for entries to be written, committed or applied, every turn of its replica
+//          is a control turn (`Replica.needsControlTurn`). The storage engine checks key ranges itself, and reports a
+//          split, which causes a control turn. Leases and the next expiry are updated in both kinds.
 // Tested:  the simulator's check ControlWorkIsTriggered, which runs a control turn after data turns, and fails if that
 //          changes anything
 /**
