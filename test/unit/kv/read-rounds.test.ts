@@ -133,3 +133,17 @@ test('a plain read that finds the storage engine failed gets an error, and relea
   assert.equal(errorCodeOrKind(client.responses.get(id) ?? assert.fail('no response')), 'ERAFT_FAILED');
   assert.equal(service.gauges.readsWaiting, 0);
 });
+
+test('a client whose last response was large is served after the other clients of its round', async () => {
+  await using cluster = await start(8009);
+  const { sim, leader, client } = cluster;
+  client.call(leader, putFrame([{ key: 'large', value: 'x'.repeat(100_000) }]));
+  const largeReader = new FrameClient(sim);
+  largeReader.call(leader, readFrame(['large']));
+  const order: string[] = [];
+  for (const [name, each] of Object.entries({ largeReader, client })) mock.method(each, 'reply', () => order.push(name));
+  largeReader.send(leader, readFrame(['large']));
+  client.send(leader, readFrame(['k']));
+  sim.runUntil(() => order.length === 2, 'both responses');
+  assert.deepEqual(order, ['client', 'largeReader']);
+});

@@ -81,7 +81,7 @@ export interface PlainReadExecutorDeps<Read> {
     barrier: ReadBarrier | undefined,
   ) => number;
   /** Called just before a read receives its response. */
-  readonly onServed?: (group: number, read: Read, isLeased: boolean) => void;
+  readonly onServed: (group: number, read: Read, isLeased: boolean, responseBytes: number) => void;
 }
 
 export interface ServedReads<Read> {
@@ -139,7 +139,7 @@ export class PlainReadExecutor<Read extends PlainRead> {
         offset += paddedReadBytes(length);
         if (length === 0 || mustWait(read, response)) unserved.push(read);
         else {
-          onServed?.(group, read, /* isLeased */ barrier === undefined);
+          onServed(group, read, /* isLeased */ barrier === undefined, length);
           respond(group, read, response, logTime);
         }
       }

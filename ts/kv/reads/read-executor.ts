@@ -8,7 +8,7 @@ import { setLogTime } from '../../proto/response-log-time.js';
 import { BATCH_HEADER_BYTES } from '../../storage/index.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
-import type { ResponseSink } from '../requester.js';
+import { type Requester, type ResponseSink, sinkOf } from '../requester.js';
 import { checkLocalReadsAllowed, currentLogTime, isReadableSynchronously } from './local-reads.js';
 import { canAccept, type ParkedRead, ParkedReads } from './parked.js';
 import { PlainReadExecutor, paddedReadBytes, READ_BYTES_PER_MS, TURN_BYTES } from './plain-reads.js';
@@ -105,7 +105,15 @@ export class ReadExecutor {
           throw error;
         }
       },
+      onServed: (_group, { requester }, _isLeased, responseBytes) => {
+        if (responseBytes >= SMALL_RESPONSE_BYTES) this.#largeResponseSinks.add(sinkOf(requester));
+      },
     });
+  }
+
+  /** Such a client's reads must be requests, so that they are served after those of others. */
+  expectsLargeResponse(requester: Requester): boolean {
+    return this.#largeResponseSinks.has(sinkOf(requester));
   }
 
   /** Queues a round whose reads may now be executed. */

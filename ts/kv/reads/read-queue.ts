@@ -93,14 +93,14 @@ export class ReadQueue {
   }
 
   /**
-   * Adds a plain read to this turn's round. Returns false if the pool is full. The replica must be an established
-   * leader.
+   * Adds a plain read to this turn's round, and returns true, unless it must be a request because of its client or a
+   * full pool. The replica must be an established leader.
    */
   tryAddPlainRead(read: QueuedPlainRead): boolean {
-    const { readPool, counters, meter } = this.#deps;
-    const { frame, summary } = read;
+    const { readPool, counters, meter, executor } = this.#deps;
+    const { frame, summary, requester } = read;
     const cost = this.#costOf(read);
-    if (!readPool.admits(cost, read)) return false;
+    if (executor.expectsLargeResponse(requester) || !readPool.admits(cost, read)) return false;
     readPool.adjust(cost, read, 1);
     meter.onRead(frameBody(frame), summary.keyCount);
     counters.reads++;
