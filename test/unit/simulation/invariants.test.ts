@@ -27,7 +27,7 @@ interface RaftMethods {
   progress(): [];
   termAt(index: number): number;
   readIndex(context: number): boolean;
-  ready(): object;
+  takeReadResults(): readonly object[];
 }
 
 const THREE_VOTERS = new RaftConfiguration({ voters: [1, 2, 3], outgoing: [], learners: [] });
@@ -42,7 +42,7 @@ class FakeReplica {
   image = new DiskImage();
   /** The disk's contents before it lost data. */
   lostImage: DiskImage | null = null;
-  /** The linearizable reads that the fake Raft core reports in its next Ready. `context` identifies the read. */
+  /** The linearizable reads that the fake Raft core reports next. `context` identifies the read. */
   reads: { readonly context: number; readonly index: number }[] = [];
   readonly raft: RaftState & RaftMethods = {
     role: 'follower',
@@ -54,7 +54,7 @@ class FakeReplica {
     progress: () => [],
     termAt: (index) => this.image.log[index - 1]?.term ?? 0,
     readIndex: () => true,
-    ready: () => ({ reads: this.reads }),
+    takeReadResults: () => this.reads,
   };
   /** `target` is the index up to which the replica has been told to apply entries. */
   readonly applier = { applied: 0, target: 0 };
@@ -310,11 +310,11 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
     raft.readIndex(1);
     fixture.fake(1).reads = [{ context: 1, index: 1 }];
     fixture.updateAndCheck(2, { commit: 2 });
-    raft.ready();
+    raft.takeReadResults();
     fixture.checker.check();
     raft.readIndex(2);
     fixture.fake(1).reads = [{ context: 2, index: 1 }];
-    raft.ready();
+    raft.takeReadResults();
     fixture.checker.check();
   },
   'RejectedNotApplied: batch 1/7/1 was rejected with ERAFT_UNAVAILABLE': (fixture) => {

@@ -140,6 +140,9 @@ test('a blocked linearizable read fails with ERAFT_NOT_LEADER when its leader is
 test('while a replica is moving to a node, a cached read there reports a cache miss and never a missing key', async () => {
   const fixture = await createFixture(3);
   await using harness = fixture.harness;
+  // The node was a member before the keys were written. Its old replica may serve stale reads until it learns that.
+  const { multiRaft } = harness.sim.node(fixture.nonMember);
+  await harness.runUntil(() => multiRaft?.find(fixture.group) === undefined, 'the former replica to stop');
   const outcomes = new Set<string>();
   let isMoveDone = false;
   const move = harness.cluster.move(fixture.group, [fixture.nonMember, ...fixture.nodes.slice(1)]).finally(() => {
