@@ -2,10 +2,13 @@
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
 import { StaleStoreDetector } from '../../../ts/multiraft/damage/stale-store.js';
+import { META_GROUP } from '../../../ts/proto/frame.js';
 import { nodeOf } from '../../../ts/proto/replica-ids.js';
+import { RaftNode } from '../../../ts/raft/raft-node.js';
 import type { StoreDamage } from '../../support/memory-disks.js';
 import {
   damageAndRead,
+  dropEntries,
   failSnapshots,
   findings,
   get,
@@ -111,6 +114,38 @@ test('a learner that is down does not prevent the scrub of the only remaining vo
   harness.sim.node(3).damageStore(KEY_2);
   await harness.runUntilDone(removeNodes(harness, 1).catch(() => undefined));
   assert.equal(await get(harness, '2'), '5');
+});
+
+/** Makes each scrub on a node take a second, which is longer than the interval between requests. */
+function delayScrubs(harness: ShardedHarness, node: number): void {
+  const damage = harness.sim.node(node).storage?.damage ?? assert.fail();
+  const scrub = damage.scrub.bind(damage);
+  const scrubLater: typeof scrub = (group, tag) => void harness.sleep(1_000).then(() => scrub(group, tag));
+  mock.method(damage, 'scrub', scrubLater);
+}
+
+test('the scrub of a learner does not replace that of the only remaining voter', async () => {
+  await using harness = await open(7917, { labelsOf: (id) => (id === 4 ? { vote: 'never' } : {}) });
+  await harness.addNode();
+  await harness.runUntilDone(removeNodes(harness, 2));
+  delayScrubs(harness, 3);
+  harness.sim.node(3).damageStore(KEY_2);
+  await harness.runUntilDone(removeNodes(harness, 1));
+  await harness.crash(1, 4);
+  assert.equal(await get(harness, '2'), '5');
+});
+
+test('the meta group and a shard can shrink to the same voter at once, although its scrubs are slow', async (t) => {
+  await using harness = await open(7918, { splits: '5' });
+  await harness.addNode();
+  for (const shard of [SHARD, 3]) await harness.runUntilDone(harness.cluster.move(shard, [3, 4], FORCE));
+  // Node 4 lags in the meta group, and so does not take over a vote.
+  t.mock.method(RaftNode.prototype, 'isCaughtUp', (id: number) => id !== 4);
+  await harness.runUntilDone(removeNodes(harness, 2));
+  delayScrubs(harness, 3);
+  await harness.runUntilDone(Promise.all([harness.cluster.move(SHARD, [3], FORCE), removeNodes(harness, 1)]));
+  for (const group of [META_GROUP, SHARD])
+    assert.deepEqual(replicaOf(harness, 3, group).latestConf.voters.map(nodeOf), [3]);
 });
 
 test('a joint configuration is not left while its only incoming voter is being rebuilt', async () => {
@@ -260,14 +295,6 @@ async function delayMoveToNode5(harness: ShardedHarness) {
   return delayed;
 }
 
-/** Makes a replica of the meta group drop all entries, until the result is restored. It still answers heartbeats. */
-function dropEntries(harness: ShardedHarness, node: number) {
-  const replica = replicaOf(harness, node);
-  const receive = replica.receive.bind(replica);
-  const filter: typeof receive = (incoming, tail) => (incoming.end > incoming.start ? null : receive(incoming, tail));
-  return mock.method(replica, 'receive', filter).mock;
-}
-
 function assertNode5IsOnlyLearner(harness: ShardedHarness): void {
   const { voters, learners } = replicaOf(harness, 4, SHARD).latestConf;
   assert.deepEqual([voters.map(nodeOf), learners.map(nodeOf)], [[1, 4], [5]]);
@@ -356,13 +383,15 @@ test('a dead node is removed, and its shards move, without a scrub', async () =>
   for (const scrub of scrubs) assert.equal(scrub.callCount(), 0);
 });
 
-test('a paused former leader does not recreate a promoted learner on a node that was rolled back', async () => {
-  await using harness = await open(7930, { splits: '5' });
+function cut({ sim }: ShardedHarness, a: number, b: number): void {
+  sim.hub.partitionOneWay(a, b);
+  sim.hub.partitionOneWay(b, a);
+}
+
+/** The shard is on nodes 3 to 5, and node 4 leads it. Node 6 has a copy of its directory, without any shard. */
+async function openWithCopyOfNode6(seed: number): Promise<ShardedHarness> {
+  const harness = await open(seed, { splits: '5' });
   const { sim, cluster } = harness;
-  const cut = (a: number, b: number) => {
-    sim.hub.partitionOneWay(a, b);
-    sim.hub.partitionOneWay(b, a);
-  };
   await harness.runUntilDone(cluster.move(SHARD, [1, 2, 3], FORCE));
   await harness.runUntilDone(cluster.move(3, [1, 2, 3], FORCE));
   for (const _ of [4, 5, 6]) await harness.addNode();
@@ -372,6 +401,20 @@ test('a paused former leader does not recreate a promoted learner on a node that
   sim.node(6).copyDirectory();
   await harness.start(6);
   await harness.runFor(1_000);
+  return harness;
+}
+
+async function rollBackNode6(harness: ShardedHarness): Promise<void> {
+  await harness.sim.node(6).stop();
+  harness.sim.node(6).rollBack();
+  await harness.start(6);
+  await harness.runFor(1_000);
+  assert.ok(harness.sim.node(6).storage?.damage.record().hasLostLog);
+}
+
+test('a paused former leader does not recreate a promoted learner on a node that was rolled back', async () => {
+  await using harness = await openWithCopyOfNode6(7930);
+  const { sim, cluster } = harness;
   {
     // Node 4 adds node 6 as a learner, and is paused before the promotion.
     const former = replicaOf(harness, 4, SHARD);
@@ -380,22 +423,45 @@ test('a paused former leader does not recreate a promoted learner on a node that
     await harness.runUntil(() => former.conf.members.size === 4, 'the learner');
     await harness.runFor(300);
     sim.node(4).clock?.pause();
-    for (const id of [3, 5]) cut(4, id);
+    for (const id of [3, 5]) cut(harness, 4, id);
   }
   await harness.runUntilDone(cluster.move(SHARD, [3, 5, 6], FORCE));
   await harness.runUntilDone(cluster.lead(5, { shard: SHARD }));
-  cut(3, 5);
+  cut(harness, 3, 5);
   await harness.runUntilDone(harness.textKv.put('2', 'acknowledged'));
-  await sim.node(6).stop();
-  sim.node(6).rollBack();
-  await harness.start(6);
-  await harness.runFor(1_000);
-  assert.ok(sim.node(6).storage?.damage.record().hasLostLog);
+  await rollBackNode6(harness);
   sim.node(4).resume();
   await harness.runFor(2_000);
   await harness.crash(5);
   sim.hub.heal();
   await harness.runFor(LONG_WAIT_MS);
   await harness.start(5);
+  assert.equal(await get(harness, '2'), 'acknowledged');
+});
+
+test('an outgoing voter that was rolled back is not recreated while its removal is uncommitted', async () => {
+  await using harness = await openWithCopyOfNode6(7931);
+  const { sim, cluster } = harness;
+  await harness.runUntilDone(cluster.move(SHARD, [4, 5, 6], FORCE));
+  await harness.runUntil(() => !hasData(harness, 3), 'the deletion on node 3');
+  const leader = replicaOf(harness, 4, SHARD);
+  const outgoing = replicaOf(harness, 6, SHARD).replicaId;
+  const isRemovalProposed = () => !leader.latestConf.includes(outgoing);
+  for (const id of [3, 4]) cut(harness, 5, id);
+  await harness.runUntilDone(harness.textKv.put('2', 'acknowledged'));
+  cluster.move(SHARD, [3, 4, 5], FORCE).catch(() => undefined);
+  await harness.runUntil(() => sim.node(3).multiRaft?.find(SHARD) !== undefined, 'the learner');
+  const drop = dropEntries(harness, 3, SHARD, isRemovalProposed);
+  await harness.runUntil(isRemovalProposed, 'the end of the joint configuration');
+  failSnapshots(harness, 4);
+  await rollBackNode6(harness);
+  await harness.runFor(2_000);
+  assert.ok(leader.role === 'leader' && leader.conf.members.has(outgoing));
+  // Node 5 lacks the write and the move, so an empty replica on node 6 would elect it.
+  await harness.crash(4);
+  await harness.runFor(LONG_WAIT_MS);
+  drop.restore();
+  sim.hub.heal();
+  await harness.start(4);
   assert.equal(await get(harness, '2'), 'acknowledged');
 });

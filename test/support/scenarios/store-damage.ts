@@ -74,9 +74,18 @@ export async function assertRebuilt(harness: ShardedHarness): Promise<void> {
   for (const id of harness.sim.ids) assert.equal(damageOf(harness, id), undefined);
 }
 
-/** Makes a node fail to open snapshots of the shard of key 2, until the result is restored. */
-export function failSnapshots(harness: ShardedHarness, node: number) {
-  const { streams } = replicaOf(harness, node, groupOfKey2(harness.sim)).snapshots;
+/** Makes a replica drop entries while `isDropping`, until the result is restored. It still answers heartbeats. */
+export function dropEntries(harness: ShardedHarness, node: number, group = META_GROUP, isDropping = () => true) {
+  const replica = replicaOf(harness, node, group);
+  const receive = replica.receive.bind(replica);
+  const filter: typeof receive = (incoming, tail) =>
+    incoming.end > incoming.start && isDropping() ? null : receive(incoming, tail);
+  return mock.method(replica, 'receive', filter).mock;
+}
+
+/** Makes a node fail to open snapshots of a group, until the result is restored. */
+export function failSnapshots(harness: ShardedHarness, node: number, group = groupOfKey2(harness.sim)) {
+  const { streams } = replicaOf(harness, node, group).snapshots;
   const open: typeof streams.open = (done) =>
     void harness.sleep(1).then(() => done(new EraftError('ERAFT_IO', 'injected'), null));
   return mock.method(streams, 'open', open).mock;
