@@ -1,9 +1,11 @@
 // A node may decline to create a replica, to vote or to acknowledge. These tests let so many decline at once that their
 // group has no quorum. docs/internals/replica-safety.md lists the cases.
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { mock, test } from 'node:test';
 import { SMALL_LOG } from '../../support/scenarios/shards/small-log.js';
 import {
+  dropEntries,
+  failSnapshots,
   findings,
   holdMessages,
   KEY_2,
@@ -40,6 +42,58 @@ async function writeAndCompact(harness: ShardedHarness, key: string, count: numb
   await harness.runFor(200);
   for (const node of harness.sim.nodes) if (!node.hasDamagedStore) node.multiRaft?.compact();
   await harness.runFor(2_000);
+}
+
+/** Adds node 4 to the parent as a learner that is not promoted, and leaves node 2 down and behind the compacted log. */
+async function addLearnerWithoutNode2(harness: ShardedHarness): Promise<void> {
+  const { cluster, sim } = harness;
+  for (const shard of [PARENT, 3]) await harness.runUntilDone(cluster.move(shard, [1, 2, 3], FORCE));
+  await harness.addNode();
+  const leader = replicaOf(harness, 1, PARENT);
+  const request = leader.changes.request.bind(leader.changes);
+  const requestUntilAdded: typeof request = (...change) => void (leader.conf.members.size < 4 && request(...change));
+  mock.method(leader.changes, 'request', requestUntilAdded);
+  cluster.move(PARENT, [1, 2, 3, 4], FORCE).catch(() => undefined);
+  await harness.runUntil(() => (sim.node(4).multiRaft?.find(PARENT)?.appliedIndex ?? 0) > 0, 'the learner');
+  await harness.crash(2);
+  await writeAndCompact(harness, '1', 120);
+}
+
+/** Damages the other shard on node 1, and leaves it the time for a discard before its snapshots succeed again. */
+async function damageSnapshotSource(harness: ShardedHarness, failure: { restore(): void }): Promise<void> {
+  harness.sim.node(1).damageStore({ prefix: '7' });
+  await harness.runUntilDone(harness.textKv.increment('7'));
+  await harness.runFor(LONG_WAIT_MS);
+  const { role, latestConf, damage } = replicaOf(harness, 1, PARENT);
+  assert.deepEqual([role, latestConf.learners.length, damage.isIntact], ['leader', 1, false]);
+  failure.restore();
+  await harness.runUntil(() => areRebuilt(harness, [1]), 'the rebuild', REPAIR_TIMEOUT_MS);
+}
+
+/** Interrupts the moves of both shards to nodes 2 and 3, which then cannot open their stores. */
+async function damageIncomingVoters(harness: ShardedHarness, leaderByShard: Record<number, number>): Promise<void> {
+  const { cluster, sim } = harness;
+  // Node 2 falls behind in shard 2, and node 3 in shard 3.
+  for (const id of [2, 3]) {
+    dropEntries(harness, id, /* group */ id);
+    failSnapshots(harness, 1, /* group */ id);
+  }
+  for (const key of '16') await writeAndCompact(harness, key, 60);
+  for (const shard of [2, 3]) cluster.move(shard, [2, 3], FORCE).catch(() => undefined);
+  const isJoint = (shard: number) => replicaOf(harness, 1, shard).latestConf.isJoint;
+  await harness.runUntil(() => [2, 3].every(isJoint), 'the joint configurations');
+  await harness.runFor(200);
+  for (const id of [2, 3]) assert.ok(replicaOf(harness, 1, /* group */ id).needsSnapshot(id));
+  using _ = holdMessages(({ type }) => type === 'copyRequest');
+  await harness.crash(1, 2, 3);
+  for (const id of [2, 3]) sim.node(id).damageStore('manifest');
+  await harness.start(1, 2, 3);
+  await harness.runFor(200);
+  for (const [shard, node] of Object.entries(leaderByShard)) {
+    const replica = replicaOf(harness, node, Number(shard));
+    replica.campaign();
+    await harness.runUntil(() => replica.role === 'leader', 'the election', LONG_WAIT_MS);
+  }
 }
 
 /** After each of these, the shard of key 3 needs a node that has declined to take part. */
@@ -169,6 +223,29 @@ const ENDS_BY_ITSELF: Record<string, (harness: ShardedHarness) => Promise<unknow
     for (const group of [PARENT, 3]) replicaOf(harness, 1, group).campaign();
     await harness.runFor(200);
   },
+  async 'a new leader is damaged in another shard, a voter needs its snapshot, and the third is down'(harness) {
+    await addLearnerWithoutNode2(harness);
+    await harness.crash(1, 3);
+    await harness.start(1);
+    const failure = failSnapshots(harness, 1, PARENT);
+    await harness.start(2);
+    await damageSnapshotSource(harness, failure);
+  },
+  async 'a leader with a pending write is damaged in another shard, and its quorum needs a snapshot'(harness) {
+    await addLearnerWithoutNode2(harness);
+    const failure = failSnapshots(harness, 1, PARENT);
+    await harness.start(2);
+    await harness.runFor(1_000);
+    await harness.crash(3);
+    harness.textKv.put('1', 'pending').catch(() => undefined);
+    await harness.runFor(100);
+    await damageSnapshotSource(harness, failure);
+  },
+  'both incoming voters of two moves are damaged, and each has fallen behind in the shard that the other leads': (
+    harness,
+  ) => damageIncomingVoters(harness, { 2: 3, 3: 2 }),
+  'both incoming voters of two moves are damaged and have fallen behind, and the outgoing voter leads': (harness) =>
+    damageIncomingVoters(harness, { 2: 1, 3: 1 }),
   async 'two nodes that apply nothing have filled their logs'(harness) {
     using _ = holdMessages(({ type }) => type === 'copyRequest');
     for (const id of [2, 3]) harness.sim.node(id).damageStore(KEY_2);

@@ -365,9 +365,8 @@ export class StoreRepair {
 /**
  * Returns the leader's response to `node`, or undefined if the replica does not lead or has to commit an entry first.
  *
- * A damaged store takes no snapshot, so a leader whose quorum needs one commits nothing before a discard. It then
- * responds to every other node, because two nodes may each need a snapshot in one group, and a response in the other's.
- * Its own store must stay, as the source of that snapshot.
+ * A damaged store takes no snapshot, so a leader whose quorum needs one commits nothing before a discard. It then responds
+ * to every node, because two nodes may each need a snapshot in one group, and a response in the other's.
  *
  * An earlier leader's end of a joint configuration might still commit, so the outgoing voters are left out, unless the
  * node cannot have confirmed that step, or the step cannot have begun. Any other removed replica would be retained.
@@ -377,8 +376,8 @@ function discardSourcesOf(replica: Replica, id: number, node: number): DiscardSo
   if (termStartIndex === undefined) return undefined;
   const isEstablished = commitIndex >= termStartIndex;
   const needsSnapshot = (member: number): boolean => replica.needsSnapshot(member);
-  if (!isEstablished && (node === nodeOf(replica.replicaId) || !latestConf.allVoters.some(needsSnapshot)))
-    return undefined;
+  if (!isEstablished && !latestConf.allVoters.some(needsSnapshot)) return undefined;
+  if (node === nodeOf(replica.replicaId) && mustSendSnapshotFirst(replica)) return undefined;
   // A member that needs a snapshot lacks a compacted entry, and so any configuration after the committed one.
   const mayQuorumHaveConf = latestConf.voteResult((voter) => !needsSnapshot(voter)) === 'won';
   const mayHaveConfirmedEnd = isJoint(conf) || (mayQuorumHaveConf && !needsSnapshot(replicaOnNode(conf, node)));
@@ -392,6 +391,17 @@ function discardSourcesOf(replica: Replica, id: number, node: number): DiscardSo
     index: Math.max(1, Math.min(termStartIndex, commitIndex)),
     members,
   };
+}
+
+/**
+ * Returns whether a leader must keep its store. Its rebuild would wait for the commit of its last entry, which may need a
+ * voter that takes a snapshot only from the leader. A damaged voter is rebuilt from any peer, and may be waiting for this
+ * node's discard in another group.
+ */
+function mustSendSnapshotFirst(leader: Replica): boolean {
+  const { commitIndex, lastIndex, latestConf, damage } = leader;
+  const needsLeader = (voter: number): boolean => leader.needsSnapshot(voter) && !damage.affects(voter);
+  return commitIndex < lastIndex && latestConf.allVoters.some(needsLeader);
 }
 
 function dataStateOf({ reason, isReadOnly, stopped }: DamageRecord, group: number): DataState {
