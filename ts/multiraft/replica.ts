@@ -1095,6 +1095,13 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.schedule();
   }
 
+  /** Lets an intact voter be elected, if only its snapshot can restore the quorum. */
+  stepDownIfBlockingQuorum(): void {
+    if (!this.damage.isBlockingQuorum) return;
+    this.#raft.stepDown();
+    this.schedule();
+  }
+
   onDamageNotice(node: number, notice: DamageNotice): void {
     const member = replicaOnNode(this.conf, node);
     if (member === 0) return;

@@ -614,6 +614,11 @@ export class RaftNode {
     return this.#leaderState?.transferLeadership('full', this.health, /* ignoreBackoff */ false, id) ?? false;
   }
 
+  /** Ends this replica's leadership without a transfer, which would wait until the whole log is committed. */
+  stepDown(): void {
+    if (this.#role === 'leader') this.#becomeFollower(this.term, 0);
+  }
+
   /**
    * The target of the leadership transfer in progress, or zero if there is none. The caller holds new requests until
    * the transfer ends.

@@ -88,12 +88,15 @@ async function damageIncomingVoters(harness: ShardedHarness, leaderByShard: Reco
   await harness.crash(1, 2, 3);
   for (const id of [2, 3]) sim.node(id).damageStore('manifest');
   await harness.start(1, 2, 3);
-  await harness.runFor(200);
-  for (const [shard, node] of Object.entries(leaderByShard)) {
-    const replica = replicaOf(harness, node, Number(shard));
-    replica.campaign();
-    await harness.runUntil(() => replica.role === 'leader', 'the election', LONG_WAIT_MS);
-  }
+  for (const [shard, node] of Object.entries(leaderByShard)) await elect(harness, node, Number(shard));
+}
+
+/** Lets the nodes connect after their start, and elects one before any election timeout has passed. */
+async function elect(harness: ShardedHarness, node: number, shard: number): Promise<void> {
+  await harness.runFor(100);
+  const replica = replicaOf(harness, node, shard);
+  replica.campaign();
+  await harness.runUntil(() => replica.role === 'leader', 'the election', LONG_WAIT_MS);
 }
 
 /** After each of these, the shard of key 3 needs a node that has declined to take part. */
@@ -246,6 +249,18 @@ const ENDS_BY_ITSELF: Record<string, (harness: ShardedHarness) => Promise<unknow
   ) => damageIncomingVoters(harness, { 2: 3, 3: 2 }),
   'both incoming voters of two moves are damaged and have fallen behind, and the outgoing voter leads': (harness) =>
     damageIncomingVoters(harness, { 2: 1, 3: 1 }),
+  async 'a damaged incoming voter is elected during a move, and the other one needs a snapshot'(harness) {
+    dropEntries(harness, 2, PARENT);
+    failSnapshots(harness, 1, PARENT);
+    await writeAndCompact(harness, '1', 60);
+    harness.cluster.move(PARENT, [2, 3], FORCE).catch(() => undefined);
+    await harness.runUntil(() => replicaOf(harness, 3, PARENT).latestConf.isJoint, 'the joint configuration');
+    await harness.runFor(200);
+    await harness.crash(1, 2, 3);
+    harness.sim.node(3).damageStore('manifest');
+    await harness.start(1, 2, 3);
+    await elect(harness, 3, PARENT);
+  },
   async 'two nodes that apply nothing have filled their logs'(harness) {
     using _ = holdMessages(({ type }) => type === 'copyRequest');
     for (const id of [2, 3]) harness.sim.node(id).damageStore(KEY_2);

@@ -87,6 +87,19 @@ export class ReplicaDamage {
     );
   }
 
+  /**
+   * True for a damaged leader whose quorum needs a snapshot, if an intact voter has its whole log. This leader may be
+   * unable to send the snapshot, and cannot transfer its leadership before it has committed its log.
+   */
+  get isBlockingQuorum(): boolean {
+    const { raft, isConnected } = this.#options;
+    if (this.isIntact || raft.role !== 'leader' || !this.#hasQuorum) return false;
+    const takesEntries = (id: ReplicaId) => id === raft.id || (isConnected(id) && !raft.needsSnapshot(id));
+    const mayLead = (id: ReplicaId) =>
+      takesEntries(id) && this.isUsableSource(id) && raft.hasAcknowledged(id, raft.lastIndex);
+    return raft.conf.voteResult(takesEntries) !== 'won' && raft.conf.allVoters.some(mayLead);
+  }
+
   mayBeTransferee(member: ReplicaId): boolean {
     const notice = this.noticeOf(member);
     return !this.#options.isDiverged(member) && (notice === undefined || (notice.hasState && !this.hasUsableState));

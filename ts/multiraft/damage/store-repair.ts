@@ -160,7 +160,9 @@ export class StoreRepair {
       logger.info('the store is rebuilt', { event: 'store-rebuilt' });
       this.#phase = { kind: 'intact' };
     }
-    if (this.#hasDamage && now >= this.#nextNoticeAt) this.#sendNotices();
+    if (!this.#hasDamage) return;
+    for (const replica of replicas()) replica.stepDownIfBlockingQuorum();
+    if (now >= this.#nextNoticeAt) this.#sendNotices();
   }
 
   #advanceConfirming(phase: Confirming): void {
@@ -394,9 +396,9 @@ function discardSourcesOf(replica: Replica, id: number, node: number): DiscardSo
 }
 
 /**
- * Returns whether a leader must keep its store. Its rebuild would wait for the commit of its last entry, which may need a
- * voter that takes a snapshot only from the leader. A damaged voter is rebuilt from any peer, and may be waiting for this
- * node's discard in another group.
+ * Returns whether a leader must keep its store. Its rebuild would wait for the commit of its last entry, which may need
+ * a voter that takes a snapshot only from the leader. A damaged voter is rebuilt from any peer, and may be waiting for
+ * this node's discard in another group.
  */
 function mustSendSnapshotFirst(leader: Replica): boolean {
   const { commitIndex, lastIndex, latestConf, damage } = leader;
