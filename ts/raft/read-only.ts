@@ -143,7 +143,11 @@ export class ReadRounds {
   #confirm(): void {
     const conf = this.#log.confs.current;
     const confirmed = conf.quorumValue(this.#ackedRoundOf);
-    for (let round = this.#unconfirmed[0]; round !== undefined && round.number <= confirmed; round = this.#unconfirmed[0]) {
+    for (
+      let round = this.#unconfirmed[0];
+      round !== undefined && round.number <= confirmed;
+      round = this.#unconfirmed[0]
+    ) {
       this.#unconfirmed.shift();
       for (const context of round.contexts) this.#onResult({ context, index: round.index });
       // Only a round that went to all voters at once shows which of them are fastest.

@@ -141,7 +141,8 @@ test('a client whose last response was large is served after the other clients o
   const largeReader = new FrameClient(sim);
   largeReader.call(leader, readFrame(['large']));
   const order: string[] = [];
-  for (const [name, each] of Object.entries({ largeReader, client })) mock.method(each, 'reply', () => order.push(name));
+  for (const [name, each] of Object.entries({ largeReader, client }))
+    mock.method(each, 'reply', () => order.push(name));
   largeReader.send(leader, readFrame(['large']));
   client.send(leader, readFrame(['k']));
   sim.runUntil(() => order.length === 2, 'both responses');

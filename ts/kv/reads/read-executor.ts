@@ -136,7 +136,9 @@ export class ReadExecutor {
       this.#turnBytesLeft,
     );
     this.#turnBytesLeft -= result.spentBytes;
-    return result.triedCount === reads.length ? result.unserved : result.unserved.concat(reads.slice(result.triedCount));
+    return result.triedCount === reads.length
+      ? result.unserved
+      : result.unserved.concat(reads.slice(result.triedCount));
   }
 
   startTurn(): void {

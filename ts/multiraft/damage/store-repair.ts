@@ -367,8 +367,8 @@ export class StoreRepair {
 /**
  * Returns the leader's response to `node`, or undefined if the replica does not lead or has to commit an entry first.
  *
- * A damaged store takes no snapshot, so a leader whose quorum needs one commits nothing before a discard. It then responds
- * to every node, because two nodes may each need a snapshot in one group, and a response in the other's.
+ * A damaged store takes no snapshot, so a leader whose quorum needs one commits nothing before a discard. It then
+ * responds to every node, because two nodes may each need a snapshot in one group, and a response in the other's.
  *
  * An earlier leader's end of a joint configuration might still commit, so the outgoing voters are left out, unless the
  * node cannot have confirmed that step, or the step cannot have begun. Any other removed replica would be retained.

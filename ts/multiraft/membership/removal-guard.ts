@@ -57,7 +57,12 @@ export class RemovalGuard {
     return (!removesNodes || this.#keepsShards(step, leaving, mayRequest)) && isGroupKept;
   }
 
-  #keepsGroup({ confirmations, index }: Step, leader: ReplicaId, remaining: readonly ReplicaId[], mayRequest: boolean): boolean {
+  #keepsGroup(
+    { confirmations, index }: Step,
+    leader: ReplicaId,
+    remaining: readonly ReplicaId[],
+    mayRequest: boolean,
+  ): boolean {
     const { groupId, isUsableSource } = this.#options;
     const sources = remaining.filter(isUsableSource);
     // The leader's own log has all entries that it has not applied.
