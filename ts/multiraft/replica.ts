@@ -843,6 +843,7 @@ export class Replica implements ReplicaHandle, AppendSource {
       progress.isReserveLow && this.#options.shouldFallBehind(this.groupId, this.#raft, this.#isFallingBehind);
     if (!afterPause) this.#diskHealth.update(now, progress.diskFull || this.#isFallingBehind);
     if (isAdmitted) this.#raft.tick(afterPause);
+    if (this.damage.isBlockingQuorum) this.#raft.stepDown();
     this.changes.tick();
     this.#updateBacklog(progress.compactionBacklog);
     this.#compactor.maybeCompact(now, progress, /* isQuiescent */ false, this.#snapshots);
@@ -1092,13 +1093,6 @@ export class Replica implements ReplicaHandle, AppendSource {
       this.#raft.campaign(); // without the right to vote, this only forgets the leader
     }
     if (couldApply && !this.damage.canApply) this.#listener?.onApplyStopped();
-    this.schedule();
-  }
-
-  /** Lets an intact voter be elected, if only its snapshot can restore the quorum. */
-  stepDownIfBlockingQuorum(): void {
-    if (!this.damage.isBlockingQuorum) return;
-    this.#raft.stepDown();
     this.schedule();
   }
 

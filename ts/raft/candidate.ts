@@ -86,6 +86,11 @@ export class CandidateState {
     this.#randomizedTimeout = this.#config.electionTicks + this.#config.electionJitter();
   }
 
+  /** Extends the current timeout beyond that of any healthy or degraded replica. */
+  postponeElection(): void {
+    this.#randomizedTimeout += (HEALTH.indexOf('degraded') + 1) * this.#config.electionTicks;
+  }
+
   /**
    * Returns whether the election timeout has expired. Each health level below the best adds one election timeout, so
    * that healthier replicas campaign first. A sole voter does not wait.

@@ -614,9 +614,14 @@ export class RaftNode {
     return this.#leaderState?.transferLeadership('full', this.health, /* ignoreBackoff */ false, id) ?? false;
   }
 
-  /** Ends this replica's leadership without a transfer, which would wait until the whole log is committed. */
+  /**
+   * Ends this replica's leadership without a transfer, which would wait until the whole log is committed. The other
+   * voters get to campaign first.
+   */
   stepDown(): void {
-    if (this.#role === 'leader') this.#becomeFollower(this.term, 0);
+    if (this.#role !== 'leader') return;
+    this.#becomeFollower(this.term, 0);
+    this.#candidateState.postponeElection();
   }
 
   /**

@@ -2,6 +2,7 @@
 // group has no quorum. docs/internals/replica-safety.md lists the cases.
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
+import { META_GROUP } from '../../../ts/proto/frame.js';
 import { SMALL_LOG } from '../../support/scenarios/shards/small-log.js';
 import {
   dropEntries,
@@ -40,7 +41,7 @@ const areRebuilt = ({ sim }: ShardedHarness, ids: readonly number[]) =>
 async function writeAndCompact(harness: ShardedHarness, key: string, count: number): Promise<void> {
   for (let i = 0; i < count; i++) await harness.runUntilDone(harness.textKv.put(key, 'x'.repeat(8_000)));
   await harness.runFor(200);
-  for (const node of harness.sim.nodes) if (!node.hasDamagedStore) node.multiRaft?.compact();
+  for (const node of harness.sim.nodes) if (!node.hasDamagedStore && !node.hasAlteredData) node.multiRaft?.compact();
   await harness.runFor(2_000);
 }
 
@@ -276,6 +277,28 @@ for (const [name, cause] of Object.entries(ENDS_BY_ITSELF))
   test(`a shard regains its quorum after ${name}`, async () => {
     await using harness = await open(7920, { splits: '5', options: SMALL_LOG });
     await cause(harness);
+    const { value } = await harness.runUntilDone(harness.textKv.increment('3', 1, { timeoutMs: REPAIR_TIMEOUT_MS }));
+    assert.equal(value, 6);
+  });
+
+for (const condition of ['damaged', 'diverged'] as const)
+  test(`a ${condition} leader steps down if one voter needs a snapshot, and another is connected but silent`, async () => {
+    await using harness = await open(7921, { nodes: 4, options: SMALL_LOG });
+    const node3 = harness.sim.node(3);
+    if (condition === 'diverged') {
+      node3.hasAlteredData = true;
+      assert.ok(node3.storage?.alterValue(META_GROUP, '2'));
+      await harness.runUntilDone(harness.cluster.check());
+    }
+    dropEntries(harness, 2, META_GROUP);
+    failSnapshots(harness, 1, META_GROUP);
+    await writeAndCompact(harness, '1', 60);
+    using _ = holdMessages(({ type }) => type === 'copyRequest');
+    await harness.crash(1, 2, 3, 4);
+    if (condition === 'damaged') node3.damageStore('manifest');
+    await harness.start(1, 2, 3, 4);
+    mock.method(replicaOf(harness, 4, META_GROUP), 'receive', () => null);
+    await elect(harness, 3, META_GROUP);
     const { value } = await harness.runUntilDone(harness.textKv.increment('3', 1, { timeoutMs: REPAIR_TIMEOUT_MS }));
     assert.equal(value, 6);
   });

@@ -22,6 +22,18 @@ function expireLeaderLease(cluster: TestCluster, ...ids: number[]): void {
 const SLOWEST_ELECTION_TIMER = { electionJitter: () => 9 };
 
 describe('elections', () => {
+  test('a leader that has stepped down lets a voter with a degraded disk campaign first', () => {
+    const cluster = new TestCluster({ voters: [1, 2] });
+    cluster.elect(1);
+    cluster.raft(2).setHealth('degraded');
+    cluster.raft(1).stepDown();
+    while (!roles(cluster).includes('leader')) {
+      for (const id of [1, 2]) cluster.tick(id);
+      cluster.stabilize();
+    }
+    assert.deepEqual(roles(cluster), ['follower', 'leader']);
+  });
+
   test('a leader elected without an uncommitted entry of a newer term overwrites that entry (LeaderElectionOverwriteNewerLogs)', () => {
     // `log` lists the term of each entry.
     const disk = (log: number[], term: number, vote: number) => diskWith(log, { term, vote, commit: 0 });

@@ -4,6 +4,7 @@ import type { DamageNotice } from '../../proto/control-messages.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
+import { isUnhealthy } from '../disk-health.js';
 
 /** Damage notices and their replies are repeated, and count for this long. */
 export const NOTICE_LIFETIME_MS = 2_000;
@@ -88,16 +89,22 @@ export class ReplicaDamage {
   }
 
   /**
-   * True for a damaged leader whose quorum needs a snapshot, if an intact voter has its whole log. This leader may be
-   * unable to send the snapshot, and cannot transfer its leadership before it has committed its log.
+   * True for a damaged or diverged leader whose quorum needs a snapshot, if an intact voter has its whole log. This
+   * leader may be unable to send the snapshot, and cannot transfer its leadership before it has committed its log.
    */
   get isBlockingQuorum(): boolean {
     const { raft, isConnected } = this.#options;
-    if (this.isIntact || raft.role !== 'leader' || !this.#hasQuorum) return false;
-    const takesEntries = (id: ReplicaId) => id === raft.id || (isConnected(id) && !raft.needsSnapshot(id));
+    if (raft.role !== 'leader' || this.isUsableSource(raft.id) || !this.#hasQuorum) return false;
+    const { conf } = raft;
+    const takesEntries = (id: ReplicaId) =>
+      id === raft.id || (isConnected(id) && raft.isCaughtUp(id) && !isUnhealthy(raft.healthOf(id)));
     const mayLead = (id: ReplicaId) =>
       takesEntries(id) && this.isUsableSource(id) && raft.hasAcknowledged(id, raft.lastIndex);
-    return raft.conf.voteResult(takesEntries) !== 'won' && raft.conf.allVoters.some(mayLead);
+    return (
+      conf.voteResult(takesEntries) !== 'won' &&
+      conf.allVoters.some((id) => isConnected(id) && raft.needsSnapshot(id)) &&
+      conf.allVoters.some(mayLead)
+    );
   }
 
   mayBeTransferee(member: ReplicaId): boolean {

@@ -160,9 +160,7 @@ export class StoreRepair {
       logger.info('the store is rebuilt', { event: 'store-rebuilt' });
       this.#phase = { kind: 'intact' };
     }
-    if (!this.#hasDamage) return;
-    for (const replica of replicas()) replica.stepDownIfBlockingQuorum();
-    if (now >= this.#nextNoticeAt) this.#sendNotices();
+    if (this.#hasDamage && now >= this.#nextNoticeAt) this.#sendNotices();
   }
 
   #advanceConfirming(phase: Confirming): void {
