@@ -76,15 +76,16 @@ for (const [name, read] of Object.entries(READS))
     sim.node(holder).resume();
   });
 
-test('a sole voter does not answer a Redis read of an overdue key from memory', async () => {
-  await using harness = await ShardedHarness.open({ seed: 2, nodes: 1, splits: '' });
-  await harness.runUntilDone(harness.client.put('brief', '', { ttlMs: TTL_MS }));
-  await harness.runFor(TTL_MS / 2);
-  assert.equal(await READS.EXISTS?.(harness, 1, 'brief'), true); // loads the key into memory
-  harness.sim.node(1).diskSlowdown = 400;
-  await harness.runFor(TTL_MS / 2 + 20);
-  assert.equal(await READS.EXISTS?.(harness, 1, 'brief'), false);
-});
+for (const name of ['get', 'EXISTS'])
+  test(`a sole voter does not answer ${name} of an overdue key from memory`, async () => {
+    await using harness = await ShardedHarness.open({ seed: 2, nodes: 1, splits: '' });
+    await harness.runUntilDone(harness.client.put('brief', '', { ttlMs: TTL_MS }));
+    await harness.runFor(TTL_MS / 2);
+    assert.equal(await READS[name]?.(harness, 1, 'brief'), true); // loads the key into memory
+    harness.sim.node(1).diskSlowdown = 400;
+    await harness.runFor(TTL_MS / 2 + 20);
+    assert.equal(await READS[name]?.(harness, 1, 'brief'), false);
+  });
 
 test('a TTL that the apply thread sets after the last turn has looked for one still makes reads check their keys', () => {
   let nextExpiryAt = Number.POSITIVE_INFINITY;
