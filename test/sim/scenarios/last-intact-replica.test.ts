@@ -317,6 +317,20 @@ test('a delayed move does not give a shard to a node whose removal is waiting fo
   assert.equal(await get(harness, '2'), '5');
 });
 
+test('a shard that has lost a voter promotes no learner unless the meta group asks for it', async () => {
+  await using harness = await open(7933, { splits: '5' });
+  const leader = replicaOf(harness, 1, 2);
+  for (const { multiRaft } of harness.sim.nodes)
+    mock.method(multiRaft ?? assert.fail(), 'sendPlacementCommand', () => {});
+  for (const change of [{ type: 'drop', replica: 3 } as const, { type: 'place', nodes: [1, 2, 3] } as const]) {
+    const { confIndex } = leader;
+    leader.changes.request(change, /* isWanted */ () => leader.confIndex === confIndex, /* done */ mock.fn());
+    leader.schedule();
+    await harness.runFor(3_000);
+  }
+  assert.deepEqual([leader.latestConf.voters.length, leader.latestConf.learners.length], [2, 1]);
+});
+
 test('a leader of the meta group that has lost its quorum does not complete a move', async () => {
   await using harness = await openWithSpareNode5(7915);
   using delayed = await delayMoveToNode5(harness);
