@@ -25,6 +25,7 @@ import {
   SMALL_STORE_OPTIONS,
   UNAUTHENTICATED,
 } from '../../support/access-control.js';
+import { eventually } from '../../support/eventually.js';
 import { HTTP_BACKENDS, TestWebSocket } from '../../support/http.js';
 import { freePort } from '../../support/ports.js';
 import { collectMessages, sendInlineCommands } from '../../support/redis.js';
@@ -202,10 +203,9 @@ authNodeTest('the Redis port enforces each role and rejects invalid tokens', asy
         `${name} ${command}`,
       );
   }
-  assert.deepEqual(
-    node.logLines.flatMap(({ action }) => action ?? []),
-    ['redis.script.flush'],
-  );
+  // A listener thread's log line may arrive after its reply.
+  const auditedActions = () => node.logLines.flatMap(({ action }) => action ?? []);
+  await eventually(() => assert.deepEqual(auditedActions(), ['redis.script.flush']));
   const subscriber = node.redis(valid.reader);
   await subscriber.psubscribe('__keyspace@0__:a/*');
   const events = collectMessages(subscriber, 1);
