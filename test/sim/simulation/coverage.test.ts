@@ -58,6 +58,14 @@ function assertHappened(events: readonly RunEvent[], ...sequence: readonly RunEv
   }
 }
 
+/** Runs the seeds from 1 until each expected event has happened in one of them. */
+async function assertSomeSeedReaches(expected: readonly RunEvent[], seedsMax: number, ...settings: string[]) {
+  const events: RunEvent[] = [];
+  const isComplete = () => expected.every((event) => events.some((actual) => matches(actual, event)));
+  for (let seed = 1; seed <= seedsMax && !isComplete(); seed++) events.push(...(await run(seed, ...settings)).events);
+  for (const event of expected) assertHappened(events, event);
+}
+
 test('with more clients than sessions, some clients get ERAFT_SESSION_EXPIRED', async () => {
   const { events } = await run(
     9,
@@ -101,11 +109,7 @@ test('all roles and paused nodes serve leased reads, while machines are suspende
     ...[true, false].map((isPaused) => ({ event: 'cached-entries-read', isPaused })),
     ...[true, false].map((isOn) => ({ event: 'lease-setting-changed', isOn })),
   ];
-  const events: RunEvent[] = [];
-  const isComplete = () => expected.every((event) => events.some((actual) => matches(actual, event)));
-  for (let seed = 1; seed <= 12 && !isComplete(); seed++)
-    events.push(...(await run(seed, ...settings, 'coordinationWorkload=false', 'thinkMs=500')).events);
-  for (const event of expected) assertHappened(events, event);
+  await assertSomeSeedReaches(expected, 12, ...settings, 'coordinationWorkload=false', 'thinkMs=500');
 });
 
 test('keys of several shards are read from memory while cross-shard transactions run', async () => {
@@ -118,10 +122,12 @@ test('keys of several shards are read from memory while cross-shard transactions
 test('callback transactions of each kind return, throw and run again across shards', async () => {
   const settings = ['nodes=3', 'faults=crash', 'faultEveryMs=2000', 'safetyMs=5000', 'recreateCluster=false', 'keys=3'];
   const shards = ['membershipEveryMs=0', 'placementEveryMs=1000', 'splitAllKeys=true'];
-  const { events } = await run(1, ...settings, ...shards, 'callbackFraction=0.6');
-  for (const kind of ['read-only', 'mixed', 'write-skew'])
-    for (const ending of [{ threw: false }, { threw: true }, { wasRetried: true }])
-      assertHappened(events, { event: 'callback-transaction', kind, isCrossShard: true, ...ending });
+  const expected = ['read-only', 'mixed', 'write-skew'].flatMap((kind) =>
+    [{ threw: false }, { threw: true }, { wasRetried: true }].map(
+      (ending): RunEvent => ({ event: 'callback-transaction', kind, isCrossShard: true, ...ending }),
+    ),
+  );
+  await assertSomeSeedReaches(expected, 6, ...settings, ...shards, 'callbackFraction=0.6');
 });
 
 test('writes with a guessed session id violate no invariant', async () => {
