@@ -334,23 +334,29 @@ export class LeaderWritePipeline {
    */
   #respondToEntry({ index, waiters, proposedAt }: ProposedEntry, results: ResultCursor): void {
     const { buffer, batchCount } = results;
-    if (batchCount > waiters.length) {
-      this.#toRequests(waiters); // so that they fail when the node stops
-      throw new Error(`${batchCount} results for ${waiters.length} batches`);
-    }
     let [entryMicros, slowestMicros, slowest] = [0, 0, waiters[0]];
-    for (const waiter of waiters) {
-      if (!results.nextBatch()) {
-        const message =
-          'the batch was not applied: it is malformed, or follows a malformed batch in the same log entry';
-        this.#toRequest(waiter).reject(new EraftError('ERAFT_BAD_REQUEST', message));
-        continue;
+    let answeredCount = 0;
+    try {
+      if (batchCount > waiters.length) throw new Error(`${batchCount} results for ${waiters.length} batches`);
+      for (const waiter of waiters) {
+        answeredCount++;
+        if (!results.nextBatch()) {
+          const message =
+            'the batch was not applied: it is malformed, or follows a malformed batch in the same log entry';
+          this.#toRequest(waiter).reject(new EraftError('ERAFT_BAD_REQUEST', message));
+          continue;
+        }
+        entryMicros += results.batchMicros;
+        if (results.batchMicros > slowestMicros) [slowestMicros, slowest] = [results.batchMicros, waiter];
+        const start = results.batchStart - FRAME_HEADER_BYTES;
+        writeFrameHeader(buffer, start, FRAME.writeReply, waiter.group, waiter.requestId, /* deadlineMs */ 0);
+        this.#reply(waiter, buffer.subarray(start, results.batchEnd));
       }
-      entryMicros += results.batchMicros;
-      if (results.batchMicros > slowestMicros) [slowestMicros, slowest] = [results.batchMicros, waiter];
-      const start = results.batchStart - FRAME_HEADER_BYTES;
-      writeFrameHeader(buffer, start, FRAME.writeReply, waiter.group, waiter.requestId, /* deadlineMs */ 0);
-      this.#reply(waiter, buffer.subarray(start, results.batchEnd));
+    } catch (error) {
+      // The callback of this node's own write throws if it finds the storage engine failed. Nothing else holds the
+      // remaining plain writes, but as requests they fail when the node stops.
+      this.#toRequests(waiters.slice(answeredCount));
+      throw error;
     }
     this.#deps.counters.commitSeconds.observe((this.#deps.clock.now() - proposedAt) / 1000);
     if (entryMicros >= SLOW_ENTRY_MICROS) this.#logSlowEntry(index, entryMicros, slowest, slowestMicros);

@@ -170,3 +170,17 @@ test('an assertion that fails while a plain write is proposed stops the node, an
   assert.equal(client.events[0]?.outcome, 'ERAFT_FAILED not-applied');
   assert.equal(sim.node(leader).failure?.code, 'ERAFT_FAILED');
 });
+
+test('a plain write gets a response if the node fails while it responds to an earlier write of the entry', async (t) => {
+  const outcomes = await outcomesOf(t, (sim, leader, client) => {
+    const earlier = new FrameClient(sim);
+    earlier.reply = () => {
+      throw new EraftError('ERAFT_FAILED', 'the storage engine has failed');
+    };
+    sim.ignoreViolations();
+    earlier.send(leader, put());
+    client.send(leader, put());
+    sim.runUntil(() => client.events.length > 0, 'the response');
+  });
+  assert.deepEqual(outcomes, ['ERAFT_FAILED unknown']);
+});
