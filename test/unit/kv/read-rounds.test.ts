@@ -148,3 +148,17 @@ test('a client whose last response was large is served after the other clients o
   sim.runUntil(() => order.length === 2, 'both responses');
   assert.deepEqual(order, ['client', 'largeReader']);
 });
+
+for (const valueBytes of [100_000, 300_000])
+  test(`a small read overtakes a new client's pipeline of reads of ${valueBytes} bytes`, async () => {
+    await using cluster = await start(8010);
+    const { sim, leader, client } = cluster;
+    client.call(leader, putFrame([{ key: 'large', value: 'x'.repeat(valueBytes) }]));
+    const largeReader = new FrameClient(sim);
+    const order: FrameClient[] = [];
+    for (const each of [largeReader, client]) mock.method(each, 'reply', () => order.push(each));
+    for (let i = 0; i < 20; i++) largeReader.send(leader, readFrame(['large']));
+    client.send(leader, readFrame(['k']));
+    sim.runUntil(() => order.length === 21, 'all responses');
+    assert.ok(order.indexOf(client) <= 2, `${order.indexOf(client)} large reads came first`);
+  });

@@ -82,12 +82,14 @@ export interface PlainReadExecutorDeps<Read> {
   ) => number;
   /** Called just before a read receives its response. */
   readonly onServed: (group: number, read: Read, isLeased: boolean, responseBytes: number) => void;
+  /** Returns true if the remaining reads must not be tried. */
+  readonly mustStop?: () => boolean;
 }
 
 export interface ServedReads<Read> {
   /** The reads that are not in memory, or must wait for something else. */
   readonly unserved: Read[];
-  /** The number of reads that were tried. The others exceeded the budget. */
+  /** The number of reads that were tried. The others exceeded the budget, or `mustStop` held. */
   readonly triedCount: number;
   readonly spentBytes: number;
 }
@@ -122,7 +124,7 @@ export class PlainReadExecutor<Read extends PlainRead> {
     barrier: ReadBarrier | undefined,
     budgetBytes: number,
   ): ServedReads<Read> {
-    const { readBatches, onServed, clock } = this.#deps;
+    const { readBatches, onServed, mustStop, clock } = this.#deps;
     const output = this.#output;
     const unserved: Read[] = [];
     let [next, spentBytes] = [0, 0];
@@ -145,6 +147,7 @@ export class PlainReadExecutor<Read extends PlainRead> {
       }
       // A miss may have read as much as fits before it gave up.
       spentBytes += written === 0 && input.length > 0 ? OUTPUT_BYTES : written;
+      if (next < reads.length && mustStop?.()) break;
     }
     return { unserved, triedCount: next, spentBytes };
   }

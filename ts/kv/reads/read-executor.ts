@@ -85,6 +85,8 @@ export class ReadExecutor {
   #lastAsyncUnparked: PendingRequest | undefined;
   /** True if the previous turn's budget did not suffice for its rounds. */
   #hasBacklog = false;
+  /** True once the current round has had a large plain read. The rest become requests, which have priorities. */
+  #hasLargePlainRead = false;
   #turnBytesLeft = TURN_BYTES;
   #unparkedTurnBytesLeft = UNPARKED_TURN_BYTES;
   #output = new Uint8Array(OUTPUT_BUFFER_BYTES);
@@ -95,9 +97,10 @@ export class ReadExecutor {
     this.#parkedPool = parkedPool;
     this.#plainReads = new PlainReadExecutor({
       clock: deps.clock,
-      readBatches(group, batches, out, barrier) {
+      readBatches: (group, batches, out, barrier) => {
         try {
           const output = deps.stateMachine.readDirect(group, batches, out, barrier?.index, barrier?.dueCutoff);
+          this.#hasLargePlainRead ||= output.kind === 'tooSmall';
           return output.kind === 'written' ? output.bytes : 0;
         } catch (error) {
           // The reads have left their round. As misses they become requests, which fail when the node stops.
@@ -106,8 +109,11 @@ export class ReadExecutor {
         }
       },
       onServed: (_group, { requester }, _isLeased, responseBytes) => {
-        if (responseBytes >= SMALL_RESPONSE_BYTES) this.#largeResponseSinks.add(sinkOf(requester));
+        if (responseBytes < SMALL_RESPONSE_BYTES) return;
+        this.#largeResponseSinks.add(sinkOf(requester));
+        this.#hasLargePlainRead = true;
       },
+      mustStop: () => this.#hasLargePlainRead,
     });
   }
 
@@ -128,6 +134,7 @@ export class ReadExecutor {
     // Reads that are left from an earlier turn go first.
     if (round.isInvalid || !isReadable || this.#hasBacklog) return reads;
     const logTime = currentLogTime(replica);
+    this.#hasLargePlainRead = false;
     const result = this.#plainReads.serve(
       replica.groupId,
       reads,
