@@ -79,6 +79,22 @@ test('a leader does not quiesce if it has started a read round while its followe
   sim.runUntil(() => sim.node(leader).multiRaft?.quiescentCount === 2, 'both shards to quiesce');
 });
 
+test('a leader does not quiesce if it has started a transfer while its followers were agreeing', async () => {
+  await using sim = await Simulation.start({ seed: 8101 });
+  await requestPlacement(sim, sim.waitForLeader(), { type: 'split', key: base64('m') });
+  let leader = 0;
+  sim.hub.faultModel = (from, _to, frame) => {
+    if (/"type":"quiesce","group":3/.test(Buffer.from(frame).toString('latin1'))) leader = from;
+    return { delays: leader !== 0 && frame[12] === PEER_FRAME.raft ? [] : [2], inOrder: true };
+  };
+  sim.runUntil(() => leader !== 0, 'the request to quiesce');
+  const replica = replicaOn(sim, leader, 3) ?? assert.fail();
+  assert.equal(replica.transferLeadership(), true);
+  sim.run(10);
+  sim.hub.faultModel = null;
+  sim.runUntil(() => replica.transferee === 0, 'the end of the transfer', 3_000);
+});
+
 // https://github.com/tikv/tikv/issues/6596
 test('a follower that restarts while its shard is quiesced serves reads', async () => {
   await using sim = await Simulation.start({ seed: 8102 });

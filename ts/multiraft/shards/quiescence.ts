@@ -199,8 +199,8 @@ export class Quiescence {
     const request = this.#quiesceRequests.get(replica);
     if (request === undefined || request.term !== term || request.index !== index) return;
     request.pendingNodes.delete(from);
-    // A read or a write may have started since the request. It needs ticks, which repeat the messages that are lost.
-    if (request.pendingNodes.size === 0 && !replica.awaitsDiskOrQuorum) this.#quiesce(replica);
+    // A read, a write or a transfer may have started since the request. It needs ticks, which repeat lost messages.
+    if (request.pendingNodes.size === 0 && replica.canQuiesce && replica.lastIndex === index) this.#quiesce(replica);
   }
 
   #requestQuiesce(replica: Replica, now: number): void {
