@@ -98,7 +98,8 @@ export function parseOptions(name: string, scenario: Scenario, argv: readonly st
 }
 
 /**
- * Returns the entries whose name contains one of the texts, or all of them if there are no texts.
+ * Returns the entries whose name contains one of the texts, or all of them if there are no texts. A text that is a
+ * whole name selects only that entry.
  *
  * @throws UsageError if a text matches nothing.
  */
@@ -106,5 +107,6 @@ export function select<T>(all: Readonly<Record<string, T>>, texts: readonly stri
   const names = Object.keys(all);
   const unmatched = texts.find((text) => !names.some((name) => name.includes(text)));
   if (unmatched !== undefined) throw new UsageError(`'${unmatched}' is not part of any of: ${names.join('; ')}`);
-  return Object.fromEntries(Object.entries(all).filter(([name]) => texts.some((text) => name.includes(text))));
+  const matches = (name: string, text: string): boolean => (names.includes(text) ? name === text : name.includes(text));
+  return Object.fromEntries(Object.entries(all).filter(([name]) => texts.some((text) => matches(name, text))));
 }
