@@ -15,6 +15,10 @@ export class CoalescingTimer {
     this.#clock = clock;
   }
 
+  now(): number {
+    return this.#clock.now();
+  }
+
   /**
    * Schedules `callback` to run when the timer fires. If the timer is not running, starts it with a delay of `ms`;
    * otherwise `ms` is ignored. A callback runs once, even if it was scheduled repeatedly.

@@ -84,3 +84,13 @@ test('with many groups, announcements wait longer and are sent together, within 
   // least 5 ms and at most one tick: 5, 50, 50 and 5 ms.
   assert.deepEqual([...new Set(groups.flatMap(({ turnTimes }) => turnTimes))], [5, 150, 250, 305]);
 });
+
+test('a steady series of writes causes one announcement, after its last commit', () => {
+  const { time, turnTimes, commitEntry } = setUp();
+  for (let ms = 0; ms <= 20; ms += 2) {
+    time.runTo(ms);
+    commitEntry();
+  }
+  time.runTo(100);
+  assert.deepEqual(turnTimes, [25]);
+});

@@ -7,7 +7,7 @@ import type { CoalescingTimer } from '../coalescing-timer.js';
  */
 const DELAY_PER_GROUP_MS = 5;
 
-type Announcer = Pick<RaftNode, 'hasUnannouncedCommit' | 'announceCommit' | 'hasReady'>;
+type Announcer = Pick<RaftNode, 'commit' | 'hasUnannouncedCommit' | 'announceCommit' | 'hasReady'>;
 
 /**
  * Delays the announcement of a leader's new commit index. Under load, each append carries the commit index of the
@@ -18,6 +18,8 @@ export class CommitPiggyback {
   readonly #timer: CoalescingTimer;
   readonly #delayMsMax: number;
   readonly #scheduleReplica: () => void;
+  #commit = 0;
+  #committedAt = 0;
 
   /** @param timer - Shared by all groups of the node, so that their announcements are sent together. */
   constructor(raft: Announcer, timer: CoalescingTimer, tickMs: number, scheduleReplica: () => void) {
@@ -30,6 +32,9 @@ export class CommitPiggyback {
   /** Called for each `Ready`. Starts the delay if the commit index has advanced. */
   onReady(): void {
     if (!this.#raft.hasUnannouncedCommit) return;
+    const { commit } = this.#raft;
+    if (commit !== this.#commit) this.#committedAt = this.#timer.now();
+    this.#commit = commit;
     // `lastBatchSize`, the number of groups for which the timer last fired, estimates the number of active groups.
     const delayMs = DELAY_PER_GROUP_MS * Math.max(1, this.#timer.lastBatchSize);
     this.#timer.schedule(this.#announce, Math.min(delayMs, this.#delayMsMax));
@@ -40,6 +45,13 @@ export class CommitPiggyback {
   }
 
   readonly #announce = (): void => {
+    // The timer may have been started for an earlier commit. A caller that writes in a loop would then often cause an
+    // announcement just before its next append. With several groups, sharing the frames saves more than waiting.
+    const remainingMs = Math.floor(this.#committedAt + DELAY_PER_GROUP_MS - this.#timer.now());
+    if (remainingMs > 0 && this.#timer.lastBatchSize === 1) {
+      this.#timer.schedule(this.#announce, remainingMs);
+      return;
+    }
     this.#raft.announceCommit();
     if (this.#raft.hasReady()) this.#scheduleReplica();
   };
