@@ -64,12 +64,14 @@ export class EventLoop {
   #dataTurn(): void {
     const { scheduler } = this.#components;
     const { scheduled } = scheduler;
+    scheduler.isFlushAhead = true;
     this.#service.beforeTurn();
     for (const replica of scheduled) if (replica.hasProposals) replica.proposeCommands();
     do {
       this.#processReady();
       for (const replica of scheduled) replica.apply();
     } while (this.#hasMoreWork(this.#service.afterApply()));
+    scheduler.isFlushAhead = false;
     this.#flush();
     scheduler.endTurn('data', this.#hasSentReadRound);
   }

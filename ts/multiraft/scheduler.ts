@@ -29,6 +29,8 @@ export class Scheduler implements ReplicaScheduler {
   progress: StorageProgress;
   /** Set by `requestNetworkFlush`, and cleared by the event loop once it has flushed. */
   needsNetworkFlush = false;
+  /** True while the event loop is in a data turn whose last flush is still to come. */
+  isFlushAhead = false;
   #isTurnRequested = false;
   #isControlTurnRequested = false;
   #hasStorageSignalled = true;
@@ -103,10 +105,10 @@ export class Scheduler implements ReplicaScheduler {
     });
   };
 
-  /** Requests a turn that flushes the network. Call it after queueing a frame outside a turn. */
+  /** Makes this turn or the next flush the network. Call it after queueing a frame. */
   readonly requestNetworkFlush = (): void => {
     this.needsNetworkFlush = true;
-    this.requestDataTurn();
+    if (!this.isFlushAhead) this.requestDataTurn();
   };
 
   /** Called when the storage engine's threads have completed something. */
