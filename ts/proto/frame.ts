@@ -148,3 +148,10 @@ export function encodeFrame(
   frame.set(body, FRAME_HEADER_BYTES);
   return frame;
 }
+
+/** Uses Node's buffer pool, because a separate allocation outside the heap is a large part of a small request. */
+export function copyFrame(frame: Uint8Array): Uint8Array {
+  const copy = Buffer.allocUnsafe(frame.length);
+  copy.set(frame);
+  return copy;
+}

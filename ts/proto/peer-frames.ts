@@ -484,10 +484,9 @@ export function encodeForward(
   tail: Uint8Array,
 ): Uint8Array {
   const name = user === undefined ? undefined : Buffer.from(user.slice(0, FORWARDED_USER_LENGTH_MAX));
-  const frame = new Uint8Array(
-    PEER_PREFIX_BYTES + 40 + (name === undefined ? 0 : Math.ceil((name.length + 5) / 8) * 8),
-  );
-  const view = new DataView(frame.buffer, PEER_PREFIX_BYTES);
+  const nameBytes = name === undefined ? 0 : Math.ceil((name.length + 5) / 8) * 8;
+  const frame = Buffer.allocUnsafe(PEER_PREFIX_BYTES + 40 + nameBytes).fill(0);
+  const view = new DataView(frame.buffer, frame.byteOffset + PEER_PREFIX_BYTES);
   view.setUint32(0, 16, true);
   view.setUint16(4, 12, true);
   view.setUint16(6, 24, true);

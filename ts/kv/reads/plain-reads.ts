@@ -57,13 +57,6 @@ export function summaryIfPlain(frame: Uint8Array): ReadSummary | undefined {
   }
 }
 
-/** Uses Node's buffer pool, because a separate allocation would cost more than the rest of a read. */
-export function copyFrame(frame: Uint8Array): Uint8Array {
-  const copy = Buffer.allocUnsafe(frame.length);
-  copy.set(frame);
-  return copy;
-}
-
 /** Returns the space that a read with a body of `bodyBytes` occupies in the storage engine's input or output. */
 export function paddedReadBytes(bodyBytes: number): number {
   return BATCH_HEADER_BYTES + Math.ceil(bodyBytes / 8) * 8;

@@ -4,9 +4,8 @@ import { NumberMap } from '../../base/number-map.js';
 import { Pool } from '../../base/pool.js';
 import { decodeChangeRequest } from '../../proto/change-frames.js';
 import { decodeError, encodeError } from '../../proto/connection-frames.js';
-import { encodeFrame, FRAME, frameBody } from '../../proto/frame.js';
+import { copyFrame, encodeFrame, FRAME, frameBody } from '../../proto/frame.js';
 import { decodeForward, encodeForward, PEER_FRAME, randomInitialId } from '../../proto/peer-frames.js';
-import { copySlice } from '../../proto/table-reader.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { NodeDeps } from '../node-deps.js';
 import { type PendingRequest, REQUEST_OVERHEAD_BYTES } from '../pending-request.js';
@@ -108,7 +107,7 @@ export class Forwarder {
     const forwardId = this.#nextId;
     if (DEBUG_ASSERTIONS) invariant(!this.#inFlight.has(forwardId), 'the id of a forwarded request is not reused');
     const deadlineMs = Math.max(1, Math.ceil(pending.deadline - clock.now()));
-    const frameCopy = copySlice(frame, 0, frame.length);
+    const frameCopy = copyFrame(frame);
     const user = pending.isWrite ? userOf(pending.requester) : undefined;
     const head = encodeForward(
       PEER_FRAME.forwardRequest,

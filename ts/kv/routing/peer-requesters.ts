@@ -5,9 +5,8 @@ import { MiB } from '../../base/limits.js';
 import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import type { TurnRequests } from '../../multiraft/cluster-view.js';
 import { encodeError } from '../../proto/connection-frames.js';
-import { FRAME, readFrameHeader } from '../../proto/frame.js';
+import { copyFrame, FRAME, readFrameHeader } from '../../proto/frame.js';
 import { encodeForward, PEER_FRAME } from '../../proto/peer-frames.js';
-import { copySlice } from '../../proto/table-reader.js';
 import type { Network } from '../../transport/network.js';
 import type { Requester, ResponseSink } from '../requester.js';
 
@@ -86,7 +85,7 @@ class PeerSink implements ResponseSink {
       this.sendResponse(forwardId, encodeError(error, group, request));
       return;
     }
-    const copy = copySlice(frame, 0, frame.length);
+    const copy = copyFrame(frame);
     // The header format is shared with requests. A response has no deadline.
     const head = encodeForward(PEER_FRAME.forwardReply, { requestId: forwardId }, copy);
     if (isLarge && (isWriteReply || READ_RESPONSES.has(frame[0]))) this.#waiting.push({ head, copy });

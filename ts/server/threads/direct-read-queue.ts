@@ -10,7 +10,6 @@
 // Tested:  the simulator's option `directReads`, and test/integration/server/listener-threads.test.ts
 import type { Clock } from '../../base/clock.js';
 import {
-  copyFrame,
   type PlainRead,
   PlainReadExecutor,
   type ReadBarrier,
@@ -19,7 +18,7 @@ import {
 } from '../../kv/reads/plain-reads.js';
 import type { Requester } from '../../kv/requester.js';
 import type { KvService } from '../../kv/service.js';
-import { frameBody } from '../../proto/frame.js';
+import { copyFrame, frameBody } from '../../proto/frame.js';
 import { putU32, u32At } from '../../proto/integers.js';
 import type { RedisReplies } from '../../proto/redis-reads.js';
 import type { DirectReads } from '../../threads/direct-reads.js';
