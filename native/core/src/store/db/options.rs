@@ -139,14 +139,26 @@ impl StoreOptions {
         &self,
         urgency: &CompactionUrgency,
     ) -> Result<RocksDbOptions, StoreError> {
-        // The `rocksdb` crate has no setters for these two options:
+        let block_cache = self.block_cache();
+        let table_options = StoreOptions::table_options(&block_cache);
+        let mut options = Options::default();
+        options.set_block_based_table_factory(&table_options);
+        // The `rocksdb` crate has no setters for these options:
         // - A flush at shutdown is unnecessary, because the Raft log has the data.
         // - `uncache_aggressiveness` evicts the cached blocks of a deleted file at once. Otherwise
         //   they would fill the cache of a node that serves no reads. With 230, RocksDB keeps
         //   evicting while at least 10% of the blocks that it tries are in the cache.
-        let mut options = Options::default().get_options_from_string(
-            "avoid_flush_during_shutdown=true;uncache_aggressiveness=230",
-        )?;
+        // - `prepopulate_block_cache` keeps recently written rows in memory after their flush. The
+        //   output of compactions is mostly old data, and would evict the blocks that are in use.
+        //   The simulator's data would never leave the cache, so its misses would go untested.
+        let prepopulate = match self.memory_disk {
+            None => "kFlushOnly",
+            Some(_) => "kDisable",
+        };
+        let mut options = options.get_options_from_string(format!(
+            "avoid_flush_during_shutdown=true;uncache_aggressiveness=230;\
+             block_based_table_factory={{prepopulate_block_cache={prepopulate}}}"
+        ))?;
         options.create_if_missing(true);
         options.create_missing_column_families(true);
         // Keeps the column families consistent without a WAL (see `change_log_family.rs`).
@@ -190,9 +202,6 @@ impl StoreOptions {
         // There is only one writer, so concurrent memtable inserts would only add overhead.
         options.set_allow_concurrent_memtable_write(false);
         self.configure_memtables_and_levels(&mut options);
-        let block_cache = self.block_cache();
-        let table_options = StoreOptions::table_options(&block_cache);
-        options.set_block_based_table_factory(&table_options);
         // RocksDB's own log file: errors and warnings, two files of at most 4 MiB; no periodic
         // statistics.
         options.set_log_level(LogLevel::Warn);
