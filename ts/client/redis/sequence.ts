@@ -7,13 +7,21 @@
 //          (store/apply/halted_runs.rs). A request that takes another session or route, for example after a split,
 //          first waits for the earlier responses. No request leaves a queue once its run is known to be halted.
 // Tested:  test/integration/redis/requests.test.ts
+//
+// SAFETY: a strict sequence keeps its order through the store's first split.
+// Claim:   its requests take effect in order, even if their keys end up in different shards.
+// Why:     until the client learns of the split, they use one session, which applies a prefix of them and returns the
+//          rest. Afterwards `mayReorder` holds, so the run halts before one of them is routed again, and they restart
+//          one at a time.
+// Assumes: a sequence becomes strict only while the client knows one shard.
+// Tested:  test/integration/redis/pipelined-reads.test.ts
 
 import { EraftError } from '../../base/errors.js';
 import { invariant } from '../../base/invariant.js';
 import { queueMicrotask } from '../../base/timers.js';
 import { generateSessionSecret } from '../../proto/command-batch.js';
 import type { CallLocation } from '../call.js';
-import type { ClientCore } from '../core.js';
+import type { ClientDeps } from '../deps.js';
 
 /** The most requests of one sequence that are in flight. */
 const WINDOW_MAX = 1_024;
@@ -40,7 +48,9 @@ export interface SequencedRequest {
 
 export class RequestSequence implements CallLocation {
   readonly lastError = undefined;
-  readonly #core: ClientCore;
+  /** True while the requests must keep their order across shards too. */
+  isStrict = false;
+  readonly #core: ClientDeps;
   #run: Run | undefined;
   /** A stack whose last element starts next. All of its requests precede those in `#arrived`. */
   #nextToStart: SequencedRequest[] = [];
@@ -61,13 +71,22 @@ export class RequestSequence implements CallLocation {
   /** Shared with the sequence's children. */
   #lifetime = { isClosed: false };
 
-  constructor(core: ClientCore) {
+  constructor(core: ClientDeps) {
     this.#core = core;
   }
 
   /** True if all requests have finished, so that a write outside the sequence cannot overtake one. */
   get isIdle(): boolean {
     return this.#inFlight === 0 && !this.#hasWaiting;
+  }
+
+  /** True if no further request in flight may be sent, because they could take different routes. */
+  get mayReorder(): boolean {
+    return this.#inFlight > 1 && this.#runsOneAtATime();
+  }
+
+  #runsOneAtATime(): boolean {
+    return this.isStrict && this.#core.shardMap.onlyShard === undefined;
   }
 
   advancedAt(): number {
@@ -79,7 +98,8 @@ export class RequestSequence implements CallLocation {
   }
 
   get #canStart(): boolean {
-    return this.#inFlight < this.#window && this.#run?.isHalted !== true && this.#delayed === undefined;
+    const window = this.#runsOneAtATime() ? 1 : this.#window;
+    return this.#inFlight < window && this.#run?.isHalted !== true && this.#delayed === undefined;
   }
 
   /** Returns an independent sequence that closes with this one. @throws EraftError if this one is closed. */

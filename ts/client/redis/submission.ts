@@ -29,14 +29,17 @@ type OnError = (error: unknown) => void;
 
 /** A write that is not sent if its run halts while it waits in the client. */
 class RedisCall extends WriteCall {
+  readonly #sequence: RequestSequence;
   readonly #run: Run;
 
-  constructor(deadline: number, resolve: OnResult, reject: OnError, run: Run) {
+  constructor(deadline: number, resolve: OnResult, reject: OnError, sequence: RequestSequence, run: Run) {
     super(deadline, resolve, reject, RESULT_DECODER, RAW_ENTRIES, /* keys */ []);
+    this.#sequence = sequence;
     this.#run = run;
   }
 
   override resultIfObsolete(): RedisResult | undefined {
+    this.#run.isHalted ||= this.#sequence.mayReorder;
     return this.#run.isHalted ? POSTPONED : undefined;
   }
 }
@@ -115,9 +118,10 @@ export class Submission implements SequencedRequest, RequestAttempt {
     try {
       this.#path.lifecycle.assertOpen();
       if (signal?.aborted) throw abortError(signal, 'not-applied');
+      run.isHalted ||= this.#sequence.mayReorder;
       if (run.isHalted) onResult(POSTPONED);
       else {
-        const call = new RedisCall(this.#newDeadline(), resolve, onError, run);
+        const call = new RedisCall(this.#newDeadline(), resolve, onError, this.#sequence, run);
         observer?.onSubmit(call);
         this.#path.writes.submit(call, commands, signal);
       }
