@@ -441,11 +441,8 @@ export declare class Engine {
    * a `Lookup`, which misses if the read needs the disk or acknowledged writes are unapplied.
    */
   static getCached(handleId: number, group: number, key: Uint8Array, out: Uint8Array, dueCutoff?: number | undefined | null): number
-  /**
-   * Runs the Redis commands of a ReadBatch without disk I/O, on any thread, and returns a `Lookup`
-   * of the ReadResult. `freshness` is 0 for applied, 1 for acknowledged and 2 for leased.
-   */
-  readRedis(group: number, batch: Uint8Array, freshness: number, out: Uint8Array): number
+  /** Like `read` with `isMemoryOnly`, but writes nothing if acknowledged writes are unapplied. */
+  readAcknowledged(group: number, frames: Uint8Array, out: Uint8Array): number
   /** Returns the index of the last executed entry. */
   executedIndex(group: number): number
   /** Returns the index of the last entry written to RocksDB. */

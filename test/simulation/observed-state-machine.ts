@@ -114,9 +114,9 @@ export class ObservedStateMachine implements KvStateMachine {
     return this.#inner.getCached(group, key, out, dueCutoff);
   }
 
-  readRedis(...args: Parameters<KvStateMachine['readRedis']>): Lookup {
+  readAcknowledged(...args: Parameters<KvStateMachine['readAcknowledged']>): Output {
     this.#observer.updateClock();
-    return this.#inner.readRedis(...args);
+    return this.#inner.readAcknowledged(...args);
   }
 
   readDirect(...args: Parameters<KvStateMachine['readDirect']>): Output {

@@ -1,9 +1,8 @@
-import type { RedisReads } from '../../ts/proto/redis-reads.js';
+import { encodeCommand, ReadCommands, type RedisReads } from '../../ts/proto/redis-reads.js';
 
 /** A GET of the key `a/1`. */
 export const SAMPLE_READS: RedisReads = {
-  commands: [[Buffer.from('get'), Buffer.from('a/1')]],
-  keys: [Buffer.from('a/1')],
+  commands: getCommand(Buffer.from('a/1')),
   hasUndeclaredKeys: false,
   scope: undefined,
   database: 0,
@@ -12,3 +11,10 @@ export const SAMPLE_READS: RedisReads = {
   seed: 0,
   costMax: 2 ** 20,
 };
+
+function getCommand(key: Buffer): ReadCommands {
+  const commands = new ReadCommands();
+  commands.resp.append(encodeCommand([Buffer.from('get'), key]));
+  commands.addKey(key);
+  return commands;
+}

@@ -33,15 +33,15 @@ export class ByteBuffer {
     return written;
   }
 
+  /** Appends the bytes in [start, end) of `source`. */
+  appendRange(source: Buffer, start: number, end: number): void {
+    if (this.length + end - start > this.#buffer.length) this.#grow(this.length + end - start);
+    this.length = copyRange(source, start, end, this.#buffer, this.length);
+  }
+
   /** Copies the bytes in [start, end) to `target` at `offset`, and returns the offset after them. */
   copyTo(target: Uint8Array, offset: number, start: number, end: number): number {
-    if (end - start < SHORT_COPY_BYTES) {
-      const source = this.#buffer;
-      for (let from = start, to = offset; from < end; from++, to++) target[to] = source[from] ?? 0;
-    } else {
-      this.#buffer.copy(target, offset, start, end);
-    }
-    return offset + end - start;
+    return copyRange(this.#buffer, start, end, target, offset);
   }
 
   #grow(capacityMin: number): void {
@@ -49,6 +49,13 @@ export class ByteBuffer {
     this.#buffer.copy(grown, 0, 0, this.length);
     this.#buffer = grown;
   }
+}
+
+/** Copies the bytes in [start, end) of `source` to `target` at `offset`, and returns the offset after them. */
+export function copyRange(source: Buffer, start: number, end: number, target: Uint8Array, offset: number): number {
+  if (end - start >= SHORT_COPY_BYTES) source.copy(target, offset, start, end);
+  else for (let from = start, to = offset; from < end; from++, to++) target[to] = source[from] ?? 0;
+  return offset + end - start;
 }
 
 /** Returns the number of bytes written. `target` must have space for them. */

@@ -7,10 +7,11 @@ export type KeySelector = <Word extends Uint8Array>(args: readonly Word[]) => Wo
 export const textOf = (word: Uint8Array | undefined): string =>
   String.fromCharCode(...(word?.subarray(0, 32) ?? [])).toLowerCase();
 
+/** Most commands have this one key. */
+export const firstArgument: KeySelector = (args) => (args[1] === undefined ? [] : [args[1]]);
+
 export function between(start: number, end?: number): KeySelector {
-  if (end !== start + 1) return (args) => args.slice(start, end);
-  // Most commands have one key, and this is several times faster than `slice`.
-  return (args) => (args[start] === undefined ? [] : [args[start]]);
+  return start === 1 && end === 2 ? firstArgument : (args) => args.slice(start, end);
 }
 
 /** The keys follow their number, which is at `index`. */

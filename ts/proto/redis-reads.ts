@@ -2,15 +2,36 @@
 // their replies. proto/command.fbs specifies the bytes.
 
 import { FRAME_HEADER_BYTES } from './frame.js';
+import { ByteBuffer, Uint32Buffer } from './growable-buffers.js';
 import { putU32, putU64, u32At } from './integers.js';
 import { malformed, TableReader } from './table-reader.js';
 
 type Words = readonly Uint8Array[];
 
-export interface RedisReads {
-  readonly commands: readonly Words[];
+/** Collects the commands of one request, and their keys. It can be reused. */
+export class ReadCommands {
+  /** One RESP array of bulk strings for each command. */
+  readonly resp = new ByteBuffer(256);
   /** The stored keys that the commands name. All must be valid. */
-  readonly keys: Words;
+  readonly keys = new ByteBuffer(64);
+  readonly keyLengths = new Uint32Buffer(8);
+
+  /** Adds the key that consists of the ASCII text `prefix` and the bytes in [start, end). */
+  addKey(bytes: Buffer, start = 0, end = bytes.length, prefix = ''): void {
+    if (prefix !== '') this.keys.append(prefix);
+    this.keys.appendRange(bytes, start, end);
+    this.keyLengths.reserve(1)[this.keyLengths.length++] = prefix.length + end - start;
+  }
+
+  clear(): void {
+    this.resp.length = 0;
+    this.keys.length = 0;
+    this.keyLengths.length = 0;
+  }
+}
+
+export interface RedisReads {
+  readonly commands: ReadCommands;
   readonly hasUndeclaredKeys: boolean;
   /** An encoded list of the readable key prefixes. Undefined allows every key. */
   readonly scope: Uint8Array | undefined;
@@ -58,23 +79,18 @@ const KEY_LENGTHS = REDIS_FIELD + 4;
 
 /** Encodes a read frame. The caller must still write the frame header. */
 export function encodeRedisReadFrame(reads: RedisReads): Buffer {
-  const { keys } = reads;
-  let keyBytes = 0;
-  for (const key of keys) keyBytes += key.length;
-  const data = KEY_LENGTHS + 4 + 4 * keys.length;
-  const redis = data + 4 + ((keyBytes + 3) & ~3);
+  const { keys, keyLengths } = reads.commands;
+  const data = KEY_LENGTHS + 4 + 4 * keyLengths.length;
+  const redis = data + 4 + ((keys.length + 3) & ~3);
   const frame = Buffer.allocUnsafe(redis + 4 + encodedBytes(reads));
   for (let offset = 0; offset < FRAME_HEADER_BYTES; offset += 4) putU32(frame, offset, 0);
   for (let i = 0; i < TABLE_START.length; i++) putU32(frame, FRAME_HEADER_BYTES + 4 * i, TABLE_START[i] as number);
   putU32(frame, DATA_FIELD, data - DATA_FIELD);
   putU32(frame, REDIS_FIELD, redis - REDIS_FIELD);
-  putU32(frame, KEY_LENGTHS, keys.length);
-  putU32(frame, data, keyBytes);
-  let offset = data + 4;
-  for (let i = 0; i < keys.length; i++) {
-    putU32(frame, KEY_LENGTHS + 4 + 4 * i, (keys[i] as Uint8Array).length);
-    offset = writeBytes(frame, offset, keys[i] as Uint8Array);
-  }
+  putU32(frame, KEY_LENGTHS, keyLengths.length);
+  keyLengths.copyTo(frame, KEY_LENGTHS + 4, 0, keyLengths.length);
+  putU32(frame, data, keys.length);
+  const offset = keys.copyTo(frame, data + 4, 0, keys.length);
   putU32(frame, offset, 0); // the padding
   putU32(frame, redis, frame.length - redis - 4);
   writeReads(frame, redis + 4, reads, /* firstItem */ 0);
@@ -89,15 +105,9 @@ export function encodeRedisPart(reads: RedisReads, firstItem: number): Uint8Arra
 }
 
 function encodedBytes({ commands, scope }: RedisReads): number {
-  let bytes = HEADER_BYTES + (scope?.length ?? 0);
-  for (const words of commands) {
-    bytes += lengthLineBytes(words.length);
-    for (const { length } of words) bytes += lengthLineBytes(length) + length + 2;
-  }
-  return bytes;
+  return HEADER_BYTES + (scope?.length ?? 0) + commands.resp.length;
 }
 
-/** The commands are encoded from their words, so the storage engine sees exactly the words that were authorized. */
 function writeReads(out: Uint8Array, start: number, reads: RedisReads, firstItem: number): void {
   const { scope, resp3, hasUndeclaredKeys } = reads;
   putU64(out, start, /* log time */ 0);
@@ -109,15 +119,22 @@ function writeReads(out: Uint8Array, start: number, reads: RedisReads, firstItem
     (resp3 ? FLAG.resp3 : 0) | (scope ? FLAG.scoped : 0) | (hasUndeclaredKeys ? FLAG.undeclaredKeys : 0);
   out[start + 33] = reads.database;
   putU32(out, start + 34, scope?.length ?? 0);
-  let offset = scope ? writeBytes(out, start + HEADER_BYTES, scope) : start + HEADER_BYTES;
-  for (const words of reads.commands) {
-    offset = writeLengthLine(out, offset, STAR, words.length);
-    for (const word of words) {
-      offset = writeBytes(out, writeLengthLine(out, offset, DOLLAR, word.length), word);
-      out[offset++] = CR;
-      out[offset++] = LF;
-    }
+  const offset = scope ? writeBytes(out, start + HEADER_BYTES, scope) : start + HEADER_BYTES;
+  reads.commands.resp.copyTo(out, offset, 0, reads.commands.resp.length);
+}
+
+/** Encodes a command as a RESP array of bulk strings. */
+export function encodeCommand(words: Words): Buffer {
+  let bytes = lengthLineBytes(words.length);
+  for (const { length } of words) bytes += lengthLineBytes(length) + length + 2;
+  const out = Buffer.allocUnsafe(bytes);
+  let offset = writeLengthLine(out, 0, STAR, words.length);
+  for (const word of words) {
+    offset = writeBytes(out, writeLengthLine(out, offset, DOLLAR, word.length), word);
+    out[offset++] = CR;
+    out[offset++] = LF;
   }
+  return out;
 }
 
 function lengthLineBytes(length: number): number {

@@ -27,9 +27,15 @@ export function listsBytes(lists: readonly List[]): number {
   return bytes;
 }
 
-/** Encodes a list of lists. */
-export function encodeLists(lists: readonly List[]): Buffer {
-  const out = Buffer.allocUnsafe(listsBytes(lists));
+/** Lists that encode themselves. */
+export interface ListSource {
+  readonly listsBytes: number;
+  writeLists(out: Uint8Array, offset: number): void;
+}
+
+/** Encodes a list of lists, followed by those of `rest`. */
+export function encodeLists(lists: readonly List[], rest?: ListSource): Buffer {
+  const out = Buffer.allocUnsafe(listsBytes(lists) + (rest?.listsBytes ?? 0));
   let offset = 0;
   for (const list of lists) {
     const start = offset;
@@ -44,6 +50,7 @@ export function encodeLists(lists: readonly List[]): Buffer {
     }
     putU32(out, start, offset - start - 4);
   }
+  rest?.writeLists(out, offset);
   return out;
 }
 

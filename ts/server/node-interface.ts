@@ -6,7 +6,7 @@ import type { TrendPoint } from '../doctor/trend.js';
 import type { AccessControl } from '../kv/auth/access-control.js';
 import type { EventLog } from '../kv/events/event-log.js';
 import type { ClientFrameHandler } from '../kv/internal-client.js';
-import type { CachedReads } from '../kv/reads/cached-reads.js';
+import type { BatchReader } from '../kv/reads/plain-reads.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 import type { FullClusterStatus, FullNodeStatus } from '../kv/status/status.js';
 import type { LeaderNotice } from '../proto/connection-frames.js';
@@ -65,7 +65,7 @@ export interface ListenerService extends NodeFrameHandler, NodeView {
   /** Resumes the reads that were postponed because their clients had not yet consumed earlier responses. */
   resumeReads(): void;
   /** Without it, every Redis read is sent as a request. */
-  readonly cachedReads?: Pick<CachedReads, 'tryReadRedis'>;
+  readonly cachedReads?: BatchReader;
   /** `compact` creates a snapshot at the applied index, and compacts the log up to it. */
   readonly snapshots: { compact(): number | Promise<number> };
   /**

@@ -258,7 +258,7 @@ function bindStateMachine(handle: EngineHandle, native: BoundEngine): KvStateMac
     ...native,
     ...bindRequestMethods(handle),
     readDirect: (...args) => toOutput(native.readDirect(...args)),
-    readRedis: (group, batch, freshness, out) => toLookup(native.readRedis(group, batch, FRESHNESS[freshness], out)),
+    readAcknowledged: (group, batches, out) => toOutput(native.readAcknowledged(group, batches, out)),
     clusterId: (group) => native.clusterId(group) ?? undefined,
     apply(group, to, wantResults, isUrgent) {
       const done = native.apply(group, to, wantResults, isUrgent);
@@ -279,8 +279,6 @@ function bindStateMachine(handle: EngineHandle, native: BoundEngine): KvStateMac
     },
   };
 }
-
-const FRESHNESS = { applied: 0, acknowledged: 1, leased: 2 } as const;
 
 function bindLeases(native: BoundEngine): LeaseStore {
   return {

@@ -160,16 +160,8 @@ export interface KvStateMachine {
    * read lease, an unapplied entry may change the key, or the key is locked or may have expired.
    */
   getLeased(group: number, key: Uint8Array, out: Uint8Array): Lookup;
-  /**
-   * Runs the Redis commands of a ReadBatch without I/O, on any thread, and writes the ReadResult. `acknowledged` reads
-   * as `getCached` does, and `leased` as `getLeased`. `applied` may lack recent writes. After a miss, use `read`.
-   */
-  readRedis(
-    group: number,
-    batch: Uint8Array,
-    freshness: 'applied' | 'acknowledged' | 'leased',
-    out: Uint8Array,
-  ): Lookup;
+  /** Like `readDirect`, but the condition is that of `getCached`: the writes that this node has acknowledged are seen. */
+  readAcknowledged(group: number, batches: Uint8Array, out: Uint8Array): Output;
   /** Returns the last executed index. Its results are queued or were already taken. */
   executedIndex(group: number): number;
   /** Returns the last index that was written to the store. */

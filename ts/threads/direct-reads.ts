@@ -14,8 +14,7 @@ import { partitionPoint } from '../base/search.js';
 import { type CachedEntries, EntryLookup } from '../kv/reads/entry-lookup.js';
 import type { ReadBarrier } from '../kv/reads/plain-reads.js';
 import type { ReadRoutePublisher, ReadRoutes } from '../kv/reads/read-routes.js';
-import { type CachedValue, LEASED, RedisLookup, STALE } from '../kv/reads/value-lookup.js';
-import type { RedisReplies } from '../proto/redis-reads.js';
+import { type CachedValue, LEASED, STALE } from '../kv/reads/value-lookup.js';
 import { attachStorage, type Storage } from '../storage/index.js';
 
 /** The positions of the counters that the two threads share. Only the reading thread counts reads, modulo 2³². */
@@ -57,7 +56,6 @@ export function invalidateRoutes(slots: Int32Array): number {
 interface AttachedStorage {
   readonly storage: Storage;
   readonly entries: EntryLookup;
-  readonly redis: RedisLookup;
 }
 
 export class DirectReads {
@@ -88,7 +86,7 @@ export class DirectReads {
       logTime: (group) => this.leaseLogTime(group),
       countRead: (keyCount, leasedKeyCount) => this.countRead(keyCount, /* isLeased */ leasedKeyCount > 0),
     });
-    this.#attached = { storage, entries, redis: new RedisLookup(stateMachine) };
+    this.#attached = { storage, entries };
   }
 
   setRoutes(routes: ReadRoutes, version: number): void {
@@ -124,15 +122,6 @@ export class DirectReads {
   /** See `CachedReads.tryReadEntries`. Without a lease, it misses if a key has a TTL, because the log time is unknown. */
   tryReadEntries(keys: readonly Bytes[], isLinearizable: boolean, omitsValues: boolean): CachedEntries {
     return this.#attached?.entries.read(keys, isLinearizable, omitsValues) ?? null;
-  }
-
-  /** See `CachedReads.tryReadRedis`. */
-  tryReadRedis(group: number, batch: Uint8Array, keyCount: number, isLinearizable: boolean): RedisReplies | undefined {
-    const logTime = isLinearizable ? this.leaseLogTime(group) : this.roleIn(group) && 0;
-    if (logTime === undefined) return undefined;
-    const replies = this.#attached?.redis.read(group, batch, isLinearizable ? 'leased' : 'applied', logTime);
-    if (replies !== undefined) this.countRead(keyCount, isLinearizable);
-    return replies;
   }
 
   /**

@@ -7,8 +7,8 @@ use std::sync::{Arc, Weak};
 
 use eraft_core::debug_invariant;
 use eraft_core::engine::{
-    self, Announcement, Engine as CoreEngine, EngineError, EngineHandle, Freshness, Hex, Lookup,
-    Progress, ReadRequest, SnapshotRequest, parse_id,
+    self, Announcement, Engine as CoreEngine, EngineError, EngineHandle, Hex, Lookup, Progress,
+    ReadRequest, SnapshotRequest, parse_id,
 };
 use eraft_core::record::{self, Header};
 use eraft_core::snapshot::SnapshotId;
@@ -1217,26 +1217,18 @@ impl Engine {
         Ok(encode_lookup(lookup))
     }
 
-    /// Runs the Redis commands of a ReadBatch without disk I/O, on any thread, and returns a `Lookup`
-    /// of the ReadResult. `freshness` is 0 for applied, 1 for acknowledged and 2 for leased.
+    /// Like `read` with `isMemoryOnly`, but writes nothing if acknowledged writes are unapplied.
     #[napi(catch_unwind)]
-    pub fn read_redis(
+    pub fn read_acknowledged(
         &self,
         group: u32,
-        batch: Uint8ArraySlice<'_>,
-        freshness: u32,
+        frames: Uint8ArraySlice<'_>,
         mut out: Uint8ArraySlice<'_>,
     ) -> Result<f64> {
-        check_disjoint(&batch, &out)?;
-        let freshness = match freshness {
-            0 => Freshness::Applied,
-            1 => Freshness::Acknowledged,
-            _ => Freshness::Leased,
-        };
+        check_disjoint(&frames, &out)?;
         let out = output_slice(&mut out, 0)?;
-        Ok(encode_lookup(
-            self.handle.read_redis(group, &batch, freshness, out)?,
-        ))
+        let outcome = self.handle.read_acknowledged(group, &frames, out);
+        Ok(encode_output(outcome?))
     }
 
     /// Returns the index of the last executed entry.

@@ -5,7 +5,7 @@ import { decodeReply } from '../../../ts/client/redis/commands.js';
 import { parseDatabase } from '../../../ts/server/redis/databases.js';
 import { literalPrefix, matchesGlob, validatePattern } from '../../../ts/server/redis/glob.js';
 import { array, bulk, errorReply, parseInteger, RedisError } from '../../../ts/server/redis/replies.js';
-import { RequestReader } from '../../../ts/server/redis/request-reader.js';
+import { RequestReader, sliceArgs } from '../../../ts/server/redis/request-reader.js';
 import { decoder, hasErrorCode, streamDecoder, type Target } from '../decoder.js';
 import { textOf } from './helpers.js';
 
@@ -24,8 +24,8 @@ function readRequests(chunks: readonly Buffer[]): string[][] | undefined {
   for (const chunk of chunks) {
     reader.append(chunk);
     receivedBytes += chunk.length;
-    for (let args = reader.next(); args !== undefined; args = reader.next())
-      if (args !== 'too-large') commands.push(args);
+    for (let request = reader.next(); request !== undefined; request = reader.next())
+      if (request !== 'too-large') commands.push(sliceArgs(request.bytes, request.start));
     assert.ok(reader.memoryBytes <= 2 * receivedBytes, 'the reader allocated memory for bytes that have not arrived');
   }
   return commands.length === 0 ? undefined : commands.map((args) => args.map(textOf));

@@ -10,7 +10,7 @@ import { fromLatin1 } from '../../../ts/base/bytes.js';
 import { MiB } from '../../../ts/base/limits.js';
 import type { AccessPolicy, Permission } from '../../../ts/kv/auth/access-control.js';
 import { array, bulk, RedisError, toByteString } from '../../../ts/server/redis/replies.js';
-import { type Args, RequestReader } from '../../../ts/server/redis/request-reader.js';
+import { type Args, RequestReader, sliceArgs } from '../../../ts/server/redis/request-reader.js';
 import { eventually } from '../../support/eventually.js';
 import { fc } from '../../support/fast-check.js';
 import { goldenFile } from '../../support/golden.js';
@@ -27,7 +27,8 @@ function parseInChunks(text: string, chunkBytes: number): (string[] | 'too-large
   try {
     for (let offset = 0; offset < text.length; offset += chunkBytes) {
       reader.append(fromLatin1(text.slice(offset, offset + chunkBytes)));
-      for (let args = reader.next(); args !== undefined; args = reader.next()) requests.push(args);
+      for (let request = reader.next(); request !== undefined; request = reader.next())
+        requests.push(request === 'too-large' ? request : sliceArgs(request.bytes, request.start));
     }
   } catch (error) {
     assert.ok(error instanceof RedisError, String(error));
@@ -66,6 +67,7 @@ redisTest('a protocol error closes the connection after the replies to earlier c
     '*99999999999',
     '*1\r\n*1',
     '*1\r\n$-1',
+    '*1\r\n$4\r\npingxx',
     '*1\r\n$999999999',
     'get "a',
     'x'.repeat(70_000),

@@ -3,8 +3,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
 import { LIMITS } from '../../../ts/base/limits.js';
-import { admit, Dispatcher, dispatch } from '../../../ts/server/redis/dispatch.js';
+import { CommandOrder } from '../../../ts/server/redis/command-order.js';
+import { Dispatcher, dispatch } from '../../../ts/server/redis/dispatch.js';
 import { PipelinedReads } from '../../../ts/server/redis/pipelined-reads.js';
+import { RequestQueue } from '../../../ts/server/redis/request-queue.js';
+import { toRawRequest } from '../../../ts/server/redis/request-reader.js';
 import { commandTable } from '../../../ts/server/redis/server.js';
 import { Siblings } from '../../../ts/server/redis/siblings.js';
 import { RedisTransaction } from '../../../ts/server/redis/transaction.js';
@@ -45,14 +48,18 @@ redisTest('pipelined reads never go back in time, on one shard or on several', a
 test('on a split store, read-only scripts and transactions run one at a time', () => {
   const absent = {} as never;
   const commands = commandTable({ siblings: new Siblings() } as never, absent, absent, absent, () => []);
-  const dispatcher = new Dispatcher(commands, /* shardCount */ () => 2);
-  const parse = (line: string) => dispatcher.lookUp(line.split(' ').map((word) => Buffer.from(word)));
+  const dispatcher = new Dispatcher(commands);
+  const parse = (line: string) => {
+    const [queue, request] = [new RequestQueue(), toRawRequest(line.split(' ').map((word) => Buffer.from(word)))];
+    queue.push(dispatcher.lookUp(request), request);
+    return queue;
+  };
   const orderingOf = (name: string, ...queuedLines: string[]) => {
     const transaction = new RedisTransaction({} as never, () => undefined);
     const session = { transaction, store: {}, caller: { authorize: () => undefined } } as never;
     if (queuedLines.length > 0) transaction.open();
-    for (const line of queuedLines) void dispatch(session, admit(session, parse(line)));
-    return dispatcher.orderingFor(session, parse(name), /* writesToJoin */ 'none');
+    for (const queue of queuedLines.map(parse)) void dispatch(session, dispatcher.admit(session, queue), queue.args());
+    return new CommandOrder(session, parse(name), { shardCount: 2, isAnyDiskFull: false }).classOfNext();
   };
   assert.deepEqual([orderingOf('evalsha_ro'), orderingOf('exec', 'get k', 'ttl k')], ['keyRead', 'exclusive']);
   assert.deepEqual([orderingOf('evalsha'), orderingOf('exec', 'get k', 'set k v')], ['write', 'write']);

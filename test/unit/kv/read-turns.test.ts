@@ -9,9 +9,10 @@ import { FRAME, frameBody, writeFrameHeader } from '../../../ts/proto/frame.js';
 import { encodeRedisReadFrame } from '../../../ts/proto/redis-reads.js';
 import { DirectReadQueue } from '../../../ts/server/threads/direct-read-queue.js';
 import { BATCH_HEADER_BYTES } from '../../../ts/storage/index.js';
+import { SAMPLE_READS } from '../../support/redis-reads.js';
 
 const READ_COUNT = 100;
-const FRAME_OF_READ = encodeRedisReadFrame({ commands: [], keys: [], unixMicros: 0, seed: 0, costMax: 0 } as never);
+const FRAME_OF_READ = encodeRedisReadFrame(SAMPLE_READS);
 writeFrameHeader(FRAME_OF_READ, 0, FRAME.read, /* group */ 1, /* requestId */ 1, /* deadlineMs */ 0);
 
 /** Each runs one turn with `READ_COUNT` reads. The storage engine calls `miss`, and reports one miss in each call. */

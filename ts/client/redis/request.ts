@@ -12,7 +12,7 @@ import {
   SMALLEST_KEY,
 } from '../../proto/command-batch.js';
 import { redisCommandSpec } from '../../proto/redis-commands.js';
-import { type AclScope, encodeLists, listsBytes } from '../../proto/redis-request.js';
+import { type AclScope, encodeLists, type ListSource, listsBytes } from '../../proto/redis-request.js';
 import type { WriteCall } from '../writes/call.js';
 import { commandsBytes, type Discovery } from './discovery.js';
 import type { RedisResult } from './result.js';
@@ -44,6 +44,8 @@ export interface RequestObserver {
 /** Commands that the state machine executes atomically. */
 export interface RedisRequest {
   readonly commands: readonly CommandWords[];
+  /** Further commands, which follow `commands`. They may write, and run no script. */
+  readonly plainCommands?: ListSource | undefined;
   /** The keys that determine the shards. Without keys, the request runs in the shard with the lowest key range. */
   readonly keys: CommandWords;
   readonly resp3: boolean;
@@ -91,8 +93,8 @@ export function encodedBytes(commands: readonly CommandWords[]): number {
   return bytes;
 }
 
-export function isReadOnly({ commands }: RedisRequest): boolean {
-  return commands.every((args) => redisCommandSpec(args)?.isReadOnly);
+export function isReadOnly({ commands, plainCommands }: RedisRequest): boolean {
+  return plainCommands === undefined && commands.every((args) => redisCommandSpec(args)?.isReadOnly);
 }
 
 /** Returns false for empty and oversized keys. They never exist and cannot be written. */
@@ -106,7 +108,7 @@ export function isValidKey(key: Buffer): boolean {
  * `discovery` chooses it, it is the declared key that sorts last.
  */
 export function encodeRequest(
-  { commands, keys, resp3, watched = [], ifUnchanged, aclScope, isRestricted }: RedisRequest,
+  { commands, plainCommands, keys, resp3, watched = [], ifUnchanged, aclScope, isRestricted }: RedisRequest,
   { discovery, timeMs, includesSources }: RequestAttempt,
   digests: ScriptDigests,
   runId: Uint8Array,
@@ -117,7 +119,7 @@ export function encodeRequest(
     : [runId];
   const lists: (readonly Uint8Array[])[] = aclScope ? [aclScope.read, aclScope.write, preamble] : [preamble];
   for (const args of commands) lists.push(digests.replaceSource(args));
-  const value = encodeLists(lists);
+  const value = encodeLists(lists, plainCommands);
   const subcommands = discovery?.declarations() ?? [];
   for (const [key, stamp] of watched)
     subcommands.push(createCommand(COMMAND.unchanged, fromLatin1(key), fromLatin1(stamp)));

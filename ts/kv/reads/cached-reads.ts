@@ -1,20 +1,19 @@
-// Synchronous reads from memory, of values, entries or Redis commands, without I/O. Available only on the node's own
+// Synchronous reads from memory, of values, entries or whole ReadBatches, without I/O. Available only on the node's own
 // thread; read-routes.ts serves other threads.
 import type { Bytes } from '../../base/bytes.js';
-import type { RedisReplies } from '../../proto/redis-reads.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { LocalShard } from '../shard.js';
 import { type CachedEntries, EntryLookup } from './entry-lookup.js';
 import { checkLocalReadsAllowed, currentLogTime, isReadableSynchronously, isSoleVoter } from './local-reads.js';
-import { type CachedValue, type Freshness, LEASED, RedisLookup, STALE } from './value-lookup.js';
+import type { BatchReader, ReadBarrier } from './plain-reads.js';
+import { type CachedValue, type Freshness, LEASED, STALE } from './value-lookup.js';
 
 type CachedReadsDeps = NodeDeps<'cluster' | 'stateMachine' | 'counters'>;
 
-export class CachedReads {
+export class CachedReads implements BatchReader {
   readonly #deps: CachedReadsDeps;
   readonly #shards: ReadonlyMap<number, LocalShard>;
   readonly #entries: EntryLookup;
-  readonly #redis: RedisLookup;
 
   constructor(deps: CachedReadsDeps, shards: ReadonlyMap<number, LocalShard>) {
     this.#deps = deps;
@@ -29,7 +28,6 @@ export class CachedReads {
         deps.counters.leaseReads += leasedKeyCount;
       },
     });
-    this.#redis = new RedisLookup(deps.stateMachine);
   }
 
   /**
@@ -58,22 +56,40 @@ export class CachedReads {
     return this.#entries.read(keys, isLinearizable, omitsValues);
   }
 
-  /** Like `tryRead`, for a ReadBatch with Redis commands. Returns undefined if it has to be sent as a request. */
-  tryReadRedis(group: number, batch: Uint8Array, keyCount: number, isLinearizable: boolean): RedisReplies | undefined {
-    const { cluster, counters } = this.#deps;
-    const shard = this.#shards.get(group);
-    if (shard === undefined || cluster.isStopped || checkLocalReadsAllowed(cluster) !== null) return undefined;
-    const { replica } = shard;
-    if (!isReadableSynchronously(replica)) return undefined;
-    const freshness = !isLinearizable ? 'applied' : canSkipReadIndex(shard) ? 'acknowledged' : 'leased';
-    if (freshness === 'leased' && !replica.lease.isHeld) return undefined;
-    const replies = this.#redis.read(group, batch, freshness, currentLogTime(replica));
-    if (replies === undefined) return undefined;
+  logTimeIfCurrent(group: number): number | undefined {
+    const shard = this.#readableShard(group);
+    return shard && (canSkipReadIndex(shard) || shard.replica.lease.isHeld) ? currentLogTime(shard.replica) : undefined;
+  }
+
+  readBatches(group: number, batches: Uint8Array, out: Uint8Array, barrier: ReadBarrier | undefined): number {
+    const { stateMachine } = this.#deps;
+    const shard = this.#readableShard(group);
+    if (shard === undefined) return 0;
+    try {
+      const output =
+        barrier === undefined && canSkipReadIndex(shard)
+          ? stateMachine.readAcknowledged(group, batches, out)
+          : stateMachine.readDirect(group, batches, out, barrier?.index, barrier?.dueCutoff);
+      return output.kind === 'written' ? output.bytes : 0;
+    } catch {
+      return 0; // The node reports why its storage has failed.
+    }
+  }
+
+  countRead(group: number, batch: Uint8Array, keyCount: number): void {
+    const { counters } = this.#deps;
+    const shard = this.#shards.get(group) as LocalShard;
     counters.reads++;
     counters.readKeys += keyCount;
-    if (freshness === 'leased') counters.leaseReads += keyCount;
-    if (isLinearizable && replica.role === 'leader') shard.meter.onRead(batch, keyCount);
-    return replies;
+    if (!isSoleVoter(shard.replica)) counters.leaseReads += keyCount;
+    if (shard.replica.role === 'leader') shard.meter.onRead(batch, keyCount);
+  }
+
+  #readableShard(group: number): LocalShard | undefined {
+    const { cluster } = this.#deps;
+    const shard = this.#shards.get(group);
+    if (shard === undefined || cluster.isStopped || checkLocalReadsAllowed(cluster) !== null) return undefined;
+    return isReadableSynchronously(shard.replica) ? shard : undefined;
   }
 
   #lookUp(key: Bytes, isLinearizable: boolean): CachedValue {

@@ -30,7 +30,7 @@ export const READ_BYTES_PER_MS = 512 * KiB;
 export interface PlainRead {
   /** The read's own copy of the request. */
   readonly frame: Uint8Array;
-  readonly summary: ReadSummary;
+  readonly summary: Pick<ReadSummary, 'keyCount' | 'hasRedisCommands'>;
   readonly requester: Requester;
 }
 
@@ -62,17 +62,20 @@ export function paddedReadBytes(bodyBytes: number): number {
   return BATCH_HEADER_BYTES + Math.ceil(bodyBytes / 8) * 8;
 }
 
-export interface PlainReadExecutorDeps<Read> {
-  readonly clock: Clock;
+/** Lets a listener serve plain reads from the local replicas, on its own thread. */
+export interface BatchReader {
+  /** Returns the group's log time if its reads need no round, because this node is its only voter or has a lease. */
+  logTimeIfCurrent(group: number): number | undefined;
   /**
    * See `KvStateMachine.readDirect`. Returns the number of bytes in `out`, or zero if the first batch cannot be read.
    */
-  readonly readBatches: (
-    group: number,
-    batches: Uint8Array,
-    out: Uint8Array,
-    barrier: ReadBarrier | undefined,
-  ) => number;
+  readBatches(group: number, batches: Uint8Array, out: Uint8Array, barrier: ReadBarrier | undefined): number;
+  /** Adds a ReadBatch that was served without a round to the metrics, and to the load of its shard. */
+  countRead(group: number, batch: Uint8Array, keyCount: number): void;
+}
+
+export interface PlainReadExecutorDeps<Read> extends Pick<BatchReader, 'readBatches'> {
+  readonly clock: Clock;
   /** Called just before a read receives its response. */
   readonly onServed: (group: number, read: Read, isLeased: boolean, responseBytes: number) => void;
   /** Returns true if the remaining reads must not be tried. */
@@ -94,10 +97,13 @@ export interface ServedReads<Read> {
 export class PlainReadExecutor<Read extends PlainRead> {
   readonly #deps: PlainReadExecutorDeps<Read>;
   readonly #input = new Uint8Array(2 * FRAME_BYTES_MAX);
-  readonly #output = new Uint8Array(OUTPUT_START + OUTPUT_BYTES);
-  readonly #results = this.#output.subarray(OUTPUT_START);
+  readonly #output: Uint8Array;
+  readonly #results: Uint8Array;
 
-  constructor(deps: PlainReadExecutorDeps<Read>) {
+  /** @param outputBytes - A larger response counts as a miss. */
+  constructor(deps: PlainReadExecutorDeps<Read>, outputBytes = OUTPUT_BYTES) {
+    this.#output = new Uint8Array(OUTPUT_START + outputBytes);
+    this.#results = this.#output.subarray(OUTPUT_START);
     this.#deps = deps;
   }
 
@@ -139,7 +145,7 @@ export class PlainReadExecutor<Read extends PlainRead> {
         }
       }
       // A miss may have read as much as fits before it gave up.
-      spentBytes += written === 0 && input.length > 0 ? OUTPUT_BYTES : written;
+      spentBytes += written === 0 && input.length > 0 ? this.#results.length : written;
       if (next < reads.length && mustStop?.()) break;
     }
     return { unserved, triedCount: next, spentBytes };

@@ -1,7 +1,6 @@
-// Synchronous reads of one key or of Redis commands, for the node's own thread and for others (ts/threads).
+// Synchronous reads of one key, for the node's own thread and for others (ts/threads).
 import type { Bytes, OwnedBytes } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
-import { decodeRedisResult, hasOverdueRedisKey, type RedisReplies, setRedisLogTime } from '../../proto/redis-reads.js';
 import { readU64 } from '../../proto/table-reader.js';
 import { CACHED_HEADER_BYTES, type KvStateMachine, type Lookup } from '../../storage/index.js';
 
@@ -74,35 +73,5 @@ export class ValueLookup {
     if (freshness.kind === 'leased') return this.#stateMachine.getLeased(group, this.#key, this.#valueBuffer);
     const dueCutoff = freshness.kind === 'soleVoter' ? freshness.dueCutoff : undefined;
     return this.#stateMachine.getCached(group, this.#key, this.#valueBuffer, dueCutoff);
-  }
-}
-
-/** Has room for the largest value after the replies of a full call. A larger result counts as a miss. */
-const REDIS_OUTPUT_BYTES = 1.5 * LIMITS.valueBytesMax;
-
-/** Runs read-only Redis commands on the state machine's memory, through a reusable buffer. */
-export class RedisLookup {
-  readonly #stateMachine: KvStateMachine;
-  #output: Buffer | undefined;
-
-  constructor(stateMachine: KvStateMachine) {
-    this.#stateMachine = stateMachine;
-  }
-
-  /** See `KvStateMachine.readRedis`. Returns undefined if the ReadBatch has to be sent as a request. */
-  read(
-    group: number,
-    batch: Uint8Array,
-    freshness: Parameters<KvStateMachine['readRedis']>[2],
-    logTime: number,
-  ): RedisReplies | undefined {
-    setRedisLogTime(batch, logTime);
-    this.#output ??= Buffer.allocUnsafeSlow(REDIS_OUTPUT_BYTES);
-    try {
-      if (this.#stateMachine.readRedis(group, batch, freshness, this.#output).kind !== 'written') return undefined;
-    } catch {
-      return undefined;
-    }
-    return freshness !== 'applied' && hasOverdueRedisKey(this.#output) ? undefined : decodeRedisResult(this.#output);
   }
 }

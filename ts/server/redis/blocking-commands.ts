@@ -4,11 +4,11 @@ import { fromLatin1 } from '../../base/bytes.js';
 import { REDIS_COMMANDS, type RedisCommandSpec } from '../../proto/redis-commands.js';
 import { storedKey } from '../../proto/redis-databases.js';
 import { streamReadLayout } from '../../proto/redis-keys.js';
-import { BatchedReads } from './batched-reads.js';
 import { BlockedClient, type Wait } from './blocked-client.js';
 import { argAt, type Handler, type Handlers } from './command.js';
 import { permissionsOf, replicate } from './command-table.js';
 import type { RedisContext } from './context.js';
+import { ReadRun } from './read-run.js';
 import { errorOfReply, lowerCaseArg, type Reply, toByteString } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
@@ -96,7 +96,7 @@ export function blockingCommands(context: RedisContext) {
       const withdrawal = session.createWithdrawal();
       const attempt = (words: Args): Promise<Reply> =>
         spec.isReadOnly
-          ? BatchedReads.readOne(session, replicate(spec, session, words, database))
+          ? ReadRun.readOne(session, replicate(spec, session, words, database))
           : session
               .runReplicated(replicate(spec, session, words, database), withdrawal)
               .finally(() => withdrawal.onFinished());

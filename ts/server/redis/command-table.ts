@@ -4,6 +4,7 @@ import { ALL_KEYS } from '../../base/key-range.js';
 import { ADMIN, keyPermission, OBSERVE, type Permission } from '../../kv/auth/access-control.js';
 import { type NameWithHandler, PUBLIC_REDIS_COMMANDS, type RedisCommandSpec } from '../../proto/redis-commands.js';
 import { storedKeys } from '../../proto/redis-databases.js';
+import { firstArgument } from '../../proto/redis-keys.js';
 import type { Handler, Handlers, RedisCommand } from './command.js';
 import type { ReplicatedCommand } from './replicated-command.js';
 import type { Args } from './request-reader.js';
@@ -39,11 +40,17 @@ function keyHandler(spec: RedisCommandSpec): Handler {
   };
 }
 
+function isPlain({ runsInStateMachine, keys, hasUndeclaredKeys }: RedisCommandSpec, handler: Handler = {}): boolean {
+  const hasOwnExecution = handler.run !== undefined || handler.replicated !== undefined;
+  return runsInStateMachine && keys === firstArgument && !hasUndeclaredKeys && !hasOwnExecution;
+}
+
 /** Returns all commands. The type of `handlers` makes the compiler report a row that lacks one. */
 export function defineCommands(handlers: Handlers & Readonly<Record<NameWithHandler, Handler>>): RedisCommand[] {
   const byName = new Map<string, Handler>(Object.entries(handlers));
   const commands = PUBLIC_REDIS_COMMANDS.map<RedisCommand>((spec) => ({
     ...spec,
+    isPlain: isPlain(spec, byName.get(spec.name)),
     mayRetry: spec.hasUndeclaredKeys === true,
     permissions: (args, database) => permissionsOf(spec, args, database),
     ...(spec.runsInStateMachine && spec.keys && keyHandler(spec)),

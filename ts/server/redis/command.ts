@@ -9,8 +9,8 @@ import type { Session } from './session.js';
 
 /**
  * Determines which pipelined commands of one connection may run concurrently: only those of the same class. An
- * `exclusive` command never runs concurrently with another, and neither does a batch of the class `keyRead`
- * (batched-reads.ts). A number is the Raft group that has all declared keys.
+ * `exclusive` command never runs concurrently with another, and neither does a run of the class `keyRead`
+ * (command-order.ts). A number is the Raft group that has all declared keys.
  */
 export type OrderingClass = 'keyRead' | 'sentinelQuery' | 'write' | 'publish' | 'subscribe' | 'exclusive' | number;
 
@@ -44,6 +44,8 @@ export type Handlers = { readonly [Name in RedisCommandName]?: Handler };
 
 export interface RedisCommand extends RedisCommandSpec, Handler {
   readonly permissions: NonNullable<Handler['permissions']>;
+  /** True if its only key is its first argument, and its shard executes it as it was received. */
+  readonly isPlain: boolean;
 }
 
 export function argAt(args: Args, index: number): Buffer {

@@ -1,53 +1,37 @@
-// One Redis client's connection. Requests are parsed, started and answered in the order in which they arrive. Its
-// ordering class (command.ts) determines what a command may overlap with.
-//
-// SAFETY: pipelined commands take effect in order.
-// Claim:   a command sees the effects of all earlier commands on its connection and of no later ones, even if the
-//          client does not wait for replies.
-// Why:     a command starts only if all commands in flight have its ordering class. The write path keeps writes to one
-//          shard in order. A batch of reads runs alone, and keeps its own order (batched-reads.ts).
-// Limit:   other clients may observe concurrent writes to different shards in any order.
-// Tested:  test/integration/redis/commands.test.ts
+// One Redis client's connection. Requests are parsed, started and answered in the order in which they arrive.
+// command-order.ts decides what a command may overlap with.
 
 import type { Socket } from 'node:net';
 import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import { invariant } from '../../base/invariant.js';
 import { KiB, MiB } from '../../base/limits.js';
 import type { Holding, Pool } from '../../base/pool.js';
 import { nextTick } from '../../base/timers.js';
 import { authenticatedClientName } from '../../tls/identity.js';
 import { limitTlsRecords } from '../../tls/record-limits.js';
-import type { OrderingClass } from './command.js';
-import type { BatchOutput, CommandBatch } from './command-batch.js';
+import type { OrderingClass, RedisCommand } from './command.js';
+import { CommandOrder, type InFlight, type Route } from './command-order.js';
+import type { CommandRun, RunOutput } from './command-run.js';
 import type { RedisContext } from './context.js';
-import {
-  admit,
-  batchFor,
-  consumesElements,
-  type Dispatcher,
-  dispatch,
-  type KnownCommand,
-  mayGrowKey,
-  type ParsedCommand,
-} from './dispatch.js';
+import { consumesElements, type Dispatcher, dispatch } from './dispatch.js';
 import { COMMAND_TIMEOUT_MS, isOutage } from './outage.js';
-import { errorReply, type Reply, type ReplyOrPromise } from './replies.js';
+import { ReadRun } from './read-run.js';
+import { errorReply, type Reply } from './replies.js';
+import { RequestQueue, TOO_LARGE } from './request-queue.js';
 import { RequestReader } from './request-reader.js';
 import type { Session, SessionConnection } from './session.js';
 import { fairShareThrottle } from './time-slicer.js';
+import { put, WriteRun } from './write-run.js';
 
 /** The limit on queued commands, and separately on unsent replies. */
 const PIPELINE_COMMANDS_MAX = 1_024;
 /** The limit on the memory of queued and running commands together, and separately on their size in the Raft log. */
 const PIPELINE_BYTES_MAX = 4 * MiB;
-/** The limit on Sentinel queries in flight, each of which asks other nodes. */
-const SENTINEL_QUERIES_MAX = 16;
-const DEFERRED_INPUT_BYTES_MAX = 2 * KiB;
+const DEFERRED_INPUT_BYTES_MAX = 8 * KiB;
 /** The parser reads the clock whenever it has produced requests with this much memory. */
 const TIME_CHECK_BYTES = 16 * KiB;
-/** A batch pauses above this many unflushed bytes, unless its client may be unable to read before it has sent more. */
-const BATCH_PAUSE_BYTES = 64 * KiB;
+/** A run pauses above this many unflushed bytes, unless its client may be unable to read before it has sent more. */
+const RUN_PAUSE_BYTES = 64 * KiB;
 /**
  * No command is started while this many reply bytes wait to be flushed to the socket. The limit is large, because some
  * clients send a whole pipeline before they read.
@@ -73,15 +57,13 @@ interface ReplySlot {
   reply: Reply | undefined;
 }
 
-interface RunningCommand extends ReplySlot {
-  readonly ordering: OrderingClass | undefined;
+interface RunningCommand extends ReplySlot, InFlight {
   memoryBytes: number;
-  joinedReads: number;
 }
 
-/** A batch that further commands may join. */
-interface OpenBatch {
-  readonly batch: CommandBatch;
+/** A run that further commands may join. */
+interface OpenRun {
+  readonly run: CommandRun;
   readonly running: RunningCommand;
 }
 
@@ -100,23 +82,14 @@ export class RedisConnection implements SessionConnection {
   /** The memory that this connection's requests, replies and subscriptions use. */
   readonly #holding: Holding;
   readonly #reader = new RequestReader();
-  readonly #queued: ParsedCommand[] = [];
+  readonly #queued = new RequestQueue();
+  readonly #order: CommandOrder;
   /** One slot per reply, in sending order. A slot is empty until its command completes. */
   readonly #replySlots: ReplySlot[] = [];
-  /** The ordering class of the commands in flight, or undefined if there are none. */
-  #activeOrdering: OrderingClass | undefined;
-  #inFlightCount = 0;
-  /** True if a write in flight, such as RENAME or a script, may make a key much larger than it was. */
-  #hasUnboundedWrite = false;
-  /** The read-only commands in flight that have joined writes in the log. */
-  #joinedReads = 0;
   /** Set only during `#startQueued`. */
-  #openBatch: OpenBatch | undefined;
-  /** The first queued command, once it is known to be a read that has to wait for the writes in flight. */
-  #waitingRead: ParsedCommand | undefined;
-  /** Set while a batch waits in `BatchOutput.whenReady`. */
-  #resumeBatch: (() => void) | undefined;
-  #queuedWriteCount = 0;
+  #openRun: OpenRun | undefined;
+  /** Set while a run waits in `RunOutput.whenReady`. */
+  #resumeRun: (() => void) | undefined;
   /** The memory of the queued and running commands. */
   #requestBytes = 0;
   /** The bytes of completed replies that the operating system has not yet accepted. */
@@ -158,6 +131,7 @@ export class RedisConnection implements SessionConnection {
       () => this.session.caller,
     );
     this.session = deps.openSession(this);
+    this.#order = new CommandOrder(this.session, this.#queued, deps.service);
     limitTlsRecords(socket, deps.clock, () => this.session.caller !== undefined);
     socket.on('data', (chunk) => this.#onData(chunk));
     socket.on('end', () => this.#schedulePump());
@@ -169,14 +143,14 @@ export class RedisConnection implements SessionConnection {
   }
 
   get hasCommandsInFlight(): boolean {
-    return this.#inFlightCount > 0;
+    return this.#order.active !== undefined;
   }
 
-  get #hasInputEnded(): boolean {
+  #hasInputEnded(): boolean {
     return this.#socket.readableEnded || this.#socket.destroyed;
   }
 
-  get #isEnding(): boolean {
+  #isEnding(): boolean {
     return this.#state === 'ending' || this.#state === 'closed';
   }
 
@@ -184,13 +158,13 @@ export class RedisConnection implements SessionConnection {
    * True if the time slice is used up. The first request of an unauthenticated client runs anyway: it may be an AUTH,
    * and until that has run, the input behind it counts towards limits that close the connection.
    */
-  get #isOutOfTime(): boolean {
+  #isOutOfTime(): boolean {
     return this.#deps.timeSlicer.isExhausted && (this.#hasRunRequest || this.session.caller !== undefined);
   }
 
   /** Sends a pub/sub message after the replies that are already pending, except that of a blocking command. */
   push(message: Reply): void {
-    if (this.#isEnding) return;
+    if (this.#isEnding()) return;
     if (this.#unflushedBytes > SUBSCRIBER_BYTES_MAX) this.#evict('the subscriber is not reading its messages');
     else {
       const slot: ReplySlot = { reply: undefined };
@@ -226,7 +200,7 @@ export class RedisConnection implements SessionConnection {
   /** Closes the connection after replying to the commands in flight, or at once if the client has reset it. */
   end(): void {
     if (this.#socket.destroyed) this.destroy();
-    if (this.#isEnding) return;
+    if (this.#isEnding()) return;
     this.#state = 'ending';
     this.#onHangUp?.();
     this.#destroyAfter(CLOSE_TIMEOUT_MS);
@@ -249,7 +223,7 @@ export class RedisConnection implements SessionConnection {
     for (const onClose of this.#pauses) onClose();
     this.#replySlots.length = 0;
     this.#socket.destroy();
-    this.#resumeBatch?.();
+    this.#resumeRun?.();
     this.#resolveClosed?.();
   }
 
@@ -258,9 +232,10 @@ export class RedisConnection implements SessionConnection {
    * still run, up to the first pop or blocking command.
    */
   #onSocketClosed(): void {
-    const mayBeWriting = this.hasCommandsInFlight && this.#activeOrdering !== 'keyRead';
+    const mayBeWriting = this.hasCommandsInFlight && this.#order.active !== 'keyRead';
     const hasWork = mayBeWriting || this.#queued.length > 0 || this.#reader.memoryBytes > 0;
-    if (!hasWork || this.#isEnding || this.#onHangUp !== undefined || this.session.caller === undefined) this.destroy();
+    if (!hasWork || this.#isEnding() || this.#onHangUp !== undefined || this.session.caller === undefined)
+      this.destroy();
     else {
       this.#destroyAfter(CLOSE_TIMEOUT_MS);
       this.#schedulePump();
@@ -306,13 +281,13 @@ export class RedisConnection implements SessionConnection {
     this.#startQueued();
     const needsAnotherSlice = (isParsingPaused || this.#queued.length > 0) && this.#deps.timeSlicer.isExhausted;
     if (needsAnotherSlice) this.#deps.timeSlicer.defer(this.#pump, this.session.caller?.fairShare);
-    if (this.#state !== 'open' || this.#hasInputEnded) this.#onHangUp?.();
+    if (this.#state !== 'open' || this.#hasInputEnded()) this.#onHangUp?.();
     // A paused socket does not report that the client has left, which a blocking command must know.
     const readsAhead = this.#onHangUp !== undefined && this.#readerBytes < PIPELINE_BYTES_MAX;
     if (isParsingPaused && !readsAhead) this.#socket.pause();
     else this.#socket.resume();
-    this.#resumeBatch?.();
-    const shouldClose = this.#isEnding || (this.#state === 'draining' && this.#queued.length === 0);
+    this.#resumeRun?.();
+    const shouldClose = this.#isEnding() || (this.#state === 'draining' && this.#queued.length === 0);
     if (!shouldClose || this.#replySlots.length > 0) return;
     if (this.#socket.destroyed) this.destroy();
     else if (this.#socket.writableLength === 0) {
@@ -333,21 +308,20 @@ export class RedisConnection implements SessionConnection {
       while (this.#state === 'open' && this.#reader.memoryBytes > 0) {
         if (this.#queued.length >= PIPELINE_COMMANDS_MAX || this.#requestBytes >= PIPELINE_BYTES_MAX) return true;
         if (this.#requestBytes >= nextTimeCheck) {
-          if (this.#isOutOfTime) return true;
+          if (this.#isOutOfTime()) return true;
           nextTimeCheck = this.#requestBytes + TIME_CHECK_BYTES;
         }
         const isAuthenticated = this.session.caller !== undefined;
         // The previous request must run first, because it may be the AUTH that lifts the limits.
         if (!isAuthenticated && (this.#isYielding || this.#queued.length > 0)) return true;
-        const args = this.#reader.next(isAuthenticated);
-        if (args === undefined) break;
+        const request = this.#reader.next(isAuthenticated);
+        if (request === undefined) break;
         if (!isAuthenticated) this.#yield();
-        const parsed = this.#deps.dispatcher.lookUp(args);
-        this.#queued.push(parsed);
-        if (parsed.command?.ordering === 'write') this.#queuedWriteCount++;
-        this.#requestBytes += parsed.memoryBytes;
+        if (request === 'too-large') this.#queued.push(/* command */ undefined, TOO_LARGE);
+        else this.#queued.push(this.#deps.dispatcher.lookUp(request), request);
+        this.#requestBytes += this.#queued.memoryBytes(this.#queued.length - 1);
       }
-      if (this.#hasInputEnded && this.#state === 'open') this.#state = 'draining';
+      if (this.#hasInputEnded() && this.#state === 'open') this.#state = 'draining';
     } catch (error) {
       this.#protocolError = this.#errorToReply(error);
       if (this.#state === 'open') this.#state = 'draining';
@@ -369,42 +343,23 @@ export class RedisConnection implements SessionConnection {
 
   /** Starts queued commands in order, until one of them has to wait. */
   #startQueued(): void {
-    if (this.#queued.length === 0 || this.#isOutOfTime || this.#mustWait(this.session.caller?.fairShare)) return;
-    let startedCount = 0;
-    for (const parsed of this.#queued) {
-      const ordering = this.#orderingOf(parsed, /* isLast */ startedCount === this.#queued.length - 1);
-      if (!this.#joinsOpenBatch(parsed, ordering)) {
-        this.#runOpenBatch();
-        if (!this.#canStart(ordering) || (startedCount > 0 && this.#deps.timeSlicer.isExhausted)) break;
+    if (this.#queued.length === 0 || this.#isOutOfTime() || this.#mustWait(this.session.caller?.fairShare)) return;
+    for (let isFirst = true; this.#queued.length > 0; isFirst = false) {
+      const ordering = this.#order.classOfNext();
+      const open = this.#openRun;
+      if (open === undefined || ordering !== open.running.ordering || !open.run.accepts(this.#queued)) {
+        this.#startOpenRun();
+        if (!this.#canStart(ordering) || (!isFirst && this.#deps.timeSlicer.isExhausted)) break;
       }
-      if (parsed.command?.ordering === 'write') this.#queuedWriteCount--;
-      if (this.#socket.destroyed && (this.#hasSkippedPop || ordering === 'keyRead' || consumesElements(parsed)))
-        this.#skip(parsed);
-      else this.#start(parsed, ordering);
-      startedCount++;
+      if (
+        this.#socket.destroyed &&
+        (this.#hasSkippedPop || ordering === 'keyRead' || consumesElements(this.#queued.command()))
+      )
+        this.#skipNext();
+      else this.#startNext(ordering);
+      this.#queued.shift();
     }
-    this.#queued.splice(0, startedCount);
-    this.#runOpenBatch();
-  }
-
-  /**
-   * A read may join the writes in the log if another write is queued behind it, or if it is the last queued command.
-   * Otherwise it waits for them, because several reads are faster outside the log.
-   */
-  #orderingOf(parsed: ParsedCommand, isLast: boolean): OrderingClass | undefined {
-    if (parsed === this.#waitingRead) return 'keyRead';
-    const mayJoinWrites = this.#activeOrdering === 'write' && (this.#queuedWriteCount > 0 || isLast);
-    const writes = this.#hasUnboundedWrite ? 'unbounded' : 'small';
-    const { dispatcher } = this.#deps;
-    const ordering = dispatcher.orderingFor(this.session, parsed, mayJoinWrites ? writes : 'none', this.#joinedReads);
-    if (mayJoinWrites && ordering === 'keyRead') this.#waitingRead = parsed;
-    return ordering;
-  }
-
-  #joinsOpenBatch(parsed: ParsedCommand, ordering: OrderingClass | undefined): boolean {
-    const open = this.#openBatch;
-    if (open === undefined || parsed.command === undefined) return false;
-    return ordering === open.running.ordering && open.batch.accepts(parsed.command, parsed.args);
+    this.#startOpenRun();
   }
 
   #canStart(ordering: OrderingClass | undefined): boolean {
@@ -412,102 +367,84 @@ export class RedisConnection implements SessionConnection {
       this.#replySlots.length >= PIPELINE_COMMANDS_MAX ||
       this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES ||
       this.session.replicatingBytes >= PIPELINE_BYTES_MAX;
-    if (isFull || this.#isEnding || this.#pauses.size > 0) return false;
-    if (this.#activeOrdering === undefined) return true;
-    if (this.#activeOrdering === 'exclusive' || this.#activeOrdering === 'keyRead') return false;
-    if (this.#activeOrdering === 'sentinelQuery' && this.#inFlightCount >= SENTINEL_QUERIES_MAX) return false;
-    // A command without an ordering class, such as UNSUBSCRIBE or PING, does not use the store, so it may start at
-    // once. It waits only for a running SUBSCRIBE, because it may depend on the subscriptions.
-    return ordering === undefined ? this.#activeOrdering !== 'subscribe' : ordering === this.#activeOrdering;
+    return !isFull && !this.#isEnding() && this.#pauses.size === 0 && this.#order.canStart(ordering);
   }
 
   /** Drops a command whose reply no client would receive. Later commands may depend on a pop, so they go too. */
-  #skip(parsed: ParsedCommand): void {
-    this.#runOpenBatch();
-    this.#complete(this.#begin(/* ordering */ undefined, parsed.memoryBytes), '');
-    this.#hasSkippedPop ||= consumesElements(parsed);
+  #skipNext(): void {
+    this.#startOpenRun();
+    this.#complete(this.#includeNext(this.#begin(/* ordering */ undefined, 'alone')), '');
+    this.#hasSkippedPop ||= consumesElements(this.#queued.command());
   }
 
-  /** Runs the command by itself, or adds it to a batch. An open batch must accept it. */
-  #start(parsed: ParsedCommand, ordering: OrderingClass | undefined): void {
+  /** Runs the first queued command by itself, or adds it to a run. An open run must accept it. */
+  #startNext(ordering: OrderingClass | undefined): void {
     this.#hasRunRequest = true;
-    this.#waitingRead = undefined;
     this.#deps.stats.commands++;
     try {
-      const admitted = admit(this.session, parsed);
-      this.#hasUnboundedWrite = (this.#hasUnboundedWrite && this.#inFlightCount > 0) || mayGrowKey(admitted);
-      const batch =
-        this.#openBatch?.batch ?? batchFor(this.session, admitted, ordering, this.#deps.service.isAnyDiskFull);
-      if (batch === undefined) this.#runAlone(admitted, ordering);
+      const command = this.#deps.dispatcher.admit(this.session, this.#queued);
+      const route = this.#openRun?.running.route ?? this.#order.routeOfNext(ordering);
+      if (route === 'alone' || route === 'put')
+        this.#runAlone(command, this.#includeNext(this.#begin(ordering, route)));
       else {
-        batch.add(admitted.command, admitted.args);
-        this.#openBatch ??= { batch, running: this.#begin(ordering, /* memoryBytes */ 0) };
-        this.#include(this.#openBatch.running, admitted);
+        const run =
+          this.#openRun?.run ?? (route === 'readRun' ? new ReadRun(this.session) : new WriteRun(this.session));
+        run.add(this.#queued);
+        this.#openRun ??= { run, running: this.#begin(ordering, route) };
+        this.#includeNext(this.#openRun.running);
       }
     } catch (error) {
-      const running = this.#begin(/* ordering */ undefined, parsed.memoryBytes);
-      this.#runOpenBatch();
+      const running = this.#includeNext(this.#begin(/* ordering */ undefined, 'alone'));
+      this.#startOpenRun();
       this.#fail(running, error);
     }
   }
 
-  #begin(ordering: OrderingClass | undefined, memoryBytes: number): RunningCommand {
-    if (ordering !== undefined && this.#activeOrdering !== undefined) {
-      invariant(ordering === this.#activeOrdering, 'all commands in flight have one ordering class');
-      invariant(
-        ordering !== 'keyRead' && ordering !== 'exclusive',
-        'a batch of reads or an exclusive command runs alone',
-      );
-    }
-    const running: RunningCommand = { reply: undefined, ordering, memoryBytes, joinedReads: 0 };
+  #begin(ordering: OrderingClass | undefined, route: Route): RunningCommand {
+    const running: RunningCommand = { reply: undefined, ordering, route, memoryBytes: 0, joinedCount: 0 };
+    this.#order.begin(running);
     this.#replySlots.push(running);
-    if (ordering !== undefined) {
-      this.#activeOrdering = ordering;
-      this.#inFlightCount++;
-    }
     return running;
   }
 
-  #include(running: RunningCommand, { command, memoryBytes }: KnownCommand): void {
-    running.memoryBytes += memoryBytes;
-    if (command.ordering !== 'keyRead' || running.ordering !== 'write') return;
-    running.joinedReads++;
-    this.#joinedReads++;
+  #includeNext(running: RunningCommand): RunningCommand {
+    running.memoryBytes += this.#queued.memoryBytes();
+    this.#order.includeNext(running);
+    return running;
   }
 
-  #runAlone(command: KnownCommand, ordering: OrderingClass | undefined): void {
-    const running = this.#begin(ordering, /* memoryBytes */ 0);
-    this.#include(running, command);
-    this.#settle(
-      running,
-      () => dispatch(this.session, command),
-      (reply) => this.#completeCommand(running, reply),
-    );
-  }
-
-  #runOpenBatch(): void {
-    if (this.#openBatch === undefined) return;
-    const { batch, running } = this.#openBatch;
-    this.#openBatch = undefined;
-    this.#settle(
-      running,
-      () => batch.run(this.#outputOf(running)),
-      (reply) => this.#complete(running, reply),
-    );
-  }
-
-  #settle(running: RunningCommand, run: () => ReplyOrPromise, onReply: (reply: Reply) => void): void {
+  #runAlone(command: RedisCommand, running: RunningCommand): void {
     try {
-      const result = run();
-      if (typeof result === 'string') onReply(result);
-      else result.then(onReply, (error) => this.#fail(running, error));
+      const result =
+        running.route === 'put'
+          ? put(this.session, this.#queued)
+          : dispatch(this.session, command, this.#queued.args());
+      if (typeof result === 'string') this.#completeCommand(running, result);
+      else
+        result.then(
+          (reply) => this.#completeCommand(running, reply),
+          (error) => this.#fail(running, error),
+        );
     } catch (error) {
       this.#fail(running, error);
     }
   }
 
-  #outputOf(running: RunningCommand): BatchOutput {
+  #startOpenRun(): void {
+    if (this.#openRun === undefined) return;
+    const { run, running } = this.#openRun;
+    this.#openRun = undefined;
+    try {
+      run.start(this.#outputOf(running));
+    } catch (error) {
+      this.#fail(running, error);
+    }
+  }
+
+  #outputOf(running: RunningCommand): RunOutput {
     return {
+      finish: (text) => this.#complete(running, text),
+      fail: (error) => this.#fail(running, error),
       send: (text) => {
         const position = this.#replySlots.indexOf(running);
         if (position < 0 || text === '') return;
@@ -526,10 +463,10 @@ export class RedisConnection implements SessionConnection {
   #whenReady(stallMs: number | undefined): Promise<boolean> {
     const { clock, timeSlicer } = this.#deps;
     const fairShare = this.session.caller?.fairShare;
-    // Messages that wait behind the batch do not count. While input is paused, the client may be blocked in sending its
+    // Messages that wait behind the run do not count. While input is paused, the client may be blocked in sending its
     // pipeline, and unable to read.
     const isBacklogged = (): boolean =>
-      this.#socket.writableLength >= (this.#socket.isPaused() ? UNFLUSHED_PAUSE_BYTES : BATCH_PAUSE_BYTES);
+      this.#socket.writableLength >= (this.#socket.isPaused() ? UNFLUSHED_PAUSE_BYTES : RUN_PAUSE_BYTES);
     const startTimer = (): Timer | undefined => (stallMs === undefined ? undefined : clock.after(stallMs, onTimeout));
     const onTimeout = (): void => {
       if (isBacklogged()) this.#evict('it has stopped reading a large reply');
@@ -537,18 +474,18 @@ export class RedisConnection implements SessionConnection {
     };
     let stallTimer = startTimer();
     return new Promise((resolve, reject) => {
-      this.#resumeBatch = () => {
+      this.#resumeRun = () => {
         const isOpen = !this.#socket.destroyed;
         if (isOpen && (isBacklogged() || this.#mustWait(fairShare))) return;
         if (isOpen && timeSlicer.isExhausted) return timeSlicer.defer(this.#pump, fairShare);
-        this.#resumeBatch = undefined;
+        this.#resumeRun = undefined;
         stallTimer?.cancel();
-        // The client decides how long a batch lasts, so the batch must not outlast its rights.
+        // The client decides how long a run lasts, so the run must not outlast its rights.
         const { caller } = this.session;
         if (!isOpen || !(caller?.isClosed || caller?.mayBeOutdated)) resolve(isOpen);
         else reject(new EraftError('ERAFT_UNAVAILABLE', "the user's rights have changed, or cannot be confirmed"));
       };
-      this.#resumeBatch();
+      this.#resumeRun();
     });
   }
 
@@ -571,8 +508,7 @@ export class RedisConnection implements SessionConnection {
   }
 
   #complete(running: RunningCommand, reply: Reply): void {
-    if (running.ordering !== undefined && --this.#inFlightCount === 0) this.#activeOrdering = undefined;
-    this.#joinedReads -= running.joinedReads;
+    this.#order.end(running);
     this.#requestBytes -= running.memoryBytes;
     this.trackMemory(-running.memoryBytes);
     this.#fillSlot(running, reply);
@@ -597,7 +533,7 @@ export class RedisConnection implements SessionConnection {
     this.#replySlots.splice(0, count);
     const bytes = text.length;
     this.#socket.write(text, 'latin1', () => {
-      const wasPaused = this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES || this.#resumeBatch !== undefined;
+      const wasPaused = this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES || this.#resumeRun !== undefined;
       this.#unflushedBytes -= bytes;
       this.trackMemory(-bytes);
       if (wasPaused || this.#state !== 'open') this.#schedulePump();
@@ -609,7 +545,7 @@ export class RedisConnection implements SessionConnection {
     const reply = errorReply(error);
     if (reply !== undefined) return reply;
     if (!isOutage(error)) logger.error('internal error in a Redis command', { error });
-    else if (!this.#isEnding) {
+    else if (!this.#isEnding()) {
       stats.dropped++;
       logger.warn('closing the connection of a Redis client: its command cannot be completed', {
         client: this.address,

@@ -1,26 +1,13 @@
 // The handlers of those commands on keys for which the listener does more than their row of the table says. Reads of
-// strings can span shards, a plain SET becomes a put, DEL may be divided, and MOVE and COPY can name a key
-// in another database.
+// strings can span shards, DEL may be divided, and MOVE and COPY can name a key in another database.
 //
 // Each `run` converts its keys to stored keys (see databases.ts), so what it sends to the log needs no SELECT.
 import { EraftError } from '../../base/errors.js';
-import { LIMITS } from '../../base/limits.js';
 import { keyPermission } from '../../kv/auth/access-control.js';
 import { storedKey, storedKeys } from '../../proto/redis-databases.js';
 import { argAt, type Handler, type Handlers } from './command.js';
 import type { PipelinedReads } from './pipelined-reads.js';
-import {
-  array,
-  bulk,
-  integer,
-  integerOfReply,
-  lowerCaseArg,
-  nil,
-  OK,
-  type Reply,
-  type ReplyOrPromise,
-  toByteString,
-} from './replies.js';
+import { array, bulk, integer, integerOfReply, lowerCaseArg, nil, type Reply, toByteString } from './replies.js';
 import { withReplyAccounting } from './reply-accounting.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
@@ -33,7 +20,6 @@ const DELETED_KEY_BYTES_MIN = 50;
 
 const WRONG_TYPE: Reply = '-WRONGTYPE Operation against a key holding the wrong kind of value\r\n';
 
-const firstKey = ({ database }: Session, args: Args): Buffer => storedKey(database, argAt(args, 1));
 const allKeys = ({ database }: Session, args: Args): Args => storedKeys(database, args.slice(1));
 
 // Reads of strings in several shards.
@@ -68,22 +54,6 @@ async function exists(session: Session, args: Args, reads: PipelinedReads): Prom
 }
 
 // Writes.
-
-/** Sends a command whose only key is its first argument through the log. */
-function runThroughLog(session: Session, args: Args): Promise<Reply> {
-  const key = firstKey(session, args);
-  return session.runReplicated({ args: args.with(1, key), keys: [key] });
-}
-
-function set(session: Session, args: Args): ReplyOrPromise {
-  const key = firstKey(session, args);
-  const value = argAt(args, 2);
-  const isPlain = args.length === 3 && isValidKey(key) && value.length <= LIMITS.valueBytesMax;
-  // A put would overtake an earlier request that the shard postpones.
-  return isPlain && session.sequence.isIdle
-    ? session.store.put(key, value).then(() => OK)
-    : runThroughLog(session, args);
-}
 
 /** Divides keys into chunks, each of which ends with the key that reaches DELETION_BYTES_MAX. */
 function deletionChunks(keys: Args): Args[] {
@@ -156,7 +126,6 @@ export function keyCommands() {
     pttl: { readsExpiry: true },
     expiretime: { readsExpiry: true },
     pexpiretime: { readsExpiry: true },
-    set: { run: set },
     del: { run: del },
     unlink: { run: del },
     move: transfer('write', moveTarget),

@@ -5,7 +5,7 @@
 // Claim:   a read command sees a state that is at least as new as the one that the previous read command saw.
 // Why:     `getMany` reads all of its keys at one point in time, on any number of shards. If the commands have to
 //          be divided, each part is read after the previous one has completed, in the order of the commands.
-// Assumes: no read command starts while earlier ones are in flight (batched-reads.ts).
+// Assumes: no read command starts while earlier ones are in flight (command-order.ts).
 // Tested:  test/integration/redis/pipelined-reads.test.ts
 import { EraftError } from '../../base/errors.js';
 import { exceedsFrame, halvesOf, type OnEntry, type RawEntry } from '../../client/reads/multipart-reads.js';

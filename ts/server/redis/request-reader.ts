@@ -1,14 +1,25 @@
 // Splits the bytes of a connection into requests.
 //
 // A request is an array of bulk strings, or an inline command as typed in telnet. Lengths are validated as they arrive,
-// and the arguments are sliced only once the request is complete, so a partial request holds no memory but its bytes.
+// so a partial request holds no memory but its bytes. A complete one stays in its bytes too, until its words are needed.
 
 import { fromLatin1 } from '../../base/bytes.js';
 import { KiB, LIMITS, MiB } from '../../base/limits.js';
+import { encodeCommand } from '../../proto/redis-reads.js';
 import { throwRedisError } from './replies.js';
 
 /** A command name and its arguments. */
 export type Args = readonly Buffer[];
+
+/** A valid RESP array of at least one bulk string, in [start, end) of `bytes`. Those bytes never change. */
+export interface RawRequest {
+  bytes: Buffer;
+  start: number;
+  end: number;
+  wordCount: number;
+  /** The sum of the words' lengths. */
+  wordBytes: number;
+}
 
 export const REQUEST_BYTES_MAX = LIMITS.redisBytesMax;
 /**
@@ -29,9 +40,11 @@ const PRE_AUTH_REQUEST_BYTES_MAX = 4 * KiB;
 /** Limits the digits of a length, which leading zeros could otherwise extend forever. */
 const DIGITS_MAX = 11;
 const [STAR, DOLLAR, MINUS, ZERO, CR, LF] = [42, 36, 45, 48, 13, 10];
+/** The memory of a Buffer object. */
+export const WORD_OVERHEAD_BYTES = 128;
 const EMPTY = Buffer.alloc(0);
 /** The constructor that `Buffer.subarray` uses. */
-const BufferView: new (memory: ArrayBufferLike, offset: number, length: number) => Buffer =
+export const BufferView: new (memory: ArrayBufferLike, offset: number, length: number) => Buffer =
   Reflect.get(Buffer, Symbol.species) ?? Buffer;
 
 export class RequestReader {
@@ -41,8 +54,7 @@ export class RequestReader {
    */
   #buffer: Buffer = EMPTY;
   #spareCapacity = 0;
-  /** `#buffer.buffer`. Looking it up costs more than creating a view of it, and `subarray` does so each time. */
-  #memory: ArrayBufferLike = EMPTY.buffer;
+  readonly #request: RawRequest = { bytes: EMPTY, start: 0, end: 0, wordCount: 0, wordBytes: 0 };
   /** The offset in `#buffer` at which the current request starts. */
   #requestStart = 0;
   /**
@@ -75,17 +87,18 @@ export class RequestReader {
       this.#buffer = Buffer.concat([this.#buffer.subarray(keepFrom), chunk], length + keptBytes).subarray(0, length);
       this.#spareCapacity = keptBytes;
     }
-    this.#memory = this.#buffer.buffer;
+    this.#request.bytes = EMPTY;
     this.#requestStart -= keepFrom;
     this.#validatedEnd -= keepFrom;
   }
 
   /**
-   * Returns the next request, or undefined if it is not yet complete. A request that is too large is skipped.
+   * Returns the next request, or undefined if it is not yet complete. A request that is too large is skipped. The
+   * returned object is reused by the next call.
    *
    * @throws RedisError on a protocol violation, after which the reader is unusable.
    */
-  next(isAuthenticated = true): Args | 'too-large' | undefined {
+  next(isAuthenticated = true): Readonly<RawRequest> | 'too-large' | undefined {
     const endMax = isAuthenticated ? undefined : this.#requestStart + PRE_AUTH_REQUEST_BYTES_MAX;
     while (this.#argsRemaining === undefined) {
       this.#checkEnd(endMax);
@@ -96,8 +109,8 @@ export class RequestReader {
       }
       if (this.#buffer[this.#requestStart] !== STAR) {
         const args = this.#readInline(endMax);
-        // Skip blank lines. Return anything else, including undefined for an incomplete line.
-        if (args?.length !== 0) return args;
+        if (args === undefined) return undefined;
+        if (args.length > 0) return toRawRequest(args);
         continue;
       }
       // Redis calls a request's array a multibulk, and each argument a bulk. It ignores an array of zero or negative
@@ -105,22 +118,26 @@ export class RequestReader {
       const count = this.#readLength('multibulk', -ARGS_MAX, ARGS_MAX);
       if (count === undefined) return undefined;
       this.#isTooLarge = count - 1 > REQUEST_ARGS_MAX;
+      this.#request.wordCount = count;
+      this.#request.wordBytes = 0;
       if (count > 0) this.#argsRemaining = count;
       else this.#requestStart = this.#validatedEnd;
     }
     for (; this.#argsRemaining > 0; this.#argsRemaining--) {
       if (this.#validatedEnd >= this.#buffer.length) return undefined;
+      this.#checkLineEnd();
       if (this.#buffer[this.#validatedEnd] !== DOLLAR)
         throwProtocolError(
           `expected '$', got '${this.#buffer.toString('latin1', this.#validatedEnd, this.#validatedEnd + 1)}'`,
         );
       const length = this.#readLength('bulk', 0, ARG_BYTES_MAX);
       if (length === undefined) return undefined;
+      this.#request.wordBytes += length;
       this.#validatedEnd += length + 2; // the argument and its CRLF
       this.#checkEnd(endMax);
       this.#isTooLarge ||= this.#validatedEnd - this.#requestStart > REQUEST_BYTES_MAX;
     }
-    return this.#validatedEnd > this.#buffer.length ? undefined : this.#decode();
+    return this.#validatedEnd > this.#buffer.length ? undefined : this.#consume();
   }
 
   #checkEnd(endMax: number | undefined): void {
@@ -128,13 +145,23 @@ export class RequestReader {
       throwRedisError(`NOAUTH Authentication required for a request of more than ${PRE_AUTH_REQUEST_BYTES_MAX} bytes.`);
   }
 
-  /** Consumes the current request and returns its arguments. */
-  #decode(): Args | 'too-large' {
-    const args = this.#isTooLarge ? 'too-large' : sliceArgs(this.#buffer, this.#memory, this.#requestStart);
+  /** The storage engine parses the same bytes, and requires the CRLF after each word. */
+  #checkLineEnd(): void {
+    const end = this.#validatedEnd;
+    if (!this.#isTooLarge && (this.#buffer[end - 2] !== CR || this.#buffer[end - 1] !== LF))
+      throwProtocolError('expected CRLF after a bulk string');
+  }
+
+  #consume(): RawRequest | 'too-large' {
+    this.#checkLineEnd();
+    this.#request.bytes = this.#buffer;
+    this.#request.start = this.#requestStart;
+    this.#request.end = this.#validatedEnd;
+    const request = this.#isTooLarge ? 'too-large' : this.#request;
     this.#requestStart = this.#validatedEnd;
     this.#argsRemaining = undefined;
     this.#isTooLarge = false;
-    return args;
+    return request;
   }
 
   /** Consumes a line such as `*3` or `$5` and returns its number. Returns undefined if the line is incomplete. */
@@ -171,18 +198,36 @@ export class RequestReader {
   }
 }
 
-/** Returns views of the arguments of the complete, validated request at `start`. */
-function sliceArgs(bytes: Buffer, memory: ArrayBufferLike, start: number): Args {
-  const { byteOffset } = bytes;
-  let offset = start;
-  let count = 0;
-  while (bytes[++offset] !== CR) count = 10 * count + (bytes[offset] ?? 0) - ZERO;
+export function toRawRequest(args: Args): RawRequest {
+  const bytes = encodeCommand(args);
+  const wordBytes = args.reduce((sum, arg) => sum + arg.length, 0);
+  return { bytes, start: 0, end: bytes.length, wordCount: args.length, wordBytes };
+}
+
+/** Returns the number in the valid line at `offset`, such as `*3` or `$5`. */
+export function lengthAt(bytes: Buffer, offset: number): number {
+  let length = 0;
+  for (let i = offset + 1; bytes[i] !== CR; i++) length = 10 * length + (bytes[i] as number) - ZERO;
+  return length;
+}
+
+/** Returns the offset after such a line. */
+export function afterLine(bytes: Buffer, offset: number): number {
+  let end = offset + 2;
+  while (bytes[end] !== CR) end++;
+  return end + 2;
+}
+
+/** Returns views of the first `count` words of the valid request at `start`. */
+export function sliceArgs(bytes: Buffer, start: number, count = lengthAt(bytes, start)): Args {
+  // Looking up `buffer` costs more than creating a view of it, and `subarray` does so each time.
+  const { buffer, byteOffset } = bytes;
   const args = new Array<Buffer>(count);
-  for (let i = 0; i < count; i++) {
-    let length = 0;
-    for (offset += 3; bytes[offset] !== CR; offset++) length = 10 * length + (bytes[offset] ?? 0) - ZERO;
-    args[i] = new BufferView(memory, byteOffset + offset + 2, length);
-    offset += 2 + length;
+  for (let i = 0, offset = afterLine(bytes, start); i < count; i++) {
+    const length = lengthAt(bytes, offset);
+    offset = afterLine(bytes, offset);
+    args[i] = new BufferView(buffer, byteOffset + offset, length);
+    offset += length + 2;
   }
   return args;
 }
@@ -207,9 +252,9 @@ function throwProtocolError(reason: string): never {
   return throwRedisError(`ERR Protocol error: ${reason}`);
 }
 
-/** Estimates the memory that the arguments occupy, with 128 bytes of overhead for each Buffer object. */
+/** Estimates the memory that the arguments occupy. */
 export function estimateMemoryBytes(args: Args): number {
   let bytes = 0;
-  for (const arg of args) bytes += 128 + arg.length;
+  for (const arg of args) bytes += WORD_OVERHEAD_BYTES + arg.length;
   return bytes;
 }

@@ -2,8 +2,8 @@
 // watches on an in-process transport, like any other client. The semantics of data commands and scripts are implemented
 // in the state machine, in native/redis/src.
 //
-// It may import ts/client, ts/kv and lower layers. After this file, read connection.ts (ordering and limits) and
-// dispatch.ts (checks and execution). docs/how-to/develop/redis-clients.md is the user documentation.
+// It may import ts/client, ts/kv and lower layers. After this file, read connection.ts (sockets and limits),
+// command-order.ts and dispatch.ts (checks and execution). docs/how-to/develop/redis-clients.md is the user's guide.
 import { once } from 'node:events';
 import type { AddressInfo, ListenOptions, Server, ServerOpts, Socket } from 'node:net';
 import { type Clock, sleep } from '../../base/clock.js';
@@ -12,6 +12,7 @@ import type { KeyValueClientOptions } from '../../client/key-value-client.js';
 import { type FrameService, LocalTransport } from '../../client/local-transport.js';
 import type { AccessControl } from '../../kv/auth/access-control.js';
 import { Slots } from '../../kv/auth/quota.js';
+import type { BatchReader } from '../../kv/reads/plain-reads.js';
 import type { CostBudgets } from '../../proto/cost-budgets.js';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
 import { limitTlsRecords } from '../../tls/record-limits.js';
@@ -33,12 +34,12 @@ import { keyspaceCommands } from './keyspace-commands.js';
 import type { StatusSource } from './listeners.js';
 import { IsolationMonitor } from './outage.js';
 import { pubsubCommands } from './pubsub.js';
+import { ReadBatcher } from './read-batcher.js';
 import { REPLY_BYTES_MAX } from './reply-accounting.js';
 import { ScriptQueues } from './script-queue.js';
 import { scriptCommands } from './scripts.js';
 import { Sentinel, sentinelCommands } from './sentinel.js';
 import { Session, type SessionConnection } from './session.js';
-import type { LocalReads } from './shard-reads.js';
 import { Siblings } from './siblings.js';
 import { RedisStats } from './stats.js';
 import { RedisStore } from './store.js';
@@ -58,7 +59,7 @@ interface RedisService extends FrameService, StatusSource {
   readonly canReachLeader: boolean;
   isShardLeaderless(key: Uint8Array): boolean;
   /** Without it, every read is sent as a request. */
-  readonly cachedReads?: LocalReads;
+  readonly cachedReads?: BatchReader;
   /** The Unix time on which the nodes agree, or undefined if it is not known yet. */
   unixMs(): number | undefined;
   /** Returns a function that removes the listener. */
@@ -159,7 +160,7 @@ export class RedisServer {
           random,
         },
         () => service.unixMs(),
-        { arrivalClock, reads: service.cachedReads, unixMs },
+        { arrivalClock, unixMs },
       );
     const store = openStore();
     const stores = new UserClients(openStore, memory.capacity, threadCount, () =>
@@ -172,7 +173,8 @@ export class RedisServer {
       [...this.#connections].filter(({ isClosed }) => !isClosed).map(({ session }) => session);
     const now = (): number => service.unixMs() ?? unixMs();
     const commands = commandTable(context, now, broker, sentinel, sessions);
-    const dispatcher = new Dispatcher(commands, () => service.shardCount);
+    const dispatcher = new Dispatcher(commands);
+    const readBatcher = new ReadBatcher(service.cachedReads, clock, context.timeSlicer);
     const scriptQueues = new ScriptQueues(clock, threadCount);
     const streamSlots = new StreamSlots(threadCount);
     const slots = new Slots('redisCallers', limits.redisConnectionsMax, counts);
@@ -186,6 +188,7 @@ export class RedisServer {
         broker,
         scriptQueues,
         streamSlots,
+        readBatcher,
         authenticator,
       });
     const connectionDeps = { ...context, dispatcher, openSession, memory };

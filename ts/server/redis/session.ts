@@ -6,15 +6,18 @@ import { KeyedMap } from '../../base/keyed-hash.js';
 import type { Execution } from '../../client/redis/request.js';
 import type { RequestSequence } from '../../client/redis/sequence.js';
 import type { Withdrawal } from '../../client/redis/withdrawal.js';
-import type { Caller, Credentials } from '../../kv/auth/access-control.js';
+import type { Caller, Credentials, Permission } from '../../kv/auth/access-control.js';
 import { flushEvent } from '../../kv/events/event.js';
 import type { CostBudgets } from '../../proto/cost-budgets.js';
 import type { UserClients } from '../common/user-clients.js';
 import type { Authenticator } from './authenticator.js';
 import type { Broker } from './broker.js';
+import type { RedisCommand } from './command.js';
 import { selectCommand } from './databases.js';
+import type { ReadBatcher } from './read-batcher.js';
 import { postProcessReply, type ReplicatedCommand } from './replicated-command.js';
 import type { Reply } from './replies.js';
+import type { RequestQueue } from './request-queue.js';
 import type { PausableConnection, ScriptQueues } from './script-queue.js';
 import { encodedBytes, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
 import type { StreamSlots } from './stream-slots.js';
@@ -47,6 +50,7 @@ interface SessionDeps {
   readonly broker: Broker;
   readonly scriptQueues: ScriptQueues;
   readonly streamSlots: StreamSlots;
+  readonly readBatcher: ReadBatcher;
   readonly authenticator: Authenticator;
 }
 
@@ -54,6 +58,7 @@ export class Session implements Subscriber {
   readonly #deps: SessionDeps;
   readonly connection: SessionConnection;
   readonly id: number;
+  readonly readBatcher: ReadBatcher;
   readonly transaction: RedisTransaction;
   /** The client of the session's user. It changes only while no command is in flight. */
   store: RedisStore;
@@ -88,6 +93,7 @@ export class Session implements Subscriber {
     const store = deps.stores.of(/* caller */ undefined);
     this.store = store;
     this.id = id;
+    this.readBatcher = deps.readBatcher;
     this.connection = connection;
     this.#deps = deps;
     this.transaction = new RedisTransaction(
@@ -119,6 +125,10 @@ export class Session implements Subscriber {
   get databaseOfNextCommand(): number {
     return this.transaction.database ?? this.database;
   }
+
+  /** Returns the permissions that the first command of `queue` needs. */
+  readonly permissionsOfFirst = (queue: RequestQueue): readonly Permission[] =>
+    (queue.command() as RedisCommand).permissions(queue.args(), this.databaseOfNextCommand);
 
   select(database: number): void {
     this.database = database;
@@ -225,14 +235,16 @@ export class Session implements Subscriber {
   runRequest<T>(request: RedisRequest, onResult: (result: RedisResult) => T | Promise<T>): Promise<T> {
     const { caller, sequence } = this;
     // The fields are listed because spreading the request is several times slower.
-    const { commands, keys, resp3, watched, ifUnchanged, aclScope, observer } = request;
-    const bytes = encodedBytes(commands) + (aclScope ? encodedBytes([aclScope.read, aclScope.write]) : 0);
+    const { commands, plainCommands, keys, resp3, watched, ifUnchanged, aclScope, observer } = request;
+    const scopeBytes = aclScope ? encodedBytes([aclScope.read, aclScope.write]) : 0;
+    const bytes = encodedBytes(commands) + (plainCommands?.listsBytes ?? 0) + scopeBytes;
     const schedule = caller?.fairShare && this.schedule;
     const onWork = (work: number): void => caller?.chargeWork(work);
     this.#trackReplicatingBytes(bytes);
     const isRestricted = caller?.aclScope !== undefined;
     const sequenced = {
       commands,
+      plainCommands,
       keys,
       resp3,
       watched,

@@ -5,8 +5,7 @@ import { singleKeyRange } from '../../base/key-range.js';
 import type { ClientDeps } from '../../client/deps.js';
 import { type ReadSnapshot, releaseReadSnapshot } from '../../client/reads/scan.js';
 import type { Shard } from '../../client/shard-map.js';
-import type { CachedReads } from '../../kv/reads/cached-reads.js';
-import { FRAME, frameBody } from '../../proto/frame.js';
+import { FRAME } from '../../proto/frame.js';
 import {
   decodeRedisReplies,
   decodeRedisResult,
@@ -17,8 +16,6 @@ import {
 } from '../../proto/redis-reads.js';
 import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../proto/scan-frames.js';
 
-export type LocalReads = Pick<CachedReads, 'tryReadRedis'>;
-
 const DESCRIPTION = 'the read';
 const PART_SCAN = { linearizable: true, minRevision: 0, reverse: false, keysOnly: false, limit: 1, pageBytes: 0 };
 
@@ -26,11 +23,13 @@ export class ShardReads {
   /** The number of `read` calls that await a response. Each restricted user has its own instance. */
   pendingCount = 0;
   readonly #client: ClientDeps;
-  readonly #local: LocalReads | undefined;
 
-  constructor(client: ClientDeps, local: LocalReads | undefined) {
+  constructor(client: ClientDeps) {
     this.#client = client;
-    this.#local = local;
+  }
+
+  get onlyShard(): Shard | undefined {
+    return this.#client.shardMap.onlyShard;
   }
 
   shardOf(key: Uint8Array): Shard {
@@ -45,20 +44,10 @@ export class ShardReads {
     return Math.floor(this.#client.random() * 2 ** 53);
   }
 
-  /** Reads the state that the local replica has applied, if it is in memory. The result is only good as an estimate. */
-  peek(shard: Shard, reads: RedisReads): RedisReplies | undefined {
-    const body = frameBody(encodeRedisReadFrame(reads));
-    return this.#local?.tryReadRedis(shard.group, body, reads.keys.length, /* isLinearizable */ false);
-  }
-
-  /** Reads linearizably. It returns at once if this node is the only voter or has a lease, and has the data in memory. */
-  read(shard: Shard, reads: RedisReads): RedisReplies | Promise<RedisReplies> {
-    const frame = encodeRedisReadFrame(reads);
-    const { group, neighbor } = shard;
-    const replies = this.#local?.tryReadRedis(group, frameBody(frame), reads.keys.length, /* isLinearizable */ true);
-    if (replies !== undefined) return replies;
+  /** Reads linearizably. The requests of one turn share a ReadIndex round, and a native call on the leader. */
+  read({ group, neighbor }: Shard, reads: RedisReads): Promise<RedisReplies> {
     const response = this.#client.singleRequests.send({
-      frame,
+      frame: encodeRedisReadFrame(reads),
       kind: FRAME.read,
       responseKind: FRAME.readReply,
       group,
@@ -78,9 +67,9 @@ export class ShardReads {
   };
 
   /** Yields the parts of the reply to one command on one key. They come from one snapshot. */
-  async *readInParts(shard: Shard, reads: RedisReads): AsyncGenerator<RedisReplies> {
+  async *readInParts(shard: Shard, key: Uint8Array, reads: RedisReads): AsyncGenerator<RedisReplies> {
     const { singleRequests, channel } = this.#client;
-    const scan = { ...PART_SCAN, ...singleKeyRange(reads.keys[0] as Uint8Array) };
+    const scan = { ...PART_SCAN, ...singleKeyRange(key) };
     const snapshotOf = (id: number | undefined) =>
       id === undefined ? undefined : { id, shard, generation: channel.generation };
     const release = (open: ReadSnapshot | undefined) => open && releaseReadSnapshot(channel, open);

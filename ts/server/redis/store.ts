@@ -11,7 +11,7 @@ import { CHANGE } from '../../proto/change-frames.js';
 import type { ArrivalClock } from './arrival-clock.js';
 import { type ChangeFeedConsumer, RedisChangeFeed } from './change-feed.js';
 import { COMMAND_TIMEOUT_MS } from './outage.js';
-import { type LocalReads, ShardReads } from './shard-reads.js';
+import { ShardReads } from './shard-reads.js';
 import type { WatchKey } from './wait-queues.js';
 
 export { encodedBytes, isValidKey } from '../../client/redis/request.js';
@@ -19,7 +19,6 @@ export type { RedisRequest, RedisResult };
 
 interface LocalNode {
   readonly arrivalClock: ArrivalClock;
-  readonly reads: LocalReads | undefined;
   readonly unixMs: () => number;
 }
 
@@ -38,7 +37,7 @@ export class RedisStore extends KeyValueClient {
     this.arrivalClock = node.arrivalClock;
     this.#clusterUnixMs = clusterUnixMs;
     this.#wallClock = node.unixMs;
-    this.reader = new ShardReads(this.#extension, node.reads);
+    this.reader = new ShardReads(this.#extension);
   }
 
   groupOf(key: Buffer): number {

@@ -7,7 +7,7 @@
 // Why:     revisions never repeat, and the stamp of an absent key ends when it is created
 //          (native/core/src/store/apply/absent_keys.rs). An expiry time can be set and removed again, so writes and
 //          the commands that read one go through the log, and compare the stamp too.
-// Assumes: while keys are watched, the connection's commands run one at a time (dispatch.ts).
+// Assumes: while keys are watched, the connection's commands run one at a time (command-order.ts).
 // Tested:  test/integration/redis/watch.test.ts
 
 import { fromLatin1 } from '../../base/bytes.js';

@@ -10,6 +10,7 @@
 // Tested:  the simulator's option `directReads`, and test/integration/server/listener-threads.test.ts
 import type { Clock } from '../../base/clock.js';
 import {
+  type BatchReader,
   type PlainRead,
   PlainReadExecutor,
   type ReadBarrier,
@@ -20,7 +21,6 @@ import type { Requester } from '../../kv/requester.js';
 import type { KvService } from '../../kv/service.js';
 import { copyFrame, frameBody } from '../../proto/frame.js';
 import { putU32, u32At } from '../../proto/integers.js';
-import type { RedisReplies } from '../../proto/redis-reads.js';
 import type { DirectReads } from '../../threads/direct-reads.js';
 
 /** Reads that wait longer for a barrier are sent as requests. The Raft thread then finds out why, and enforces deadlines. */
@@ -30,13 +30,13 @@ const METER_INTERVAL_MS = 10;
 const [GROUP_OFFSET, DEADLINE_OFFSET] = [4, 12];
 
 export interface DirectReadQueueDeps extends Pick<KvService, 'readBarrier' | 'meterReads'> {
-  readonly storage: Pick<DirectReads, 'roleIn' | 'leaseLogTime' | 'tryReadRedis' | 'readBatches' | 'countRead'>;
+  readonly storage: Pick<DirectReads, 'roleIn' | 'leaseLogTime' | 'readBatches' | 'countRead'>;
   readonly clock: Clock;
   /** Sends a request to the Raft thread. */
   readonly send: (frame: Uint8Array, requester: Requester) => void;
 }
 
-export class DirectReadQueue {
+export class DirectReadQueue implements BatchReader {
   readonly #deps: DirectReadQueueDeps;
   /** The reads of this turn, by group. */
   #arrived = new Map<number, PlainRead[]>();
@@ -51,10 +51,8 @@ export class DirectReadQueue {
     this.#executor = new PlainReadExecutor({
       clock,
       readBatches: (...args) => storage.readBatches(...args),
-      onServed: (group, { frame, summary }, isLeased) => {
-        storage.countRead(summary.keyCount, isLeased);
-        this.#meter(group, frameBody(frame), summary.keyCount);
-      },
+      onServed: (group, { frame, summary }, isLeased) =>
+        this.countRead(group, frameBody(frame), summary.keyCount, isLeased),
     });
   }
 
@@ -73,11 +71,17 @@ export class DirectReadQueue {
     else reads.push(read);
   }
 
-  /** See `CachedReads.tryReadRedis`. */
-  tryReadRedis(group: number, batch: Uint8Array, keyCount: number, isLinearizable: boolean): RedisReplies | undefined {
-    const replies = this.#deps.storage.tryReadRedis(group, batch, keyCount, isLinearizable);
-    if (replies !== undefined && isLinearizable) this.#meter(group, batch, keyCount);
-    return replies;
+  logTimeIfCurrent(group: number): number | undefined {
+    return this.#deps.storage.leaseLogTime(group);
+  }
+
+  readBatches(group: number, batches: Uint8Array, out: Uint8Array, barrier: ReadBarrier | undefined): number {
+    return this.#deps.storage.readBatches(group, batches, out, barrier);
+  }
+
+  countRead(group: number, batch: Uint8Array, keyCount: number, isLeased = true): void {
+    this.#deps.storage.countRead(keyCount, isLeased);
+    this.#meter(group, batch, keyCount);
   }
 
   #startRounds(): void {

@@ -675,6 +675,25 @@ impl EngineHandle {
         })
     }
 
+    /// Like `read_from_memory`, but writes nothing unless the snapshot has every write that this
+    /// node has acknowledged, as in `get_cached`.
+    pub fn read_acknowledged(
+        &self,
+        group: u32,
+        frames: &[u8],
+        out: &mut [u8],
+    ) -> Result<Output, EngineError> {
+        self.with_healthy_core(|core| {
+            let applier = &core.applier;
+            if !applier.expose_acknowledged_writes(group, &self.completions) {
+                return Ok(Output::Written(0));
+            }
+            let scratch = &mut self.scratch.lock();
+            core.reads
+                .read_frames(group, frames, out, scratch, ReadMode::MemoryOnly)
+        })
+    }
+
     fn read_frames(
         &self,
         group: u32,
@@ -748,45 +767,6 @@ impl EngineHandle {
             }
             Ok(lookup)
         })
-    }
-
-    /// Runs the Redis commands of a `ReadBatch` on the calling thread, without I/O, and writes a
-    /// `ReadResult`. After a miss, `read` serves the batch or reports what is wrong with it.
-    pub fn read_redis(
-        &self,
-        group: u32,
-        batch: &[u8],
-        freshness: Freshness,
-        out: &mut [u8],
-    ) -> Result<Lookup, EngineError> {
-        let mut read = |core: &Core| {
-            let request = parse_read(batch).ok().filter(|it| it.redis.is_some())?;
-            let lease = match freshness {
-                Freshness::Applied => None,
-                Freshness::Acknowledged => {
-                    let is_exposed = core
-                        .applier
-                        .expose_acknowledged_writes(group, &self.completions);
-                    is_exposed.then_some(None)?
-                }
-                Freshness::Leased if request.is_plain() => {
-                    Some(core.leases.condition(group, request.keys())?)
-                }
-                Freshness::Leased => return None,
-            };
-            let snapshot = core.store.get().read_snapshot(group)?;
-            let (reader, condition) = (
-                &core.store.get().reader,
-                lease.map(|(condition, _)| condition),
-            );
-            let mut scratch = self.scratch.lock();
-            scratch.clear();
-            let is_served =
-                reader.read_cached_if(&snapshot, &request, condition, &mut 0, &mut scratch);
-            let is_in_time = lease.is_none_or(|(_, end_ms)| core.leases.is_before(end_ms));
-            (is_served.ok()? && is_in_time).then(|| copy_found(&scratch, out))
-        };
-        self.with_healthy_core(|core| Ok(read(core).unwrap_or(Lookup::Miss)))
     }
 
     fn copy_cached(
@@ -960,17 +940,6 @@ impl EngineHandle {
             Ok(())
         })
     }
-}
-
-/// Which writes a synchronous read must see.
-#[derive(Clone, Copy)]
-pub enum Freshness {
-    /// Those that are in RocksDB.
-    Applied,
-    /// Those that this node has acknowledged, as in `EngineHandle::get_cached`.
-    Acknowledged,
-    /// All committed writes, as in `EngineHandle::get_leased`.
-    Leased,
 }
 
 fn copy_found(found: &[u8], out: &mut [u8]) -> Lookup {

@@ -70,7 +70,7 @@ pub use self::data_dir::{IDENTITY_FILE, LOCK_FILE, RESTORING_FILE};
 pub use self::dir_swap::{OLD_DATA_DIR, complete_dir_swap};
 pub use self::error::{EngineError, ErrorCode};
 pub use self::groups::{GroupProgress, META_GROUP};
-pub use self::handle::{Engine, EngineHandle, Freshness, Lookup, Progress};
+pub use self::handle::{Engine, EngineHandle, Lookup, Progress};
 pub use self::identity::{Hex, IDENTITY_BYTES, Identity, parse_id};
 pub use self::incarnations::{INCARNATIONS_FILE, Incarnations};
 pub use self::inspect::inspect_files;

@@ -1,0 +1,32 @@
+// A *run of commands* is consecutive commands of one connection that start as a unit, and share one place in the order of
+// the replies. Starting and completing a small command by itself costs several times more than executing it.
+import type { Reply } from './replies.js';
+import type { RequestQueue } from './request-queue.js';
+
+/** A run has one ordering class. SELECT, HELLO and AUTH end it, so it also has one database, protocol and user. */
+export interface CommandRun {
+  /** Returns true if the first command of `queue` may join. It need not be valid. */
+  accepts(queue: RequestQueue): boolean;
+  /** Adds that command, once it is valid and authorized. @throws RedisError, which concerns only that command. */
+  add(queue: RequestQueue): void;
+  /** Leads to one call of `output.finish` or `output.fail`, unless it throws. */
+  start(output: RunOutput): void;
+}
+
+/** The connection, as a started run sees it. */
+export interface RunOutput {
+  /** Sends the remaining replies. */
+  finish(text: Reply): void;
+  /** Closes the connection, because of an error that has no reply. */
+  fail(error: unknown): void;
+  /** Sends replies, or a part of one, while the run goes on. */
+  send(text: Reply): void;
+  countErrors(count: number): void;
+  /**
+   * Resolves when the run may produce more: the client has read enough, and it is its user's turn. Resolves with false
+   * once the connection has closed.
+   *
+   * @param stallMs - The connection is closed if the client takes longer than this to read. Default: no limit.
+   */
+  whenReady(stallMs?: number): Promise<boolean>;
+}
