@@ -141,3 +141,56 @@ test('a message that arrives during a streamed reply follows it', async () => {
   await harness.runUntil(() => received.at(-1)?.endsWith(message) === true, 'the message');
   assert.ok(received.join('') === `*${ELEMENT_COUNT}\r\n${bulk(ELEMENT).repeat(ELEMENT_COUNT)}`.repeat(8) + message);
 });
+
+test("reads between pipelined writes keep their place during the store's first split", async () => {
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: '' });
+  const { sim } = harness;
+  const lengthOf = (key: string): number =>
+    Math.max(...sim.ids.map((id) => sim.kvNode(id).service.cachedReads.tryRead(key, /* isLinearizable */ false)?.length ?? 0));
+  // Each connection appends to two keys, which the split separates. The reads make the order of the writes strict.
+  const clients = sim.ids.map((id) => ({ ...connect(harness, id), first: `z${id}`, second: `a${id}` }));
+  const assertOrder = (): void => {
+    for (const { first, second } of clients) {
+      const [earlier, later] = [lengthOf(first), lengthOf(second)];
+      // A key cannot be read from memory while its shard is being created.
+      if (earlier > 0 && later > 0) assert.ok(later <= earlier && earlier <= later + 1, `${earlier} and ${later}`);
+    }
+  };
+  const ROUNDS = 60;
+  let split: Promise<unknown> | undefined;
+  for (let round = 0; round < ROUNDS; round++) {
+    if (round === 10) split = harness.client.cluster.split('m');
+    for (const { socket, first, second } of clients)
+      socket.send(`append ${first} x\r\nstrlen ${second}\r\nappend ${second} x\r\nstrlen ${first}\r\n`);
+    await harness.runFor(1);
+    assertOrder();
+  }
+  const expected = Array.from({ length: ROUNDS }, (_, i) => [i + 1, i, i + 1, i + 1].map((n) => `:${n}\r\n`)).flat().join('');
+  await harness.runUntil(() => {
+    assertOrder();
+    return clients.every(({ received }) => received.join('').length >= expected.length);
+  }, 'all replies');
+  for (const { received } of clients) assert.equal(received.join(''), expected);
+  await harness.runUntilDone(split as Promise<unknown>);
+});
+
+test('the reads of several connections share a native call, and each gets only its own replies and errors', async (t) => {
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 1, splits: '' });
+  await pushLongList(harness);
+  const expected = {
+    'get a': bulk('1'),
+    'llen a': '-WRONGTYPE Operation against a key holding the wrong kind of value\r\n',
+    'lrange list 0 -1': `*${ELEMENT_COUNT}\r\n${bulk(ELEMENT).repeat(ELEMENT_COUNT)}`,
+    'get b\r\nget absent\r\nmget a b': `${bulk('2')}$-1\r\n*2\r\n${bulk('1')}${bulk('2')}`,
+  };
+  const clients = Object.entries(expected).map(([lines, reply]) => ({ ...connect(harness, 1), lines, reply }));
+  for (const { send } of clients) await send('mset a 1 b 2');
+  const { clock, storage } = harness.sim.node(1);
+  const calls = t.mock.method(storage?.stateMachine ?? assert.fail(), 'readAcknowledged').mock;
+  clock?.pause();
+  for (const { socket, lines } of clients) socket.send(`${lines}\r\n`);
+  await harness.runFor(20);
+  clock?.resume();
+  await harness.runUntil(() => clients.every(({ received, reply }) => received.join('') === reply), 'the replies');
+  assert.equal(calls.callCount(), 1);
+});
