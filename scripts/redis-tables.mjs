@@ -35,6 +35,7 @@ const FLAG_FIELDS = {
   multi: (behaviour) => [`inMulti: '${behaviour}'`],
   'undeclared-keys': () => ['hasUndeclaredKeys: true'],
   'adds-nothing': () => ['addsNothing: true'],
+  'returns-values': () => ['returnsValues: true'],
   blocking: () => ['mayBlock: true'],
   combinable: (reply = 'short') => [`combinable: '${reply}'`],
   internal: () => ['isInternal: true'],

@@ -44,9 +44,9 @@ export type EvictionPolicy =
   | { readonly kind: 'stalled'; readonly afterMs: number; readonly clock: Clock }
   /**
    * The largest of the user that holds the most, at once. One holding at a time may have `overdraft` on top of the
-   * capacity, so that the largest legal reply fits any pool.
+   * capacity, so that the largest legal reply fits any pool. All holdings together may have `tolerance` on top of that.
    */
-  | { readonly kind: 'largest'; readonly overdraft: number };
+  | { readonly kind: 'largest'; readonly overdraft: number; readonly tolerance?: () => number };
 
 /** How much of a share of the memory budget is in use. */
 export interface PoolUsage {
@@ -142,7 +142,7 @@ export class Pool {
     else if (this.free > 0) return;
     else if (policy?.kind === 'oldest') this.#evictOldest(holding);
     else if (policy?.kind === 'stalled') this.#scheduleEviction(policy.clock, policy.afterMs);
-    else if (policy?.kind === 'largest') this.#evictLargest(policy.overdraft);
+    else if (policy?.kind === 'largest') this.#evictLargest(policy.overdraft, policy.tolerance);
   }
 
   close(holding: Holding): void {
@@ -150,7 +150,7 @@ export class Pool {
     this.#holdings.delete(holding);
   }
 
-  #evict(holding: Holding): void {
+  evict(holding: Holding): void {
     this.close(holding);
     holding.evict();
   }
@@ -158,7 +158,7 @@ export class Pool {
   #evictOldest(grown: Holding): void {
     for (const holding of this.#holdings) {
       if (this.free >= 0) return;
-      if (holding !== grown && holding.amount > 0) this.#evict(holding);
+      if (holding !== grown && holding.amount > 0) this.evict(holding);
     }
   }
 
@@ -170,18 +170,18 @@ export class Pool {
       const cutoff = clock.now() - afterMs;
       const stalled = [...this.#holdings].filter(({ amount, progressAt }) => amount > 0 && progressAt <= cutoff);
       for (const holding of stalled.sort((a, b) => a.progressAt - b.progressAt))
-        if (this.free <= 0) this.#evict(holding);
+        if (this.free <= 0) this.evict(holding);
       if (this.free <= 0) this.#scheduleEviction(clock, afterMs);
     });
   }
 
-  #evictLargest(overdraft: number): void {
+  #evictLargest(overdraft: number, tolerance = () => 0): void {
     const fitsWith = (holding: Holding | undefined): boolean =>
-      this.free + Math.min(holding?.amount ?? 0, overdraft) >= 0;
+      this.free + tolerance() + Math.min(holding?.amount ?? 0, overdraft) >= 0;
     // `#overdrawn` is remembered, so that the holdings are not searched whenever one of them grows.
     while (!fitsWith(this.#overdrawn)) {
       this.#overdrawn = largestOf([...this.#holdings]);
-      if (!fitsWith(this.#overdrawn)) this.#evict(largestOf(holdingsOfLargestUser(this.#holdings)));
+      if (!fitsWith(this.#overdrawn)) this.evict(largestOf(holdingsOfLargestUser(this.#holdings)));
     }
   }
 }

@@ -24,6 +24,7 @@ export interface RedisCommandSpec {
   readonly inMulti?: 'runs' | 'refused';
   readonly hasUndeclaredKeys?: true;
   readonly addsNothing?: true;
+  readonly returnsValues?: true;
   readonly mayBlock?: true;
   /** The longest reply that the command has without optional arguments, if a pipeline may combine it. */
   readonly combinable?: 'short' | 'value';

@@ -63,10 +63,11 @@ export interface RedisRequest {
   /** Called after each execution of the request, including retries, with the cost of the state machine's work. */
   readonly onWork?: (work: number) => void;
   /**
-   * Decides when each execution is submitted. Default: at once. A request without an `aclScope` is usually cheap, so it
-   * bypasses this function unless it was postponed or has waited in its sequence.
+   * Decides when each execution is submitted. Default: at once. A request bypasses this function unless it
+   * `isExpensive`, was postponed or has waited in its sequence.
    */
   readonly schedule?: ((execution: Execution<RedisResult>) => Promise<RedisResult>) | undefined;
+  readonly isExpensive?: boolean;
   /** Keeps the request in order with others, even if it is postponed. */
   readonly sequence?: RequestSequence;
   readonly observer?: RequestObserver | undefined;

@@ -14,7 +14,7 @@
 //          rest. Afterwards `mayReorder` holds, so the run halts before one of them is routed again, and they restart
 //          one at a time.
 // Assumes: a sequence becomes strict only while the client knows one shard.
-// Tested:  test/integration/redis/pipelined-reads.test.ts
+// Tested:  test/unit/scenarios/redis-reads.test.ts
 
 import { EraftError } from '../../base/errors.js';
 import { invariant } from '../../base/invariant.js';

@@ -80,11 +80,11 @@ export class Submission implements SequencedRequest, RequestAttempt {
 
   start(run: Run, hasPredecessor: boolean, hasWaited: boolean): void {
     const { shardMap, digests } = this.#path;
-    const { schedule, aclScope } = this.request;
+    const { schedule, isExpensive } = this.request;
     const commands = encodeRequest(this.request, this, digests, run.id, hasPredecessor);
     const onResult: OnResult = (result) => this.#onResult(result);
     const onError: OnError = (error) => this.#onError(error);
-    if (schedule === undefined || (aclScope === undefined && !hasWaited)) {
+    if (schedule === undefined || (!isExpensive && !hasWaited)) {
       this.#submit(commands, run, onResult, onError);
       return;
     }

@@ -5,18 +5,21 @@ import type { Socket } from 'node:net';
 import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB, MiB } from '../../base/limits.js';
-import type { Holding, Pool } from '../../base/pool.js';
 import { nextTick } from '../../base/timers.js';
 import { authenticatedClientName } from '../../tls/identity.js';
 import { limitTlsRecords } from '../../tls/record-limits.js';
+import { type ClientMemory, MemoryAccount } from './client-memory.js';
 import type { OrderingClass, RedisCommand } from './command.js';
 import { CommandOrder, type InFlight, type Route } from './command-order.js';
 import type { CommandRun, RunOutput } from './command-run.js';
 import type { RedisContext } from './context.js';
 import { consumesElements, type Dispatcher, dispatch } from './dispatch.js';
+import { InputMemory, PARSE_STEP_BYTES } from './input-memory.js';
 import { COMMAND_TIMEOUT_MS, isOutage } from './outage.js';
 import { ReadRun } from './read-run.js';
 import { errorReply, type Reply } from './replies.js';
+import { ReplyMemory } from './reply-accounting.js';
+import { ReplyWriter } from './reply-writer.js';
 import { RequestQueue, TOO_LARGE } from './request-queue.js';
 import { RequestReader } from './request-reader.js';
 import type { Session, SessionConnection } from './session.js';
@@ -28,8 +31,6 @@ const PIPELINE_COMMANDS_MAX = 1_024;
 /** The limit on the memory of queued and running commands together, and separately on their size in the Raft log. */
 const PIPELINE_BYTES_MAX = 4 * MiB;
 const DEFERRED_INPUT_BYTES_MAX = 8 * KiB;
-/** The parser reads the clock whenever it has produced requests with this much memory. */
-const TIME_CHECK_BYTES = 16 * KiB;
 /** A run pauses above this many unflushed bytes, unless its client may be unable to read before it has sent more. */
 const RUN_PAUSE_BYTES = 64 * KiB;
 /**
@@ -50,7 +51,7 @@ const LINGER_MS = 1_000;
 interface RedisConnectionDeps extends RedisContext {
   readonly dispatcher: Dispatcher;
   readonly openSession: (connection: SessionConnection) => Session;
-  readonly memory: Pool;
+  readonly memory: ClientMemory;
 }
 
 interface ReplySlot {
@@ -69,6 +70,7 @@ interface OpenRun {
 
 export class RedisConnection implements SessionConnection {
   readonly session: Session;
+  readonly replyMemory: ReplyMemory;
   readonly address: string;
   /** The common name of the client's verified TLS certificate, if any. */
   readonly certificateName: string | undefined;
@@ -80,7 +82,9 @@ export class RedisConnection implements SessionConnection {
   readonly #socket: Socket;
   readonly #deps: RedisConnectionDeps;
   /** The memory that this connection's requests, replies and subscriptions use. */
-  readonly #holding: Holding;
+  readonly #account: MemoryAccount;
+  readonly #input: InputMemory;
+  readonly #writer: ReplyWriter;
   readonly #reader = new RequestReader();
   readonly #queued = new RequestQueue();
   readonly #order: CommandOrder;
@@ -90,12 +94,8 @@ export class RedisConnection implements SessionConnection {
   #openRun: OpenRun | undefined;
   /** Set while a run waits in `RunOutput.whenReady`. */
   #resumeRun: (() => void) | undefined;
-  /** The memory of the queued and running commands. */
-  #requestBytes = 0;
   /** The bytes of completed replies that the operating system has not yet accepted. */
   #unflushedBytes = 0;
-  /** The memory of `#reader` that is already included in `#holding`. */
-  #readerBytes = 0;
   /**
    * Only moves forward, and may skip states:
    * - `open`: requests are read and run.
@@ -125,11 +125,17 @@ export class RedisConnection implements SessionConnection {
     this.#socket = socket;
     this.#deps = deps;
     this.#mustWait = fairShareThrottle(deps.clock, this.#pump);
-    this.#holding = deps.memory.open(
-      () =>
-        this.#evict('the memory for Redis clients, a share of memoryBytes, is used up, and this client uses the most'),
-      () => this.session.caller,
+    this.#account = new MemoryAccount(
+      {
+        user: () => this.session.caller,
+        awaitsClient: () => this.#awaitsClient(),
+        evict: (reason) => this.#evict(reason),
+      },
+      deps.memory.pool,
     );
+    this.#input = new InputMemory(deps.memory, this.#account, this.#reader, () => this.#schedulePump());
+    this.replyMemory = new ReplyMemory(deps.memory, this.#account);
+    this.#writer = new ReplyWriter(socket, (written, released) => this.#onWritten(written, released));
     this.session = deps.openSession(this);
     this.#order = new CommandOrder(this.session, this.#queued, deps.service);
     limitTlsRecords(socket, deps.clock, () => this.session.caller !== undefined);
@@ -162,6 +168,18 @@ export class RedisConnection implements SessionConnection {
     return this.#deps.timeSlicer.isExhausted && (this.#hasRunRequest || this.session.caller !== undefined);
   }
 
+  /** True if no command is going to complete by itself. */
+  #isIdle(): boolean {
+    return this.session.unblock !== undefined || (this.#queued.length === 0 && !this.hasCommandsInFlight);
+  }
+
+  /** A client whose input is held back for lack of memory may be blocked in sending, and unable to read. */
+  #awaitsClient(): boolean {
+    const isWaiting = this.#account.waiters.size > 0;
+    if (this.#writer.backlogBytes > 0) return !isWaiting || this.#socket.readableLength === 0;
+    return !isWaiting && this.#isIdle();
+  }
+
   /** Sends a pub/sub message after the replies that are already pending, except that of a blocking command. */
   push(message: Reply): void {
     if (this.#isEnding()) return;
@@ -176,9 +194,14 @@ export class RedisConnection implements SessionConnection {
     }
   }
 
-  /** Adds `bytes` to the memory usage of this connection and of the server. A negative value releases memory. */
+  /** Counts the memory of subscriptions and watches, which waiting would not free. A negative value releases it. */
   trackMemory(bytes: number): void {
-    this.#deps.memory.resize(this.#holding, this.#holding.amount + bytes);
+    const { holding } = this.#account;
+    this.#deps.memory.pool.resize(holding, holding.amount + bytes);
+  }
+
+  trackRequestMemory(bytes: number): void {
+    this.#deps.memory.add(this.#account, bytes);
   }
 
   pause(onClose: () => void): () => void {
@@ -216,7 +239,7 @@ export class RedisConnection implements SessionConnection {
 
   destroy(): void {
     if (this.isClosed) return;
-    this.#deps.memory.close(this.#holding);
+    this.#deps.memory.close(this.#account);
     this.#state = 'closed';
     this.#onHangUp?.();
     this.session.close();
@@ -229,13 +252,13 @@ export class RedisConnection implements SessionConnection {
 
   /**
    * A client that closes without reading its replies resets the connection. As in Redis, the writes that were received
-   * still run, up to the first pop or blocking command.
+   * still run, up to the first pop, blocking command or wait for memory.
    */
   #onSocketClosed(): void {
     const mayBeWriting = this.hasCommandsInFlight && this.#order.active !== 'keyRead';
     const hasWork = mayBeWriting || this.#queued.length > 0 || this.#reader.memoryBytes > 0;
-    if (!hasWork || this.#isEnding() || this.#onHangUp !== undefined || this.session.caller === undefined)
-      this.destroy();
+    const isWaiting = this.#onHangUp !== undefined || this.#account.waiters.size > 0;
+    if (!hasWork || isWaiting || this.#isEnding() || this.session.caller === undefined) this.destroy();
     else {
       this.#destroyAfter(CLOSE_TIMEOUT_MS);
       this.#schedulePump();
@@ -254,6 +277,7 @@ export class RedisConnection implements SessionConnection {
   #onData(chunk: Buffer): void {
     this.#deps.siblings.receiveUpdates();
     this.session.onBytesReceived(chunk.length);
+    this.#deps.memory.onTransfer(this.#account, chunk.length);
     if (this.#state === 'open') this.#reader.append(chunk);
     const { caller } = this.session;
     if (caller === undefined || this.#reader.memoryBytes > DEFERRED_INPUT_BYTES_MAX) this.#pump();
@@ -283,14 +307,17 @@ export class RedisConnection implements SessionConnection {
     if (needsAnotherSlice) this.#deps.timeSlicer.defer(this.#pump, this.session.caller?.fairShare);
     if (this.#state !== 'open' || this.#hasInputEnded()) this.#onHangUp?.();
     // A paused socket does not report that the client has left, which a blocking command must know.
-    const readsAhead = this.#onHangUp !== undefined && this.#readerBytes < PIPELINE_BYTES_MAX;
+    const readsAhead =
+      this.#onHangUp !== undefined &&
+      this.#reader.memoryBytes < PIPELINE_BYTES_MAX &&
+      this.#deps.memory.admits(this.#account, 0);
     if (isParsingPaused && !readsAhead) this.#socket.pause();
     else this.#socket.resume();
     this.#resumeRun?.();
     const shouldClose = this.#isEnding() || (this.#state === 'draining' && this.#queued.length === 0);
     if (!shouldClose || this.#replySlots.length > 0) return;
     if (this.#socket.destroyed) this.destroy();
-    else if (this.#socket.writableLength === 0) {
+    else if (this.#writer.backlogBytes === 0) {
       this.#state = 'ending';
       this.#destroyAfter(LINGER_MS);
       this.#socket.end(this.#protocolError ?? '', 'latin1');
@@ -299,17 +326,17 @@ export class RedisConnection implements SessionConnection {
 
   /**
    * Parses buffered requests into the queue. Returns true if it stopped because the queue is full, because the time
-   * slice is used up, or to yield to other connections.
+   * slice is used up, for lack of memory, or to yield to other connections.
    */
   #parseRequests(): boolean {
-    const bytesBefore = this.#requestBytes + this.#readerBytes;
-    let nextTimeCheck = this.#requestBytes;
+    const input = this.#input;
+    let nextCheck = input.requestBytes;
     try {
       while (this.#state === 'open' && this.#reader.memoryBytes > 0) {
-        if (this.#queued.length >= PIPELINE_COMMANDS_MAX || this.#requestBytes >= PIPELINE_BYTES_MAX) return true;
-        if (this.#requestBytes >= nextTimeCheck) {
-          if (this.#isOutOfTime()) return true;
-          nextTimeCheck = this.#requestBytes + TIME_CHECK_BYTES;
+        if (this.#queued.length >= PIPELINE_COMMANDS_MAX || input.requestBytes >= PIPELINE_BYTES_MAX) return true;
+        if (input.requestBytes >= nextCheck) {
+          if (this.#isOutOfTime() || !input.mayParse(/* mayWait */ this.#isIdle())) return true;
+          nextCheck = input.requestBytes + PARSE_STEP_BYTES;
         }
         const isAuthenticated = this.session.caller !== undefined;
         // The previous request must run first, because it may be the AUTH that lifts the limits.
@@ -319,17 +346,16 @@ export class RedisConnection implements SessionConnection {
         if (!isAuthenticated) this.#yield();
         if (request === 'too-large') this.#queued.push(/* command */ undefined, TOO_LARGE);
         else this.#queued.push(this.#deps.dispatcher.lookUp(request), request);
-        this.#requestBytes += this.#queued.memoryBytes(this.#queued.length - 1);
+        input.onParsed(this.#queued.memoryBytes(this.#queued.length - 1));
       }
       if (this.#hasInputEnded() && this.#state === 'open') this.#state = 'draining';
     } catch (error) {
       this.#protocolError = this.#errorToReply(error);
       if (this.#state === 'open') this.#state = 'draining';
     } finally {
-      this.#readerBytes = this.#reader.memoryBytes;
-      this.trackMemory(this.#requestBytes + this.#readerBytes - bytesBefore);
+      input.update();
     }
-    return false;
+    return this.#state === 'open' && !input.mayReceive(/* mayWait */ this.#isIdle());
   }
 
   /** Allows one request per turn. Each client without a token could otherwise use a whole time slice. */
@@ -466,7 +492,7 @@ export class RedisConnection implements SessionConnection {
     // Messages that wait behind the run do not count. While input is paused, the client may be blocked in sending its
     // pipeline, and unable to read.
     const isBacklogged = (): boolean =>
-      this.#socket.writableLength >= (this.#socket.isPaused() ? UNFLUSHED_PAUSE_BYTES : RUN_PAUSE_BYTES);
+      this.#writer.backlogBytes >= (this.#socket.isPaused() ? UNFLUSHED_PAUSE_BYTES : RUN_PAUSE_BYTES);
     const startTimer = (): Timer | undefined => (stallMs === undefined ? undefined : clock.after(stallMs, onTimeout));
     const onTimeout = (): void => {
       if (isBacklogged()) this.#evict('it has stopped reading a large reply');
@@ -509,8 +535,8 @@ export class RedisConnection implements SessionConnection {
 
   #complete(running: RunningCommand, reply: Reply): void {
     this.#order.end(running);
-    this.#requestBytes -= running.memoryBytes;
-    this.trackMemory(-running.memoryBytes);
+    this.#input.requestBytes -= running.memoryBytes;
+    this.#input.update();
     this.#fillSlot(running, reply);
     this.#schedulePump();
   }
@@ -519,7 +545,7 @@ export class RedisConnection implements SessionConnection {
     slot.reply = reply;
     this.session.caller?.recordBytesSent(reply.length);
     this.#unflushedBytes += reply.length;
-    this.trackMemory(reply.length);
+    this.#deps.memory.add(this.#account, reply.length);
   }
 
   #sendReadyReplies(): void {
@@ -531,13 +557,16 @@ export class RedisConnection implements SessionConnection {
     }
     if (count === 0) return;
     this.#replySlots.splice(0, count);
-    const bytes = text.length;
-    this.#socket.write(text, 'latin1', () => {
-      const wasPaused = this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES || this.#resumeRun !== undefined;
-      this.#unflushedBytes -= bytes;
-      this.trackMemory(-bytes);
-      if (wasPaused || this.#state !== 'open') this.#schedulePump();
-    });
+    this.#writer.write(text);
+  }
+
+  #onWritten(writtenBytes: number, releasedBytes: number): void {
+    const wasPaused =
+      this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES || this.#resumeRun !== undefined || this.#socket.isPaused();
+    this.#unflushedBytes -= releasedBytes;
+    this.#deps.memory.onTransfer(this.#account, writtenBytes);
+    this.#deps.memory.add(this.#account, -releasedBytes);
+    if (wasPaused || this.#state !== 'open') this.#schedulePump();
   }
 
   #errorToReply(error: unknown): Reply | undefined {

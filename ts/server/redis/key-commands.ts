@@ -7,8 +7,7 @@ import { keyPermission } from '../../kv/auth/access-control.js';
 import { storedKey, storedKeys } from '../../proto/redis-databases.js';
 import { argAt, type Handler, type Handlers } from './command.js';
 import type { PipelinedReads } from './pipelined-reads.js';
-import { array, bulk, integer, integerOfReply, lowerCaseArg, nil, type Reply, toByteString } from './replies.js';
-import { withReplyAccounting } from './reply-accounting.js';
+import { array, integer, integerOfReply, lowerCaseArg, nil, type Reply } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 import { isValidKey } from './store.js';
@@ -25,22 +24,22 @@ const allKeys = ({ database }: Session, args: Args): Args => storedKeys(database
 // Reads of strings in several shards.
 
 async function get(session: Session, args: Args, reads: PipelinedReads): Promise<Reply> {
+  const encodeValue = session.connection.replyMemory.createEncoder();
   let reply = nil(session.resp3);
   await reads.read(allKeys(session, args).filter(isValidKey), (_, { value, collection }) => {
-    reply = collection === undefined ? bulk(toByteString(value)) : WRONG_TYPE;
+    reply = collection === undefined ? encodeValue(value) : WRONG_TYPE;
   });
   return reply;
 }
 
-function mget(session: Session, args: Args, reads: PipelinedReads): Promise<Reply> {
+async function mget(session: Session, args: Args, reads: PipelinedReads): Promise<Reply> {
   const keys = allKeys(session, args);
-  return withReplyAccounting(session, async (encodeValue) => {
-    const values = new Map<Buffer, Reply>();
-    await reads.read(keys.filter(isValidKey), (key, { value, collection }) => {
-      if (collection === undefined) values.set(key, encodeValue(value));
-    });
-    return array(keys.map((key) => values.get(key) ?? nil(session.resp3)));
+  const encodeValue = session.connection.replyMemory.createEncoder();
+  const values = new Map<Buffer, Reply>();
+  await reads.read(keys.filter(isValidKey), (key, { value, collection }) => {
+    if (collection === undefined) values.set(key, encodeValue(value));
   });
+  return array(keys.map((key) => values.get(key) ?? nil(session.resp3)));
 }
 
 async function exists(session: Session, args: Args, reads: PipelinedReads): Promise<Reply> {

@@ -26,7 +26,6 @@ import {
   throwRedisError,
   toByteString,
 } from './replies.js';
-import { withReplyAccounting } from './reply-accounting.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 import type { TimeSlicer } from './time-slicer.js';
@@ -86,7 +85,7 @@ async function filterMatches(
 
 /** Implements KEYS. */
 function keys({ timeSlicer }: RedisContext, session: Session, args: Args): Promise<Reply> {
-  return withReplyAccounting(session, async (encodeValue) => {
+  return session.connection.replyMemory.assemble(async (encodeValue) => {
     const [pattern, found] = [toByteString(args[1]), [] as Reply[]];
     for await (const page of scanKeyPages(session, pattern))
       found.push(...(await filterMatches(timeSlicer, session, page, pattern)).map(encodeValue));
@@ -124,7 +123,7 @@ function lastKeyOfCursor(cursors: MirroredCache, cursor: string): Buffer | undef
  * calls to different nodes.
  */
 function scan({ timeSlicer }: RedisContext, session: Session, args: Args, cursors: MirroredCache): Promise<Reply> {
-  return withReplyAccounting(session, async (encodeValue) => {
+  return session.connection.replyMemory.assemble(async (encodeValue) => {
     const { pattern, limit, type } = parseScanOptions(args);
     const gt = lastKeyOfCursor(cursors, toByteString(args[1]));
     const found: Reply[] = [];

@@ -20,6 +20,7 @@ import { replicate } from './command-table.js';
 import { PipelinedReads } from './pipelined-reads.js';
 import type { ReplicatedCommand } from './replicated-command.js';
 import { errorReplyOrThrow, type Reply } from './replies.js';
+import { NoRoomError } from './reply-accounting.js';
 import { RequestQueue } from './request-queue.js';
 import { type Args, toRawRequest } from './request-reader.js';
 import type { Session } from './session.js';
@@ -241,6 +242,11 @@ export class ReadRun implements CommandRun {
   }
 
   #onReplies(replies: RedisReplies, { costMax }: ShardRequest, output: RunOutput): Step {
+    const { connection, caller } = this.#session;
+    if (!connection.replyMemory.tryUse(replies.text.length)) {
+      caller?.chargeWork(replies.cost);
+      return connection.replyMemory.waitForRoom();
+    }
     this.#accept(replies, output);
     if (replies.next.type === 'continue') return undefined;
     this.#flush(output);
@@ -262,6 +268,8 @@ export class ReadRun implements CommandRun {
 
   #remove(count: number): void {
     for (let i = 0; i < count; i++) this.#requests.shift();
+    // The connection counts the replies from here on.
+    if (count > 0) this.#session.connection.replyMemory.release();
     if (this.#replicated.length > 0) this.#replicated.splice(0, count);
   }
 
@@ -338,6 +346,8 @@ export class ReadRun implements CommandRun {
     });
     stringReads.start();
     for (const outcome of await Promise.allSettled(replies)) {
+      if (outcome.status === 'rejected' && outcome.reason instanceof NoRoomError)
+        return session.connection.replyMemory.waitForRoom();
       const reply = outcome.status === 'fulfilled' ? outcome.value : errorReplyOrThrow(outcome.reason);
       if (reply[0] === '-') output.countErrors(1);
       output.send(reply);

@@ -1,30 +1,100 @@
-// Bounds the size of a reply that is assembled from many reads, such as that of MGET or KEYS.
-import { MiB } from '../../base/limits.js';
+// Finds memory for large replies, whose size is not known before their commands have run. A read that finds no room
+// drops its reply, waits, and runs again. A write cannot be repeated, so it waits before it is sent.
+import { EraftError } from '../../base/errors.js';
+import { KiB, LIMITS } from '../../base/limits.js';
+import { type ClientMemory, type MemoryAccount, REPLY_BYTES_MAX } from './client-memory.js';
 import { bulk, type Reply, throwRedisError, toByteString } from './replies.js';
-import type { Session } from './session.js';
 
-export const REPLY_BYTES_MAX = 64 * MiB;
+/** A reply of up to this size never waits. */
+const SMALL_REPLY_BYTES = 16 * KiB;
 
-/**
- * Runs `build` for a reply that needs many reads. Until `build` ends, each value passed to `encodeValue` counts against
- * REPLY_BYTES_MAX and against the connection's memory usage.
- */
-export async function withReplyAccounting(
-  { connection }: Session,
-  build: (encodeValue: (bytes: Uint8Array) => Reply) => Promise<Reply>,
-): Promise<Reply> {
-  let [accountedBytes, isFinished] = [0, false];
-  try {
-    return await build((bytes) => {
-      if (accountedBytes > REPLY_BYTES_MAX || connection.isClosed || isFinished)
+/** Tells a read to call `ReplyMemory.waitForRoom`, and to run again. */
+export class NoRoomError extends Error {}
+
+/** The memory for the replies that one connection is assembling. Its reads never overlap with another command. */
+export class ReplyMemory {
+  readonly #memory: ClientMemory;
+  readonly #account: MemoryAccount;
+  #usedBytes = 0;
+  /** What is added to the account: at least `#usedBytes`, unless that is small. */
+  #heldBytes = 0;
+  #wantedBytes = 0;
+  #hasWaited = false;
+
+  constructor(memory: ClientMemory, account: MemoryAccount) {
+    this.#memory = memory;
+    this.#account = account;
+  }
+
+  /** See `ClientMemory.isFull`. */
+  get isFull(): boolean {
+    return this.#memory.isFull;
+  }
+
+  /** Holds `bytes` more until `release`, if there is room. */
+  tryUse(bytes: number): boolean {
+    const total = this.#usedBytes + bytes;
+    if (total > SMALL_REPLY_BYTES && total > this.#heldBytes) {
+      // Doubling limits the work that is repeated.
+      this.#wantedBytes = Math.min(total + this.#usedBytes, REPLY_BYTES_MAX);
+      if (!this.#memory.admits(this.#account, total - this.#heldBytes, this.#hasWaited)) return false;
+      this.#memory.add(this.#account, total - this.#heldBytes);
+      this.#heldBytes = total;
+    }
+    this.#usedBytes = total;
+    return true;
+  }
+
+  release(): void {
+    this.#memory.add(this.#account, -this.#heldBytes);
+    this.#usedBytes = 0;
+    this.#heldBytes = 0;
+    this.#hasWaited = false;
+  }
+
+  /** Releases everything, and resolves once there is room for what `tryUse` has refused. */
+  async waitForRoom(): Promise<void> {
+    const bytes = this.#wantedBytes;
+    this.release();
+    await this.#reserve(bytes);
+    this.#heldBytes += bytes;
+    this.#hasWaited = true;
+  }
+
+  /** Calls `submit` once there is room for a value of the maximum size. */
+  async withRoomForValue<T>(submit: () => Promise<T>): Promise<T> {
+    await this.#reserve(LIMITS.valueBytesMax);
+    return await submit().finally(() => this.#memory.add(this.#account, -LIMITS.valueBytesMax));
+  }
+
+  async #reserve(bytes: number): Promise<void> {
+    if (!(await new Promise((resolve) => this.#memory.reserve(this.#account, bytes, resolve))))
+      throw new EraftError('ERAFT_OVERLOADED', 'the connection has closed while its command waited for memory');
+  }
+
+  /** Returns the encoder for the values of one reply. It throws NoRoomError, or RedisError if the reply is too large. */
+  createEncoder(): (bytes: Uint8Array) => Reply {
+    let replyBytes = 0;
+    return (bytes) => {
+      if (replyBytes > REPLY_BYTES_MAX || this.#account.isClosed)
         throwRedisError(`ERR the reply would exceed ${REPLY_BYTES_MAX} bytes; request fewer keys`);
       const reply = bulk(toByteString(bytes));
-      accountedBytes += reply.length;
-      connection.trackMemory(reply.length);
+      if (!this.tryUse(reply.length)) throw new NoRoomError();
+      replyBytes += reply.length;
       return reply;
-    });
-  } finally {
-    isFinished = true;
-    connection.trackMemory(-accountedBytes);
+    };
+  }
+
+  /** Runs `build`, which changes nothing, until its reply finds room. */
+  async assemble(build: (encodeValue: (bytes: Uint8Array) => Reply) => Promise<Reply>): Promise<Reply> {
+    for (; ; await this.waitForRoom()) {
+      try {
+        return await build(this.createEncoder());
+      } catch (error) {
+        if (!(error instanceof NoRoomError)) throw error;
+      } finally {
+        this.release();
+      }
+    }
   }
 }

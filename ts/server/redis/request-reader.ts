@@ -37,6 +37,7 @@ const LINE_BYTES_MAX = 64 * KiB;
  * be interrupted, so this keeps each step of such a client short.
  */
 const PRE_AUTH_REQUEST_BYTES_MAX = 4 * KiB;
+const SMALL_REQUEST_BYTES = 16 * KiB;
 /** Limits the digits of a length, which leading zeros could otherwise extend forever. */
 const DIGITS_MAX = 11;
 const [STAR, DOLLAR, MINUS, ZERO, CR, LF] = [42, 36, 45, 48, 13, 10];
@@ -71,6 +72,20 @@ export class RequestReader {
     return this.#buffer.length + this.#spareCapacity;
   }
 
+  /** The memory that the incomplete request is known to need, or zero if little of it has arrived. */
+  get expectedBytes(): number {
+    if (this.#isTooLarge || this.#buffer.length - this.#requestStart <= SMALL_REQUEST_BYTES) return 0;
+    return 2 * (Math.max(this.#validatedEnd, this.#buffer.length) - this.#requestStart);
+  }
+
+  /** Copies the start of the next request out of a large buffer, which would otherwise stay in memory. */
+  #compact(): void {
+    if (this.#requestStart <= LINE_BYTES_MAX || 2 * this.#requestStart < this.#buffer.length) return;
+    this.append(EMPTY);
+    this.#buffer = Buffer.from(this.#buffer);
+    this.#spareCapacity = 0;
+  }
+
   append(chunk: Buffer): void {
     // Drop the consumed bytes. Of a request that is too large, also drop what has arrived so far.
     const keepFrom = Math.min(this.#isTooLarge ? this.#validatedEnd : this.#requestStart, this.#buffer.length);
@@ -99,6 +114,7 @@ export class RequestReader {
    * @throws RedisError on a protocol violation, after which the reader is unusable.
    */
   next(isAuthenticated = true): Readonly<RawRequest> | 'too-large' | undefined {
+    this.#compact();
     const endMax = isAuthenticated ? undefined : this.#requestStart + PRE_AUTH_REQUEST_BYTES_MAX;
     while (this.#argsRemaining === undefined) {
       this.#checkEnd(endMax);

@@ -7,7 +7,7 @@
 import { once } from 'node:events';
 import type { AddressInfo, ListenOptions, Server, ServerOpts, Socket } from 'node:net';
 import { type Clock, sleep } from '../../base/clock.js';
-import { Pool } from '../../base/pool.js';
+import type { Pool } from '../../base/pool.js';
 import type { KeyValueClientOptions } from '../../client/key-value-client.js';
 import { type FrameService, LocalTransport } from '../../client/local-transport.js';
 import type { AccessControl } from '../../kv/auth/access-control.js';
@@ -23,6 +23,7 @@ import { ArrivalClock } from './arrival-clock.js';
 import { Authenticator } from './authenticator.js';
 import { blockingCommands } from './blocking-commands.js';
 import { Broker } from './broker.js';
+import { ClientMemory } from './client-memory.js';
 import type { RedisCommand } from './command.js';
 import { defineCommands } from './command-table.js';
 import { RedisConnection } from './connection.js';
@@ -35,7 +36,6 @@ import type { StatusSource } from './listeners.js';
 import { IsolationMonitor } from './outage.js';
 import { pubsubCommands } from './pubsub.js';
 import { ReadBatcher } from './read-batcher.js';
-import { REPLY_BYTES_MAX } from './reply-accounting.js';
 import { ScriptQueues } from './script-queue.js';
 import { scriptCommands } from './scripts.js';
 import { Sentinel, sentinelCommands } from './sentinel.js';
@@ -94,6 +94,7 @@ interface Attachment {
 export class RedisServer {
   readonly stats = new RedisStats();
   readonly memory: Pool;
+  readonly #clientMemory: ClientMemory;
   readonly #options: RedisServerOptions;
   readonly #connections = new Set<RedisConnection>();
   readonly #server: Server;
@@ -111,8 +112,8 @@ export class RedisServer {
       consumersEnded: siblings.rendezvous('consumers'),
       othersClosed: siblings.rendezvous('others'),
     };
-    const { redisBytesTotalMax } = options.limits;
-    this.memory = new Pool(redisBytesTotalMax, { eviction: { kind: 'largest', overdraft: REPLY_BYTES_MAX } });
+    this.#clientMemory = new ClientMemory(options.limits.redisBytesTotalMax, options.clock);
+    this.memory = this.#clientMemory.pool;
     this.#server = options.createTcpServer({
       noDelay: true,
       allowHalfOpen: true,
@@ -147,7 +148,8 @@ export class RedisServer {
   /** Starts serving commands, once the node has recovered its data. */
   attach(service: RedisService): void {
     const { masterName, threadCount, counts, limits, logger, clock, keepAliveClock, random, unixMs } = this.#options;
-    const { stats, memory } = this;
+    const { stats } = this;
+    const memory = this.#clientMemory;
     const siblings = this.#siblings;
     const arrivalClock = new ArrivalClock(counts.redisArrivalClockUs);
     const openStore = (options?: Partial<KeyValueClientOptions>, user?: string): RedisStore =>
@@ -163,7 +165,7 @@ export class RedisServer {
         { arrivalClock, unixMs },
       );
     const store = openStore();
-    const stores = new UserClients(openStore, memory.capacity, threadCount, () =>
+    const stores = new UserClients(openStore, memory.bytesMax, threadCount, () =>
       sessions().map((session) => session.store),
     );
     const context = { ...this.#options, service, store, stats, siblings, timeSlicer: new TimeSlicer(clock) };

@@ -9,6 +9,7 @@ import type { Withdrawal } from '../../client/redis/withdrawal.js';
 import type { Caller, Credentials, Permission } from '../../kv/auth/access-control.js';
 import { flushEvent } from '../../kv/events/event.js';
 import type { CostBudgets } from '../../proto/cost-budgets.js';
+import { redisCommandSpec } from '../../proto/redis-commands.js';
 import type { UserClients } from '../common/user-clients.js';
 import type { Authenticator } from './authenticator.js';
 import type { Broker } from './broker.js';
@@ -17,6 +18,7 @@ import { selectCommand } from './databases.js';
 import type { ReadBatcher } from './read-batcher.js';
 import { postProcessReply, type ReplicatedCommand } from './replicated-command.js';
 import type { Reply } from './replies.js';
+import type { ReplyMemory } from './reply-accounting.js';
 import type { RequestQueue } from './request-queue.js';
 import type { PausableConnection, ScriptQueues } from './script-queue.js';
 import { encodedBytes, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
@@ -30,6 +32,9 @@ export interface SessionConnection extends PausableConnection, SubscriberConnect
   readonly address: string;
   /** The common name of the client's verified certificate. */
   readonly certificateName: string | undefined;
+  readonly replyMemory: ReplyMemory;
+  /** Like `trackMemory`, for the memory of requests, for which other connections may wait. */
+  trackRequestMemory(bytes: number): void;
   /** Closes the connection immediately. */
   destroy(): void;
   /**
@@ -98,7 +103,7 @@ export class Session implements Subscriber {
     this.#deps = deps;
     this.transaction = new RedisTransaction(
       { run: (request) => this.runInStateMachine(request), groupOf: (key) => this.store.groupOf(key) },
-      (bytes) => connection.trackMemory(bytes),
+      (bytes) => connection.trackRequestMemory(bytes),
     );
     this.sequence = store.createSequence();
     this.reset();
@@ -219,6 +224,12 @@ export class Session implements Subscriber {
       : execution.submit();
   };
 
+  /** A shard postpones the requests whose replies do not fit into a response, so those wait for memory here too. */
+  readonly #scheduleWrite = (execution: Execution<RedisResult>): Promise<RedisResult> => {
+    const { replyMemory } = this.connection;
+    return replyMemory.isFull ? replyMemory.withRoomForValue(() => this.schedule(execution)) : this.schedule(execution);
+  };
+
   acquireStreamSlot(): Promise<() => void> {
     return this.#deps.streamSlots.acquire(this.caller, this.connection);
   }
@@ -231,14 +242,24 @@ export class Session implements Subscriber {
     return this.runRequest(request, (result) => result);
   }
 
-  /** Sends a request through the Raft log. Charges its memory to the connection, and its work to the user. */
-  runRequest<T>(request: RedisRequest, onResult: (result: RedisResult) => T | Promise<T>): Promise<T> {
+  /**
+   * Sends a request through the Raft log. Charges its memory to the connection, and its work to the user.
+   *
+   * @param returnsValues - Whether a reply may be large. By default, the table of commands decides.
+   */
+  runRequest<T>(
+    request: RedisRequest,
+    onResult: (result: RedisResult) => T | Promise<T>,
+    returnsValues?: boolean,
+  ): Promise<T> {
     const { caller, sequence } = this;
     // The fields are listed because spreading the request is several times slower.
     const { commands, plainCommands, keys, resp3, watched, ifUnchanged, aclScope, observer } = request;
     const scopeBytes = aclScope ? encodedBytes([aclScope.read, aclScope.write]) : 0;
     const bytes = encodedBytes(commands) + (plainCommands?.listsBytes ?? 0) + scopeBytes;
-    const schedule = caller?.fairShare && this.schedule;
+    const isExpensive =
+      aclScope !== undefined ||
+      (this.connection.replyMemory.isFull && (returnsValues ?? commands.some(mayReturnValues)));
     const onWork = (work: number): void => caller?.chargeWork(work);
     this.#trackReplicatingBytes(bytes);
     const isRestricted = caller?.aclScope !== undefined;
@@ -253,7 +274,8 @@ export class Session implements Subscriber {
       isRestricted,
       observer,
       sequence,
-      schedule,
+      schedule: this.#scheduleWrite,
+      isExpensive,
       onWork,
     };
     return this.store.run(sequenced).then(
@@ -274,6 +296,11 @@ export class Session implements Subscriber {
 
   #trackReplicatingBytes(bytes: number): void {
     this.replicatingBytes += bytes;
-    this.connection.trackMemory(bytes);
+    this.connection.trackRequestMemory(bytes);
   }
+}
+
+function mayReturnValues(args: readonly Buffer[]): boolean {
+  const spec = redisCommandSpec(args);
+  return spec?.returnsValues === true || (spec?.isReadOnly === true && spec.name !== 'select');
 }

@@ -8,7 +8,7 @@ import { storedKey } from '../../proto/redis-databases.js';
 import { argAt, type RedisCommand } from './command.js';
 import type { CommandRun, RunOutput } from './command-run.js';
 import { selectCommand } from './databases.js';
-import { errorReply, OK, type Reply } from './replies.js';
+import { errorReply, lowerCaseArg, OK, type Reply } from './replies.js';
 import { RequestQueue } from './request-queue.js';
 import type { Session } from './session.js';
 
@@ -18,13 +18,15 @@ const COMMAND_BYTES_MAX = 2 * KiB;
 /** The most commands whose reply can be a value of the maximum size. */
 const VALUE_REPLIES_MAX = Math.floor(LIMITS.redisBytesMax / LIMITS.valueBytesMax) - 1;
 
+const isGetOption = (word: Buffer): boolean => word.length === 3 && lowerCaseArg(word) === 'get';
+
 /** Returns the longest reply of the first queued command, or undefined if it cannot be combined with others. */
 export function combinedReplyOf(queue: RequestQueue): RedisCommand['combinable'] {
   const wordCount = queue.wordCount();
   if (!queue.isPlain() || wordCount > WORDS_MAX || queue.wordBytes() > COMMAND_BYTES_MAX) return undefined;
   const { name, combinable, arity } = queue.command() as RedisCommand;
-  // An option of SET may be GET, and a further argument of a pop is its count.
-  if (name === 'set') return wordCount === 3 ? 'short' : 'value';
+  if (name === 'set') return wordCount > 3 && queue.args().slice(3).some(isGetOption) ? 'value' : 'short';
+  // A further argument of a pop is its count.
   return combinable === 'value' && wordCount > Math.abs(arity) ? undefined : combinable;
 }
 
@@ -59,7 +61,7 @@ export class WriteRun implements CommandRun {
     const commands = database === 0 ? [] : [selectCommand(database)];
     const request = { commands, plainCommands: this.#requests, keys: this.#keys, resp3 };
     this.#session
-      .runRequest(request, (result) => result.replies())
+      .runRequest(request, (result) => result.replies(), /* returnsValues */ this.#valueReplies > 0)
       .then(
         (replies) => this.#finish(replies, output),
         (error) => {

@@ -1,0 +1,96 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { KiB, MiB } from '../../../ts/base/limits.js';
+import { ClientMemory, MemoryAccount } from '../../../ts/server/redis/client-memory.js';
+import { ProcessClock, VirtualTime } from '../../../ts/simulation/virtual-clock.js';
+
+/** Of the 8 MiB, 6 can be reserved. */
+function setUp() {
+  const time = new VirtualTime();
+  const memory = new ClientMemory(8 * MiB, new ProcessClock(time));
+  const [granted, evicted] = [[] as string[], [] as string[]];
+  const open = (name: string, { awaitsClient = false, fairShare = undefined as object | undefined } = {}) => {
+    const owner = {
+      user: () => ({ fairShare }),
+      awaitsClient: () => awaitsClient && account.waiters.size === 0,
+      evict() {
+        evicted.push(name);
+        memory.close(account);
+      },
+    };
+    const account: MemoryAccount = new MemoryAccount(owner, memory.pool);
+    const reserve = (mib: number): MemoryAccount => {
+      memory.reserve(account, mib * MiB, (isGranted) => isGranted && granted.push(name));
+      return account;
+    };
+    return { account, reserve };
+  };
+  return { memory, open, granted, evicted, run: (ms = 1) => time.runTo(time.now() + ms) };
+}
+
+test('those that fit and one more proceed, the others follow in order, and small requests do not wait', () => {
+  const { memory, open, granted, run } = setUp();
+  const [first] = [...'abcde'].map((name) => open(name).reserve(2.5));
+  run();
+  assert.deepEqual(granted, [...'abc']);
+  const { account } = open('new');
+  assert.deepEqual([memory.admits(account, 60 * KiB), memory.admits(account, 100 * KiB)], [true, false]);
+  memory.close(first as MemoryAccount);
+  run();
+  assert.deepEqual(granted, [...'abcd']);
+});
+
+test('if partial requests hold all memory, they finish one after the other', () => {
+  const { memory, open, granted, run } = setUp();
+  const clients = [...'abc'].map((name) => open(name));
+  for (const { account } of clients) memory.add(account, 7 * MiB);
+  for (const { reserve } of clients) reserve(1);
+  for (const { account, reserve } of clients) {
+    run();
+    reserve(1);
+    run();
+    memory.close(account);
+  }
+  assert.deepEqual([granted.join(''), memory.pool.used], ['aabbcc', 0]);
+});
+
+test("a user's queue does not hold up another user", () => {
+  const { open, granted, run } = setUp();
+  const fairShare = {};
+  for (let i = 0; i < 100; i++) open('eve', { fairShare }).reserve(0.5);
+  run();
+  open('ada', { fairShare: {} }).reserve(1);
+  run();
+  assert.equal(granted.at(-1), 'ada');
+});
+
+test('the minimum rate applies only while others wait, and not to a client that waits for the node', () => {
+  const { memory, open, evicted, run } = setUp();
+  const slow = open('slow', { awaitsClient: true }).reserve(2);
+  const steady = open('steady', { awaitsClient: true }).reserve(2);
+  open('executing').reserve(20);
+  run(100_000);
+  assert.deepEqual(evicted, []);
+  const paused = open('paused', { awaitsClient: true });
+  memory.add(paused.account, MiB);
+  paused.reserve(20);
+  for (let second = 0; second < 59; second++) {
+    memory.onTransfer(slow, 200 * KiB);
+    memory.onTransfer(steady, 256 * KiB);
+    run(1_000);
+  }
+  assert.deepEqual(evicted, ['slow']);
+  run(2_000);
+  assert.deepEqual(evicted, ['slow', 'paused']);
+});
+
+test('a client cannot keep the overdraft from others by keeping up the minimum rate', () => {
+  const { memory, open, granted, evicted, run } = setUp();
+  const first = open('first', { awaitsClient: true }).reserve(20);
+  open('second').reserve(20);
+  for (let second = 0; second < 32; second++) {
+    memory.onTransfer(first, MiB);
+    run(1_000);
+  }
+  assert.deepEqual([granted, evicted], [['first', 'second'], ['first']]);
+});

@@ -1,0 +1,246 @@
+// Divides the memory of a Redis listener among its connections. When they need more than there is, a few proceed and the
+// others wait. docs/internals/redis-listener.md lists what waits.
+//
+// A connection may always use `ALLOWANCE_BYTES` for requests and replies, so small ones keep flowing. The rest of what it
+// uses is its *excess*, for which it asks first. One connection at a time is *overdrawn*: it gets whatever it asks for.
+//
+// SAFETY: connections that wait for memory cannot deadlock, even if they hold all of it.
+// Why:     while any connection waits, one is overdrawn. That one waits only for the store, whose calls time out, or for
+//          its client, which must keep up the minimum rate. It hands the overdraft on once its excess fits again.
+// Tested:  test/unit/redis/client-memory.test.ts, test/integration/redis/overload.test.ts
+import type { Clock } from '../../base/clock.js';
+import { KiB, MiB } from '../../base/limits.js';
+import { type Holder, type Holding, Pool } from '../../base/pool.js';
+
+export const REPLY_BYTES_MAX = 64 * MiB;
+/** The size of one read from a socket. */
+export const ALLOWANCE_BYTES = 64 * KiB;
+/** Reservations leave the rest of the pool to the replies of writes, whose size is not known in advance. */
+const RESERVABLE_FRACTION = 0.75;
+const WAIT_MS_MAX = 60_000;
+/** How long others may wait for the client of the overdrawn connection, even if it keeps up the minimum rate. */
+const OVERDRAFT_MS_MAX = 30_000;
+/**
+ * The minimum rate. Each byte that a client transfers earns it time, up to a maximum. That is large, because the kernel
+ * reports a reader's progress in steps of more than a megabyte.
+ */
+const BYTES_PER_MS_MIN = (256 * KiB) / 1_000;
+const CREDIT_MS = { initial: 3_000, max: 8_000 };
+/** Checks are counted instead of time, so that a pause of this process does not count. */
+const CHECK_INTERVAL_MS = 500;
+
+export interface AccountOwner {
+  user(): Holder | undefined;
+  /** Returns true if the connection can release its memory only once its client sends or reads something. */
+  awaitsClient(): boolean;
+  /** Must close the connection. */
+  evict(reason: string): void;
+}
+
+interface Waiter {
+  readonly account: MemoryAccount;
+  readonly user: object | undefined;
+  readonly bytes: number;
+  readonly onSettled: (isGranted: boolean) => void;
+  waitedMs: number;
+}
+
+/** What one connection holds. Only `ClientMemory` changes it. */
+export class MemoryAccount {
+  /** The memory of requests and replies. `holding` also includes that of subscriptions. */
+  bytes = 0;
+  /** The excess that is counted in the pool of reservations, and for whom. */
+  charge: { readonly bytes: number; readonly holder: Holder | undefined } | undefined;
+  creditMs = 0;
+  evictionReason = 'the memory for Redis clients, a share of memoryBytes, is used up, and this client uses the most';
+  isClosed = false;
+  readonly waiters = new Set<Waiter>();
+  readonly owner: AccountOwner;
+  readonly holding: Holding;
+
+  constructor(owner: AccountOwner, pool: Pool) {
+    this.owner = owner;
+    this.holding = pool.open(() => owner.evict(this.evictionReason), owner.user);
+  }
+}
+
+export class ClientMemory {
+  /** Counts everything. As a last resort, it evicts if what cannot wait exceeds `bytesMax`. */
+  readonly pool: Pool;
+  readonly bytesMax: number;
+  readonly #reservations: Pool;
+  readonly #clock: Clock;
+  /** The sum of `MemoryAccount.bytes`. */
+  #bytes = 0;
+  readonly #withExcess = new Set<MemoryAccount>();
+  #overdraft: { readonly account: MemoryAccount; awaitedMs: number } | undefined;
+  /** The waiters of each user, oldest first. The user whose turn is next comes first. No set is empty. */
+  readonly #waiting = new Map<object | undefined, Set<Waiter>>();
+  #isGrantScheduled = false;
+  #isCheckScheduled = false;
+
+  constructor(capacity: number, clock: Clock) {
+    // Subscriptions must fit into the capacity. The allowances, and replies that were already on their way, may exceed it.
+    const toleranceMax = Math.max(REPLY_BYTES_MAX, 2 * capacity);
+    const tolerance = (): number => Math.min(this.#bytes, toleranceMax);
+    this.pool = new Pool(capacity, { eviction: { kind: 'largest', overdraft: REPLY_BYTES_MAX, tolerance } });
+    this.bytesMax = capacity + toleranceMax;
+    this.#reservations = new Pool(RESERVABLE_FRACTION * capacity);
+    this.#clock = clock;
+  }
+
+  /** True if a write whose reply may be large must reserve memory first. */
+  get isFull(): boolean {
+    return this.#reservations.used >= this.pool.capacity;
+  }
+
+  /** Counts memory that is already in use. A negative value releases memory. */
+  add(account: MemoryAccount, bytes: number): void {
+    if (bytes === 0 || account.isClosed) return;
+    const hadExcess = account.bytes > ALLOWANCE_BYTES;
+    account.bytes += bytes;
+    this.#bytes += bytes;
+    if (hadExcess || account.bytes > ALLOWANCE_BYTES) {
+      if (!hadExcess) account.creditMs = CREDIT_MS.initial;
+      this.#recharge(account);
+      if (bytes < 0) this.#scheduleGrant();
+    }
+    this.pool.resize(account.holding, account.holding.amount + bytes);
+  }
+
+  /**
+   * Returns whether the connection may add `bytes` without waiting.
+   *
+   * @param hasWaited - True for a command that has had its turn, and needs more than it has reserved.
+   */
+  admits(account: MemoryAccount, bytes: number, hasWaited = false): boolean {
+    if (account.bytes + bytes <= ALLOWANCE_BYTES) return true;
+    const mayOvertake = hasWaited || !this.#waiting.has(account.owner.user()?.fairShare);
+    if (mayOvertake && this.#fits(account, bytes)) return true;
+    return (hasWaited || this.#waiting.size === 0) && this.#tryOverdraw(account);
+  }
+
+  /** Adds `bytes` in a later turn, when there is room, unless the connection closes first. Returns a way to cancel. */
+  reserve(account: MemoryAccount, bytes: number, onSettled: Waiter['onSettled']): () => void {
+    const user = account.owner.user()?.fairShare;
+    const waiter = { account, user, bytes, onSettled, waitedMs: 0 };
+    if (account.isClosed) onSettled(false);
+    else {
+      this.#waiting.set(user, (this.#waiting.get(user) ?? new Set<Waiter>()).add(waiter));
+      account.waiters.add(waiter);
+      this.#scheduleGrant();
+      this.#scheduleCheck();
+    }
+    return () => this.#remove(waiter);
+  }
+
+  /** Records that the client has sent or read `bytes`. */
+  onTransfer(account: MemoryAccount, bytes: number): void {
+    account.creditMs = Math.min(CREDIT_MS.max, account.creditMs + bytes / BYTES_PER_MS_MIN);
+  }
+
+  close(account: MemoryAccount): void {
+    this.add(account, -account.bytes);
+    account.isClosed = true;
+    this.pool.close(account.holding);
+    for (const waiter of account.waiters) {
+      this.#remove(waiter);
+      waiter.onSettled(false);
+    }
+  }
+
+  #fits(account: MemoryAccount, bytes: number): boolean {
+    const excess = account.bytes + bytes - ALLOWANCE_BYTES;
+    return excess <= 0 || this.#reservations.admits(excess - (account.charge?.bytes ?? 0), account.owner.user());
+  }
+
+  /** The overdrawn connection is not charged, so that it does not hold up those that fit. */
+  #recharge(account: MemoryAccount): void {
+    const excess = account.bytes - ALLOWANCE_BYTES;
+    if (excess > 0) this.#withExcess.add(account);
+    else this.#withExcess.delete(account);
+    if (account.charge !== undefined) this.#reservations.adjust(-account.charge.bytes, account.charge.holder);
+    const isCharged = excess > 0 && account !== this.#overdraft?.account;
+    account.charge = isCharged ? { bytes: excess, holder: account.owner.user() } : undefined;
+    if (account.charge !== undefined) this.#reservations.adjust(excess, account.charge.holder);
+  }
+
+  #tryOverdraw(account: MemoryAccount): boolean {
+    if (this.#overdraft !== undefined) return this.#overdraft.account === account;
+    this.#overdraft = { account, awaitedMs: 0 };
+    this.#recharge(account);
+    return true;
+  }
+
+  #remove(waiter: Waiter): void {
+    waiter.account.waiters.delete(waiter);
+    const queue = this.#waiting.get(waiter.user);
+    if (queue?.delete(waiter) && queue.size === 0) this.#waiting.delete(waiter.user);
+    this.#scheduleGrant();
+  }
+
+  /** Waits for the end of the turn, because a connection often releases one kind of memory just before it adds another. */
+  #scheduleGrant(): void {
+    if (this.#isGrantScheduled || (this.#waiting.size === 0 && this.#overdraft === undefined)) return;
+    this.#isGrantScheduled = true;
+    this.#clock.endOfTurn(() => {
+      this.#isGrantScheduled = false;
+      for (const { onSettled, account } of this.#grant()) onSettled(!account.isClosed);
+    });
+  }
+
+  #grant(): Waiter[] {
+    const overdrawn = this.#overdraft?.account;
+    if (overdrawn !== undefined && this.#fits(overdrawn, 0)) {
+      this.#overdraft = undefined;
+      this.#recharge(overdrawn);
+    }
+    const granted: Waiter[] = [];
+    const grant = (waiter: Waiter): void => {
+      this.#remove(waiter);
+      this.add(waiter.account, waiter.bytes);
+      granted.push(waiter);
+    };
+    this.#overdraft?.account.waiters.forEach(grant);
+    for (const [user, queue] of this.#waiting) {
+      const first = queue.values().next().value as Waiter;
+      if (!this.admits(first.account, first.bytes, /* hasWaited */ true)) continue;
+      grant(first);
+      // The loop visits the user again after the others.
+      if (this.#waiting.delete(user)) this.#waiting.set(user, queue);
+    }
+    return granted;
+  }
+
+  #scheduleCheck(): void {
+    if (this.#isCheckScheduled) return;
+    this.#isCheckScheduled = true;
+    this.#clock.after(CHECK_INTERVAL_MS, () => {
+      this.#isCheckScheduled = false;
+      if (this.#waiting.size === 0) return;
+      this.#evictSlowClients();
+      for (const waiter of [...this.#waiting.values()].flatMap((queue) => [...queue])) {
+        waiter.waitedMs += CHECK_INTERVAL_MS;
+        if (waiter.waitedMs > WAIT_MS_MAX)
+          this.#evict(waiter.account, `it has waited ${WAIT_MS_MAX} ms for memory; raise memoryBytes`);
+      }
+      this.#scheduleCheck();
+    });
+  }
+
+  #evictSlowClients(): void {
+    for (const account of this.#withExcess) {
+      if (!account.owner.awaitsClient()) continue;
+      account.creditMs -= CHECK_INTERVAL_MS;
+      const overdraft = this.#overdraft?.account === account ? this.#overdraft : undefined;
+      if (overdraft !== undefined) overdraft.awaitedMs += CHECK_INTERVAL_MS;
+      if (account.creditMs < 0 || (overdraft?.awaitedMs ?? 0) > OVERDRAFT_MS_MAX)
+        this.#evict(account, 'it sends or reads too slowly, while other clients wait for its memory');
+    }
+  }
+
+  #evict(account: MemoryAccount, reason: string): void {
+    account.evictionReason = reason;
+    if (!account.isClosed) this.pool.evict(account.holding);
+  }
+}

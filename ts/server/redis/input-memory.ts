@@ -1,0 +1,84 @@
+// Counts the memory of one connection's input, and reserves that of a large request before the rest of it is read.
+// Without reservations, many requests could fill the pool before any is complete.
+import { KiB } from '../../base/limits.js';
+import { ALLOWANCE_BYTES, type ClientMemory, type MemoryAccount } from './client-memory.js';
+import type { RequestReader } from './request-reader.js';
+
+/** The parser checks its time and memory whenever it has produced requests with this much memory. */
+export const PARSE_STEP_BYTES = 16 * KiB;
+
+/**
+ * A method that returns false pauses the input. With `mayWait`, `resume` is called once there is room. A connection whose
+ * commands are running does not wait, but tries again when they have released their memory.
+ */
+export class InputMemory {
+  /** The memory of the queued and running commands. `update` counts its changes. */
+  requestBytes = 0;
+  readonly #memory: ClientMemory;
+  readonly #account: MemoryAccount;
+  readonly #reader: RequestReader;
+  readonly #resume: () => void;
+  /** What the reader may use for its current request. */
+  #reservedBytes = 0;
+  #countedBytes = 0;
+  #cancelWait: (() => void) | undefined;
+
+  constructor(memory: ClientMemory, account: MemoryAccount, reader: RequestReader, resume: () => void) {
+    this.#memory = memory;
+    this.#account = account;
+    this.#reader = reader;
+    this.#resume = resume;
+  }
+
+  update(): void {
+    const growth = this.requestBytes + this.#readerBytes() - this.#countedBytes;
+    this.#countedBytes += growth;
+    this.#memory.add(this.#account, growth);
+  }
+
+  onParsed(memoryBytes: number): void {
+    this.requestBytes += memoryBytes;
+    this.#reservedBytes = 0;
+    this.#cancelWait?.();
+    this.#cancelWait = undefined;
+  }
+
+  /** Returns whether the next `PARSE_STEP_BYTES` of requests may be parsed. */
+  mayParse(mayWait: boolean): boolean {
+    this.update();
+    const { memoryBytes } = this.#reader;
+    if (this.#reservedBytes > 0 || this.#account.bytes - memoryBytes <= ALLOWANCE_BYTES) return true;
+    return this.#reserve(memoryBytes + PARSE_STEP_BYTES, mayWait);
+  }
+
+  /** Returns whether more of the reader's incomplete request may be received. */
+  mayReceive(mayWait: boolean): boolean {
+    if (this.#reader.memoryBytes === 0) this.#reservedBytes = 0;
+    this.update();
+    const { expectedBytes } = this.#reader;
+    return expectedBytes <= this.#reservedBytes || this.#reserve(expectedBytes, mayWait);
+  }
+
+  #readerBytes(): number {
+    return Math.max(this.#reader.memoryBytes, this.#reservedBytes);
+  }
+
+  #reserve(bytes: number, mayWait: boolean): boolean {
+    if (this.#cancelWait !== undefined) return false;
+    const growth = Math.max(0, bytes - this.#readerBytes());
+    if (this.#memory.admits(this.#account, growth)) {
+      this.#reservedBytes = bytes;
+      this.update();
+      return true;
+    }
+    if (mayWait)
+      this.#cancelWait = this.#memory.reserve(this.#account, growth, (isGranted) => {
+        if (!isGranted) return;
+        this.#cancelWait = undefined;
+        this.#countedBytes += growth;
+        this.#reservedBytes = bytes;
+        this.#resume();
+      });
+    return false;
+  }
+}
