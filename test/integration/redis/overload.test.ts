@@ -14,21 +14,37 @@ const VALUE = 'v'.repeat(1_000_000);
 const PIECE = VALUE.slice(0, 10_000);
 const times = <T>(count: number, item: T): T[] => Array(count).fill(item);
 const LONG_KEYS = Array.from({ length: 500 }, (_, i) => `k${1_000 + i}`.padEnd(4_000, 'x'));
-const encode = (commands: string[][]): Buffer => Buffer.concat(commands.map((words) => encodeCommand(words.map((word) => Buffer.from(word)))));
+const encode = (commands: string[][]): Buffer =>
+  Buffer.concat(commands.map((words) => encodeCommand(words.map((word) => Buffer.from(word)))));
 
 /** What each client sends, and the replies that it expects. */
 const LOADS: Record<string, () => [commands: string[][], replies: string]> = {
   'a large argument': () => [[['strlen', VALUE.repeat(4)]], integer(0)],
   'pipelined large writes': () => [times(2, ['set', 'b', VALUE]), OK.repeat(2)],
   'many arguments': () => [[['hset', 'hash', ...times(200, ['f', PIECE]).flat()]], integer(0)],
-  'a long transaction': () => [[['multi'], ...times(200, ['set', 'b', PIECE]), ['discard']], OK + QUEUED.repeat(200) + OK],
+  'a long transaction': () => [
+    [['multi'], ...times(200, ['set', 'b', PIECE]), ['discard']],
+    OK + QUEUED.repeat(200) + OK,
+  ],
   'pipelined large reads': () => [times(6, ['get', 'a']), bulk(VALUE).repeat(6)],
-  'large reads of several shards': () => [times(2, [['get', 'a'], ['get', 'z']]).flat(), bulk(VALUE).repeat(4)],
+  'large reads of several shards': () => [
+    times(2, [
+      ['get', 'a'],
+      ['get', 'z'],
+    ]).flat(),
+    bulk(VALUE).repeat(4),
+  ],
   'a reply that is read in parts': () => [[['mget', ...times(3, ['a', 'z']).flat()]], array(times(6, bulk(VALUE)))],
   'a streamed reply': () => [[['lrange', 'list', '0', '-1']], array(times(3, bulk(VALUE)))],
   'a listing of keys': () => [[['keys', 'k*']], array(LONG_KEYS.map(bulk))],
-  'a large reply from the log': () => [[['multi'], ...times(5, ['getex', 'a']), ['exec']], OK + QUEUED.repeat(5) + array(times(5, bulk(VALUE)))],
-  'a blocking read': () => [[['xread', 'block', '0', 'streams', 's', '0']], array([array([bulk('s'), array([array([bulk('1-1'), array([bulk('f'), bulk(VALUE)])])])])])],
+  'a large reply from the log': () => [
+    [['multi'], ...times(5, ['getex', 'a']), ['exec']],
+    OK + QUEUED.repeat(5) + array(times(5, bulk(VALUE))),
+  ],
+  'a blocking read': () => [
+    [['xread', 'block', '0', 'streams', 's', '0']],
+    array([array([bulk('s'), array([array([bulk('1-1'), array([bulk('f'), bulk(VALUE)])])])])]),
+  ],
 };
 
 async function expectReplies(socket: Socket, expected: Buffer, name: string): Promise<void> {
@@ -51,30 +67,45 @@ const metricOf = async ({ metrics }: RedisFixture, pattern: string): Promise<num
   Number(new RegExp(`^eraft_${pattern}\\S* (\\d+)$`, 'm').exec(await metrics())?.[1]);
 const USED_BYTES = 'pool_used_bytes\\S*"redis"';
 
-redisTest('clients that need more memory than there is wait, and all get their replies', async (fixture) => {
-  const { redis, store, port } = fixture;
-  await store.cluster.split('m');
-  await redis.pipeline().set('a', VALUE).set('z', VALUE).hset('hash', 'f', '').xadd('s', '1-1', 'f', VALUE).rpush('list', ...times(3, VALUE)).exec();
-  await Promise.all(LONG_KEYS.map((key) => redis.set(key, '')));
-  for (const [name, load] of Object.entries(LOADS)) {
-    const [commands, replies] = load();
-    const [request, expected] = [encode(commands), Buffer.from(replies)];
-    const sockets = times(CLIENTS, request).map((bytes) => send(port, bytes));
-    // Small requests are served although no large reply is being read.
-    await Promise.race(sockets.map((socket) => once(socket, 'readable')));
-    assert.deepEqual([await redis.set('small', name), await redis.get('small')], ['OK', name]);
-    await Promise.all(sockets.map((socket) => expectReplies(socket, expected, name)));
-  }
-  await eventually(async () => assert.equal(await metricOf(fixture, USED_BYTES), 0));
-}, OPTIONS);
+redisTest(
+  'clients that need more memory than there is wait, and all get their replies',
+  async (fixture) => {
+    const { redis, store, port } = fixture;
+    await store.cluster.split('m');
+    await redis
+      .pipeline()
+      .set('a', VALUE)
+      .set('z', VALUE)
+      .hset('hash', 'f', '')
+      .xadd('s', '1-1', 'f', VALUE)
+      .rpush('list', ...times(3, VALUE))
+      .exec();
+    await Promise.all(LONG_KEYS.map((key) => redis.set(key, '')));
+    for (const [name, load] of Object.entries(LOADS)) {
+      const [commands, replies] = load();
+      const [request, expected] = [encode(commands), Buffer.from(replies)];
+      const sockets = times(CLIENTS, request).map((bytes) => send(port, bytes));
+      // Small requests are served although no large reply is being read.
+      await Promise.race(sockets.map((socket) => once(socket, 'readable')));
+      assert.deepEqual([await redis.set('small', name), await redis.get('small')], ['OK', name]);
+      await Promise.all(sockets.map((socket) => expectReplies(socket, expected, name)));
+    }
+    await eventually(async () => assert.equal(await metricOf(fixture, USED_BYTES), 0));
+  },
+  OPTIONS,
+);
 
-redisTest('clients that stop in the middle of a request are disconnected when another one waits for their memory', async (fixture) => {
-  const request = encode([['echo', VALUE.repeat(4)]]);
-  // Each reserves more than a thread's pool allows, and at least two of them share a thread.
-  const stalled = times(3, request.subarray(0, 100_000)).map((bytes) => send(fixture.port, bytes).resume());
-  await Promise.race(stalled.map((socket) => new Promise((resolve) => socket.on('close', resolve))));
-  await eventually(async () => assert.ok((await metricOf(fixture, 'redis_connections_dropped_total')) > 0));
-  for (const socket of stalled) socket.destroy();
-  await expectReplies(send(fixture.port, request), Buffer.from(bulk(VALUE.repeat(4))), 'the complete request');
-  await eventually(async () => assert.equal(await metricOf(fixture, USED_BYTES), 0));
-}, OPTIONS);
+redisTest(
+  'clients that stop in the middle of a request are disconnected when another one waits for their memory',
+  async (fixture) => {
+    const request = encode([['echo', VALUE.repeat(4)]]);
+    // Each reserves more than a thread's pool allows, and at least two of them share a thread.
+    const stalled = times(3, request.subarray(0, 100_000)).map((bytes) => send(fixture.port, bytes).resume());
+    await Promise.race(stalled.map((socket) => new Promise((resolve) => socket.on('close', resolve))));
+    await eventually(async () => assert.ok((await metricOf(fixture, 'redis_connections_dropped_total')) > 0));
+    for (const socket of stalled) socket.destroy();
+    await expectReplies(send(fixture.port, request), Buffer.from(bulk(VALUE.repeat(4))), 'the complete request');
+    await eventually(async () => assert.equal(await metricOf(fixture, USED_BYTES), 0));
+  },
+  OPTIONS,
+);

@@ -16,7 +16,10 @@ const WORDS = ['a', 'b', 'a\r\n', '\r', '$1\r\nb', '\r\n$1\r\nb', '*3\r\n$4\r\nh
 
 const request = fc
   .tuple(fc.array(fc.constantFrom(...WORDS), { minLength: 2, maxLength: 4 }), fc.constantFrom('', '0', '000000000'))
-  .map(([words, zeros]) => `*${zeros}${words.length + 1}\r\n${['HMget', ...words].map((word) => `$${zeros}${word.length}\r\n${word}\r\n`).join('')}`);
+  .map(
+    ([words, zeros]) =>
+      `*${zeros}${words.length + 1}\r\n${['HMget', ...words].map((word) => `$${zeros}${word.length}\r\n${word}\r\n`).join('')}`,
+  );
 const other = fc.constantFrom('*0\r\n', '*-1\r\n', '\r\n', 'hmget a "a\\r\\n"\n');
 /** A position, the number of bytes to remove there, and the text to insert. */
 const edit = fc.tuple(fc.nat(), fc.nat(2), fc.constantFrom('', '\r\n', ...'\r\n*$-+ 0139b'));
@@ -44,12 +47,15 @@ function authorizedWords(text: string): Args[] {
   return commands;
 }
 
-redisTest('any input has the same replies as the canonical encoding of the words that were authorized', async ({ redis, port }) => {
-  for (const key of WORDS) await redis.hset(key, ...WORDS.flatMap((field) => [field, `${key}/${field}`]));
-  const send = async (text: string) => toLatin1(await buffer(connect(port, HOST).end(text, 'latin1')));
-  const property = fc.asyncProperty(input, async (text) => {
-    const canonical = authorizedWords(text).map((args) => array(args.map((word) => bulk(toLatin1(word)))));
-    assert.equal((await send(text)).replace(/-ERR Protocol error.*\r\n$/, ''), await send(canonical.join('')));
-  });
-  await fc.assert(property, { numRuns: 500 * Number(process.env.ERAFT_PASSES ?? 1) });
-});
+redisTest(
+  'any input has the same replies as the canonical encoding of the words that were authorized',
+  async ({ redis, port }) => {
+    for (const key of WORDS) await redis.hset(key, ...WORDS.flatMap((field) => [field, `${key}/${field}`]));
+    const send = async (text: string) => toLatin1(await buffer(connect(port, HOST).end(text, 'latin1')));
+    const property = fc.asyncProperty(input, async (text) => {
+      const canonical = authorizedWords(text).map((args) => array(args.map((word) => bulk(toLatin1(word)))));
+      assert.equal((await send(text)).replace(/-ERR Protocol error.*\r\n$/, ''), await send(canonical.join('')));
+    });
+    await fc.assert(property, { numRuns: 500 * Number(process.env.ERAFT_PASSES ?? 1) });
+  },
+);

@@ -111,13 +111,13 @@ test('many reads between pipelined writes go through the log only if their repli
   const countLoggedRequests = async (read: string): Promise<number> => {
     const before = await revision();
     await send('set a 1', ...Array<string>(70).fill(read), 'set a 2');
-    return (await revision()) - before - 3;
+    return (await revision()) - before - 1;
   };
   const counts = [];
   for (const read of ['get small', 'get large', 'getrange large 0 -1', 'eval_ro "return 1" 0'])
     counts.push(await countLoggedRequests(read));
-  // A request holds up to seven GETs.
-  assert.deepEqual(counts, [10, 5, 32, 32]);
+  // A request holds up to seven GETs, and the SET before or after them.
+  assert.deepEqual(counts, [10, 6, 34, 34]);
 });
 
 test('the TTL of a collection runs down on an idle shard, and the collection is gone at its end', async () => {
@@ -146,7 +146,9 @@ test("reads between pipelined writes keep their place during the store's first s
   await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: '' });
   const { sim } = harness;
   const lengthOf = (key: string): number =>
-    Math.max(...sim.ids.map((id) => sim.kvNode(id).service.cachedReads.tryRead(key, /* isLinearizable */ false)?.length ?? 0));
+    Math.max(
+      ...sim.ids.map((id) => sim.kvNode(id).service.cachedReads.tryRead(key, /* isLinearizable */ false)?.length ?? 0),
+    );
   // Each connection appends to two keys, which the split separates. The reads make the order of the writes strict.
   const clients = sim.ids.map((id) => ({ ...connect(harness, id), first: `z${id}`, second: `a${id}` }));
   const assertOrder = (): void => {
@@ -165,7 +167,9 @@ test("reads between pipelined writes keep their place during the store's first s
     await harness.runFor(1);
     assertOrder();
   }
-  const expected = Array.from({ length: ROUNDS }, (_, i) => [i + 1, i, i + 1, i + 1].map((n) => `:${n}\r\n`)).flat().join('');
+  const expected = Array.from({ length: ROUNDS }, (_, i) => [i + 1, i, i + 1, i + 1].map((n) => `:${n}\r\n`))
+    .flat()
+    .join('');
   await harness.runUntil(() => {
     assertOrder();
     return clients.every(({ received }) => received.join('').length >= expected.length);
