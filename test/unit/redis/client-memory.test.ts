@@ -34,7 +34,7 @@ test('those that fit and one more proceed, the others follow in order, and small
   run();
   assert.deepEqual(granted, [...'abc']);
   const { account } = open('new');
-  assert.deepEqual([memory.admits(account, 60 * KiB), memory.admits(account, 100 * KiB)], [true, false]);
+  assert.deepEqual([memory.tryAdmit(account, 60 * KiB), memory.tryAdmit(account, 100 * KiB)], [true, false]);
   memory.close(first as MemoryAccount);
   run();
   assert.deepEqual(granted, [...'abcd']);
@@ -74,23 +74,35 @@ test('the minimum rate applies only while others wait, and not to a client that 
   const paused = open('paused', { awaitsClient: true });
   memory.add(paused.account, MiB);
   paused.reserve(20);
-  for (let second = 0; second < 59; second++) {
+  for (let second = 0; second < 25; second++) {
     memory.onTransfer(slow, 200 * KiB);
     memory.onTransfer(steady, 256 * KiB);
     run(1_000);
   }
   assert.deepEqual(evicted, ['slow']);
-  run(2_000);
-  assert.deepEqual(evicted, ['slow', 'paused']);
 });
 
-test('a client cannot keep the overdraft from others by keeping up the minimum rate', () => {
-  const { memory, open, granted, evicted, run } = setUp();
-  const first = open('first', { awaitsClient: true }).reserve(20);
-  open('second').reserve(20);
-  for (let second = 0; second < 32; second++) {
-    memory.onTransfer(first, MiB);
-    run(1_000);
-  }
-  assert.deepEqual([granted, evicted], [['first', 'second'], ['first']]);
+test('the overdraft passes on after 30 s, whatever delays its holder, and no connection waits longer than 60 s', () => {
+  const { open, granted, evicted, run } = setUp();
+  for (const name of 'abc') open(name).reserve(20);
+  run(31_000);
+  assert.deepEqual([granted, evicted], [[...'ab'], ['a']]);
+  run(30_000);
+  assert.deepEqual([granted, evicted], [[...'ab'], [...'ac']]);
+});
+
+test('a request that fits overtakes larger ones within a second', () => {
+  const { open, granted, run } = setUp();
+  for (const name of 'ab') open(name).reserve(20);
+  open('c').reserve(1);
+  run(1_000);
+  assert.deepEqual(granted, [...'ac']);
+});
+
+test("neither subscribers nor another user's replies make writes wait", () => {
+  const { memory, open } = setUp();
+  const [eve, ada] = [open('eve', { fairShare: {} }).account, open('ada').account];
+  memory.addLongLived(ada, 30 * MiB);
+  memory.add(eve, 10 * MiB);
+  assert.deepEqual([memory.isFullFor(eve), memory.isFullFor(ada)], [true, false]);
 });

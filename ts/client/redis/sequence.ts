@@ -127,11 +127,16 @@ export class RequestSequence implements CallLocation {
     if (this.#hasWaiting) this.#scheduleStart();
   }
 
+  /** Restarts the timeout of the waiting requests. */
+  recordProgress(): void {
+    this.#progressedAt = this.#core.turn.now();
+  }
+
   onFinished(wasExecuted: boolean): void {
     this.#inFlight--;
     if (wasExecuted && this.#window < WINDOW_MAX) this.#window++;
     if (!this.#hasWaiting && this.#run?.isHalted !== true) return;
-    if (wasExecuted) this.#progressedAt = this.#core.turn.now();
+    if (wasExecuted) this.recordProgress();
     this.#scheduleStart();
   }
 

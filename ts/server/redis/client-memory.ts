@@ -5,8 +5,8 @@
 // uses is its *excess*, for which it asks first. One connection at a time is *overdrawn*: it gets whatever it asks for.
 //
 // SAFETY: connections that wait for memory cannot deadlock, even if they hold all of it.
-// Why:     while any connection waits, one is overdrawn. That one waits only for the store, whose calls time out, or for
-//          its client, which must keep up the minimum rate. It hands the overdraft on once its excess fits again.
+// Why:     while any connection waits, one is overdrawn. That one waits for no memory, and hands the overdraft on once
+//          its excess fits again. It is disconnected if that takes too long.
 // Tested:  test/unit/redis/client-memory.test.ts, test/integration/redis/overload.test.ts
 import type { Clock } from '../../base/clock.js';
 import { KiB, MiB } from '../../base/limits.js';
@@ -18,7 +18,7 @@ export const ALLOWANCE_BYTES = 64 * KiB;
 /** Reservations leave the rest of the pool to the replies of writes, whose size is not known in advance. */
 const RESERVABLE_FRACTION = 0.75;
 const WAIT_MS_MAX = 60_000;
-/** How long others may wait for the client of the overdrawn connection, even if it keeps up the minimum rate. */
+/** How long others may wait for the overdrawn connection, even if its client keeps up the minimum rate. */
 const OVERDRAFT_MS_MAX = 30_000;
 /**
  * The minimum rate. Each byte that a client transfers earns it time, up to a maximum. That is large, because the kernel
@@ -41,13 +41,14 @@ interface Waiter {
   readonly account: MemoryAccount;
   readonly user: object | undefined;
   readonly bytes: number;
+  /** Must continue asynchronously. */
   readonly onSettled: (isGranted: boolean) => void;
   waitedMs: number;
 }
 
 /** What one connection holds. Only `ClientMemory` changes it. */
 export class MemoryAccount {
-  /** The memory of requests and replies. `holding` also includes that of subscriptions. */
+  /** The memory of requests and replies. `holding` also includes what `addLongLived` counts. */
   bytes = 0;
   /** The excess that is counted in the pool of reservations, and for whom. */
   charge: { readonly bytes: number; readonly holder: Holder | undefined } | undefined;
@@ -72,8 +73,10 @@ export class ClientMemory {
   readonly #clock: Clock;
   /** The sum of `MemoryAccount.bytes`. */
   #bytes = 0;
+  /** The charges of each user that has any. */
+  readonly #chargedByUser = new Map<object | undefined, number>();
   readonly #withExcess = new Set<MemoryAccount>();
-  #overdraft: { readonly account: MemoryAccount; awaitedMs: number } | undefined;
+  #overdraft: { readonly account: MemoryAccount; heldMs: number } | undefined;
   /** The waiters of each user, oldest first. The user whose turn is next comes first. No set is empty. */
   readonly #waiting = new Map<object | undefined, Set<Waiter>>();
   #isGrantScheduled = false;
@@ -89,9 +92,18 @@ export class ClientMemory {
     this.#clock = clock;
   }
 
-  /** True if a write whose reply may be large must reserve memory first. */
-  get isFull(): boolean {
-    return this.#reservations.used >= this.pool.capacity;
+  /**
+   * Returns true if replies without a reservation have used up the rest of the pool, and the connection's user has a
+   * part in that. A write whose reply may be large must then reserve memory first.
+   */
+  isFullFor({ owner }: MemoryAccount): boolean {
+    const { capacity } = this.pool;
+    return this.#reservations.used >= capacity && (this.#chargedByUser.get(owner.user()?.fairShare) ?? 0) >= capacity / 16;
+  }
+
+  /** Counts memory for which others cannot wait: that of subscribers and blocked clients. A negative value releases it. */
+  addLongLived({ holding }: MemoryAccount, bytes: number): void {
+    if (bytes !== 0) this.pool.resize(holding, holding.amount + bytes);
   }
 
   /** Counts memory that is already in use. A negative value releases memory. */
@@ -109,15 +121,15 @@ export class ClientMemory {
   }
 
   /**
-   * Returns whether the connection may add `bytes` without waiting.
+   * Returns whether the connection may add `bytes` without waiting. It may become overdrawn for that.
    *
-   * @param hasWaited - True for a command that has had its turn, and needs more than it has reserved.
+   * @param isItsTurn - True for the first waiter, and for a command that has waited but needs more than it has reserved.
    */
-  admits(account: MemoryAccount, bytes: number, hasWaited = false): boolean {
+  tryAdmit(account: MemoryAccount, bytes: number, isItsTurn = false): boolean {
     if (account.bytes + bytes <= ALLOWANCE_BYTES) return true;
-    const mayOvertake = hasWaited || !this.#waiting.has(account.owner.user()?.fairShare);
+    const mayOvertake = isItsTurn || !this.#waiting.has(account.owner.user()?.fairShare);
     if (mayOvertake && this.#fits(account, bytes)) return true;
-    return (hasWaited || this.#waiting.size === 0) && this.#tryOverdraw(account);
+    return (isItsTurn || this.#waiting.size === 0) && this.#tryOverdraw(account);
   }
 
   /** Adds `bytes` in a later turn, when there is room, unless the connection closes first. Returns a way to cancel. */
@@ -159,15 +171,22 @@ export class ClientMemory {
     const excess = account.bytes - ALLOWANCE_BYTES;
     if (excess > 0) this.#withExcess.add(account);
     else this.#withExcess.delete(account);
-    if (account.charge !== undefined) this.#reservations.adjust(-account.charge.bytes, account.charge.holder);
+    if (account.charge !== undefined) this.#charge(-account.charge.bytes, account.charge.holder);
     const isCharged = excess > 0 && account !== this.#overdraft?.account;
     account.charge = isCharged ? { bytes: excess, holder: account.owner.user() } : undefined;
-    if (account.charge !== undefined) this.#reservations.adjust(excess, account.charge.holder);
+    if (account.charge !== undefined) this.#charge(excess, account.charge.holder);
+  }
+
+  #charge(bytes: number, holder: Holder | undefined): void {
+    this.#reservations.adjust(bytes, holder);
+    const total = (this.#chargedByUser.get(holder?.fairShare) ?? 0) + bytes;
+    if (total === 0) this.#chargedByUser.delete(holder?.fairShare);
+    else this.#chargedByUser.set(holder?.fairShare, total);
   }
 
   #tryOverdraw(account: MemoryAccount): boolean {
     if (this.#overdraft !== undefined) return this.#overdraft.account === account;
-    this.#overdraft = { account, awaitedMs: 0 };
+    this.#overdraft = { account, heldMs: 0 };
     this.#recharge(account);
     return true;
   }
@@ -185,31 +204,30 @@ export class ClientMemory {
     this.#isGrantScheduled = true;
     this.#clock.endOfTurn(() => {
       this.#isGrantScheduled = false;
-      for (const { onSettled, account } of this.#grant()) onSettled(!account.isClosed);
+      this.#grantInOrder();
     });
   }
 
-  #grant(): Waiter[] {
+  readonly #grant = (waiter: Waiter): void => {
+    this.#remove(waiter);
+    this.add(waiter.account, waiter.bytes);
+    waiter.onSettled(!waiter.account.isClosed);
+  };
+
+  #grantInOrder(): void {
     const overdrawn = this.#overdraft?.account;
     if (overdrawn !== undefined && this.#fits(overdrawn, 0)) {
       this.#overdraft = undefined;
       this.#recharge(overdrawn);
     }
-    const granted: Waiter[] = [];
-    const grant = (waiter: Waiter): void => {
-      this.#remove(waiter);
-      this.add(waiter.account, waiter.bytes);
-      granted.push(waiter);
-    };
-    this.#overdraft?.account.waiters.forEach(grant);
+    this.#overdraft?.account.waiters.forEach(this.#grant);
     for (const [user, queue] of this.#waiting) {
       const first = queue.values().next().value as Waiter;
-      if (!this.admits(first.account, first.bytes, /* hasWaited */ true)) continue;
-      grant(first);
+      if (!this.tryAdmit(first.account, first.bytes, /* isItsTurn */ true)) continue;
+      this.#grant(first);
       // The loop visits the user again after the others.
       if (this.#waiting.delete(user)) this.#waiting.set(user, queue);
     }
-    return granted;
   }
 
   #scheduleCheck(): void {
@@ -221,7 +239,9 @@ export class ClientMemory {
       this.#evictSlowClients();
       for (const waiter of [...this.#waiting.values()].flatMap((queue) => [...queue])) {
         waiter.waitedMs += CHECK_INTERVAL_MS;
-        if (waiter.waitedMs > WAIT_MS_MAX)
+        // Once per check, a waiter that fits overtakes larger ones.
+        if (!waiter.account.isClosed && this.#fits(waiter.account, waiter.bytes)) this.#grant(waiter);
+        else if (waiter.waitedMs > WAIT_MS_MAX)
           this.#evict(waiter.account, `it has waited ${WAIT_MS_MAX} ms for memory; raise memoryBytes`);
       }
       this.#scheduleCheck();
@@ -232,11 +252,12 @@ export class ClientMemory {
     for (const account of this.#withExcess) {
       if (!account.owner.awaitsClient()) continue;
       account.creditMs -= CHECK_INTERVAL_MS;
-      const overdraft = this.#overdraft?.account === account ? this.#overdraft : undefined;
-      if (overdraft !== undefined) overdraft.awaitedMs += CHECK_INTERVAL_MS;
-      if (account.creditMs < 0 || (overdraft?.awaitedMs ?? 0) > OVERDRAFT_MS_MAX)
-        this.#evict(account, 'it sends or reads too slowly, while other clients wait for its memory');
+      if (account.creditMs < 0) this.#evict(account, 'it sends or reads too slowly, while other clients wait for its memory');
     }
+    if (this.#overdraft === undefined) return;
+    this.#overdraft.heldMs += CHECK_INTERVAL_MS;
+    if (this.#overdraft.heldMs > OVERDRAFT_MS_MAX)
+      this.#evict(this.#overdraft.account, `it has exceeded the memory for ${OVERDRAFT_MS_MAX} ms, while other clients wait`);
   }
 
   #evict(account: MemoryAccount, reason: string): void {

@@ -96,6 +96,8 @@ export class RedisConnection implements SessionConnection {
   #resumeRun: (() => void) | undefined;
   /** The bytes of completed replies that the operating system has not yet accepted. */
   #unflushedBytes = 0;
+  /** The part of them that is counted as pub/sub messages. Replies are taken to be flushed first. */
+  #messageBytes = 0;
   /**
    * Only moves forward, and may skip states:
    * - `open`: requests are read and run.
@@ -168,16 +170,19 @@ export class RedisConnection implements SessionConnection {
     return this.#deps.timeSlicer.isExhausted && (this.#hasRunRequest || this.session.caller !== undefined);
   }
 
-  /** True if no command is going to complete by itself. */
-  #isIdle(): boolean {
-    return this.session.unblock !== undefined || (this.#queued.length === 0 && !this.hasCommandsInFlight);
+  get hasHungUp(): boolean {
+    return this.#state !== 'open' || this.#hasInputEnded();
   }
 
-  /** A client whose input is held back for lack of memory may be blocked in sending, and unable to read. */
+  #isIdle(): boolean {
+    return this.#queued.length === 0 && !this.hasCommandsInFlight;
+  }
+
   #awaitsClient(): boolean {
     const isWaiting = this.#account.waiters.size > 0;
+    // If input is piling up while the connection waits for memory, the client may be blocked in sending, and unable to read.
     if (this.#writer.backlogBytes > 0) return !isWaiting || this.#socket.readableLength === 0;
-    return !isWaiting && this.#isIdle();
+    return !isWaiting && (this.#isIdle() || (this.#input.awaitsRestOfRequest && !this.#socket.isPaused()));
   }
 
   /** Sends a pub/sub message after the replies that are already pending, except that of a blocking command. */
@@ -188,16 +193,15 @@ export class RedisConnection implements SessionConnection {
       const slot: ReplySlot = { reply: undefined };
       if (this.#onHangUp === undefined) this.#replySlots.push(slot);
       else this.#replySlots.splice(-1, 0, slot);
-      this.#fillSlot(slot, message);
+      this.#fillSlot(slot, message, /* isMessage */ true);
       // One message can cause thousands of socket writes, so they take their time from the subscriber's slices.
       this.#deps.timeSlicer.defer(this.#pump, this.session.caller?.fairShare);
     }
   }
 
-  /** Counts the memory of subscriptions and watches, which waiting would not free. A negative value releases it. */
+  /** See `ClientMemory.addLongLived`. */
   trackMemory(bytes: number): void {
-    const { holding } = this.#account;
-    this.#deps.memory.pool.resize(holding, holding.amount + bytes);
+    this.#deps.memory.addLongLived(this.#account, bytes);
   }
 
   trackRequestMemory(bytes: number): void {
@@ -215,8 +219,10 @@ export class RedisConnection implements SessionConnection {
   beginBlocking(onHangUp: () => void): () => void {
     this.isConsumer = true;
     this.#onHangUp = onHangUp;
+    this.#input.setBlocked(true);
     return () => {
       this.#onHangUp = undefined;
+      this.#input.setBlocked(false);
     };
   }
 
@@ -305,12 +311,9 @@ export class RedisConnection implements SessionConnection {
     this.#startQueued();
     const needsAnotherSlice = (isParsingPaused || this.#queued.length > 0) && this.#deps.timeSlicer.isExhausted;
     if (needsAnotherSlice) this.#deps.timeSlicer.defer(this.#pump, this.session.caller?.fairShare);
-    if (this.#state !== 'open' || this.#hasInputEnded()) this.#onHangUp?.();
+    if (this.hasHungUp) this.#onHangUp?.();
     // A paused socket does not report that the client has left, which a blocking command must know.
-    const readsAhead =
-      this.#onHangUp !== undefined &&
-      this.#reader.memoryBytes < PIPELINE_BYTES_MAX &&
-      this.#deps.memory.admits(this.#account, 0);
+    const readsAhead = this.#onHangUp !== undefined && this.#reader.memoryBytes < PIPELINE_BYTES_MAX;
     if (isParsingPaused && !readsAhead) this.#socket.pause();
     else this.#socket.resume();
     this.#resumeRun?.();
@@ -490,9 +493,9 @@ export class RedisConnection implements SessionConnection {
     const { clock, timeSlicer } = this.#deps;
     const fairShare = this.session.caller?.fairShare;
     // Messages that wait behind the run do not count. While input is paused, the client may be blocked in sending its
-    // pipeline, and unable to read.
-    const isBacklogged = (): boolean =>
-      this.#writer.backlogBytes >= (this.#socket.isPaused() ? UNFLUSHED_PAUSE_BYTES : RUN_PAUSE_BYTES);
+    // pipeline, and unable to read. The parts of a streamed reply reserve no memory, so they pile up only if there is room.
+    const mayPileUp = (): boolean => this.#socket.isPaused() && (stallMs === undefined || this.#deps.memory.tryAdmit(this.#account, RUN_PAUSE_BYTES));
+    const isBacklogged = (): boolean => this.#writer.backlogBytes >= (mayPileUp() ? UNFLUSHED_PAUSE_BYTES : RUN_PAUSE_BYTES);
     const startTimer = (): Timer | undefined => (stallMs === undefined ? undefined : clock.after(stallMs, onTimeout));
     const onTimeout = (): void => {
       if (isBacklogged()) this.#evict('it has stopped reading a large reply');
@@ -541,11 +544,14 @@ export class RedisConnection implements SessionConnection {
     this.#schedulePump();
   }
 
-  #fillSlot(slot: ReplySlot, reply: Reply): void {
+  #fillSlot(slot: ReplySlot, reply: Reply, isMessage = false): void {
     slot.reply = reply;
     this.session.caller?.recordBytesSent(reply.length);
     this.#unflushedBytes += reply.length;
-    this.#deps.memory.add(this.#account, reply.length);
+    if (isMessage) {
+      this.#messageBytes += reply.length;
+      this.trackMemory(reply.length);
+    } else this.#deps.memory.add(this.#account, reply.length);
   }
 
   #sendReadyReplies(): void {
@@ -565,7 +571,10 @@ export class RedisConnection implements SessionConnection {
       this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES || this.#resumeRun !== undefined || this.#socket.isPaused();
     this.#unflushedBytes -= releasedBytes;
     this.#deps.memory.onTransfer(this.#account, writtenBytes);
-    this.#deps.memory.add(this.#account, -releasedBytes);
+    const messageBytes = Math.max(0, this.#messageBytes - this.#unflushedBytes);
+    this.#messageBytes -= messageBytes;
+    this.trackMemory(-messageBytes);
+    this.#deps.memory.add(this.#account, messageBytes - releasedBytes);
     if (wasPaused || this.#state !== 'open') this.#schedulePump();
   }
 

@@ -21,6 +21,8 @@ export class InputMemory {
   /** What the reader may use for its current request. */
   #reservedBytes = 0;
   #countedBytes = 0;
+  #longLivedBytes = 0;
+  #isBlocked = false;
   #cancelWait: (() => void) | undefined;
 
   constructor(memory: ClientMemory, account: MemoryAccount, reader: RequestReader, resume: () => void) {
@@ -30,14 +32,35 @@ export class InputMemory {
     this.#resume = resume;
   }
 
+  /** True while memory is reserved for a request that the client has yet to complete. */
+  get awaitsRestOfRequest(): boolean {
+    return this.#reservedBytes > 0 && this.#reader.expectedBytes > 0;
+  }
+
+  /** The input of a blocked client is never paused for lack of memory, because a pop must know that its client has left. */
+  setBlocked(isBlocked: boolean): void {
+    this.#isBlocked = isBlocked;
+    this.#endReservation();
+    this.update();
+  }
+
   update(): void {
-    const growth = this.requestBytes + this.#readerBytes() - this.#countedBytes;
+    const bytes = this.requestBytes + this.#readerBytes();
+    const longLivedGrowth = (this.#isBlocked ? bytes : 0) - this.#longLivedBytes;
+    const growth = (this.#isBlocked ? 0 : bytes) - this.#countedBytes;
+    this.#longLivedBytes += longLivedGrowth;
     this.#countedBytes += growth;
     this.#memory.add(this.#account, growth);
+    this.#memory.addLongLived(this.#account, longLivedGrowth);
   }
 
   onParsed(memoryBytes: number): void {
     this.requestBytes += memoryBytes;
+    this.#reader.compact();
+    this.#endReservation();
+  }
+
+  #endReservation(): void {
     this.#reservedBytes = 0;
     this.#cancelWait?.();
     this.#cancelWait = undefined;
@@ -53,7 +76,7 @@ export class InputMemory {
 
   /** Returns whether more of the reader's incomplete request may be received. */
   mayReceive(mayWait: boolean): boolean {
-    if (this.#reader.memoryBytes === 0) this.#reservedBytes = 0;
+    if (this.#reader.memoryBytes === 0) this.#endReservation();
     this.update();
     const { expectedBytes } = this.#reader;
     return expectedBytes <= this.#reservedBytes || this.#reserve(expectedBytes, mayWait);
@@ -64,9 +87,10 @@ export class InputMemory {
   }
 
   #reserve(bytes: number, mayWait: boolean): boolean {
+    if (this.#isBlocked) return true;
     if (this.#cancelWait !== undefined) return false;
     const growth = Math.max(0, bytes - this.#readerBytes());
-    if (this.#memory.admits(this.#account, growth)) {
+    if (this.#memory.tryAdmit(this.#account, growth)) {
       this.#reservedBytes = bytes;
       this.update();
       return true;

@@ -26,18 +26,18 @@ export class ReplyMemory {
     this.#account = account;
   }
 
-  /** See `ClientMemory.isFull`. */
+  /** See `ClientMemory.isFullFor`. */
   get isFull(): boolean {
-    return this.#memory.isFull;
+    return this.#memory.isFullFor(this.#account);
   }
 
   /** Holds `bytes` more until `release`, if there is room. */
   tryUse(bytes: number): boolean {
     const total = this.#usedBytes + bytes;
     if (total > SMALL_REPLY_BYTES && total > this.#heldBytes) {
-      // Doubling limits the work that is repeated.
+      // A reply of many values asks for twice as much each time, which limits the work that is repeated.
       this.#wantedBytes = Math.min(total + this.#usedBytes, REPLY_BYTES_MAX);
-      if (!this.#memory.admits(this.#account, total - this.#heldBytes, this.#hasWaited)) return false;
+      if (!this.#memory.tryAdmit(this.#account, total - this.#heldBytes, this.#hasWaited)) return false;
       this.#memory.add(this.#account, total - this.#heldBytes);
       this.#heldBytes = total;
     }

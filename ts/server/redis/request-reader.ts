@@ -72,16 +72,18 @@ export class RequestReader {
     return this.#buffer.length + this.#spareCapacity;
   }
 
-  /** The memory that the incomplete request is known to need, or zero if little of it has arrived. */
+  /** Twice the known size of the incomplete request, because the buffer doubles. Zero if little of it has arrived. */
   get expectedBytes(): number {
     if (this.#isTooLarge || this.#buffer.length - this.#requestStart <= SMALL_REQUEST_BYTES) return 0;
     return 2 * (Math.max(this.#validatedEnd, this.#buffer.length) - this.#requestStart);
   }
 
-  /** Copies the start of the next request out of a large buffer, which would otherwise stay in memory. */
-  #compact(): void {
-    if (this.#requestStart <= LINE_BYTES_MAX || 2 * this.#requestStart < this.#buffer.length) return;
+  /** Releases a buffer that is consumed, or copies the rest out of a large one. Invalidates the result of `next`. */
+  compact(): void {
+    const isMostlyConsumed = this.#requestStart > LINE_BYTES_MAX && 2 * this.#requestStart >= this.#buffer.length;
+    if (!isMostlyConsumed && this.#requestStart !== this.#buffer.length) return;
     this.append(EMPTY);
+    if (this.#buffer === EMPTY) return;
     this.#buffer = Buffer.from(this.#buffer);
     this.#spareCapacity = 0;
   }
@@ -114,7 +116,6 @@ export class RequestReader {
    * @throws RedisError on a protocol violation, after which the reader is unusable.
    */
   next(isAuthenticated = true): Readonly<RawRequest> | 'too-large' | undefined {
-    this.#compact();
     const endMax = isAuthenticated ? undefined : this.#requestStart + PRE_AUTH_REQUEST_BYTES_MAX;
     while (this.#argsRemaining === undefined) {
       this.#checkEnd(endMax);

@@ -32,6 +32,8 @@ export interface SessionConnection extends PausableConnection, SubscriberConnect
   readonly address: string;
   /** The common name of the client's verified certificate. */
   readonly certificateName: string | undefined;
+  /** True once the client has stopped sending, or the connection is closing. */
+  readonly hasHungUp: boolean;
   readonly replyMemory: ReplyMemory;
   /** Like `trackMemory`, for the memory of requests, for which other connections may wait. */
   trackRequestMemory(bytes: number): void;
@@ -224,11 +226,18 @@ export class Session implements Subscriber {
       : execution.submit();
   };
 
-  /** A shard postpones the requests whose replies do not fit into a response, so those wait for memory here too. */
-  readonly #scheduleWrite = (execution: Execution<RedisResult>): Promise<RedisResult> => {
-    const { replyMemory } = this.connection;
-    return replyMemory.isFull ? replyMemory.withRoomForValue(() => this.schedule(execution)) : this.schedule(execution);
-  };
+  /** Like `schedule`, after a wait for the memory of the reply. */
+  #scheduleWithRoom(execution: Execution<RedisResult>): Promise<RedisResult> {
+    return this.connection.replyMemory.withRoomForValue(async () => {
+      if (this.connection.hasHungUp) {
+        // The client has probably given up, so a pop would lose its element.
+        this.sequence.close();
+        throw new EraftError('ERAFT_OVERLOADED', 'the client has left while its command waited for memory');
+      }
+      this.sequence.recordProgress();
+      return await this.schedule({ ...execution, deadline: this.store.reader.newDeadline() });
+    });
+  }
 
   acquireStreamSlot(): Promise<() => void> {
     return this.#deps.streamSlots.acquire(this.caller, this.connection);
@@ -257,9 +266,10 @@ export class Session implements Subscriber {
     const { commands, plainCommands, keys, resp3, watched, ifUnchanged, aclScope, observer } = request;
     const scopeBytes = aclScope ? encodedBytes([aclScope.read, aclScope.write]) : 0;
     const bytes = encodedBytes(commands) + (plainCommands?.listsBytes ?? 0) + scopeBytes;
-    const isExpensive =
-      aclScope !== undefined ||
-      (this.connection.replyMemory.isFull && (returnsValues ?? commands.some(mayReturnValues)));
+    // A shard postpones the requests whose replies do not fit into a response, so each execution is checked.
+    const needsRoom = (): boolean => this.connection.replyMemory.isFull && (returnsValues ?? commands.some(mayReturnValues));
+    const schedule = (execution: Execution<RedisResult>) => (needsRoom() ? this.#scheduleWithRoom(execution) : this.schedule(execution));
+    const isExpensive = aclScope !== undefined || needsRoom();
     const onWork = (work: number): void => caller?.chargeWork(work);
     this.#trackReplicatingBytes(bytes);
     const isRestricted = caller?.aclScope !== undefined;
@@ -274,7 +284,7 @@ export class Session implements Subscriber {
       isRestricted,
       observer,
       sequence,
-      schedule: this.#scheduleWrite,
+      schedule,
       isExpensive,
       onWork,
     };
