@@ -188,7 +188,7 @@ test('the reads of several connections share a native call, and each gets only i
     'get b\r\nget absent\r\nmget a b': `${bulk('2')}$-1\r\n*2\r\n${bulk('1')}${bulk('2')}`,
   };
   const clients = Object.entries(expected).map(([lines, reply]) => ({ ...connect(harness, 1), lines, reply }));
-  for (const { send } of clients) await send('mset a 1 b 2');
+  for (const { send } of clients) await send('mset a 1 b 2', 'dbsize');
   const { clock, storage } = harness.sim.node(1);
   const calls = t.mock.method(storage?.stateMachine ?? assert.fail(), 'readAcknowledged').mock;
   clock?.pause();

@@ -11,7 +11,7 @@
 // SAFETY: a strict sequence keeps its order through the store's first split.
 // Claim:   its requests take effect in order, even if their keys end up in different shards.
 // Why:     until the client learns of the split, they use one session, which applies a prefix of them and returns the
-//          rest. Afterwards `mayReorder` holds, so the run halts before one of them is routed again, and they restart
+//          rest. Afterwards `mustHalt` holds, so the run halts before one of them is routed again, and they restart
 //          one at a time.
 // Assumes: a sequence becomes strict only while the client knows one shard.
 // Tested:  test/unit/scenarios/redis-reads.test.ts
@@ -81,7 +81,7 @@ export class RequestSequence implements CallLocation {
   }
 
   /** True if no further request in flight may be sent, because they could take different routes. */
-  get mayReorder(): boolean {
+  get mustHalt(): boolean {
     return this.#inFlight > 1 && this.#runsOneAtATime();
   }
 

@@ -39,7 +39,7 @@ class RedisCall extends WriteCall {
   }
 
   override resultIfObsolete(): RedisResult | undefined {
-    this.#run.isHalted ||= this.#sequence.mayReorder;
+    this.#run.isHalted ||= this.#sequence.mustHalt;
     return this.#run.isHalted ? POSTPONED : undefined;
   }
 }
@@ -118,7 +118,7 @@ export class Submission implements SequencedRequest, RequestAttempt {
     try {
       this.#path.lifecycle.assertOpen();
       if (signal?.aborted) throw abortError(signal, 'not-applied');
-      run.isHalted ||= this.#sequence.mayReorder;
+      run.isHalted ||= this.#sequence.mustHalt;
       if (run.isHalted) onResult(POSTPONED);
       else {
         const call = new RedisCall(this.#newDeadline(), resolve, onError, this.#sequence, run);

@@ -40,7 +40,7 @@ export const KEY_WORK = 256;
 /** The default cost budget of a restricted user, which takes about 0.1 s to use up. */
 export const SCRIPT_WORK_MAX = 64 * MiB;
 /** A user's share of the state machine: about 40% of its time. */
-const WORK_PER_MS = (256 * MiB) / 1000;
+export const WORK_PER_MS = (256 * MiB) / 1000;
 /** A user may be ahead of that share by this much. */
 const WORK_BURST_MS = 200;
 /** Beyond this delay, unknown work is not charged, because an outage leaves the work of many requests unknown. */

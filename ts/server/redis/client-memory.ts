@@ -98,7 +98,9 @@ export class ClientMemory {
    */
   isFullFor({ owner }: MemoryAccount): boolean {
     const { capacity } = this.pool;
-    return this.#reservations.used >= capacity && (this.#chargedByUser.get(owner.user()?.fairShare) ?? 0) >= capacity / 16;
+    return (
+      this.#reservations.used >= capacity && (this.#chargedByUser.get(owner.user()?.fairShare) ?? 0) >= capacity / 16
+    );
   }
 
   /** Counts memory for which others cannot wait: that of subscribers and blocked clients. A negative value releases it. */
@@ -252,12 +254,16 @@ export class ClientMemory {
     for (const account of this.#withExcess) {
       if (!account.owner.awaitsClient()) continue;
       account.creditMs -= CHECK_INTERVAL_MS;
-      if (account.creditMs < 0) this.#evict(account, 'it sends or reads too slowly, while other clients wait for its memory');
+      if (account.creditMs < 0)
+        this.#evict(account, 'it sends or reads too slowly, while other clients wait for its memory');
     }
     if (this.#overdraft === undefined) return;
     this.#overdraft.heldMs += CHECK_INTERVAL_MS;
     if (this.#overdraft.heldMs > OVERDRAFT_MS_MAX)
-      this.#evict(this.#overdraft.account, `it has exceeded the memory for ${OVERDRAFT_MS_MAX} ms, while other clients wait`);
+      this.#evict(
+        this.#overdraft.account,
+        `it has exceeded the memory for ${OVERDRAFT_MS_MAX} ms, while other clients wait`,
+      );
   }
 
   #evict(account: MemoryAccount, reason: string): void {

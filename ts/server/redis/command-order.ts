@@ -78,7 +78,10 @@ export class CommandOrder {
     return this.#active;
   }
 
-  /** Returns undefined if the next command does not use the store, or is only being queued by MULTI. */
+  /**
+   * Returns undefined if the next command does not use the store, or is only being queued by MULTI. It may try a read on
+   * the local replica, at the user's expense, to learn the size of its reply.
+   */
   classOfNext(): OrderingClass | undefined {
     const { transaction, store } = this.#session;
     const command = this.#queue.command();
@@ -110,13 +113,12 @@ export class CommandOrder {
   routeOfNext(ordering: OrderingClass | undefined): Route {
     if (ordering !== 'write') return ordering === 'keyRead' ? 'readRun' : 'alone';
     const queue = this.#queue;
-    const { sequence, store } = this.#session;
     // While a disk is full, a run would be refused as a whole, along with its deletions and reads.
-    const isCombinable = combinedReplyOf(queue) !== undefined && !this.#store.isAnyDiskFull;
-    if (isCombinable && queue.length > 1 && store.knowsOnlyOneShard) return 'writeRun';
+    const isCombinable = combinedReplyOf(queue) !== undefined && !this.#store.isAnyDiskFull && !this.#isMapOutdated();
+    if (isCombinable && queue.length > 1 && this.#hasOneLog()) return 'writeRun';
     // A put would overtake an earlier request that its shard postpones, and would keep later commands from joining.
-    const mayBeJoined = queue.writeCount < queue.length && store.knowsOnlyOneShard;
-    if (isPut(queue) && sequence.isIdle && !mayBeJoined) return 'put';
+    const hasOnlyWrites = queue.writeCount === queue.length;
+    if (isPut(queue) && this.#session.sequence.isIdle && (hasOnlyWrites || !this.#hasOneLog())) return 'put';
     return isCombinable ? 'writeRun' : 'alone';
   }
 
@@ -157,7 +159,16 @@ export class CommandOrder {
   }
 
   #mayJoin(): boolean {
-    return this.#putCount === 0 && this.#session.store.knowsOnlyOneShard && this.#store.shardCount <= 1;
+    return this.#putCount === 0 && this.#hasOneLog();
+  }
+
+  #hasOneLog(): boolean {
+    return this.#session.store.knowsOnlyOneShard && this.#store.shardCount <= 1;
+  }
+
+  /** A new client of the store assumes one shard until its first response. */
+  #isMapOutdated(): boolean {
+    return this.#session.store.knowsOnlyOneShard && this.#store.shardCount > 1;
   }
 
   /**
@@ -184,8 +195,7 @@ export class CommandOrder {
   /** Lets a command overlap only with others that use the same log. */
   #shardClass(command: RedisCommand): OrderingClass {
     const { store, database } = this.#session;
-    // The store's shard map is outdated until its first response.
-    if (store.knowsOnlyOneShard && this.#store.shardCount > 1) return 'exclusive';
+    if (this.#isMapOutdated()) return 'exclusive';
     const keys = storedKeys(database, command.keys?.(this.#queue.args()) ?? []).filter(isValidKey);
     const [group, ...others] = keys.map((key) => store.groupOf(key));
     return group !== undefined && others.every((other) => other === group) ? group : 'exclusive';

@@ -5,7 +5,7 @@ import type { RequestQueue } from './request-queue.js';
 
 /** A run has one ordering class. SELECT, HELLO and AUTH end it, so it also has one database, protocol and user. */
 export interface CommandRun {
-  /** Returns true if the first command of `queue` may join. It need not be valid. */
+  /** Returns true if the first command of `queue` may be added. It need not be valid. */
   accepts(queue: RequestQueue): boolean;
   /** Adds that command, once it is valid and authorized. @throws RedisError, which concerns only that command. */
   add(queue: RequestQueue): void;

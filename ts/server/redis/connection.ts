@@ -62,7 +62,7 @@ interface RunningCommand extends ReplySlot, InFlight {
   memoryBytes: number;
 }
 
-/** A run that further commands may join. */
+/** A run to which further commands may be added. */
 interface OpenRun {
   readonly run: CommandRun;
   readonly running: RunningCommand;
@@ -494,8 +494,10 @@ export class RedisConnection implements SessionConnection {
     const fairShare = this.session.caller?.fairShare;
     // Messages that wait behind the run do not count. While input is paused, the client may be blocked in sending its
     // pipeline, and unable to read. The parts of a streamed reply reserve no memory, so they pile up only if there is room.
-    const mayPileUp = (): boolean => this.#socket.isPaused() && (stallMs === undefined || this.#deps.memory.tryAdmit(this.#account, RUN_PAUSE_BYTES));
-    const isBacklogged = (): boolean => this.#writer.backlogBytes >= (mayPileUp() ? UNFLUSHED_PAUSE_BYTES : RUN_PAUSE_BYTES);
+    const mayPileUp = (): boolean =>
+      this.#socket.isPaused() && (stallMs === undefined || this.#deps.memory.tryAdmit(this.#account, RUN_PAUSE_BYTES));
+    const isBacklogged = (): boolean =>
+      this.#writer.backlogBytes >= (mayPileUp() ? UNFLUSHED_PAUSE_BYTES : RUN_PAUSE_BYTES);
     const startTimer = (): Timer | undefined => (stallMs === undefined ? undefined : clock.after(stallMs, onTimeout));
     const onTimeout = (): void => {
       if (isBacklogged()) this.#evict('it has stopped reading a large reply');

@@ -3,7 +3,7 @@
 // own budget, so a miss or an error affects no other.
 import type { Clock } from '../../base/clock.js';
 import { LIMITS, MiB } from '../../base/limits.js';
-import type { FairShare } from '../../kv/auth/quota.js';
+import { type FairShare, WORK_PER_MS } from '../../kv/auth/quota.js';
 import { type BatchReader, type PlainRead, PlainReadExecutor, type ReadBarrier } from '../../kv/reads/plain-reads.js';
 import type { Requester } from '../../kv/requester.js';
 import { frameBody } from '../../proto/frame.js';
@@ -61,8 +61,9 @@ export class ReadBatcher {
     this.#clock = clock;
     this.#timeSlicer = timeSlicer;
     const readBatches: BatchReader['readBatches'] = (...args) => reader?.readBatches(...args) ?? 0;
-    const onServed = (group: number, { frame, summary }: BatchedRead, isLinearizable: boolean): void => {
-      if (isLinearizable) reader?.countRead(group, frameBody(frame), summary.keyCount);
+    const onServed = (group: number, { frame, summary }: BatchedRead, isCurrent: boolean): void => {
+      // Only `peek` passes a barrier, and is not counted.
+      if (isCurrent) reader?.countRead(group, frameBody(frame), summary.keyCount);
     };
     this.#executor = new PlainReadExecutor({ clock, readBatches, onServed }, OUTPUT_BYTES);
   }
@@ -90,7 +91,7 @@ export class ReadBatcher {
     const mustWait = fairShareThrottle(this.#clock, schedule);
     const step = (): void => {
       if (mustWait(user)) return;
-      this.#serveSome(group, batch);
+      this.#serveSome(user, group, batch);
       if (batch.length > 0) schedule();
       else if (byGroup.delete(group) && byGroup.size === 0) this.#open.delete(user);
     };
@@ -99,12 +100,16 @@ export class ReadBatcher {
   }
 
   /** The callbacks run after the executor has returned, because they may use it again. */
-  #serveSome(group: number, batch: BatchedRead[]): void {
+  #serveSome(user: FairShare | undefined, group: number, batch: BatchedRead[]): void {
+    const startedAt = this.#clock.now();
     const logTime = this.#reader?.logTimeIfCurrent(group);
     const served =
       logTime === undefined
         ? undefined
         : this.#executor.serve(group, batch, logTime, /* barrier */ undefined, STEP_BYTES);
+    // A miss has no reply that reports its work, so the time of the whole step is charged.
+    if (served !== undefined && served.unserved.length > 0)
+      user?.chargeWork((this.#clock.now() - startedAt) * WORK_PER_MS);
     for (const { onReplies, replies } of batch.splice(0, served?.triedCount ?? batch.length)) onReplies?.(replies);
   }
 }

@@ -30,7 +30,7 @@ const COMMANDS_MAX = 128;
 /** No command joins a request of this size. A request may be answered only in part, and its rest is encoded again. */
 const REQUEST_BYTES = 64 * KiB;
 /** The encoded size of a word, beyond its bytes. */
-const WORD_OVERHEAD_BYTES = 16;
+const WORD_FRAMING_BYTES = 16;
 /** The most commands in one `getMany`. It is low, because each can return a megabyte. */
 const CROSS_SHARD_COMMANDS_MAX = 32;
 /** Bounds the memory of a command, and its time on a read thread. One that needs more goes through the log. */
@@ -168,7 +168,7 @@ export class ReadRun implements CommandRun {
   /**
    * Returns the first commands that one shard can read. Undefined if the very first spans shards or is too large.
    *
-   * @param commands - By default, the listener's next request overwrites them.
+   * @param commands - Receives the encoded commands. The default is shared, so the request must be sent at once.
    */
   #nextRequest(countMax = this.#commandsMax, commands = this.#session.readBatcher.scratch): ShardRequest | undefined {
     const { store, caller, database, resp3 } = this.#session;
@@ -206,7 +206,7 @@ export class ReadRun implements CommandRun {
   #tryEncode(index: number, keyPrefix: string, commands: ReadCommands): boolean {
     const [requests, replicated] = [this.#requests, this.#replicated[index]];
     const wordBytes = replicated?.args.reduce((sum, word) => sum + word.length, 0) ?? requests.wordBytes(index);
-    const bytes = commands.resp.length + wordBytes + WORD_OVERHEAD_BYTES * requests.wordCount(index);
+    const bytes = commands.resp.length + wordBytes + WORD_FRAMING_BYTES * requests.wordCount(index);
     const keyCount = commands.keyLengths.length + (replicated?.keys.length ?? 1);
     if (bytes > LIMITS.valueBytesMax || keyCount > LIMITS.readKeysMax) return false;
     if (replicated === undefined) requests.addRead(index, keyPrefix, commands);
@@ -292,7 +292,7 @@ export class ReadRun implements CommandRun {
     const submit = async () => {
       const replies = await reader.read(request.shard, request);
       this.#session.caller?.chargeWork(replies.cost);
-      // The script queue must see the charge before it starts more work, so `#accept` is left none to make.
+      // The script queue must see the charge before it starts more work, so it is made here and not in `#accept`.
       return { ...replies, cost: 0, work: replies.cost };
     };
     const execution = {

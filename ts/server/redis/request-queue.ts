@@ -28,7 +28,7 @@ const EMPTY = Buffer.alloc(0);
 export const TOO_LARGE: RawRequest = { bytes: EMPTY, start: 0, end: 0, wordCount: 0, wordBytes: 0 };
 /** A longer key takes the general path, which checks the limit on its stored form. */
 const PLAIN_KEY_BYTES_MAX = 1_024;
-/** Removed rows are dropped once there are this many, or no others. */
+/** Removed rows are dropped once there are this many, or the queue is empty. */
 const REMOVED_ROWS_MAX = 1_024;
 
 /** Each `index` is a position in the queue. The default is the first request. */
@@ -106,7 +106,7 @@ export class RequestQueue implements ListSource {
     return this.wordBytes(index) + WORD_OVERHEAD_BYTES * this.wordCount(index);
   }
 
-  /** Returns true for a plain command with a short, valid key. */
+  /** Returns true if the command `isPlain`, and this request has a short, valid key. */
   isPlain(index = 0): boolean {
     const keyBytes = this.#get(index, KEY_END) - this.#get(index, KEY_START);
     return this.command(index)?.isPlain === true && keyBytes > 0 && keyBytes <= PLAIN_KEY_BYTES_MAX;

@@ -267,8 +267,10 @@ export class Session implements Subscriber {
     const scopeBytes = aclScope ? encodedBytes([aclScope.read, aclScope.write]) : 0;
     const bytes = encodedBytes(commands) + (plainCommands?.listsBytes ?? 0) + scopeBytes;
     // A shard postpones the requests whose replies do not fit into a response, so each execution is checked.
-    const needsRoom = (): boolean => this.connection.replyMemory.isFull && (returnsValues ?? commands.some(mayReturnValues));
-    const schedule = (execution: Execution<RedisResult>) => (needsRoom() ? this.#scheduleWithRoom(execution) : this.schedule(execution));
+    const needsRoom = (): boolean =>
+      this.connection.replyMemory.isFull && (returnsValues ?? commands.some(mayReturnValues));
+    const schedule = (execution: Execution<RedisResult>) =>
+      needsRoom() ? this.#scheduleWithRoom(execution) : this.schedule(execution);
     const isExpensive = aclScope !== undefined || needsRoom();
     const onWork = (work: number): void => caller?.chargeWork(work);
     this.#trackReplicatingBytes(bytes);

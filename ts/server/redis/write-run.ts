@@ -18,14 +18,15 @@ const COMMAND_BYTES_MAX = 2 * KiB;
 /** The most commands whose reply can be a value of the maximum size. */
 const VALUE_REPLIES_MAX = Math.floor(LIMITS.redisBytesMax / LIMITS.valueBytesMax) - 1;
 
-const isGetOption = (word: Buffer): boolean => word.length === 3 && lowerCaseArg(word) === 'get';
+const isTtlOption = (word: Buffer | undefined): boolean => /^[ep]x(at)?$/.test(lowerCaseArg(word));
 
-/** Returns the longest reply of the first queued command, or undefined if it cannot be combined with others. */
+/** Returns the size class of the first queued command's reply, or undefined if it cannot be combined with others. */
 export function combinedReplyOf(queue: RequestQueue): RedisCommand['combinable'] {
   const wordCount = queue.wordCount();
   if (!queue.isPlain() || wordCount > WORDS_MAX || queue.wordBytes() > COMMAND_BYTES_MAX) return undefined;
   const { name, combinable, arity } = queue.command() as RedisCommand;
-  if (name === 'set') return wordCount > 3 && queue.args().slice(3).some(isGetOption) ? 'value' : 'short';
+  // With any other option, SET reads the old value.
+  if (name === 'set') return wordCount === 3 || (wordCount === 5 && isTtlOption(queue.args()[3])) ? 'short' : 'value';
   // A further argument of a pop is its count.
   return combinable === 'value' && wordCount > Math.abs(arity) ? undefined : combinable;
 }
