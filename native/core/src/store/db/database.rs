@@ -63,6 +63,8 @@ pub(in crate::store) struct Database {
     quota: Quota,
     block_cache: Cache,
     block_cache_bytes: usize,
+    /// True while compactions put their output into the block cache, as flushes always do.
+    caches_compactions: AtomicBool,
     write_options: WriteOptions,
     no_slowdown_write_options: WriteOptions,
     /// Options for reads that may access the disk.
@@ -122,6 +124,7 @@ impl Database {
             quota: options.quota.clone(),
             block_cache: rocksdb_options.block_cache,
             block_cache_bytes: options.block_cache_bytes(),
+            caches_compactions: AtomicBool::new(true),
             write_options: write_options(/* no_slowdown */ false),
             no_slowdown_write_options: write_options(/* no_slowdown */ true),
             disk_options: ReadOptions::default(),
@@ -413,11 +416,27 @@ impl Database {
                 .db
                 .set_options(&[("disable_auto_compactions", &should_pause.to_string())]);
         }
+        self.adjust_prepopulation(store_bytes);
         self.blob_gc
             .update(&self.db, RECLAIM_BYTES_MIN, |live_bytes| {
                 let needed = live_bytes + self.unflushed_bytes() + self.table_file_bytes;
                 self.memory_disk.is_some() || self.has_free_bytes(needed)
             });
+    }
+
+    /// In a store that exceeds the cache, the output of compactions is mostly old data, and would
+    /// evict the blocks that are in use. The factor allows for the compression of the files.
+    fn adjust_prepopulation(&self, store_bytes: u64) {
+        let fits = 2 * store_bytes <= self.block_cache_bytes as u64;
+        let has_changed = self.caches_compactions.swap(fits, Ordering::Relaxed) != fits;
+        if has_changed && self.memory_disk.is_none() {
+            let value = match fits {
+                true => "{prepopulate_block_cache=kFlushAndCompaction}",
+                false => "{prepopulate_block_cache=kFlushOnly}",
+            };
+            // The option changes even if the OPTIONS file cannot be written.
+            let _ = self.db.set_options(&[("block_based_table_factory", value)]);
+        }
     }
 
     fn compaction_load(&self, store_bytes: u64) -> CompactionLoad {

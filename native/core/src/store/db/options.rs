@@ -148,11 +148,11 @@ impl StoreOptions {
         // - `uncache_aggressiveness` evicts the cached blocks of a deleted file at once. Otherwise
         //   they would fill the cache of a node that serves no reads. With 230, RocksDB keeps
         //   evicting while at least 10% of the blocks that it tries are in the cache.
-        // - `prepopulate_block_cache` keeps recently written rows in memory after their flush. The
-        //   output of compactions is mostly old data, and would evict the blocks that are in use.
-        //   The simulator's data would never leave the cache, so its misses would go untested.
+        // - `prepopulate_block_cache` keeps recently written rows in memory after their flush; see
+        //   `Database::adjust_prepopulation`. The simulator's data would never leave the cache, so
+        //   its misses would go untested.
         let prepopulate = match self.memory_disk {
-            None => "kFlushOnly",
+            None => "kFlushAndCompaction",
             Some(_) => "kDisable",
         };
         let mut options = options.get_options_from_string(format!(
