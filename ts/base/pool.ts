@@ -69,6 +69,8 @@ export class Pool {
   used = 0;
   /** The number of requests, or of holdings that are not empty. */
   items = 0;
+  /** The connections that were closed to make room. */
+  evictions = 0;
   /** Called when a holding has shrunk. */
   onRelease: () => void = () => undefined;
   readonly #usedByUser = new WeakMap<object, number>();
@@ -150,7 +152,10 @@ export class Pool {
     this.#holdings.delete(holding);
   }
 
+  /** Closes a holding and its connection, and counts that. Has no effect once the holding is closed or evicted. */
   evict(holding: Holding): void {
+    if (!this.#holdings.has(holding)) return;
+    this.evictions += 1;
     this.close(holding);
     holding.evict();
   }

@@ -9,7 +9,15 @@ const MEMORY_BUDGET_RATIO_MAX = 2;
 
 export const checkProcesses: Check = function* ({ status, reachableNodes, nodesWithVitals }) {
   for (const node of nodesWithVitals) yield* checkMemory(node);
-  for (const { id, recentOverloads = 0 } of reachableNodes) {
+  for (const { id, recentOverloads = 0, recentEvictions = 0 } of reachableNodes) {
+    if (recentEvictions > 0)
+      yield {
+        code: 'clients-evicted',
+        severity: 'warning',
+        summary: `node ${id} has disconnected ${recentEvictions} of its clients in 10 minutes`,
+        explanation: 'they held memory in a full pool, which `eraft_pool_evictions_total` names.',
+        remedy: 'Look for slow clients, or raise `--memory-bytes`.',
+      };
     if (recentOverloads <= OVERLOADS_PER_MINUTE_MAX) continue;
     yield {
       code: 'overloaded',

@@ -121,6 +121,8 @@ export interface NodeStatus {
   readonly httpBackend?: HttpBackendStatus;
   /** The requests that the node has rejected with `ERAFT_OVERLOADED` in about the last minute. Absent if none. */
   readonly recentOverloads?: number;
+  /** The clients that the node has disconnected for lack of memory in about the last ten minutes. Absent if none. */
+  readonly recentEvictions?: number;
   /** The state of the node's certificates. Absent if TLS is disabled. */
   readonly tls?: TlsStatus;
   /** Present if access control is enabled. */

@@ -1,5 +1,5 @@
 // The counters of a server's listeners, as plain data that can be sent between threads and added up.
-import type { PoolUsage } from '../base/pool.js';
+import type { Pool } from '../base/pool.js';
 import type { RedisStats } from './redis/stats.js';
 
 export interface ListenerStats {
@@ -10,7 +10,7 @@ export interface ListenerStats {
   /** The requests that the listeners have rejected themselves, by error code. */
   readonly rejected: Readonly<Record<string, number>>;
   /** By the name of their share of the memory budget. */
-  readonly pools: Readonly<Record<string, Omit<PoolUsage, 'name'>>>;
+  readonly pools: Readonly<Record<string, Pick<Pool, 'used' | 'capacity' | 'evictions'>>>;
   /** For each listener thread, by its number, the time in which its event loop was not idle. */
   readonly busySeconds: Readonly<Record<string, number>>;
 }

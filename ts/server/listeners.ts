@@ -3,7 +3,6 @@
 
 import { createServer, type ServerOpts, type Server as TcpServer } from 'node:net';
 import { LIMITS } from '../base/limits.js';
-import { usageOf } from '../base/pool.js';
 import type { SendCapacity } from '../base/send-capacity.js';
 import { queueMicrotask } from '../base/timers.js';
 import { SOCKET_PATH } from '../client/transport/endpoints.js';
@@ -144,13 +143,15 @@ export class Listeners {
   stats(): ListenerStats {
     const { openConnections, framesInFlight, rejected, ...counters } = this.#hub.stats;
     const http = this.#http.stats;
-    const pools = usageOf({ ...this.#context.pools, ...(this.#redis && { redis: this.#redis.memory }) });
+    const pools = Object.entries({ ...this.#context.pools, ...(this.#redis && { redis: this.#redis.memory }) });
     return {
       webSocket: { ...counters, open: openConnections.value, inFlight: framesInFlight },
       http: { requests: http.requests, inFlight: http.inFlight.value },
       redis: this.#redis?.stats,
       rejected: addCounts(Object.fromEntries(rejected), { ERAFT_OVERLOADED: http.rejected }),
-      pools: Object.fromEntries(pools.map(({ name, ...usage }) => [name, usage])),
+      pools: Object.fromEntries(
+        pools.map(([name, { used, capacity, evictions }]) => [name, { used, capacity, evictions }]),
+      ),
       busySeconds: {},
     };
   }

@@ -53,6 +53,8 @@ export function renderMetrics(
   writeStorage(out, metrics);
   writeServer(out, listeners);
   writeMemory(out, metrics.memoryBudgetBytes, [...metrics.pools, ...pools]);
+  const evictions = pools.map((pool): Sample => [{ pool: pool.name }, pool.evictions]);
+  out.labeled('eraft_pool_evictions_total', 'Connections closed because a pool was full', 'counter', evictions);
   writeLogger(out, logger);
   writeProcess(out, metrics);
   if (metrics.tls !== undefined) writeTls(out, metrics.tls);

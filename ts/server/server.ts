@@ -24,7 +24,7 @@ import { countRejections, renderMetrics } from './metrics.js';
 import type { Reports, ServedNode, ServedService } from './node-interface.js';
 import type { RedisStatusFields } from './redis/listeners.js';
 import { ListenerThreads } from './threads/listener-threads.js';
-import { TrendRecorder } from './trend-recorder.js';
+import { type OverloadCounts, TrendRecorder } from './trend-recorder.js';
 
 export type { BackendChoice } from './backends/open-backend.js';
 export type { ServedNode } from './node-interface.js';
@@ -150,8 +150,11 @@ export class Server implements AsyncDisposable {
     if (this.#served !== undefined) throw new EraftError('ERAFT_CONFIG', 'this server is already serving a node');
     const { service } = node;
     const { logger, clock } = this.#deps;
-    const countOverloads = async (): Promise<number> =>
-      countRejections(node.metrics(), await this.#listeners.stats()).ERAFT_OVERLOADED ?? 0;
+    const countOverloads = async (): Promise<OverloadCounts> => {
+      const stats = await this.#listeners.stats();
+      const evictions = Object.values(stats.pools).reduce((sum, pool) => sum + pool.evictions, 0);
+      return { rejections: countRejections(node.metrics(), stats).ERAFT_OVERLOADED ?? 0, evictions };
+    };
     const trendRecorder = new TrendRecorder(service, clock, logger, countOverloads);
     this.#served = { service, trendRecorder };
     const reports: Reports = {
@@ -163,7 +166,7 @@ export class Server implements AsyncDisposable {
     };
     service.setExtraStatusFields('http', () => ({
       httpBackend: this.httpBackend,
-      ...(trendRecorder.recentOverloads > 0 && { recentOverloads: trendRecorder.recentOverloads }),
+      ...trendRecorder.statusFields,
       ...(this.#isDraining && STOPPING),
     }));
     if (this.#redis !== undefined) this.#announceRedis(service, this.#redis);

@@ -7,6 +7,10 @@ import type { NodeStatus } from '../proto/status.js';
 import type { ServedService } from './node-interface.js';
 
 const SAMPLES_PER_MINUTE = 60_000 / SAMPLE_INTERVAL_MS;
+/** Evictions are rarer than rejections, so they are reported for longer. */
+const EVICTION_SAMPLES = 10 * SAMPLES_PER_MINUTE;
+
+export type OverloadCounts = Readonly<Record<'rejections' | 'evictions', number>>;
 
 export class TrendRecorder {
   /** One point per sampling interval, with the rates and latencies of that interval. Oldest first. */
@@ -14,13 +18,13 @@ export class TrendRecorder {
   readonly #node: ServedService;
   readonly #clock: Clock;
   readonly #logger: Logger;
-  readonly #countOverloads: () => Promise<number>;
-  /** The results of `#countOverloads` in the last minute, oldest first. */
-  #overloadCounts: readonly number[] = [];
+  readonly #countOverloads: () => Promise<OverloadCounts>;
+  /** The latest results of `#countOverloads`, oldest first. */
+  #overloadCounts: readonly OverloadCounts[] = [];
   #previousStatuses: readonly NodeStatus[] = [];
   #timer: Timer | undefined;
 
-  constructor(node: ServedService, clock: Clock, logger: Logger, countOverloads: () => Promise<number>) {
+  constructor(node: ServedService, clock: Clock, logger: Logger, countOverloads: () => Promise<OverloadCounts>) {
     this.#countOverloads = countOverloads;
     this.#node = node;
     this.#clock = clock;
@@ -28,9 +32,15 @@ export class TrendRecorder {
     this.#tick();
   }
 
-  /** See `NodeStatus.recentOverloads`. */
-  get recentOverloads(): number {
-    return (this.#overloadCounts.at(-1) ?? 0) - (this.#overloadCounts[0] ?? 0);
+  get statusFields(): Partial<NodeStatus> {
+    const recentOverloads = this.#increase('rejections', SAMPLES_PER_MINUTE);
+    const recentEvictions = this.#increase('evictions', EVICTION_SAMPLES);
+    return { ...(recentOverloads > 0 && { recentOverloads }), ...(recentEvictions > 0 && { recentEvictions }) };
+  }
+
+  #increase(name: keyof OverloadCounts, samples: number): number {
+    const counts = this.#overloadCounts.slice(-1 - samples);
+    return (counts.at(-1)?.[name] ?? 0) - (counts[0]?.[name] ?? 0);
   }
 
   stop(): void {
@@ -46,7 +56,7 @@ export class TrendRecorder {
 
   async #record(): Promise<void> {
     const [overloads, statuses] = await Promise.all([this.#countOverloads(), this.#node.nodeStatuses()]);
-    this.#overloadCounts = [...this.#overloadCounts.slice(-SAMPLES_PER_MINUTE), overloads];
+    this.#overloadCounts = [...this.#overloadCounts.slice(-EVICTION_SAMPLES), overloads];
     const previous = this.#previousStatuses;
     this.#previousStatuses = statuses;
     // The point takes its timestamp from the vitals of this node.

@@ -149,6 +149,7 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ],
   ['ok', diagnoseWith({}, peer({ connected: true, recentRestarts: 2 }))],
   ['warning crash-loop', diagnoseWith({}, peer({ connected: true, recentRestarts: 3 }))],
+  ['warning clients-evicted', diagnoseWith({ recentEvictions: 1 })],
   ['ok', diagnoseWith({ recentOverloads: 60 })],
   ['warning overloaded', diagnoseWith({ recentOverloads: 61 })],
   ['ok node-decommissioning', diagnose({ ...clusterStatus(), decommissioning: [{ node: 1, isPaused: false }] })],

@@ -64,6 +64,15 @@ test('a client with no unread responses keeps send capacity when other clients s
   assert.equal(sendCapacityOf(pool, 0), 'none', 'many connections with few unread bytes each must also be limited');
 });
 
+test('an eviction is counted once, and closing a holding is not', () => {
+  const pool = new Pool(100);
+  const { hold, evicted } = holdingsOf(pool);
+  const [a, b] = [hold('a', 10), hold('b', 10)];
+  pool.close(b);
+  for (const holding of [a, a, b]) pool.evict(holding);
+  assert.deepEqual([evicted, pool.evictions, pool.used], [['a'], 1, 0]);
+});
+
 test('the oldest holdings make room for a new one, even if that exceeds the capacity alone', () => {
   const pool = new Pool(100, { eviction: { kind: 'oldest' } });
   const { hold, evicted } = holdingsOf(pool);
