@@ -30,8 +30,10 @@ const ANONYMOUS: Holder = {};
 /** What one connection holds of a pool, if the only way to take it back is to close that connection. */
 export interface Holding {
   amount: number;
-  /** The time at which `amount` last fell, or rose from zero. Only kept for the `stalled` policy. */
-  progressAt: number;
+  /** The time at which `amount` last rose from zero. Only kept for the `stalled` policy. */
+  heldSince: number;
+  /** Returns a running total of the bytes that the client has read. Only the `stalled` policy calls it. */
+  progress?: () => number;
   readonly evict: () => void;
   readonly holder: () => Holder | undefined;
 }
@@ -40,8 +42,8 @@ export interface Holding {
 export type EvictionPolicy =
   /** The oldest, at once. For clients that nothing else keeps from requesting more. */
   | { readonly kind: 'oldest' }
-  /** Those that have made no progress for `afterMs`, longest-stalled first. */
-  | { readonly kind: 'stalled'; readonly afterMs: number; readonly clock: Clock }
+  /** Those that have made less than `progressMin` of progress in `afterMs`, oldest first. */
+  | { readonly kind: 'stalled'; readonly afterMs: number; readonly progressMin: number; readonly clock: Clock }
   /**
    * The largest of the user that holds the most, at once. One holding at a time may have `overdraft` on top of the
    * capacity, so that the largest legal reply fits any pool. All holdings together may have `tolerance` on top of that.
@@ -127,7 +129,7 @@ export class Pool {
 
   /** Returns an empty holding. `evict` must close its connection. */
   open(evict: () => void, holder: () => Holder | undefined = () => undefined): Holding {
-    const holding = { amount: 0, progressAt: 0, evict, holder };
+    const holding = { amount: 0, heldSince: 0, evict, holder };
     this.#holdings.add(holding);
     return holding;
   }
@@ -139,11 +141,11 @@ export class Pool {
     holding.amount = amount;
     this.adjust(amount - previous, ANONYMOUS, Math.sign(amount) - Math.sign(previous));
     const policy = this.#eviction;
-    if (policy?.kind === 'stalled' && (amount < previous || previous === 0)) holding.progressAt = policy.clock.now();
+    if (policy?.kind === 'stalled' && previous === 0) holding.heldSince = policy.clock.now();
     if (amount < previous) this.onRelease();
     else if (this.free > 0) return;
     else if (policy?.kind === 'oldest') this.#evictOldest(holding);
-    else if (policy?.kind === 'stalled') this.#scheduleEviction(policy.clock, policy.afterMs);
+    else if (policy?.kind === 'stalled') this.#scheduleEviction(policy);
     else if (policy?.kind === 'largest') this.#evictLargest(policy.overdraft, policy.tolerance);
   }
 
@@ -167,17 +169,23 @@ export class Pool {
     }
   }
 
-  #scheduleEviction(clock: Clock, afterMs: number): void {
+  #scheduleEviction(policy: EvictionPolicy & { kind: 'stalled' }): void {
     if (this.#isEvictionScheduled) return;
     this.#isEvictionScheduled = true;
-    clock.after(afterMs, () => {
+    const { clock, afterMs, progressMin } = policy;
+    const startedAt = clock.now();
+    const held = [...this.#holdings].filter(({ amount }) => amount > 0).sort((a, b) => a.heldSince - b.heldSince);
+    const targets = new Map(held.map((holding) => [holding, (holding.progress?.() ?? 0) + progressMin]));
+    const evictStalled = (): void => {
+      for (const [holding, target] of targets) {
+        const wasEmptied = holding.amount === 0 || holding.heldSince > startedAt;
+        if (this.free <= 0 && !wasEmptied && (holding.progress?.() ?? 0) < target) this.evict(holding);
+      }
       this.#isEvictionScheduled = false;
-      const cutoff = clock.now() - afterMs;
-      const stalled = [...this.#holdings].filter(({ amount, progressAt }) => amount > 0 && progressAt <= cutoff);
-      for (const holding of stalled.sort((a, b) => a.progressAt - b.progressAt))
-        if (this.free <= 0) this.evict(holding);
-      if (this.free <= 0) this.#scheduleEviction(clock, afterMs);
-    });
+      if (this.free <= 0) this.#scheduleEviction(policy);
+    };
+    // The sockets are served first, so that a client is not blamed for time in which this thread was blocked.
+    clock.after(afterMs, () => clock.endOfTurn(evictStalled));
   }
 
   #evictLargest(overdraft: number, tolerance = () => 0): void {

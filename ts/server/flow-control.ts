@@ -5,7 +5,7 @@ import { Pool } from '../base/pool.js';
 import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../base/send-capacity.js';
 import { splitBundle } from '../proto/bundle.js';
 import { copySlice } from '../proto/table-reader.js';
-import type { ServerLimits } from './limits.js';
+import { MINIMUM_RATE, type ServerLimits } from './limits.js';
 
 /** Counts the requests or connections that a shutdown waits for. */
 export class DrainCounter {
@@ -116,15 +116,12 @@ export class FrameInbox {
 /** The close code (policy violation, RFC 6455) and reason for a connection whose inbox overflowed. */
 export const INBOX_FULL = { code: 1008, reason: 'too many requests sent without reading the responses' } as const;
 
-/** While `responses` is full, clients that have read nothing for this long are disconnected. */
-const EVICTION_DELAY_MS = 1_000;
-
 /** Creates the pools of the WebSocket and HTTP listener, named like their shares of the memory budget. */
 export function createServerPools(limits: ServerLimits, clock: Clock) {
   return {
     requests: new Pool(limits.bytesInFlightTotalMax),
     responses: new Pool(limits.unreadBytesTotalMax, {
-      eviction: { kind: 'stalled', afterMs: EVICTION_DELAY_MS, clock },
+      eviction: { kind: 'stalled', afterMs: MINIMUM_RATE.periodMs, progressMin: MINIMUM_RATE.bytes, clock },
     }),
     anonymousResponses: new Pool(limits.anonymousBytesTotalMax, { eviction: { kind: 'oldest' } }),
   };

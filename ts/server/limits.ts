@@ -2,7 +2,7 @@
 // does not read its requests.
 
 import { assertSetting, type Overrides, withOverrides } from '../base/known-options.js';
-import { LIMITS, MiB } from '../base/limits.js';
+import { KiB, LIMITS, MiB } from '../base/limits.js';
 import type { Logger } from '../base/logger.js';
 import { type MemoryShares, memoryShares, SIMULATED_MEMORY_BYTES, shareOfThread } from '../base/memory-budget.js';
 import { descriptorShares, openFilesLimit } from '../base/process-limits.js';
@@ -15,6 +15,9 @@ export const HEADER_BYTES_MAX = 32 * 1024;
  * of 4, from 8 to 960.
  */
 export const IDLE_SECONDS = 60;
+
+/** While a pool is full, a client that holds a part of it must send or read `bytes` in each period. */
+export const MINIMUM_RATE = { bytes: 128 * KiB, periodMs: 2_000 } as const;
 
 /** The queue of connections that a listener has not accepted yet. Linux lowers it to `net.core.somaxconn`. */
 export const LISTEN_BACKLOG = 16_384;

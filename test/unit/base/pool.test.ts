@@ -88,15 +88,17 @@ test('the oldest holdings make room for a new one, even if that exceeds the capa
 
 test('a full pool evicts only as many stalled holdings as necessary, and spares those that make progress', () => {
   const time = new VirtualTime();
-  const pool = new Pool(100, { eviction: { kind: 'stalled', afterMs: 1_000, clock: new ProcessClock(time) } });
+  const clock = new ProcessClock(time);
+  const pool = new Pool(100, { eviction: { kind: 'stalled', afterMs: 1_000, progressMin: 10, clock } });
   const { hold, evicted } = holdingsOf(pool);
-  const reader = hold('reader', 50);
+  let readBytes = 0;
+  hold('reader', 50).progress = () => readBytes;
   hold('idle', 0);
-  hold('stalled first', 30);
+  hold('stalled first', 30).progress = () => 0.9 * readBytes;
   time.runTo(10);
   hold('stalled second', 40);
   time.runTo(500);
-  pool.resize(reader, 49);
+  readBytes = 10;
   assert.deepEqual(evicted, []);
   time.runTo(5_000);
   assert.deepEqual(evicted, ['stalled first']);

@@ -80,6 +80,8 @@ export interface BackendResponse {
   readonly aborted: boolean;
   /** True once the status and headers are written. A later failure can only be signalled with `destroy`. */
   readonly started: boolean;
+  /** Grows by the bytes that the operating system accepts of a body that was passed to `send`. */
+  readonly deliveredBytes?: number | undefined;
   /** Set by the handler. Called at most once, if the client disconnects before the response has ended. */
   onAborted: (() => void) | undefined;
   /** Sends a complete response. The body is omitted for a HEAD request. */
@@ -118,6 +120,8 @@ export interface BackendSocket {
   readonly certificate?: string | undefined;
   /** The number of bytes passed to `send` that the operating system has not yet accepted. */
   readonly bufferedBytes: number;
+  /** The total that the operating system has accepted. Only needed if `bufferedBytes` ignores partial writes. */
+  readonly deliveredBytes?: number | undefined;
   /** True if `send` copies the frames before it returns, so that the caller may reuse their memory. */
   readonly copiesOnSend?: boolean;
   /**

@@ -83,6 +83,7 @@ export class UwsBackendResponse implements BackendResponse {
   onAborted: (() => void) | undefined;
   aborted = false;
   started = false;
+  deliveredBytes = 0;
   /**
    * If set, the response closes the connection. The library would otherwise parse and discard the rest of a chunked
    * request body, which may never end, and cannot be paused.
@@ -176,16 +177,15 @@ export class UwsBackendResponse implements BackendResponse {
 
   /** Until the socket has accepted the body, the library closes the connection if another request arrives. */
   #sendWithBackpressure(status: number, headers: ResponseHeaders, body: Uint8Array): void {
-    let sent = 0;
     // Returns false if the socket did not accept all remaining bytes. uWebSockets.js then calls `onWritable` again.
     const writeMore = (): boolean => {
       for (;;) {
+        const sent = this.deliveredBytes;
         const [accepted, ended] = this.#native.tryEnd(body.subarray(sent, sent + BODY_PIECE_BYTES), body.length);
         if (ended) this.#finish();
         if (this.#isNativeReleased) return true;
-        const offset = this.#native.getWriteOffset();
-        if (offset > sent) this.#lastProgressAt = now();
-        sent = offset;
+        this.deliveredBytes = this.#native.getWriteOffset();
+        if (this.deliveredBytes > sent) this.#lastProgressAt = now();
         if (!accepted) return false;
       }
     };

@@ -51,6 +51,18 @@ export class WsBackendRequest implements BackendRequest {
   }
 }
 
+type SocketHandle = Readonly<{ bytesWritten: number; writeQueueSize: number; _parent?: SocketHandle }>;
+
+/**
+ * Returns the bytes that the operating system has accepted from a socket, if the runtime tells. The public properties
+ * change only when a whole write has completed, which can be megabytes. The parent of a TLS handle is its TCP handle.
+ */
+export function deliveredBytesOf(socket: object): number | undefined {
+  const handle = (socket as { _handle?: SocketHandle | null })._handle;
+  const tcp = handle?._parent ?? handle;
+  return (tcp && tcp.bytesWritten - tcp.writeQueueSize) || undefined;
+}
+
 export class WsBackendResponse implements BackendResponse {
   onAborted: (() => void) | undefined;
   /** True if the connection closed before the response was sent completely. */
@@ -105,6 +117,10 @@ export class WsBackendResponse implements BackendResponse {
     this.#ended = true;
     this.#response.end();
     this.#startIdleTimeout();
+  }
+
+  get deliveredBytes(): number | undefined {
+    return deliveredBytesOf(this.#socket);
   }
 
   get started(): boolean {

@@ -17,7 +17,7 @@ import { BodyCollector } from './body.js';
 import { listenError, listenOptions } from './listen.js';
 import { TurnBudget } from './turn-budget.js';
 import { UnauthenticatedSockets } from './unauthenticated-sockets.js';
-import { WsBackendRequest, WsBackendResponse } from './ws-http.js';
+import { deliveredBytesOf, WsBackendRequest, WsBackendResponse } from './ws-http.js';
 import { PacedInput } from './ws-input.js';
 
 const HEADER_TIMEOUT_MS = 10_000;
@@ -310,6 +310,10 @@ class WsConnection implements BackendSocket {
     return this.#ws.readyState === this.#ws.OPEN;
   }
 
+  get deliveredBytes(): number | undefined {
+    return deliveredBytesOf(this.#socket);
+  }
+
   get bufferedBytes(): number {
     return this.#ws.bufferedAmount;
   }
@@ -339,6 +343,7 @@ class WsConnection implements BackendSocket {
   }
 
   resume(): void {
+    this.#receivedSinceCheck = true; // a pong may have been waiting since the pause
     // The inbox delivers its queued frames, and returns false if one of them paused the connection again.
     if (this.#inbox.resume() && this.#isOpen) this.#ws.resume();
   }

@@ -16,6 +16,7 @@ import { UserClients } from '../common/user-clients.js';
 import type { ServerContext } from '../context.js';
 import { parseCredentials } from '../credentials.js';
 import { DrainCounter, sendCapacityOf } from '../flow-control.js';
+import { MINIMUM_RATE } from '../limits.js';
 import type { ListenerService, NodeView, Reports } from '../node-interface.js';
 import { audited } from './audit.js';
 import { getCollection } from './collection.js';
@@ -284,10 +285,14 @@ export class HttpApi {
 
   async #writeChunk(response: BackendResponse, caller: Caller, chunk: string | Uint8Array): Promise<void> {
     caller.recordBytesSent(chunk.length);
-    if (response.write(chunk)) return;
-    const release = holdUnread(this.#server.pools.responses, response, chunk.length);
-    await response.drained();
-    release();
+    const bytes = typeof chunk === 'string' ? Buffer.from(chunk) : chunk;
+    // A stream shows progress only by draining, so a client at the minimum rate must finish a piece in each period.
+    for (let start = 0; start < bytes.length; start += MINIMUM_RATE.bytes) {
+      if (response.write(bytes.subarray(start, start + MINIMUM_RATE.bytes))) continue;
+      const release = holdUnread(this.#server.pools.responses, response, bytes.length);
+      await response.drained();
+      release();
+    }
   }
 
   #findRoute(path: string): Route {
@@ -393,6 +398,7 @@ async function withConcurrencyLimit(
 /** Counts bytes that the client has not read, until the returned function is called. The pool may abort the response. */
 function holdUnread(pool: Pool, response: BackendResponse, bytes: number): () => void {
   const holding = pool.open(() => response.destroy());
+  holding.progress = () => response.deliveredBytes ?? 0;
   pool.resize(holding, bytes);
   return () => pool.close(holding);
 }

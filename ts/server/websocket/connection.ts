@@ -454,6 +454,7 @@ class ResponseWriter {
   constructor(socket: BackendSocket, deps: ConnectionDeps) {
     this.#deps = deps;
     this.#unread = deps.pools.responses.open(() => this.#disconnectSlowClient());
+    this.#unread.progress = () => this.#deliveredBytes;
     this.#socket = socket;
   }
 
@@ -564,6 +565,6 @@ class ResponseWriter {
 
   /** Total bytes that have left the socket's send buffer. */
   get #deliveredBytes(): number {
-    return this.#sentBytes - this.#socket.bufferedBytes;
+    return this.#socket.deliveredBytes ?? this.#sentBytes - this.#socket.bufferedBytes;
   }
 }
