@@ -75,6 +75,11 @@ export interface KeyValueClientOptions {
   readonly queueCommandsMax?: number | undefined;
   /** The maximum size in bytes of the write queue, and likewise of the read queue. Default: 64 MiB. */
   readonly queueBytesMax?: number | undefined;
+  /**
+   * Returns true while the node holds large responses back. Each read is then sent alone and at once, so that small ones
+   * do not wait with them. The caller must limit the number of reads.
+   */
+  readonly isolatesReads?: () => boolean;
   /** Called once if an assertion fails. The client has then rejected all calls, and accepts no more. */
   readonly onFailed?: (() => void) | undefined;
 }
@@ -247,8 +252,9 @@ function createComponents(options: KeyValueClientOptions) {
   const writePipelines = new PipelinePool(turn, createWritePipeline, () => channel.isUp && !inflight.isFull);
   const writes = new WriteRouter(writeDeps, writePipelines);
 
-  const readBacklog = new ReadBacklog(queueCommandsMax, queueBytesMax);
-  const readInflight = new InflightLimiter(() => channel.limits.inflightBatchesMax, hasSeveralGroups);
+  const readBacklog = new ReadBacklog(queueCommandsMax, queueBytesMax, options.isolatesReads);
+  const readFramesMax = () => (options.isolatesReads?.() ? queueCommandsMax : channel.limits.inflightBatchesMax);
+  const readInflight = new InflightLimiter(readFramesMax, hasSeveralGroups);
   const createReadPipeline = ({ group }: Shard) => new ReadPipeline(deps, group, readInflight, readBacklog);
   const readPipelines = new PipelinePool(turn, createReadPipeline, () => channel.isUp);
   const reads = new ReadRouter(deps, readPipelines, readBacklog);

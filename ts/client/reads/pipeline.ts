@@ -46,10 +46,13 @@ export class ReadBacklog {
   /** Reads that `shard` has rejected because it has split. The router takes them once it has a newer shard map. */
   readonly misrouted = new Set<{ readonly shard: Shard; readonly reads: readonly UnbatchedRead[] }>();
   readonly scratchPool = new ScratchPool(() => new ReadKeyBuffer());
+  /** See `KeyValueClientOptions.isolatesReads`. */
+  readonly isolatesReads: (() => boolean) | undefined;
   readonly #keysMax: number;
   readonly #bytesMax: number;
 
-  constructor(keysMax: number, bytesMax: number) {
+  constructor(keysMax: number, bytesMax: number, isolatesReads?: () => boolean) {
+    this.isolatesReads = isolatesReads;
     this.#keysMax = keysMax;
     this.#bytesMax = bytesMax;
   }
@@ -158,6 +161,7 @@ export class ReadPipeline extends Pipeline implements CallLocation {
   }
 
   #currentBatch(shard: Shard, params: ReadParams): OpenBatch {
+    if (this.#backlog.isolatesReads?.()) return this.#startBatch(shard, params);
     for (let i = this.#openBatches.length - 1; i >= 0; i--) {
       const openBatch = this.#openBatches[i];
       // A batch is sent with one `Shard.neighbor`, so reads from before and after a split cannot share it.

@@ -119,9 +119,10 @@ export class HttpApi {
       new KeyValueClient({ ...options, transport, clock, keepAliveClock, random });
     // An in-process client buffers nothing, so it has no unread bytes of its own.
     const sendCapacity = () => sendCapacityOf(pools.responses, /* unreadBytes */ 0);
+    const isolatesReads = () => sendCapacity() !== 'any';
     const contexts: Attachment['contexts'] = new Map();
     const clients = new UserClients(
-      (options, user) => openClient(LocalTransport.shared(service, sendCapacity, user), options),
+      (options, user) => openClient(LocalTransport.shared(service, sendCapacity, user), { ...options, isolatesReads }),
       pools.requests.capacity,
       threadCount,
       () => [...contexts.keys()],
