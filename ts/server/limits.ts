@@ -63,7 +63,7 @@ function defaultLimits(shares: MemoryShares, connectionsMax = 16_384) {
     httpDownloadsMax: 32,
     /** An HTTP connection is closed if the client reads no part of a response for this long. */
     httpIdleMs: 30_000,
-    /** The time allowed from the headers of an HTTP request to the end of its body. */
+    /** The time allowed for the body of an HTTP request to arrive. It may wait for memory for as long again. */
     httpRequestMs: 60_000,
     /** How long the result of an HTTP write with an `Idempotency-Key` is kept. */
     idempotencyRetentionMs: 3_600_000,

@@ -64,7 +64,7 @@ export interface BackendRequest {
    *
    * @throws EraftError ERAFT_FRAME_TOO_LARGE if the body exceeds `bytesMax`; ERAFT_OVERLOADED if it cannot wait
    *   any longer; ERAFT_ABORTED if the client disconnects first.
-   * @throws HttpProblem REQUEST_TOO_SLOW if the body does not arrive within `httpRequestMs`.
+   * @throws HttpProblem REQUEST_TOO_SLOW if the body does not arrive within `httpRequestMs`, or at `MINIMUM_RATE`.
    */
   body(bytesMax: number, user?: Holder): Promise<Uint8Array>;
 }

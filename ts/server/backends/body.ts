@@ -8,10 +8,14 @@ import { KiB } from '../../base/limits.js';
 import type { Holder, Pool } from '../../base/pool.js';
 import { clearTimeout, setTimeout } from '../../base/timers.js';
 import { HttpProblem } from '../http/problem.js';
+import { MINIMUM_RATE } from '../limits.js';
 
 const SMALL_BODY_BYTES = 16 * KiB;
-/** A slower sender then holds only the memory of the bytes that have arrived. */
-const RESERVATION_MS = 1_000;
+/**
+ * The interval at which a body's progress is checked. After one check below the minimum rate, the body holds only the
+ * memory of the bytes that have arrived. After a whole period, it fails if others need that memory.
+ */
+const CHECK_MS = MINIMUM_RATE.periodMs / 2;
 /** Reservations leave these fractions of the pool to waiting bodies and small requests. The largest body still fits. */
 const WAITING_FRACTION = 0.4;
 const SMALL_FRACTION = 0.05;
@@ -41,12 +45,15 @@ interface Body {
   readonly expectedBytes: number;
   readonly chunks: Uint8Array[];
   readonly settle: (error?: Error) => void;
+  /** What remains of the time in which the body must arrive. */
+  remainingMs: number;
   /** `slow` follows `reserved` if the reservation ends before the body. */
   state: 'small' | 'waiting' | 'reserved' | 'slow' | 'settled';
   receivedBytes: number;
   /** What the body has taken from the pool. */
   heldBytes: number;
-  reservationTimer?: NodeJS.Timeout;
+  /** Runs the next check, or ends the wait for memory. */
+  timer: NodeJS.Timeout | undefined;
 }
 
 export class BodyCollector {
@@ -57,7 +64,7 @@ export class BodyCollector {
   #waitingBytes = 0;
   #retryTimer: NodeJS.Timeout | undefined;
 
-  /** @param timeoutMs - The time allowed until the last byte of a body arrives. */
+  /** @param timeoutMs - The time allowed for a body to arrive, and separately for its wait for memory. */
   constructor(memory: Pool, timeoutMs: number) {
     this.#memory = memory;
     this.#timeoutMs = timeoutMs;
@@ -71,7 +78,6 @@ export class BodyCollector {
       const chunks: Uint8Array[] = [];
       const settle = (error?: Error): void => {
         if (body.state === 'settled') return;
-        clearTimeout(timer);
         this.#release(body);
         if (error !== undefined) reject(error);
         else resolve(chunks.length === 1 ? (chunks[0] as Uint8Array) : Buffer.concat(chunks));
@@ -84,18 +90,42 @@ export class BodyCollector {
         expectedBytes,
         chunks,
         settle,
+        remainingMs: this.#timeoutMs,
         state: 'small',
         receivedBytes: 0,
         heldBytes: 0,
+        timer: undefined,
       };
-      const onTimeout = () => settle(body.state === 'waiting' ? this.#fullError() : bodyTimeoutError(this.#timeoutMs));
-      const timer = setTimeout(onTimeout, this.#timeoutMs).unref();
+      this.#scheduleCheck(body);
       source.subscribe({
         append: (chunk) => this.#append(body, chunk),
         end: () => settle(),
         abort: (cause) => body.state === 'settled' || settle(clientDisconnectedError(cause)),
       });
     });
+  }
+
+  /** @param earlierBytes - What had arrived one interval ago, unless the body was waiting then. */
+  #scheduleCheck(body: Body, earlierBytes?: number): void {
+    const startBytes = body.receivedBytes;
+    const check = (): void => {
+      const { receivedBytes } = body;
+      if (body.state === 'reserved' && receivedBytes - startBytes < MINIMUM_RATE.bytes / 2) {
+        body.state = 'slow';
+        this.#hold(body, receivedBytes);
+      }
+      const isTooSlow = earlierBytes !== undefined && receivedBytes - earlierBytes < MINIMUM_RATE.bytes;
+      const isMemoryShort = this.#waiting.size > 0 || this.#memory.free < SMALL_FRACTION * this.#memory.capacity;
+      body.remainingMs -= CHECK_MS;
+      if (body.remainingMs <= 0) body.settle(tooSlowError(`within ${this.#timeoutMs} ms`));
+      else if (isTooSlow && isMemoryShort && body.heldBytes > 0) {
+        this.#memory.evictions += 1;
+        body.settle(
+          tooSlowError(`at ${MINIMUM_RATE.bytes} bytes per ${MINIMUM_RATE.periodMs} ms while memory was short`),
+        );
+      } else this.#scheduleCheck(body, startBytes);
+    };
+    setTimer(body, check, Math.min(CHECK_MS, body.remainingMs));
   }
 
   #append(body: Body, chunk: Uint8Array): void {
@@ -121,6 +151,7 @@ export class BodyCollector {
     this.#waitingBytes += body.heldBytes;
     body.state = 'waiting';
     body.source.pause();
+    setTimer(body, () => body.settle(this.#fullError()), this.#timeoutMs);
     this.#retryTimer ??= setTimeout(this.#retry, RETRY_MS).unref();
   }
 
@@ -138,10 +169,7 @@ export class BodyCollector {
     const leftFree = (WAITING_FRACTION + SMALL_FRACTION) * this.#memory.capacity - this.#waitingBytes;
     if (!this.#tryHold(body, body.expectedBytes, leftFree)) return false;
     this.#stopWaiting(body, 'reserved');
-    body.reservationTimer = setTimeout(() => {
-      body.state = 'slow';
-      this.#hold(body, body.receivedBytes);
-    }, RESERVATION_MS).unref();
+    this.#scheduleCheck(body);
     return true;
   }
 
@@ -169,7 +197,7 @@ export class BodyCollector {
   }
 
   #release(body: Body): void {
-    clearTimeout(body.reservationTimer);
+    clearTimeout(body.timer);
     this.#stopWaiting(body, 'settled');
     this.#hold(body, 0);
   }
@@ -180,6 +208,11 @@ export class BodyCollector {
   }
 }
 
+function setTimer(body: Body, callback: () => void, delayMs: number): void {
+  clearTimeout(body.timer);
+  body.timer = setTimeout(callback, delayMs).unref();
+}
+
 function bodyTooLargeError(bytes: number, bytesMax: number): EraftError {
   return new EraftError('ERAFT_FRAME_TOO_LARGE', `the request body exceeds the limit of ${bytesMax} bytes`, {
     bytes,
@@ -188,8 +221,8 @@ function bodyTooLargeError(bytes: number, bytesMax: number): EraftError {
 }
 
 /** A 408 response that also closes the slow client's connection. */
-function bodyTimeoutError(timeoutMs: number): HttpProblem {
-  const message = `the request body did not arrive within ${timeoutMs} ms`;
+function tooSlowError(requirement: string): HttpProblem {
+  const message = `the request body did not arrive ${requirement}`;
   const headers = { Connection: 'close' };
   return new HttpProblem(408, 'REQUEST_TOO_SLOW', 'not-applied', message, /* extraFields */ {}, headers);
 }

@@ -93,8 +93,9 @@ class WsBackend implements HttpBackend {
       IncomingMessage: WebSocketOnlyUpgradeMessage,
       maxHeaderSize: HEADER_BYTES_MAX,
       headersTimeout: HEADER_TIMEOUT_MS,
-      // This timeout covers request bodies that no handler reads. Bodies that are read have their own, `httpRequestMs`.
-      requestTimeout: Math.max(HEADER_TIMEOUT_MS, 2 * limits.httpRequestMs),
+      // This timeout covers request bodies that no handler reads. Bodies that are read have their own, `httpRequestMs`,
+      // and may wait for memory for as long again.
+      requestTimeout: Math.max(HEADER_TIMEOUT_MS, 3 * limits.httpRequestMs),
       keepAliveTimeout: limits.httpIdleMs,
       connectionsCheckingInterval: TIMEOUT_CHECK_INTERVAL_MS,
     });
