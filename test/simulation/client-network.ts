@@ -303,8 +303,8 @@ class ServerEnd implements BackendSocket {
     this.authorization = authorization;
     this.#bufferedBytesMax = bufferedBytesMax;
     this.remote = `client ${connection.client}`;
-    this.#inbox = new FrameInbox(pausedBytesMax, requestMemory, (bytes, binary) =>
-      this.#events?.onFrame(bytes, binary),
+    this.#inbox = new FrameInbox(pausedBytesMax, requestMemory, (bytes, binary, isTruncated) =>
+      this.#events?.onFrame(bytes, binary, isTruncated),
     );
   }
 

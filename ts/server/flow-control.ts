@@ -4,7 +4,9 @@ import type { Clock } from '../base/clock.js';
 import { Pool } from '../base/pool.js';
 import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../base/send-capacity.js';
 import { splitBundle } from '../proto/bundle.js';
+import { FRAME_HEADER_BYTES } from '../proto/frame.js';
 import { copySlice } from '../proto/table-reader.js';
+import type { ConnectionEvents } from './backends/backend.js';
 import { MINIMUM_RATE, type ServerLimits } from './limits.js';
 
 /** Counts the requests or connections that a shutdown waits for. */
@@ -33,21 +35,28 @@ export class DrainCounter {
 /** The estimated overhead of one frame or request: its object, its list entry and its callback. */
 export const ITEM_OVERHEAD_BYTES = 256;
 
+/** A full pool still takes this many headers from each connection, while they exceed it by less than `OVERDRAFT`. */
+const TRUNCATED_FRAMES_MAX = 1_024;
+const OVERDRAFT = 0.25;
+
 /**
  * Delivers a connection's WebSocket frames in order. While paused, it queues up to `bytesMax` bytes of them, because
- * neither uWebSockets.js nor ws can stop reading at a frame boundary.
+ * neither uWebSockets.js nor ws can stop reading at a frame boundary. If the pool has no room for a frame, only its
+ * header is queued, so that the connection can reject it in its turn.
  */
 export class FrameInbox {
   readonly #bytesMax: number;
   /** The memory limit that all connections share. Queued frames count against it. */
   readonly #requestMemory: Pool;
-  readonly #deliver: (bytes: Uint8Array, isBinary: boolean) => void;
+  readonly #deliver: ConnectionEvents['onFrame'];
   #paused = false;
   #isClosed = false;
-  #queue: { readonly bytes: Uint8Array; readonly isBinary: boolean }[] = [];
+  #queue: Readonly<{ bytes: Uint8Array; isBinary: boolean; isTruncated: boolean; cost: number }>[] = [];
+  /** Counts truncated frames with their original size. */
   #queuedBytes = 0;
+  #truncatedFrames = 0;
 
-  constructor(bytesMax: number, requestMemory: Pool, deliver: (bytes: Uint8Array, isBinary: boolean) => void) {
+  constructor(bytesMax: number, requestMemory: Pool, deliver: ConnectionEvents['onFrame']) {
     this.#bytesMax = bytesMax;
     this.#requestMemory = requestMemory;
     this.#deliver = deliver;
@@ -78,9 +87,17 @@ export class FrameInbox {
     // The overhead stands for the queue's own memory per frame, so that tiny frames are limited too.
     const cost = bytes.length + ITEM_OVERHEAD_BYTES;
     if (this.#queuedBytes + cost > this.#bytesMax) return false;
-    if (!this.#requestMemory.tryTake(cost, /* holder */ undefined, this.#queuedBytes)) return false;
+    const memory = this.#requestMemory;
+    const isTruncated = !memory.admits(cost, /* holder */ undefined, this.#queuedBytes);
+    if (isTruncated && (++this.#truncatedFrames > TRUNCATED_FRAMES_MAX || -memory.free > OVERDRAFT * memory.capacity)) {
+      memory.evictions += 1;
+      this.close();
+      return false;
+    }
+    const length = isTruncated ? Math.min(bytes.length, FRAME_HEADER_BYTES) : bytes.length;
+    memory.adjust(length + ITEM_OVERHEAD_BYTES);
     this.#queuedBytes += cost;
-    this.#queue.push({ bytes: copySlice(bytes, 0, bytes.length), isBinary });
+    this.#queue.push({ bytes: copySlice(bytes, 0, length), isBinary, isTruncated, cost });
     return true;
   }
 
@@ -94,8 +111,10 @@ export class FrameInbox {
     while (!this.#paused) {
       const next = this.#queue.shift();
       if (next === undefined) return true;
-      this.#release(next.bytes.length + ITEM_OVERHEAD_BYTES);
-      this.#deliver(next.bytes, next.isBinary);
+      this.#queuedBytes -= next.cost;
+      if (next.isTruncated) this.#truncatedFrames -= 1;
+      this.#release(next.bytes);
+      this.#deliver(next.bytes, next.isBinary, next.isTruncated);
     }
     return false;
   }
@@ -103,13 +122,11 @@ export class FrameInbox {
   /** Discards the queued frames and all later ones. The connection may close in the middle of a bundle. */
   close(): void {
     this.#isClosed = true;
-    this.#queue = [];
-    this.#release(this.#queuedBytes);
+    for (const { bytes } of this.#queue.splice(0)) this.#release(bytes);
   }
 
-  #release(bytes: number): void {
-    this.#queuedBytes -= bytes;
-    this.#requestMemory.adjust(-bytes);
+  #release(frame: Uint8Array): void {
+    this.#requestMemory.adjust(-frame.length - ITEM_OVERHEAD_BYTES);
   }
 }
 

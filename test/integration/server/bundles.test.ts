@@ -38,6 +38,13 @@ test('each queued frame of a bundle counts against the limit of a paused connect
   assert.equal(pausingInbox(500).inbox.receive(BUNDLE, /* isBinary */ true), false);
 });
 
+test('a full pool takes a limited number of headers from a paused connection, and then counts its eviction', () => {
+  const { inbox, memory } = pausingInbox(MiB);
+  memory.adjust(MiB);
+  while (inbox.receive(BUNDLE, /* isBinary */ true)) assert.ok(memory.used < 1.26 * MiB);
+  assert.deepEqual([memory.used, memory.evictions], [MiB, 1]);
+});
+
 test('a connection that closes in the middle of a bundle holds no memory', () => {
   const { inbox, memory, delivered } = pausingInbox(MiB, () => inbox.close());
   inbox.receive(BUNDLE, /* isBinary */ true);

@@ -145,8 +145,8 @@ export interface BackendSocket {
 
 /** Receives the events of one WebSocket connection. */
 export interface ConnectionEvents {
-  /** Delivers a message. `bytes` is valid only during the call. */
-  onFrame(bytes: Uint8Array, isBinary: boolean): void;
+  /** Delivers a message. `bytes` is valid only during the call. `FrameInbox` explains `isTruncated`. */
+  onFrame(bytes: Uint8Array, isBinary: boolean, isTruncated?: boolean): void;
   /** Called when the send buffer has shrunk. */
   onDrain(): void;
   /** Always the last event. */

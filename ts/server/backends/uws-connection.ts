@@ -49,8 +49,8 @@ export class UwsConnection implements BackendSocket {
     this.#bufferedBytesMax = limits.bufferedBytesMax;
     this.#sendScheduler = sendScheduler;
     this.authorization = authorization;
-    this.#inbox = new FrameInbox(limits.pausedBytesMax, requestMemory, (bytes, isBinary) =>
-      this.#events?.onFrame(bytes, isBinary),
+    this.#inbox = new FrameInbox(limits.pausedBytesMax, requestMemory, (bytes, isBinary, isTruncated) =>
+      this.#events?.onFrame(bytes, isBinary, isTruncated),
     );
   }
 

@@ -279,8 +279,8 @@ class WsConnection implements BackendSocket {
     this.#ws = ws;
     this.#socket = socket;
     this.#bufferedBytesMax = limits.bufferedBytesMax;
-    this.#inbox = new FrameInbox(limits.pausedBytesMax, requestMemory, (bytes, isBinary) =>
-      this.#events?.onFrame(bytes, isBinary),
+    this.#inbox = new FrameInbox(limits.pausedBytesMax, requestMemory, (bytes, isBinary, isTruncated) =>
+      this.#events?.onFrame(bytes, isBinary, isTruncated),
     );
     this.remote = request.remote;
     this.authorization = request.header('authorization');

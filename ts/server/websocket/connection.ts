@@ -127,7 +127,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
 
   // ---- ConnectionEvents: called by the HTTP backend
 
-  onFrame(bytes: Uint8Array, isBinary: boolean): void {
+  onFrame(bytes: Uint8Array, isBinary: boolean, isTruncated = false): void {
     if (!this.alive || this.caller?.isClosed) return;
     if (!isBinary) {
       this.close(
@@ -146,7 +146,8 @@ export class ClientConnection implements ConnectionEvents, Requester {
       return;
     }
     this.#countFrame();
-    if (this.#state === 'open' && this.caller !== undefined) this.#handleRequest(this.caller, header, bytes);
+    if (this.#state === 'open' && this.caller !== undefined)
+      this.#handleRequest(this.caller, header, bytes, isTruncated);
     else this.#handleHello(header, bytes);
   }
 
@@ -329,7 +330,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
 
   // ---- Requests
 
-  #handleRequest(caller: Caller, header: FrameHeader, bytes: Uint8Array): void {
+  #handleRequest(caller: Caller, header: FrameHeader, bytes: Uint8Array, isTruncated: boolean): void {
     if (header.kind === FRAME.cancelWatch) {
       // The watch may have been answered in the meantime. This frame never gets a response of its own.
       if (this.#watches.has(header.request)) this.#deps.service.handle(bytes, this);
@@ -345,7 +346,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     }
     const isWatch = header.kind === FRAME.watch;
     const rejection =
-      this.#checkLimits(isWatch) ??
+      this.#checkLimits(isWatch, isTruncated) ??
       caller.authorize(framePermissions, bytes, bytes.length) ??
       this.#workMeter?.checkFairShare(bytes) ??
       (isWatch ? caller.checkWatchLimit(/* additional */ 1) : undefined) ??
@@ -376,7 +377,8 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.#isSubmitting = false;
   }
 
-  #checkLimits(isWatch: boolean): EraftError | undefined {
+  #checkLimits(isWatch: boolean, isTruncated: boolean): EraftError | undefined {
+    if (isTruncated) return overloaded('memory for queued requests');
     const { watchesMax, framesInFlightMax } = this.#deps.limits;
     if (isWatch) return this.#watches.size < watchesMax ? undefined : overloaded(`${watchesMax} watches`);
     if (this.#inFlight.size - this.#watches.size < framesInFlightMax) return undefined;
