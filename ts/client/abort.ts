@@ -2,6 +2,22 @@ import { setMaxListeners } from 'node:events';
 import type { Clock } from '../base/clock.js';
 
 /**
+ * An AbortController that is its own signal, for one read or write of a single key at a time. Creating a real AbortSignal
+ * and listening to it costs more than such a call.
+ */
+export class CallAbortController {
+  aborted = false;
+  readonly signal = this as unknown as AbortSignal;
+  /** Cancels the latest call, unless that is settled. */
+  onAbort: (() => void) | undefined;
+
+  abort(): void {
+    this.aborted = true;
+    this.onAbort?.();
+  }
+}
+
+/**
  * Calls `listener` when `signal` aborts, and returns a function that removes the listener. Many calls may share one
  * signal, so Node's listener-leak warning is disabled for it.
  */

@@ -3,6 +3,7 @@
 import type { Clock, Timer } from '../base/clock.js';
 import { ERRORS, EraftError, type Outcome } from '../base/errors.js';
 import { InvariantError } from '../base/invariant.js';
+import { CallAbortController } from './abort.js';
 import type { Channel, ChannelListener } from './channel.js';
 import { NEVER } from './queue-progress.js';
 
@@ -186,6 +187,10 @@ export class PendingCalls {
 
   #subscribeToSignal(call: Call, signal: AbortSignal): void {
     call.signal = signal;
+    if (signal instanceof CallAbortController) {
+      signal.onAbort = () => this.cancel(call, (outcome) => abortError(signal, outcome));
+      return;
+    }
     let subscription = this.#signals.get(signal);
     if (subscription === undefined) {
       const calls = new Set<Call>();
@@ -200,6 +205,7 @@ export class PendingCalls {
   }
 
   #unsubscribeFromSignal(call: Call, signal: AbortSignal): void {
+    if (signal instanceof CallAbortController) return;
     const subscription = this.#signals.get(signal);
     subscription?.calls.delete(call);
     if (subscription === undefined || subscription.calls.size > 0) return;

@@ -11,6 +11,7 @@ import {
   type Operands,
 } from '../proto/command-batch.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
+import { CallAbortController } from './abort.js';
 import type { CallOptions, IncrementBounds, ReadOptions, TtlOptions } from './key-value.js';
 
 /** The longest delay that `setTimeout` supports. */
@@ -88,8 +89,8 @@ export function validateTimeout<D extends number | undefined>(
 /** Returns the validated `signal` option. */
 export function validateSignal(options: CallOptions | undefined): AbortSignal | undefined {
   const signal = options?.signal;
-  if (signal !== undefined && !(signal instanceof AbortSignal)) throw wrongType('signal', 'an AbortSignal', signal);
-  return signal;
+  if (signal === undefined || signal instanceof CallAbortController || signal instanceof AbortSignal) return signal;
+  throw wrongType('signal', 'an AbortSignal', signal);
 }
 
 export function validateInteger(

@@ -6,6 +6,7 @@ import { once } from 'node:events';
 import { describe, test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../../ts/base/limits.js';
 import { TEST_TIMEOUT_MS } from '../../support/directories.js';
+import { eventually } from '../../support/eventually.js';
 import { goldenFile } from '../../support/golden.js';
 import { connectRaw, HTTP_BACKENDS, http, httpJson, occupyRequestMemory } from '../../support/http.js';
 import { withServedNode } from '../../support/served-node.js';
@@ -91,6 +92,26 @@ for (const backend of HTTP_BACKENDS) {
         // `drainMs` keeps the shutdown from waiting long for the blocked reads.
         { bytesInFlightTotalMax: LIMITS.redisFrameBytesMax, drainMs: 50 },
       ));
+
+    // The test must time out before the read does.
+    test('a disconnect aborts its own read of a key, and no later request', { timeout: 50_000 }, () =>
+      withServedNode(backend, async ({ server: { port } }) => {
+        const waitForRequests = (count: number) =>
+          eventually(async () => {
+            const metrics = (await http(port, '/metrics')).body.toString();
+            assert.equal(/^eraft_http_requests_in_flight\S* (\d+)/m.exec(metrics)?.[1], String(count));
+          });
+        assert.equal((await http(port, '/v1/kv/a')).status, 404);
+        const socket = await connectRaw(port);
+        socket.write(
+          `GET /v1/kv/a?consistency=stale&minRevision=${2 ** 50}&timeout=60000 HTTP/1.1\r\nHost: localhost\r\n\r\n`,
+        );
+        await waitForRequests(2);
+        socket.destroy();
+        await waitForRequests(1);
+        assert.equal((await http(port, '/v1/kv/a')).status, 404);
+      }),
+    );
 
     test('downloads have a separate limit, and a download frees its slot when the client disconnects', () =>
       withServedNode(

@@ -80,6 +80,8 @@ export interface BackendResponse {
   readonly aborted: boolean;
   /** True once the status and headers are written. A later failure can only be signalled with `destroy`. */
   readonly started: boolean;
+  /** If true, there is no need to await `finished`. */
+  readonly isFinished?: boolean;
   /** Grows by the bytes that the operating system accepts of a body that was passed to `send`. */
   readonly deliveredBytes?: number | undefined;
   /** Set by the handler. Called at most once, if the client disconnects before the response has ended. */

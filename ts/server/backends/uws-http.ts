@@ -22,9 +22,15 @@ export class UwsBackendRequest implements BackendRequest {
   readonly #response: UwsBackendResponse;
   readonly #bodyCollector: BodyCollector;
 
-  /** Copies the method, URL and headers, because the native request is invalid once the handler returns. */
-  constructor(request: UwsRequest, native: UwsResponse, response: UwsBackendResponse, bodyCollector: BodyCollector) {
-    this.method = request.getCaseSensitiveMethod();
+  /** Copies the URL and headers, because the native request is invalid once the handler returns. */
+  constructor(
+    method: string,
+    request: UwsRequest,
+    native: UwsResponse,
+    response: UwsBackendResponse,
+    bodyCollector: BodyCollector,
+  ) {
+    this.method = method;
     this.path = request.getUrl();
     this.query = request.getQuery() ?? '';
     let hasConflictingLengths = false;
@@ -54,8 +60,9 @@ export class UwsBackendRequest implements BackendRequest {
       subscribe(body) {
         response.setAbortListener(() => body.abort());
         native.onData((chunk, isLast) => {
-          // Copy the chunk, because it is valid only during this callback.
-          body.append(new Uint8Array(chunk.slice(0)));
+          // Copy the chunk, because it is valid only during this callback. Node's buffer pool is faster, but a small
+          // chunk keeps a whole block of it alive, so a body that may stay incomplete must not use it.
+          body.append(isLast ? Buffer.from(new Uint8Array(chunk)) : new Uint8Array(chunk.slice(0)));
           if (isLast) body.end();
         });
       },
@@ -107,8 +114,8 @@ export class UwsBackendResponse implements BackendResponse {
   #resolveFinished: (() => void) | undefined;
   /** Set while a write is waiting for the client to read. */
   #retryTimer: NodeJS.Timeout | undefined;
-  /** The time at which the client last accepted data. */
-  #lastProgressAt = now();
+  /** The time at which the client last accepted data, or else at which a write began to wait. */
+  #lastProgressAt = 0;
 
   constructor(native: UwsResponse, isHeadRequest: boolean, idleMs: number) {
     this.#native = native;
@@ -119,6 +126,10 @@ export class UwsBackendResponse implements BackendResponse {
 
   setAbortListener(listener: () => void): void {
     this.#abortBodyRead = listener;
+  }
+
+  get isFinished(): boolean {
+    return this.#isNativeReleased;
   }
 
   get #isUnwritable(): boolean {
@@ -181,7 +192,9 @@ export class UwsBackendResponse implements BackendResponse {
     const writeMore = (): boolean => {
       for (;;) {
         const sent = this.deliveredBytes;
-        const [accepted, ended] = this.#native.tryEnd(body.subarray(sent, sent + BODY_PIECE_BYTES), body.length);
+        const isWhole = sent === 0 && body.length <= BODY_PIECE_BYTES;
+        const piece = isWhole ? body : body.subarray(sent, sent + BODY_PIECE_BYTES);
+        const [accepted, ended] = this.#native.tryEnd(piece, body.length);
         if (ended) this.#finish();
         if (this.#isNativeReleased) return true;
         this.deliveredBytes = this.#native.getWriteOffset();
@@ -276,12 +289,15 @@ export class UwsBackendResponse implements BackendResponse {
 
   #writeHead(status: number, headers: ResponseHeaders): void {
     this.started = true;
-    this.#native.writeStatus(statusLine(status));
-    for (const [name, value] of Object.entries(headers)) this.#native.writeHeader(name, value);
+    // The library copies the status line verbatim, so passing the headers with it saves a native call for each.
+    let head = statusLine(status);
+    for (const name in headers) head += `\r\n${name}: ${headers[name]}`;
+    this.#native.writeStatus(head);
   }
 
   /** Calls `retry` periodically, and closes the connection if the client has accepted no data for `#idleMs`. */
   #startRetryTimer(retry: () => void): void {
+    this.#lastProgressAt ||= now();
     this.#retryTimer ??= setInterval(
       () => {
         if (now() - this.#lastProgressAt >= this.#idleMs) this.#native.close();

@@ -149,9 +149,9 @@ export class UwsBackend implements HttpBackend {
   }
 
   #onRequest(nativeResponse: UwsResponse, nativeRequest: UwsRequest): void {
-    const isHead = nativeRequest.getCaseSensitiveMethod() === 'HEAD';
-    const response = new UwsBackendResponse(nativeResponse, isHead, this.#options.limits.httpIdleMs);
-    const request = new UwsBackendRequest(nativeRequest, nativeResponse, response, this.#bodyCollector);
+    const method = nativeRequest.getCaseSensitiveMethod();
+    const response = new UwsBackendResponse(nativeResponse, method === 'HEAD', this.#options.limits.httpIdleMs);
+    const request = new UwsBackendRequest(method, nativeRequest, nativeResponse, response, this.#bodyCollector);
     if (request.hasConflictingLengths) {
       this.#limitUnauthenticated(response);
       response.send(400, { Connection: 'close' }, 'the request has conflicting Content-Length headers\n');

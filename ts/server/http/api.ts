@@ -6,6 +6,7 @@ import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS, MiB } from '../../base/limits.js';
 import type { Pool } from '../../base/pool.js';
 import { HTTP_CHANNEL } from '../../base/tracing.js';
+import { CallAbortController } from '../../client/abort.js';
 import { KeyValueClient, type KeyValueClientOptions } from '../../client/key-value-client.js';
 import { LocalTransport } from '../../client/local-transport.js';
 import type { Caller } from '../../kv/auth/access-control.js';
@@ -104,6 +105,9 @@ export class HttpApi {
   readonly #consoleFiles = new ConsoleFiles();
   #attached: Attachment | undefined;
   readonly #closing = new AbortController();
+  /** The same as `#closing.signal.aborted`, which is slow to read. */
+  #isClosing = false;
+  readonly #onResponded = (): void => this.stats.inFlight.add(-1);
 
   /** @param isLoopbackOnly - True if the server listens only on a loopback address. */
   constructor(server: ServerContext, isLoopbackOnly: boolean) {
@@ -143,10 +147,11 @@ export class HttpApi {
     this.stats.inFlight.add(1);
     const hasTraceSubscribers = HTTP_CHANNEL.hasSubscribers && request.path.startsWith('/v1/');
     const responded = hasTraceSubscribers ? this.#respondTraced(request, response) : this.#respond(request, response);
-    void responded.finally(() => this.stats.inFlight.add(-1));
+    void responded.then(this.#onResponded);
+    if (request.isAuthenticated) return;
     // A user may also send a request that is answered without authentication.
     const isPublic = request.path === '/health' || request.path === '/ready' || this.#consoleFiles.has(request.path);
-    if (isPublic) request.isAuthenticated ||= this.#hasValidCredentials(request);
+    if (isPublic) request.isAuthenticated = this.#hasValidCredentials(request);
   }
 
   #hasValidCredentials(request: BackendRequest): boolean {
@@ -161,6 +166,7 @@ export class HttpApi {
 
   /** Rejects new requests, and waits at most `ServerLimits.drainMs` for those in flight. */
   async close(): Promise<void> {
+    this.#isClosing = true;
     this.#closing.abort();
     await this.stats.inFlight.drained(this.#server.keepAliveClock, this.#server.limits.drainMs);
     await this.#attached?.clients.closeAll(CLEANUP_MS);
@@ -182,7 +188,7 @@ export class HttpApi {
    * response.
    */
   async #respond(request: BackendRequest, response: BackendResponse): Promise<number> {
-    const abort = new AbortController();
+    const abort = request.path.startsWith(KEY_QUERY_PATH) ? new CallAbortController() : new AbortController();
     response.onAborted = () => abort.abort();
     let result: HttpResponse | undefined;
     try {
@@ -206,10 +212,10 @@ export class HttpApi {
     const unsent = response.started || response.aborted ? undefined : result;
     if (unsent !== undefined) {
       // The uWebSockets.js backend sends a last response without backpressure, so that must be a small one.
-      const isLast = (this.isDraining || this.#closing.signal.aborted) && unsent.body.length <= 16 * KiB;
-      const closeHeader = isLast ? { Connection: 'close' } : {};
-      response.send(unsent.status, { ...unsent.headers, ...closeHeader }, unsent.body);
+      const isLast = (this.isDraining || this.#isClosing) && unsent.body.length <= 16 * KiB;
+      response.send(unsent.status, isLast ? { ...unsent.headers, Connection: 'close' } : unsent.headers, unsent.body);
     }
+    if (response.isFinished) return statusCode;
     const pool = request.isAuthenticated ? this.#server.pools.responses : this.#server.pools.anonymousResponses;
     const release = holdUnread(pool, response, unsent?.body.length ?? 0);
     await response.finished();
@@ -231,7 +237,7 @@ export class HttpApi {
     const route = this.#findRoute(request.path);
     const handler = route.handlers.get(request.method);
     if (handler === undefined) throw methodNotAllowed(request.method, route);
-    if (this.#attached === undefined || this.#closing.signal.aborted) {
+    if (this.#attached === undefined || this.#isClosing) {
       const state =
         this.#attached === undefined ? 'this node is still recovering its data' : 'the server is shutting down';
       throw new EraftError('ERAFT_UNAVAILABLE', `${state}; retry later or on another node`);
@@ -267,14 +273,15 @@ export class HttpApi {
       if (rejection !== undefined) throw rejection;
       rejectUnsupportedIdempotencyKey(request, handler);
       const writeChunk = (chunk: string | Uint8Array) => this.#writeChunk(response, caller, chunk);
-      const result = await withConcurrencyLimit(concurrency, caller, (hasFewSlots) => {
+      const handle = (hasFewSlots = false) => {
         const isBusy = hasFewSlots || memory.used > memory.free;
         const rejectIfBusyAndLeaderless = (key: Bytes): void => {
           if (isBusy && (node.isShardLeaderless(key) || waitsForMetaLeader(request, node)))
             throw new EraftError('ERAFT_OVERLOADED', LEADERLESS);
         };
         return handler({ request, body, response, caller, signal, writeChunk, rejectIfBusyAndLeaderless }, use.context);
-      });
+      };
+      const result = await (typeof concurrency === 'object' ? withSlot(concurrency, caller, handle) : handle());
       caller.recordBytesSent(result?.body.length ?? 0);
       return result;
     } finally {
@@ -370,17 +377,15 @@ export function buildRoutes({ limits, counts }: Pick<ServerContext, 'limits' | '
 }
 
 /**
- * Runs `handle` in a slot of `concurrency`. `hasFewSlots` is true if over half of them are in use.
+ * Runs `handle` in one of the slots. `hasFewSlots` is true if over half of them are in use.
  *
  * @throws ERAFT_OVERLOADED if no slot is free, or if the remaining ones are reserved for other users.
  */
-async function withConcurrencyLimit(
-  concurrency: Route['concurrency'],
+async function withSlot(
+  { slots, description }: ConcurrencyLimit,
   { fairShare }: Caller,
   handle: (hasFewSlots: boolean) => ReturnType<RouteHandler>,
 ): Promise<HttpResponse | undefined> {
-  if (typeof concurrency !== 'object') return await handle(/* hasFewSlots */ false);
-  const { slots, description } = concurrency;
   if (!slots.admits(fairShare)) {
     const isFull = slots.used >= slots.capacity;
     const reason = isFull

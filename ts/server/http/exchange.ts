@@ -22,7 +22,7 @@ export interface Exchange {
   readonly response: BackendResponse;
   /** The authenticated client, with its permissions and quotas. */
   readonly caller: Caller;
-  /** Aborted when the client disconnects. */
+  /** Aborted when the client disconnects. A request for one key has that of a `CallAbortController`. */
   readonly signal: AbortSignal;
   /** Writes a chunk of a streamed response, and waits until the client has read enough to accept the next one. */
   writeChunk(chunk: string | Uint8Array): Promise<void>;
@@ -68,13 +68,8 @@ export const READ_PARAMETERS = ['consistency', 'minRevision', 'timeout'] as cons
 
 /** Returns the options in the `READ_PARAMETERS` of a query. @throws ERAFT_BAD_REQUEST */
 export function parseReadOptions(query: Query, signal: AbortSignal): ReadOptions {
-  const minRevision = query.integer('minRevision', 0, Number.MAX_SAFE_INTEGER);
-  return {
-    consistency: query.consistency(),
-    timeoutMs: requestTimeoutMs(query),
-    signal,
-    ...(minRevision === undefined ? {} : { minRevision }),
-  };
+  const minRevision = query.integer('minRevision', 0, Number.MAX_SAFE_INTEGER) ?? 0;
+  return { consistency: query.consistency(), timeoutMs: requestTimeoutMs(query), signal, minRevision };
 }
 
 /**

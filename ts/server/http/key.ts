@@ -10,11 +10,6 @@ import { chargeAppends, conditionFailed, type HttpWrite } from './writes.js';
 
 export const KEY_PATH = '/v1/kv/';
 export const KEY_QUERY_PATH = '/v1/kv';
-/**
- * Values are served from the same origin as eraft's web console, so a browser must never interpret one as a script,
- * style or document.
- */
-const OPAQUE_CONTENT_HEADERS = { 'Content-Type': 'application/octet-stream', 'X-Content-Type-Options': 'nosniff' };
 const INCREMENT_BOUNDS = ['min', 'max'];
 /** The size limit of the body of an increment, which is a decimal integer. */
 const NUMBER_BYTES_MAX = 1_024;
@@ -40,20 +35,27 @@ export async function getKey(exchange: Exchange, { kv }: HttpContext): Promise<H
   const { key, query } = parseKeyAndQuery(exchange, READ_PARAMETERS);
   const entry = await kv.getEntry(key, parseReadOptions(query, signal));
   if (entry === undefined) throw new HttpProblem(404, 'KEY_NOT_FOUND', /* outcome */ null, 'key not found');
-  const ttlHeader = entry.ttlMs === undefined ? {} : { 'Eraft-TTL-Ms': String(entry.ttlMs) };
-  const headers = { ETag: `"${entry.revision}"`, ...ttlHeader, ...OPAQUE_CONTENT_HEADERS };
+  const headers: Record<string, string> = {
+    ETag: `"${entry.revision}"`,
+    // Values are served from the same origin as eraft's web console, so a browser must never interpret one as a
+    // script, style or document.
+    'Content-Type': 'application/octet-stream',
+    'X-Content-Type-Options': 'nosniff',
+  };
+  if (entry.ttlMs !== undefined) headers['Eraft-TTL-Ms'] = String(entry.ttlMs);
   const ifNoneMatch = request.header('if-none-match');
-  if (ifNoneMatch.split(',').some((tag) => tag.trim() === headers.ETag)) return { status: 304, headers, body: '' };
+  if (ifNoneMatch !== '' && ifNoneMatch.split(',').some((tag) => tag.trim() === headers.ETag))
+    return { status: 304, headers, body: '' };
   return { status: 200, headers, body: entry.value };
 }
 
-export async function putKey(exchange: Exchange, context: HttpContext): Promise<HttpResponse> {
+export function putKey(exchange: Exchange, context: HttpContext): Promise<HttpResponse> {
   const { key, query } = parseKeyAndQuery(exchange, ['ttlMs', 'keepTtl', 'timeout']);
   const operations = [{ put: key, value: exchange.body, ttlMs: parseTtl(query), keepTtl: query.flag('keepTtl') }];
   return write(exchange, context, query, { operations, when: parseConditions(exchange, key) });
 }
 
-export async function deleteKey(exchange: Exchange, context: HttpContext): Promise<HttpResponse> {
+export function deleteKey(exchange: Exchange, context: HttpContext): Promise<HttpResponse> {
   const { key, query } = parseKeyAndQuery(exchange, ['timeout']);
   return write(exchange, context, query, { operations: [{ delete: key }], when: parseConditions(exchange, key) });
 }
@@ -130,6 +132,6 @@ async function write(
   const pending = writer(httpWrite, { timeoutMs: requestTimeoutMs(query), signal: exchange.signal });
   const writeResult = await chargeAppends(exchange.caller, httpWrite, pending);
   if (!writeResult.ok) throw conditionFailed(412, writeResult.failed);
-  const { ok: _, ...result } = writeResult;
-  return jsonResponse(200, result, { ETag: `"${result.revision}"` });
+  const { revision, length, value } = writeResult;
+  return jsonResponse(200, { revision, length, value }, { ETag: `"${revision}"` });
 }

@@ -31,7 +31,9 @@ export function checkOrigin(
   // is allowed, because the linking page cannot read the response.
   if (request.header('sec-fetch-site').endsWith('-site') && request.header('sec-fetch-dest') !== 'document')
     return 'cross-origin requests are not allowed';
-  const name = hostName(request.header('host'));
+  const host = request.header('host');
+  if (/^(?:127\.0\.0\.1|localhost):\d+$/.test(host)) return undefined; // the usual hosts need no parsing
+  const name = hostName(host);
   if (!isLoopbackOnly || name === '' || isLocalhostOrIp(name)) return undefined;
   return `this server listens only on loopback and does not accept the host name ${name.slice(0, 100)}; use localhost or 127.0.0.1`;
 }

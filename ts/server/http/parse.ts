@@ -12,6 +12,12 @@ export function badRequest(message: string): EraftError {
  * @throws ERAFT_BAD_REQUEST if an escape is malformed, or a character is not printable ASCII.
  */
 export function percentDecode(text: string, label: string): Uint8Array {
+  // Most keys are short and have no escapes, and a loop copies those faster than a Buffer does.
+  if (/^[!-$&-~]{0,64}$/.test(text)) {
+    const bytes = new Uint8Array(text.length);
+    for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i);
+    return bytes;
+  }
   if (!/^[\x21-\x7e]*$/.test(text))
     throw badRequest(`${label}: spaces, control characters and non-ASCII characters must be percent-encoded`);
   if (/%(?![\da-f]{2})/i.test(text)) throw badRequest(`${label}: % must be followed by two hexadecimal digits`);
@@ -25,6 +31,7 @@ export class Query {
 
   /** @throws ERAFT_BAD_REQUEST if a parameter is repeated or is not in `allowedNames`. */
   constructor(text: string, allowedNames: readonly string[]) {
+    if (text === '') return;
     for (const part of text.split('&')) {
       if (part === '') continue;
       // In a query string, + stands for a space.

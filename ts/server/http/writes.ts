@@ -69,7 +69,8 @@ export function keyValueWriter(kv: KeyValue): Writer {
     if ('append' in operation) return { ok: true, ...(await kv.append(operation.append, operation.value, options)) };
     if ('put' in operation) {
       const { put: key, value, ttlMs, keepTtl } = operation;
-      return { ok: true, revision: (await kv.put(key, value, { ...options, ttlMs, keepTtl })).revision };
+      const { timeoutMs, signal } = options;
+      return { ok: true, revision: (await kv.put(key, value, { timeoutMs, signal, ttlMs, keepTtl })).revision };
     }
     const { increment: key, by, ttlMs, min, max } = operation;
     return { ok: true, ...(await kv.increment(key, by, { ...options, ttlMs, min, max })) };
