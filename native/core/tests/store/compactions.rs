@@ -9,7 +9,7 @@ use eraft_core::store::{AppliedPosition, Store, StoreOptions};
 use tempfile::TempDir;
 
 use crate::support::batches::{Batch, GROUP, LogBuilder, split_at};
-use crate::support::stores::{IDENTITY, StoreHelpers, incompressible_bytes};
+use crate::support::stores::{IDENTITY, MemoryRead, StoreHelpers, incompressible_bytes};
 use crate::support::waiting::wait_until;
 
 const MIB: u64 = 1 << 20;
@@ -227,4 +227,29 @@ fn a_distant_deletion_does_not_prevent_reclaiming_a_large_one() {
     db.apply(Batch::new().delete_range(b"a", b"c"));
     assert!(!is_reclaim_due_at_second(&db, 10)); // The five seconds start now.
     assert!(is_reclaim_due_at_second(&db, 20));
+}
+
+#[test]
+fn flushed_rows_stay_in_memory_and_compacted_ones_do_while_the_store_is_small() {
+    let mut db = DiskStore::new();
+    let options_contain = |db: &DiskStore, text: &str| {
+        let paths = db.dir.path().read_dir().unwrap();
+        let paths = paths.map(|entry| entry.unwrap().path());
+        let newest = paths.filter(|path| path.to_str().unwrap().contains("/OPTIONS-"));
+        let options = std::fs::read_to_string(newest.max().unwrap()).unwrap();
+        options.contains(&format!("prepopulate_block_cache={text}"))
+    };
+    db.apply(Batch::each(100..600, |batch, n| {
+        batch.put(format!("k{n}").as_bytes(), &[b'v'; 100])
+    }));
+    db.store.flush().unwrap();
+    let read = db.store.get_from_memory(GROUP, b"k350");
+    assert_eq!(read, MemoryRead::Found([b'v'; 100].into()));
+    db.store.adjust_compactions(0);
+    assert!(options_contain(&db, "kFlushAndCompaction"));
+
+    db.write_8_mib("a");
+    db.store.flush().unwrap();
+    db.store.adjust_compactions(1);
+    assert!(options_contain(&db, "kFlushOnly"));
 }
