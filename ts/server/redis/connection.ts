@@ -174,6 +174,10 @@ export class RedisConnection implements SessionConnection {
     return this.#state !== 'open' || this.#hasInputEnded();
   }
 
+  get hasBacklog(): boolean {
+    return this.#writer.backlogBytes >= RUN_PAUSE_BYTES;
+  }
+
   #isIdle(): boolean {
     return this.#queued.length === 0 && !this.hasCommandsInFlight;
   }
@@ -313,7 +317,7 @@ export class RedisConnection implements SessionConnection {
     if (needsAnotherSlice) this.#deps.timeSlicer.defer(this.#pump, this.session.caller?.fairShare);
     if (this.hasHungUp) this.#onHangUp?.();
     // A paused socket does not report that the client has left, which a blocking command must know.
-    const readsAhead = this.#onHangUp !== undefined && this.#reader.memoryBytes < PIPELINE_BYTES_MAX;
+    const readsAhead = this.#input.mayReadAhead && this.#reader.memoryBytes < PIPELINE_BYTES_MAX;
     if (isParsingPaused && !readsAhead) this.#socket.pause();
     else this.#socket.resume();
     this.#resumeRun?.();
@@ -493,11 +497,9 @@ export class RedisConnection implements SessionConnection {
     const { clock, timeSlicer } = this.#deps;
     const fairShare = this.session.caller?.fairShare;
     // Messages that wait behind the run do not count. While input is paused, the client may be blocked in sending its
-    // pipeline, and unable to read. The parts of a streamed reply reserve no memory, so they pile up only if there is room.
-    const mayPileUp = (): boolean =>
-      this.#socket.isPaused() && (stallMs === undefined || this.#deps.memory.tryAdmit(this.#account, RUN_PAUSE_BYTES));
+    // pipeline, and unable to read.
     const isBacklogged = (): boolean =>
-      this.#writer.backlogBytes >= (mayPileUp() ? UNFLUSHED_PAUSE_BYTES : RUN_PAUSE_BYTES);
+      this.#writer.backlogBytes >= (this.#socket.isPaused() ? UNFLUSHED_PAUSE_BYTES : RUN_PAUSE_BYTES);
     const startTimer = (): Timer | undefined => (stallMs === undefined ? undefined : clock.after(stallMs, onTimeout));
     const onTimeout = (): void => {
       if (isBacklogged()) this.#evict('it has stopped reading a large reply');

@@ -37,7 +37,13 @@ export class InputMemory {
     return this.#reservedBytes > 0 && this.#reader.expectedBytes > 0;
   }
 
-  /** The input of a blocked client is never paused for lack of memory, because a pop must know that its client has left. */
+  /** A paused socket would not report that a blocked client has left, so its input is read while the pool has room. */
+  get mayReadAhead(): boolean {
+    const { pool } = this.#memory;
+    return this.#isBlocked && (this.#reader.memoryBytes < PARSE_STEP_BYTES || pool.free > pool.used);
+  }
+
+  /** A blocked client may hold its input indefinitely, so no other connection may wait for that memory. */
   setBlocked(isBlocked: boolean): void {
     this.#isBlocked = isBlocked;
     this.#endReservation();
@@ -46,8 +52,9 @@ export class InputMemory {
 
   update(): void {
     const bytes = this.requestBytes + this.#readerBytes();
-    const longLivedGrowth = (this.#isBlocked ? bytes : 0) - this.#longLivedBytes;
-    const growth = (this.#isBlocked ? 0 : bytes) - this.#countedBytes;
+    const longLivedBytes = this.#isBlocked ? Math.max(0, bytes - ALLOWANCE_BYTES) : 0;
+    const longLivedGrowth = longLivedBytes - this.#longLivedBytes;
+    const growth = bytes - longLivedBytes - this.#countedBytes;
     this.#longLivedBytes += longLivedGrowth;
     this.#countedBytes += growth;
     this.#memory.add(this.#account, growth);
@@ -69,6 +76,7 @@ export class InputMemory {
   /** Returns whether the next `PARSE_STEP_BYTES` of requests may be parsed. */
   mayParse(mayWait: boolean): boolean {
     this.update();
+    if (this.#isBlocked) return this.mayReadAhead;
     const { memoryBytes } = this.#reader;
     if (this.#reservedBytes > 0 || this.#account.bytes - memoryBytes <= ALLOWANCE_BYTES) return true;
     return this.#reserve(memoryBytes + PARSE_STEP_BYTES, mayWait);
@@ -87,7 +95,7 @@ export class InputMemory {
   }
 
   #reserve(bytes: number, mayWait: boolean): boolean {
-    if (this.#isBlocked) return true;
+    if (this.#isBlocked) return this.mayReadAhead;
     if (this.#cancelWait !== undefined) return false;
     const growth = Math.max(0, bytes - this.#readerBytes());
     if (this.#memory.tryAdmit(this.#account, growth)) {

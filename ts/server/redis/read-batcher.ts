@@ -20,6 +20,8 @@ import { fairShareThrottle, type TimeSlicer } from './time-slicer.js';
 const OUTPUT_BYTES = 1.5 * LIMITS.valueBytesMax;
 /** The budget after which a batch checks its time slice and its user's fair share again. */
 const STEP_BYTES = MiB / 2;
+/** Leaves a user's misses 40 % of the thread. A step that takes longer than the maximum has met a pause of the process. */
+const [MISS_WORK_PER_MS, CHARGED_MS_MAX] = [2.5 * WORK_PER_MS, 50];
 /** Accepts whatever the replica has applied. */
 const ANY_STATE: ReadBarrier = { index: 0, dueCutoff: undefined, logTime: 0 };
 
@@ -109,7 +111,7 @@ export class ReadBatcher {
         : this.#executor.serve(group, batch, logTime, /* barrier */ undefined, STEP_BYTES);
     // A miss has no reply that reports its work, so the time of the whole step is charged.
     if (served !== undefined && served.unserved.length > 0)
-      user?.chargeWork((this.#clock.now() - startedAt) * WORK_PER_MS);
+      user?.chargeWork(Math.min(this.#clock.now() - startedAt, CHARGED_MS_MAX) * MISS_WORK_PER_MS);
     for (const { onReplies, replies } of batch.splice(0, served?.triedCount ?? batch.length)) onReplies?.(replies);
   }
 }

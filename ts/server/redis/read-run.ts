@@ -310,6 +310,7 @@ export class ReadRun implements CommandRun {
     const session = this.#session;
     if (!(await output.whenReady())) return;
     const release = await session.acquireStreamSlot();
+    const { connection } = session;
     const key = argAt(this.#keysOf(0), 0);
     let hasBegun = false;
     try {
@@ -319,6 +320,9 @@ export class ReadRun implements CommandRun {
         costMax: COST_MAX,
       })) {
         if (part.next.type === 'log' || part.errorCount > 0) break;
+        // The slot covers one part. More pile up only for a client that sends its whole pipeline before it reads.
+        if (connection.hasBacklog && !connection.replyMemory.tryUse(part.text.length)) await connection.replyMemory.waitForRoom();
+        connection.replyMemory.release();
         this.#accept(part, output);
         hasBegun = true;
         if (part.completed > 0 || !(await this.#flush(output).whenReady(STALL_MS))) return;

@@ -34,6 +34,8 @@ export interface SessionConnection extends PausableConnection, SubscriberConnect
   readonly certificateName: string | undefined;
   /** True once the client has stopped sending, or the connection is closing. */
   readonly hasHungUp: boolean;
+  /** True if the client has yet to read earlier replies. */
+  readonly hasBacklog: boolean;
   readonly replyMemory: ReplyMemory;
   /** Like `trackMemory`, for the memory of requests, for which other connections may wait. */
   trackRequestMemory(bytes: number): void;
@@ -48,6 +50,9 @@ export interface SessionConnection extends PausableConnection, SubscriberConnect
 
 /** A command that waits for its user's fair share notices within this time that its connection has closed. */
 const PACING_MS_MAX = 1_000;
+
+/** A client may stop sending and still read its replies. After a longer wait, it is taken to have left. */
+const HUNG_UP_WAIT_MS_MAX = 100;
 
 interface SessionDeps {
   readonly service: { readonly costBudgets: CostBudgets };
@@ -228,8 +233,9 @@ export class Session implements Subscriber {
 
   /** Like `schedule`, after a wait for the memory of the reply. */
   #scheduleWithRoom(execution: Execution<RedisResult>): Promise<RedisResult> {
+    const startedAt = this.#deps.clock.now();
     return this.connection.replyMemory.withRoomForValue(async () => {
-      if (this.connection.hasHungUp) {
+      if (this.connection.hasHungUp && this.#deps.clock.now() - startedAt > HUNG_UP_WAIT_MS_MAX) {
         // The client has probably given up, so a pop would lose its element.
         this.sequence.close();
         throw new EraftError('ERAFT_OVERLOADED', 'the client has left while its command waited for memory');
