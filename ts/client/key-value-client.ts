@@ -76,8 +76,8 @@ export interface KeyValueClientOptions {
   /** The maximum size in bytes of the write queue, and likewise of the read queue. Default: 64 MiB. */
   readonly queueBytesMax?: number | undefined;
   /**
-   * Returns true while the node holds large responses back. Each read is then sent alone and at once, so that small ones
-   * do not wait with them. The caller must limit the number of reads.
+   * Returns true while the node holds large responses back. A limited number of reads of one key are then sent alone,
+   * so that small ones do not wait with large ones.
    */
   readonly isolatesReads?: () => boolean;
   /** Called once if an assertion fails. The client has then rejected all calls, and accepts no more. */
@@ -253,8 +253,7 @@ function createComponents(options: KeyValueClientOptions) {
   const writes = new WriteRouter(writeDeps, writePipelines);
 
   const readBacklog = new ReadBacklog(queueCommandsMax, queueBytesMax, options.isolatesReads);
-  const readFramesMax = () => (options.isolatesReads?.() ? queueCommandsMax : channel.limits.inflightBatchesMax);
-  const readInflight = new InflightLimiter(readFramesMax, hasSeveralGroups);
+  const readInflight = new InflightLimiter(() => channel.limits.inflightBatchesMax, hasSeveralGroups);
   const createReadPipeline = ({ group }: Shard) => new ReadPipeline(deps, group, readInflight, readBacklog);
   const readPipelines = new PipelinePool(turn, createReadPipeline, () => channel.isUp);
   const reads = new ReadRouter(deps, readPipelines, readBacklog);

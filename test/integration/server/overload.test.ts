@@ -8,6 +8,7 @@ import type { SendCapacity } from '../../../ts/base/send-capacity.js';
 import { Client } from '../../../ts/client/client.js';
 import { KeyValueClient } from '../../../ts/client/key-value-client.js';
 import { LocalTransport } from '../../../ts/client/local-transport.js';
+import { ISOLATED_READS_MAX } from '../../../ts/client/reads/pipeline.js';
 import { encodeBundle } from '../../../ts/proto/bundle.js';
 import { decodeError, encodeHello } from '../../../ts/proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody, readRequestId } from '../../../ts/proto/frame.js';
@@ -187,6 +188,21 @@ test('a small read is answered while more large ones wait than a client normally
     const transport = LocalTransport.shared(node.service, (): SendCapacity => 'small');
     const kv = new KeyValueClient({ transport, isolatesReads: () => true, timeoutMs: 60_000 });
     const large = times(LIMITS.sessionWindow + 1, () => assert.rejects(kv.get('large'), { code: 'ERAFT_CLOSED' }));
+    assert.equal(await kv.get('absent'), undefined);
+    await Promise.all([large, kv.close({ timeoutMs: 1 })]);
+  }),
+);
+
+test('isolated reads are limited, and do not delay the reads that follow when isolation ends', TIMEOUT, (t) =>
+  withNode('ws', async ({ node }) => {
+    let isFull = true;
+    const transport = LocalTransport.shared(node.service, (): SendCapacity => 'small');
+    const kv = new KeyValueClient({ transport, isolatesReads: () => isFull, timeoutMs: 60_000 });
+    await kv.get('absent');
+    const send = t.mock.method(transport, 'send');
+    const large = times(ISOLATED_READS_MAX + 10, () => assert.rejects(kv.get('large'), { code: 'ERAFT_CLOSED' }));
+    await eventually(async () => assert.equal(send.mock.callCount(), ISOLATED_READS_MAX + 1));
+    isFull = false;
     assert.equal(await kv.get('absent'), undefined);
     await Promise.all([large, kv.close({ timeoutMs: 1 })]);
   }),

@@ -39,10 +39,15 @@ export interface UnbatchedRead {
   readonly params: ReadParams;
 }
 
+/** A read stays parked in the node after its caller has left, so the callers' own limits do not bound these. */
+export const ISOLATED_READS_MAX = 512;
+
 /** The unsent reads of all groups: their size and its limits, and a pool of encoding buffers. */
 export class ReadBacklog {
   keys = 0;
   bytes = 0;
+  /** The isolated batches without a response, whether sent or not. */
+  isolatedReads = 0;
   /** Reads that `shard` has rejected because it has split. The router takes them once it has a newer shard map. */
   readonly misrouted = new Set<{ readonly shard: Shard; readonly reads: readonly UnbatchedRead[] }>();
   readonly scratchPool = new ScratchPool(() => new ReadKeyBuffer());
@@ -77,6 +82,8 @@ interface OpenBatch {
   readonly scratch: ReadKeyBuffer;
   /** The API calls, such as `get`, whose keys are in the batch. */
   readonly calls: ReadCall[];
+  /** If true, the batch has one key, and counts against `ISOLATED_READS_MAX` instead of the in-flight limit. */
+  readonly isIsolated: boolean;
 }
 
 /** An encoded batch. It is resent until it gets a response or all of its calls are settled. */
@@ -87,9 +94,11 @@ class ReadBatch implements ResponseHandler {
   readonly params: ReadParams;
   readonly frame: Buffer;
   readonly calls: readonly ReadCall[];
+  readonly isIsolated: boolean;
   readonly #pipeline: ReadPipeline;
 
-  constructor(pipeline: ReadPipeline, { shard, params, calls }: OpenBatch, frame: Buffer) {
+  constructor(pipeline: ReadPipeline, { shard, params, calls, isIsolated }: OpenBatch, frame: Buffer) {
+    this.isIsolated = isIsolated;
     this.shard = shard;
     this.#pipeline = pipeline;
     this.params = params;
@@ -146,7 +155,9 @@ export class ReadPipeline extends Pipeline implements CallLocation {
   /** Adds a read to a batch. If this throws an EraftError, the read was not added. */
   enqueue(shard: Shard, call: ReadCall, keys: readonly Bytes[], params: ReadParams): void {
     if (keys.length > LIMITS.readKeysMax) throw batchTooLarge(keys.length, LIMITS.readKeysMax, 'keys');
-    let openBatch = this.#currentBatch(shard, params);
+    const isIsolated =
+      keys.length === 1 && this.#backlog.isolatedReads < ISOLATED_READS_MAX && this.#backlog.isolatesReads?.();
+    let openBatch = isIsolated ? this.#startBatch(shard, params, isIsolated) : this.#currentBatch(shard, params);
     if (!this.#tryEncode(openBatch.scratch, keys)) {
       openBatch = this.#startBatch(shard, params);
       if (!this.#tryEncode(openBatch.scratch, keys)) {
@@ -161,12 +172,12 @@ export class ReadPipeline extends Pipeline implements CallLocation {
   }
 
   #currentBatch(shard: Shard, params: ReadParams): OpenBatch {
-    if (this.#backlog.isolatesReads?.()) return this.#startBatch(shard, params);
     for (let i = this.#openBatches.length - 1; i >= 0; i--) {
       const openBatch = this.#openBatches[i];
       // A batch is sent with one `Shard.neighbor`, so reads from before and after a split cannot share it.
       if (
         openBatch !== undefined &&
+        !openBatch.isIsolated &&
         openBatch.shard.neighbor === shard.neighbor &&
         sameParams(openBatch.params, params)
       )
@@ -175,13 +186,14 @@ export class ReadPipeline extends Pipeline implements CallLocation {
     return this.#startBatch(shard, params);
   }
 
-  #startBatch(shard: Shard, params: ReadParams): OpenBatch {
+  #startBatch(shard: Shard, params: ReadParams, isIsolated = false): OpenBatch {
     // Nothing is sent during an outage, so the reads that time out would otherwise accumulate.
     for (let first = this.#openBatches[0]; first && !isAwaited(first.calls); first = this.#openBatches[0]) {
       this.#openBatches.shift();
       this.#seal(first);
     }
-    const openBatch = { shard, params, scratch: this.#backlog.scratchPool.acquire(), calls: [] };
+    const openBatch = { shard, params, scratch: this.#backlog.scratchPool.acquire(), calls: [], isIsolated };
+    if (isIsolated) this.#backlog.isolatedReads += 1;
     this.#openBatches.push(openBatch);
     return openBatch;
   }
@@ -231,7 +243,8 @@ export class ReadPipeline extends Pipeline implements CallLocation {
     const index = this.#sentBatches.indexOf(batch);
     if (index < 0) return;
     this.#sentBatches.splice(index, 1);
-    this.countInflight(-1, batch.frame.length);
+    if (batch.isIsolated) this.#backlog.isolatedReads -= 1;
+    else this.countInflight(-1, batch.frame.length);
   }
 
   /** Builds the batch's frame and registers it as sent. Returns undefined if none of its calls is still pending. */
@@ -244,8 +257,8 @@ export class ReadPipeline extends Pipeline implements CallLocation {
       const frame = scratch.encodeFrame(params.consistency, params.flags, params.minRevision, params.snapshotId);
       batch = new ReadBatch(this, openBatch, frame);
       this.#sentBatches.push(batch);
-      this.countInflight(1, batch.frame.length);
-    }
+      if (!batch.isIsolated) this.countInflight(1, batch.frame.length);
+    } else if (openBatch.isIsolated) this.#backlog.isolatedReads -= 1;
     this.#backlog.scratchPool.release(scratch);
     return batch;
   }
