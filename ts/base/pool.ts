@@ -8,6 +8,8 @@ const USER_FACTOR = 3;
 const GROUP_MINIMUM = 1 / 16;
 /** Together, these minimums may raise the usage to this multiple of the capacity. */
 const OVERDRAFT_MAX = 1.25;
+/** The fraction of a pool that is spared because it waits for the node. A client can make such a wait last forever. */
+const WAITING_MAX = 1 / 16;
 
 /**
  * The rule of fair sharing: the more a client holds, the more it must leave free. Few clients thus get large shares,
@@ -34,6 +36,12 @@ export interface Holding {
   heldSince: number;
   /** Returns a running total of the bytes that the client has read. Only the `stalled` policy calls it. */
   progress?: () => number;
+  /** Replaces the policy's `progressMin`, given what the whole connection holds. */
+  progressMin?: (heldByConnection: number) => number;
+  /** Identifies the connection, if it can have several holdings. */
+  connection?: object | undefined;
+  /** Returns true while the node gives the client nothing to read. */
+  waitsForNode?: () => boolean;
   readonly evict: () => void;
   readonly holder: () => Holder | undefined;
 }
@@ -69,6 +77,8 @@ export class Pool {
   /** The least that one request is charged, which limits their number. */
   readonly itemMin: number;
   used = 0;
+  /** What refused requests hold until they are answered. It is not part of `used`, so that it causes no more refusals. */
+  usedByRefused = 0;
   /** The number of requests, or of holdings that are not empty. */
   items = 0;
   /** The connections that were closed to make room. */
@@ -175,11 +185,16 @@ export class Pool {
     const { clock, afterMs, progressMin } = policy;
     const startedAt = clock.now();
     const held = [...this.#holdings].filter(({ amount }) => amount > 0).sort((a, b) => a.heldSince - b.heldSince);
-    const targets = new Map(held.map((holding) => [holding, (holding.progress?.() ?? 0) + progressMin]));
+    const targets = progressTargets(held, progressMin);
+    const waitedAtStart = new Set(held.filter((holding) => holding.waitsForNode?.()));
     const evictStalled = (): void => {
+      let spareable = WAITING_MAX * this.capacity;
       for (const [holding, target] of targets) {
         const wasEmptied = holding.amount === 0 || holding.heldSince > startedAt;
-        if (this.free <= 0 && !wasEmptied && (holding.progress?.() ?? 0) < target) this.evict(holding);
+        if (this.free > 0 || wasEmptied || (holding.progress?.() ?? 0) >= target) continue;
+        const hasWaited = waitedAtStart.has(holding) || holding.waitsForNode?.();
+        if (hasWaited && holding.amount <= spareable) spareable -= holding.amount;
+        else this.evict(holding);
       }
       this.#isEvictionScheduled = false;
       if (this.free <= 0) this.#scheduleEviction(policy);
@@ -197,6 +212,16 @@ export class Pool {
       if (!fitsWith(this.#overdrawn)) this.evict(largestOf(holdingsOfLargestUser(this.#holdings)));
     }
   }
+}
+
+/** Returns the `progress` that each holding must reach in the period that starts now. */
+function progressTargets(holdings: readonly Holding[], progressMin: number): Map<Holding, number> {
+  const totals = new Map<object, number>();
+  const heldByConnection = (holding: Holding): number => totals.get(holding.connection ?? holding) ?? 0;
+  for (const holding of holdings) totals.set(holding.connection ?? holding, heldByConnection(holding) + holding.amount);
+  const targetOf = (holding: Holding): number =>
+    (holding.progress?.() ?? 0) + (holding.progressMin?.(heldByConnection(holding)) ?? progressMin);
+  return new Map(holdings.map((holding) => [holding, targetOf(holding)]));
 }
 
 function largestOf<T extends { readonly amount: number }>(items: readonly T[]): T {

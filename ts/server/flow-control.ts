@@ -1,7 +1,7 @@
 // Flow control for WebSocket and HTTP clients: accounts for the requests that are queued or in flight, and for the
 // responses that clients have not yet read.
 import type { Clock } from '../base/clock.js';
-import { Pool } from '../base/pool.js';
+import { leavesEnoughFree, Pool } from '../base/pool.js';
 import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../base/send-capacity.js';
 import { splitBundle } from '../proto/bundle.js';
 import { FRAME_HEADER_BYTES } from '../proto/frame.js';
@@ -35,9 +35,12 @@ export class DrainCounter {
 /** The estimated overhead of one frame or request: its object, its list entry and its callback. */
 export const ITEM_OVERHEAD_BYTES = 256;
 
-/** A full pool still takes this many headers from each connection, while they exceed it by less than `OVERDRAFT`. */
+/** The limit for one connection. All connections share `TRUNCATED_FRACTION` of the pool's capacity, on top of it. */
 const TRUNCATED_FRAMES_MAX = 1_024;
-const OVERDRAFT = 0.25;
+const TRUNCATED_FRACTION = 0.25;
+const TRUNCATED_FRAME_BYTES = FRAME_HEADER_BYTES + ITEM_OVERHEAD_BYTES;
+
+type QueuedFrame = Readonly<{ bytes: Uint8Array; isBinary: boolean; isTruncated: boolean; cost: number }>;
 
 /**
  * Delivers a connection's WebSocket frames in order. While paused, it queues up to `bytesMax` bytes of them, because
@@ -51,9 +54,11 @@ export class FrameInbox {
   readonly #deliver: ConnectionEvents['onFrame'];
   #paused = false;
   #isClosed = false;
-  #queue: Readonly<{ bytes: Uint8Array; isBinary: boolean; isTruncated: boolean; cost: number }>[] = [];
+  #queue: QueuedFrame[] = [];
   /** Counts truncated frames with their original size. */
   #queuedBytes = 0;
+  /** What the whole frames have taken from the pool. */
+  #heldBytes = 0;
   #truncatedFrames = 0;
 
   constructor(bytesMax: number, requestMemory: Pool, deliver: ConnectionEvents['onFrame']) {
@@ -88,17 +93,24 @@ export class FrameInbox {
     const cost = bytes.length + ITEM_OVERHEAD_BYTES;
     if (this.#queuedBytes + cost > this.#bytesMax) return false;
     const memory = this.#requestMemory;
-    const isTruncated = !memory.admits(cost, /* holder */ undefined, this.#queuedBytes);
-    if (isTruncated && (++this.#truncatedFrames > TRUNCATED_FRAMES_MAX || -memory.free > OVERDRAFT * memory.capacity)) {
+    const isTruncated = !memory.admits(cost, /* holder */ undefined, this.#heldBytes);
+    if (isTruncated && !this.#admitsTruncatedFrame()) {
       memory.evictions += 1;
       this.close();
       return false;
     }
     const length = isTruncated ? Math.min(bytes.length, FRAME_HEADER_BYTES) : bytes.length;
-    memory.adjust(length + ITEM_OVERHEAD_BYTES);
-    this.#queuedBytes += cost;
-    this.#queue.push({ bytes: copySlice(bytes, 0, length), isBinary, isTruncated, cost });
+    const frame = { bytes: copySlice(bytes, 0, length), isBinary, isTruncated, cost };
+    this.#count(frame, 1);
+    this.#queue.push(frame);
     return true;
+  }
+
+  #admitsTruncatedFrame(): boolean {
+    const { capacity, usedByRefused } = this.#requestMemory;
+    const free = TRUNCATED_FRACTION * capacity - usedByRefused - TRUNCATED_FRAME_BYTES;
+    const held = this.#truncatedFrames * TRUNCATED_FRAME_BYTES;
+    return this.#truncatedFrames < TRUNCATED_FRAMES_MAX && leavesEnoughFree(free, held, /* heldByUser */ 0);
   }
 
   pause(): void {
@@ -111,9 +123,7 @@ export class FrameInbox {
     while (!this.#paused) {
       const next = this.#queue.shift();
       if (next === undefined) return true;
-      this.#queuedBytes -= next.cost;
-      if (next.isTruncated) this.#truncatedFrames -= 1;
-      this.#release(next.bytes);
+      this.#count(next, -1);
       this.#deliver(next.bytes, next.isBinary, next.isTruncated);
     }
     return false;
@@ -122,11 +132,18 @@ export class FrameInbox {
   /** Discards the queued frames and all later ones. The connection may close in the middle of a bundle. */
   close(): void {
     this.#isClosed = true;
-    for (const { bytes } of this.#queue.splice(0)) this.#release(bytes);
+    for (const frame of this.#queue.splice(0)) this.#count(frame, -1);
   }
 
-  #release(frame: Uint8Array): void {
-    this.#requestMemory.adjust(-frame.length - ITEM_OVERHEAD_BYTES);
+  #count({ cost, isTruncated }: QueuedFrame, sign: 1 | -1): void {
+    this.#queuedBytes += sign * cost;
+    if (isTruncated) {
+      this.#truncatedFrames += sign;
+      this.#requestMemory.usedByRefused += sign * TRUNCATED_FRAME_BYTES;
+    } else {
+      this.#heldBytes += sign * cost;
+      this.#requestMemory.adjust(sign * cost);
+    }
   }
 }
 

@@ -126,3 +126,29 @@ test('one holding at a time may use the overdraft', () => {
   hold('too large', 601);
   assert.ok(pool.used <= 600);
 });
+
+test('holdings that wait for the node are spared, but cannot keep a pool full', () => {
+  const time = new VirtualTime();
+  const clock = new ProcessClock(time);
+  const pool = new Pool(100, { eviction: { kind: 'stalled', afterMs: 1_000, progressMin: 10, clock } });
+  const { hold, evicted } = holdingsOf(pool);
+  for (const name of ['first', 'second']) hold(name, 5).waitsForNode = () => true;
+  hold('stalled', 100);
+  time.runTo(1_500);
+  assert.deepEqual(evicted, ['second', 'stalled']);
+});
+
+test('the required progress grows with all that a connection holds', () => {
+  const time = new VirtualTime();
+  const clock = new ProcessClock(time);
+  const pool = new Pool(100, { eviction: { kind: 'stalled', afterMs: 1_000, progressMin: 10, clock } });
+  const { hold, evicted } = holdingsOf(pool);
+  let readBytes = 0;
+  const reader = { progress: () => readBytes, progressMin: (held: number) => held / 4 };
+  Object.assign(hold('alone', 30), reader);
+  for (const name of ['first', 'second']) Object.assign(hold(name, 30), reader, { connection: reader });
+  hold('newest', 10);
+  readBytes = 10;
+  time.runTo(1_500);
+  assert.deepEqual(evicted, ['first']);
+});

@@ -84,6 +84,10 @@ export interface BackendResponse {
   readonly isFinished?: boolean;
   /** Grows by the bytes that the operating system accepts of a body that was passed to `send`. */
   readonly deliveredBytes?: number | undefined;
+  /** Identifies the connection, if pipelined responses share its `deliveredBytes`. */
+  readonly connection?: object;
+  /** True while the response is pipelined behind one for which the node has nothing to send yet. */
+  readonly waitsForNode?: boolean;
   /** Set by the handler. Called at most once, if the client disconnects before the response has ended. */
   onAborted: (() => void) | undefined;
   /** Sends a complete response. The body is omitted for a HEAD request. */

@@ -3,23 +3,22 @@
 // A large body reserves the memory for all its bytes once its first ones have arrived. If there is no room, the server
 // stops reading its socket until there is. Without reservations, many bodies could fill the pool before any is complete.
 
+import { type Clock, systemClock, type Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
 import type { Holder, Pool } from '../../base/pool.js';
-import { clearTimeout, setTimeout } from '../../base/timers.js';
 import { HttpProblem } from '../http/problem.js';
-import { MINIMUM_RATE } from '../limits.js';
+import { MINIMUM_RATE, progressToKeep } from '../limits.js';
 
 const SMALL_BODY_BYTES = 16 * KiB;
-/**
- * The interval at which a body's progress is checked. After one check below the minimum rate, the body holds only the
- * memory of the bytes that have arrived. After a whole period, it fails if others need that memory.
- */
+/** The interval at which a body's progress is checked. */
 const CHECK_MS = MINIMUM_RATE.periodMs / 2;
 /** Reservations leave these fractions of the pool to waiting bodies and small requests. The largest body still fits. */
 const WAITING_FRACTION = 0.4;
 const SMALL_FRACTION = 0.05;
 const RETRY_MS = 2;
+/** The bodies that fail their checks within this time share one search for those to evict. */
+const EVICTION_DELAY_MS = 100;
 
 /** Receives a body from a backend. Calls after the body has completed or failed are ignored. */
 interface BodySink {
@@ -53,19 +52,25 @@ interface Body {
   /** What the body has taken from the pool. */
   heldBytes: number;
   /** Runs the next check, or ends the wait for memory. */
-  timer: NodeJS.Timeout | undefined;
+  timer: Timer | undefined;
 }
 
 export class BodyCollector {
   readonly #memory: Pool;
   readonly #timeoutMs: number;
+  readonly #clock: Clock;
   /** The waiting bodies of each user, oldest first. The user whose turn is next comes first. No set is empty. */
   readonly #waiting = new Map<object | undefined, Set<Body>>();
   #waitingBytes = 0;
-  #retryTimer: NodeJS.Timeout | undefined;
+  readonly #reserved = new Set<Body>();
+  /** The bodies that were below the minimum rate at their last check, and have not waited or reserved since. */
+  readonly #evictable = new Set<Body>();
+  #evictionTimer: Timer | undefined;
+  #retryTimer: Timer | undefined;
 
   /** @param timeoutMs - The time allowed for a body to arrive, and separately for its wait for memory. */
-  constructor(memory: Pool, timeoutMs: number) {
+  constructor(memory: Pool, timeoutMs: number, clock: Clock = systemClock({ keepAlive: false })) {
+    this.#clock = clock;
     this.#memory = memory;
     this.#timeoutMs = timeoutMs;
   }
@@ -110,22 +115,62 @@ export class BodyCollector {
     const startBytes = body.receivedBytes;
     const check = (): void => {
       const { receivedBytes } = body;
-      if (body.state === 'reserved' && receivedBytes - startBytes < MINIMUM_RATE.bytes / 2) {
-        body.state = 'slow';
+      if (body.state === 'reserved' && !this.#keepsReservation(body, receivedBytes - startBytes)) {
+        this.#setState(body, 'slow');
         this.#hold(body, receivedBytes);
       }
-      const isTooSlow = earlierBytes !== undefined && receivedBytes - earlierBytes < MINIMUM_RATE.bytes;
-      const isMemoryShort = this.#waiting.size > 0 || this.#memory.free < SMALL_FRACTION * this.#memory.capacity;
+      if (earlierBytes !== undefined && receivedBytes - earlierBytes < MINIMUM_RATE.bytes) {
+        this.#evictable.add(body);
+        this.#evictionTimer ??= this.#clock.after(EVICTION_DELAY_MS, this.#evict);
+      } else this.#evictable.delete(body);
       body.remainingMs -= CHECK_MS;
       if (body.remainingMs <= 0) body.settle(tooSlowError(`within ${this.#timeoutMs} ms`));
-      else if (isTooSlow && isMemoryShort && body.heldBytes > 0) {
-        this.#memory.evictions += 1;
-        body.settle(
-          tooSlowError(`at ${MINIMUM_RATE.bytes} bytes per ${MINIMUM_RATE.periodMs} ms while memory was short`),
-        );
-      } else this.#scheduleCheck(body, startBytes);
+      else this.#scheduleCheck(body, startBytes);
     };
-    setTimer(body, check, Math.min(CHECK_MS, body.remainingMs));
+    this.#setTimer(body, check, Math.min(CHECK_MS, body.remainingMs));
+  }
+
+  /** The sockets are read before `callback` runs, so that a client is not blamed for a blocked event loop. */
+  #setTimer(body: Body, callback: () => void, delayMs: number): void {
+    body.timer?.cancel();
+    const timer = this.#clock.after(delayMs, () =>
+      this.#clock.endOfTurn(() => {
+        if (body.timer === timer && body.state !== 'settled') callback();
+      }),
+    );
+    body.timer = timer;
+  }
+
+  #keepsReservation(body: Body, bytesSinceCheck: number): boolean {
+    const isOtherUserWaiting = this.#waiting.size > (this.#waiting.has(body.user?.fairShare) ? 1 : 0);
+    return !isOtherUserWaiting && bytesSinceCheck >= progressToKeep(body.expectedBytes) / 2;
+  }
+
+  /**
+   * Fails the fewest evictable bodies that make room for small requests or for a waiting body. Reserved memory counts as
+   * free, because a client can reserve it without sending it.
+   */
+  readonly #evict = (): void => {
+    this.#evictionTimer = undefined;
+    const free = this.#memory.free + heldBytesOf(this.#reserved);
+    const evictableBytes = heldBytesOf(this.#evictable);
+    const needs = [SMALL_FRACTION * this.#memory.capacity];
+    for (const [first] of this.#waiting.values())
+      if (first !== undefined) needs.push(first.expectedBytes - first.heldBytes + this.#unreservableBytes);
+    let missingBytes = Math.max(...needs.filter((bytes) => bytes <= free + evictableBytes)) - free;
+    if (missingBytes <= 0) return;
+    for (const body of [...this.#evictable].sort((a, b) => b.heldBytes - a.heldBytes)) {
+      missingBytes -= body.heldBytes;
+      this.#memory.evictions += 1;
+      body.settle(
+        tooSlowError(`at ${MINIMUM_RATE.bytes} bytes per ${MINIMUM_RATE.periodMs} ms while memory was short`),
+      );
+      if (missingBytes <= 0) return;
+    }
+  };
+
+  get #unreservableBytes(): number {
+    return (WAITING_FRACTION + SMALL_FRACTION) * this.#memory.capacity - this.#waitingBytes;
   }
 
   #append(body: Body, chunk: Uint8Array): void {
@@ -149,10 +194,10 @@ export class BodyCollector {
     const user = body.user?.fairShare;
     this.#waiting.set(user, (this.#waiting.get(user) ?? new Set<Body>()).add(body));
     this.#waitingBytes += body.heldBytes;
-    body.state = 'waiting';
+    this.#setState(body, 'waiting');
     body.source.pause();
-    setTimer(body, () => body.settle(this.#fullError()), this.#timeoutMs);
-    this.#retryTimer ??= setTimeout(this.#retry, RETRY_MS).unref();
+    this.#setTimer(body, () => body.settle(this.#fullError()), this.#timeoutMs);
+    this.#retryTimer ??= this.#clock.after(RETRY_MS, this.#retry);
   }
 
   /** The pool does not report releases, so the waiting bodies poll it. */
@@ -162,13 +207,12 @@ export class BodyCollector {
       // The loop visits a user again after the others, if it has been moved to the end.
       if (this.#tryReserve(first as Body) && this.#waiting.delete(user)) this.#waiting.set(user, queue);
     }
-    this.#retryTimer = this.#waiting.size === 0 ? undefined : setTimeout(this.#retry, RETRY_MS).unref();
+    this.#retryTimer = this.#waiting.size === 0 ? undefined : this.#clock.after(RETRY_MS, this.#retry);
   };
 
   #tryReserve(body: Body): boolean {
-    const leftFree = (WAITING_FRACTION + SMALL_FRACTION) * this.#memory.capacity - this.#waitingBytes;
-    if (!this.#tryHold(body, body.expectedBytes, leftFree)) return false;
-    this.#stopWaiting(body, 'reserved');
+    if (!this.#tryHold(body, body.expectedBytes, this.#unreservableBytes)) return false;
+    this.#setState(body, 'reserved');
     this.#scheduleCheck(body);
     return true;
   }
@@ -185,8 +229,11 @@ export class BodyCollector {
     body.heldBytes = bytes;
   }
 
-  #stopWaiting(body: Body, nextState: Body['state']): void {
+  #setState(body: Body, nextState: Body['state']): void {
     const wasWaiting = body.state === 'waiting';
+    if (body.state === 'reserved') this.#reserved.delete(body);
+    if (nextState === 'reserved') this.#reserved.add(body);
+    this.#evictable.delete(body);
     body.state = nextState;
     if (!wasWaiting) return;
     const user = body.user?.fairShare;
@@ -197,8 +244,8 @@ export class BodyCollector {
   }
 
   #release(body: Body): void {
-    clearTimeout(body.timer);
-    this.#stopWaiting(body, 'settled');
+    body.timer?.cancel();
+    this.#setState(body, 'settled');
     this.#hold(body, 0);
   }
 
@@ -208,9 +255,8 @@ export class BodyCollector {
   }
 }
 
-function setTimer(body: Body, callback: () => void, delayMs: number): void {
-  clearTimeout(body.timer);
-  body.timer = setTimeout(callback, delayMs).unref();
+function heldBytesOf(bodies: Iterable<Body>): number {
+  return [...bodies].reduce((sum, body) => sum + body.heldBytes, 0);
 }
 
 function bodyTooLargeError(bytes: number, bytesMax: number): EraftError {

@@ -123,6 +123,14 @@ export class WsBackendResponse implements BackendResponse {
     return deliveredBytesOf(this.#socket);
   }
 
+  get connection(): object {
+    return this.#socket;
+  }
+
+  get waitsForNode(): boolean {
+    return this.#response.socket === null && this.#socket.writableLength === 0;
+  }
+
   get started(): boolean {
     return this.#response.headersSent;
   }

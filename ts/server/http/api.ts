@@ -17,7 +17,7 @@ import { UserClients } from '../common/user-clients.js';
 import type { ServerContext } from '../context.js';
 import { parseCredentials } from '../credentials.js';
 import { DrainCounter, sendCapacityOf } from '../flow-control.js';
-import { MINIMUM_RATE } from '../limits.js';
+import { progressToKeep } from '../limits.js';
 import type { ListenerService, NodeView, Reports } from '../node-interface.js';
 import { audited } from './audit.js';
 import { getCollection } from './collection.js';
@@ -295,8 +295,9 @@ export class HttpApi {
     caller.recordBytesSent(chunk.length);
     const bytes = typeof chunk === 'string' ? Buffer.from(chunk) : chunk;
     // A stream shows progress only by draining, so a client at the minimum rate must finish a piece in each period.
-    for (let start = 0; start < bytes.length; start += MINIMUM_RATE.bytes) {
-      if (response.write(bytes.subarray(start, start + MINIMUM_RATE.bytes))) continue;
+    const pieceBytes = progressToKeep(bytes.length);
+    for (let start = 0; start < bytes.length; start += pieceBytes) {
+      if (response.write(bytes.subarray(start, start + pieceBytes))) continue;
       const release = holdUnread(this.#server.pools.responses, response, bytes.length);
       await response.drained();
       release();
@@ -405,6 +406,9 @@ async function withSlot(
 function holdUnread(pool: Pool, response: BackendResponse, bytes: number): () => void {
   const holding = pool.open(() => response.destroy());
   holding.progress = () => response.deliveredBytes ?? 0;
+  holding.progressMin = progressToKeep;
+  holding.connection = response.connection;
+  holding.waitsForNode = () => response.waitsForNode === true;
   pool.resize(holding, bytes);
   return () => pool.close(holding);
 }
