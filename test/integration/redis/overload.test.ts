@@ -21,7 +21,13 @@ const encode = (commands: string[][]): Buffer =>
 const LOADS: Record<string, () => [commands: string[][], replies: string]> = {
   'a large argument': () => [[['strlen', VALUE.repeat(4)]], integer(0)],
   'pipelined large writes': () => [times(2, ['set', 'b', VALUE]), OK.repeat(2)],
-  'a large request behind a blocking command': () => [[['blpop', 'empty', '0.2'], ['strlen', VALUE]], `*-1\r\n${integer(0)}`],
+  'a large request behind a blocking command': () => [
+    [
+      ['blpop', 'empty', '0.2'],
+      ['strlen', VALUE],
+    ],
+    `*-1\r\n${integer(0)}`,
+  ],
   'many arguments': () => [[['hset', 'hash', ...times(200, ['f', PIECE]).flat()]], integer(0)],
   'a long transaction': () => [
     [['multi'], ...times(200, ['set', 'b', PIECE]), ['discard']],

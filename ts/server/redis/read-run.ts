@@ -321,7 +321,8 @@ export class ReadRun implements CommandRun {
       })) {
         if (part.next.type === 'log' || part.errorCount > 0) break;
         // The slot covers one part. More pile up only for a client that sends its whole pipeline before it reads.
-        if (connection.hasBacklog && !connection.replyMemory.tryUse(part.text.length)) await connection.replyMemory.waitForRoom();
+        if (connection.hasBacklog && !connection.replyMemory.tryUse(part.text.length))
+          await connection.replyMemory.waitForRoom();
         connection.replyMemory.release();
         this.#accept(part, output);
         hasBegun = true;
