@@ -36,13 +36,13 @@ const GROWING_WRITES = new Set([
 ]);
 
 /** How a command is sent: in a run of reads or of writes, as a put, or by its own handler. */
-export type Route = 'readRun' | 'writeRun' | 'put' | 'alone';
+export type CommandRoute = 'readRun' | 'writeRun' | 'put' | 'alone';
 
 /** A command or a run that has started. */
 export interface InFlight {
   /** Undefined if it does not use the store. */
   readonly ordering: OrderingClass | undefined;
-  readonly route: Route;
+  readonly route: CommandRoute;
   /** The number of its commands that have joined writes. */
   joinedCount: number;
 }
@@ -110,7 +110,7 @@ export class CommandOrder {
     return ordering === undefined ? this.#active !== 'subscribe' : ordering === this.#active;
   }
 
-  routeOfNext(ordering: OrderingClass | undefined): Route {
+  routeOfNext(ordering: OrderingClass | undefined): CommandRoute {
     if (ordering !== 'write') return ordering === 'keyRead' ? 'readRun' : 'alone';
     const queue = this.#queue;
     // While a disk is full, a run would be refused as a whole, along with its deletions and reads.

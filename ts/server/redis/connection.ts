@@ -10,7 +10,7 @@ import { authenticatedClientName } from '../../tls/identity.js';
 import { limitTlsRecords } from '../../tls/record-limits.js';
 import { type ClientMemory, MemoryAccount } from './client-memory.js';
 import type { OrderingClass, RedisCommand } from './command.js';
-import { CommandOrder, type InFlight, type Route } from './command-order.js';
+import { CommandOrder, type InFlight, type CommandRoute } from './command-order.js';
 import type { CommandRun, RunOutput } from './command-run.js';
 import type { RedisContext } from './context.js';
 import { consumesElements, type Dispatcher, dispatch } from './dispatch.js';
@@ -433,7 +433,7 @@ export class RedisConnection implements SessionConnection {
     }
   }
 
-  #begin(ordering: OrderingClass | undefined, route: Route): RunningCommand {
+  #begin(ordering: OrderingClass | undefined, route: CommandRoute): RunningCommand {
     const running: RunningCommand = { reply: undefined, ordering, route, memoryBytes: 0, joinedCount: 0 };
     this.#order.begin(running);
     this.#replySlots.push(running);

@@ -161,9 +161,10 @@ function validateCommand(session: Session, command: RedisCommand, queue: Request
   if (wordCount > NAMES_MAX && (command.keys?.(queue.args()).length ?? wordCount - 1) > NAMES_MAX)
     throwRedisError(`ERR a command can name at most ${NAMES_MAX} keys or channels; split it into smaller ones`);
   if (session.caller === undefined && !command.isAllowedBeforeAuth) throwRedisError(NO_AUTH);
+  const permissions = () => command.permissions(queue.args(), session.databaseOfNextCommand);
   const rejection = command.isExemptFromQuotas
     ? undefined
-    : session.caller?.authorize(session.permissionsOfFirst, queue, queue.wordBytes());
+    : session.caller?.authorize(permissions, queue, queue.wordBytes());
   // Most commands loop over their arguments, and so does the check of their permissions.
   session.caller?.fairShare?.chargeWork(KEY_WORK * wordCount);
   if (rejection !== undefined) throw rejection;

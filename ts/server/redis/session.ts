@@ -6,20 +6,18 @@ import { KeyedMap } from '../../base/keyed-hash.js';
 import type { Execution } from '../../client/redis/request.js';
 import type { RequestSequence } from '../../client/redis/sequence.js';
 import type { Withdrawal } from '../../client/redis/withdrawal.js';
-import type { Caller, Credentials, Permission } from '../../kv/auth/access-control.js';
+import type { Caller, Credentials } from '../../kv/auth/access-control.js';
 import { flushEvent } from '../../kv/events/event.js';
 import type { CostBudgets } from '../../proto/cost-budgets.js';
 import { redisCommandSpec } from '../../proto/redis-commands.js';
 import type { UserClients } from '../common/user-clients.js';
 import type { Authenticator } from './authenticator.js';
 import type { Broker } from './broker.js';
-import type { RedisCommand } from './command.js';
 import { selectCommand } from './databases.js';
 import type { ReadBatcher } from './read-batcher.js';
 import { postProcessReply, type ReplicatedCommand } from './replicated-command.js';
 import type { Reply } from './replies.js';
 import type { ReplyMemory } from './reply-accounting.js';
-import type { RequestQueue } from './request-queue.js';
 import type { PausableConnection, ScriptQueues } from './script-queue.js';
 import { encodedBytes, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
 import type { StreamSlots } from './stream-slots.js';
@@ -137,10 +135,6 @@ export class Session implements Subscriber {
   get databaseOfNextCommand(): number {
     return this.transaction.database ?? this.database;
   }
-
-  /** Returns the permissions that the first command of `queue` needs. */
-  readonly permissionsOfFirst = (queue: RequestQueue): readonly Permission[] =>
-    (queue.command() as RedisCommand).permissions(queue.args(), this.databaseOfNextCommand);
 
   select(database: number): void {
     this.database = database;
