@@ -123,6 +123,7 @@ const INDEPENDENT_OF_THREADS = [
   'server/backend-http',
   'server/backend-limits',
   'server/backend-websocket',
+  'server/body-memory',
   'server/delete-range-quota',
   'server/handshake-timeouts',
   'server/http-docs',
