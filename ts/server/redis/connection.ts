@@ -10,7 +10,7 @@ import { authenticatedClientName } from '../../tls/identity.js';
 import { limitTlsRecords } from '../../tls/record-limits.js';
 import { type ClientMemory, MemoryAccount } from './client-memory.js';
 import type { OrderingClass, RedisCommand } from './command.js';
-import { CommandOrder, type InFlight, type CommandRoute } from './command-order.js';
+import { CommandOrder, type CommandRoute, type InFlight } from './command-order.js';
 import type { CommandRun, RunOutput } from './command-run.js';
 import type { RedisContext } from './context.js';
 import { consumesElements, type Dispatcher, dispatch } from './dispatch.js';
