@@ -21,13 +21,6 @@ const encode = (commands: string[][]): Buffer =>
 const LOADS: Record<string, () => [commands: string[][], replies: string]> = {
   'a large argument': () => [[['strlen', VALUE.repeat(4)]], integer(0)],
   'pipelined large writes': () => [times(2, ['set', 'b', VALUE]), OK.repeat(2)],
-  'a large request behind a blocking command': () => [
-    [
-      ['blpop', 'empty', '0.2'],
-      ['strlen', VALUE],
-    ],
-    `*-1\r\n${integer(0)}`,
-  ],
   'many arguments': () => [[['hset', 'hash', ...times(200, ['f', PIECE]).flat()]], integer(0)],
   'a long transaction': () => [
     [['multi'], ...times(200, ['set', 'b', PIECE]), ['discard']],
@@ -113,6 +106,23 @@ redisTest(
     for (const socket of stalled) socket.destroy();
     await expectReplies(send(fixture.port, request), Buffer.from(bulk(VALUE.repeat(4))), 'the complete request');
     await eventually(async () => assert.equal(await metricOf(fixture, USED_BYTES), 0));
+  },
+  OPTIONS,
+);
+
+redisTest(
+  'a blocked client whose input does not fit is disconnected, and pops nothing',
+  async ({ port, redis }) => {
+    const socket = send(
+      port,
+      encode([
+        ['blpop', 'jobs', '0'],
+        ['strlen', VALUE.repeat(7)],
+      ]),
+    ).resume();
+    await new Promise((resolve) => socket.on('close', resolve));
+    await redis.rpush('jobs', 'job');
+    assert.equal(await redis.llen('jobs'), 1);
   },
   OPTIONS,
 );

@@ -47,6 +47,7 @@ const CLOSE_TIMEOUT_MS = COMMAND_TIMEOUT_MS + 2_000;
  * reply.
  */
 const LINGER_MS = 1_000;
+const BLOCKED_PAUSE_MS_MAX = 1_000;
 
 interface RedisConnectionDeps extends RedisContext {
   readonly dispatcher: Dispatcher;
@@ -110,6 +111,7 @@ export class RedisConnection implements SessionConnection {
   #isPumpScheduled = false;
   /** True while the client, which has not authenticated, waits for the next event-loop turn. */
   #isYielding = false;
+  #blockedPauseTimer: Timer | undefined;
   #hasRunRequest = false;
   #hasSkippedPop = false;
   readonly #mustWait: ReturnType<typeof fairShareThrottle>;
@@ -318,7 +320,7 @@ export class RedisConnection implements SessionConnection {
     if (this.hasHungUp) this.#onHangUp?.();
     // A paused socket does not report that the client has left, which a blocking command must know.
     const readsAhead = this.#input.mayReadAhead && this.#reader.memoryBytes < PIPELINE_BYTES_MAX;
-    if (isParsingPaused && !readsAhead) this.#socket.pause();
+    if (isParsingPaused && !readsAhead) this.#pauseInput();
     else this.#socket.resume();
     this.#resumeRun?.();
     const shouldClose = this.#isEnding() || (this.#state === 'draining' && this.#queued.length === 0);
@@ -330,6 +332,20 @@ export class RedisConnection implements SessionConnection {
       this.#socket.end(this.#protocolError ?? '', 'latin1');
     }
   };
+
+  /** If memory stays too short to read a blocked client's input, its pop could go to a client that has left. */
+  #pauseInput(): void {
+    this.#socket.pause();
+    const lacksMemory = (): boolean => this.#onHangUp !== undefined && !this.#input.mayReadAhead && !this.#isEnding();
+    if (this.#blockedPauseTimer !== undefined || !lacksMemory()) return;
+    this.#blockedPauseTimer = this.#deps.clock.after(BLOCKED_PAUSE_MS_MAX, () => {
+      this.#blockedPauseTimer = undefined;
+      if (!lacksMemory()) return this.#pump();
+      this.#deps.stats.dropped++;
+      this.#deps.memory.pool.evictions++;
+      this.end();
+    });
+  }
 
   /**
    * Parses buffered requests into the queue. Returns true if it stopped because the queue is full, because the time
@@ -579,6 +595,7 @@ export class RedisConnection implements SessionConnection {
     this.#messageBytes -= messageBytes;
     this.trackMemory(-messageBytes);
     this.#deps.memory.add(this.#account, messageBytes - releasedBytes);
+    if (!this.hasBacklog) this.replyMemory.onBacklogRead();
     if (wasPaused || this.#state !== 'open') this.#schedulePump();
   }
 

@@ -321,9 +321,7 @@ export class ReadRun implements CommandRun {
       })) {
         if (part.next.type === 'log' || part.errorCount > 0) break;
         // The slot covers one part. More pile up only for a client that sends its whole pipeline before it reads.
-        if (connection.hasBacklog && !connection.replyMemory.tryUse(part.text.length))
-          await connection.replyMemory.waitForRoom();
-        connection.replyMemory.release();
+        if (connection.hasBacklog) await connection.replyMemory.waitToAddPart(part.text.length);
         this.#accept(part, output);
         hasBegun = true;
         if (part.completed > 0 || !(await this.#flush(output).whenReady(STALL_MS))) return;

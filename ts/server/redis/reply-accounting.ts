@@ -20,6 +20,7 @@ export class ReplyMemory {
   #heldBytes = 0;
   #wantedBytes = 0;
   #hasWaited = false;
+  #endPartWait: (() => void) | undefined;
 
   constructor(memory: ClientMemory, account: MemoryAccount) {
     this.#memory = memory;
@@ -59,6 +60,25 @@ export class ReplyMemory {
     await this.#reserve(bytes);
     this.#heldBytes += bytes;
     this.#hasWaited = true;
+  }
+
+  /** Resolves once a part of a streamed reply may pile up behind others, or after `onBacklogRead`. Holds nothing. */
+  async waitToAddPart(bytes: number): Promise<void> {
+    if (this.#memory.tryAdmit(this.#account, bytes)) return;
+    const isGranted = await new Promise((resolve) => {
+      const cancel = this.#memory.reserve(this.#account, bytes, resolve);
+      this.#endPartWait = () => {
+        cancel();
+        resolve(false);
+      };
+    });
+    this.#endPartWait = undefined;
+    if (isGranted) this.#memory.add(this.#account, -bytes);
+  }
+
+  /** A stream must not keep waiting then, because the connections that hold the memory may be waiting for its slot. */
+  onBacklogRead(): void {
+    this.#endPartWait?.();
   }
 
   /** Calls `submit` once there is room for a value of the maximum size. */
