@@ -136,7 +136,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   /** True if the next turn in which this replica runs must be a control turn. */
   needsControlTurn = true;
   /** True if a step of the current control turn may have had to wait for something that a later step has done. */
-  #mustRepeatControlTurn = false;
+  #mustRepeatControlTurn = true;
   readonly #raft: RaftNode;
   readonly #applier: Applier;
   readonly #proposals: Proposals;
@@ -1048,6 +1048,8 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   endControlTurn(): void {
     this.needsControlTurn = this.#mustRepeatControlTurn || this.#hasControlWork;
+    // A replica that is scheduled during a control turn misses `beginControlTurn` and other steps, and needs another.
+    this.#mustRepeatControlTurn = true;
   }
 
   /** True while a control step may be waiting for an entry to be written, acknowledged, committed or applied. */
