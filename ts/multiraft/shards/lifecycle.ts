@@ -212,6 +212,7 @@ export class ReplicaLifecycle {
    * @param from - The sender's node id.
    */
   onUnknownReplica(from: number, group: number, message: Message): void {
+    this.#correctLostReplicaId(group, message.to);
     if (this.#isBeingRemoved(group) || this.#lostReplicas.has(group)) return;
     // A tombstoned id can never be created again. `replicaLost` tells the group to continue without it.
     if (this.#isTombstoned(group, message.to)) {
@@ -223,6 +224,16 @@ export class ReplicaLifecycle {
       this.#earlyMessages.recordDroppedLeaderMessage(group, message);
     else return;
     this.#options.controlMessages.sendThrottled(from, { type: 'replicaMissing', group });
+  }
+
+  /**
+   * Damage to the log can erase a replica's configuration, and expose that of its deleted predecessor. The data then
+   * belongs to the replica that the peers address, and must stay until the group has removed that one.
+   */
+  #correctLostReplicaId(group: number, addressedId: ReplicaId): void {
+    const lostId = this.#lostReplicas.idOf(group);
+    if (lostId === undefined || addressedId <= lostId || nodeOf(addressedId) !== this.#options.nodeId) return;
+    if (this.#isTombstoned(group, lostId)) this.#lostReplicas.add(group, addressedId);
   }
 
   /**

@@ -45,6 +45,10 @@ export class LostReplicas {
     return [...this.#replicaIdByGroup.keys()];
   }
 
+  idOf(group: number): ReplicaId | undefined {
+    return this.#replicaIdByGroup.get(group);
+  }
+
   has(group: number): boolean {
     return this.#replicaIdByGroup.has(group);
   }
