@@ -64,14 +64,14 @@ export class ReadBatcher {
     this.#timeSlicer = timeSlicer;
     const readBatches: BatchReader['readBatches'] = (...args) => reader?.readBatches(...args) ?? 0;
     const onServed = (group: number, { frame, summary }: BatchedRead, isCurrent: boolean): void => {
-      // Only `peek` passes a barrier, and is not counted.
+      // Only `readStale` passes a barrier, and is not counted.
       if (isCurrent) reader?.countRead(group, frameBody(frame), summary.keyCount);
     };
     this.#executor = new PlainReadExecutor({ clock, readBatches, onServed }, OUTPUT_BYTES);
   }
 
   /** Reads the state that the local replica has applied, if it is in memory. The result is only good as an estimate. */
-  peek(group: number, reads: RedisReads): RedisReplies | undefined {
+  readStale(group: number, reads: RedisReads): RedisReplies | undefined {
     const read = new BatchedRead(reads);
     this.#executor.serve(group, [read], ANY_STATE.logTime, ANY_STATE, STEP_BYTES);
     return read.replies;

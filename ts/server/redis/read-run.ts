@@ -92,7 +92,7 @@ export class ReadRun implements CommandRun {
     const run = new ReadRun(session);
     run.add(queue);
     const request = run.#nextRequest();
-    const replies = request && session.readBatcher.peek(request.shard.group, request);
+    const replies = request && session.readBatcher.readStale(request.shard.group, request);
     session.caller?.chargeWork(replies?.cost ?? 0);
     return replies?.completed === 1 ? replies.text.length : undefined;
   }
