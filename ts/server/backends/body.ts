@@ -9,6 +9,7 @@ import { KiB } from '../../base/limits.js';
 import type { Holder, Pool } from '../../base/pool.js';
 import { HttpProblem } from '../http/problem.js';
 import { MINIMUM_RATE, progressToKeep } from '../limits.js';
+import { UserQueues } from '../user-queues.js';
 
 const SMALL_BODY_BYTES = 16 * KiB;
 /** The interval at which a body's progress is checked. */
@@ -59,8 +60,7 @@ export class BodyCollector {
   readonly #memory: Pool;
   readonly #timeoutMs: number;
   readonly #clock: Clock;
-  /** The waiting bodies of each user, oldest first. The user whose turn is next comes first. No set is empty. */
-  readonly #waiting = new Map<object | undefined, Set<Body>>();
+  readonly #waiting = new UserQueues<Body>();
   #waitingBytes = 0;
   readonly #reserved = new Set<Body>();
   /** The bodies that were below the minimum rate at their last check, and have not waited or reserved since. */
@@ -142,7 +142,7 @@ export class BodyCollector {
   }
 
   #keepsReservation(body: Body, bytesSinceCheck: number): boolean {
-    const isOtherUserWaiting = this.#waiting.size > (this.#waiting.has(body.user?.fairShare) ? 1 : 0);
+    const isOtherUserWaiting = this.#waiting.userCount > (this.#waiting.has(body.user?.fairShare) ? 1 : 0);
     return !isOtherUserWaiting && bytesSinceCheck >= progressToKeep(body.expectedBytes) / 2;
   }
 
@@ -186,13 +186,13 @@ export class BodyCollector {
   }
 
   #reserveOrWait(body: Body): void {
-    if (this.#waiting.size === 0 && this.#tryReserve(body)) return;
+    if (this.#waiting.userCount === 0 && this.#tryReserve(body)) return;
     if (this.#waitingBytes + body.heldBytes > WAITING_FRACTION * this.#memory.capacity) {
       body.settle(this.#fullError());
       return;
     }
     const user = body.user?.fairShare;
-    this.#waiting.set(user, (this.#waiting.get(user) ?? new Set<Body>()).add(body));
+    this.#waiting.add(user, body);
     this.#waitingBytes += body.heldBytes;
     this.#setState(body, 'waiting');
     body.source.pause();
@@ -202,12 +202,8 @@ export class BodyCollector {
 
   /** The pool does not report releases, so the waiting bodies poll it. */
   readonly #retry = (): void => {
-    for (const [user, queue] of this.#waiting) {
-      const [first] = queue;
-      // The loop visits a user again after the others, if it has been moved to the end.
-      if (this.#tryReserve(first as Body) && this.#waiting.delete(user)) this.#waiting.set(user, queue);
-    }
-    this.#retryTimer = this.#waiting.size === 0 ? undefined : this.#clock.after(RETRY_MS, this.#retry);
+    this.#waiting.serve((body) => this.#tryReserve(body));
+    this.#retryTimer = this.#waiting.userCount === 0 ? undefined : this.#clock.after(RETRY_MS, this.#retry);
   };
 
   #tryReserve(body: Body): boolean {
@@ -237,8 +233,7 @@ export class BodyCollector {
     body.state = nextState;
     if (!wasWaiting) return;
     const user = body.user?.fairShare;
-    const queue = this.#waiting.get(user);
-    if (queue?.delete(body) && queue.size === 0) this.#waiting.delete(user);
+    this.#waiting.delete(user, body);
     this.#waitingBytes -= body.heldBytes;
     body.source.resume();
   }

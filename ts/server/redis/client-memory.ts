@@ -11,6 +11,7 @@
 import type { Clock } from '../../base/clock.js';
 import { KiB, MiB } from '../../base/limits.js';
 import { type Holder, type Holding, Pool } from '../../base/pool.js';
+import { UserQueues } from '../user-queues.js';
 
 export const REPLY_BYTES_MAX = 64 * MiB;
 /** The size of one read from a socket. */
@@ -77,8 +78,7 @@ export class ClientMemory {
   readonly #chargedByUser = new Map<object | undefined, number>();
   readonly #withExcess = new Set<MemoryAccount>();
   #overdraft: { readonly account: MemoryAccount; heldMs: number } | undefined;
-  /** The waiters of each user, oldest first. The user whose turn is next comes first. No set is empty. */
-  readonly #waiting = new Map<object | undefined, Set<Waiter>>();
+  readonly #waiting = new UserQueues<Waiter>();
   #isGrantScheduled = false;
   #isCheckScheduled = false;
 
@@ -131,7 +131,7 @@ export class ClientMemory {
     if (account.bytes + bytes <= ALLOWANCE_BYTES) return true;
     const mayOvertake = isItsTurn || !this.#waiting.has(account.owner.user()?.fairShare);
     if (mayOvertake && this.#fits(account, bytes)) return true;
-    return (isItsTurn || this.#waiting.size === 0) && this.#tryOverdraw(account);
+    return (isItsTurn || this.#waiting.userCount === 0) && this.#tryOverdraw(account);
   }
 
   /** Adds `bytes` in a later turn, when there is room, unless the connection closes first. Returns a way to cancel. */
@@ -140,7 +140,7 @@ export class ClientMemory {
     const waiter = { account, user, bytes, onSettled, waitedMs: 0 };
     if (account.isClosed) onSettled(false);
     else {
-      this.#waiting.set(user, (this.#waiting.get(user) ?? new Set<Waiter>()).add(waiter));
+      this.#waiting.add(user, waiter);
       account.waiters.add(waiter);
       this.#scheduleGrant();
       this.#scheduleCheck();
@@ -195,14 +195,13 @@ export class ClientMemory {
 
   #remove(waiter: Waiter): void {
     waiter.account.waiters.delete(waiter);
-    const queue = this.#waiting.get(waiter.user);
-    if (queue?.delete(waiter) && queue.size === 0) this.#waiting.delete(waiter.user);
+    this.#waiting.delete(waiter.user, waiter);
     this.#scheduleGrant();
   }
 
   /** Waits for the end of the turn, because a connection often releases one kind of memory just before it adds another. */
   #scheduleGrant(): void {
-    if (this.#isGrantScheduled || (this.#waiting.size === 0 && this.#overdraft === undefined)) return;
+    if (this.#isGrantScheduled || (this.#waiting.userCount === 0 && this.#overdraft === undefined)) return;
     this.#isGrantScheduled = true;
     this.#clock.endOfTurn(() => {
       this.#isGrantScheduled = false;
@@ -223,13 +222,11 @@ export class ClientMemory {
       this.#recharge(overdrawn);
     }
     this.#overdraft?.account.waiters.forEach(this.#grant);
-    for (const [user, queue] of this.#waiting) {
-      const first = queue.values().next().value as Waiter;
-      if (!this.tryAdmit(first.account, first.bytes, /* isItsTurn */ true)) continue;
-      this.#grant(first);
-      // The loop visits the user again after the others.
-      if (this.#waiting.delete(user)) this.#waiting.set(user, queue);
-    }
+    this.#waiting.serve((waiter) => {
+      const isAdmitted = this.tryAdmit(waiter.account, waiter.bytes, /* isItsTurn */ true);
+      if (isAdmitted) this.#grant(waiter);
+      return isAdmitted;
+    });
   }
 
   #scheduleCheck(): void {
@@ -237,7 +234,7 @@ export class ClientMemory {
     this.#isCheckScheduled = true;
     this.#clock.after(CHECK_INTERVAL_MS, () => {
       this.#isCheckScheduled = false;
-      if (this.#waiting.size === 0) return;
+      if (this.#waiting.userCount === 0) return;
       this.#evictSlowClients();
       for (const waiter of [...this.#waiting.values()].flatMap((queue) => [...queue])) {
         waiter.waitedMs += CHECK_INTERVAL_MS;

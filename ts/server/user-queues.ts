@@ -1,0 +1,35 @@
+/** One FIFO queue per user, served round-robin. An undefined user stands for all anonymous clients. */
+export class UserQueues<T> {
+  /** The user whose turn is next comes first. No set is empty. */
+  readonly #queues = new Map<object | undefined, Set<T>>();
+
+  get userCount(): number {
+    return this.#queues.size;
+  }
+
+  has(user: object | undefined): boolean {
+    return this.#queues.has(user);
+  }
+
+  add(user: object | undefined, item: T): void {
+    this.#queues.set(user, (this.#queues.get(user) ?? new Set<T>()).add(item));
+  }
+
+  delete(user: object | undefined, item: T): void {
+    const queue = this.#queues.get(user);
+    if (queue?.delete(item) && queue.size === 0) this.#queues.delete(user);
+  }
+
+  values(): Iterable<ReadonlySet<T>> {
+    return this.#queues.values();
+  }
+
+  /** Offers each user's oldest item until one is refused. `tryServe` must delete an item for which it returns true. */
+  serve(tryServe: (item: T) => boolean): void {
+    for (const [user, queue] of this.#queues) {
+      const [first] = queue;
+      // The loop visits a user again after the others, if it has been moved to the end.
+      if (tryServe(first as T) && this.#queues.delete(user)) this.#queues.set(user, queue);
+    }
+  }
+}
