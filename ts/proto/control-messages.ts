@@ -230,7 +230,13 @@ export type ControlMessage =
       readonly start: string;
     }
   /** This replica was removed from the group, as were all earlier replicas of the group on the same node. */
-  | { readonly type: 'replicaRemoved'; readonly group: number; readonly replica: number }
+  | {
+      readonly type: 'replicaRemoved';
+      readonly group: number;
+      readonly replica: number;
+      /** The group's present member on that node, if there is one. */
+      readonly successor?: number | undefined;
+    }
   /** Asks whether this replica is still a member of the group. */
   | { readonly type: 'checkMembership'; readonly group: number; readonly replica: number }
   /** This replica has lost its durable state and has stopped. The group must continue without it. */
@@ -400,7 +406,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
     conf: isString(CONF_LENGTH_MAX),
     start: isKey,
   },
-  replicaRemoved: { replica: isId },
+  replicaRemoved: { replica: isId, successor: isOptional(isId) },
   checkMembership: { replica: isId },
   replicaLost: { replica: isId },
   quiesce: { term: isNonNegativeInteger, index: isNonNegativeInteger },

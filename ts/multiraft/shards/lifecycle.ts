@@ -243,7 +243,9 @@ export class ReplicaLifecycle {
   acceptsSender(localReplica: Replica, { from }: Pick<Message, 'from'>): boolean {
     const { groupId: group, conf } = localReplica;
     if (group === META_GROUP || localReplica.leader === from || !isRemoved(conf, from)) return true;
-    this.#options.controlMessages.sendThrottled(nodeOf(from), { type: 'replicaRemoved', group, replica: from });
+    const node = nodeOf(from);
+    const successor = replicaOnNode(conf, node) || undefined;
+    this.#options.controlMessages.sendThrottled(node, { type: 'replicaRemoved', group, replica: from, successor });
     return false;
   }
 
@@ -255,7 +257,10 @@ export class ReplicaLifecycle {
     else if ((message.type === 'checkMembership' || message.type === 'replicaLost') && shard !== undefined)
       this.acceptsSender(shard.localReplica, { from: message.replica });
     else if (message.type === 'createReplica') this.#onCreateRequest(from, message, shard);
-    else if (message.type === 'replicaRemoved') this.#onRemovalNotice(from, message.group, message.replica, shard);
+    else if (message.type === 'replicaRemoved') {
+      if (message.successor !== undefined) this.#correctLostReplicaId(message.group, message.successor);
+      this.#onRemovalNotice(from, message.group, message.replica, shard);
+    }
   }
 
   onConfirmation(confirmation: CopyConfirmation): void {
