@@ -308,6 +308,7 @@ export class ReadRun implements CommandRun {
   /** Sends the reply of the first command part by part, as fast as the client reads it. */
   async #stream(request: ShardRequest, output: RunOutput): Promise<void> {
     const session = this.#session;
+    session.connection.replyMemory.release();
     if (!(await output.whenReady())) return;
     const release = await session.acquireStreamSlot();
     const { connection } = session;
