@@ -110,19 +110,18 @@ redisTest(
   OPTIONS,
 );
 
-redisTest(
-  'a blocked client whose input does not fit is disconnected, and pops nothing',
-  async ({ port, redis }) => {
-    const socket = send(
-      port,
-      encode([
-        ['blpop', 'jobs', '0'],
-        ['strlen', VALUE.repeat(7)],
-      ]),
-    ).resume();
-    await new Promise((resolve) => socket.on('close', resolve));
-    await redis.rpush('jobs', 'job');
-    assert.equal(await redis.llen('jobs'), 1);
-  },
-  OPTIONS,
-);
+for (const [limit, pings, options] of [
+  ['the pool', 0, OPTIONS],
+  ['its pipeline', 1_024, {}],
+] as const)
+  redisTest(
+    `a blocked client whose input does not fit into ${limit} is disconnected, and pops nothing`,
+    async ({ port, redis }) => {
+      const commands = [['blpop', 'jobs', '0'], ...times(pings, ['ping']), ['strlen', VALUE.repeat(7)]];
+      const socket = send(port, encode(commands)).resume();
+      await new Promise((resolve) => socket.on('close', resolve));
+      await redis.rpush('jobs', 'job');
+      assert.equal(await redis.llen('jobs'), 1);
+    },
+    options,
+  );

@@ -229,6 +229,7 @@ export class RedisConnection implements SessionConnection {
     return () => {
       this.#onHangUp = undefined;
       this.#input.setBlocked(false);
+      this.#cancelBlockedPauseTimer();
     };
   }
 
@@ -244,9 +245,13 @@ export class RedisConnection implements SessionConnection {
 
   /** Closes the connection immediately, because it exceeds a limit. */
   #evict(reason: string): void {
+    this.#reportDropped(reason);
+    this.destroy();
+  }
+
+  #reportDropped(reason: string): void {
     this.#deps.stats.dropped++;
     this.#deps.logger.warn(`closing the connection of a Redis client: ${reason}`, { client: this.address });
-    this.destroy();
   }
 
   destroy(): void {
@@ -321,7 +326,10 @@ export class RedisConnection implements SessionConnection {
     // A paused socket does not report that the client has left, which a blocking command must know.
     const readsAhead = this.#input.mayReadAhead && this.#reader.memoryBytes < PIPELINE_BYTES_MAX;
     if (isParsingPaused && !readsAhead) this.#pauseInput();
-    else this.#socket.resume();
+    else {
+      this.#socket.resume();
+      if (this.#onHangUp !== undefined) this.#cancelBlockedPauseTimer();
+    }
     this.#resumeRun?.();
     const shouldClose = this.#isEnding() || (this.#state === 'draining' && this.#queued.length === 0);
     if (!shouldClose || this.#replySlots.length > 0) return;
@@ -333,18 +341,22 @@ export class RedisConnection implements SessionConnection {
     }
   };
 
-  /** If memory stays too short to read a blocked client's input, its pop could go to a client that has left. */
+  /** A blocked client whose input stays unread is disconnected, because its pop could go to a client that has left. */
   #pauseInput(): void {
     this.#socket.pause();
-    const lacksMemory = (): boolean => this.#onHangUp !== undefined && !this.#input.mayReadAhead && !this.#isEnding();
-    if (this.#blockedPauseTimer !== undefined || !lacksMemory()) return;
-    this.#blockedPauseTimer = this.#deps.clock.after(BLOCKED_PAUSE_MS_MAX, () => {
-      this.#blockedPauseTimer = undefined;
-      if (!lacksMemory()) return this.#pump();
-      this.#deps.stats.dropped++;
+    if (this.#onHangUp === undefined || this.#isEnding()) return;
+    this.#blockedPauseTimer ??= this.#deps.clock.after(BLOCKED_PAUSE_MS_MAX, () => {
+      this.#pump(); // cancels the timer if there is room again
+      if (this.#blockedPauseTimer === undefined || this.#isEnding()) return;
       this.#deps.memory.pool.evictions++;
+      this.#reportDropped('it is blocked, and has sent more input than can be buffered');
       this.end();
     });
+  }
+
+  #cancelBlockedPauseTimer(): void {
+    this.#blockedPauseTimer?.cancel();
+    this.#blockedPauseTimer = undefined;
   }
 
   /**
