@@ -7,9 +7,9 @@ import { type Clock, systemClock, type Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
 import type { Holder, Pool } from '../../base/pool.js';
+import { UserQueues } from '../../base/user-queues.js';
 import { HttpProblem } from '../http/problem.js';
 import { MINIMUM_RATE, progressToKeep } from '../limits.js';
-import { UserQueues } from '../user-queues.js';
 
 const SMALL_BODY_BYTES = 16 * KiB;
 /** The interval at which a body's progress is checked. */

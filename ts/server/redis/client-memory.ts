@@ -11,7 +11,7 @@
 import type { Clock } from '../../base/clock.js';
 import { KiB, MiB } from '../../base/limits.js';
 import { type Holder, type Holding, Pool } from '../../base/pool.js';
-import { UserQueues } from '../user-queues.js';
+import { UserQueues } from '../../base/user-queues.js';
 
 export const REPLY_BYTES_MAX = 64 * MiB;
 /** The size of one read from a socket. */
