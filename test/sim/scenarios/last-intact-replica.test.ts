@@ -120,7 +120,9 @@ test('a learner that is down does not prevent the scrub of the only remaining vo
 function delayScrubs(harness: ShardedHarness, node: number): void {
   const damage = harness.sim.node(node).storage?.damage ?? assert.fail();
   const scrub = damage.scrub.bind(damage);
-  const scrubLater: typeof scrub = (group, tag) => void harness.sleep(1_000).then(() => scrub(group, tag));
+  // The node checks that it has the data when it asks for the scrub, but may discard them during the delay.
+  const scrubLater: typeof scrub = (group, tag) =>
+    void harness.sleep(1_000).then(() => hasData(harness, node, group) && scrub(group, tag));
   mock.method(damage, 'scrub', scrubLater);
 }
 

@@ -267,7 +267,8 @@ const ENDS_BY_ITSELF: Record<string, (harness: ShardedHarness) => Promise<unknow
     for (const id of [2, 3]) harness.sim.node(id).damageStore(KEY_2);
     await harness.runUntilDone(harness.textKv.increment('2'));
     const fill = async () => {
-      for (let i = 0; i < 100; i++) await harness.textKv.put('1', 'x'.repeat(8_000), { timeoutMs: 2_000 });
+      // A replica measures its log only every 250 ms, in which about 100 of these complete.
+      for (let i = 0; i < 400; i++) await harness.textKv.put('1', 'x'.repeat(8_000), { timeoutMs: 2_000 });
     };
     await harness.runUntilDone(assert.rejects(fill()));
   },

@@ -397,6 +397,7 @@ test('a node whose store is discarded between two steps of a digest keeps runnin
   const starts = mock.method(snapshots, 'startDigest').mock;
   await harness.runUntil(() => starts.callCount() === 1, 'the next digest');
   steps.restore();
+  await harness.runFor(100); // The slow step ends.
   harness.sim.node(3).damageStore('compaction');
   harness.sim.node(3).storage?.stateMachine.flush();
   await harness.runFor(2 * LONG_WAIT_MS);
