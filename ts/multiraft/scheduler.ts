@@ -273,8 +273,8 @@ export class Scheduler implements ReplicaScheduler {
       else this.#awaitingStorage.delete(replica);
       if (replica.hasProposals) this.#awaitingGroupCommit.add(replica);
       if (kind === 'control' || this.#quiescence.quiescentCount > 0) this.#quiescence.afterTurn(replica);
-      // Control work that has come up during a data turn gets its turn at once.
-      if (kind === 'data' && replica.needsControlTurn) this.requestControlTurn();
+      // Control work that has come up during this turn gets its turn at once.
+      if (replica.needsControlTurn && (kind === 'data' || this.#isControlTurnRequested)) this.requestControlTurn();
       else this.scheduled.delete(replica);
     }
   }
