@@ -6,6 +6,7 @@ import { ReplicaLifecycle, type ReplicaLifecycleOptions } from '../../../ts/mult
 import { encodeGroupConf } from '../../../ts/proto/group-conf.js';
 import { makeReplicaId } from '../../../ts/proto/replica-ids.js';
 import type { Message } from '../../../ts/raft/messages.js';
+import { holdMessages, open, replicaOf } from '../../support/scenarios/store-damage.js';
 
 const [NODE, PEER, GROUP] = [5, 2, 3];
 const [PREDECESSOR, SUCCESSOR, REPLACEMENT] = [makeReplicaId(NODE, 1), makeReplicaId(NODE, 2), makeReplicaId(NODE, 3)];
@@ -42,3 +43,28 @@ for (const source of ['heartbeat', 'removal notice'])
     notify(SUCCESSOR, REPLACEMENT);
     assert.deepEqual(deleted, [SUCCESSOR]);
   });
+
+test('a request to create the successor does not delete the data of a lost replica', () => {
+  const lifecycle = openDamaged(() => assert.fail('the replica was deleted'));
+  const request = { group: GROUP, replica: SUCCESSOR, isVoter: true, index: 1, conf: '', start: '' };
+  lifecycle.onControlMessage(PEER, { type: 'createReplica', ...request });
+  assert.deepEqual(lifecycle.lostGroups, [GROUP]);
+});
+
+test('only a leader with a quorum reports the removal of a lost replica', async (t) => {
+  await using harness = await open(1, { splits: '5' });
+  const { replicaId: replica } = replicaOf(harness, 3, GROUP);
+  await harness.runUntilDone(harness.cluster.move(GROUP, [1, 2], { force: true }));
+  const ticks = t.mock.method(ReplicaLifecycle.prototype, 'tick').mock;
+  await harness.runFor(5_000);
+  const lifecycles = new Set(ticks.calls.map((call) => call.this as ReplicaLifecycle));
+  const countNotices = async (): Promise<number> => {
+    using notices = holdMessages(({ type }) => type === 'replicaRemoved');
+    for (const lifecycle of lifecycles) lifecycle.onControlMessage(3, { type: 'replicaLost', group: GROUP, replica });
+    await harness.runFor(2_000);
+    return notices.count();
+  };
+  assert.equal(await countNotices(), 1);
+  harness.sim.node(replicaOf(harness, 1, GROUP).role === 'leader' ? 2 : 1).clock?.pause();
+  assert.equal(await countNotices(), 0);
+});

@@ -254,13 +254,27 @@ export class ReplicaLifecycle {
     if (message.type === 'replicaMissing' && shard !== undefined) this.#onReplicaMissing(from, shard);
     else if (message.type === 'replicaCreated' && shard !== undefined) this.#onPeerReplicaCreated(from, shard);
     // `acceptsSender` is called only for its side effect: it sends a removal notice if that replica was removed.
-    else if ((message.type === 'checkMembership' || message.type === 'replicaLost') && shard !== undefined)
+    else if (message.type === 'checkMembership' && shard !== undefined)
       this.acceptsSender(shard.localReplica, { from: message.replica });
+    else if (message.type === 'replicaLost' && shard !== undefined) this.#onPeerReplicaLost(message.replica, shard);
     else if (message.type === 'createReplica') this.#onCreateRequest(from, message, shard);
     else if (message.type === 'replicaRemoved') {
       if (message.successor !== undefined) this.#correctLostReplicaId(message.group, message.successor);
       this.#onRemovalNotice(from, message.group, message.replica, shard);
     }
+  }
+
+  /**
+   * Only a confirmed leader reports the removal of a lost replica. Any other member may not know of a successor, which
+   * the node has forgotten too (`#correctLostReplicaId`).
+   */
+  #onPeerReplicaLost(replicaId: ReplicaId, { localReplica }: TrackedReplica): void {
+    if (!localReplica.isEstablishedLeader || !isRemoved(localReplica.conf, replicaId)) return;
+    localReplica.confirmLeadership((isConfirmed) => {
+      if (!isConfirmed) return;
+      this.acceptsSender(localReplica, { from: replicaId }); // queues the notice
+      localReplica.schedule();
+    });
   }
 
   onConfirmation(confirmation: CopyConfirmation): void {
@@ -376,6 +390,7 @@ export class ReplicaLifecycle {
     const { group, replica: replicaId, isVoter, index, conf, start } = message;
     if (nodeOf(replicaId) !== this.#options.nodeId || group === META_GROUP || this.#isBeingRemoved(group)) return;
     if (existing !== undefined || this.#lostReplicas.has(group)) {
+      this.#correctLostReplicaId(group, replicaId);
       // The request implies that any local replica with a lower id was removed.
       this.#onRemovalNotice(from, group, replicaId - 1, existing);
       return;
