@@ -1,5 +1,7 @@
 //! Parsing and validation of the arguments of Redis commands.
 
+use std::borrow::Cow;
+
 use std::ops::Range;
 
 use super::{RedisError, RedisResult, command_error};
@@ -14,12 +16,22 @@ pub(super) const SYNTAX_ERROR: &str = "syntax error";
 pub(super) const WRONG_ARITY: &str = "Wrong number of args calling Redis command from script";
 /// Exceeds the length of every command name and option name, so a truncated argument never equals a
 /// valid name.
-const NAME_BYTES_MAX: usize = 32;
+pub(super) const NAME_BYTES_MAX: usize = 32;
 
 /// Converts a command or option name to lower case, truncated to `NAME_BYTES_MAX`.
 pub(super) fn lowercase_name(arg: &[u8]) -> String {
-    let name = arg[..arg.len().min(NAME_BYTES_MAX)].to_ascii_lowercase();
-    String::from_utf8(name).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into())
+    lowercase_name_in(arg, &mut [0; NAME_BYTES_MAX]).into()
+}
+
+/// Like `lowercase_name`, but allocates nothing for a valid name.
+pub(super) fn lowercase_name_in<'b>(
+    arg: &[u8],
+    buffer: &'b mut [u8; NAME_BYTES_MAX],
+) -> Cow<'b, str> {
+    for (lower, byte) in buffer.iter_mut().zip(arg) {
+        *lower = byte.to_ascii_lowercase();
+    }
+    String::from_utf8_lossy(&buffer[..arg.len().min(NAME_BYTES_MAX)])
 }
 
 pub(super) fn integer(arg: &[u8]) -> RedisResult<i64> {

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use super::arguments::{SYNTAX_ERROR, integer, lowercase_name, validate_key_value};
+use super::arguments::{KEY_BYTES_MAX, SYNTAX_ERROR, integer, lowercase_name, validate_key_value};
 use super::collection::copy_value;
 use super::generated::DatabaseCommand;
 use super::keyspace::flush;
@@ -52,6 +52,21 @@ fn stored_key(prefix: &[u8], key: &[u8]) -> Vec<u8> {
         [] => Vec::new(),
         _ => [prefix, key].concat(),
     }
+}
+
+/// Takes the first argument of each command for a key, and returns it as it is stored. Each command
+/// is given by its name and that argument.
+pub fn guess_stored_keys<'c>(
+    commands: impl Iterator<Item = (&'c [u8], &'c [u8])>,
+) -> impl Iterator<Item = Vec<u8>> {
+    let mut selected_prefix = Vec::new();
+    commands.filter_map(move |(name, argument)| {
+        if name == b"select" {
+            selected_prefix = prefix(parse_database(argument).ok()?);
+            return None;
+        }
+        (argument.len() <= KEY_BYTES_MAX).then(|| stored_key(&selected_prefix, argument))
+    })
 }
 
 fn parse_database(index: &[u8]) -> RedisResult<u8> {

@@ -53,6 +53,7 @@ pub use assertions::has_debug_assertions;
 pub use collection::{
     MALFORMED, PAGE_BYTES_MAX, child_pages, next_page, page_bytes, root_children,
 };
+pub use database::guess_stored_keys;
 use error::command_error;
 pub use error::{
     Abort, BUDGET_EXCEEDED, MEMORY_EXCEEDED, RedisError, RedisResult, over_budget_message,

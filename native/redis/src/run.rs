@@ -1,6 +1,6 @@
 //! The entry point for commands from clients, which include some that a script cannot call.
 
-use super::arguments::lowercase_name;
+use super::arguments::{NAME_BYTES_MAX, lowercase_name, lowercase_name_in};
 use super::commands::dispatch;
 use super::generated::{Command, Spec, TopLevelCommand, find};
 use super::script::{eval, script_load};
@@ -14,7 +14,8 @@ pub fn command_spec(name: &[u8], args: &[&[u8]]) -> Option<&'static Spec> {
 /// Executes a command from a client.
 pub fn run(request: &mut Request<'_>, name: &[u8], args: &[&[u8]]) -> Result<Reply, Abort> {
     use TopLevelCommand::*;
-    let name = lowercase_name(name);
+    let mut buffer = [0; NAME_BYTES_MAX];
+    let name = lowercase_name_in(name, &mut buffer);
     let spec = find(&name, args);
     let Some(Command::TopLevel(command)) = spec.and_then(|spec| (spec.bind)(args)) else {
         return into_reply(dispatch(request, &name, spec, args));

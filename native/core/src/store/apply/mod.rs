@@ -20,7 +20,7 @@ pub(super) mod overlay;
 pub(super) mod page_buffer;
 pub(super) mod page_reclamation;
 pub(super) mod redis;
-mod redis_payload;
+pub(super) mod redis_payload;
 pub(super) mod results;
 pub(super) mod script_clock;
 pub(super) mod scripts;

@@ -357,11 +357,12 @@ fn collect_replies(
     encoded: &RedisRequest<'_>,
     scripts: &CalledScripts,
 ) -> Result<Vec<u8>, &'static str> {
-    let mut replies = Vec::new();
-    for argv in redis_commands(encoded) {
+    let (mut replies, mut argv) = (Vec::with_capacity(256), Vec::new());
+    for words in redis_commands(encoded) {
         request.keys.release_temporary();
-        let script = called_script(argv).and_then(|digest| scripts.by_digest.get(digest));
-        let argv: Vec<_> = list_items(argv).collect();
+        let script = called_script(words).and_then(|digest| scripts.by_digest.get(digest));
+        argv.clear();
+        argv.extend(list_items(words));
         let (name, args) = argv.split_first().ok_or("ERR a command without a name")?;
         let reply = match script {
             Some(script) => script.run(request, args, *name == b"evalsha_ro"),

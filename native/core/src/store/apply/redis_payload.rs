@@ -39,6 +39,17 @@ pub(super) fn redis_commands<'c>(
     after_acl_scopes(request).skip(usize::from(request.has_preamble))
 }
 
+/// Returns the probable keys of a pipeline's commands, which declares only the first of them while
+/// the store has one shard (ts/client/redis/submission.ts).
+pub(in crate::store) fn guess_keys<'c>(
+    request: &RedisRequest<'c>,
+) -> impl Iterator<Item = Vec<u8>> + use<'c> {
+    const COMMANDS_MAX: usize = 32;
+    let commands = redis_commands(request).take(COMMANDS_MAX).map(list_items);
+    let heads = commands.filter_map(|mut words| Some((words.next()?, words.next()?)));
+    eraft_redis::guess_stored_keys(heads).skip(1)
+}
+
 /// Returns the digest of the stored script that a Redis command calls, if it calls one.
 pub(super) fn called_script(words: &[u8]) -> Option<&eraft_redis::ScriptDigest> {
     let mut words = list_items(words);

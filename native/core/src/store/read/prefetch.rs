@@ -11,6 +11,7 @@ use crate::command::{
     Action, Command, Condition, Operation, Returns, TxnStep, batches, parse_batch, parse_read,
 };
 use crate::record::{KIND_COMMANDS, RecordView};
+use crate::store::apply::redis_payload::guess_keys;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
     KEYSPACE_ID_BYTES, KIND_DATA, PREFIX_BYTES, Prefix, data_prefix, page_key, page_prefix,
@@ -65,7 +66,7 @@ impl Prefetcher {
         let reading_batches = batches.filter(|batch| !batch.has_implied_results);
         for command in reading_batches.flat_map(|batch| batch.commands()) {
             let is_redis = matches!(command.action, Action::Redis(_) | Action::Uses { .. });
-            let mut add = |prefix: Prefix, key| {
+            let mut add = |prefix: Prefix, key: &[u8]| {
                 if descriptor.key_range.contains(key) {
                     rows.push(self.lookup(&prefix, key, is_redis));
                 }
@@ -78,6 +79,9 @@ impl Prefetcher {
                 Action::TxnStep(TxnStep::Prepare { requests, .. }) => {
                     requested_keys(requests).for_each(|key| add(data_prefix(keyspace), key))
                 }
+                Action::Redis(request) if command.sub_command_count == 0 => guess_keys(&request)
+                    .filter(|key| key != command.key)
+                    .for_each(|key| add(data_prefix(keyspace), &key)),
                 _ => {}
             }
         }
