@@ -46,6 +46,7 @@ use super::db::keyspace::Garbage;
 use super::db::large_rows::with_bodies;
 use super::db::options::StoreLimits;
 use super::db::reclaim::{DeletionSample, Reclaimer};
+use super::db::row_cache::RowCache;
 use super::db::status::{StoreStatus, status};
 use super::db::value::StoredValue;
 use super::db::write_batch::WriteBatchBuilder;
@@ -54,7 +55,6 @@ use super::expiry::timer::NEVER;
 use super::read::cross_shard_snapshots::CrossShardSnapshots;
 use super::read::point::PointReader;
 use super::read::prefetch::Prefetcher;
-use super::read::row_cache::RowCache;
 use super::read::scan::Scanner;
 use super::read::scan_snapshots::ScanSnapshots;
 use super::shard::descriptor::RangeDescriptor;
@@ -250,7 +250,7 @@ impl Store {
         }
         let is_written = state.closed_index <= self.applied(group).index;
         let database = is_written.then_some(&*self.database);
-        let stored = StoredRows::new(database, mode.no_slowdown, observer);
+        let stored = StoredRows::new(database, &self.row_cache, mode.no_slowdown, observer);
         let timers_start = state.timers.writes().len();
         let executor = Executor::new(group, state, stored, mode, &self.limits, limits);
         let result = executor.execute(records, results);
@@ -430,6 +430,10 @@ impl Store {
             visible_from,
             "RocksDB was written to without holding the writer lock"
         );
+        // Redis clients expect their data in memory. Other workloads do not pay for a second copy.
+        let adds_rows = closed.iter().any(|closed| closed.has_redis_traffic);
+        self.row_cache
+            .refresh(batch.put_data_rows(), visible_from, adds_rows);
         for timers in closed.iter().map(|closed| closed.timers.writes()) {
             let deleted = timers
                 .iter()

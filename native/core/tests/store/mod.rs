@@ -20,6 +20,7 @@ mod range_tombstones;
 mod reads;
 mod removal;
 mod replace;
+mod row_cache;
 mod scan_snapshots;
 mod sessions;
 mod split;

@@ -78,6 +78,25 @@ impl ShardedStore {
         }
     }
 
+    /// Like `new`. `crash_and_replay` does not keep the options.
+    pub fn with_options(mut options: StoreOptions) -> ShardedStore {
+        let disk = MemoryDisk::new().unwrap();
+        options.memory_disk = Some(disk.clone());
+        ShardedStore {
+            store: Some(Store::open(Path::new("/store"), IDENTITY, options).unwrap()),
+            disk,
+            logs: BTreeMap::from([(GROUP, GroupLog::default())]),
+        }
+    }
+
+    pub fn install_snapshot_from(&self, source: &ShardedStore, group: u32) {
+        let mut export = source.store().export(group).unwrap();
+        let staged = self.store().create_staged_state();
+        self.stage_rows(&staged, &collect_rows(&mut export))
+            .unwrap();
+        self.install_staged_state(group, &staged, export.key_range().clone(), export.applied());
+    }
+
     /// Returns a new store in which `GROUP` has the keys of all `sources`, as after the restore of
     /// a backup. Each source is a group and the store to copy it from, in the order of key ranges.
     /// `deadlines` says whether a key with a TTL keeps its expiry time or its remaining time.

@@ -200,6 +200,7 @@ impl ApplyState {
             child_change_log: self.change_log.for_split_child(),
             timers: std::mem::take(&mut self.timers),
             uses_pages,
+            has_redis_traffic: self.has_redis_traffic,
             idempotency_bytes: self.idempotency.bytes,
         }
     }
@@ -219,6 +220,7 @@ pub(in crate::store) struct ClosedBatch {
     /// in-memory `ExpiryIndex`.
     pub timers: Overlay,
     pub uses_pages: bool,
+    pub has_redis_traffic: bool,
     idempotency_bytes: u64,
 }
 

@@ -4,14 +4,12 @@
 //! Reads are charged to the cost budget. All replicas must charge the same amounts, because the
 //! budget decides which commands are rejected.
 
-use rocksdb::DBPinnableSlice;
-
 use super::absent_keys::AbsentKeys;
 use super::cost::CostBudget;
 use super::outcome::Entry;
 use super::overlay::{self, Overlay, Value, Write};
 use super::page_buffer::PageBuffer;
-use super::stored_rows::StoredRows;
+use super::stored_rows::{StoredRow, StoredRows};
 use crate::store::db::keys::{Prefix, data_prefix, group_prefix, timer_prefix};
 use crate::store::db::value::StoredValue;
 use crate::store::expiry::clock::{Expiry, ExpiryClock};
@@ -25,7 +23,7 @@ pub(in crate::store) enum CurrentValue<'d> {
     Absent,
     /// The position of a write in the overlay.
     InOverlay(usize),
-    InDatabase(DBPinnableSlice<'d>),
+    InDatabase(StoredRow<'d>),
 }
 
 impl CurrentValue<'_> {

@@ -1,9 +1,17 @@
 //! Access to RocksDB for the commands of a record.
 
+use std::ops::Deref;
+
 use rocksdb::DBPinnableSlice;
 
+use crate::debug_invariant;
 use crate::store::StoreError;
 use crate::store::db::database::Database;
+use crate::store::db::keys::is_data_key;
+use crate::store::db::row_cache::RowCache;
+
+/// Execution caches rows of up to this size. Copying a larger one costs about as much as its lookup.
+const CACHED_ROW_BYTES_MAX: usize = 1024;
 
 /// Lets the caller follow an execution. It cannot affect the state, or the result of a command.
 pub trait ExecutionObserver {
@@ -18,6 +26,22 @@ pub trait ExecutionObserver {
 
 impl ExecutionObserver for () {}
 
+pub(in crate::store) enum StoredRow<'d> {
+    FromRocksDb(DBPinnableSlice<'d>),
+    FromRowCache(Vec<u8>),
+}
+
+impl Deref for StoredRow<'_> {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            StoredRow::FromRocksDb(row) => row,
+            StoredRow::FromRowCache(row) => row,
+        }
+    }
+}
+
 /// Reads RocksDB during execution. Each method fails with `Busy` if RocksDB is not up to date, or
 /// if the read would block a thread that must not block. The record is then executed again later.
 #[derive(Clone, Copy)]
@@ -25,6 +49,7 @@ pub(in crate::store) struct StoredRows<'a> {
     /// `None` while the previous apply batch is closed but not yet written. Its writes are then
     /// neither in the overlay nor in RocksDB.
     database: Option<&'a Database>,
+    row_cache: &'a RowCache,
     /// True if this thread must not wait for the disk, so that it can read only cached rows.
     no_slowdown: bool,
     pub observer: &'a dyn ExecutionObserver,
@@ -33,18 +58,63 @@ pub(in crate::store) struct StoredRows<'a> {
 impl<'a> StoredRows<'a> {
     pub fn new(
         database: Option<&'a Database>,
+        row_cache: &'a RowCache,
         no_slowdown: bool,
         observer: &'a dyn ExecutionObserver,
     ) -> StoredRows<'a> {
         StoredRows {
             database,
+            row_cache,
             no_slowdown,
             observer,
         }
     }
 
-    pub fn get(self, key: &[u8]) -> Result<Option<DBPinnableSlice<'a>>, StoreError> {
+    /// Reads a row. That of a client's key is read through the row cache.
+    ///
+    /// SAFETY: replicas do not diverge, although their caches differ.
+    /// Claim:   the result is the row that RocksDB has.
+    /// Why:     the cache returns the row at `sequence`. The group has no unwritten apply batch, and
+    ///          cannot close one during an execution, so none of its rows changes after `sequence`.
+    ///          No cost depends on where a row was found.
+    /// Assumes: only apply batches, which stamp their keys, change the client keys of a group's range.
+    ///          A snapshot or a backup is loaded into a new keyspace, and a range never grows.
+    /// Tested:  the assertion below; tests/store/row_cache.rs
+    pub fn get(self, key: &[u8]) -> Result<Option<StoredRow<'a>>, StoreError> {
         let database = self.database.ok_or(StoreError::Busy)?;
+        if !is_data_key(key) || database.has_injected_damage(key) {
+            return Ok(self.get_from(database, key)?.map(StoredRow::FromRocksDb));
+        }
+        let (hash, sequence) = (
+            self.row_cache.hash(key),
+            database.db.latest_sequence_number(),
+        );
+        if let Some(cache) = self.row_cache.try_read()
+            && let Some(row) = cache.find(key, hash, sequence)
+        {
+            debug_invariant!(
+                !database
+                    .get(key, &database.cache_only_options)
+                    .is_ok_and(|stored| stored.as_deref() != Some(row)),
+                "a cached row must equal the stored one"
+            );
+            return Ok(Some(StoredRow::FromRowCache(row.to_vec())));
+        }
+        let found = self.get_from(database, key)?;
+        if let Some(row) = found
+            .as_ref()
+            .filter(|row| row.len() <= CACHED_ROW_BYTES_MAX)
+        {
+            self.row_cache.try_insert(key, hash, sequence, row);
+        }
+        Ok(found.map(StoredRow::FromRocksDb))
+    }
+
+    fn get_from(
+        self,
+        database: &'a Database,
+        key: &[u8],
+    ) -> Result<Option<DBPinnableSlice<'a>>, StoreError> {
         let cached = database.get(key, &database.cache_only_options);
         if !matches!(cached, Err(StoreError::Busy)) {
             return cached;

@@ -81,6 +81,11 @@ pub(in crate::store) const fn data_prefix(keyspace: u32) -> Prefix {
     prefix(keyspace, KIND_DATA)
 }
 
+/// Returns true for the full RocksDB key of a client's key.
+pub(in crate::store) fn is_data_key(key: &[u8]) -> bool {
+    key.get(KEYSPACE_ID_BYTES) == Some(&KIND_DATA)
+}
+
 pub(in crate::store) const fn timer_prefix(keyspace: u32) -> Prefix {
     prefix(keyspace, KIND_TIMER)
 }

@@ -17,6 +17,7 @@ pub(super) mod memory_disk;
 pub(super) mod options;
 pub(super) mod orphans;
 pub(super) mod reclaim;
+pub(super) mod row_cache;
 pub(super) mod rows;
 pub(super) mod status;
 pub(crate) mod unlisted_tables;

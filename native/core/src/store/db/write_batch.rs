@@ -18,7 +18,8 @@ use rocksdb::WriteBatch;
 
 use super::change_log_family::CHANGE_LOG_FAMILY_ID;
 use super::keys::{
-    METADATA_PREFIX, PREFIX_BYTES, Prefix, is_change_log_page, page_prefix, timer_prefix,
+    METADATA_PREFIX, PREFIX_BYTES, Prefix, is_change_log_page, is_data_key, page_prefix,
+    timer_prefix,
 };
 use super::large_rows::{
     body_key, body_prefix, body_range, is_body_key, is_reference, reference_for,
@@ -108,6 +109,16 @@ impl WriteBatchBuilder {
     /// Returns the full RocksDB keys that `add_overlay` and `set_page` put.
     pub fn put_keys(&self) -> impl Iterator<Item = &[u8]> {
         self.put_keys.iter().map(|key| &self.bytes[key.clone()])
+    }
+
+    /// Returns the full RocksDB key and the row of each client key that `add_overlay` put, except
+    /// for large rows. The batch has no later write of these keys.
+    pub fn put_data_rows(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.put_keys.iter().filter_map(|range| {
+            let key = &self.bytes[range.clone()];
+            let row = take_field(&mut &self.bytes[range.end..])?;
+            (is_data_key(key) && !is_reference(row)).then_some((key, row))
+        })
     }
 
     /// Returns the full RocksDB keys that `add_overlay` and `set_page` deleted.

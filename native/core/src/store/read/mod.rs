@@ -1,5 +1,5 @@
-//! Point reads and range scans, and the RocksDB snapshots and the cache that serve them. Start
-//! reading at `read_snapshot.rs`.
+//! Point reads and range scans, and the RocksDB snapshots that serve them. Start reading at
+//! `read_snapshot.rs`.
 
 pub(super) mod cross_shard_snapshots;
 pub(super) mod point;
@@ -7,7 +7,6 @@ pub(super) mod prefetch;
 mod query;
 pub(super) mod read_snapshot;
 mod redis;
-pub(super) mod row_cache;
 pub(super) mod scan;
 pub(super) mod scan_snapshots;
 mod snapshot_keys;

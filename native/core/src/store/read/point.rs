@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use super::cross_shard_snapshots::CrossShardSnapshots;
 use super::redis::read_replies;
-use super::row_cache::RowCache;
 use super::snapshot_keys::RowSource;
 use crate::command::{ReadRequest, RedisReads, parse_read};
 use crate::store::db::keys::{PREFIX_BYTES, data_prefix};
 use crate::store::db::large_rows::RowHead;
+use crate::store::db::row_cache::RowCache;
 use crate::store::db::value::StoredValue;
 use crate::store::encode::{ReadResultWriter, WrittenEntry};
 use crate::store::expiry::clock::ExpiryClock;

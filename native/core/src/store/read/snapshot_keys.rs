@@ -5,11 +5,11 @@ use std::ops::Range;
 use eraft_redis::{Entry, Event, KeyAccess, RedisError, RedisResult, ReplyWindow, ValueType};
 
 use super::read_snapshot::ReadSnapshot;
-use super::row_cache::RowCache;
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::store::StoreError;
 use crate::store::apply::redis::{AclScope, KEY_COST, PAGE_COST};
 use crate::store::db::keys::{data_prefix, page_prefix, push_page_key};
+use crate::store::db::row_cache::RowCache;
 use crate::store::db::value::StoredValue;
 
 /// Where rows are read from.

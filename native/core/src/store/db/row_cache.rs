@@ -4,11 +4,13 @@
 //!
 //! Writes do not remove cache entries. Instead, a write records its sequence number in the array
 //! `write_stamps`, at the hash of its key. A lookup checks this *stamp* to detect a stale entry.
+//! After the write, `refresh` updates the entries of its keys, so that a row which is both read and
+//! written stays cached. A write never evicts an entry from the ring.
 //!
 //! SAFETY: a cached value is the one that the reader's snapshot holds.
 //! Claim:   `find` returns a value for sequence number `n` only if a snapshot at `n` has that value
 //!          under the key.
-//! Why:     an entry was read from a snapshot at some sequence number `m`. Before a write goes to
+//! Why:     an entry has the value that its key had at a sequence number `m`. Before a write goes to
 //!          RocksDB, the stamp of each of its keys is set to the sequence number at which the write
 //!          becomes visible. An entry is used only if its key's stamp is at most `min(n, m)`, so no
 //!          write to the key lies between the two snapshots.
@@ -19,14 +21,19 @@
 //!          below.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::hint::black_box;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{RwLock, RwLockReadGuard};
 
+use crate::bytes::{u32_at, u64_at};
 use crate::store::keyed_hash::KeyedHasher;
 
-const WRITE_STAMP_COUNT: usize = 1 << 16;
+/// There is one stamp for each slot, but at least this many. With fewer, a write would often
+/// invalidate the entries of other keys.
+const WRITE_STAMPS_MIN: usize = 1 << 16;
+/// `refresh` excludes readers for this many rows at a time.
+const REFRESH_STEP_ROWS: usize = 32;
 /// One bucket has the size of a CPU cache line.
 const SLOTS_PER_BUCKET: usize = 4;
 /// The table has one slot for this many bytes of capacity.
@@ -34,6 +41,8 @@ const BYTES_PER_SLOT: usize = 128;
 /// An entry larger than the capacity divided by this number is not cached, because it would evict
 /// too many others.
 const ENTRY_SIZE_DIVISOR: usize = 64;
+/// Positions in the ring advance by this much each time it wraps around. It exceeds any capacity.
+const LAP: u64 = 1 << 32;
 const CACHE_LINE_BYTES: usize = 64;
 /// Only this many CPU cache lines of an entry are prefetched. The hardware prefetches the others.
 const PREFETCH_LINES: usize = 6;
@@ -60,7 +69,7 @@ pub(in crate::store) struct EntryRing {
     /// Allocated on the first insert.
     memory: Vec<u8>,
     buckets: Vec<[Slot; SLOTS_PER_BUCKET]>,
-    /// The total bytes ever used. The next entry starts at this position, modulo the capacity.
+    /// The position of the next entry. Its offset in `memory` is this, modulo `LAP`.
     end: u64,
 }
 
@@ -78,10 +87,11 @@ impl RowCache {
     /// Creates a cache of about `capacity` bytes. `seed` must be different each time a store is
     /// opened.
     pub fn new(capacity: usize, seed: u64) -> RowCache {
+        let stamp_count = (capacity / BYTES_PER_SLOT).max(WRITE_STAMPS_MIN);
         RowCache {
             seed,
             hasher: KeyedHasher::new(seed),
-            write_stamps: (0..WRITE_STAMP_COUNT).map(|_| AtomicU64::new(0)).collect(),
+            write_stamps: (0..stamp_count).map(|_| AtomicU64::new(0)).collect(),
             ring: RwLock::new(EntryRing {
                 capacity,
                 memory: Vec::new(),
@@ -100,7 +110,7 @@ impl RowCache {
     /// Stamps these full RocksDB keys for a write that will become visible at `sequence`.
     pub fn record_writes<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>, sequence: u64) {
         for key in keys {
-            self.write_stamps[stamp_index(self.hash(key))].store(sequence, Ordering::Release);
+            stamp_of(&self.write_stamps, self.hash(key)).store(sequence, Ordering::Release);
         }
     }
 
@@ -120,7 +130,7 @@ impl RowCache {
     /// Tested:  test/unit/scenarios/shards/get-many.test.ts
     pub fn absence_token(&self, stored_key: &[u8], sequence: u64) -> Option<u64> {
         let last_write =
-            self.write_stamps[stamp_index(self.hash(stored_key))].load(Ordering::Acquire);
+            stamp_of(&self.write_stamps, self.hash(stored_key)).load(Ordering::Acquire);
         if last_write > sequence {
             return None;
         }
@@ -138,6 +148,41 @@ impl RowCache {
         }
     }
 
+    /// Updates the cached ones among `rows`, which are the keys and values that a write has made
+    /// visible at `sequence`. If the cache is in use, their entries stay stale.
+    ///
+    /// With `adds_rows`, the other rows are added until the cache is full for the first time.
+    pub fn refresh<'r>(
+        &self,
+        mut rows: impl Iterator<Item = (&'r [u8], &'r [u8])>,
+        sequence: u64,
+        adds_rows: bool,
+    ) {
+        if !adds_rows && self.try_read().is_some_and(|cache| cache.ring.end == 0) {
+            return;
+        }
+        let mut step = Vec::new();
+        loop {
+            let next_rows = rows.by_ref().take(REFRESH_STEP_ROWS);
+            step.clear();
+            step.extend(next_rows.map(|(key, value)| (self.hash(key), key, value)));
+            if step.is_empty() {
+                return;
+            }
+            if let Some(mut ring) = self.ring.try_write() {
+                ring.prefetch(step.iter().map(|row| row.0));
+                for &(hash, key, value) in &step {
+                    if !ring.try_update(key, hash, sequence, value)
+                        && adds_rows
+                        && ring.has_unused_space()
+                    {
+                        ring.insert(key, hash, sequence, value);
+                    }
+                }
+            }
+        }
+    }
+
     /// Any number of threads can read at once. Returns `None` while one inserts. The caller then
     /// bypasses the cache, so that no reader ever waits for it.
     pub fn try_read(&self) -> Option<RowCacheGuard<'_>> {
@@ -149,9 +194,13 @@ impl RowCache {
     }
 }
 
-/// Uses the top 16 bits of the hash. `tag_of` uses the 32 bits below them.
-fn stamp_index(hash: u64) -> usize {
-    (hash >> 48) as usize % WRITE_STAMP_COUNT
+/// Maps `bits` evenly to a number below `count`. That is much faster than a division.
+fn index_below(count: usize, bits: u32) -> usize {
+    ((u64::from(bits) * count as u64) >> 32) as usize
+}
+
+fn stamp_of(write_stamps: &[AtomicU64], hash: u64) -> &AtomicU64 {
+    &write_stamps[index_below(write_stamps.len(), tag_of(hash))]
 }
 
 pub(in crate::store) struct RowCacheGuard<'c> {
@@ -163,71 +212,85 @@ impl RowCacheGuard<'_> {
     /// Loads the memory that `find` will read for these keys into the CPU cache. The cache misses
     /// overlap here, whereas in `find` they would be sequential.
     pub fn prefetch(&self, hashes: &[u64]) {
-        let ring = &*self.ring;
-        if ring.buckets.is_empty() {
-            return;
-        }
-        let bucket = |hash: u64| &ring.buckets[hash as usize % ring.buckets.len()];
         for &hash in hashes {
-            // `black_box` keeps the compiler from removing these otherwise unused loads.
-            // Load both ends of the bucket, because it may straddle two cache lines.
-            let [first, .., last] = bucket(hash);
-            black_box((
-                first.position,
-                last.tag,
-                self.write_stamps[stamp_index(hash)].load(Ordering::Relaxed),
-            ));
+            prefetch_line(stamp_of(self.write_stamps, hash));
         }
-        for &hash in hashes {
-            let entry = bucket(hash).iter().find_map(|slot| ring.entry(slot, hash));
-            for byte in entry
-                .unwrap_or_default()
-                .iter()
-                .step_by(CACHE_LINE_BYTES)
-                .take(PREFETCH_LINES)
-            {
-                black_box(*byte);
-            }
-        }
+        self.ring.prefetch(hashes.iter().copied());
     }
 
     /// Returns the value of `key` in the snapshot at `sequence`, if it is cached.
     pub fn find(&self, key: &[u8], hash: u64, sequence: u64) -> Option<&[u8]> {
-        let (cached_sequence, value) = self.ring.find(key, hash)?;
-        let last_write = self.write_stamps[stamp_index(hash)].load(Ordering::Acquire);
+        let entry = &self.ring.memory[self.ring.find(key, hash)?];
+        let last_write = stamp_of(self.write_stamps, hash).load(Ordering::Acquire);
+        let (cached_sequence, value) = (u64_at(entry, 0), &entry[ENTRY_HEADER_BYTES + key.len()..]);
         (last_write <= sequence.min(cached_sequence)).then_some(value)
     }
 }
 
 impl EntryRing {
-    /// Returns the sequence number at which the key was cached, and its value.
-    fn find(&self, key: &[u8], hash: u64) -> Option<(u64, &[u8])> {
-        if self.buckets.is_empty() {
-            return None;
+    fn bucket(&self, hash: u64) -> &[Slot] {
+        let index = index_below(self.buckets.len(), hash as u32);
+        self.buckets.get(index).map_or(&[], |bucket| bucket)
+    }
+
+    fn prefetch(&self, hashes: impl Iterator<Item = u64> + Clone) {
+        for hash in hashes.clone() {
+            // Load both ends of the bucket, because it may straddle two cache lines.
+            if let [first, .., last] = self.bucket(hash) {
+                prefetch_line(&first.position);
+                prefetch_line(&last.tag);
+            }
         }
-        let bucket = &self.buckets[hash as usize % self.buckets.len()];
-        bucket.iter().find_map(|slot| {
-            let entry = self.entry(slot, hash)?;
-            let (sequence, rest) = entry.split_first_chunk()?;
-            let (length, rest) = rest.split_first_chunk()?;
-            let (cached_key, value) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-            (cached_key == key).then_some((u64::from_le_bytes(*sequence), value))
+        for hash in hashes {
+            let entry = &self.memory[self.candidates(hash).next().unwrap_or_default()];
+            for byte in entry.iter().step_by(CACHE_LINE_BYTES).take(PREFETCH_LINES) {
+                prefetch_line(byte);
+            }
+            if let Some(last) = entry.last() {
+                prefetch_line(last);
+            }
+        }
+    }
+
+    /// Returns where in `memory` the entry of `key` is. It may be stale.
+    fn find(&self, key: &[u8], hash: u64) -> Option<Range<usize>> {
+        self.candidates(hash).find(|range| {
+            let (header, bytes) = self.memory[range.clone()].split_at(ENTRY_HEADER_BYTES);
+            u32_at(header, 8) as usize == key.len() && bytes.starts_with(key)
         })
     }
 
-    /// Returns the bytes of a slot's entry, or `None` if the slot is empty, has another tag, or its
-    /// entry was overwritten.
-    fn entry(&self, slot: &Slot, hash: u64) -> Option<&[u8]> {
-        if slot.length == 0 || slot.tag != tag_of(hash) || !self.is_intact(slot) {
-            return None;
-        }
-        let offset = (slot.position % self.capacity as u64) as usize;
-        Some(&self.memory[offset..offset + slot.length as usize])
+    /// Returns where the entries with the tag of `hash` are, except those that were overwritten.
+    fn candidates(&self, hash: u64) -> impl Iterator<Item = Range<usize>> {
+        let slots = self.bucket(hash).iter();
+        slots
+            .filter(move |slot| slot.length > 0 && slot.tag == tag_of(hash) && self.is_intact(slot))
+            .map(|slot| {
+                let offset = (slot.position % LAP) as usize;
+                offset..offset + slot.length as usize
+            })
+    }
+
+    /// Replaces the value of `key` in place, if it has an entry of the same size.
+    fn try_update(&mut self, key: &[u8], hash: u64, sequence: u64, value: &[u8]) -> bool {
+        let value_start = ENTRY_HEADER_BYTES + key.len();
+        let entry = self.find(key, hash).map(|range| &mut self.memory[range]);
+        let Some(entry) = entry.filter(|entry| entry.len() == value_start + value.len()) else {
+            return false;
+        };
+        entry[..8].copy_from_slice(&sequence.to_le_bytes());
+        entry[value_start..].copy_from_slice(value);
+        true
+    }
+
+    /// Returns true if the next entry overwrites no other.
+    fn has_unused_space(&self) -> bool {
+        self.end < (self.capacity - self.capacity / ENTRY_SIZE_DIVISOR) as u64
     }
 
     /// Returns true if the ring has not yet wrapped around and overwritten the slot's entry.
     fn is_intact(&self, slot: &Slot) -> bool {
-        slot.position + self.capacity as u64 >= self.end
+        slot.position + LAP >= self.end
     }
 
     fn insert(&mut self, key: &[u8], hash: u64, sequence: u64, value: &[u8]) {
@@ -240,9 +303,9 @@ impl EntryRing {
             let buckets = (self.capacity / BYTES_PER_SLOT / SLOTS_PER_BUCKET).max(1);
             self.buckets = vec![Default::default(); buckets];
         }
-        let mut offset = (self.end % self.capacity as u64) as usize;
+        let mut offset = (self.end % LAP) as usize;
         if offset + length > self.capacity {
-            self.end += (self.capacity - offset) as u64; // an entry never wraps around
+            self.end += LAP - offset as u64; // an entry never wraps around
             offset = 0;
         }
         let (header, bytes) = self.memory[offset..offset + length].split_at_mut(ENTRY_HEADER_BYTES);
@@ -257,7 +320,7 @@ impl EntryRing {
         };
         self.end += length as u64;
         let buckets = self.buckets.len();
-        let bucket = &mut self.buckets[hash as usize % buckets];
+        let bucket = &mut self.buckets[index_below(buckets, hash as u32)];
         // Replace the slot with the same tag, which most likely has the same key. Otherwise replace
         // the oldest slot; an empty slot counts as oldest.
         let same_tag = bucket.iter().position(|old| old.tag == slot.tag);
@@ -270,8 +333,26 @@ impl EntryRing {
     }
 }
 
+/// Starts to load the CPU cache line of `value`.
+#[inline(always)]
+fn prefetch_line<T>(value: &T) {
+    let address = std::ptr::from_ref(value);
+    #[cfg(target_arch = "x86_64")]
+    // SAFETY: a prefetch has no visible effect, and every x86-64 CPU has this instruction.
+    unsafe {
+        std::arch::x86_64::_mm_prefetch(address.cast(), std::arch::x86_64::_MM_HINT_T0)
+    }
+    #[cfg(target_arch = "aarch64")]
+    // SAFETY: a prefetch has no visible effect.
+    unsafe {
+        std::arch::asm!("prfm pldl1keep, [{}]", in(reg) address, options(nostack, readonly, preserves_flags))
+    }
+    _ = address;
+}
+
+/// The other half of the hash selects the bucket.
 fn tag_of(hash: u64) -> u32 {
-    (hash >> 16) as u32
+    (hash >> 32) as u32
 }
 
 #[cfg(test)]
@@ -306,6 +387,23 @@ mod tests {
         for sequence in [18, 19, 20, 25] {
             assert_eq!(find(&cache, b"key", sequence), None, "{sequence}");
         }
+    }
+
+    #[test]
+    fn a_write_updates_cached_rows_and_adds_others_only_to_unused_space() {
+        let cache = RowCache::new(1 << 20, /* seed */ 0);
+        let write = |key: &[u8], value: &[u8], sequence, adds_rows| {
+            cache.record_writes([key], sequence);
+            cache.refresh([(key, value)].into_iter(), sequence, adds_rows);
+            assert_eq!(find(&cache, key, sequence - 1), None);
+            find(&cache, key, sequence)
+        };
+        assert_eq!(write(b"key", b"1", 1, false), None);
+        assert_eq!(write(b"key", b"2", 2, true), Some(b"2".to_vec()));
+        assert_eq!(write(b"key", b"longer", 3, false), None);
+        let added = (4..200u64).filter_map(|n| write(&n.to_be_bytes(), &[0; 10_000], n, true));
+        assert_eq!(added.count(), 104);
+        assert_eq!(write(b"key", b"3", 200, false), Some(b"3".to_vec()));
     }
 
     #[test]
