@@ -14,7 +14,7 @@ export const SAMPLE_READS: RedisReads = {
 
 function getCommand(key: Buffer): ReadCommands {
   const commands = new ReadCommands();
-  commands.resp.append(encodeCommand([Buffer.from('get'), key]));
+  commands.add(encodeCommand([Buffer.from('get'), key]));
   commands.addKey(key);
   return commands;
 }

@@ -5,7 +5,7 @@ import { FreeList } from '../base/free-list.js';
 import { putU32 } from './integers.js';
 
 /** Below these sizes, a loop is faster than a call into the runtime. */
-const SHORT_COPY_BYTES = 128;
+const SHORT_COPY_BYTES = 40;
 const SHORT_TEXT_LENGTH = 32;
 
 /** A growable byte buffer. It is reused, so appending allocates nothing once the buffer is large enough. */
@@ -31,12 +31,6 @@ export class ByteBuffer {
     else this.#buffer.set(value, this.length);
     this.length += written;
     return written;
-  }
-
-  /** Appends the bytes in [start, end) of `source`. */
-  appendRange(source: Buffer, start: number, end: number): void {
-    if (this.length + end - start > this.#buffer.length) this.#grow(this.length + end - start);
-    this.length = copyRange(source, start, end, this.#buffer, this.length);
   }
 
   /** Copies the bytes in [start, end) to `target` at `offset`, and returns the offset after them. */

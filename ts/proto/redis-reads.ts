@@ -1,32 +1,76 @@
 // Codecs for the field `redis` of a ReadBatch, a ScanRequest and their responses: read-only Redis commands in RESP, and
 // their replies. proto/command.fbs specifies the bytes.
 
-import { FRAME_HEADER_BYTES } from './frame.js';
-import { ByteBuffer, Uint32Buffer } from './growable-buffers.js';
+import { FRAME_HEADER_BYTES, frameBody } from './frame.js';
+import { copyRange } from './growable-buffers.js';
 import { putU32, putU64, u32At } from './integers.js';
 import { malformed, TableReader } from './table-reader.js';
 
 type Words = readonly Uint8Array[];
 
-/** Collects the commands of one request, and their keys. It can be reused. */
+/** The commands of one request, and their keys. It refers to their bytes, which are copied only when it is encoded. */
 export class ReadCommands {
-  /** One RESP array of bulk strings for each command. */
-  readonly resp = new ByteBuffer(256);
-  /** The stored keys that the commands name. All must be valid. */
-  readonly keys = new ByteBuffer(64);
-  readonly keyLengths = new Uint32Buffer(8);
+  respBytes = 0;
+  keyCount = 0;
+  keyBytes = 0;
+  readonly #keyPrefix: string;
+  /** Commands that were received together form one range. */
+  readonly #ranges: { readonly bytes: Buffer; readonly start: number; end: number }[] = [];
+  /** For each key from `addKeyOfNext`, its offset in the encoded commands and its length. */
+  readonly #keySpans: number[] = [];
+  readonly #otherKeys: Uint8Array[] = [];
 
-  /** Adds the key that consists of the ASCII text `prefix` and the bytes in [start, end). */
-  addKey(bytes: Buffer, start = 0, end = bytes.length, prefix = ''): void {
-    if (prefix !== '') this.keys.append(prefix);
-    this.keys.appendRange(bytes, start, end);
-    this.keyLengths.reserve(1)[this.keyLengths.length++] = prefix.length + end - start;
+  /** @param keyPrefix - ASCII text that precedes each key from `addKeyOfNext`. */
+  constructor(keyPrefix = '') {
+    this.#keyPrefix = keyPrefix;
   }
 
-  clear(): void {
-    this.resp.length = 0;
-    this.keys.length = 0;
-    this.keyLengths.length = 0;
+  /** Adds the RESP array of bulk strings in [start, end) of `bytes`, which must not change. */
+  add(bytes: Buffer, start = 0, end = bytes.length): void {
+    const last = this.#ranges.at(-1);
+    if (last?.bytes === bytes && last.end === start) last.end = end;
+    else this.#ranges.push({ bytes, start, end });
+    this.respBytes += end - start;
+  }
+
+  /** Adds a valid key that is at `offset` in the command that will be added next. */
+  addKeyOfNext(offset: number, length: number): void {
+    this.#keySpans.push(this.respBytes + offset, length);
+    this.keyCount++;
+    this.keyBytes += this.#keyPrefix.length + length;
+  }
+
+  /** Adds a valid key as it is stored. */
+  addKey(key: Uint8Array): void {
+    this.#otherKeys.push(key);
+    this.keyCount++;
+    this.keyBytes += key.length;
+  }
+
+  writeResp(out: Uint8Array, respStart: number): void {
+    let offset = respStart;
+    for (const { bytes, start, end } of this.#ranges) offset = copyRange(bytes, start, end, out, offset);
+  }
+
+  /** Writes the u32 lengths of the keys, and their bytes. `writeResp` must have been called with the same `out`. */
+  writeKeys(out: Uint8Array, lengthsStart: number, keysStart: number, respStart: number): void {
+    const prefix = this.#keyPrefix;
+    const spans = this.#keySpans;
+    let lengthOffset = lengthsStart;
+    let offset = keysStart;
+    for (let i = 0; i < spans.length; i += 2, lengthOffset += 4) {
+      const start = respStart + (spans[i] as number);
+      const length = spans[i + 1] as number;
+      putU32(out, lengthOffset, prefix.length + length);
+      for (let j = 0; j < prefix.length; j++) out[offset++] = prefix.charCodeAt(j);
+      out.copyWithin(offset, start, start + length);
+      offset += length;
+    }
+    for (const key of this.#otherKeys) {
+      putU32(out, lengthOffset, key.length);
+      lengthOffset += 4;
+      offset = writeBytes(out, offset, key);
+    }
   }
 }
 
@@ -62,6 +106,7 @@ const HEADER_BYTES = 38;
 const FLAGS_OFFSET = 32;
 const FLAG = { resp3: 1, scoped: 2, undeclaredKeys: 4 } as const;
 const RESULT_HEADER_BYTES = 18;
+const OVERDUE_OFFSET = 16;
 const NEXT_STEPS = ['continue', 'parts', 'higherCostLimit', 'log'] as const;
 const [READ_BATCH_SLOT, READ_RESULT_SLOT] = [7, 4];
 const [STAR, DOLLAR, ZERO, CR, LF] = [42, 36, 48, 13, 10];
@@ -72,45 +117,56 @@ const SHORT_WORD_BYTES_MAX = 8;
  * The start of a linearizable ReadBatch, as u32 words: the root offset, a vtable with the fields `key_lengths`, `data`
  * and `redis`, the table's offset to it, and the offset of `key_lengths`. The offsets of the other two fields follow.
  */
-const TABLE_START = [24, 20 | (16 << 16), 0, 4 << 16, 8, 12 << 16, 20, 12];
-const DATA_FIELD = FRAME_HEADER_BYTES + 4 * TABLE_START.length;
+const TABLE_START = new Uint8Array(Uint32Array.of(24, 20 | (16 << 16), 0, 4 << 16, 8, 12 << 16, 20, 12).buffer);
+const DATA_FIELD = TABLE_START.length;
 const REDIS_FIELD = DATA_FIELD + 4;
 const KEY_LENGTHS = REDIS_FIELD + 4;
 
-/** Encodes a read frame. The caller must still write the frame header. */
+const dataOffset = ({ keyCount }: ReadCommands): number => KEY_LENGTHS + 4 + 4 * keyCount;
+const redisOffset = (commands: ReadCommands): number => dataOffset(commands) + 4 + ((commands.keyBytes + 3) & ~3);
+
+export function redisReadBatchBytes(reads: RedisReads): number {
+  return redisOffset(reads.commands) + 4 + encodedBytes(reads);
+}
+
+/** Encodes a ReadBatch into all of `out`, which must have `redisReadBatchBytes`. */
+export function writeRedisReadBatch(out: Uint8Array, reads: RedisReads, logTime: number): void {
+  const { commands } = reads;
+  const data = dataOffset(commands);
+  const redis = redisOffset(commands);
+  out.set(TABLE_START);
+  putU32(out, DATA_FIELD, data - DATA_FIELD);
+  putU32(out, REDIS_FIELD, redis - REDIS_FIELD);
+  putU32(out, KEY_LENGTHS, commands.keyCount);
+  putU32(out, redis - 4, 0); // the padding after the keys
+  putU32(out, data, commands.keyBytes);
+  putU32(out, redis, out.length - redis - 4);
+  writeReads(out, redis + 4, reads, /* firstItem */ 0, logTime);
+  commands.writeKeys(out, KEY_LENGTHS + 4, data + 4, out.length - commands.respBytes);
+}
+
+/** Encodes a read frame. The caller must still write the frame header, and the receiver sets the log time. */
 export function encodeRedisReadFrame(reads: RedisReads): Buffer {
-  const { keys, keyLengths } = reads.commands;
-  const data = KEY_LENGTHS + 4 + 4 * keyLengths.length;
-  const redis = data + 4 + ((keys.length + 3) & ~3);
-  const frame = Buffer.allocUnsafe(redis + 4 + encodedBytes(reads));
+  const frame = Buffer.allocUnsafe(FRAME_HEADER_BYTES + redisReadBatchBytes(reads));
   for (let offset = 0; offset < FRAME_HEADER_BYTES; offset += 4) putU32(frame, offset, 0);
-  for (let i = 0; i < TABLE_START.length; i++) putU32(frame, FRAME_HEADER_BYTES + 4 * i, TABLE_START[i] as number);
-  putU32(frame, DATA_FIELD, data - DATA_FIELD);
-  putU32(frame, REDIS_FIELD, redis - REDIS_FIELD);
-  putU32(frame, KEY_LENGTHS, keyLengths.length);
-  keyLengths.copyTo(frame, KEY_LENGTHS + 4, 0, keyLengths.length);
-  putU32(frame, data, keys.length);
-  const offset = keys.copyTo(frame, data + 4, 0, keys.length);
-  putU32(frame, offset, 0); // the padding
-  putU32(frame, redis, frame.length - redis - 4);
-  writeReads(frame, redis + 4, reads, /* firstItem */ 0);
+  writeRedisReadBatch(frameBody(frame), reads, /* logTime */ 0);
   return frame;
 }
 
 /** Encodes `ScanRequest.redis`. */
 export function encodeRedisPart(reads: RedisReads, firstItem: number): Uint8Array {
   const bytes = Buffer.allocUnsafe(encodedBytes(reads));
-  writeReads(bytes, 0, reads, firstItem);
+  writeReads(bytes, 0, reads, firstItem, /* logTime */ 0);
   return bytes;
 }
 
 function encodedBytes({ commands, scope }: RedisReads): number {
-  return HEADER_BYTES + (scope?.length ?? 0) + commands.resp.length;
+  return HEADER_BYTES + (scope?.length ?? 0) + commands.respBytes;
 }
 
-function writeReads(out: Uint8Array, start: number, reads: RedisReads, firstItem: number): void {
+function writeReads(out: Uint8Array, start: number, reads: RedisReads, firstItem: number, logTime: number): void {
   const { scope, resp3, hasUndeclaredKeys } = reads;
-  putU64(out, start, /* log time */ 0);
+  putU64(out, start, Math.floor(logTime));
   putU64(out, start + 8, reads.unixMicros);
   putU64(out, start + 16, reads.seed);
   putU32(out, start + 24, reads.costMax);
@@ -120,7 +176,7 @@ function writeReads(out: Uint8Array, start: number, reads: RedisReads, firstItem
   out[start + 33] = reads.database;
   putU32(out, start + 34, scope?.length ?? 0);
   const offset = scope ? writeBytes(out, start + HEADER_BYTES, scope) : start + HEADER_BYTES;
-  reads.commands.resp.copyTo(out, offset, 0, reads.commands.resp.length);
+  reads.commands.writeResp(out, offset);
 }
 
 /** Encodes a command as a RESP array of bulk strings. */
@@ -179,13 +235,19 @@ export function readsUndeclaredKeys(readBatch: Uint8Array): boolean {
 /** Returns true if a Redis command of a ReadResult has read a key that expires by the request's log time. */
 export function hasOverdueRedisKey(readResult: Uint8Array): boolean {
   const { start, count } = new TableReader(readResult).vector(READ_RESULT_SLOT, 1);
-  return count >= RESULT_HEADER_BYTES && readResult[start + 16] !== 0;
+  return count >= RESULT_HEADER_BYTES && readResult[start + OVERDUE_OFFSET] !== 0;
 }
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeRedisResult(readResult: Uint8Array): RedisReplies {
   const { start, count } = new TableReader(readResult).vector(READ_RESULT_SLOT, 1);
   return decodeRedisReplies(readResult, start, start + count);
+}
+
+/** Decodes the ReadResult at `offset` in the storage engine's output. Undefined if it `hasOverdueRedisKey`. */
+export function decodeLocalRedisResult(output: Buffer, offset: number): RedisReplies | undefined {
+  const { start, count } = new TableReader(output, offset).vector(READ_RESULT_SLOT, 1);
+  return output[start + OVERDUE_OFFSET] === 0 ? decodeRedisReplies(output, start, start + count) : undefined;
 }
 
 /** @throws ERAFT_BAD_REQUEST */

@@ -29,13 +29,19 @@ export function listsBytes(lists: readonly List[]): number {
 
 /** Lists that encode themselves. */
 export interface ListSource {
-  readonly listsBytes: number;
-  writeLists(out: Uint8Array, offset: number): void;
+  readonly listsBytesMax: number;
+  /** May use all of `listsBytesMax`. Returns the offset after the lists. */
+  writeLists(out: Buffer, offset: number): number;
 }
 
-/** Encodes a list of lists, followed by those of `rest`. */
-export function encodeLists(lists: readonly List[], rest?: ListSource): Buffer {
-  const out = Buffer.allocUnsafe(listsBytes(lists) + (rest?.listsBytes ?? 0));
+/**
+ * Encodes a list of lists, followed by those of `rest`.
+ *
+ * @param scratch - Holds the result, if that fits.
+ */
+export function encodeLists(lists: readonly List[], rest?: ListSource, scratch?: Buffer): Buffer {
+  const bytesMax = listsBytes(lists) + (rest?.listsBytesMax ?? 0);
+  const out = scratch !== undefined && bytesMax <= scratch.length ? scratch : Buffer.allocUnsafe(bytesMax);
   let offset = 0;
   for (const list of lists) {
     const start = offset;
@@ -50,8 +56,8 @@ export function encodeLists(lists: readonly List[], rest?: ListSource): Buffer {
     }
     putU32(out, start, offset - start - 4);
   }
-  rest?.writeLists(out, offset);
-  return out;
+  const end = rest?.writeLists(out, offset) ?? offset;
+  return end === out.length ? out : out.subarray(0, end);
 }
 
 /** Yields the items of an encoded list. The last one is truncated if the list is malformed. */

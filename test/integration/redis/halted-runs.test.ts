@@ -14,7 +14,7 @@ import { FrameClient } from '../../support/simulated/simulation.js';
 const KEY = Buffer.from('n');
 const INCR = [Buffer.from('incr'), KEY];
 const MISSING_SCRIPT = [EVAL.eval, Buffer.alloc(600, ' '), Buffer.from('0')];
-const ATTEMPT = { discovery: undefined, timeMs: 0, includesSources: false };
+const ATTEMPT = { discovery: undefined, timeMs: 0, includesSources: false, omitsKeys: false };
 const MANY_RUNS = Array.from({ length: 300 }, (_, i) => i + 2);
 
 function openSession({ sim }: ShardedHarness) {

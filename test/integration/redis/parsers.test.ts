@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { connect } from 'node:net';
 import { buffer } from 'node:stream/consumers';
+import { test } from 'node:test';
 import { fromLatin1, toLatin1 } from '../../../ts/base/bytes.js';
 import { encodeLists } from '../../../ts/proto/redis-request.js';
 import { array, bulk, RedisError } from '../../../ts/server/redis/replies.js';
@@ -43,7 +44,8 @@ function authorizedWords(text: string): Args[] {
   }
   const commands = Array.from({ length: queue.length }, (_, i) => queue.args(i));
   for (const [i, args] of commands.entries()) assert.deepEqual(queue.key(i), args[1] ?? Buffer.alloc(0));
-  assert.deepEqual(encodeLists([], queue), encodeLists(commands));
+  const out = Buffer.alloc(queue.respBytes);
+  assert.deepEqual(out.subarray(0, queue.writeLists(out, 0)), encodeLists(commands));
   return commands;
 }
 
@@ -59,3 +61,29 @@ redisTest(
     await fc.assert(property, { numRuns: 500 * Number(process.env.ERAFT_PASSES ?? 1) });
   },
 );
+
+test('SETs that arrive in any pieces become an MSET of the same words', () => {
+  const word = fc.oneof(fc.constantFrom('', ...WORDS), fc.string({ maxLength: 200, size: 'max' }));
+  const sets = fc.array(fc.tuple(word, word), { minLength: 1, maxLength: 5 });
+  const property = fc.property(
+    sets,
+    fc.constantFrom('', '000'),
+    fc.integer({ min: 1, max: 500 }),
+    (pairs, zeros, size) => {
+      const encode = (words: string[]) =>
+        `*3\r\n${words.map((each) => `$${zeros}${each.length}\r\n${each}\r\n`).join('')}`;
+      const text = pairs.map((pair) => encode(['Set', ...pair])).join('');
+      const [reader, queue] = [new RequestReader(), new RequestQueue()];
+      for (let start = 0; start < text.length; start += size) {
+        reader.append(fromLatin1(text.slice(start, start + size)));
+        for (let raw = reader.next(); typeof raw === 'object'; raw = reader.next()) queue.push(undefined, raw);
+      }
+      const out = Buffer.alloc(queue.respBytes);
+      assert.deepEqual(
+        out.subarray(0, queue.writeAsMset(out, 0)),
+        encodeLists([['mset', ...pairs.flat()].map(fromLatin1)]),
+      );
+    },
+  );
+  fc.assert(property, { numRuns: 2_000 });
+});

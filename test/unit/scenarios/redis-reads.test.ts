@@ -145,16 +145,16 @@ test('a message that arrives during a streamed reply follows it', async () => {
 test("reads between pipelined writes keep their place during the store's first split", async () => {
   await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: '' });
   const { sim } = harness;
-  const lengthOf = (key: string): number =>
-    Math.max(
-      ...sim.ids.map((id) => sim.kvNode(id).service.cachedReads.tryRead(key, /* isLinearizable */ false)?.length ?? 0),
-    );
+  /** Zero if a node cannot read the key from memory, because its shard is being created or it is locked. Others may lag. */
+  const lengthOf = (key: string): number => {
+    const values = sim.ids.map((id) => sim.kvNode(id).service.cachedReads.tryRead(key, /* isLinearizable */ false));
+    return values.includes(null) ? 0 : Math.max(...values.map((value) => value?.length ?? 0));
+  };
   // Each connection appends to two keys, which the split separates. The reads make the order of the writes strict.
   const clients = sim.ids.map((id) => ({ ...connect(harness, id), first: `z${id}`, second: `a${id}` }));
   const assertOrder = (): void => {
     for (const { first, second } of clients) {
       const [earlier, later] = [lengthOf(first), lengthOf(second)];
-      // A key cannot be read from memory while its shard is being created.
       if (earlier > 0 && later > 0) assert.ok(later <= earlier && earlier <= later + 1, `${earlier} and ${later}`);
     }
   };

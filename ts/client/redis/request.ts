@@ -41,11 +41,17 @@ export interface RequestObserver {
   onWait?(): void;
 }
 
+/** Commands whose only key is their first argument. They may write, and run no script. */
+export interface PlainCommands extends ListSource {
+  /** Returns all keys of the request. */
+  keys(): CommandWords;
+}
+
 /** Commands that the state machine executes atomically. */
 export interface RedisRequest {
   readonly commands: readonly CommandWords[];
-  /** Further commands, which follow `commands`. They may write, and run no script. */
-  readonly plainCommands?: ListSource | undefined;
+  /** Further commands, which follow `commands`. With them, `keys` needs to have only one of the keys. */
+  readonly plainCommands?: PlainCommands | undefined;
   /** The keys that determine the shards. Without keys, the request runs in the shard with the lowest key range. */
   readonly keys: CommandWords;
   readonly resp3: boolean;
@@ -83,6 +89,8 @@ export interface RequestAttempt {
   readonly timeMs: number | undefined;
   /** True if the shard lacks one of the request's scripts. */
   readonly includesSources: boolean;
+  /** True if the keys of `plainCommands` are not declared. */
+  readonly omitsKeys: boolean;
 }
 
 export const DECLARED_KEYS_MAX = 16_000;
@@ -110,21 +118,23 @@ export function isValidKey(key: Buffer): boolean {
  */
 export function encodeRequest(
   { commands, plainCommands, keys, resp3, watched = [], ifUnchanged, aclScope, isRestricted }: RedisRequest,
-  { discovery, timeMs, includesSources }: RequestAttempt,
+  { discovery, timeMs, includesSources, omitsKeys }: RequestAttempt,
   digests: ScriptDigests,
   runId: Uint8Array,
   hasPredecessor: boolean,
+  scratch?: Buffer,
 ): Command[] {
   const preamble = includesSources
     ? [runId, ...new Set(commands.flatMap((args) => storedSourceOf(args) ?? []))]
     : [runId];
   const lists: (readonly Uint8Array[])[] = aclScope ? [aclScope.read, aclScope.write, preamble] : [preamble];
   for (const args of commands) lists.push(digests.replaceSource(args));
-  const value = encodeLists(lists, plainCommands);
+  const value = encodeLists(lists, plainCommands, scratch);
   const subcommands = discovery?.declarations() ?? [];
   for (const [key, stamp] of watched)
     subcommands.push(createCommand(COMMAND.unchanged, fromLatin1(key), fromLatin1(stamp)));
-  const declared = keysToDeclare(keys, subcommands.length, value.length + commandsBytes(subcommands));
+  const named = omitsKeys ? keys : (plainCommands?.keys() ?? keys);
+  const declared = keysToDeclare(named, subcommands.length, value.length + commandsBytes(subcommands));
   const allKeys = discovery?.routingKey === undefined ? declared : [discovery.routingKey, ...declared];
   const key = allKeys[0] ?? subcommands[0]?.key ?? SMALLEST_KEY;
   if (allKeys.length > 1) for (const other of allKeys.slice(1)) subcommands.push(createCommand(COMMAND.uses, other));

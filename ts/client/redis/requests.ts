@@ -5,6 +5,7 @@
 // undeclared keys. If some are in another shard, the request changes nothing, reports them, and is retried with
 // them declared (discovery.ts).
 import { createHash } from 'node:crypto';
+import { KiB } from '../../base/limits.js';
 import type { ClientDeps } from '../deps.js';
 import type { WriteRouter } from '../writes/router.js';
 import type { Discovery } from './discovery.js';
@@ -18,6 +19,7 @@ import { Withdrawal } from './withdrawal.js';
 
 /** After this many executions, `#retryAlone` takes over. A request whose keys are stable rarely needs as many. */
 const RETRY_ALONE_AFTER_EXECUTIONS = 6;
+const SCRATCH_BYTES = 32 * KiB;
 
 function scriptIdOf({ commands }: RedisRequest): string {
   const source = commands.at(-1)?.[1] ?? ''; // the first argument of EVAL
@@ -30,9 +32,15 @@ export class RedisRequests {
   /** The most recent pending retry of each script, by the SHA-1 of its source. */
   readonly #retriesByScript = new Map<string, Promise<RedisResult>>();
   readonly #path: WritePath;
+  #scratch: Buffer | undefined;
 
   constructor(deps: ClientDeps, writes: WriteRouter) {
-    this.#path = { ...deps, writes, digests: new ScriptDigests() };
+    this.#path = { ...deps, writes, digests: new ScriptDigests(), scratch: () => this.#getScratch() };
+  }
+
+  #getScratch(): Buffer {
+    this.#scratch ??= Buffer.allocUnsafeSlow(SCRATCH_BYTES);
+    return this.#scratch;
   }
 
   createSequence(): RequestSequence {

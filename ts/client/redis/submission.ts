@@ -1,5 +1,12 @@
 // Submits one Redis request as a write, and again whenever its sequence (sequence.ts) restarts it after a shard has
 // postponed it.
+//
+// SAFETY: while the client knows only one shard, plain commands declare only one of their keys.
+// Claim:   the writes of a sequence to each key still take effect in order.
+// Why:     the router needs a write's keys only to order it across pipelines, and one shard has one. If that shard has
+//          split, it rejects the request, or reports the missing keys and halts the run. Once the client knows of the
+//          split, the run halts before such a request is routed. Either way it is encoded again, with all its keys.
+// Tested:  test/unit/scenarios/redis-runs.test.ts
 import { EraftError } from '../../base/errors.js';
 import type { Command } from '../../proto/command-batch.js';
 import { abortError } from '../call.js';
@@ -17,6 +24,8 @@ import type { RequestSequence, Run, SequencedRequest } from './sequence.js';
 export interface WritePath extends ClientDeps {
   readonly writes: WriteRouter;
   readonly digests: ScriptDigests;
+  /** Returns the buffer for a request that is submitted at once. The router copies what it accepts. */
+  readonly scratch: () => Buffer;
 }
 
 type OnResult = (result: RedisResult) => void;
@@ -29,17 +38,17 @@ type OnError = (error: unknown) => void;
 
 /** A write that is not sent if its run halts while it waits in the client. */
 class RedisCall extends WriteCall {
-  readonly #sequence: RequestSequence;
+  readonly #submission: Submission;
   readonly #run: Run;
 
-  constructor(deadline: number, resolve: OnResult, reject: OnError, sequence: RequestSequence, run: Run) {
+  constructor(deadline: number, resolve: OnResult, reject: OnError, submission: Submission, run: Run) {
     super(deadline, resolve, reject, RESULT_DECODER, RAW_ENTRIES, /* keys */ []);
-    this.#sequence = sequence;
+    this.#submission = submission;
     this.#run = run;
   }
 
   override resultIfObsolete(): RedisResult | undefined {
-    this.#run.isHalted ||= this.#sequence.mustHalt;
+    this.#run.isHalted ||= this.#submission.mustHalt;
     return this.#run.isHalted ? POSTPONED : undefined;
   }
 }
@@ -47,6 +56,7 @@ class RedisCall extends WriteCall {
 export class Submission implements SequencedRequest, RequestAttempt {
   order = 0;
   includesSources = false;
+  omitsKeys = false;
   readonly deadline: number;
   discovery: Discovery | undefined;
   readonly timeMs: number | undefined;
@@ -78,13 +88,21 @@ export class Submission implements SequencedRequest, RequestAttempt {
     this.deadline = this.#newDeadline();
   }
 
+  /** True if the request must not be routed as it was started. */
+  get mustHalt(): boolean {
+    return this.#sequence.mustHalt || (this.omitsKeys && this.#path.shardMap.onlyShard === undefined);
+  }
+
   start(run: Run, hasPredecessor: boolean, hasWaited: boolean): void {
     const { shardMap, digests } = this.#path;
-    const { schedule, isExpensive } = this.request;
-    const commands = encodeRequest(this.request, this, digests, run.id, hasPredecessor);
+    const { schedule, isExpensive, plainCommands } = this.request;
+    this.omitsKeys = plainCommands !== undefined && this.discovery === undefined && shardMap.onlyShard !== undefined;
+    const isImmediate = schedule === undefined || (!isExpensive && !hasWaited);
+    const scratch = isImmediate && plainCommands !== undefined ? this.#path.scratch() : undefined;
+    const commands = encodeRequest(this.request, this, digests, run.id, hasPredecessor, scratch);
     const onResult: OnResult = (result) => this.#onResult(result);
     const onError: OnError = (error) => this.#onError(error);
-    if (schedule === undefined || (!isExpensive && !hasWaited)) {
+    if (isImmediate) {
       this.#submit(commands, run, onResult, onError);
       return;
     }
@@ -118,10 +136,10 @@ export class Submission implements SequencedRequest, RequestAttempt {
     try {
       this.#path.lifecycle.assertOpen();
       if (signal?.aborted) throw abortError(signal, 'not-applied');
-      run.isHalted ||= this.#sequence.mustHalt;
+      run.isHalted ||= this.mustHalt;
       if (run.isHalted) onResult(POSTPONED);
       else {
-        const call = new RedisCall(this.#newDeadline(), resolve, onError, this.#sequence, run);
+        const call = new RedisCall(this.#newDeadline(), resolve, onError, this, run);
         observer?.onSubmit(call);
         this.#path.writes.submit(call, commands, signal);
       }

@@ -306,9 +306,9 @@ export class Caller {
   authorize<R>(permissionsOf: (request: R) => readonly Permission[], request: R, bytes = 0): EraftError | undefined {
     if (this.#isClosed)
       return new EraftError('ERAFT_UNAUTHENTICATED', `the token or the rights of ${this.name} have changed`);
-    const { permits, quota } = this.#identity;
+    if (this.isUnrestricted) return undefined;
+    const { quota } = this.#identity;
     const { mayBeOutdated } = this;
-    if (permits === 'everything' && quota === undefined && !mayBeOutdated) return undefined;
     const quotaError = quota?.checkRates();
     if (quotaError !== undefined) return quotaError;
     let permissions: readonly Permission[] = [];
@@ -335,6 +335,12 @@ export class Caller {
     if (!('keys' in missing && missing.keys instanceof SingleKeyRange)) return forbiddenError;
     const key = JSON.stringify(Buffer.from(missing.keys.first.subarray(0, ERROR_KEY_BYTES_MAX)).toString());
     return new EraftError('ERAFT_FORBIDDEN', `${this.name} may not ${missing.right} the ${noun} ${key}`);
+  }
+
+  /** True if `authorize` accepts every request of an open caller now, and charges nothing. */
+  get isUnrestricted(): boolean {
+    const { permits, quota } = this.#identity;
+    return permits === 'everything' && quota === undefined && !this.mayBeOutdated;
   }
 
   /** Charges bytes that the node sends for the caller, such as a response, to the caller's quota. */

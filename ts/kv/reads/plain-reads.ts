@@ -97,13 +97,10 @@ export interface ServedReads<Read> {
 export class PlainReadExecutor<Read extends PlainRead> {
   readonly #deps: PlainReadExecutorDeps<Read>;
   readonly #input = new Uint8Array(2 * FRAME_BYTES_MAX);
-  readonly #output: Uint8Array;
-  readonly #results: Uint8Array;
+  readonly #output = new Uint8Array(OUTPUT_START + OUTPUT_BYTES);
+  readonly #results = this.#output.subarray(OUTPUT_START);
 
-  /** @param outputBytes - A larger response counts as a miss. */
-  constructor(deps: PlainReadExecutorDeps<Read>, outputBytes = OUTPUT_BYTES) {
-    this.#output = new Uint8Array(OUTPUT_START + outputBytes);
-    this.#results = this.#output.subarray(OUTPUT_START);
+  constructor(deps: PlainReadExecutorDeps<Read>) {
     this.#deps = deps;
   }
 

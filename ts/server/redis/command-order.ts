@@ -122,6 +122,11 @@ export class CommandOrder {
     return isCombinable ? 'writeRun' : 'alone';
   }
 
+  /** Returns true if the next command's class holds for similar ones too. Each read that joins writes is counted. */
+  holdsForSimilar(ordering: OrderingClass | undefined): boolean {
+    return ordering === this.#queue.command()?.ordering;
+  }
+
   begin({ ordering, route }: InFlight): void {
     if (ordering === undefined) return;
     if (this.#active !== undefined) {
@@ -140,7 +145,7 @@ export class CommandOrder {
     const { name, ordering } = this.#queue.command() as RedisCommand;
     if (started.route !== 'writeRun')
       this.#hasUnboundedWrite ||=
-        this.#queue.memoryBytes() > SMALL_BYTES_MAX || GROWING_WRITES.has(name) || name.endsWith('store');
+        this.#queue.memoryBytes(/* count */ 1) > SMALL_BYTES_MAX || GROWING_WRITES.has(name) || name.endsWith('store');
     if (ordering === 'write' && !this.#session.transaction.isReadOnly) return;
     invariant(this.#putCount === 0, 'no command joins a write that is outside the sequence');
     started.joinedCount++;

@@ -5,10 +5,18 @@ import type { RequestQueue } from './request-queue.js';
 
 /** A run has one ordering class. SELECT, HELLO and AUTH end it, so it also has one database, protocol and user. */
 export interface CommandRun {
+  /** The unanswered commands. */
+  readonly requests: RequestQueue;
   /** Returns true if the first command of `queue` may be added. It need not be valid. */
   accepts(queue: RequestQueue): boolean;
-  /** Adds that command, once it is valid and authorized. @throws RedisError, which concerns only that command. */
-  add(queue: RequestQueue): void;
+  /**
+   * Prepares that command, once it is valid and authorized. Returns the number of commands that must now be moved from
+   * `queue` to `requests`.
+   *
+   * @param withSimilar - Allows including those of `RequestQueue.countSimilar`.
+   * @throws RedisError, which concerns only that command.
+   */
+  prepare(queue: RequestQueue, withSimilar: boolean): number;
   /** Leads to one call of `output.finish` or `output.fail`, unless it throws. */
   start(output: RunOutput): void;
 }

@@ -21,7 +21,7 @@ import { errorReply, type Reply } from './replies.js';
 import { ReplyMemory } from './reply-accounting.js';
 import { ReplyWriter } from './reply-writer.js';
 import { RequestQueue, TOO_LARGE } from './request-queue.js';
-import { RequestReader } from './request-reader.js';
+import { memoryBytesOf, RequestReader } from './request-reader.js';
 import type { Session, SessionConnection } from './session.js';
 import { fairShareThrottle } from './time-slicer.js';
 import { put, WriteRun } from './write-run.js';
@@ -88,6 +88,8 @@ export class RedisConnection implements SessionConnection {
   readonly #writer: ReplyWriter;
   readonly #reader = new RequestReader();
   readonly #queued = new RequestQueue();
+  /** Reused by the runs of reads, which never overlap. */
+  #runningReads = new RequestQueue();
   readonly #order: CommandOrder;
   /** One slot per reply, in sending order. A slot is empty until its command completes. */
   readonly #replySlots: ReplySlot[] = [];
@@ -365,23 +367,15 @@ export class RedisConnection implements SessionConnection {
    */
   #parseRequests(): boolean {
     const input = this.#input;
-    let nextCheck = input.requestBytes;
     try {
       while (this.#state === 'open' && this.#reader.memoryBytes > 0) {
         if (this.#queued.length >= PIPELINE_COMMANDS_MAX || input.requestBytes >= PIPELINE_BYTES_MAX) return true;
-        if (input.requestBytes >= nextCheck) {
-          if (this.#isOutOfTime() || !input.mayParse(/* mayWait */ this.#isIdle())) return true;
-          nextCheck = input.requestBytes + PARSE_STEP_BYTES;
-        }
+        if (this.#isOutOfTime() || !input.mayParse(/* mayWait */ this.#isIdle())) return true;
         const isAuthenticated = this.session.caller !== undefined;
         // The previous request must run first, because it may be the AUTH that lifts the limits.
         if (!isAuthenticated && (this.#isYielding || this.#queued.length > 0)) return true;
-        const request = this.#reader.next(isAuthenticated);
-        if (request === undefined) break;
+        if (!this.#parseStep(isAuthenticated)) break;
         if (!isAuthenticated) this.#yield();
-        if (request === 'too-large') this.#queued.push(/* command */ undefined, TOO_LARGE);
-        else this.#queued.push(this.#deps.dispatcher.lookUp(request), request);
-        input.onParsed(this.#queued.memoryBytes(this.#queued.length - 1));
       }
       if (this.#hasInputEnded() && this.#state === 'open') this.#state = 'draining';
     } catch (error) {
@@ -391,6 +385,29 @@ export class RedisConnection implements SessionConnection {
       input.update();
     }
     return this.#state === 'open' && !input.mayReceive(/* mayWait */ this.#isIdle());
+  }
+
+  /** Parses `PARSE_STEP_BYTES` of requests, or one before authentication. Returns false if the input ends first. */
+  #parseStep(isAuthenticated: boolean): boolean {
+    const queued = this.#queued;
+    const { dispatcher } = this.#deps;
+    const lengthBefore = queued.length;
+    const lengthMax = isAuthenticated ? PIPELINE_COMMANDS_MAX : 1;
+    let bytes = 0;
+    try {
+      while (bytes < PARSE_STEP_BYTES && queued.length < lengthMax) {
+        const request = this.#reader.next(isAuthenticated);
+        if (request === undefined) return false;
+        if (request === 'too-large') queued.push(/* command */ undefined, TOO_LARGE);
+        else {
+          queued.push(dispatcher.lookUp(request), request);
+          bytes += memoryBytesOf(request.wordCount, request.wordBytes);
+        }
+      }
+      return true;
+    } finally {
+      if (queued.length > lengthBefore) this.#input.onParsed(bytes);
+    }
   }
 
   /** Allows one request per turn. Each client without a token could otherwise use a whole time slice. */
@@ -418,7 +435,6 @@ export class RedisConnection implements SessionConnection {
       )
         this.#skipNext();
       else this.#startNext(ordering);
-      this.#queued.shift();
     }
     this.#startOpenRun();
   }
@@ -436,29 +452,49 @@ export class RedisConnection implements SessionConnection {
     this.#startOpenRun();
     this.#complete(this.#includeNext(this.#begin(/* ordering */ undefined, 'alone')), '');
     this.#hasSkippedPop ||= consumesElements(this.#queued.command());
+    this.#queued.shift(1);
   }
 
-  /** Runs the first queued command by itself, or adds it to a run. An open run must accept it. */
+  /** Runs the first queued command by itself, or moves it to a run. An open run must accept it. */
   #startNext(ordering: OrderingClass | undefined): void {
     this.#hasRunRequest = true;
     this.#deps.stats.commands++;
     try {
       const command = this.#deps.dispatcher.admit(this.session, this.#queued);
       const route = this.#openRun?.running.route ?? this.#order.routeOfNext(ordering);
-      if (route === 'alone' || route === 'put')
-        this.#runAlone(command, this.#includeNext(this.#begin(ordering, route)));
-      else {
-        const run =
-          this.#openRun?.run ?? (route === 'readRun' ? new ReadRun(this.session) : new WriteRun(this.session));
-        run.add(this.#queued);
-        this.#openRun ??= { run, running: this.#begin(ordering, route) };
-        this.#includeNext(this.#openRun.running);
+      if (route === 'readRun' || route === 'writeRun') {
+        this.#addToRun(ordering, route);
+        return;
       }
+      this.#runAlone(command, this.#includeNext(this.#begin(ordering, route)));
     } catch (error) {
       const running = this.#includeNext(this.#begin(/* ordering */ undefined, 'alone'));
       this.#startOpenRun();
       this.#fail(running, error);
     }
+    this.#queued.shift(1);
+  }
+
+  // SAFETY: similar commands join a run without being admitted one by one.
+  // Claim:   `Dispatcher.admit` would accept each of them, and charge nothing.
+  // Why:     apart from permissions and quotas, it depends only on a plain command's name and number of words, and on
+  //          the session, which no such command changes. An unrestricted caller has all permissions and no quota.
+  // Tested:  test/unit/scenarios/redis-runs.test.ts
+  #addToRun(ordering: OrderingClass | undefined, route: CommandRoute): void {
+    const run = this.#openRun?.run ?? this.#createRun(route);
+    const withSimilar = this.session.caller?.isUnrestricted === true && this.#order.holdsForSimilar(ordering);
+    const count = run.prepare(this.#queued, withSimilar);
+    this.#deps.stats.commands += count - 1;
+    this.#openRun ??= { run, running: this.#begin(ordering, route) };
+    this.#includeNext(this.#openRun.running, count);
+    run.requests.moveFrom(this.#queued, count);
+  }
+
+  #createRun(route: CommandRoute): CommandRun {
+    if (route === 'writeRun') return new WriteRun(this.session);
+    // A run that has failed leaves commands behind.
+    if (this.#runningReads.length > 0) this.#runningReads = new RequestQueue();
+    return new ReadRun(this.session, this.#runningReads);
   }
 
   #begin(ordering: OrderingClass | undefined, route: CommandRoute): RunningCommand {
@@ -468,8 +504,8 @@ export class RedisConnection implements SessionConnection {
     return running;
   }
 
-  #includeNext(running: RunningCommand): RunningCommand {
-    running.memoryBytes += this.#queued.memoryBytes();
+  #includeNext(running: RunningCommand, count = 1): RunningCommand {
+    running.memoryBytes += this.#queued.memoryBytes(count);
     this.#order.includeNext(running);
     return running;
   }
@@ -587,7 +623,8 @@ export class RedisConnection implements SessionConnection {
   }
 
   #sendReadyReplies(): void {
-    let [text, count] = ['', 0];
+    let text = '';
+    let count = 0;
     for (const { reply } of this.#replySlots) {
       if (reply === undefined || text.length > UNFLUSHED_PAUSE_BYTES) break;
       text += reply;

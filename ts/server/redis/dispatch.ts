@@ -19,15 +19,7 @@ import {
   wrongArityMessage,
 } from './replies.js';
 import type { RequestQueue } from './request-queue.js';
-import {
-  type Args,
-  afterLine,
-  lengthAt,
-  type RawRequest,
-  REQUEST_ARGS_MAX,
-  REQUEST_BYTES_MAX,
-  sliceArgs,
-} from './request-reader.js';
+import { type Args, type RawRequest, REQUEST_ARGS_MAX, REQUEST_BYTES_MAX, sliceArgs } from './request-reader.js';
 import type { Session } from './session.js';
 
 /** The listener does far more work for a key or a channel than for an element, which it only copies. */
@@ -45,8 +37,8 @@ function hashOfName(bytes: Buffer, start: number, length: number): number {
 }
 
 /** Compares bytes with a lower-case name, ignoring the case of ASCII letters. */
-function isNamed(bytes: Buffer, start: number, length: number, name: string): boolean {
-  if (length !== name.length) return false;
+function isNamed(bytes: Buffer, start: number, length: number, name: string | undefined): boolean {
+  if (length !== name?.length) return false;
   for (let i = 0; i < length; i++) if (toLowerCase(bytes[start + i] as number) !== name.charCodeAt(i)) return false;
   return true;
 }
@@ -55,6 +47,8 @@ export class Dispatcher {
   readonly #commands: ReadonlyMap<string, RedisCommand>;
   /** Finds a command without decoding its name. It lacks subcommands, and those whose hash another one has. */
   readonly #commandsByHash = new Map<number, RedisCommand>();
+  /** The last result of `#commandsByHash`. Pipelines often repeat a command. */
+  #lastFound: RedisCommand | undefined;
   /** The commands that have subcommands, such as `client`. `#commands` has these under names such as `client|id`. */
   readonly #withSubcommands: ReadonlySet<string>;
 
@@ -67,13 +61,12 @@ export class Dispatcher {
   }
 
   /** A client may not send a table name such as `client|id` directly. */
-  lookUp({ bytes, start, wordCount }: Readonly<RawRequest>): RedisCommand | undefined {
-    const nameLine = afterLine(bytes, start);
-    const nameStart = afterLine(bytes, nameLine);
-    const length = lengthAt(bytes, nameLine);
-    if (length > NAME_BYTES_MAX) return undefined;
-    const command = this.#commandsByHash.get(hashOfName(bytes, nameStart, length));
-    if (command !== undefined && isNamed(bytes, nameStart, length, command.name)) return command;
+  lookUp({ bytes, start, wordCount, nameOffset, nameLength }: Readonly<RawRequest>): RedisCommand | undefined {
+    if (nameLength > NAME_BYTES_MAX) return undefined;
+    const nameStart = start + nameOffset;
+    if (isNamed(bytes, nameStart, nameLength, this.#lastFound?.name)) return this.#lastFound;
+    this.#lastFound = this.#commandsByHash.get(hashOfName(bytes, nameStart, nameLength));
+    if (isNamed(bytes, nameStart, nameLength, this.#lastFound?.name)) return this.#lastFound;
     const [name = '', subcommand = ''] = sliceArgs(bytes, start, Math.min(wordCount, 2)).map(lowerCaseArg);
     if (this.#withSubcommands.has(name)) return this.#commands.get(`${name}|${subcommand}`);
     return name.includes('|') ? undefined : this.#commands.get(name);
@@ -161,10 +154,9 @@ function validateCommand(session: Session, command: RedisCommand, queue: Request
   if (wordCount > NAMES_MAX && (command.keys?.(queue.args()).length ?? wordCount - 1) > NAMES_MAX)
     throwRedisError(`ERR a command can name at most ${NAMES_MAX} keys or channels; split it into smaller ones`);
   if (session.caller === undefined && !command.isAllowedBeforeAuth) throwRedisError(NO_AUTH);
-  const permissions = () => command.permissions(queue.args(), session.databaseOfNextCommand);
   const rejection = command.isExemptFromQuotas
     ? undefined
-    : session.caller?.authorize(permissions, queue, queue.wordBytes());
+    : session.caller?.authorize(session.permissionsOfNext, queue, queue.wordBytes());
   // Most commands loop over their arguments, and so does the check of their permissions.
   session.caller?.fairShare?.chargeWork(KEY_WORK * wordCount);
   if (rejection !== undefined) throw rejection;

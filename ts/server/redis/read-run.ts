@@ -8,6 +8,7 @@
 // Assumes: no other command of the connection runs meanwhile (command-order.ts).
 // Tested:  test/integration/redis/pipelined-reads.test.ts
 import { EraftError } from '../../base/errors.js';
+import { invariant } from '../../base/invariant.js';
 import { KiB, LIMITS, MiB } from '../../base/limits.js';
 import type { Shard } from '../../client/shard-map.js';
 import { SMALLEST_KEY } from '../../proto/command-batch.js';
@@ -56,9 +57,8 @@ type Step = Promise<void> | undefined;
 
 export class ReadRun implements CommandRun {
   readonly #session: Session;
-  /** The unanswered commands. */
-  readonly #requests = new RequestQueue();
-  /** For each of them that is not plain, the form that its shard executes. */
+  readonly requests: RequestQueue;
+  /** For each request that is not plain, the form that its shard executes. */
   readonly #replicated: (ReplicatedCommand | undefined)[] = [];
   /** The replies that have not been passed on yet. */
   #text: Reply = '';
@@ -67,14 +67,17 @@ export class ReadRun implements CommandRun {
   /** Lowered to 1 when a key is damaged, so that only its command fails. */
   #commandsMax = COMMANDS_MAX;
 
-  constructor(session: Session) {
+  /** @param requests - An empty queue, which is empty again once the run has answered all its commands. */
+  constructor(session: Session, requests = new RequestQueue()) {
+    invariant(requests.length === 0, 'a run of reads inherits no commands');
+    this.requests = requests;
     this.#session = session;
   }
 
   /** Runs a single command whose reply is never streamed. */
   static readOne(session: Session, replicated: ReplicatedCommand): Promise<Reply> {
     const [run, parts] = [new ReadRun(session), [] as Reply[]];
-    run.#requests.push(/* command */ undefined, toRawRequest(replicated.args));
+    run.requests.push(/* command */ undefined, toRawRequest(replicated.args));
     run.#replicated.push(replicated);
     return new Promise((resolve, fail) =>
       run.start({
@@ -90,7 +93,7 @@ export class ReadRun implements CommandRun {
   /** Returns the size of the local replica's reply to the first queued command, if it has one without streaming. */
   static estimateReplyBytes(session: Session, queue: RequestQueue): number | undefined {
     const run = new ReadRun(session);
-    run.add(queue);
+    run.requests.copyFrom(queue, run.prepare(queue, /* withSimilar */ false));
     const request = run.#nextRequest();
     const replies = request && session.readBatcher.readStale(request.shard.group, request);
     session.caller?.chargeWork(replies?.cost ?? 0);
@@ -98,14 +101,14 @@ export class ReadRun implements CommandRun {
   }
 
   accepts(): boolean {
-    return this.#requests.length < COMMANDS_MAX;
+    return this.requests.length < COMMANDS_MAX;
   }
 
-  add(queue: RequestQueue): void {
+  prepare(queue: RequestQueue, withSimilar: boolean): number {
     const session = this.#session;
     if (!queue.isPlain())
-      this.#replicated[this.#requests.length] = queue.command()?.replicated?.(session, queue.args(), session.database);
-    this.#requests.pushFirstOf(queue);
+      this.#replicated[this.requests.length] = queue.command()?.replicated?.(session, queue.args(), session.database);
+    return withSimilar ? queue.countSimilar(COMMANDS_MAX - this.requests.length, REQUEST_BYTES) : 1;
   }
 
   start(output: RunOutput): void {
@@ -117,20 +120,20 @@ export class ReadRun implements CommandRun {
     const request = this.#nextRequest();
     const count = request?.commandCount ?? 0;
     // One `getMany` is faster than a step for each shard, but can read only strings.
-    const stringCount = count < this.#requests.length ? this.#countStringReads() : 0;
+    const stringCount = count < this.requests.length ? this.#countStringReads() : 0;
     if (request === undefined || stringCount > count)
       this.#continueAfter(this.#runOnAnyShards(Math.max(1, stringCount), output), output);
     else if (!mayBatch || !this.#tryBatch(request, output)) this.#continueAfter(this.#send(request, output), output);
   }
 
   #continueAfter(step: Step, output: RunOutput): void {
-    if (step === undefined && this.#requests.length === 0) output.finish(this.#text);
+    if (step === undefined && this.requests.length === 0) output.finish(this.#text);
     else this.#awaitNextStep(step, output).catch((error) => this.#flush(output).fail(error));
   }
 
   async #awaitNextStep(step: Step, output: RunOutput): Promise<void> {
     await step;
-    if (this.#requests.length > 0 && (await this.#flush(output).whenReady())) this.start(output);
+    if (this.requests.length > 0 && (await this.#flush(output).whenReady())) this.start(output);
     else output.finish(this.#text);
   }
 
@@ -159,35 +162,33 @@ export class ReadRun implements CommandRun {
   }
 
   #countStringReads(): number {
-    const countMax = Math.min(this.#requests.length, CROSS_SHARD_COMMANDS_MAX);
+    const countMax = Math.min(this.requests.length, CROSS_SHARD_COMMANDS_MAX);
     let count = 0;
-    while (count < countMax && this.#requests.command(count)?.readAcrossShards !== undefined) count++;
+    while (count < countMax && this.requests.command(count)?.readAcrossShards !== undefined) count++;
     return count;
   }
 
-  /**
-   * Returns the first commands that one shard can read. Undefined if the very first spans shards or is too large.
-   *
-   * @param commands - Receives the encoded commands. The default is shared, so the request must be sent at once.
-   */
-  #nextRequest(countMax = this.#commandsMax, commands = this.#session.readBatcher.scratch): ShardRequest | undefined {
+  /** Returns the first commands that one shard can read. Undefined if the very first spans shards or is too large. */
+  #nextRequest(countMax = this.#commandsMax): ShardRequest | undefined {
     const { store, caller, database, resp3 } = this.#session;
-    const keyPrefix = databasePrefix(database);
-    const shard = this.#shardOfCommand(0);
+    const { onlyShard } = store.reader;
+    const shard = onlyShard ?? this.#shardOfCommand(0);
     if (shard === undefined) return undefined;
-    commands.clear();
+    const commands = new ReadCommands(databasePrefix(database));
     let hasUndeclaredKeys = false;
-    let count = 0;
-    for (; count < countMax && count < this.#requests.length && commands.resp.length < REQUEST_BYTES; count++) {
-      if ((count > 0 && this.#shardOfCommand(count) !== shard) || !this.#tryEncode(count, keyPrefix, commands)) break;
-      if (this.#requests.command(count)?.hasUndeclaredKeys) hasUndeclaredKeys = true;
+    const end = Math.min(countMax, this.requests.length);
+    const areAllPlain = this.#replicated.length === 0;
+    let count = areAllPlain && onlyShard !== undefined ? this.requests.addReads(0, end, REQUEST_BYTES, commands) : 0;
+    for (; count < end && commands.respBytes < REQUEST_BYTES; count++) {
+      if (onlyShard === undefined && count > 0 && this.#shardOfCommand(count) !== shard) break;
+      if (!this.#tryAdd(count, commands)) break;
+      if (this.requests.command(count)?.hasUndeclaredKeys) hasUndeclaredKeys = true;
     }
     if (count === 0) return undefined;
     const aclScope = caller?.aclScope;
     // A scope is a single list, so drop the length that `encodeLists` puts before each list.
     const scope = aclScope && encodeLists([aclScope.read]).subarray(4);
     const costMax = caller?.fairShare ? UNQUEUED_COST_MAX : this.#fullCostMax();
-    const [unixMicros, seed] = [store.unixMicros(), store.reader.newSeed()];
     return {
       shard,
       commands,
@@ -196,24 +197,21 @@ export class ReadRun implements CommandRun {
       scope,
       database,
       resp3,
-      unixMicros,
-      seed,
+      unixMicros: store.unixMicros(),
+      seed: store.reader.newSeed(),
       costMax,
     };
   }
 
   /** Returns false if the command does not fit. */
-  #tryEncode(index: number, keyPrefix: string, commands: ReadCommands): boolean {
-    const [requests, replicated] = [this.#requests, this.#replicated[index]];
-    const wordBytes = replicated?.args.reduce((sum, word) => sum + word.length, 0) ?? requests.wordBytes(index);
-    const bytes = commands.resp.length + wordBytes + WORD_FRAMING_BYTES * requests.wordCount(index);
-    const keyCount = commands.keyLengths.length + (replicated?.keys.length ?? 1);
-    if (bytes > LIMITS.valueBytesMax || keyCount > LIMITS.readKeysMax) return false;
-    if (replicated === undefined) requests.addRead(index, keyPrefix, commands);
-    else {
-      commands.resp.append(encodeCommand(replicated.args));
-      for (const key of replicated.keys) if (isValidKey(key)) commands.addKey(key);
-    }
+  #tryAdd(index: number, commands: ReadCommands): boolean {
+    const replicated = this.#replicated[index];
+    if (commands.keyCount + (replicated?.keys.length ?? 1) > LIMITS.readKeysMax) return false;
+    if (replicated === undefined) return this.requests.addReads(index, 1, LIMITS.valueBytesMax, commands) === 1;
+    const bytes = replicated.args.reduce((sum, word) => sum + WORD_FRAMING_BYTES + word.length, commands.respBytes);
+    if (bytes > LIMITS.valueBytesMax) return false;
+    commands.add(encodeCommand(replicated.args));
+    for (const key of replicated.keys) if (isValidKey(key)) commands.addKey(key);
     return true;
   }
 
@@ -222,13 +220,12 @@ export class ReadRun implements CommandRun {
   }
 
   #keysOf(index: number): Args {
-    return this.#replicated[index]?.keys ?? [storedKey(this.#session.database, this.#requests.key(index))];
+    return this.#replicated[index]?.keys ?? [storedKey(this.#session.database, this.requests.key(index))];
   }
 
   /** Returns undefined if the keys are in several shards. */
   #shardOfCommand(index: number): Shard | undefined {
     const { reader } = this.#session.store;
-    if (reader.onlyShard !== undefined) return reader.onlyShard;
     const keys = this.#keysOf(index);
     const shard = reader.shardOf(keys[0] ?? SMALLEST_KEY);
     return keys.length < 2 || keys.every((key) => reader.shardOf(key) === shard) ? shard : undefined;
@@ -250,7 +247,7 @@ export class ReadRun implements CommandRun {
     this.#accept(replies, output);
     if (replies.next.type === 'continue') return undefined;
     this.#flush(output);
-    const request = this.#nextRequest(/* countMax */ 1, new ReadCommands());
+    const request = this.#nextRequest(/* countMax */ 1);
     if (request !== undefined && replies.next.type === 'parts') return this.#stream(request, output);
     if (request !== undefined && replies.next.type === 'higherCostLimit' && costMax < this.#fullCostMax())
       return this.#readExpensive({ ...request, costMax: this.#fullCostMax() }, output);
@@ -267,7 +264,7 @@ export class ReadRun implements CommandRun {
   }
 
   #remove(count: number): void {
-    for (let i = 0; i < count; i++) this.#requests.shift();
+    this.requests.shift(count);
     // The connection counts the replies from here on.
     if (count > 0) this.#session.connection.replyMemory.release();
     if (this.#replicated.length > 0) this.#replicated.splice(0, count);
@@ -342,9 +339,9 @@ export class ReadRun implements CommandRun {
     const session = this.#session;
     const stringReads = new PipelinedReads(session);
     const replies = Array.from({ length: count }, async (_, i) => {
-      const command = this.#requests.command(i);
+      const command = this.requests.command(i);
       const replicated =
-        this.#replicated[i] ?? replicate(command as RedisCommand, session, this.#requests.args(i), session.database);
+        this.#replicated[i] ?? replicate(command as RedisCommand, session, this.requests.args(i), session.database);
       return await (command?.readAcrossShards?.(session, replicated.args, stringReads) ??
         session.runReplicated(replicated));
     });

@@ -19,6 +19,11 @@ export interface RawRequest {
   wordCount: number;
   /** The sum of the words' lengths. */
   wordBytes: number;
+  /** The first two words. Their offsets count from `start`. The *key* is empty if there is no second word. */
+  nameOffset: number;
+  nameLength: number;
+  keyOffset: number;
+  keyLength: number;
 }
 
 export const REQUEST_BYTES_MAX = LIMITS.redisBytesMax;
@@ -42,11 +47,25 @@ const SMALL_REQUEST_BYTES = 16 * KiB;
 const DIGITS_MAX = 11;
 const [STAR, DOLLAR, MINUS, ZERO, CR, LF] = [42, 36, 45, 48, 13, 10];
 /** The memory of a Buffer object. */
-export const WORD_OVERHEAD_BYTES = 128;
+const WORD_OVERHEAD_BYTES = 128;
 const EMPTY = Buffer.alloc(0);
 /** The constructor that `Buffer.subarray` uses. */
 export const BufferView: new (memory: ArrayBufferLike, offset: number, length: number) => Buffer =
   Reflect.get(Buffer, Symbol.species) ?? Buffer;
+
+export function emptyRequest(): RawRequest {
+  return {
+    bytes: EMPTY,
+    start: 0,
+    end: 0,
+    wordCount: 0,
+    wordBytes: 0,
+    nameOffset: 0,
+    nameLength: 0,
+    keyOffset: 0,
+    keyLength: 0,
+  };
+}
 
 export class RequestReader {
   /**
@@ -55,7 +74,7 @@ export class RequestReader {
    */
   #buffer: Buffer = EMPTY;
   #spareCapacity = 0;
-  readonly #request: RawRequest = { bytes: EMPTY, start: 0, end: 0, wordCount: 0, wordBytes: 0 };
+  readonly #request = emptyRequest();
   /** The offset in `#buffer` at which the current request starts. */
   #requestStart = 0;
   /**
@@ -85,6 +104,7 @@ export class RequestReader {
     this.append(EMPTY);
     if (this.#buffer === EMPTY) return;
     this.#buffer = Buffer.from(this.#buffer);
+    this.#request.bytes = this.#buffer;
     this.#spareCapacity = 0;
   }
 
@@ -104,7 +124,7 @@ export class RequestReader {
       this.#buffer = Buffer.concat([this.#buffer.subarray(keepFrom), chunk], length + keptBytes).subarray(0, length);
       this.#spareCapacity = keptBytes;
     }
-    this.#request.bytes = EMPTY;
+    this.#request.bytes = this.#buffer;
     this.#requestStart -= keepFrom;
     this.#validatedEnd -= keepFrom;
   }
@@ -132,29 +152,42 @@ export class RequestReader {
       }
       // Redis calls a request's array a multibulk, and each argument a bulk. It ignores an array of zero or negative
       // length.
-      const count = this.#readLength('multibulk', -ARGS_MAX, ARGS_MAX);
-      if (count === undefined) return undefined;
+      const isNegative = this.#buffer[this.#validatedEnd + 1] === MINUS;
+      const magnitude = this.#readLength(this.#validatedEnd + (isNegative ? 2 : 1), 'multibulk', ARGS_MAX);
+      if (magnitude === undefined) return undefined;
+      const count = isNegative ? 0 : magnitude;
       this.#isTooLarge = count - 1 > REQUEST_ARGS_MAX;
       this.#request.wordCount = count;
       this.#request.wordBytes = 0;
+      this.#request.keyOffset = 0;
+      this.#request.keyLength = 0;
       if (count > 0) this.#argsRemaining = count;
       else this.#requestStart = this.#validatedEnd;
     }
-    for (; this.#argsRemaining > 0; this.#argsRemaining--) {
-      if (this.#validatedEnd >= this.#buffer.length) return undefined;
-      this.#checkLineEnd();
-      if (this.#buffer[this.#validatedEnd] !== DOLLAR)
-        throwProtocolError(
-          `expected '$', got '${this.#buffer.toString('latin1', this.#validatedEnd, this.#validatedEnd + 1)}'`,
-        );
-      const length = this.#readLength('bulk', 0, ARG_BYTES_MAX);
-      if (length === undefined) return undefined;
-      this.#request.wordBytes += length;
-      this.#validatedEnd += length + 2; // the argument and its CRLF
-      this.#checkEnd(endMax);
-      this.#isTooLarge ||= this.#validatedEnd - this.#requestStart > REQUEST_BYTES_MAX;
+    return this.#readWords(this.#argsRemaining, endMax) ? this.#consume() : undefined;
+  }
+
+  /** Validates the last `count` words of the current request. Returns true if they have all arrived. */
+  #readWords(count: number, endMax: number | undefined): boolean {
+    const bytes = this.#buffer;
+    const request = this.#request;
+    const start = this.#requestStart;
+    let end = this.#validatedEnd;
+    let index = request.wordCount - count;
+    for (; index < request.wordCount && end < bytes.length; index++) {
+      if (index > 0) this.#checkLineEnd(end);
+      if (bytes[end] !== DOLLAR) throwProtocolError(`expected '$', got '${bytes.toString('latin1', end, end + 1)}'`);
+      const length = this.#readLength(end + 1, 'bulk', ARG_BYTES_MAX);
+      if (length === undefined) break;
+      addWord(request, index, this.#validatedEnd - start, length);
+      end = this.#validatedEnd + length + 2; // the word and its CRLF
+      if (end - start > REQUEST_BYTES_MAX) this.#isTooLarge = true;
+      if (endMax !== undefined && end > endMax) break;
     }
-    return this.#validatedEnd > this.#buffer.length ? undefined : this.#consume();
+    this.#validatedEnd = end;
+    this.#checkEnd(endMax);
+    this.#argsRemaining = request.wordCount - index;
+    return index === request.wordCount && end <= bytes.length;
   }
 
   #checkEnd(endMax: number | undefined): void {
@@ -163,15 +196,13 @@ export class RequestReader {
   }
 
   /** The storage engine parses the same bytes, and requires the CRLF after each word. */
-  #checkLineEnd(): void {
-    const end = this.#validatedEnd;
+  #checkLineEnd(end: number): void {
     if (!this.#isTooLarge && (this.#buffer[end - 2] !== CR || this.#buffer[end - 1] !== LF))
       throwProtocolError('expected CRLF after a bulk string');
   }
 
   #consume(): RawRequest | 'too-large' {
-    this.#checkLineEnd();
-    this.#request.bytes = this.#buffer;
+    this.#checkLineEnd(this.#validatedEnd);
     this.#request.start = this.#requestStart;
     this.#request.end = this.#validatedEnd;
     const request = this.#isTooLarge ? 'too-large' : this.#request;
@@ -181,18 +212,17 @@ export class RequestReader {
     return request;
   }
 
-  /** Consumes a line such as `*3` or `$5` and returns its number. Returns undefined if the line is incomplete. */
-  #readLength(label: string, min: number, max: number): number | undefined {
+  /** Consumes a line such as `*3` or `$5`, whose digits begin at `first`. Returns undefined if it is incomplete. */
+  #readLength(first: number, label: string, max: number): number | undefined {
     const bytes = this.#buffer;
-    const isNegative = min < 0 && bytes[this.#validatedEnd + 1] === MINUS;
-    const first = this.#validatedEnd + (isNegative ? 2 : 1);
     let number = 0;
-    for (let index = first; index + 1 < bytes.length; index++) {
-      if (index > first && bytes[index] === CR && bytes[index + 1] === LF) {
+    for (let index = first, last = bytes.length - 1; index < last; index++) {
+      const byte = bytes[index] as number;
+      if (byte === CR && index > first && bytes[index + 1] === LF) {
         this.#validatedEnd = index + 2;
-        return isNegative ? -number : number;
+        return number;
       }
-      const digit = (bytes[index] ?? 0) - ZERO;
+      const digit = byte - ZERO;
       number = 10 * number + digit;
       if (digit < 0 || digit > 9 || number > max || index - first > DIGITS_MAX)
         throwProtocolError(`invalid ${label} length`);
@@ -215,10 +245,27 @@ export class RequestReader {
   }
 }
 
+function addWord(request: RawRequest, index: number, offset: number, length: number): void {
+  request.wordBytes += length;
+  if (index === 0) {
+    request.nameOffset = offset;
+    request.nameLength = length;
+  } else if (index === 1) {
+    request.keyOffset = offset;
+    request.keyLength = length;
+  }
+}
+
 export function toRawRequest(args: Args): RawRequest {
   const bytes = encodeCommand(args);
-  const wordBytes = args.reduce((sum, arg) => sum + arg.length, 0);
-  return { bytes, start: 0, end: bytes.length, wordCount: args.length, wordBytes };
+  const request = Object.assign(emptyRequest(), { bytes, end: bytes.length, wordCount: args.length });
+  let line = afterLine(bytes, 0);
+  for (const [index, { length }] of args.entries()) {
+    const offset = afterLine(bytes, line);
+    addWord(request, index, offset, length);
+    line = offset + length + 2;
+  }
+  return request;
 }
 
 /** Returns the number in the valid line at `offset`, such as `*3` or `$5`. */
@@ -267,6 +314,11 @@ function unquote([arg, doubleQuoted, singleQuoted]: RegExpMatchArray): string {
 
 function throwProtocolError(reason: string): never {
   return throwRedisError(`ERR Protocol error: ${reason}`);
+}
+
+/** Returns the memory that a request needs once its words have become objects. */
+export function memoryBytesOf(wordCount: number, wordBytes: number): number {
+  return wordBytes + WORD_OVERHEAD_BYTES * wordCount;
 }
 
 /** Estimates the memory that the arguments occupy. */

@@ -6,18 +6,20 @@ import { KeyedMap } from '../../base/keyed-hash.js';
 import type { Execution } from '../../client/redis/request.js';
 import type { RequestSequence } from '../../client/redis/sequence.js';
 import type { Withdrawal } from '../../client/redis/withdrawal.js';
-import type { Caller, Credentials } from '../../kv/auth/access-control.js';
+import type { Caller, Credentials, Permission } from '../../kv/auth/access-control.js';
 import { flushEvent } from '../../kv/events/event.js';
 import type { CostBudgets } from '../../proto/cost-budgets.js';
 import { redisCommandSpec } from '../../proto/redis-commands.js';
 import type { UserClients } from '../common/user-clients.js';
 import type { Authenticator } from './authenticator.js';
 import type { Broker } from './broker.js';
+import type { RedisCommand } from './command.js';
 import { selectCommand } from './databases.js';
 import type { ReadBatcher } from './read-batcher.js';
 import { postProcessReply, type ReplicatedCommand } from './replicated-command.js';
 import type { Reply } from './replies.js';
 import type { ReplyMemory } from './reply-accounting.js';
+import type { RequestQueue } from './request-queue.js';
 import type { PausableConnection, ScriptQueues } from './script-queue.js';
 import { encodedBytes, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
 import type { StreamSlots } from './stream-slots.js';
@@ -135,6 +137,10 @@ export class Session implements Subscriber {
   get databaseOfNextCommand(): number {
     return this.transaction.database ?? this.database;
   }
+
+  /** Returns the permissions that the first queued command needs. It must be a known one. */
+  readonly permissionsOfNext = (queue: RequestQueue): readonly Permission[] =>
+    (queue.command() as RedisCommand).permissions(queue.args(), this.databaseOfNextCommand);
 
   select(database: number): void {
     this.database = database;
@@ -265,7 +271,7 @@ export class Session implements Subscriber {
     // The fields are listed because spreading the request is several times slower.
     const { commands, plainCommands, keys, resp3, watched, ifUnchanged, aclScope, observer } = request;
     const scopeBytes = aclScope ? encodedBytes([aclScope.read, aclScope.write]) : 0;
-    const bytes = encodedBytes(commands) + (plainCommands?.listsBytes ?? 0) + scopeBytes;
+    const bytes = encodedBytes(commands) + (plainCommands?.listsBytesMax ?? 0) + scopeBytes;
     // A shard postpones the requests whose replies do not fit into a response, so each execution is checked.
     const needsRoom = (): boolean =>
       this.connection.replyMemory.isFull && (returnsValues ?? commands.some(mayReturnValues));

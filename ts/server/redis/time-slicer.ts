@@ -13,7 +13,7 @@ type User = FairShare | string;
  */
 export class TimeSlicer {
   readonly #clock: Clock;
-  /** The user whose turn is next comes first. No set is empty. */
+  /** The user whose turn is next comes first. */
   readonly #deferred = new Map<User | undefined, Set<() => void>>();
   /** The end of the current time slice, or undefined if none has started. */
   #sliceEnd: number | undefined;
@@ -33,7 +33,9 @@ export class TimeSlicer {
 
   /** Runs `work` once in a later time slice, after the user's earlier work. */
   defer(work: () => void, user?: User): void {
-    this.#deferred.set(user, (this.#deferred.get(user) ?? new Set<() => void>()).add(work));
+    const queue = this.#deferred.get(user);
+    if (queue === undefined) this.#deferred.set(user, new Set<() => void>().add(work));
+    else queue.add(work);
     this.#scheduleTurnEnd();
   }
 
@@ -60,20 +62,27 @@ export class TimeSlicer {
     });
   }
 
+  /** A user's turn is one piece of work, or lasts for as long as no other user waits. */
+  #runDeferred(): void {
+    for (const [user, queue] of this.#deferred) {
+      for (const work of queue) {
+        if (this.isExhausted) return;
+        queue.delete(work);
+        work();
+        if (this.#deferred.size > 1) break;
+      }
+      this.#deferred.delete(user);
+      if (queue.size > 0) this.#deferred.set(user, queue);
+    }
+  }
+
   #scheduleTurnEnd(): void {
     if (this.#isTurnEndScheduled) return;
     this.#isTurnEndScheduled = true;
     // `#sliceEnd` is reset twice: first to give the deferred work a fresh slice, and then to give the next turn one.
     this.#clock.endOfTurn(() => {
       this.#sliceEnd = undefined;
-      for (const [user, queue] of this.#deferred) {
-        if (this.isExhausted) break;
-        const work = queue.values().next().value as () => void;
-        queue.delete(work);
-        this.#deferred.delete(user);
-        if (queue.size > 0) this.#deferred.set(user, queue);
-        work();
-      }
+      this.#runDeferred();
       this.#sliceEnd = undefined;
       this.#isTurnEndScheduled = false;
       if (this.#deferred.size > 0) this.#scheduleTurnEnd();

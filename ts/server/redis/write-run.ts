@@ -4,6 +4,7 @@
 // Each command keeps its own reply and its own errors, as in MULTI. Only a limit of the whole request would fail them
 // together, so only commands with little work and a bounded reply have the flag `combinable`.
 import { KiB, LIMITS } from '../../base/limits.js';
+import type { PlainCommands } from '../../client/redis/request.js';
 import { storedKey } from '../../proto/redis-databases.js';
 import { argAt, type RedisCommand } from './command.js';
 import type { CommandRun, RunOutput } from './command-run.js';
@@ -19,6 +20,7 @@ const COMMAND_BYTES_MAX = 2 * KiB;
 const VALUE_REPLIES_MAX = Math.floor(LIMITS.redisBytesMax / LIMITS.valueBytesMax) - 1;
 
 const isTtlOption = (word: Buffer | undefined): boolean => /^[ep]x(at)?$/.test(lowerCaseArg(word));
+const isSetWithOptions = (queue: RequestQueue): boolean => queue.command()?.name === 'set' && queue.wordCount() > 3;
 
 /** Returns the size class of the first queued command's reply, or undefined if it cannot be combined with others. */
 export function combinedReplyOf(queue: RequestQueue): RedisCommand['combinable'] {
@@ -31,52 +33,91 @@ export function combinedReplyOf(queue: RequestQueue): RedisCommand['combinable']
   return combinable === 'value' && wordCount > Math.abs(arity) ? undefined : combinable;
 }
 
-export class WriteRun implements CommandRun {
+export class WriteRun implements CommandRun, PlainCommands {
   readonly #session: Session;
-  readonly #requests = new RequestQueue();
-  readonly #keys: Buffer[] = [];
+  readonly #database: number;
+  readonly requests = new RequestQueue();
+  /** The shard of the first command, once it has been looked up. */
+  #group: number | undefined;
   #valueReplies = 0;
+  /** Such a run becomes one MSET, which is cheap enough to be executed without a change of threads. */
+  #hasOnlyPuts = true;
 
   constructor(session: Session) {
     this.#session = session;
+    this.#database = session.database;
   }
 
   accepts(queue: RequestQueue): boolean {
     const reply = combinedReplyOf(queue);
-    if (reply === undefined || this.#requests.length === COMMANDS_MAX) return false;
+    if (reply === undefined || this.requests.length === COMMANDS_MAX) return false;
     if (reply === 'value' && this.#valueReplies === VALUE_REPLIES_MAX) return false;
-    const { store, database } = this.#session;
-    return (
-      store.knowsOnlyOneShard || store.groupOf(storedKey(database, queue.key())) === store.groupOf(argAt(this.#keys, 0))
-    );
+    const { store } = this.#session;
+    if (store.knowsOnlyOneShard) return true;
+    this.#group ??= store.groupOf(this.#storedKey(this.requests));
+    return store.groupOf(this.#storedKey(queue)) === this.#group;
   }
 
-  add(queue: RequestQueue): void {
-    if (combinedReplyOf(queue) === 'value') this.#valueReplies++;
-    this.#keys.push(storedKey(this.#session.database, queue.key()));
-    this.#requests.pushFirstOf(queue);
+  #storedKey(queue: RequestQueue, index = 0): Buffer {
+    return storedKey(this.#database, queue.key(index));
+  }
+
+  prepare(queue: RequestQueue, withSimilar: boolean): number {
+    const returnsValue = combinedReplyOf(queue) === 'value';
+    const valueRoom = returnsValue ? VALUE_REPLIES_MAX - this.#valueReplies : COMMANDS_MAX;
+    const room = Math.min(COMMANDS_MAX - this.requests.length, valueRoom);
+    // Similar commands can differ in their shard, and SETs in their options.
+    const acceptsSimilar = withSimilar && this.#session.store.knowsOnlyOneShard && !isSetWithOptions(queue);
+    const count = acceptsSimilar ? queue.countSimilar(room, COMMAND_BYTES_MAX) : 1;
+    this.#hasOnlyPuts &&= isPut(queue);
+    if (returnsValue) this.#valueReplies += count;
+    return count;
+  }
+
+  get listsBytesMax(): number {
+    return this.requests.respBytes;
+  }
+
+  writeLists(out: Buffer, offset: number): number {
+    return this.#hasOnlyPuts ? this.requests.writeAsMset(out, offset) : this.requests.writeLists(out, offset);
+  }
+
+  keys(): Buffer[] {
+    const keys: Buffer[] = [];
+    for (let i = 0; i < this.requests.length; i++) keys.push(this.#storedKey(this.requests, i));
+    return keys;
   }
 
   start(output: RunOutput): void {
-    const { database, resp3 } = this.#session;
-    const commands = database === 0 ? [] : [selectCommand(database)];
-    const request = { commands, plainCommands: this.#requests, keys: this.#keys, resp3 };
+    const commands = this.#database === 0 ? [] : [selectCommand(this.#database)];
+    const request = {
+      commands,
+      plainCommands: this,
+      keys: [this.#storedKey(this.requests)],
+      resp3: this.#session.resp3,
+    };
     this.#session
       .runRequest(request, (result) => result.replies(), /* returnsValues */ this.#valueReplies > 0)
       .then(
-        (replies) => this.#finish(replies, output),
+        (replies) =>
+          this.#hasOnlyPuts ? this.#finishAll(replies.at(-1) as Reply, output) : this.#finish(replies, output),
         (error) => {
           const reply = errorReply(error);
           if (reply === undefined) output.fail(error);
-          else this.#finish(Array(this.#requests.length).fill(reply), output);
+          else this.#finishAll(reply, output);
         },
       );
+  }
+
+  #finishAll(reply: Reply, output: RunOutput): void {
+    if (reply[0] === '-') output.countErrors(this.requests.length);
+    output.finish(reply.repeat(this.requests.length));
   }
 
   /** Leaves out the reply of the SELECT. */
   #finish(replies: readonly Reply[], output: RunOutput): void {
     let text = '';
-    for (let i = replies.length - this.#requests.length; i < replies.length; i++) {
+    for (let i = replies.length - this.requests.length; i < replies.length; i++) {
       if (replies[i]?.[0] === '-') output.countErrors(1);
       text += replies[i];
     }
