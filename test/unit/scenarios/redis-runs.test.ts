@@ -1,6 +1,9 @@
 // The commands of a run keep their own permissions, replies and order.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
+import { RedisRequests } from '../../../ts/client/redis/requests.js';
+import type { WriteCall } from '../../../ts/client/writes/call.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
 const END = '$3\r\nend\r\n';
@@ -64,3 +67,27 @@ for (const seed of [1, 2, 3])
     for (const { send } of clients) assert.equal(await send(), expected);
     await harness.runUntilDone(split);
   });
+
+// A batch in doubt is never routed again, and the router knows only its declared keys.
+test('after the first split, no request is routed until those with undeclared keys have returned', async () => {
+  const [shardMap, calls] = [{ onlyShard: {} as object | undefined }, [] as WriteCall[]];
+  const deps = {
+    shardMap,
+    timeoutMs: 1,
+    turn: { now: () => 0 },
+    lifecycle: { assertOpen: () => undefined },
+    secretRandom: () => 0.5,
+  };
+  const requests = new RedisRequests(deps as never, { submit: (call: WriteCall) => calls.push(call) } as never);
+  const request = { commands: [], keys: [Buffer.from('a')], resp3: false, sequence: requests.createSequence() };
+  const plainCommands = { listsBytesMax: 0, writeLists: (_: Buffer, offset: number) => offset, keys: () => [] };
+  const first = requests.run({ ...request, plainCommands }, /* timeMs */ undefined);
+  shardMap.onlyShard = undefined;
+  void requests.run(request, /* timeMs */ undefined);
+  await setImmediate();
+  assert.equal(calls.length, 1);
+  calls[0]?.rejectNow(new Error('not applied'));
+  await assert.rejects(first);
+  await setImmediate();
+  assert.equal(calls.length, 2);
+});

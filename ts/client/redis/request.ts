@@ -89,7 +89,7 @@ export interface RequestAttempt {
   readonly timeMs: number | undefined;
   /** True if the shard lacks one of the request's scripts. */
   readonly includesSources: boolean;
-  /** True if the keys of `plainCommands` are not declared. */
+  /** True if only `keys` are declared, and not all keys of `plainCommands`. */
   readonly omitsKeys: boolean;
 }
 

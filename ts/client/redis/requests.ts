@@ -82,7 +82,7 @@ export class RedisRequests {
 
   readonly #onDiscovery: OnDiscovery = (submission, discovery) => {
     if (discovery.executions === 1) this.#validateKeyCount(submission.request);
-    this.hasSeenUndeclaredKeys = true;
+    this.hasSeenUndeclaredKeys ||= submission.request.plainCommands === undefined;
     const hasQueue = this.#retriesByScript.size > 0 && this.#retriesByScript.has(scriptIdOf(submission.request));
     return hasQueue || discovery.executions >= RETRY_ALONE_AFTER_EXECUTIONS
       ? this.#retryAlone(submission, discovery)

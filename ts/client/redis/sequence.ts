@@ -15,6 +15,13 @@
 //          one at a time.
 // Assumes: a sequence becomes strict only while the client knows one shard.
 // Tested:  test/unit/scenarios/redis-reads.test.ts
+//
+// SAFETY: while the client knows only one shard, a request with plain commands declares only one of its keys.
+// Claim:   the writes of a sequence to each key still take effect in order.
+// Why:     the router needs a write's keys only to order it across pipelines, and one shard has one. If that shard has
+//          split, it rejects the request, or reports the missing keys and halts the run. Once the client knows of the
+//          split, `mustHalt` holds, so no request is routed until all earlier ones have returned.
+// Tested:  test/unit/scenarios/redis-runs.test.ts
 
 import { EraftError } from '../../base/errors.js';
 import { invariant } from '../../base/invariant.js';
@@ -29,6 +36,8 @@ const WINDOW_MAX = 1_024;
 export interface Run {
   readonly id: Uint8Array;
   isHalted: boolean;
+  /** True once one of its requests has declared only some of its keys. */
+  omitsKeys: boolean;
 }
 
 export interface SequencedRequest {
@@ -82,6 +91,7 @@ export class RequestSequence implements CallLocation {
 
   /** True if no further request in flight may be sent, because they could take different routes. */
   get mustHalt(): boolean {
+    if (this.#run?.omitsKeys && this.#core.shardMap.onlyShard === undefined) return true;
     return this.#inFlight > 1 && this.#runsOneAtATime();
   }
 
@@ -162,7 +172,7 @@ export class RequestSequence implements CallLocation {
       return;
     }
     this.#lastStartedOrder = request.order;
-    this.#run ??= { id: generateSessionSecret(this.#core.secretRandom), isHalted: false };
+    this.#run ??= { id: generateSessionSecret(this.#core.secretRandom), isHalted: false, omitsKeys: false };
     request.start(this.#run, this.#inFlight++ > 0, hasWaited);
   }
 

@@ -1,12 +1,5 @@
 // Submits one Redis request as a write, and again whenever its sequence (sequence.ts) restarts it after a shard has
 // postponed it.
-//
-// SAFETY: while the client knows only one shard, plain commands declare only one of their keys.
-// Claim:   the writes of a sequence to each key still take effect in order.
-// Why:     the router needs a write's keys only to order it across pipelines, and one shard has one. If that shard has
-//          split, it rejects the request, or reports the missing keys and halts the run. Once the client knows of the
-//          split, the run halts before such a request is routed. Either way it is encoded again, with all its keys.
-// Tested:  test/unit/scenarios/redis-runs.test.ts
 import { EraftError } from '../../base/errors.js';
 import type { Command } from '../../proto/command-batch.js';
 import { abortError } from '../call.js';
@@ -38,17 +31,17 @@ type OnError = (error: unknown) => void;
 
 /** A write that is not sent if its run halts while it waits in the client. */
 class RedisCall extends WriteCall {
-  readonly #submission: Submission;
+  readonly #sequence: RequestSequence;
   readonly #run: Run;
 
-  constructor(deadline: number, resolve: OnResult, reject: OnError, submission: Submission, run: Run) {
+  constructor(deadline: number, resolve: OnResult, reject: OnError, sequence: RequestSequence, run: Run) {
     super(deadline, resolve, reject, RESULT_DECODER, RAW_ENTRIES, /* keys */ []);
-    this.#submission = submission;
+    this.#sequence = sequence;
     this.#run = run;
   }
 
   override resultIfObsolete(): RedisResult | undefined {
-    this.#run.isHalted ||= this.#submission.mustHalt;
+    this.#run.isHalted ||= this.#sequence.mustHalt;
     return this.#run.isHalted ? POSTPONED : undefined;
   }
 }
@@ -88,15 +81,11 @@ export class Submission implements SequencedRequest, RequestAttempt {
     this.deadline = this.#newDeadline();
   }
 
-  /** True if the request must not be routed as it was started. */
-  get mustHalt(): boolean {
-    return this.#sequence.mustHalt || (this.omitsKeys && this.#path.shardMap.onlyShard === undefined);
-  }
-
   start(run: Run, hasPredecessor: boolean, hasWaited: boolean): void {
     const { shardMap, digests } = this.#path;
     const { schedule, isExpensive, plainCommands } = this.request;
     this.omitsKeys = plainCommands !== undefined && this.discovery === undefined && shardMap.onlyShard !== undefined;
+    run.omitsKeys ||= this.omitsKeys;
     const isImmediate = schedule === undefined || (!isExpensive && !hasWaited);
     const scratch = isImmediate && plainCommands !== undefined ? this.#path.scratch() : undefined;
     const commands = encodeRequest(this.request, this, digests, run.id, hasPredecessor, scratch);
@@ -136,10 +125,10 @@ export class Submission implements SequencedRequest, RequestAttempt {
     try {
       this.#path.lifecycle.assertOpen();
       if (signal?.aborted) throw abortError(signal, 'not-applied');
-      run.isHalted ||= this.mustHalt;
+      run.isHalted ||= this.#sequence.mustHalt;
       if (run.isHalted) onResult(POSTPONED);
       else {
-        const call = new RedisCall(this.#newDeadline(), resolve, onError, this, run);
+        const call = new RedisCall(this.#newDeadline(), resolve, onError, this.#sequence, run);
         observer?.onSubmit(call);
         this.#path.writes.submit(call, commands, signal);
       }
