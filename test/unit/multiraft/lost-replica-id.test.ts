@@ -9,7 +9,7 @@ import type { Message } from '../../../ts/raft/messages.js';
 import { holdMessages, open, replicaOf } from '../../support/scenarios/store-damage.js';
 
 const [NODE, PEER, GROUP] = [5, 2, 3];
-const [PREDECESSOR, SUCCESSOR, REPLACEMENT] = [makeReplicaId(NODE, 1), makeReplicaId(NODE, 2), makeReplicaId(NODE, 3)];
+const [PREDECESSOR, SUCCESSOR, REPLACEMENT] = [makeReplicaId(NODE, 1), makeReplicaId(NODE, 3), makeReplicaId(NODE, 4)];
 
 function openDamaged(onDelete: (replicaId: number) => void): ReplicaLifecycle {
   const members = new Map([[PREDECESSOR, { directoryId: null, role: 1 }]]);
@@ -31,18 +31,18 @@ function openDamaged(onDelete: (replicaId: number) => void): ReplicaLifecycle {
   return lifecycle;
 }
 
-for (const source of ['heartbeat', 'removal notice'])
-  test(`a lost replica learns its id from a ${source}, and is deleted only once that id is removed`, () => {
-    const deleted: number[] = [];
-    const lifecycle = openDamaged((replicaId) => deleted.push(replicaId));
-    const notify = (replica: number, successor: number | undefined): void =>
-      lifecycle.onControlMessage(PEER, { type: 'replicaRemoved', group: GROUP, replica, successor });
-    if (source === 'heartbeat') lifecycle.onUnknownReplica(PEER, GROUP, { type: source, to: SUCCESSOR } as Message);
-    notify(PREDECESSOR, source === 'heartbeat' ? undefined : SUCCESSOR);
-    assert.equal(deleted.length, 0);
-    notify(SUCCESSOR, REPLACEMENT);
-    assert.deepEqual(deleted, [SUCCESSOR]);
-  });
+test('a lost replica learns its id from a removal notice, and is deleted only once that id is removed', () => {
+  const deleted: number[] = [];
+  const lifecycle = openDamaged((replicaId) => deleted.push(replicaId));
+  const notify = (replica: number, successor: number): void =>
+    lifecycle.onControlMessage(PEER, { type: 'replicaRemoved', group: GROUP, replica, successor });
+  // A former leader still addresses a learner that this node has never created.
+  lifecycle.onUnknownReplica(PEER, GROUP, { type: 'heartbeat', to: makeReplicaId(NODE, 2) } as Message);
+  notify(PREDECESSOR, SUCCESSOR);
+  assert.equal(deleted.length, 0);
+  notify(SUCCESSOR, REPLACEMENT);
+  assert.deepEqual(deleted, [SUCCESSOR]);
+});
 
 test('a request to create the successor does not delete the data of a lost replica', () => {
   const lifecycle = openDamaged(() => assert.fail('the replica was deleted'));

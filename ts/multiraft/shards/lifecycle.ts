@@ -212,7 +212,6 @@ export class ReplicaLifecycle {
    * @param from - The sender's node id.
    */
   onUnknownReplica(from: number, group: number, message: Message): void {
-    this.#correctLostReplicaId(group, message.to);
     if (this.#isBeingRemoved(group) || this.#lostReplicas.has(group)) return;
     // A tombstoned id can never be created again. `replicaLost` tells the group to continue without it.
     if (this.#isTombstoned(group, message.to)) {
@@ -227,13 +226,12 @@ export class ReplicaLifecycle {
   }
 
   /**
-   * Damage to the log can erase a replica's configuration, and expose that of its deleted predecessor. The data then
-   * belongs to the replica that the peers address, and must stay until the group has removed that one.
+   * Damage to the log can erase a replica's configuration, and expose that of an earlier, deleted replica on this node.
+   * The data must then stay until the group's leader has named the current replica, and has removed that one.
    */
-  #correctLostReplicaId(group: number, addressedId: ReplicaId): void {
+  #hasOutdatedLostId(group: number): boolean {
     const lostId = this.#lostReplicas.idOf(group);
-    if (lostId === undefined || addressedId <= lostId || nodeOf(addressedId) !== this.#options.nodeId) return;
-    if (this.#isTombstoned(group, lostId)) this.#lostReplicas.add(group, addressedId);
+    return lostId !== undefined && this.#isTombstoned(group, lostId);
   }
 
   /**
@@ -259,14 +257,15 @@ export class ReplicaLifecycle {
     else if (message.type === 'replicaLost' && shard !== undefined) this.#onPeerReplicaLost(message.replica, shard);
     else if (message.type === 'createReplica') this.#onCreateRequest(from, message, shard);
     else if (message.type === 'replicaRemoved') {
-      if (message.successor !== undefined) this.#correctLostReplicaId(message.group, message.successor);
-      this.#onRemovalNotice(from, message.group, message.replica, shard);
+      const { group, replica, successor } = message;
+      if (successor !== undefined && this.#hasOutdatedLostId(group)) this.#lostReplicas.add(group, successor);
+      this.#onRemovalNotice(from, group, replica, shard);
     }
   }
 
   /**
-   * Only a confirmed leader reports the removal of a lost replica. Any other member may not know of a successor, which
-   * the node has forgotten too (`#correctLostReplicaId`).
+   * Only a confirmed leader reports the removal of a lost replica. Any other member may not know that the peer has
+   * had a later replica, whose id the peer has forgotten (`#hasOutdatedLostId`).
    */
   #onPeerReplicaLost(replicaId: ReplicaId, { localReplica }: TrackedReplica): void {
     if (!localReplica.isEstablishedLeader || !isRemoved(localReplica.conf, replicaId)) return;
@@ -390,9 +389,8 @@ export class ReplicaLifecycle {
     const { group, replica: replicaId, isVoter, index, conf, start } = message;
     if (nodeOf(replicaId) !== this.#options.nodeId || group === META_GROUP || this.#isBeingRemoved(group)) return;
     if (existing !== undefined || this.#lostReplicas.has(group)) {
-      this.#correctLostReplicaId(group, replicaId);
       // The request implies that any local replica with a lower id was removed.
-      this.#onRemovalNotice(from, group, replicaId - 1, existing);
+      if (!this.#hasOutdatedLostId(group)) this.#onRemovalNotice(from, group, replicaId - 1, existing);
       return;
     }
     const { stateMachine, log } = this.#options.storage;
