@@ -306,7 +306,7 @@ export class Caller {
   authorize<R>(permissionsOf: (request: R) => readonly Permission[], request: R, bytes = 0): EraftError | undefined {
     if (this.#isClosed)
       return new EraftError('ERAFT_UNAUTHENTICATED', `the token or the rights of ${this.name} have changed`);
-    if (this.isUnrestricted) return undefined;
+    if (this.needsNoChecks) return undefined;
     const { quota } = this.#identity;
     const { mayBeOutdated } = this;
     const quotaError = quota?.checkRates();
@@ -338,7 +338,7 @@ export class Caller {
   }
 
   /** True if `authorize` accepts every request of an open caller now, and charges nothing. */
-  get isUnrestricted(): boolean {
+  get needsNoChecks(): boolean {
     const { permits, quota } = this.#identity;
     return permits === 'everything' && quota === undefined && !this.mayBeOutdated;
   }

@@ -122,7 +122,7 @@ export class CommandOrder {
     return isCombinable ? 'writeRun' : 'alone';
   }
 
-  /** Returns true if the next command's class holds for similar ones too. Each read that joins writes is counted. */
+  /** Returns whether similar commands get the next one's class. Not so for reads that join writes, which are limited. */
   holdsForSimilar(ordering: OrderingClass | undefined): boolean {
     return ordering === this.#queue.command()?.ordering;
   }

@@ -478,11 +478,11 @@ export class RedisConnection implements SessionConnection {
   // SAFETY: similar commands join a run without being admitted one by one.
   // Claim:   `Dispatcher.admit` would accept each of them, and charge nothing.
   // Why:     apart from permissions and quotas, it depends only on a plain command's name and number of words, and on
-  //          the session, which no such command changes. An unrestricted caller has all permissions and no quota.
+  //          the session, which no such command changes. This caller has all permissions and no quota.
   // Tested:  test/unit/scenarios/redis-runs.test.ts
   #addToRun(ordering: OrderingClass | undefined, route: CommandRoute): void {
     const run = this.#openRun?.run ?? this.#createRun(route);
-    const withSimilar = this.session.caller?.isUnrestricted === true && this.#order.holdsForSimilar(ordering);
+    const withSimilar = this.session.caller?.needsNoChecks === true && this.#order.holdsForSimilar(ordering);
     const count = run.prepare(this.#queued, withSimilar);
     this.#deps.stats.commands += count - 1;
     this.#openRun ??= { run, running: this.#begin(ordering, route) };

@@ -40,7 +40,7 @@ export class WriteRun implements CommandRun, PlainCommands {
   /** The shard of the first command, once it has been looked up. */
   #group: number | undefined;
   #valueReplies = 0;
-  /** Such a run becomes one MSET, which is cheap enough to be executed without a change of threads. */
+  /** Such a run becomes one MSET. An entry with few commands is executed inline, and not on the apply thread. */
   #hasOnlyPuts = true;
 
   constructor(session: Session) {

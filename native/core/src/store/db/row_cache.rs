@@ -1,11 +1,11 @@
-//! A cache of recently read rows. A hit costs one hash table lookup instead of a search through
+//! A cache of recently used rows. A hit costs one hash table lookup instead of a search through
 //! RocksDB's memtables and files. In this file, "snapshot" and "sequence number" refer to those of
 //! RocksDB.
 //!
 //! Writes do not remove cache entries. Instead, a write records its sequence number in the array
 //! `write_stamps`, at the hash of its key. A lookup checks this *stamp* to detect a stale entry.
 //! After the write, `refresh` updates the entries of its keys, so that a row which is both read and
-//! written stays cached. A write never evicts an entry from the ring.
+//! written stays cached.
 //!
 //! SAFETY: a cached value is the one that the reader's snapshot holds.
 //! Claim:   `find` returns a value for sequence number `n` only if a snapshot at `n` has that value
@@ -84,8 +84,8 @@ struct Slot {
 }
 
 impl RowCache {
-    /// Creates a cache of about `capacity` bytes. `seed` must be different each time a store is
-    /// opened.
+    /// Creates a cache for `capacity` bytes of entries. The slots and stamps take a fifth more.
+    /// `seed` must be different each time a store is opened.
     pub fn new(capacity: usize, seed: u64) -> RowCache {
         let stamp_count = (capacity / BYTES_PER_SLOT).max(WRITE_STAMPS_MIN);
         RowCache {
