@@ -21,6 +21,7 @@
 // Why:     the router needs a write's keys only to order it across pipelines, and one shard has one. If that shard has
 //          split, it rejects the request, or reports the missing keys and halts the run. Once the client knows of the
 //          split, `mustHalt` holds, so no request is routed until all earlier ones have returned.
+// Limit:   a request that has timed out may still be applied later. Its connection closes without a further reply.
 // Tested:  test/unit/scenarios/redis-runs.test.ts
 
 import { EraftError } from '../../base/errors.js';
@@ -91,6 +92,8 @@ export class RequestSequence implements CallLocation {
 
   /** True if no further request in flight may be sent, because they could take different routes. */
   get mustHalt(): boolean {
+    // Only a request that returns ends a halt.
+    if (this.#inFlight === 0) return false;
     if (this.#run?.omitsKeys && this.#core.shardMap.onlyShard === undefined) return true;
     return this.#inFlight > 1 && this.#runsOneAtATime();
   }

@@ -191,8 +191,8 @@ export class WritePipeline extends Pipeline {
   #settleObsolete(): boolean {
     let hasSettled = false;
     for (const call of this.#queue.batches.find(({ pendingCallCount }) => pendingCallCount > 0)?.calls ?? []) {
-      const result = call.resultIfObsolete();
-      if (result === undefined || call.isSettled) continue;
+      const result = call.isSettled ? undefined : call.resultIfObsolete();
+      if (result === undefined) continue;
       call.withdraw();
       this.#deps.pending.resolve(call, result);
       hasSettled = true;
