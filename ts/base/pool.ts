@@ -77,7 +77,9 @@ export class Pool {
   /** The least that one request is charged, which limits their number. */
   readonly itemMin: number;
   used = 0;
-  /** What refused requests hold until they are answered. It is not part of `used`, so that it causes no more refusals. */
+  /**
+   * What refused requests hold until they are answered. It is not part of `used`, so that it causes no more refusals.
+   */
   usedByRefused = 0;
   /** The number of requests, or of holdings that are not empty. */
   items = 0;

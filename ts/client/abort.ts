@@ -2,8 +2,8 @@ import { setMaxListeners } from 'node:events';
 import type { Clock } from '../base/clock.js';
 
 /**
- * An AbortController that is its own signal, for one read or write of a single key at a time. Creating a real AbortSignal
- * and listening to it costs more than such a call.
+ * An AbortController that is its own signal, for one read or write of a single key at a time. Creating a real
+ * AbortSignal and listening to it costs more than such a call.
  */
 export class CallAbortController {
   aborted = false;

@@ -19,7 +19,9 @@ export const IDLE_SECONDS = 60;
 /** While a pool is full, a client that holds a part of it must send or read `bytes` in each period. */
 export const MINIMUM_RATE = { bytes: 128 * KiB, periodMs: 2_000 } as const;
 
-/** Returns the progress per period that lets an HTTP client keep `heldBytes`. A fixed rate would allow it for minutes. */
+/**
+ * Returns the progress per period that lets an HTTP client keep `heldBytes`. A fixed rate would allow it for minutes.
+ */
 export function progressToKeep(heldBytes: number): number {
   return Math.max(MINIMUM_RATE.bytes, Math.ceil(heldBytes / 4));
 }

@@ -160,7 +160,9 @@ export interface KvStateMachine {
    * read lease, an unapplied entry may change the key, or the key is locked or may have expired.
    */
   getLeased(group: number, key: Uint8Array, out: Uint8Array): Lookup;
-  /** Like `readDirect`, but the condition is that of `getCached`: the writes that this node has acknowledged are seen. */
+  /**
+   * Like `readDirect`, but the condition is that of `getCached`: the writes that this node has acknowledged are seen.
+   */
   readAcknowledged(group: number, batches: Uint8Array, out: Uint8Array): Output;
   /** Returns the last executed index. Its results are queued or were already taken. */
   executedIndex(group: number): number;

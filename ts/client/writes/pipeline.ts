@@ -22,7 +22,8 @@
 // because later batches of the session depend on it. Starting a new session at every timeout would instead leave all of
 // those later writes in doubt.
 //
-// These states occur, and `WritePipeline.#assertState` and the `mark` methods of `SessionBatch` assert that no others do:
+// These states occur, and `WritePipeline.#assertState` and the `mark` methods of `SessionBatch` assert that no others
+// do:
 //
 //   acceptsCalls  isDetached  lane                The pipeline
 //   true          false       all but `detached`  takes new writes.

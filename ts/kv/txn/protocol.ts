@@ -101,7 +101,9 @@ export class LockAttempt {
   readonly #coordinator: number;
   readonly #gaps: LockPlan['gaps'];
   readonly #shards: ShardKeys[] = [];
-  /** The lock ids for which `requestAbort` has returned true. A read set that arrives later for one of them is dropped. */
+  /**
+   * The lock ids for which `requestAbort` has returned true. A read set that arrives later for one of them is dropped.
+   */
   readonly #abortedLocks = new Set<string>();
   #readSetBytes = 0;
 

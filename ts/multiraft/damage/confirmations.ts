@@ -10,7 +10,9 @@ import { nodeOf } from '../../proto/replica-ids.js';
 import type { KvStateMachine } from '../../storage/index.js';
 import type { ControlMessageSender } from '../peers/control-messages.js';
 
-/** A confirmation counts for this long after it arrives, so that a waiting step notices a copy that is damaged since. */
+/**
+ * A confirmation counts for this long after it arrives, so that a waiting step notices a copy that is damaged since.
+ */
 export const CONFIRMATION_LIFETIME_MS = 2_000;
 /** The interval between requests doubles from the first to the second value. */
 const REQUEST_INTERVAL_MS_MIN = 10;
@@ -61,7 +63,10 @@ export class Confirmations {
     return true;
   }
 
-  /** Asks `nodes` for a group, and the members of the shards that have since been split off it. This node responds at once. */
+  /**
+   * Asks `nodes` for a group, and the members of the shards that have since been split off it. This node responds at
+   * once.
+   */
   request(group: number, nodes: readonly number[], purpose = this.purpose): void {
     this.#send(group, nodes, purpose);
     const splitOff = new Set(this.#of(group).flatMap((confirmation) => this.#splitOff(confirmation) ?? []));
@@ -103,8 +108,8 @@ export class Confirmations {
   }
 
   /**
-   * Returns the shards with the keys that the local replica has and the confirming one does not, because only the latter
-   * has applied a split. Returns undefined if the shard map does not show those splits yet.
+   * Returns the shards with the keys that the local replica has and the confirming one does not, because only the
+   * latter has applied a split. Returns undefined if the shard map does not show those splits yet.
    */
   #splitOff({ group, end, system }: CopyConfirmation): readonly ShardDescriptor[] | undefined {
     const { stateMachine, shardMap } = this.#options;

@@ -207,10 +207,10 @@ export class StoreRepair {
   // own copy for the discard. Each step would delete the copy on which the other relies.
   // Claim:   a discard relies on P only if a removal of P needs a confirmation from after the discard was planned.
   // Why:     the leader forgets its confirmations before it sends `DiscardSources`, so a removal is either proposed
-  //          already, and P is not listed, or starts again. An earlier leader's proposal cannot commit any more. A later
-  //          leader has no confirmation from this node, whose term would otherwise be higher.
-  //          A replica that has no entry since its split needs no leader: every step with a leader requires an entry of
-  //          that leader's term, so none relies on it. Its group may have no quorum until other nodes are rebuilt.
+  //          already, and P is not listed, or starts again. An earlier leader's proposal cannot commit any more. A
+  //          later leader has no confirmation from this node, whose term would otherwise be higher. A replica that has
+  //          no entry since its split needs no leader: every step with a leader requires an entry of that leader's
+  //          term, so none relies on it. Its group may have no quorum until other nodes are rebuilt.
   // Assumes: the leader has committed an entry in its term. `discardSourcesOf` describes the one exception.
   // Tested:  test/sim/scenarios/last-intact-replica.test.ts
   #isReplaceable(replica: Replica, { confirmations, sources }: Confirming): boolean {
@@ -326,7 +326,9 @@ export class StoreRepair {
     replica.applyNow(); // the next request may be for the same step, if this index is too low
   }
 
-  /** Returns undefined unless a member on this node has the group's data, in a store that is intact and will be kept. */
+  /**
+   * Returns undefined unless a member on this node has the group's data, in a store that is intact and will be kept.
+   */
   confirmCopy({ group, id, purpose }: CopyRequest): CopyConfirmation | undefined {
     const local = this.#options.find(group);
     if (local === undefined || !local.damage.isIntact || local.isDiverged || this.#isDiscardPlanned) return undefined;

@@ -26,11 +26,12 @@ interface Step {
 
 // SAFETY: a replica votes and acknowledges entries even if its store is damaged or was discarded.
 // Claim:   no configuration removes the members from which the remaining ones would have to be rebuilt.
-// Why:     a configuration that removes a member, or begins to, is proposed only after a remaining replica has confirmed
-//          a store with everything that was committed when the step began. The leader may have a part of that only in
-//          its log. Entering and leaving a joint configuration are separate steps. A step begins again whenever a node
-//          announces the discard of its store. A discard that relies on a leaving member has therefore begun before the
-//          step, and its node confirms nothing for it. After the proposal, `DiscardSources` omits the removed members.
+// Why:     a configuration that removes a member, or begins to, is proposed only after a remaining replica has
+//          confirmed a store with everything that was committed when the step began. The leader may have a part of that
+//          only in its log. Entering and leaving a joint configuration are separate steps. A step begins again whenever
+//          a node announces the discard of its store. A discard that relies on a leaving member has therefore begun
+//          before the step, and its node confirms nothing for it. After the proposal, `DiscardSources` omits the
+//          removed members.
 // Assumes: the leader has committed an entry in its term, and has applied it.
 // Tested:  test/sim/scenarios/last-intact-replica.test.ts
 /** Holds back a leader's configurations that remove a member, until a remaining one has confirmed its copy. */
@@ -97,7 +98,10 @@ export class RemovalGuard {
     return shardMap.isComplete && step.awaitedShard === undefined;
   }
 
-  /** The shard that keeps the meta group from removing a node, because too few of its voters have confirmed their copies. */
+  /**
+   * The shard that keeps the meta group from removing a node, because too few of its voters have confirmed their
+   * copies.
+   */
   get awaitedShard(): number | undefined {
     return this.#activeStep?.awaitedShard;
   }
@@ -130,8 +134,9 @@ export class RemovalGuard {
 }
 
 /**
- * Returns whether the change keeps only one of several voters. Its data may have damage that nothing has read yet, unlike
- * that of a promoted learner, which has usually just received a snapshot. A learner that stays may have no data at all.
+ * Returns whether the change keeps only one of several voters. Its data may have damage that nothing has read yet,
+ * unlike that of a promoted learner, which has usually just received a snapshot. A learner that stays may have no data
+ * at all.
  */
 function leavesOneOldVoter({ voters, isJoint }: RaftConfiguration, next: RaftConfiguration): boolean {
   return !isJoint && voters.length > 1 && next.voters.length === 1 && next.voters.every((id) => voters.includes(id));

@@ -347,7 +347,9 @@ export class ReplicaLifecycle {
     for (const { missingLearners } of this.#shards.values()) missingLearners.delete(node);
   }
 
-  /** Asks `node` to create its missing replica. The leader does this, as does any replica that needs that node's vote. */
+  /**
+   * Asks `node` to create its missing replica. The leader does this, as does any replica that needs that node's vote.
+   */
   #requestCreation(node: number, { localReplica, members }: TrackedReplica): void {
     const { conf, index } = members;
     const { groupId: group } = localReplica;
@@ -563,7 +565,9 @@ export class ReplicaLifecycle {
     return false;
   }
 
-  /** Returns false if the origins in the shard map show that `descendant` was not split off `ancestor` or its children. */
+  /**
+   * Returns false if the origins in the shard map show that `descendant` was not split off `ancestor` or its children.
+   */
   #mayDescend(descendant: number, ancestor: number): boolean {
     let group = descendant;
     while (group > ancestor) {

@@ -18,8 +18,8 @@ interface RetainedReplica {
 
 /**
  * The replicas that will not run again, and whose data is kept until a running replica has confirmed a copy that is at
- * least as new. That normally takes one round trip. But a node may learn of its removal long after the members have lost
- * their copies, and `eraft recover` then needs this one.
+ * least as new. That normally takes one round trip. But a node may learn of its removal long after the members have
+ * lost their copies, and `eraft recover` then needs this one.
  */
 export class RetainedReplicas {
   readonly #options: RetainedReplicasOptions;
@@ -56,7 +56,9 @@ export class RetainedReplicas {
     for (const [group, retained] of this.#byGroup) this.#advance(group, retained);
   }
 
-  /** The files of a store that cannot be opened may become readable again. Their index is unknown, so any copy counts. */
+  /**
+   * The files of a store that cannot be opened may become readable again. Their index is unknown, so any copy counts.
+   */
   #mayHaveData(group: number): boolean {
     const { stateMachine, storage } = this.#options;
     const { reason, missing } = storage.damage.record();

@@ -61,9 +61,9 @@ export function replicaOnNode({ members }: Pick<GroupConf, 'members'>, node: num
 }
 
 /**
- * Returns the nodes of a configuration, as a `ShardDescriptor` lists them. A joint configuration still needs a quorum of
- * its outgoing voters. Listing them with the learners marks the move as unfinished, and so keeps their nodes from being
- * removed from the cluster.
+ * Returns the nodes of a configuration, as a `ShardDescriptor` lists them. A joint configuration still needs a quorum
+ * of its outgoing voters. Listing them with the learners marks the move as unfinished, and so keeps their nodes from
+ * being removed from the cluster.
  */
 export function nodesOfConf({ voters, outgoing, learners }: ConfState): Pick<ShardDescriptor, 'nodes' | 'learners'> {
   const nodes = voters.map(nodeOf);

@@ -147,8 +147,8 @@ export class BodyCollector {
   }
 
   /**
-   * Fails the fewest evictable bodies that make room for small requests or for a waiting body. Reserved memory counts as
-   * free, because a client can reserve it without sending it.
+   * Fails the fewest evictable bodies that make room for small requests or for a waiting body. Reserved memory counts
+   * as free, because a client can reserve it without sending it.
    */
   readonly #evict = (): void => {
     this.#evictionTimer = undefined;

@@ -1,8 +1,9 @@
-// Divides the memory of a Redis listener among its connections. When they need more than there is, a few proceed and the
-// others wait. docs/internals/redis-listener.md lists what waits.
+// Divides the memory of a Redis listener among its connections. When they need more than there is, a few proceed and
+// the others wait. docs/internals/redis-listener.md lists what waits.
 //
-// A connection may always use `ALLOWANCE_BYTES` for requests and replies, so small ones keep flowing. The rest of what it
-// uses is its *excess*, for which it asks first. One connection at a time is *overdrawn*: it gets whatever it asks for.
+// A connection may always use `ALLOWANCE_BYTES` for requests and replies, so small ones keep flowing. The rest of what
+// it uses is its *excess*, for which it asks first. One connection at a time is *overdrawn*: it gets whatever it asks
+// for.
 //
 // SAFETY: connections that wait for memory cannot deadlock, even if they hold all of it.
 // Why:     while any connection waits, one is overdrawn. That one waits for no memory, and hands the overdraft on once
@@ -83,7 +84,8 @@ export class ClientMemory {
   #isCheckScheduled = false;
 
   constructor(capacity: number, clock: Clock) {
-    // Subscriptions must fit into the capacity. The allowances, and replies that were already on their way, may exceed it.
+    // Subscriptions must fit into the capacity. The allowances, and replies that were already on their way, may exceed
+    // it.
     const toleranceMax = Math.max(REPLY_BYTES_MAX, 2 * capacity);
     const tolerance = (): number => Math.min(this.#bytes, toleranceMax);
     this.pool = new Pool(capacity, { eviction: { kind: 'largest', overdraft: REPLY_BYTES_MAX, tolerance } });
@@ -103,7 +105,9 @@ export class ClientMemory {
     );
   }
 
-  /** Counts memory for which others cannot wait: that of subscribers and blocked clients. A negative value releases it. */
+  /**
+   * Counts memory for which others cannot wait: that of subscribers and blocked clients. A negative value releases it.
+   */
   addLongLived({ holding }: MemoryAccount, bytes: number): void {
     if (bytes !== 0) this.pool.resize(holding, holding.amount + bytes);
   }
@@ -125,7 +129,8 @@ export class ClientMemory {
   /**
    * Returns whether the connection may add `bytes` without waiting. It may become overdrawn for that.
    *
-   * @param isItsTurn - True for the first waiter, and for a command that has waited but needs more than it has reserved.
+   * @param isItsTurn - True for the first waiter, and for a command that has waited but needs more than it has
+   *   reserved.
    */
   tryAdmit(account: MemoryAccount, bytes: number, isItsTurn = false): boolean {
     if (account.bytes + bytes <= ALLOWANCE_BYTES) return true;
@@ -199,7 +204,9 @@ export class ClientMemory {
     this.#scheduleGrant();
   }
 
-  /** Waits for the end of the turn, because a connection often releases one kind of memory just before it adds another. */
+  /**
+   * Waits for the end of the turn, because a connection often releases one kind of memory just before it adds another.
+   */
   #scheduleGrant(): void {
     if (this.#isGrantScheduled || (this.#waiting.userCount === 0 && this.#overdraft === undefined)) return;
     this.#isGrantScheduled = true;

@@ -79,8 +79,8 @@ export class CommandOrder {
   }
 
   /**
-   * Returns undefined if the next command does not use the store, or is only being queued by MULTI. It may try a read on
-   * the local replica, at the user's expense, to learn the size of its reply.
+   * Returns undefined if the next command does not use the store, or is only being queued by MULTI. It may try a read
+   * on the local replica, at the user's expense, to learn the size of its reply.
    */
   classOfNext(): OrderingClass | undefined {
     const { transaction, store } = this.#session;
@@ -122,7 +122,9 @@ export class CommandOrder {
     return isCombinable ? 'writeRun' : 'alone';
   }
 
-  /** Returns whether similar commands get the next one's class. Not so for reads that join writes, which are limited. */
+  /**
+   * Returns whether similar commands get the next one's class. Not so for reads that join writes, which are limited.
+   */
   holdsForSimilar(ordering: OrderingClass | undefined): boolean {
     return ordering === this.#queue.command()?.ordering;
   }

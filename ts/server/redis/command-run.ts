@@ -1,5 +1,5 @@
-// A *run of commands* is consecutive commands of one connection that start as a unit, and share one place in the order of
-// the replies. Starting and completing a small command by itself costs several times more than executing it.
+// A *run of commands* is consecutive commands of one connection that start as a unit, and share one place in the order
+// of the replies. Starting and completing a small command by itself costs several times more than executing it.
 import type { Reply } from './replies.js';
 import type { RequestQueue } from './request-queue.js';
 

@@ -188,7 +188,8 @@ export class RedisConnection implements SessionConnection {
 
   #awaitsClient(): boolean {
     const isWaiting = this.#account.waiters.size > 0;
-    // If input is piling up while the connection waits for memory, the client may be blocked in sending, and unable to read.
+    // If input is piling up while the connection waits for memory, the client may be blocked in sending, and unable to
+    // read.
     if (this.#writer.backlogBytes > 0) return !isWaiting || this.#socket.readableLength === 0;
     return !isWaiting && (this.#isIdle() || (this.#input.awaitsRestOfRequest && !this.#socket.isPaused()));
   }

@@ -8,8 +8,8 @@ import type { RequestReader } from './request-reader.js';
 export const PARSE_STEP_BYTES = 16 * KiB;
 
 /**
- * A method that returns false pauses the input. With `mayWait`, `resume` is called once there is room. A connection whose
- * commands are running does not wait, but tries again when they have released their memory.
+ * A method that returns false pauses the input. With `mayWait`, `resume` is called once there is room. A connection
+ * whose commands are running does not wait, but tries again when they have released their memory.
  */
 export class InputMemory {
   /** The memory of the queued and running commands. `update` counts its changes. */

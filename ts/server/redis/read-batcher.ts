@@ -1,6 +1,6 @@
 // Serves the runs of reads of all connections from a local replica's memory, if that needs no ReadIndex round. The runs
-// of one turn, user and shard cross the native boundary together, and share a snapshot. Each is its own request, with its
-// own budget, so a miss or an error affects no other.
+// of one turn, user and shard cross the native boundary together, and share a snapshot. Each is its own request, with
+// its own budget, so a miss or an error affects no other.
 import type { Clock } from '../../base/clock.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import { type FairShare, WORK_PER_MS } from '../../kv/auth/quota.js';
@@ -21,7 +21,9 @@ import { fairShareThrottle, type TimeSlicer } from './time-slicer.js';
 const OUTPUT_BYTES = 1.5 * LIMITS.valueBytesMax;
 /** The limits of one native call, after which a batch checks its time slice and its user's fair share again. */
 const [INPUT_BYTES, CALL_READS_MAX] = [128 * KiB, 256];
-/** Leaves a user's misses 40 % of the thread. A step that takes longer than the maximum has met a pause of the process. */
+/**
+ * Leaves a user's misses 40 % of the thread. A step that takes longer than the maximum has met a pause of the process.
+ */
 const [MISS_WORK_PER_MS, CHARGED_MS_MAX] = [2.5 * WORK_PER_MS, 50];
 /** Accepts whatever the replica has applied. */
 const ANY_STATE: ReadBarrier = { index: 0, dueCutoff: undefined, logTime: 0 };
@@ -55,7 +57,9 @@ export class ReadBatcher {
     return this.#read(group, [{ reads }], ANY_STATE.logTime, ANY_STATE)[0];
   }
 
-  /** Reads linearizably, after the user's other connections have had their turn. Returns false if that needs a round. */
+  /**
+   * Reads linearizably, after the user's other connections have had their turn. Returns false if that needs a round.
+   */
   tryAdd(user: FairShare | undefined, group: number, reads: RedisReads, onReplies: OnReplies): boolean {
     const batch = this.#open.get(user)?.get(group) ?? this.#openBatch(user, group);
     batch?.push({ reads, onReplies });

@@ -1,10 +1,12 @@
 // Serves consecutive read-only commands of one connection outside the log. Those that follow each other in one shard
-// are one request, whose replies return as RESP (native/core/src/store/read/redis.rs). A command that this cannot answer
-// is streamed, repeated with a higher budget, or sent through the log; docs/internals/redis-listener.md has the table.
+// are one request, whose replies return as RESP (native/core/src/store/read/redis.rs). A command that this cannot
+// answer is streamed, repeated with a higher budget, or sent through the log; docs/internals/redis-listener.md has the
+// table.
 //
 // SAFETY: the reads of one connection never go back in time.
 // Claim:   a command sees a state that is at least as new as the one that the previous command saw.
-// Why:     each step reads its commands linearizably, at one point in time, and begins after the previous step has ended.
+// Why:     each step reads its commands linearizably, at one point in time, and begins after the previous step has
+//          ended.
 // Assumes: no other command of the connection runs meanwhile (command-order.ts).
 // Tested:  test/integration/redis/pipelined-reads.test.ts
 import { EraftError } from '../../base/errors.js';

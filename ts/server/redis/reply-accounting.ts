@@ -92,7 +92,9 @@ export class ReplyMemory {
       throw new EraftError('ERAFT_OVERLOADED', 'the connection has closed while its command waited for memory');
   }
 
-  /** Returns the encoder for the values of one reply. It throws NoRoomError, or RedisError if the reply is too large. */
+  /**
+   * Returns the encoder for the values of one reply. It throws NoRoomError, or RedisError if the reply is too large.
+   */
   createEncoder(): (bytes: Uint8Array) => Reply {
     let replyBytes = 0;
     return (bytes) => {

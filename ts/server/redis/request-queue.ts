@@ -3,8 +3,8 @@
 //
 // SAFETY: permissions are checked on exactly the words that are executed.
 // Claim:   `args`, `key`, `addReads`, `writeLists` and `writeAsMset` yield the same words for a request.
-// Why:     all of them read the same bytes, which `RequestReader` has validated and never changes. `addReads` passes those
-//          bytes on, and the reader accepts no array that the storage engine's parser reads differently.
+// Why:     all of them read the same bytes, which `RequestReader` has validated and never changes. `addReads` passes
+//          those bytes on, and the reader accepts no array that the storage engine's parser reads differently.
 // Tested:  test/integration/redis/parsers.test.ts
 import { copyRange } from '../../proto/growable-buffers.js';
 import { putU32 } from '../../proto/integers.js';

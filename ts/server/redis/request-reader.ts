@@ -1,7 +1,8 @@
 // Splits the bytes of a connection into requests.
 //
 // A request is an array of bulk strings, or an inline command as typed in telnet. Lengths are validated as they arrive,
-// so a partial request holds no memory but its bytes. A complete one stays in its bytes too, until its words are needed.
+// so a partial request holds no memory but its bytes. A complete one stays in its bytes too, until its words are
+// needed.
 
 import { fromLatin1 } from '../../base/bytes.js';
 import { KiB, LIMITS, MiB } from '../../base/limits.js';

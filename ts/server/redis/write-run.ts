@@ -1,5 +1,5 @@
-// Sends consecutive small commands of one connection and shard through the log, as one request to the state machine. The
-// user's client of the store combines the requests of all connections into one batch per turn and shard.
+// Sends consecutive small commands of one connection and shard through the log, as one request to the state machine.
+// The user's client of the store combines the requests of all connections into one batch per turn and shard.
 //
 // Each command keeps its own reply and its own errors, as in MULTI. Only a limit of the whole request would fail them
 // together, so only commands with little work and a bounded reply have the flag `combinable`.
@@ -125,7 +125,9 @@ export class WriteRun implements CommandRun, PlainCommands {
   }
 }
 
-/** Returns true if the first queued command is a SET that a put can replace. A put has no result to store and decode. */
+/**
+ * Returns true if the first queued command is a SET that a put can replace. A put has no result to store and decode.
+ */
 export function isPut(queue: RequestQueue): boolean {
   const isSet = queue.command()?.name === 'set' && queue.wordCount() === 3;
   return isSet && queue.isPlain() && queue.wordBytes() <= LIMITS.valueBytesMax;
