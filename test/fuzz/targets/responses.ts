@@ -33,7 +33,12 @@ import { decodeHttpError, encodeTlsRejection } from '../../../ts/proto/http-erro
 import { decodeMembersReply } from '../../../ts/proto/members.js';
 import { decodeConfiguration } from '../../../ts/proto/placement.js';
 import { decodeReadResult } from '../../../ts/proto/read-batch.js';
-import { decodeRedisReplies, decodeRedisResult, hasOverdueRedisKey } from '../../../ts/proto/redis-reads.js';
+import {
+  decodeLocalRedisResult,
+  decodeRedisReplies,
+  decodeRedisResult,
+  hasOverdueRedisKey,
+} from '../../../ts/proto/redis-reads.js';
 import { decodeResultBatch } from '../../../ts/proto/result-batch.js';
 import { decodeQueryCost, decodeQueryResult, decodeScanPage } from '../../../ts/proto/scan-frames.js';
 import { decodeShardMap, encodeShardMap, type ShardMap, shardIndexOf } from '../../../ts/proto/shard-map.js';
@@ -199,7 +204,7 @@ export const RESPONSES: Target = {
   'redis-replies': { samples: [REDIS_REPLIES], decode: (bytes) => decodeRedisReplies(bytes) },
   'redis-read-result': {
     samples: [buildRedisResult()],
-    decode: (body) => [hasOverdueRedisKey(body), decodeRedisResult(body)],
+    decode: (body) => [hasOverdueRedisKey(body), decodeRedisResult(body), decodeLocalRedisResult(Buffer.from(body), 0)],
   },
   'query-result': { samples: [Buffer.from('\0\x01\0\0\0:1\r\n')], decode: decodeQueryResult },
   'change-page': {

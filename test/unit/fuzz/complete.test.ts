@@ -34,7 +34,7 @@ const EXEMPT = Object.values({
     'native/core/src/engine/completions.rs',
     'native/core/src/snapshot/encoder.rs',
     'native/core/src/store/read/prefetch.rs',
-    'native/core/src/store/read/row_cache.rs',
+    'native/core/src/store/db/row_cache.rs',
     'native/core/src/store/db/write_batch.rs',
   ],
   'the input was written by eraft and is protected by a checksum': [

@@ -180,7 +180,7 @@ export class CrossShardReads {
   // Why:     the first round, however stale, shows that the version was committed by then. The second round is
   //          linearizable and starts later, so it shows that the version had not been replaced yet.
   // Assumes: a key never has the same revision twice, and a missing key has an absence token that changes with every
-  //          write (store/read/row_cache.rs). A key that a transaction has locked gets no version.
+  //          write (store/db/row_cache.rs). A key that a transaction has locked gets no version.
   // Tested:  test/unit/scenarios/shards/get-many.test.ts
   async #read(call: ReadCall, keys: readonly Bytes[]): Promise<void> {
     if (keys.length > LIMITS.readKeysMax) throw batchTooLarge(keys.length, LIMITS.readKeysMax, 'keys');

@@ -13,6 +13,8 @@ import { setLogTime } from '../../proto/response-log-time.js';
 import { BATCH_HEADER_BYTES } from '../../storage/index.js';
 import { type Requester, sinkOf } from '../requester.js';
 
+export { BATCH_HEADER_BYTES };
+
 const FRAME_BYTES_MAX = 64 * KiB;
 const CALL_READS_MAX = 256;
 const OUTPUT_BYTES = 256 * KiB;

@@ -4,7 +4,7 @@
 import type { Clock } from '../../base/clock.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import { type FairShare, WORK_PER_MS } from '../../kv/auth/quota.js';
-import { type BatchReader, paddedReadBytes, type ReadBarrier } from '../../kv/reads/plain-reads.js';
+import { BATCH_HEADER_BYTES, type BatchReader, paddedReadBytes, type ReadBarrier } from '../../kv/reads/plain-reads.js';
 import { putU32, u32At } from '../../proto/integers.js';
 import {
   decodeLocalRedisResult,
@@ -13,7 +13,6 @@ import {
   redisReadBatchBytes,
   writeRedisReadBatch,
 } from '../../proto/redis-reads.js';
-import { BATCH_HEADER_BYTES } from '../../storage/index.js';
 import { BufferView } from './request-reader.js';
 import { fairShareThrottle, type TimeSlicer } from './time-slicer.js';
 

@@ -166,6 +166,11 @@ export class RequestQueue {
     return this.#firstArgs;
   }
 
+  /** Returns the permissions that the first request needs. Its command must be a known one. */
+  permissions(database: number): ReturnType<RedisCommand['permissions']> {
+    return (this.command() as RedisCommand).permissions(this.args(), database);
+  }
+
   /** Adds up to `count` plain commands from `index` on, while `reads` stays within `bytesMax`. Returns their number. */
   addReads(index: number, count: number, bytesMax: number, reads: ReadCommands): number {
     const rows = this.#rows;

@@ -13,13 +13,11 @@ import { redisCommandSpec } from '../../proto/redis-commands.js';
 import type { UserClients } from '../common/user-clients.js';
 import type { Authenticator } from './authenticator.js';
 import type { Broker } from './broker.js';
-import type { RedisCommand } from './command.js';
 import { selectCommand } from './databases.js';
 import type { ReadBatcher } from './read-batcher.js';
 import { postProcessReply, type ReplicatedCommand } from './replicated-command.js';
 import type { Reply } from './replies.js';
 import type { ReplyMemory } from './reply-accounting.js';
-import type { RequestQueue } from './request-queue.js';
 import type { PausableConnection, ScriptQueues } from './script-queue.js';
 import { encodedBytes, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
 import type { StreamSlots } from './stream-slots.js';
@@ -138,9 +136,9 @@ export class Session implements Subscriber {
     return this.transaction.database ?? this.database;
   }
 
-  /** Returns the permissions that the first queued command needs. It must be a known one. */
-  readonly permissionsOfNext = (queue: RequestQueue): readonly Permission[] =>
-    (queue.command() as RedisCommand).permissions(queue.args(), this.databaseOfNextCommand);
+  /** For `Caller.authorize`, so that no function is allocated per command. */
+  readonly permissionsOfNext = (queue: { permissions(database: number): readonly Permission[] }) =>
+    queue.permissions(this.databaseOfNextCommand);
 
   select(database: number): void {
     this.database = database;
