@@ -1059,6 +1059,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     const hasStableLeader = role === 'follower' ? leader !== 0 : this.isEstablishedLeader && transferee === 0;
     if (!hasStableLeader || this.#hasRoleChanged()) return true;
     if (!this.changes.isEmpty || conf.isJoint || this.#confEntries.hasPending || applied < this.confIndex) return true;
+    if (role === 'leader' && this.#confEntries.awaitsFollowers) return true;
     if (!this.#splits.isComplete(applied) || this.#snapshots?.isBusy === true) return true;
     return !this.damage.isIntact || this.isDiverged || this.#wasQuarantined || this.isDiskUnhealthy;
   }

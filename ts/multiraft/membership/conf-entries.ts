@@ -54,6 +54,8 @@ interface ConfProposal {
  * *adopts* it: the entry becomes the current configuration in `GroupMembers`.
  */
 export class ConfEntries {
+  /** True if the last `nextProposal` had a configuration that cannot begin until more followers have responded. */
+  awaitsFollowers = false;
   readonly #options: ConfEntriesOptions;
   /** Configurations that are in the log but not adopted yet. */
   #pending: { readonly index: number; readonly conf: GroupConf }[];
@@ -166,6 +168,7 @@ export class ConfEntries {
    * @param mayChange - False while the group's key range is being split, which freezes the membership.
    */
   nextProposal(raft: RaftNode, mayChange: boolean): ConfProposal | null {
+    this.awaitsFollowers = false;
     if (!mayChange || this.#mustWait(raft)) return null;
     const { membership, changes, peers, removalGuard } = this.#options;
     const leaveJoint = raft.planLeaveJoint();
@@ -180,6 +183,7 @@ export class ConfEntries {
       this.#withClusterLease();
     if (wanted === null) return null;
     const configuration = this.#plan(raft, wanted);
+    this.awaitsFollowers = configuration === null;
     return configuration && buildProposal(membership.conf, wanted, configuration);
   }
 
