@@ -16,7 +16,7 @@ import { type Requester, sinkOf } from '../requester.js';
 export { BATCH_HEADER_BYTES };
 
 const FRAME_BYTES_MAX = 64 * KiB;
-const CALL_READS_MAX = 256;
+export const CALL_READS_MAX = 256;
 const OUTPUT_BYTES = 256 * KiB;
 /** Leaves room to replace the prefix of the first result with the longer header of its frame. */
 const OUTPUT_START = FRAME_HEADER_BYTES - BATCH_HEADER_BYTES;

@@ -4,7 +4,13 @@
 import type { Clock } from '../../base/clock.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import { type FairShare, WORK_PER_MS } from '../../kv/auth/quota.js';
-import { BATCH_HEADER_BYTES, type BatchReader, paddedReadBytes, type ReadBarrier } from '../../kv/reads/plain-reads.js';
+import {
+  BATCH_HEADER_BYTES,
+  type BatchReader,
+  CALL_READS_MAX,
+  paddedReadBytes,
+  type ReadBarrier,
+} from '../../kv/reads/plain-reads.js';
 import { putU32, u32At } from '../../proto/integers.js';
 import {
   decodeLocalRedisResult,
@@ -18,8 +24,8 @@ import { fairShareThrottle, type TimeSlicer } from './time-slicer.js';
 
 /** Has room for the largest value after the replies of a full request. */
 const OUTPUT_BYTES = 1.5 * LIMITS.valueBytesMax;
-/** The limits of one native call, after which a batch checks its time slice and its user's fair share again. */
-const [INPUT_BYTES, CALL_READS_MAX] = [128 * KiB, 256];
+/** The input of one native call, after which a batch checks its time slice and its user's fair share again. */
+const INPUT_BYTES = 128 * KiB;
 /**
  * Leaves a user's misses 40 % of the thread. A step that takes longer than the maximum has met a pause of the process.
  */
