@@ -10,7 +10,7 @@ use crate::store::db::database::Database;
 use crate::store::db::keys::is_data_key;
 use crate::store::db::row_cache::RowCache;
 
-/// Execution caches rows of up to this size. Copying a larger one costs about as much as its lookup.
+/// Execution caches rows of up to this size. A larger one would evict several small rows.
 const CACHED_ROW_BYTES_MAX: usize = 1024;
 
 /// Lets the caller follow an execution. It cannot affect the state, or the result of a command.
