@@ -113,7 +113,9 @@ export class ReadBatcher {
       if (results[i] !== undefined && barrier === undefined)
         this.#reader?.countRead(group, bodies[i] as Buffer, (batch[i] as BatchedRead).reads.commands.keyCount);
     }
-    return written === 0 ? [undefined] : results;
+    if (written > 0) return results;
+    // The replica cannot be read now, or the first read is too large to encode.
+    return new Array<undefined>(Math.max(1, bodies.length)).fill(undefined);
   }
 
   /** Encodes as many of the first reads as fit into a call. */
