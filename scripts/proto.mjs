@@ -12,6 +12,7 @@ const root = join(dirname(fileURLToPath(import.meta.url)), '..');
 const TYPESCRIPT = join(root, 'ts/proto/generated');
 const TEST_TYPESCRIPT = join(root, 'test/support/proto/generated');
 const RUST = join(root, 'native/core/src/generated');
+const REDIS_TYPESCRIPT = join(root, 'ts/redis/proto/generated');
 const REDIS_RUST = join(root, 'native/redis/src/generated');
 
 /** Rust needs only the schema of commands and reads. TypeScript handles all other frames. */
@@ -65,7 +66,7 @@ async function generate() {
   }
   const readTable = (name) => readFile(join(root, `proto/redis-${name}.txt`), 'utf8');
   const redis = generateRedisTables(await readTable('commands'), await readTable('events'));
-  for (const [name, text] of Object.entries(redis.typeScript)) out.set(join(TYPESCRIPT, name), text);
+  for (const [name, text] of Object.entries(redis.typeScript)) out.set(join(REDIS_TYPESCRIPT, name), text);
   for (const [name, text] of Object.entries(redis.rust)) out.set(join(REDIS_RUST, name), text);
   return out;
 }
@@ -79,7 +80,8 @@ const generated = await generate();
 if (process.argv.includes('--check')) {
   const stale = [];
   for (const [path, text] of generated) if ((await readFile(path, 'utf8').catch(() => '')) !== text) stale.push(path);
-  for (const path of (await Promise.all([TYPESCRIPT, TEST_TYPESCRIPT, RUST, REDIS_RUST].map(listFiles))).flat()) {
+  const directories = [TYPESCRIPT, TEST_TYPESCRIPT, REDIS_TYPESCRIPT, RUST, REDIS_RUST];
+  for (const path of (await Promise.all(directories.map(listFiles))).flat()) {
     if (!generated.has(path) && !path.endsWith('/mod.rs')) stale.push(path);
   }
   if (stale.length > 0) {

@@ -18,7 +18,7 @@ function fail(message) {
 
 // ---- Reading the commands
 
-/** Returns a key selector of ts/proto/redis-keys.ts, as source text. */
+/** Returns a key selector of ts/redis/proto/keys.ts, as source text. */
 function keySelector(cell) {
   if (cell.includes(',')) return `keys.both(${cell.split(',').map(keySelector).join(', ')})`;
   if (/^count@\d+$/.test(cell)) return `keys.countedAt(${cell.slice('count@'.length)})`;
@@ -28,7 +28,7 @@ function keySelector(cell) {
   return last === '' ? `keys.between(${first})` : `keys.between(${first}, ${Number(last) + 1})`;
 }
 
-/** The fields that each flag adds to a `RedisCommandSpec` of ts/proto/redis-commands.ts, as source text. */
+/** The fields that each flag adds to a `RedisCommandSpec` of ts/redis/proto/commands.ts, as source text. */
 const FLAG_FIELDS = {
   writes: (keys) => [`writtenKeys: ${keySelector(keys)}`],
   right: (right) => [`right: '${right}'`],
@@ -111,7 +111,7 @@ function typeScriptCommands(commands) {
   const names = commands.filter(needsHandler).map(({ name }) => `  | '${name}'`);
   return file(
     'redis-commands.txt',
-    "import * as keys from '../redis-keys.js';",
+    "import * as keys from '../keys.js';",
     block('export const COMMAND_TABLE = {', commands.map(typeScriptSpec), '} as const;'),
     '/** The commands for which the listener has to do more than send them to the state machine. */\n' +
       `export type NameWithHandler =\n${names.join('\n')};`,
@@ -218,7 +218,7 @@ export function generateRedisTables(commandsText, eventsText) {
   const commands = parseCommands(commandsText);
   const events = rowsOf(eventsText);
   return {
-    typeScript: { 'redis-commands.ts': typeScriptCommands(commands), 'redis-events.ts': typeScriptEvents(events) },
+    typeScript: { 'commands.ts': typeScriptCommands(commands), 'events.ts': typeScriptEvents(events) },
     rust: {
       'commands.rs': rustCommands(commands.filter(({ runsInStateMachine }) => runsInStateMachine)),
       'events.rs': rustEvents(events),

@@ -18,7 +18,7 @@ import { EXIT } from '../build/ts/cli/exit.js';
 import { PROCESS_IO } from '../build/ts/cli/io.js';
 import { Command } from '../build/ts/cli/libraries/commander.js';
 import { buildProgram } from '../build/ts/cli/program.js';
-import { PUBLIC_REDIS_COMMANDS } from '../build/ts/proto/redis-commands.js';
+import { PUBLIC_REDIS_COMMANDS } from '../build/ts/redis/proto/commands.js';
 import { renderMetrics } from '../build/ts/server/metrics.js';
 
 const ROOT = new URL('..', import.meta.url);

@@ -15,7 +15,7 @@ import { parseArgs } from 'node:util';
 import { cachedBuild } from '../../bench/lib/cache.js';
 import { Workspace } from '../../bench/lib/workspace.js';
 import { Store } from '../../ts/index.js';
-import { PUBLIC_REDIS_COMMANDS } from '../../ts/proto/redis-commands.js';
+import { PUBLIC_REDIS_COMMANDS } from '../../ts/redis/proto/commands.js';
 import { freePort } from '../support/ports.js';
 import { readText } from '../support/sources.js';
 import { DIFFERENCES } from './differences.js';

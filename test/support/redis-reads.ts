@@ -1,4 +1,4 @@
-import { encodeCommand, ReadCommands, type RedisReads } from '../../ts/proto/redis-reads.js';
+import { encodeCommand, ReadCommands, type RedisReads } from '../../ts/redis/proto/reads.js';
 
 /** A GET of the key `a/1`. */
 export const SAMPLE_READS: RedisReads = {

@@ -22,8 +22,8 @@ import {
   replaceCommands,
 } from '../proto/command-batch.js';
 import { FRAME } from '../proto/frame.js';
-import { redisCommandSpec } from '../proto/redis-commands.js';
-import { listItems } from '../proto/redis-request.js';
+import { redisCommandSpec } from '../redis/proto/commands.js';
+import { listItems } from '../proto/byte-lists.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import { isSystemRequest } from '../proto/system-frames.js';
 

@@ -6,7 +6,7 @@ import { decodeBatchKind } from '../proto/command-batch.js';
 import { decodeCrossShardSnapshotRequest } from '../proto/cross-shard-snapshot.js';
 import { copyFrame, FRAME, type FrameHeader, frameBody, META_GROUP } from '../proto/frame.js';
 import { decodeReadSummary } from '../proto/read-batch.js';
-import { setRedisLogTime } from '../proto/redis-reads.js';
+import { setRedisLogTime } from '../redis/proto/reads.js';
 import { decodeScanRequest } from '../proto/scan-frames.js';
 import type { CrossShardSnapshotHandler } from './cross-shard-snapshot/handler.js';
 import type { PendingRequest } from './pending-request.js';

@@ -81,7 +81,7 @@ import { BlockedRequests } from './locks/blocked-requests.js';
 import { LockQueue } from './locks/lock-queue.js';
 import type { NodeDeps } from './node-deps.js';
 import type { NodeSettings } from './node-options.js';
-import { PageReclaimer } from './page-reclaimer.js';
+import { PageReclaimer } from '../redis/service/page-reclaimer.js';
 import type { PendingRequest } from './pending-request.js';
 import { createRequestPools, type RequestPools } from './pools.js';
 import { CachedReads } from './reads/cached-reads.js';

@@ -1,6 +1,6 @@
 // The counters of a server's listeners, as plain data that can be sent between threads and added up.
 import type { Pool } from '../base/pool.js';
-import type { RedisStats } from './redis/stats.js';
+import type { RedisStats } from '../redis/listener/stats.js';
 
 export interface ListenerStats {
   readonly webSocket: Readonly<Record<'open' | 'opened' | 'closedSlow' | 'paused' | 'frames' | 'inFlight', number>>;

@@ -18,8 +18,8 @@ import { createServerPools, sendCapacityOf } from './flow-control.js';
 import { HttpApi } from './http/api.js';
 import { addCounts, type ListenerStats } from './listener-stats.js';
 import type { ListenerService, Reports } from './node-interface.js';
-import type { RedisServer } from './redis/server.js';
-import type { Siblings } from './redis/siblings.js';
+import type { RedisServer } from '../redis/listener/server.js';
+import type { Siblings } from '../redis/listener/siblings.js';
 import { ConnectionHub } from './websocket/connection-hub.js';
 
 /**
@@ -112,7 +112,7 @@ export class Listeners {
   }
 
   async #openRedis({ listen, masterName }: NonNullable<ListenerAddresses['redis']>): Promise<number> {
-    const { RedisServer } = await import('./redis/server.js');
+    const { RedisServer } = await import('../redis/listener/server.js');
     const { tls, siblings, limits, counts } = this.#options;
     const sockets = new SocketCount(
       counts.redisSockets,

@@ -22,7 +22,7 @@ import { fitToDescriptors, resolveServerLimits, type ServerLimits } from './limi
 import { type BoundPorts, type ListenerAddresses, type ListenerEnvironment, Listeners } from './listeners.js';
 import { countRejections, renderMetrics } from './metrics.js';
 import type { Reports, ServedNode, ServedService } from './node-interface.js';
-import type { RedisStatusFields } from './redis/listeners.js';
+import type { RedisStatusFields } from '../redis/listener/listeners.js';
 import { ListenerThreads } from './threads/listener-threads.js';
 import { type OverloadCounts, TrendRecorder } from './trend-recorder.js';
 

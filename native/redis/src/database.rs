@@ -1,5 +1,5 @@
 //! The numbered databases of SELECT. A key of database 0 is stored as it is, and a key of another
-//! database gets a prefix. `ts/proto/redis-databases.ts` has the same mapping.
+//! database gets a prefix. `ts/redis/proto/databases.ts` has the same mapping.
 
 use std::ops::Range;
 

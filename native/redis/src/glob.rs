@@ -1,5 +1,5 @@
 //! Glob patterns for the Redis commands KEYS and SCAN: `*`, `?`, `[a-c]`, `[^a]`, and `\` to
-//! escape. `ts/server/redis/glob.ts` implements the same syntax for commands that do not go through
+//! escape. `ts/redis/listener/glob.ts` implements the same syntax for commands that do not go through
 //! the Raft log.
 
 /// Returns the literal prefix that all matches share.

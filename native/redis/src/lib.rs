@@ -13,7 +13,7 @@
 //!
 //! A command accesses data through `KeyAccess` and produces a `Reply`. This crate uses no
 //! connections, RocksDB, clocks or randomness. `store/apply/redis.rs` implements `KeyAccess`, and
-//! `ts/server/redis` handles client connections.
+//! `ts/redis/listener` handles client connections.
 
 mod arguments;
 mod assertions;

@@ -1,11 +1,11 @@
 // Fuzz targets for the Redis protocol (RESP). The fuzzer mutates each decoder's `samples`. `decode` rejects an input by
 // returning undefined or by throwing an expected error. The semantics of Redis commands are fuzzed in Rust.
 import assert from 'node:assert/strict';
-import { decodeReply } from '../../../ts/client/redis/commands.js';
-import { parseDatabase } from '../../../ts/server/redis/databases.js';
-import { literalPrefix, matchesGlob, validatePattern } from '../../../ts/server/redis/glob.js';
-import { array, bulk, errorReply, parseInteger, RedisError } from '../../../ts/server/redis/replies.js';
-import { RequestReader, sliceArgs } from '../../../ts/server/redis/request-reader.js';
+import { decodeReply } from '../../../ts/redis/client/commands.js';
+import { parseDatabase } from '../../../ts/redis/listener/databases.js';
+import { literalPrefix, matchesGlob, validatePattern } from '../../../ts/redis/listener/glob.js';
+import { array, bulk, errorReply, parseInteger, RedisError } from '../../../ts/redis/listener/replies.js';
+import { RequestReader, sliceArgs } from '../../../ts/redis/listener/request-reader.js';
 import { decoder, hasErrorCode, streamDecoder, type Target } from '../decoder.js';
 import { textOf } from './helpers.js';
 

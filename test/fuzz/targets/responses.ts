@@ -38,7 +38,7 @@ import {
   decodeRedisReplies,
   decodeRedisResult,
   hasOverdueRedisKey,
-} from '../../../ts/proto/redis-reads.js';
+} from '../../../ts/redis/proto/reads.js';
 import { decodeResultBatch } from '../../../ts/proto/result-batch.js';
 import { decodeQueryCost, decodeQueryResult, decodeScanPage } from '../../../ts/proto/scan-frames.js';
 import { decodeShardMap, encodeShardMap, type ShardMap, shardIndexOf } from '../../../ts/proto/shard-map.js';

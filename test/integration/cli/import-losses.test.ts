@@ -9,7 +9,7 @@ import { LIMITS } from '../../../ts/base/limits.js';
 import { EXIT } from '../../../ts/cli/exit.js';
 import type { LossKind } from '../../../ts/cli/transfer/losses.js';
 import { Losses } from '../../../ts/cli/transfer/losses.js';
-import { RedisSource } from '../../../ts/cli/transfer/redis-source.js';
+import { RedisSource } from '../../../ts/redis/cli/import-source.js';
 import { resolveSourceServer } from '../../../ts/cli/transfer/source-server.js';
 import { eventually } from '../../support/eventually.js';
 import { startRedis, startRedisProgram, startServer } from '../../support/other-servers.js';

@@ -1,6 +1,6 @@
 // Tests how the native API and the HTTP API treat keys that hold Redis collections.
 import assert from 'node:assert/strict';
-import { querySource } from '../../../ts/client/collections/query.js';
+import { querySource } from '../../../ts/redis/client/query.js';
 import { storeTest } from '../../support/stores.js';
 
 const WRONG_TYPE = { code: 'ERAFT_WRONG_TYPE' };

@@ -1,7 +1,7 @@
 // Tests SELECT: each database has its own keys in commands, transactions, scripts, notifications and rights.
 import assert from 'node:assert/strict';
 import type { AccessPolicy, Permission } from '../../../ts/kv/auth/access-control.js';
-import { toByteString } from '../../../ts/server/redis/replies.js';
+import { toByteString } from '../../../ts/redis/listener/replies.js';
 import { collectMessages, redisTest, sendInlineCommands } from '../../support/redis.js';
 
 /** Each case has commands separated by semicolons, and their RESP replies with each CRLF replaced by a space. */

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
 import { LIMITS } from '../../../ts/base/limits.js';
-import { keyspaceCommands } from '../../../ts/server/redis/keyspace-commands.js';
-import { Siblings } from '../../../ts/server/redis/siblings.js';
+import { keyspaceCommands } from '../../../ts/redis/listener/keyspace-commands.js';
+import { Siblings } from '../../../ts/redis/listener/siblings.js';
 
 test('FLUSHDB holds back other connections for one bounded deletion at a time, and reports a partial result', async () => {
   const limits: number[] = [];

@@ -5,10 +5,10 @@ import { connect } from 'node:net';
 import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
 import { fromLatin1, toLatin1 } from '../../../ts/base/bytes.js';
-import { encodeLists } from '../../../ts/proto/redis-request.js';
-import { array, bulk, RedisError } from '../../../ts/server/redis/replies.js';
-import { RequestQueue } from '../../../ts/server/redis/request-queue.js';
-import { type Args, RequestReader } from '../../../ts/server/redis/request-reader.js';
+import { encodeLists } from '../../../ts/proto/byte-lists.js';
+import { array, bulk, RedisError } from '../../../ts/redis/listener/replies.js';
+import { RequestQueue } from '../../../ts/redis/listener/request-queue.js';
+import { type Args, RequestReader } from '../../../ts/redis/listener/request-reader.js';
 import { fc } from '../../support/fast-check.js';
 import { HOST, redisTest } from '../../support/redis.js';
 

@@ -3,14 +3,14 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
 import { LIMITS } from '../../../ts/base/limits.js';
-import { CommandOrder } from '../../../ts/server/redis/command-order.js';
-import { Dispatcher, dispatch } from '../../../ts/server/redis/dispatch.js';
-import { PipelinedReads } from '../../../ts/server/redis/pipelined-reads.js';
-import { RequestQueue } from '../../../ts/server/redis/request-queue.js';
-import { toRawRequest } from '../../../ts/server/redis/request-reader.js';
-import { commandTable } from '../../../ts/server/redis/server.js';
-import { Siblings } from '../../../ts/server/redis/siblings.js';
-import { RedisTransaction } from '../../../ts/server/redis/transaction.js';
+import { CommandOrder } from '../../../ts/redis/listener/command-order.js';
+import { Dispatcher, dispatch } from '../../../ts/redis/listener/dispatch.js';
+import { PipelinedReads } from '../../../ts/redis/listener/pipelined-reads.js';
+import { RequestQueue } from '../../../ts/redis/listener/request-queue.js';
+import { toRawRequest } from '../../../ts/redis/listener/request-reader.js';
+import { commandTable } from '../../../ts/redis/listener/server.js';
+import { Siblings } from '../../../ts/redis/listener/siblings.js';
+import { RedisTransaction } from '../../../ts/redis/listener/transaction.js';
 import { redisTest } from '../../support/redis.js';
 
 const PIPELINES = [

@@ -1,7 +1,7 @@
 // Read-only commands bypass the log, and give the same replies as they do inside MULTI, which uses the log.
 import assert from 'node:assert/strict';
 import { LIMITS } from '../../../ts/base/limits.js';
-import { PUBLIC_REDIS_COMMANDS } from '../../../ts/proto/redis-commands.js';
+import { PUBLIC_REDIS_COMMANDS } from '../../../ts/redis/proto/commands.js';
 import { redisTest, sendInlineCommands } from '../../support/redis.js';
 
 const LISTINGS = [

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict';
 import { connect } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { KiB, MiB } from '../../../ts/base/limits.js';
-import { array, bulk } from '../../../ts/server/redis/replies.js';
+import { array, bulk } from '../../../ts/redis/listener/replies.js';
 import { eventually } from '../../support/eventually.js';
 import { HOST, type RedisFixture, redisTest, sendInlineCommands } from '../../support/redis.js';
 

@@ -4,11 +4,11 @@ import { test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Clock } from '../../../ts/base/clock.js';
 import { EraftError } from '../../../ts/base/errors.js';
-import type { Execution } from '../../../ts/client/redis/request.js';
+import type { Execution } from '../../../ts/redis/client/request.js';
 import { FairShare, SCRIPT_WORK_MAX } from '../../../ts/kv/auth/quota.js';
-import { ScriptQueues } from '../../../ts/server/redis/script-queue.js';
-import { scriptCommands } from '../../../ts/server/redis/scripts.js';
-import { Siblings } from '../../../ts/server/redis/siblings.js';
+import { ScriptQueues } from '../../../ts/redis/listener/script-queue.js';
+import { scriptCommands } from '../../../ts/redis/listener/scripts.js';
+import { Siblings } from '../../../ts/redis/listener/siblings.js';
 
 interface Result {
   readonly work: number;

@@ -6,8 +6,8 @@ import { MessageChannel } from 'node:worker_threads';
 import { FairShare, userUsage } from '../../../ts/kv/auth/quota.js';
 import { CHANGE } from '../../../ts/proto/change-frames.js';
 import { sharedCounts } from '../../../ts/server/common/shared-counts.js';
-import { Siblings } from '../../../ts/server/redis/siblings.js';
-import { WaitQueues } from '../../../ts/server/redis/wait-queues.js';
+import { Siblings } from '../../../ts/redis/listener/siblings.js';
+import { WaitQueues } from '../../../ts/redis/listener/wait-queues.js';
 import { VirtualClock } from '../../support/client/virtual-clock.js';
 
 function fixture(siblings = new Siblings()) {

@@ -20,8 +20,8 @@ import { BACKLOGGED_SOCKETS_MAX } from '../../../ts/server/backends/unauthentica
 import { PIPELINED_REQUESTS_MAX } from '../../../ts/server/backends/ws-input.js';
 import { HttpApi } from '../../../ts/server/http/api.js';
 import type { ServerLimits } from '../../../ts/server/limits.js';
-import { Dispatcher } from '../../../ts/server/redis/dispatch.js';
-import { TimeSlicer } from '../../../ts/server/redis/time-slicer.js';
+import { Dispatcher } from '../../../ts/redis/listener/dispatch.js';
+import { TimeSlicer } from '../../../ts/redis/listener/time-slicer.js';
 import { Server } from '../../../ts/server/server.js';
 import { loadTls } from '../../../ts/tls/load.js';
 import { KEY_UPDATES_MAX, SMALL_RECORDS_MAX } from '../../../ts/tls/record-limits.js';

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
-import { PUBLIC_REDIS_COMMANDS } from '../../../ts/proto/redis-commands.js';
+import { PUBLIC_REDIS_COMMANDS } from '../../../ts/redis/proto/commands.js';
 import { IdempotentWriter } from '../../../ts/server/http/idempotent-writer.js';
 import { DEFAULT_SERVER_LIMITS } from '../../../ts/server/limits.js';
 import { Prng } from '../../../ts/simulation/prng.js';

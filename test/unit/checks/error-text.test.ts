@@ -11,8 +11,8 @@ const INSPECTIONS = [
 ];
 
 const EXEMPT = Object.values({
-  'the first word of a Redis error is its code': ['ts/client/collections/query.ts', 'ts/server/redis/'],
-  'Redis has no error code for an unknown command': ['ts/cli/transfer/redis-source.ts'],
+  'the first word of a Redis error is its code': ['ts/redis/client/query.ts', 'ts/redis/listener/'],
+  'Redis has no error code for an unknown command': ['ts/redis/cli/import-source.ts'],
   'only avoids printing the same text twice': ['ts/cli/exit.ts'],
 }).flat();
 

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
 import { InvariantError, invariant } from '../../../ts/base/invariant.js';
 import { KeyValueClient } from '../../../ts/client/key-value-client.js';
-import { RequestSequence, type SequencedRequest } from '../../../ts/client/redis/sequence.js';
+import { RequestSequence, type SequencedRequest } from '../../../ts/redis/client/sequence.js';
 import { WritePipeline } from '../../../ts/client/writes/pipeline.js';
 import { UserClients } from '../../../ts/server/common/user-clients.js';
 import { createFixture, type Fixture, track } from './fake-transport.js';

@@ -22,7 +22,7 @@ const EXEMPT = Object.values({
     'ts/kv/reads/read-round.ts',
     'ts/kv/reads/read-executor.ts',
     'ts/kv/measure-span.ts',
-    'ts/kv/page-reclaimer.ts',
+    'ts/redis/service/page-reclaimer.ts',
     'ts/storage/state-machine.ts',
     'ts/transport/memory-network.ts',
     'ts/simulation/',
@@ -45,8 +45,8 @@ const EXEMPT = Object.values({
     'ts/state-machine/journal-store.ts',
     'ts/multiraft/membership/incarnations.ts',
     'ts/kv/status/status-collector.ts',
-    'ts/server/redis/broker.ts',
-    'ts/server/redis/store.ts',
+    'ts/redis/listener/broker.ts',
+    'ts/redis/listener/store.ts',
     'native/core/src/store/db/database.rs',
     'native/core/src/store/db/large_rows.rs',
     'native/core/src/store/db/orphans.rs',
@@ -56,7 +56,7 @@ const EXEMPT = Object.values({
   'the input is an array of a fixed size, and every value is valid': ['native/core/src/store/apply/operations.rs'],
   'the input is JSON or TOML for a CLI command, which exits with an error message': ['ts/cli/'],
   'the input is a result of the state machine, and an exception fails only its request': [
-    'ts/client/redis/discovery.ts',
+    'ts/redis/client/discovery.ts',
   ],
   'the input is a response from the node that served the web console': ['ts/console/'],
 }).flat();

@@ -6,7 +6,7 @@ import { ReadExecutor } from '../../../ts/kv/reads/read-executor.js';
 import { ReadRound } from '../../../ts/kv/reads/read-round.js';
 import { BufferPool } from '../../../ts/multiraft/log/staging.js';
 import { FRAME, frameBody, writeFrameHeader } from '../../../ts/proto/frame.js';
-import { encodeRedisReadFrame } from '../../../ts/proto/redis-reads.js';
+import { encodeRedisReadFrame } from '../../../ts/redis/proto/reads.js';
 import { DirectReadQueue } from '../../../ts/server/threads/direct-read-queue.js';
 import { BATCH_HEADER_BYTES } from '../../../ts/storage/index.js';
 import { SAMPLE_READS } from '../../support/redis-reads.js';

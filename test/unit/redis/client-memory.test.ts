@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
-import { ClientMemory, MemoryAccount } from '../../../ts/server/redis/client-memory.js';
+import { ClientMemory, MemoryAccount } from '../../../ts/redis/listener/client-memory.js';
 import { ProcessClock, VirtualTime } from '../../../ts/simulation/virtual-clock.js';
 
 /** Of the 8 MiB, 6 can be reserved. */

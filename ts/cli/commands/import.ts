@@ -35,7 +35,7 @@ async function createSource(name: string, flags: ImportFlags, io: Io, losses: Lo
     const server = resolveSourceServer(name, flags, io.environment, resolveTimeout(flags, io, TIMEOUT_MS));
     const Source =
       server.kind === 'Redis'
-        ? (await import('../transfer/redis-source.js')).RedisSource
+        ? (await import('../../redis/cli/import-source.js')).RedisSource
         : (await import('../transfer/etcd-source.js')).EtcdSource;
     return new Source(server, selection, losses);
   }

@@ -1,6 +1,6 @@
 // Compares and copies the collections of a range restore. Both need bounded memory, whatever a collection's size.
 import { createHash } from 'node:crypto';
-import { type CollectionSource, readAll } from '../../client/collections/elements.js';
+import { type CollectionSource, readAll } from '../../redis/client/elements.js';
 import { type CollectionWriter, readParts, writePart } from '../transfer/collection-parts.js';
 
 /**

@@ -8,9 +8,9 @@ import {
   elementBytes,
   readAll,
   textOf,
-} from '../../client/collections/elements.js';
+} from '../../redis/client/elements.js';
 import type { CollectionType, RedisWord } from '../../client/key-value.js';
-import type { RedisCommands } from '../../client/redis/commands.js';
+import type { RedisCommands } from '../../redis/client/commands.js';
 
 export interface CollectionPart {
   readonly key: Bytes;

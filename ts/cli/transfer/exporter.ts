@@ -3,7 +3,7 @@ import { createReadStream } from 'node:fs';
 import { stat } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { type Bytes, toJsonBytes } from '../../base/bytes.js';
-import { querySource } from '../../client/collections/query.js';
+import { querySource } from '../../redis/client/query.js';
 import type { Entry, KeyValue, Snapshot } from '../../client/key-value.js';
 import { UsageError } from '../exit.js';
 import { type CollectionPart, concatenate, readParts } from './collection-parts.js';

@@ -17,7 +17,7 @@ import type { InternalClient } from '../internal-client.js';
 import type { NodeDeps } from '../node-deps.js';
 import { asEraftError, type PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
-import { findQueuePrefix } from '../split/queue-prefix.js';
+import { findQueuePrefix } from '../../redis/service/split-rule.js';
 import { SystemKeyClient } from './system-keys.js';
 
 const SHARDS_PER_NODE_MAX = 5_000;

@@ -4,7 +4,7 @@ import { invariant } from '../../base/invariant.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeReadResult } from '../../proto/read-batch.js';
-import { hasOverdueRedisKey } from '../../proto/redis-reads.js';
+import { hasOverdueRedisKey } from '../../redis/proto/reads.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import { isLogUnwritable, logTimeFrame } from '../expiry.js';
 import type { InternalClient } from '../internal-client.js';

@@ -5,7 +5,7 @@ import type { Pool } from '../../base/pool.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { FRAME_HEADER_BYTES, frameBody } from '../../proto/frame.js';
 import { decodeReadKeys, type ReadSummary } from '../../proto/read-batch.js';
-import { readsUndeclaredKeys, setRedisLogTime } from '../../proto/redis-reads.js';
+import { readsUndeclaredKeys, setRedisLogTime } from '../../redis/proto/reads.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { KeyExpiry } from '../expiry.js';

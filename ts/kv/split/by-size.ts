@@ -3,7 +3,7 @@ import { MiB } from '../../base/limits.js';
 import { type MeasureSpanDeps, measureSpan } from '../measure-span.js';
 import { hashTagPrefix, haveSameHashTag } from './hash-tag.js';
 import type { LoadMeter } from './load-meter.js';
-import type { QueuePrefixLookup } from './queue-prefix.js';
+import type { QueuePrefixLookup } from '../../redis/service/split-rule.js';
 import { findSplitKey, type SplitDecision, totalWeight, type WeightedKey } from './split-key.js';
 
 /**

@@ -19,7 +19,7 @@ import type { InternalClient } from '../internal-client.js';
 import type { LocalShard } from '../shard.js';
 import { LOAD_PERIODS, LoadSplitCheck } from './by-load.js';
 import { SizeSplitCheck, type SizeSplitCheckDeps } from './by-size.js';
-import { findQueuePrefix, type QueuePrefixLookup } from './queue-prefix.js';
+import { findQueuePrefix, type QueuePrefixLookup } from '../../redis/service/split-rule.js';
 import type { SplitDecision } from './split-key.js';
 
 /**

@@ -20,7 +20,7 @@ import { DrainCounter, sendCapacityOf } from '../flow-control.js';
 import { progressToKeep } from '../limits.js';
 import type { ListenerService, NodeView, Reports } from '../node-interface.js';
 import { audited } from './audit.js';
-import { getCollection } from './collection.js';
+import { getCollection } from '../../redis/http.js';
 import { ConsoleFiles } from './console-files.js';
 import { backupStatus, changeBackup } from './continuous-backup.js';
 import { deleteRange } from './delete-range.js';

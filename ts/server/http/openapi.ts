@@ -11,7 +11,7 @@ import { VOTERS_MAX } from '../../proto/group-conf.js';
 import { READ_LEASE_MS_MAX, READ_LEASE_MS_MIN } from '../../proto/read-lease-setting.js';
 import { SPLIT_LIMIT_MAX, SPLIT_LIMITS_MIN } from '../../proto/splitting.js';
 import { TOKEN_MS_MAX } from '../../proto/users.js';
-import { ELEMENT_CURSOR_PATTERN } from './collection.js';
+import { ELEMENT_CURSOR_PATTERN } from '../../redis/http.js';
 import { DEFAULT_TIMEOUT_MS, type Exchange, HTTP_TIMEOUT_MS_MAX } from './exchange.js';
 import {
   anyOf,

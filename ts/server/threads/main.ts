@@ -12,7 +12,7 @@ import { sendTraces } from '../../threads/trace-relay.js';
 import { TlsContext, type TlsCopy } from '../../tls/tls.js';
 import { sharedCounts } from '../common/shared-counts.js';
 import { type BoundPorts, type ListenerAddresses, Listeners } from '../listeners.js';
-import { Siblings } from '../redis/siblings.js';
+import { Siblings } from '../../redis/listener/siblings.js';
 import {
   clockOriginMs,
   type ListenerMethods,

@@ -24,7 +24,7 @@ import type { ServerLimits } from '../limits.js';
 import type { ListenerStats } from '../listener-stats.js';
 import type { BoundPorts, ListenerAddresses } from '../listeners.js';
 import type { Reports, ServedNodeState } from '../node-interface.js';
-import type { SiblingPorts } from '../redis/siblings.js';
+import type { SiblingPorts } from '../../redis/listener/siblings.js';
 
 /** A frame without bytes tells the Raft thread that its connection has ended. */
 export const END_OF_CONNECTION = new Uint8Array(0);

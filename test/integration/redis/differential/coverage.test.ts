@@ -3,7 +3,7 @@
 //
 // Needs: eraft-redis72
 import assert from 'node:assert/strict';
-import { PUBLIC_REDIS_COMMANDS } from '../../../../ts/proto/redis-commands.js';
+import { PUBLIC_REDIS_COMMANDS } from '../../../../ts/redis/proto/commands.js';
 import { readText } from '../../../support/sources.js';
 import { KEYWORDS } from './grammar.js';
 import { comparisonTest, sendPipeline } from './servers.js';

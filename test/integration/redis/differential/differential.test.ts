@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { isDeepStrictEqual } from 'node:util';
-import { PUBLIC_REDIS_COMMANDS } from '../../../../ts/proto/redis-commands.js';
+import { PUBLIC_REDIS_COMMANDS } from '../../../../ts/redis/proto/commands.js';
 import { Prng } from '../../../../ts/simulation/prng.js';
 import type { RedisCommand } from '../../../simulation/redis-client.js';
 import { SEED } from '../../../support/seeds.js';

@@ -1,6 +1,6 @@
 //! Keeps Redis requests from overtaking a postponed one. The requests that a connection has in
 //! flight form a *run* with a random id. Once one of them is postponed, the run is *halted*,
-//! and its later requests are postponed too. `ts/client/redis/sequence.ts` then submits them all
+//! and its later requests are postponed too. `ts/redis/client/sequence.ts` then submits them all
 //! again in a new run. Each client session has a row with its own halted runs:
 //!
 //! ```text

@@ -9,7 +9,7 @@
 //! Assumes: a snapshot replaces the whole `ApplyState`; keys that were split off never return.
 //!          `StoredRows` fails with `Busy` until a closed batch is written, so that batch's pages
 //!          may be evicted at once.
-//! Tested:  test/sim/scenarios/collection-pages.test.ts
+//! Tested:  test/sim/redis/collection-pages.test.ts
 //!
 //! No stored page is empty, so an empty page stands for an absent one.
 

@@ -8,7 +8,7 @@
 //!          collection refers only to pages below its `next_page`.
 //! Assumes: pages are written together with their header. A cross-shard transaction may write them
 //!          earlier, but keeps the key locked meanwhile, and locked keys are skipped.
-//! Tested:  test/sim/scenarios/collection-pages.test.ts
+//! Tested:  test/sim/redis/collection-pages.test.ts
 
 use eraft_redis::ValueType;
 

@@ -40,7 +40,7 @@ pub(super) fn redis_commands<'c>(
 }
 
 /// Returns the probable keys of a pipeline's commands, which declares only the first of them while
-/// the store has one shard (ts/client/redis/submission.ts).
+/// the store has one shard (ts/redis/client/submission.ts).
 pub(in crate::store) fn guess_keys<'c>(
     request: &RedisRequest<'c>,
 ) -> impl Iterator<Item = Vec<u8>> + use<'c> {

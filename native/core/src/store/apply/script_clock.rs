@@ -8,7 +8,7 @@ use crate::store::db::keys::split_u64;
 
 const ROW_KEY: &[u8] = b"time";
 /// A reading is congruent to the group's id modulo this step, which keeps those of this many shards
-/// apart. `ts/server/redis/arrival-clock.ts` has the same number.
+/// apart. `ts/redis/listener/arrival-clock.ts` has the same number.
 const STEP_US: u64 = 16;
 /// A clock that is this far ahead advances by single microseconds, so that a loop of calls cannot
 /// drive it into the future.

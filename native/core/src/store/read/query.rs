@@ -1,6 +1,6 @@
 //! Reads the elements of one collection from a read snapshot, by running a Redis command outside
 //! the Raft log. A scan carries the command as its *query*, and so supplies routing, access control
-//! and snapshots. `ts/client/collections` uses this for exports, restores and the console.
+//! and snapshots. `ts/redis/client` uses this for exports, restores and the console.
 
 use eraft_redis::{Abort, Reply, Request};
 

@@ -1,7 +1,7 @@
 //! Finds out what a Redis request needs from other shards. A key is *missing* if the request did
 //! not declare it and it is locked or in another shard. A page is missing if the read set lacks it.
 //! In both cases the request is rolled back. Before that, it continues as if missing keys did not
-//! exist, so that one execution discovers as much as possible. `ts/client/redis/discovery.ts`
+//! exist, so that one execution discovers as much as possible. `ts/redis/client/discovery.ts`
 //! builds the next request from the *report*, a series of entries:
 //!
 //! ```text

@@ -1,0 +1,218 @@
+// Keeps the Redis requests of one connection in order although shards may postpone them. Each run has a random id. Once
+// all requests of a halted run have returned, the postponed ones are submitted again in a new run.
+//
+// SAFETY: no request overtakes a postponed one in its shard.
+// Claim:   once a shard has postponed a request, it executes no later request of the same run.
+// Why:     the shard records the run as halted, and postpones its later requests in the same session too
+//          (store/apply/halted_runs.rs). A request that takes another session or route, for example after a split,
+//          first waits for the earlier responses. No request leaves a queue once its run is known to be halted.
+// Tested:  test/integration/redis/requests.test.ts
+//
+// SAFETY: a strict sequence keeps its order through the store's first split.
+// Claim:   its requests take effect in order, even if their keys end up in different shards.
+// Why:     until the client learns of the split, they use one session, which applies a prefix of them and returns the
+//          rest. Afterwards `mustHalt` holds, so the run halts before one of them is routed again, and they restart
+//          one at a time.
+// Assumes: a sequence becomes strict only while the client knows one shard.
+// Tested:  test/unit/redis/reads.test.ts
+//
+// SAFETY: while the client knows only one shard, a request with plain commands declares only one of its keys.
+// Claim:   the writes of a sequence to each key still take effect in order.
+// Why:     the router needs a write's keys only to order it across pipelines, and one shard has one. If that shard has
+//          split, it rejects the request, or reports the missing keys and halts the run. Once the client knows of the
+//          split, `mustHalt` holds, so no request is routed until all earlier ones have returned.
+// Limit:   a request that has timed out may still be applied later. Its connection closes without a further reply.
+// Tested:  test/unit/redis/runs.test.ts
+
+import { EraftError } from '../../base/errors.js';
+import { invariant } from '../../base/invariant.js';
+import { queueMicrotask } from '../../base/timers.js';
+import { generateSessionSecret } from '../../proto/command-batch.js';
+import type { CallLocation } from '../../client/call.js';
+import type { ClientDeps } from '../../client/deps.js';
+
+/** The most requests of one sequence that are in flight. */
+const WINDOW_MAX = 1_024;
+
+export interface Run {
+  readonly id: Uint8Array;
+  isHalted: boolean;
+  /** True once one of its requests has declared only some of its keys. */
+  omitsKeys: boolean;
+}
+
+export interface SequencedRequest {
+  /** The request's position in its sequence. */
+  order: number;
+  /** The time after which the request is not submitted again, unless its sequence is making progress. */
+  readonly deadline: number;
+  /**
+   * Submits the request, which must then lead to one call of `onFinished` or `onPostponed`.
+   *
+   * @param hasPredecessor - True if earlier requests of the run are still in flight.
+   * @param hasWaited - True if the request was postponed, or has waited behind others.
+   */
+  start(run: Run, hasPredecessor: boolean, hasWaited: boolean): void;
+  reject(error: unknown): void;
+}
+
+export class RequestSequence implements CallLocation {
+  readonly lastError = undefined;
+  /** True while the requests must keep their order across shards too. */
+  isStrict = false;
+  readonly #core: ClientDeps;
+  #run: Run | undefined;
+  /** A stack whose last element starts next. All of its requests precede those in `#arrived`. */
+  #nextToStart: SequencedRequest[] = [];
+  /** The new requests that could not start at once, in order of arrival. */
+  #arrived: SequencedRequest[] = [];
+  #postponed: SequencedRequest[] = [];
+  #inFlight = 0;
+  /** The limit on `#inFlight`. It restarts at 1 after a halt, so that the same requests are not logged many times. */
+  #window = WINDOW_MAX;
+  #lastOrder = 0;
+  /** The `order` of the request that started last in the current run. */
+  #lastStartedOrder = 0;
+  /** The last time at which a request was executed while others were waiting. */
+  #progressedAt = Number.NEGATIVE_INFINITY;
+  #isStartScheduled = false;
+  /** The request that has started, but still waits in `RedisRequest.schedule`. No other may start meanwhile. */
+  #delayed: SequencedRequest | undefined;
+  /** Shared with the sequence's children. */
+  #lifetime = { isClosed: false };
+
+  constructor(core: ClientDeps) {
+    this.#core = core;
+  }
+
+  /** True if all requests have finished, so that a write outside the sequence cannot overtake one. */
+  get isIdle(): boolean {
+    return this.#inFlight === 0 && !this.#hasWaiting;
+  }
+
+  /** True if no further request in flight may be sent, because they could take different routes. */
+  get mustHalt(): boolean {
+    // Only a request that returns ends a halt.
+    if (this.#inFlight === 0) return false;
+    if (this.#run?.omitsKeys && this.#core.shardMap.onlyShard === undefined) return true;
+    return this.#inFlight > 1 && this.#runsOneAtATime();
+  }
+
+  #runsOneAtATime(): boolean {
+    return this.isStrict && this.#core.shardMap.onlyShard === undefined;
+  }
+
+  advancedAt(): number {
+    return this.#progressedAt;
+  }
+
+  get #hasWaiting(): boolean {
+    return this.#nextToStart.length + this.#arrived.length + this.#postponed.length > 0;
+  }
+
+  get #canStart(): boolean {
+    const window = this.#runsOneAtATime() ? 1 : this.#window;
+    return this.#inFlight < window && this.#run?.isHalted !== true && this.#delayed === undefined;
+  }
+
+  /** Returns an independent sequence that closes with this one. @throws EraftError if this one is closed. */
+  createChild(): RequestSequence {
+    if (this.#lifetime.isClosed) throw notExecutedError();
+    const child = new RequestSequence(this.#core);
+    child.#lifetime = this.#lifetime;
+    return child;
+  }
+
+  add(request: SequencedRequest): void {
+    request.order = ++this.#lastOrder;
+    if (this.#canStart && !this.#hasWaiting) this.#start(request, /* hasWaited */ false);
+    else this.#arrived.push(request);
+  }
+
+  /** Holds back all later requests until `endDelay`, while `request` waits in `RedisRequest.schedule`. */
+  beginDelay(request: SequencedRequest): void {
+    this.#delayed = request;
+  }
+
+  endDelay(request: SequencedRequest): void {
+    if (this.#delayed !== request) return;
+    this.#delayed = undefined;
+    if (this.#hasWaiting) this.#scheduleStart();
+  }
+
+  /** Restarts the timeout of the waiting requests. */
+  recordProgress(): void {
+    this.#progressedAt = this.#core.turn.now();
+  }
+
+  onFinished(wasExecuted: boolean): void {
+    this.#inFlight--;
+    if (wasExecuted && this.#window < WINDOW_MAX) this.#window++;
+    if (!this.#hasWaiting && this.#run?.isHalted !== true) return;
+    if (wasExecuted) this.recordProgress();
+    this.#scheduleStart();
+  }
+
+  /** The caller must have set `Run.isHalted`. */
+  onPostponed(request: SequencedRequest): void {
+    this.#inFlight--;
+    this.#postponed.push(request);
+    this.#scheduleStart();
+  }
+
+  /** Makes waiting requests fail instead of starting, because their replies would be lost. */
+  close(): void {
+    this.#lifetime.isClosed = true;
+  }
+
+  #start(request: SequencedRequest, hasWaited: boolean): void {
+    try {
+      invariant(this.#run?.isHalted !== true, 'no request starts in a halted run');
+      invariant(this.#lastStartedOrder < request.order, 'the requests of a run start in order');
+    } catch (error) {
+      // The request is not a pending call yet, and this may run in a microtask.
+      request.reject(this.#core.lifecycle.toCallError(error, 'not-applied'));
+      return;
+    }
+    this.#lastStartedOrder = request.order;
+    this.#run ??= { id: generateSessionSecret(this.#core.secretRandom), isHalted: false, omitsKeys: false };
+    request.start(this.#run, this.#inFlight++ > 0, hasWaited);
+  }
+
+  /** Starts the waiting requests in a microtask, because the write router delivers the results and is not reentrant. */
+  #scheduleStart(): void {
+    if (this.#isStartScheduled) return;
+    this.#isStartScheduled = true;
+    queueMicrotask(() => this.#startWaiting());
+  }
+
+  #startWaiting(): void {
+    const now = this.#core.turn.now();
+    const isStalled = now > this.#progressedAt + this.#core.timeoutMs;
+    for (let request = this.#takeNext(); request !== undefined; request = this.#takeNext()) {
+      if (this.#lifetime.isClosed || (isStalled && now > request.deadline)) request.reject(notExecutedError());
+      else this.#start(request, /* hasWaited */ true);
+    }
+    this.#isStartScheduled = false;
+  }
+
+  /** Returns the request that may start now, if there is one. */
+  #takeNext(): SequencedRequest | undefined {
+    if (this.#run?.isHalted && this.#inFlight === 0) {
+      this.#nextToStart.push(...this.#postponed.splice(0).sort((a, b) => b.order - a.order));
+      this.#run = undefined;
+      this.#lastStartedOrder = 0;
+      this.#window = 1;
+    }
+    if (!this.#canStart) return undefined;
+    if (this.#nextToStart.length === 0) this.#nextToStart = this.#arrived.splice(0).reverse();
+    return this.#nextToStart.pop();
+  }
+}
+
+function notExecutedError(): EraftError {
+  return new EraftError(
+    'ERAFT_OVERLOADED',
+    'the command timed out waiting for other commands of its connection or shard; nothing was changed. Retry it',
+  );
+}

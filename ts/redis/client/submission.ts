@@ -1,0 +1,176 @@
+// Submits one Redis request as a write, and again whenever its sequence (sequence.ts) restarts it after a shard has
+// postponed it.
+import { EraftError } from '../../base/errors.js';
+import type { Command } from '../../proto/command-batch.js';
+import { abortError } from '../../client/call.js';
+import type { ClientDeps } from '../../client/deps.js';
+import { RAW_ENTRIES } from '../../client/entry-codec.js';
+import { WriteCall } from '../../client/writes/call.js';
+import type { WriteRouter } from '../../client/writes/router.js';
+import { commandsBytes, Discovery } from './discovery.js';
+import { encodeRequest, isReadOnly, type RedisRequest, type RequestAttempt } from './request.js';
+import { POSTPONED, RESULT_DECODER, type RedisResult } from './result.js';
+import type { ScriptDigests } from './scripts.js';
+import type { RequestSequence, Run, SequencedRequest } from './sequence.js';
+
+/** The parts of a client that are needed to submit a request. */
+export interface WritePath extends ClientDeps {
+  readonly writes: WriteRouter;
+  readonly digests: ScriptDigests;
+  /** Returns the buffer for a request that is submitted at once. The router copies what it accepts. */
+  readonly scratch: () => Buffer;
+}
+
+type OnResult = (result: RedisResult) => void;
+/**
+ * Called when an execution has lacked keys or pages. May throw. If it returns a promise, that promise settles the
+ * request, which keeps its place in its sequence until then. Otherwise the sequence submits the request again.
+ */
+export type OnDiscovery = (submission: Submission, discovery: Discovery) => Promise<RedisResult> | undefined;
+type OnError = (error: unknown) => void;
+
+/** A write that is not sent if its run halts while it waits in the client. */
+class RedisCall extends WriteCall {
+  readonly #sequence: RequestSequence;
+  readonly #run: Run;
+
+  constructor(deadline: number, resolve: OnResult, reject: OnError, sequence: RequestSequence, run: Run) {
+    super(deadline, resolve, reject, RESULT_DECODER, RAW_ENTRIES, /* keys */ []);
+    this.#sequence = sequence;
+    this.#run = run;
+  }
+
+  override resultIfObsolete(): RedisResult | undefined {
+    this.#run.isHalted ||= this.#sequence.mustHalt;
+    return this.#run.isHalted ? POSTPONED : undefined;
+  }
+}
+
+export class Submission implements SequencedRequest, RequestAttempt {
+  order = 0;
+  includesSources = false;
+  omitsKeys = false;
+  readonly deadline: number;
+  discovery: Discovery | undefined;
+  readonly timeMs: number | undefined;
+  readonly reject: OnError;
+  readonly #resolve: OnResult;
+  readonly #onDiscovery: OnDiscovery | undefined;
+  readonly #path: WritePath;
+  readonly #sequence: RequestSequence;
+  readonly request: RedisRequest;
+
+  constructor(
+    path: WritePath,
+    sequence: RequestSequence,
+    request: RedisRequest,
+    discovery: Discovery | undefined,
+    timeMs: number | undefined,
+    resolve: OnResult,
+    reject: OnError,
+    onDiscovery?: OnDiscovery,
+  ) {
+    this.#path = path;
+    this.#sequence = sequence;
+    this.request = request;
+    this.discovery = discovery;
+    this.timeMs = timeMs;
+    this.#resolve = resolve;
+    this.reject = reject;
+    this.#onDiscovery = onDiscovery;
+    this.deadline = this.#newDeadline();
+  }
+
+  start(run: Run, hasPredecessor: boolean, hasWaited: boolean): void {
+    const { shardMap, digests } = this.#path;
+    const { schedule, isExpensive, plainCommands } = this.request;
+    this.omitsKeys = plainCommands !== undefined && this.discovery === undefined && shardMap.onlyShard !== undefined;
+    run.omitsKeys ||= this.omitsKeys;
+    const isImmediate = schedule === undefined || (!isExpensive && !hasWaited);
+    const scratch = isImmediate && plainCommands !== undefined ? this.#path.scratch() : undefined;
+    const commands = encodeRequest(this.request, this, digests, run.id, hasPredecessor, scratch);
+    const onResult: OnResult = (result) => this.#onResult(result);
+    const onError: OnError = (error) => this.#onError(error);
+    if (isImmediate) {
+      this.#submit(commands, run, onResult, onError);
+      return;
+    }
+    const groups = commands.map(({ key }) => shardMap.shardForKey(key).group);
+    const [group = 0] = groups;
+    this.#sequence.beginDelay(this);
+    schedule({
+      group,
+      kind: groups.some((other) => other !== group) ? 'crossShard' : 'singleShard',
+      bytes: commandsBytes(commands),
+      deadline: this.#newDeadline(),
+      submit: () => new Promise((resolve, reject) => this.#submit(commands, run, resolve, reject)),
+    }).then(onResult, onError);
+  }
+
+  #newDeadline(): number {
+    return this.#path.turn.now() + (this.request.timeoutMs ?? this.#path.timeoutMs);
+  }
+
+  #submit(commands: readonly Command[], run: Run, onResult: OnResult, onError: OnError): void {
+    this.#sequence.endDelay(this);
+    const { signal, onWork, observer } = this.request;
+    const resolve: OnResult = (result) => {
+      if (result.isPostponed) {
+        run.isHalted = true;
+        observer?.onWait?.();
+      }
+      onWork?.(result.work);
+      onResult(result);
+    };
+    try {
+      this.#path.lifecycle.assertOpen();
+      if (signal?.aborted) throw abortError(signal, 'not-applied');
+      run.isHalted ||= this.#sequence.mustHalt;
+      if (run.isHalted) onResult(POSTPONED);
+      else {
+        const call = new RedisCall(this.#newDeadline(), resolve, onError, this.#sequence, run);
+        observer?.onSubmit(call);
+        this.#path.writes.submit(call, commands, signal);
+      }
+    } catch (error) {
+      onError(error);
+    }
+  }
+
+  #onResult(result: RedisResult): void {
+    if (result.report !== undefined) this.#onReport(result);
+    else if (result.isPostponed) {
+      this.includesSources ||= result.isScriptMissing;
+      this.#sequence.onPostponed(this);
+    } else {
+      this.#sequence.onFinished(/* wasExecuted */ true);
+      this.#resolve(result);
+    }
+  }
+
+  #onReport(result: RedisResult): void {
+    try {
+      this.discovery ??= new Discovery(this.#path.shardMap);
+      this.discovery.add(result);
+      const retry = this.#onDiscovery?.(this, this.discovery);
+      if (retry === undefined) this.#sequence.onPostponed(this);
+      else
+        retry.then(
+          (result) => this.#onResult(result),
+          (error) => this.#onError(error),
+        );
+    } catch (error) {
+      this.#onError(error);
+    }
+  }
+
+  #onError(cause: unknown): void {
+    this.#sequence.endDelay(this);
+    this.#sequence.onFinished(/* wasExecuted */ false);
+    // A read changes nothing, so its unknown outcome is reported as an error that is safe to retry.
+    const isInDoubt = EraftError.is(cause) && cause.outcome === 'unknown' && cause.code !== 'ERAFT_ABORTED';
+    if (isInDoubt && cause.code !== 'ERAFT_CLOSED' && isReadOnly(this.request))
+      this.reject(new EraftError('ERAFT_READ_TIMEOUT', 'the read received no reply. Retry it', { cause }));
+    else this.reject(cause);
+  }
+}

@@ -1,0 +1,29 @@
+import type { Clock, Random } from '../../base/clock.js';
+import type { Logger } from '../../base/logger.js';
+import type { SharedCounts } from '../../server/common/shared-counts.js';
+import type { StatusSource } from './listeners.js';
+import type { Siblings } from './siblings.js';
+import type { RedisStats } from './stats.js';
+import type { RedisStore } from './store.js';
+import type { TimeSlicer } from './time-slicer.js';
+
+/** What the connections and commands of one Redis listener share. */
+export interface RedisContext {
+  readonly service: StatusSource & {
+    readonly isAnyDiskFull: boolean;
+    readonly canReachLeader: boolean;
+    isShardLeaderless(key: Uint8Array): boolean;
+  };
+  /** The client for the listener's own requests, such as watches. Commands use `Session.store`. */
+  readonly store: RedisStore;
+  readonly stats: RedisStats;
+  readonly counts: SharedCounts;
+  readonly siblings: Siblings;
+  readonly threadCount: number;
+  readonly timeSlicer: TimeSlicer;
+  readonly logger: Logger;
+  /** The timers of this clock do not keep the process running. */
+  readonly clock: Clock;
+  /** Undefined outside of tests, because secrets must come from the operating system's secure generator. */
+  readonly random: Random | undefined;
+}

@@ -1,0 +1,222 @@
+// Commands on a whole database, across all shards: KEYS, SCAN, DBSIZE and FLUSHDB.
+
+import { randomInt } from 'node:crypto';
+import { fromLatin1 } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
+import { EMPTY_RANGE } from '../../base/key-range.js';
+import { KiB, LIMITS, MiB } from '../../base/limits.js';
+import type { RangeOptions } from '../../client/key-value.js';
+import { resolveRange } from '../../client/range.js';
+import { KEY_WORK, WORK_PER_REQUEST } from '../../kv/auth/quota.js';
+import { flushEvent } from '../../kv/events/event.js';
+import { databasePrefix, databaseRanges, storedKey } from '../proto/databases.js';
+import type { Handler, Handlers } from './command.js';
+import type { RedisContext } from './context.js';
+import { literalPrefix, matchesGlob, matchWork, validatePattern } from './glob.js';
+import { MirroredCache } from './lru-cache.js';
+import {
+  array,
+  bulk,
+  integer,
+  lowerCaseArg,
+  OK,
+  parseInteger,
+  type Reply,
+  SYNTAX_ERROR,
+  throwRedisError,
+  toByteString,
+} from './replies.js';
+import type { Args } from './request-reader.js';
+import type { Session } from './session.js';
+import type { TimeSlicer } from './time-slicer.js';
+
+const PAGE_BYTES = 32 * KiB;
+const CURSOR_CACHE_BYTES_MAX = 8 * MiB;
+const COUNT_DEFAULT = 10;
+const COUNT_MAX = 10_000;
+
+/** Returns the prefix of the stored keys that can match the pattern. */
+const storedPrefix = (database: number, pattern: string): Buffer =>
+  fromLatin1(databasePrefix(database) + literalPrefix(pattern));
+
+/** Yields, in key order, pages of the selected database's keys that start with the pattern's literal prefix. */
+async function* scanKeyPages(
+  session: Session,
+  pattern: string,
+  { gt, limit = Number.MAX_SAFE_INTEGER }: { gt?: Buffer; limit?: number } = {},
+) {
+  const { store, connection, caller, database } = session;
+  const prefix = storedPrefix(database, validatePattern(pattern));
+  const options = { prefix, keysOnly: true, pageBytes: PAGE_BYTES, ...(gt && { gt: storedKey(database, gt) }) };
+  const keyStart = databasePrefix(database).length;
+  let remaining = limit;
+  // `chargeWork` ignores small amounts, so those of several pages are added up.
+  let work = 0;
+  for (const range of databaseRanges(database)) {
+    if (remaining === 0 || resolveRange({ ...options, ...range }) === EMPTY_RANGE) continue;
+    for await (const page of store.scan({ ...options, ...range, limit: remaining }).pages()) {
+      if (connection.isClosed) return;
+      for (const { key } of page) work += KEY_WORK + key.length + matchWork(pattern, key.length);
+      caller?.chargeWork(work);
+      if (work >= WORK_PER_REQUEST) work = 0;
+      remaining -= page.length;
+      yield await session.paced(async () =>
+        page.map(({ key, collection }) => ({ key: key.subarray(keyStart), type: collection ?? 'string' })),
+      );
+    }
+  }
+}
+
+async function filterMatches(
+  timeSlicer: TimeSlicer,
+  { caller }: Session,
+  page: { key: Uint8Array }[],
+  pattern: string,
+): Promise<Uint8Array[]> {
+  const found: Uint8Array[] = [];
+  // Matching can be slow, so the loop periodically yields to the event loop.
+  await timeSlicer.forEach(
+    page.values(),
+    ({ key }) => matchesGlob(pattern, toByteString(key)) && found.push(key),
+    caller?.fairShare,
+  );
+  return found;
+}
+
+/** Implements KEYS. */
+function keys({ timeSlicer }: RedisContext, session: Session, args: Args): Promise<Reply> {
+  return session.connection.replyMemory.assemble(async (encodeValue) => {
+    const [pattern, found] = [toByteString(args[1]), [] as Reply[]];
+    for await (const page of scanKeyPages(session, pattern))
+      found.push(...(await filterMatches(timeSlicer, session, page, pattern)).map(encodeValue));
+    return array(found);
+  });
+}
+
+function parseScanOptions(args: Args): { pattern: string; limit: number; type: string | undefined } {
+  if (!/^\d{1,20}$/.test(lowerCaseArg(args[1]))) throwRedisError('ERR invalid cursor');
+  const options = { pattern: '*', limit: COUNT_DEFAULT, type: undefined as string | undefined };
+  for (let index = 2; index < args.length; index += 2) {
+    const [name, value] = [lowerCaseArg(args[index]), args[index + 1] ?? throwRedisError(SYNTAX_ERROR)];
+    if (name === 'match') options.pattern = toByteString(value);
+    else if (name === 'type') options.type = lowerCaseArg(value);
+    else if (name === 'count' && parseInteger(value) > 0) options.limit = Math.min(parseInteger(value), COUNT_MAX);
+    else throwRedisError(SYNTAX_ERROR);
+  }
+  return options;
+}
+
+/** Returns the last key that a scan has returned, or undefined for the cursor 0, which starts a scan. */
+function lastKeyOfCursor(cursors: MirroredCache, cursor: string): Buffer | undefined {
+  if (Number(cursor) === 0) return undefined;
+  return (
+    cursors.get(cursor) ??
+    throwRedisError(
+      'ERR invalid cursor: it is from another node, or this node has restarted or discarded it. Start again with cursor 0, and send all calls of the scan to one node',
+    )
+  );
+}
+
+/**
+ * Implements SCAN. Redis clients require a numeric cursor, so the cursor is a random id under which this node caches
+ * the last key. An unknown cursor is an error. Restarting the scan instead would never end if a load balancer sends the
+ * calls to different nodes.
+ */
+function scan({ timeSlicer }: RedisContext, session: Session, args: Args, cursors: MirroredCache): Promise<Reply> {
+  return session.connection.replyMemory.assemble(async (encodeValue) => {
+    const { pattern, limit, type } = parseScanOptions(args);
+    const gt = lastKeyOfCursor(cursors, toByteString(args[1]));
+    const found: Reply[] = [];
+    // The cursor stays '0' ("scan complete") unless the limit is reached.
+    let [remaining, cursor] = [limit, '0'];
+    for await (const page of scanKeyPages(session, pattern, { limit: remaining, ...(gt && { gt }) })) {
+      const ofType = page.filter((each) => type === undefined || each.type === type);
+      found.push(...(await filterMatches(timeSlicer, session, ofType, pattern)).map(encodeValue));
+      for (const { key } of page) {
+        if (--remaining > 0) continue;
+        cursor = String(randomInt(1, 2 ** 48));
+        cursors.add(cursor, key, session.caller?.name);
+      }
+    }
+    return array([bulk(cursor), array(found)]);
+  });
+}
+
+async function dbSize(session: Session): Promise<Reply> {
+  let count = 0;
+  for await (const page of scanKeyPages(session, '*')) count += page.length;
+  return integer(count);
+}
+
+async function flush(session: Session, args: Args, ranges: RangeOptions<string>[]): Promise<Reply> {
+  if (args.length > 2 || !['', 'sync', 'async'].includes(lowerCaseArg(args[1]))) throwRedisError(SYNTAX_ERROR);
+  // The later writes of the user's other connections wait for a deleteRange. The limit lets them run between calls.
+  const limit = LIMITS.deleteRangeKeysMax;
+  const deleteBatch = async (): Promise<boolean> => {
+    const { count } = await session.paced(() => session.store.deleteRange({ ...ranges[0], limit }));
+    session.caller?.chargeWork(WORK_PER_REQUEST + KEY_WORK * count);
+    if (count < limit) ranges.shift();
+    return ranges.length > 0;
+  };
+  const throwPartialFailure = (cause: Error): never => {
+    throw new EraftError('ERAFT_OUTCOME_UNKNOWN', `some keys were deleted before this error: ${cause.message}`, {
+      cause,
+    });
+  };
+  for (let mayHaveMore = await deleteBatch(); mayHaveMore; )
+    mayHaveMore = await deleteBatch().catch(throwPartialFailure);
+  return OK;
+}
+
+/**
+ * Returns the common fields of a command that reads all keys matching a pattern. The pattern's literal prefix
+ * determines the required permission. Inside MULTI, the command goes through the Raft log (`replicated`), and the
+ * prefix also selects the shard.
+ */
+function patternCommand(patternOf: (args: Args) => string): Handler {
+  const prefix = (args: Args, database: number): Buffer => storedPrefix(database, patternOf(args));
+  return {
+    ordering: 'exclusive',
+    permissions: (args, database) => [{ right: 'read', keys: resolveRange({ prefix: prefix(args, database) }) }],
+    replicated: (_, args, database) => ({ args, database, keys: [prefix(args, database)] }),
+  };
+}
+
+const ALL_KEYS_COMMAND = patternCommand(() => '*');
+
+function flushCommand(scope: 'database' | 'all'): Handler {
+  const prefix = (database: number): Buffer => storedPrefix(scope === 'all' ? 0 : database, '*');
+  return {
+    ...ALL_KEYS_COMMAND,
+    permissions: (_, database) => [{ right: 'write', keys: resolveRange({ prefix: prefix(database) }) }],
+    async run(session, args) {
+      const { caller, database } = session;
+      const ranges = scope === 'all' ? [{ gte: '' }] : databaseRanges(database);
+      const reply = await flush(session, args, ranges).catch((error: unknown) => {
+        if (EraftError.is(error) && error.outcome === 'unknown')
+          caller?.recordEvent(flushEvent(/* isConfirmed */ false));
+        throw error;
+      });
+      caller?.recordEvent(flushEvent(/* isConfirmed */ true));
+      return reply;
+    },
+  };
+}
+
+export function keyspaceCommands(context: RedisContext) {
+  // Maps SCAN cursors to the last key that was returned.
+  const cursors = new MirroredCache('cursors', CURSOR_CACHE_BYTES_MAX, context.siblings);
+  return {
+    keys: {
+      ...patternCommand((args) => toByteString(args[1])),
+      run: (session, args) => keys(context, session, args),
+    },
+    scan: {
+      ...patternCommand((args) => parseScanOptions(args).pattern),
+      run: (session, args) => scan(context, session, args, cursors),
+    },
+    dbsize: { ...ALL_KEYS_COMMAND, run: (session) => dbSize(session) },
+    flushdb: flushCommand('database'),
+    flushall: flushCommand('all'),
+  } satisfies Handlers;
+}

@@ -1,0 +1,137 @@
+// Serves the runs of reads of all connections from a local replica's memory, if that needs no ReadIndex round. The runs
+// of one turn, user and shard cross the native boundary together, and share a snapshot. Each is its own request, with
+// its own budget, so a miss or an error affects no other.
+import type { Clock } from '../../base/clock.js';
+import { KiB, LIMITS } from '../../base/limits.js';
+import { type FairShare, WORK_PER_MS } from '../../kv/auth/quota.js';
+import {
+  BATCH_HEADER_BYTES,
+  type BatchReader,
+  CALL_READS_MAX,
+  paddedReadBytes,
+  type ReadBarrier,
+} from '../../kv/reads/plain-reads.js';
+import { putU32, u32At } from '../../proto/integers.js';
+import {
+  decodeLocalRedisResult,
+  type RedisReads,
+  type RedisReplies,
+  redisReadBatchBytes,
+  writeRedisReadBatch,
+} from '../proto/reads.js';
+import { BufferView } from './request-reader.js';
+import { fairShareThrottle, type TimeSlicer } from './time-slicer.js';
+
+/** Has room for the largest value after the replies of a full request. */
+const OUTPUT_BYTES = 1.5 * LIMITS.valueBytesMax;
+/** The input of one native call, after which a batch checks its time slice and its user's fair share again. */
+const INPUT_BYTES = 128 * KiB;
+/**
+ * Leaves a user's misses 40 % of the thread. A step that takes longer than the maximum has met a pause of the process.
+ */
+const [MISS_WORK_PER_MS, CHARGED_MS_MAX] = [2.5 * WORK_PER_MS, 50];
+/** Accepts whatever the replica has applied. */
+const ANY_STATE: ReadBarrier = { index: 0, dueCutoff: undefined, logTime: 0 };
+
+/** Receives undefined if the commands must be sent as a request. Must not throw. */
+type OnReplies = (replies: RedisReplies | undefined) => void;
+
+interface BatchedRead {
+  readonly reads: RedisReads;
+  readonly onReplies?: OnReplies;
+}
+
+export class ReadBatcher {
+  readonly #reader: BatchReader | undefined;
+  readonly #clock: Clock;
+  readonly #timeSlicer: TimeSlicer;
+  readonly #input = Buffer.alloc(INPUT_BYTES);
+  readonly #output = Buffer.alloc(OUTPUT_BYTES);
+  /** The batches that accept further reads, by user and group. No map is empty. */
+  readonly #open = new Map<FairShare | undefined, Map<number, BatchedRead[]>>();
+
+  /** @param reader - Without it, every read is sent as a request. */
+  constructor(reader: BatchReader | undefined, clock: Clock, timeSlicer: TimeSlicer) {
+    this.#reader = reader;
+    this.#clock = clock;
+    this.#timeSlicer = timeSlicer;
+  }
+
+  /** Reads the state that the local replica has applied, if it is in memory. The result is only good as an estimate. */
+  readStale(group: number, reads: RedisReads): RedisReplies | undefined {
+    return this.#read(group, [{ reads }], ANY_STATE.logTime, ANY_STATE)[0];
+  }
+
+  /**
+   * Reads linearizably, after the user's other connections have had their turn. Returns false if that needs a round.
+   */
+  tryAdd(user: FairShare | undefined, group: number, reads: RedisReads, onReplies: OnReplies): boolean {
+    const batch = this.#open.get(user)?.get(group) ?? this.#openBatch(user, group);
+    batch?.push({ reads, onReplies });
+    return batch !== undefined;
+  }
+
+  #openBatch(user: FairShare | undefined, group: number): BatchedRead[] | undefined {
+    if (this.#reader?.logTimeIfCurrent(group) === undefined) return undefined;
+    const batch: BatchedRead[] = [];
+    const byGroup = this.#open.get(user) ?? new Map<number, BatchedRead[]>();
+    this.#open.set(user, byGroup.set(group, batch));
+    const schedule = (): void => this.#timeSlicer.defer(step, user);
+    const mustWait = fairShareThrottle(this.#clock, schedule);
+    const step = (): void => {
+      if (mustWait(user)) return;
+      this.#serveSome(user, group, batch);
+      if (batch.length > 0) schedule();
+      else if (byGroup.delete(group) && byGroup.size === 0) this.#open.delete(user);
+    };
+    schedule();
+    return batch;
+  }
+
+  /** The callbacks run after all results are decoded, because they may use the buffers again. */
+  #serveSome(user: FairShare | undefined, group: number, batch: BatchedRead[]): void {
+    const startedAt = this.#clock.now();
+    const logTime = this.#reader?.logTimeIfCurrent(group);
+    const results = logTime === undefined ? undefined : this.#read(group, batch, logTime, /* barrier */ undefined);
+    // A miss has no reply that reports its work, so the time of the whole step is charged.
+    if (user !== undefined && results?.includes(undefined))
+      user.chargeWork(Math.min(this.#clock.now() - startedAt, CHARGED_MS_MAX) * MISS_WORK_PER_MS);
+    const served = batch.splice(0, (results ?? batch).length);
+    for (let i = 0; i < served.length; i++) served[i]?.onReplies?.(results?.[i]);
+  }
+
+  /** Makes one native call. Returns the results of at least the first read, in order, with undefined for a miss. */
+  #read(group: number, batch: readonly BatchedRead[], logTime: number, barrier: ReadBarrier | undefined) {
+    const { input, bodies } = this.#encode(batch, logTime);
+    const written = input.length === 0 ? 0 : (this.#reader?.readBatches(group, input, this.#output, barrier) ?? 0);
+    const results: (RedisReplies | undefined)[] = [];
+    for (let i = 0, offset = 0; offset < written; i++) {
+      const length = u32At(this.#output, offset);
+      results.push(length === 0 ? undefined : decodeLocalRedisResult(this.#output, offset + BATCH_HEADER_BYTES));
+      offset += paddedReadBytes(length);
+      // Only `readStale` passes a barrier, and is not counted.
+      if (results[i] !== undefined && barrier === undefined)
+        this.#reader?.countRead(group, bodies[i] as Buffer, (batch[i] as BatchedRead).reads.commands.keyCount);
+    }
+    if (written > 0) return results;
+    // The replica cannot be read now, or the first read is too large to encode.
+    return new Array<undefined>(Math.max(1, bodies.length)).fill(undefined);
+  }
+
+  /** Encodes as many of the first reads as fit into a call. */
+  #encode(batch: readonly BatchedRead[], logTime: number): { input: Buffer; bodies: Buffer[] } {
+    const { buffer, byteOffset } = this.#input;
+    const bodies: Buffer[] = [];
+    let end = 0;
+    for (const { reads } of batch) {
+      const length = redisReadBatchBytes(reads);
+      if (end + paddedReadBytes(length) > INPUT_BYTES || bodies.length === CALL_READS_MAX) break;
+      const body = new BufferView(buffer, byteOffset + end + BATCH_HEADER_BYTES, length);
+      putU32(this.#input, end, length);
+      writeRedisReadBatch(body, reads, logTime);
+      bodies.push(body);
+      end += paddedReadBytes(length);
+    }
+    return { input: new BufferView(buffer, byteOffset, end), bodies };
+  }
+}
