@@ -281,7 +281,7 @@ export declare class Engine {
    * Opens a stream that reads the group's data for a backup. It reads from `crossShardId`, a
    * cross-shard snapshot, or from the applied state if it is absent. Nothing is written to disk.
    * The response with `tag` is the stream's id as a u32. `content` selects what is read
-   * (ts/proto/backup-content.ts).
+   * (ts/backup/proto/content.ts).
    */
   openStream(group: number, crossShardId: number | undefined | null, tag: number, content: Uint8Array): void
   /** Requests the stream's next chunk, which arrives with `tag`. An empty response marks the end. */

@@ -44,7 +44,7 @@ export type {
 export { Client, type ClientEvents, type ClientOptions, type ClientState } from './client/client.js';
 export { codecs } from './client/codecs.js';
 export type * from './client/key-value.js';
-export type { Compaction } from './proto/backup-frames.js';
+export type { Compaction } from './backup/proto/frames.js';
 export type { BackupOptions, BackupStatus } from './proto/continuous-backup.js';
 export type { ReplicationFault } from './proto/replication.js';
 export type { BlockedSplit, ExceededLimit } from './proto/splitting.js';

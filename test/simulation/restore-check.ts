@@ -7,7 +7,7 @@
 // result depends only on the backup.
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { type Chain, ChainLoader } from '../../ts/backup/chain-loader.js';
+import { type Chain, ChainLoader } from '../../ts/backup/target/chain-loader.js';
 import { KiB, MiB } from '../../ts/base/limits.js';
 import { BUILD } from '../../ts/base/version.js';
 import { KeyValueClient } from '../../ts/client/key-value-client.js';

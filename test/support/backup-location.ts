@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { Catalog } from '../../ts/backup/catalog.js';
-import { type Chain, ChainLoader, type PointQuery } from '../../ts/backup/chain-loader.js';
-import type { RestorePoint } from '../../ts/backup/object-format.js';
-import { coverageOf } from '../../ts/backup/point-index.js';
-import type { BackupTarget } from '../../ts/backup/target.js';
+import { Catalog } from '../../ts/backup/target/catalog.js';
+import { type Chain, ChainLoader, type PointQuery } from '../../ts/backup/target/chain-loader.js';
+import type { RestorePoint } from '../../ts/backup/target/object-format.js';
+import { coverageOf } from '../../ts/backup/target/point-index.js';
+import type { BackupTarget } from '../../ts/backup/target/target.js';
 
 type Contents = AsyncIterable<Uint8Array>;
 

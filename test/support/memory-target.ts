@@ -4,7 +4,7 @@ import {
   type NameRange,
   type StoredObject,
   throwIfAborted,
-} from '../../ts/backup/target.js';
+} from '../../ts/backup/target/target.js';
 import { EraftError } from '../../ts/base/errors.js';
 
 type Operation = 'put' | 'get' | 'list' | 'delete';

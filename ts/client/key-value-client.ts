@@ -4,7 +4,7 @@ import type { ReadableStream } from 'node:stream/web';
 import { type Clock, type Random, systemClock, withErrorHandler } from '../base/clock.js';
 import { LIMITS } from '../base/limits.js';
 import type { TraceSource } from '../base/tracing.js';
-import type { Compaction } from '../proto/backup-frames.js';
+import type { Compaction } from '../backup/proto/frames.js';
 import { type Cluster, ClusterAdmin } from './admin/cluster.js';
 import { AdminRequests, backupStream, compactAllNodes } from './admin/maintenance.js';
 import { UserAdmin, type Users } from './admin/users.js';

@@ -7,7 +7,7 @@
 // Start reading here, then groups.ts.
 import type { ClusterStatus } from '../proto/status.js';
 import { checkAddresses } from './addresses.js';
-import { checkBackup } from './backup.js';
+import { checkBackup } from '../backup/doctor.js';
 import { checkCertificates } from './certificates.js';
 import { checkConsistency } from './consistency.js';
 import type { Check, CheckInput, Finding, Probe, Severity } from './finding.js';

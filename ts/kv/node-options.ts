@@ -1,8 +1,8 @@
 // The options of a node, their validation, and the settings derived from them.
 
 import type { EventEmitter } from 'node:events';
-import { openBackupTarget } from '../backup/location.js';
-import type { BackupTarget } from '../backup/target.js';
+import { openBackupTarget } from '../backup/target/location.js';
+import type { BackupTarget } from '../backup/target/target.js';
 import { describeValue } from '../base/bytes.js';
 import { type Clock, type Random, systemClock } from '../base/clock.js';
 import type { CpuMonitor } from '../base/cpu-monitor.js';

@@ -17,7 +17,7 @@
 // - ts/kv/split: splits shards that are too large or too busy.
 // - ts/kv/auth: users, authentication and authorization.
 // - ts/kv/admin: membership and shard placement requests.
-// - ts/kv/backup: backups and compaction requests.
+// - ts/backup/service: backups and compaction requests.
 // - ts/kv/events: the cluster's event log.
 // - ts/kv/status: status and metrics.
 
@@ -58,13 +58,13 @@ import type { AccessControl } from './auth/access-control.js';
 import { handleJoinRequest } from './auth/join.js';
 import { UserHandler } from './auth/user-handler.js';
 import { UserStore } from './auth/user-store.js';
-import { BackupHandler } from './backup/backup-handler.js';
-import { BackupSource } from './backup/backup-source.js';
-import { CompactionHandler } from './backup/compaction-handler.js';
-import { ContinuousBackup } from './backup/continuous-backup.js';
-import { BackupControlHandler } from './backup/control-handler.js';
-import { replicatedRecordStore } from './backup/history.js';
-import type { SnapshotProvider } from './backup/snapshot-stream.js';
+import { BackupHandler } from '../backup/service/backup-handler.js';
+import { BackupSource } from '../backup/service/backup-source.js';
+import { CompactionHandler } from './admin/compaction-handler.js';
+import { ContinuousBackup } from '../backup/service/continuous-backup.js';
+import { BackupControlHandler } from '../backup/service/control-handler.js';
+import { replicatedRecordStore } from '../backup/service/history.js';
+import type { SnapshotProvider } from '../backup/service/snapshot-stream.js';
 import { clusterKindOf } from './bootstrap-id.js';
 import { SnapshotCoordinator } from './cross-shard-snapshot/coordinator.js';
 import { CrossShardSnapshotHandler } from './cross-shard-snapshot/handler.js';

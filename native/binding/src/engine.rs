@@ -762,7 +762,7 @@ impl Engine {
     /// Opens a stream that reads the group's data for a backup. It reads from `crossShardId`, a
     /// cross-shard snapshot, or from the applied state if it is absent. Nothing is written to disk.
     /// The response with `tag` is the stream's id as a u32. `content` selects what is read
-    /// (ts/proto/backup-content.ts).
+    /// (ts/backup/proto/content.ts).
     #[napi(catch_unwind)]
     pub fn open_stream(
         &self,

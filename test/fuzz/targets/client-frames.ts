@@ -5,7 +5,7 @@
 // and samples for a frame whose body is JSON. The numbers in the samples are arbitrary.
 import assert from 'node:assert/strict';
 import { framePermissions } from '../../../ts/kv/auth/frame-permissions.js';
-import { decodeBackupRequest, encodeBackupRequest } from '../../../ts/proto/backup-frames.js';
+import { decodeBackupRequest, encodeBackupRequest } from '../../../ts/backup/proto/frames.js';
 import { decodeChangeRequest, encodeChangeRequest } from '../../../ts/proto/change-frames.js';
 import {
   COMMAND,

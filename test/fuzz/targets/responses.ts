@@ -9,9 +9,9 @@ import { EraftError } from '../../../ts/base/errors.js';
 import { configurationFromWire } from '../../../ts/client/admin/placement.js';
 import { rejectionBodyBytes, validateUpgradeResponse } from '../../../ts/client/transport/handshake.js';
 import { MessageReader, WebSocketProtocolError } from '../../../ts/client/transport/message-reader.js';
-import { decodePositionReply, parsePointPositions } from '../../../ts/proto/backup-content.js';
-import { decodeBackupControlReply, decodeBackupControlRequest } from '../../../ts/proto/backup-control.js';
-import { decodeBackupReply, decodeCompactReply, encodeBackupReply } from '../../../ts/proto/backup-frames.js';
+import { decodePositionReply, parsePointPositions } from '../../../ts/backup/proto/content.js';
+import { decodeBackupControlReply, decodeBackupControlRequest } from '../../../ts/backup/proto/control.js';
+import { decodeBackupReply, decodeCompactReply, encodeBackupReply } from '../../../ts/backup/proto/frames.js';
 import { encodeBundle, splitBundle } from '../../../ts/proto/bundle.js';
 import { ChangeReader, decodeChangeLogEnd } from '../../../ts/proto/change-frames.js';
 import {

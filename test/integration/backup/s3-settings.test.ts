@@ -14,7 +14,7 @@ import { pipeline } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
 import { after, test } from 'node:test';
 import { inspect } from 'node:util';
-import { openBackupTarget } from '../../../ts/backup/location.js';
+import { openBackupTarget } from '../../../ts/backup/target/location.js';
 import type { EraftError } from '../../../ts/base/errors.js';
 import { issueNodeCert, UNTRUSTED_CA, writePemFiles } from '../../support/certificates.js';
 import { S3Server } from '../../support/s3-server.js';

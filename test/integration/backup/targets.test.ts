@@ -14,10 +14,10 @@ import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { after, type TestContext, test } from 'node:test';
 import { inspect } from 'node:util';
-import { DirectoryTarget } from '../../../ts/backup/directory-target.js';
-import { openBackupTarget } from '../../../ts/backup/location.js';
-import { S3Target } from '../../../ts/backup/s3-target.js';
-import { type BackupTarget, NAME_PREFIX, namesWithPrefix } from '../../../ts/backup/target.js';
+import { DirectoryTarget } from '../../../ts/backup/target/directory-target.js';
+import { openBackupTarget } from '../../../ts/backup/target/location.js';
+import { S3Target } from '../../../ts/backup/target/s3-target.js';
+import { type BackupTarget, NAME_PREFIX, namesWithPrefix } from '../../../ts/backup/target/target.js';
 import { EraftError } from '../../../ts/base/errors.js';
 import { S3Server } from '../../support/s3-server.js';
 

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { buffer, text } from 'node:stream/consumers';
 import { prefixRange } from '../../../ts/base/key-range.js';
 import { EXIT } from '../../../ts/cli/exit.js';
-import { noCounts, RangeRestore } from '../../../ts/cli/restore/range-restore.js';
+import { noCounts, RangeRestore } from '../../../ts/backup/restore/range-restore.js';
 import type { CollectionWriter } from '../../../ts/cli/transfer/collection-parts.js';
 import { Exporter } from '../../../ts/cli/transfer/exporter.js';
 import { readAll } from '../../../ts/redis/client/elements.js';

@@ -1,4 +1,4 @@
-// Retention during an outage of more than a day. test/sim/kv/backup-schedule.test.ts has the shorter cases.
+// Retention during an outage of more than a day. test/sim/backup/schedule.test.ts has the shorter cases.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';

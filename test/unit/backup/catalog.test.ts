@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { text } from 'node:stream/consumers';
 import { test } from 'node:test';
-import { Catalog } from '../../../ts/backup/catalog.js';
-import { ChainLoader, type PointQuery } from '../../../ts/backup/chain-loader.js';
-import { sequenceRange } from '../../../ts/backup/object-format.js';
-import { claimLocation } from '../../../ts/backup/owner-marker.js';
-import { retainedChains } from '../../../ts/backup/point-index.js';
-import { lowestLeasedSequence } from '../../../ts/backup/reader-leases.js';
-import { sortListing } from '../../../ts/backup/sorted-listing.js';
+import { Catalog } from '../../../ts/backup/target/catalog.js';
+import { ChainLoader, type PointQuery } from '../../../ts/backup/target/chain-loader.js';
+import { sequenceRange } from '../../../ts/backup/target/object-format.js';
+import { claimLocation } from '../../../ts/backup/target/owner-marker.js';
+import { retainedChains } from '../../../ts/backup/target/point-index.js';
+import { lowestLeasedSequence } from '../../../ts/backup/target/reader-leases.js';
+import { sortListing } from '../../../ts/backup/target/sorted-listing.js';
 import { chainAt, LocationWriter, survey } from '../../support/backup-location.js';
 import { MemoryTarget } from '../../support/memory-target.js';
 

@@ -38,7 +38,7 @@ const EXEMPT = Object.values({
     'native/core/src/store/db/write_batch.rs',
   ],
   'the input was written by eraft and is protected by a checksum': [
-    'ts/kv/backup/history.ts',
+    'ts/backup/service/history.ts',
     'ts/kv/events/event-log.ts',
     'ts/placement/overrides.ts',
     'ts/placement/layout-history.ts',

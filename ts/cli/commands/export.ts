@@ -3,7 +3,7 @@ import { existsSync, statSync } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { formatCount } from '../../base/format.js';
 import type { Client } from '../../client/client.js';
-import { commitBackupFile, discardBackupFile } from '../backup-target.js';
+import { commitBackupFile, discardBackupFile } from '../../backup/cli/output.js';
 import type { CliCommand } from '../command.js';
 import { UsageError } from '../exit.js';
 import { type Io, resolveRealPath, write, writeResultLine } from '../io.js';

@@ -25,7 +25,7 @@ import {
   resolveEndpoints,
   withClient,
 } from './client-options.js';
-import { backupLines } from './continuous-backup.js';
+import { backupLines } from '../../backup/cli/continuous-backup.js';
 
 const HTTP_TIMEOUT_MS_MAX = 2_000;
 const SHARDS_SHOWN_MAX = 32;

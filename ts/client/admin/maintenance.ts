@@ -10,7 +10,7 @@ import {
   downloadBackup,
   encodeBackupRequest,
   encodeCompactRequest,
-} from '../../proto/backup-frames.js';
+} from '../../backup/proto/frames.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import type { ClientDeps } from '../deps.js';
 import type { CallOptions } from '../key-value.js';

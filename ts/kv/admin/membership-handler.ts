@@ -12,7 +12,7 @@ import {
 } from '../../proto/members.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { TlsContext } from '../../tls/tls.js';
-import type { ContinuousBackup } from '../backup/continuous-backup.js';
+import type { ContinuousBackup } from '../../backup/service/continuous-backup.js';
 import { CLUSTER_KIND_NAMES, clusterKindOf } from '../bootstrap-id.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';

@@ -22,7 +22,7 @@ import type { ListenerService, NodeView, Reports } from '../node-interface.js';
 import { audited } from './audit.js';
 import { getCollection } from '../../redis/http.js';
 import { ConsoleFiles } from './console-files.js';
-import { backupStatus, changeBackup } from './continuous-backup.js';
+import { backupStatus, changeBackup } from '../../backup/http.js';
 import { deleteRange } from './delete-range.js';
 import { listEvents } from './events.js';
 import type { HttpContext, RouteHandler } from './exchange.js';

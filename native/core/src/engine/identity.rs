@@ -23,7 +23,7 @@
 //!          directory id. Each of the two would need the restored node.
 //! Assumes: `origin_id` is random; an uninitialized node checks its identity with enough peers
 //!          before it takes part (ts/multiraft/membership/membership.ts).
-//! Tested:  tests/engine/restore.rs; test/integration/cli/backup.test.ts.
+//! Tested:  tests/engine/restore.rs; test/integration/backup/backup.test.ts.
 
 use std::path::Path;
 use std::{fmt, io};

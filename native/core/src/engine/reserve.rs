@@ -296,7 +296,7 @@ impl DiskSpace {
 }
 
 /// The reserve is a quarter of a small disk, and 2 GiB plus 1% of a large one. No compaction writes
-/// more than the whole store, so a small store needs less. ts/backup/directory-target.ts must leave
+/// more than the whole store, so a small store needs less. ts/backup/target/directory-target.ts must leave
 /// more than this free.
 fn reserve_for(disk_bytes: u64, store_bytes: u64) -> u64 {
     (disk_bytes / 4)

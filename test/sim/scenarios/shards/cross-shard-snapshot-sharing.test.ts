@@ -8,7 +8,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { encodeBackupRequest } from '../../../../ts/proto/backup-frames.js';
+import { encodeBackupRequest } from '../../../../ts/backup/proto/frames.js';
 import { FRAME } from '../../../../ts/proto/frame.js';
 import {
   delaySnapshotStep,

@@ -40,7 +40,7 @@ pub enum StreamContent {
 }
 
 impl StreamContent {
-    /// ts/proto/backup-content.ts has the layouts, and the encoders.
+    /// ts/backup/proto/content.ts has the layouts, and the encoders.
     pub fn decode(bytes: &[u8]) -> Result<StreamContent, EngineError> {
         let content = match bytes {
             [] => Some(StreamContent::Snapshot),

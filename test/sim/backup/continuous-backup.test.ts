@@ -1,0 +1,166 @@
+// Continuous backup of a whole cluster. test/sim/backup/schedule.test.ts covers the failures of the target.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { claimLocation } from '../../../ts/backup/target/owner-marker.js';
+import { survey } from '../../support/backup-location.js';
+import { MemoryTarget } from '../../support/memory-target.js';
+import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+
+function openCluster(openBackupTarget: (location: string) => MemoryTarget, splits = ''): Promise<ShardedHarness> {
+  return ShardedHarness.open({ seed: 1, nodes: 3, splits, options: { environment: { openBackupTarget } } });
+}
+
+const statusOf = (harness: ShardedHarness) => harness.runUntilDone(harness.cluster.backupStatus());
+const enable = (harness: ShardedHarness, target = '/memory') =>
+  harness.runUntilDone(harness.cluster.setBackup({ target }));
+
+test('one chain continues through a leader change, a restart and a split, until backup is turned off', async () => {
+  const target = new MemoryTarget();
+  await using harness = await openCluster(() => target);
+  await enable(harness);
+  await harness.runFor(6_000);
+  await harness.crash(harness.sim.leader());
+  await harness.runFor(12_000);
+  assert.ok(Number((await statusOf(harness))?.ageMs) < 6_000);
+  await harness.crash(1, 2, 3);
+  await harness.start(1, 2, 3);
+  await harness.runUntilDone(harness.cluster.split('5'));
+  await harness.runFor(25_000);
+  const status = await statusOf(harness);
+  assert.deepEqual([status?.problem, status?.gaps], [undefined, []]);
+  assert.ok(Number(status?.ageMs) < 21_000);
+  assert.equal((await survey(target)).index.chains.length, 1);
+  await harness.runUntilDone(harness.cluster.setBackup(null));
+  const objectCount = target.objects.size;
+  await harness.runFor(21_000);
+  assert.deepEqual([await statusOf(harness), target.objects.size], [null, objectCount]);
+});
+
+test('an unusable target is refused, and backup stays off', async () => {
+  const target = new MemoryTarget();
+  await using harness = await openCluster(() => target);
+  const refusal = { code: 'ERAFT_BAD_REQUEST', message: /^(?!.*hunter2)/ };
+  for (const location of ['relative', 's3://key:hunter2@bucket'])
+    await assert.rejects(enable(harness, location), refusal);
+  target.isDown = true;
+  await assert.rejects(enable(harness), refusal);
+  target.isDown = false;
+  await claimLocation(target, 'other');
+  await assert.rejects(enable(harness), refusal);
+  assert.equal(await statusOf(harness), null);
+});
+
+test('the retention can be shortened while the target refuses writes', async () => {
+  const target = new MemoryTarget();
+  await using harness = await openCluster(() => target);
+  await enable(harness);
+  target.intercept = (operation) => assert.notEqual(operation, 'put');
+  const retentionMs = 86_400_000;
+  await harness.runUntilDone(harness.cluster.setBackup({ target: '/memory', retentionMs }));
+  assert.equal((await statusOf(harness))?.retentionMs, retentionMs);
+  await assert.rejects(enable(harness, '/other'), { code: 'ERAFT_BAD_REQUEST' });
+});
+
+test('followers report a directory that is not shared, and do not write to it as leaders', async () => {
+  await using harness = await openCluster(() => new MemoryTarget());
+  await enable(harness);
+  await harness.runFor(3_000);
+  const { nodes } = await harness.runUntilDone(harness.client.status());
+  assert.equal(nodes.filter(({ backupTargetProblem }) => backupTargetProblem).length, 2);
+  await harness.crash(harness.sim.leader());
+  await harness.runFor(8_000);
+  const status = await statusOf(harness);
+  assert.ok(status?.problem);
+  assert.deepEqual(status.ranges, []);
+});
+
+test('the status names a shard that prevents restore points, until it is back', async () => {
+  const target = new MemoryTarget();
+  await using harness = await openCluster(() => target, '5');
+  const shard = (await harness.fetchShards()).shards[1]?.id ?? 0;
+  const follower = (harness.sim.leader() % 3) + 1;
+  await harness.runUntilDone(harness.cluster.move(shard, [follower], { force: true }));
+  await enable(harness);
+  await harness.runFor(2_000);
+  await harness.crash(follower);
+  await harness.runFor(35_000);
+  assert.equal((await statusOf(harness))?.blockedShard, shard);
+  await harness.start(follower);
+  await harness.runFor(12_000);
+  const status = await statusOf(harness);
+  assert.deepEqual([status?.blockedShard, status?.problem, status?.gaps], [undefined, undefined, []]);
+});
+
+for (const splits of ['', '5'])
+  test(`a store with ${splits.length + 1} shards uploads nothing while it is idle, and a point for each kind of change`, async () => {
+    const target = new MemoryTarget();
+    await using harness = await openCluster(() => target, splits);
+    const { client, cluster } = harness;
+    await enable(harness);
+    await harness.runUntilDone(cluster.backupNow());
+    const changes = {
+      none: async () => undefined,
+      'a put': () => client.put('7', 'value'),
+      'a new TTL': () => client.touch('7', 3_600_000),
+      'a new user': () => client.users.add('ada', {}),
+      'a transaction': () => client.transact([{ put: '1', value: '' }, { delete: '7' }]),
+      'a leader change': () => cluster.lead((harness.sim.leader() % 3) + 1),
+    };
+    for (const [name, change] of Object.entries(changes)) {
+      const before = target.objects.size;
+      await harness.runUntilDone<unknown>(change());
+      await harness.runFor(45_000);
+      const { ageMs = Number.NaN, gaps, otherHistories } = (await statusOf(harness)) ?? assert.fail();
+      assert.deepEqual([ageMs < 21_000, gaps, otherHistories], [true, [], []], name);
+      assert.equal(target.objects.size - before, ['none', 'a leader change'].includes(name) ? 0 : 1, name);
+    }
+  });
+
+test('a requested full backup is made although the leader changes, and a failing target is reported', async () => {
+  const target = new MemoryTarget();
+  await using harness = await openCluster(() => target);
+  await assert.rejects(harness.runUntilDone(harness.cluster.backupNow()), { code: 'ERAFT_BAD_REQUEST' });
+  await enable(harness);
+  await harness.runUntilDone(harness.cluster.backupNow());
+  target.intercept = (_, name) => name.endsWith('.full') && new Promise(() => undefined);
+  const request = harness.cluster.backupNow({ full: true });
+  await harness.runFor(2_000);
+  target.intercept = undefined;
+  await harness.crash(harness.sim.leader());
+  const { timeMs } = await harness.runUntilDone(request);
+  assert.equal((await survey(target)).index.chains[1]?.full.point.timeMs, timeMs);
+
+  target.isDown = true;
+  await assert.rejects(harness.runUntilDone(harness.cluster.backupNow()), { code: 'ERAFT_IO' });
+  const { lastPointError } = await harness.runUntilDone(harness.cluster.setBackup(null));
+  assert.deepEqual([lastPointError?.code, await statusOf(harness)], ['ERAFT_IO', null]);
+});
+
+test('when all nodes stop one shortly after the other, the last point has the writes that the last one accepted', async () => {
+  const target = new MemoryTarget();
+  await using harness = await openCluster(() => target);
+  await enable(harness);
+  await harness.runUntilDone(harness.cluster.backupNow());
+  const last = harness.sim.leader();
+  const [first = 0, second = 0] = [1, 2, 3].filter((id) => id !== last);
+  const stop = async (id: number) => await harness.sim.node(id).kvNode?.service.writeLastRestorePoint(5_000);
+  await harness.runUntilDone(stop(first));
+  await harness.crash(first);
+  const secondPoint = stop(second).then(() => survey(target));
+  await harness.runFor(500);
+  await harness.runUntilDone(harness.client.put('key', 'value', { timeoutMs: 500 }));
+  const writtenAtMs = harness.sim.time.unixMs();
+  const [{ points }] = await harness.runUntilDone(Promise.all([secondPoint, stop(last)]));
+  assert.ok(Number(points.at(-1)?.startedAtMs) >= Math.floor(writtenAtMs));
+});
+
+test('a point that is requested right after a change of the target is written to the new target', async () => {
+  const targets = new Map(['/a', '/b', '/c', '/d', '/e', '/f'].map((location) => [location, new MemoryTarget()]));
+  await using harness = await openCluster((location) => targets.get(location) ?? assert.fail(location));
+  for (const [location, target] of targets) {
+    await enable(harness, location);
+    await harness.runUntilDone(harness.cluster.backupNow());
+    assert.notEqual((await survey(target)).points.length, 0, location);
+    await harness.runFor(2_010); // shifts the next change against the node's ticks
+  }
+});

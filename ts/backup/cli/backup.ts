@@ -1,0 +1,99 @@
+// `eraft snapshot` makes the nodes flush their stores and compact their logs. `eraft backup` downloads a copy of all
+// data, which consists of one snapshot for each Raft group.
+import { EraftError } from '../../base/errors.js';
+import { formatCount } from '../../base/format.js';
+import type { Client } from '../../client/client.js';
+import type { Compaction } from '../proto/frames.js';
+import type { InspectedSnapshot } from '../../storage/offline-tools.js';
+import { type BackupOutput, commitBackupFile, discardBackupFile, resolveBackupTarget } from './output.js';
+import type { CliCommand } from '../../cli/command.js';
+import { EXIT, type ExitCode } from '../../cli/exit.js';
+import { type Io, write, writeResult } from '../../cli/io.js';
+import { addBackupCatalogCommands } from './backup-catalog.js';
+import { addClientCommand, addClientFlags, type ChangeFlags, type ClientFlags, withClient } from '../../cli/commands/client-options.js';
+import { addContinuousBackupCommands } from './continuous-backup.js';
+import { backupTotals, warnOfUnconfirmedUsers } from '../../cli/commands/inspect.js';
+
+/** Formats one node's result of `client.compact()`. */
+function formatCompaction({ node, state, index, problem }: Compaction): string {
+  if (state === 'done') return `node ${node}: compacting the log at index ${index}`;
+  return state === 'failed' ? `node ${node}: cannot compact the log: ${problem}` : `node ${node}: unreachable`;
+}
+
+async function snapshot(flags: ClientFlags, io: Io): Promise<ExitCode> {
+  const results = await withClient(flags, io, (client) => client.compact());
+  await writeResult(io, flags, results, `${results.map(formatCompaction).join('\n')}\n`);
+  return results.length > 0 && results.every(({ state }) => state === 'done') ? EXIT.ok : EXIT.failure;
+}
+
+/** The maximum number of download attempts when the transfer is interrupted. */
+const ATTEMPTS_MAX = 5;
+
+async function backup(destination: string, flags: ChangeFlags, io: Io): Promise<void> {
+  const target = resolveBackupTarget(destination, flags.force === true, io);
+  if (target.kind === 'stream') {
+    await withClient(flags, io, (client) => target.write(client.backup()));
+    await write(
+      io.stderr,
+      `eraft: backup written to ${target.name} but not verified; run eraft inspect on the saved file to verify it\n`,
+    );
+    return;
+  }
+  try {
+    await withClient(flags, io, (client) => download(client, target, io));
+    const { inspectBackup } = await import('../../storage/offline-tools.js');
+    const { snapshots, defect } = await inspectBackup(target.partialPath);
+    if (defect !== undefined)
+      throw new EraftError('ERAFT_DATA_DAMAGED', `the backup received from the node is incomplete: ${defect}`);
+    commitBackupFile(target);
+    await write(io.stdout, `${target.path}: ${formatBackupSummary(snapshots)}; verified\n`);
+    await warnOfUnconfirmedUsers(snapshots, io);
+  } catch (error) {
+    discardBackupFile(target);
+    throw error;
+  }
+}
+
+function formatBackupSummary(snapshots: readonly InspectedSnapshot[]): string {
+  const { count, keys, bytes, revision } = backupTotals(snapshots);
+  const extent = snapshots.length === 1 ? `index ${snapshots[0]?.index}` : `${formatCount(count, 'shard')}`;
+  return `${extent}, revision ${revision}, ${formatCount(keys, 'key')}, ${bytes} bytes`;
+}
+
+/** Downloads the backup from any node. If the transfer is interrupted, it starts over, possibly from another node. */
+async function download(client: Client, target: BackupOutput, io: Io): Promise<void> {
+  for (let attempt = 1; ; attempt++) {
+    let receivedData = false;
+    const bytes = async function* (): AsyncGenerator<Uint8Array> {
+      for await (const chunk of client.backup()) {
+        receivedData = true;
+        yield chunk;
+      }
+    };
+    try {
+      await target.write(bytes());
+      return;
+    } catch (error) {
+      if (!EraftError.is(error) || !error.retryable || attempt === ATTEMPTS_MAX) throw error;
+      // If no data arrived, the client has already waited for its full timeout, so do not retry. The exception is
+      // ERAFT_SNAPSHOT_LOST: the node discarded the snapshot, and a new attempt creates another one.
+      if (!receivedData && error.code !== 'ERAFT_SNAPSHOT_LOST') throw error;
+      await write(io.stderr, `eraft: the backup was interrupted and is restarting: ${error.message}\n`);
+    }
+  }
+}
+
+export function addBackupCommands(program: CliCommand): void {
+  addClientCommand(program, 'snapshot', 'flush the store of every node and compact the log up to it').run(snapshot);
+  const command = addClientFlags(program.command('backup'))
+    .argument('<file>', "the output file, or '-' for standard output")
+    .description('save a copy of all data of a running cluster to a file')
+    .option('-f, --force', 'overwrite the file if it exists')
+    .addHelpText(
+      'after',
+      '\n--timeout-ms limits each wait for data from the cluster, not the duration of the whole backup.',
+    )
+    .run(backup);
+  addContinuousBackupCommands(command);
+  addBackupCatalogCommands(command);
+}

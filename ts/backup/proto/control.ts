@@ -1,0 +1,78 @@
+// The requests that ask for a restore point, and that prepare a running cluster for a restore. They are infrequent, so
+// they are encoded as JSON. docs/internals/protocol.md describes their use.
+import { KiB } from '../../base/limits.js';
+import { FRAME, META_GROUP } from '../../proto/frame.js';
+import { decodeJson, encodeJson } from '../../proto/json-frames.js';
+import { hasFields, isBoolean, isNonNegativeInteger, isOptional, isString } from '../../proto/json-validators.js';
+import { malformed } from '../../proto/table-reader.js';
+
+export type BackupControlRequest =
+  /**
+   * Asks for a restore point. The client repeats the request, with the same random `id`, while it is pending. A node
+   * that is about to stop names itself, and may be made to wait for others that stop at the same time.
+   */
+  | {
+      readonly type: 'point';
+      readonly id: number;
+      readonly isFull: boolean;
+      readonly isPoll: boolean;
+      readonly stoppingNode?: number;
+    }
+  /** Records that a client begins to restore the keys with a prefix, given in base64, from the state at `timeMs`. */
+  | {
+      readonly type: 'restore';
+      readonly prefix: string;
+      readonly replace: boolean;
+      readonly cluster: string;
+      readonly timeMs: number | undefined;
+    }
+  /** Records that a client begins an import that may overwrite the keys with a prefix, given in base64. */
+  | { readonly type: 'import'; readonly prefix: string }
+  /** Makes the addressed shard's next revisions exceed `revision`. The client repeats it while it is pending. */
+  | { readonly type: 'raiseRevision'; readonly revision: number };
+
+export type BackupControlReply =
+  | { readonly state: 'pending' }
+  /** `timeMs` is that of a requested restore point. */
+  | { readonly state: 'done'; readonly timeMs?: number }
+  | { readonly state: 'failed'; readonly problem: string };
+
+/** Leaves room below 2^53 for the revisions that follow. */
+const REVISION_MAX = 2 ** 52 + 2 ** 33;
+const JSON_BYTES_MAX = 16 * KiB;
+
+const REQUEST_FIELDS = {
+  point: {
+    id: isNonNegativeInteger,
+    isFull: isBoolean,
+    isPoll: isBoolean,
+    stoppingNode: isOptional(isNonNegativeInteger),
+  },
+  restore: {
+    prefix: isString(),
+    replace: isBoolean,
+    cluster: (id: unknown) => typeof id === 'string' && /^\w{1,32}$/.test(id),
+    timeMs: isOptional(isNonNegativeInteger),
+  },
+  import: { prefix: isString() },
+  raiseRevision: { revision: (value: unknown) => isNonNegativeInteger(value) && (value as number) <= REVISION_MAX },
+};
+
+export function encodeBackupControlRequest(request: BackupControlRequest, group = META_GROUP): Uint8Array {
+  return encodeJson(request, FRAME.backupControl, group, /* requestId */ 0);
+}
+
+/** @throws ERAFT_BAD_REQUEST */
+export function decodeBackupControlRequest(body: Uint8Array): BackupControlRequest {
+  const request = decodeJson(body, JSON_BYTES_MAX) as BackupControlRequest;
+  const isKnown = typeof request.type === 'string' && Object.hasOwn(REQUEST_FIELDS, request.type);
+  if (isKnown && hasFields(REQUEST_FIELDS[request.type])(request)) return request;
+  throw malformed('invalid backup request');
+}
+
+/** @throws ERAFT_BAD_REQUEST */
+export function decodeBackupControlReply(body: Uint8Array): BackupControlReply {
+  const reply = decodeJson(body, JSON_BYTES_MAX) as BackupControlReply;
+  if (['pending', 'done', 'failed'].includes(reply.state)) return reply;
+  throw malformed('invalid reply to a backup request');
+}

@@ -1,0 +1,142 @@
+// Codecs for the frames that download a backup chunk by chunk, and for those that compact the log on every node.
+import { Builder } from 'flatbuffers';
+import { encodeFrame, FRAME, META_GROUP } from '../../proto/frame.js';
+import { BackupReply as WireBackupReply } from '../../proto/generated/client/backup-reply.js';
+import { BackupRequest as WireBackupRequest } from '../../proto/generated/client/backup-request.js';
+import { BackupShard as WireBackupShard } from '../../proto/generated/client/backup-shard.js';
+import { CompactReply as WireCompactReply } from '../../proto/generated/client/compact-reply.js';
+import { readJson } from '../../proto/json-frames.js';
+import { hasFields, isListOf, isNumber, isString } from '../../proto/json-validators.js';
+import { optionalOffset } from '../../proto/optional-fields.js';
+import { malformed, TableReader } from '../../proto/table-reader.js';
+
+/** One shard, the frame's group, of a cross-shard snapshot. Only nodes request it. */
+export interface BackupShard {
+  readonly snapshotId: number;
+  /** What to read from the shard; see backup-content.ts. */
+  readonly content?: Uint8Array | undefined;
+}
+
+interface BackupRoute {
+  /** A random id below 2^53 that the client chose for this backup. */
+  readonly backupId: number;
+  /** The node that creates the backup. By default, the one that receives the request. */
+  readonly node?: number | undefined;
+}
+
+export interface FetchChunk extends BackupRoute {
+  readonly action: 'fetch';
+  /** Counts from 0. The last index may be repeated if its response was lost. */
+  readonly chunkIndex: number;
+  /** Undefined for a backup of the whole cluster. */
+  readonly shard?: BackupShard | undefined;
+}
+
+export type BackupRequest = FetchChunk | (BackupRoute & { readonly action: 'cancel' });
+/** The index of an action is its number on the wire. */
+const ACTIONS = ['fetch', 'cancel'] as const;
+
+export interface BackupReply {
+  readonly node: number;
+  /** The next bytes of the backup file. Empty at the end of the file. */
+  readonly data: Uint8Array;
+}
+
+/** @param group - The Raft group of the shard to back up. Other requests use `META_GROUP`. */
+export function encodeBackupRequest(request: BackupRequest, group = META_GROUP): Uint8Array {
+  const builder = new Builder(64);
+  const fetch = request.action === 'fetch' ? request : undefined;
+  const shard = optionalOffset(fetch?.shard, ({ snapshotId, content }) => {
+    const contentOffset = optionalOffset(content, (bytes) => WireBackupShard.createContentVector(builder, bytes));
+    return WireBackupShard.createBackupShard(builder, BigInt(snapshotId), contentOffset);
+  });
+  WireBackupRequest.startBackupRequest(builder);
+  WireBackupRequest.addAction(builder, ACTIONS.indexOf(request.action));
+  WireBackupRequest.addBackup(builder, BigInt(request.backupId));
+  if (request.node !== undefined) WireBackupRequest.addNode(builder, request.node);
+  if (fetch !== undefined) WireBackupRequest.addChunkIndex(builder, fetch.chunkIndex);
+  WireBackupRequest.addShard(builder, shard);
+  builder.finish(WireBackupRequest.endBackupRequest(builder));
+  return encodeFrame(FRAME.backup, group, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
+}
+
+/** @throws ERAFT_BAD_REQUEST */
+export function decodeBackupRequest(body: Uint8Array): BackupRequest {
+  const table = new TableReader(body);
+  const [action, backupId, node] = [ACTIONS[table.u8(0)], table.u64(1), table.optional('u32', 2)];
+  if (action === undefined) throw malformed('unknown backup action');
+  if (action === 'cancel') return { action, backupId, node };
+  const shard = table.table(4);
+  return { action, backupId, node, chunkIndex: table.u32(3), shard: shard && readBackupShard(shard) };
+}
+
+function readBackupShard(table: TableReader): BackupShard {
+  const snapshotId = table.u64(0);
+  if (snapshotId === 0) throw malformed('the backup request lacks a snapshot id');
+  return { snapshotId, content: table.has(1) ? new Uint8Array(table.byteVector(1)) : undefined };
+}
+
+export function encodeBackupReply(reply: BackupReply, group: number, requestId: number): Uint8Array {
+  const builder = new Builder(reply.data.length + 64);
+  const data = WireBackupReply.createDataVector(builder, reply.data);
+  builder.finish(WireBackupReply.createBackupReply(builder, reply.node, data));
+  return encodeFrame(FRAME.backupChunk, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
+}
+
+export function decodeBackupReply(body: Uint8Array): BackupReply {
+  const table = new TableReader(body);
+  return { node: table.u32(0), data: new Uint8Array(table.byteVector(1)) };
+}
+
+/** Fetches the chunks of a backup with `send`, and cancels the backup if the caller stops early or a request fails. */
+export async function* downloadBackup(
+  { backupId, node, shard }: Omit<FetchChunk, 'action' | 'chunkIndex'>,
+  send: (request: BackupRequest) => Promise<BackupReply>,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  let isComplete = false;
+  try {
+    for (let chunkIndex = 0; ; chunkIndex++) {
+      const reply = await send({ action: 'fetch', backupId, node, chunkIndex, shard });
+      node ??= reply.node;
+      isComplete = reply.data.length === 0;
+      if (isComplete) return;
+      yield reply.data;
+    }
+  } finally {
+    // If this request is lost, the node releases the backup after a timeout.
+    if (!isComplete && node !== undefined) send({ action: 'cancel', backupId, node }).catch(() => undefined);
+  }
+}
+
+/** One node's response to a request to compact its log. */
+export interface Compaction {
+  /** The node id. */
+  readonly node: number;
+  /** `'done'` if the node has started the compaction, or `'unreachable'` if it did not respond. */
+  readonly state: 'done' | 'failed' | 'unreachable';
+  /** The node's applied index in the meta group. Present if `state` is `'done'`. */
+  readonly index?: number;
+  /** The error message. Present if `state` is `'failed'`. */
+  readonly problem?: string;
+}
+
+export function encodeCompactRequest(): Uint8Array {
+  return encodeFrame(FRAME.compact, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, new Uint8Array(0));
+}
+
+export function encodeCompactReply(compactions: readonly Compaction[], group: number, requestId: number): Uint8Array {
+  const builder = new Builder(256);
+  const json = builder.createString(JSON.stringify(compactions));
+  builder.finish(WireCompactReply.createCompactReply(builder, json));
+  return encodeFrame(FRAME.compactReply, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
+}
+
+const JSON_BYTES_MAX = 1024 * 1024;
+const isCompactionList = isListOf(hasFields({ node: isNumber, state: isString() }));
+
+/** @throws ERAFT_BAD_REQUEST */
+export function decodeCompactReply(body: Uint8Array): readonly Compaction[] {
+  const compactions = readJson(new TableReader(body).string(0, JSON_BYTES_MAX));
+  if (!isCompactionList(compactions)) throw malformed('the compaction reply lacks required fields');
+  return compactions as Compaction[];
+}

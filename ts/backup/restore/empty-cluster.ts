@@ -1,0 +1,86 @@
+// Prepares a running, empty cluster to take the place of the one that made a backup. Every step can be repeated.
+import { randomInt } from 'node:crypto';
+import { setTimeout as delay } from 'node:timers/promises';
+import { isDeepStrictEqual } from 'node:util';
+import { formatCount } from '../../base/format.js';
+import type { Client } from '../../client/client.js';
+import { decodeUserTable, type StoredUser } from '../../kv/auth/user-table.js';
+import { tokenIdFromHash } from '../../proto/users.js';
+import type { InspectedSnapshot } from '../../storage/offline-tools.js';
+import { CLUSTER_CHANGE_TIMEOUT_MS } from '../../cli/progress.js';
+import type { Part } from './parts.js';
+
+/** As in native/core/src/engine/restore.rs, so that a remembered revision never matches another value. */
+const REVISIONS_SKIPPED = 2 ** 32;
+const REPLICAS_DEFAULT = 3;
+const POLL_MS = 500;
+/** The shards count as placed once none has moved for this long. */
+const PLACEMENT_QUIET_MS = 15_000;
+
+/**
+ * @param isEmpty - If false, only the revisions are raised.
+ * @param notify - Receives one line for each thing that was done or left out.
+ */
+export async function prepareCluster(client: Client, part: Part, isEmpty: boolean, notify: (line: string) => void) {
+  if (!(await client.users.whoami()).admin) {
+    notify('warning: only an administrator can restore users and raise revisions, so only keys are restored');
+    return;
+  }
+  const lastRevision = Math.max(...part.snapshots.map(({ revision }) => revision));
+  const revision = lastRevision + REVISIONS_SKIPPED + randomInt(REVISIONS_SKIPPED);
+  // A shard that is split off later inherits the revision.
+  for (const { id } of (await client.cluster.shards()).shards)
+    await client.cluster.controlBackup({ type: 'raiseRevision', revision }, id);
+  if (!isEmpty) {
+    notify(
+      'warning: the cluster has keys, so this run does not restore users or shards. A first run in an empty one does',
+    );
+    return;
+  }
+  await spreadShards(client, part.snapshots, notify);
+  const users = (part.users && decodeUserTable(part.users)?.users) ?? [];
+  let restoredCount = 0;
+  for (const user of users) {
+    if (await restoreUser(client, user)) restoredCount++;
+    else notify(`warning: user ${user.name} exists with other rights, and is left unchanged`);
+  }
+  if (restoredCount > 0)
+    notify(`restored ${formatCount(restoredCount, 'user')}. Revoke again any access that you revoked after the backup`);
+}
+
+/** Splits the cluster like the backup while it is empty, so that no node has to hold all keys until its shard splits. */
+async function spreadShards(client: Client, snapshots: readonly InspectedSnapshot[], notify: (line: string) => void) {
+  const { cluster } = client;
+  const starts = snapshots.filter(({ system, start }) => !system && start !== '').map(({ start }) => start);
+  const nodeIds = (await cluster.nodes()).map(({ id }) => id);
+  if (starts.length === 0 && nodeIds.length > REPLICAS_DEFAULT && (await cluster.shards()).shards.length === 1)
+    notify(
+      'warning: the backup has one shard, so every node receives all keys. To spread them, run eraft shard split first',
+    );
+  if (starts.length === 0 || nodeIds.length === 1) return;
+  // Without force, five voters would refuse the first split, which gives each shard the default number of replicas.
+  for (const start of starts)
+    await cluster.split(Buffer.from(start, 'hex'), { force: true, timeoutMs: CLUSTER_CHANGE_TIMEOUT_MS });
+  for (let [lastPlacement, quietMs] = ['', 0]; quietMs < PLACEMENT_QUIET_MS; await delay(POLL_MS)) {
+    const placement = (await cluster.shards()).shards.map(({ nodes }) => nodes);
+    const counts = nodeIds.map((id) => placement.filter((nodes) => nodes.includes(id)).length);
+    if (Math.max(...counts) - Math.min(...counts) <= 1) break;
+    quietMs = JSON.stringify(placement) === lastPlacement ? quietMs + POLL_MS : 0;
+    lastPlacement = JSON.stringify(placement);
+  }
+  const replicas = formatCount((await cluster.shards()).shards[0]?.nodes.length ?? 0, 'replica');
+  notify(`split the cluster into the ${starts.length + 1} shards of the backup, with ${replicas} each`);
+}
+
+/** Returns false if the cluster has a different user with the same name. */
+async function restoreUser({ users }: Client, { name, rights, tokens }: StoredUser): Promise<boolean> {
+  const existing = (await users.list()).find((user) => user.name === name);
+  const { name: _, tokens: existingTokens, ...existingRights } = existing ?? (await users.add(name, rights));
+  if (!isDeepStrictEqual(existingRights, rights)) return false;
+  for (const { hash, expiresAt } of tokens) {
+    const ttlMs = expiresAt === null ? undefined : Math.ceil(expiresAt - Date.now());
+    if ((ttlMs ?? 1) > 0 && !existingTokens.some(({ id }) => id === tokenIdFromHash(hash)))
+      await users.restoreToken(name, hash, ttlMs);
+  }
+  return true;
+}

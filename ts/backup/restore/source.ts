@@ -1,0 +1,261 @@
+// Turns the source of `eraft restore`, which is a backup location, a file or a pipe, into local files or
+// into streams.
+import { createReadStream, statSync } from 'node:fs';
+import { writeFile } from 'node:fs/promises';
+import { basename, join } from 'node:path';
+import type { Readable } from 'node:stream';
+import type { Chain, ChainLoader, FoundPoint } from '../target/chain-loader.js';
+import { coverageOf } from '../target/point-index.js';
+import { EraftError, reworded } from '../../base/errors.js';
+import { formatBytes, formatDuration, formatTime } from '../../base/format.js';
+import type { InspectedSnapshot } from '../../storage/offline-tools.js';
+import { warnOfUnconfirmedUsers } from '../../cli/commands/inspect.js';
+import { UsageError } from '../../cli/exit.js';
+import { type Io, resolveRealPath, write } from '../../cli/io.js';
+import { withStatusLine } from '../../cli/progress.js';
+import type { TemporaryDirectory } from '../../cli/temporary-directory.js';
+import { parseTime } from './time.js';
+
+export interface SourceFlags {
+  readonly at?: string;
+  readonly history?: string;
+}
+
+/** The state that is restored. */
+export interface SourcePoint {
+  readonly isFromLocation: boolean;
+  /** Only a location records it. */
+  readonly historyId?: string;
+  /** Set if two copies of the cluster were writing the history, so that the point may be that of either. */
+  readonly isAfterFork?: boolean;
+  /** The Unix times between which the state was captured. A file records only `timeMs`, and a Raft snapshot neither. */
+  readonly startedAtMs?: number;
+  readonly timeMs: number | undefined;
+}
+
+export interface Backup extends SourcePoint {
+  /** The paths of the full backup and of the incremental backups after it. */
+  readonly full: string;
+  readonly increments: readonly string[];
+  /** The contents of the last file, whose headers have the feature level and the settings of the restore point. */
+  readonly snapshots: readonly InspectedSnapshot[];
+}
+
+/** A full backup and the incremental backups after it, which can be read repeatedly. */
+export interface BackupFiles {
+  readonly names: readonly string[];
+  /** Calls `read` for each file, for several at once. */
+  readEach(read: (name: string, file: AsyncIterable<Uint8Array>) => Promise<void>): Promise<void>;
+  /** Says how far the current or last `readEach` has come. */
+  describeProgress(): string;
+}
+
+const STDIN_PATHS = ['-', '/dev/stdin', '/dev/fd/0'];
+/** A working continuous backup makes restore points at least this often, unless the store is idle. */
+const POINT_AGE_MAX_MS = 60_000;
+
+export function describePoint({ isFromLocation, timeMs }: SourcePoint): string {
+  if (timeMs === undefined) return 'the backup';
+  return `${isFromLocation ? 'the restore point' : 'the backup of'} ${formatTime(timeMs)}`;
+}
+
+export function pointToJson({ timeMs, startedAtMs }: SourcePoint) {
+  return { time: timeMs === undefined ? undefined : formatTime(timeMs), timeMs, startedAtMs };
+}
+
+/** @param name - Replaces the path of a temporary file in errors. */
+export async function inspectFile(path: string, name = path): Promise<readonly InspectedSnapshot[]> {
+  const { inspectBackup } = await import('../../storage/offline-tools.js');
+  try {
+    return (await inspectBackup(path)).snapshots;
+  } catch (error) {
+    if (!EraftError.is(error)) throw error;
+    const summary = error.explanation.summary.replaceAll(path, () => name);
+    throw reworded(error, { summary, ...(error.code === 'ERAFT_DATA_DAMAGED' && { advice: 'use another backup' }) });
+  }
+}
+
+async function readFile(path: string, name = path): Promise<Backup> {
+  const snapshots = await inspectFile(path, name);
+  return { full: path, increments: [], snapshots, isFromLocation: false, timeMs: snapshots[0]?.createdAtMs };
+}
+
+/** Saves the input first, because a backup is read twice: to verify it and to restore it. */
+async function readPipe(input: Readable, name: string, temporary: TemporaryDirectory): Promise<Backup> {
+  const path = join(temporary.path(), 'backup.snap');
+  await writeFile(path, input, { mode: 0o600 }).catch((cause: unknown) => {
+    const advice = 'if the disk is full, set TMPDIR to a directory with more space';
+    throw new EraftError('ERAFT_IO', { summary: `cannot copy ${name} to ${path}`, advice }, { cause });
+  });
+  return readFile(path, name);
+}
+
+function readFileOrPipe(source: string, { stdin }: Io, temporary: TemporaryDirectory): Promise<Backup> {
+  if (STDIN_PATHS.includes(source)) {
+    if (stdin.isTTY !== true) return readPipe(stdin, 'standard input', temporary);
+    throw new UsageError('cannot read a backup from a terminal', 'a backup is binary data', 'redirect the input');
+  }
+  if (statSync(source, { throwIfNoEntry: false })?.isFIFO())
+    return readPipe(createReadStream(source), source, temporary);
+  return readFile(resolveRealPath(source));
+}
+
+/** Returns a warning if the chosen point may lack more writes than the user expects. */
+function describeOldPoint({ index, historyId, point }: FoundPoint, atMs: number): string | undefined {
+  const { ranges, gaps } = coverageOf(index.chainsOf(historyId));
+  const gap = gaps.find(({ fromMs, toMs }) => fromMs < atMs && atMs < toMs);
+  const choice = `The last restore point before it is ${formatTime(point.timeMs)}, ${formatDuration(atMs - point.timeMs)} earlier`;
+  if (gap !== undefined)
+    return `${formatTime(atMs)} is in a gap of the backups, which ends at ${formatTime(gap.toMs)}. ${choice}`;
+  if (atMs - (ranges.at(-1)?.toMs ?? atMs) <= POINT_AGE_MAX_MS) return undefined;
+  return `no backup was made shortly before ${formatTime(atMs)}, because the store was idle or its backups had stopped. ${choice}`;
+}
+
+/** Returns a warning if the point may be that of another copy of the cluster than the user expects. */
+function describeHistories({ index, historyId, point }: FoundPoint, isNamed: boolean): string | undefined {
+  const { forkedAtMs = Number.POSITIVE_INFINITY } = index.histories.get(historyId) ?? {};
+  if (point.timeMs >= forkedAtMs)
+    return `two copies of the cluster wrote history ${historyId} from ${formatTime(forkedAtMs)} on, and the point may be that of either`;
+  if (isNamed || index.histories.size === 1) return undefined;
+  const list = [...index.histories.values()].map(
+    (each) => `${each.id} from ${formatTime(each.fromMs)} to ${formatTime(each.toMs)}`,
+  );
+  return `copies of the cluster have written ${list.length} histories to the location: ${list.join(', ')}. The newest point is in ${historyId}; --history selects another`;
+}
+
+/** The default advice for these codes is about data directories. */
+function withLocationAdvice(error: unknown): never {
+  if (!EraftError.is(error) || !['ERAFT_DATA_DAMAGED', 'ERAFT_DATA_MISSING'].includes(error.code)) throw error;
+  throw reworded(error, { advice: 'run eraft backup list to see what can be restored' });
+}
+
+async function findPoint(location: string, flags: SourceFlags, io: Io): Promise<[ChainLoader, FoundPoint]> {
+  const { ChainLoader } = await import('../target/chain-loader.js');
+  const { openBackupTarget } = await import('../target/location.js');
+  const loader = new ChainLoader(openBackupTarget(location));
+  const atMs = flags.at === undefined ? undefined : parseTime('--at', flags.at);
+  const search = loader.find({ atMs, historyId: flags.history }).catch(withLocationAdvice);
+  const found = await withStatusLine(io, () => `listing ${location}`, search);
+  const warnings = [
+    describeHistories(found, flags.history !== undefined),
+    describeOldPoint(found, atMs ?? found.point.timeMs),
+    found.followsLaterTime
+      ? `a clock was wrong, so the restore point may contain writes from after ${flags.at}: a point that was made before it has a later time`
+      : undefined,
+  ];
+  for (const warning of warnings) if (warning !== undefined) await write(io.stderr, `eraft: warning: ${warning}\n`);
+  return [loader, found];
+}
+
+function withProgress(names: readonly string[], totalBytes: number, readEach: BackupFiles['readEach']): BackupFiles {
+  let readBytes = 0;
+  async function* counted(file: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+    for await (const chunk of file) {
+      readBytes += chunk.length;
+      yield chunk;
+    }
+  }
+  return {
+    names,
+    readEach: (read) => {
+      readBytes = 0;
+      return readEach((name, file) => read(name, counted(file)));
+    },
+    describeProgress: () => `${formatBytes(readBytes)} of ${formatBytes(totalBytes)}`,
+  };
+}
+
+export function filesOfChain(loader: ChainLoader, chain: Chain): BackupFiles {
+  const objects = [chain.full, ...chain.increments];
+  const totalBytes = objects.reduce((sum, { bytes }) => sum + bytes, 0);
+  const names = objects.map(({ name }) => name);
+  return withProgress(names, totalBytes, (read) => loader.forEachFile(chain, read));
+}
+
+/** Calls `use` with the chain of a point, and again with another chain if that one turns out to be damaged. */
+function withChain<T>([loader, found]: [ChainLoader, FoundPoint], io: Io, use: (files: BackupFiles) => Promise<T>) {
+  const onDamage = ({ message }: Error) =>
+    io.stderr.write(`eraft: warning: using an older chain, because ${message}\n`);
+  return loader.withChain(found, (chain) => use(filesOfChain(loader, chain)), onDamage).catch(withLocationAdvice);
+}
+
+const sourcePointOf = ({ index, historyId, point: { startedAtMs, timeMs } }: FoundPoint) => ({
+  isFromLocation: true,
+  historyId,
+  isAfterFork: timeMs >= (index.histories.get(historyId)?.forkedAtMs ?? Number.POSITIVE_INFINITY),
+  startedAtMs,
+  timeMs,
+});
+
+async function download(location: string, flags: SourceFlags, io: Io, temporary: TemporaryDirectory): Promise<Backup> {
+  const { toFileError } = await import('../target/directory-target.js');
+  const point = await findPoint(location, flags, io);
+  const dir = temporary.path();
+  return await withChain(point, io, async (files) => {
+    const saving = files.readEach((name, file) => writeFile(join(dir, name), file, { mode: 0o600 }));
+    await withStatusLine(io, () => `downloading: ${files.describeProgress()}`, saving).catch((error) => {
+      throw toFileError(`download the backup to ${dir}`, error);
+    });
+    const [full = '', ...increments] = files.names.map((name) => join(dir, name));
+    const snapshots = await inspectFile(increments.at(-1) ?? full, files.names.at(-1));
+    return { full, increments, snapshots, ...sourcePointOf(point[1]) };
+  });
+}
+
+/** Tells the location of a continuous backup from a file or a pipe. */
+export function isLocation(source: string): boolean {
+  return (
+    source.includes('://') || (source !== '-' && statSync(source, { throwIfNoEntry: false })?.isDirectory() === true)
+  );
+}
+
+/**
+ * Like `fetchBackup`, but calls `use` with streams, so that only a pipe is copied to a temporary file.
+ *
+ * @throws UsageError if the location has several histories, and the flags name none of them.
+ */
+export async function withBackupFiles<T>(
+  source: string,
+  flags: SourceFlags,
+  io: Io,
+  temporary: TemporaryDirectory,
+  use: (files: BackupFiles, point: SourcePoint) => Promise<T>,
+): Promise<T> {
+  if (!isLocation(source)) {
+    const backup = await fetchBackup(source, flags, io, temporary);
+    const [path, name] = [backup.full, basename(backup.full)];
+    return await use(
+      withProgress([name], statSync(path).size, (read) => read(name, createReadStream(path))),
+      backup,
+    );
+  }
+  const [loader, found] = await findPoint(source, flags, io);
+  if (found.index.histories.size > 1 && flags.history === undefined)
+    throw new UsageError(
+      'the location has several histories',
+      'the newest restore point may be that of a copy of the cluster, such as a staging system',
+      'choose one with --history; eraft backup status shows the one that a cluster writes',
+    );
+  return await withChain([loader, found], io, (files) => use(files, sourcePointOf(found)));
+}
+
+/** Returns the newest backup in `source` that is not after the time `flags.at`, as local files. */
+export async function fetchBackup(
+  source: string,
+  flags: SourceFlags,
+  io: Io,
+  temporary: TemporaryDirectory,
+): Promise<Backup> {
+  const atMs = flags.at === undefined ? undefined : parseTime('--at', flags.at);
+  if (isLocation(source)) return download(source, flags, io, temporary);
+  if (flags.history !== undefined)
+    throw new UsageError('--history needs a backup location', 'a file holds only one state', 'remove --history');
+  const backup = await readFileOrPipe(source, io, temporary);
+  await warnOfUnconfirmedUsers(backup.snapshots, io);
+  if (atMs === undefined || (backup.timeMs !== undefined && backup.timeMs <= atMs)) return backup;
+  throw new UsageError(
+    `the file cannot be restored to ${formatTime(atMs)}`,
+    `it holds only one state, from ${backup.timeMs === undefined ? 'an unknown time' : formatTime(backup.timeMs)}`,
+    'use an older file or the location of a continuous backup, or remove --at',
+  );
+}

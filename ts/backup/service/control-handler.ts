@@ -1,0 +1,139 @@
+import { type Clock, type Random, sleep } from '../../base/clock.js';
+import { EraftError, errorMessage } from '../../base/errors.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
+import {
+  type BackupControlReply,
+  type BackupControlRequest,
+  decodeBackupControlReply,
+  decodeBackupControlRequest,
+  encodeBackupControlRequest,
+} from '../proto/control.js';
+import { stampRequest } from '../../proto/command-batch.js';
+import { FRAME, frameBody, META_GROUP } from '../../proto/frame.js';
+import { confStateOf } from '../../proto/group-conf.js';
+import { encodeJson } from '../../proto/json-frames.js';
+import { logTimeFrame } from '../../kv/expiry.js';
+import type { InternalClient } from '../../kv/internal-client.js';
+import { asEraftError, type PendingRequest } from '../../kv/pending-request.js';
+import type { ContinuousBackup } from './continuous-backup.js';
+
+/** How long a request for a restore point is held before its client is told to poll. */
+const POLL_MS = 500;
+const RETRY_MS = 50;
+/** How long a node that stops waits for the election of a leader. */
+const LEADER_WAIT_MS = 1_000;
+/** A node counts as stopping for this long after its last request. */
+const STOPPING_MS = 3 * POLL_MS;
+
+interface BackupControlHandlerDeps {
+  readonly cluster: ClusterView;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly isConnected: (node: number) => boolean;
+  readonly client: InternalClient;
+  readonly continuousBackup: Pick<ContinuousBackup, 'requestPoint'>;
+  /** Returns the local replica if it leads the request's group. Otherwise it has forwarded or rejected the request. */
+  readonly leaderOrForward: (frame: Uint8Array, pending: PendingRequest) => ReplicaHandle | undefined;
+}
+
+/** Handles the requests of ts/backup/proto/control.ts, on the leader of their group. */
+export class BackupControlHandler {
+  readonly #deps: BackupControlHandlerDeps;
+  /** When each node that is about to stop last asked for its point. */
+  readonly #stoppingAt = new Map<number, number>();
+
+  constructor(deps: BackupControlHandlerDeps) {
+    this.#deps = deps;
+  }
+
+  /** @throws EraftError ERAFT_BAD_REQUEST */
+  handle(frame: Uint8Array, pending: PendingRequest): void {
+    const request = decodeBackupControlRequest(frameBody(frame));
+    const replica = this.#deps.leaderOrForward(frame, pending);
+    if (replica === undefined) return;
+    this.#serve(request, replica).then(
+      (reply) => pending.reply(encodeJson(reply, FRAME.backupControlReply, pending.group, pending.requestId)),
+      (error) => pending.reject(asEraftError(error)),
+    );
+  }
+
+  /**
+   * Asks the leader for a restore point with all acknowledged writes, before this node stops. Never rejects.
+   *
+   * @returns The reason why no such point was made within `timeoutMs`. Undefined if it was, or if backup is off.
+   */
+  async requestLastPoint(timeoutMs: number): Promise<string | undefined> {
+    const { cluster, clock, random, client } = this.#deps;
+    const deadline = clock.now() + timeoutMs;
+    const id = cluster.membership.conf.backup && Math.floor(random() * Number.MAX_SAFE_INTEGER);
+    for (let leaderSeenAt = clock.now(); id !== undefined && cluster.membership.conf.backup !== undefined; ) {
+      const now = clock.now();
+      if (cluster.metaReplica.leader !== 0) leaderSeenAt = now;
+      if (now - leaderSeenAt >= LEADER_WAIT_MS) return 'the cluster has no leader';
+      if (now >= deadline) return `its upload did not finish within ${Math.round(timeoutMs)} ms`;
+      const stopping = now < deadline - timeoutMs / 2 && { stoppingNode: cluster.nodeId };
+      const frame = encodeBackupControlRequest({ type: 'point', id, isFull: false, isPoll: true, ...stopping });
+      stampRequest(frame, FRAME.backupControl, /* requestId */ 0, 2 * POLL_MS, META_GROUP);
+      try {
+        const reply = await client.request(frame, FRAME.backupControlReply, decodeBackupControlReply);
+        if (reply.state !== 'pending') return reply.state === 'failed' ? reply.problem : undefined;
+      } catch (error) {
+        if (!EraftError.is(error) || !error.retryable) return errorMessage(error);
+      }
+      await sleep(clock, RETRY_MS);
+    }
+    return undefined;
+  }
+
+  async #serve(request: BackupControlRequest, replica: ReplicaHandle): Promise<BackupControlReply> {
+    switch (request.type) {
+      case 'point':
+        if (this.#mustWaitForOthers(request.stoppingNode)) return { state: 'pending' };
+        return await this.#awaitPoint(request.id, request.isFull, replica);
+      case 'raiseRevision':
+        return await this.#raiseRevision(request.revision, replica);
+      case 'restore':
+      case 'import':
+        return { state: 'done' }; // The node that received it records the event, as for any audited request.
+    }
+  }
+
+  /**
+   * Returns true if the nodes that still accept writes would have no quorum without those that are stopping. If they
+   * stop too, they could then commit writes after this point, but make no point of their own.
+   */
+  #mustWaitForOthers(stoppingNode: number | undefined): boolean {
+    const { cluster, clock, isConnected } = this.#deps;
+    const { ids, conf } = cluster.membership;
+    if (stoppingNode === undefined || !ids.includes(stoppingNode)) return false;
+    for (const [node, at] of this.#stoppingAt) if (clock.now() - at > STOPPING_MS) this.#stoppingAt.delete(node);
+    this.#stoppingAt.set(stoppingNode, clock.now());
+    const serving = ids.filter((id) => (id === cluster.nodeId || isConnected(id)) && !this.#stoppingAt.has(id));
+    const { voters } = confStateOf(conf);
+    return serving.length > 0 && 2 * voters.filter((id) => serving.includes(id)).length <= voters.length;
+  }
+
+  #awaitPoint(id: number, isFull: boolean, { groupId }: ReplicaHandle): Promise<BackupControlReply> {
+    const { cluster, clock, continuousBackup } = this.#deps;
+    if (groupId !== META_GROUP || cluster.membership.conf.backup === undefined)
+      throw new EraftError('ERAFT_BAD_REQUEST', 'continuous backup is off. Turn it on with eraft backup enable');
+    return new Promise((resolve) => {
+      const timer = clock.after(POLL_MS, () => resolve({ state: 'pending' }));
+      void continuousBackup.requestPoint(id, isFull).outcome.then((outcome) => {
+        timer.cancel();
+        resolve(outcome);
+      });
+    });
+  }
+
+  /** One entry skips a limited number of revisions, so it may take several requests. */
+  async #raiseRevision(revision: number, replica: ReplicaHandle): Promise<BackupControlReply> {
+    const { term } = replica;
+    const isReached = replica.lastRevision >= revision;
+    replica.raiseRevision(revision);
+    // Once this entry is committed in the same term, so are the revisions before it.
+    await this.#deps.client.request(logTimeFrame(replica.groupId), FRAME.writeReply, () => undefined);
+    return { state: isReached && replica.term === term ? 'done' : 'pending' };
+  }
+}

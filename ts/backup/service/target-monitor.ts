@@ -1,0 +1,373 @@
+// The leader's checks of the backup target, and its retention. docs/internals/continuous-backup.md describes them.
+import { crc32 } from 'node:zlib';
+import { type Catalog, isDamage, precedesChain, readTwiceIfDamaged } from '../target/catalog.js';
+import type { BackupObject } from '../target/object-format.js';
+import { hasOwnerMarker } from '../target/owner-marker.js';
+import {
+  type ChainSummary,
+  CLOCK_JUMP,
+  type HistorySummary,
+  type ListedPoint,
+  type PointIndex,
+  retainedChains,
+  retentionCutoff,
+} from '../target/point-index.js';
+import { lowestLeasedSequence } from '../target/reader-leases.js';
+import type { Clock } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
+import { formatCount, formatTime } from '../../base/format.js';
+import type { BackupSetting } from '../../proto/continuous-backup.js';
+import { type Activities, describeFailure, Pause, type ReportEvent } from './activities.js';
+import type { CheckProgress, History } from './history.js';
+import { LiveChain } from './live-chain.js';
+
+/** Leaves time for the listing itself, so that damage is noticed within a minute. */
+const LISTING_INTERVAL_MS = 45_000;
+const LISTING_RETRY_MS = 2_000;
+const RETENTION_INTERVAL_MS = 3_600_000;
+const RETRY_MS = 30_000;
+/** A file of the live chain counts as damaged once it has been unreadable this often, while the target was readable. */
+const READ_FAILURES_MAX = 3;
+
+const isMissing = (error: unknown): boolean => EraftError.is(error) && error.code === 'ERAFT_DATA_MISSING';
+
+interface TargetMonitorDeps {
+  readonly catalog: Catalog;
+  readonly history: History;
+  readonly clusterId: string;
+  readonly activities: Activities;
+  readonly setting: BackupSetting;
+  readonly liveChain: () => LiveChain | undefined;
+  /** Called when a listing has found something to which the next restore point must react. */
+  readonly onFinding: () => void;
+  readonly clock: Clock;
+  readonly unixMs: () => number;
+  readonly report: ReportEvent;
+  readonly signal: AbortSignal;
+}
+
+/** Knows what can be restored from the target. It lists and reads the live chain, and lists and deletes older ones. */
+export class TargetMonitor {
+  /** The chains of this cluster's history, oldest first. */
+  chains: readonly ChainSummary[] = [];
+  /** What is damaged or missing before the live chain. */
+  damage: readonly string[] = [];
+  otherHistories = new Map<string, HistorySummary>();
+  /** Set once a copy of the cluster has been found to continue this history: the last sequence number in the target. */
+  copySequence: number | undefined;
+  progress: CheckProgress;
+  readonly #deps: TargetMonitorDeps;
+  readonly #pauses: Record<'listing' | 'verification' | 'retention', Pause>;
+  /** The callers of `nextListing` for whom no listing has begun yet. */
+  #listingWaiters: ((problem: string | undefined) => void)[] = [];
+  /** The verification in progress, so that a retry resumes it. */
+  #verification: { progress: Omit<CheckProgress, 'chainStart'>; from: number; readonly end: number } | undefined;
+  /** The file at which the verification keeps failing. */
+  #unreadable: { readonly name: string; readonly failures: number } | undefined;
+  /** The full backup that retention has read back, so that its retries do not download it again. */
+  #verifiedBase: string | undefined;
+  /** The newest point that retention has listed, and when it first did by the monotonic and the wall clock. */
+  #newest: { readonly id: string | undefined; readonly seenAt: number; readonly unixMs: number } | undefined;
+
+  constructor(deps: TargetMonitorDeps) {
+    const pause = () => new Pause(deps.clock, deps.signal);
+    this.#deps = deps;
+    this.#pauses = { listing: pause(), verification: pause(), retention: pause() };
+    this.progress = deps.history.record.checks;
+  }
+
+  /** Lists the chain that the previous leader was writing, and returns it if it can be continued. */
+  async findLiveChain(): Promise<LiveChain | undefined> {
+    const { catalog, history, report } = this.#deps;
+    const { pointIds, unchanged } = history.record;
+    const { index, found } = await this.#listFromChainStart(pointIds);
+    const defect = this.#defectsIn(index)[0];
+    if (defect !== undefined && this.copySequence === undefined) report('backup-damaged', defect.description);
+    const file = found?.increment?.isIntact ? found.increment : found?.full;
+    if (found === undefined || file === undefined) return undefined;
+    const positions = await this.#unlessLost(
+      file,
+      readTwiceIfDamaged(() => catalog.readPositions(file)),
+    );
+    if (positions === undefined) return undefined;
+    const chain = new LiveChain({ ...found.point, positions });
+    chain.onListed(found.chain, found.point);
+    if (unchanged?.pointId === found.point.id) chain.onUnchanged(unchanged.untilMs);
+    return chain;
+  }
+
+  /** Starts the checks, which run until the signal aborts. */
+  start(): void {
+    void this.#listRepeatedly();
+    void this.#verifyRepeatedly();
+    void this.#applyRetentionRepeatedly();
+  }
+
+  /** Asks for a listing of the live chain. Resolves with its problem, if it fails. */
+  nextListing(): Promise<string | undefined> {
+    // After a failure, the next one is soon enough.
+    if (this.#deps.activities.problem('listing') === undefined) this.#pauses.listing.interrupt();
+    return new Promise((resolve) => this.#listingWaiters.push(resolve));
+  }
+
+  // ---- Listing
+
+  async #listRepeatedly(): Promise<void> {
+    const { activities, clock } = this.#deps;
+    for (let nextAt = clock.now() + LISTING_INTERVAL_MS; ; ) {
+      await this.#pauses.listing.wait(nextAt - clock.now());
+      const [waiters, startedAt] = [this.#listingWaiters.splice(0), clock.now()];
+      const succeeded = await activities.attempt('listing', () => this.#checkLiveChain());
+      for (const resolve of waiters) resolve(activities.problem('listing'));
+      const intervalMs = this.#listingWaiters.length > 0 ? 0 : LISTING_INTERVAL_MS;
+      nextAt = succeeded ? startedAt + intervalMs : clock.now() + LISTING_RETRY_MS;
+    }
+  }
+
+  /** The chain's last point was stored before the listing began, so the listing must show it as restorable. */
+  async #checkLiveChain(): Promise<void> {
+    const chain = this.#deps.liveChain();
+    const { index, found } = await this.#listFromChainStart(chain === undefined ? [] : [chain.last.id]);
+    if (found !== undefined) chain?.onListed(found.chain, found.point);
+    else if (chain?.isRestorable) {
+      const reason = this.#defectsIn(index).at(-1)?.description ?? 'the newest backup is missing';
+      chain.state = { kind: 'broken', reason };
+      this.#deps.report('backup-damaged', `new restore points need a full backup, because ${reason}`);
+      this.#deps.onFinding();
+      // Retention lists everything, and may find that an older chain leads around a damaged full backup.
+      this.#pauses.retention.interrupt();
+    }
+  }
+
+  /** Also returns the newest restorable point among `pointIds`, whose chain is where the next listing starts. */
+  async #listFromChainStart(pointIds: readonly string[]) {
+    const { id } = this.#deps.history.record;
+    const from = this.progress.chainStart;
+    let found: (ListedPoint & { readonly chain: ChainSummary }) | undefined;
+    const index = await this.#list(from, (listed, state) => {
+      if (state.kind === 'restorable' && listed.historyId === id && pointIds.includes(listed.point.id))
+        found = { ...listed, chain: state.chain };
+    });
+    this.chains = [...this.chains.filter(({ full }) => full.point.sequence < from), ...index.chainsOf(id)];
+    const chainStart = found?.chain.full.point.sequence ?? from;
+    if (chainStart !== from) {
+      this.progress = { ...this.progress, chainStart };
+      this.#pauses.verification.interrupt();
+      if (this.#defectsIn(index).length > 0) this.#pauses.retention.interrupt();
+    }
+    return { index, found };
+  }
+
+  async #list(from: number, visit?: Parameters<Catalog['index']>[1]): Promise<PointIndex> {
+    const { catalog, history, onFinding } = this.#deps;
+    const { id } = history.record;
+    let hasPointOfCopy = false;
+    const index = await catalog.index({ from }, (listed, state) => {
+      hasPointOfCopy ||= history.isFromCopy(listed);
+      visit?.(listed, state);
+    });
+    const own = index.histories.get(id);
+    if (hasPointOfCopy || own?.forkedAtMs !== undefined) this.copySequence = own?.last.sequence;
+    const known = this.otherHistories;
+    this.otherHistories = new Map(from === 0 ? [] : known);
+    for (const other of index.histories.values()) {
+      const earlier = from === 0 ? undefined : known.get(other.id);
+      const [fromMs, forkedAtMs] = [(earlier ?? other).fromMs, earlier?.forkedAtMs ?? other.forkedAtMs];
+      if (other.id !== id) this.otherHistories.set(other.id, { ...other, fromMs, forkedAtMs });
+    }
+    if (this.copySequence !== undefined || this.otherHistories.size > known.size) onFinding();
+    return index;
+  }
+
+  #defectsIn({ defects }: PointIndex): PointIndex['defects'] {
+    return defects.filter(({ historyId }) => historyId === this.#deps.history.record.id);
+  }
+
+  // ---- Verification
+
+  /** Runs twice per full-backup interval, and when a chain is replaced, so that nothing stays unchecked for longer. */
+  async #verifyRepeatedly(): Promise<void> {
+    const { activities, setting, unixMs } = this.#deps;
+    const intervalMs = setting.fullEveryMs / 2;
+    for (;;) {
+      const { verifiedAtMs = 0, verifiedChainStart, chainStart } = this.progress;
+      const remainingMs = verifiedChainStart === chainStart ? intervalMs - Math.abs(unixMs() - verifiedAtMs) : 0;
+      if (remainingMs > 0) await this.#pauses.verification.wait(Math.min(remainingMs, RETENTION_INTERVAL_MS));
+      else if (await activities.attempt('verification', () => this.#verify())) await this.#pauses.verification.wait(0);
+      else await this.#pauses.verification.wait(Math.min(RETRY_MS, intervalMs));
+    }
+  }
+
+  /** Reads, one at a time, every file that has been part of the live chain since the last verification began. */
+  async #verify(): Promise<void> {
+    const { catalog, history, unixMs } = this.#deps;
+    const { chainStart, verifiedChainStart } = this.progress;
+    const progress = { verifiedChainStart: chainStart, verifiedAtMs: Math.floor(unixMs()) };
+    this.#verification ??= { progress, from: verifiedChainStart, end: history.record.sequence + 1 };
+    const verification = this.#verification;
+    for await (const page of catalog.list(verification)) {
+      for (const { historyId, point, increment, full } of page) {
+        verification.from = point.sequence;
+        for (const file of historyId === history.record.id ? [increment, full] : [])
+          if (file?.isIntact) await catalog.verify(file).catch((error) => this.#onReadFailure(file, error));
+      }
+    }
+    // The next leader knows of damage only through the markers, or by reading the files again.
+    await catalog.writeDamageMarkers();
+    this.progress = { ...this.progress, ...verification.progress };
+    this.#verification = undefined;
+    this.#unreadable = undefined;
+  }
+
+  /** Rethrows `error`, unless the file itself is clearly at fault, or retention may have deleted it. */
+  async #onReadFailure(file: BackupObject, error: unknown): Promise<void> {
+    const { catalog, clusterId, signal } = this.#deps;
+    if (isDamage(error)) return await this.#onDamage(file, error);
+    if (isMissing(error) && precedesChain(file, this.progress.chainStart)) return;
+    if (!(await hasOwnerMarker(catalog.target, clusterId, signal))) throw error;
+    this.#unreadable = {
+      name: file.name,
+      failures: this.#unreadable?.name === file.name ? this.#unreadable.failures + 1 : 1,
+    };
+    if (this.#unreadable.failures < READ_FAILURES_MAX) throw error;
+    await this.#onDamage(file, error);
+  }
+
+  /** Returns undefined if `read` finds that the file is damaged or missing. */
+  async #unlessLost<T>(file: BackupObject, read: Promise<T>): Promise<T | undefined> {
+    try {
+      return await read;
+    } catch (error) {
+      if (isDamage(error)) await this.#onDamage(file, error);
+      else if (!isMissing(error)) throw error;
+      return undefined;
+    }
+  }
+
+  async #onDamage(file: BackupObject, error: unknown): Promise<void> {
+    const { catalog } = this.#deps;
+    catalog.exclude(file);
+    await catalog.writeDamageMarkers().catch(() => undefined); // The next verification tries again.
+    if (!isDamage(error)) this.#deps.report('backup-damaged', `${file.name} is unreadable: ${describeFailure(error)}`);
+    this.#pauses[precedesChain(file, this.progress.chainStart) ? 'retention' : 'listing'].interrupt();
+  }
+
+  // ---- Retention
+
+  async #applyRetentionRepeatedly(): Promise<void> {
+    const { activities, setting, clock } = this.#deps;
+    for (let retryMs = RETRY_MS; ; ) {
+      const nextAt = clock.now() + RETENTION_INTERVAL_MS;
+      const succeeded = await activities.attempt('retention', () => this.#applyRetention());
+      await this.#pauses.retention.wait(
+        Math.min(setting.retentionMs, nextAt - clock.now(), succeeded ? Infinity : retryMs),
+      );
+      retryMs = succeeded ? RETRY_MS : 2 * retryMs; // Each attempt lists everything.
+    }
+  }
+
+  async #applyRetention(): Promise<void> {
+    const { catalog, history, setting, unixMs, signal } = this.#deps;
+    const { chainStart } = this.progress;
+    const index = await this.#list(0);
+    const chains = index.chainsOf(history.record.id);
+    const isOlder = ({ full }: ChainSummary): boolean => full.point.sequence < chainStart;
+    this.chains = [...chains.filter(isOlder), ...this.chains.filter((chain) => !isOlder(chain))];
+    this.#recordDamage(index, chainStart);
+    const sharedUntil = this.#updateSharedPast(index);
+    const nowMs = unixMs();
+    const cutoffMs = retentionCutoff(chains, nowMs, setting.retentionMs, this.#timeWithoutNewPoint(index, nowMs));
+    const { oldest, base } = retainedChains(chains, cutoffMs, nowMs) ?? {};
+    // Each two of these numbers enclose one expired chain. The first pair may enclose the remains of one.
+    const firstSequence = index.histories.get(history.record.id)?.firstSequence ?? 0;
+    const end = Math.min(oldest?.full.point.sequence ?? 0, chainStart);
+    const bounds = [...new Set([firstSequence, ...chains.map(({ full }) => full.point.sequence)])].filter(
+      (sequence) => sequence > sharedUntil && sequence <= end,
+    );
+    const [, firstEnd] = bounds;
+    if (
+      base !== undefined &&
+      firstEnd !== undefined &&
+      (await this.#mayDelete(firstEnd)) &&
+      (await this.#isIntact(base.full))
+    )
+      await this.#deleteChains(bounds);
+    this.#verifiedBase = undefined;
+    await catalog.target.discardAbandonedUploads(signal);
+  }
+
+  /** Starts again when the wall clocks jump, because a jump during a long wait would otherwise seem to precede it. */
+  #timeWithoutNewPoint({ histories }: PointIndex, unixMs: number): number {
+    const { clock, history } = this.#deps;
+    const id = histories.get(history.record.id)?.last.id;
+    const newest = this.#newest;
+    if (newest !== undefined && newest.id === id) {
+      const waitedMs = clock.now() - newest.seenAt;
+      if (unixMs - newest.unixMs - waitedMs < CLOCK_JUMP.msMin) return waitedMs;
+    }
+    this.#newest = { id, seenAt: clock.now(), unixMs };
+    return 0;
+  }
+
+  /** Returns the sequence number up to which a copy of the cluster may need this history's points, or -1. */
+  #updateSharedPast({ histories }: PointIndex): number {
+    const { id, sequence } = this.#deps.history.record;
+    const others = [...histories.values()].filter((other) => other.id !== id);
+    const historiesHash = crc32(
+      others
+        .map((other) => other.id)
+        .sort()
+        .join(),
+    );
+    const hasYounger = others.some(({ fromMs }) => fromMs > (histories.get(id)?.fromMs ?? fromMs));
+    let { shared } = this.progress;
+    if (others.length === 0) shared = undefined;
+    else if (hasYounger && historiesHash !== shared?.historiesHash) shared = { sequence, historiesHash };
+    this.progress = { ...this.progress, shared };
+    return shared?.sequence ?? -1;
+  }
+
+  #recordDamage(index: PointIndex, chainStart: number): void {
+    const defects = this.#defectsIn(index).filter((file) => precedesChain(file, chainStart));
+    const damage = defects.map(({ description }) => description);
+    const news = damage.find((description) => !this.damage.includes(description));
+    if (news !== undefined) this.#deps.report('backup-damaged', `an older chain is incomplete: ${news}`);
+    this.damage = damage;
+  }
+
+  async #isIntact(base: BackupObject): Promise<boolean> {
+    const readBack = () => this.#deps.catalog.verify(base).then(() => base.name);
+    if (this.#verifiedBase !== base.name) this.#verifiedBase = await this.#unlessLost(base, readBack());
+    return this.#verifiedBase === base.name;
+  }
+
+  /** Returns whether backups below the sequence number `end` may be deleted. */
+  async #mayDelete(end: number): Promise<boolean> {
+    const { catalog, unixMs, signal } = this.#deps;
+    return (await lowestLeasedSequence(catalog.target, unixMs(), signal)) >= end && this.copySequence === undefined;
+  }
+
+  /**
+   * Deletes the files between each two of these sequence numbers, until it reaches a chain that is in use. After an
+   * hour it leaves the rest to the next run, which first lists the older chains again.
+   */
+  async #deleteChains([first = 0, ...ends]: readonly number[]): Promise<void> {
+    const { catalog, history, report, clock } = this.#deps;
+    const deadline = clock.now() + RETENTION_INTERVAL_MS;
+    let [from, fileCount] = [first, 0];
+    try {
+      for (const end of ends) {
+        const mayContinue = async () => clock.now() < deadline && (await this.#mayDelete(end));
+        if (!(await mayContinue())) break;
+        this.chains = this.chains.filter(({ full }) => full.point.sequence < from || full.point.sequence >= end);
+        fileCount += await catalog.deleteRange(history.record.id, { from, end }, mayContinue);
+        from = end;
+      }
+    } finally {
+      const oldestMs = this.chains[0]?.full.point.timeMs;
+      const remains = oldestMs === undefined ? '' : `; the oldest restore point is now ${formatTime(oldestMs)}`;
+      if (fileCount > 0) report('backup-expired', `retention deleted ${formatCount(fileCount, 'file')}${remains}`);
+      if (fileCount > 0 && this.damage.length > 0) this.#pauses.retention.interrupt();
+    }
+  }
+}

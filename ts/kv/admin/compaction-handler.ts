@@ -1,0 +1,57 @@
+import type { Clock } from '../../base/clock.js';
+import { errorMessage } from '../../base/errors.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import {
+  type Compaction,
+  decodeCompactReply,
+  encodeCompactReply,
+  encodeCompactRequest,
+} from '../../backup/proto/frames.js';
+import { FRAME } from '../../proto/frame.js';
+import type { ReplicaId } from '../../raft/messages.js';
+import type { InternalClient } from '../internal-client.js';
+import type { PendingRequest } from '../pending-request.js';
+import type { SnapshotProvider } from '../../backup/service/snapshot-stream.js';
+
+interface CompactionHandlerDeps {
+  readonly cluster: ClusterView;
+  readonly clock: Clock;
+  readonly client: InternalClient;
+  readonly snapshots: SnapshotProvider;
+}
+
+/** Handles an operator's request to make every node compact its Raft log. */
+export class CompactionHandler {
+  readonly #deps: CompactionHandlerDeps;
+
+  constructor(deps: CompactionHandlerDeps) {
+    this.#deps = deps;
+  }
+
+  /** A peer or a direct client gets only this node's result. Other clients get the results of all nodes. */
+  handle(pending: PendingRequest): void {
+    const { cluster, clock } = this.#deps;
+    const nodes = pending.mustNotForward ? [cluster.nodeId] : cluster.membership.ids;
+    const timeoutMs = pending.peerTimeoutMs(clock.now());
+    const results = nodes.map((id) => (id === cluster.nodeId ? this.#compactLocally() : this.#askPeer(id, timeoutMs)));
+    void Promise.all(results).then((all) => pending.reply(encodeCompactReply(all, pending.group, pending.requestId)));
+  }
+
+  #compactLocally(): Compaction {
+    const { nodeId: node } = this.#deps.cluster;
+    try {
+      return { node, state: 'done', index: this.#deps.snapshots.compact() };
+    } catch (error) {
+      return { node, state: 'failed', problem: errorMessage(error) };
+    }
+  }
+
+  /** Never rejects. */
+  async #askPeer(node: ReplicaId, timeoutMs: number): Promise<Compaction> {
+    // A peer replies with a list that holds only its own result.
+    const [result] = await this.#deps.client
+      .requestFromPeer(node, encodeCompactRequest(), FRAME.compactReply, decodeCompactReply, timeoutMs)
+      .catch(() => []);
+    return result ?? { node, state: 'unreachable' };
+  }
+}
