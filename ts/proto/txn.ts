@@ -21,7 +21,7 @@ const LATER_CHUNKS_OFFSET = LOCK_ID_BYTES + 4;
 const HEADER_BYTES = 24;
 /** The tag of a lock request that asks for the number of keys in a gap. It is never combined with `WANTS` bits. */
 const GAP_TAG = 4;
-/** A participant ignores the rest of a longer page hint (native/core/src/store/txn/page_hint.rs). */
+/** A participant ignores the rest of a longer page hint (native/core/src/store/redis/page_hint.rs). */
 const PAGE_HINT_BYTES_MAX = 256 * 1024;
 /** The size limit for the keys of one prepare step. Remaining keys are sent in a further step. */
 const LOCK_REQUESTS_BYTES_MAX = 1024 * 1024;

@@ -4,7 +4,7 @@
 //!
 //! test/unit/fuzz/complete.test.ts reads this comment to check that every parser is fuzzed. The
 //! targets reach the following parsers. Files: change_log.rs, idempotency.rs, keys.rs, log_base.rs,
-//! pages.rs, redis.rs, rows.rs, sessions.rs, group_state.rs, payload.rs, page_hint.rs and
+//! pages.rs, execution.rs, rows.rs, sessions.rs, group_state.rs, payload.rs, page_hint.rs and
 //! page_reclamation.rs. Functions: Predecessor::decode, StoredValue::decode,
 //! parse_if_live, decode_session, decode_applied_batch, decode_applied, decode_row, decode_items,
 //! decode_lock_requests, TxnItem::decode, ReadSet::decode, WriteSetChunk::decode and

@@ -12,7 +12,7 @@
 //! whose variants hold the arguments.
 //!
 //! A command accesses data through `KeyAccess` and produces a `Reply`. This crate uses no
-//! connections, RocksDB, clocks or randomness. `store/apply/redis.rs` implements `KeyAccess`, and
+//! connections, RocksDB, clocks or randomness. `store/redis/execution.rs` implements `KeyAccess`, and
 //! `ts/redis/listener` handles client connections.
 
 mod arguments;

@@ -1,5 +1,5 @@
 //! A script that a shard stores under its digest. Unlike with EVAL, a call does not charge for
-//! compiling it: the store decides on that charge (`store/apply/scripts.rs`).
+//! compiling it: the store decides on that charge (`store/redis/scripts.rs`).
 
 use sha2::{Digest, Sha256};
 

@@ -50,13 +50,14 @@ const EXEMPT = Object.values({
     'native/core/src/store/db/database.rs',
     'native/core/src/store/db/large_rows.rs',
     'native/core/src/store/db/orphans.rs',
-    'native/core/src/store/apply/halted_runs.rs',
-    'native/core/src/store/apply/scripts.rs',
+    'native/core/src/store/redis/halted_runs.rs',
+    'native/core/src/store/redis/scripts.rs',
   ],
   'the input is an array of a fixed size, and every value is valid': ['native/core/src/store/apply/operations.rs'],
   'the input is JSON or TOML for a CLI command, which exits with an error message': ['ts/cli/'],
   'the input is a result of the state machine, and an exception fails only its request': [
     'ts/redis/client/discovery.ts',
+    'ts/backup/restore/collections.ts',
   ],
   'the input is a response from the node that served the web console': ['ts/console/'],
 }).flat();

@@ -1,10 +1,10 @@
 // What the rolled-back executions of one request have revealed about the keys and pages that it needs, and which shard
-// should execute it next. native/core/src/store/txn/discovery.rs writes the reports.
+// should execute it next. native/core/src/store/redis/discovery.rs writes the reports.
 import { fromLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { KiB } from '../../base/limits.js';
-import { COMMAND, COMMAND_HEADER_BYTES, type Command, createCommand } from '../../proto/command-batch.js';
 import type { ClientShardMap } from '../../client/shard-map.js';
+import { COMMAND, COMMAND_HEADER_BYTES, type Command, createCommand } from '../../proto/command-batch.js';
 import { RedisError, type RedisResult } from './result.js';
 
 /** A request fails once it has been rolled back this many times. */

@@ -1,11 +1,11 @@
-// Reads a collection through scans of its key that carry a Redis command (native/core/src/store/read/query.rs). Unlike
+// Reads a collection through scans of its key that carry a Redis command (native/core/src/store/redis/query.rs). Unlike
 // `kv.redis`, these bypass the Raft log, and can read a snapshot.
 import { EraftError } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
-import { encodeLists } from '../../proto/byte-lists.js';
-import { decodeQueryResult } from '../../proto/scan-frames.js';
 import type { CollectionType, KeyValue, ReadOptions } from '../../client/key-value.js';
 import { QUERY } from '../../client/reads/scan.js';
+import { encodeLists } from '../../proto/byte-lists.js';
+import { decodeQueryResult } from '../../proto/scan-frames.js';
 import { decodeReply, encodeWord } from './commands.js';
 import type { CollectionSource, Element } from './elements.js';
 

@@ -1,4 +1,4 @@
-// Sends Redis commands through the Raft log, to the state machine's interpreter (native/core/src/store/apply/redis.rs).
+// Sends Redis commands through the Raft log, to the state machine's interpreter (native/core/src/store/redis/execution.rs).
 // The Redis listener and the `redis` method of a client both use this.
 //
 // A request declares its keys in advance, because they determine which shards take part. A script may also use

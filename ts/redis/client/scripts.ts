@@ -1,4 +1,4 @@
-// Replaces the sources of scripts with their SHA-256 digests, under which shards store them (store/apply/scripts.rs).
+// Replaces the sources of scripts with their SHA-256 digests, under which shards store them (store/redis/scripts.rs).
 // Redis's own SHA-1 is not used, because two different sources can be made to have the same one.
 import { createHash } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';

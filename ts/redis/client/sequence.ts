@@ -4,7 +4,7 @@
 // SAFETY: no request overtakes a postponed one in its shard.
 // Claim:   once a shard has postponed a request, it executes no later request of the same run.
 // Why:     the shard records the run as halted, and postpones its later requests in the same session too
-//          (store/apply/halted_runs.rs). A request that takes another session or route, for example after a split,
+//          (store/redis/halted_runs.rs). A request that takes another session or route, for example after a split,
 //          first waits for the earlier responses. No request leaves a queue once its run is known to be halted.
 // Tested:  test/integration/redis/requests.test.ts
 //
@@ -27,9 +27,9 @@
 import { EraftError } from '../../base/errors.js';
 import { invariant } from '../../base/invariant.js';
 import { queueMicrotask } from '../../base/timers.js';
-import { generateSessionSecret } from '../../proto/command-batch.js';
 import type { CallLocation } from '../../client/call.js';
 import type { ClientDeps } from '../../client/deps.js';
+import { generateSessionSecret } from '../../proto/command-batch.js';
 
 /** The most requests of one sequence that are in flight. */
 const WINDOW_MAX = 1_024;

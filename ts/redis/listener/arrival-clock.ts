@@ -1,7 +1,7 @@
 // The clock of a node's listeners. Clients use the replies of TIME as unique names, so no two of its readings are equal.
 import type { SharedNumber } from '../../base/shared-numbers.js';
 
-/** Leaves room for the offset that a shard adds (native/core/src/store/apply/script_clock.rs). */
+/** Leaves room for the offset that a shard adds (native/core/src/store/redis/script_clock.rs). */
 const STEP_US = 16;
 /** A clock that is this far ahead advances by single microseconds, so that it cannot outrun real time. */
 const STEPPED_LEAD_US_MAX = 2_000;

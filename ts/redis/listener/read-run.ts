@@ -1,5 +1,5 @@
 // Serves consecutive read-only commands of one connection outside the log. Those that follow each other in one shard
-// are one request, whose replies return as RESP (native/core/src/store/read/redis.rs). A command that this cannot
+// are one request, whose replies return as RESP (native/core/src/store/redis/reads.rs). A command that this cannot
 // answer is streamed, repeated with a higher budget, or sent through the log; docs/internals/redis-listener.md has the
 // table.
 //
@@ -13,10 +13,10 @@ import { EraftError } from '../../base/errors.js';
 import { invariant } from '../../base/invariant.js';
 import { KiB, LIMITS, MiB } from '../../base/limits.js';
 import type { Shard } from '../../client/shard-map.js';
+import { encodeLists } from '../../proto/byte-lists.js';
 import { SMALLEST_KEY } from '../../proto/command-batch.js';
 import { databasePrefix, storedKey } from '../proto/databases.js';
 import { encodeCommand, ReadCommands, type RedisReads, type RedisReplies } from '../proto/reads.js';
-import { encodeLists } from '../../proto/byte-lists.js';
 import { argAt, type RedisCommand } from './command.js';
 import type { CommandRun, RunOutput } from './command-run.js';
 import { replicate } from './command-table.js';

@@ -1,13 +1,13 @@
 // The Redis server's access to the store: eraft's own client API, plus Redis commands that go through the Raft log and
-// are interpreted by the state machine (native/core/src/store/apply/redis.rs).
+// are interpreted by the state machine (native/core/src/store/redis/execution.rs).
 import { CALL_DEFAULTS, KeyValueClient, type KeyValueClientOptions } from '../../client/key-value-client.js';
 import { resolveRange } from '../../client/range.js';
+import { CHANGE } from '../../proto/change-frames.js';
 import type { RedisRequest } from '../client/request.js';
 import type { RedisResult } from '../client/result.js';
 import { EVAL } from '../client/scripts.js';
 import type { RequestSequence } from '../client/sequence.js';
 import type { Withdrawal } from '../client/withdrawal.js';
-import { CHANGE } from '../../proto/change-frames.js';
 import type { ArrivalClock } from './arrival-clock.js';
 import { type ChangeFeedConsumer, RedisChangeFeed } from './change-feed.js';
 import { COMMAND_TIMEOUT_MS } from './outage.js';

@@ -5,7 +5,7 @@
 // SAFETY: EXEC runs only if everything that the connection has read from its watched keys is still current.
 // Claim:   if a key has the same stamp at WATCH and at EXEC, the commands between them have seen no other state of it.
 // Why:     revisions never repeat, and the stamp of an absent key ends when it is created
-//          (native/core/src/store/apply/absent_keys.rs). An expiry time can be set and removed again, so writes and
+//          (native/core/src/store/redis/absent_keys.rs). An expiry time can be set and removed again, so writes and
 //          the commands that read one go through the log, and compare the stamp too.
 // Assumes: while keys are watched, the connection's commands run one at a time (command-order.ts).
 // Tested:  test/integration/redis/watch.test.ts

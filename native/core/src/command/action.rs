@@ -164,7 +164,7 @@ pub enum LockStep<'a> {
 
 #[derive(Clone, Copy, Debug)]
 pub struct RedisRequest<'a> {
-    /// An encoded list, which `store/apply/redis_payload.rs` reads.
+    /// An encoded list, which `store/redis/payload.rs` reads.
     pub items: &'a [u8],
     pub has_acl_scopes: bool,
     /// True if the request has the cost budget of restricted users.

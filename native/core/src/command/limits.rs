@@ -41,7 +41,7 @@ pub(crate) const REPLY_BYTES_MAX: usize = CLIENT_FRAME_BYTES_MAX - 256;
 /// The same for a response with Redis replies.
 pub(crate) const REDIS_RESPONSE_BYTES_MAX: usize = REDIS_FRAME_BYTES_MAX - 256;
 
-/// The size of one element of a page hint (see `store/txn/page_hint.rs`).
+/// The size of one element of a page hint (see `store/redis/page_hint.rs`).
 pub(crate) const PAGE_WALK_BYTES: usize = 16;
 
 const _: () = assert!(ENTRY_BYTES_MAX == crate::record::RECORD_PAYLOAD_BYTES_MAX);

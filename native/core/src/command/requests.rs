@@ -96,7 +96,7 @@ pub struct ParsedScan<'a> {
     pub keys_only: bool,
     pub skip_locks: bool,
     pub skip_collections: bool,
-    /// A Redis command that reads the page's first entry (see `store/read/query.rs`).
+    /// A Redis command that reads the page's first entry (see `store/redis/query.rs`).
     pub query: Option<&'a [u8]>,
     /// A Redis command on the key `first`, whose reply the scan returns in parts.
     pub redis: Option<RedisReads<'a>>,

@@ -6,6 +6,7 @@
 //! - `read`: point reads and range scans.
 //! - `txn`: cross-shard transactions.
 //! - `watch`: the change log, from which watches are served.
+//! - `redis`: Redis requests, and the pages of their collections.
 //! - `backup`: incremental backups, which are made from the change log.
 //! - `expiry`: keys with a time to live.
 //! - `shard`: a replica's state as a whole: its key range, Raft snapshots, splits and removal.
@@ -34,6 +35,7 @@ mod error;
 mod expiry;
 mod keyed_hash;
 mod read;
+mod redis;
 mod shard;
 #[allow(clippy::module_inception)]
 mod store;
@@ -42,7 +44,6 @@ mod watch;
 
 pub use apply::cost::CallLimits;
 pub use apply::executor::ApplyMode;
-pub use apply::page_reclamation::find_unreferenced_pages;
 pub use apply::stored_rows::ExecutionObserver;
 pub use apply::term_history::row_contradicts_entry;
 pub use backup::export::{IncrementExport, probe_for_backup};
@@ -60,6 +61,7 @@ pub(crate) use keyed_hash::KeyedHasher;
 pub use read::point::{CACHED_HEADER_BYTES, CachedRead, ReadCondition};
 pub use read::prefetch::{Prefetcher, RowLookup};
 pub use read::read_snapshot::ReadSnapshot;
+pub use redis::page_reclamation::find_unreferenced_pages;
 pub use shard::digest::IncrementalDigest;
 pub use shard::export::Export;
 pub use shard::key_range::KeyRange;
@@ -82,7 +84,7 @@ pub mod internals {
         KEYSPACE_ID_BYTES, parse_log_base_key, parse_state_key, parse_tombstone_key,
     };
     pub use super::db::value::StoredValue;
+    pub use super::redis::page_hint::decode_walks;
     pub use super::shard::group_state::{GroupState, Tombstone};
-    pub use super::txn::page_hint::decode_walks;
     pub use super::watch::change_log::{ChangeLogHead, parse_page};
 }

@@ -2,24 +2,24 @@
 
 use super::delete_range::RangeScanner;
 use super::events::append_events;
-use super::halted_runs::HaltedRuns;
 use super::idempotency::{ENTRY_VALUES_BYTES_MAX, IdempotencyTable, IdempotencyTotals};
 use super::locks::execute_lock;
 use super::meta_rows::{replace_backup_record, replace_users};
 use super::operations::{execute_operation, journal};
 use super::outcome::{CommandError, Executed, Outcome, RedisOutcome, Rejection};
-use super::page_reclamation::reclaim_pages;
-use super::redis::RedisExecutor;
-use super::redis_payload::run_id;
 use super::results::{Recipient, ResultBuilder};
-use super::script_clock::ScriptClock;
-use super::scripts::DiscountedScripts;
 use super::staged_data::StagedData;
 use crate::command::{
     Action, BatchView, Command, Commands, Condition, Operation, RedisRequest, Returns, TxnStep,
 };
 use crate::store::StoreError;
 use crate::store::expiry::ttl::{expire, touch};
+use crate::store::redis::execution::RedisExecutor;
+use crate::store::redis::halted_runs::HaltedRuns;
+use crate::store::redis::page_reclamation::reclaim_pages;
+use crate::store::redis::payload::run_id;
+use crate::store::redis::script_clock::ScriptClock;
+use crate::store::redis::scripts::DiscountedScripts;
 use crate::store::txn::cross_shard::KeyOwnership;
 use crate::store::txn::payload::LockId;
 use crate::store::txn::range_condition::count_holds;

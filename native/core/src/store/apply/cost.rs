@@ -45,7 +45,7 @@ const SMALL_REQUEST_BYTES_MAX: usize = 64 * 1024;
 const RANGE_KEY_COST: usize = 256;
 /// The limit on range scans per record. A scan may have to skip many RocksDB tombstones, which
 /// cannot be charged because they differ between replicas.
-pub(super) const RANGE_SCANS_MAX: usize = 64;
+pub(in crate::store) const RANGE_SCANS_MAX: usize = 64;
 /// Once a record has cost this much, a deleteRange that sets no maximum number of keys is rejected
 /// with `RetryLater`. The shard's reads wait for a whole record, and can run between two large
 /// deletions only if each has its own record.

@@ -11,12 +11,9 @@ use super::apply_state::ApplyState;
 use super::commands::CommandDispatcher;
 use super::cost::{CallLimits, CostBudget};
 use super::delete_range::RangeScanner;
-use super::halted_runs::remove_halted_runs;
 use super::idempotency::Lookup;
 use super::outcome::{Outcome, Rejection};
-use super::redis::estimate_redis_cost;
 use super::results::{Recipient, ResultBuilder};
-use super::scripts::DiscountedScripts;
 use super::sessions::{
     Admission, AppliedBatch, ResultLocation, decode_stored_results, encode_stored_results,
 };
@@ -31,6 +28,9 @@ use crate::record::{Header, KIND_COMMANDS, KIND_CONF, KIND_NOOP, KIND_SPLIT, Rec
 use crate::store::db::keys::group_prefix;
 use crate::store::encode::{ResultBatchHeader, write_result_batch};
 use crate::store::expiry::clock::{ExpiryClock, time_at};
+use crate::store::redis::execution::estimate_redis_cost;
+use crate::store::redis::halted_runs::remove_halted_runs;
+use crate::store::redis::scripts::DiscountedScripts;
 use crate::store::shard::split::execute_split;
 use crate::store::txn::cross_shard::KeyOwnership;
 use crate::store::watch::change_log::ChangeCapture;

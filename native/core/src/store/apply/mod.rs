@@ -2,7 +2,6 @@
 //! `Store` writes the effects to RocksDB. Includes the commands, and the client sessions that
 //! deduplicate retries. Start reading at `executor.rs`.
 
-pub(super) mod absent_keys;
 pub(super) mod apply_state;
 pub(super) mod commands;
 pub(super) mod cost;
@@ -10,20 +9,13 @@ pub(super) mod delete_range;
 pub(super) mod empty_ranges;
 pub(super) mod events;
 pub(super) mod executor;
-pub(super) mod halted_runs;
 pub(super) mod idempotency;
 pub(super) mod locks;
 pub(super) mod meta_rows;
 pub(super) mod operations;
 pub(super) mod outcome;
 pub(super) mod overlay;
-pub(super) mod page_buffer;
-pub(super) mod page_reclamation;
-pub(super) mod redis;
-pub(super) mod redis_payload;
 pub(super) mod results;
-pub(super) mod script_clock;
-pub(super) mod scripts;
 pub(super) mod sessions;
 pub(super) mod staged_data;
 pub(super) mod stored_rows;

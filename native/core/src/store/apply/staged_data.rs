@@ -4,16 +4,16 @@
 //! Reads are charged to the cost budget. All replicas must charge the same amounts, because the
 //! budget decides which commands are rejected.
 
-use super::absent_keys::AbsentKeys;
 use super::cost::CostBudget;
 use super::outcome::Entry;
 use super::overlay::{self, Overlay, Value, Write};
-use super::page_buffer::PageBuffer;
 use super::stored_rows::{StoredRow, StoredRows};
 use crate::store::db::keys::{Prefix, data_prefix, group_prefix, timer_prefix};
 use crate::store::db::value::StoredValue;
 use crate::store::expiry::clock::{Expiry, ExpiryClock};
 use crate::store::expiry::timer::Timer;
+use crate::store::redis::absent_keys::AbsentKeys;
+use crate::store::redis::page_buffer::PageBuffer;
 use crate::store::watch::change_log::cause;
 use crate::store::{KeyRange, StoreError};
 

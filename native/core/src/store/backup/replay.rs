@@ -3,7 +3,6 @@
 
 use super::rows::{IncrementReader, Operation, is_tracked};
 use crate::store::apply::idempotency::{IdempotencyTotals, queue_row_range_from, queued_row_keys};
-use crate::store::apply::page_buffer::{PageEdit, splice};
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
     IDEMPOTENCY_TOTALS_KEY, KIND_GROUP, PREFIX_BYTES, Prefix, data_prefix, group_prefix,
@@ -13,6 +12,7 @@ use crate::store::db::value::StoredValue;
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::expiry::clock::ExpiryClock;
 use crate::store::expiry::timer::Timer;
+use crate::store::redis::page_buffer::{PageEdit, splice};
 use crate::store::watch::change_log::{Change, ChangeKind};
 use crate::store::{AppliedPosition, StagedState, StoreError};
 

@@ -8,8 +8,6 @@
 use std::sync::Arc;
 
 use super::cross_shard_snapshots::CrossShardSnapshots;
-use super::redis::read_replies;
-use super::snapshot_keys::RowSource;
 use crate::command::{ReadRequest, RedisReads, parse_read};
 use crate::store::db::keys::{PREFIX_BYTES, data_prefix};
 use crate::store::db::large_rows::RowHead;
@@ -18,6 +16,8 @@ use crate::store::db::value::StoredValue;
 use crate::store::encode::{ReadResultWriter, WrittenEntry};
 use crate::store::expiry::clock::ExpiryClock;
 use crate::store::keyed_hash::KeyedHashMap;
+use crate::store::redis::reads::read_replies;
+use crate::store::redis::snapshot_keys::RowSource;
 use crate::store::shard::descriptor::RangeDescriptor;
 use crate::store::shard::published::PublishedGroups;
 use crate::store::{AppliedPosition, ReadSnapshot, StoreError};

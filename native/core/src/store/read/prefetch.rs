@@ -11,13 +11,13 @@ use crate::command::{
     Action, Command, Condition, Operation, Returns, TxnStep, batches, parse_batch, parse_read,
 };
 use crate::record::{KIND_COMMANDS, RecordView};
-use crate::store::apply::redis_payload::guess_keys;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
     KEYSPACE_ID_BYTES, KIND_DATA, PREFIX_BYTES, Prefix, data_prefix, page_key, page_prefix,
     timer_prefix,
 };
 use crate::store::db::value::StoredValue;
+use crate::store::redis::payload::guess_keys;
 use crate::store::shard::published::PublishedGroups;
 use crate::store::txn::payload::requested_keys;
 use crate::store::{ReadSnapshot, StoreError};

@@ -109,7 +109,7 @@ impl ReadSnapshot {
     }
 
     /// Returns what a pending row makes of the row with this RocksDB key, if there is one.
-    pub(super) fn pending_row(&self, row_key: &[u8]) -> Option<Option<&[u8]>> {
+    pub(in crate::store) fn pending_row(&self, row_key: &[u8]) -> Option<Option<&[u8]>> {
         self.pending_rows
             .as_ref()?
             .get(row_key)
@@ -197,7 +197,7 @@ impl ReadSnapshot {
     /// Reads the row with this RocksDB key from memory. Returns `None` if it is not cached, and
     /// `Some(None)` if it does not exist.
     #[inline]
-    pub(super) fn get_cached(
+    pub(in crate::store) fn get_cached(
         &self,
         row_key: &[u8],
     ) -> Result<Option<Option<DBPinnableSlice<'_>>>, StoreError> {

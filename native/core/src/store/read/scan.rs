@@ -8,9 +8,7 @@ use parking_lot::Mutex;
 use rocksdb::{DBPinnableSlice, ReadOptions};
 
 use super::cross_shard_snapshots::CrossShardSnapshots;
-use super::query::run_query;
 use super::read_snapshot::ReadSnapshot;
-use super::redis::read_part;
 use super::scan_snapshots::ScanSnapshots;
 use crate::command::limits::{REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
 use crate::command::{BlockingLocks, ParsedScan, ScanSource, parse_changes, parse_scan};
@@ -23,6 +21,8 @@ use crate::store::db::large_rows::{RowHead, is_reference, read_body};
 use crate::store::db::rows::uncached;
 use crate::store::db::value::{ClientValue, StoredValue};
 use crate::store::encode::{ScanPageHeader, ScanPageWriter, expiry_bytes};
+use crate::store::redis::query::run_query;
+use crate::store::redis::reads::read_part;
 use crate::store::shard::published::PublishedGroups;
 use crate::store::watch::pages::read_change_page;
 

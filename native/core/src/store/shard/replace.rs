@@ -3,12 +3,8 @@
 //! switches to the new state.
 
 use crate::command::limits;
-use crate::store::apply::absent_keys::is_valid_absent_key_row;
 use crate::store::apply::events::is_valid_event_row;
-use crate::store::apply::halted_runs::is_valid_halted_runs_row;
 use crate::store::apply::idempotency::is_valid_idempotency_row;
-use crate::store::apply::script_clock::is_valid_clock_row;
-use crate::store::apply::scripts::is_valid_script_row;
 use crate::store::apply::sessions::is_valid_session;
 use crate::store::apply::term_history::term_row_fields;
 use crate::store::db::keys::{
@@ -19,6 +15,10 @@ use crate::store::db::keys::{
 use crate::store::db::keyspace::Keyspace;
 use crate::store::db::value::StoredValue;
 use crate::store::expiry::timer::Timer;
+use crate::store::redis::absent_keys::is_valid_absent_key_row;
+use crate::store::redis::halted_runs::is_valid_halted_runs_row;
+use crate::store::redis::script_clock::is_valid_clock_row;
+use crate::store::redis::scripts::is_valid_script_row;
 use crate::store::txn::lock_table::{IMPORTED_LOCK_TAG, PREPARED_LOCK_TAG, is_valid_txn_lock_row};
 
 /// A replacement state that is still being written. `data_keyspace` holds the client keys, and

@@ -162,7 +162,7 @@ impl KeyOwnership<'_> {
     }
 
     /// Adds a write to an imported key to the write set of its lock.
-    pub(super) fn push_write(&mut self, item: TxnItem<'_>, clock: ExpiryClock) {
+    pub(in crate::store) fn push_write(&mut self, item: TxnItem<'_>, clock: ExpiryClock) {
         Arc::make_mut(self.txn_locks).push_write(item, self.term, clock.ttl_time());
     }
 }

@@ -98,7 +98,7 @@ impl LockState {
 }
 
 #[derive(Clone)]
-pub(super) struct TxnLock {
+pub(in crate::store) struct TxnLock {
     pub(super) state: LockState,
     /// `chunks[0]` holds one item for each locked key. The chunks with the read set's pages follow,
     /// and then those of the write set, in order. Each fits in one command.
@@ -156,7 +156,7 @@ impl TxnLock {
     }
 
     /// Returns the latest version of a page, if the read set or the write set has one.
-    pub(super) fn page(&self, key: &[u8], number: u64) -> Option<&[u8]> {
+    pub(in crate::store) fn page(&self, key: &[u8], number: u64) -> Option<&[u8]> {
         let location = self.latest_pages.get(&(self.search(key).ok()?, number))?;
         Some(self.item(location).data())
     }
@@ -264,7 +264,7 @@ impl TxnLock {
 }
 
 /// A key that the coordinator's commands may use.
-pub(super) struct ImportedKey<'l> {
+pub(in crate::store) struct ImportedKey<'l> {
     lock_id: LockId,
     pub lock: &'l TxnLock,
     pub participant_time: u64,
@@ -326,7 +326,7 @@ impl TxnLocks {
     }
 
     /// Finds an imported key whose lock was imported in `term` and is not decided yet.
-    pub(super) fn find_imported(&self, key: &[u8], term: u64) -> Option<ImportedKey<'_>> {
+    pub(in crate::store) fn find_imported(&self, key: &[u8], term: u64) -> Option<ImportedKey<'_>> {
         self.imported.iter().find_map(|(&lock_id, lock)| {
             Some(ImportedKey {
                 lock_id,

@@ -18,8 +18,7 @@
 //! `participant` and `coordinator` implement these steps, `cross_shard` executes the batches of
 //! client commands, `lock_table` holds a group's locks, and `payload` encodes read sets and write
 //! sets. `range_condition` extends the protocol to key ranges. `ts/kv/txn` proposes each step to
-//! the right group. `discovery`, `imported_pages`, `page_hint` and `page_reader` extend it to Redis
-//! requests, which cannot name all their keys and pages in advance.
+//! the right group.
 //!
 //! SAFETY: only one group controls a key at a time.
 //! Claim:   at any moment at most one group reads or writes a key, and that group has its latest
@@ -35,11 +34,7 @@
 
 pub(super) mod coordinator;
 pub(super) mod cross_shard;
-pub(super) mod discovery;
-pub(super) mod imported_pages;
 pub(super) mod lock_table;
-pub(super) mod page_hint;
-mod page_reader;
 pub(super) mod participant;
 pub(super) mod payload;
 pub(super) mod pinned;

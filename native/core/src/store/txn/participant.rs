@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use super::lock_table::{LockState, TXN_LOCKS_MAX, TxnLock, TxnLocks};
-use super::page_reader::PageReader;
 use super::payload::{
     Content, ITEMS_BYTES_MAX, LockId, ReadSet, TxnItem, Wanted, WriteSetChunk, decode_items,
     decode_lock_requests,
@@ -20,6 +19,7 @@ use crate::store::db::rows::PendingRows;
 use crate::store::db::value::StoredValue;
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::expiry::clock::Expiry;
+use crate::store::redis::page_reader::PageReader;
 use crate::store::shard::published::PublishedGroups;
 
 #[derive(Default)]

@@ -35,7 +35,8 @@ const ITEM_HEADER_BYTES: usize = 24;
 /// A bit of an item's tag. The time is always a TTL time, to which a prepare converts a lock's.
 const HAS_EXPIRY: u8 = 1 << 7;
 /// The limit for the items of one payload. The largest possible item just fits.
-pub(super) const ITEMS_BYTES_MAX: usize = ITEM_HEADER_BYTES + KEY_BYTES_MAX + PAGE_BYTES_MAX;
+pub(in crate::store) const ITEMS_BYTES_MAX: usize =
+    ITEM_HEADER_BYTES + KEY_BYTES_MAX + PAGE_BYTES_MAX;
 
 /// The unique id of a transaction lock. A retried prepare creates a lock with a new id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,7 +63,7 @@ impl LockId {
 
 /// What an item says about its key.
 #[derive(Clone, Copy)]
-pub(super) enum Content<'p> {
+pub(in crate::store) enum Content<'p> {
     /// The key is locked, and nothing else is known about it.
     Unread,
     /// The key exists, but its value was not requested.
@@ -92,7 +93,7 @@ pub(super) enum Content<'p> {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct TxnItem<'p> {
+pub(in crate::store) struct TxnItem<'p> {
     pub(super) key: &'p [u8],
     pub(super) content: Content<'p>,
     /// Why the key changed, as reported to watchers (see `change_log::cause`).
@@ -100,7 +101,7 @@ pub(super) struct TxnItem<'p> {
 }
 
 impl<'p> TxnItem<'p> {
-    pub(super) fn new(key: &'p [u8], content: Content<'p>) -> TxnItem<'p> {
+    pub(in crate::store) fn new(key: &'p [u8], content: Content<'p>) -> TxnItem<'p> {
         TxnItem {
             key,
             content,
@@ -212,11 +213,11 @@ impl<'p> TxnItem<'p> {
         }
     }
 
-    pub(super) fn encoded_len(&self) -> usize {
+    pub(in crate::store) fn encoded_len(&self) -> usize {
         ITEM_HEADER_BYTES + self.key.len() + self.data().len()
     }
 
-    pub(super) fn encode_into(&self, out: &mut Vec<u8>) {
+    pub(in crate::store) fn encode_into(&self, out: &mut Vec<u8>) {
         let expires_at = self.stored().and_then(|stored| stored.expiry.time());
         let (tag, operands) = match self.content {
             Content::Unread => (0, [0, 0]),

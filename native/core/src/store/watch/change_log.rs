@@ -23,7 +23,6 @@ use crate::debug_invariant;
 use crate::generated::command::eraft::command::ChangeHeader;
 use crate::store::apply::outcome::Outcome;
 use crate::store::apply::overlay::Overlay;
-use crate::store::apply::page_buffer::{PageBuffer, PageEdit};
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
     CHANGE_LOG_HEAD_BYTES, CHANGE_LOG_HEAD_TAG, CHANGE_LOG_PAGE_BYTES, change_log_page_key,
@@ -32,6 +31,7 @@ use crate::store::db::keys::{
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::encode::{append_expiry, expiry_bytes};
 use crate::store::expiry::clock::{Expiry, ExpiryClock};
+use crate::store::redis::page_buffer::{PageBuffer, PageEdit};
 use crate::store::{KeyRange, ReadSnapshot, StoreError};
 
 /// The page size as a `u64`, for arithmetic on positions.

@@ -20,9 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sha2::{Digest, Sha256};
 
-use super::overlay::{Overlay, Value};
 use crate::bytes::u64_at;
 use crate::store::StoreError;
+use crate::store::apply::overlay::{Overlay, Value};
 use crate::store::db::database::Database;
 use crate::store::db::keys::{PREFIX_BYTES, tagged_row_range};
 

@@ -2,8 +2,8 @@
 //! different nodes can have the same arrival time. So each shard stores its last reading, in the
 //! row "time" as a u64, and makes the next one greater. All times are Unix times in microseconds.
 
-use super::staged_data::StagedData;
 use crate::store::StoreError;
+use crate::store::apply::staged_data::StagedData;
 use crate::store::db::keys::split_u64;
 
 const ROW_KEY: &[u8] = b"time";
@@ -17,7 +17,7 @@ const STEPPED_LEAD_US_MAX: u64 = 50_000;
 const LEAD_US_MAX: u64 = 5_000_000;
 
 /// The clock as one request sees it.
-pub(super) struct ScriptClock {
+pub(in crate::store) struct ScriptClock {
     group: u32,
     pub received_at_us: u64,
     /// Later than `received_at_us` if the request has waited.

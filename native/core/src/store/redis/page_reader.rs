@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use eraft_redis::{child_pages, next_page, page_bytes, root_children};
 
 use super::page_hint::{HINT_WALKS_MAX, PageWalk, Walk, WalkKind, decode_walks, general_walks};
-use super::payload::{Content, ITEMS_BYTES_MAX, TxnItem};
 use crate::store::StoreError;
 use crate::store::apply::staged_data::StagedData;
+use crate::store::txn::payload::{Content, ITEMS_BYTES_MAX, TxnItem};
 
 /// The fixed cost of looking up a page, in addition to the lengths of its key and contents.
 const VISIT_COST: usize = 256;
@@ -19,7 +19,7 @@ const STATE_WALKS_MAX: usize = 3 * HINT_WALKS_MAX;
 /// pages must fit into the coordinator's read set.
 const WHOLE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-pub(super) struct PageReader<'k> {
+pub(in crate::store) struct PageReader<'k> {
     key: &'k [u8],
     /// The next walk is last.
     pending: Vec<PageWalk>,

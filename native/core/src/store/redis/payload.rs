@@ -21,7 +21,7 @@ fn preamble<'c>(request: &RedisRequest<'c>) -> impl Iterator<Item = &'c [u8]> + 
     list_items(preamble.unwrap_or_default())
 }
 
-pub(super) fn run_id(request: &RedisRequest<'_>) -> Option<RunId> {
+pub(in crate::store) fn run_id(request: &RedisRequest<'_>) -> Option<RunId> {
     preamble(request).next()?.try_into().ok()
 }
 

@@ -21,11 +21,11 @@ use std::rc::Rc;
 
 use eraft_redis::{BUDGET_EXCEEDED, SCRIPT_BYTES_MAX, ScriptDigest, StoredScript};
 
-use super::redis_payload::{called_script, redis_commands, script_sources};
-use super::staged_data::StagedData;
+use super::payload::{called_script, redis_commands, script_sources};
 use crate::bytes::u32_at;
 use crate::command::RedisRequest;
 use crate::store::StoreError;
+use crate::store::apply::staged_data::StagedData;
 use crate::store::db::keys::split_u32;
 
 const DIRECTORY_KEY: &[u8] = b"sd";
@@ -44,14 +44,14 @@ const ROW_COST: usize = 1024;
 
 /// The discounted scripts of the current record, with their loading costs.
 #[derive(Default)]
-pub(super) struct DiscountedScripts {
+pub(in crate::store) struct DiscountedScripts {
     scripts: BTreeMap<ScriptDigest, (Rc<StoredScript>, usize)>,
     cost: usize,
 }
 
 /// The scripts that one request calls.
 #[derive(Default)]
-pub(super) struct CalledScripts {
+pub(in crate::store) struct CalledScripts {
     pub by_digest: BTreeMap<ScriptDigest, Rc<StoredScript>>,
     /// The cost of the discounted scripts that this thread has to compile. It differs between
     /// replicas, so it counts only towards the thread's `CallLimits`, never towards the cost

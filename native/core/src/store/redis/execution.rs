@@ -18,23 +18,23 @@ use eraft_redis::{
 };
 use sha2::{Digest, Sha256};
 
-use super::cost::RANGE_SCANS_MAX;
-use super::delete_range::{RangeScanner, ScanMode};
-use super::outcome::{Executed, RedisOutcome, Rejection};
+use super::discovery::Discovery;
+use super::imported_pages::ImportedPages;
 use super::page_buffer::{PageSlot, SLOT_OVERHEAD_BYTES};
-use super::redis_payload::{called_script, list_items, redis_commands};
+use super::payload::{called_script, list_items, redis_commands};
 use super::script_clock::ScriptClock;
 use super::scripts::{CalledScripts, DiscountedScripts};
-use super::staged_data::{DataSavepoint, StagedData};
 use crate::bytes::{put_u32, u64_at};
 use crate::command::limits::{KEY_BYTES_MAX, REDIS_BYTES_MAX};
 use crate::command::{Action, BlockingLocks, Command, Commands, RedisRequest};
 use crate::store::StoreError;
+use crate::store::apply::cost::RANGE_SCANS_MAX;
+use crate::store::apply::delete_range::{RangeScanner, ScanMode};
+use crate::store::apply::outcome::{Executed, RedisOutcome, Rejection};
+use crate::store::apply::staged_data::{DataSavepoint, StagedData};
 use crate::store::expiry::clock::Expiry;
 use crate::store::shard::key_range::prefix_end;
 use crate::store::txn::cross_shard::KeyOwnership;
-use crate::store::txn::discovery::Discovery;
-use crate::store::txn::imported_pages::ImportedPages;
 use crate::store::watch::change_log::{ChangeCapture, ChangeKind};
 
 const TOO_MANY_KEYS: RedisError = RedisError::Abort(
@@ -91,7 +91,7 @@ impl AclScope<'_> {
 }
 
 /// Gives `eraft_redis` access to the keys, and enforces ACL scopes and the cost budget.
-pub(super) struct RedisExecutor<'b, 'a> {
+pub(in crate::store) struct RedisExecutor<'b, 'a> {
     data: &'b mut StagedData<'a>,
     ranges: &'b RangeScanner<'a>,
     ownership: &'b mut KeyOwnership<'a>,
@@ -387,7 +387,7 @@ fn collect_replies(
 }
 
 /// Guesses the cost of a command from its words alone. It is zero unless it is a Redis request.
-pub(super) fn estimate_redis_cost(command: &Command<'_>) -> usize {
+pub(in crate::store) fn estimate_redis_cost(command: &Command<'_>) -> usize {
     let cost = |words: &[u8]| {
         2 * words.len() + called_script(words).map_or(TYPICAL_COMMAND_COST, |_| TYPICAL_SCRIPT_COST)
     };

@@ -4,17 +4,17 @@ use std::ops::Range;
 
 use eraft_redis::{Entry, Event, KeyAccess, RedisError, RedisResult, ReplyWindow, ValueType};
 
-use super::read_snapshot::ReadSnapshot;
+use super::execution::{AclScope, KEY_COST, PAGE_COST};
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::store::StoreError;
-use crate::store::apply::redis::{AclScope, KEY_COST, PAGE_COST};
 use crate::store::db::keys::{data_prefix, page_prefix, push_page_key};
 use crate::store::db::row_cache::RowCache;
 use crate::store::db::value::StoredValue;
+use crate::store::read::read_snapshot::ReadSnapshot;
 
 /// Where rows are read from.
 #[derive(Clone, Copy)]
-pub(super) enum RowSource<'s> {
+pub(in crate::store) enum RowSource<'s> {
     /// The row cache and RocksDB's memory. With a `log_time_horizon`, a key that expires by then
     /// counts as a miss.
     Memory {

@@ -15,11 +15,11 @@ use std::ops::Range;
 
 use eraft_redis::{PAGE_BYTES_MAX, child_pages};
 
-use super::cross_shard::KeyOwnership;
+use super::page_buffer::splice;
 use super::page_hint::{HINT_WALKS_MAX, PageWalk, Walk, WalkKind, decode_walks, general_walks};
-use super::payload::{Content, TxnItem};
-use crate::store::apply::page_buffer::splice;
 use crate::store::expiry::clock::ExpiryClock;
+use crate::store::txn::cross_shard::KeyOwnership;
+use crate::store::txn::payload::{Content, TxnItem};
 
 /// The limit on the leaves that one hint requests around its missing pages.
 const SURROUNDING_BYTES_MAX: usize = 8 * 1024 * 1024;

@@ -19,12 +19,12 @@
 
 use std::collections::BTreeMap;
 
-use super::overlay::Overlay;
-use super::redis_payload::RunId;
-use super::staged_data::StagedData;
+use super::payload::RunId;
 use crate::bytes::u64_at;
 use crate::command::SessionHeader;
 use crate::store::StoreError;
+use crate::store::apply::overlay::Overlay;
+use crate::store::apply::staged_data::StagedData;
 use crate::store::db::keys::{HALTED_RUNS_TAG, numbered_key};
 
 /// The limit on the runs that a row lists individually.
@@ -39,7 +39,7 @@ enum Halted {
 
 /// A session's halted runs, cached while one client batch is applied, so that the row is read and
 /// written at most once per batch.
-pub(super) struct HaltedRuns {
+pub(in crate::store) struct HaltedRuns {
     session: SessionHeader,
     /// `None` until the row is needed.
     entries: Option<BTreeMap<Halted, u64>>,
@@ -115,7 +115,7 @@ impl HaltedRuns {
     }
 }
 
-pub(super) fn remove_halted_runs(rows: &mut Overlay, session: u64) {
+pub(in crate::store) fn remove_halted_runs(rows: &mut Overlay, session: u64) {
     rows.delete_row(&row_key(session));
 }
 

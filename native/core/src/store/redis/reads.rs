@@ -3,14 +3,14 @@
 
 use eraft_redis::{Abort, Reply, ReplyWindow, Request};
 
-use super::read_snapshot::ReadSnapshot;
+use super::execution::AclScope;
 use super::snapshot_keys::{Interruption, KeyScope, RowSource, SnapshotKeys};
 use crate::bytes::put_u32;
 use crate::command::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::command::{ReadRequest, RedisReads};
 use crate::store::StoreError;
-use crate::store::apply::redis::AclScope;
 use crate::store::encode::write_redis_result;
+use crate::store::read::read_snapshot::ReadSnapshot;
 
 /// No further command starts once a call has reached this cost, or its replies this size. Costs are in
 /// the unit of `apply/cost.rs`. The replies become a string, which V8 allocates slowly from 128 KiB.
@@ -39,7 +39,7 @@ enum Next {
 
 /// Appends a `ReadResult`, and reduces the caller's `budget` by its cost. Returns false if `source`
 /// is memory, and a read thread must repeat the request.
-pub(super) fn read_replies(
+pub(in crate::store) fn read_replies(
     snapshot: &ReadSnapshot,
     source: RowSource<'_>,
     (request, reads): (&ReadRequest<'_>, RedisReads<'_>),
@@ -74,7 +74,7 @@ pub(super) fn read_replies(
 }
 
 /// Returns the result for one part of the reply to a command on `key`, and whether more follow.
-pub(super) fn read_part(
+pub(in crate::store) fn read_part(
     snapshot: &ReadSnapshot,
     key: &[u8],
     reads: RedisReads<'_>,

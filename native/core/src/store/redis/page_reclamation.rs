@@ -12,9 +12,9 @@
 
 use eraft_redis::ValueType;
 
-use super::outcome::{Executed, Outcome};
-use super::staged_data::StagedData;
 use crate::command::kind;
+use crate::store::apply::outcome::{Executed, Outcome};
+use crate::store::apply::staged_data::StagedData;
 use crate::store::batch_writer::CommandBatchWriter;
 use crate::store::db::keys::{
     PREFIX_BYTES, data_prefix, page_key, page_prefix, page_row_range_between, split_page_key,
@@ -39,7 +39,7 @@ fn first_unreferenced_page(stored: Option<StoredValue<'_>>) -> u64 {
 
 /// Deletes those of the pages in `numbers` that are unreferenced.
 #[inline(never)]
-pub(super) fn reclaim_pages(
+pub(in crate::store) fn reclaim_pages(
     data: &mut StagedData<'_>,
     txn_locks: &TxnLocks,
     key: &[u8],

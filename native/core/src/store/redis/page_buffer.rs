@@ -17,8 +17,8 @@ use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::stored_rows::StoredRows;
 use crate::store::StoreError;
+use crate::store::apply::stored_rows::StoredRows;
 use crate::store::db::keys::{PREFIX_BYTES, page_prefix, push_page_key};
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::keyed_hash::ProcessHasher;

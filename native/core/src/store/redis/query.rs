@@ -4,10 +4,10 @@
 
 use eraft_redis::{Abort, Reply, Request};
 
-use super::read_snapshot::ReadSnapshot;
 use super::snapshot_keys::{Interruption, KeyScope, RowSource, SnapshotKeys};
 use crate::bytes::list_items;
 use crate::store::StoreError;
+use crate::store::read::read_snapshot::ReadSnapshot;
 
 const WORDS_MAX: usize = 8;
 /// Bounds the time and memory of one query.
@@ -22,7 +22,7 @@ const UNSUPPORTED: &str = "ERR a scan cannot run this command";
 
 /// Runs `query` on the collection at `key`. Returns `| REPLY | cost u32 | RESP2 reply |`, or
 /// `| TOO_LARGE | cost u32 |`.
-pub(super) fn run_query(
+pub(in crate::store) fn run_query(
     snapshot: &ReadSnapshot,
     key: &[u8],
     query: &[u8],
