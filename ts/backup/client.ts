@@ -1,12 +1,8 @@
 // Sends the requests of ts/backup/proto/control.ts.
 import { EraftError } from '../base/errors.js';
-import {
-  type BackupControlRequest,
-  decodeBackupControlReply,
-  encodeBackupControlRequest,
-} from './proto/control.js';
-import { FRAME, META_GROUP } from '../proto/frame.js';
 import type { AdminCall } from '../client/admin/maintenance.js';
+import { FRAME, META_GROUP } from '../proto/frame.js';
+import { type BackupControlRequest, decodeBackupControlReply, encodeBackupControlRequest } from './proto/control.js';
 
 const POLL_PAUSE_MS = 20;
 

@@ -1,7 +1,7 @@
 // The doctor's report on continuous backup.
 import { formatDuration } from '../base/format.js';
-import { type BackupStatus, hasOtherWriter } from '../proto/continuous-backup.js';
 import type { Check, Finding } from '../doctor/finding.js';
+import { type BackupStatus, hasOtherWriter } from '../proto/continuous-backup.js';
 
 /** The newest restore point is stale after this time: twice the age that the schedule allows with many shards. */
 const STALE_AFTER_MS = 120_000;

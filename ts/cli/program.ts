@@ -1,10 +1,11 @@
 // Builds the commander program with all commands, flags and help text, and runs it.
 
+import { addBackupCommands } from '../backup/cli/backup.js';
+import { addRestoreCommand } from '../backup/cli/restore.js';
 import { VERSION } from '../base/version.js';
 import { moveCommandToFront, rejectReplacedBytes, renamedFlagHints, separateOptionsFromOperands } from './arguments.js';
 import { writeError } from './colour.js';
 import { type ActionResult, CliCommand, type CommandContext } from './command.js';
-import { addBackupCommands } from '../backup/cli/backup.js';
 import { addBenchCommand } from './commands/bench.js';
 import { addCertCommand } from './commands/cert.js';
 import { addCheckCommand } from './commands/check.js';
@@ -20,7 +21,6 @@ import { addLockCommand } from './commands/lock.js';
 import { addNodeCommand } from './commands/node.js';
 import { addReadCommands } from './commands/reads.js';
 import { addRecoverCommand } from './commands/recover.js';
-import { addRestoreCommand } from '../backup/cli/restore.js';
 import { addServeCommand } from './commands/serve.js';
 import { addShardCommand } from './commands/shard.js';
 import { addStatusCommand } from './commands/status.js';

@@ -1,10 +1,12 @@
 // The implementation of KeyValue on top of a transport. `Client` (over the network) and `Store` (an embedded node) both
 // extend it.
 import type { ReadableStream } from 'node:stream/web';
+import type { Compaction } from '../backup/proto/frames.js';
 import { type Clock, type Random, systemClock, withErrorHandler } from '../base/clock.js';
 import { LIMITS } from '../base/limits.js';
 import type { TraceSource } from '../base/tracing.js';
-import type { Compaction } from '../backup/proto/frames.js';
+import { RedisCommands } from '../redis/client/commands.js';
+import { RedisRequests } from '../redis/client/requests.js';
 import { type Cluster, ClusterAdmin } from './admin/cluster.js';
 import { AdminRequests, backupStream, compactAllNodes } from './admin/maintenance.js';
 import { UserAdmin, type Users } from './admin/users.js';
@@ -21,8 +23,6 @@ import { MultipartReads } from './reads/multipart-reads.js';
 import { ReadBacklog, ReadPipeline } from './reads/pipeline.js';
 import { ReadRouter } from './reads/router.js';
 import { Scanner } from './reads/scan.js';
-import { RedisCommands } from '../redis/client/commands.js';
-import { RedisRequests } from '../redis/client/requests.js';
 import { ClientShardMap, type Shard } from './shard-map.js';
 import { SingleRequests } from './single-request.js';
 import { TransactionBackend } from './transaction/backend.js';

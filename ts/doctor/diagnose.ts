@@ -5,9 +5,10 @@
 // ts/base/fault-tolerance.ts and types from ts/proto.
 //
 // Start reading here, then groups.ts.
+
+import { checkBackup } from '../backup/doctor.js';
 import type { ClusterStatus } from '../proto/status.js';
 import { checkAddresses } from './addresses.js';
-import { checkBackup } from '../backup/doctor.js';
 import { checkCertificates } from './certificates.js';
 import { checkConsistency } from './consistency.js';
 import type { Check, CheckInput, Finding, Probe, Severity } from './finding.js';

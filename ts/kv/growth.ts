@@ -12,6 +12,7 @@ import { toLatin1 } from '../base/bytes.js';
 import { DEBUG_ASSERTIONS, invariant } from '../base/invariant.js';
 import type { ClusterView } from '../multiraft/cluster-view.js';
 import type { ReplicaView } from '../multiraft/replica-handle.js';
+import { listItems } from '../proto/byte-lists.js';
 import {
   COMMAND,
   COMMAND_FLAG,
@@ -22,10 +23,9 @@ import {
   replaceCommands,
 } from '../proto/command-batch.js';
 import { FRAME } from '../proto/frame.js';
-import { redisCommandSpec } from '../redis/proto/commands.js';
-import { listItems } from '../proto/byte-lists.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import { isSystemRequest } from '../proto/system-frames.js';
+import { redisCommandSpec } from '../redis/proto/commands.js';
 
 const LOCK_REQUEST_ID_BYTES = 16;
 /** The kinds whose keys may receive data. */

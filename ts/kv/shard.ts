@@ -1,9 +1,9 @@
 import { EraftError } from '../base/errors.js';
 import type { PendingRecord } from '../multiraft/log/staging.js';
 import type { ReplicaHandle, ReplicaListener } from '../multiraft/replica-handle.js';
+import type { PageReclaimer } from '../redis/service/page-reclaimer.js';
 import type { KeyExpiry } from './expiry.js';
 import type { BlockedRequests } from './locks/blocked-requests.js';
-import type { PageReclaimer } from '../redis/service/page-reclaimer.js';
 import { PendingRequest } from './pending-request.js';
 import type { ReadQueue } from './reads/read-queue.js';
 import type { ReadRoutePublisher } from './reads/read-routes.js';

@@ -1,12 +1,12 @@
 // GET /v1/collection: returns the type, the length and one page of the elements of a Redis collection.
 import { toJsonBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
-import { readLength, readPage } from './client/elements.js';
-import { querySource } from './client/query.js';
 import { type Exchange, type HttpContext, parseReadOptions, READ_PARAMETERS } from '../server/http/exchange.js';
 import { badRequest, Query } from '../server/http/parse.js';
 import { HttpProblem, type HttpResponse, jsonResponse } from '../server/http/problem.js';
 import { PAGE_LIMIT } from '../server/http/scan.js';
+import { readLength, readPage } from './client/elements.js';
+import { querySource } from './client/query.js';
 
 export const ELEMENT_CURSOR_PATTERN = /^[0-9]{1,20}(-[0-9]{1,20})?$/;
 

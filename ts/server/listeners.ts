@@ -7,6 +7,8 @@ import type { SendCapacity } from '../base/send-capacity.js';
 import { queueMicrotask } from '../base/timers.js';
 import { SOCKET_PATH } from '../client/transport/endpoints.js';
 import type { HttpBackendStatus } from '../proto/status.js';
+import type { RedisServer } from '../redis/listener/server.js';
+import type { Siblings } from '../redis/listener/siblings.js';
 import type { TlsContext } from '../tls/tls.js';
 import type { HostPort } from '../transport/address.js';
 import type { BackendHandlers, HttpBackend } from './backends/backend.js';
@@ -18,8 +20,6 @@ import { createServerPools, sendCapacityOf } from './flow-control.js';
 import { HttpApi } from './http/api.js';
 import { addCounts, type ListenerStats } from './listener-stats.js';
 import type { ListenerService, Reports } from './node-interface.js';
-import type { RedisServer } from '../redis/listener/server.js';
-import type { Siblings } from '../redis/listener/siblings.js';
 import { ConnectionHub } from './websocket/connection-hub.js';
 
 /**

@@ -7,8 +7,8 @@ import type { PoolUsage } from '../base/pool.js';
 import { memoryUsage } from '../base/process-limits.js';
 import { VERSION } from '../base/version.js';
 import type { HistogramSnapshot, MetricsSnapshot } from '../kv/status/metrics.js';
-import { addCounts, type ListenerStats } from './listener-stats.js';
 import type { RedisStats } from '../redis/listener/stats.js';
+import { addCounts, type ListenerStats } from './listener-stats.js';
 
 type Labels = Readonly<Record<string, string | number>>;
 type Sample = readonly [labels: Labels, value: number];

@@ -14,6 +14,7 @@ import { assertSetting, type Overrides } from '../base/known-options.js';
 import { type Logger, SILENT_LOGGER } from '../base/logger.js';
 import { defaultMemoryBytes, SIMULATED_MEMORY_BYTES } from '../base/memory-budget.js';
 import type { HttpBackendStatus, NodeStatus } from '../proto/status.js';
+import type { RedisStatusFields } from '../redis/listener/listeners.js';
 import type { TlsContext } from '../tls/tls.js';
 import { formatHostPort, type HostPort, isLoopback, isWildcard, tryParseHostPort } from '../transport/address.js';
 import type { BackendChoice } from './backends/open-backend.js';
@@ -22,7 +23,6 @@ import { fitToDescriptors, resolveServerLimits, type ServerLimits } from './limi
 import { type BoundPorts, type ListenerAddresses, type ListenerEnvironment, Listeners } from './listeners.js';
 import { countRejections, renderMetrics } from './metrics.js';
 import type { Reports, ServedNode, ServedService } from './node-interface.js';
-import type { RedisStatusFields } from '../redis/listener/listeners.js';
 import { ListenerThreads } from './threads/listener-threads.js';
 import { type OverloadCounts, TrendRecorder } from './trend-recorder.js';
 

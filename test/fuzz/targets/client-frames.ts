@@ -4,8 +4,8 @@
 // `clientFrameDecoder` takes a decoder, its encoder and the values to encode as samples. `jsonInTable` takes a decoder
 // and samples for a frame whose body is JSON. The numbers in the samples are arbitrary.
 import assert from 'node:assert/strict';
-import { framePermissions } from '../../../ts/kv/auth/frame-permissions.js';
 import { decodeBackupRequest, encodeBackupRequest } from '../../../ts/backup/proto/frames.js';
+import { framePermissions } from '../../../ts/kv/auth/frame-permissions.js';
 import { decodeChangeRequest, encodeChangeRequest } from '../../../ts/proto/change-frames.js';
 import {
   COMMAND,

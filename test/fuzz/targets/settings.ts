@@ -1,12 +1,12 @@
 // Fuzz targets for operator input: addresses, option values, and the files in a backup location.
 import assert from 'node:assert/strict';
 import { buffer } from 'node:stream/consumers';
+import { parseTime } from '../../../ts/backup/restore/time.js';
 import { parseBackupLocation } from '../../../ts/backup/target/location.js';
 import { decodeFile, decodePositions, encodeObject, parseObjectName } from '../../../ts/backup/target/object-format.js';
 import { bytes, integer, labels, type OptionType, peers } from '../../../ts/cli/config/option-types.js';
 import { parseDuration } from '../../../ts/cli/duration.js';
 import { UsageError } from '../../../ts/cli/exit.js';
-import { parseTime } from '../../../ts/backup/restore/time.js';
 import { parseLine } from '../../../ts/cli/transfer/json-lines.js';
 import { isEndpoint, parseEndpoints } from '../../../ts/client/transport/endpoints.js';
 import { parseHostPort } from '../../../ts/transport/address.js';

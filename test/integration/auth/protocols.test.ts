@@ -10,10 +10,10 @@ import { joinCluster } from '../../../ts/embed/join.js';
 import { CHANGE, encodeChangeRequest } from '../../../ts/proto/change-frames.js';
 import { decodeError, encodeHello } from '../../../ts/proto/connection-frames.js';
 import { FRAME, frameBody, writeFrameHeader } from '../../../ts/proto/frame.js';
-import { encodeRedisPart, encodeRedisReadFrame } from '../../../ts/redis/proto/reads.js';
 import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../../ts/proto/scan-frames.js';
 import { encodeUsersScan, encodeUsersWrite } from '../../../ts/proto/system-frames.js';
 import { hashToken } from '../../../ts/proto/users.js';
+import { encodeRedisPart, encodeRedisReadFrame } from '../../../ts/redis/proto/reads.js';
 import {
   type AuthNode,
   authNodeTest,

@@ -3,14 +3,14 @@ import assert from 'node:assert/strict';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { buffer, text } from 'node:stream/consumers';
+import { noCounts, RangeRestore } from '../../../ts/backup/restore/range-restore.js';
 import { prefixRange } from '../../../ts/base/key-range.js';
 import { EXIT } from '../../../ts/cli/exit.js';
-import { noCounts, RangeRestore } from '../../../ts/backup/restore/range-restore.js';
 import type { CollectionWriter } from '../../../ts/cli/transfer/collection-parts.js';
 import { Exporter } from '../../../ts/cli/transfer/exporter.js';
+import { KeyValueClient } from '../../../ts/client/key-value-client.js';
 import { readAll } from '../../../ts/redis/client/elements.js';
 import { querySource } from '../../../ts/redis/client/query.js';
-import { KeyValueClient } from '../../../ts/client/key-value-client.js';
 import { describeCollections, fillCollections } from './sample-collections.js';
 import { positionIn, transferTest } from './transfer.js';
 

@@ -6,8 +6,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS, MiB } from '../../../ts/base/limits.js';
-import { PUBLIC_REDIS_COMMANDS } from '../../../ts/redis/proto/commands.js';
 import { LruCache } from '../../../ts/redis/listener/lru-cache.js';
+import { PUBLIC_REDIS_COMMANDS } from '../../../ts/redis/proto/commands.js';
 import { goldenFile } from '../../support/golden.js';
 import { goldenReplies } from '../../support/messages.js';
 import { collectMessages, redisTest, sendInlineCommands } from '../../support/redis.js';

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { MiB } from '../../../ts/base/limits.js';
-import { encodeCommand } from '../../../ts/redis/proto/reads.js';
 import { array, bulk, integer, OK, QUEUED } from '../../../ts/redis/listener/replies.js';
+import { encodeCommand } from '../../../ts/redis/proto/reads.js';
 import { eventually } from '../../support/eventually.js';
 import { HOST, type RedisFixture, redisTest } from '../../support/redis.js';
 

@@ -1,11 +1,11 @@
 // Tests the path of Redis requests to the state machine: stored scripts, postponed requests, and `kv.redis`.
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
-import { querySource } from '../../../ts/redis/client/query.js';
 import { KeyValueClient } from '../../../ts/client/key-value-client.js';
+import { aclScopeOf } from '../../../ts/proto/byte-lists.js';
+import { querySource } from '../../../ts/redis/client/query.js';
 import type { RedisRequest } from '../../../ts/redis/client/request.js';
 import { EVAL } from '../../../ts/redis/client/scripts.js';
-import { aclScopeOf } from '../../../ts/proto/byte-lists.js';
 import { authNodeTest, createUserWithToken, FORBIDDEN } from '../../support/access-control.js';
 import { redisTest, sendInlineCommands } from '../../support/redis.js';
 

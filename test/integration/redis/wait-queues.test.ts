@@ -5,9 +5,9 @@ import { test } from 'node:test';
 import { MessageChannel } from 'node:worker_threads';
 import { FairShare, userUsage } from '../../../ts/kv/auth/quota.js';
 import { CHANGE } from '../../../ts/proto/change-frames.js';
-import { sharedCounts } from '../../../ts/server/common/shared-counts.js';
 import { Siblings } from '../../../ts/redis/listener/siblings.js';
 import { WaitQueues } from '../../../ts/redis/listener/wait-queues.js';
+import { sharedCounts } from '../../../ts/server/common/shared-counts.js';
 import { VirtualClock } from '../../support/client/virtual-clock.js';
 
 function fixture(siblings = new Siblings()) {

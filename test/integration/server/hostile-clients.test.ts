@@ -14,14 +14,14 @@ import { connect as connectTls, createSecureContext, type TLSSocket } from 'node
 import { KiB, MiB } from '../../../ts/base/limits.js';
 import { KvNode } from '../../../ts/kv/kv-node.js';
 import { encodePeerFrame, PEER_FRAME, stampPeerFrameSequence } from '../../../ts/proto/peer-frames.js';
+import { Dispatcher } from '../../../ts/redis/listener/dispatch.js';
+import { TimeSlicer } from '../../../ts/redis/listener/time-slicer.js';
 import type { BackendKind, BackendRequest } from '../../../ts/server/backends/backend.js';
 import { STEPS_PER_TURN } from '../../../ts/server/backends/turn-budget.js';
 import { BACKLOGGED_SOCKETS_MAX } from '../../../ts/server/backends/unauthenticated-sockets.js';
 import { PIPELINED_REQUESTS_MAX } from '../../../ts/server/backends/ws-input.js';
 import { HttpApi } from '../../../ts/server/http/api.js';
 import type { ServerLimits } from '../../../ts/server/limits.js';
-import { Dispatcher } from '../../../ts/redis/listener/dispatch.js';
-import { TimeSlicer } from '../../../ts/redis/listener/time-slicer.js';
 import { Server } from '../../../ts/server/server.js';
 import { loadTls } from '../../../ts/tls/load.js';
 import { KEY_UPDATES_MAX, SMALL_RECORDS_MAX } from '../../../ts/tls/record-limits.js';

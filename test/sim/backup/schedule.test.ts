@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict';
 import { text } from 'node:stream/consumers';
 import { test } from 'node:test';
+import { GuardedTarget } from '../../../ts/backup/service/guarded-target.js';
 import { ChainLoader } from '../../../ts/backup/target/chain-loader.js';
 import { missingObjectError } from '../../../ts/backup/target/target.js';
 import { EraftError } from '../../../ts/base/errors.js';
 import { MiB } from '../../../ts/base/limits.js';
-import { GuardedTarget } from '../../../ts/backup/service/guarded-target.js';
 import { hasOtherWriter } from '../../../ts/proto/continuous-backup.js';
 import { ProcessClock, VirtualTime } from '../../../ts/simulation/virtual-clock.js';
 import { survey } from '../../support/backup-location.js';

@@ -1,11 +1,11 @@
 // The schedule of continuous backup in virtual time, with a model of a cluster whose state is the list of its writes.
 import { setImmediate } from 'node:timers/promises';
-import { ChainLoader, type PointQuery } from '../../../ts/backup/target/chain-loader.js';
-import { EraftError } from '../../../ts/base/errors.js';
 import type { Capture } from '../../../ts/backup/service/capture.js';
 import { BackupSchedule } from '../../../ts/backup/service/continuous-schedule.js';
 import { GuardedTarget } from '../../../ts/backup/service/guarded-target.js';
 import { PointRequests } from '../../../ts/backup/service/point-requests.js';
+import { ChainLoader, type PointQuery } from '../../../ts/backup/target/chain-loader.js';
+import { EraftError } from '../../../ts/base/errors.js';
 import { BACKUP_DEFAULTS, type BackupSetting } from '../../../ts/proto/continuous-backup.js';
 import { Prng } from '../../../ts/simulation/prng.js';
 import { ProcessClock, VirtualTime } from '../../../ts/simulation/virtual-clock.js';

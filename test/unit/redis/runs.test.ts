@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
-import { RedisRequests } from '../../../ts/redis/client/requests.js';
 import type { WriteCall } from '../../../ts/client/writes/call.js';
+import { RedisRequests } from '../../../ts/redis/client/requests.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
 const END = '$3\r\nend\r\n';

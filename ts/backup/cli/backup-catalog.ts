@@ -1,19 +1,20 @@
 // `eraft backup list` and `eraft backup verify`, which read a backup location and need no running cluster.
-import { Catalog, isDamage } from '../target/catalog.js';
-import { ChainLoader, type FoundPoint } from '../target/chain-loader.js';
-import { openBackupTarget } from '../target/location.js';
-import type { RestorePoint } from '../target/object-format.js';
-import { type ChainSummary, coverageOf, type HistorySummary, type PointIndex } from '../target/point-index.js';
-import { withReaderLease } from '../target/reader-leases.js';
+
 import { EraftError } from '../../base/errors.js';
 import { formatBytes, formatCount, formatTime } from '../../base/format.js';
 import { EMPTY_RANGE } from '../../base/key-range.js';
 import type { CliCommand } from '../../cli/command.js';
 import { formatTable, type Io, write, writeResult } from '../../cli/io.js';
 import { withStatusLine } from '../../cli/progress.js';
+import { TemporaryDirectory } from '../../cli/temporary-directory.js';
 import { filterChain } from '../restore/filter.js';
 import { filesOfChain } from '../restore/source.js';
-import { TemporaryDirectory } from '../../cli/temporary-directory.js';
+import { Catalog, isDamage } from '../target/catalog.js';
+import { ChainLoader, type FoundPoint } from '../target/chain-loader.js';
+import { openBackupTarget } from '../target/location.js';
+import type { RestorePoint } from '../target/object-format.js';
+import { type ChainSummary, coverageOf, type HistorySummary, type PointIndex } from '../target/point-index.js';
+import { withReaderLease } from '../target/reader-leases.js';
 
 interface CatalogFlags {
   readonly json?: boolean;

@@ -2,17 +2,23 @@
 // data, which consists of one snapshot for each Raft group.
 import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
-import type { Client } from '../../client/client.js';
-import type { Compaction } from '../proto/frames.js';
-import type { InspectedSnapshot } from '../../storage/offline-tools.js';
-import { type BackupOutput, commitBackupFile, discardBackupFile, resolveBackupTarget } from './output.js';
 import type { CliCommand } from '../../cli/command.js';
+import {
+  addClientCommand,
+  addClientFlags,
+  type ChangeFlags,
+  type ClientFlags,
+  withClient,
+} from '../../cli/commands/client-options.js';
+import { backupTotals, warnOfUnconfirmedUsers } from '../../cli/commands/inspect.js';
 import { EXIT, type ExitCode } from '../../cli/exit.js';
 import { type Io, write, writeResult } from '../../cli/io.js';
+import type { Client } from '../../client/client.js';
+import type { InspectedSnapshot } from '../../storage/offline-tools.js';
+import type { Compaction } from '../proto/frames.js';
 import { addBackupCatalogCommands } from './backup-catalog.js';
-import { addClientCommand, addClientFlags, type ChangeFlags, type ClientFlags, withClient } from '../../cli/commands/client-options.js';
 import { addContinuousBackupCommands } from './continuous-backup.js';
-import { backupTotals, warnOfUnconfirmedUsers } from '../../cli/commands/inspect.js';
+import { type BackupOutput, commitBackupFile, discardBackupFile, resolveBackupTarget } from './output.js';
 
 /** Formats one node's result of `client.compact()`. */
 function formatCompaction({ node, state, index, problem }: Compaction): string {

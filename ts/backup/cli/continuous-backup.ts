@@ -1,16 +1,16 @@
 // `eraft backup enable`, `disable`, `now` and `status`.
 import { resolve } from 'node:path';
-import { openBackupTarget, parseBackupLocation } from '../target/location.js';
-import { oldestBackup } from '../target/owner-marker.js';
 import { formatDuration, formatTime } from '../../base/format.js';
-import { formatBackupAge, formatPeriod, isBackupHealthy, targetFindings } from '../doctor.js';
-import { BACKUP_PERIOD_MS_MIN, type BackupStatus } from '../../proto/continuous-backup.js';
 import type { CliCommand } from '../../cli/command.js';
+import { addClientCommand, addClientFlags, type ClientFlags, withClient } from '../../cli/commands/client-options.js';
 import { parseDuration } from '../../cli/duration.js';
 import { EXIT, type ExitCode } from '../../cli/exit.js';
 import { type Io, prompt, write, writeResult, writeResultLine } from '../../cli/io.js';
 import { withStatusLine } from '../../cli/progress.js';
-import { addClientCommand, addClientFlags, type ClientFlags, withClient } from '../../cli/commands/client-options.js';
+import { BACKUP_PERIOD_MS_MIN, type BackupStatus } from '../../proto/continuous-backup.js';
+import { formatBackupAge, formatPeriod, isBackupHealthy, targetFindings } from '../doctor.js';
+import { openBackupTarget, parseBackupLocation } from '../target/location.js';
+import { oldestBackup } from '../target/owner-marker.js';
 
 interface EnableFlags extends ClientFlags {
   readonly fullEvery?: string;

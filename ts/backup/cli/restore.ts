@@ -1,16 +1,16 @@
 // `eraft restore`: restores a backup into the data directory of a new node, or its keys into a running cluster.
 
 import type { CliCommand } from '../../cli/command.js';
+import { addClientFlags } from '../../cli/commands/client-options.js';
+import { rejectRepetition, tupleKeyOption } from '../../cli/commands/key-options.js';
+import { typedArgument } from '../../cli/commands/number-options.js';
 import { bytes } from '../../cli/config/option-types.js';
 import { DIR_FLAGS, flagName } from '../../cli/config/options.js';
 import { type ExitCode, UsageError } from '../../cli/exit.js';
 import type { Io } from '../../cli/io.js';
+import { TemporaryDirectory } from '../../cli/temporary-directory.js';
 import { type DataDirFlags, restoreIntoDataDir } from '../restore/data-dir.js';
 import { CLUSTER_TIMEOUT_MS, type RunningClusterFlags, restoreIntoCluster } from '../restore/running-cluster.js';
-import { TemporaryDirectory } from '../../cli/temporary-directory.js';
-import { addClientFlags } from '../../cli/commands/client-options.js';
-import { rejectRepetition, tupleKeyOption } from '../../cli/commands/key-options.js';
-import { typedArgument } from '../../cli/commands/number-options.js';
 
 type RestoreFlags = DataDirFlags & RunningClusterFlags;
 

@@ -1,7 +1,7 @@
 // Compares and copies the collections of a range restore. Both need bounded memory, whatever a collection's size.
 import { createHash } from 'node:crypto';
-import { type CollectionSource, readAll } from '../../redis/client/elements.js';
 import { type CollectionWriter, readParts, writePart } from '../../cli/transfer/collection-parts.js';
+import { type CollectionSource, readAll } from '../../redis/client/elements.js';
 
 /**
  * Returns a digest of a collection. It is the sum of the elements' digests, because two equal Redis hashes or sets may

@@ -5,10 +5,6 @@ import { EraftError, reworded } from '../../base/errors.js';
 import { checkBuildNotTooOld, type FeatureLevel, toBuildInfo } from '../../base/feature-level.js';
 import { formatBytes, formatCount } from '../../base/format.js';
 import { BUILD } from '../../base/version.js';
-import { computeBootstrapId } from '../../kv/bootstrap-id.js';
-import { decodeGroupConf, encodeGroupConf, type GroupConf, initialConf } from '../../proto/group-conf.js';
-import { readLeaseCommand } from '../../proto/read-lease-setting.js';
-import type { InspectedSnapshot } from '../../storage/offline-tools.js';
 import { backupTotals } from '../../cli/commands/inspect.js';
 import { loadSettings } from '../../cli/config/load.js';
 import type { Peers } from '../../cli/config/option-types.js';
@@ -16,6 +12,10 @@ import { EXIT, type ExitCode, UsageError } from '../../cli/exit.js';
 import { type Io, resolveRealPath, write, writeResultLine } from '../../cli/io.js';
 import { withStatusLine } from '../../cli/progress.js';
 import type { TemporaryDirectory } from '../../cli/temporary-directory.js';
+import { computeBootstrapId } from '../../kv/bootstrap-id.js';
+import { decodeGroupConf, encodeGroupConf, type GroupConf, initialConf } from '../../proto/group-conf.js';
+import { readLeaseCommand } from '../../proto/read-lease-setting.js';
+import type { InspectedSnapshot } from '../../storage/offline-tools.js';
 import { type Backup, describePoint, fetchBackup, pointToJson, type SourceFlags } from './source.js';
 
 export interface DataDirFlags extends Readonly<Record<string, unknown>>, SourceFlags {

@@ -3,11 +3,11 @@ import { randomInt } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { formatCount } from '../../base/format.js';
+import { CLUSTER_CHANGE_TIMEOUT_MS } from '../../cli/progress.js';
 import type { Client } from '../../client/client.js';
 import { decodeUserTable, type StoredUser } from '../../kv/auth/user-table.js';
 import { tokenIdFromHash } from '../../proto/users.js';
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
-import { CLUSTER_CHANGE_TIMEOUT_MS } from '../../cli/progress.js';
 import type { Part } from './parts.js';
 
 /** As in native/core/src/engine/restore.rs, so that a remembered revision never matches another value. */

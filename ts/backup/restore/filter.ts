@@ -1,9 +1,9 @@
 // Downloads only a key range of a chain of backups. The result is a valid chain, with the same headers.
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { toFileError } from '../target/directory-target.js';
 import type { KeyRange } from '../../base/key-range.js';
 import { callNative, loadAddon } from '../../storage/native.js';
+import { toFileError } from '../target/directory-target.js';
 import type { BackupFiles } from './source.js';
 
 export interface FilteredChain {

@@ -9,10 +9,10 @@
 import { compareBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import type { KeyRange } from '../../base/key-range.js';
+import { CONCURRENT_COLLECTIONS, type CollectionWriter } from '../../cli/transfer/collection-parts.js';
+import type { CollectionType, KeyValue } from '../../client/key-value.js';
 import { groupsOf } from '../../redis/client/elements.js';
 import { querySource } from '../../redis/client/query.js';
-import type { CollectionType, KeyValue } from '../../client/key-value.js';
-import { CONCURRENT_COLLECTIONS, type CollectionWriter } from '../../cli/transfer/collection-parts.js';
 import { contentDigest, copyCollection } from './collections.js';
 
 export interface RangeRestoreOptions {

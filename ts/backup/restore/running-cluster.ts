@@ -2,9 +2,6 @@
 import { copyBytes } from '../../base/bytes.js';
 import { formatCount } from '../../base/format.js';
 import { type KeyRange, prefixRange } from '../../base/key-range.js';
-import type { Client } from '../../client/client.js';
-import type { KeyValue } from '../../client/key-value.js';
-import { KeyValueClient } from '../../client/key-value-client.js';
 import { type ClientFlags, withClient } from '../../cli/commands/client-options.js';
 import {
   explainForbiddenRange,
@@ -16,6 +13,9 @@ import { EXIT, type ExitCode, UsageError } from '../../cli/exit.js';
 import { type Io, write, writeResultLine } from '../../cli/io.js';
 import { withStatusLine } from '../../cli/progress.js';
 import type { TemporaryDirectory } from '../../cli/temporary-directory.js';
+import type { Client } from '../../client/client.js';
+import type { KeyValue } from '../../client/key-value.js';
+import { KeyValueClient } from '../../client/key-value-client.js';
 import { prepareCluster } from './empty-cluster.js';
 import { type Part, unpackParts } from './parts.js';
 import { boundsOf, noCounts, RangeRestore, type RestoreCounts } from './range-restore.js';

@@ -4,16 +4,16 @@ import { createReadStream, statSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import type { Readable } from 'node:stream';
-import type { Chain, ChainLoader, FoundPoint } from '../target/chain-loader.js';
-import { coverageOf } from '../target/point-index.js';
 import { EraftError, reworded } from '../../base/errors.js';
 import { formatBytes, formatDuration, formatTime } from '../../base/format.js';
-import type { InspectedSnapshot } from '../../storage/offline-tools.js';
 import { warnOfUnconfirmedUsers } from '../../cli/commands/inspect.js';
 import { UsageError } from '../../cli/exit.js';
 import { type Io, resolveRealPath, write } from '../../cli/io.js';
 import { withStatusLine } from '../../cli/progress.js';
 import type { TemporaryDirectory } from '../../cli/temporary-directory.js';
+import type { InspectedSnapshot } from '../../storage/offline-tools.js';
+import type { Chain, ChainLoader, FoundPoint } from '../target/chain-loader.js';
+import { coverageOf } from '../target/point-index.js';
 import { parseTime } from './time.js';
 
 export interface SourceFlags {

@@ -1,16 +1,11 @@
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
-import {
-  type BackupRequest,
-  decodeBackupRequest,
-  encodeBackupReply,
-  type FetchChunk,
-} from '../proto/frames.js';
-import { frameBody, META_GROUP } from '../../proto/frame.js';
 import type { PendingRequest } from '../../kv/pending-request.js';
 import type { Requester } from '../../kv/requester.js';
 import type { Forwarder } from '../../kv/routing/forwarder.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import { frameBody, META_GROUP } from '../../proto/frame.js';
+import { type BackupRequest, decodeBackupRequest, encodeBackupReply, type FetchChunk } from '../proto/frames.js';
 import type { BackupSource } from './backup-source.js';
 import type { ByteStream } from './capture.js';
 

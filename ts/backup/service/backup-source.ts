@@ -1,6 +1,14 @@
 import { sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { ALL_KEYS } from '../../base/key-range.js';
+import type { UserStore } from '../../kv/auth/user-store.js';
+import type { OnWaitingFor, SnapshotCoordinator } from '../../kv/cross-shard-snapshot/coordinator.js';
+import type { InternalClient } from '../../kv/internal-client.js';
+import type { NodeDeps } from '../../kv/node-deps.js';
+import { LINEARIZABLE_PROBE, type ProbeMode, revisionProbeFrame } from '../../kv/revision-probe.js';
+import { FRAME, META_GROUP } from '../../proto/frame.js';
+import { decodeScanPage } from '../../proto/scan-frames.js';
+import { holdsSystemKeys } from '../../proto/snapshot-header.js';
 import { encodeFullContent } from '../proto/content.js';
 import {
   type BackupReply,
@@ -9,14 +17,6 @@ import {
   downloadBackup,
   encodeBackupRequest,
 } from '../proto/frames.js';
-import { FRAME, META_GROUP } from '../../proto/frame.js';
-import { decodeScanPage } from '../../proto/scan-frames.js';
-import { holdsSystemKeys } from '../../proto/snapshot-header.js';
-import type { UserStore } from '../../kv/auth/user-store.js';
-import type { OnWaitingFor, SnapshotCoordinator } from '../../kv/cross-shard-snapshot/coordinator.js';
-import type { InternalClient } from '../../kv/internal-client.js';
-import type { NodeDeps } from '../../kv/node-deps.js';
-import { LINEARIZABLE_PROBE, type ProbeMode, revisionProbeFrame } from '../../kv/revision-probe.js';
 import { type ByteStream, type Capture, createCapture, type PinnedGroups, readPositions } from './capture.js';
 import { ChangeLogs } from './change-logs.js';
 import { type SnapshotProvider, streamSnapshot } from './snapshot-stream.js';

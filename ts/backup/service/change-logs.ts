@@ -3,12 +3,12 @@
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
+import type { InternalClient } from '../../kv/internal-client.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { GroupPosition } from '../proto/content.js';
 import { ChangeReader, encodeChangeRequest } from '../../proto/change-frames.js';
 import { COMMAND, encodeSingleCommand, SMALLEST_KEY } from '../../proto/command-batch.js';
 import { FRAME, writeFrameHeader } from '../../proto/frame.js';
-import type { InternalClient } from '../../kv/internal-client.js';
+import type { GroupPosition } from '../proto/content.js';
 
 const RENEW_INTERVAL_MS = LIMITS.changeLogRetentionMs / 10;
 const REQUEST_TIMEOUT_MS = 1_000;

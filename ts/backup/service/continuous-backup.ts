@@ -1,6 +1,10 @@
 // Starts and stops this node's part in continuous backup, as the setting and the leadership change.
 import { isAbsolute } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
+import { EraftError } from '../../base/errors.js';
+import type { Logger } from '../../base/logger.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { BackupOptions, BackupSetting, BackupStatus } from '../../proto/continuous-backup.js';
 import { parseBackupLocation } from '../target/location.js';
 import {
   claimLocation,
@@ -10,10 +14,6 @@ import {
   writeOwnerMarker,
 } from '../target/owner-marker.js';
 import type { BackupTarget } from '../target/target.js';
-import { EraftError } from '../../base/errors.js';
-import type { Logger } from '../../base/logger.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { BackupOptions, BackupSetting, BackupStatus } from '../../proto/continuous-backup.js';
 import { type BackupEventType, describeFailure } from './activities.js';
 import { BackupSchedule, type BackupScheduleDeps } from './continuous-schedule.js';
 import { GuardedTarget } from './guarded-target.js';

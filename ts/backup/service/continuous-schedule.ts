@@ -1,15 +1,16 @@
 // The work of continuous backup on the leader. docs/internals/continuous-backup.md describes it.
-import { Catalog } from '../target/catalog.js';
-import type { ChainLink } from '../target/object-format.js';
-import { hasOwnerMarker, missingMarkerError } from '../target/owner-marker.js';
-import { coverageOf } from '../target/point-index.js';
-import type { BackupTarget } from '../target/target.js';
+
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { formatBytes, formatTime } from '../../base/format.js';
 import { invariant } from '../../base/invariant.js';
 import { MiB } from '../../base/limits.js';
 import { type BackupSetting, type BackupStatus, hasOtherWriter } from '../../proto/continuous-backup.js';
+import { Catalog } from '../target/catalog.js';
+import type { ChainLink } from '../target/object-format.js';
+import { hasOwnerMarker, missingMarkerError } from '../target/owner-marker.js';
+import { coverageOf } from '../target/point-index.js';
+import type { BackupTarget } from '../target/target.js';
 import { Activities, describeFailure, Pause, type ReportEvent } from './activities.js';
 import type { BackupSource } from './backup-source.js';
 import type { ByteStream, Capture } from './capture.js';

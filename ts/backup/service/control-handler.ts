@@ -1,7 +1,14 @@
 import { type Clock, type Random, sleep } from '../../base/clock.js';
 import { EraftError, errorMessage } from '../../base/errors.js';
+import { logTimeFrame } from '../../kv/expiry.js';
+import type { InternalClient } from '../../kv/internal-client.js';
+import { asEraftError, type PendingRequest } from '../../kv/pending-request.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
+import { stampRequest } from '../../proto/command-batch.js';
+import { FRAME, frameBody, META_GROUP } from '../../proto/frame.js';
+import { confStateOf } from '../../proto/group-conf.js';
+import { encodeJson } from '../../proto/json-frames.js';
 import {
   type BackupControlReply,
   type BackupControlRequest,
@@ -9,13 +16,6 @@ import {
   decodeBackupControlRequest,
   encodeBackupControlRequest,
 } from '../proto/control.js';
-import { stampRequest } from '../../proto/command-batch.js';
-import { FRAME, frameBody, META_GROUP } from '../../proto/frame.js';
-import { confStateOf } from '../../proto/group-conf.js';
-import { encodeJson } from '../../proto/json-frames.js';
-import { logTimeFrame } from '../../kv/expiry.js';
-import type { InternalClient } from '../../kv/internal-client.js';
-import { asEraftError, type PendingRequest } from '../../kv/pending-request.js';
 import type { ContinuousBackup } from './continuous-backup.js';
 
 /** How long a request for a restore point is held before its client is told to poll. */

@@ -1,9 +1,10 @@
 // Adds timeouts to a backup target.
-import { type BackupTarget, type NameRange, type StoredObject, throwIfAborted } from '../target/target.js';
+
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { formatDuration } from '../../base/format.js';
 import { MiB } from '../../base/limits.js';
+import { type BackupTarget, type NameRange, type StoredObject, throwIfAborted } from '../target/target.js';
 
 /** An operation fails after this long without progress. */
 const STALL_MS = 30_000;

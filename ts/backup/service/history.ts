@@ -4,14 +4,14 @@
 // A *schedule* (continuous-schedule.ts) makes the restore points for one term of leadership and one setting. A *writer*
 // is the random id of a schedule. The *backup record* is the replicated row in which schedules keep their histories.
 import { crc32 } from 'node:zlib';
-import type { RestorePoint } from '../target/object-format.js';
-import type { HistorySummary, ListedPoint } from '../target/point-index.js';
 import type { Random } from '../../base/clock.js';
+import type { InternalClient } from '../../kv/internal-client.js';
 import type { BackupSetting } from '../../proto/continuous-backup.js';
 import { FRAME } from '../../proto/frame.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import { encodeBackupRecordScan, encodeBackupRecordWrite } from '../../proto/system-frames.js';
-import type { InternalClient } from '../../kv/internal-client.js';
+import type { RestorePoint } from '../target/object-format.js';
+import type { HistorySummary, ListedPoint } from '../target/point-index.js';
 
 /** What a leader leaves for the next one about one target. Times are Unix milliseconds. */
 export interface HistoryState {

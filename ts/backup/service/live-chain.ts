@@ -1,7 +1,7 @@
-import type { ChainLink, RestorePoint } from '../target/object-format.js';
-import { addRange, type ChainSummary, GAP_MS_MIN, rangesBetween, type TimeRange } from '../target/point-index.js';
 import { invariant } from '../../base/invariant.js';
 import { KiB, MiB } from '../../base/limits.js';
+import type { ChainLink, RestorePoint } from '../target/object-format.js';
+import { addRange, type ChainSummary, GAP_MS_MIN, rangesBetween, type TimeRange } from '../target/point-index.js';
 
 /** A restore point with the change-log positions from which the next incremental backup starts. */
 export interface PositionedPoint extends RestorePoint {

@@ -1,5 +1,9 @@
 // The leader's checks of the backup target, and its retention. docs/internals/continuous-backup.md describes them.
 import { crc32 } from 'node:zlib';
+import type { Clock } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
+import { formatCount, formatTime } from '../../base/format.js';
+import type { BackupSetting } from '../../proto/continuous-backup.js';
 import { type Catalog, isDamage, precedesChain, readTwiceIfDamaged } from '../target/catalog.js';
 import type { BackupObject } from '../target/object-format.js';
 import { hasOwnerMarker } from '../target/owner-marker.js';
@@ -13,10 +17,6 @@ import {
   retentionCutoff,
 } from '../target/point-index.js';
 import { lowestLeasedSequence } from '../target/reader-leases.js';
-import type { Clock } from '../../base/clock.js';
-import { EraftError } from '../../base/errors.js';
-import { formatCount, formatTime } from '../../base/format.js';
-import type { BackupSetting } from '../../proto/continuous-backup.js';
 import { type Activities, describeFailure, Pause, type ReportEvent } from './activities.js';
 import type { CheckProgress, History } from './history.js';
 import { LiveChain } from './live-chain.js';

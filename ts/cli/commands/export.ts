@@ -1,9 +1,9 @@
 // `eraft export` writes the keys of one snapshot as JSON Lines.
 import { existsSync, statSync } from 'node:fs';
 import { open } from 'node:fs/promises';
+import { commitBackupFile, discardBackupFile } from '../../backup/cli/output.js';
 import { formatCount } from '../../base/format.js';
 import type { Client } from '../../client/client.js';
-import { commitBackupFile, discardBackupFile } from '../../backup/cli/output.js';
 import type { CliCommand } from '../command.js';
 import { UsageError } from '../exit.js';
 import { type Io, resolveRealPath, write, writeResultLine } from '../io.js';

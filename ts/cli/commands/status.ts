@@ -4,6 +4,7 @@
 // first split.
 
 import { isDeepStrictEqual } from 'node:util';
+import { backupLines } from '../../backup/cli/continuous-backup.js';
 import { formatBytes, formatCount, formatIdList } from '../../base/format.js';
 import type { ClusterStatus, NodeStatus } from '../../client/key-value.js';
 import { formatLastCheck, mismatchFindings } from '../../doctor/consistency.js';
@@ -25,7 +26,6 @@ import {
   resolveEndpoints,
   withClient,
 } from './client-options.js';
-import { backupLines } from '../../backup/cli/continuous-backup.js';
 
 const HTTP_TIMEOUT_MS_MAX = 2_000;
 const SHARDS_SHOWN_MAX = 32;

@@ -2,15 +2,9 @@
 // one atomic Redis request.
 import type { Bytes } from '../../base/bytes.js';
 import { KiB, LIMITS } from '../../base/limits.js';
-import {
-  type CollectionSource,
-  type Element,
-  elementBytes,
-  readAll,
-  textOf,
-} from '../../redis/client/elements.js';
 import type { CollectionType, RedisWord } from '../../client/key-value.js';
 import type { RedisCommands } from '../../redis/client/commands.js';
+import { type CollectionSource, type Element, elementBytes, readAll, textOf } from '../../redis/client/elements.js';
 
 export interface CollectionPart {
   readonly key: Bytes;

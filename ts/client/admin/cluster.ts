@@ -2,10 +2,11 @@
 // `Configuration` is the list of shards with their nodes, not a Raft configuration. A node's role (voter or learner) is
 // its role in the meta group.
 
+import { sendBackupControl } from '../../backup/client.js';
+import type { BackupControlRequest } from '../../backup/proto/control.js';
 import { type Bytes, copyBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { wrongType } from '../../base/known-options.js';
-import type { BackupControlRequest } from '../../backup/proto/control.js';
 import type { ShardCheck } from '../../proto/consistency.js';
 import {
   BACKUP_PERIOD_MS_MIN,
@@ -53,7 +54,6 @@ import {
 import type { CallOptions } from '../key-value.js';
 import { assertOptionsObject, CALL_OPTION_NAMES, validateInteger, validateOptionNames } from '../options.js';
 import { validateKey } from '../size-errors.js';
-import { sendBackupControl } from '../../backup/client.js';
 import { checkShards, type Rebuild, rebuildReplica } from './consistency.js';
 import type { AdminRequests } from './maintenance.js';
 import { type Configuration, configurationFromWire } from './placement.js';

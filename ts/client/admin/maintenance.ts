@@ -1,8 +1,6 @@
 // Backups and log compaction, and the class through which all administrative requests are sent.
 
 import { ReadableStream } from 'node:stream/web';
-import { sleep } from '../../base/clock.js';
-import { EraftError } from '../../base/errors.js';
 import {
   type Compaction,
   decodeBackupReply,
@@ -11,6 +9,8 @@ import {
   encodeBackupRequest,
   encodeCompactRequest,
 } from '../../backup/proto/frames.js';
+import { sleep } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import type { ClientDeps } from '../deps.js';
 import type { CallOptions } from '../key-value.js';

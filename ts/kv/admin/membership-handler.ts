@@ -1,4 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
+import type { ContinuousBackup } from '../../backup/service/continuous-backup.js';
 import { EraftError } from '../../base/errors.js';
 import type { BackupOptions } from '../../proto/continuous-backup.js';
 import { frameBody } from '../../proto/frame.js';
@@ -12,7 +13,6 @@ import {
 } from '../../proto/members.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { TlsContext } from '../../tls/tls.js';
-import type { ContinuousBackup } from '../../backup/service/continuous-backup.js';
 import { CLUSTER_KIND_NAMES, clusterKindOf } from '../bootstrap-id.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';

@@ -13,11 +13,11 @@ import type { ControlMessage, LoadReport } from '../../proto/control-messages.js
 import { frameBody, META_GROUP } from '../../proto/frame.js';
 import { isDecommissioning } from '../../proto/group-conf.js';
 import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../../proto/placement.js';
+import { findQueuePrefix } from '../../redis/service/split-rule.js';
 import type { InternalClient } from '../internal-client.js';
 import type { NodeDeps } from '../node-deps.js';
 import { asEraftError, type PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
-import { findQueuePrefix } from '../../redis/service/split-rule.js';
 import { SystemKeyClient } from './system-keys.js';
 
 const SHARDS_PER_NODE_MAX = 5_000;

@@ -1,9 +1,10 @@
 // Recognizes administrative actions among a client's request frames, and writes their outcomes to the audit log.
+
+import { type BackupControlRequest, decodeBackupControlRequest } from '../../backup/proto/control.js';
+import { decodeBackupRequest } from '../../backup/proto/frames.js';
 import { toJsonBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
-import { type BackupControlRequest, decodeBackupControlRequest } from '../../backup/proto/control.js';
-import { decodeBackupRequest } from '../../backup/proto/frames.js';
 import { decodeError } from '../../proto/connection-frames.js';
 import { decodeConsistencyRequest } from '../../proto/consistency.js';
 import { FRAME, frameBody, readFrameHeader, readRequestId } from '../../proto/frame.js';

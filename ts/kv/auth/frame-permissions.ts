@@ -1,9 +1,9 @@
 // Computes the permissions that a client's request frame requires. A frame may hold a batch of commands, and is
 // authorized or rejected as a whole.
 
+import { decodeBackupControlRequest } from '../../backup/proto/control.js';
 import { compareBytes, equalBytes } from '../../base/bytes.js';
 import { ALL_KEYS, fromLatin1Range, prefixRange, singleKeyRange } from '../../base/key-range.js';
-import { decodeBackupControlRequest } from '../../backup/proto/control.js';
 import { CHANGE, type ChangeRequest, decodeChangeRequest } from '../../proto/change-frames.js';
 import { COMMAND, COMMAND_FLAG, type DecodedCommand, decodeCommands, SMALLEST_KEY } from '../../proto/command-batch.js';
 import { decodeCrossShardSnapshotRequest } from '../../proto/cross-shard-snapshot.js';

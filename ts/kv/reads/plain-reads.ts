@@ -8,8 +8,8 @@ import { SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import { FRAME, FRAME_HEADER_BYTES, frameBody, readRequestId, writeFrameHeader } from '../../proto/frame.js';
 import { putU32, putU64, u32At } from '../../proto/integers.js';
 import { decodeReadSummary, type ReadSummary } from '../../proto/read-batch.js';
-import { hasOverdueRedisKey, redisLogTimeOffset } from '../../redis/proto/reads.js';
 import { setLogTime } from '../../proto/response-log-time.js';
+import { hasOverdueRedisKey, redisLogTimeOffset } from '../../redis/proto/reads.js';
 import { BATCH_HEADER_BYTES } from '../../storage/index.js';
 import { type Requester, sinkOf } from '../requester.js';
 

@@ -1,5 +1,5 @@
-import type { KeySpan, LoadMeter } from './load-meter.js';
 import type { QueuePrefixLookup } from '../../redis/service/split-rule.js';
+import type { KeySpan, LoadMeter } from './load-meter.js';
 import { findSplitKey, MAX_DEVIATION, type SplitDecision } from './split-key.js';
 
 /**

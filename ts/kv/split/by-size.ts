@@ -1,9 +1,9 @@
 import { type Clock, sleep } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
+import type { QueuePrefixLookup } from '../../redis/service/split-rule.js';
 import { type MeasureSpanDeps, measureSpan } from '../measure-span.js';
 import { hashTagPrefix, haveSameHashTag } from './hash-tag.js';
 import type { LoadMeter } from './load-meter.js';
-import type { QueuePrefixLookup } from '../../redis/service/split-rule.js';
 import { findSplitKey, type SplitDecision, totalWeight, type WeightedKey } from './split-key.js';
 
 /**

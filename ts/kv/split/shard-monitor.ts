@@ -14,12 +14,12 @@ import {
   effectiveSplitLimits,
   type SplitLimits,
 } from '../../proto/splitting.js';
+import { findQueuePrefix, type QueuePrefixLookup } from '../../redis/service/split-rule.js';
 import type { GroupRange } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
 import type { LocalShard } from '../shard.js';
 import { LOAD_PERIODS, LoadSplitCheck } from './by-load.js';
 import { SizeSplitCheck, type SizeSplitCheckDeps } from './by-size.js';
-import { findQueuePrefix, type QueuePrefixLookup } from '../../redis/service/split-rule.js';
 import type { SplitDecision } from './split-key.js';
 
 /**

@@ -3,24 +3,23 @@
 
 import { isIP } from 'node:net';
 import { MiB } from '../../base/limits.js';
-import { type CollectionSource, elementBytes } from '../client/elements.js';
-import type { PutEntry } from '../../client/key-value.js';
-import { type CollectionType, isCollectionType } from '../../proto/collection-type.js';
-import {
-  DATABASE_COUNT,
-  databasePrefix,
-  databaseRanges,
-  RESERVED_PREFIX,
-  storedKey,
-} from '../proto/databases.js';
 import { UsageError } from '../../cli/exit.js';
 import { Redis } from '../../cli/libraries/ioredis.js';
-import { type CollectionPart, concatenate, findElementProblem, readParts } from '../../cli/transfer/collection-parts.js';
+import {
+  type CollectionPart,
+  concatenate,
+  findElementProblem,
+  readParts,
+} from '../../cli/transfer/collection-parts.js';
 import { findSizeProblem } from '../../cli/transfer/json-lines.js';
 import type { Losses } from '../../cli/transfer/losses.js';
-import { readStreamState } from './stream-state.js';
 import type { ImportBatch, ImportSource, Selection } from '../../cli/transfer/source.js';
 import { cannotResume, fingerprint, type SourceServer, sourceError } from '../../cli/transfer/source-server.js';
+import type { PutEntry } from '../../client/key-value.js';
+import { type CollectionType, isCollectionType } from '../../proto/collection-type.js';
+import { type CollectionSource, elementBytes } from '../client/elements.js';
+import { DATABASE_COUNT, databasePrefix, databaseRanges, RESERVED_PREFIX, storedKey } from '../proto/databases.js';
+import { readStreamState } from './stream-state.js';
 
 const SCAN_COUNT = 1_000;
 const BATCH_BYTES_MAX = 4 * MiB;

@@ -4,8 +4,6 @@ import { isUtf8 } from 'node:buffer';
 import { assertBytes, copyBytes, fromLatin1, toLatin1 } from '../../base/bytes.js';
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
-import { acceptsWordCount, redisCommandSpec } from '../proto/commands.js';
-import { type AclScope, aclScopeOf } from '../../proto/byte-lists.js';
 import type { Users } from '../../client/admin/users.js';
 import { rethrowWithCallerStack } from '../../client/caller-stack.js';
 import type { RedisOptions, RedisReply, RedisWord } from '../../client/key-value.js';
@@ -18,6 +16,8 @@ import {
   validateTimeout,
 } from '../../client/options.js';
 import type { CallbackContext } from '../../client/transaction/callback-context.js';
+import { type AclScope, aclScopeOf } from '../../proto/byte-lists.js';
+import { acceptsWordCount, redisCommandSpec } from '../proto/commands.js';
 import type { CommandWords, RedisRequest } from './request.js';
 import type { RedisRequests } from './requests.js';
 import { errorOfReply, RedisError, type RedisResult } from './result.js';

@@ -3,6 +3,8 @@
 import { fromLatin1, toLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { KiB, LIMITS } from '../../base/limits.js';
+import type { WriteCall } from '../../client/writes/call.js';
+import { type AclScope, encodeLists, type ListSource, listsBytes } from '../../proto/byte-lists.js';
 import {
   COMMAND,
   COMMAND_FLAG,
@@ -12,8 +14,6 @@ import {
   SMALLEST_KEY,
 } from '../../proto/command-batch.js';
 import { redisCommandSpec } from '../proto/commands.js';
-import { type AclScope, encodeLists, type ListSource, listsBytes } from '../../proto/byte-lists.js';
-import type { WriteCall } from '../../client/writes/call.js';
 import { commandsBytes, type Discovery } from './discovery.js';
 import type { RedisResult } from './result.js';
 import { DIGEST_BYTES, type ScriptDigests, storedSourceOf } from './scripts.js';

@@ -1,7 +1,8 @@
 // The result of a Redis request, as the state machine reports it (proto/command.fbs). Replies are RESP-encoded, and held
 // in Latin-1 strings with one character per byte.
-import { type RedisOutcome, rejectionOf } from '../../proto/result-batch.js';
+
 import { errorOf, type ResultDecoder } from '../../client/writes/call.js';
+import { type RedisOutcome, rejectionOf } from '../../proto/result-batch.js';
 
 /**
  * An error that is sent to the client as is. Its message starts with an upper-case code, such as ERR, that clients

@@ -1,12 +1,12 @@
 // Submits one Redis request as a write, and again whenever its sequence (sequence.ts) restarts it after a shard has
 // postponed it.
 import { EraftError } from '../../base/errors.js';
-import type { Command } from '../../proto/command-batch.js';
 import { abortError } from '../../client/call.js';
 import type { ClientDeps } from '../../client/deps.js';
 import { RAW_ENTRIES } from '../../client/entry-codec.js';
 import { WriteCall } from '../../client/writes/call.js';
 import type { WriteRouter } from '../../client/writes/router.js';
+import type { Command } from '../../proto/command-batch.js';
 import { commandsBytes, Discovery } from './discovery.js';
 import { encodeRequest, isReadOnly, type RedisRequest, type RequestAttempt } from './request.js';
 import { POSTPONED, RESULT_DECODER, type RedisResult } from './result.js';

@@ -1,8 +1,8 @@
 // Translates changes of keys to Redis keyspace notifications, and holds the `notify-keyspace-events` setting.
 import { CHANGE, type RawChange } from '../../proto/change-frames.js';
-import { EVENTS_BY_CAUSE, type KeyspaceEvent } from '../proto/generated/events.js';
-import { splitStoredKey } from '../proto/databases.js';
 import type { SharedCounts } from '../../server/common/shared-counts.js';
+import { splitStoredKey } from '../proto/databases.js';
+import { EVENTS_BY_CAUSE, type KeyspaceEvent } from '../proto/generated/events.js';
 import { throwRedisError, toByteString } from './replies.js';
 import type { Siblings } from './siblings.js';
 

@@ -10,8 +10,8 @@
 import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { isNodeFailure } from '../../client/channel.js';
-import { RedisError } from '../client/result.js';
 import { QuotaError } from '../../kv/auth/quota.js';
+import { RedisError } from '../client/result.js';
 
 /** How long a command waits for its shard. A node that reaches no quorum at all closes its connections sooner. */
 export const COMMAND_TIMEOUT_MS = 20_000;

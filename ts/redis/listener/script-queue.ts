@@ -9,8 +9,8 @@ import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';
 import { queueMicrotask } from '../../base/timers.js';
-import type { Execution } from '../client/request.js';
 import { type FairShare, SCRIPT_WORK_MAX } from '../../kv/auth/quota.js';
+import type { Execution } from '../client/request.js';
 import { RedisError } from './replies.js';
 import { fairShareThrottle } from './time-slicer.js';
 

@@ -4,8 +4,8 @@
 
 import { createHash } from 'node:crypto';
 import { MiB } from '../../base/limits.js';
-import { EVAL, SCRIPT_BYTES_MAX } from '../client/scripts.js';
 import { keyPermission, READ_EMPTY_RANGE } from '../../kv/auth/access-control.js';
+import { EVAL, SCRIPT_BYTES_MAX } from '../client/scripts.js';
 import { REDIS_COMMANDS } from '../proto/commands.js';
 import { storedKeys } from '../proto/databases.js';
 import { argAt, type Handler, type Handlers } from './command.js';

@@ -3,14 +3,14 @@
 import { type Clock, sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
-import type { Execution } from '../client/request.js';
-import type { RequestSequence } from '../client/sequence.js';
-import type { Withdrawal } from '../client/withdrawal.js';
 import type { Caller, Credentials, Permission } from '../../kv/auth/access-control.js';
 import { flushEvent } from '../../kv/events/event.js';
 import type { CostBudgets } from '../../proto/cost-budgets.js';
-import { redisCommandSpec } from '../proto/commands.js';
 import type { UserClients } from '../../server/common/user-clients.js';
+import type { Execution } from '../client/request.js';
+import type { RequestSequence } from '../client/sequence.js';
+import type { Withdrawal } from '../client/withdrawal.js';
+import { redisCommandSpec } from '../proto/commands.js';
 import type { Authenticator } from './authenticator.js';
 import type { Broker } from './broker.js';
 import { selectCommand } from './databases.js';

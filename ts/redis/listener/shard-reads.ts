@@ -6,6 +6,7 @@ import type { ClientDeps } from '../../client/deps.js';
 import { type ReadSnapshot, releaseReadSnapshot } from '../../client/reads/scan.js';
 import type { Shard } from '../../client/shard-map.js';
 import { FRAME } from '../../proto/frame.js';
+import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../proto/scan-frames.js';
 import {
   decodeRedisReplies,
   decodeRedisResult,
@@ -14,7 +15,6 @@ import {
   type RedisReads,
   type RedisReplies,
 } from '../proto/reads.js';
-import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../proto/scan-frames.js';
 
 const DESCRIPTION = 'the read';
 const PART_SCAN = { linearizable: true, minRevision: 0, reverse: false, keysOnly: false, limit: 1, pageBytes: 0 };

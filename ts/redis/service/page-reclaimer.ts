@@ -2,10 +2,10 @@
 import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
-import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
-import { encodeFrame, FRAME } from '../../proto/frame.js';
 import type { InternalClient } from '../../kv/internal-client.js';
 import type { NodeDeps } from '../../kv/node-deps.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
+import { encodeFrame, FRAME } from '../../proto/frame.js';
 
 /** The time from a write to the sweep that it causes, and from a failed step to its retry. */
 const SWEEP_DELAY_MS = 2_000;

@@ -7,10 +7,10 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import { contains, type KeyRange } from '../../base/key-range.js';
 import { LIMITS } from '../../base/limits.js';
+import { copyBody, type InternalClient } from '../../kv/internal-client.js';
 import { stampRequest } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import { CONSISTENCY, decodeReadResult, READ_FLAG, ReadKeyBuffer } from '../../proto/read-batch.js';
-import { copyBody, type InternalClient } from '../../kv/internal-client.js';
 
 /** The types of the keys that queue libraries maintain, by the part of their name that follows the queue prefix. */
 const QUEUE_KEY_TYPES = Object.entries({

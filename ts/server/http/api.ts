@@ -1,6 +1,7 @@
 // The HTTP API, for curl and for languages without a client library. It is specified in docs/reference/http.md.
 // `buildRoutes` maps each path to its handler.
 
+import { backupStatus, changeBackup } from '../../backup/http.js';
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS, MiB } from '../../base/limits.js';
@@ -12,6 +13,7 @@ import { LocalTransport } from '../../client/local-transport.js';
 import type { Caller } from '../../kv/auth/access-control.js';
 import { type SlotKind, Slots } from '../../kv/auth/quota.js';
 import { USERS_REQUEST_BYTES_MAX } from '../../proto/users.js';
+import { getCollection } from '../../redis/http.js';
 import type { BackendRequest, BackendResponse } from '../backends/backend.js';
 import { UserClients } from '../common/user-clients.js';
 import type { ServerContext } from '../context.js';
@@ -20,9 +22,7 @@ import { DrainCounter, sendCapacityOf } from '../flow-control.js';
 import { progressToKeep } from '../limits.js';
 import type { ListenerService, NodeView, Reports } from '../node-interface.js';
 import { audited } from './audit.js';
-import { getCollection } from '../../redis/http.js';
 import { ConsoleFiles } from './console-files.js';
-import { backupStatus, changeBackup } from '../../backup/http.js';
 import { deleteRange } from './delete-range.js';
 import { listEvents } from './events.js';
 import type { HttpContext, RouteHandler } from './exchange.js';

@@ -6,13 +6,13 @@ import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
 import { type Clock, systemClock } from '../../base/clock.js';
 import { AUDIT_MESSAGE, createLogger, type Logger } from '../../base/logger.js';
 import { now, setImmediate } from '../../base/timers.js';
+import { Siblings } from '../../redis/listener/siblings.js';
 import { DirectReads } from '../../threads/direct-reads.js';
 import { ThreadLink } from '../../threads/link.js';
 import { sendTraces } from '../../threads/trace-relay.js';
 import { TlsContext, type TlsCopy } from '../../tls/tls.js';
 import { sharedCounts } from '../common/shared-counts.js';
 import { type BoundPorts, type ListenerAddresses, Listeners } from '../listeners.js';
-import { Siblings } from '../../redis/listener/siblings.js';
 import {
   clockOriginMs,
   type ListenerMethods,

@@ -17,6 +17,7 @@ import type { RecordEvent } from '../../kv/events/event.js';
 import type { ReadRoutes } from '../../kv/reads/read-routes.js';
 import type { KvService } from '../../kv/service.js';
 import type { ClusterEvent, EventFilter } from '../../proto/events.js';
+import type { SiblingPorts } from '../../redis/listener/siblings.js';
 import type { TraceMethods } from '../../threads/trace-relay.js';
 import type { PemTexts } from '../../tls/credentials.js';
 import type { TlsCopy } from '../../tls/tls.js';
@@ -24,7 +25,6 @@ import type { ServerLimits } from '../limits.js';
 import type { ListenerStats } from '../listener-stats.js';
 import type { BoundPorts, ListenerAddresses } from '../listeners.js';
 import type { Reports, ServedNodeState } from '../node-interface.js';
-import type { SiblingPorts } from '../../redis/listener/siblings.js';
 
 /** A frame without bytes tells the Raft thread that its connection has ended. */
 export const END_OF_CONNECTION = new Uint8Array(0);
