@@ -42,8 +42,8 @@ const TEST_ONLY_TYPES = new Set([
   'peer/read-round',
   ...RAFT_MESSAGE_BODIES.map((name) => `peer/${name}`),
 ]);
-/** These structs only specify a byte layout. */
-const UNUSED_TYPES = new Set(['client/frame-header', 'command/change-header']);
+/** These types only specify a byte layout. */
+const UNUSED_TYPES = new Set(['client/compact-reply', 'client/frame-header', 'command/change-header']);
 
 /** Returns a map from the path of each generated file to its contents. */
 async function generate() {

@@ -4,7 +4,6 @@
  * @module eraft/client
  */
 
-export type { Compaction } from './backup/proto/frames.js';
 export type { JsonBytes, OwnedBytes } from './base/bytes.js';
 export {
   EraftError,
@@ -45,6 +44,7 @@ export type {
 export { Client, type ClientEvents, type ClientOptions, type ClientState } from './client/client.js';
 export { codecs } from './client/codecs.js';
 export type * from './client/key-value.js';
+export type { Compaction } from './proto/compaction.js';
 export type { BackupOptions, BackupStatus } from './proto/continuous-backup.js';
 export type { ReplicationFault } from './proto/replication.js';
 export type { BlockedSplit, ExceededLimit } from './proto/splitting.js';

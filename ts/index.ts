@@ -5,7 +5,6 @@
  * @module eraft
  */
 
-export type { Compaction } from './backup/proto/frames.js';
 export type { JsonBytes, OwnedBytes } from './base/bytes.js';
 export {
   ERRORS,
@@ -58,6 +57,7 @@ export type { SurvivingShard } from './embed/surviving-shards.js';
 export type { Survivor, SurvivorPeer } from './embed/survivor.js';
 export type { Tuning } from './embed/tuning.js';
 export type { HistogramSnapshot, MetricsSnapshot, PeerMetrics } from './kv/status/metrics.js';
+export type { Compaction } from './proto/compaction.js';
 export type { BackupOptions, BackupStatus } from './proto/continuous-backup.js';
 export type { CostBudgets } from './proto/cost-budgets.js';
 export type { ReplicationFault } from './proto/replication.js';

@@ -1,8 +1,19 @@
-// Sends the requests of ts/backup/proto/control.ts.
+// The client's side of backups: downloading one, configuring continuous backup, and requesting restore points.
+
+import { ReadableStream } from 'node:stream/web';
 import { EraftError } from '../base/errors.js';
-import type { AdminCall } from '../client/admin/maintenance.js';
+import type { AdminCall, AdminRequests } from '../client/admin/maintenance.js';
+import type { CallOptions } from '../client/key-value.js';
+import { validateInteger, validateOptionNames } from '../client/options.js';
+import {
+  BACKUP_PERIOD_MS_MIN,
+  BACKUP_TARGET_LENGTH_MAX,
+  type BackupOptions,
+  isBackupTargetText,
+} from '../proto/continuous-backup.js';
 import { FRAME, META_GROUP } from '../proto/frame.js';
 import { type BackupControlRequest, decodeBackupControlReply, encodeBackupControlRequest } from './proto/control.js';
+import { decodeBackupReply, downloadBackup, encodeBackupRequest } from './proto/frames.js';
 
 const POLL_PAUSE_MS = 20;
 
@@ -10,15 +21,8 @@ const POLL_PAUSE_MS = 20;
 export async function sendBackupControl(call: AdminCall, request: BackupControlRequest, group = META_GROUP) {
   for (let next = request; ; next = next.type === 'point' ? { ...next, isPoll: true } : next) {
     const frame = encodeBackupControlRequest(next, group);
-    const { backupControl, backupControlReply } = FRAME;
-    const reply = await call.send(
-      'the backup request',
-      backupControl,
-      backupControlReply,
-      frame,
-      decodeBackupControlReply,
-      group,
-    );
+    const { backupControl: kind, backupControlReply: replyKind } = FRAME;
+    const reply = await call.send('the backup request', kind, replyKind, frame, decodeBackupControlReply, group);
     if (reply.state === 'done') return reply.timeMs ?? 0;
     if (reply.state === 'failed')
       throw new EraftError('ERAFT_IO', {
@@ -28,4 +32,35 @@ export async function sendBackupControl(call: AdminCall, request: BackupControlR
       });
     await call.sleep(POLL_PAUSE_MS);
   }
+}
+
+/** Returns a backup as a stream of bytes. The stream reads one chunk ahead. */
+export function backupStream(requests: AdminRequests, options: CallOptions | undefined): ReadableStream<Uint8Array> {
+  const chunks = downloadBackup({ backupId: requests.randomJobId() }, (request) => {
+    const [call, frame] = [requests.begin(options), encodeBackupRequest(request)];
+    return call.send('the request for a backup chunk', FRAME.backup, FRAME.backupChunk, frame, decodeBackupReply);
+  });
+  return new ReadableStream<Uint8Array>({
+    async pull(controller) {
+      const { value, done } = await chunks.next();
+      if (done === true) controller.close();
+      else controller.enqueue(value);
+    },
+    async cancel() {
+      await chunks.return();
+    },
+  });
+}
+
+export function validateBackupOptions(backup: BackupOptions): BackupOptions {
+  if (typeof backup !== 'object') throw new TypeError('backup must be null or an object: { target }');
+  validateOptionNames('setBackup', backup, ['target', 'fullEveryMs', 'retentionMs']);
+  const { target, fullEveryMs, retentionMs } = backup;
+  if (!isBackupTargetText(target))
+    throw new TypeError(
+      `target must be a directory or an s3:// URL of 1 to ${BACKUP_TARGET_LENGTH_MAX} printable characters`,
+    );
+  if (fullEveryMs !== undefined) validateInteger(fullEveryMs, 'fullEveryMs', BACKUP_PERIOD_MS_MIN);
+  if (retentionMs !== undefined) validateInteger(retentionMs, 'retentionMs', BACKUP_PERIOD_MS_MIN);
+  return { target, fullEveryMs, retentionMs };
 }

@@ -6,3 +6,8 @@ export function withoutUndefined<T extends object>(values: T): Partial<T> {
 export function deleteKeys<K>(matches: (key: K) => boolean, ...collections: (Map<K, unknown> | Set<K>)[]): void {
   for (const collection of collections) for (const key of collection.keys()) if (matches(key)) collection.delete(key);
 }
+
+/** Divides `items` into consecutive groups of at most `size`. */
+export function groupsOf<T>(items: readonly T[], size: number): T[][] {
+  return Array.from({ length: Math.ceil(items.length / size) }, (_, i) => items.slice(i * size, (i + 1) * size));
+}

@@ -1,14 +1,15 @@
 // The implementation of KeyValue on top of a transport. `Client` (over the network) and `Store` (an embedded node) both
 // extend it.
 import type { ReadableStream } from 'node:stream/web';
-import type { Compaction } from '../backup/proto/frames.js';
+import { backupStream } from '../backup/client.js';
 import { type Clock, type Random, systemClock, withErrorHandler } from '../base/clock.js';
 import { LIMITS } from '../base/limits.js';
 import type { TraceSource } from '../base/tracing.js';
+import type { Compaction } from '../proto/compaction.js';
 import { RedisCommands } from '../redis/client/commands.js';
 import { RedisRequests } from '../redis/client/requests.js';
 import { type Cluster, ClusterAdmin } from './admin/cluster.js';
-import { AdminRequests, backupStream, compactAllNodes } from './admin/maintenance.js';
+import { AdminRequests, compactAllNodes } from './admin/maintenance.js';
 import { UserAdmin, type Users } from './admin/users.js';
 import { ClientLifecycle, PendingCalls, Turn } from './call.js';
 import { Channel } from './channel.js';

@@ -1,21 +1,8 @@
-// Encodes the value of a `redis` command, which proto/command.fbs describes: a list of an optional ACL scope, a
-// preamble, and the Redis commands. Each item of a list has a u32 length.
+// Codec for lists of byte strings, in which each item has a u32 length. An ACL scope and the value of a `redis` command
+// consist of such lists (proto/command.fbs).
 import { putU32, u32At } from './integers.js';
-import { prefixToBytes, type Rights } from './users.js';
 
 type List = readonly Uint8Array[];
-
-/**
- * The key prefixes that a caller may access. Used for scripts, whose keys are known only when the state machine runs
- * them.
- */
-export type AclScope = Readonly<Record<'read' | 'write', readonly Buffer[]>>;
-
-/** A writable prefix is also readable. */
-export function aclScopeOf(rights: Pick<Rights, 'read' | 'write'>): AclScope {
-  const write = rights.write.map(prefixToBytes);
-  return { write, read: [...write, ...rights.read.map(prefixToBytes)] };
-}
 
 /** Up to this length, a loop copies faster than `TypedArray.set`. */
 const SHORT_ITEM_BYTES_MAX = 8;

@@ -167,3 +167,34 @@ export function decodeReadResult(body: Uint8Array, offset = 0): ReadResult {
   const table = new TableReader(body, offset);
   return { revision: table.u64(0), entries: new EntryReader(table, /* slot */ 1, /* hasKeys */ false) };
 }
+
+// The fields `redis` of a ReadBatch and a ReadResult are opaque to the service, except for the parts of their headers on
+// which expiry and read leases depend.
+
+export const REDIS_READ_HEADER = { bytes: 38, flagsOffset: 32 } as const;
+export const REDIS_READ_FLAG = { resp3: 1, scoped: 2, undeclaredKeys: 4 } as const;
+export const REDIS_RESULT_HEADER = { bytes: 18, overdueOffset: 16 } as const;
+
+/** Returns the position of the u64 log time from which a ReadBatch's commands compute TTLs. @throws ERAFT_BAD_REQUEST */
+export function redisLogTimeOffset(readBatch: Uint8Array): number {
+  const { start, count } = new TableReader(readBatch).vector(SLOT.redis, 1);
+  if (count < REDIS_READ_HEADER.bytes) throw malformed('the Redis reads are truncated');
+  return start;
+}
+
+/** If the fields of a hostile batch overlap, it may be malformed afterwards. @throws ERAFT_BAD_REQUEST */
+export function setRedisLogTime(readBatch: Uint8Array, logTime: number): void {
+  putU64(readBatch, redisLogTimeOffset(readBatch), Math.floor(logTime));
+}
+
+/** Returns true if a ReadBatch may read keys that it does not list. @throws ERAFT_BAD_REQUEST */
+export function readsUndeclaredKeys(readBatch: Uint8Array): boolean {
+  const flags = new TableReader(readBatch).byteVector(SLOT.redis)[REDIS_READ_HEADER.flagsOffset] ?? 0;
+  return (flags & REDIS_READ_FLAG.undeclaredKeys) !== 0;
+}
+
+/** Returns true if a Redis command of a ReadResult has read a key that expires by the request's log time. */
+export function hasOverdueRedisKey(readResult: Uint8Array): boolean {
+  const { start, count } = new TableReader(readResult).vector(4, 1);
+  return count >= REDIS_RESULT_HEADER.bytes && readResult[start + REDIS_RESULT_HEADER.overdueOffset] !== 0;
+}

@@ -225,3 +225,15 @@ function requireHex(value: unknown, count: number, name: string): string {
 export function throwBadRequest(message: string): never {
   throw new EraftError('ERAFT_BAD_REQUEST', message);
 }
+
+/**
+ * The key prefixes that a caller may access. Used for scripts, whose keys are known only when the state machine runs
+ * them.
+ */
+export type AclScope = Readonly<Record<'read' | 'write', readonly Buffer[]>>;
+
+/** A writable prefix is also readable. */
+export function aclScopeOf(rights: Pick<Rights, 'read' | 'write'>): AclScope {
+  const write = rights.write.map(prefixToBytes);
+  return { write, read: [...write, ...rights.read.map(prefixToBytes)] };
+}

@@ -4,11 +4,9 @@ import { EraftError } from '../base/errors.js';
 import { type Exchange, type HttpContext, parseReadOptions, READ_PARAMETERS } from '../server/http/exchange.js';
 import { badRequest, Query } from '../server/http/parse.js';
 import { HttpProblem, type HttpResponse, jsonResponse } from '../server/http/problem.js';
-import { PAGE_LIMIT } from '../server/http/scan.js';
+import { ELEMENT_CURSOR_PATTERN, PAGE_LIMIT } from '../server/http/scan.js';
 import { readLength, readPage } from './client/elements.js';
 import { querySource } from './client/query.js';
-
-export const ELEMENT_CURSOR_PATTERN = /^[0-9]{1,20}(-[0-9]{1,20})?$/;
 
 export async function getCollection(exchange: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const query = new Query(exchange.request.query, ['key', 'cursor', 'limit', ...READ_PARAMETERS]);

@@ -1,12 +1,16 @@
 // The counters of a server's listeners, as plain data that can be sent between threads and added up.
 import type { Pool } from '../base/pool.js';
-import type { RedisStats } from '../redis/listener/stats.js';
+
+export type RedisCounts = Record<
+  'connections' | 'opened' | 'dropped' | 'commands' | 'errors' | 'subscriptions',
+  number
+>;
 
 export interface ListenerStats {
   readonly webSocket: Readonly<Record<'open' | 'opened' | 'closedSlow' | 'paused' | 'frames' | 'inFlight', number>>;
   readonly http: Readonly<Record<'requests' | 'inFlight', number>>;
   /** Undefined if there is no Redis listener. */
-  readonly redis: RedisStats | undefined;
+  readonly redis: Readonly<RedisCounts> | undefined;
   /** The requests that the listeners have rejected themselves, by error code. */
   readonly rejected: Readonly<Record<string, number>>;
   /** By the name of their share of the memory budget. */

@@ -7,7 +7,7 @@ import type { PoolUsage } from '../base/pool.js';
 import { memoryUsage } from '../base/process-limits.js';
 import { VERSION } from '../base/version.js';
 import type { HistogramSnapshot, MetricsSnapshot } from '../kv/status/metrics.js';
-import type { RedisStats } from '../redis/listener/stats.js';
+import type { RedisCounts } from './listener-stats.js';
 import { addCounts, type ListenerStats } from './listener-stats.js';
 
 type Labels = Readonly<Record<string, string | number>>;
@@ -289,7 +289,7 @@ function writeMemory(out: Exposition, budgetBytes: number, pools: readonly PoolU
   out.labeled('eraft_pool_capacity_bytes', "A pool's share of the memory budget", 'gauge', samples('capacity'));
 }
 
-function writeRedis(out: Exposition, redis: RedisStats): void {
+function writeRedis(out: Exposition, redis: RedisCounts): void {
   out.gauge('eraft_redis_connections', 'Open Redis connections', redis.connections);
   out.counter('eraft_redis_connections_opened_total', 'Redis connections opened', redis.opened);
   out.counter('eraft_redis_connections_dropped_total', 'Redis connections closed for exceeding a limit', redis.dropped);

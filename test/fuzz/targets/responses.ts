@@ -7,13 +7,14 @@ import assert from 'node:assert/strict';
 import { Builder } from 'flatbuffers';
 import { decodePositionReply, parsePointPositions } from '../../../ts/backup/proto/content.js';
 import { decodeBackupControlReply, decodeBackupControlRequest } from '../../../ts/backup/proto/control.js';
-import { decodeBackupReply, decodeCompactReply, encodeBackupReply } from '../../../ts/backup/proto/frames.js';
+import { decodeBackupReply, encodeBackupReply } from '../../../ts/backup/proto/frames.js';
 import { EraftError } from '../../../ts/base/errors.js';
 import { configurationFromWire } from '../../../ts/client/admin/placement.js';
 import { rejectionBodyBytes, validateUpgradeResponse } from '../../../ts/client/transport/handshake.js';
 import { MessageReader, WebSocketProtocolError } from '../../../ts/client/transport/message-reader.js';
 import { encodeBundle, splitBundle } from '../../../ts/proto/bundle.js';
 import { ChangeReader, decodeChangeLogEnd } from '../../../ts/proto/change-frames.js';
+import { decodeCompactReply } from '../../../ts/proto/compaction.js';
 import {
   decodeError,
   decodeLeader,
@@ -32,18 +33,13 @@ import { ChangePage } from '../../../ts/proto/generated/command/change-page.js';
 import { decodeHttpError, encodeTlsRejection } from '../../../ts/proto/http-error.js';
 import { decodeMembersReply } from '../../../ts/proto/members.js';
 import { decodeConfiguration } from '../../../ts/proto/placement.js';
-import { decodeReadResult } from '../../../ts/proto/read-batch.js';
+import { decodeReadResult, hasOverdueRedisKey } from '../../../ts/proto/read-batch.js';
 import { decodeResultBatch } from '../../../ts/proto/result-batch.js';
 import { decodeQueryCost, decodeQueryResult, decodeScanPage } from '../../../ts/proto/scan-frames.js';
 import { decodeShardMap, encodeShardMap, type ShardMap, shardIndexOf } from '../../../ts/proto/shard-map.js';
 import { SliceCopier } from '../../../ts/proto/slice-copier.js';
 import { parseClusterStatus } from '../../../ts/proto/status.js';
-import {
-  decodeLocalRedisResult,
-  decodeRedisReplies,
-  decodeRedisResult,
-  hasOverdueRedisKey,
-} from '../../../ts/redis/proto/reads.js';
+import { decodeLocalRedisResult, decodeRedisReplies, decodeRedisResult } from '../../../ts/redis/proto/reads.js';
 import { ReadResult } from '../../support/proto/generated/command/read-result.js';
 import { buildReadResult, buildResultBatch, buildScanPage, committed } from '../../support/result-encoders.js';
 import { bufferOf, decoder, streamDecoder, type Target } from '../decoder.js';

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { KeyValueClient } from '../../../ts/client/key-value-client.js';
-import { aclScopeOf } from '../../../ts/proto/byte-lists.js';
+import { aclScopeOf } from '../../../ts/proto/users.js';
 import { querySource } from '../../../ts/redis/client/query.js';
 import type { RedisRequest } from '../../../ts/redis/client/request.js';
 import { EVAL } from '../../../ts/redis/client/scripts.js';

@@ -13,12 +13,13 @@ import {
 import { backupTotals, warnOfUnconfirmedUsers } from '../../cli/commands/inspect.js';
 import { EXIT, type ExitCode } from '../../cli/exit.js';
 import { type Io, write, writeResult } from '../../cli/io.js';
+import { commitPartialFile, discardPartialFile } from '../../cli/partial-file.js';
 import type { Client } from '../../client/client.js';
+import type { Compaction } from '../../proto/compaction.js';
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
-import type { Compaction } from '../proto/frames.js';
 import { addBackupCatalogCommands } from './backup-catalog.js';
 import { addContinuousBackupCommands } from './continuous-backup.js';
-import { type BackupOutput, commitBackupFile, discardBackupFile, resolveBackupTarget } from './output.js';
+import { type BackupOutput, resolveBackupTarget } from './output.js';
 
 /** Formats one node's result of `client.compact()`. */
 function formatCompaction({ node, state, index, problem }: Compaction): string {
@@ -51,11 +52,11 @@ async function backup(destination: string, flags: ChangeFlags, io: Io): Promise<
     const { snapshots, defect } = await inspectBackup(target.partialPath);
     if (defect !== undefined)
       throw new EraftError('ERAFT_DATA_DAMAGED', `the backup received from the node is incomplete: ${defect}`);
-    commitBackupFile(target);
+    commitPartialFile(target);
     await write(io.stdout, `${target.path}: ${formatBackupSummary(snapshots)}; verified\n`);
     await warnOfUnconfirmedUsers(snapshots, io);
   } catch (error) {
-    discardBackupFile(target);
+    discardPartialFile(target);
     throw error;
   }
 }

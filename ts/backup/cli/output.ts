@@ -1,17 +1,6 @@
 // The destination of a backup. A regular file is written under a temporary name and renamed when it is complete. A
 // device, a pipe or standard output is streamed to directly.
-import {
-  closeSync,
-  createWriteStream,
-  fsyncSync,
-  lstatSync,
-  openSync,
-  readlinkSync,
-  realpathSync,
-  renameSync,
-  rmSync,
-  statSync,
-} from 'node:fs';
+import { createWriteStream, lstatSync, readlinkSync, realpathSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import { Writable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
@@ -74,21 +63,6 @@ export function resolveBackupTarget(destination: string, force: boolean, { stdou
     partialPath,
     write: (bytes) => copyStream(bytes, createWriteStream(partialPath, options), partialPath),
   };
-}
-
-/** Renames the partial file to its final name, and syncs the directory so that the rename is durable. */
-export function commitBackupFile({ partialPath, path }: { readonly partialPath: string; readonly path: string }): void {
-  renameSync(partialPath, path);
-  const directoryFd = openSync(dirname(path), 'r');
-  try {
-    fsyncSync(directoryFd);
-  } finally {
-    closeSync(directoryFd);
-  }
-}
-
-export function discardBackupFile({ partialPath }: { readonly partialPath: string }): void {
-  rmSync(partialPath, { force: true });
 }
 
 /** Pipes `bytes` to `output`. Only an output error is wrapped, so that the caller can retry after a source error. */

@@ -1,12 +1,9 @@
-// Codecs for the frames that download a backup chunk by chunk, and for those that compact the log on every node.
+// Codecs for the frames that download a backup chunk by chunk.
 import { Builder } from 'flatbuffers';
 import { encodeFrame, FRAME, META_GROUP } from '../../proto/frame.js';
 import { BackupReply as WireBackupReply } from '../../proto/generated/client/backup-reply.js';
 import { BackupRequest as WireBackupRequest } from '../../proto/generated/client/backup-request.js';
 import { BackupShard as WireBackupShard } from '../../proto/generated/client/backup-shard.js';
-import { CompactReply as WireCompactReply } from '../../proto/generated/client/compact-reply.js';
-import { readJson } from '../../proto/json-frames.js';
-import { hasFields, isListOf, isNumber, isString } from '../../proto/json-validators.js';
 import { optionalOffset } from '../../proto/optional-fields.js';
 import { malformed, TableReader } from '../../proto/table-reader.js';
 
@@ -106,37 +103,4 @@ export async function* downloadBackup(
     // If this request is lost, the node releases the backup after a timeout.
     if (!isComplete && node !== undefined) send({ action: 'cancel', backupId, node }).catch(() => undefined);
   }
-}
-
-/** One node's response to a request to compact its log. */
-export interface Compaction {
-  /** The node id. */
-  readonly node: number;
-  /** `'done'` if the node has started the compaction, or `'unreachable'` if it did not respond. */
-  readonly state: 'done' | 'failed' | 'unreachable';
-  /** The node's applied index in the meta group. Present if `state` is `'done'`. */
-  readonly index?: number;
-  /** The error message. Present if `state` is `'failed'`. */
-  readonly problem?: string;
-}
-
-export function encodeCompactRequest(): Uint8Array {
-  return encodeFrame(FRAME.compact, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, new Uint8Array(0));
-}
-
-export function encodeCompactReply(compactions: readonly Compaction[], group: number, requestId: number): Uint8Array {
-  const builder = new Builder(256);
-  const json = builder.createString(JSON.stringify(compactions));
-  builder.finish(WireCompactReply.createCompactReply(builder, json));
-  return encodeFrame(FRAME.compactReply, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
-}
-
-const JSON_BYTES_MAX = 1024 * 1024;
-const isCompactionList = isListOf(hasFields({ node: isNumber, state: isString() }));
-
-/** @throws ERAFT_BAD_REQUEST */
-export function decodeCompactReply(body: Uint8Array): readonly Compaction[] {
-  const compactions = readJson(new TableReader(body).string(0, JSON_BYTES_MAX));
-  if (!isCompactionList(compactions)) throw malformed('the compaction reply lacks required fields');
-  return compactions as Compaction[];
 }

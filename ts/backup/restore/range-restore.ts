@@ -9,10 +9,9 @@
 import { compareBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import type { KeyRange } from '../../base/key-range.js';
+import { groupsOf } from '../../base/objects.js';
 import { CONCURRENT_COLLECTIONS, type CollectionWriter } from '../../cli/transfer/collection-parts.js';
 import type { CollectionType, KeyValue } from '../../client/key-value.js';
-import { groupsOf } from '../../redis/client/elements.js';
-import { querySource } from '../../redis/client/query.js';
 import { contentDigest, copyCollection } from './collections.js';
 
 export interface RangeRestoreOptions {
@@ -124,8 +123,8 @@ export class RangeRestore {
   async #hasSameElements({ key, live }: Pair): Promise<boolean> {
     if (live?.collection === undefined) return true;
     const { collection, revision } = live;
-    const liveDigest = await contentDigest(querySource(this.#cluster, { key, collection, revision }));
-    return liveDigest === (await contentDigest(querySource(this.#backup, { key, collection })));
+    const liveDigest = await contentDigest(this.#cluster, { key, collection, revision });
+    return liveDigest === (await contentDigest(this.#backup, { key, collection }));
   }
 
   /** Makes the cluster's key equal to the backup's. Returns false if the key is not in the state that the scan showed. */
@@ -141,8 +140,7 @@ export class RangeRestore {
     const ttlMs = () =>
       deadlineMs === undefined ? undefined : Math.max(1, Math.ceil(deadlineMs - this.#options.nowMs()));
     if (collection === undefined) return (await this.#cluster.compareAndSwap(condition, value, { ttlMs: ttlMs() })).ok;
-    const source = querySource(this.#backup, { key, collection });
-    return await copyCollection(source, this.#collections, condition.revision, ttlMs);
+    return await copyCollection(this.#backup, { key, collection }, this.#collections, condition.revision, ttlMs);
   }
 
   async #isLock(key: Uint8Array): Promise<boolean> {

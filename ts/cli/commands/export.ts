@@ -1,12 +1,12 @@
 // `eraft export` writes the keys of one snapshot as JSON Lines.
 import { existsSync, statSync } from 'node:fs';
 import { open } from 'node:fs/promises';
-import { commitBackupFile, discardBackupFile } from '../../backup/cli/output.js';
 import { formatCount } from '../../base/format.js';
 import type { Client } from '../../client/client.js';
 import type { CliCommand } from '../command.js';
 import { UsageError } from '../exit.js';
 import { type Io, resolveRealPath, write, writeResultLine } from '../io.js';
+import { commitPartialFile, discardPartialFile } from '../partial-file.js';
 import { Exporter } from '../transfer/exporter.js';
 import { showProgress } from '../transfer/progress.js';
 import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
@@ -61,7 +61,7 @@ function resolveOutputFile(file: string, { force, resume }: ExportFlags): Output
 
 async function writeFile(exporter: Exporter, output: OutputFile, flags: ExportFlags, io: Io): Promise<void> {
   const keptBytes = flags.resume ? await exporter.resumeFrom(output.partialPath) : 0;
-  if (flags.force && !flags.resume) discardBackupFile(output);
+  if (flags.force && !flags.resume) discardPartialFile(output);
   const file = await open(output.partialPath, flags.resume ? 'a' : 'ax', 0o600);
   const copy = async (): Promise<void> => {
     await file.truncate(keptBytes);
@@ -72,13 +72,13 @@ async function writeFile(exporter: Exporter, output: OutputFile, flags: ExportFl
     await showProgress(io, exporter, copy());
   } catch (error) {
     const advice = 'Add --force to start over, or --resume to continue from a newer snapshot';
-    if (exporter.keys === 0) discardBackupFile(output);
+    if (exporter.keys === 0) discardPartialFile(output);
     else await write(io.stderr, `eraft: ${output.partialPath} is incomplete. ${advice}\n`);
     throw error;
   } finally {
     await file.close();
   }
-  commitBackupFile(output);
+  commitPartialFile(output);
   const { keys, snapshots } = exporter;
   const warning = snapshots === 1 ? '' : ', so it does not show a single point in time';
   const summary = `${output.path}: ${formatCount(keys, 'key')} from ${formatCount(snapshots, 'snapshot')}${warning}`;

@@ -2,9 +2,10 @@
 // one atomic Redis request.
 import type { Bytes } from '../../base/bytes.js';
 import { KiB, LIMITS } from '../../base/limits.js';
-import type { CollectionType, RedisWord } from '../../client/key-value.js';
+import type { CollectionType, KeyValue, RedisWord } from '../../client/key-value.js';
 import type { RedisCommands } from '../../redis/client/commands.js';
 import { type CollectionSource, type Element, elementBytes, readAll, textOf } from '../../redis/client/elements.js';
+import { type CollectionKey, querySource } from '../../redis/client/query.js';
 
 export interface CollectionPart {
   readonly key: Bytes;
@@ -32,6 +33,11 @@ const ELEMENT_BYTES_MAX = { redis: LIMITS.valueBytesMax + 8 * KiB, file: LIMITS.
 const ADD_COMMANDS = { hash: 'hset', list: 'rpush', set: 'sadd', zset: 'zadd' };
 /** The possible numbers of words in a stream's elements other than entries. */
 const STREAM_WORD_COUNTS = new Map(Object.entries({ state: [2, 4], group: [3, 4], consumer: [3], pending: [6] }));
+
+/** Like `readParts`, for a collection in eraft. */
+export function readStoredParts(store: Pick<KeyValue, 'scan'>, key: CollectionKey, ttlMs?: number) {
+  return readParts(querySource(store, key), ttlMs);
+}
 
 /** Reads a collection and divides it into parts, of which there is at least one. The last one gets `ttlMs`. */
 export async function* readParts(source: CollectionSource, ttlMs?: number): AsyncGenerator<CollectionPart, void> {

@@ -4,9 +4,8 @@ import { stat } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { type Bytes, toJsonBytes } from '../../base/bytes.js';
 import type { Entry, KeyValue, Snapshot } from '../../client/key-value.js';
-import { querySource } from '../../redis/client/query.js';
 import { UsageError } from '../exit.js';
-import { type CollectionPart, concatenate, readParts } from './collection-parts.js';
+import { type CollectionPart, concatenate, readStoredParts } from './collection-parts.js';
 import { FORMAT, formatEntry, formatMetadata, formatPart, type Line, parseLine, readLines } from './json-lines.js';
 
 const KEEP_ALIVE_INTERVAL_MS = 500;
@@ -109,7 +108,7 @@ async function* formatPage(
 ): AsyncGenerator<string> {
   const parts = concatenate(
     page.flatMap(({ key, collection, ttlMs }) =>
-      collection ? readParts(querySource(snapshot, { key, collection }), ttlMs) : [],
+      collection ? readStoredParts(snapshot, { key, collection }, ttlMs) : [],
     ),
   );
   let text = '';

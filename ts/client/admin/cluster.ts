@@ -2,20 +2,13 @@
 // `Configuration` is the list of shards with their nodes, not a Raft configuration. A node's role (voter or learner) is
 // its role in the meta group.
 
-import { sendBackupControl } from '../../backup/client.js';
+import { sendBackupControl, validateBackupOptions } from '../../backup/client.js';
 import type { BackupControlRequest } from '../../backup/proto/control.js';
 import { type Bytes, copyBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { wrongType } from '../../base/known-options.js';
 import type { ShardCheck } from '../../proto/consistency.js';
-import {
-  BACKUP_PERIOD_MS_MIN,
-  BACKUP_TARGET_LENGTH_MAX,
-  type BackupOptions,
-  type BackupStatus,
-  isBackupTargetText,
-  LAST_POINT_MS,
-} from '../../proto/continuous-backup.js';
+import { type BackupOptions, type BackupStatus, LAST_POINT_MS } from '../../proto/continuous-backup.js';
 import {
   COST_BUDGET_MAX,
   COST_BUDGET_MIN,
@@ -627,19 +620,6 @@ function validateSplitLimits(limits: Partial<SplitLimits>): Partial<SplitLimits>
       );
   }
   return pickSplitLimits(limits);
-}
-
-function validateBackupOptions(backup: BackupOptions): BackupOptions {
-  if (typeof backup !== 'object') throw new TypeError('backup must be null or an object: { target }');
-  validateOptionNames('setBackup', backup, ['target', 'fullEveryMs', 'retentionMs']);
-  const { target, fullEveryMs, retentionMs } = backup;
-  if (!isBackupTargetText(target))
-    throw new TypeError(
-      `target must be a directory or an s3:// URL of 1 to ${BACKUP_TARGET_LENGTH_MAX} printable characters`,
-    );
-  if (fullEveryMs !== undefined) validateInteger(fullEveryMs, 'fullEveryMs', BACKUP_PERIOD_MS_MIN);
-  if (retentionMs !== undefined) validateInteger(retentionMs, 'retentionMs', BACKUP_PERIOD_MS_MIN);
-  return { target, fullEveryMs, retentionMs };
 }
 
 function validateOddCount(count: number): number {

@@ -1,52 +1,18 @@
-// Backups and log compaction, and the class through which all administrative requests are sent.
-
-import { ReadableStream } from 'node:stream/web';
-import {
-  type Compaction,
-  decodeBackupReply,
-  decodeCompactReply,
-  downloadBackup,
-  encodeBackupRequest,
-  encodeCompactRequest,
-} from '../../backup/proto/frames.js';
 import { sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { type Compaction, decodeCompactReply, encodeCompactRequest } from '../../proto/compaction.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import type { ClientDeps } from '../deps.js';
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
-
-/** Returns a backup as a stream of bytes. The stream reads one chunk ahead. */
-export function backupStream(requests: AdminRequests, options: CallOptions | undefined): ReadableStream<Uint8Array> {
-  const chunks = downloadBackup({ backupId: requests.randomJobId() }, (request) => {
-    const [call, frame] = [requests.begin(options), encodeBackupRequest(request)];
-    return call.send('the request for a backup chunk', FRAME.backup, FRAME.backupChunk, frame, decodeBackupReply);
-  });
-  return new ReadableStream<Uint8Array>({
-    async pull(controller) {
-      const { value, done } = await chunks.next();
-      if (done === true) controller.close();
-      else controller.enqueue(value);
-    },
-    async cancel() {
-      await chunks.return();
-    },
-  });
-}
 
 /** Makes every node start to compact its log. */
 export async function compactAllNodes(
   requests: AdminRequests,
   options: CallOptions | undefined,
 ): Promise<readonly Compaction[]> {
-  const call = requests.begin(options);
-  return await call.send(
-    'the compaction request',
-    FRAME.compact,
-    FRAME.compactReply,
-    encodeCompactRequest(),
-    decodeCompactReply,
-  );
+  const [call, frame] = [requests.begin(options), encodeCompactRequest()];
+  return await call.send('the compaction request', FRAME.compact, FRAME.compactReply, frame, decodeCompactReply);
 }
 
 /** The requests of one administrative call, which share its signal and its deadline. */

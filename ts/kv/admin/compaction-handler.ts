@@ -1,13 +1,13 @@
+import type { SnapshotProvider } from '../../backup/service/snapshot-stream.js';
+import type { Clock } from '../../base/clock.js';
+import { errorMessage } from '../../base/errors.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
 import {
   type Compaction,
   decodeCompactReply,
   encodeCompactReply,
   encodeCompactRequest,
-} from '../../backup/proto/frames.js';
-import type { SnapshotProvider } from '../../backup/service/snapshot-stream.js';
-import type { Clock } from '../../base/clock.js';
-import { errorMessage } from '../../base/errors.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
+} from '../../proto/compaction.js';
 import { FRAME } from '../../proto/frame.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { InternalClient } from '../internal-client.js';

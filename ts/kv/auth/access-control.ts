@@ -10,7 +10,7 @@
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { EMPTY_RANGE, type KeyRange, singleKeyRange } from '../../base/key-range.js';
-import type { AclScope } from '../../proto/byte-lists.js';
+import type { AclScope } from '../../proto/users.js';
 import { NO_RIGHTS, type Whoami } from '../../proto/users.js';
 import type { NewEvent } from '../events/event.js';
 import type { AuditAction, AuditActor, AuditLog } from './audit.js';

@@ -14,8 +14,8 @@ import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { invariant } from '../../base/invariant.js';
 import { covers, hasKeys, type KeyRange, prefixRange } from '../../base/key-range.js';
-import { aclScopeOf, encodeLists } from '../../proto/byte-lists.js';
-import { hashToken, type Rights, type TokenInfo, type Whoami } from '../../proto/users.js';
+import { encodeLists } from '../../proto/byte-lists.js';
+import { aclScopeOf, hashToken, type Rights, type TokenInfo, type Whoami } from '../../proto/users.js';
 import {
   type AccessPolicy,
   ANONYMOUS_USER,

@@ -7,9 +7,8 @@ import { KiB, MiB } from '../../base/limits.js';
 import { SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import { FRAME, FRAME_HEADER_BYTES, frameBody, readRequestId, writeFrameHeader } from '../../proto/frame.js';
 import { putU32, putU64, u32At } from '../../proto/integers.js';
-import { decodeReadSummary, type ReadSummary } from '../../proto/read-batch.js';
+import { decodeReadSummary, hasOverdueRedisKey, type ReadSummary, redisLogTimeOffset } from '../../proto/read-batch.js';
 import { setLogTime } from '../../proto/response-log-time.js';
-import { hasOverdueRedisKey, redisLogTimeOffset } from '../../redis/proto/reads.js';
 import { BATCH_HEADER_BYTES } from '../../storage/index.js';
 import { type Requester, sinkOf } from '../requester.js';
 

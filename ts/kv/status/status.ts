@@ -37,6 +37,13 @@ export type FullNodeStatus = wire.NodeStatus &
     readonly directoryId: string;
   };
 
+/** What a Redis listener adds to its node's status. */
+export interface RedisStatusFields {
+  /** The address that the node advertises to Redis clients. */
+  readonly redisAddress: string;
+  readonly hasRedisSubscribers: boolean;
+}
+
 export interface FullClusterStatus extends wire.ClusterStatus {
   readonly featureLevel: number;
   readonly nodes: readonly FullNodeStatus[];

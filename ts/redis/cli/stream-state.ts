@@ -1,7 +1,8 @@
 // Reads the counters, groups, consumers and pending entries of a stream from a real Redis.
 import type { Bytes } from '../../base/bytes.js';
+import { groupsOf } from '../../base/objects.js';
 import type { Losses } from '../../cli/transfer/losses.js';
-import { type CollectionSource, type Element, groupsOf, textOf } from '../client/elements.js';
+import { type CollectionSource, type Element, textOf } from '../client/elements.js';
 
 /** `call` must return integers as strings, because a counter can exceed 2^53. */
 type Stream = Pick<CollectionSource, 'key' | 'call'> & { readonly key: Buffer; readonly losses: Losses };

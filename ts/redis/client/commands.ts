@@ -16,7 +16,7 @@ import {
   validateTimeout,
 } from '../../client/options.js';
 import type { CallbackContext } from '../../client/transaction/callback-context.js';
-import { type AclScope, aclScopeOf } from '../../proto/byte-lists.js';
+import { type AclScope, aclScopeOf } from '../../proto/users.js';
 import { acceptsWordCount, redisCommandSpec } from '../proto/commands.js';
 import type { CommandWords, RedisRequest } from './request.js';
 import type { RedisRequests } from './requests.js';

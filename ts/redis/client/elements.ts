@@ -5,6 +5,7 @@ import { type Bytes, equalBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
 import { MiB } from '../../base/limits.js';
+import { groupsOf } from '../../base/objects.js';
 import type { CollectionType, RedisWord } from '../../client/key-value.js';
 
 /** One element of a collection, such as a field and its value. */
@@ -88,10 +89,6 @@ function assertStartsWith({ key, collection }: CollectionSource, page: ElementPa
     'ERAFT_CONFLICT',
     `the ${collection} ${formatKey(key)} changed while it was read; stop the applications that write it, and try again`,
   );
-}
-
-export function groupsOf<T>(items: readonly T[], size: number): T[][] {
-  return Array.from({ length: Math.ceil(items.length / size) }, (_, i) => items.slice(i * size, (i + 1) * size));
 }
 
 async function readByCursor(source: CollectionSource, cursor: string | undefined, count: number): Promise<ElementPage> {

@@ -12,7 +12,7 @@ import type { CollectionSource, Element } from './elements.js';
 /** This many elements fit into one reply, even if their groups and consumers have the longest names. */
 const STATE_PAGE_ELEMENTS = 256;
 
-interface CollectionKey {
+export interface CollectionKey {
   readonly key: Uint8Array;
   readonly collection: CollectionType;
   /** Default: any revision. */

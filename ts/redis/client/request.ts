@@ -4,7 +4,7 @@ import { fromLatin1, toLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import type { WriteCall } from '../../client/writes/call.js';
-import { type AclScope, encodeLists, type ListSource, listsBytes } from '../../proto/byte-lists.js';
+import { encodeLists, type ListSource, listsBytes } from '../../proto/byte-lists.js';
 import {
   COMMAND,
   COMMAND_FLAG,
@@ -13,6 +13,7 @@ import {
   createCommand,
   SMALLEST_KEY,
 } from '../../proto/command-batch.js';
+import type { AclScope } from '../../proto/users.js';
 import { redisCommandSpec } from '../proto/commands.js';
 import { commandsBytes, type Discovery } from './discovery.js';
 import type { RedisResult } from './result.js';

@@ -13,12 +13,6 @@ export interface StatusSource {
   nodeStatuses(timeoutMs?: number): Promise<readonly FullNodeStatus[]>;
 }
 
-export interface RedisStatusFields {
-  /** The address that the node advertises to Redis clients. */
-  readonly redisAddress: string;
-  readonly hasRedisSubscribers: boolean;
-}
-
 export interface RedisNode extends HostPort {
   readonly nodeId: number;
   readonly isSelf: boolean;

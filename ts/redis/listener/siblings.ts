@@ -8,6 +8,7 @@
 import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
 import { errorMessage } from '../../base/errors.js';
 import { nextTick } from '../../base/timers.js';
+import type { SiblingPorts } from '../../server/common/sibling-ports.js';
 
 type Operation = (...args: never[]) => unknown;
 type Question = readonly [id: number, name: string, args: readonly unknown[]];
@@ -25,14 +26,6 @@ interface Sibling {
   readonly unanswered: Map<number, (value: unknown) => void>;
   /** What is sent on the next tick. */
   outbox: Required<Omit<Message, 'update'>> | undefined;
-}
-
-export interface SiblingPorts {
-  /** The number of this thread, from 0. */
-  readonly thread: number;
-  readonly ports: readonly MessagePort[];
-  /** Its only element counts the updates of all threads. */
-  readonly updateCount: Int32Array;
 }
 
 export class Siblings {

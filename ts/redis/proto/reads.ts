@@ -4,6 +4,7 @@
 import { FRAME_HEADER_BYTES, frameBody } from '../../proto/frame.js';
 import { copyRange } from '../../proto/growable-buffers.js';
 import { putU32, putU64, u32At } from '../../proto/integers.js';
+import { REDIS_READ_FLAG as FLAG, REDIS_READ_HEADER, REDIS_RESULT_HEADER } from '../../proto/read-batch.js';
 import { malformed, TableReader } from '../../proto/table-reader.js';
 
 type Words = readonly Uint8Array[];
@@ -102,13 +103,8 @@ export interface RedisReplies {
   readonly text: string;
 }
 
-const HEADER_BYTES = 38;
-const FLAGS_OFFSET = 32;
-const FLAG = { resp3: 1, scoped: 2, undeclaredKeys: 4 } as const;
-const RESULT_HEADER_BYTES = 18;
-const OVERDUE_OFFSET = 16;
 const NEXT_STEPS = ['continue', 'parts', 'higherCostLimit', 'log'] as const;
-const [READ_BATCH_SLOT, READ_RESULT_SLOT] = [7, 4];
+const READ_RESULT_SLOT = 4;
 const [STAR, DOLLAR, ZERO, CR, LF] = [42, 36, 48, 13, 10];
 /** Up to this length, a loop copies faster than `TypedArray.set`. */
 const SHORT_WORD_BYTES_MAX = 8;
@@ -161,7 +157,7 @@ export function encodeRedisPart(reads: RedisReads, firstItem: number): Uint8Arra
 }
 
 function encodedBytes({ commands, scope }: RedisReads): number {
-  return HEADER_BYTES + (scope?.length ?? 0) + commands.respBytes;
+  return REDIS_READ_HEADER.bytes + (scope?.length ?? 0) + commands.respBytes;
 }
 
 function writeReads(out: Uint8Array, start: number, reads: RedisReads, firstItem: number, logTime: number): void {
@@ -171,11 +167,11 @@ function writeReads(out: Uint8Array, start: number, reads: RedisReads, firstItem
   putU64(out, start + 16, reads.seed);
   putU32(out, start + 24, reads.costMax);
   putU32(out, start + 28, firstItem);
-  out[start + FLAGS_OFFSET] =
+  out[start + REDIS_READ_HEADER.flagsOffset] =
     (resp3 ? FLAG.resp3 : 0) | (scope ? FLAG.scoped : 0) | (hasUndeclaredKeys ? FLAG.undeclaredKeys : 0);
   out[start + 33] = reads.database;
   putU32(out, start + 34, scope?.length ?? 0);
-  const offset = scope ? writeBytes(out, start + HEADER_BYTES, scope) : start + HEADER_BYTES;
+  const offset = scope ? writeBytes(out, start + REDIS_READ_HEADER.bytes, scope) : start + REDIS_READ_HEADER.bytes;
   reads.commands.writeResp(out, offset);
 }
 
@@ -215,29 +211,6 @@ function writeBytes(out: Uint8Array, offset: number, bytes: Uint8Array): number 
   return offset + length;
 }
 
-/** Returns the position of the u64 log time from which a ReadBatch's commands compute TTLs. @throws ERAFT_BAD_REQUEST */
-export function redisLogTimeOffset(readBatch: Uint8Array): number {
-  const { start, count } = new TableReader(readBatch).vector(READ_BATCH_SLOT, 1);
-  if (count < HEADER_BYTES) throw malformed('the Redis reads are truncated');
-  return start;
-}
-
-/** If the fields of a hostile batch overlap, it may be malformed afterwards. @throws ERAFT_BAD_REQUEST */
-export function setRedisLogTime(readBatch: Uint8Array, logTime: number): void {
-  putU64(readBatch, redisLogTimeOffset(readBatch), Math.floor(logTime));
-}
-
-/** Returns true if a ReadBatch may read keys that it does not list. @throws ERAFT_BAD_REQUEST */
-export function readsUndeclaredKeys(readBatch: Uint8Array): boolean {
-  return ((new TableReader(readBatch).byteVector(READ_BATCH_SLOT)[FLAGS_OFFSET] ?? 0) & FLAG.undeclaredKeys) !== 0;
-}
-
-/** Returns true if a Redis command of a ReadResult has read a key that expires by the request's log time. */
-export function hasOverdueRedisKey(readResult: Uint8Array): boolean {
-  const { start, count } = new TableReader(readResult).vector(READ_RESULT_SLOT, 1);
-  return count >= RESULT_HEADER_BYTES && readResult[start + OVERDUE_OFFSET] !== 0;
-}
-
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeRedisResult(readResult: Uint8Array): RedisReplies {
   const { start, count } = new TableReader(readResult).vector(READ_RESULT_SLOT, 1);
@@ -247,12 +220,14 @@ export function decodeRedisResult(readResult: Uint8Array): RedisReplies {
 /** Decodes the ReadResult at `offset` in the storage engine's output. Undefined if it `hasOverdueRedisKey`. */
 export function decodeLocalRedisResult(output: Buffer, offset: number): RedisReplies | undefined {
   const { start, count } = new TableReader(output, offset).vector(READ_RESULT_SLOT, 1);
-  return output[start + OVERDUE_OFFSET] === 0 ? decodeRedisReplies(output, start, start + count) : undefined;
+  return output[start + REDIS_RESULT_HEADER.overdueOffset] === 0
+    ? decodeRedisReplies(output, start, start + count)
+    : undefined;
 }
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeRedisReplies(bytes: Uint8Array, start = 0, end = bytes.length): RedisReplies {
-  const textStart = start + RESULT_HEADER_BYTES;
+  const textStart = start + REDIS_RESULT_HEADER.bytes;
   const type = textStart <= end ? NEXT_STEPS[bytes[textStart - 1] as number] : undefined;
   if (type === undefined) throw malformed('invalid result of Redis reads');
   const buffer = Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);

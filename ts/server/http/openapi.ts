@@ -11,7 +11,6 @@ import { VOTERS_MAX } from '../../proto/group-conf.js';
 import { READ_LEASE_MS_MAX, READ_LEASE_MS_MIN } from '../../proto/read-lease-setting.js';
 import { SPLIT_LIMIT_MAX, SPLIT_LIMITS_MIN } from '../../proto/splitting.js';
 import { TOKEN_MS_MAX } from '../../proto/users.js';
-import { ELEMENT_CURSOR_PATTERN } from '../../redis/http.js';
 import { DEFAULT_TIMEOUT_MS, type Exchange, HTTP_TIMEOUT_MS_MAX } from './exchange.js';
 import {
   anyOf,
@@ -38,7 +37,7 @@ import {
 import { LOCK_ID_PATTERN, LOCK_TTL_MS } from './lock.js';
 import { Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
-import { PAGE_LIMIT } from './scan.js';
+import { ELEMENT_CURSOR_PATTERN, PAGE_LIMIT } from './scan.js';
 
 /** Schemas by media type. */
 type Content = Readonly<Record<string, { readonly schema: JsonSchema }>>;

@@ -1,0 +1,24 @@
+// An output file is written under a temporary name, so that an incomplete one is never taken for a complete one.
+import { closeSync, fsyncSync, openSync, renameSync, rmSync } from 'node:fs';
+import { dirname } from 'node:path';
+
+/** Renames the partial file to its final name, and syncs the directory so that the rename is durable. */
+export function commitPartialFile({
+  partialPath,
+  path,
+}: {
+  readonly partialPath: string;
+  readonly path: string;
+}): void {
+  renameSync(partialPath, path);
+  const directoryFd = openSync(dirname(path), 'r');
+  try {
+    fsyncSync(directoryFd);
+  } finally {
+    closeSync(directoryFd);
+  }
+}
+
+export function discardPartialFile({ partialPath }: { readonly partialPath: string }): void {
+  rmSync(partialPath, { force: true });
+}
