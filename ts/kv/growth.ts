@@ -12,7 +12,6 @@ import { toLatin1 } from '../base/bytes.js';
 import { DEBUG_ASSERTIONS, invariant } from '../base/invariant.js';
 import type { ClusterView } from '../multiraft/cluster-view.js';
 import type { ReplicaView } from '../multiraft/replica-handle.js';
-import { listItems } from '../proto/byte-lists.js';
 import {
   COMMAND,
   COMMAND_FLAG,
@@ -25,7 +24,7 @@ import {
 import { FRAME } from '../proto/frame.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import { isSystemRequest } from '../proto/system-frames.js';
-import { redisCommandSpec } from '../redis/proto/commands.js';
+import type { KvFeatures } from './features.js';
 
 const LOCK_REQUEST_ID_BYTES = 16;
 /** The kinds whose keys may receive data. */
@@ -45,19 +44,21 @@ const GROWING_KINDS: ReadonlySet<number> = new Set([
  */
 export type ReservePolicy = (command: DecodedCommand) => number;
 
+type GrowthRules = Pick<KvFeatures, 'checksOwnGrowth'> & { readonly reservePolicy: ReservePolicy };
+
 export class GrowthLimiter {
   readonly #cluster: Pick<ClusterView, 'links' | 'shardMap'>;
   readonly #replica: Pick<ReplicaView, 'latestConf'>;
-  readonly #reservePolicy: ReservePolicy;
+  readonly #rules: GrowthRules;
 
   constructor(
     cluster: Pick<ClusterView, 'links' | 'shardMap'>,
     replica: Pick<ReplicaView, 'latestConf'>,
-    reservePolicy: ReservePolicy,
+    rules: GrowthRules,
   ) {
     this.#cluster = cluster;
     this.#replica = replica;
-    this.#reservePolicy = reservePolicy;
+    this.#rules = rules;
   }
 
   /** Returns true if a quorum of the shard's voters has room for `bytes`, or if all reachable voters have. */
@@ -92,7 +93,7 @@ export class GrowthLimiter {
       end = start + 1 + first.parts;
       const parts = commands.slice(start, end);
       if (!parts.some(lacksRoom) || this.#mayUseReserve(first)) continue;
-      const isRefused = first.kind !== COMMAND.redis || hasGrowingRedisCommand(first);
+      const isRefused = !this.#rules.checksOwnGrowth(first);
       if (isRefused) for (const [i, part] of parts.entries()) commands[start + i] = withoutData(part);
       const mark = isRefused ? COMMAND_FLAG.refused : COMMAND_FLAG.noGrowth;
       commands[start] = { ...(commands[start] as DecodedCommand), flags: first.flags | mark };
@@ -111,7 +112,7 @@ export class GrowthLimiter {
   }
 
   #mayUseReserve(command: DecodedCommand): boolean {
-    const share = this.#reservePolicy(command);
+    const share = this.#rules.reservePolicy(command);
     const hasEnoughLeft = (node: number): boolean => {
       const reserve = this.#cluster.links.reserveOf(node);
       return reserve === undefined || reserve.leftBytes >= (1 - share) * reserve.bytes;
@@ -143,17 +144,4 @@ function assertSameBatch(original: Uint8Array, restricted: Uint8Array): void {
 function withoutData(command: DecodedCommand): DecodedCommand {
   if (!GROWING_KINDS.has(command.kind) && command.kind !== COMMAND.valueIs) return command;
   return { ...command, value: command.value.subarray(0, command.kind === COMMAND.lock ? LOCK_REQUEST_ID_BYTES : 0) };
-}
-
-/** Scripts and SORT do not count, because only their execution shows what they write. */
-function hasGrowingRedisCommand({ flags, value }: DecodedCommand): boolean {
-  // The commands follow an ACL scope of two items and a preamble, if the flags announce them.
-  let itemsToSkip = (flags & COMMAND_FLAG.aclScoped ? 2 : 0) + (flags & COMMAND_FLAG.preamble ? 1 : 0);
-  for (const words of listItems(value)) {
-    if (itemsToSkip-- > 0) continue;
-    const [name, subcommand = new Uint8Array()] = listItems(words);
-    const spec = name && redisCommandSpec([name, subcommand]);
-    if (!(spec?.isReadOnly || spec?.addsNothing || spec?.hasUndeclaredKeys)) return true;
-  }
-  return false;
 }

@@ -1,4 +1,7 @@
 import { EventEmitter } from 'node:events';
+import { createBackups } from '../backup/service/backups.js';
+import { BACKUP_FRAME_RULES } from '../backup/service/frame-rules.js';
+import type { BackupTarget } from '../backup/target/target.js';
 import type { Clock } from '../base/clock.js';
 import { type CpuMonitor, systemCpuMonitor } from '../base/cpu-monitor.js';
 import { EraftError } from '../base/errors.js';
@@ -8,15 +11,20 @@ import { MultiRaft } from '../multiraft/multi-raft.js';
 import { LAST_POINT_MS } from '../proto/continuous-backup.js';
 import { META_GROUP } from '../proto/frame.js';
 import type { ReplicaId } from '../raft/messages.js';
+import { checksOwnGrowth } from '../redis/service/growth.js';
+import { PageReclaimer } from '../redis/service/page-reclaimer.js';
+import { JOB_QUEUE_SPLIT_RULE } from '../redis/service/split-rule.js';
 import type { Storage } from '../storage/index.js';
 import { mergeTlsStatus } from '../tls/status.js';
 import type { TlsContext } from '../tls/tls.js';
 import type { Network } from '../transport/network.js';
 import { type JoinResult, openDataDir } from './data-dir.js';
+import type { KvFeatures } from './features.js';
 import {
+  type CoreNodeOptions,
   createBusyPoller,
   dataDirOptionsOf,
-  type KvNodeOptions,
+  type Environment,
   type NodeSettings,
   resolveSettings,
   resolveTls,
@@ -30,8 +38,11 @@ import { countLocalShards } from './status/shard-list.js';
 import { VitalSigns } from './status/vital-signs.js';
 
 export type { JoinRequest, JoinResult } from './data-dir.js';
-export type { Environment, KvNodeOptions } from './node-options.js';
 export type { KvNodeEvents } from './service.js';
+
+export interface KvNodeOptions extends CoreNodeOptions {
+  readonly environment?: Partial<Environment & { openBackupTarget(location: string): BackupTarget }> | undefined;
+}
 
 const IDENTITY_CHECK_MS = 250;
 
@@ -116,6 +127,7 @@ export class KvNode {
     const { events, certificates } = this;
     this.service = new KvService(
       {
+        features: featuresOf(options),
         cluster,
         turns: multiRaft,
         commands: multiRaft,
@@ -257,7 +269,7 @@ export class KvNode {
       ...countImpairedShards(cluster),
       memoryLimitBytes: this.#vitals?.memoryLimitBytes,
       consistency: cluster.consistency,
-      backup: this.service.backupStatus,
+      backup: this.service.backups.status,
       logBytes,
       storeBytes,
       queuedBytes,
@@ -351,8 +363,8 @@ export class KvNode {
 
   async #close(transferLeadership: boolean, lastPointMs: number): Promise<void> {
     for (const settle of this.#readyWaiters) settle(closedError(/* inDoubt */ false));
-    if (lastPointMs > 0 && this.service.backupStatus !== undefined && !this.service.isStopped)
-      await this.service.writeLastRestorePoint(lastPointMs);
+    if (lastPointMs > 0 && this.service.backups.status !== undefined && !this.service.isStopped)
+      await this.service.backups.writeLastRestorePoint(lastPointMs);
     // Give the last events one turn to reach the log or the leader, but do not wait for their commit.
     if (transferLeadership && this.service.eventLog.flush())
       await new Promise<void>((resolve) => this.#clock.endOfTurn(resolve));
@@ -364,6 +376,17 @@ export class KvNode {
     await this.#network.close();
     await this.#storage.close();
   }
+}
+
+/** Every node has all features, with or without listeners, because any node may become a leader. */
+function featuresOf({ environment }: KvNodeOptions): KvFeatures {
+  return {
+    frameRules: BACKUP_FRAME_RULES,
+    createBackups: (parts) => createBackups(parts, environment?.openBackupTarget),
+    splitRule: JOB_QUEUE_SPLIT_RULE,
+    checksOwnGrowth,
+    createControlTurnTask: (parts) => new PageReclaimer(parts),
+  };
 }
 
 function cpuMonitorOf(

@@ -1,8 +1,6 @@
 // The options of a node, their validation, and the settings derived from them.
 
 import type { EventEmitter } from 'node:events';
-import { openBackupTarget } from '../backup/target/location.js';
-import type { BackupTarget } from '../backup/target/target.js';
 import { describeValue } from '../base/bytes.js';
 import { type Clock, type Random, systemClock } from '../base/clock.js';
 import type { CpuMonitor } from '../base/cpu-monitor.js';
@@ -64,11 +62,11 @@ export interface Environment {
   readonly cpu: CpuMonitor | undefined;
   readonly openStorage: (options: StorageOptions) => Promise<Storage>;
   readonly network: (id: ReplicaId) => Network;
-  readonly openBackupTarget: (location: string) => BackupTarget;
   readonly build: Build;
 }
 
-export interface KvNodeOptions {
+/** The options that need no type of a feature. `KvNodeOptions` extends them. */
+export interface CoreNodeOptions {
   /** The data directory. Only one node can have it open at a time. */
   readonly dir: string;
   /** If true, opening fails when the directory holds no store, instead of creating one. Default: false. */
@@ -172,7 +170,7 @@ export interface NodeSettings extends Omit<Environment, 'cpu' | 'openStorage'> {
 
 /** Returns the options with which to open the data directory, whose storage engine reports to `events`. */
 export function dataDirOptionsOf(
-  options: KvNodeOptions,
+  options: CoreNodeOptions,
   settings: NodeSettings,
   events: StorageEvents,
 ): DataDirOptions {
@@ -205,7 +203,7 @@ export function dataDirOptionsOf(
  * Creates the poller that spins the event loop briefly before it sleeps, to lower latency. Returns undefined if busy
  * polling is disabled, or in virtual time, which does not advance while the event loop spins.
  */
-export function createBusyPoller({ storage, environment }: KvNodeOptions, clock: Clock): BusyPoller | undefined {
+export function createBusyPoller({ storage, environment }: CoreNodeOptions, clock: Clock): BusyPoller | undefined {
   const micros = storage?.pollMicros ?? 0;
   if (micros === 0 || environment?.clock !== undefined) return undefined;
   return new BusyPoller({ clock, pollMsMax: micros / 1_000, yieldCpu: loadOsScheduler().yieldCpu });
@@ -218,7 +216,7 @@ export function createBusyPoller({ storage, environment }: KvNodeOptions, clock:
  */
 export async function resolveTls(
   tls: TlsOptions | TlsContext,
-  { peers = {}, peerListen, logger = SILENT_LOGGER }: KvNodeOptions,
+  { peers = {}, peerListen, logger = SILENT_LOGGER }: CoreNodeOptions,
 ): Promise<TlsContext> {
   const hasPeers = peerListen !== undefined || Object.keys(peers).length > 0;
   return 'credentials' in tls ? tls : await loadTls(tls, { hasPeers, logger });
@@ -228,7 +226,7 @@ export async function resolveTls(
  * Returns the memory budget, and checks the limits of this process. A node with an injected environment is simulated,
  * and must not depend on the machine.
  */
-function resolveMemoryBytes({ memoryBytes, environment, logger }: KvNodeOptions): number {
+function resolveMemoryBytes({ memoryBytes, environment, logger }: CoreNodeOptions): number {
   if (environment !== undefined) return memoryBytes ?? SIMULATED_MEMORY_BYTES;
   checkOpenFilesLimit();
   const budget = memoryBytes ?? embeddedMemoryBytes();
@@ -238,7 +236,7 @@ function resolveMemoryBytes({ memoryBytes, environment, logger }: KvNodeOptions)
 }
 
 /** Validates the options and fills in their defaults. @throws EraftError ERAFT_CONFIG */
-export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeSettings {
+export function resolveSettings(options: CoreNodeOptions, tls?: TlsContext): NodeSettings {
   const peers = new Map(Object.entries(options.peers ?? {}).map(([id, address]) => [Number(id), address]));
   const hasNoPeers = peers.size === 0;
   // Zero means no id. That is valid only for a joining node, which receives its id from the cluster.
@@ -303,7 +301,6 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
     random,
     network,
     build,
-    openBackupTarget: options.environment?.openBackupTarget ?? openBackupTarget,
     users: resolveUserOptions(options),
     // An application's own state machine has no interface for reading events.
     recordsEvents: options.recordsEvents ?? options.kind !== 'stateMachine',
@@ -317,7 +314,7 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
  * Returns the access control settings. Rejects a root token without `auth`, because the token would suggest that the
  * node is protected when it is not.
  */
-function resolveUserOptions(options: Partial<KvNodeOptions>): UserOptions {
+function resolveUserOptions(options: Partial<CoreNodeOptions>): UserOptions {
   const { auth = false, rootToken, usersMaxAgeMs: maxAgeMs, access } = options;
   // A node asks for a confirmation every two seconds, and an election may delay it.
   if (maxAgeMs !== undefined && !(Number.isSafeInteger(maxAgeMs) && maxAgeMs >= 5_000))

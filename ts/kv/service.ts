@@ -7,7 +7,7 @@
 // kv-node.ts builds a whole node from storage, network, `MultiRaft` and this service. All other files know the Raft
 // layer only through the interfaces in replica-handle.ts and cluster-view.ts. local-shards.ts shows the path of a write
 // or a read, and shard.ts holds the request state of one group. The node sends its own requests through
-// internal-client.ts.
+// internal-client.ts. features.ts defines how Redis and backups extend the service.
 //
 // - ts/kv/routing: sends each frame to a local handler, to the leader, or to a queue.
 // - ts/kv/reads: linearizable and stale reads, and scans.
@@ -16,23 +16,15 @@
 // - ts/kv/cross-shard-snapshot: point-in-time views of several shards.
 // - ts/kv/split: splits shards that are too large or too busy.
 // - ts/kv/auth: users, authentication and authorization.
-// - ts/kv/admin: membership and shard placement requests.
-// - ts/backup/service: backups and compaction requests.
+// - ts/kv/admin: membership, shard placement and compaction requests.
 // - ts/kv/events: the cluster's event log.
 // - ts/kv/status: status and metrics.
 
 import type { EventEmitter } from 'node:events';
-import { BackupHandler } from '../backup/service/backup-handler.js';
-import { BackupSource } from '../backup/service/backup-source.js';
-import { ContinuousBackup } from '../backup/service/continuous-backup.js';
-import { BackupControlHandler } from '../backup/service/control-handler.js';
-import { replicatedRecordStore } from '../backup/service/history.js';
-import type { SnapshotProvider } from '../backup/service/snapshot-stream.js';
 import { type Bytes, keyText } from '../base/bytes.js';
 import { type Clock, withErrorHandler } from '../base/clock.js';
 import { CPU_SAMPLE_INTERVAL_MS, type CpuMonitor } from '../base/cpu-monitor.js';
 import { EraftError, type NodeAddress } from '../base/errors.js';
-import type { Logger } from '../base/logger.js';
 import { memoryShares } from '../base/memory-budget.js';
 import { Pool, usageOf } from '../base/pool.js';
 import { emitSafely } from '../base/user-callbacks.js';
@@ -42,7 +34,6 @@ import type { LocalReplicas, ReplicaHandle, ReplicaListener } from '../multiraft
 import type { ShardMapCache } from '../placement/shard-map-cache.js';
 import type { LeaderNotice } from '../proto/connection-frames.js';
 import { decodeConsistencyRequest, encodeConsistencyReply } from '../proto/consistency.js';
-import type { BackupStatus } from '../proto/continuous-backup.js';
 import type { LoadReport } from '../proto/control-messages.js';
 import { type CostBudgets, effectiveCostBudgets } from '../proto/cost-budgets.js';
 import { FRAME, frameBody, META_GROUP, readRequestId } from '../proto/frame.js';
@@ -50,7 +41,6 @@ import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
 import type { StopSafety } from '../proto/replication.js';
 import { encodeShardMap, type ShardMap } from '../proto/shard-map.js';
 import type { ReplicaId } from '../raft/messages.js';
-import { PageReclaimer } from '../redis/service/page-reclaimer.js';
 import type { Storage } from '../storage/index.js';
 import { clientCertsOf } from '../tls/status.js';
 import type { TlsContext } from '../tls/tls.js';
@@ -75,6 +65,7 @@ import type { RecordEvent } from './events/event.js';
 import { EventLog } from './events/event-log.js';
 import { RequestEvents } from './events/request-events.js';
 import { KeyExpiry } from './expiry.js';
+import type { BackupProvider, ControlTurnTask, KvFeatures, SnapshotProvider } from './features.js';
 import { GrowthLimiter, type ReservePolicy } from './growth.js';
 import { InternalClient } from './internal-client.js';
 import { LocalShards } from './local-shards.js';
@@ -127,6 +118,7 @@ export interface KvNodeEvents {
 
 interface KvServiceDeps
   extends NodeDeps<'cluster' | 'turns' | 'metaReplica' | 'tags' | 'bufferPool' | 'wallClocks' | 'network'> {
+  readonly features: KvFeatures;
   readonly commands: NodeCommands;
   readonly replicas: LocalReplicas;
   /** For the placement controller, which merges descriptors into it. All other parts read `cluster.shardMap`. */
@@ -156,7 +148,8 @@ export class KvService implements MultiRaftService {
   /** Creates Raft snapshots on request. */
   readonly snapshots: SnapshotProvider;
   readonly eventLog: EventLog;
-  readonly backupSource: BackupSource;
+  readonly backups: BackupProvider;
+  readonly frameRules: KvFeatures['frameRules'];
   readonly cachedReads: CachedReads;
   readonly readRoutes: ReadRoutePublisher;
   readonly #deps: KvServiceDeps;
@@ -172,7 +165,7 @@ export class KvService implements MultiRaftService {
   readonly #forwarder: Forwarder;
   readonly #router: Router;
   readonly #client: InternalClient;
-  readonly #pageReclaimer: PageReclaimer;
+  readonly #controlTurnTask: ControlTurnTask;
   readonly #dispatcher: LeaderDispatcher;
   readonly #handshakes: HandshakeHandler;
   readonly #peerRequesters: PeerRequesters;
@@ -184,8 +177,6 @@ export class KvService implements MultiRaftService {
   readonly #snapshotParticipant: SnapshotParticipant;
   readonly #crossShardSnapshots: CrossShardSnapshotHandler;
   readonly #localShards: LocalShards;
-  readonly #continuousBackup: ContinuousBackup;
-  readonly #backupControl: BackupControlHandler;
   readonly #placement: PlacementHandler;
   readonly #statusCollector: StatusCollector;
   readonly #clusterEvents: ClusterEvents;
@@ -195,7 +186,8 @@ export class KvService implements MultiRaftService {
 
   /** Creates each part after those that it uses. The router gets its handlers last, because they send through it. */
   constructor(deps: KvServiceDeps, settings: NodeSettings) {
-    const { cluster, turns, commands, replicas, metaReplica, snapshots } = deps;
+    const { cluster, turns, commands, replicas, metaReplica, snapshots, features } = deps;
+    const { splitRule, frameRules } = features;
     const { tags, bufferPool, wallClocks, storage, network, counters } = deps;
     const { random, unixMs, limits, tls, inflightBatchesMax } = settings;
     const { readSnapshotsMax, readSnapshotIdleMs, segmentBytes } = settings.storage;
@@ -212,7 +204,7 @@ export class KvService implements MultiRaftService {
     this.#pools = pools;
     const recordEvent: RecordEvent = (event) => this.eventLog.record(event);
     const logger = recordingLogger(settings.logger, recordEvent);
-    const requestEvents = new RequestEvents(recordEvent);
+    const requestEvents = new RequestEvents(recordEvent, frameRules);
     const onRequest = requestEvents.onRequest.bind(requestEvents);
 
     // ---- Routing
@@ -230,7 +222,6 @@ export class KvService implements MultiRaftService {
     this.#forwarder = forwarder;
     this.#router = router;
     this.#client = client;
-    this.#pageReclaimer = new PageReclaimer({ tags, turns, stateMachine, clock, client });
     this.#dispatcher = dispatcher;
     this.#handshakes = new HandshakeHandler({ cluster, metaReplica, clock, router, leaders, inflightBatchesMax });
 
@@ -272,47 +263,35 @@ export class KvService implements MultiRaftService {
     // A cluster that runs an application's own state machine is never split, because each node needs all commands.
     const { bootstrapId } = storage.identity;
     const toSplit = clusterKindOf(bootstrapId) === 'stateMachine' ? new Map() : shards;
-    const splitter = new AutoSplitter({ cluster, turns, tags, stateMachine, clock, logger, limits, client }, toSplit);
+    const common = { cluster, turns, tags, stateMachine, network, clock, wallClocks, random, logger, limits, client };
+    const splitter = new AutoSplitter({ ...common, splitRule }, toSplit);
 
     // ---- Administration
     this.eventLog = new EventLog({ cluster, client, clock, random, unixMs }, settings.recordsEvents);
     this.#clusterEvents = new ClusterEvents(cluster, network, recordEvent, clock.now());
     const userStore = new UserStore({ cluster, turns, tags, stateMachine, logger, client });
     const acceptsCertificates = (): boolean => clientCertsOf(deps.certificates) !== 'off';
-    const users = new UserHandler(
-      { cluster, turns, wallClocks, stateMachine, clock, logger, client, userStore, recordEvent, acceptsCertificates },
-      settings.users,
-    );
+    const users = new UserHandler({ ...common, userStore, recordEvent, acceptsCertificates }, settings.users);
     this.access = users.access;
     this.users = users;
     this.snapshots = snapshots;
-    const backupDeps = { cluster, stateMachine, clock, wallClocks, random, client, userStore, snapshots, coordinator };
-    this.backupSource = new BackupSource(backupDeps);
-    const backups = new BackupHandler({ cluster, clock, forwarder }, this.backupSource);
-    const continuousBackup = this.#createContinuousBackup(logger);
-    this.#continuousBackup = continuousBackup;
     const leaderOrForward = (frame: Uint8Array, pending: PendingRequest) =>
       this.#localShards.leaderOrForward(frame, pending)?.replica;
-    this.#backupControl = new BackupControlHandler({
-      cluster,
-      isConnected: (node) => network.connected(node),
-      clock,
-      random,
-      client,
-      continuousBackup,
-      leaderOrForward,
-    });
+    const parts = { ...common, router, forwarder, userStore, snapshots, coordinator, leaderOrForward };
+    this.frameRules = frameRules;
+    this.backups = features.createBackups(parts);
+    this.#controlTurnTask = features.createControlTurnTask(parts);
     const compactions = new CompactionHandler({ cluster, clock, client, snapshots });
     const loadReportIntervalMs = deps.cpu?.intervalMs ?? CPU_SAMPLE_INTERVAL_MS;
     const loadReporter = new LoadReporter({ cpu: deps.cpu, shards, send: (report) => commands.sendLoadReport(report) });
     this.#placement = new PlacementHandler(
-      { cluster, turns, stateMachine, network, clock, logger, limits, client, dispatcher, loadReportIntervalMs },
+      { ...common, splitRule, dispatcher, loadReportIntervalMs },
       deps.shardMap,
       segmentBytes,
       (command) => commands.sendPlacementCommand(command),
     );
     const members = new MembershipHandler(
-      { cluster, metaReplica, network, tls, clock, dispatcher, continuousBackup },
+      { cluster, metaReplica, network, tls, clock, dispatcher, backups: this.backups },
       this.#placement,
       bootstrapId,
     );
@@ -325,8 +304,7 @@ export class KvService implements MultiRaftService {
       loadReporter,
       this.#clusterEvents,
       members.decommissioner,
-      backups,
-      continuousBackup,
+      this.backups,
       crossShardSnapshots,
       router,
       leaders,
@@ -341,7 +319,7 @@ export class KvService implements MultiRaftService {
       splitter,
       users,
     ];
-    this.#registerHandlers(users, members, backups, compactions);
+    this.#registerHandlers(users, members, compactions);
     let lastLeader = this.leader;
     this.onLeaderChange(() => {
       const { leader } = this;
@@ -382,7 +360,7 @@ export class KvService implements MultiRaftService {
    * @param shouldRetry - Called while a leader is unavailable, to decide whether to try again.
    */
   backup(shouldRetry: () => boolean): AsyncGenerator<Uint8Array, void, undefined> {
-    return this.backupSource.streamAll(shouldRetry);
+    return this.backups.stream(shouldRetry);
   }
 
   /** Moves the time of a standalone node forward; see skip-time.ts. */
@@ -390,12 +368,6 @@ export class KvService implements MultiRaftService {
     const { stateMachine } = this.#deps.storage;
     const deps = { shards: this.#shards, client: this.#client, clock: this.#settings.clock, stateMachine };
     return skipTime(deps, ms, advanceWallClock);
-  }
-
-  /** If continuous backup is on, waits at most `timeoutMs` for a restore point with all acknowledged writes. */
-  async writeLastRestorePoint(timeoutMs: number): Promise<void> {
-    const problem = await this.#backupControl.requestLastPoint(timeoutMs);
-    if (problem !== undefined) this.#settings.logger.warn(`stopping without a last restore point, because ${problem}`);
   }
 
   /**
@@ -406,7 +378,7 @@ export class KvService implements MultiRaftService {
     if (this.#router.isClosed) return;
     this.eventLog.close();
     this.#router.close(makeError);
-    this.#continuousBackup.close();
+    this.backups.close();
     this.readRoutes.stop(makeError(/* inDoubt */ false));
     this.#crossShardSnapshots.close(makeError(/* inDoubt */ false));
     // Fail the requests that the shards hold before all others. Only a shard knows which of its writes were never
@@ -445,8 +417,7 @@ export class KvService implements MultiRaftService {
 
   /** The free part of the disk reserve on a quorum of the meta group. Infinity while that group accepts new data. */
   get reserveLeftBytes(): number {
-    const { cluster } = this.#deps;
-    return new GrowthLimiter(cluster, cluster.metaReplica, this.reservePolicy).reserveLeftBytes;
+    return this.#createGrowthLimiter(this.#deps.metaReplica).reserveLeftBytes;
   }
 
   get isAnyDiskFull(): boolean {
@@ -585,11 +556,6 @@ export class KvService implements MultiRaftService {
     return this.#statusCollector.nodeStatuses(timeoutMs);
   }
 
-  /** The state of continuous backup as this node knows it, or undefined if it is off. */
-  get backupStatus(): BackupStatus | undefined {
-    return this.#continuousBackup.status;
-  }
-
   /** The current numbers of pending requests, and their memory, for metrics. */
   get gauges() {
     const { writes, reads, parkedReads, watches, leaderWaits } = this.#pools;
@@ -720,12 +686,7 @@ export class KvService implements MultiRaftService {
 
   // ---- Construction
 
-  #registerHandlers(
-    users: UserHandler,
-    members: MembershipHandler,
-    backups: BackupHandler,
-    compactions: CompactionHandler,
-  ): void {
+  #registerHandlers(users: UserHandler, members: MembershipHandler, compactions: CompactionHandler): void {
     const { shardMap } = this.#deps.cluster;
     const router = this.#router;
     const shards = this.#localShards;
@@ -741,8 +702,6 @@ export class KvService implements MultiRaftService {
     router.register(FRAME.users, (frame, pending) => users.handle(frameBody(frame), pending));
     router.register(FRAME.members, (frame, pending) => members.handle(frame, pending));
     router.register(FRAME.placement, (frame, pending) => this.#placement.handle(frame, pending));
-    router.register(FRAME.backup, (frame, pending) => backups.handle(frame, pending));
-    router.register(FRAME.backupControl, (frame, pending) => this.#backupControl.handle(frame, pending));
     router.register(FRAME.compact, (_, pending) => compactions.handle(pending));
     router.register(FRAME.status, (frame, pending) => this.#statusCollector.handle(frame, pending));
     router.register(FRAME.shards, (_, pending) =>
@@ -770,7 +729,7 @@ export class KvService implements MultiRaftService {
     const executor = this.#readExecutor;
     const meter = new LoadMeter(random);
     const costBudgets = () => this.costBudgets;
-    const growth = new GrowthLimiter(cluster, replica, (command) => this.reservePolicy(command));
+    const growth = this.#createGrowthLimiter(replica);
     const { logger } = this.#settings;
     const writes = new LeaderWritePipeline(
       { log, clock, logger, counters, costBudgets, proposalPool, txnStepPool, growth, router: this.#router },
@@ -833,7 +792,7 @@ export class KvService implements MultiRaftService {
         leaderHints,
         meter,
         expiry,
-        pageReclaimer: this.#pageReclaimer,
+        controlTurnTask: this.#controlTurnTask,
         dispatcher,
         results,
         createChangeFeed,
@@ -843,20 +802,10 @@ export class KvService implements MultiRaftService {
     );
   }
 
-  #createContinuousBackup(logger: Logger): ContinuousBackup {
-    const { cluster, wallClocks } = this.#deps;
-    const { random, openBackupTarget } = this.#settings;
-    return new ContinuousBackup({
-      cluster,
-      source: this.backupSource,
-      records: replicatedRecordStore(this.#client),
-      clock: this.#clock,
-      // One clock that is far ahead must not make backups expire.
-      unixMs: () => wallClocks.now().earliest,
-      random,
-      logger,
-      openTarget: openBackupTarget,
-    });
+  #createGrowthLimiter(replica: Pick<ReplicaHandle, 'latestConf'>): GrowthLimiter {
+    const { cluster, features } = this.#deps;
+    const reservePolicy: ReservePolicy = (command) => this.reservePolicy(command);
+    return new GrowthLimiter(cluster, replica, { reservePolicy, checksOwnGrowth: features.checksOwnGrowth });
   }
 
   #createStatusCollector(
@@ -877,7 +826,7 @@ export class KvService implements MultiRaftService {
       usage,
       hasAuth: this.#settings.users.auth,
       hasCertificateUsers: () => users.hasCertificateUsers,
-      backupStatus: () => this.backupStatus,
+      backupStatus: () => this.backups.status,
       removalProgress: (node) => decommissioner.progressOf(node),
       shardProblems: () => ({
         blockedSplits: splitter.blockedSplits,

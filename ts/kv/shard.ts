@@ -1,8 +1,8 @@
 import { EraftError } from '../base/errors.js';
 import type { PendingRecord } from '../multiraft/log/staging.js';
 import type { ReplicaHandle, ReplicaListener } from '../multiraft/replica-handle.js';
-import type { PageReclaimer } from '../redis/service/page-reclaimer.js';
 import type { KeyExpiry } from './expiry.js';
+import type { ControlTurnTask } from './features.js';
 import type { BlockedRequests } from './locks/blocked-requests.js';
 import { PendingRequest } from './pending-request.js';
 import type { ReadQueue } from './reads/read-queue.js';
@@ -25,7 +25,7 @@ interface ShardDeps {
   readonly leaderHints: LeaderHints;
   readonly meter: LoadMeter;
   readonly expiry: KeyExpiry;
-  readonly pageReclaimer: PageReclaimer;
+  readonly controlTurnTask: ControlTurnTask;
   readonly dispatcher: LeaderDispatcher;
   readonly results: ResultDispatcher;
   readonly createChangeFeed: () => ChangeFeed;
@@ -80,7 +80,7 @@ export class LocalShard implements ReplicaListener {
 
   onControlTurn(): void {
     this.#deps.readRoutes.onReplicaActive(this.replica);
-    this.#deps.pageReclaimer.onApplied(this.replica);
+    this.#deps.controlTurnTask.onControlTurn(this.replica);
     this.transactions.onApplied();
   }
 
@@ -156,7 +156,7 @@ export class LocalShard implements ReplicaListener {
     this.#deps.dispatcher.failQueued(this.replica, makeError);
     this.#changeFeed?.failAll(makeError);
     this.expiry.stop();
-    this.#deps.pageReclaimer.stop(this.replica);
+    this.#deps.controlTurnTask.stop(this.replica);
     this.transactions.stop();
   }
 }

@@ -5,6 +5,7 @@
 // and samples for a frame whose body is JSON. The numbers in the samples are arbitrary.
 import assert from 'node:assert/strict';
 import { decodeBackupRequest, encodeBackupRequest } from '../../../ts/backup/proto/frames.js';
+import { BACKUP_FRAME_RULES } from '../../../ts/backup/service/frame-rules.js';
 import { framePermissions } from '../../../ts/kv/auth/frame-permissions.js';
 import { decodeChangeRequest, encodeChangeRequest } from '../../../ts/proto/change-frames.js';
 import {
@@ -84,7 +85,7 @@ export const CLIENT_FRAMES: Target = {
       encodeChangeRequest(WATCH),
       encodeSystemScan('a', 'b', 1),
     ],
-    decode: framePermissions,
+    decode: (frame) => framePermissions(BACKUP_FRAME_RULES, frame),
     // A request for system keys, which hold cluster metadata, must require the admin right.
     check(permissions, frame) {
       if (isSystemRequest(readFrameHeader(frame).kind, frameBody(frame)))

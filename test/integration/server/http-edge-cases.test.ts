@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { describe, test } from 'node:test';
+import type { Backups } from '../../../ts/backup/service/backups.js';
 import { KiB, LIMITS, MiB } from '../../../ts/base/limits.js';
 import { TEST_TIMEOUT_MS } from '../../support/directories.js';
 import { eventually } from '../../support/eventually.js';
@@ -139,7 +140,7 @@ for (const backend of HTTP_BACKENDS) {
     test('a read error during a snapshot download aborts only that connection', () =>
       withServedNode(backend, async ({ server: { port }, node }) => {
         await http(port, '/v1/kv/a', { method: 'PUT', body: Buffer.alloc(64 * KiB, 'x') });
-        const { backupSource } = node.service;
+        const backupSource = (node.service.backups as Backups).source;
         const originalStreamAll = backupSource.streamAll.bind(backupSource);
         backupSource.streamAll = async function* (...request) {
           for await (const bytes of originalStreamAll(...request)) {

@@ -143,7 +143,7 @@ test('when all nodes stop one shortly after the other, the last point has the wr
   await harness.runUntilDone(harness.cluster.backupNow());
   const last = harness.sim.leader();
   const [first = 0, second = 0] = [1, 2, 3].filter((id) => id !== last);
-  const stop = async (id: number) => await harness.sim.node(id).kvNode?.service.writeLastRestorePoint(5_000);
+  const stop = async (id: number) => await harness.sim.node(id).kvNode?.service.backups.writeLastRestorePoint(5_000);
   await harness.runUntilDone(stop(first));
   await harness.crash(first);
   const secondPoint = stop(second).then(() => survey(target));

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
+import type { Backups } from '../../../ts/backup/service/backups.js';
 import type { ByteStream } from '../../../ts/backup/service/capture.js';
 import { KiB, LIMITS, MiB } from '../../../ts/base/limits.js';
 import { BUILD } from '../../../ts/base/version.js';
@@ -58,7 +59,9 @@ class Chain {
 
   async addPoint(node = 1): Promise<number> {
     const harness = this.#harness;
-    const capture = await harness.runUntilDone(harness.sim.kvNode(node).service.backupSource.capture(() => true));
+    const capture = await harness.runUntilDone(
+      (harness.sim.kvNode(node).service.backups as Backups).source.capture(() => true),
+    );
     const save = async (kind: string, stream: ByteStream): Promise<string> => {
       const file = `${this.#path}-${this.fulls.length}.${kind}`;
       writeFileSync(file, await harness.runUntilDone(collect(stream)));
@@ -309,7 +312,7 @@ test('captures keep a change log recording, and a longer pause is reported as lo
   withTempDir(async (root) => {
     await using harness = await ShardedHarness.open({ seed: 4406, nodes: 1, splits: '' });
     const chain = new Chain(harness, join(root, 'chain'));
-    const { backupSource } = harness.sim.kvNode(1).service;
+    const backupSource = (harness.sim.kvNode(1).service.backups as Backups).source;
     // Log time advances by at most a minute per entry.
     const backlogAfterWriting = async (minutes: number): Promise<number> => {
       await chain.addPoint();

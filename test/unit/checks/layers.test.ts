@@ -9,7 +9,7 @@ const ALLOWED_IMPORTS: Readonly<Record<string, readonly string[]>> = {
   base: [],
   tls: ['base'],
   proto: ['tls', 'base', 'raft'],
-  backup: ['base', 'proto'],
+  'backup/target': ['base', 'proto'],
   storage: ['base', 'proto'],
   transport: ['tls', 'base', 'proto'],
   client: ['tls', 'base', 'proto'],
@@ -18,16 +18,16 @@ const ALLOWED_IMPORTS: Readonly<Record<string, readonly string[]>> = {
   adapters: ['base', 'client'],
   placement: ['base', 'proto'],
   multiraft: ['base', 'proto', 'raft', 'storage', 'transport', 'placement'],
-  kv: ['backup', 'tls', 'base', 'proto', 'raft', 'storage', 'transport', 'placement', 'multiraft'],
+  kv: ['backup/target', 'tls', 'base', 'proto', 'raft', 'storage', 'transport', 'placement', 'multiraft'],
   threads: ['base', 'proto', 'storage', 'kv'],
   'server/common': ['base', 'kv', 'client'],
-  'server/redis': ['server/common', 'tls', 'base', 'proto', 'transport', 'kv', 'client'],
+  'redis/listener': ['server/common', 'tls', 'base', 'proto', 'transport', 'kv', 'client'],
   server: [
-    'backup',
+    'backup/target',
     'tls',
     'doctor',
     'server/common',
-    'server/redis',
+    'redis/listener',
     'threads',
     'base',
     'proto',
@@ -40,7 +40,7 @@ const ALLOWED_IMPORTS: Readonly<Record<string, readonly string[]>> = {
     'client',
   ],
   embed: [
-    'backup',
+    'backup/target',
     'tls',
     'base',
     'proto',
@@ -57,7 +57,7 @@ const ALLOWED_IMPORTS: Readonly<Record<string, readonly string[]>> = {
   'state-machine': ['base', 'proto', 'kv', 'client', 'embed'],
   simulation: ['base', 'proto', 'storage', 'transport', 'kv', 'client', 'embed', 'state-machine'],
   cli: [
-    'backup',
+    'backup/target',
     'doctor',
     'tls',
     'base',
@@ -96,12 +96,49 @@ const ADDON_LOADER = 'ts/storage/native.ts';
 const files = listFiles('ts', ['.ts', '.tsx']);
 const imports = new Map<string, Import[]>(files.map((file) => [file, importsOf(readText(file))]));
 
+/** A feature's directory has parts of several layers, each of which may import what that layer may. */
+const LAYERS_OF_FEATURE_PARTS: Readonly<Record<string, string>> = {
+  proto: 'proto',
+  client: 'client',
+  service: 'kv',
+  http: 'server',
+  doctor: 'doctor',
+  cli: 'cli',
+  restore: 'cli',
+};
+
+/** The only files outside each feature that import it. They assemble a node, a client, a server or a command. */
+const FEATURE_IMPORTERS = {
+  redis: [
+    'ts/backup/restore/collections.ts',
+    'ts/cli/commands/import.ts',
+    'ts/cli/transfer/collection-parts.ts',
+    'ts/client/key-value-client.ts',
+    'ts/kv/kv-node.ts',
+    'ts/server/http/api.ts',
+    'ts/server/listeners.ts',
+    'ts/server/threads/main.ts',
+  ],
+  backup: [
+    'ts/cli/commands/status.ts',
+    'ts/cli/program.ts',
+    'ts/client/admin/cluster.ts',
+    'ts/client/key-value-client.ts',
+    'ts/doctor/diagnose.ts',
+    'ts/kv/kv-node.ts',
+    'ts/server/http/api.ts',
+    'ts/server/websocket/connection.ts',
+  ],
+};
+
 /**
  * Returns the layer of a file: `raft` for `ts/raft/raft-log.ts`. A top-level file such as `ts/client.ts` is its own
- * layer, and so are the Redis listener and the code that it shares with the rest of the server.
+ * layer, and so is the code that the Redis listener shares with the rest of the server.
  */
 function layerOf(file: string): string {
-  return /^ts\/(server\/(?:redis|common)|[^/]+)/.exec(file)?.[1] ?? '';
+  const [, feature, part] = /^ts\/(redis|backup)\/(\w+)/.exec(file) ?? [];
+  if (part !== undefined) return LAYERS_OF_FEATURE_PARTS[part] ?? `${feature}/${part}`;
+  return /^ts\/(server\/common|[^/]+)/.exec(file)?.[1] ?? '';
 }
 
 /** Returns whether an import specifier names the native addon. package.json defines the two aliases. */
@@ -182,6 +219,19 @@ test('every file imports only from the layers that its layer may use', () => {
   }
   assert.deepEqual(violations, []);
 });
+
+for (const [feature, allowed] of Object.entries(FEATURE_IMPORTERS)) {
+  test(`at most eight files import ts/${feature}, and of the core only kv-node.ts`, () => {
+    const isInside = (file: string | undefined) => file?.startsWith(`ts/${feature}/`);
+    const importers = files.filter(
+      (file) => !isInside(file) && imports.get(file)?.some(({ specifier }) => isInside(resolveImport(file, specifier))),
+    );
+    assert.deepEqual(importers.sort(), allowed);
+    assert.ok(importers.length <= 8);
+    const inCore = importers.filter((file) => /^ts\/(base|proto|raft|multiraft|placement|storage|kv)\//.test(file));
+    assert.deepEqual(inCore, ['ts/kv/kv-node.ts']);
+  });
+}
 
 test('in ts/kv, only kv-node.ts imports MultiRaft, Replica or RaftNode', () => {
   const internals = ['ts/multiraft/multi-raft.ts', 'ts/multiraft/replica.ts', 'ts/raft/raft-node.ts'];

@@ -1,9 +1,7 @@
-import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import type { ServiceParts } from '../../kv/features.js';
 import type { PendingRequest } from '../../kv/pending-request.js';
 import type { Requester } from '../../kv/requester.js';
-import type { Forwarder } from '../../kv/routing/forwarder.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { frameBody, META_GROUP } from '../../proto/frame.js';
 import { type BackupRequest, decodeBackupRequest, encodeBackupReply, type FetchChunk } from '../proto/frames.js';
 import type { BackupSource } from './backup-source.js';
@@ -92,11 +90,7 @@ class BackupSession {
   }
 }
 
-interface BackupHandlerDeps {
-  readonly cluster: ClusterView;
-  readonly clock: Clock;
-  readonly forwarder: Forwarder;
-}
+type BackupHandlerDeps = Pick<ServiceParts, 'cluster' | 'clock' | 'forwarder'>;
 
 /**
  * Serves backups, one chunk per request. A client requests a whole backup from any node. That node in turn requests

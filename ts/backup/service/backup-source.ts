@@ -1,9 +1,8 @@
 import { sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { ALL_KEYS } from '../../base/key-range.js';
-import type { UserStore } from '../../kv/auth/user-store.js';
-import type { OnWaitingFor, SnapshotCoordinator } from '../../kv/cross-shard-snapshot/coordinator.js';
-import type { InternalClient } from '../../kv/internal-client.js';
+import type { OnWaitingFor } from '../../kv/cross-shard-snapshot/coordinator.js';
+import type { ServiceParts } from '../../kv/features.js';
 import type { NodeDeps } from '../../kv/node-deps.js';
 import { LINEARIZABLE_PROBE, type ProbeMode, revisionProbeFrame } from '../../kv/revision-probe.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
@@ -19,7 +18,7 @@ import {
 } from '../proto/frames.js';
 import { type ByteStream, type Capture, createCapture, type PinnedGroups, readPositions } from './capture.js';
 import { ChangeLogs } from './change-logs.js';
-import { type SnapshotProvider, streamSnapshot } from './snapshot-stream.js';
+import { streamSnapshot } from './snapshot-stream.js';
 
 /** The delay before a failed request is retried. */
 const RETRY_MS = 200;
@@ -33,12 +32,8 @@ const PEER_RETRY_TIMEOUT_MS = 4_000;
 const EMPTY_BYTES = new Uint8Array(0);
 const WHOLE_STORE = { ranges: [{ first: '', end: '' }] };
 
-interface BackupSourceDeps extends NodeDeps<'cluster' | 'stateMachine' | 'clock' | 'wallClocks' | 'random'> {
-  readonly client: InternalClient;
-  readonly userStore: UserStore;
-  readonly snapshots: SnapshotProvider;
-  readonly coordinator: SnapshotCoordinator;
-}
+type BackupSourceDeps = NodeDeps<'cluster' | 'stateMachine' | 'clock' | 'wallClocks' | 'random'> &
+  Pick<ServiceParts, 'client' | 'userStore' | 'snapshots' | 'coordinator'>;
 
 /**
  * Produces the bytes of a backup: the concatenated Raft snapshots of all shards. Until the store is first split, the

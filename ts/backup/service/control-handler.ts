@@ -1,9 +1,8 @@
-import { type Clock, type Random, sleep } from '../../base/clock.js';
+import { sleep } from '../../base/clock.js';
 import { EraftError, errorMessage } from '../../base/errors.js';
 import { logTimeFrame } from '../../kv/expiry.js';
-import type { InternalClient } from '../../kv/internal-client.js';
+import type { ServiceParts } from '../../kv/features.js';
 import { asEraftError, type PendingRequest } from '../../kv/pending-request.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { stampRequest } from '../../proto/command-batch.js';
 import { FRAME, frameBody, META_GROUP } from '../../proto/frame.js';
@@ -26,15 +25,9 @@ const LEADER_WAIT_MS = 1_000;
 /** A node counts as stopping for this long after its last request. */
 const STOPPING_MS = 3 * POLL_MS;
 
-interface BackupControlHandlerDeps {
-  readonly cluster: ClusterView;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly isConnected: (node: number) => boolean;
-  readonly client: InternalClient;
+interface BackupControlHandlerDeps
+  extends Pick<ServiceParts, 'cluster' | 'clock' | 'random' | 'network' | 'client' | 'leaderOrForward'> {
   readonly continuousBackup: Pick<ContinuousBackup, 'requestPoint'>;
-  /** Returns the local replica if it leads the request's group. Otherwise it has forwarded or rejected the request. */
-  readonly leaderOrForward: (frame: Uint8Array, pending: PendingRequest) => ReplicaHandle | undefined;
 }
 
 /** Handles the requests of ts/backup/proto/control.ts, on the leader of their group. */
@@ -104,12 +97,12 @@ export class BackupControlHandler {
    * stop too, they could then commit writes after this point, but make no point of their own.
    */
   #mustWaitForOthers(stoppingNode: number | undefined): boolean {
-    const { cluster, clock, isConnected } = this.#deps;
+    const { cluster, clock, network } = this.#deps;
     const { ids, conf } = cluster.membership;
     if (stoppingNode === undefined || !ids.includes(stoppingNode)) return false;
     for (const [node, at] of this.#stoppingAt) if (clock.now() - at > STOPPING_MS) this.#stoppingAt.delete(node);
     this.#stoppingAt.set(stoppingNode, clock.now());
-    const serving = ids.filter((id) => (id === cluster.nodeId || isConnected(id)) && !this.#stoppingAt.has(id));
+    const serving = ids.filter((id) => (id === cluster.nodeId || network.connected(id)) && !this.#stoppingAt.has(id));
     const { voters } = confStateOf(conf);
     return serving.length > 0 && 2 * voters.filter((id) => serving.includes(id)).length <= voters.length;
   }

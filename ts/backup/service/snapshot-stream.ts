@@ -1,15 +1,7 @@
 import { EraftError } from '../../base/errors.js';
-import type { Callback, SnapshotStreams } from '../../multiraft/snapshot/streams.js';
+import type { SnapshotProvider } from '../../kv/features.js';
+import type { Callback } from '../../multiraft/snapshot/streams.js';
 import { META_GROUP } from '../../proto/frame.js';
-
-/** The part of `MultiRaft` that backups and compaction requests use. */
-export interface SnapshotProvider {
-  /** Returns undefined if the group has no replica on this node. */
-  snapshotsOf(group: number): { readonly streams: SnapshotStreams } | undefined;
-  find(group: number): { readonly isQuarantined: boolean } | undefined;
-  /** See `MultiRaft.compact`. */
-  compact(): number;
-}
 
 /**
  * Streams a snapshot of the group's locally applied state. Chunks are read from the store on demand and are not

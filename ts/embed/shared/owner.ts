@@ -163,7 +163,7 @@ class IpcConnection implements Requester {
   #onFrame(frame: Uint8Array): void {
     if (!this.alive || this.#caller === undefined) return;
     const { group, request } = readFrameHeader(frame);
-    const rejection = this.#caller.authorize(framePermissions, frame);
+    const rejection = this.#caller.authorize((bytes) => framePermissions(this.#node.service.frameRules, bytes), frame);
     if (rejection === undefined) this.#node.service.handle(frame, this);
     else this.reply(encodeError(rejection, group, request));
   }

@@ -1,7 +1,4 @@
-import type { SnapshotProvider } from '../../backup/service/snapshot-stream.js';
-import type { Clock } from '../../base/clock.js';
 import { errorMessage } from '../../base/errors.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
 import {
   type Compaction,
   decodeCompactReply,
@@ -10,15 +7,10 @@ import {
 } from '../../proto/compaction.js';
 import { FRAME } from '../../proto/frame.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import type { InternalClient } from '../internal-client.js';
+import type { ServiceParts } from '../features.js';
 import type { PendingRequest } from '../pending-request.js';
 
-interface CompactionHandlerDeps {
-  readonly cluster: ClusterView;
-  readonly clock: Clock;
-  readonly client: InternalClient;
-  readonly snapshots: SnapshotProvider;
-}
+type CompactionHandlerDeps = Pick<ServiceParts, 'cluster' | 'clock' | 'client' | 'snapshots'>;
 
 /** Handles an operator's request to make every node compact its Raft log. */
 export class CompactionHandler {

@@ -1,5 +1,4 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { ContinuousBackup } from '../../backup/service/continuous-backup.js';
 import { EraftError } from '../../base/errors.js';
 import type { BackupOptions } from '../../proto/continuous-backup.js';
 import { frameBody } from '../../proto/frame.js';
@@ -14,6 +13,7 @@ import {
 import type { ReplicaId } from '../../raft/messages.js';
 import type { TlsContext } from '../../tls/tls.js';
 import { CLUSTER_KIND_NAMES, clusterKindOf } from '../bootstrap-id.js';
+import type { BackupProvider } from '../features.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
@@ -23,7 +23,7 @@ import type { PlacementHandler } from './placement-handler.js';
 interface MembershipHandlerDeps extends NodeDeps<'cluster' | 'metaReplica' | 'network' | 'clock'> {
   readonly tls: TlsContext | undefined;
   readonly dispatcher: LeaderDispatcher;
-  readonly continuousBackup: Pick<ContinuousBackup, 'claim' | 'status'>;
+  readonly backups: Pick<BackupProvider, 'claim' | 'status'>;
 }
 
 /** Handles requests to list or change the cluster's members. Runs on the leader of the meta group. */
@@ -68,13 +68,13 @@ export class MembershipHandler {
 
   /** Proposes the setting only after this node has written to the target. */
   #enableBackup(request: MembershipChange, options: BackupOptions, pending: PendingRequest): void {
-    const { cluster, continuousBackup } = this.#deps;
+    const { cluster, backups } = this.#deps;
     const { clusterId } = cluster.membership;
     if (clusterId === undefined) throw new EraftError('ERAFT_UNAVAILABLE', 'the cluster has not formed yet. Retry');
     pending.timeoutReason = `the backup target has not responded to node ${cluster.nodeId}. Check its address`;
     const { term } = cluster.metaReplica;
     pending.markDispatched();
-    continuousBackup
+    backups
       .claim(options, clusterId)
       .then((setting) => {
         if (!isDeepStrictEqual(request, this.#latestBackupChange))
@@ -171,7 +171,7 @@ export class MembershipHandler {
       costBudgets,
       readLeaseMs,
       backup: conf.backup,
-      backupStatus: this.#deps.continuousBackup.status,
+      backupStatus: this.#deps.backups.status,
       nodes,
     };
     pending.reply(encodeMembersReply(reply, pending.group, pending.requestId));

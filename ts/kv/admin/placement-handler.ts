@@ -13,11 +13,11 @@ import type { ControlMessage, LoadReport } from '../../proto/control-messages.js
 import { frameBody, META_GROUP } from '../../proto/frame.js';
 import { isDecommissioning } from '../../proto/group-conf.js';
 import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../../proto/placement.js';
-import { findQueuePrefix } from '../../redis/service/split-rule.js';
 import type { InternalClient } from '../internal-client.js';
 import type { NodeDeps } from '../node-deps.js';
 import { asEraftError, type PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
+import type { SplitRule } from '../split/split-key.js';
 import { SystemKeyClient } from './system-keys.js';
 
 const SHARDS_PER_NODE_MAX = 5_000;
@@ -40,6 +40,7 @@ interface PlacementHandlerDeps
   extends NodeDeps<'cluster' | 'turns' | 'stateMachine' | 'network' | 'clock' | 'logger' | 'limits'> {
   readonly loadReportIntervalMs: number;
   readonly client: InternalClient;
+  readonly splitRule: SplitRule;
   readonly dispatcher: LeaderDispatcher;
 }
 
@@ -88,25 +89,26 @@ export class PlacementHandler {
     pending.markDispatched();
     pending.timeoutReason = () => this.#timeoutReason(request);
     const splitKey = request.type === 'split' && !request.force ? base64ToLatin1Key(request.key) : '';
-    if (!splitKey.includes(':')) this.#submit(request, pending);
+    if (!this.#deps.splitRule.mayApplyTo(splitKey)) this.#submit(request, pending);
     else
-      this.#assertDividesNoQueue(splitKey)
+      this.#checkSplitRule(splitKey)
         .then(() => this.#submit(request, pending))
         .catch((error) => pending.reject(asEraftError(error)));
   }
 
-  async #assertDividesNoQueue(key: string): Promise<void> {
-    const shard = this.#deps.cluster.shardMap.shardOf(key);
+  async #checkSplitRule(key: string): Promise<void> {
+    const { cluster, client, splitRule: rule } = this.#deps;
+    const shard = cluster.shardMap.shardOf(key);
     if (shard === undefined) throw new EraftError('ERAFT_UNAVAILABLE', 'the shard of this key is not known yet. Retry');
     if (shard.start === key) return;
-    const prefix = await findQueuePrefix(this.#deps.client, { ...shard, first: shard.start }, key).catch((cause) => {
+    const prefix = await rule.findIndivisiblePrefix(client, { ...shard, first: shard.start }, key).catch((cause) => {
       throw new EraftError('ERAFT_UNAVAILABLE', `cannot read shard ${shard.group} to split it. Retry`, { cause });
     });
     if (prefix === undefined || prefix === key) return;
     const name = formatKey(fromLatin1(prefix));
     throw new EraftError(
       'ERAFT_NEEDS_FORCE',
-      `this split would divide the job queue ${name}, which would make it many times slower. Split at ${name} instead`,
+      `this split would divide the ${rule.subject} ${name}, which would make it many times slower. Split at ${name} instead`,
     );
   }
 

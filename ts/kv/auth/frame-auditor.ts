@@ -1,7 +1,5 @@
 // Recognizes administrative actions among a client's request frames, and writes their outcomes to the audit log.
 
-import { type BackupControlRequest, decodeBackupControlRequest } from '../../backup/proto/control.js';
-import { decodeBackupRequest } from '../../backup/proto/frames.js';
 import { toJsonBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
@@ -15,6 +13,7 @@ import { isSystemRequest } from '../../proto/system-frames.js';
 import { decodeUsersRequest, tokenIdFromHash, type UsersRequest } from '../../proto/users.js';
 import type { Caller } from './access-control.js';
 import type { AuditAction } from './audit.js';
+import type { FrameRules } from './frame-permissions.js';
 
 /** The first part of an action's name, for each kind of frame that is audited. */
 const SUBJECTS: Readonly<Record<number, string>> = {
@@ -22,8 +21,6 @@ const SUBJECTS: Readonly<Record<number, string>> = {
   [FRAME.placement]: 'shards',
   [FRAME.consistency]: 'shards',
   [FRAME.users]: 'users',
-  [FRAME.backup]: 'backup',
-  [FRAME.backupControl]: 'backup',
   [FRAME.compact]: 'snapshot',
   [FRAME.write]: 'systemKeys',
 };
@@ -32,8 +29,8 @@ const INVALID_REQUEST_BYTES_MAX = 64 * KiB;
 
 type AuditedCaller = Pick<Caller, 'whoami' | 'beginAudit'>;
 
-export function isAuditedKind(frameKind: number): boolean {
-  return frameKind in SUBJECTS;
+export function isAuditedKind(rules: FrameRules, frameKind: number): boolean {
+  return frameKind in SUBJECTS || frameKind in rules;
 }
 
 /** Tracks the administrative actions of one connection until their responses are sent. */
@@ -42,6 +39,11 @@ export class FrameAuditor {
   readonly #pendingActions = new Map<number, (outcome: string) => void>();
   /** The last consistency request. A client polls by repeating its request, and only the first one is audited. */
   #lastConsistencyRequest = '';
+  readonly #rules: FrameRules;
+
+  constructor(rules: FrameRules) {
+    this.#rules = rules;
+  }
 
   get isEmpty(): boolean {
     return this.#pendingActions.size === 0;
@@ -54,7 +56,7 @@ export class FrameAuditor {
       if (action !== undefined) this.#pendingActions.set(readRequestId(frame), caller.beginAudit(action));
     } catch (error) {
       if (!EraftError.is(error)) throw error;
-      this.#pendingActions.set(readRequestId(frame), caller.beginAudit(invalidAction(frame)));
+      this.#pendingActions.set(readRequestId(frame), caller.beginAudit(invalidAction(this.#rules, frame)));
     }
   }
 
@@ -99,13 +101,6 @@ export class FrameAuditor {
       }
       case FRAME.users:
         return userAction(decodeUsersRequest(frameBody(frame)));
-      case FRAME.backup: {
-        // A backup is downloaded in many requests. Audit only the first.
-        const request = decodeBackupRequest(frameBody(frame));
-        return request.action === 'fetch' && request.chunkIndex === 0 ? { action: 'backup' } : undefined;
-      }
-      case FRAME.backupControl:
-        return backupControlAction(decodeBackupControlRequest(frameBody(frame)));
       case FRAME.compact:
         return { action: 'snapshot' };
       case FRAME.consistency: {
@@ -123,7 +118,7 @@ export class FrameAuditor {
           : undefined;
       }
       default:
-        return undefined;
+        return this.#rules[frame[0] ?? 0]?.auditAction(frameBody(frame));
     }
   }
 }
@@ -144,8 +139,8 @@ function actionUnlessReadOnly(
  * Names the action that an invalid request attempted, as far as it can be read. Its parameters are not logged, because
  * an invalid one may be a secret in the wrong place.
  */
-function invalidAction(frame: Uint8Array): AuditAction {
-  const subject = SUBJECTS[frame[0] ?? 0] ?? 'unknown';
+function invalidAction(rules: FrameRules, frame: Uint8Array): AuditAction {
+  const subject = SUBJECTS[frame[0] ?? 0] ?? rules[frame[0] ?? 0]?.subject ?? 'unknown';
   try {
     const { type } = decodeJson(frameBody(frame), INVALID_REQUEST_BYTES_MAX) as { readonly type?: unknown };
     if (typeof type === 'string' && /^[a-z]{1,16}$/.test(type)) return { action: `${subject}.${type}` };
@@ -153,17 +148,6 @@ function invalidAction(frame: Uint8Array): AuditAction {
     if (!EraftError.is(error)) throw error;
   }
   return { action: subject };
-}
-
-function backupControlAction(request: BackupControlRequest): AuditAction | undefined {
-  if (request.type === 'raiseRevision')
-    return { action: 'shards.raiseRevision', details: { revision: request.revision } };
-  if (request.type === 'point')
-    return request.isPoll ? undefined : { action: 'backup.now', details: { full: request.isFull } };
-  const prefix = toJsonBytes(Buffer.from(request.prefix, 'base64'));
-  if (request.type === 'import') return { action: 'keys.import', details: { prefix } };
-  const { replace, cluster, timeMs } = request;
-  return { action: 'keys.restore', details: { prefix, replace, cluster, timeMs } };
 }
 
 function userAction(request: UsersRequest): AuditAction | undefined {

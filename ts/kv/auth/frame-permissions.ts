@@ -1,9 +1,8 @@
 // Computes the permissions that a client's request frame requires. A frame may hold a batch of commands, and is
 // authorized or rejected as a whole.
 
-import { decodeBackupControlRequest } from '../../backup/proto/control.js';
 import { compareBytes, equalBytes } from '../../base/bytes.js';
-import { ALL_KEYS, fromLatin1Range, prefixRange, singleKeyRange } from '../../base/key-range.js';
+import { ALL_KEYS, fromLatin1Range, singleKeyRange } from '../../base/key-range.js';
 import { CHANGE, type ChangeRequest, decodeChangeRequest } from '../../proto/change-frames.js';
 import { COMMAND, COMMAND_FLAG, type DecodedCommand, decodeCommands, SMALLEST_KEY } from '../../proto/command-batch.js';
 import { decodeCrossShardSnapshotRequest } from '../../proto/cross-shard-snapshot.js';
@@ -15,6 +14,7 @@ import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { isSystemRequest } from '../../proto/system-frames.js';
 import { decodeUsersRequest } from '../../proto/users.js';
 import { ADMIN, asStaleReads, keyPermission, OBSERVE, type Permission, SingleKeyRange } from './access-control.js';
+import type { AuditAction } from './audit.js';
 
 const commandKindSet = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number> =>
   new Set(names.map((name) => COMMAND[name]));
@@ -36,11 +36,22 @@ const WRITE_COMMANDS = commandKindSet('put', 'append', 'delete', 'increment', 't
  */
 const KEY_CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete) | (1 << CHANGE.touch) | (1 << CHANGE.split);
 
+/** How a feature's request frame is authorized and audited. Both methods throw ERAFT_BAD_REQUEST if it is malformed. */
+interface FrameRule {
+  /** The first part of the name under which a malformed request is audited. */
+  readonly subject: string;
+  permissions(body: Uint8Array): readonly Permission[];
+  auditAction(body: Uint8Array): AuditAction | undefined;
+}
+
+/** By the kind of frame. A kind that has no rule, and is unknown to the service, requires an administrator. */
+export type FrameRules = Readonly<Record<number, FrameRule>>;
+
 /**
  * Returns the permissions that the sender must all have. An empty list allows every caller. @throws EraftError
  * ERAFT_BAD_REQUEST
  */
-export function framePermissions(frame: Uint8Array): readonly Permission[] {
+export function framePermissions(rules: FrameRules, frame: Uint8Array): readonly Permission[] {
   const { kind, group } = readFrameHeader(frame);
   const body = frameBody(frame);
   if (isSystemRequest(kind, body)) return [ADMIN];
@@ -82,15 +93,10 @@ export function framePermissions(frame: Uint8Array): readonly Permission[] {
       return [decodeMembersRequest(body).type === 'list' ? OBSERVE : ADMIN];
     case FRAME.placement:
       return [decodePlacementRequest(body).type === 'shards' ? OBSERVE : ADMIN];
-    case FRAME.backupControl: {
-      const request = decodeBackupControlRequest(body);
-      if (!('prefix' in request)) return [ADMIN];
-      return [{ right: 'write', keys: prefixRange(Buffer.from(request.prefix, 'base64')) }];
-    }
     case FRAME.users:
       return decodeUsersRequest(body).type === 'whoami' ? [] : [ADMIN];
     default:
-      return [ADMIN];
+      return rules[kind]?.permissions(body) ?? [ADMIN];
   }
 }
 

@@ -33,7 +33,7 @@ export function handleJoinRequest(
 }
 
 function dispatchAudited(router: Router, frame: Uint8Array, connection: JoinConnection, caller: Caller): void {
-  const auditor = new FrameAuditor();
+  const auditor = new FrameAuditor(/* rules */ {});
   auditor.onRequest(caller, frame);
   router.handle(frame, {
     isShared: true,
@@ -73,7 +73,7 @@ function authenticateByToken(access: AccessControl, frame: Uint8Array): Caller |
     credentials: secret ? { user: '', secret } : undefined,
   });
   if (EraftError.is(caller)) return caller;
-  const error = caller.authorize(framePermissions, frame);
+  const error = caller.authorize((request) => framePermissions(/* rules */ {}, request), frame);
   // `authenticate` counted a connection against the user's quota, and `close` releases it. The closed caller is still
   // used, but only to name the user in the audit log.
   caller.close();

@@ -9,6 +9,7 @@ import { malformed } from '../../proto/table-reader.js';
 import { ANONYMOUS_USER } from '../auth/access-control.js';
 import type { AuditAction } from '../auth/audit.js';
 import { FrameAuditor, isAuditedKind } from '../auth/frame-auditor.js';
+import type { FrameRules } from '../auth/frame-permissions.js';
 import { readResponse } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { Requester } from '../requester.js';
@@ -25,8 +26,10 @@ type Deletions = ReadonlyMap<number, KeyRange>;
 export class RequestEvents {
   readonly #record: RecordEvent;
   readonly #auditors = new WeakMap<Requester, FrameAuditor>();
+  readonly #rules: FrameRules;
 
-  constructor(record: RecordEvent) {
+  constructor(record: RecordEvent, rules: FrameRules) {
+    this.#rules = rules;
     this.#record = record;
   }
 
@@ -35,7 +38,8 @@ export class RequestEvents {
     const { isInternal, isShared, caller } = pending.requester;
     if (isInternal || isShared) return;
     if (pending.isWrite) this.#observeWrite(frameBody(frame), pending);
-    else if (caller === undefined && isAuditedKind(pending.kind)) this.#observeEmbeddedAction(frame, pending);
+    else if (caller === undefined && isAuditedKind(this.#rules, pending.kind))
+      this.#observeEmbeddedAction(frame, pending);
   }
 
   #observeWrite(body: Uint8Array, pending: PendingRequest): void {
@@ -52,7 +56,7 @@ export class RequestEvents {
 
   /** The application that embeds the node is not audited, so its actions do not arrive through the audit log. */
   #observeEmbeddedAction(frame: Uint8Array, pending: PendingRequest): void {
-    const auditor = this.#auditors.get(pending.requester) ?? new FrameAuditor();
+    const auditor = this.#auditors.get(pending.requester) ?? new FrameAuditor(this.#rules);
     this.#auditors.set(pending.requester, auditor);
     const beginAudit =
       ({ action, details }: AuditAction) =>

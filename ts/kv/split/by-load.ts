@@ -1,6 +1,5 @@
-import type { QueuePrefixLookup } from '../../redis/service/split-rule.js';
 import type { KeySpan, LoadMeter } from './load-meter.js';
-import { findSplitKey, MAX_DEVIATION, type SplitDecision } from './split-key.js';
+import { findSplitKey, MAX_DEVIATION, type PrefixLookup, type SplitDecision } from './split-key.js';
 
 /**
  * The number of consecutive measurement periods for which a shard's load must exceed the limit before it is split: one
@@ -44,7 +43,7 @@ export class LoadSplitCheck {
    * Ends the current period. Returns a split key, or the reason why a split would not help. Returns undefined if the
    * load is within `limit` operations per second, or has not exceeded it for long enough.
    */
-  async endPeriod(now: number, limit: number, queuePrefixOf: QueuePrefixLookup): Promise<SplitDecision | undefined> {
+  async endPeriod(now: number, limit: number, prefixOf: PrefixLookup): Promise<SplitDecision | undefined> {
     const count = this.#meter.operations - this.#operationsAtPeriodStart;
     const isOverLimit = 1_000 * count > limit * (now - this.#periodStart);
     const previousSample = this.#previousSample;
@@ -62,21 +61,18 @@ export class LoadSplitCheck {
     this.#meter.startSample(count);
     return Math.min(previousSample.length, currentSample.length) < SAMPLE_SIZE_MIN
       ? undefined
-      : verifySplitKey(await chooseSplitKey(previousSample, queuePrefixOf), currentSample);
+      : verifySplitKey(await chooseSplitKey(previousSample, prefixOf), currentSample);
   }
 }
 
-/** Returns a key near the median that divides no job queue, or undefined if one key or queue dominates the sample. */
-async function chooseSplitKey(
-  sample: readonly KeySpan[],
-  queuePrefixOf: QueuePrefixLookup,
-): Promise<string | undefined> {
+/** Returns a key near the median outside indivisible prefixes, or undefined if one key or prefix dominates the sample. */
+async function chooseSplitKey(sample: readonly KeySpan[], prefixOf: PrefixLookup): Promise<string | undefined> {
   let keys = sample.flatMap(({ minKey, maxKey }) => [minKey, maxKey]).sort();
   for (;;) {
     const splitKey = findSplitKey(keys.map((key) => ({ key, weight: 1 })));
-    const prefix = splitKey && (await queuePrefixOf(splitKey));
+    const prefix = splitKey && (await prefixOf(splitKey));
     if (prefix === undefined || prefix === splitKey) return splitKey;
-    // Count the queue as one key. This shortens at least one of the keys, so the loop ends.
+    // Count the prefix as one key. This shortens at least one of the keys, so the loop ends.
     keys = keys.map((key) => (key.startsWith(prefix) ? prefix : key));
   }
 }

@@ -1,10 +1,9 @@
 import { type Clock, sleep } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
-import type { QueuePrefixLookup } from '../../redis/service/split-rule.js';
 import { type MeasureSpanDeps, measureSpan } from '../measure-span.js';
 import { hashTagPrefix, haveSameHashTag } from './hash-tag.js';
 import type { LoadMeter } from './load-meter.js';
-import { findSplitKey, type SplitDecision, totalWeight, type WeightedKey } from './split-key.js';
+import { findSplitKey, type PrefixLookup, type SplitDecision, totalWeight, type WeightedKey } from './split-key.js';
 
 /**
  * The amount of data that may be in memtables, which RocksDB's size estimate does not include. A shard counts as small
@@ -19,7 +18,7 @@ const SPAN_FRACTION = 1 / 64;
 /** A scan stops after this multiple of the size limit. A much larger shard is split repeatedly, one piece at a time. */
 const SCAN_FACTOR_MAX = 1.5;
 /**
- * A collection or a job queue cannot be divided. It counts as at most this fraction of the size limit when the split
+ * A collection or an indivisible prefix counts as at most this fraction of the size limit when the split
  * key is chosen, so that the scan goes past it and the keys around it can still be split off.
  */
 const INDIVISIBLE_FRACTION_MAX = 0.7;
@@ -91,13 +90,9 @@ export class SizeSplitCheck {
    * split, or the reason why there is none. Returns undefined if the shard is within the limit, or if `isWanted`
    * returns false, which cancels the scan.
    */
-  async measure(
-    start: string,
-    queuePrefixOf: QueuePrefixLookup,
-    isWanted: () => boolean,
-  ): Promise<SplitDecision | undefined> {
+  async measure(start: string, prefixOf: PrefixLookup, isWanted: () => boolean): Promise<SplitDecision | undefined> {
     const [{ written }, { estimate }] = this.#recentIndicators;
-    const spans = await this.#scan(start, queuePrefixOf, isWanted);
+    const spans = await this.#scan(start, prefixOf, isWanted);
     if (!isWanted()) return undefined;
     const bytes = totalWeight(spans);
     const isOverLimit = bytes > this.#sizeLimitBytes;
@@ -108,19 +103,19 @@ export class SizeSplitCheck {
     return isOverLimit ? { reason: INDIVISIBLE_REASON } : undefined;
   }
 
-  /** Returns the first spans with their sizes in bytes. A job queue or hash tag is one, with its prefix as key. */
-  async #scan(start: string, queuePrefixOf: QueuePrefixLookup, isWanted: () => boolean): Promise<WeightedKey[]> {
+  /** Returns the first spans with their sizes in bytes. An indivisible prefix is one span, and is its key. */
+  async #scan(start: string, prefixOf: PrefixLookup, isWanted: () => boolean): Promise<WeightedKey[]> {
     const spanBytes = Math.ceil(SPAN_FRACTION * this.#sizeLimitBytes);
     const spans: WeightedKey[] = [];
     let first = start;
-    let queuePrefix: string | undefined;
+    let rulePrefix: string | undefined;
     while (isWanted() && totalWeight(this.#limitWeights(spans)) < SCAN_FACTOR_MAX * this.#sizeLimitBytes) {
       const span = await this.#measureSpan(first, spanBytes);
       if (span === null) break;
-      if (queuePrefix === undefined || !span.key.startsWith(queuePrefix)) queuePrefix = await queuePrefixOf(span.key);
-      const prefix = hashTagPrefix(queuePrefix ?? span.key) ?? queuePrefix;
+      if (rulePrefix === undefined || !span.key.startsWith(rulePrefix)) rulePrefix = await prefixOf(span.key);
+      const prefix = hashTagPrefix(rulePrefix ?? span.key) ?? rulePrefix;
       const key = prefix ?? span.key;
-      // Absorb the previous span if it has the same queue or tag, or ran out of time before it reached `spanBytes`.
+      // Absorb the previous span if it has the same prefix or tag, or ran out of time before it reached `spanBytes`.
       const isAbsorbed = (last: WeightedKey) =>
         last.key >= key || haveSameHashTag(last.key, key) || last.weight < spanBytes;
       let { weight } = span;
@@ -129,9 +124,11 @@ export class SizeSplitCheck {
         spans.pop();
       }
       spans.push({ key, weight });
-      // The exact size of a prefix above the limit does not matter. `;` sorts directly after `:`, and `~` after `}`.
+      // The exact size of a prefix above the limit does not matter.
       const skipsPrefix = prefix !== undefined && weight > this.#sizeLimitBytes;
-      first = skipsPrefix ? key.slice(0, -1) + (key.endsWith(':') ? ';' : '~') : `${span.key}\0`;
+      first = skipsPrefix
+        ? key.slice(0, -1) + String.fromCharCode(key.charCodeAt(key.length - 1) + 1)
+        : `${span.key}\0`;
     }
     return spans;
   }

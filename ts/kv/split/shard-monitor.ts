@@ -14,13 +14,12 @@ import {
   effectiveSplitLimits,
   type SplitLimits,
 } from '../../proto/splitting.js';
-import { findQueuePrefix, type QueuePrefixLookup } from '../../redis/service/split-rule.js';
 import type { GroupRange } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
 import type { LocalShard } from '../shard.js';
 import { LOAD_PERIODS, LoadSplitCheck } from './by-load.js';
 import { SizeSplitCheck, type SizeSplitCheckDeps } from './by-size.js';
-import type { SplitDecision } from './split-key.js';
+import type { PrefixLookup, SplitDecision, SplitRule } from './split-key.js';
 
 /**
  * While the placement controller rejects a split by size, `scanSize` skips the scan. Once in this many retries it scans
@@ -32,6 +31,7 @@ export interface ShardSplitMonitorDeps extends SizeSplitCheckDeps {
   readonly cluster: ClusterView;
   readonly limits: NodeLimits;
   readonly client: InternalClient;
+  readonly splitRule: SplitRule;
 }
 
 /**
@@ -44,7 +44,7 @@ export class ShardSplitMonitor {
   readonly #range: KeyRange<string>;
   readonly #term: number;
   readonly #limits: SplitLimits;
-  readonly #queuePrefixOf: QueuePrefixLookup;
+  readonly #prefixOf: PrefixLookup;
   readonly #loadCheck: LoadSplitCheck;
   readonly #sizeCheck: SizeSplitCheck | null;
   /** For each limit (size or load) that the shard exceeds, the reason why it has not been split. */
@@ -63,7 +63,7 @@ export class ShardSplitMonitor {
     this.#term = replica.term;
     this.#limits = currentLimits(deps.cluster, replica.groupId);
     const range = { group: replica.groupId, ...this.#range };
-    this.#queuePrefixOf = (key) => findQueuePrefix(deps.client, range, key);
+    this.#prefixOf = (key) => deps.splitRule.findIndivisiblePrefix(deps.client, range, key);
     this.#loadCheck = new LoadSplitCheck(meter, (key) => contains(range, key), deps.clock.now());
     this.#sizeCheck =
       this.#limits.size === null ? null : new SizeSplitCheck(deps, replica.groupId, meter, this.#limits.size);
@@ -89,7 +89,7 @@ export class ShardSplitMonitor {
   async checkLoad(now: number): Promise<void> {
     const limit = this.#limits.load;
     if (limit === null || now - this.#loadCheck.periodStart < this.#periodMs) return;
-    await this.#applyDecision({ by: 'load', limit }, await this.#loadCheck.endPeriod(now, limit, this.#queuePrefixOf));
+    await this.#applyDecision({ by: 'load', limit }, await this.#loadCheck.endPeriod(now, limit, this.#prefixOf));
   }
 
   /** Returns whether `scanSize` should run. `estimate` is the shard's approximate size in bytes. */
@@ -120,7 +120,7 @@ export class ShardSplitMonitor {
     if (reason !== undefined && !this.#blockedSplits.has('size')) return;
     const decision =
       reason === undefined
-        ? await this.#sizeCheck.measure(this.#range.first, this.#queuePrefixOf, () => this.isValid)
+        ? await this.#sizeCheck.measure(this.#range.first, this.#prefixOf, () => this.isValid)
         : { reason };
     await this.#applyDecision(exceededLimit, decision);
     if (decision === undefined) this.#lastSizeAttemptAt = null;

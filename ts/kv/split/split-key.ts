@@ -1,4 +1,22 @@
+import type { KeyRange } from '../../base/key-range.js';
+import type { InternalClient } from '../internal-client.js';
 import { haveSameHashTag } from './hash-tag.js';
+
+/** Keys are Latin-1 strings. */
+export type ShardRange = KeyRange<string> & { readonly group: number };
+
+/** Finds *indivisible prefixes*: those whose keys are used together, so that a split must not separate them. */
+export interface SplitRule {
+  /** What the keys of such a prefix are called in messages. */
+  readonly subject: string;
+  /** Returns false if `key` has no indivisible prefix, whatever its shard contains. */
+  mayApplyTo(key: string): boolean;
+  /** Returns the shortest one of `key`. It must not end with the byte 0xff. @throws EraftError if a read fails. */
+  findIndivisiblePrefix(client: InternalClient, shard: ShardRange, key: string): Promise<string | undefined>;
+}
+
+/** `SplitRule.findIndivisiblePrefix` for one shard. */
+export type PrefixLookup = (key: string) => Promise<string | undefined>;
 
 /** A key, and the amount of data or load after the previous key, up to and including this one. */
 export interface WeightedKey {

@@ -4,8 +4,8 @@
 // - shard-monitor.ts: monitors one shard.
 // - by-size.ts and by-load.ts: check whether a shard exceeds a limit.
 // - load-meter.ts: counts and samples operations.
-// - split-key.ts: chooses the split key.
-// - queue-prefix.ts and hash-tag.ts: find the keys that a split must not divide.
+// - split-key.ts: chooses the split key, and defines the `SplitRule` with which a feature keeps keys together.
+// - hash-tag.ts: lets an application keep keys together.
 
 import type { Logger } from '../../base/logger.js';
 import type { BlockedSplit } from '../../proto/splitting.js';

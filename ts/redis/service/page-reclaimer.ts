@@ -2,8 +2,7 @@
 import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
-import type { InternalClient } from '../../kv/internal-client.js';
-import type { NodeDeps } from '../../kv/node-deps.js';
+import type { ControlTurnTask, ServiceParts } from '../../kv/features.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { encodeFrame, FRAME } from '../../proto/frame.js';
 
@@ -23,16 +22,14 @@ interface Sweep {
   dueAt: number;
 }
 
-interface PageReclaimerDeps extends NodeDeps<'tags' | 'turns' | 'stateMachine' | 'clock'> {
-  readonly client: InternalClient;
-}
+type PageReclaimerDeps = Pick<ServiceParts, 'tags' | 'turns' | 'stateMachine' | 'clock' | 'client'>;
 
 /**
  * Sweeps each shard that this node leads, if it has pages and was written since its last sweep began. A sweep that
  * finds nothing writes nothing, so an idle shard can quiesce. The shards take turns, one step at a time, which bounds
  * the work of the node however many there are.
  */
-export class PageReclaimer {
+export class PageReclaimer implements ControlTurnTask {
   readonly #deps: PageReclaimerDeps;
   readonly #sweeps = new Map<ReplicaHandle, Sweep>();
   /** The applied index up to which a replica needs no further sweep. */
@@ -45,8 +42,7 @@ export class PageReclaimer {
     this.#deps = deps;
   }
 
-  /** Called in each control turn of the replica. */
-  onApplied(replica: ReplicaHandle): void {
+  onControlTurn(replica: ReplicaHandle): void {
     if (!isLeading(replica) || this.#sweptIndexes.get(replica) === replica.appliedIndex) return;
     if (this.#sweeps.has(replica)) return;
     this.#sweptIndexes.set(replica, replica.appliedIndex);
@@ -118,7 +114,7 @@ export class PageReclaimer {
     sweep.dueAt = this.#deps.clock.now();
     if (cursor.length === 0) {
       this.#sweeps.delete(sweep.replica);
-      this.onApplied(sweep.replica);
+      this.onControlTurn(sweep.replica);
     }
     this.#scheduleNextStep(pauseMs);
   }

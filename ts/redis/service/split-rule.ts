@@ -5,9 +5,10 @@
 // All keys of a queue begin with its *queue prefix*, such as `bull:emails:`. Applications choose both parts of it, so a
 // queue is recognized by the names and types of the keys that its library maintains under that prefix.
 import { fromLatin1 } from '../../base/bytes.js';
-import { contains, type KeyRange } from '../../base/key-range.js';
+import { contains } from '../../base/key-range.js';
 import { LIMITS } from '../../base/limits.js';
 import { copyBody, type InternalClient } from '../../kv/internal-client.js';
+import type { ShardRange, SplitRule } from '../../kv/split/split-key.js';
 import { stampRequest } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import { CONSISTENCY, decodeReadResult, READ_FLAG, ReadKeyBuffer } from '../../proto/read-batch.js';
@@ -29,12 +30,11 @@ const QUEUE_KEY_TYPES = Object.entries({
 /** A queue prefix ends with a colon. Only this many colons of a key are tried, from the left. */
 const COLONS_MAX = 16;
 
-/** Returns the queue prefix with which `key` begins, if any. Keys are Latin-1 strings. */
-export type QueuePrefixLookup = (key: string) => Promise<string | undefined>;
-
-interface ShardRange extends KeyRange<string> {
-  readonly group: number;
-}
+export const JOB_QUEUE_SPLIT_RULE: SplitRule = {
+  subject: 'job queue',
+  mayApplyTo: (key) => key.includes(':'),
+  findIndivisiblePrefix: findQueuePrefix,
+};
 
 /** @param names - The entries of `QUEUE_KEY_TYPES` that exist under `prefix`. */
 function isQueue(prefix: string, names: readonly string[]): boolean {
@@ -45,11 +45,7 @@ function isQueue(prefix: string, names: readonly string[]): boolean {
 }
 
 /** Looks for the outermost queue around `key`, among the keys of one shard. @throws EraftError if the read fails. */
-export async function findQueuePrefix(
-  client: InternalClient,
-  shard: ShardRange,
-  key: string,
-): Promise<string | undefined> {
+async function findQueuePrefix(client: InternalClient, shard: ShardRange, key: string): Promise<string | undefined> {
   const prefixes = [...key.matchAll(/:/g)].slice(0, COLONS_MAX).map(({ index }) => key.slice(0, index + 1));
   const candidates = prefixes.flatMap((prefix) => QUEUE_KEY_TYPES.map(([name]) => prefix + name));
   const types = await readTypes(client, shard, candidates);

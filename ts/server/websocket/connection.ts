@@ -6,6 +6,7 @@
 //
 // Every accepted frame gets exactly one response unless the connection closes. No frame is dropped silently.
 
+import { BACKUP_FRAME_RULES } from '../../backup/service/frame-rules.js';
 import type { Timer } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
@@ -24,6 +25,8 @@ import type { BackendSocket, ConnectionEvents } from '../backends/backend.js';
 import type { ServerContext } from '../context.js';
 import { DrainCounter, ITEM_OVERHEAD_BYTES, sendCapacityOf } from '../flow-control.js';
 import type { NodeFrameHandler } from '../node-interface.js';
+
+const permissionsOf = framePermissions.bind(undefined, BACKUP_FRAME_RULES);
 
 /** WebSocket close codes (RFC 6455, section 7.4.1). */
 export const CLOSE_CODE = { goingAway: 1001, protocol: 1002, unsupported: 1003, policy: 1008 } as const;
@@ -97,7 +100,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
   readonly caller: Caller | undefined;
   readonly #authError: EraftError | undefined;
   /** Tracks the administrative requests in flight, and writes their outcomes to the audit log. */
-  readonly #adminRequests = new FrameAuditor();
+  readonly #adminRequests = new FrameAuditor(BACKUP_FRAME_RULES);
   /** Undefined if the caller has no quota. */
   readonly #workMeter: WorkMeter | undefined;
   /** Maps the id of each request in flight to the size of its frame. */
@@ -347,7 +350,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     const isWatch = header.kind === FRAME.watch;
     const rejection =
       this.#checkLimits(isWatch, isTruncated) ??
-      caller.authorize(framePermissions, bytes, bytes.length) ??
+      caller.authorize(permissionsOf, bytes, bytes.length) ??
       this.#workMeter?.checkFairShare(bytes) ??
       (isWatch ? caller.checkWatchLimit(/* additional */ 1) : undefined) ??
       this.#reserveMemory(caller, bytes.length);

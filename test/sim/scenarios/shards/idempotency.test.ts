@@ -119,5 +119,5 @@ test('a write that the work limit of its log entry postpones is executed by a la
 
 test('only an administrator can send an idempotency key over the binary protocol', () => {
   const frame = encodeSingleCommand(META_GROUP, COMMAND.transact, '', new Uint8Array(56), { retentionMs: 1 });
-  assert.deepEqual(framePermissions(frame), [ADMIN]);
+  assert.deepEqual(framePermissions({}, frame), [ADMIN]);
 });

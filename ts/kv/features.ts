@@ -1,0 +1,68 @@
+// The extension points of the key-value service. The service imports no feature: kv-node.ts passes them to it.
+import type { ReplicaHandle } from '../multiraft/replica-handle.js';
+import type { SnapshotStreams } from '../multiraft/snapshot/streams.js';
+import type { DecodedCommand } from '../proto/command-batch.js';
+import type { BackupOptions, BackupStatus } from '../proto/continuous-backup.js';
+import type { FrameRules } from './auth/frame-permissions.js';
+import type { UserStore } from './auth/user-store.js';
+import type { SnapshotCoordinator } from './cross-shard-snapshot/coordinator.js';
+import type { InternalClient } from './internal-client.js';
+import type { NodeDeps } from './node-deps.js';
+import type { PendingRequest } from './pending-request.js';
+import type { Forwarder } from './routing/forwarder.js';
+import type { Router } from './routing/router.js';
+import type { SplitRule } from './split/split-key.js';
+
+export interface KvFeatures {
+  readonly frameRules: FrameRules;
+  readonly splitRule: SplitRule;
+  /** Returns true if only its execution shows whether the command adds data. It is then rolled back if it does. */
+  readonly checksOwnGrowth: (command: DecodedCommand) => boolean;
+  createControlTurnTask(parts: ServiceParts): ControlTurnTask;
+  createBackups(parts: ServiceParts): BackupProvider;
+}
+
+/** The parts of the service from which a feature takes its dependencies. */
+export interface ServiceParts
+  extends NodeDeps<'cluster' | 'turns' | 'tags' | 'stateMachine' | 'network' | 'clock' | 'wallClocks' | 'random'>,
+    NodeDeps<'logger'> {
+  /** A feature registers the handlers of its frames here. */
+  readonly router: Pick<Router, 'register'>;
+  readonly client: InternalClient;
+  readonly forwarder: Forwarder;
+  readonly userStore: UserStore;
+  readonly snapshots: SnapshotProvider;
+  readonly coordinator: SnapshotCoordinator;
+  /** Returns the local replica if it leads the request's group. Otherwise it has forwarded or rejected the request. */
+  readonly leaderOrForward: (frame: Uint8Array, pending: PendingRequest) => ReplicaHandle | undefined;
+}
+
+/** The part of `MultiRaft` that backups and compaction requests use. */
+export interface SnapshotProvider {
+  /** Returns undefined if the group has no replica on this node. */
+  snapshotsOf(group: number): { readonly streams: SnapshotStreams } | undefined;
+  find(group: number): { readonly isQuarantined: boolean } | undefined;
+  /** See `MultiRaft.compact`. */
+  compact(): number;
+}
+
+/** Background work on the node's replicas. It costs requests nothing, because data turns do not run it. */
+export interface ControlTurnTask {
+  onControlTurn(replica: ReplicaHandle): void;
+  /** Called when the replica is removed, or the node stops. */
+  stop(replica: ReplicaHandle): void;
+}
+
+/** What the node's status, its replicated settings, its listeners and its shutdown need from backups. */
+export interface BackupProvider {
+  /** The state of continuous backup as this node knows it, or undefined if it is off. */
+  readonly status: BackupStatus | undefined;
+  /** Writes to the target of a new setting, and returns the setting to propose. */
+  claim(options: BackupOptions, clusterId: string): Promise<BackupOptions>;
+  /** See `KvService.backup`. */
+  stream(shouldRetry: () => boolean): AsyncGenerator<Uint8Array, void, undefined>;
+  /** If continuous backup is on, waits at most `timeoutMs` for a restore point with all acknowledged writes. */
+  writeLastRestorePoint(timeoutMs: number): Promise<void>;
+  tick(now: number): void;
+  close(): void;
+}
