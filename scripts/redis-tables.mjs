@@ -1,16 +1,6 @@
 // Generates TypeScript and Rust from proto/redis-commands.txt and proto/redis-events.txt, whose comments describe their
 // columns. proto.mjs writes the files.
-
-const notice = (source) => `// Generated from proto/${source} by \`npm run proto\`. Do not edit it by hand.`;
-const file = (source, ...blocks) => `${[notice(source), ...blocks.flat()].join('\n\n')}\n`;
-const block = (opening, lines, closing) => [opening, ...lines, closing].join('\n');
-const pascalCase = (name) => name.replaceAll(/(?:^|[|_])(.)/g, (_, letter) => letter.toUpperCase());
-
-/** Returns the cells of each line that is not blank or a comment. An empty cell is undefined. */
-function rowsOf(text) {
-  const lines = text.split(/\r?\n/).filter((line) => /^[^#\s]/.test(line));
-  return lines.map((line) => line.split(/ {2,}/).map((cell) => (cell === '-' ? undefined : cell)));
-}
+import { block, file, pascalCase, rowsOf } from './lib/tables.mjs';
 
 function fail(message) {
   throw new Error(`proto/redis-commands.txt: ${message}`);

@@ -19,6 +19,7 @@ import {
   decodeBatchKind,
   decodeBatchSummary,
   decodeCommands,
+  KIND_SPECS,
   replaceCommands,
 } from '../proto/command-batch.js';
 import { FRAME } from '../proto/frame.js';
@@ -27,16 +28,6 @@ import { isSystemRequest } from '../proto/system-frames.js';
 import type { KvFeatures } from './features.js';
 
 const LOCK_REQUEST_ID_BYTES = 16;
-/** The kinds whose keys may receive data. */
-const GROWING_KINDS: ReadonlySet<number> = new Set([
-  COMMAND.put,
-  COMMAND.append,
-  COMMAND.increment,
-  COMMAND.lock,
-  COMMAND.journal,
-  COMMAND.redis,
-  COMMAND.uses,
-]);
 
 /**
  * Admits commands that add data in order to free more, such as a snapshot that replaces older data. Returns the share
@@ -85,7 +76,7 @@ export class GrowthLimiter {
     const hasRoom = this.hasRoomFor(1);
     if (hasRoom && decodeBatchKind(body) !== 'crossShard') return undefined;
     const lacksRoom = ({ kind, key }: DecodedCommand): boolean =>
-      GROWING_KINDS.has(kind) && !(hasRoom && this.#hasRoomAt(key));
+      KIND_SPECS[kind]?.addsDataToKey === true && !(hasRoom && this.#hasRoomAt(key));
     const commands = decodeCommands(body);
     let marks = 0;
     for (let start = 0, end = 0; start < commands.length; start = end) {
@@ -142,6 +133,6 @@ function assertSameBatch(original: Uint8Array, restricted: Uint8Array): void {
 }
 
 function withoutData(command: DecodedCommand): DecodedCommand {
-  if (!GROWING_KINDS.has(command.kind) && command.kind !== COMMAND.valueIs) return command;
+  if (!KIND_SPECS[command.kind]?.addsDataToKey && command.kind !== COMMAND.valueIs) return command;
   return { ...command, value: command.value.subarray(0, command.kind === COMMAND.lock ? LOCK_REQUEST_ID_BYTES : 0) };
 }

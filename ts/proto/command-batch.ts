@@ -19,53 +19,18 @@ import type { Bytes } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
 import { FRAME, FRAME_HEADER_BYTES, META_GROUP, writeFrameHeader } from './frame.js';
 import { CommandBatch } from './generated/command/command-batch.js';
+import { COMMAND, KIND_TABLE } from './generated/command-kinds.js';
 import { assertLittleEndian, ByteBuffer, Uint32Buffer } from './growable-buffers.js';
 import { putU32, putU64, u16At, u32At } from './integers.js';
 import { malformed, readI64, TableReader } from './table-reader.js';
 
-/** Command kinds. proto/command.fbs describes each kind and each flag. */
-export const COMMAND = {
-  put: 1,
-  append: 2,
-  delete: 3,
-  increment: 4,
-  deleteRange: 5,
-  transact: 6,
-  register: 7,
-  touch: 8,
-  expire: 9,
-  retainChanges: 10,
-  lock: 11,
-  renew: 12,
-  unlock: 13,
-  redis: 14,
-  users: 15,
-  revisionIs: 16,
-  valueIs: 17,
-  exists: 18,
-  absent: 19,
-  uses: 20,
-  unchanged: 21,
-  countIs: 22,
-  journal: 32,
-  prepare: 33,
-  import: 34,
-  decide: 35,
-  resolve: 36,
-  forget: 37,
-  fetch: 38,
-  /** Asks a coordinator to release a lock and queue for it again, unless it has already proposed the transaction. */
-  wound: 39,
-  /** Asks a participant's leader to queue for locks with a priority, and then to propose `prepare`. */
-  requestPrepare: 40,
-  /** Appends to the event log. It has no revision, and only nodes may send it. */
-  events: 45,
-  /** Deletes pages that no Redis collection refers to. */
-  reclaimPages: 46,
-  /** Replaces the record of continuous backup. It has no revision, and only nodes may send it. */
-  backupRecord: 47,
-} as const;
+export { COMMAND };
+export type CommandKind = keyof typeof KIND_TABLE;
 
+/** The row of proto/command-kinds.txt for each kind. A client's frame may contain a kind that has none. */
+export const KIND_SPECS: Readonly<Record<number, (typeof KIND_TABLE)[CommandKind]>> = KIND_TABLE;
+
+/** proto/command.fbs describes each flag. */
 export const COMMAND_FLAG = {
   previous: 1 << 0,
   fromEnd: 1 << 1,
@@ -85,37 +50,13 @@ export const COMMAND_FLAG = {
 /** The flag of a deleteRange that has a limit. Only this codec sets and reads it. */
 const LIMITED = 1 << 10;
 
-/** The operand of each kind that has one. */
-const OPERAND_NAMES = {
-  [COMMAND.put]: 'ttlMs',
-  [COMMAND.increment]: 'by',
-  [COMMAND.deleteRange]: 'limit',
-  [COMMAND.transact]: 'retentionMs',
-  [COMMAND.touch]: 'ttlMs',
-  [COMMAND.lock]: 'ttlMs',
-  [COMMAND.renew]: 'ttlMs',
-  [COMMAND.redis]: 'timeUs',
-  [COMMAND.users]: 'expectedRevision',
-  [COMMAND.backupRecord]: 'expectedRevision',
-  [COMMAND.revisionIs]: 'expectedRevision',
-  [COMMAND.uses]: 'seed',
-  [COMMAND.countIs]: 'count',
-  [COMMAND.prepare]: 'coordinator',
-  [COMMAND.requestPrepare]: 'coordinator',
-  [COMMAND.import]: 'term',
-  [COMMAND.decide]: 'chunkIndex',
-  [COMMAND.resolve]: 'highestRevision',
-} as const;
-/** The other operands are optional. */
-const REQUIRED_OPERANDS = ['by', 'count', 'coordinator', 'term', 'chunkIndex'] as const;
-const operandNames: Readonly<Record<number, string>> = OPERAND_NAMES;
-
-export type CommandKind = (typeof COMMAND)[keyof typeof COMMAND];
-type Named<Name extends string> = Name extends (typeof REQUIRED_OPERANDS)[number]
-  ? { readonly [N in Name]: number }
-  : { readonly [N in Name]?: number | undefined };
+type OperandsOf<Spec> = Spec extends { operand: infer Name extends string }
+  ? Spec extends { isOperandRequired: true }
+    ? { readonly [N in Name]: number }
+    : { readonly [N in Name]?: number | undefined }
+  : object;
 /** The operand of a kind of command, under its name. For example, a put has `{ ttlMs?: number }`. */
-export type Operands<Kind> = Kind extends keyof typeof OPERAND_NAMES ? Named<(typeof OPERAND_NAMES)[Kind]> : object;
+export type Operands<Kind> = Kind extends CommandKind ? OperandsOf<(typeof KIND_TABLE)[Kind]> : object;
 export const NO_OPERANDS = {};
 
 /** A command or sub-command, discriminated by `kind`. proto/command.fbs describes the key and value of each kind. */
@@ -148,17 +89,14 @@ export function createCommand<Kind extends CommandKind>(
 /** Returns the operand of a command, or undefined if it has none. */
 export function operandOf({ kind, operands }: Command): number | undefined {
   if (operands === NO_OPERANDS) return undefined;
-  return (operands as Readonly<Record<string, number>>)[operandNames[kind] ?? ''];
+  return (operands as Readonly<Record<string, number>>)[KIND_SPECS[kind]?.operand ?? ''];
 }
 
 function decodeOperand(kind: number, flags: number, operand: number): object {
-  const name = operandNames[kind];
-  if (name === undefined) return NO_OPERANDS;
-  const isPresent =
-    kind === COMMAND.deleteRange
-      ? (flags & LIMITED) !== 0
-      : operand !== 0 || (REQUIRED_OPERANDS as readonly string[]).includes(name);
-  return isPresent ? { [name]: operand } : NO_OPERANDS;
+  const spec = KIND_SPECS[kind];
+  if (spec?.operand === undefined) return NO_OPERANDS;
+  const isPresent = kind === COMMAND.deleteRange ? (flags & LIMITED) !== 0 : operand !== 0 || spec.isOperandRequired;
+  return isPresent ? { [spec.operand]: operand } : NO_OPERANDS;
 }
 
 export const COMMAND_HEADER_BYTES = 24;
@@ -393,13 +331,13 @@ export function decodeBatchKind(body: Uint8Array): 'singleShard' | 'crossShard' 
   const { start, count } = new TableReader(body).vector(4, COMMAND_HEADER_BYTES);
   if (count === 0) return 'singleShard';
   const kind = body[start] ?? 0;
-  if (kind >= COMMAND.prepare && kind <= COMMAND.requestPrepare) return 'txnStep';
+  if (KIND_SPECS[kind]?.access === 'txn-step') return 'txnStep';
   return (u32At(body, start + FLAGS_OFFSET) & COMMAND_FLAG.crossShard) === 0 ? 'singleShard' : 'crossShard';
 }
 
 /** Returns whether the command's key and value are the start and the exclusive end of a range. */
 export function isRangeKind(kind: number): boolean {
-  return kind === COMMAND.deleteRange || kind === COMMAND.countIs;
+  return KIND_SPECS[kind]?.key === 'range';
 }
 
 /** Returns the number of range conditions in a batch, without decoding the commands. */

@@ -15,6 +15,7 @@ import {
   decodeCommands,
   EMPTY_BATCH_BYTES,
   isRangeKind,
+  KIND_SPECS,
   WRITE_FRAME_HEADERS_OFFSET,
   writeFrameDataOffset,
 } from '../../proto/command-batch.js';
@@ -265,7 +266,7 @@ export class WriteQueue {
     const valueBytes = scratch.lastValueBytes();
     if (keyBytes > keyBytesMax) throw keyTooLarge(keyBytes, keyBytesMax);
     if (valueBytes > valueLimit) throw valueTooLarge(valueBytes, valueLimit);
-    if (keyBytes === 0 && !isRangeKind(kind) && kind !== COMMAND.transact) throw keyEmpty();
+    if (keyBytes === 0 && KIND_SPECS[kind]?.key === 'key') throw keyEmpty();
   }
 
   /** Returns the batch that accepts new calls, and starts one if necessary. */

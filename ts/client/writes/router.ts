@@ -26,16 +26,12 @@
 // Tested:  test/unit/scenarios/shards/transaction-order.test.ts
 
 import { DEBUG_ASSERTIONS, InvariantError, invariant } from '../../base/invariant.js';
-import { COMMAND, type Command } from '../../proto/command-batch.js';
+import { COMMAND, type Command, KIND_SPECS } from '../../proto/command-batch.js';
 import { LANE, type Lane, type PipelinePool } from '../pipeline.js';
 import type { Shard } from '../shard-map.js';
 import type { WriteCall } from './call.js';
 import { type LocatedWrite, locateWrite, type Route, withCrossShardFlag } from './dependency-queue.js';
 import type { WriteDeps, WritePipeline } from './pipeline.js';
-
-const { put, append, delete: remove, increment, transact, touch, redis } = COMMAND;
-/** The kinds of commands that a coordinator can execute on keys of other shards. */
-const CROSS_SHARD_KINDS: ReadonlySet<number> = new Set([put, append, remove, increment, transact, touch, redis]);
 
 export class WriteRouter {
   readonly #pipelines: PipelinePool<WritePipeline>;
@@ -190,7 +186,8 @@ export class WriteRouter {
    * would be copied to the coordinator.
    */
   #canFollowCrossShardWrite(hashes: readonly number[], kind: number): boolean {
-    return CROSS_SHARD_KINDS.has(kind) && kind !== append && this.#deps.dependencies.hasCrossShardWriteTo(hashes);
+    if (!KIND_SPECS[kind]?.mayCrossShards || kind === COMMAND.append) return false;
+    return this.#deps.dependencies.hasCrossShardWriteTo(hashes);
   }
 
   #enqueuePlain(shard: Shard, call: WriteCall, commands: readonly Command[], isQueueHalfFull: boolean): void {
@@ -239,6 +236,6 @@ export class WriteRouter {
 }
 
 function preferredLane({ call, commands, shards }: LocatedWrite): Lane {
-  if (call.isBlocked) return CROSS_SHARD_KINDS.has(commands[0]?.kind ?? 0) ? LANE.blocked : LANE.detached;
+  if (call.isBlocked) return KIND_SPECS[commands[0]?.kind ?? 0]?.mayCrossShards ? LANE.blocked : LANE.detached;
   return shards.length > 1 ? LANE.crossShard : LANE.plain;
 }

@@ -4,7 +4,14 @@
 import { compareBytes, equalBytes } from '../../base/bytes.js';
 import { ALL_KEYS, fromLatin1Range, singleKeyRange } from '../../base/key-range.js';
 import { CHANGE, type ChangeRequest, decodeChangeRequest } from '../../proto/change-frames.js';
-import { COMMAND, COMMAND_FLAG, type DecodedCommand, decodeCommands, SMALLEST_KEY } from '../../proto/command-batch.js';
+import {
+  COMMAND,
+  COMMAND_FLAG,
+  type DecodedCommand,
+  decodeCommands,
+  KIND_SPECS,
+  SMALLEST_KEY,
+} from '../../proto/command-batch.js';
 import { decodeCrossShardSnapshotRequest } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
 import { decodeMembersRequest } from '../../proto/members.js';
@@ -16,19 +23,6 @@ import { decodeUsersRequest } from '../../proto/users.js';
 import { ADMIN, asStaleReads, keyPermission, OBSERVE, type Permission, SingleKeyRange } from './access-control.js';
 import type { AuditAction } from './audit.js';
 
-const commandKindSet = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number> =>
-  new Set(names.map((name) => COMMAND[name]));
-/**
- * `register` opens a session. `transact` only groups the commands that follow it, which are checked individually. With
- * a value, it requires an administrator, because the value can name the idempotency key of any user.
- */
-const KEYLESS_COMMANDS = commandKindSet('register', 'transact');
-/**
- * The conditions of transactions, the declared and watched keys of Redis requests, and `retainChanges`, which makes a
- * shard record its changes for a watch. All of them need read access to their key.
- */
-const READ_COMMANDS = commandKindSet('revisionIs', 'valueIs', 'exists', 'absent', 'uses', 'unchanged', 'retainChanges');
-const WRITE_COMMANDS = commandKindSet('put', 'append', 'delete', 'increment', 'touch', 'lock', 'renew', 'unlock');
 /**
  * A bit mask of the change kinds that concern stored keys (`touch` changes a key's expiry). A watch for only these
  * needs read access just to the watched range. Redis pub/sub messages and lock grants are also delivered as changes,
@@ -62,8 +56,9 @@ export function framePermissions(rules: FrameRules, frame: Uint8Array): readonly
     case FRAME.cancelWatch:
       return [];
     case FRAME.write:
+      // A `transact` with a value requires an administrator, because that can name the idempotency key of any user.
       return decodeCommands(body)
-        .filter((command) => !KEYLESS_COMMANDS.has(command.kind) || command.value.length > 0)
+        .filter((command) => KIND_SPECS[command.kind]?.access !== 'anyone' || command.value.length > 0)
         .map(commandPermission);
     case FRAME.read: {
       const { linearizable, hasRedisCommands } = decodeReadSummary(body);
@@ -114,11 +109,10 @@ function redisPermission({ flags, key, value, operands }: DecodedCommand<typeof 
 function commandPermission(command: DecodedCommand): Permission {
   const { kind, key, value } = command;
   if (kind === COMMAND.redis) return redisPermission(command);
-  if (WRITE_COMMANDS.has(kind)) return keyPermission('write', key);
-  if (READ_COMMANDS.has(kind)) return keyPermission('read', key);
-  // The `value` of these two commands is the end of their range.
-  if (kind === COMMAND.countIs) return { right: 'read', keys: { first: key, end: value } };
-  return kind === COMMAND.deleteRange ? { right: 'write', keys: { first: key, end: value } } : ADMIN;
+  const spec = KIND_SPECS[kind];
+  if (spec?.access !== 'read' && spec?.access !== 'write') return ADMIN;
+  const right = spec.access;
+  return spec.key === 'range' ? { right, keys: { first: key, end: value } } : keyPermission(right, key);
 }
 
 function watchPermissions({ first, end, nextUnsentKey, kinds: changeKindMask }: ChangeRequest): Permission[] {

@@ -2,7 +2,7 @@
 // because only that node knows the user.
 import { EraftError } from '../../base/errors.js';
 import type { KeyRange } from '../../base/key-range.js';
-import { COMMAND, decodeCommands, hasCommandKind } from '../../proto/command-batch.js';
+import { COMMAND, decodeCommands, hasCommandKind, KIND_SPECS } from '../../proto/command-batch.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { BATCH_STATUS, decodeResultBatch, type ResultBatch } from '../../proto/result-batch.js';
 import { malformed } from '../../proto/table-reader.js';
@@ -15,7 +15,7 @@ import type { PendingRequest } from '../pending-request.js';
 import type { Requester } from '../requester.js';
 import { auditEvent, type RecordEvent, rangeDeletionEvent } from './event.js';
 
-const INTERNAL_COMMANDS: readonly number[] = [COMMAND.events, COMMAND.backupRecord];
+const INTERNAL_COMMANDS = Object.values(COMMAND).filter((kind) => KIND_SPECS[kind]?.access === 'node');
 const OBSERVED_COMMANDS = [COMMAND.deleteRange, ...INTERNAL_COMMANDS];
 /** The bounds of a deleted range are truncated to this length, which is more than an event displays. */
 const BOUND_BYTES_MAX = 256;

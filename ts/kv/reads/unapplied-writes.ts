@@ -2,7 +2,7 @@ import { toLatin1 } from '../../base/bytes.js';
 import { contains, type KeyRange } from '../../base/key-range.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { batchesOfRecord } from '../../multiraft/log/proposals.js';
-import { COMMAND, type DecodedCommand, decodeCommands } from '../../proto/command-batch.js';
+import { type DecodedCommand, decodeCommands, KIND_SPECS } from '../../proto/command-batch.js';
 import { type LogStore, type Lookup, RECORD_INFO, RECORD_INFO_LENGTH, RECORD_KINDS } from '../../storage/index.js';
 
 /** The most log bytes that one instance decodes. It bounds the work on the JavaScript thread. */
@@ -12,18 +12,10 @@ const READ_BYTES = 32 * 1024;
 /** The most deleted ranges with which a key is compared. */
 const RANGES_MAX = 64;
 
-/** The commands and conditions that affect no key other than the one that they name, if any. */
-const SINGLE_KEY_KINDS: ReadonlySet<number> = new Set([
-  ...[COMMAND.put, COMMAND.append, COMMAND.delete, COMMAND.increment, COMMAND.touch],
-  ...[COMMAND.lock, COMMAND.renew, COMMAND.unlock],
-  ...[COMMAND.transact, COMMAND.revisionIs, COMMAND.valueIs, COMMAND.exists, COMMAND.absent, COMMAND.countIs],
-  ...[COMMAND.expire, COMMAND.reclaimPages, COMMAND.register, COMMAND.retainChanges, COMMAND.events],
-  COMMAND.backupRecord,
-]);
-
 /**
  * The keys and ranges that a leader's committed entries after `appliedIndex` may change, while its state machine is
  * busy with a large range deletion or waits for the disk. `ReadQueue` uses this to serve confirmed reads of other keys.
+ * It decodes the log for that, because recording the keys when they are proposed would cost every write.
  *
  * The index of a read lease (native/core/src/engine/leases.rs) cannot answer this. It exists only during a lease, and
  * holds hashes, so it counts a range deletion as a change of every key. Conversely, this class cannot serve a lease: it
@@ -103,11 +95,12 @@ export class UnappliedWrites {
 
   /** Returns false if the keys of the command cannot be recorded. */
   #add({ kind, key, value }: DecodedCommand): boolean {
-    if (kind === COMMAND.deleteRange) {
+    const changes = KIND_SPECS[kind]?.changes;
+    if (changes === 'range') {
       this.#ranges.push({ first: toLatin1(key), end: toLatin1(value) });
       return this.#ranges.length <= RANGES_MAX;
     }
     this.#keys.set(toLatin1(key), true);
-    return SINGLE_KEY_KINDS.has(kind);
+    return changes === 'key';
   }
 }

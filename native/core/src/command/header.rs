@@ -15,42 +15,7 @@ use super::limits::{
     REDIS_BATCH_BYTES_MAX, VALUE_BYTES_MAX,
 };
 use crate::bytes::{u32_at, u64_at};
-
-/// The values of `CommandHeader.kind`.
-pub mod kind {
-    pub const PUT: u8 = 1;
-    pub const APPEND: u8 = 2;
-    pub const DELETE: u8 = 3;
-    pub const INCREMENT: u8 = 4;
-    pub const DELETE_RANGE: u8 = 5;
-    pub const TRANSACT: u8 = 6;
-    pub const REGISTER: u8 = 7;
-    pub const TOUCH: u8 = 8;
-    pub const EXPIRE: u8 = 9;
-    pub const RETAIN_CHANGES: u8 = 10;
-    pub const LOCK: u8 = 11;
-    pub const RENEW: u8 = 12;
-    pub const UNLOCK: u8 = 13;
-    pub const REDIS: u8 = 14;
-    pub const USERS: u8 = 15;
-    pub const REVISION_IS: u8 = 16;
-    pub const VALUE_IS: u8 = 17;
-    pub const EXISTS: u8 = 18;
-    pub const ABSENT: u8 = 19;
-    pub const USES: u8 = 20;
-    pub const UNCHANGED: u8 = 21;
-    pub const COUNT_IS: u8 = 22;
-    pub const JOURNAL: u8 = 32;
-    pub const PREPARE: u8 = 33;
-    pub const IMPORT: u8 = 34;
-    pub const DECIDE: u8 = 35;
-    pub const RESOLVE: u8 = 36;
-    pub const FORGET: u8 = 37;
-    pub const FETCH: u8 = 38;
-    pub const EVENTS: u8 = 45;
-    pub const RECLAIM_PAGES: u8 = 46;
-    pub const BACKUP_RECORD: u8 = 47;
-}
+use crate::generated::command_kinds::Kind;
 
 /// The bits of `CommandHeader.flags`.
 pub mod flag {
@@ -105,26 +70,20 @@ impl Header {
     }
 
     pub fn is_redis(&self) -> bool {
-        self.kind == kind::REDIS
+        self.kind == Kind::Redis as u8
     }
 
     pub fn is_cross_shard(&self) -> bool {
         self.flags & flag::CROSS_SHARD != 0
     }
 
-    #[inline]
-    fn may_add_data(&self) -> bool {
-        use kind::*;
-        matches!(
-            self.kind,
-            PUT | APPEND | INCREMENT | TRANSACT | LOCK | REDIS | JOURNAL
-        )
-    }
-
     /// Decodes the command, and removes its key and value from the front of `data`.
     #[inline]
     pub fn decode<'a>(&self, data: &mut &'a [u8]) -> Result<Command<'a>, BatchError> {
-        self.check_lengths()?;
+        let Some(kind) = Kind::from_number(self.kind) else {
+            return malformed("unknown command kind");
+        };
+        self.check_lengths(kind)?;
         let Some(bytes) = data.split_off(..self.data_bytes()) else {
             return malformed("the key and value lengths do not add up to the data length");
         };
@@ -137,10 +96,10 @@ impl Header {
             sub_command_count: self.sub_command_count,
         };
         let command = Command {
-            key: fields.take_key(self.kind)?,
+            key: fields.take_key(kind)?,
             sub_command_count: self.sub_command_count,
-            is_refused: self.may_add_data() && fields.flag(flag::REFUSED),
-            action: fields.take_action(self.kind)?,
+            is_refused: kind.may_add_data() && fields.flag(flag::REFUSED),
+            action: fields.take_action(kind)?,
         };
         if self.reserved != 0 || !fields.is_empty() {
             return malformed("a field or flag is set that this kind of command does not use");
@@ -149,23 +108,22 @@ impl Header {
     }
 
     #[inline]
-    fn check_lengths(&self) -> Result<(), BatchError> {
-        let (key_max, value_max) = match self.kind {
+    fn check_lengths(&self, kind: Kind) -> Result<(), BatchError> {
+        let (key_max, value_max) = match kind {
             // A bound may be the successor of the longest key, which is one byte longer.
-            kind::DELETE_RANGE => (KEY_BYTES_MAX + 1, KEY_BYTES_MAX + 1),
-            kind::COUNT_IS => (KEY_BYTES_MAX, KEY_BYTES_MAX),
+            Kind::DeleteRange => (KEY_BYTES_MAX + 1, KEY_BYTES_MAX + 1),
+            Kind::CountIs => (KEY_BYTES_MAX, KEY_BYTES_MAX),
             // The key of the item is the command's key followed by a u64.
-            kind::JOURNAL => (KEY_BYTES_MAX - size_of::<u64>(), VALUE_BYTES_MAX),
+            Kind::Journal => (KEY_BYTES_MAX - size_of::<u64>(), VALUE_BYTES_MAX),
             // These values hold several keys and values.
-            kind::REDIS => (KEY_BYTES_MAX, REDIS_BATCH_BYTES_MAX),
-            kind::PREPARE..=kind::FETCH => (KEY_BYTES_MAX, BATCH_BYTES_MAX),
+            Kind::Redis => (KEY_BYTES_MAX, REDIS_BATCH_BYTES_MAX),
+            _ if kind.is_txn_step() => (KEY_BYTES_MAX, BATCH_BYTES_MAX),
             _ => (KEY_BYTES_MAX, VALUE_BYTES_MAX),
         };
-        let is_range = matches!(self.kind, kind::DELETE_RANGE | kind::COUNT_IS);
         match (self.key_length, self.value_length) {
             (bytes, _) if bytes > key_max => Err(BatchError::KeyTooLarge { bytes }),
             (_, bytes) if bytes <= value_max => Ok(()),
-            (_, bytes) if is_range => Err(BatchError::KeyTooLarge { bytes }),
+            (_, bytes) if kind.is_range() => Err(BatchError::KeyTooLarge { bytes }),
             (_, bytes) => Err(BatchError::ValueTooLarge { bytes }),
         }
     }
@@ -189,97 +147,89 @@ impl<'a> Fields<'a> {
     }
 
     #[inline]
-    fn take_key(&mut self, kind: u8) -> Result<&'a [u8], BatchError> {
-        use kind::*;
-        match kind {
-            DELETE_RANGE | COUNT_IS | EXPIRE => Ok(take(&mut self.key)),
-            PUT..=INCREMENT
-            | TOUCH
-            | RETAIN_CHANGES..=REDIS
-            | REVISION_IS..=UNCHANGED
-            | JOURNAL
-            | PREPARE
-            | RESOLVE
-            | FETCH
-            | RECLAIM_PAGES => match take(&mut self.key) {
-                [] => Err(BatchError::KeyEmpty),
-                key => Ok(key),
-            },
-            _ => Ok(&[]),
+    fn take_key(&mut self, kind: Kind) -> Result<&'a [u8], BatchError> {
+        match kind.has_key() {
+            true if kind.requires_key() && self.key.is_empty() => Err(BatchError::KeyEmpty),
+            true => Ok(take(&mut self.key)),
+            false => Ok(&[]),
         }
     }
 
     #[inline]
-    fn take_action(&mut self, kind: u8) -> Result<Action<'a>, BatchError> {
-        use kind::*;
-        if matches!(kind, PUT..=INCREMENT | TRANSACT | TOUCH | REDIS) {
+    fn take_action(&mut self, kind: Kind) -> Result<Action<'a>, BatchError> {
+        use Kind::*;
+        if kind.may_cross_shards() {
             self.flag(flag::CROSS_SHARD); // a property of the whole batch
         }
         Ok(match kind {
-            PUT..=INCREMENT => Action::Operation(self.operation(kind)?, self.returns(kind)),
-            DELETE_RANGE => Action::DeleteRange(self.range_deletion()?),
-            TRANSACT if take(&mut self.sub_command_count) == 0 => {
+            Put | Append | Delete | Increment => {
+                Action::Operation(self.operation(kind)?, self.returns(kind))
+            }
+            DeleteRange => Action::DeleteRange(self.range_deletion()?),
+            Transact if take(&mut self.sub_command_count) == 0 => {
                 return malformed("a transaction has no sub-commands");
             }
-            TRANSACT => Action::Transact {
+            Transact => Action::Transact {
                 idempotency: self.idempotency()?,
             },
-            REVISION_IS => Action::Condition(Condition::RevisionIs(self.optional()?)),
-            VALUE_IS => Action::Condition(Condition::ValueIs(self.value())),
-            EXISTS => Action::Condition(Condition::Exists),
-            ABSENT => Action::Condition(Condition::Absent),
-            COUNT_IS => Action::Condition(Condition::CountIs {
+            RevisionIs => Action::Condition(Condition::RevisionIs(self.optional()?)),
+            ValueIs => Action::Condition(Condition::ValueIs(self.value())),
+            Exists => Action::Condition(Condition::Exists),
+            Absent => Action::Condition(Condition::Absent),
+            CountIs => Action::Condition(Condition::CountIs {
                 end: self.value(),
                 count: self.at_least(0)?,
             }),
-            REGISTER => Action::Register,
-            TOUCH => Action::Touch {
+            Register => Action::Register,
+            Touch => Action::Touch {
                 ttl_ms: self.optional()?,
             },
-            EXPIRE => Action::Expire,
-            RETAIN_CHANGES => Action::RetainChanges,
-            LOCK..=UNLOCK => Action::Lock(*self.prefix()?, self.lock_step(kind)?),
-            REDIS => Action::Redis(self.redis_request()?),
-            USES => Action::Uses {
+            Expire => Action::Expire,
+            RetainChanges => Action::RetainChanges,
+            Lock | Renew | Unlock => Action::Lock(*self.prefix()?, self.lock_step(kind)?),
+            Redis => Action::Redis(self.redis_request()?),
+            Uses => Action::Uses {
                 page_hint: self.array::<PAGE_WALK_BYTES>().as_flattened(),
                 seed: self.optional()?,
             },
-            UNCHANGED => Action::Unchanged {
+            Unchanged => Action::Unchanged {
                 version: self.value(),
             },
-            USERS => Action::Users {
+            Users => Action::Users {
                 accounts: self.value(),
                 expected_revision: self.optional()?,
             },
-            BACKUP_RECORD => Action::BackupRecord {
+            BackupRecord => Action::BackupRecord {
                 record: self.value(),
                 expected_revision: self.optional()?,
             },
-            JOURNAL => Action::Journal { item: self.value() },
-            PREPARE..=FETCH => Action::TxnStep(self.txn_step(kind)?),
-            EVENTS => Action::Events {
+            Journal => Action::Journal { item: self.value() },
+            Prepare | Import | Decide | Resolve | Forget | Fetch => {
+                Action::TxnStep(self.txn_step(kind)?)
+            }
+            Events => Action::Events {
                 batch_id: self.prefix::<EVENT_BATCH_ID_BYTES>()?,
                 lines: self.value(),
             },
-            RECLAIM_PAGES => Action::ReclaimPages {
+            ReclaimPages => Action::ReclaimPages {
                 page_numbers: self.array(),
             },
-            _ => return malformed("unknown command kind"),
+            Wound | RequestPrepare => return malformed("this step never enters a log"),
         })
     }
 
     #[inline]
-    fn operation(&mut self, kind: u8) -> Result<Operation<'a>, BatchError> {
+    fn operation(&mut self, kind: Kind) -> Result<Operation<'a>, BatchError> {
         Ok(match kind {
-            kind::PUT => Operation::Put {
+            Kind::Put => Operation::Put {
                 value: self.value(),
                 ttl_ms: self.optional()?,
                 keeps_ttl: self.flag(flag::KEEP_TTL),
             },
-            kind::APPEND => Operation::Append {
+            Kind::Append => Operation::Append {
                 suffix: self.value(),
             },
-            kind::DELETE => Operation::Delete,
+            Kind::Delete => Operation::Delete,
             _ => Operation::Increment {
                 by: self.operand(-NUMBER_MAX..=NUMBER_MAX)?,
                 bounds: self.bounds_in_value()?,
@@ -303,10 +253,10 @@ impl<'a> Fields<'a> {
     }
 
     #[inline]
-    fn returns(&mut self, kind: u8) -> Returns {
+    fn returns(&mut self, kind: Kind) -> Returns {
         match kind {
-            kind::PUT | kind::DELETE if self.flag(flag::PREVIOUS) => Returns::Previous,
-            _ if kind != kind::PUT && self.flag(flag::RETURN_RESULT) => Returns::Result,
+            Kind::Put | Kind::Delete if self.flag(flag::PREVIOUS) => Returns::Previous,
+            _ if kind != Kind::Put && self.flag(flag::RETURN_RESULT) => Returns::Result,
             _ => Returns::Default,
         }
     }
@@ -337,13 +287,13 @@ impl<'a> Fields<'a> {
         }))
     }
 
-    fn lock_step(&mut self, kind: u8) -> Result<LockStep<'a>, BatchError> {
+    fn lock_step(&mut self, kind: Kind) -> Result<LockStep<'a>, BatchError> {
         Ok(match kind {
-            kind::LOCK => LockStep::Acquire {
+            Kind::Lock => LockStep::Acquire {
                 value: self.value(),
                 ttl_ms: self.at_least(1)?,
             },
-            kind::RENEW => LockStep::Renew {
+            Kind::Renew => LockStep::Renew {
                 ttl_ms: self.at_least(1)?,
             },
             _ => LockStep::Release,
@@ -366,26 +316,26 @@ impl<'a> Fields<'a> {
         })
     }
 
-    fn txn_step(&mut self, kind: u8) -> Result<TxnStep<'a>, BatchError> {
+    fn txn_step(&mut self, kind: Kind) -> Result<TxnStep<'a>, BatchError> {
         const U32: RangeInclusive<i64> = 0..=u32::MAX as i64;
         Ok(match kind {
-            kind::PREPARE => TxnStep::Prepare {
+            Kind::Prepare => TxnStep::Prepare {
                 coordinator: self.operand(U32)? as u32,
                 requests: self.value(),
             },
-            kind::FETCH => TxnStep::Fetch {
+            Kind::Fetch => TxnStep::Fetch {
                 lock_id: *self.prefix()?,
                 walks: self.value(),
             },
-            kind::IMPORT => TxnStep::Import {
+            Kind::Import => TxnStep::Import {
                 read_set: self.value(),
                 requested_in_term: self.at_least(0)?,
             },
-            kind::DECIDE => TxnStep::Decide {
+            Kind::Decide => TxnStep::Decide {
                 lock_id: *self.prefix()?,
                 chunk_index: self.operand(U32)? as u32,
             },
-            kind::RESOLVE => {
+            Kind::Resolve => {
                 self.at_least(0)?; // the highest revision, which only the leader needs
                 TxnStep::Resolve {
                     chunk: self.value(),

@@ -18,13 +18,14 @@ mod redis_reads;
 mod requests;
 mod split;
 
+pub use crate::generated::command_kinds::kind;
 pub use action::*;
 pub use batch::{
     BatchView, Commands, CostBudgets, PayloadError, SessionHeader, batches, parse_batch, push_batch,
 };
 pub(crate) use eraft_redis::parse_number;
 pub use error::BatchError;
-pub use header::{COMMAND_HEADER_BYTES, NUMBER_MAX, flag, kind};
+pub use header::{COMMAND_HEADER_BYTES, NUMBER_MAX, flag};
 pub use redis_reads::RedisReads;
 pub use requests::{
     BlockingLocks, ParsedChangeRequest, ParsedScan, ReadRequest, ScanSource, parse_changes,
