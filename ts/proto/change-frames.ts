@@ -7,6 +7,7 @@ import { type CollectionType, collectionTypeOf } from './collection-type.js';
 import { encodeFrame, FRAME } from './frame.js';
 import { ChangePage as WirePage } from './generated/command/change-page.js';
 import { ChangeRequest as Wire } from './generated/command/change-request.js';
+import { CHANGE_PAGE, CHANGE_REQUEST } from './generated/command/slots.js';
 import { u16At, u32At } from './integers.js';
 import { optionalString } from './optional-fields.js';
 import { remainingTtlMs } from './response-log-time.js';
@@ -107,15 +108,15 @@ export function decodeChangeRequest(body: Uint8Array, group: number): ChangeRequ
   const table = new TableReader(body);
   return {
     group,
-    position: table.u64(0),
-    first: readKey(table, 1),
-    end: readKey(table, 2),
-    nextUnsentKey: readOptionalKey(table, 3),
-    kinds: table.u8(4),
-    pageBytes: table.u32(5),
-    keysOnly: table.bool(6),
-    longPoll: table.bool(7),
-    cluster: table.optionalString(8, CLUSTER_ID_DIGITS),
+    position: table.u64(CHANGE_REQUEST.position),
+    first: readKey(table, CHANGE_REQUEST.first),
+    end: readKey(table, CHANGE_REQUEST.end),
+    nextUnsentKey: readOptionalKey(table, CHANGE_REQUEST.nextUnsentKey),
+    kinds: table.u8(CHANGE_REQUEST.kinds),
+    pageBytes: table.u32(CHANGE_REQUEST.pageBytes),
+    keysOnly: table.bool(CHANGE_REQUEST.keysOnly),
+    longPoll: table.bool(CHANGE_REQUEST.longPoll),
+    cluster: table.optionalString(CHANGE_REQUEST.cluster, CLUSTER_ID_DIGITS),
   };
 }
 
@@ -160,11 +161,11 @@ export class ChangeReader {
   constructor(body: Uint8Array) {
     const table = new TableReader(body);
     this.#body = body;
-    this.nextPosition = table.u64(0);
-    this.endPosition = table.u64(1);
-    this.nextUnsentKey = readOptionalKey(table, 2);
-    const { start, count } = table.vector(3, 1);
-    this.#logTime = table.u64(4);
+    this.nextPosition = table.u64(CHANGE_PAGE.position);
+    this.endPosition = table.u64(CHANGE_PAGE.last);
+    this.nextUnsentKey = readOptionalKey(table, CHANGE_PAGE.nextUnsentKey);
+    const { start, count } = table.vector(CHANGE_PAGE.changes, 1);
+    this.#logTime = table.u64(CHANGE_PAGE.logTime);
     this.#changeEnd = start;
     this.#pageEnd = start + count;
   }

@@ -19,6 +19,7 @@ import type { Bytes } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
 import { FRAME, FRAME_HEADER_BYTES, META_GROUP, writeFrameHeader } from './frame.js';
 import { CommandBatch } from './generated/command/command-batch.js';
+import { COMMAND_BATCH } from './generated/command/slots.js';
 import { COMMAND, KIND_TABLE } from './generated/command-kinds.js';
 import { assertLittleEndian, ByteBuffer, Uint32Buffer } from './growable-buffers.js';
 import { putU32, putU64, u16At, u32At } from './integers.js';
@@ -315,10 +316,15 @@ export interface BatchSummary {
  */
 export function decodeBatchSummary(body: Uint8Array): BatchSummary {
   const table = new TableReader(body);
-  const headerCount = table.vector(4, COMMAND_HEADER_BYTES).count;
+  const headerCount = table.vector(COMMAND_BATCH.commands, COMMAND_HEADER_BYTES).count;
   // Called only to check the bounds of the data section.
-  table.vector(5, 1);
-  return { session: table.u64(0) || undefined, sequence: table.u64(1), acknowledged: table.u64(2), headerCount };
+  table.vector(COMMAND_BATCH.data, 1);
+  return {
+    session: table.u64(COMMAND_BATCH.session) || undefined,
+    sequence: table.u64(COMMAND_BATCH.sequence),
+    acknowledged: table.u64(COMMAND_BATCH.acknowledged),
+    headerCount,
+  };
 }
 
 /**
@@ -328,7 +334,7 @@ export function decodeBatchSummary(body: Uint8Array): BatchSummary {
  * @throws ERAFT_BAD_REQUEST
  */
 export function decodeBatchKind(body: Uint8Array): 'singleShard' | 'crossShard' | 'txnStep' {
-  const { start, count } = new TableReader(body).vector(4, COMMAND_HEADER_BYTES);
+  const { start, count } = new TableReader(body).vector(COMMAND_BATCH.commands, COMMAND_HEADER_BYTES);
   if (count === 0) return 'singleShard';
   const kind = body[start] ?? 0;
   if (KIND_SPECS[kind]?.access === 'txn-step') return 'txnStep';
@@ -342,7 +348,7 @@ export function isRangeKind(kind: number): boolean {
 
 /** Returns the number of range conditions in a batch, without decoding the commands. */
 export function countRangeConditions(body: Uint8Array): number {
-  const { start, count } = new TableReader(body).vector(4, COMMAND_HEADER_BYTES);
+  const { start, count } = new TableReader(body).vector(COMMAND_BATCH.commands, COMMAND_HEADER_BYTES);
   let found = 0;
   for (let i = 0; i < count; i++) if (body[start + i * COMMAND_HEADER_BYTES] === COMMAND.countIs) found++;
   return found;
@@ -350,7 +356,7 @@ export function countRangeConditions(body: Uint8Array): number {
 
 /** Returns whether a command or sub-command has one of `kinds`, without decoding the commands. */
 export function hasCommandKind(body: Uint8Array, kinds: readonly number[]): boolean {
-  const { start, count } = new TableReader(body).vector(4, COMMAND_HEADER_BYTES);
+  const { start, count } = new TableReader(body).vector(COMMAND_BATCH.commands, COMMAND_HEADER_BYTES);
   for (let i = 0; i < count; i++) if (kinds.includes(body[start + i * COMMAND_HEADER_BYTES] ?? 0)) return true;
   return false;
 }
@@ -362,8 +368,8 @@ export function hasCommandKind(body: Uint8Array, kinds: readonly number[]): bool
  */
 export function decodeCommands(body: Uint8Array): DecodedCommand[] {
   const table = new TableReader(body);
-  const headerVector = table.vector(4, COMMAND_HEADER_BYTES);
-  const data = table.vector(5, 1);
+  const headerVector = table.vector(COMMAND_BATCH.commands, COMMAND_HEADER_BYTES);
+  const data = table.vector(COMMAND_BATCH.data, 1);
   const commands: DecodedCommand[] = [];
   let offset = data.start;
   const end = data.start + data.count;

@@ -17,6 +17,16 @@ import { ExceededSize } from './generated/client/exceeded-size.js';
 import { Hello as WireHello } from './generated/client/hello.js';
 import { Leader as WireLeader } from './generated/client/leader.js';
 import { NodeAddress as WireNodeAddress } from './generated/client/node-address.js';
+import {
+  CLOSE_READ_SNAPSHOT,
+  ERROR_REPLY,
+  EXCEEDED_SIZE,
+  HELLO,
+  LEADER,
+  NODE_ADDRESS,
+  STATUS_REPLY,
+  WELCOME,
+} from './generated/client/slots.js';
 import { StatusReply as WireStatusReply } from './generated/client/status-reply.js';
 import { Welcome as WireWelcome } from './generated/client/welcome.js';
 import { optionalOffset, optionalString } from './optional-fields.js';
@@ -88,11 +98,11 @@ export function encodeHello(hello: Hello): Uint8Array {
 export function decodeHello(body: Uint8Array): Hello {
   const table = new TableReader(body);
   return {
-    versionMin: table.u16(0),
-    versionMax: table.u16(1),
-    features: features(table, 2),
-    cluster: table.optionalString(3, NAME_BYTES_MAX),
-    client: table.string(4, NAME_BYTES_MAX),
+    versionMin: table.u16(HELLO.versionMin),
+    versionMax: table.u16(HELLO.versionMax),
+    features: features(table, HELLO.features),
+    cluster: table.optionalString(HELLO.cluster, NAME_BYTES_MAX),
+    client: table.string(HELLO.client, NAME_BYTES_MAX),
   };
 }
 
@@ -118,16 +128,16 @@ export function encodeWelcome(welcome: Welcome): Uint8Array {
 export function decodeWelcome(body: Uint8Array): Welcome {
   const table = new TableReader(body);
   return {
-    version: table.u16(0),
-    features: features(table, 1),
-    cluster: table.string(2, NAME_BYTES_MAX),
-    node: table.u32(3),
-    server: table.string(4, NAME_BYTES_MAX),
-    keyBytesMax: table.u32(5),
-    valueBytesMax: table.u32(6),
-    frameBytesMax: table.u32(7),
-    batchCommandsMax: table.u32(8),
-    inflightBatchesMax: table.u32(9),
+    version: table.u16(WELCOME.version),
+    features: features(table, WELCOME.features),
+    cluster: table.string(WELCOME.cluster, NAME_BYTES_MAX),
+    node: table.u32(WELCOME.node),
+    server: table.string(WELCOME.server, NAME_BYTES_MAX),
+    keyBytesMax: table.u32(WELCOME.keyBytesMax),
+    valueBytesMax: table.u32(WELCOME.valueBytesMax),
+    frameBytesMax: table.u32(WELCOME.frameBytesMax),
+    batchCommandsMax: table.u32(WELCOME.batchCommandsMax),
+    inflightBatchesMax: table.u32(WELCOME.inflightBatchesMax),
   };
 }
 
@@ -141,9 +151,9 @@ export function encodeLeader({ target, endpoints, removed = false }: LeaderNotic
 export function decodeLeader(body: Uint8Array): LeaderNotice {
   const table = new TableReader(body);
   return {
-    target: readNodeAddress(table.table(0)),
-    endpoints: table.string(1, ENDPOINTS_BYTES_MAX),
-    removed: table.bool(2),
+    target: readNodeAddress(table.table(LEADER.target)),
+    endpoints: table.string(LEADER.endpoints, ENDPOINTS_BYTES_MAX),
+    removed: table.bool(LEADER.removed),
   };
 }
 
@@ -154,7 +164,9 @@ function createNodeAddress(builder: Builder, node: NodeAddress | undefined): num
 }
 
 function readNodeAddress(table: TableReader | undefined): NodeAddress | undefined {
-  return table && { id: table.u32(0), address: table.optionalString(1, NAME_BYTES_MAX) };
+  return (
+    table && { id: table.u32(NODE_ADDRESS.node), address: table.optionalString(NODE_ADDRESS.address, NAME_BYTES_MAX) }
+  );
 }
 
 export function encodeCloseReadSnapshot(snapshotId: number, group: number, requestId: number): Uint8Array {
@@ -165,7 +177,7 @@ export function encodeCloseReadSnapshot(snapshotId: number, group: number, reque
 
 /** Returns the id of the read snapshot to release. */
 export function decodeCloseReadSnapshot(body: Uint8Array): number {
-  return new TableReader(body).u64(0);
+  return new TableReader(body).u64(CLOSE_READ_SNAPSHOT.snapshot);
 }
 
 /** @param json - A serialized `ClusterStatus` (see status.ts). */
@@ -177,7 +189,7 @@ export function encodeStatusReply(json: string, group: number, requestId: number
 }
 
 export function decodeStatusReply(body: Uint8Array): string {
-  return new TableReader(body).string(0, STATUS_BYTES_MAX);
+  return new TableReader(body).string(STATUS_REPLY.json, STATUS_BYTES_MAX);
 }
 
 /** Whether a failed write certainly had no effect or may have been applied. The index is the value on the wire. */
@@ -208,20 +220,20 @@ export function encodeError(error: EraftError, group: number, requestId: number)
  */
 export function decodeError(body: Uint8Array): EraftError {
   const table = new TableReader(body);
-  const wireCode = table.u16(0);
-  const outcome = OUTCOMES[table.u8(1)];
-  const message = table.string(2, MESSAGE_BYTES_MAX);
-  const size = table.table(4);
+  const wireCode = table.u16(ERROR_REPLY.code);
+  const outcome = OUTCOMES[table.u8(ERROR_REPLY.outcome)];
+  const message = table.string(ERROR_REPLY.message, MESSAGE_BYTES_MAX);
+  const size = table.table(ERROR_REPLY.size);
   const knownCode = errorCodeFromWire(wireCode);
   return new EraftError(
     codeForOutcome(knownCode, outcome),
     knownCode === undefined ? `unknown error code ${wireCode} from a newer node: ${message}` : message,
     {
       outcome,
-      leader: readNodeAddress(table.table(3)),
-      bytes: size?.u64(0),
-      bytesMax: size?.u64(1),
-      shard: table.optional('u32', 5),
+      leader: readNodeAddress(table.table(ERROR_REPLY.leader)),
+      bytes: size?.u64(EXCEEDED_SIZE.bytes),
+      bytesMax: size?.u64(EXCEEDED_SIZE.bytesMax),
+      shard: table.optional('u32', ERROR_REPLY.shard),
     },
   );
 }

@@ -42,16 +42,15 @@ export class EntryReader {
   hasOmittedValues = false;
 
   /**
-   * @param slot - The table slot of the entry vector. The data vector and the log time are in the next two.
    * @param hasKeys - True for a scan page, whose entries include their keys.
    * @throws ERAFT_BAD_REQUEST
    */
-  constructor(table: TableReader, slot: number, hasKeys: boolean) {
+  constructor(table: TableReader, slots: Readonly<Record<'entries' | 'data' | 'logTime', number>>, hasKeys: boolean) {
     this.#table = table;
-    this.#entries = table.vector(slot, ENTRY_BYTES);
+    this.#entries = table.vector(slots.entries, ENTRY_BYTES);
     this.count = this.#entries.count;
-    const data = table.vector(slot + 1, 1);
-    this.#logTime = table.u64(slot + 2);
+    const data = table.vector(slots.data, 1);
+    this.#logTime = table.u64(slots.logTime);
     this.#dataOffset = data.start;
     this.#keyOffset = data.start;
     this.#validate(data.count, hasKeys);

@@ -16,6 +16,16 @@ import { Decommission as DecommissionTable } from './generated/conf/decommission
 import { Member as MemberTable } from './generated/conf/member.js';
 import { Origin as OriginTable } from './generated/conf/origin.js';
 import { Rebuild as RebuildTable } from './generated/conf/rebuild.js';
+import {
+  BACKUP,
+  CONF_STATE,
+  DECOMMISSION,
+  MEMBER,
+  ORIGIN,
+  REBUILD,
+  SPLIT_LIMIT,
+  VERDICT,
+} from './generated/conf/slots.js';
 import { SplitLimit as SplitLimitTable } from './generated/conf/split-limit.js';
 import { Verdict as VerdictTable } from './generated/conf/verdict.js';
 import { optionalOffset, optionalString, optionalU64 } from './optional-fields.js';
@@ -230,15 +240,23 @@ export function decodeGroupConf(bytes: Uint8Array): GroupConf {
 function parseGroupConf(bytes: Uint8Array): GroupConf {
   const table = new TableReader(bytes);
   const members = readMembers(table);
-  const [nextId, voters, readLeaseMs] = [table.optional('u64', 1), table.u8(2), table.optional('u32', 10)];
+  const nextId = table.optional('u64', CONF_STATE.nextId);
+  const voters = table.u8(CONF_STATE.voters);
+  const readLeaseMs = table.optional('u32', CONF_STATE.readLeaseMs);
   if (nextId !== undefined && nextId <= Math.max(...members.keys()))
     throw malformed(`the next member id ${nextId} is not above the existing ids`);
   if (voters < 1 || voters > VOTERS_MAX) throw malformed(`invalid voter count ${voters}`);
-  const level = { number: table.u32(3, /* defaultValue */ 1), since: table.string(4, VERSION_LENGTH_MAX) };
+  const level = {
+    number: table.u32(CONF_STATE.level, /* defaultValue */ 1),
+    since: table.string(CONF_STATE.levelSince, VERSION_LENGTH_MAX),
+  };
   if (level.number < 1) throw malformed(`invalid feature level ${level.number}`);
   if (readLeaseMs !== undefined && !isReadLeaseSetting(readLeaseMs))
     throw malformed(`invalid read lease of ${readLeaseMs} ms`);
-  const [isInherited, origin, verdict, backup] = [table.bool(5), table.table(8), table.table(9), table.table(11)];
+  const isInherited = table.bool(CONF_STATE.isInherited);
+  const origin = table.table(CONF_STATE.origin);
+  const verdict = table.table(CONF_STATE.verdict);
+  const backup = table.table(CONF_STATE.backup);
   if (isInherited && origin === undefined) throw malformed('an inherited configuration has no origin');
   return {
     members,
@@ -246,29 +264,36 @@ function parseGroupConf(bytes: Uint8Array): GroupConf {
     level,
     ...(nextId !== undefined && { nextId }),
     ...(isInherited && { isInherited }),
-    ...((table.has(6) || table.has(7)) && { splitLimits: readSplitLimits(table) }),
-    ...((table.has(12) || table.has(13)) && { costBudgets: readCostBudgets(table) }),
+    ...((table.has(CONF_STATE.splitSize) || table.has(CONF_STATE.splitLoad)) && {
+      splitLimits: readSplitLimits(table),
+    }),
+    ...((table.has(CONF_STATE.costBudget) || table.has(CONF_STATE.restrictedCostBudget)) && {
+      costBudgets: readCostBudgets(table),
+    }),
     ...(origin && { origin: readOrigin(origin) }),
     ...(verdict && { verdict: readVerdict(verdict, members) }),
     ...(readLeaseMs !== undefined && { readLeaseMs }),
     ...(backup && { backup: readBackup(backup) }),
-    ...(table.has(14) && { firstSplitKey: toLatin1(table.byteVector(14)) }),
+    ...(table.has(CONF_STATE.firstSplitKey) && { firstSplitKey: toLatin1(table.byteVector(CONF_STATE.firstSplitKey)) }),
   };
 }
 
 function readMembers(table: TableReader): GroupConf['members'] {
-  const { start, count } = table.vector(0, 4);
+  const { start, count } = table.vector(CONF_STATE.members, 4);
   if (count > MEMBERS_MAX) throw malformed(`the group has ${count} members, but the limit is ${MEMBERS_MAX}`);
   const members = new Map<ReplicaId, Member>();
   let previousId = 0;
   for (let i = 0; i < count; i++) {
     const member = new TableReader(table.bytes, start + 4 * i);
-    const [id, role, isJoining] = [member.u64(0), member.u8(2, ROLE.voter), member.bool(4)];
+    const id = member.u64(MEMBER.id);
+    const role = member.u8(MEMBER.role, ROLE.voter);
+    const isJoining = member.bool(MEMBER.isJoining);
     if (!(id > previousId)) throw malformed('member ids are not in ascending order');
     if (!VALID_ROLES.includes(role) || (isJoining && role !== ROLE.learner))
       throw malformed(`member ${id} has invalid role ${role}`);
-    const [directoryId, address] = [member.optional('hex', 1) ?? null, member.optionalString(3, ADDRESS_BYTES_MAX)];
-    const [decommission, rebuild] = [member.table(5), member.table(6)];
+    const directoryId = member.optional('hex', MEMBER.directoryId) ?? null;
+    const address = member.optionalString(MEMBER.address, ADDRESS_BYTES_MAX);
+    const [decommission, rebuild] = [member.table(MEMBER.decommission), member.table(MEMBER.rebuild)];
     members.set(id, {
       directoryId,
       role,
@@ -284,43 +309,59 @@ function readMembers(table: TableReader): GroupConf['members'] {
 }
 
 function readDecommission(table: TableReader): Decommission {
-  return { replacement: table.optional('u32', 0), isForced: table.bool(1) };
+  return { replacement: table.optional('u32', DECOMMISSION.replacement), isForced: table.bool(DECOMMISSION.isForced) };
 }
 
 function readRebuild(table: TableReader): StoredRebuild {
-  return { from: table.optional('u32', 0), archive: table.optionalString(1, 3 * TASK_TEXT_LENGTH_MAX) };
+  return {
+    from: table.optional('u32', REBUILD.from),
+    archive: table.optionalString(REBUILD.archive, 3 * TASK_TEXT_LENGTH_MAX),
+  };
 }
 
 function readSplitLimits(table: TableReader): Partial<SplitLimits> {
-  const [size, load] = [table.table(6), table.table(7)].map((limit) => limit && (limit.optional('u64', 0) ?? null));
+  const [size, load] = [table.table(CONF_STATE.splitSize), table.table(CONF_STATE.splitLoad)].map(
+    (limit) => limit && (limit.optional('u64', SPLIT_LIMIT.max) ?? null),
+  );
   if (!isSplitLimitOverrides({ size, load })) throw malformed('invalid split limits');
   return pickSplitLimits({ size, load });
 }
 
 function readCostBudgets(table: TableReader): Partial<CostBudgets> {
-  const budgets = { unrestricted: table.optional('u64', 12), restricted: table.optional('u64', 13) };
+  const budgets = {
+    unrestricted: table.optional('u64', CONF_STATE.costBudget),
+    restricted: table.optional('u64', CONF_STATE.restrictedCostBudget),
+  };
   if (!isCostBudgetOverrides(budgets)) throw malformed('invalid cost budgets');
   return pickCostBudgets(budgets);
 }
 
 function readOrigin(table: TableReader): ShardOrigin {
-  const origin = { from: table.u32(0), by: SPLIT_CAUSES[table.u8(1)], ...(table.has(2) && { limit: table.u64(2) }) };
+  const origin = {
+    from: table.u32(ORIGIN.from),
+    by: SPLIT_CAUSES[table.u8(ORIGIN.cause)],
+    ...(table.has(ORIGIN.limit) && { limit: table.u64(ORIGIN.limit) }),
+  };
   if (!isOrigin(origin)) throw malformed('invalid split origin');
   return origin as ShardOrigin;
 }
 
 function readVerdict(table: TableReader, members: GroupConf['members']): Verdict {
-  const { start, count } = table.vector(1, 8);
+  const { start, count } = table.vector(VERDICT.diverged, 8);
   if (count > MEMBERS_MAX) throw malformed(`${count} members have diverged, but the limit is ${MEMBERS_MAX}`);
   const diverged = Array.from({ length: count }, (_, i) => readU64(table.bytes, start + 8 * i));
   if (!diverged.every((id) => members.has(id))) throw malformed('a diverged replica is not a member');
-  return { checkedAtMs: table.optional('u64', 0), diverged, isDisputed: table.bool(2) };
+  return {
+    checkedAtMs: table.optional('u64', VERDICT.checkedAtMs),
+    diverged,
+    isDisputed: table.bool(VERDICT.isDisputed),
+  };
 }
 
 function readBackup(table: TableReader): BackupSetting {
   // A UTF-16 code unit takes at most three bytes.
-  const target = table.string(0, 3 * BACKUP_TARGET_LENGTH_MAX);
-  const backup = { target, fullEveryMs: table.u64(1), retentionMs: table.u64(2) };
+  const target = table.string(BACKUP.target, 3 * BACKUP_TARGET_LENGTH_MAX);
+  const backup = { target, fullEveryMs: table.u64(BACKUP.fullEveryMs), retentionMs: table.u64(BACKUP.retentionMs) };
   if (!isBackupSetting(backup)) throw malformed('invalid backup setting');
   return backup;
 }

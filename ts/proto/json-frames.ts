@@ -2,6 +2,7 @@
 import { Builder } from 'flatbuffers';
 import { encodeFrame } from './frame.js';
 import { JsonBody } from './generated/client/json-body.js';
+import { JSON_BODY } from './generated/client/slots.js';
 import { malformed, TableReader } from './table-reader.js';
 
 /** Encodes a whole frame whose body is `content`. */
@@ -14,7 +15,7 @@ export function encodeJson(content: object, kind: number, group: number, request
 
 /** @throws ERAFT_BAD_REQUEST if the body is not a JSON object, or is longer than `bytesMax`. */
 export function decodeJson(body: Uint8Array, bytesMax: number): object {
-  const content = readJson(new TableReader(body).string(0, bytesMax));
+  const content = readJson(new TableReader(body).string(JSON_BODY.json, bytesMax));
   if (typeof content === 'object' && content !== null) return content;
   throw malformed('the body is not a JSON object');
 }

@@ -20,6 +20,7 @@ import type { OwnedBytes } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
 import { HEALTH, type LogEntry, type Message } from '../raft/messages.js';
 import { crc32OfRange } from './crc32.js';
+import { FORWARD, RAFT_FRAME } from './generated/peer/slots.js';
 import { putU32, u16At, u32At } from './integers.js';
 import { malformed, readU64, TableReader, writeI64 } from './table-reader.js';
 
@@ -367,7 +368,7 @@ function writePair(view: DataView, offset: number, first: number, second: number
  */
 export function decodeRaftFrame(head: Uint8Array, tailLength: number): IncomingMessage[] {
   const table = new TableReader(head);
-  const vector = table.vector(0, RAFT_MESSAGE_BYTES);
+  const vector = table.vector(RAFT_FRAME.messages, RAFT_MESSAGE_BYTES);
   const { count } = vector;
   if (count > RAFT_MESSAGES_MAX)
     throw malformed(`the frame has ${count} Raft messages; the limit is ${RAFT_MESSAGES_MAX}`);
@@ -510,7 +511,11 @@ export function encodeForward(
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeForward(head: Uint8Array): ForwardHead {
   const table = new TableReader(head);
-  const user = table.string(3, 3 * FORWARDED_USER_LENGTH_MAX);
-  const routing = { requestId: table.u64(0), deadlineMs: table.optional('u32', 1), relayTo: table.optional('u32', 2) };
+  const user = table.string(FORWARD.user, 3 * FORWARDED_USER_LENGTH_MAX);
+  const routing = {
+    requestId: table.u64(FORWARD.request),
+    deadlineMs: table.optional('u32', FORWARD.deadlineMs),
+    relayTo: table.optional('u32', FORWARD.relayTo),
+  };
   return user === '' ? routing : { ...routing, user };
 }

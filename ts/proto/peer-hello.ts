@@ -8,6 +8,7 @@ import type { Labels } from '../base/labels.js';
 import { DurablePosition as PositionTable } from './generated/peer/durable-position.js';
 import { Hello } from './generated/peer/hello.js';
 import { Refusal as RefusalTable } from './generated/peer/refusal.js';
+import { DURABLE_POSITION, HELLO, REFUSAL } from './generated/peer/slots.js';
 import { u32At } from './integers.js';
 import { optionalOffset, optionalString } from './optional-fields.js';
 import { finishPeerFrame, PEER_FRAME } from './peer-frames.js';
@@ -150,39 +151,47 @@ export function encodePeerRefusal({ code, subjectNode, reason }: PeerRefusal): U
 /** @throws ERAFT_BAD_REQUEST */
 export function decodePeerRefusal(head: Uint8Array): PeerRefusal {
   const table = new TableReader(head);
-  const code = errorCodeFromWire(table.u16(0)) ?? 'ERAFT_BAD_REQUEST';
-  return { code, subjectNode: table.optional('u32', 1), reason: table.string(2, TEXT_BYTES_MAX) };
+  const code = errorCodeFromWire(table.u16(REFUSAL.code)) ?? 'ERAFT_BAD_REQUEST';
+  return {
+    code,
+    subjectNode: table.optional('u32', REFUSAL.subjectNode),
+    reason: table.string(REFUSAL.reason, TEXT_BYTES_MAX),
+  };
 }
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodePeerHello(head: Uint8Array): PeerHello {
   const table = new TableReader(head);
-  const position = table.table(23);
+  const position = table.table(HELLO.durablePosition);
   const hello: PeerHello = {
-    version: table.string(0, TEXT_BYTES_MAX),
-    levelMax: table.u32(1),
-    bootstrapId: table.string(2, TEXT_BYTES_MAX),
-    node: table.u32(3),
-    directoryId: table.hex(4),
-    to: table.u32(5),
-    clientAddress: table.optionalString(6, TEXT_BYTES_MAX),
-    peerAddress: table.optionalString(7, TEXT_BYTES_MAX),
-    isUninitialized: table.u8(8) !== 0,
-    knownDirectoryId: table.optional('hex', 9) ?? null,
-    frameBytesMax: table.u32(10),
-    term: table.u64(11),
-    isLogDamaged: table.u8(12) !== 0,
-    incarnation: table.hex(13),
-    cluster: table.optionalString(14, TEXT_BYTES_MAX),
-    knownIncarnations: parseIncarnations(table.string(15, TEXT_BYTES_MAX)),
-    confirmedIncarnation: table.optional('hex', 16) ?? null,
-    members: readNodeIds(table, 17),
-    nextId: table.optional('u32', 18),
-    labels: parseLabels(table.string(19, TEXT_BYTES_MAX)),
-    voters: readNodeIds(table, 20),
-    outgoing: readNodeIds(table, 21),
-    hasHeardIntactQuorum: table.u8(22) !== 0,
-    knownDurablePosition: position && { group: position.u32(0), replica: position.u64(1), index: position.u64(2) },
+    version: table.string(HELLO.version, TEXT_BYTES_MAX),
+    levelMax: table.u32(HELLO.levelMax),
+    bootstrapId: table.string(HELLO.bootstrapId, TEXT_BYTES_MAX),
+    node: table.u32(HELLO.node),
+    directoryId: table.hex(HELLO.directoryId),
+    to: table.u32(HELLO.to),
+    clientAddress: table.optionalString(HELLO.clientAddress, TEXT_BYTES_MAX),
+    peerAddress: table.optionalString(HELLO.peerAddress, TEXT_BYTES_MAX),
+    isUninitialized: table.u8(HELLO.uninitialized) !== 0,
+    knownDirectoryId: table.optional('hex', HELLO.knownDirectoryId) ?? null,
+    frameBytesMax: table.u32(HELLO.frameBytesMax),
+    term: table.u64(HELLO.term),
+    isLogDamaged: table.u8(HELLO.logDamaged) !== 0,
+    incarnation: table.hex(HELLO.incarnation),
+    cluster: table.optionalString(HELLO.cluster, TEXT_BYTES_MAX),
+    knownIncarnations: parseIncarnations(table.string(HELLO.knownIncarnations, TEXT_BYTES_MAX)),
+    confirmedIncarnation: table.optional('hex', HELLO.confirmedIncarnation) ?? null,
+    members: readNodeIds(table, HELLO.members),
+    nextId: table.optional('u32', HELLO.nextId),
+    labels: parseLabels(table.string(HELLO.labels, TEXT_BYTES_MAX)),
+    voters: readNodeIds(table, HELLO.voters),
+    outgoing: readNodeIds(table, HELLO.outgoing),
+    hasHeardIntactQuorum: table.u8(HELLO.heardIntactQuorum) !== 0,
+    knownDurablePosition: position && {
+      group: position.u32(DURABLE_POSITION.group),
+      replica: position.u64(DURABLE_POSITION.replica),
+      index: position.u64(DURABLE_POSITION.index),
+    },
   };
   if (hello.node === 0 || hello.directoryId === ABSENT_DIRECTORY_ID)
     throw malformed('the hello lacks a node id or a directory id');

@@ -14,8 +14,9 @@
 import type { Bytes } from '../base/bytes.js';
 import { EntryReader } from './entry-reader.js';
 import { FRAME_HEADER_BYTES } from './frame.js';
+import { READ_BATCH, READ_RESULT } from './generated/command/slots.js';
 import { ByteBuffer, Uint32Buffer } from './growable-buffers.js';
-import { putU32, u32At } from './integers.js';
+import { putU32, putU64, u32At } from './integers.js';
 import { malformed, TableReader } from './table-reader.js';
 
 export const CONSISTENCY = { linearizable: 0, stale: 1 } as const;
@@ -26,8 +27,6 @@ export const CONSISTENCY = { linearizable: 0, stale: 1 } as const;
  */
 export const READ_FLAG = { noValues: 1, absenceTokens: 2, pointInTime: 4 } as const;
 
-/** The slots of a ReadBatch's fields, in the order of proto/client.fbs. */
-const SLOT = { consistency: 0, flags: 1, minRevision: 2, keyLengths: 3, data: 4, snapshotId: 5, redis: 7 } as const;
 const LENGTHS_OFFSET = 56;
 /** Its own size, the table's size, and the offsets of consistency, flags, min_revision, lengths, data and snapshot_id. */
 const VTABLE = new Uint8Array(Uint16Array.of(16, 32, 28, 29, 4, 20, 24, 12).buffer);
@@ -117,21 +116,21 @@ export interface ReadSummary {
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeReadSummary(body: Uint8Array): ReadSummary {
   const table = new TableReader(body);
-  const consistency = table.u8(SLOT.consistency);
-  const flags = table.u8(SLOT.flags);
+  const consistency = table.u8(READ_BATCH.consistency);
+  const flags = table.u8(READ_BATCH.flags);
   if (consistency > CONSISTENCY.stale) throw malformed(`invalid consistency level ${consistency}`);
   if (flags > (READ_FLAG.noValues | READ_FLAG.absenceTokens | READ_FLAG.pointInTime))
     throw malformed(`unknown read flags ${flags}`);
-  const keyCount = table.vector(SLOT.keyLengths, 4).count;
+  const keyCount = table.vector(READ_BATCH.keyLengths, 4).count;
   // Called only to check the bounds of the data section.
-  table.vector(SLOT.data, 1);
+  table.vector(READ_BATCH.data, 1);
   return {
     linearizable: consistency === CONSISTENCY.linearizable,
-    snapshotId: table.u64(SLOT.snapshotId) || undefined,
+    snapshotId: table.u64(READ_BATCH.snapshotId) || undefined,
     noValues: (flags & READ_FLAG.noValues) !== 0,
-    minRevision: table.u64(SLOT.minRevision),
+    minRevision: table.u64(READ_BATCH.minRevision),
     keyCount,
-    hasRedisCommands: table.has(SLOT.redis),
+    hasRedisCommands: table.has(READ_BATCH.redis),
   };
 }
 
@@ -142,8 +141,8 @@ export function decodeReadSummary(body: Uint8Array): ReadSummary {
  */
 export function decodeReadKeys(body: Uint8Array): Uint8Array[] {
   const table = new TableReader(body);
-  const lengths = table.vector(SLOT.keyLengths, 4);
-  const data = table.vector(SLOT.data, 1);
+  const lengths = table.vector(READ_BATCH.keyLengths, 4);
+  const data = table.vector(READ_BATCH.data, 1);
   const keys: Uint8Array[] = [];
   let offset = data.start;
   for (let i = 0; i < lengths.count; i++) {
@@ -165,7 +164,10 @@ export interface ReadResult {
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeReadResult(body: Uint8Array, offset = 0): ReadResult {
   const table = new TableReader(body, offset);
-  return { revision: table.u64(0), entries: new EntryReader(table, /* slot */ 1, /* hasKeys */ false) };
+  return {
+    revision: table.u64(READ_RESULT.revision),
+    entries: new EntryReader(table, READ_RESULT, /* hasKeys */ false),
+  };
 }
 
 // The fields `redis` of a ReadBatch and a ReadResult are opaque to the service, except for the parts of their headers on
@@ -177,7 +179,7 @@ export const REDIS_RESULT_HEADER = { bytes: 18, overdueOffset: 16 } as const;
 
 /** Returns the position of the u64 log time from which a ReadBatch's commands compute TTLs. @throws ERAFT_BAD_REQUEST */
 export function redisLogTimeOffset(readBatch: Uint8Array): number {
-  const { start, count } = new TableReader(readBatch).vector(SLOT.redis, 1);
+  const { start, count } = new TableReader(readBatch).vector(READ_BATCH.redis, 1);
   if (count < REDIS_READ_HEADER.bytes) throw malformed('the Redis reads are truncated');
   return start;
 }
@@ -189,12 +191,12 @@ export function setRedisLogTime(readBatch: Uint8Array, logTime: number): void {
 
 /** Returns true if a ReadBatch may read keys that it does not list. @throws ERAFT_BAD_REQUEST */
 export function readsUndeclaredKeys(readBatch: Uint8Array): boolean {
-  const flags = new TableReader(readBatch).byteVector(SLOT.redis)[REDIS_READ_HEADER.flagsOffset] ?? 0;
+  const flags = new TableReader(readBatch).byteVector(READ_BATCH.redis)[REDIS_READ_HEADER.flagsOffset] ?? 0;
   return (flags & REDIS_READ_FLAG.undeclaredKeys) !== 0;
 }
 
 /** Returns true if a Redis command of a ReadResult has read a key that expires by the request's log time. */
 export function hasOverdueRedisKey(readResult: Uint8Array): boolean {
-  const { start, count } = new TableReader(readResult).vector(4, 1);
+  const { start, count } = new TableReader(readResult).vector(READ_RESULT.redis, 1);
   return count >= REDIS_RESULT_HEADER.bytes && readResult[start + REDIS_RESULT_HEADER.overdueOffset] !== 0;
 }

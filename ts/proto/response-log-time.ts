@@ -3,10 +3,15 @@
 // seconds old on an idle shard.
 
 import { FRAME, frameBody } from './frame.js';
+import { CHANGE_PAGE, READ_RESULT, SCAN_PAGE } from './generated/command/slots.js';
 import { TableReader } from './table-reader.js';
 
 /** The field's slot for each kind of frame. */
-const SLOTS: Readonly<Record<number, number>> = { [FRAME.readReply]: 3, [FRAME.scanPage]: 5, [FRAME.changes]: 4 };
+const SLOTS: Readonly<Record<number, number>> = {
+  [FRAME.readReply]: READ_RESULT.logTime,
+  [FRAME.scanPage]: SCAN_PAGE.logTime,
+  [FRAME.changes]: CHANGE_PAGE.logTime,
+};
 
 export function setLogTime(frame: Uint8Array, logTime: number): void {
   new TableReader(frameBody(frame)).setU64(SLOTS[frame[0] as number] as number, Math.ceil(logTime));

@@ -4,6 +4,7 @@ import { type OwnedBytes, toLatin1 } from '../base/bytes.js';
 import { type ChangeLogEnd, decodeChangeLogEnd } from './change-frames.js';
 import { type CollectionType, collectionTypeOf } from './collection-type.js';
 import { FRAME, frameBody } from './frame.js';
+import { RESULT_BATCH } from './generated/command/slots.js';
 import { u16At, u32At } from './integers.js';
 import { copySlice, malformed, readI64, readU64, TableReader } from './table-reader.js';
 import { decodeReadSet, decodeWriteSetChunk, type PreparedReadSet, type WriteSetChunk } from './txn.js';
@@ -141,9 +142,9 @@ const FLUSHED = 1 << 5;
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeResultBatch(body: Uint8Array): ResultBatch {
   const table = new TableReader(body);
-  const status = table.u8(0);
-  const firstRevision = table.u64(1) || undefined;
-  const count = table.u32(2);
+  const status = table.u8(RESULT_BATCH.status);
+  const firstRevision = table.u64(RESULT_BATCH.firstRevision) || undefined;
+  const count = table.u32(RESULT_BATCH.count);
   if (status > BATCH_STATUS.resultsPostponed) throw malformed(`unknown batch status ${status}`);
   if (status === BATCH_STATUS.applied && firstRevision === undefined)
     throw malformed('an applied batch has no revision');
@@ -172,8 +173,8 @@ class ResultReader {
   }
 
   decodeAll(): CommandResult[] {
-    const headers = this.#table.vector(4, RESULT_BYTES);
-    const data = this.#table.vector(5, 1);
+    const headers = this.#table.vector(RESULT_BATCH.results, RESULT_BYTES);
+    const data = this.#table.vector(RESULT_BATCH.data, 1);
     const results: CommandResult[] = [];
     let failed: FailedCondition[] = [];
     this.#valueEnd = data.start;
@@ -301,5 +302,5 @@ export function rejectionOf(result: CommandResult): Rejection | undefined {
 
 /** Returns the `BATCH_STATUS` of a write response, or undefined for any other frame. */
 export function batchStatusOf(frame: Uint8Array): number | undefined {
-  return frame[0] === FRAME.writeReply ? new TableReader(frameBody(frame)).u8(0) : undefined;
+  return frame[0] === FRAME.writeReply ? new TableReader(frameBody(frame)).u8(RESULT_BATCH.status) : undefined;
 }

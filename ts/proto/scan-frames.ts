@@ -3,6 +3,7 @@ import { Builder } from 'flatbuffers';
 import { EntryReader } from './entry-reader.js';
 import { encodeFrame, FRAME, META_GROUP } from './frame.js';
 import { ScanRequest as Wire } from './generated/command/scan-request.js';
+import { SCAN_PAGE, SCAN_REQUEST } from './generated/command/slots.js';
 import { u32At } from './integers.js';
 import { CONSISTENCY } from './read-batch.js';
 import { malformed, TableReader } from './table-reader.js';
@@ -74,30 +75,30 @@ export function encodeScanRequest(request: ScanRequest, isSystem = false): Uint8
  */
 export function decodeScanRequest(body: Uint8Array): ScanRequest {
   const table = new TableReader(body);
-  const consistency = table.u8(0);
+  const consistency = table.u8(SCAN_REQUEST.consistency);
   if (consistency > CONSISTENCY.stale) throw malformed(`invalid consistency level ${consistency}`);
-  const limit = table.u32(6);
+  const limit = table.u32(SCAN_REQUEST.limit);
   if (limit === 0) throw malformed('the scan limit must be at least 1');
-  const query = table.byteVector(12);
+  const query = table.byteVector(SCAN_REQUEST.query);
   return {
     linearizable: consistency === CONSISTENCY.linearizable,
-    minRevision: table.u64(1),
-    first: table.byteVector(2),
-    end: table.byteVector(3),
-    reverse: table.bool(4),
-    keysOnly: table.bool(5),
+    minRevision: table.u64(SCAN_REQUEST.minRevision),
+    first: table.byteVector(SCAN_REQUEST.first),
+    end: table.byteVector(SCAN_REQUEST.end),
+    reverse: table.bool(SCAN_REQUEST.reverse),
+    keysOnly: table.bool(SCAN_REQUEST.keysOnly),
     limit,
-    pageBytes: table.u32(7),
+    pageBytes: table.u32(SCAN_REQUEST.pageBytes),
     snapshot: readSnapshot(table),
-    ...(table.bool(10) && { skipLocks: true }),
-    ...(table.bool(11) && { skipCollections: true }),
+    ...(table.bool(SCAN_REQUEST.skipLocks) && { skipLocks: true }),
+    ...(table.bool(SCAN_REQUEST.skipCollections) && { skipCollections: true }),
     ...(query.length > 0 && { query }),
-    ...(table.has(14) && { redis: table.byteVector(14) }),
+    ...(table.has(SCAN_REQUEST.redis) && { redis: table.byteVector(SCAN_REQUEST.redis) }),
   };
 }
 
 function readSnapshot(table: TableReader): ScanSnapshot {
-  const [id, opens] = [table.u64(8), table.bool(13)];
+  const [id, opens] = [table.u64(SCAN_REQUEST.snapshotId), table.bool(SCAN_REQUEST.openSnapshot)];
   if (id === 0) return opens ? SNAPSHOT.open : SNAPSHOT.none;
   if (opens) throw malformed('a scan both opens and names a read snapshot');
   return { type: 'existing', id };
@@ -117,10 +118,10 @@ export interface ScanPage {
 export function decodeScanPage(body: Uint8Array): ScanPage {
   const table = new TableReader(body);
   const page = {
-    revision: table.u64(0),
-    more: table.bool(1),
-    snapshotId: table.u64(2) || undefined,
-    entries: new EntryReader(table, /* slot */ 3, /* hasKeys */ true),
+    revision: table.u64(SCAN_PAGE.revision),
+    more: table.bool(SCAN_PAGE.more),
+    snapshotId: table.u64(SCAN_PAGE.snapshotId) || undefined,
+    entries: new EntryReader(table, SCAN_PAGE, /* hasKeys */ true),
   };
   if (page.more && page.entries.count === 0) throw malformed('an empty scan page reports that more keys follow');
   return page;

@@ -6,6 +6,7 @@ import { LIMITS, MiB } from '../base/limits.js';
 import { encodeFrame, FRAME, META_GROUP } from './frame.js';
 import { ShardHeader } from './generated/client/shard-header.js';
 import { ShardMap as Wire } from './generated/client/shard-map.js';
+import { SHARD_MAP } from './generated/client/slots.js';
 import { u16At, u32At } from './integers.js';
 import { malformed, type Span, TableReader } from './table-reader.js';
 
@@ -118,8 +119,8 @@ function commonPrefixLength(a: Uint8Array, b: Uint8Array): number {
  */
 export function decodeShardMap(body: Uint8Array): ShardMap {
   const table = new TableReader(body);
-  const headers = table.vector(1, SHARD_HEADER_BYTES);
-  const data = table.vector(2, 1);
+  const headers = table.vector(SHARD_MAP.shards, SHARD_HEADER_BYTES);
+  const data = table.vector(SHARD_MAP.data, 1);
   if (headers.count === 0) throw malformed('the shard map is empty');
   const starts = new Uint8Array(decodedStartKeyBytes(body, headers, data));
   const shards: { start: Uint8Array; group: number }[] = [];
@@ -146,7 +147,7 @@ export function decodeShardMap(body: Uint8Array): ShardMap {
     writeOffset += start.length;
   }
   if (shards[0]?.start.length !== 0) throw malformed('the first shard does not start at the empty key');
-  return { version: table.u64(0), shards };
+  return { version: table.u64(SHARD_MAP.version), shards };
 }
 
 /** Validates the key lengths, and returns the total size of the decompressed start keys. */

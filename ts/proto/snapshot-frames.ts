@@ -4,6 +4,7 @@
 
 import { Builder } from 'flatbuffers';
 import { ERRORS, type ErrorCode, errorCodeFromWire } from '../base/errors.js';
+import { SNAPSHOT_ACK, SNAPSHOT_CHUNK, SNAPSHOT_OFFER } from './generated/peer/slots.js';
 import { SnapshotAck as AckTable } from './generated/peer/snapshot-ack.js';
 import { SnapshotChunk as ChunkTable } from './generated/peer/snapshot-chunk.js';
 import { SnapshotOffer as OfferTable } from './generated/peer/snapshot-offer.js';
@@ -70,13 +71,13 @@ export function encodeSnapshotOffer(offer: SnapshotOffer): Uint8Array {
 export function decodeSnapshotOffer(head: Uint8Array): SnapshotOffer {
   const table = new TableReader(head);
   const offer: SnapshotOffer = {
-    transferId: table.u64(0),
-    group: table.u32(1),
-    term: table.u64(2),
-    index: table.u64(3),
-    logTerm: table.u64(4),
-    id: table.string(5, TEXT_BYTES_MAX),
-    bytes: table.u64(6),
+    transferId: table.u64(SNAPSHOT_OFFER.transfer),
+    group: table.u32(SNAPSHOT_OFFER.group),
+    term: table.u64(SNAPSHOT_OFFER.term),
+    index: table.u64(SNAPSHOT_OFFER.index),
+    logTerm: table.u64(SNAPSHOT_OFFER.logTerm),
+    id: table.string(SNAPSHOT_OFFER.id, TEXT_BYTES_MAX),
+    bytes: table.u64(SNAPSHOT_OFFER.bytes),
   };
   const isValid = offer.index > 0 && offer.logTerm <= offer.term && SNAPSHOT_ID_PATTERN.test(offer.id);
   if (!isValid) throw malformed('invalid snapshot offer');
@@ -101,13 +102,15 @@ export function encodeSnapshotAck(ack: SnapshotAck): Uint8Array {
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeSnapshotAck(head: Uint8Array): SnapshotAck {
   const table = new TableReader(head);
-  const [kind, group, transferId] = [ACK_KINDS[table.u8(0)], table.u32(1), table.u64(2)];
+  const kind = ACK_KINDS[table.u8(SNAPSHOT_ACK.kind)];
+  const group = table.u32(SNAPSHOT_ACK.group);
+  const transferId = table.u64(SNAPSHOT_ACK.transfer);
   if (kind === undefined) throw malformed('unknown kind of snapshot acknowledgement');
   if (kind === 'missing') return { kind, group };
   if (kind === 'complete') return { kind, group, transferId };
-  if (kind === 'progress') return { kind, group, transferId, nextChunk: table.u32(3) };
-  const code = errorCodeFromWire(table.u16(4)) ?? 'ERAFT_FAILED';
-  return { kind, group, transferId, code, reason: table.string(5, TEXT_BYTES_MAX) };
+  if (kind === 'progress') return { kind, group, transferId, nextChunk: table.u32(SNAPSHOT_ACK.nextChunk) };
+  const code = errorCodeFromWire(table.u16(SNAPSHOT_ACK.code)) ?? 'ERAFT_FAILED';
+  return { kind, group, transferId, code, reason: table.string(SNAPSHOT_ACK.reason, TEXT_BYTES_MAX) };
 }
 
 /** Encodes the prefix and head of a chunk frame. The caller sends the chunk as the tail. */
@@ -124,7 +127,11 @@ export function encodeSnapshotChunk({ group, transferId, chunkIndex }: SnapshotC
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeSnapshotChunk(head: Uint8Array): SnapshotChunk {
   const table = new TableReader(head);
-  return { transferId: table.u64(0), chunkIndex: table.u32(1), group: table.u32(2) };
+  return {
+    transferId: table.u64(SNAPSHOT_CHUNK.transfer),
+    chunkIndex: table.u32(SNAPSHOT_CHUNK.number),
+    group: table.u32(SNAPSHOT_CHUNK.group),
+  };
 }
 
 /** A decoded snapshot frame of any kind. */

@@ -6,6 +6,7 @@ import { COMMAND, type Command, createCommand, operandOf } from './command-batch
 import { encodeFrame, FRAME, META_GROUP } from './frame.js';
 import { CommandBatch } from './generated/command/command-batch.js';
 import { CommandHeader } from './generated/command/command-header.js';
+import { COMMAND_BATCH, READ_BATCH, SCAN_REQUEST } from './generated/command/slots.js';
 import { encodeScanRequest, type ScanRequest, SNAPSHOT } from './scan-frames.js';
 import { TableReader } from './table-reader.js';
 
@@ -20,7 +21,11 @@ export const GROUP_COUNTER_KEY = 'groups';
 const PAGE_BYTES = 1024 * 1024;
 
 /** The table slot of the `system` field, by frame kind. */
-const SYSTEM_SLOT: Readonly<Record<number, number>> = { [FRAME.write]: 6, [FRAME.read]: 6, [FRAME.scan]: 9 };
+const SYSTEM_SLOT: Readonly<Record<number, number>> = {
+  [FRAME.write]: COMMAND_BATCH.system,
+  [FRAME.read]: READ_BATCH.system,
+  [FRAME.scan]: SCAN_REQUEST.system,
+};
 
 /**
  * Returns whether a request addresses system keys instead of client keys.

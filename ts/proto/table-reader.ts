@@ -25,7 +25,8 @@ export interface Span {
 const EMPTY_SPAN: Span = { start: 0, count: 0 };
 
 /**
- * Reads the fields of one table by slot number. Every access is checked against the bounds of the table and the buffer.
+ * Reads the fields of one table by their slots, which the generated `slots.ts` of each schema names.
+ * Every access is checked against the bounds of the table and the buffer.
  *
  * @throws ERAFT_BAD_REQUEST
  */

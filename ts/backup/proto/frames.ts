@@ -4,6 +4,7 @@ import { encodeFrame, FRAME, META_GROUP } from '../../proto/frame.js';
 import { BackupReply as WireBackupReply } from '../../proto/generated/client/backup-reply.js';
 import { BackupRequest as WireBackupRequest } from '../../proto/generated/client/backup-request.js';
 import { BackupShard as WireBackupShard } from '../../proto/generated/client/backup-shard.js';
+import { BACKUP_REPLY, BACKUP_REQUEST, BACKUP_SHARD } from '../../proto/generated/client/slots.js';
 import { optionalOffset } from '../../proto/optional-fields.js';
 import { malformed, TableReader } from '../../proto/table-reader.js';
 
@@ -60,17 +61,28 @@ export function encodeBackupRequest(request: BackupRequest, group = META_GROUP):
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeBackupRequest(body: Uint8Array): BackupRequest {
   const table = new TableReader(body);
-  const [action, backupId, node] = [ACTIONS[table.u8(0)], table.u64(1), table.optional('u32', 2)];
+  const action = ACTIONS[table.u8(BACKUP_REQUEST.action)];
+  const backupId = table.u64(BACKUP_REQUEST.backup);
+  const node = table.optional('u32', BACKUP_REQUEST.node);
   if (action === undefined) throw malformed('unknown backup action');
   if (action === 'cancel') return { action, backupId, node };
-  const shard = table.table(4);
-  return { action, backupId, node, chunkIndex: table.u32(3), shard: shard && readBackupShard(shard) };
+  const shard = table.table(BACKUP_REQUEST.shard);
+  return {
+    action,
+    backupId,
+    node,
+    chunkIndex: table.u32(BACKUP_REQUEST.chunkIndex),
+    shard: shard && readBackupShard(shard),
+  };
 }
 
 function readBackupShard(table: TableReader): BackupShard {
-  const snapshotId = table.u64(0);
+  const snapshotId = table.u64(BACKUP_SHARD.snapshot);
   if (snapshotId === 0) throw malformed('the backup request lacks a snapshot id');
-  return { snapshotId, content: table.has(1) ? new Uint8Array(table.byteVector(1)) : undefined };
+  return {
+    snapshotId,
+    content: table.has(BACKUP_SHARD.content) ? new Uint8Array(table.byteVector(BACKUP_SHARD.content)) : undefined,
+  };
 }
 
 export function encodeBackupReply(reply: BackupReply, group: number, requestId: number): Uint8Array {
@@ -82,7 +94,7 @@ export function encodeBackupReply(reply: BackupReply, group: number, requestId: 
 
 export function decodeBackupReply(body: Uint8Array): BackupReply {
   const table = new TableReader(body);
-  return { node: table.u32(0), data: new Uint8Array(table.byteVector(1)) };
+  return { node: table.u32(BACKUP_REPLY.node), data: new Uint8Array(table.byteVector(BACKUP_REPLY.data)) };
 }
 
 /** Fetches the chunks of a backup with `send`, and cancels the backup if the caller stops early or a request fails. */

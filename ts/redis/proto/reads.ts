@@ -2,6 +2,7 @@
 // their replies. proto/command.fbs specifies the bytes.
 
 import { FRAME_HEADER_BYTES, frameBody } from '../../proto/frame.js';
+import { READ_RESULT } from '../../proto/generated/command/slots.js';
 import { copyRange } from '../../proto/growable-buffers.js';
 import { putU32, putU64, u32At } from '../../proto/integers.js';
 import { REDIS_READ_FLAG as FLAG, REDIS_READ_HEADER, REDIS_RESULT_HEADER } from '../../proto/read-batch.js';
@@ -104,7 +105,6 @@ export interface RedisReplies {
 }
 
 const NEXT_STEPS = ['continue', 'parts', 'higherCostLimit', 'log'] as const;
-const READ_RESULT_SLOT = 4;
 const [STAR, DOLLAR, ZERO, CR, LF] = [42, 36, 48, 13, 10];
 /** Up to this length, a loop copies faster than `TypedArray.set`. */
 const SHORT_WORD_BYTES_MAX = 8;
@@ -213,13 +213,13 @@ function writeBytes(out: Uint8Array, offset: number, bytes: Uint8Array): number 
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeRedisResult(readResult: Uint8Array): RedisReplies {
-  const { start, count } = new TableReader(readResult).vector(READ_RESULT_SLOT, 1);
+  const { start, count } = new TableReader(readResult).vector(READ_RESULT.redis, 1);
   return decodeRedisReplies(readResult, start, start + count);
 }
 
 /** Decodes the ReadResult at `offset` in the storage engine's output. Undefined if it `hasOverdueRedisKey`. */
 export function decodeLocalRedisResult(output: Buffer, offset: number): RedisReplies | undefined {
-  const { start, count } = new TableReader(output, offset).vector(READ_RESULT_SLOT, 1);
+  const { start, count } = new TableReader(output, offset).vector(READ_RESULT.redis, 1);
   return output[start + REDIS_RESULT_HEADER.overdueOffset] === 0
     ? decodeRedisReplies(output, start, start + count)
     : undefined;
