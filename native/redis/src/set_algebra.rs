@@ -105,6 +105,7 @@ fn combine(
     let mut items = query.run(request)?;
     match is_sorted {
         true => items.sort_by(|a, b| a.value.cmp(&b.value)),
+        // Redis lists a small set of integers in ascending order, and some clients rely on that.
         false => items.sort_by_cached_key(|item| parse_number(&item.key)),
     }
     match output {

@@ -28,7 +28,7 @@ pub use error::BatchError;
 pub use header::{COMMAND_HEADER_BYTES, NUMBER_MAX, flag};
 pub use redis_reads::RedisReads;
 pub use requests::{
-    BlockingLocks, ParsedChangeRequest, ParsedScan, ReadRequest, ScanSource, parse_changes,
-    parse_read, parse_scan,
+    BlockingLocks, ParsedChangeRequest, ParsedScan, ReadRequest, ScanOutput, ScanSource,
+    parse_changes, parse_read, parse_scan,
 };
 pub use split::Split;

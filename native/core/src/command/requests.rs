@@ -85,6 +85,18 @@ pub enum ScanSource {
     },
 }
 
+/// What a page of a scan contains.
+#[derive(Clone, Copy, Debug)]
+pub enum ScanOutput<'a> {
+    Entries,
+    /// If the first entry is a collection, its value is the reply to this command. Any user may
+    /// ask for it, because the command can read only that key (see `store/redis/query.rs`).
+    Query(&'a [u8]),
+    /// One part of a large reply to a command on the key `first`. It is for the Redis listener,
+    /// which chooses the ACL scope and the cost limit.
+    ReplyPart(RedisReads<'a>),
+}
+
 /// A validated request for one page of a scan.
 #[derive(Clone, Copy, Debug)]
 pub struct ParsedScan<'a> {
@@ -96,10 +108,7 @@ pub struct ParsedScan<'a> {
     pub keys_only: bool,
     pub skip_locks: bool,
     pub skip_collections: bool,
-    /// A Redis command that reads the page's first entry (see `store/redis/query.rs`).
-    pub query: Option<&'a [u8]>,
-    /// A Redis command on the key `first`, whose reply the scan returns in parts.
-    pub redis: Option<RedisReads<'a>>,
+    pub output: ScanOutput<'a>,
     pub limit: usize,
     pub page_bytes: usize,
     pub source: ScanSource,
@@ -226,7 +235,6 @@ pub fn parse_scan(bytes: &[u8]) -> Result<ParsedScan<'_>, BatchError> {
         reverse: table.reverse(),
         skip_locks: table.skip_locks(),
         skip_collections: table.skip_collections(),
-        query: table.query().map(|vector| vector.bytes()),
         keys_only: table.keys_only(),
         limit: table.limit() as usize,
         page_bytes: table.page_bytes() as usize,
@@ -238,7 +246,12 @@ pub fn parse_scan(bytes: &[u8]) -> Result<ParsedScan<'_>, BatchError> {
         },
         blocking_locks: blocking_locks(table.consistency(), table.min_revision())?,
         system: table.system(),
-        redis: redis_reads(table.redis())?,
+        output: match (table.query(), redis_reads(table.redis())?) {
+            (None, None) => ScanOutput::Entries,
+            (Some(query), None) => ScanOutput::Query(query.bytes()),
+            (None, Some(reads)) => ScanOutput::ReplyPart(reads),
+            (Some(_), Some(_)) => return malformed("a scan has both a query and a Redis read"),
+        },
     };
     if scan.limit == 0 || scan.limit > SCAN_PAGE_ENTRIES_MAX {
         return malformed("the page limit is 0 or exceeds the maximum");

@@ -7,6 +7,9 @@
 //! While a group's batch is being written, or after that write has failed, RocksDB is *stale*: it
 //! lacks that batch. The store then executes only those entries of the group that need no read from
 //! RocksDB, and refuses others.
+//!
+//! An entry is *expensive* if it would occupy the apply thread for more than a few milliseconds, as
+//! a long script does. A second thread executes such entries, so that other groups need not wait.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -44,9 +47,10 @@ struct State {
     executing_expensive: Option<u32>,
     /// Groups whose apply batches are waiting to be written.
     pending_writes: VecDeque<PendingWrite>,
-    /// The number of jobs executed since the last write. Setting it to `JOBS_PER_WRITE_MAX` makes
-    /// the next write run immediately.
+    /// The number of jobs executed since the last write.
     jobs_since_write: usize,
+    /// True if the next write must run before any further job.
+    is_write_urgent: bool,
     /// The ids of the groups in the running write.
     writing: Vec<u32>,
     /// True from a call of `wake_thread` until the queue is empty. Releasing a permit wakes the
@@ -181,7 +185,7 @@ impl ApplyQueue {
     /// the memory that it frees.
     pub(super) fn push_urgent_write(&self, write: PendingWrite) {
         self.push_write(write);
-        self.state.lock().jobs_since_write = JOBS_PER_WRITE_MAX;
+        self.state.lock().is_write_urgent = true;
         self.wake_thread();
     }
 
@@ -194,7 +198,7 @@ impl ApplyQueue {
                 .pending_writes
                 .push_front(PendingWrite { attempts, ..write });
         }
-        state.jobs_since_write = JOBS_PER_WRITE_MAX;
+        state.is_write_urgent = true;
     }
 
     /// Returns a permit to execute inline, unless the group is executing, queued or suspended. A
@@ -365,13 +369,14 @@ impl State {
             .map(|position| &self.jobs[position]);
         let can_share_next_write =
             next.is_some_and(|job| job.write_after) && self.jobs_since_write < JOBS_PER_WRITE_MAX;
-        !self.has_runnable_write() || can_share_next_write
+        !self.has_runnable_write() || (can_share_next_write && !self.is_write_urgent)
     }
 
     /// Takes all writes that can run now, one per group. A second request for the same group, from
     /// another JavaScript thread, stays queued for the next write.
     fn take_pending_writes(&mut self) -> Vec<PendingWrite> {
         self.jobs_since_write = 0;
+        self.is_write_urgent = false;
         let mut taken: Vec<PendingWrite> = Vec::new();
         let all = std::mem::take(&mut self.pending_writes);
         for write in all {

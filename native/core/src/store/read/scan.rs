@@ -11,7 +11,9 @@ use super::cross_shard_snapshots::CrossShardSnapshots;
 use super::read_snapshot::ReadSnapshot;
 use super::scan_snapshots::ScanSnapshots;
 use crate::command::limits::{REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
-use crate::command::{BlockingLocks, ParsedScan, ScanSource, parse_changes, parse_scan};
+use crate::command::{
+    BlockingLocks, ParsedScan, ScanOutput, ScanSource, parse_changes, parse_scan,
+};
 use crate::store::StoreError;
 use crate::store::db::keys::{
     BACKUP_RECORD_KEY, EVENTS_KEY, IDEMPOTENCY_TOTALS_KEY, PREFIX_BYTES, USERS_KEY,
@@ -252,7 +254,7 @@ fn read_page(
         };
         (!is_blocked).then_some(()).ok_or(StoreError::KeyLocked)
     };
-    if let Some(reads) = request.redis {
+    if let ScanOutput::ReplyPart(reads) = request.output {
         check_unlocked(request.first, request.end)?;
         let (part, has_more) = read_part(snapshot, request.first, reads)?;
         push_internal_row(&mut page, request.first, &part);
@@ -283,7 +285,7 @@ fn read_page(
             let reply;
             let mut entry = stored.for_client(snapshot.applied().clock(), request.keys_only);
             let runs_query = stored.is_collection() && page.count() == 0 && !request.keys_only;
-            if let Some(query) = request.query.filter(|_| runs_query) {
+            if runs_query && let ScanOutput::Query(query) = request.output {
                 reply = run_query(snapshot, key, query)?;
                 entry.bytes = &reply;
             }

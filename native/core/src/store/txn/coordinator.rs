@@ -10,7 +10,7 @@ use crate::store::apply::outcome::{Executed, Outcome, Rejection};
 use crate::store::apply::staged_data::StagedData;
 
 /// Copies a participant's lock and its read set into this group, so that commands of this term
-/// can use the keys. A read set without keys adds its pages to a lock that is already imported.
+/// can use the keys. A large read set arrives in parts, of which only the first has keys.
 pub(in crate::store) fn import(
     ownership: &mut KeyOwnership<'_>,
     group: u32,
@@ -26,29 +26,40 @@ pub(in crate::store) fn import(
     }
     let (pages, keys): (Vec<_>, Vec<_>) =
         decode_items(read_set.items).partition(TxnItem::is_read_page);
-    let (lock_id, participant_time) = (read_set.lock_id, read_set.participant_time);
-    let imported = &mut Arc::make_mut(ownership.txn_locks).imported;
+    let locks = Arc::make_mut(ownership.txn_locks);
     if !keys.is_empty() {
-        if lock_id.coordinator() != group || imported.contains_key(&lock_id) {
-            return Err(Rejection::WrongLock.into());
-        }
-        // The transaction's writes get this group's revisions, and a key's revision must not fall.
-        if lock_id.revision() >= revision {
-            return Err(Rejection::RevisionBehind.into());
-        }
-        if imported.len() >= TXN_LOCKS_MAX {
-            return Err(Rejection::TooManyLocks.into());
-        }
+        check_new_lock(locks, read_set.lock_id, group, revision)?;
         let state = LockState::Imported {
             term,
-            participant_time,
+            participant_time: read_set.participant_time,
         };
         let lock = TxnLock::new(state, keys).ok_or(Rejection::MalformedPayload)?;
-        imported.insert(lock_id, Arc::new(lock));
+        locks.imported.insert(read_set.lock_id, Arc::new(lock));
     }
-    let usable = imported
-        .get_mut(&lock_id)
-        .filter(|lock| lock.participant_time_in(term).is_some());
+    add_pages(locks, read_set.lock_id, term, pages)
+}
+
+fn check_new_lock(
+    locks: &TxnLocks,
+    id: LockId,
+    group: u32,
+    revision: u64,
+) -> Result<(), Rejection> {
+    if id.coordinator() != group || locks.imported.contains_key(&id) {
+        return Err(Rejection::WrongLock);
+    }
+    // The transaction's writes get this group's revisions, and a key's revision must not fall.
+    if id.revision() >= revision {
+        return Err(Rejection::RevisionBehind);
+    }
+    let has_room = locks.imported.len() < TXN_LOCKS_MAX;
+    has_room.then_some(()).ok_or(Rejection::TooManyLocks)
+}
+
+/// Adds pages of collections to a lock that was imported in `term`.
+fn add_pages(locks: &mut TxnLocks, id: LockId, term: u64, pages: Vec<TxnItem>) -> Executed {
+    let lock = locks.imported.get_mut(&id);
+    let usable = lock.filter(|lock| lock.participant_time_in(term).is_some());
     let lock = Arc::make_mut(usable.ok_or(Rejection::WrongLock)?);
     pages.into_iter().for_each(|page| lock.push_item(page));
     Ok(Outcome::Done)
