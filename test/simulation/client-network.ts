@@ -13,7 +13,7 @@ import { type BatchSummary, decodeBatchSummary } from '../../ts/proto/command-ba
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { copySlice } from '../../ts/proto/table-reader.js';
 import type { BackendSocket, ConnectionEvents } from '../../ts/server/backends/backend.js';
-import { FrameInbox, INBOX_FULL } from '../../ts/server/flow-control.js';
+import { FrameInbox, INBOX_FULL } from '../../ts/server/frame-inbox.js';
 import type { ServerLimits } from '../../ts/server/limits.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';

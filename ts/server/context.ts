@@ -1,8 +1,8 @@
 import type { Clock, Random } from '../base/clock.js';
 import type { Logger } from '../base/logger.js';
 import type { SharedCounts } from './common/shared-counts.js';
-import type { ServerPools } from './flow-control.js';
 import type { ServerLimits } from './limits.js';
+import type { ServerPools } from './pools.js';
 
 /** What the listeners on one thread share. */
 export interface ServerContext {

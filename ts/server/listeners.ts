@@ -16,10 +16,10 @@ import { listenError, listenOptions } from './backends/listen.js';
 import { type BackendChoice, openBackend } from './backends/open-backend.js';
 import { SocketCount } from './common/shared-counts.js';
 import type { ServerContext } from './context.js';
-import { createServerPools, sendCapacityOf } from './flow-control.js';
 import { HttpApi } from './http/api.js';
 import { addCounts, type ListenerStats } from './listener-stats.js';
 import type { ListenerService, Reports } from './node-interface.js';
+import { createServerPools, sendCapacityOf } from './pools.js';
 import { ConnectionHub } from './websocket/connection-hub.js';
 
 /**

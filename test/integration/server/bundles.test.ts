@@ -6,7 +6,7 @@ import { Pool } from '../../../ts/base/pool.js';
 import { WebSocketClient } from '../../../ts/client/transport/web-socket.js';
 import { encodeBundle, splitBundle } from '../../../ts/proto/bundle.js';
 import { readRequestId } from '../../../ts/proto/frame.js';
-import { FrameInbox } from '../../../ts/server/flow-control.js';
+import { FrameInbox } from '../../../ts/server/frame-inbox.js';
 import { authNodeTest, createUserWithToken } from '../../support/access-control.js';
 import { writeFrame } from './fake-node.js';
 

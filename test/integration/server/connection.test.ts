@@ -14,7 +14,7 @@ import { KiB, LIMITS, MiB } from '../../../ts/base/limits.js';
 import { encodeBundle, splitBundle } from '../../../ts/proto/bundle.js';
 import { decodeError, decodeLeader, decodeWelcome, encodeHello, FEATURE } from '../../../ts/proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
-import { ITEM_OVERHEAD_BYTES } from '../../../ts/server/flow-control.js';
+import { ITEM_OVERHEAD_BYTES } from '../../../ts/server/frame-inbox.js';
 import type { ServerLimits } from '../../../ts/server/limits.js';
 import { Server } from '../../../ts/server/server.js';
 import { TEST_TIMEOUT_MS } from '../../support/directories.js';

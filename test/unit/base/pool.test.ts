@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
 import { type Holder, Pool } from '../../../ts/base/pool.js';
-import { sendCapacityOf } from '../../../ts/server/flow-control.js';
+import { sendCapacityOf } from '../../../ts/server/pools.js';
 import { ProcessClock, VirtualTime } from '../../../ts/simulation/virtual-clock.js';
 
 /** Takes units until the pool refuses one. Returns how many it admitted. */

@@ -11,7 +11,7 @@ import { Store } from '../../../ts/index.js';
 import { KvNode, type KvNodeOptions } from '../../../ts/kv/kv-node.js';
 import type { Environment } from '../../../ts/kv/node-options.js';
 import type { BackendHandlers, BackendOptions } from '../../../ts/server/backends/backend.js';
-import { FrameInbox } from '../../../ts/server/flow-control.js';
+import { FrameInbox } from '../../../ts/server/frame-inbox.js';
 import { Server } from '../../../ts/server/server.js';
 import { Prng } from '../../../ts/simulation/prng.js';
 import { StorageDriver } from '../../../ts/simulation/storage-driver.js';

@@ -1,6 +1,6 @@
 // Adapts a WebSocket of uWebSockets.js to the HTTP backend interface. backends/uws.ts lists the library's pitfalls.
 import { setImmediate } from '../../base/timers.js';
-import { FrameInbox, INBOX_FULL } from '../flow-control.js';
+import { FrameInbox, INBOX_FULL } from '../frame-inbox.js';
 import type { BackendOptions, BackendSocket, ConnectionEvents } from './backend.js';
 import type { UwsSocket } from './uws-loader.js';
 

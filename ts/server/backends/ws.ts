@@ -10,7 +10,7 @@ import { clearInterval, setImmediate, setInterval } from '../../base/timers.js';
 import { encodeTlsRejection } from '../../proto/http-error.js';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
 import { authenticatedClientName } from '../../tls/identity.js';
-import { FrameInbox, INBOX_FULL } from '../flow-control.js';
+import { FrameInbox, INBOX_FULL } from '../frame-inbox.js';
 import { HEADER_BYTES_MAX, IDLE_SECONDS } from '../limits.js';
 import type { BackendHandlers, BackendOptions, BackendSocket, ConnectionEvents, HttpBackend } from './backend.js';
 import { BodyCollector } from './body.js';

@@ -23,8 +23,10 @@ import { FRAME, type FrameHeader, frameBody, META_GROUP, readFrameHeader, readRe
 import { malformed } from '../../proto/table-reader.js';
 import type { BackendSocket, ConnectionEvents } from '../backends/backend.js';
 import type { ServerContext } from '../context.js';
-import { DrainCounter, ITEM_OVERHEAD_BYTES, sendCapacityOf } from '../flow-control.js';
+import { DrainCounter } from '../drain-counter.js';
+import { ITEM_OVERHEAD_BYTES } from '../frame-inbox.js';
 import type { NodeFrameHandler } from '../node-interface.js';
+import { sendCapacityOf } from '../pools.js';
 
 const permissionsOf = framePermissions.bind(undefined, BACKUP_FRAME_RULES);
 

@@ -1,36 +1,10 @@
-// Flow control for WebSocket and HTTP clients: accounts for the requests that are queued or in flight, and for the
-// responses that clients have not yet read.
-import type { Clock } from '../base/clock.js';
-import { leavesEnoughFree, Pool } from '../base/pool.js';
-import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../base/send-capacity.js';
+// The requests of a WebSocket connection that wait while it is paused.
+
+import { leavesEnoughFree, type Pool } from '../base/pool.js';
 import { splitBundle } from '../proto/bundle.js';
 import { FRAME_HEADER_BYTES } from '../proto/frame.js';
 import { copySlice } from '../proto/table-reader.js';
 import type { ConnectionEvents } from './backends/backend.js';
-import { MINIMUM_RATE, type ServerLimits } from './limits.js';
-
-/** Counts the requests or connections that a shutdown waits for. */
-export class DrainCounter {
-  value = 0;
-  #onZero: (() => void) | undefined;
-
-  add(delta: number): void {
-    this.value += delta;
-    if (this.value === 0) this.#onZero?.();
-  }
-
-  /** Resolves when the count is zero, or after `timeoutMs`. Supports one waiter at a time. */
-  drained(clock: Clock, timeoutMs: number): Promise<void> {
-    if (this.value === 0) return Promise.resolve();
-    return new Promise((resolve) => {
-      const timer = clock.after(timeoutMs, resolve);
-      this.#onZero = () => {
-        timer.cancel();
-        resolve();
-      };
-    });
-  }
-}
 
 /** The estimated overhead of one frame or request: its object, its list entry and its callback. */
 export const ITEM_OVERHEAD_BYTES = 256;
@@ -93,7 +67,7 @@ export class FrameInbox {
     const cost = bytes.length + ITEM_OVERHEAD_BYTES;
     if (this.#queuedBytes + cost > this.#bytesMax) return false;
     const memory = this.#requestMemory;
-    const isTruncated = !memory.admits(cost, /* holder */ undefined, this.#heldBytes);
+    const isTruncated = !memory.admits(cost, /* holder */ undefined, /* heldByConnection */ this.#heldBytes);
     if (isTruncated && !this.#admitsTruncatedFrame()) {
       memory.evictions += 1;
       this.close();
@@ -149,29 +123,3 @@ export class FrameInbox {
 
 /** The close code (policy violation, RFC 6455) and reason for a connection whose inbox overflowed. */
 export const INBOX_FULL = { code: 1008, reason: 'too many requests sent without reading the responses' } as const;
-
-/** Creates the pools of the WebSocket and HTTP listener, named like their shares of the memory budget. */
-export function createServerPools(limits: ServerLimits, clock: Clock) {
-  return {
-    requests: new Pool(limits.bytesInFlightTotalMax),
-    responses: new Pool(limits.unreadBytesTotalMax, {
-      eviction: { kind: 'stalled', afterMs: MINIMUM_RATE.periodMs, progressMin: MINIMUM_RATE.bytes, clock },
-    }),
-    anonymousResponses: new Pool(limits.anonymousBytesTotalMax, { eviction: { kind: 'oldest' } }),
-  };
-}
-
-export type ServerPools = ReturnType<typeof createServerPools>;
-
-/**
- * Returns the send capacity of a connection that has `unreadBytes` in `responses`.
- *
- * A client that has read nearly everything still gets small responses when the pool is full, so that it need not wait
- * for stalled clients to be disconnected. Each such client can hold up to 2 × SMALL_RESPONSE_BYTES: its unread bytes
- * and one more response. The number of these clients is limited, so that together they at most double the usage.
- */
-export function sendCapacityOf(responses: Pool, unreadBytes: number): SendCapacity {
-  if (responses.admits(1, /* holder */ undefined, unreadBytes)) return 'any';
-  const hasFewReaders = responses.items < responses.capacity / (2 * SMALL_RESPONSE_BYTES);
-  return hasFewReaders && unreadBytes < SMALL_RESPONSE_BYTES ? 'small' : 'none';
-}

@@ -1,0 +1,32 @@
+// The memory that WebSocket and HTTP clients share: for requests in flight, and for responses that are not yet read.
+
+import type { Clock } from '../base/clock.js';
+import { Pool } from '../base/pool.js';
+import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../base/send-capacity.js';
+import { MINIMUM_RATE, type ServerLimits } from './limits.js';
+
+/** Creates the pools of the WebSocket and HTTP listener, named like their shares of the memory budget. */
+export function createServerPools(limits: ServerLimits, clock: Clock) {
+  return {
+    requests: new Pool(limits.bytesInFlightTotalMax),
+    responses: new Pool(limits.unreadBytesTotalMax, {
+      eviction: { kind: 'stalled', afterMs: MINIMUM_RATE.periodMs, progressMin: MINIMUM_RATE.bytes, clock },
+    }),
+    anonymousResponses: new Pool(limits.anonymousBytesTotalMax, { eviction: { kind: 'oldest' } }),
+  };
+}
+
+export type ServerPools = ReturnType<typeof createServerPools>;
+
+/**
+ * Returns the send capacity of a connection that has `unreadBytes` in `responses`.
+ *
+ * A client that has read nearly everything still gets small responses when the pool is full, so that it need not wait
+ * for stalled clients to be disconnected. Each such client can hold up to 2 × SMALL_RESPONSE_BYTES: its unread bytes
+ * and one more response. The number of these clients is limited, so that together they at most double the usage.
+ */
+export function sendCapacityOf(responses: Pool, unreadBytes: number): SendCapacity {
+  if (responses.admits(1, /* holder */ undefined, unreadBytes)) return 'any';
+  const hasFewReaders = responses.items < responses.capacity / (2 * SMALL_RESPONSE_BYTES);
+  return hasFewReaders && unreadBytes < SMALL_RESPONSE_BYTES ? 'small' : 'none';
+}
