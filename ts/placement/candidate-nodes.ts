@@ -91,7 +91,8 @@ export class CandidateNodes {
     const locate = createLocator(uniqueNodes);
     const remaining = uniqueNodes.filter((node) => node.remainsInCluster);
     this.all = remaining.map((node, index) => {
-      const { id, isHealthy, isPartiallyPartitioned = false } = node;
+      const { id, isPartiallyPartitioned = false } = node;
+      const isHealthy = node.isHealthy && !node.lacksRoom;
       return {
         id,
         index,

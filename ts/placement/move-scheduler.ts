@@ -150,17 +150,20 @@ export class MoveScheduler {
   }
 }
 
-/** A shard's size is an estimate, so a new replica needs somewhat more. A learner may already have stored its rows. */
+/** A shard's size is an estimate, so a new replica needs somewhat more room. */
+export const SHARD_SIZE_MARGIN = 1.2;
+
+/** A learner may already have stored its rows. */
 export function hasRoomForShard(
   { id, roomBytes = Number.POSITIVE_INFINITY }: Pick<PlanNode, 'id' | 'roomBytes'>,
   { nodes, learners, bytes }: ShardDescriptor,
 ): boolean {
-  return nodes.includes(id) || roomBytes > (learners.includes(id) ? 0 : 1.2 * bytes);
+  return nodes.includes(id) || roomBytes > (learners.includes(id) ? 0 : SHARD_SIZE_MARGIN * bytes);
 }
 
 /**
- * Plans again without the nodes that would receive a shard for which they have no room. Other full nodes still count as
- * healthy, so that balancing can move replicas off them.
+ * Plans again without the nodes that would receive a shard for which they have no room. Other full nodes still take
+ * part, so that balancing can move replicas off them.
  */
 function planWithinRoom(
   nodes: readonly PlanNode[],
@@ -170,8 +173,9 @@ function planWithinRoom(
   const plan = planFor(nodes);
   const isOverfilled = (node: PlanNode): boolean =>
     node.isHealthy &&
+    !node.lacksRoom &&
     shards.some((shard) => plan.placements.get(shard.group)?.includes(node.id) && !hasRoomForShard(node, shard));
   if (!nodes.some(isOverfilled)) return plan;
-  const usable = nodes.map((node) => (isOverfilled(node) ? { ...node, isHealthy: false } : node));
+  const usable = nodes.map((node) => (isOverfilled(node) ? { ...node, lacksRoom: true } : node));
   return planWithinRoom(usable, shards, planFor);
 }

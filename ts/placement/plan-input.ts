@@ -14,6 +14,8 @@ export interface PlanNode {
   readonly drainsOnlyIfSafe?: boolean;
   /** Whether the node may receive more replicas. False if it is unreachable, or its disk was recently full or slow. */
   readonly isHealthy: boolean;
+  /** True if a first plan gave the node a shard for which it has no room. It then receives no replicas. */
+  readonly lacksRoom?: boolean;
   /** The disk space that new data may use. Default: unlimited. */
   readonly roomBytes?: number;
   /** True if the node is down or cut off. Such a node is also not healthy. */

@@ -1,3 +1,4 @@
+import { SHARD_SIZE_MARGIN } from '../../placement/move-scheduler.js';
 import type { ShardMapCache } from '../../placement/shard-map-cache.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { StorageProgress } from '../../storage/index.js';
@@ -7,8 +8,6 @@ import type { Replica } from '../replica.js';
 const DELAY_MS_MIN = 5_000;
 /** Space may return by itself, so the node first waits for about as long as a slow rebuild would take. */
 const REBUILD_BYTES_PER_MS = 10_000;
-/** The sizes in the shard map are estimates. */
-const SIZE_MARGIN = 1.2;
 
 interface StaleStoreOptions {
   readonly nodeId: number;
@@ -45,7 +44,7 @@ export class StaleStoreDetector {
     if (!shardMap.isComplete) return;
     const sizes = shardMap.shards
       .filter(({ nodes, learners }) => nodes.includes(nodeId) || learners.includes(nodeId))
-      .map(({ bytes }) => SIZE_MARGIN * bytes);
+      .map(({ bytes }) => SHARD_SIZE_MARGIN * bytes);
     const total = sizes.reduce((sum, bytes) => sum + bytes, 0);
     const usedReserveMax = roomBytes > 0 ? 0 : reserveBytes / (isReserveLow ? 1 : 2);
     const canSupply = (node: number) => node !== nodeId && links.canReach(node);
