@@ -1,4 +1,8 @@
 // A Redis request, and its encoding as commands of a write batch.
+//
+// A shard may *postpone* a request, for lack of budget, a script or another shard's keys. The client then submits it
+// again. The requests that one connection has in flight form a *run* with a random id, by which the shard keeps later
+// ones from overtaking a postponed one. The *preamble* precedes the commands, and holds that id and missing scripts.
 
 import { fromLatin1, toLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
@@ -49,7 +53,10 @@ export interface PlainCommands extends ListSource {
 }
 
 /** Commands that the state machine executes atomically. */
-export interface RedisRequest {
+export interface RedisRequest extends RequestContent, RequestScheduling {}
+
+/** The part of a request that is encoded into the log. */
+interface RequestContent {
   readonly commands: readonly CommandWords[];
   /** Further commands, which follow `commands`. With them, `keys` needs to have only one of the keys. */
   readonly plainCommands?: PlainCommands | undefined;
@@ -67,6 +74,10 @@ export interface RedisRequest {
   readonly aclScope?: AclScope | undefined;
   /** True if the request has the cost budget of restricted users. An `aclScope` implies this. */
   readonly isRestricted?: boolean;
+}
+
+/** The part of a request that stays in the client, and decides when it is submitted. */
+interface RequestScheduling {
   /** Called after each execution of the request, including retries, with the cost of the state machine's work. */
   readonly onWork?: (work: number) => void;
   /**
@@ -118,7 +129,7 @@ export function isValidKey(key: Buffer): boolean {
  * `discovery` chooses it, it is the declared key that sorts last.
  */
 export function encodeRequest(
-  { commands, plainCommands, keys, resp3, watched = [], ifUnchanged, aclScope, isRestricted }: RedisRequest,
+  { commands, plainCommands, keys, resp3, watched = [], ifUnchanged, aclScope, isRestricted }: RequestContent,
   { discovery, timeMs, includesSources, omitsKeys }: RequestAttempt,
   digests: ScriptDigests,
   runId: Uint8Array,
