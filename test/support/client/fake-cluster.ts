@@ -23,6 +23,8 @@ export class FakeCluster {
   readonly maps: ShardMap[] = [];
   /** The number of versions by which the served shard map lags the current one. */
   shardMapLag = 0;
+  /** Writes to these keys are answered as blocked by a cross-shard transaction. */
+  readonly lockedKeys = new Set<string>();
   /** The key range of each group. Null for the meta group once it owns no keys. */
   readonly #bounds = new Map<number, Bounds | null>();
 
@@ -110,6 +112,7 @@ export class FakeCluster {
   #createGroup(group: number, bounds: Bounds): GroupModel {
     const model = new GroupModel(this.applied);
     model.owns = (requested) => owns(this.#bounds.get(group) ?? null, requested);
+    model.lockedKeys = this.lockedKeys;
     this.groups.set(group, model);
     this.#bounds.set(group, bounds);
     return model;

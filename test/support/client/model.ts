@@ -81,6 +81,8 @@ export class GroupModel {
   readonly applied: AppliedCommand[];
   /** Returns whether this group owns all requested keys. */
   owns: (requested: RequestedKeys) => boolean = () => true;
+  /** The keys that a cross-shard transaction has locked. */
+  lockedKeys = new Set<string>();
   readonly readSnapshots = new Map<number, State>();
   revision = 0;
   /** A read omits the values that would make its response larger than this. */
@@ -163,11 +165,31 @@ export class GroupModel {
     // A cross-shard transaction may use the keys of other groups.
     if (decodeBatchKind(body) !== 'crossShard' && !commands.every((command) => this.#ownsCommandKeys(command)))
       return buildResultBatch({ status: BATCH_STATUS.wrongShard, count, lastSequence: session.lastSequence });
+    if (commands.some((command) => this.#isLocked(command))) {
+      const results = this.#blockedResults(commands);
+      return buildResultBatch({ status: BATCH_STATUS.blocked, count, lastSequence: session.lastSequence, results });
+    }
     session.lastSequence = summary.sequence;
     const results = this.#execute(commands, firstRevision);
     const response = buildResultBatch({ firstRevision, count, lastSequence: session.lastSequence, results });
     session.results.set(summary.sequence, response);
     return response;
+  }
+
+  #isLocked({ kind, key, value }: DecodedCommand): boolean {
+    if (this.lockedKeys.size === 0) return false;
+    const [first, end] = [Buffer.from(key).toString(), Buffer.from(value).toString()];
+    if (!isRangeKind(kind)) return this.lockedKeys.has(first);
+    return [...this.lockedKeys].some((locked) => locked >= first && (end === '' || locked < end));
+  }
+
+  #blockedResults(commands: readonly DecodedCommand[]): CommandResultFields[] {
+    const results: CommandResultFields[] = [];
+    for (let start = 0, end = 0; start < commands.length; start = end) {
+      end = start + 1 + itemAt(commands, start).parts;
+      results.push(commands.slice(start, end).some((part) => this.#isLocked(part)) ? rejected('keyLocked') : {});
+    }
+    return results;
   }
 
   #ownsCommandKeys({ kind, key, value }: DecodedCommand): boolean {

@@ -4,12 +4,16 @@
 // write as "not applied" or its outcome as "unknown". In addition, shards split continually, and the fake cluster may
 // return a stale shard map (the key range of each shard). At the end, all delayed requests are delivered. The combined
 // log of all shards then shows, for each key, how often and in which order its writes were applied.
+//
+// A second test also locks and unlocks keys, so that the writes use every lane and state of the write pipeline.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
 import { seededRandom } from '../../../ts/base/random.js';
 import type { Entry } from '../../../ts/client/key-value.js';
+import { LANE } from '../../../ts/client/pipeline.js';
+import { WritePipeline } from '../../../ts/client/writes/pipeline.js';
 import { COMMAND, decodeBatchKind } from '../../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../../ts/proto/frame.js';
 import { FakeCluster } from '../../support/client/fake-cluster.js';
@@ -64,7 +68,7 @@ class RandomRun {
     return list[this.randomInt(list.length)] as T;
   }
 
-  async run(): Promise<void> {
+  async run(locksKeys = false): Promise<void> {
     const { kv, transport, clock, model: cluster } = this.fixture;
     for (const staticKey of STATIC_KEYS) void kv.put(staticKey, '');
     await clock.runUntilIdle();
@@ -95,6 +99,7 @@ class RandomRun {
       for (let n = this.randomInt(5); n > 0; n--) this.#write(this.issued.length + 1);
       if (this.random() < 0.1) this.scans.push(track(this.#scan()));
       if (this.random() < 0.12) cluster.split(this.pick([...KEYS, ...STATIC_KEYS]));
+      if (locksKeys && cluster.groups.size > 2) this.#changeLocks();
       // The number of versions by which the served shard map is out of date.
       cluster.shardMapLag = this.random() < 0.3 ? this.randomInt(3) : 0;
       if (this.random() < 0.3) this.#deliverDelayedFrame();
@@ -109,6 +114,7 @@ class RandomRun {
     }
     transport.actionFor = () => 'respond';
     cluster.shardMapLag = 0;
+    cluster.lockedKeys.clear();
     if (transport.isUp) transport.down(new EraftError('ERAFT_UNAVAILABLE', 'cut'));
     transport.up();
     const finalPuts = KEYS.map((key) => track(kv.put(key, '')));
@@ -123,6 +129,12 @@ class RandomRun {
       [0, 0],
       'no scan or timer may remain pending',
     );
+  }
+
+  #changeLocks(): void {
+    const { lockedKeys } = this.fixture.model;
+    for (const key of lockedKeys) if (this.random() < 0.1) lockedKeys.delete(key);
+    if (this.random() < 0.2) lockedKeys.add(this.pick(KEYS));
   }
 
   #deliverDelayedFrame(): void {
@@ -225,3 +237,22 @@ for (const seed of SEEDS) {
     for (const scan of randomRun.scans) assert.equal(scan.state, 'fulfilled', String(scan.error));
   });
 }
+
+test('while keys are locked and shards split, writes in all lanes are applied once and in call order', async (t) => {
+  const lanes = new Set<number>();
+  const { flush } = WritePipeline.prototype;
+  // A mock would record a stack trace for each of the many calls.
+  WritePipeline.prototype.flush = function () {
+    lanes.add(this.lane);
+    flush.call(this);
+  };
+  t.after(() => Object.assign(WritePipeline.prototype, { flush }));
+  for (const seed of SEEDS) {
+    await t.test(`seed ${seed}`, async () => {
+      const randomRun = new RandomRun(seed);
+      await randomRun.run(/* locksKeys */ true);
+      checkWrites(randomRun.issued, randomRun.fixture.model.applied);
+    });
+  }
+  assert.deepEqual([...lanes].sort(), Object.values(LANE));
+});
