@@ -80,11 +80,19 @@ export class InflightLimiter {
   }
 }
 
+/**
+ * Only an `open` pipeline takes new calls. Any other finishes those that it has, and the pool creates a new one.
+ * writes/pipeline.ts shows the transitions. A read pipeline is always open.
+ *
+ * - `replaced`: after a split, another group has the start of its range.
+ * - `detached`: it waits for a transaction lock. Later writes to its keys wait, and others use the new pipeline.
+ */
+export type PipelineState = 'open' | 'replaced' | 'detached';
+
 export abstract class Pipeline {
   readonly group: number;
   readonly lane: Lane;
-  /** False if the pipeline only finishes its current calls. The pool then creates another one for new calls. */
-  acceptsCalls = true;
+  state: PipelineState = 'open';
   protected readonly channel: Channel;
   protected readonly turn: Turn;
   readonly #limiter: InflightLimiter;
@@ -214,7 +222,7 @@ export class PipelinePool<P extends Pipeline> implements ChannelListener {
   /** Returns the pipeline for a new call, and marks it as active. */
   getOrCreate(shard: Shard, lane: Lane = LANE.plain): P {
     const last = this.#lastUsed;
-    if (last?.group === shard.group && last.lane === lane && last.acceptsCalls) return last;
+    if (last?.group === shard.group && last.lane === lane && last.state === 'open') return last;
     let pipeline = this.find(shard.group, lane);
     if (pipeline === undefined) {
       pipeline = this.#create(shard, lane);
@@ -230,7 +238,7 @@ export class PipelinePool<P extends Pipeline> implements ChannelListener {
 
   find(group: number, lane: Lane): P | undefined {
     const pipeline = this.#byKey.get(poolKey(group, lane));
-    return pipeline?.acceptsCalls ? pipeline : undefined;
+    return pipeline?.state === 'open' ? pipeline : undefined;
   }
 
   all(): P[] {
@@ -258,7 +266,7 @@ export class PipelinePool<P extends Pipeline> implements ChannelListener {
       pipeline.flush();
       // If the pool has only one pipeline for new work, it stays active even when idle. That saves moving it between
       // `#active` and `#idle` at every flush.
-      const isOnlyPipeline = this.#byKey.size === 1 && pipeline.acceptsCalls;
+      const isOnlyPipeline = this.#byKey.size === 1 && pipeline.state === 'open';
       if (!isOnlyPipeline && pipeline.isIdle) this.#markIdle(pipeline);
       else flushedStillActiveCount++;
     }
@@ -277,7 +285,7 @@ export class PipelinePool<P extends Pipeline> implements ChannelListener {
   #markIdle(pipeline: P): void {
     this.#active.delete(pipeline);
     this.#idle.add(pipeline);
-    if (!pipeline.acceptsCalls) this.#remove(pipeline);
+    if (pipeline.state !== 'open') this.#remove(pipeline);
     if (this.#idle.size <= IDLE_PIPELINES_MAX) return;
     const [oldest] = this.#idle;
     if (oldest !== undefined) this.#remove(oldest);

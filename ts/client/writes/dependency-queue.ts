@@ -24,7 +24,7 @@ import { EMPTY_RANGE, hasKeys, type KeyRange, overlaps, RangeSet } from '../../b
 import { extendHash, HASH_SEED } from '../../base/keyed-hash.js';
 import { COMMAND, COMMAND_FLAG, type Command, isRangeKind } from '../../proto/command-batch.js';
 import type { Channel } from '../channel.js';
-import type { Lane } from '../pipeline.js';
+import type { Lane, PipelineState } from '../pipeline.js';
 import type { QueueProgress } from '../queue-progress.js';
 import type { ClientShardMap, Shard } from '../shard-map.js';
 import { type UnbatchedWrite, type WriteBacklog, WriteQueue } from './batch-queue.js';
@@ -37,8 +37,8 @@ export interface Route {
 }
 
 /** A pipeline whose writes others can depend on. See `WritePipeline`. */
-interface PipelineState extends Route {
-  readonly isDetached: boolean;
+interface PipelineView extends Route {
+  readonly state: PipelineState;
   readonly isStalled: boolean;
   tryFinishSplit(): boolean;
 }
@@ -110,7 +110,7 @@ interface TrackedWrite {
   readonly hashes: readonly number[];
   readonly shards: readonly Shard[];
   readonly ranges: readonly KeyRange[];
-  readonly pipeline: PipelineState;
+  readonly pipeline: PipelineView;
 }
 
 /** The tracked writes of one pipeline, in order, and the union of their ranges if they have any. */
@@ -143,9 +143,9 @@ export class DependencyQueue implements WriteLocation {
   /** The writes in pipelines other than the plain ones, in the order in which they entered them. */
   #tracked: TrackedWrite[] = [];
   #trackedByKeyHash = new Map<number, TrackedWrite[]>();
-  #trackedByPipeline = new Map<PipelineState, PipelineWrites>();
+  #trackedByPipeline = new Map<PipelineView, PipelineWrites>();
   /** The pipelines whose shard has split. */
-  readonly #splitBarriers = new Set<PipelineState>();
+  readonly #splitBarriers = new Set<PipelineView>();
   readonly #deletionBarriers = new Map<WriteCall, DeletionBarrier>();
   /** The union of the deletion barriers that precede the next write to be routed. */
   #deletedRanges = new RangeSet();
@@ -230,7 +230,7 @@ export class DependencyQueue implements WriteLocation {
   }
 
   /** Holds back all writes to the range of a pipeline whose shard has split. */
-  addSplitBarrier(pipeline: PipelineState): void {
+  addSplitBarrier(pipeline: PipelineView): void {
     this.#splitBarriers.add(pipeline);
   }
 
@@ -245,7 +245,7 @@ export class DependencyQueue implements WriteLocation {
   }
 
   /** Records a write in any other pipeline, until it has received a response. */
-  track({ call, hashes, ranges, shards }: LocatedWrite, pipeline: PipelineState): void {
+  track({ call, hashes, ranges, shards }: LocatedWrite, pipeline: PipelineView): void {
     const { deletion } = call.decoder;
     if (deletion === undefined) this.#addTracked({ call, hashes, ranges, shards, pipeline });
     else this.#setDeletionBarrier(call, deletion.remaining, /* isDetached */ true);
@@ -255,17 +255,21 @@ export class DependencyQueue implements WriteLocation {
    * Returns the pipeline that holds the tracked earlier writes to the same keys, undefined if there are none, or 'wait'
    * if the write cannot be queued after them.
    */
-  pipelineOfEarlierWrites(write: LocatedWrite): PipelineState | undefined | 'wait' {
+  pipelineOfEarlierWrites(write: LocatedWrite): PipelineView | undefined | 'wait' {
     const { call, hashes, coordinator } = write;
     if (call.decoder.deletion !== undefined)
       return this.#hasTrackedWriteIn(coordinator, call.order) ? 'wait' : undefined;
-    let pipeline: PipelineState | undefined;
+    let pipeline: PipelineView | undefined;
     const lastByKey = hashes.map((hash) => this.#unfinishedWrites(hash)?.at(-1));
     for (const earlier of lastByKey.concat(this.#lastByRange(write))) {
       if (earlier === undefined) continue;
       // A settled call here has timed out or was aborted, but may still be applied. The last condition is true if the
       // earlier writes are in two different pipelines.
-      if (earlier.call.isSettled || earlier.pipeline.isDetached || earlier.pipeline !== (pipeline ?? earlier.pipeline))
+      if (
+        earlier.call.isSettled ||
+        earlier.pipeline.state === 'detached' ||
+        earlier.pipeline !== (pipeline ?? earlier.pipeline)
+      )
         return 'wait';
       pipeline = earlier.pipeline;
     }

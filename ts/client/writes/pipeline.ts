@@ -22,18 +22,13 @@
 // because later batches of the session depend on it. Starting a new session at every timeout would instead leave all of
 // those later writes in doubt.
 //
-// These states occur, and `WritePipeline.#assertState` and the `mark` methods of `SessionBatch` assert that no others
-// do:
+// A pipeline's lane is fixed, and its `state` only moves forward:
 //
-//   acceptsCalls  isDetached  lane                The pipeline
-//   true          false       all but `detached`  takes new writes.
-//   false         false       `plain`             only finishes its writes: another group has the start of its range.
-//   false         true        any                 only finishes its writes. One of the lane `detached` starts like
-//                                                 this, and takes a single write.
+//   open ─── a split gives the start of its range to another group (lane `plain` only) ───> replaced
+//   open, replaced ─── a batch in doubt meets a locked key ───────────────────────────────> detached
 //
-// In each of them, the pipeline has a current session, is registering one, or has neither. A retired session has at
-// least one batch, and only a retired session can be expired. A batch in a session has at most one copy in flight, and
-// a batch that has left its session is never sent again.
+// A pipeline of the lane `detached` starts in that state, and takes a single write. Sessions and their batches have
+// states of their own, which do not depend on these (session.ts).
 //
 // Four words describe writes that wait for a cross-shard transaction. A key is *locked* by that transaction. A call is
 // *blocked* once a node has refused it for that reason, and moves to another lane. A pipeline is *detached* if such a
@@ -41,15 +36,8 @@
 
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
-import {
-  type Command,
-  decodeBatchSummary,
-  encodeRegisterFrame,
-  generateSessionSecret,
-  type SessionCredentials,
-  stampSession,
-} from '../../proto/command-batch.js';
-import { FRAME, frameBody } from '../../proto/frame.js';
+import { type Command, encodeRegisterFrame, generateSessionSecret, stampSession } from '../../proto/command-batch.js';
+import { FRAME } from '../../proto/frame.js';
 import { BATCH_STATUS, decodeResultBatch, type ResultBatch } from '../../proto/result-batch.js';
 import { malformed } from '../../proto/table-reader.js';
 import { isAwaited, latestDeadline } from '../call.js';
@@ -58,14 +46,9 @@ import type { ClientDeps } from '../deps.js';
 import { type InflightLimiter, LANE, type Lane, Pipeline, SendWindow } from '../pipeline.js';
 import type { Shard } from '../shard-map.js';
 import { type QueuedBatch, type UnbatchedWrite, unbatchWrites, type WriteBacklog, WriteQueue } from './batch-queue.js';
-import {
-  markBlockedCalls,
-  settleApplied,
-  settleWithoutStoredResults,
-  type WriteCall,
-  type WriteLocation,
-} from './call.js';
+import { markBlockedCalls, settleApplied, settleWithoutStoredResults, type WriteCall } from './call.js';
 import { type DependencyQueue, locateWrite } from './dependency-queue.js';
+import { SessionBatch, WriteSession, WriteSessions } from './session.js';
 
 const REGISTRATION_TIMEOUT_MS_MIN = 1_000;
 const BACKOFF = { initialMs: 10, maxMs: 1_000 };
@@ -83,14 +66,11 @@ export interface WriteDeps extends ClientDeps {
 export class WritePipeline extends Pipeline {
   /** The shard's key range and group, as the router knew them when it routed calls to this pipeline. */
   shard: Shard;
-  /** True if the pipeline waits for a transaction lock. Later writes to its keys wait; others use a new pipeline. */
-  isDetached: boolean;
   readonly #deps: WriteDeps;
   readonly #queue: WriteQueue;
   /** Limits the bytes of all copies in flight, even those of a batch that has left its session. */
   readonly #sendWindow = new SendWindow();
   readonly #sessions = new WriteSessions();
-  #isRegistering = false;
   /**
    * True if queued writes could overtake a batch of a retired session, and so must be routed again before they are
    * sent.
@@ -101,8 +81,7 @@ export class WritePipeline extends Pipeline {
     super(deps, shard.group, lane, deps.inflight, BACKOFF);
     // A coordinator stays valid after a split, so the check of `Shard.neighbor` is disabled for it.
     this.shard = lane === LANE.crossShard || lane === LANE.blocked ? { ...shard, neighbor: undefined } : shard;
-    this.isDetached = lane === LANE.detached;
-    this.acceptsCalls = !this.isDetached;
+    if (lane === LANE.detached) this.state = 'detached';
     this.#deps = deps;
     this.#queue = new WriteQueue(deps.channel, deps.backlog, this);
   }
@@ -114,12 +93,12 @@ export class WritePipeline extends Pipeline {
   tryFinishSplit(): boolean {
     const hasNoWaitingCallers = this.#queue.isEmpty && !this.#sessions.isAwaited;
     // A detached pipeline needs no barrier, because its writes are tracked by key.
-    const isDrained = hasNoWaitingCallers || this.isDetached;
+    const isDrained = hasNoWaitingCallers || this.state === 'detached';
     // A stale shard is known to have split, but the new map has not arrived yet.
     if (!isDrained || this.#deps.shardMap.isStale(this.shard)) return false;
     const shard = this.#deps.shardMap.shardForKey(this.shard.first);
     if (shard.group === this.group) this.shard = shard;
-    else if (this.lane === LANE.plain) this.acceptsCalls = false;
+    else if (this.lane === LANE.plain && this.state === 'open') this.state = 'replaced';
     return true;
   }
 
@@ -132,13 +111,13 @@ export class WritePipeline extends Pipeline {
   }
 
   get isIdle(): boolean {
-    return this.#queue.isEmpty && !this.#isRegistering && this.#sessions.isEmpty;
+    return this.#queue.isEmpty && this.#sessions.isIdle;
   }
 
   /** Adds a write to the queue. If this throws, the write was not added. */
   enqueue(call: WriteCall, commands: readonly Command[]): void {
     invariant(
-      this.acceptsCalls || (this.lane === LANE.detached && this.isIdle),
+      this.state === 'open' || (this.lane === LANE.detached && this.isIdle),
       'a pipeline that accepts no calls takes only its first write, in the lane `detached`: lane',
       this.lane,
     );
@@ -149,42 +128,37 @@ export class WritePipeline extends Pipeline {
     if (DEBUG_ASSERTIONS) this.#assertState();
     if (this.isPaused) return;
     for (const session of this.#sessions.retired) this.#resend(session);
-    if (this.#sessions.current !== undefined) this.#resend(this.#sessions.current);
+    if (this.#sessions.current.state === 'registered') this.#resend(this.#sessions.current.session);
     const mustWaitForRetired = this.#sessions.hasRetiredWaiters;
     if (mustWaitForRetired) this.#mayOvertake = true;
     else if (this.#mayOvertake) this.#rerouteQueued();
     while (!this.#queue.isEmpty && this.hasCapacity(this.#sendWindow) && !this.isPaused) {
-      if (this.#sessions.current === undefined) {
-        this.#register();
-        return;
-      }
-      if (mustWaitForRetired || this.#sessions.current.sequenceSpan > this.#deps.sessionBatchesMax) return;
+      const { current } = this.#sessions;
+      if (current.state === 'none') this.#register();
+      if (current.state !== 'registered') return;
+      const { session } = current;
+      if (mustWaitForRetired || session.sequenceSpan > this.#deps.sessionBatchesMax) return;
       if (this.#settleObsolete()) continue;
       // A log entry may contain only a few deleteRange commands, so send one such batch at a time. Later writes wait
       // behind it.
-      if (
-        this.#queue.nextHasDeleteRange &&
-        this.#sessions.current.batches.some(({ contents }) => contents.deleteRangeCount > 0)
-      )
+      if (this.#queue.nextHasDeleteRange && session.batches.some(({ contents }) => contents.deleteRangeCount > 0))
         return;
       const next = this.#queue.dequeue();
       if (next === undefined) return;
-      this.#sendNew(this.#sessions.current, next.batch, next.frame);
+      this.#sendNew(session, next.batch, next.frame);
     }
   }
 
   /** Asserts the combinations of states that the header of this file lists. */
   #assertState(): void {
-    const { lane, acceptsCalls, isDetached } = this;
-    invariant(lane !== LANE.detached || isDetached, 'a pipeline of the lane `detached` is detached');
-    invariant(!isDetached || !acceptsCalls, 'a detached pipeline accepts no calls: lane', lane);
-    invariant(acceptsCalls || isDetached || lane === LANE.plain, 'a split replaces only a plain pipeline: lane', lane);
+    const { lane, state } = this;
+    invariant(lane !== LANE.detached || state === 'detached', 'a pipeline of the lane `detached` is detached');
+    invariant(state !== 'replaced' || lane === LANE.plain, 'a split replaces only a plain pipeline: lane', lane);
     invariant(
       lane === LANE.plain || this.#deps.shardMap.onlyShard === undefined,
       'a single shard has only a plain pipeline: lane',
       lane,
     );
-    invariant(!this.#isRegistering || this.#sessions.current === undefined, 'only a missing session is registered');
     this.#sessions.assertState();
   }
 
@@ -237,11 +211,11 @@ export class WritePipeline extends Pipeline {
     // The deadline is 0 if no caller is waiting any more.
     const timeoutMs = deadline === 0 ? this.#deps.timeoutMs : deadline - batch.sentAt;
     // A batch in doubt disables the check of `Shard.neighbor`, because only the log can decide its outcome.
-    const neighbor = batch.maybeProposed ? undefined : batch.shard.neighbor;
+    const neighbor = batch.state === 'in-doubt' ? undefined : batch.shard.neighbor;
     batch.requestId = this.channel.send(batch.frame, FRAME.write, this.group, timeoutMs, batch, neighbor);
   }
 
-  // Responses. A response may be for a batch that was already settled or requeued (`hasLeftSession`).
+  // Responses. A response may be for a batch that was already settled or requeued (`removed`).
 
   onBatchResponse(batch: SessionBatch, body: Uint8Array): void {
     const result = decodeResultBatch(body);
@@ -266,9 +240,9 @@ export class WritePipeline extends Pipeline {
       throw malformed(`${result.count} results for a batch of ${callCount} commands`);
     this.#onAnswered(batch);
     this.turn.scheduleEnd();
-    if (batch.hasLeftSession || result.status !== BATCH_STATUS.sequenceGap) this.recordAnswer(this.turn.now());
+    if (batch.state === 'removed' || result.status !== BATCH_STATUS.sequenceGap) this.recordAnswer(this.turn.now());
     this.#sendWindow.onResponse(batch.frame.length, batch.sentAt, this.turn.now());
-    if (batch.hasLeftSession) return;
+    if (batch.state === 'removed') return;
     if (result.status === BATCH_STATUS.sequenceGap) this.#onSequenceGap(batch);
     else if (result.status === BATCH_STATUS.wrongShard) {
       batch.markKeysMoved();
@@ -350,9 +324,9 @@ export class WritePipeline extends Pipeline {
 
   onBatchRejected(batch: SessionBatch, error: EraftError): void {
     this.#onAnswered(batch);
-    if (batch.hasLeftSession && error.code === 'ERAFT_FORBIDDEN') this.#onForbidden(batch, error);
-    if (batch.hasLeftSession) return;
-    const action = actionAfterRejection(error, this.group, batch.maybeProposed, batch.session.isExpired);
+    if (batch.state === 'removed' && error.code === 'ERAFT_FORBIDDEN') this.#onForbidden(batch, error);
+    if (batch.state === 'removed') return;
+    const action = actionAfterRejection(error, this.group, batch.state === 'in-doubt', batch.session.isExpired);
     // These two are part of normal operation, and are not recorded as failures.
     if (action !== 'resend-in-order' && action !== 'reroute') this.#recordFailure(batch, error);
     if (action === 'resend-in-order') this.#onSequenceGap(batch);
@@ -376,7 +350,7 @@ export class WritePipeline extends Pipeline {
    * long as a shard is unavailable.
    */
   #dropIfAbandoned(batch: SessionBatch): void {
-    if (batch.hasLeftSession || !batch.certainlyNotProposed || isAwaited(batch.contents.calls)) return;
+    if (!batch.certainlyNotProposed || isAwaited(batch.contents.calls)) return;
     this.#requeueFrom(batch); // Requeuing drops the batch's calls, which are all settled.
     this.turn.scheduleEnd();
   }
@@ -389,15 +363,14 @@ export class WritePipeline extends Pipeline {
    */
   #onKeyLocked(batch: SessionBatch, result: ResultBatch): void {
     this.#onAnswered(batch);
-    if (batch.hasLeftSession) return;
+    if (batch.state === 'removed') return;
     this.lastError = new EraftError('ERAFT_KEY_LOCKED', 'some of the keys are locked by a cross-shard transaction');
     if (batch.session.isExpired) this.#onSessionUnknown(batch);
     else this.retryLater(this.lastError);
     this.#dropIfAbandoned(batch);
-    if (batch.hasLeftSession) return;
     if (batch.certainlyNotProposed) {
       if (markBlockedCalls(batch.contents.calls, result.results)) this.#onBlocked(batch);
-    } else if (!this.isDetached) this.#detach();
+    } else if (batch.state === 'in-doubt' && this.state !== 'detached') this.#detach();
   }
 
   #detach(): void {
@@ -405,8 +378,7 @@ export class WritePipeline extends Pipeline {
       this.#deps.shardMap.refresh(); // A transaction lock implies several shards, so the map is out of date.
       return;
     }
-    this.isDetached = true;
-    this.acceptsCalls = false;
+    this.state = 'detached';
     // The writes of the other lanes are tracked already.
     for (const { frame, contents } of this.lane === LANE.plain ? this.#sessions.batches : [])
       for (const { call, commands } of unbatchWrites(frame, contents.calls))
@@ -425,7 +397,7 @@ export class WritePipeline extends Pipeline {
   onBatchLost(batch: SessionBatch): void {
     this.#onAnswered(batch);
     batch.markOutcomeUnknown();
-    if (!batch.hasLeftSession && batch.session.isExpired) this.#onSessionUnknown(batch);
+    if (batch.state !== 'removed' && batch.session.isExpired) this.#onSessionUnknown(batch);
   }
 
   /**
@@ -435,7 +407,7 @@ export class WritePipeline extends Pipeline {
   #onSequenceGap(batch: SessionBatch): void {
     batch.markFollowsGap();
     if (batch.session.isExpired) this.#onSessionUnknown(batch);
-    else if (this.isDetached && batch.certainlyNotProposed) this.#returnBlocked(this.#takeWritesFrom(batch));
+    else if (this.state === 'detached' && batch.certainlyNotProposed) this.#returnBlocked(this.#takeWritesFrom(batch));
     else if (batch.session.batches[0] === batch) this.retryLater();
     else this.turn.scheduleEnd();
   }
@@ -513,7 +485,7 @@ export class WritePipeline extends Pipeline {
 
   /** Takes a call that timed out or was aborted out of its batch, if the batch is certain not to be applied. */
   withdrawFromBatch(batch: SessionBatch, call: WriteCall): Outcome {
-    if (!batch.certainlyNotProposed || batch.hasLeftSession) return 'unknown';
+    if (!batch.certainlyNotProposed) return 'unknown';
     this.#requeueFrom(batch);
     return batch.contents.withdraw(call);
   }
@@ -525,8 +497,7 @@ export class WritePipeline extends Pipeline {
   // Session registration.
 
   #register(): void {
-    if (this.#isRegistering) return;
-    this.#isRegistering = true;
+    this.#sessions.current = { state: 'registering' };
     // The registration counts as one frame in flight, with no bytes.
     this.countInflight(1, 0);
     const { shard } = this;
@@ -560,15 +531,12 @@ export class WritePipeline extends Pipeline {
    * If the cluster created a session despite an error or a lost connection, it is never used and is eventually evicted.
    */
   #onRegistered(shard: Shard, result: WriteSession | EraftError | 'wrong-shard' | 'lost'): void {
-    invariant(
-      this.#isRegistering && this.#sessions.current === undefined,
-      'a registration ends once, and replaces no session',
-    );
-    this.#isRegistering = false;
+    invariant(this.#sessions.current.state === 'registering', 'a registration ends once, and replaces no session');
+    this.#sessions.current = { state: 'none' };
     this.countInflight(-1, 0);
     if (result === 'wrong-shard') this.#returnMisrouted(shard, () => this.#queue.drain());
     else if (result instanceof WriteSession) {
-      this.#sessions.current = result;
+      this.#sessions.current = { state: 'registered', session: result };
       this.recordAnswer(this.turn.now());
       this.#onProgress();
     } else if (result !== 'lost' && isDamagedShard(result)) {
@@ -616,271 +584,4 @@ export function actionAfterRejection(
 function registrationTimeoutError({ group }: Shard, cause: EraftError): EraftError {
   const message = `shard ${group} is not committing writes and may have lost its quorum. Run eraft status to find unreachable nodes`;
   return new EraftError('ERAFT_UNAVAILABLE', message, { cause });
-}
-
-/**
- * A batch that has been assigned a sequence number in a session. Its bytes do not change while any transmitted copy may
- * still reach the log. Its state changes only through the `mark` methods.
- */
-class SessionBatch implements ResponseHandler, WriteLocation {
-  readonly responseKind = FRAME.writeReply;
-  readonly #pipeline: WritePipeline;
-  readonly session: WriteSession;
-  readonly sequence: number;
-  readonly contents: QueuedBatch;
-  readonly frame: Buffer;
-  /** The shard's key range and group, as the client knew them when it routed the batch's calls. */
-  readonly shard: Shard;
-  /**
-   * The state of the last copy. `in-flight`: it was sent on the current connection and has no response yet.
-   * `follows-gap`: it was rejected because it arrived before an earlier batch of the session. `keys-moved`: the log has
-   * reported that a split has moved its keys, so that no copy can be applied, even one that is in doubt.
-   */
-  lastCopy: 'in-flight' | 'follows-gap' | 'keys-moved' | 'ended' = 'ended';
-  /** The time at which the last copy was sent. */
-  sentAt = 0;
-  /** The request id of the last copy. */
-  requestId: number | undefined;
-  /** True if a copy was lost or failed with an unknown outcome, so that it may be in the Raft log now or later. */
-  maybeProposed = false;
-  /** True once the batch is removed from its session. Later responses to its copies are ignored. */
-  hasLeftSession = false;
-  /** The callbacks of `recall` for the last copy. */
-  #onRecalled: Set<() => void> | undefined;
-
-  constructor(pipeline: WritePipeline, session: WriteSession, contents: QueuedBatch, frame: Buffer, shard: Shard) {
-    this.#pipeline = pipeline;
-    this.session = session;
-    this.sequence = session.nextSequence;
-    this.contents = contents;
-    this.frame = frame;
-    this.shard = shard;
-    for (const call of contents.calls) call.location = this;
-  }
-
-  markSent(now: number): void {
-    invariant(!this.isInFlight && !this.hasLeftSession, 'a batch is sent only in its session, one copy at a time');
-    this.lastCopy = 'in-flight';
-    this.sentAt = now;
-  }
-
-  markAnswered(): void {
-    invariant(this.isInFlight, 'each copy of a batch is answered or lost once: sequence', this.sequence);
-    this.lastCopy = 'ended';
-  }
-
-  markFollowsGap(): void {
-    this.lastCopy = 'follows-gap';
-  }
-
-  markKeysMoved(): void {
-    this.lastCopy = 'keys-moved';
-  }
-
-  markOutcomeUnknown(): void {
-    this.maybeProposed = true;
-  }
-
-  markLeftSession(): void {
-    this.hasLeftSession = true;
-  }
-
-  /** False if the frame has been given to another batch, which happens when a requeued batch is sent. */
-  get hasOwnSequence(): boolean {
-    const { session = 0, sequence } = decodeBatchSummary(frameBody(this.frame));
-    return session === this.session.id && sequence === this.sequence;
-  }
-
-  get isInFlight(): boolean {
-    return this.lastCopy === 'in-flight';
-  }
-
-  /**
-   * True if every copy so far was rejected as `not-applied`, so that the batch cannot reach the log unless it is sent
-   * again.
-   */
-  get certainlyNotProposed(): boolean {
-    return !this.isInFlight && !this.maybeProposed;
-  }
-
-  /**
-   * True if the batch may still be applied. This holds for as long as it is in its session, even if it is
-   * `certainlyNotProposed`, because it will then be sent again.
-   */
-  get mayStillApply(): boolean {
-    return !this.hasLeftSession;
-  }
-
-  get lastError(): EraftError | undefined {
-    return this.#pipeline.lastError;
-  }
-
-  advancedAt(turn: number): number {
-    return this.#pipeline.advancedAt(turn);
-  }
-
-  withdraw(call: WriteCall): Outcome {
-    return this.#pipeline.withdrawFromBatch(this, call);
-  }
-
-  /** A node in this process rejects a copy that still waits for a leader: at once, or later from another thread. */
-  recall(onRejected: () => void): void {
-    if (this.maybeProposed || this.requestId === undefined) return;
-    this.#onRecalled ??= new Set();
-    this.#onRecalled.add(onRejected);
-    this.#pipeline.sendCancel(this.requestId);
-  }
-
-  onResponse(body: Uint8Array): void {
-    this.#pipeline.onBatchResponse(this, body);
-  }
-
-  onRejected(error: EraftError): void {
-    const callbacks = this.#onRecalled ?? [];
-    this.#onRecalled = undefined;
-    this.#pipeline.onBatchRejected(this, error);
-    for (const callback of callbacks) callback();
-  }
-
-  onLost(): void {
-    this.#pipeline.onBatchLost(this);
-  }
-}
-
-/** A registered session. Its batches are applied in sequence without gaps, so a missing batch blocks all later ones. */
-class WriteSession implements SessionCredentials {
-  /** The revision of the command that registered the session. */
-  readonly id: number;
-  /** Sent with every batch, so that no other client can use the session. */
-  readonly secret: Uint8Array;
-  nextSequence = 1;
-  /** The batches without a result, in sequence order. */
-  readonly batches: SessionBatch[] = [];
-  /**
-   * True if the cluster has reported the session as unknown. Batches that are not yet in the log can no longer be
-   * applied.
-   */
-  isExpired = false;
-
-  constructor(id: number, secret: Uint8Array) {
-    this.id = id;
-    this.secret = secret;
-  }
-
-  /**
-   * The sequence number up to which all results have been received. The cluster may discard its stored results up to
-   * here.
-   */
-  get acknowledged(): number {
-    return (this.batches[0]?.sequence ?? this.nextSequence) - 1;
-  }
-
-  /** The number of sequence numbers from the oldest unacknowledged batch through the next new batch. */
-  get sequenceSpan(): number {
-    return this.nextSequence - this.acknowledged;
-  }
-
-  /** True if any of the session's calls is still pending. */
-  get isAwaited(): boolean {
-    return this.batches.some(({ contents }) => isAwaited(contents.calls));
-  }
-
-  /**
-   * Yields, in order, the batches that have no result and are not in flight. The caller must send each batch before
-   * advancing the iterator.
-   */
-  *batchesToResend(): Iterable<SessionBatch> {
-    let isEarlierInFlight = false;
-    let hasResent = false;
-    for (const batch of [...this.batches]) {
-      if (batch.hasLeftSession) continue;
-      if (batch.isInFlight) {
-        isEarlierInFlight = true;
-        continue;
-      }
-      // A `follows-gap` batch was rejected for overtaking an earlier one. Resending it while an earlier batch is in
-      // flight could repeat that, so skip it, unless this loop has just resent an earlier batch for it to follow.
-      if (batch.lastCopy === 'follows-gap' && isEarlierInFlight && !hasResent) continue;
-      hasResent = true;
-      yield batch;
-    }
-  }
-
-  assertState(): void {
-    let previous = 0;
-    for (const batch of this.batches) {
-      const { sequence, hasLeftSession, lastCopy, contents } = batch;
-      invariant(previous < sequence, 'the batches of a session are in order: previous, next', previous, sequence);
-      invariant(!hasLeftSession && lastCopy !== 'keys-moved', 'a session holds only batches that may be applied');
-      invariant(
-        contents.calls.every((call) => call.isSettled || call.location === batch),
-        'a pending call is in only one batch',
-      );
-      previous = sequence;
-    }
-  }
-
-  remove(batch: SessionBatch): void {
-    const index = this.batches.indexOf(batch);
-    // Results usually arrive in order, and `shift` allocates nothing.
-    if (index === 0) this.batches.shift();
-    else if (index > 0) this.batches.splice(index, 1);
-  }
-
-  /** Removes and returns `from` and all later batches. */
-  removeFrom(from: SessionBatch): SessionBatch[] {
-    const index = this.batches.indexOf(from);
-    const removed = index < 0 ? [] : this.batches.splice(index);
-    for (const batch of removed) batch.markLeftSession();
-    return removed;
-  }
-}
-
-/** The current and the retired sessions of one pipeline. */
-class WriteSessions {
-  /** The session that receives new batches. */
-  current: WriteSession | undefined;
-  /** Sessions that receive no new batches, but still have batches without a result. */
-  retired: WriteSession[] = [];
-
-  get batches(): SessionBatch[] {
-    return [...this.retired, this.current].flatMap((session) => session?.batches ?? []);
-  }
-
-  get isEmpty(): boolean {
-    return this.retired.length === 0 && (this.current?.batches.length ?? 0) === 0;
-  }
-
-  get isAwaited(): boolean {
-    return this.current?.isAwaited === true || this.hasRetiredWaiters;
-  }
-
-  /** True if a caller is still waiting for a batch of a retired session. */
-  get hasRetiredWaiters(): boolean {
-    return this.retired.length > 0 && this.retired.some((session) => session.isAwaited);
-  }
-
-  assertState(): void {
-    invariant(this.current?.isExpired !== true, 'an expired session is retired');
-    this.current?.assertState();
-    for (const session of this.retired) {
-      invariant(session !== this.current && session.batches.length > 0, 'a retired session has an unfinished batch');
-      session.assertState();
-    }
-  }
-
-  /** Stops giving new batches to a session, and forgets it if it has no batches left. May be called repeatedly. */
-  retire(session: WriteSession): void {
-    if (this.current === session) {
-      this.current = undefined;
-      this.retired.push(session);
-    }
-    if (session.batches.length === 0) this.retired = this.retired.filter((other) => other !== session);
-  }
-
-  removeBatch(batch: SessionBatch): void {
-    batch.session.remove(batch);
-    batch.markLeftSession();
-    if (batch.session !== this.current) this.retire(batch.session);
-  }
 }
