@@ -226,7 +226,7 @@ export class MultiRaft implements TurnRequests, NodeCommands {
     const replicas = this.replicas.filter((replica) => !replica.isStopped);
     for (const replica of replicas) if (!replica.isQuarantined) replica.compact();
     const quarantined = replicas.find((replica) => replica.isQuarantined);
-    if (quarantined !== undefined) throw quarantined.quarantineError();
+    if (quarantined !== undefined) throw quarantined.damage.quarantineError();
     return this.metaReplica.appliedIndex;
   }
 

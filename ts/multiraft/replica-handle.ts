@@ -1,6 +1,5 @@
 // The interface between one replica and the service above it.
 
-import type { EraftError } from '../base/errors.js';
 import type { FeatureLevel } from '../base/feature-level.js';
 import type { CostBudgets } from '../proto/cost-budgets.js';
 import type { GroupConf } from '../proto/group-conf.js';
@@ -53,9 +52,9 @@ export interface ReplicaView {
   readonly isDiverged: boolean;
   /** True if the replica serves nothing and hands over its leadership, because it has diverged or is damaged. */
   readonly isQuarantined: boolean;
-  /** The error for a request that only this replica's data could serve, while `isQuarantined` is true. */
-  quarantineError(): EraftError;
-  readonly damage: Readonly<Pick<ReplicaDamage, 'state' | 'isIntact' | 'canApply' | 'readError' | 'writeError'>>;
+  readonly damage: Readonly<
+    Pick<ReplicaDamage, 'state' | 'isIntact' | 'canApply' | 'readError' | 'writeError' | 'quarantineError'>
+  >;
   /** True if the replica is behind, and its disk cannot hold the entries or the snapshot that it needs. */
   readonly lacksSpaceToCatchUp: boolean;
   /** The revision of the last command in the log, committed or not. */

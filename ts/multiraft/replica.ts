@@ -1,5 +1,4 @@
 import type { Clock, Random } from '../base/clock.js';
-import { EraftError } from '../base/errors.js';
 import { type FeatureLevel, toBuildInfo } from '../base/feature-level.js';
 import { DEBUG_ASSERTIONS, invariant } from '../base/invariant.js';
 import type { DamageNotice, LeaseMessage } from '../proto/control-messages.js';
@@ -170,9 +169,6 @@ export class Replica implements ReplicaHandle, AppendSource {
   #isStopped = false;
   /** True while the replica takes no entries, in order to preserve the disk's reserve. */
   #isFallingBehind = false;
-  /** The values of `isDiverged` and `isQuarantined` in the previous turn. */
-  #wasDiverged = false;
-  #wasQuarantined = false;
   /** The number of `pauseProposing` calls that are still in effect. */
   #pauseCount = 0;
   /** A `Ready` that waits for the WAL batch to be flushed, or for space in the WAL's submission queue. */
@@ -207,7 +203,13 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#commitPiggyback = new CommitPiggyback(raft, timers.commitNotice, tickMs, () =>
       scheduler.scheduleDataQuietly(this),
     );
-    this.damage = new ReplicaDamage({ ...peers, groupId, raft, clock, isDiverged: (id) => confEntries.isDiverged(id) });
+    this.damage = new ReplicaDamage(options, {
+      groupId,
+      raft,
+      isConnected: peers.isConnected,
+      isDiverged: (id) => confEntries.isDiverged(id),
+      onStateChange: (state, hasStoppedApplying) => this.#onDataStateChange(state, hasStoppedApplying),
+    });
     const schedule = () => this.scheduleData();
     const applier = new Applier(storage.stateMachine, groupId, recovery.appliedIndex, limits, schedule, timers.apply);
     this.#confEntries = confEntries;
@@ -437,16 +439,6 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   get isQuarantined(): boolean {
     return this.isDiverged || !this.damage.mayServe;
-  }
-
-  quarantineError(): EraftError {
-    if (!this.isDiverged) return this.damage.readError();
-    const { groupId: shard } = this;
-    const node = this.#nodeId;
-    return new EraftError(
-      'ERAFT_UNAVAILABLE',
-      `the data of shard ${shard} on node ${node} differs from that of the other replicas, and is not served. Rebuild it: eraft shard rebuild ${shard} ${node}`,
-    );
   }
 
   get epoch(): number {
@@ -698,7 +690,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   setVotingEnabled(enabled: boolean, minTerm = 0): void {
-    this.#raft.setVotingEnabled(enabled && !this.#hasConflict(), minTerm);
+    this.#raft.setVotingEnabled(enabled && !this.damage.hasConflict, minTerm);
     this.lease.endIfInvalid();
   }
 
@@ -723,7 +715,7 @@ export class Replica implements ReplicaHandle, AppendSource {
    */
   step(message: Message): void {
     invariant(
-      !this.#hasConflict() || (message.type !== 'append' && message.type !== 'snapshot'),
+      !this.damage.hasConflict || (message.type !== 'append' && message.type !== 'snapshot'),
       'a replica that the leader contradicts must keep its log and its state: group',
       this.groupId,
     );
@@ -740,7 +732,7 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   /** Replies to a leader's request if Raft allows that now, and returns whether it did. */
   tryEcho(request: ReadRoundMessage): boolean {
-    if (this.#hasConflict() || !this.#raft.mayEcho(request)) return false;
+    if (this.damage.hasConflict || !this.#raft.mayEcho(request)) return false;
     const { from, to, term, session, commit, round } = request;
     const reply = { type: 'readRoundReply', from: to, to: from, term, session, commit, round } as const;
     this.#options.readRoundOutbox.add(this.groupId, reply);
@@ -771,10 +763,15 @@ export class Replica implements ReplicaHandle, AppendSource {
     // While the WAL's queue is full, drop any message that carries records.
     if (this.#blockedReady !== null && incoming.end > incoming.start) return null;
     if (this.#isFallingBehind && incoming.end > incoming.start) return null;
-    if (this.#hasConflict() || this.#isBacklogFull(incoming) || this.#stopIfContradicted(incoming.message)) return null;
+    if (
+      this.damage.hasConflict ||
+      this.damage.isBacklogFull(incoming) ||
+      this.damage.stopIfContradicted(incoming.message)
+    )
+      return null;
     const hasPrevEntry = incoming.message.type === 'append' && this.#hasPrevEntry(incoming.message);
     const message = this.#logTail.receive(incoming, tail, hasPrevEntry);
-    if (this.#stopIfContradicted(message)) return null;
+    if (this.damage.stopIfContradicted(message)) return null;
     const problem = this.#raft.validateMessage(message);
     if (problem !== undefined)
       throw malformed(`invalid ${message.type} message from node ${nodeOf(message.from)}: ${problem}`);
@@ -838,7 +835,7 @@ export class Replica implements ReplicaHandle, AppendSource {
    * @param isAdmitted - False if this node may not participate in the cluster. The Raft core then does not tick.
    */
   tick(now: number, afterPause: boolean, progress: StorageProgress, isAdmitted: boolean): void {
-    if (this.#hasConflict()) return;
+    if (this.damage.hasConflict) return;
     this.#isFallingBehind =
       progress.isReserveLow && this.#options.shouldFallBehind(this.groupId, this.#raft, this.#isFallingBehind);
     if (!afterPause) this.#diskHealth.update(now, progress.diskFull || this.#isFallingBehind);
@@ -1041,7 +1038,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   applyInControlTurn(): void {
-    if (this.isQuarantined || this.#wasQuarantined) this.#handleQuarantine();
+    if (this.isQuarantined || this.damage.wasQuarantined) this.damage.updateQuarantine(this.#listener);
     this.apply();
     this.#listener?.onControlTurn();
   }
@@ -1061,41 +1058,20 @@ export class Replica implements ReplicaHandle, AppendSource {
     if (!this.changes.isEmpty || conf.isJoint || this.#confEntries.hasPending || applied < this.confIndex) return true;
     if (role === 'leader' && this.#confEntries.awaitsFollowers) return true;
     if (!this.#splits.isComplete(applied) || this.#snapshots?.isBusy === true) return true;
-    return !this.damage.isIntact || this.isDiverged || this.#wasQuarantined || this.isDiskUnhealthy;
-  }
-
-  /** Reports a change of the quarantine, and makes a quarantined leader hand over as soon as a follower can lead. */
-  #handleQuarantine(): void {
-    const { isQuarantined } = this;
-    if (isQuarantined && this.#raft.role === 'leader' && this.#raft.transferee === 0) this.#raft.transferLeadership();
-    if (isQuarantined && !this.#wasQuarantined) this.#listener?.onQuarantined();
-    this.#wasQuarantined = isQuarantined;
-    if (this.isDiverged === this.#wasDiverged) return;
-    this.#wasDiverged = this.isDiverged;
-    const { logger } = this.#options;
-    if (this.isDiverged) logger.error(this.quarantineError().message, { node: this.#nodeId, group: this.groupId });
-    else logger.info('the replica agrees with a quorum again', { node: this.#nodeId, group: this.groupId });
+    return !this.damage.isIntact || this.isDiverged || this.damage.wasQuarantined || this.isDiskUnhealthy;
   }
 
   // ---- Damaged data
 
-  setDataState(state: DataState): void {
-    const { state: previous, canApply: couldApply } = this.damage;
-    this.damage.state = state;
-    if (state.kind === previous.kind) return;
+  #onDataStateChange(state: DataState, hasStoppedApplying: boolean): void {
     if (state.kind === 'missing') {
       this.#initialCounts.applied -= this.#applier.applied;
       this.#applier.onStateLost();
     } else if (state.kind === 'conflict') {
-      const fields = { event: 'committed-entries-lost', group: this.groupId, description: state.description };
-      this.#options.logger.error(
-        'the leader has lost committed entries; this replica stops and keeps its data',
-        fields,
-      );
       this.setVotingEnabled(false);
       this.#raft.campaign(); // without the right to vote, this only forgets the leader
     }
-    if (couldApply && !this.damage.canApply) this.#listener?.onApplyStopped();
+    if (hasStoppedApplying) this.#listener?.onApplyStopped();
     this.schedule();
   }
 
@@ -1113,48 +1089,10 @@ export class Replica implements ReplicaHandle, AppendSource {
     return index !== undefined && Math.max(index, this.confIndex) <= this.appliedIndex ? index : undefined;
   }
 
-  /**
-   * A replica that applies nothing cannot compact its log, so it eventually stops taking entries. It always takes the
-   * first one of a term, without which the leader might commit nothing, and so could not supply a snapshot.
-   */
-  #isBacklogFull({ message, start, end }: IncomingMessage): boolean {
-    if (this.damage.canApply || end === start || this.termAt(this.lastIndex) !== message.term) return false;
-    // Entries that the snapshot will replace must not take the space that it needs.
-    const isCrowding = this.#options.logUsage.bytes > this.#options.roomBytesOf(this.#nodeId) / 32;
-    if (isCrowding && this.#isBehind && !this.damage.hasUsableState && this.damage.hasQuorumWithoutSelf) return true;
-    return this.#options.logUsage.bytes > 2 * this.#options.logUsage.limitBytes;
-  }
-
-  #hasConflict(): boolean {
-    return this.damage.state.kind === 'conflict';
-  }
-
   /** The index of this leader's first entry in its term. Undefined on other replicas. */
   get termStartIndex(): number | undefined {
     const { term, index } = this.#proposer.noopEntry;
     return this.role === 'leader' && term === this.term ? index : undefined;
-  }
-
-  #stopIfContradicted(m: Message): boolean {
-    if (m.type !== 'append' && m.type !== 'snapshot') return false;
-    this.checkLeaderEntry(m.from, m.term, m.index, m.logTerm);
-    if (m.type === 'append' && m.index < this.commitIndex)
-      for (const { index, term } of m.entries) this.checkLeaderEntry(m.from, m.term, index, term);
-    return this.#hasConflict();
-  }
-
-  // SAFETY: a leader lacks committed entries, because a disk has lost synced writes. Raft assumes that none does.
-  // Claim:   a replica that notices this keeps its entries and its state, which may be the only copy of those writes.
-  // Why:     from then on it drops all Raft messages, so it neither truncates its log nor installs a snapshot. It is
-  //          not deleted when its group removes it, and the conflict is stored, so that a restart changes nothing.
-  // Tested:  test/sim/scenarios/store-damage.test.ts
-  /** Stops this replica if the entry (`index`, `term`) in the log of `leader` contradicts a committed one. */
-  checkLeaderEntry(leader: ReplicaId, leaderTerm: number, index: number, term: number): void {
-    if (this.#hasConflict() || !this.#raft.hasLostCommitted(leader, leaderTerm, index, term)) return;
-    const { groupId: group, commitIndex } = this;
-    const description = `entry ${index} has term ${term} on node ${nodeOf(leader)}, but node ${this.#nodeId} has committed other entries, up to entry ${commitIndex} of term ${this.termAt(commitIndex)}`;
-    this.#options.storage.damage.recordConflict(group, description);
-    this.setDataState({ kind: 'conflict', description });
   }
 
   // ---- AppendSource: called by the outbox

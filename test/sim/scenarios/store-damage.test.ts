@@ -277,7 +277,7 @@ for (const [splits, group] of [
     await harness.runFor(200);
     harness.sim.node(3).hasAlteredData = true;
     const { term, commitIndex, lastIndex } = replicaOf(harness, 3, group);
-    replicaOf(harness, 3, group).checkLeaderEntry(
+    replicaOf(harness, 3, group).damage.checkLeaderEntry(
       replicaOf(harness, 1, group).replicaId,
       term + 1,
       commitIndex,

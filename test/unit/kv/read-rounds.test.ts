@@ -113,7 +113,8 @@ test('a replica that is quarantined just before its round is confirmed does not 
   const { sim, leader, read } = cluster;
   cluster.preferredFollower();
   sim.hub.onDelivery = (_from, to, frame) => {
-    if (to === leader && isReadRounds(frame)) sim.node(leader).multiRaft?.metaReplica.setDataState({ kind: 'damaged' });
+    if (to === leader && isReadRounds(frame))
+      sim.node(leader).multiRaft?.metaReplica.damage.setState({ kind: 'damaged' });
   };
   assert.equal(errorCodeOrKind(read()), 'ERAFT_NOT_LEADER');
 });

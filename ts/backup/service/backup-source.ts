@@ -183,7 +183,7 @@ export class BackupSource {
   #streamFromLeader(): ByteStream {
     const { metaReplica } = this.#deps.cluster;
     const { leader, role } = metaReplica;
-    if (leader === 0 || role === 'leader') throw metaReplica.quarantineError();
+    if (leader === 0 || role === 'leader') throw metaReplica.damage.quarantineError();
     return this.#streamRemoteShard(metaReplica.groupId, leader);
   }
 

@@ -76,7 +76,7 @@ export class UserStore {
    */
   #scanLocal(keysOnly: boolean, row?: MetaRow): Promise<Uint8Array> {
     const { cluster, stateMachine } = this.#deps;
-    if (cluster.metaReplica.isQuarantined) return Promise.reject(cluster.metaReplica.quarantineError());
+    if (cluster.metaReplica.isQuarantined) return Promise.reject(cluster.metaReplica.damage.quarantineError());
     const body = encodeUsersScan(keysOnly, row).slice(FRAME_HEADER_BYTES);
     return readFromStorage(this.#deps, 'the user table', (tag) =>
       stateMachine.scan(META_GROUP, tag, body, 0, body.length),

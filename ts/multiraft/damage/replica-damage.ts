@@ -1,10 +1,13 @@
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { DamageNotice } from '../../proto/control-messages.js';
+import type { IncomingMessage } from '../../proto/peer-frames.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import type { ReplicaId } from '../../raft/messages.js';
+import type { Message, ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
+import type { Storage } from '../../storage/index.js';
 import { isUnhealthy } from '../disk-health.js';
+import type { LogCompactorOptions } from '../log/compaction.js';
 
 /** Damage notices and their replies are repeated, and count for this long. */
 export const NOTICE_LIFETIME_MS = 2_000;
@@ -22,37 +25,60 @@ export type DataState =
   /** A leader has contradicted committed entries. The replica takes no part in its group. */
   | { readonly kind: 'conflict'; readonly description: string };
 
+/** What all replicas of a node share. */
+interface NodeOptions extends Pick<LogCompactorOptions, 'logger' | 'logUsage'> {
+  readonly storage: Pick<Storage, 'damage'>;
+  readonly clock: Clock;
+  readonly roomBytesOf: (node: number) => number;
+}
+
 interface ReplicaDamageOptions {
   readonly groupId: number;
   readonly raft: RaftNode;
-  readonly clock: Clock;
   readonly isConnected: (member: ReplicaId) => boolean;
   readonly isDiverged: (member: ReplicaId) => boolean;
+  readonly onStateChange: (state: DataState, hasStoppedApplying: boolean) => void;
 }
 
 /** The condition of one replica's data and of its peers' data, and what the replica may do in that condition. */
 export class ReplicaDamage {
-  /** Changed through `Replica.setDataState`. */
+  /** Changed through `setState`, except by the snapshot that replaces a missing state. */
   state: DataState = { kind: 'intact' };
+  /** Whether the replica was quarantined at the last `updateQuarantine`. */
+  wasQuarantined = false;
+  #wasDiverged = false;
+  readonly #node: NodeOptions;
   readonly #options: ReplicaDamageOptions;
   readonly #startedAt: number;
   /** The last notice from each node. Created on first use. */
   #notices: Map<number, DamageNotice & { readonly receivedAt: number }> | undefined;
 
-  constructor(options: ReplicaDamageOptions) {
+  constructor(node: NodeOptions, options: ReplicaDamageOptions) {
+    this.#node = node;
     this.#options = options;
-    this.#startedAt = options.clock.now();
+    this.#startedAt = node.clock.now();
+  }
+
+  setState(state: DataState): void {
+    const { state: previous, canApply: couldApply } = this;
+    this.state = state;
+    if (state.kind === previous.kind) return;
+    if (state.kind === 'conflict') {
+      const fields = { event: 'committed-entries-lost', group: this.#options.groupId, description: state.description };
+      this.#node.logger.error('the leader has lost committed entries; this replica stops and keeps its data', fields);
+    }
+    this.#options.onStateChange(state, couldApply && !this.canApply);
   }
 
   onNotice(node: number, notice: DamageNotice): void {
     this.#notices ??= new Map();
-    this.#notices.set(node, { ...notice, receivedAt: this.#options.clock.now() });
+    this.#notices.set(node, { ...notice, receivedAt: this.#node.clock.now() });
   }
 
   /** Returns undefined unless the member currently reports damage. */
   noticeOf(member: ReplicaId): DamageNotice | undefined {
     const notice = this.#notices?.get(nodeOf(member));
-    return notice && this.#options.clock.now() - notice.receivedAt < NOTICE_LIFETIME_MS ? notice : undefined;
+    return notice && this.#node.clock.now() - notice.receivedAt < NOTICE_LIFETIME_MS ? notice : undefined;
   }
 
   affects(member: ReplicaId): boolean {
@@ -61,6 +87,10 @@ export class ReplicaDamage {
 
   get isIntact(): boolean {
     return this.state.kind === 'intact';
+  }
+
+  get hasConflict(): boolean {
+    return this.state.kind === 'conflict';
   }
 
   get canApply(): boolean {
@@ -130,9 +160,70 @@ export class ReplicaDamage {
     return Math.max(1, Math.min(this.state.lastIndex, this.#options.raft.lastIndex));
   }
 
+  /**
+   * A replica that applies nothing cannot compact its log, so it eventually stops taking entries. It always takes the
+   * first one of a term, without which the leader might commit nothing, and so could not supply a snapshot.
+   */
+  isBacklogFull({ message, start, end }: IncomingMessage): boolean {
+    const { raft } = this.#options;
+    if (this.canApply || end === start || raft.termAt(raft.lastIndex) !== message.term) return false;
+    // Entries that the snapshot will replace must not take the space that it needs.
+    const isCrowding = this.#node.logUsage.bytes > this.#node.roomBytesOf(nodeOf(raft.id)) / 32;
+    if (isCrowding && raft.leaderCommit > raft.lastIndex && !this.hasUsableState && this.hasQuorumWithoutSelf)
+      return true;
+    return this.#node.logUsage.bytes > 2 * this.#node.logUsage.limitBytes;
+  }
+
+  /** Checks the entries that a message names. Returns whether the replica has a conflict. */
+  stopIfContradicted(m: Message): boolean {
+    if (m.type !== 'append' && m.type !== 'snapshot') return false;
+    this.checkLeaderEntry(m.from, m.term, m.index, m.logTerm);
+    if (m.type === 'append' && m.index < this.#options.raft.commit)
+      for (const { index, term } of m.entries) this.checkLeaderEntry(m.from, m.term, index, term);
+    return this.hasConflict;
+  }
+
+  // SAFETY: a leader lacks committed entries, because a disk has lost synced writes. Raft assumes that none does.
+  // Claim:   a replica that notices this keeps its entries and its state, which may be the only copy of those writes.
+  // Why:     from then on it drops all Raft messages, so it neither truncates its log nor installs a snapshot. It is
+  //          not deleted when its group removes it, and the conflict is stored, so that a restart changes nothing.
+  // Tested:  test/sim/scenarios/store-damage.test.ts
+  /** Stops this replica if the entry (`index`, `term`) in the log of `leader` contradicts a committed one. */
+  checkLeaderEntry(leader: ReplicaId, leaderTerm: number, index: number, term: number): void {
+    const { groupId, raft } = this.#options;
+    if (this.hasConflict || !raft.hasLostCommitted(leader, leaderTerm, index, term)) return;
+    const description = `entry ${index} has term ${term} on node ${nodeOf(leader)}, but node ${nodeOf(raft.id)} has committed other entries, up to entry ${raft.commit} of term ${raft.termAt(raft.commit)}`;
+    this.#node.storage.damage.recordConflict(groupId, description);
+    this.setState({ kind: 'conflict', description });
+  }
+
+  /** Reports a change of the quarantine, and makes a quarantined leader hand over as soon as a follower can lead. */
+  updateQuarantine(listener: { onQuarantined(): void } | null): void {
+    const { groupId, raft } = this.#options;
+    const isDiverged = this.#options.isDiverged(raft.id);
+    const isQuarantined = isDiverged || !this.mayServe;
+    if (isQuarantined && raft.role === 'leader' && raft.transferee === 0) raft.transferLeadership();
+    if (isQuarantined && !this.wasQuarantined) listener?.onQuarantined();
+    this.wasQuarantined = isQuarantined;
+    if (isDiverged === this.#wasDiverged) return;
+    this.#wasDiverged = isDiverged;
+    const fields = { node: nodeOf(raft.id), group: groupId };
+    if (isDiverged) this.#node.logger.error(this.quarantineError().message, fields);
+    else this.#node.logger.info('the replica agrees with a quorum again', fields);
+  }
+
+  /** The error for a request that only this replica's data could serve, while it is quarantined. */
+  quarantineError(): EraftError {
+    const { groupId: shard, raft, isDiverged } = this.#options;
+    if (!isDiverged(raft.id)) return this.readError();
+    const node = nodeOf(raft.id);
+    const summary = `the data of shard ${shard} on node ${node} differs from that of the other replicas, and is not served`;
+    return new EraftError('ERAFT_UNAVAILABLE', `${summary}. Rebuild it: eraft shard rebuild ${shard} ${node}`);
+  }
+
   /** Returns the error for a read that the damage has prevented. It is retryable if another replica can serve it. */
   readError(): EraftError {
-    const isConnecting = !this.#hasQuorum && this.#options.clock.now() - this.#startedAt < CONNECT_WAIT_MS;
+    const isConnecting = !this.#hasQuorum && this.#node.clock.now() - this.#startedAt < CONNECT_WAIT_MS;
     return this.#error('cannot read the requested keys', isConnecting || this.#hasIntactVoter || !this.hasUsableState);
   }
 

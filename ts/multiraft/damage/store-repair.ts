@@ -183,9 +183,9 @@ export class StoreRepair {
 
   #updateDataState(replica: Replica): void {
     const description = this.#record.conflicts[replica.groupId];
-    if (description !== undefined) replica.setDataState({ kind: 'conflict', description });
+    if (description !== undefined) replica.damage.setState({ kind: 'conflict', description });
     // A snapshot may have been installed just before the damage was found.
-    if (replica.damage.hasUsableState) replica.setDataState(dataStateOf(this.#record, replica.groupId));
+    if (replica.damage.hasUsableState) replica.damage.setState(dataStateOf(this.#record, replica.groupId));
   }
 
   // SAFETY: the store is deleted, although most of it is readable.
@@ -419,7 +419,7 @@ function hasHadState({ groupId, lastIndex }: Replica): boolean {
 }
 
 function loseState(replica: Replica): void {
-  if (hasHadState(replica)) replica.setDataState({ kind: 'missing', lastIndex: replica.lastIndex });
+  if (hasHadState(replica)) replica.damage.setState({ kind: 'missing', lastIndex: replica.lastIndex });
 }
 
 function isMissing({ damage }: Replica): boolean {

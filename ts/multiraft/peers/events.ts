@@ -108,7 +108,7 @@ export class PeerEvents implements NetworkHandler {
 
   #onTermStart(from: number, { group, term, index }: ControlMessage & { type: 'termStart' }): void {
     const replica = this.#options.scheduler.find(group);
-    replica?.checkLeaderEntry(replicaOnNode(replica.conf, from) || from, term, index, term);
+    replica?.damage.checkLeaderEntry(replicaOnNode(replica.conf, from) || from, term, index, term);
   }
 
   onPeerError(node: number, peerError: PeerError | null): void {
@@ -294,7 +294,7 @@ export class PeerEvents implements NetworkHandler {
     if (replica === undefined || !this.#options.admission.isParticipating) return;
     // An offer that is behind the commit index is refused, so neither its rows nor Raft's message would be checked.
     if ('offer' in frame && from === nodeOf(replica.leader))
-      replica.checkLeaderEntry(replica.leader, frame.offer.term, frame.offer.index, frame.offer.logTerm);
+      replica.damage.checkLeaderEntry(replica.leader, frame.offer.term, frame.offer.index, frame.offer.logTerm);
     replica.snapshots.onFrame(from, frame, tail);
     quiescence.unquiesce(replica);
     // Process the replica in the turn that `onFrame` requests.
