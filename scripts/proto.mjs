@@ -1,4 +1,4 @@
-// Generates TypeScript and Rust from proto/*.fbs with the flatc that tools/quick pins, and from the tables
+// Generates TypeScript and Rust from proto/*.fbs with the flatc that scripts/levels/quick pins, and from the tables
 // in proto/*.txt.
 //
 // `node scripts/proto.mjs` writes the files. With `--check`, it fails if the existing files are out of date.

@@ -11,9 +11,9 @@ import { ADDON, ROOT } from './paths.mjs';
 
 /** `project` is the TypeScript that the packages of the level suffice to compile. */
 const LEVELS = [
-  { name: 'product', dir: ROOT, project: 'tools/tsconfig.product.json' },
-  { name: 'quick', dir: join(ROOT, 'tools/quick'), project: 'tools/tsconfig.quick.json' },
-  { name: 'slow', dir: join(ROOT, 'tools/slow'), project: 'tsconfig.json' },
+  { name: 'product', dir: ROOT, project: 'scripts/levels/tsconfig.product.json' },
+  { name: 'quick', dir: join(ROOT, 'scripts/levels/quick'), project: 'scripts/levels/tsconfig.quick.json' },
+  { name: 'slow', dir: join(ROOT, 'scripts/levels/slow'), project: 'tsconfig.json' },
 ];
 
 const NODE_MODULES = join(ROOT, 'node_modules');

@@ -19,7 +19,7 @@ runs:
         cache: npm
         cache-dependency-path: |
           package-lock.json
-          tools/*/package-lock.json
+          scripts/levels/*/package-lock.json
     # Warnings are errors in this workspace, so a new compiler must not arrive unannounced.
     - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
       shell: bash

@@ -38,7 +38,7 @@ function readLevel(dir: string) {
 }
 
 /** scripts/lib/packages.mjs describes the levels. */
-const LEVELS = [readLevel('.'), readLevel('tools/quick'), readLevel('tools/slow')] as const;
+const LEVELS = [readLevel('.'), readLevel('scripts/levels/quick'), readLevel('scripts/levels/slow')] as const;
 const [{ manifest, locked: lockedForProduct }, ...TOOLS] = LEVELS;
 const LOCKED = LEVELS.flatMap(({ locked }) => Object.entries(locked));
 const DIRECT = LEVELS.flatMap((level) =>
