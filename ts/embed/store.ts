@@ -14,14 +14,14 @@ import { closedError } from '../client/call.js';
 import { KeyValueClient } from '../client/key-value-client.js';
 import { validateFlag, validateOptionNames } from '../client/options.js';
 import type { KvNodeOptions } from '../kv/kv-node.js';
-import { validateReadLeaseOption } from '../kv/node-options.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 import type { NodeRole } from '../kv/status/status.js';
-import { LocalHost, type NodeHost } from './node-host.js';
+import { validateReadLeaseOption } from '../proto/read-lease-setting.js';
+import type { NodeHost } from './node-host.js';
 import { isClustered, type NodeOptions, validateNodeOptions } from './options.js';
-import { type RecoverOptions, recover } from './recovery.js';
+import type { RecoverOptions } from './recovery.js';
 import type { ServeOptions, ServerHandle } from './serve.js';
-import { SHARED_TUNING } from './shared/shared-directory.js';
+import { SHARED_TUNING } from './tuning.js';
 import { WorkerHost } from './worker/worker-host.js';
 
 /** Options for {@link Store.open}. */
@@ -174,7 +174,7 @@ export class Store extends KeyValueClient {
    * });
    */
   static recover(options: RecoverOptions): Promise<string | null> {
-    return keepAliveUntil(recover(options));
+    return keepAliveUntil(import('./recovery.js').then(({ recover }) => recover(options)));
   }
 
   /** @internal */
@@ -349,14 +349,16 @@ export class Store extends KeyValueClient {
 
 /** Opens the node on the thread that the options select. */
 async function openHost({ thread, ...options }: StoreOptions, environment: StoreEnvironment): Promise<NodeHost> {
+  // This thread loads the node's code only if it runs the node.
+  const openLocally = async () => (await import('./node-host.js')).LocalHost.open(options, environment);
   const wantsWorker = thread === undefined ? isClustered(options) || options.shared === true : thread === 'worker';
-  if (!wantsWorker || Object.keys(environment).length > 0) return await LocalHost.open(options, environment);
+  if (!wantsWorker || Object.keys(environment).length > 0) return await openLocally();
   const worker = await WorkerHost.spawn(options).catch((error: unknown) => {
     if (thread === 'worker') throw error;
     if (options.logger) safeLogger(options.logger).warn('the node runs on the calling thread', { error });
     else process.emitWarning(`the eraft node runs on the calling thread: ${error}`);
   });
-  return await (worker?.open() ?? LocalHost.open(options, environment));
+  return await (worker?.open() ?? openLocally());
 }
 
 /**

@@ -1,7 +1,7 @@
 // The options of `eraft serve` and of an embedded node that become limits of the storage, the node and the server, and
 // `tuning`, which sets all other such limits.
 import { assertKnownOptions, assertSetting, type Overrides } from '../base/known-options.js';
-import { KiB } from '../base/limits.js';
+import { KiB, MiB } from '../base/limits.js';
 import { MEMORY_BYTES_MIN } from '../base/memory-budget.js';
 import { DEFAULT_NODE_LIMITS, type NodeLimits, resolveNodeLimits } from '../multiraft/options.js';
 import { DEFAULT_SERVER_LIMITS, resolveServerLimits, type ServerLimits } from '../server/limits.js';
@@ -71,3 +71,9 @@ function segmentBytesFor(maxLogBytes: number): number {
   const eighth = Math.floor(maxLogBytes / 8 / (4 * KiB)) * 4 * KiB;
   return Math.min(Math.max(eighth, SEGMENT_BYTES_MIN), STORAGE_DEFAULTS.segmentBytes);
 }
+
+/**
+ * The defaults of a shared directory, which are smaller for fast takeovers. A new owner reads the whole WAL, and
+ * reapplies the entries that were not yet written to RocksDB, or not yet flushed.
+ */
+export const SHARED_TUNING = { segmentBytes: SEGMENT_BYTES_MIN, flushLogBytes: 1 * MiB, applyLagBytesMax: 256 * KiB };

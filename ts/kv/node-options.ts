@@ -24,7 +24,7 @@ import {
   validateRaftTimeouts,
 } from '../multiraft/options.js';
 import type { ClusterKind } from '../proto/members.js';
-import { isReadLeaseSetting, READ_LEASE_RANGE } from '../proto/read-lease-setting.js';
+import { validateReadLeaseOption } from '../proto/read-lease-setting.js';
 import type { ReplicaId } from '../raft/messages.js';
 import {
   loadOsScheduler,
@@ -330,15 +330,6 @@ function resolveUserOptions(options: Partial<CoreNodeOptions>): UserOptions {
       'a root token is set, but access control is disabled. Add --auth (option: auth)',
     );
   return { auth, rootToken, maxAgeMs, policy: access };
-}
-
-/** @throws EraftError ERAFT_CONFIG */
-export function validateReadLeaseOption(ms: unknown): void {
-  if (ms === undefined || isReadLeaseSetting(ms)) return;
-  throw new EraftError(
-    'ERAFT_CONFIG',
-    `readLeaseMs is ${describeValue(ms)}, but must be 0 (off) or an integer ${READ_LEASE_RANGE}`,
-  );
 }
 
 function validateNodeIds(id: ReplicaId, peers: ReadonlyMap<ReplicaId, string>): void {

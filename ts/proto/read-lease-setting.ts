@@ -1,4 +1,6 @@
 // The values of the cluster's read lease setting, and the text that describes it to operators.
+import { describeValue } from '../base/bytes.js';
+import { EraftError } from '../base/errors.js';
 
 export const READ_LEASE_MS_MIN = 50;
 /** A failed node can delay writes by one lease, which must stay well below the clients' default timeout. */
@@ -22,4 +24,13 @@ export function formatReadLease(ms: number | null | undefined): string {
 /** Returns the command that gives a running cluster this setting. */
 export function readLeaseCommand(ms: number): string {
   return `eraft cluster set read-lease-ms ${ms || 'off'}`;
+}
+
+/** @throws EraftError ERAFT_CONFIG */
+export function validateReadLeaseOption(ms: unknown): void {
+  if (ms === undefined || isReadLeaseSetting(ms)) return;
+  throw new EraftError(
+    'ERAFT_CONFIG',
+    `readLeaseMs is ${describeValue(ms)}, but must be 0 (off) or an integer ${READ_LEASE_RANGE}`,
+  );
 }

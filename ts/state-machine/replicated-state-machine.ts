@@ -19,9 +19,9 @@ import {
   validateTimeout,
 } from '../client/options.js';
 import { type NodeOptions, toKvNodeOptions, validateNodeOptions } from '../embed/options.js';
-import { type RecoverOptions, recover } from '../embed/recovery.js';
+import type { RecoverOptions } from '../embed/recovery.js';
 import type { StoreEvents } from '../embed/store.js';
-import { KvNode } from '../kv/kv-node.js';
+import type { KvNode } from '../kv/kv-node.js';
 import type { NodeRole } from '../kv/status/status.js';
 import { StateMachineRuntime } from './runtime.js';
 import { assertStateMachine, type ProposeOptions, type QueryOptions, type StateMachine } from './state-machine.js';
@@ -149,7 +149,8 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
     const timeoutMs = validateTimeout(options.timeoutMs, CALL_DEFAULTS.timeoutMs);
     if (openedMachines.has(stateMachine))
       throw new TypeError('this stateMachine instance was already opened. Create a new instance');
-    const opening = KvNode.open({ ...toKvNodeOptions(nodeOptions), kind: 'stateMachine' });
+    const kvNodeOptions = { ...toKvNodeOptions(nodeOptions), kind: 'stateMachine' } as const;
+    const opening = import('../kv/kv-node.js').then(({ KvNode }) => KvNode.open(kvNodeOptions));
     openedMachines.add(stateMachine);
     const node = await keepAliveUntil(opening).catch((error: unknown) => {
       openedMachines.delete(stateMachine);
@@ -180,7 +181,7 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
    * await ReplicatedStateMachine.recover({ dir: './node-1', confirm: () => true });
    */
   static recover(options: RecoverOptions): Promise<string | null> {
-    return keepAliveUntil(recover(options));
+    return keepAliveUntil(import('../embed/recovery.js').then(({ recover }) => recover(options)));
   }
 
   /** This node's id in the cluster. */

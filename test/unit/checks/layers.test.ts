@@ -280,9 +280,10 @@ test('the client and the adapters do not load the addon, even indirectly', () =>
   assert.ok(!reached.has(ADDON_LOADER));
 });
 
-test('importing eraft statically loads no package except two codecs, and does not load node:tls', () => {
+/** Returns the files, packages and built-in modules that are loaded before `entry` runs. */
+function staticImportsOf(entry: string): Set<string> {
   // The loop also visits what it adds to the set. Packages and built-in modules are added, but not followed.
-  const reached = new Set(['ts/index.ts']);
+  const reached = new Set([entry]);
   for (const file of reached) {
     if (!imports.has(file)) continue;
     // Turns `import(` into `(` to hide dynamic imports, because they load nothing at startup.
@@ -290,6 +291,26 @@ test('importing eraft statically loads no package except two codecs, and does no
       if (!typeOnly) reached.add(resolveImport(file, specifier) ?? specifier);
     }
   }
+  return reached;
+}
+
+const LISTENERS = /^ts\/(server\/(http|websocket|backends)|redis\/listener)\//;
+const NODE = /^ts\/(kv\/service|multiraft\/replica|raft\/raft-node)\.ts/;
+
+for (const [entry, ...unneeded] of [
+  ['ts/client.ts', LISTENERS, NODE],
+  ['ts/index.ts', LISTENERS, NODE],
+  ['ts/cli/program.ts', LISTENERS, NODE],
+  ['ts/embed/worker/main.ts', LISTENERS],
+] as const) {
+  test(`${entry} loads no code that it may not need`, () => {
+    const loaded = [...staticImportsOf(entry)].filter((file) => unneeded.some((pattern) => pattern.test(file)));
+    assert.deepEqual(loaded, []);
+  });
+}
+
+test('eraft and its node statically load no package except two codecs, and do not load node:tls', () => {
+  const reached = new Set([...staticImportsOf('ts/index.ts'), ...staticImportsOf('ts/embed/node-host.ts')]);
   assert.deepEqual([...reached].filter((name) => !/^(ts\/|node:)/.test(name)).sort(), [
     '#require-addon',
     'fdb-tuple', // The build inlines it.

@@ -17,7 +17,6 @@ import { isDeepStrictEqual } from 'node:util';
 import { systemClock } from '../../base/clock.js';
 import { EraftError, isErrorCode } from '../../base/errors.js';
 import { keepAlive } from '../../base/keep-alive.js';
-import { KiB, MiB } from '../../base/limits.js';
 import { emitSafely } from '../../base/user-callbacks.js';
 import { closedError } from '../../client/call.js';
 import { CALL_DEFAULTS } from '../../client/key-value-client.js';
@@ -25,19 +24,12 @@ import { type FrameService, LocalTransport } from '../../client/local-transport.
 import { KvNode, type KvNodeOptions } from '../../kv/kv-node.js';
 import type { MetricsSnapshot } from '../../kv/status/metrics.js';
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN } from '../../proto/frame.js';
-import { SEGMENT_BYTES_MIN } from '../../storage/index.js';
 import { INITIAL_STATE, type NodeHandle, type NodeHandleEvents } from '../node-handle.js';
 import type { IpcMessage, OwnerStatus, SerializedError } from './ipc-channel.js';
 import { IpcClient } from './ipc-client.js';
 import { DirectoryOwner } from './owner.js';
 import { connectToSocketFile } from './socket-file.js';
 import { startWarmUp } from './warm-up.js';
-
-/**
- * Smaller defaults for fast takeovers. A new owner reads the whole WAL, and reapplies the entries that were not yet
- * written to RocksDB, or not yet flushed.
- */
-export const SHARED_TUNING = { segmentBytes: SEGMENT_BYTES_MIN, flushLogBytes: 1 * MiB, applyLagBytesMax: 256 * KiB };
 
 /** How long `open` waits by default for an owner that is still recovering. */
 const OPEN_TIMEOUT_MS = 30_000;
