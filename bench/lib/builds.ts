@@ -13,13 +13,17 @@ const CACHED_COMMITS_MAX = 8;
 export interface Build {
   /** The abbreviated commit hash, followed by `-dirty` if the sources differ from it. */
   readonly name: string;
-  /** The directory that contains build/ts and the addon. */
+  /** The directory that contains build/ and the addon. */
   readonly root: string;
 }
 
-export const cliOf = ({ root }: Build): string => join(root, 'build/ts/cli/main.js');
+/** Returns the path of a file of the published code. Older commits published build/ts. */
+const fileOf = ({ root }: Build, file: string): string =>
+  join(root, existsSync(join(root, 'build/dist')) ? 'build/dist' : 'build/ts', file);
 
-const importFrom = ({ root }: Build, file: string) => import(pathToFileURL(join(root, 'build/ts', file)).href);
+export const cliOf = (build: Build): string => fileOf(build, 'cli/main.js');
+
+const importFrom = (build: Build, file: string) => import(pathToFileURL(fileOf(build, file)).href);
 
 /** Imports `eraft/client` from a build. Its types are those of the working tree. */
 export const importClient = (build: Build): Promise<typeof import('../../ts/client.js')> =>
@@ -88,7 +92,7 @@ const BUILD_SCRIPT = `
   git clean --quiet --force -d
   rm -rf build
   "$4" scripts/build.mjs
-  cp --archive --parents package.json build/ts native/*.* "$3"
+  cp --archive --parents package.json build native/*.* "$3"
   cp --archive --link node_modules "$3"`;
 
 async function buildCommit(repository: string, commit: string, outputDir: string, workspace: Workspace) {

@@ -10,7 +10,7 @@ import { abbreviateErrors, formatPage, listOptions } from './presentation.mjs';
 const ENTRY_POINTS = new Map(
   Object.entries(JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')).exports)
     .filter(([, target]) => target.default?.startsWith('./build/'))
-    .map(([name, target]) => [target.default.replace(/^\.\/build\/(.*)\.js$/, '$1.ts'), join('eraft', name)]),
+    .map(([name, target]) => [target.default.replace(/^\.\/build\/dist\/(.*)\.js$/, 'ts/$1.ts'), join('eraft', name)]),
 );
 
 /**

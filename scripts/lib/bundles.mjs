@@ -2,8 +2,9 @@
 // the packages whose code it contains.
 import { join, resolve } from 'node:path';
 import { COMMONJS_BUNDLE, writeCommonJsEntries } from './commonjs.mjs';
+import { buildDist } from './dist.mjs';
 import { fingerprintOf, readIfExists, writeIfChanged } from './files.mjs';
-import { noticeSections, packageComponent } from './licences.mjs';
+import { licenceComment, packageComponent } from './licences.mjs';
 import { BUILD, ROOT } from './paths.mjs';
 
 const FOR_NODE = { platform: 'node', target: 'node20' };
@@ -15,7 +16,7 @@ const FOR_S3_SDK = {
 
 /**
  * The options of esbuild for each bundle. Except in `console` and `commonjs`, an entry point only re-exports a library,
- * and its bundle replaces what tsc has made of it. eraft's own modules remain separate files.
+ * and its bundle replaces what tsc has made of it. dist.mjs then bundles eraft's own modules.
  */
 const BUNDLES = {
   tuples: {
@@ -60,12 +61,6 @@ const readRecord = (name) => JSON.parse(readIfExists(recordPath(name)) ?? 'null'
 const inClone = (path) => resolve(ROOT, path);
 const packageDirOf = (path) => /^.*node_modules\/(@[^/]+\/)?[^/]+/.exec(path)?.[0];
 
-function licenceComment(packages) {
-  if (packages.length === 0) return '';
-  const sections = noticeSections(packages.map(inClone).map(packageComponent));
-  return `/*\n${sections.join('\n\n').replaceAll('*/', '* /')}\n*/\n`;
-}
-
 async function bundle(name, options) {
   const esbuild = await import('esbuild');
   const { metafile, outputFiles } = await esbuild.build({
@@ -84,7 +79,7 @@ async function bundle(name, options) {
     const itsPackages = [...new Set(Object.keys(inputs).flatMap((input) => packageDirOf(input) ?? []))].sort();
     const { path, text } = outputFiles.find((file) => file.path === inClone(output));
     // A style sheet is always delivered with its script, which has the same package's licence.
-    writeIfChanged(path, /\.c?js$/.test(output) ? text + licenceComment(itsPackages) : text);
+    writeIfChanged(path, /\.c?js$/.test(output) ? text + licenceComment(itsPackages.map(inClone)) : text);
     for (const dir of itsPackages) packages.add(dir);
   }
   const sources = Object.keys(metafile.inputs).filter((input) => packageDirOf(input) === undefined);
@@ -99,6 +94,7 @@ export async function buildBundles() {
     const record = readRecord(name);
     if (record === null || record.fingerprint !== fingerprintOf(record.files.map(inClone))) await bundle(name, options);
   }
+  await buildDist(BUILD);
   writeCommonJsEntries();
 }
 

@@ -8,13 +8,16 @@ import { readManifest, writeIfChanged } from './files.mjs';
 import { BUILD, ROOT } from './paths.mjs';
 
 const MANIFEST = readManifest(ROOT);
-const BUNDLE = join(BUILD, 'ts/commonjs/bundle.cjs');
+const BUNDLE = join(BUILD, 'dist/commonjs/bundle.cjs');
 const ENTRIES = Object.entries(MANIFEST.exports).filter(([, target]) => target.require !== undefined);
 
 /** Adapts a source file to its place in the bundle. */
 function rewrite({ path }) {
   // Workers and the web console are loaded from the ordinary build, relative to this module's place in it.
-  const compiled = relative(dirname(BUNDLE), join(BUILD, relative(ROOT, path))).replace(/\.ts$/, '.js');
+  const compiled = relative(dirname(BUNDLE), join(BUILD, 'dist', relative(join(ROOT, 'ts'), path))).replace(
+    /\.ts$/,
+    '.js',
+  );
   const url = `require('node:url').pathToFileURL(__dirname + '/${compiled}').href`;
   let contents = readFileSync(path, 'utf8').replaceAll('import.meta.url', url);
   if (path.endsWith('/ts/base/timers.ts'))
@@ -26,7 +29,7 @@ function rewrite({ path }) {
 export const COMMONJS_BUNDLE = {
   stdin: {
     contents: ENTRIES.map(
-      ([name, target]) => `exports['${name}'] = () => require('${target.default.replace('/build/', '/')}');`,
+      ([name, target]) => `exports['${name}'] = () => require('${target.default.replace('/build/dist/', '/ts/')}');`,
     ).join('\n'),
     resolveDir: ROOT,
   },

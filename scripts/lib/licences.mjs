@@ -35,3 +35,10 @@ export function noticeSections(components) {
       namesByNotice.set(notice, new Set(namesByNotice.get(notice)).add(`${name} (${license})`));
   return [...namesByNotice].map(([notice, names]) => `${[...names].join('\n')}\n\n${notice}`);
 }
+
+/** Returns the comment with which a bundle ends, for the directories of the packages that it contains. */
+export function licenceComment(packages) {
+  if (packages.length === 0) return '';
+  const sections = noticeSections(packages.map(packageComponent));
+  return `/*\n${sections.join('\n\n').replaceAll('*/', '* /')}\n*/\n`;
+}

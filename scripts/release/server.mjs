@@ -36,7 +36,7 @@ const OPTIONS = {
 const LAUNCHER = `#!/bin/sh
 launcher=$(command -p readlink -f -- "$0") || exit 3
 lib=\${launcher%/*/*}/lib
-exec "$lib/node" "$lib/build/ts/cli/main.js" "$@"
+exec "$lib/node" "$lib/build/dist/cli/main.js" "$@"
 `;
 
 function copyFiles(from, paths, to) {
@@ -63,7 +63,7 @@ function addEraft(lib, isRelease) {
   const { name, version, type, imports, exports, dependencies } = MANIFEST;
   // These have no dependencies of their own, which test/unit/checks/packages.test.ts ensures.
   const packages = Object.keys(dependencies).map((each) => `node_modules/${each}`);
-  const ownFiles = ['build/ts', 'native/package.json', 'native/index.js', 'native/require-addon.js'];
+  const ownFiles = ['build/dist', 'native/package.json', 'native/index.js', 'native/require-addon.js'];
   cpSync(addonPath(HOST, isRelease), join(lib, 'native', HOST.addon));
   copyFiles(ROOT, [...ownFiles, ...packages], lib);
   writeFileSync(join(lib, 'package.json'), JSON.stringify({ name, version, type, imports, exports }, null, 2));

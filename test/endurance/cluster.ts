@@ -137,7 +137,7 @@ export class EnduranceCluster {
   /** Installs a fake next version of eraft, to test a rolling upgrade. Processes that start from now on use it. */
   installNextVersion(): void {
     makeNextVersion(this.#path('next'));
-    this.executable = this.#path('next/build/ts/cli/main.js');
+    this.executable = this.#path('next/build/dist/cli/main.js');
   }
 
   /** Runs a CLI command of the installed version. */

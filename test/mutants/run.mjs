@@ -7,6 +7,7 @@ import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { Failure, forEachConcurrently, run, runAsScript, runPackage } from '../../scripts/lib/commands.mjs';
+import { buildDist } from '../../scripts/lib/dist.mjs';
 import { ADDON, compiledPath, LIBRARY, ROOT, TARGET } from '../../scripts/lib/paths.mjs';
 import { buildForTests, environmentOf, levelFor, runsInVirtualTime } from '../tiers.mjs';
 import { mutatedSources, readMutants, recordKill, refreshMutant, saveMutant } from './patches.mjs';
@@ -72,6 +73,8 @@ class Copy {
       for (const [path, text] of sources) writeFileSync(join(this.root, path), text);
       if (typescript.length > 0) await this.#compileTypeScript(typescript);
       if (typescript.length < sources.size) await this.#compileAddon();
+      // Tests in real time start processes from the published code.
+      if (!mutant.tests.every(runsInVirtualTime)) await buildDist(join(this.root, 'build'));
       return await work();
     } finally {
       this.restore([

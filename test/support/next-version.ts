@@ -16,13 +16,13 @@ const number = BEFORE.levels.at(-1).number + 1;
 export const BUILD = { version: VERSION, levels: [...BEFORE.levels, { number, since: VERSION }] };
 `;
 
-/** Creates the next version in `directory`, which must not exist. Its executables are in `<directory>/build/ts`. */
+/** Creates the next version in `directory`, which must not exist. Its executables are in `<directory>/build/dist`. */
 export function makeNextVersion(directory: string): void {
   mkdirSync(directory);
-  cpSync(join(ROOT, 'build/ts'), join(directory, 'build/ts'), { recursive: true });
+  cpSync(join(ROOT, 'build/dist'), join(directory, 'build/dist'), { recursive: true });
   cpSync(join(ROOT, 'package.json'), join(directory, 'package.json'));
   for (const name of ['node_modules', 'native']) symlinkSync(join(ROOT, name), join(directory, name));
-  const base = join(directory, 'build/ts/base');
+  const base = join(directory, 'build/dist/base');
   renameSync(join(base, 'version.js'), join(base, 'version-before.js'));
   writeFileSync(join(base, 'version.js'), VERSION_MODULE);
 }

@@ -14,7 +14,7 @@ import { LinkProxy } from './link-proxy.js';
 import { freePort } from './ports.js';
 
 /** The CLI of the current build. */
-export const EXECUTABLE = fileURLToPath(new URL('../../ts/cli/main.js', import.meta.url));
+export const EXECUTABLE = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url));
 const DISK_FAULTS_SOURCE = fileURLToPath(new URL('../../../test/support/disk-faults.c', import.meta.url));
 
 const START_ATTEMPTS_MAX = 20;

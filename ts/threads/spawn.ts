@@ -1,7 +1,5 @@
-// Starts a worker thread, without running any of the application's code in it.
-import { dirname, join } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import { Worker, type WorkerOptions } from 'node:worker_threads';
+import { packageFile } from '../base/package-files.js';
 
 /**
  * The per-thread options of Node.js that the worker inherits. Others would load the application's code again, such as
@@ -19,18 +17,9 @@ export function spawnWorker(entry: string, options: WorkerOptions): Promise<Work
   return new Promise((resolve, reject) => {
     const { NODE_OPTIONS = '', ...env } = process.env;
     const execArgv = [...NODE_OPTIONS.split(/\s+/), ...process.execArgv].filter((arg) => INHERITED_OPTION.test(arg));
-    const worker = new Worker(join(sourceRoot(), entry), { ...options, execArgv, env });
+    const worker = new Worker(packageFile(entry), { ...options, execArgv, env });
     worker.once('message', () => resolve(worker));
     worker.on('error', reject);
     worker.once('exit', (code) => reject(new Error(`it exited with code ${code}`)));
   });
-}
-
-/** In a bundle, this file is part of the application. The worker then comes from the installed package, like the addon. */
-function sourceRoot(): string {
-  // In a CommonJS bundle, `import.meta` is empty.
-  const ownPath = import.meta.url === undefined ? __filename : fileURLToPath(import.meta.url);
-  if (ownPath.endsWith('/ts/threads/spawn.js')) return dirname(dirname(ownPath));
-  const { createRequire } = process.getBuiltinModule('node:module');
-  return join(dirname(createRequire(ownPath).resolve('eraft/package.json')), 'build/ts');
 }

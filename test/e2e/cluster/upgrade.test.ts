@@ -24,7 +24,7 @@ test(
     withTempDir(async (tempDir) => {
       // Copies this build and makes it a fake newer version. `EXECUTABLE` is then the old version.
       makeNextVersion(join(tempDir, 'next'));
-      const nextExecutable = join(tempDir, 'next/build/ts/cli/main.js');
+      const nextExecutable = join(tempDir, 'next/build/dist/cli/main.js');
       const cluster = await ProcessCluster.start();
       const load = new AppendWorkload([await cluster.client(), await cluster.client()]);
       try {

@@ -170,7 +170,7 @@ describe('the installed release packages', () => {
     const bench = `const { address } = await store.serve({ listen: '127.0.0.1:0' });
       const execFile = (await import('node:util')).promisify((await import('node:child_process')).execFile);
       const args = 'bench put --rate 50 --duration 2 --warmup 0 --warmup-ops 1 --report report.html --endpoints ' + address;
-      await execFile(process.execPath, ['node_modules/eraft/build/ts/cli/main.js', ...args.split(' ')]);
+      await execFile(process.execPath, ['node_modules/eraft/build/dist/cli/main.js', ...args.split(' ')]);
       console.log((await import('node:fs')).readFileSync('report.html', 'utf8').includes('uplot'));`;
     await writeFile(join(projectDir, 'bench.mjs'), ESM_PROGRAM.replace('await store.put', `${bench} await store.put`));
     assert.equal(await runNode(projectDir, 'bench.mjs'), `true\n${EXPECTED_OUTPUT}`);
@@ -221,12 +221,12 @@ describe('the installed release packages', () => {
       'cli/libraries/pino.js': ['pino', 'sonic-boom'],
       'cli/libraries/smol-toml.js': ['smol-toml'],
       'cli/libraries/x509.js': ['@peculiar/x509', 'asn1js', 'reflect-metadata'],
-      'backup/s3-sdk.js': ['@aws-sdk/client-s3', '@smithy/core', 'https-proxy-agent'],
+      'backup/target/s3-sdk.js': ['@aws-sdk/client-s3', '@smithy/core', 'https-proxy-agent'],
       'client/tuple-layer.js': ['fdb-tuple'],
       'console/console.js': ['preact', 'uplot'],
     };
     for (const [bundle, names] of Object.entries(packagesByBundle))
-      for (const text of [await read(`build/ts/${bundle}`), await read('THIRD-PARTY-NOTICES.txt')])
+      for (const text of [await read(`build/dist/${bundle}`), await read('THIRD-PARTY-NOTICES.txt')])
         for (const name of names) assert.match(text, new RegExp(`^${name} [\\d.]+ \\(`, 'm'));
   });
 });

@@ -46,7 +46,7 @@ const ROOT_TOKEN = 'the-root-token-of-the-runtime-tests';
 const HTTP_REQUEST = 'GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n';
 const projectDir = await mkdtemp(join(tmpdir(), 'eraft-runtimes-'));
 const APPLICATION = join(projectDir, 'application.mjs');
-const CLI = join(projectDir, 'node_modules/eraft/build/ts/cli/main.js');
+const CLI = join(projectDir, 'node_modules/eraft/build/dist/cli/main.js');
 /** Keeps the runtimes out of the user's caches and off the network. */
 const ENVIRONMENT = {
   XDG_CACHE_HOME: join(projectDir, 'cache'),

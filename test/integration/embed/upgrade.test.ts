@@ -17,7 +17,7 @@ type Eraft = typeof import('../../../ts/index.js');
 /** Builds and imports a fake next version: a copy of this build with one more feature level. */
 async function importNextVersion(root: string): Promise<Eraft> {
   makeNextVersion(join(root, 'next'));
-  return (await import(pathToFileURL(join(root, 'next/build/ts/index.js')).href)) as Eraft;
+  return (await import(pathToFileURL(join(root, 'next/build/dist/index.js')).href)) as Eraft;
 }
 
 async function waitForLevelAbove(level: number, store: Store): Promise<void> {

@@ -14,7 +14,7 @@ function reachableDeclarations(): string[] {
       visit(new URL(specifier.replace(/\.js$/, '.d.ts'), `file:///${path}`).pathname.slice(1));
     }
   };
-  for (const entry of ['build/ts/index.d.ts', 'build/ts/client.d.ts']) visit(entry);
+  for (const entry of ['build/dist/index.d.ts', 'build/dist/client.d.ts']) visit(entry);
   return [...visited];
 }
 

@@ -1,7 +1,7 @@
 // Checks the clone's npm packages: the entry points, what an application installs, and the locked dependencies.
 import assert from 'node:assert/strict';
 import { isBuiltin } from 'node:module';
-import { basename } from 'node:path';
+import { basename, posix } from 'node:path';
 import { test } from 'node:test';
 import { VERSION } from '../../../ts/base/version.js';
 import { importsOf, listFiles, readText } from '../../support/sources.js';
@@ -129,7 +129,7 @@ test('an application installs only flatbuffers and ws', () => {
 
 test('the built product imports only packages that an application has', () => {
   const available = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies, ...manifest.imports });
-  const missing = listFiles('build/ts', ['.js']).flatMap((path) =>
+  const missing = listFiles('build/dist', ['.js']).flatMap((path) =>
     // Only statements, because the bundles mention packages in strings.
     importsOf(
       readText(path)
@@ -159,7 +159,7 @@ test('every entry point has a source file', () => {
     .filter((path) => path.startsWith('./build/'));
   assert.ok(compiled.length >= 3);
   for (const path of compiled)
-    assert.ok(readText(path.replace('./build/', '').replace(/\.js$/, '.ts')).length > 0, path);
+    assert.ok(readText(path.replace('./build/dist/', 'ts/').replace(/\.js$/, '.ts')).length > 0, path);
 });
 
 test('VERSION equals the version in package.json', () => {
@@ -169,4 +169,19 @@ test('VERSION equals the version in package.json', () => {
 test('eraft/client exports Client and EraftError', async () => {
   const client: Record<string, unknown> = await import('eraft/client');
   for (const name of ['Client', 'EraftError']) assert.ok(name in client, `eraft/client must export ${name}`);
+});
+
+test('the published library reaches no chunk of the CLI, and the client and adapters none of a node', () => {
+  const forbidden = { index: /\/(cli|startup)\.js$/, 'embed/worker/main': /\/(cli|startup)\.js$/ };
+  const clients = ['client', 'adapters/level', 'adapters/keyv', 'adapters/unstorage', 'adapters/opentelemetry'];
+  const ofNode = /\/chunks\/.*(library|node|server|cli\.)/;
+  for (const [entry, pattern] of [...Object.entries(forbidden), ...clients.map((name) => [name, ofNode] as const)]) {
+    // The loop also visits what it adds to the set.
+    const reached = new Set([`build/dist/${entry}.js`]);
+    for (const file of reached) {
+      assert.doesNotMatch(file, pattern, entry);
+      for (const [, path = ''] of readText(file).matchAll(/(?:from |import[( ])"(\.\.?\/[^"]+)"/g))
+        reached.add(posix.join(file, '..', path));
+    }
+  }
 });

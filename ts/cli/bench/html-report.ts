@@ -1,6 +1,7 @@
 // Renders benchmark results as one HTML file that loads nothing else. ts/console/bench-report.ts draws its charts.
 import { readFile } from 'node:fs/promises';
 import type { ChartAxis, LineChart } from '../../base/line-chart.js';
+import { packageFile } from '../../base/package-files.js';
 import { type LatencySummary, PERCENTILES } from './histogram.js';
 import type { BenchPlan } from './plan.js';
 import {
@@ -130,7 +131,7 @@ function describeKeys(plan: BenchPlan): string {
 }
 
 export async function renderHtmlReport(results: BenchResults, isInterruptedSweep = false): Promise<string> {
-  const readBundled = (name: string) => readFile(new URL(`../../console/${name}`, import.meta.url), 'utf8');
+  const readBundled = (name: string) => readFile(packageFile(`console/${name}`), 'utf8');
   const [{ plan, startedAt }] = results;
   const title = `eraft bench ${plan.workload}`;
   return `<!doctype html>

@@ -2,6 +2,7 @@
 // polling the clock would take a core from the system under test. So a worker thread sleeps and wakes the event loop.
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
+import { packageFile } from '../../base/package-files.js';
 
 /** The data passed to the worker thread. `sharedFlags` is shared memory, indexed by `FLAG_INDEX`. */
 export interface PacerWorkerData {
@@ -37,7 +38,7 @@ export class Pacer {
   static async start(intervalMs: number, onTick: () => void, delayMs = 0): Promise<Pacer> {
     const sharedFlags = new Int32Array(new SharedArrayBuffer(8));
     const workerData: PacerWorkerData = { sharedFlags, intervalMs };
-    const worker = new Worker(new URL('./pacer-thread.js', import.meta.url), { workerData });
+    const worker = new Worker(packageFile('cli/bench/pacer-thread.js'), { workerData });
     await once(worker, 'message'); // wait until the worker is ready
     worker.on('message', () => {
       Atomics.store(sharedFlags, FLAG_INDEX.tickPending, 0);

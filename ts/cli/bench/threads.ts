@@ -1,6 +1,7 @@
 // Runs the load generator in worker threads. The main thread only collects their tallies, so it handles Ctrl-C at once.
 import { Worker } from 'node:worker_threads';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
+import { packageFile } from '../../base/package-files.js';
 import type { HttpGetOptions } from '../http-get.js';
 import type { Load, LoadSource } from './generator.js';
 import type { Assignment } from './operation-source.js';
@@ -39,7 +40,7 @@ export class GeneratorThreads implements LoadSource {
     this.#workers = Array.from({ length: plan.threads }, (_, thread) => {
       const assignment = { plan, thread, prefixes };
       const workerData: ThreadData = { assignment, connection, filledCount: this.#filledCount };
-      return new Worker(new URL('./generator-thread.js', import.meta.url), { workerData })
+      return new Worker(packageFile('cli/bench/generator-thread.js'), { workerData })
         .on('message', (reply: ThreadReply) => this.#onReply(reply))
         .on('error', (error) => {
           this.#crash = error;

@@ -2,11 +2,11 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
-import { fileURLToPath } from 'node:url';
 import { Backoff } from '../../base/backoff.js';
 import { systemClock } from '../../base/clock.js';
+import { packageFile } from '../../base/package-files.js';
 
-const CLI_ENTRY_PATH = fileURLToPath(new URL('../main.js', import.meta.url));
+const CLI_ENTRY_PATH = packageFile('cli/main.js');
 /** The line that a supervised node prints to stdout once it is serving. Its log goes to stderr. */
 export const SERVING_MARKER = 'serving';
 const RESTART_BACKOFF = { initialMs: 500, maxMs: 15_000 };

@@ -2,10 +2,9 @@
 // authentication.
 import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
-import { dirname, join } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
+import { packageFile } from '../../base/package-files.js';
 import type { BackendRequest } from '../backends/backend.js';
 import { HttpProblem, type HttpResponse } from './problem.js';
 
@@ -71,7 +70,7 @@ export class ConsoleFiles {
       this.#cache.delete(path);
       const reason =
         error.syscall === undefined || error.code === 'ENOENT'
-          ? '; a bundler may have left out node_modules/eraft/build/ts/console'
+          ? '; a bundler may have left out node_modules/eraft/build/dist/console'
           : ` (${error.code})`;
       const message = `cannot read the files of the web console${reason}`;
       throw new HttpProblem(404, 'PATH_NOT_FOUND', /* outcome */ null, message);
@@ -80,8 +79,7 @@ export class ConsoleFiles {
 }
 
 async function readAndCompress(path: string): Promise<LoadedFile> {
-  // Bundlers take `new URL(path, import.meta.url)` for an import, and fail on it.
-  const plain = await readFile(join(dirname(fileURLToPath(import.meta.url)), '../../console', path));
+  const plain = await readFile(packageFile(`console${path}`));
   const etag = `W/"${createHash('sha256').update(plain).digest('hex').slice(0, 16)}"`;
   return { plain, gzipped: await promisify(gzip)(plain), etag };
 }
