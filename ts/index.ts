@@ -5,49 +5,13 @@
  * @module eraft
  */
 
-export type { JsonBytes, OwnedBytes } from './base/bytes.js';
-export {
-  ERRORS,
-  EraftError,
-  type ErrorCode,
-  type ErrorDetails,
-  type ErrorExplanation,
-  type NodeAddress,
-  type Outcome,
-} from './base/errors.js';
+export { ERRORS } from './base/errors.js';
 export type { NodeLabels } from './base/labels.js';
 export { LIMITS } from './base/limits.js';
 export type { Logger } from './base/logger.js';
 export type { PoolUsage } from './base/pool.js';
 export type { TracedCall, TracedRequest } from './base/tracing.js';
-export type {
-  ChangeOptions,
-  Cluster,
-  ClusterEvent,
-  Configuration,
-  Decommission,
-  EventFilter,
-  LeadOptions,
-  NodeInfo,
-  Rebuild,
-  ReplicaCheck,
-  ShardCheck,
-  ShardInfo,
-  ShardOrigin,
-  SplitLimits,
-} from './client/admin/cluster.js';
-export type {
-  IssuedToken,
-  Rights,
-  TokenInfo,
-  TokenTimes,
-  User,
-  UserLimits,
-  Users,
-  Whoami,
-} from './client/admin/users.js';
-export { codecs } from './client/codecs.js';
-export type * from './client/key-value.js';
+export * from './client/exports.js';
 export { type MemoryStore, type MemoryStoreOptions, openMemoryStore } from './embed/memory-store.js';
 export type { NodeOptions } from './embed/options.js';
 export type { RecoverOptions } from './embed/recovery.js';
@@ -57,11 +21,7 @@ export type { SurvivingShard } from './embed/surviving-shards.js';
 export type { Survivor, SurvivorPeer } from './embed/survivor.js';
 export type { Tuning } from './embed/tuning.js';
 export type { HistogramSnapshot, MetricsSnapshot, PeerMetrics } from './kv/status/metrics.js';
-export type { Compaction } from './proto/compaction.js';
-export type { BackupOptions, BackupStatus } from './proto/continuous-backup.js';
 export type { CostBudgets } from './proto/cost-budgets.js';
-export type { ReplicationFault } from './proto/replication.js';
-export type { BlockedSplit, ExceededLimit } from './proto/splitting.js';
 export type { ConsistencyStatus, DamageStatus, Mismatch, ReplicaFault, ShardStatus } from './proto/status.js';
 export type { FollowerLag, ShardUsage, Vitals } from './proto/vitals.js';
 export type { BackendChoice } from './server/server.js';
@@ -74,4 +34,3 @@ export {
 export type { ProposeOptions, QueryOptions, StateMachine } from './state-machine/state-machine.js';
 export type { StorageStats } from './storage/index.js';
 export type { ClientCerts, Pem, TlsOptions } from './tls/options.js';
-export type { TlsStatus } from './tls/status.js';

@@ -1,19 +1,14 @@
-import type { Clock, Random } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
-import type { Logger } from '../../base/logger.js';
 import type { SnapshotFrame } from '../../proto/snapshot-frames.js';
 import type { SnapshotHeader } from '../../proto/snapshot-header.js';
 import type { ReplicaId, SnapshotMessage } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { SnapshotPosition } from '../../raft/ready.js';
-import type { Network } from '../../transport/network.js';
 import type { Applier } from '../log/applier.js';
-import type { NodeLimits } from '../options.js';
 import { SnapshotReceiver, type SnapshotReceiverOptions } from './receiver.js';
-import { SnapshotSender, type SnapshotSenderOptions } from './sender.js';
+import { type NodeSnapshotOptions, SnapshotSender, type SnapshotSenderOptions } from './sender.js';
 import type { SnapshotStreams } from './streams.js';
-import type { SnapshotTraffic } from './traffic.js';
 
 /**
  * An installation that fails with one of these errors has changed nothing. Any other error means that the whole storage
@@ -28,17 +23,7 @@ const RECOVERABLE_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'ERAFT_SNAPSHOT_LOST',
 ]);
 
-export interface SnapshotManagerOptions extends Pick<SnapshotSenderOptions, 'roomBytesOf'> {
-  readonly streams: SnapshotStreams;
-  readonly network: Network;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
-  readonly limits: NodeLimits;
-  /** The counters and the rate limit that all replicas of the node share. */
-  readonly snapshotTraffic: SnapshotTraffic;
-  /** Must be called after a frame was queued on `network`, so that it is sent. */
-  readonly requestNetworkFlush: () => void;
+export interface SnapshotManagerOptions extends NodeSnapshotOptions {
   /** Stops the node after a fatal error. */
   readonly fail: (error: EraftError) => void;
 }

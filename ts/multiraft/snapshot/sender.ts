@@ -31,7 +31,23 @@ const REFUSED_BYTES_PER_MS = 20_000;
 /** The same, if the space ran out during the transfer, which is expensive to repeat. */
 const ABORTED_BYTES_PER_MS = 1_000;
 
-export interface SnapshotSenderOptions {
+/** What the snapshot transfers of all replicas on a node share. */
+export interface NodeSnapshotOptions {
+  readonly streams: SnapshotStreams;
+  readonly network: Network;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+  readonly limits: NodeLimits;
+  /** The counters and the rate limit that all replicas of the node share. */
+  readonly snapshotTraffic: SnapshotTraffic;
+  /** Must be called after a frame was queued on `network`, so that it is sent. */
+  readonly requestNetworkFlush: () => void;
+  /** Returns the free disk space that a node may use for new data. */
+  readonly roomBytesOf: (node: number) => number;
+}
+
+export interface SnapshotSenderOptions extends NodeSnapshotOptions {
   readonly group: number;
   readonly raft: Pick<
     RaftNode,
@@ -45,14 +61,6 @@ export interface SnapshotSenderOptions {
     | 'onSnapshotFailed'
     | 'forcedSnapshotIndex'
   >;
-  readonly streams: SnapshotStreams;
-  readonly network: Network;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
-  readonly limits: NodeLimits;
-  /** Shared by all replicas of the node. */
-  readonly snapshotTraffic: SnapshotTraffic;
   /** Returns the log index of the current configuration. */
   readonly confIndex: () => number;
   /** Returns whether the local replica is quarantined, so that its data must not reach another replica. */
@@ -60,10 +68,6 @@ export interface SnapshotSenderOptions {
   /** Returns the lowest index of the snapshot that a member without state asks for. Any replica may be asked. */
   readonly requestedIndex: (member: ReplicaId) => number | undefined;
   readonly applier: { readonly applied: number };
-  /** Returns the free disk space that a node may use for new data. */
-  readonly roomBytesOf: (node: number) => number;
-  /** Must be called after a frame was queued. */
-  readonly requestNetworkFlush: () => void;
 }
 
 /**
