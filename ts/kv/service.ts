@@ -65,7 +65,7 @@ import type { RecordEvent } from './events/event.js';
 import { EventLog } from './events/event-log.js';
 import { RequestEvents } from './events/request-events.js';
 import { KeyExpiry } from './expiry.js';
-import type { BackupProvider, ControlTurnTask, KvFeatures, SnapshotProvider } from './features.js';
+import type { BackupProvider, ControlTurnTask, KvFeatures, ServiceParts, SnapshotProvider } from './features.js';
 import { GrowthLimiter, type ReservePolicy } from './growth.js';
 import { InternalClient } from './internal-client.js';
 import { LocalShards } from './local-shards.js';
@@ -225,6 +225,9 @@ export class KvService implements MultiRaftService {
     this.#dispatcher = dispatcher;
     this.#handshakes = new HandshakeHandler({ cluster, metaReplica, clock, router, leaders, inflightBatchesMax });
 
+    // Each part's type names those of these that it uses.
+    const common = { cluster, turns, tags, stateMachine, network, clock, wallClocks, random, logger, limits, client };
+
     // ---- Shards
     const shards = this.#shards;
     const results = new ResultDispatcher(stateMachine);
@@ -233,37 +236,21 @@ export class KvService implements MultiRaftService {
     const scans = new ScanHandler(scanDeps, readSnapshotsMax, readSnapshotIdleMs);
     const participant = new SnapshotParticipant({ replicas, client, stateMachine, clock, turns });
     const coordinator = new SnapshotCoordinator({ cluster, client, participant, clock, random });
-    const crossShardSnapshots = new CrossShardSnapshotHandler({
-      cluster,
-      coordinator,
-      participant,
-      forwarder,
-      shards,
-      clock,
-      readSnapshotsMax,
-      readSnapshotIdleMs,
-    });
+    const snapshotDeps = { ...common, coordinator, participant, forwarder, readSnapshotsMax, readSnapshotIdleMs };
+    const crossShardSnapshots = new CrossShardSnapshotHandler({ ...snapshotDeps, shards });
     this.#results = results;
     this.#readExecutor = readExecutor;
     this.#readSnapshots = scans.readSnapshots;
     this.#snapshotParticipant = participant;
     this.#crossShardSnapshots = crossShardSnapshots;
-    this.#localShards = new LocalShards({
-      cluster,
-      dispatcher,
-      shards,
-      results,
-      readExecutor,
-      scans,
-      crossShardSnapshots,
-    });
+    const handlers = { dispatcher, results, readExecutor, scans, crossShardSnapshots };
+    this.#localShards = new LocalShards({ cluster, shards, ...handlers });
     this.#peerRequesters = new PeerRequesters({ network, turns, onCapacity: () => readExecutor.resume() });
     this.cachedReads = new CachedReads({ cluster, stateMachine, counters }, shards);
     this.readRoutes = new ReadRoutePublisher(cluster, counters);
     // A cluster that runs an application's own state machine is never split, because each node needs all commands.
     const { bootstrapId } = storage.identity;
     const toSplit = clusterKindOf(bootstrapId) === 'stateMachine' ? new Map() : shards;
-    const common = { cluster, turns, tags, stateMachine, network, clock, wallClocks, random, logger, limits, client };
     const splitter = new AutoSplitter({ ...common, splitRule }, toSplit);
 
     // ---- Administration
@@ -297,7 +284,7 @@ export class KvService implements MultiRaftService {
     );
     const autopilot = new Autopilot({ cluster, metaReplica, network, clock, logger, limits }, this.#placement);
     const usage = new ShardUsageMonitor({ shards, cluster, turns, tags, stateMachine, clock, logger });
-    this.#statusCollector = this.#createStatusCollector(splitter, users, usage, members.decommissioner);
+    this.#statusCollector = this.#createStatusCollector(parts, splitter, users, usage, members.decommissioner);
     this.#readiness = new Readiness({ cluster, clock, canServeUsers: () => users.canServeUsers });
 
     this.#tickers = [
@@ -809,18 +796,15 @@ export class KvService implements MultiRaftService {
   }
 
   #createStatusCollector(
+    parts: ServiceParts,
     splitter: AutoSplitter,
     users: UserHandler,
     usage: ShardUsageMonitor,
     decommissioner: Decommissioner,
   ): StatusCollector {
-    const { storage, network, certificates, vitals } = this.#deps;
+    const { certificates, vitals } = this.#deps;
     return new StatusCollector({
-      cluster: this.#deps.cluster,
-      stateMachine: storage.stateMachine,
-      network,
-      clock: this.#clock,
-      client: this.#client,
+      ...parts,
       certificates,
       vitals,
       usage,
