@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { Application, Comment, Converter, PageEvent, ReflectionKind } from 'typedoc';
 import { ROOT } from '../lib/paths.mjs';
-import { abbreviateErrors, formatPage, listOptions } from './presentation.mjs';
+import { abbreviateErrors, formatPage, linkKeyValueMethods, listOptions } from './presentation.mjs';
 
 /** Maps the source file of each public entry point to its import name, such as `ts/client.ts` to `eraft/client`. */
 const ENTRY_POINTS = new Map(
@@ -45,6 +45,7 @@ export async function generateApiReference(out, overrides = {}) {
   const project = await app.convert();
   if (project !== undefined) {
     abbreviateErrors(project);
+    linkKeyValueMethods(project);
     await app.generateOutputs(project);
     exemptAnonymousTypes(project); // Adds placeholders, so it must follow the output.
     app.validate(project);

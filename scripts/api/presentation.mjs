@@ -3,6 +3,8 @@ import { dirname, join, relative } from 'node:path';
 import { CommentTag, ReflectionKind, UnknownType } from 'typedoc';
 
 const API_DIR = 'docs/reference/api';
+/** The methods of `KeyValue` that mean more for a store or a client than for a handle. */
+const OWN_METHODS = ['close', '[asyncDispose]'];
 
 /**
  * Moves each `@param options.name` into an "Options" list. TypeDoc drops such a tag unless the parameter's type is
@@ -24,6 +26,23 @@ export function listOptions(project) {
 export function abbreviateErrors(project) {
   const errors = project.getChildByName(['eraft', 'ERRORS']);
   if (errors !== undefined) errors.type = new UnknownType('Record<ErrorCode, { wire, retryable, outcome }>');
+}
+
+/** Replaces the methods that a class or an interface inherits from `KeyValue` with links to them. */
+export function linkKeyValueMethods(project) {
+  const keyValue = project.getChildByName(['eraft', 'KeyValue']);
+  if (keyValue === undefined) return;
+  const link = (target) => ({ kind: 'inline-tag', tag: '@linkcode', text: target.name, target });
+  const text = (text) => ({ kind: 'text', text });
+  for (const type of project.getReflectionsByKind(ReflectionKind.ClassOrInterface)) {
+    if (type === keyValue || !keyValue.children.every(({ name }) => type.getChildByName([name]))) continue;
+    const inherited = keyValue.children.filter(({ name }) => !OWN_METHODS.includes(name));
+    for (const { name } of inherited) project.removeReflection(type.getChildByName([name]));
+    // The groups have been formed already.
+    for (const group of type.groups) group.children = group.children.filter((child) => type.children.includes(child));
+    const links = inherited.flatMap((method, i) => [text(i === 0 ? ': ' : ', '), link(method)]);
+    type.comment.summary.push(text('\n\nIt also has these methods of '), link(keyValue), ...links, text('.'));
+  }
 }
 
 /** Returns the final Markdown of a page. */
