@@ -1,6 +1,7 @@
 // Sends requests over a transport and matches responses to them by request id.
 import { EraftError } from '../base/errors.js';
 import { NumberMap } from '../base/number-map.js';
+import type { TransportLimits } from '../proto/connection-frames.js';
 import { decodeError, decodeLeader } from '../proto/connection-frames.js';
 import {
   encodeFrame,
@@ -12,7 +13,7 @@ import {
   stampNeighbor,
   writeFrameHeader,
 } from '../proto/frame.js';
-import type { ClientTransport, TransportEvents, TransportLimits } from './client-transport.js';
+import type { ClientTransport, TransportEvents } from './client-transport.js';
 
 /**
  * Handles the response to one request. Exactly one of the three methods is called, unless the transport stays up and

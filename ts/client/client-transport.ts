@@ -16,20 +16,7 @@
 // and random sources are injected, so that tests can run in virtual time.
 import type { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
-import type { Leader } from '../proto/connection-frames.js';
-
-/** The limits of the connected node, as reported in its handshake response. */
-export interface TransportLimits {
-  readonly keyBytesMax: number;
-  readonly valueBytesMax: number;
-  readonly frameBytesMax: number;
-  readonly batchCommandsMax: number;
-  /**
-   * The maximum number of write frames that may await a response. The same limit applies separately to read frames. At
-   * least 1.
-   */
-  readonly inflightBatchesMax: number;
-}
+import type { Leader, TransportLimits } from '../proto/connection-frames.js';
 
 /**
  * Notifications from a transport. Frames arrive only between `onUp` and `onDown`, and a request that was sent before

@@ -7,7 +7,7 @@ import { parseEndpoints } from '../client/transport/endpoints.js';
 import type { JoinRequest, JoinResult } from '../kv/kv-node.js';
 import { decodeError } from '../proto/connection-frames.js';
 import { FRAME, frameBody, META_GROUP, readFrameHeader, writeFrameHeader } from '../proto/frame.js';
-import { type Member, ROLE } from '../proto/group-conf.js';
+import { type Member, ROLE, settingsOf } from '../proto/group-conf.js';
 import { decodeMembersReply, encodeMembersRequest, type MembersReply } from '../proto/members.js';
 import type { TlsContext } from '../tls/tls.js';
 import { isLoopback, tryParseHostPort } from '../transport/address.js';
@@ -139,10 +139,8 @@ async function sendPeerJoinRequest(address: string, { request, tls, token }: Joi
 }
 
 /** Converts the cluster's reply to the node id and the Raft configuration with which the new node starts. */
-export function toJoinResult(
-  { bootstrapId, index, nextId, voters, level, splitLimits, costBudgets, readLeaseMs, backup, nodes }: MembersReply,
-  { directoryId }: JoinRequest,
-): JoinResult {
+export function toJoinResult(reply: MembersReply, { directoryId }: JoinRequest): JoinResult {
+  const { bootstrapId, index, nextId, nodes } = reply;
   const ownNode = nodes.find((node) => node.directoryId === directoryId);
   if (ownNode === undefined)
     throw new EraftError(
@@ -158,12 +156,7 @@ export function toJoinResult(
       decommission: node.decommission,
     },
   ]);
-  return {
-    id: ownNode.id,
-    bootstrapId,
-    index,
-    conf: { members: new Map(members), nextId, voters, level, splitLimits, costBudgets, readLeaseMs, backup },
-  };
+  return { id: ownNode.id, bootstrapId, index, conf: { members: new Map(members), nextId, ...settingsOf(reply) } };
 }
 
 /** A loopback address is reachable only from the same machine, so all members must run there too. */

@@ -5,24 +5,10 @@ import { EraftError } from '../base/errors.js';
 import { type Build, type BuildInfo, checkBuildSupportsLevel, toBuildInfo } from '../base/feature-level.js';
 import { randomId } from '../multiraft/membership/admission.js';
 import { confStateOf, decodeGroupConf, type GroupConf } from '../proto/group-conf.js';
-import type { ClusterKind } from '../proto/members.js';
+import type { JoinRequest } from '../proto/members.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { GroupRecovery, Storage, StorageOptions } from '../storage/index.js';
 import { CLUSTER_KIND_NAMES, clusterKindOf } from './bootstrap-id.js';
-
-/** A node's request to join a cluster. */
-export interface JoinRequest extends BuildInfo {
-  /** The data directory's random id, as 16 hex digits. */
-  readonly directoryId: string;
-  /** The node's peer address, as `host:port`. */
-  readonly address: string;
-  /** The node id that is named in the node's TLS certificate, if there is one. */
-  readonly id?: number;
-  /** True if the cluster has already assigned a node id in an earlier attempt. */
-  readonly isRetry?: boolean;
-  /** Whether the node runs the key-value store or a custom state machine. */
-  readonly kind?: ClusterKind;
-}
 
 /** The cluster's response to a join request. */
 export interface JoinResult {

@@ -37,7 +37,8 @@ import { Counters, type MetricsSnapshot } from './status/metrics.js';
 import { countLocalShards } from './status/shard-list.js';
 import { VitalSigns } from './status/vital-signs.js';
 
-export type { JoinRequest, JoinResult } from './data-dir.js';
+export type { JoinRequest } from '../proto/members.js';
+export type { JoinResult } from './data-dir.js';
 export type { KvNodeEvents } from './service.js';
 
 export interface KvNodeOptions extends CoreNodeOptions {

@@ -23,7 +23,7 @@ import {
   resolveNodeLimits,
   validateRaftTimeouts,
 } from '../multiraft/options.js';
-import type { ClusterKind } from '../proto/members.js';
+import type { ClusterKind, JoinRequest } from '../proto/members.js';
 import { validateReadLeaseOption } from '../proto/read-lease-setting.js';
 import type { ReplicaId } from '../raft/messages.js';
 import {
@@ -45,7 +45,7 @@ import { TcpNetwork } from '../transport/tcp-network.js';
 import type { AccessPolicy } from './auth/access-control.js';
 import type { UserOptions } from './auth/user-handler.js';
 import { computeBootstrapId } from './bootstrap-id.js';
-import type { DataDirOptions, JoinRequest, JoinResult } from './data-dir.js';
+import type { DataDirOptions, JoinResult } from './data-dir.js';
 
 const INFLIGHT_BATCHES_MAX = 256;
 

@@ -59,18 +59,25 @@ export interface Hello {
   readonly client: string;
 }
 
-export interface Welcome {
+/** The limits of the connected node, as reported in its handshake response. */
+export interface TransportLimits {
+  readonly keyBytesMax: number;
+  readonly valueBytesMax: number;
+  readonly frameBytesMax: number;
+  readonly batchCommandsMax: number;
+  /**
+   * The maximum number of write frames that may await a response. The same limit applies separately to read frames. At
+   * least 1.
+   */
+  readonly inflightBatchesMax: number;
+}
+
+export interface Welcome extends TransportLimits {
   readonly version: number;
   readonly features: Features;
   readonly cluster: string;
   readonly node: number;
   readonly server: string;
-  readonly keyBytesMax: number;
-  readonly valueBytesMax: number;
-  readonly frameBytesMax: number;
-  readonly batchCommandsMax: number;
-  /** The limit on pending write frames per connection. The same limit applies separately to read frames. */
-  readonly inflightBatchesMax: number;
 }
 
 /** The node to which a client should send a group's requests. */

@@ -384,3 +384,13 @@ export function isRemoved({ members, nextId }: Pick<GroupConf, 'members' | 'next
 export function isJoint({ members }: GroupConf): boolean {
   return [...members.values()].some(({ role }) => (role & ROLE.outgoing) !== 0);
 }
+
+/** The settings of the whole cluster, which a new member must receive. */
+export type ClusterSettings = Pick<
+  GroupConf,
+  'voters' | 'level' | 'splitLimits' | 'costBudgets' | 'readLeaseMs' | 'backup'
+>;
+
+export function settingsOf({ voters, level, splitLimits, costBudgets, readLeaseMs, backup }: ClusterSettings) {
+  return { voters, level, splitLimits, costBudgets, readLeaseMs, backup };
+}

@@ -1,11 +1,10 @@
 // Codecs for membership requests and their replies. They are infrequent, so they are encoded as JSON.
 // docs/internals/protocol.md describes their use.
 
-import type { BuildInfo, FeatureLevel } from '../base/feature-level.js';
+import type { BuildInfo } from '../base/feature-level.js';
 import { UINT32_MAX } from '../base/limits.js';
 import {
   type BackupOptions,
-  type BackupSetting,
   type BackupStatus,
   isBackupOptions,
   isBackupSetting,
@@ -19,7 +18,7 @@ import {
   pickCostBudgets,
 } from './cost-budgets.js';
 import { FRAME, META_GROUP } from './frame.js';
-import { type Decommission, VOTERS_MAX } from './group-conf.js';
+import { type ClusterSettings, type Decommission, VOTERS_MAX } from './group-conf.js';
 import { decodeJson, encodeJson } from './json-frames.js';
 import {
   hasFields,
@@ -39,23 +38,23 @@ import { malformed } from './table-reader.js';
 /** The kind of state that a cluster replicates: the key-value store, or an application's own state machine. */
 export type ClusterKind = 'store' | 'stateMachine';
 
+/** A node's request to join a cluster. */
+export interface JoinRequest extends BuildInfo {
+  /** The data directory's random id, as 16 hex digits. */
+  readonly directoryId: string;
+  /** The node's peer address, as `host:port`. */
+  readonly address: string;
+  /** The node id in the node's TLS certificate, if it has one. The node joins with this id or not at all. */
+  readonly id?: number;
+  /** True if the node was already assigned an id. If it has been removed since, it is rejected. */
+  readonly isRetry?: boolean;
+  /** Whether the node runs the key-value store or a custom state machine. Default: `'store'`. */
+  readonly kind?: ClusterKind;
+}
+
 /** A change to the configuration of the meta group. Every change is idempotent, so it can be retried. */
 export type MembershipChange =
-  /** Adds a node. `address` is where its peers can reach it. */
-  | ({
-      readonly type: 'join';
-      readonly directoryId: string;
-      readonly address: string;
-      /** The node id in the joining node's TLS certificate. The node joins with this id or not at all. */
-      readonly id?: number;
-      /**
-       * True if the node was already assigned an id. If it has been removed since, it is rejected instead of getting a
-       * new id.
-       */
-      readonly isRetry?: boolean;
-      /** The kind of cluster that the node expects. Default: `'store'`. */
-      readonly kind?: ClusterKind;
-    } & BuildInfo)
+  | ({ readonly type: 'join' } & JoinRequest)
   | ({ readonly type: 'remove'; readonly id: number } & Forceable)
   /** Replaces node `id` with node `by`. */
   | ({ readonly type: 'replace'; readonly id: number; readonly by: number } & Forceable)
@@ -101,7 +100,7 @@ export interface NodeInfo {
   readonly decommission?: Decommission | undefined;
 }
 
-export interface MembersReply {
+export interface MembersReply extends ClusterSettings {
   readonly cluster: string;
   /** 32 hex digits. A joining node must present it in its peer handshake. */
   readonly bootstrapId: string;
@@ -109,17 +108,7 @@ export interface MembersReply {
   readonly index: number;
   /** The lowest node id that has never been assigned. Absent if membership has never changed. */
   readonly nextId?: number | undefined;
-  /** The target number of voters. */
-  readonly voters: number;
-  readonly level: FeatureLevel;
-  /** The cost budgets that an operator has set. */
-  readonly costBudgets?: Partial<CostBudgets> | undefined;
-  /** The split limits that an operator has set. */
-  readonly splitLimits?: Partial<SplitLimits> | undefined;
-  /** The duration of read leases, or zero if they are off. Absent if it was never set. */
-  readonly readLeaseMs?: number | undefined;
-  /** The setting and the state of continuous backup. Absent if it is off. */
-  readonly backup?: BackupSetting | undefined;
+  /** Absent if continuous backup is off. */
   readonly backupStatus?: BackupStatus | undefined;
   readonly nodes: readonly NodeInfo[];
 }

@@ -2,8 +2,9 @@
 // when the connection goes up or down.
 import type { EraftError } from '../../../ts/base/errors.js';
 import { LIMITS } from '../../../ts/base/limits.js';
-import type { ClientTransport, TransportEvents, TransportLimits } from '../../../ts/client/client-transport.js';
+import type { ClientTransport, TransportEvents } from '../../../ts/client/client-transport.js';
 import { KeyValueClient, type KeyValueClientOptions } from '../../../ts/client/key-value-client.js';
+import type { TransportLimits } from '../../../ts/proto/connection-frames.js';
 import { encodeError } from '../../../ts/proto/connection-frames.js';
 import { readFrameHeader } from '../../../ts/proto/frame.js';
 import { GroupModel } from '../../support/client/model.js';

@@ -22,29 +22,19 @@
 //   unpinned, and at most once per `FOLLOW_INTERVAL_MS`.
 
 import { Backoff } from '../../base/backoff.js';
-import type { Clock, Random, Timer } from '../../base/clock.js';
+import type { Random, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { FEATURE, type Features, type Leader, type Welcome } from '../../proto/connection-frames.js';
-import type { TlsContext } from '../../tls/tls.js';
 import type { ClientTransport, TransportEvents } from '../client-transport.js';
 import { isEndpoint } from './endpoints.js';
 import { LeaderConnections } from './leader-connections.js';
-import { type Dial, NodeSocket, type SocketEvents } from './node-socket.js';
+import { NodeSocket, type SocketEvents, type SocketOptions } from './node-socket.js';
 
-export interface NetworkTransportOptions {
+/** If `cluster` is undefined, the id of the first node that responds is adopted. */
+export interface NetworkTransportOptions extends Omit<SocketOptions, 'address' | 'features'> {
   /** At least one address, as host:port. */
   readonly endpoints: readonly string[];
-  /** The expected cluster id. If undefined, the id of the first node that responds is adopted. */
-  readonly cluster: string | undefined;
-  /** The client's name, for the node's log. */
-  readonly name: string;
-  readonly connectTimeoutMs: number;
-  /** A node is pinged after this long without traffic, and disconnected if the same time passes again. */
-  readonly silenceMs: number;
-  readonly clock: Clock;
   readonly random: Random;
-  readonly dial: Dial;
-  readonly tls?: TlsContext | undefined;
 }
 
 /** Receives the connection changes from which `Client` derives its public state and events. */

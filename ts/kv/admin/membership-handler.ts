@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
 import type { BackupOptions } from '../../proto/continuous-backup.js';
 import { frameBody } from '../../proto/frame.js';
-import { type GroupConf, isDiverged, ROLE } from '../../proto/group-conf.js';
+import { type GroupConf, isDiverged, ROLE, settingsOf } from '../../proto/group-conf.js';
 import {
   decodeMembersRequest,
   encodeMembersReply,
@@ -159,18 +159,12 @@ export class MembershipHandler {
   #reply(pending: PendingRequest, conf: GroupConf): void {
     const { clusterId = '', index } = this.#deps.cluster.membership;
     const nodes = [...conf.members.keys()].sort((a, b) => a - b).map((id) => this.#nodeInfo(conf, id));
-    const { nextId, voters, level, splitLimits, costBudgets, readLeaseMs } = conf;
     const reply: MembersReply = {
       cluster: clusterId,
       bootstrapId: this.#bootstrapId,
       index,
-      nextId,
-      voters,
-      level,
-      splitLimits,
-      costBudgets,
-      readLeaseMs,
-      backup: conf.backup,
+      nextId: conf.nextId,
+      ...settingsOf(conf),
       backupStatus: this.#deps.backups.status,
       nodes,
     };

@@ -13,6 +13,7 @@ import {
   isRemoved,
   type Member,
   ROLE,
+  settingsOf,
 } from '../../proto/group-conf.js';
 import type { DirectoryId, PeerHello } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
@@ -369,19 +370,7 @@ export class Membership {
       const { decommission, rebuild } = conf.members.get(id) ?? {};
       return [id, { ...member, directoryId, decommission, rebuild }];
     });
-    // Cluster-wide settings come from the snapshot. Here `voters` is a count: how many voters the cluster should have.
-    const { voters, level, splitLimits, costBudgets, verdict, readLeaseMs, backup } = conf;
-    return {
-      ...this.#conf,
-      members: new Map(members),
-      voters,
-      level,
-      splitLimits,
-      costBudgets,
-      verdict,
-      readLeaseMs,
-      backup,
-    };
+    return { ...this.#conf, members: new Map(members), ...settingsOf(conf), verdict: conf.verdict };
   }
 
   #setMember(id: ReplicaId, member: Member): void {
