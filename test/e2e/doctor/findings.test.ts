@@ -250,7 +250,10 @@ for (const [expected, { state, findings }] of CASES) {
 
 test('every finding code has a test case and a row in docs/reference/doctor.md', () => {
   const codesIn = (text: string, pattern: RegExp) => new Set([...text.matchAll(pattern)].map(([, code]) => code));
-  const sourceCodes = codesIn(listFiles('ts/doctor', ['.ts']).map(readText).join(), /code: '(.+)'/g);
+  const sourceCodes = codesIn(
+    [...listFiles('ts/doctor', ['.ts']), 'ts/backup/doctor.ts'].map(readText).join(),
+    /code: '(.+)'/g,
+  );
   assert.deepEqual(new Set(CASES.flatMap(([expected]) => expected.split(' ').slice(1))), sourceCodes);
   assert.deepEqual(codesIn(readText('docs/reference/doctor.md'), /^\| \w* ?\| `([a-z-]+)` \|/gm), sourceCodes);
 });

@@ -70,7 +70,7 @@ test('no map or set of a node keeps a removed peer, except for the votes of the 
   const sites = () =>
     tracker
       .sitesThatKeepKey()
-      .filter((site) => /\/ts\/(kv|multiraft|placement|raft)\//.test(site) && !/candidate/.test(site));
+      .filter((site) => /\/ts\/(kv|multiraft|placement|raft|\w+\/service)\//.test(site) && !/candidate/.test(site));
   await using sim = await Simulation.start({ seed: 6311, ids: [1, 2, peer] });
   for (const id of [2, 1]) changeMembership(sim, new FrameClient(sim), { type: 'lead', id });
   await requestPlacement(sim, sim.waitForLeader(), { type: 'split', key: btoa('m') });
