@@ -68,8 +68,7 @@ for (const seed of [1, 2, 3])
     await harness.runUntilDone(split);
   });
 
-// A batch in doubt is never routed again, and the router knows only its declared keys.
-test('after the first split, no request is routed until those with undeclared keys have returned', async () => {
+function createRequests() {
   const [shardMap, calls] = [{ onlyShard: {} as object | undefined }, [] as WriteCall[]];
   const deps = {
     shardMap,
@@ -81,6 +80,12 @@ test('after the first split, no request is routed until those with undeclared ke
   const requests = new RedisRequests(deps as never, { submit: (call: WriteCall) => calls.push(call) } as never);
   const request = { commands: [], keys: [Buffer.from('a')], resp3: false, sequence: requests.createSequence() };
   const plainCommands = { listsBytesMax: 0, writeLists: (_: Buffer, offset: number) => offset, keys: () => [] };
+  return { shardMap, calls, requests, request, plainCommands };
+}
+
+// A batch in doubt is never routed again, and the router knows only its declared keys.
+test('after the first split, no request is routed until those with undeclared keys have returned', async () => {
+  const { shardMap, calls, requests, request, plainCommands } = createRequests();
   const first = requests.run({ ...request, plainCommands }, /* timeMs */ undefined);
   shardMap.onlyShard = undefined;
   void requests.run(request, /* timeMs */ undefined);
@@ -88,6 +93,18 @@ test('after the first split, no request is routed until those with undeclared ke
   assert.equal(calls.length, 1);
   calls[0]?.rejectNow(new Error('not applied'));
   await assert.rejects(first);
+  await setImmediate();
+  assert.equal(calls.length, 2);
+});
+
+test('the first split does not halt a sequence whose requests have all returned', async () => {
+  const { shardMap, calls, requests, request, plainCommands } = createRequests();
+  const first = requests.run({ ...request, plainCommands }, /* timeMs */ undefined);
+  calls[0]?.rejectNow(new Error('timed out'));
+  await assert.rejects(first);
+  shardMap.onlyShard = undefined;
+  calls[0]?.resultIfObsolete();
+  void requests.run(request, /* timeMs */ undefined);
   await setImmediate();
   assert.equal(calls.length, 2);
 });
