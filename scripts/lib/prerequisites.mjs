@@ -8,8 +8,8 @@ const CXX20 = `echo '#include <span>' | \${CXX:-c++} -std=c++20 -fsyntax-only -x
 /** `packages` are Debian's. */
 const PREREQUISITES = [
   {
-    name: 'Node 20.19 or newer',
-    isMet: () => isAtLeast(process.version, '20.19'),
+    name: 'Node 20.19 or a later 20.x, or 22.12 or newer',
+    isMet: () => isAtLeast(process.version, process.version.startsWith('v20.') ? '20.19' : '22.12'),
     remedy: 'see https://nodejs.org/en/download',
   },
   {

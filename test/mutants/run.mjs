@@ -73,8 +73,8 @@ class Copy {
       for (const [path, text] of sources) writeFileSync(join(this.root, path), text);
       if (typescript.length > 0) await this.#compileTypeScript(typescript);
       if (typescript.length < sources.size) await this.#compileAddon();
-      // Tests in real time start processes from the published code.
-      if (!mutant.tests.every(runsInVirtualTime)) await buildDist(join(this.root, 'build'));
+      // Tests start processes from the published code.
+      if (mutant.tests.length > 0) await buildDist(join(this.root, 'build'));
       return await work();
     } finally {
       this.restore([

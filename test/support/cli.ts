@@ -3,7 +3,9 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
 
-export const CLI_PATH = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url));
+/** The published code has no source maps, which the coverage report needs. */
+const BUILD_DIR = process.env.NODE_V8_COVERAGE ? 'ts' : 'dist';
+export const CLI_PATH = fileURLToPath(new URL(`../../${BUILD_DIR}/cli/main.js`, import.meta.url));
 
 export interface CliResult {
   readonly code: number | null;

@@ -10,11 +10,12 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { Client, type ClientOptions } from '../../ts/client.js';
 import type { FullNodeStatus } from '../../ts/kv/status/status.js';
+import { CLI_PATH } from './cli.js';
 import { LinkProxy } from './link-proxy.js';
 import { freePort } from './ports.js';
 
 /** The CLI of the current build. */
-export const EXECUTABLE = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url));
+export const EXECUTABLE = CLI_PATH;
 const DISK_FAULTS_SOURCE = fileURLToPath(new URL('../../../test/support/disk-faults.c', import.meta.url));
 
 const START_ATTEMPTS_MAX = 20;

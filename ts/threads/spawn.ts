@@ -1,3 +1,4 @@
+// Starts a worker thread, without running any of the application's code in it.
 import { Worker, type WorkerOptions } from 'node:worker_threads';
 import { packageFile } from '../base/package-files.js';
 
