@@ -11,3 +11,14 @@ export function deleteKeys<K>(matches: (key: K) => boolean, ...collections: (Map
 export function groupsOf<T>(items: readonly T[], size: number): T[][] {
   return Array.from({ length: Math.ceil(items.length / size) }, (_, i) => items.slice(i * size, (i + 1) * size));
 }
+
+/**
+ * Copies options that are read later, so that their caller may change them meanwhile. A logger, instances of classes and
+ * invalid options stay as they are.
+ */
+export function copyOptions<T>(options: T, depth = 2): T {
+  if (Array.isArray(options)) return [...options] as T;
+  if (depth === 0 || options?.constructor?.name !== 'Object') return options;
+  const copy = ([name, value]: [string, unknown]) => [name, name === 'logger' ? value : copyOptions(value, depth - 1)];
+  return Object.setPrototypeOf(Object.fromEntries(Object.entries(options).map(copy)), Object.getPrototypeOf(options));
+}

@@ -9,6 +9,7 @@ import { EventEmitter } from 'node:events';
 import { EraftError, type NodeAddress } from '../base/errors.js';
 import { keepAliveUntil } from '../base/keep-alive.js';
 import { assertOptionTypes, wrongType } from '../base/known-options.js';
+import { copyOptions } from '../base/objects.js';
 import { safeLogger } from '../base/user-callbacks.js';
 import { closedError } from '../client/call.js';
 import { KeyValueClient } from '../client/key-value-client.js';
@@ -143,7 +144,7 @@ export class Store extends KeyValueClient {
   static async open(options: StoreOptions, environment: StoreEnvironment = {}): Promise<Store> {
     const resolved = resolveStoreOptions(options);
     // A standalone node does not keep the process alive, so `keepAliveUntil` does that until the promise settles.
-    return new Store(await keepAliveUntil(openHost(resolved, environment)), resolved.timeoutMs);
+    return new Store(await keepAliveUntil(openHost(copyOptions(resolved), environment)), resolved.timeoutMs);
   }
 
   /**
@@ -174,7 +175,8 @@ export class Store extends KeyValueClient {
    * });
    */
   static recover(options: RecoverOptions): Promise<string | null> {
-    return keepAliveUntil(import('./recovery.js').then(({ recover }) => recover(options)));
+    const copy = copyOptions(options);
+    return keepAliveUntil(import('./recovery.js').then(({ recover }) => recover(copy)));
   }
 
   /** @internal */

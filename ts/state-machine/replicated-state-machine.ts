@@ -6,6 +6,7 @@ import { errorMessage } from '../base/errors.js';
 import { keepAliveUntil } from '../base/keep-alive.js';
 import { KiB, MiB } from '../base/limits.js';
 import { SILENT_LOGGER } from '../base/logger.js';
+import { copyOptions } from '../base/objects.js';
 import { traced } from '../base/tracing.js';
 import { emitSafely, safeLogger } from '../base/user-callbacks.js';
 import type { Cluster } from '../client/admin/cluster.js';
@@ -181,7 +182,8 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
    * await ReplicatedStateMachine.recover({ dir: './node-1', confirm: () => true });
    */
   static recover(options: RecoverOptions): Promise<string | null> {
-    return keepAliveUntil(import('../embed/recovery.js').then(({ recover }) => recover(options)));
+    const copy = copyOptions(options);
+    return keepAliveUntil(import('../embed/recovery.js').then(({ recover }) => recover(copy)));
   }
 
   /** This node's id in the cluster. */
