@@ -1,4 +1,5 @@
 // The extension points of the key-value service. The service imports no feature: kv-node.ts passes them to it.
+// Backups use `frameRules` and `createBackups`, and Redis uses the other three.
 import type { ReplicaHandle } from '../multiraft/replica-handle.js';
 import type { SnapshotStreams } from '../multiraft/snapshot/streams.js';
 import type { DecodedCommand } from '../proto/command-batch.js';
@@ -16,7 +17,7 @@ import type { SplitRule } from './split/split-key.js';
 export interface KvFeatures {
   readonly frameRules: FrameRules;
   readonly splitRule: SplitRule;
-  /** Returns true if only its execution shows whether the command adds data. It is then rolled back if it does. */
+  /** Returns true if the command may run while the disks are full, because it is rolled back if it adds data. */
   readonly checksOwnGrowth: (command: DecodedCommand) => boolean;
   createControlTurnTask(parts: ServiceParts): ControlTurnTask;
   createBackups(parts: ServiceParts): BackupProvider;
@@ -24,14 +25,16 @@ export interface KvFeatures {
 
 /** The parts of the service from which a feature takes its dependencies. */
 export interface ServiceParts
-  extends NodeDeps<'cluster' | 'turns' | 'tags' | 'stateMachine' | 'network' | 'clock' | 'wallClocks' | 'random'>,
-    NodeDeps<'logger'> {
+  extends NodeDeps<
+    'cluster' | 'turns' | 'tags' | 'stateMachine' | 'network' | 'clock' | 'wallClocks' | 'random' | 'logger'
+  > {
   /** A feature registers the handlers of its frames here. */
   readonly router: Pick<Router, 'register'>;
   readonly client: InternalClient;
   readonly forwarder: Forwarder;
   readonly userStore: UserStore;
   readonly snapshots: SnapshotProvider;
+  /** Opens cross-shard snapshots, whereas `snapshots` reads the state of one replica. */
   readonly coordinator: SnapshotCoordinator;
   /** Returns the local replica if it leads the request's group. Otherwise it has forwarded or rejected the request. */
   readonly leaderOrForward: (frame: Uint8Array, pending: PendingRequest) => ReplicaHandle | undefined;
@@ -46,7 +49,7 @@ export interface SnapshotProvider {
   compact(): number;
 }
 
-/** Background work on the node's replicas. It costs requests nothing, because data turns do not run it. */
+/** Background work on the node's replicas. Requests do not pay for it (ts/multiraft/event-loop.ts). */
 export interface ControlTurnTask {
   onControlTurn(replica: ReplicaHandle): void;
   /** Called when the replica is removed, or the node stops. */
@@ -57,7 +60,7 @@ export interface ControlTurnTask {
 export interface BackupProvider {
   /** The state of continuous backup as this node knows it, or undefined if it is off. */
   readonly status: BackupStatus | undefined;
-  /** Writes to the target of a new setting, and returns the setting to propose. */
+  /** Marks a new target as this cluster's, unless another cluster owns it. Returns the setting to propose. */
   claim(options: BackupOptions, clusterId: string): Promise<BackupOptions>;
   /** See `KvService.backup`. */
   stream(shouldRetry: () => boolean): AsyncGenerator<Uint8Array, void, undefined>;

@@ -109,7 +109,7 @@ export interface ReadSummary {
   /** The response must reflect every command up to this revision. */
   readonly minRevision: number;
   readonly keyCount: number;
-  /** See redis-reads.ts. */
+  /** See ts/redis/proto/reads.ts. */
   readonly hasRedisCommands: boolean;
 }
 

@@ -30,7 +30,7 @@ export interface ScanRequest {
   readonly skipCollections?: boolean;
   /** An encoded Redis command whose reply becomes the value of the first entry, if that is a collection. */
   readonly query?: Uint8Array | undefined;
-  /** Asks for one part of the reply to a Redis command on the key `first` (redis-reads.ts). */
+  /** Asks for one part of the reply to a Redis command on the key `first` (ts/redis/proto/reads.ts). */
   readonly redis?: Uint8Array;
   /** The maximum number of entries in this page. At least 1. */
   readonly limit: number;

@@ -56,7 +56,7 @@ export interface SnapshotStore {
    *
    * @param crossShardId - The point-in-time view of several shards to read from (`StateMachine.pinCrossShardSnapshot`),
    *   or undefined to read the applied state.
-   * @param content - What to read; see proto/backup-content.ts.
+   * @param content - What to read; see ts/backup/proto/content.ts.
    */
   openStream(group: number, crossShardId: number | undefined, tag: number, content: Uint8Array): void;
   /**

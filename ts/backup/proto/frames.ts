@@ -11,7 +11,7 @@ import { malformed, TableReader } from '../../proto/table-reader.js';
 /** One shard, the frame's group, of a cross-shard snapshot. Only nodes request it. */
 export interface BackupShard {
   readonly snapshotId: number;
-  /** What to read from the shard; see backup-content.ts. */
+  /** What to read from the shard; see ts/backup/proto/content.ts. */
   readonly content?: Uint8Array | undefined;
 }
 

@@ -10,7 +10,7 @@ import { META_GROUP } from '../../proto/frame.js';
  *
  * @param snapshotId - The cross-shard snapshot to read from instead. It is opened through the meta group, so this works
  *   even after `group` has left this node.
- * @param content - What to read; see proto/backup-content.ts.
+ * @param content - What to read; see ts/backup/proto/content.ts.
  * @throws EraftError ERAFT_NOT_LEADER if the group has no local replica, ERAFT_OVERLOADED if too many snapshots are
  *   being read, ERAFT_BAD_REQUEST if no entry has been applied, ERAFT_IO, ERAFT_CLOSED
  */

@@ -1,3 +1,4 @@
+// Log compaction, and the class through which all administrative requests are sent.
 import { sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { type Compaction, decodeCompactReply, encodeCompactRequest } from '../../proto/compaction.js';

@@ -8,8 +8,8 @@
 // Claim:   `not-applied` is reported only if no copy can be applied, now or later. A result is reported only if the
 //          write was applied exactly once.
 // Why:     all copies of a batch have the same bytes, session and sequence number, and the log applies a sequence
-//          number once. A batch is re-encoded or moved to another session (QueuedBatch.seal, #requeueFrom) in only two
-//          cases: every copy was definitely rejected; or an earlier batch of its session will never be in the log, and
+//          number once. A batch is re-encoded or moved to another session (QueuedBatch.seal, #requeueFrom) only if
+//          every copy was definitely rejected, or if an earlier batch of its session will never be in the log, and
 //          nothing after a gap is applied. A group that has lost keys in a split responds with ERAFT_WRONG_SHARD and
 //          never regains them, so no copy can be applied after that response either.
 // Assumes: a node's `not-applied` response is final for the copy that it answers (docs/internals/protocol.md,
@@ -22,7 +22,8 @@
 // because later batches of the session depend on it. Starting a new session at every timeout would instead leave all of
 // those later writes in doubt.
 //
-// A pipeline's lane is fixed, and its `state` only moves forward:
+// A shard has one pipeline for each *lane*, so that writes which must wait do not delay others (../pipeline.ts). A
+// pipeline's lane is fixed, and its `state` only moves forward:
 //
 //   open ─── a split gives the start of its range to another group (lane `plain` only) ───> replaced
 //   open, replaced ─── a batch in doubt meets a locked key ───────────────────────────────> detached
@@ -224,6 +225,7 @@ export class WritePipeline extends Pipeline {
       return;
     }
     if (result.status === BATCH_STATUS.resultsPostponed) {
+      // An earlier copy was applied, and only another copy in the same session can fetch its results.
       this.onBatchRejected(
         batch,
         new EraftError('ERAFT_OUTCOME_UNKNOWN', 'the leader is busy with other large results'),
@@ -238,7 +240,7 @@ export class WritePipeline extends Pipeline {
       (result.status === BATCH_STATUS.resultsDiscarded && result.firstRevision !== undefined);
     if (hasResultCount && result.count !== callCount)
       throw malformed(`${result.count} results for a batch of ${callCount} commands`);
-    this.#onAnswered(batch);
+    this.#onCopyEnded(batch);
     this.turn.scheduleEnd();
     if (batch.state === 'removed' || result.status !== BATCH_STATUS.sequenceGap) this.recordAnswer(this.turn.now());
     this.#sendWindow.onResponse(batch.frame.length, batch.sentAt, this.turn.now());
@@ -252,7 +254,7 @@ export class WritePipeline extends Pipeline {
     else this.#onApplied(batch, result);
   }
 
-  #onAnswered(batch: SessionBatch): void {
+  #onCopyEnded(batch: SessionBatch): void {
     batch.markAnswered();
     this.countInflight(-1, batch.frame.length);
   }
@@ -264,10 +266,10 @@ export class WritePipeline extends Pipeline {
     if (result.status === BATCH_STATUS.applied)
       this.#resubmit(batch, settleApplied(calls, result.firstRevision, result.results, this.#deps.pending));
     else settleWithoutStoredResults(calls, result.firstRevision, this.#deps.pending);
-    this.#onProgress();
+    this.#resumeSending();
   }
 
-  #onProgress(): void {
+  #resumeSending(): void {
     this.lastError = undefined;
     this.resetBackoff();
     this.turn.scheduleEnd();
@@ -323,7 +325,7 @@ export class WritePipeline extends Pipeline {
   }
 
   onBatchRejected(batch: SessionBatch, error: EraftError): void {
-    this.#onAnswered(batch);
+    this.#onCopyEnded(batch);
     if (batch.state === 'removed' && error.code === 'ERAFT_FORBIDDEN') this.#onForbidden(batch, error);
     if (batch.state === 'removed') return;
     const action = actionAfterRejection(error, this.group, batch.state === 'in-doubt', batch.session.isExpired);
@@ -362,12 +364,13 @@ export class WritePipeline extends Pipeline {
    * instead.
    */
   #onKeyLocked(batch: SessionBatch, result: ResultBatch): void {
-    this.#onAnswered(batch);
+    this.#onCopyEnded(batch);
     if (batch.state === 'removed') return;
     this.lastError = new EraftError('ERAFT_KEY_LOCKED', 'some of the keys are locked by a cross-shard transaction');
     if (batch.session.isExpired) this.#onSessionUnknown(batch);
     else this.retryLater(this.lastError);
     this.#dropIfAbandoned(batch);
+    // Neither case holds if one of those steps has removed the batch.
     if (batch.certainlyNotProposed) {
       if (markBlockedCalls(batch.contents.calls, result.results)) this.#onBlocked(batch);
     } else if (batch.state === 'in-doubt' && this.state !== 'detached') this.#detach();
@@ -395,7 +398,7 @@ export class WritePipeline extends Pipeline {
   }
 
   onBatchLost(batch: SessionBatch): void {
-    this.#onAnswered(batch);
+    this.#onCopyEnded(batch);
     batch.markOutcomeUnknown();
     if (batch.state !== 'removed' && batch.session.isExpired) this.#onSessionUnknown(batch);
   }
@@ -538,7 +541,7 @@ export class WritePipeline extends Pipeline {
     else if (result instanceof WriteSession) {
       this.#sessions.current = { state: 'registered', session: result };
       this.recordAnswer(this.turn.now());
-      this.#onProgress();
+      this.#resumeSending();
     } else if (result !== 'lost' && isDamagedShard(result)) {
       this.recordAnswer(this.turn.now());
       for (const { call } of this.#queue.drain()) this.#deps.pending.reject(call, result);

@@ -2,8 +2,8 @@
 // what happens after each response.
 //
 // A pipeline registers a session when it first needs one. The session is current until a batch leaves a gap in its
-// sequence, or the cluster no longer knows it. It is then retired, and forgotten once its last batch is removed. Only a
-// retired session can be expired. A batch has at most one copy in flight.
+// sequence or is blocked, or the cluster no longer knows it. It is then retired, and forgotten once its last batch is
+// removed. Only a retired session can be expired. A batch has at most one copy in flight.
 
 import type { EraftError, Outcome } from '../../base/errors.js';
 import { invariant } from '../../base/invariant.js';
@@ -45,6 +45,7 @@ export class SessionBatch implements ResponseHandler, WriteLocation {
    * The state of the last copy. `in-flight`: it was sent on the current connection and has no response yet.
    * `follows-gap`: it was rejected because it arrived before an earlier batch of the session. `keys-moved`: the log has
    * reported that a split has moved its keys, so that no copy can be applied, even one that is in doubt.
+   * `ended`: it was answered in another way or lost, or none has been sent.
    */
   lastCopy: 'in-flight' | 'follows-gap' | 'keys-moved' | 'ended' = 'ended';
   /** The time at which the last copy was sent. */
@@ -53,11 +54,11 @@ export class SessionBatch implements ResponseHandler, WriteLocation {
   requestId: number | undefined;
   /**
    * Only moves forward, and may skip `in-doubt`:
-   * - `certain`: each copy so far was rejected as not applied, or is in flight.
+   * - `unproposed`: every copy that has ended was rejected as not applied. Another may be in flight.
    * - `in-doubt`: a copy was lost or failed with an unknown outcome, so it may be in the Raft log now or later.
-   * - `removed`: it has left its session, and is never sent again. Later responses to its copies are ignored.
+   * - `removed`: it has left its session, and is never sent again. A late response matters only if it is ERAFT_FORBIDDEN.
    */
-  state: 'certain' | 'in-doubt' | 'removed' = 'certain';
+  state: 'unproposed' | 'in-doubt' | 'removed' = 'unproposed';
   /** The callbacks of `recall` for the last copy. */
   #onRecalled: Set<() => void> | undefined;
 
@@ -91,7 +92,7 @@ export class SessionBatch implements ResponseHandler, WriteLocation {
   }
 
   markOutcomeUnknown(): void {
-    if (this.state === 'certain') this.state = 'in-doubt';
+    if (this.state === 'unproposed') this.state = 'in-doubt';
   }
 
   markRemoved(): void {
@@ -113,7 +114,7 @@ export class SessionBatch implements ResponseHandler, WriteLocation {
    * again.
    */
   get certainlyNotProposed(): boolean {
-    return !this.isInFlight && this.state === 'certain';
+    return !this.isInFlight && this.state === 'unproposed';
   }
 
   /**
@@ -138,7 +139,7 @@ export class SessionBatch implements ResponseHandler, WriteLocation {
 
   /** A node in this process rejects a copy that still waits for a leader: at once, or later from another thread. */
   recall(onRejected: () => void): void {
-    if (this.state !== 'certain' || this.requestId === undefined) return;
+    if (this.state !== 'unproposed' || this.requestId === undefined) return;
     this.#onRecalled ??= new Set();
     this.#onRecalled.add(onRejected);
     this.#pipeline.sendCancel(this.requestId);

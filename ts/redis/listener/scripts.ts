@@ -1,6 +1,6 @@
 // EVAL, EVALSHA and SCRIPT. The SHA-1 cache is local to each node. A node that has not cached a script replies
 // NOSCRIPT, and the client resends the source, as after a Redis failover. So the node always has the source of a script
-// that it runs, and can supply it to a shard that has not stored it (client/redis/scripts.ts).
+// that it runs, and can supply it to a shard that has not stored it (../client/scripts.ts).
 
 import { createHash } from 'node:crypto';
 import { MiB } from '../../base/limits.js';

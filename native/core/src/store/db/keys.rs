@@ -27,11 +27,11 @@
 //!              "h" session u64                   a client session
 //!              "r" session u64, sequence u64     the results of one client batch, for retries
 //!              "i" …                             the idempotency table (`apply/idempotency.rs`)
-//!              "sd", "ss" digest                 stored Lua scripts (`apply/scripts.rs`)
-//!              "p" session u64                   halted runs (`apply/halted_runs.rs`)
-//!              "a" key id u128                   an absent key under WATCH (`apply/absent_keys.rs`)
+//!              "sd", "ss" digest                 stored Lua scripts (`redis/scripts.rs`)
+//!              "p" session u64                   halted runs (`redis/halted_runs.rs`)
+//!              "a" key id u128                   an absent key under WATCH (`redis/absent_keys.rs`)
 //!              "term" slot u8                    where a term began (`apply/term_history.rs`)
-//!              "time"                            the last reply to TIME (`apply/script_clock.rs`)
+//!              "time"                            the last reply to TIME (`redis/script_clock.rs`)
 //!              "users"                           the cluster's user accounts, as a value (above)
 //!              "w"                               bounds of the change log, which serves watches
 //!              "x" page u64                      page of the change log, in its own column family

@@ -218,7 +218,7 @@ impl KeyAccess for SnapshotKeys<'_> {
         self.ttl_time
     }
 
-    /// Each reading must exceed the previous one, which the shard stores (`apply/script_clock.rs`).
+    /// Each reading must exceed the previous one, which the shard stores (`redis/script_clock.rs`).
     fn next_time_us(&mut self) -> RedisResult<u64> {
         self.needs_log()
     }
