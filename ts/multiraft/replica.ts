@@ -1111,7 +1111,8 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   onSendFailed(to: ReplicaId): void {
-    this.#raft.onUnreachable(to);
+    // The append may be from an earlier term. A follower would conclude that it has lost its new leader, and campaign.
+    if (this.role === 'leader') this.#raft.onUnreachable(to);
   }
 
   // ---- Snapshots and log compaction
