@@ -52,7 +52,8 @@ export const NOT_RUN: readonly SkippedCommand[] = [
     check: assertHasScript,
   },
   {
-    pattern: /^npm (?:run )?(fix|test:add-fixture|test:rust|test:integration|test:mutants|test(?= -- ))(?: -- .*)?$/,
+    pattern:
+      /^npm (?:run )?(fix|test:add-fixture|test:rust|test:integration|test:mutants|test:simulate$|test(?= -- ))(?: -- .*)?$/,
     reason: 'it changes the source or runs other tests',
     check: assertHasScript,
   },
