@@ -7,8 +7,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeControlMessages } from '../../../ts/proto/control-messages.js';
-import { encodeGroupConf } from '../../../ts/proto/group-conf.js';
+import { encodeGroupConf, ROLE } from '../../../ts/proto/group-conf.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
+import { makeReplicaId } from '../../../ts/proto/replica-ids.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../../support/simulated/frames.js';
 import { joinNode } from '../../support/simulated/membership.js';
 import {
@@ -371,3 +372,36 @@ test('a replica that was down while its shard moved to entirely new nodes is del
   assert.ok(replicaOn(sim, crashedNode, 2) !== undefined);
   await runUntilAsync(sim, () => replicaOn(sim, crashedNode, 2) === undefined, 'the replica to be removed');
 });
+
+/**
+ * Splits shard 4 off shard 3, and 5 off 4, and moves the shards `absent` away from one node. `create` asks that node for
+ * a replica, and returns whether it exists then. It stays empty, because its leader does not know it.
+ */
+async function createThreeGenerations(sim: Simulation, absent: readonly number[]) {
+  const [leader, other, node] = await createTwoShards(sim);
+  for (const key of 'uv') await requestPlacement(sim, leader, { type: 'split', key: base64(key) });
+  for (const shard of absent) await requestPlacement(sim, leader, { type: 'move', shard, nodes: [leader, other] });
+  await runUntilAsync(sim, () => sim.node(node).storage?.tombstones().length === absent.length, 'the removals');
+  const create = async (group: number): Promise<boolean> => {
+    await runForAsync(sim, 1_000);
+    const { conf: current, confIndex: index } = replicaOn(sim, leader, group) ?? assert.fail();
+    const replica = makeReplicaId(node, 100);
+    const members = new Map(current.members).set(replica, { directoryId: null, role: ROLE.learner });
+    const conf = Buffer.from(encodeGroupConf({ ...current, members, nextId: replica + 1 })).toString('base64');
+    const start = 'tuv'.charAt(group - 3);
+    const request = { type: 'createReplica', group, replica, isVoter: false, index, conf, start } as const;
+    const head = encodeControlMessages([request])[0]?.subarray(PEER_PREFIX_BYTES) ?? assert.fail();
+    sim.node(node).peerEvents?.onFrame(leader, PEER_FRAME.controlMessages, head, new Uint8Array(0));
+    await runForAsync(sim, 500);
+    return replicaOn(sim, node, group) !== undefined;
+  };
+  return { node, create };
+}
+
+for (const hasParent of [true, false]) {
+  test(`an empty grandparent delays a new replica only if the parent is absent; has parent: ${hasParent}`, async () => {
+    await using sim = await Simulation.start({ seed: 936 });
+    const { create } = await createThreeGenerations(sim, hasParent ? [3, 5] : [3, 4, 5]);
+    assert.deepEqual([await create(3), await create(5)], [true, hasParent]);
+  });
+}

@@ -545,6 +545,8 @@ export class ReplicaLifecycle {
   // - A local group has no state yet and may be an ancestor. The snapshot that it receives may precede the split.
   // - A local group has no state yet and may be a descendant. The new group's log may contain the split that creates
   //   it.
+  // A local replica with state between the two groups separates them. No split replaces its state, so the ancestor's
+  // log cannot take it back to before its own splits. Once it is removed, its tombstone keeps it from running again.
   // Assumes: a child's group id exceeds its parent's (ts/placement/requests.ts).
   // Tested:  test/unit/kv/split-races.test.ts
   /**
@@ -567,12 +569,14 @@ export class ReplicaLifecycle {
 
   /**
    * Returns false if the origins in the shard map show that `descendant` was not split off `ancestor` or its children.
+   * Also returns false if a shard between them has its state on this node.
    */
   #mayDescend(descendant: number, ancestor: number): boolean {
     let group = descendant;
     while (group > ancestor) {
       const parent = this.#options.shardMap.find(group)?.origin?.from;
       if (parent === undefined || parent >= group) return true;
+      if (parent > ancestor && (this.#shards.get(parent)?.localReplica.appliedIndex ?? 0) > 0) return false;
       group = parent;
     }
     return group === ancestor;
