@@ -405,3 +405,13 @@ for (const hasParent of [true, false]) {
     assert.deepEqual([await create(3), await create(5)], [true, hasParent]);
   });
 }
+
+test('an empty replica delays the creation of its parent after a restart too', async () => {
+  await using sim = await Simulation.start({ seed: 937 });
+  const { node, create } = await createThreeGenerations(sim, [4, 5]);
+  assert.deepEqual([await create(5), await create(4)], [true, false]);
+  await sim.crash(node);
+  await sim.start(node);
+  assert.equal(replicaOn(sim, node, 5)?.appliedIndex, 0);
+  assert.equal(await create(4), false);
+});

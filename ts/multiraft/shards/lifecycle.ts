@@ -558,9 +558,9 @@ export class ReplicaLifecycle {
       const range = this.#options.storage.stateMachine.keyRange(otherGroup);
       if (range === null) {
         // The other group has no state yet. An ancestor has a lower group id than its descendants, and its start key is
-        // not after theirs.
-        const mayBeRelated =
-          otherGroup < group ? Buffer.compare(otherStart, start) <= 0 : Buffer.compare(start, otherStart) <= 0;
+        // not after theirs. After a restart, the start key of an empty replica is unknown.
+        const [lower, upper] = otherGroup < group ? [otherStart, start] : [start, otherStart];
+        const mayBeRelated = this.#shards.get(otherGroup)?.start === NO_KEY || Buffer.compare(lower, upper) <= 0;
         if (mayBeRelated && this.#mayDescend(Math.max(group, otherGroup), Math.min(group, otherGroup))) return true;
       } else if (!range.system && contains({ first: range.start, end: range.end }, start)) return true;
     }
