@@ -3,8 +3,6 @@ import { dirname, join, relative } from 'node:path';
 import { CommentTag, ReflectionKind, UnknownType } from 'typedoc';
 
 const API_DIR = 'docs/reference/api';
-/** The methods of `KeyValue` that mean more for a store or a client than for a handle. */
-const OWN_METHODS = ['close', '[asyncDispose]'];
 
 /**
  * Moves each `@param options.name` into an "Options" list. TypeDoc drops such a tag unless the parameter's type is
@@ -36,11 +34,10 @@ export function linkKeyValueMethods(project) {
   const text = (text) => ({ kind: 'text', text });
   for (const type of project.getReflectionsByKind(ReflectionKind.ClassOrInterface)) {
     if (type === keyValue || !keyValue.children.every(({ name }) => type.getChildByName([name]))) continue;
-    const inherited = keyValue.children.filter(({ name }) => !OWN_METHODS.includes(name));
-    for (const { name } of inherited) project.removeReflection(type.getChildByName([name]));
+    for (const { name } of keyValue.children) project.removeReflection(type.getChildByName([name]));
     // The groups have been formed already.
     for (const group of type.groups) group.children = group.children.filter((child) => type.children.includes(child));
-    const links = inherited.flatMap((method, i) => [text(i === 0 ? ': ' : ', '), link(method)]);
+    const links = keyValue.children.flatMap((method, i) => [text(i === 0 ? ': ' : ', '), link(method)]);
     type.comment.summary.push(text('\n\nIt also has these methods of '), link(keyValue), ...links, text('.'));
   }
 }
