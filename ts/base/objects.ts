@@ -19,6 +19,8 @@ export function groupsOf<T>(items: readonly T[], size: number): T[][] {
 export function copyOptions<T>(options: T, depth = 2): T {
   if (Array.isArray(options)) return [...options] as T;
   if (depth === 0 || options?.constructor?.name !== 'Object') return options;
-  const copy = ([name, value]: [string, unknown]) => [name, name === 'logger' ? value : copyOptions(value, depth - 1)];
-  return Object.setPrototypeOf(Object.fromEntries(Object.entries(options).map(copy)), Object.getPrototypeOf(options));
+  const properties = Object.getOwnPropertyDescriptors(options as Record<string, unknown>);
+  for (const [name, property] of Object.entries(properties))
+    if (name !== 'logger' && 'value' in property) property.value = copyOptions(property.value, depth - 1);
+  return Object.create(Object.getPrototypeOf(options), properties);
 }

@@ -142,9 +142,9 @@ export class Store extends KeyValueClient {
   /** @internal */
   static open(options: StoreOptions, environment?: StoreEnvironment): Promise<Store>;
   static async open(options: StoreOptions, environment: StoreEnvironment = {}): Promise<Store> {
-    const resolved = resolveStoreOptions(options);
+    const resolved = copyOptions(resolveStoreOptions(options));
     // A standalone node does not keep the process alive, so `keepAliveUntil` does that until the promise settles.
-    return new Store(await keepAliveUntil(openHost(copyOptions(resolved), environment)), resolved.timeoutMs);
+    return new Store(await keepAliveUntil(openHost(resolved, environment)), resolved.timeoutMs);
   }
 
   /**
