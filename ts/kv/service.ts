@@ -707,7 +707,7 @@ export class KvService implements MultiRaftService {
   #createShard(replica: ReplicaHandle): LocalShard {
     const { cluster, turns, tags, bufferPool, wallClocks, storage, network, counters } = this.#deps;
     const { log, stateMachine } = storage;
-    const { random, limits } = this.#settings;
+    const { random, limits, logger } = this.#settings;
     const { writes: proposalPool, lockWaits: lockWaitPool, reads: readPool, parkedReads, watches } = this.#pools;
     const txnStepPool = this.#txnStepPool;
     const { activeReads } = this.#localShards;
@@ -717,7 +717,6 @@ export class KvService implements MultiRaftService {
     const meter = new LoadMeter(random);
     const costBudgets = () => this.costBudgets;
     const growth = this.#createGrowthLimiter(replica);
-    const { logger } = this.#settings;
     const writes = new LeaderWritePipeline(
       { log, clock, logger, counters, costBudgets, proposalPool, txnStepPool, growth, router: this.#router },
       replica,
@@ -768,8 +767,6 @@ export class KvService implements MultiRaftService {
     const feedDeps = { cluster, turns, tags, bufferPool, stateMachine, network, clock, limits, client };
     const createChangeFeed = () => new ChangeFeed(feedDeps, replica, executor, watches);
     const leaderHints = this.#leaders.track(replica);
-    const dispatcher = this.#dispatcher;
-    const results = this.#results;
     return new LocalShard(
       {
         writes,
@@ -780,8 +777,8 @@ export class KvService implements MultiRaftService {
         meter,
         expiry,
         controlTurnTask: this.#controlTurnTask,
-        dispatcher,
-        results,
+        dispatcher: this.#dispatcher,
+        results: this.#results,
         createChangeFeed,
         readRoutes: this.readRoutes,
       },
