@@ -148,6 +148,8 @@ impl StoreOptions {
         // - `uncache_aggressiveness` evicts the cached blocks of a deleted file at once. Otherwise
         //   they would fill the cache of a node that serves no reads. With 230, RocksDB keeps
         //   evicting while at least 10% of the blocks that it tries are in the cache.
+        // - Without `bottommost_file_compaction_delay`, a flushed file with no older file below it
+        //   is rewritten as soon as any snapshot is released, even if it has nothing to drop.
         // - `prepopulate_block_cache` keeps recently written rows in memory after their flush; see
         //   `Database::adjust_prepopulation`. The simulator's data would never leave the cache, so
         //   its misses would go untested.
@@ -157,6 +159,7 @@ impl StoreOptions {
         };
         let mut options = options.get_options_from_string(format!(
             "avoid_flush_during_shutdown=true;uncache_aggressiveness=230;\
+             bottommost_file_compaction_delay=600;\
              block_based_table_factory={{prepopulate_block_cache={prepopulate}}}"
         ))?;
         options.create_if_missing(true);
