@@ -24,7 +24,7 @@ import { stopSignals } from '../signals.js';
 import { trimHeapPeriodically } from './heap-trimming.js';
 import { watchRootTokenFile } from './root-token-file.js';
 import { defaultListenerThreads } from './thread-count.js';
-import { setHeapGrowth } from './v8.js';
+import { optimizeSooner, setHeapGrowth } from './v8.js';
 import { waitUntilHostResolves } from './wait-for-dns.js';
 
 /**
@@ -71,6 +71,7 @@ export async function runNode(
   // The request wins this race only if it has already arrived.
   const wasStoppedDuringStart = (await Promise.race([stopRequest, undefined])) !== undefined;
   context.node = node.id;
+  optimizeSooner();
   trimHeapPeriodically(config.electionTimeoutMs).catch((error) =>
     logger.warn('cannot return freed memory to the operating system', { error }),
   );

@@ -33,3 +33,14 @@ export function setHeapGrowth(memoryBytes: number): void {
   const percent = Math.min(HEAP_GROWING_PERCENT_MAX, Math.floor(memoryBytes / BUDGET_BYTES_PER_PERCENT));
   setFlagsFromString(`--heap-growing-percent=${percent}`);
 }
+
+/**
+ * Makes V8 optimize a function after about a sixth of the usual work. Call it once the node has started, so that the code
+ * of the start is not optimized in vain.
+ *
+ * Much of a node's code runs once per batch. By default, it takes V8 hundreds of thousands of pipelined requests to get
+ * to that code, during which a new node or leader is about 15% slower. Only Node 20 has this flag.
+ */
+export function optimizeSooner(): void {
+  if (process.versions.node.startsWith('20.')) setFlagsFromString('--interrupt-budget=12000');
+}
