@@ -21,7 +21,7 @@ export interface Requester extends ResponseSink {
   readonly isShared?: boolean;
   /** The authenticated identity and permissions of the client. */
   readonly caller?: Caller | undefined;
-  /** The user on whose behalf a listener or a peer sends the request, if known. It is used only in log messages. */
+  /** The user on whose behalf a listener or a peer sends the request. A listener names only restricted users. */
   readonly user?: string | undefined;
 }
 

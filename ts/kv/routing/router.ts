@@ -14,6 +14,7 @@ import {
 } from '../../proto/frame.js';
 import { malformed } from '../../proto/table-reader.js';
 import type { ReplicaId } from '../../raft/messages.js';
+import { withSessionOwner } from '../auth/session-owner.js';
 import type { NodeDeps } from '../node-deps.js';
 import { asEraftError, DeadlineWheel, PendingRequest, type Rejector } from '../pending-request.js';
 import type { Requester } from '../requester.js';
@@ -83,11 +84,13 @@ export class Router implements Rejector {
   }
 
   /** Handles a frame from a client or from this node. Only nodes may send transaction steps. */
-  handle(frame: Uint8Array, requester: Requester): void {
+  handle(received: Uint8Array, requester: Requester): void {
     const isDirect = this.#directRequesters.has(requester);
+    let frame = received;
     let header: FrameHeader;
     try {
       header = readValidHeader(frame);
+      if (header.kind === FRAME.write) frame = withSessionOwner(frame, requester);
       if (this.#tryPlainRequest(frame, header, requester, header.deadlineMs, isDirect)) return;
       if (header.kind === FRAME.write && !requester.isInternal && decodeBatchKind(frameBody(frame)) === 'txnStep')
         throw malformed('a transaction step, which only nodes may send');

@@ -44,7 +44,7 @@ export const KIND_TABLE = {
   4: { key: 'key', operand: 'by', isOperandRequired: true, access: 'write', changes: 'key', addsDataToKey: true, mayCrossShards: true },
   5: { key: 'range', operand: 'limit', isOperandRequired: false, access: 'write', changes: 'range', addsDataToKey: false, mayCrossShards: false },
   6: { key: 'none', operand: 'retentionMs', isOperandRequired: false, access: 'anyone', changes: 'key', addsDataToKey: false, mayCrossShards: true },
-  7: { key: 'none', operand: undefined, isOperandRequired: false, access: 'anyone', changes: 'key', addsDataToKey: false, mayCrossShards: false },
+  7: { key: 'none', operand: 'owner', isOperandRequired: false, access: 'anyone', changes: 'key', addsDataToKey: false, mayCrossShards: false },
   8: { key: 'key', operand: 'ttlMs', isOperandRequired: false, access: 'write', changes: 'key', addsDataToKey: false, mayCrossShards: true },
   9: { key: 'optional', operand: undefined, isOperandRequired: false, access: 'admin', changes: 'key', addsDataToKey: false, mayCrossShards: false },
   10: { key: 'key', operand: undefined, isOperandRequired: false, access: 'read', changes: 'key', addsDataToKey: false, mayCrossShards: false },

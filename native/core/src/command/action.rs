@@ -39,7 +39,9 @@ pub enum Action<'a> {
     },
     Condition(Condition<'a>),
     /// Creates a client session.
-    Register,
+    Register {
+        owner: Option<u64>,
+    },
     /// Replaces the key's TTL.
     Touch {
         ttl_ms: Option<u64>,

@@ -30,12 +30,19 @@ pub struct SessionHeader {
     pub secret: u64,
 }
 
+/// The arguments of a register command.
+#[derive(Clone, Copy, Debug)]
+pub struct NewSession {
+    pub secret: u64,
+    pub owner: Option<u64>,
+}
+
 /// A validated batch that borrows from its encoded bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchView<'a> {
     pub session: Option<SessionHeader>,
     /// The secret of the session that the batch registers, if it does.
-    pub new_session_secret: Option<u64>,
+    pub new_session: Option<NewSession>,
     /// The number of commands, excluding sub-commands.
     pub count: u32,
     pub delete_range_count: usize,
@@ -147,14 +154,14 @@ pub fn parse_batch(bytes: &[u8]) -> Result<BatchView<'_>, BatchError> {
         range_condition_count: 0,
         is_txn_step: false,
         has_implied_results: true,
-        new_session_secret: None,
+        new_session: None,
         idempotency: None,
     };
     check_commands(&mut batch, table.secret())?;
     if bytes.len() > BATCH_BYTES_MAX && !(batch.count == 1 && Header::read(first).is_redis()) {
         return Err(too_large);
     }
-    if (table.secret() != 0) != (batch.new_session_secret.is_some() || batch.session.is_some()) {
+    if (table.secret() != 0) != (batch.new_session.is_some() || batch.session.is_some()) {
         return malformed(
             "a batch must have a secret if and only if it uses or registers a session",
         );
@@ -202,7 +209,7 @@ fn check_commands(batch: &mut BatchView<'_>, secret: u64) -> Result<(), BatchErr
         match command.action {
             Action::DeleteRange(_) => batch.delete_range_count += 1,
             Action::TxnStep(_) => batch.is_txn_step = true,
-            Action::Register => batch.new_session_secret = Some(secret),
+            Action::Register { owner } => batch.new_session = Some(NewSession { secret, owner }),
             Action::Transact { idempotency } => batch.idempotency = idempotency,
             _ => {}
         }
@@ -215,7 +222,7 @@ fn check_commands(batch: &mut BatchView<'_>, secret: u64) -> Result<(), BatchErr
             Action::Operation(operation, returns) => {
                 operation.is_blind() && returns == Returns::Default && !command.is_refused
             }
-            action => matches!(action, Action::Register) || !has_revision,
+            action => matches!(action, Action::Register { .. }) || !has_revision,
         };
     }
     if !rest.data.is_empty() {
@@ -254,7 +261,7 @@ fn check_allowed_in_batch(command: &Command<'_>, batch: &BatchView<'_>) -> Resul
         Action::TxnStep(_) if !is_alone || batch.system => malformed(
             "a two-phase commit step must be alone in a non-system batch without a session",
         ),
-        Action::Register if !is_alone => {
+        Action::Register { .. } if !is_alone => {
             malformed("a register command must be alone in a batch without a session")
         }
         Action::Transact { idempotency } if idempotency.is_some() && !is_alone => {

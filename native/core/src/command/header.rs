@@ -180,7 +180,9 @@ impl<'a> Fields<'a> {
                 end: self.value(),
                 count: self.at_least(0)?,
             }),
-            Register => Action::Register,
+            Register => Action::Register {
+                owner: self.optional()?,
+            },
             Touch => Action::Touch {
                 ttl_ms: self.optional()?,
             },

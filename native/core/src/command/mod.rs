@@ -21,7 +21,8 @@ mod split;
 pub use crate::generated::command_kinds::kind;
 pub use action::*;
 pub use batch::{
-    BatchView, Commands, CostBudgets, PayloadError, SessionHeader, batches, parse_batch, push_batch,
+    BatchView, Commands, CostBudgets, NewSession, PayloadError, SessionHeader, batches,
+    parse_batch, push_batch,
 };
 pub(crate) use eraft_redis::parse_number;
 pub use error::BatchError;

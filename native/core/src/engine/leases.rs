@@ -193,7 +193,7 @@ impl Leases {
                 }
                 Action::Transact { .. }
                 | Action::Condition(_)
-                | Action::Register
+                | Action::Register { .. }
                 | Action::RetainChanges
                 | Action::BackupRecord { .. }
                 | Action::ReclaimPages { .. } => {}

@@ -22,7 +22,7 @@ extern crate alloc;
 ///  4 increment      key    by                    [min, max i64] [ttl u64]    returnResult
 ///  5 deleteRange    first  limit, with limited   end                         limited, and with it fromEnd
 ///  6 transact              retention, if keyed   empty, or idempotency key
-///  7 register
+///  7 register              owner?
 ///  8 touch          key    ttl?
 ///  9 expire         key or none
 /// 10 retainChanges  key
@@ -1104,7 +1104,8 @@ pub enum CommandBatchOffset {}
 /// at least one command, no unknown fields, and at most 128 bytes in addition to its headers and data.
 ///
 /// session: the session id. A batch without one is not deduplicated, and has no sequence. A session is created by a
-/// batch that has a single register command. That command's revision is the session id.
+/// batch that has a single register command. That command's revision is the session id. Its owner is set by the node
+/// that receives it from a restricted user, and decides whose session is evicted when the table is full.
 ///
 /// sequence: the batch is applied only if this is the session's last sequence plus one. A duplicate receives its saved
 /// results.

@@ -50,7 +50,7 @@ fn error_of<T>(outcome: Result<T, BatchError>) -> Option<u16> {
 fn assert_valid_with_command_count(command_count: usize, batch: Batch) {
     let command_count = command_count as u32;
     assert_eq!(
-        parse_batch(&batch.encode()).map(|batch| (batch.count, batch.new_session_secret)),
+        parse_batch(&batch.encode()).map(|batch| (batch.count, batch.new_session)),
         Ok((command_count, None))
     );
     assert_eq!(batch.command_count(), command_count);
@@ -309,7 +309,7 @@ fn a_transaction_with_a_key_or_a_missing_sub_command_is_rejected() {
 fn a_batch_that_opens_a_session_has_a_secret_and_nothing_else() {
     let bytes = Batch::open_session().encode();
     let summary = parse_batch(&bytes).unwrap();
-    assert!(summary.new_session_secret.is_some());
+    assert!(summary.new_session.is_some());
     assert_eq!(summary.count, 1);
 
     assert_bad_request(Batch::open_session().with_secret(NO_SECRET));

@@ -358,8 +358,6 @@ fn file_checksums(dir: &Path) -> BTreeMap<PathBuf, u32> {
     checksums
 }
 
-const UPGRADABLE_FORMAT_VERSION: u32 = 11;
-
 /// Gives an empty store another format version, and `families` besides the default one.
 fn forge_store_format(path: &Path, version: u32, families: &[&str]) {
     let options = rocksdb::Options::default();
@@ -380,7 +378,7 @@ fn forge_store_format(path: &Path, version: u32, families: &[&str]) {
 fn a_store_of_another_format_is_refused_without_changing_any_data() {
     for (version, families) in [
         (5, &[][..]),
-        (UPGRADABLE_FORMAT_VERSION - 1, &[CHANGE_LOG_FAMILY]),
+        (FORMAT_VERSION - 1, &[CHANGE_LOG_FAMILY]),
         (FORMAT_VERSION + 1, &[CHANGE_LOG_FAMILY]),
         (FORMAT_VERSION + 1, &[CHANGE_LOG_FAMILY, "unknown"]),
     ] {

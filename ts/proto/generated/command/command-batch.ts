@@ -12,7 +12,8 @@ import { CommandHeader } from './command-header.js';
  * at least one command, no unknown fields, and at most 128 bytes in addition to its headers and data.
  *
  * session: the session id. A batch without one is not deduplicated, and has no sequence. A session is created by a
- * batch that has a single register command. That command's revision is the session id.
+ * batch that has a single register command. That command's revision is the session id. Its owner is set by the node
+ * that receives it from a restricted user, and decides whose session is evicted when the table is full.
  *
  * sequence: the batch is applied only if this is the session's last sequence plus one. A duplicate receives its saved
  * results.

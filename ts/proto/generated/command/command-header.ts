@@ -15,7 +15,7 @@ import * as flatbuffers from 'flatbuffers';
  *  4 increment      key    by                    [min, max i64] [ttl u64]    returnResult
  *  5 deleteRange    first  limit, with limited   end                         limited, and with it fromEnd
  *  6 transact              retention, if keyed   empty, or idempotency key
- *  7 register
+ *  7 register              owner?
  *  8 touch          key    ttl?
  *  9 expire         key or none
  * 10 retainChanges  key

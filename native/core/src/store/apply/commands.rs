@@ -197,7 +197,7 @@ impl<'a> CommandDispatcher<'a> {
             Action::ReclaimPages { page_numbers } => {
                 reclaim_pages(data, txn_locks, key, page_numbers)
             }
-            Action::Register
+            Action::Register { .. }
             | Action::Condition(_)
             | Action::Uses { .. }
             | Action::Unchanged { .. } => {

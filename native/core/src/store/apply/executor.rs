@@ -393,10 +393,10 @@ impl<'a> Executor<'a> {
             }
             // A `register` batch creates a session, whose id is `revision`. The session's batches
             // must present the same `secret`.
-            if let Some(secret) = batch.new_session_secret {
+            if let Some(session) = batch.new_session {
                 let sessions_max = self.limits.sessions_max;
                 let sessions = &mut self.state.sessions;
-                for evicted in sessions.register(sessions_max, revision, secret) {
+                for evicted in sessions.register(sessions_max, revision, session) {
                     remove_halted_runs(&mut self.state.group_rows, evicted);
                 }
             } else {

@@ -16,9 +16,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::Hasher;
 
 use super::results::ResultBuilder;
-use crate::bytes::{u32_at, u64_at};
+use crate::bytes::{nonzero, u32_at, u64_at};
 use crate::command::limits::REDIS_FRAME_BYTES_MAX;
-use crate::command::{BatchView, SessionHeader};
+use crate::command::{BatchView, NewSession, SessionHeader};
 use crate::debug_invariant;
 use crate::store::StoreError;
 use crate::store::db::database::Database;
@@ -33,8 +33,8 @@ use crate::store::keyed_hash::KeyedHashMap;
 use std::hash::SipHasher;
 
 /// The format version and the field sizes of a stored session. See `encode_session` for the layout.
-const SESSION_VERSION: u8 = 1;
-const SESSION_HEADER_BYTES: usize = 37;
+const SESSION_VERSION: u8 = 2;
+const SESSION_HEADER_BYTES: usize = 45;
 const APPLIED_BATCH_BYTES: usize = 13;
 
 /// The limit on one row of stored results, which must fit into a snapshot chunk.
@@ -84,8 +84,12 @@ pub(in crate::store) struct AppliedBatch {
     pub location: ResultLocation,
 }
 
+/// Identifies the restricted user who registered a session. `None` for everyone else.
+type Owner = Option<u64>;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Session {
+    owner: Owner,
     secret_hash: u64,
     /// The sequence number of the last applied batch.
     sequence: u64,
@@ -121,6 +125,7 @@ impl Session {
         self.window.extend(&staged.added);
         let dropped = staged.acknowledged - self.acknowledged;
         self.window.drain(..dropped as usize);
+        self.owner = staged.owner;
         self.secret_hash = staged.secret_hash;
         self.sequence = staged.sequence;
         self.acknowledged = staged.acknowledged;
@@ -131,8 +136,8 @@ impl Session {
 /// Encodes the value of a session row. Numbers are little-endian.
 ///
 /// ```text
-/// 0             1             9          17             25          33
-/// | version = 1 | secret hash | sequence | acknowledged | last used | n u32 | n × (first revision u64, count u32, location u8) |
+/// 0             1             9          17             25          33      41
+/// | version = 2 | secret hash | sequence | acknowledged | last used | owner | n u32 | n × (first revision u64, count u32, location u8) |
 /// ```
 fn encode_session(out: &mut Vec<u8>, session: &Session) {
     out.clear();
@@ -141,6 +146,7 @@ fn encode_session(out: &mut Vec<u8>, session: &Session) {
     out.extend_from_slice(&session.sequence.to_le_bytes());
     out.extend_from_slice(&session.acknowledged.to_le_bytes());
     out.extend_from_slice(&session.last_used.to_le_bytes());
+    out.extend_from_slice(&session.owner.unwrap_or_default().to_le_bytes());
     out.extend_from_slice(&(session.window.len() as u32).to_le_bytes());
     for applied_batch in &session.window {
         out.extend_from_slice(&applied_batch.first_revision.to_le_bytes());
@@ -156,12 +162,13 @@ pub(in crate::store) fn is_valid_session(value: &[u8]) -> bool {
 fn decode_session(value: &[u8]) -> Option<Session> {
     // The offsets are those in the diagram at `encode_session`.
     let (header, window) = value.split_first_chunk::<SESSION_HEADER_BYTES>()?;
-    let length = u32_at(header, 33);
+    let length = u32_at(header, 41);
     let session = Session {
         secret_hash: u64_at(header, 1),
         sequence: u64_at(header, 9),
         acknowledged: u64_at(header, 17),
         last_used: u64_at(header, 25),
+        owner: nonzero(u64_at(header, 33)),
         window: window
             .chunks(APPLIED_BATCH_BYTES)
             .map(decode_applied_batch)
@@ -192,6 +199,7 @@ fn decode_applied_batch(entry: &[u8]) -> Option<AppliedBatch> {
 /// The new state of a session that the apply batch has used.
 struct StagedSession {
     id: u64,
+    owner: Owner,
     /// The `UndoLog::call_number` of the `Store::execute` call that last changed this session.
     last_changed_in_call: u64,
     secret_hash: u64,
@@ -233,18 +241,19 @@ pub(in crate::store) enum Admission {
 pub(in crate::store) struct Sessions {
     /// The table: the sessions as of the last closed apply batch.
     committed: KeyedHashMap<u64, Session>,
-    /// Maps `last_used` to the id of each session in the table, for eviction.
-    by_last_used: BTreeMap<u64, u64>,
+    /// Maps the owner and `last_used` to the id of each session in the table, for eviction.
+    by_last_used: BTreeMap<(Owner, u64), u64>,
     /// The sessions that the open apply batch has used.
     staged: Vec<StagedSession>,
     /// Maps a session id to its index in `staged`.
     by_id: KeyedHashMap<u64, u32>,
-    live_count: usize,
+    /// The number of sessions of each owner that are not evicted. No count is zero.
+    live_counts: BTreeMap<Owner, usize>,
     /// The size of the results of the batches in `staged`.
     pub result_bytes: usize,
-    /// Where `evict` resumes its search of `by_last_used`. The table's sessions with
-    /// a lower `last_used` are already in `staged`.
-    eviction_cursor: u64,
+    /// Where `evict` resumes its search of `by_last_used`. The owner's sessions with a lower
+    /// `last_used` are already in `staged`.
+    eviction_cursors: BTreeMap<Owner, u64>,
     undo_log: UndoLog,
 }
 
@@ -254,9 +263,9 @@ pub(in crate::store) struct Sessions {
 struct UndoLog {
     call_number: u64,
     staged_count: usize,
-    live_count: usize,
     result_bytes: usize,
-    eviction_cursor: u64,
+    /// Copied by the first registration of the call.
+    live_counts: Option<BTreeMap<Owner, usize>>,
     /// For each previously staged session that this call changed: its index in `staged`, and its
     /// state at the start of the call.
     saved: Vec<(u32, SavedSession)>,
@@ -284,7 +293,10 @@ impl Sessions {
             let id = u64::from_be_bytes(id);
             let session = decode_session(value)
                 .ok_or_else(|| StoreError::corrupted("a session row has a malformed value"))?;
-            table.by_last_used.insert(session.last_used, id);
+            table
+                .by_last_used
+                .insert((session.owner, session.last_used), id);
+            *table.live_counts.entry(session.owner).or_default() += 1;
             table.committed.insert(id, session);
         }
         if table.by_last_used.len() != table.committed.len() {
@@ -292,23 +304,21 @@ impl Sessions {
                 "two sessions have the same last-used revision",
             ));
         }
-        table.live_count = table.committed.len();
         Ok(table)
     }
 
     /// Returns the number of sessions that are not evicted, including those that are only in the
     /// table.
     pub fn live_count(&self) -> usize {
-        self.live_count
+        self.live_counts.values().sum()
     }
 
     /// Starts a new call, whose changes `undo` can revert.
     pub fn begin(&mut self) {
         self.undo_log.call_number += 1;
         self.undo_log.staged_count = self.staged.len();
-        self.undo_log.live_count = self.live_count;
+        self.undo_log.live_counts = None;
         self.undo_log.result_bytes = self.result_bytes;
-        self.undo_log.eviction_cursor = self.eviction_cursor;
         self.undo_log.saved.clear();
     }
 
@@ -326,9 +336,11 @@ impl Sessions {
             session.added.truncate(saved.added_count);
             session.results.truncate(saved.results_count);
         }
-        self.live_count = self.undo_log.live_count;
+        if let Some(live_counts) = self.undo_log.live_counts.take() {
+            self.live_counts = live_counts;
+        }
         self.result_bytes = self.undo_log.result_bytes;
-        self.eviction_cursor = self.undo_log.eviction_cursor;
+        self.eviction_cursors.clear();
     }
 
     /// Returns a staged session for modification, and saves its state for `undo` on the first use
@@ -351,43 +363,55 @@ impl Sessions {
     }
 
     /// Creates a session. `id` is the revision of the command that registers it. If there are
-    /// already `sessions_max` sessions, evicts the least recently used one. Returns the evicted ids.
+    /// already `sessions_max` sessions, evicts one of the owner who has the most. Returns the
+    /// evicted ids.
     ///
     /// All replicas must evict the same session, although they write to RocksDB at different times
-    /// and so have different sessions staged. They do, because `evict` always finds the lowest
-    /// `last_used`, which depends only on the log.
-    pub fn register(&mut self, sessions_max: usize, id: u64, secret: u64) -> Vec<u64> {
+    /// and so have different sessions staged. They do, because the owners, their counts and
+    /// `last_used` depend only on the log.
+    pub fn register(&mut self, sessions_max: usize, id: u64, new: NewSession) -> Vec<u64> {
+        let saved_counts = &mut self.undo_log.live_counts;
+        saved_counts.get_or_insert_with(|| self.live_counts.clone());
         let mut evicted = Vec::new();
-        while self.live_count >= sessions_max {
-            evicted.push(self.evict());
+        while self.live_count() >= sessions_max {
+            // In a tie, the new session's owner gives up one of its own.
+            let counts = self.live_counts.iter_mut();
+            let largest = counts.max_by_key(|(owner, count)| (**count, **owner == new.owner));
+            let (&owner, count) = largest.expect("a full table has an owner");
+            *count -= 1;
+            if *count == 0 {
+                self.live_counts.remove(&owner);
+            }
+            evicted.push(self.evict(owner));
         }
-        self.live_count += 1;
+        *self.live_counts.entry(new.owner).or_default() += 1;
         let session = self.insert(id);
-        session.secret_hash = hash_secret(secret);
+        session.owner = new.owner;
+        session.secret_hash = hash_secret(new.secret);
         session.last_used = id;
         evicted
     }
 
-    /// Evicts the least recently used session. Using a session stages it, so an unstaged session is
-    /// always older than a staged one.
-    fn evict(&mut self) -> u64 {
-        self.live_count -= 1;
+    /// Evicts the owner's least recently used session. Using a session stages it, so an unstaged
+    /// session is always older than a staged one.
+    fn evict(&mut self, owner: Owner) -> u64 {
+        let cursor = self.eviction_cursors.entry(owner).or_default();
         let oldest_unstaged = self
             .by_last_used
-            .range(self.eviction_cursor..)
+            .range((owner, *cursor)..=(owner, u64::MAX))
             .find(|(_, id)| !self.by_id.contains_key(id));
-        match oldest_unstaged.map(|(&last_used, &id)| (last_used, id)) {
-            Some((last_used, id)) => {
-                self.eviction_cursor = last_used + 1;
+        match oldest_unstaged {
+            Some((&(_, last_used), &id)) => {
+                *cursor = last_used + 1;
                 self.insert(id).evicted = true;
                 id
             }
             None => {
-                // Every session is staged.
-                self.eviction_cursor = u64::MAX;
+                // Every session of the owner is staged.
+                *cursor = u64::MAX;
                 let candidates = (0..)
                     .zip(&self.staged)
-                    .filter(|(_, session)| !session.evicted);
+                    .filter(|(_, session)| !session.evicted && session.owner == owner);
                 let oldest = candidates.min_by_key(|(_, session)| session.last_used);
                 let (index, _) = oldest.expect("a full table has a session to evict");
                 self.save_and_get_mut(index).evicted = true;
@@ -402,6 +426,7 @@ impl Sessions {
         self.by_id.insert(id, self.staged.len() as u32);
         self.staged.push(StagedSession {
             id,
+            owner: in_table.and_then(|in_table| in_table.owner),
             last_changed_in_call: self.undo_log.call_number,
             secret_hash: in_table.map_or(0, |in_table| in_table.secret_hash),
             evicted: false,
@@ -541,7 +566,8 @@ impl Sessions {
         let mut staged = std::mem::take(&mut self.staged);
         self.by_id = KeyedHashMap::default();
         self.undo_log = UndoLog::default();
-        (self.eviction_cursor, self.result_bytes) = (0, 0);
+        self.eviction_cursors.clear();
+        self.result_bytes = 0;
         staged.sort_unstable_by_key(|session| session.id);
         for session in &staged {
             self.write_results(session, &prefix, write_batch);
@@ -550,10 +576,11 @@ impl Sessions {
         for staged in staged {
             let key = numbered_key(SESSION_ROW_TAG, staged.id);
             if let Some(old) = self.committed.get(&staged.id) {
-                self.by_last_used.remove(&old.last_used);
+                self.by_last_used.remove(&(old.owner, old.last_used));
             }
             if !staged.evicted {
-                self.by_last_used.insert(staged.last_used, staged.id);
+                self.by_last_used
+                    .insert((staged.owner, staged.last_used), staged.id);
                 let session = self.committed.entry(staged.id).or_default();
                 session.merge(&staged);
                 encode_session(&mut row, session);

@@ -31,9 +31,7 @@ use crate::sys;
 use crate::sys::{FileSystem, Quota, RealFileSystem};
 
 /// The format version of keys and values. See docs/internals/log-format.md.
-pub const FORMAT_VERSION: u32 = 12;
-/// This version differs only in having no separated rows. Opening such a store upgrades it.
-const UPGRADABLE_FORMAT_VERSION: u32 = 11;
+pub const FORMAT_VERSION: u32 = 13;
 /// An upper estimate of the bytes that a flush writes in addition to keys and values.
 const FLUSH_OVERHEAD_BYTES: u64 = 256 * 1024;
 /// Deleted ranges smaller than this do not trigger a compaction. Their disk space is reclaimed by
@@ -676,13 +674,11 @@ pub(super) fn open_read_only(path: &Path, mut options: Options) -> Result<DB, St
     )?)
 }
 
-/// Returns true if the store has `identity` and the current format, and false if it is empty or can
-/// be upgraded. Fails for any other store.
+/// Returns true if the store has `identity` and the current format, and false if it is empty.
+/// Fails for any other store.
 fn check_identity(db: &DB, identity: &[u8]) -> Result<bool, StoreError> {
     match db.get_pinned(identity_row_key())? {
-        Some(row) if decode_identity_row(&row)? == identity => {
-            Ok(row.starts_with(&FORMAT_VERSION.to_le_bytes()))
-        }
+        Some(row) if decode_identity_row(&row)? == identity => Ok(true),
         Some(_) => Err(StoreError::IdentityMismatch),
         None => {
             let mut rows = db.raw_iterator();
@@ -757,7 +753,7 @@ pub fn decode_identity_row(row: &[u8]) -> Result<&[u8], StoreError> {
         StoreError::corrupted("the identity row is too short to hold a format version")
     })?;
     match u32::from_le_bytes(format) {
-        UPGRADABLE_FORMAT_VERSION | FORMAT_VERSION => Ok(identity),
+        FORMAT_VERSION => Ok(identity),
         found => Err(StoreError::UnsupportedFormat {
             found,
             known: FORMAT_VERSION,

@@ -57,7 +57,7 @@ impl KeyRange {
     pub(super) fn contains_keys_of(&self, command: &Command<'_>) -> bool {
         match (command.action, command.range_end()) {
             // These commands begin a transaction and open a client session. They have no key.
-            (Action::Transact { .. } | Action::Register, _) => true,
+            (Action::Transact { .. } | Action::Register { .. }, _) => true,
             // Without a key, this command only advances the group's replicated clock.
             (Action::Expire, _) if command.key.is_empty() => true,
             (_, Some(end)) => self.covers(command.key, end),
