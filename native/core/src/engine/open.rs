@@ -34,7 +34,7 @@ use crate::store::{
     AppliedPosition, MemoryDisk, Store, StoreError, StoreLimits, StoreOptions, unlisted_tables,
 };
 use crate::sys::{FileSystem, Space};
-use crate::wal::{Damage, GroupState, Wal, WalOptions};
+use crate::wal::{self, Damage, GroupState, Wal, WalOptions};
 
 /// The first WAL segment is small, so that a nearly empty store uses little disk space.
 const FIRST_SEGMENT_BYTES: u64 = 1024 * 1024;
@@ -88,6 +88,9 @@ pub(crate) fn open(
     // in a formatted directory. Elsewhere, a file with that name is not ours.
     let is_formatted = has_identity_file(&*fs, &dir)?;
     if is_formatted {
+        // Opening the store rewrites some of its files, so this check must come first.
+        let log_dir = dir.join(LOG_DIR);
+        wal::check_format(&*fs, &log_dir).map_err(|e| log_error(&log_dir, e))?;
         reserve::release(&*fs, &dir);
     }
     let open_dir = || open_locked(options, clock, subscribers, fs.clone(), lock);

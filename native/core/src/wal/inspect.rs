@@ -3,11 +3,13 @@
 use std::path::Path;
 
 use super::WalError;
-use super::layout::segment_numbers;
+use super::layout::{
+    SEGMENT_HEADER_BYTES, SegmentHeader, SegmentHeaderError, segment_numbers, segment_path,
+};
 use super::recovery::recover;
 use super::repair_state::RepairState;
 use super::types::GroupState;
-use crate::sys::{FileSystem, OpenMode};
+use crate::sys::{self, FileSystem, OpenMode};
 
 /// The state that opening the WAL would recover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,4 +34,23 @@ pub fn inspect_log(fs: &dyn FileSystem, dir: &Path) -> Result<LogSummary, WalErr
         bytes: state.bytes(),
         groups: state.recovered_groups(),
     })
+}
+
+/// Fails if a file of the WAL has another format version. It reads only headers, and leaves every
+/// other problem to recovery.
+pub fn check_format(fs: &dyn FileSystem, dir: &Path) -> Result<(), WalError> {
+    for number in segment_numbers(&fs.list(dir).unwrap_or_default()) {
+        let (file, mut header) = (segment_path(dir, number), [0; SEGMENT_HEADER_BYTES]);
+        if let Ok(segment) = fs.open(&file, OpenMode::Read)
+            && sys::read_exact_at(&*segment, 0, &mut header).is_ok()
+            && let Err(SegmentHeaderError::UnsupportedFormat(found)) =
+                SegmentHeader::decode(&header)
+        {
+            return Err(WalError::UnsupportedFormat { file, found });
+        }
+    }
+    match RepairState::read(fs, dir) {
+        Err(error @ WalError::UnsupportedFormat { .. }) => Err(error),
+        _ => Ok(()),
+    }
 }

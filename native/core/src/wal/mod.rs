@@ -58,7 +58,7 @@ use parking_lot::Mutex;
 
 pub use error::WalError;
 pub use frame_locations::{FrameLocation, durable_frames};
-pub use inspect::{LogSummary, inspect_log};
+pub use inspect::{LogSummary, check_format, inspect_log};
 pub use types::{
     Base, Batch, Chunk, Damage, DurableGroup, GroupState, GroupStatus, HardState,
     SYNC_BUCKET_MICROS, Vote, WalOptions, WalProgress, WalStatus,
