@@ -124,7 +124,7 @@ interface KvServiceDeps
   /** For the placement controller, which merges descriptors into it. All other parts read `cluster.shardMap`. */
   readonly shardMap: ShardMapCache;
   readonly snapshots: SnapshotProvider;
-  readonly storage: Pick<Storage, 'leases' | 'log' | 'stateMachine' | 'identity'>;
+  readonly storage: Pick<Storage, 'leases' | 'log' | 'stateMachine' | 'identity' | 'usersFile'>;
   readonly counters: Counters;
   readonly events: EventEmitter<KvNodeEvents>;
   /** The TLS configurations of all ports on which the node listens. */
@@ -191,7 +191,7 @@ export class KvService implements MultiRaftService {
     const { tags, bufferPool, wallClocks, storage, network, counters } = deps;
     const { random, unixMs, limits, tls, inflightBatchesMax } = settings;
     const { readSnapshotsMax, readSnapshotIdleMs, segmentBytes } = settings.storage;
-    const { stateMachine } = storage;
+    const { stateMachine, usersFile } = storage;
     // A timer callback can run into a storage failure before `MultiRaft` has noticed it. Any exception in a timer
     // therefore stops the node in an orderly way.
     const fail = (error: unknown): void => commands.fail(error);
@@ -258,7 +258,10 @@ export class KvService implements MultiRaftService {
     this.#clusterEvents = new ClusterEvents(cluster, network, recordEvent, clock.now());
     const userStore = new UserStore({ cluster, turns, tags, stateMachine, logger, client });
     const acceptsCertificates = (): boolean => clientCertsOf(deps.certificates) !== 'off';
-    const users = new UserHandler({ ...common, userStore, recordEvent, acceptsCertificates }, settings.users);
+    const users = new UserHandler(
+      { ...common, userStore, usersFile, recordEvent, acceptsCertificates },
+      settings.users,
+    );
     this.access = users.access;
     this.users = users;
     this.snapshots = snapshots;

@@ -52,3 +52,4 @@ export {
   type TransactionLockInfo,
 } from './state-machine.js';
 export type * from './storage.js';
+export type { UsersFile } from './users-file.js';

@@ -105,6 +105,7 @@ function bindStorage(engine: Engine, callback: { disable(): void }, options?: St
     leases: bindLeases(native),
     damage: bindDamage(native),
     incarnations: bindIncarnations(native),
+    usersFile: native,
     token: engine.token,
     identity: native.identity(),
     poll: bindPoll(handle),

@@ -18,6 +18,7 @@ import type {
 import type { Output } from './outcomes.js';
 import type { SnapshotStore } from './snapshot-store.js';
 import type { KvStateMachine } from './state-machine.js';
+import type { UsersFile } from './users-file.js';
 
 /**
  * The state of one group's log and store when the data directory was opened.
@@ -106,6 +107,7 @@ export interface Storage {
   readonly leases: LeaseStore;
   readonly damage: DamageStore;
   readonly incarnations: IncarnationStore;
+  readonly usersFile: UsersFile;
   readonly identity: StorageIdentity;
   /** Identifies this storage within the process, so that another thread can pass it to `attachStorage`. */
   readonly token: number;

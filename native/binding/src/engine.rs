@@ -265,6 +265,29 @@ impl Engine {
         Ok(self.handle.set_membership_record(&bytes)?)
     }
 
+    /// Returns the table in the users file.
+    #[napi(catch_unwind)]
+    pub fn saved_users(&self) -> Result<Option<Uint8Array>> {
+        Ok(self
+            .handle
+            .saved_users(|users| Uint8Array::new(users.table.clone()))?)
+    }
+
+    /// Returns the revision of `savedUsers`.
+    #[napi(catch_unwind)]
+    pub fn saved_users_revision(&self) -> Result<Option<f64>> {
+        Ok(self.handle.saved_users(|users| users.revision as f64)?)
+    }
+
+    /// Writes the users file in the background.
+    #[napi(catch_unwind)]
+    pub fn save_users(&self, revision: f64, table: Uint8ArraySlice<'_>) -> Result<()> {
+        let (revision, table) = (revision as u64, table.to_vec());
+        Ok(self
+            .handle
+            .save_users(engine::SavedUsers { revision, table })?)
+    }
+
     /// Records that this data directory may have been rolled back, and so may have lost votes or
     /// entries. Every later start reports the reason in `EngineGroup.damaged`, until `setRepaired`
     /// has been called for each group. Persisted in the background.

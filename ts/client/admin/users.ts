@@ -133,8 +133,6 @@ interface ChangeResponse {
   /** The affected user, unless it no longer exists. */
   readonly users: readonly User[];
   readonly unconfirmedNodes: readonly number[];
-  /** The unconfirmed nodes whose replica of the meta group has diverged. */
-  readonly divergedNodes?: readonly number[];
 }
 
 /** Implements {@link Users} by sending JSON requests. */
@@ -215,17 +213,10 @@ export class UserAdmin implements Users {
 }
 
 function assertConfirmed(summary: string, response: Omit<ChangeResponse, 'users'>): void {
-  const { unconfirmedNodes: nodes, divergedNodes = [] } = response;
+  const { unconfirmedNodes: nodes } = response;
   if (nodes.length === 0) return;
   const subject = nodes.length === 1 ? `node ${nodes[0]} has` : `nodes ${nodes.join(', ')} have`;
-  const causes = divergedNodes.map(
-    (node) =>
-      `. Node ${node} cannot confirm until its diverged replica is rebuilt: eraft shard rebuild ${META_GROUP} ${node}`,
-  );
-  throw new EraftError(
-    'ERAFT_UNCONFIRMED',
-    `${summary}: ${subject} not confirmed, and may still grant revoked access${causes.join('')}`,
-  );
+  throw new EraftError('ERAFT_UNCONFIRMED', `${summary}: ${subject} not confirmed, and may still grant revoked access`);
 }
 
 /** Reports that the response lacks the user or token that was just written, because a concurrent change removed it. */

@@ -3,7 +3,6 @@ import { invariant } from '../../base/invariant.js';
 import type { WallClocks } from '../../multiraft/peers/wall-clocks.js';
 import { effectiveCostBudgets } from '../../proto/cost-budgets.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
-import { isDiverged } from '../../proto/group-conf.js';
 import { encodeJson } from '../../proto/json-frames.js';
 import { decodeUsersRequest, type UserChange, type UsersRequest } from '../../proto/users.js';
 import type { RecordEvent } from '../events/event.js';
@@ -188,22 +187,17 @@ export class UserHandler {
       const { table, isRevocation } = await this.#enqueue(() => this.#applyChange(request, pending));
       const unconfirmedNodes = await this.#refreshAllNodes(/* durably */ isRevocation);
       const users = table.users.filter(({ name }) => name === request.name).map(toUser);
-      return { users, ...this.#describeUnconfirmed(isRevocation ? unconfirmedNodes : []) };
+      return { users, unconfirmedNodes: isRevocation ? unconfirmedNodes : [] };
     }
     if (request.type === 'whoami') return pending.requester.caller?.whoami ?? ANONYMOUS_USER;
     if (request.type === 'list') return { users: (await this.#deps.userStore.readLatest()).table.users.map(toUser) };
-    if (request.type === 'confirm') return this.#describeUnconfirmed(await this.#refreshAllNodes(/* durably */ true));
+    if (request.type === 'confirm') return { unconfirmedNodes: await this.#refreshAllNodes(/* durably */ true) };
     // A peer sends `refresh` or `persist` after it has changed a user.
     await this.#refresh(/* durably */ request.type === 'persist');
     return {};
   }
 
-  #describeUnconfirmed(unconfirmedNodes: readonly number[]): object {
-    const { conf } = this.#deps.cluster.membership;
-    return { unconfirmedNodes, divergedNodes: unconfirmedNodes.filter((node) => isDiverged(conf, node)) };
-  }
-
-  /** Loads the latest user table on all threads, and with `durably`, waits until this node's store has flushed it. */
+  /** Loads the latest user table on all threads, and with `durably`, waits until it is on this node's disk. */
   async #refresh(durably: boolean): Promise<void> {
     const deadline = this.#deps.clock.now() + CONFIRM_TIMEOUT_MS;
     await this.#refresher?.refresh();

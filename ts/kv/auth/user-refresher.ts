@@ -1,8 +1,8 @@
-import { META_GROUP } from '../../proto/frame.js';
+import type { UsersFile } from '../../storage/index.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { Accounts } from './accounts.js';
 import type { UserStore, VersionedUserTable } from './user-store.js';
-import { NO_USERS, type UserTable } from './user-table.js';
+import { decodeUserTable, NO_USERS, type UserTable } from './user-table.js';
 
 const LOCAL_POLL_MS = 200;
 const LEADER_POLL_MS = 2_000;
@@ -10,8 +10,9 @@ const LEADER_POLL_MS = 2_000;
 export const LOAD_DELAY_MS_MAX = 1_000;
 const ignore = (): void => undefined;
 
-export interface UserRefresherDeps extends NodeDeps<'cluster' | 'turns' | 'stateMachine' | 'clock' | 'logger'> {
+export interface UserRefresherDeps extends NodeDeps<'cluster' | 'turns' | 'clock' | 'logger'> {
   readonly userStore: UserStore;
+  readonly usersFile: UsersFile;
 }
 
 /**
@@ -23,9 +24,9 @@ export interface UserRefresherDeps extends NodeDeps<'cluster' | 'turns' | 'state
  *
  * SAFETY: a node serves users without a quorum of the meta group.
  * Claim:   once a revocation has reported success, no node accepts the revoked access, even after a crash.
- * Why:     success requires every member to confirm that its store has flushed the table (`waitUntilDurable`), so a
- *          restart loads that table or a newer one. A node that joins later loads no table from its store until it has
- *          applied the configuration that added it, which follows the revocation in the log.
+ * Why:     success requires every member to confirm that its users file has the table (`waitUntilDurable`), and a
+ *          restart loads no table older than that file's. A node that joins later has no such file. It loads no table
+ *          from its store until it has applied the configuration that added it, which follows the revocation in the log.
  * Assumes: the data directory is not replaced by an older copy.
  * Tested:  test/integration/auth/cluster.test.ts
  */
@@ -36,16 +37,13 @@ export class UserRefresher {
   /** The revision of the loaded user table, or -1 before the first load. */
   #revision = -1;
   #loadedTable = NO_USERS;
-  /** The highest revision that is loaded, or is waiting for the disk. */
-  #seenRevision = -1;
+  /** The newest table that is in the users file, or is being written to it. */
+  #newest: VersionedUserTable | undefined;
   /** The applied index at the last poll of the local store. */
-  #polledAppliedIndex = 0;
-  /** The latest table revision and configuration index in the local store, and an applied index that includes both. */
-  #stored = { revision: 0, confIndex: 0, appliedIndex: 0 };
+  #polledAppliedIndex: number | undefined;
   #leaderPolledAt = Number.NEGATIVE_INFINITY;
   #localPolledAt = Number.NEGATIVE_INFINITY;
   #isPollingLocal = false;
-  #hasLocalPollFailed = false;
   #isPollingLeader = false;
 
   /** @param onChange - Called after a table was loaded. */
@@ -53,6 +51,8 @@ export class UserRefresher {
     this.#deps = deps;
     this.#accounts = accounts;
     this.#onChange = onChange;
+    const [revision, saved] = [deps.usersFile.savedUsersRevision(), deps.usersFile.savedUsers()];
+    if (revision !== null && saved !== null) this.#newest = { revision, table: decodeUserTable(saved) ?? NO_USERS };
   }
 
   tick(now: number): void {
@@ -76,56 +76,34 @@ export class UserRefresher {
    * happened by `deadline`.
    */
   waitUntilDurable(deadline: number): Promise<boolean> {
-    return this.#waitUntilFlushed(this.#revision, () => this.#deps.clock.now() >= deadline);
+    return this.#waitUntilSaved(this.#revision, deadline);
   }
 
-  async #waitUntilFlushed(revision: number, shouldGiveUp: () => boolean): Promise<boolean> {
-    const { turns, cluster } = this.#deps;
-    while (this.#stored.revision < revision || !this.#isStoredFlushed) {
-      // The store of a quarantined replica is not read, so waiting would not help.
-      if (shouldGiveUp() || cluster.isStopped || cluster.metaReplica.isQuarantined) return false;
-      // A poll causes a turn, so only `tick` repeats one that has failed.
-      if (!this.#isPollingLocal && !this.#hasLocalPollFailed) this.#pollLocal().catch(ignore);
+  async #waitUntilSaved(revision: number, deadline: number): Promise<boolean> {
+    const { turns, cluster, clock, usersFile } = this.#deps;
+    while (!cluster.isStopped) {
+      if ((usersFile.savedUsersRevision() ?? 0) >= revision) return true;
+      if (clock.now() >= deadline) break;
       await new Promise<void>((resolve) => turns.afterNextTurn(resolve));
     }
-    return true;
-  }
-
-  get #isStoredFlushed(): boolean {
-    return this.#deps.stateMachine.flushedIndex(META_GROUP) >= this.#stored.appliedIndex;
+    return false;
   }
 
   async #pollLocal(): Promise<void> {
-    const { metaReplica, membership } = this.#deps.cluster;
-    const applied = metaReplica.appliedIndex;
+    const { userStore, cluster } = this.#deps;
+    const { appliedIndex, commitIndex } = cluster.metaReplica;
     // The store lags behind the log after a crash or a join. It may then hold a table that was replaced long ago.
-    const isCatchingUp = this.#revision < 0 && applied < Math.max(metaReplica.commitIndex, membership.index);
-    if (applied === this.#polledAppliedIndex || isCatchingUp) return;
+    const indexMin = this.#newest === undefined ? Math.max(1, commitIndex, cluster.membership.index) : commitIndex;
+    if (appliedIndex === this.#polledAppliedIndex || (this.#revision < 0 && appliedIndex < indexMin)) return;
     this.#isPollingLocal = true;
     try {
-      const revision = await this.#deps.userStore.localRevision();
-      const newTable = revision > this.#seenRevision ? await this.#deps.userStore.readLocal() : undefined;
-      this.#flushIfChanged(revision, membership.index <= applied ? membership.index : this.#stored.confIndex);
-      this.#polledAppliedIndex = applied;
-      this.#hasLocalPollFailed = false;
-      // The load is not awaited, because it may need further polls.
-      if (newTable !== undefined) this.loadIfNewer(newTable).catch(ignore);
-    } catch {
-      this.#hasLocalPollFailed = true;
+      const revision = await userStore.localRevision();
+      const newest = this.#newest;
+      await this.loadIfNewer(newest === undefined || revision > newest.revision ? await userStore.readLocal() : newest);
+      this.#polledAppliedIndex = appliedIndex;
     } finally {
       this.#isPollingLocal = false;
     }
-  }
-
-  /**
-   * Flushes the store after a change of the table, and after a change of the configuration, which `#pollLocal` waits
-   * for at startup. Without a quorum, a restarted node could not apply the table from its log.
-   */
-  #flushIfChanged(revision: number, confIndex: number): void {
-    if (revision === 0 || (revision === this.#stored.revision && confIndex === this.#stored.confIndex)) return;
-    const { stateMachine } = this.#deps;
-    this.#stored = { revision, confIndex, appliedIndex: stateMachine.appliedIndex(META_GROUP) };
-    if (!this.#isStoredFlushed) stateMachine.flush();
   }
 
   /** Refreshes from the leader. If there is none, waits until one is elected. */
@@ -147,16 +125,18 @@ export class UserRefresher {
   }
 
   /**
-   * Loads a table once it is durable, so that a crash cannot bring back an older one. If the disk is full, stalled or
-   * too slow, the table is loaded without that guarantee, because the node would otherwise keep granting revoked
-   * access.
+   * Loads a table once it is durable, so that a crash cannot bring back an older one. If the disk fails or is too
+   * slow, the table is loaded without that guarantee, because the node would otherwise keep granting revoked access.
    */
-  async loadIfNewer({ revision, table }: VersionedUserTable): Promise<void> {
-    if (revision <= this.#revision) return;
-    this.#seenRevision = Math.max(this.#seenRevision, revision);
-    const { clock, cluster } = this.#deps;
-    const deadline = clock.now() + LOAD_DELAY_MS_MAX;
-    await this.#waitUntilFlushed(revision, () => cluster.metaReplica.isDiskUnhealthy || clock.now() >= deadline);
+  async loadIfNewer(offered: VersionedUserTable): Promise<void> {
+    if (offered.revision <= this.#revision) return;
+    const { clock, usersFile } = this.#deps;
+    if (this.#newest === undefined || offered.revision > this.#newest.revision) {
+      usersFile.saveUsers(offered.revision, Buffer.from(JSON.stringify(offered.table)));
+      this.#newest = offered;
+    }
+    const { revision, table } = this.#newest;
+    await this.#waitUntilSaved(revision, clock.now() + LOAD_DELAY_MS_MAX);
     if (revision <= this.#revision) return;
     this.#revision = revision;
     this.#loadedTable = table;

@@ -214,6 +214,8 @@ impl Core {
                 health: health.clone(),
                 flush_retry: Default::default(),
                 incarnations_retry: Default::default(),
+                users: opened.users,
+                users_retry: Default::default(),
             },
             snapshot_worker: Mutex::new(snapshot_worker),
             reclaim_signal,

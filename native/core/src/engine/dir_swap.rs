@@ -29,6 +29,7 @@ use super::error::{EngineError, ErrorCode};
 use super::incarnations::INCARNATIONS_FILE;
 use super::os_error::{exists, io_error, unless_missing};
 use super::reserve::RESERVE_FILE;
+use super::users_file::USERS_FILE;
 use crate::sys::FileSystem;
 
 const STAGING_DIR: &str = "recovering";
@@ -37,11 +38,12 @@ const COMMITTED_DIR: &str = "recovered";
 pub const OLD_DATA_DIR: &str = "before-recovery";
 
 /// The files and subdirectories that the swap moves before the identity file.
-const NODE_FILES: [&str; 6] = [
+const NODE_FILES: [&str; 7] = [
     LOG_DIR,
     STORE_DIR,
     INCARNATIONS_FILE,
     DAMAGE_FILE,
+    USERS_FILE,
     RESERVE_FILE,
     RESTORING_FILE,
 ];

@@ -21,6 +21,7 @@ use super::options::{Options, validate_options};
 use super::os_error::write_error;
 use super::reads::{ReadMode, ReadRequest};
 use super::snapshots::requests::{Job, SnapshotRequest};
+use super::users_file::SavedUsers;
 use crate::command::parse_read;
 use crate::record;
 use crate::snapshot::PART_BYTES_MAX;
@@ -563,6 +564,20 @@ impl EngineHandle {
         self.with_healthy_core(|core| {
             core.incarnations.lock().membership_record = bytes.to_vec();
             core.maintenance.request_incarnations_write();
+            Ok(())
+        })
+    }
+
+    /// Calls `read` with the table in the users file, if it has one.
+    pub fn saved_users<T>(&self, read: fn(&SavedUsers) -> T) -> Result<Option<T>, EngineError> {
+        self.with_core(|core| core.maintainer.users.saved.lock().as_ref().map(read))
+    }
+
+    /// Writes the users file in the background, and wakes the subscribers once it is durable.
+    pub fn save_users(&self, users: SavedUsers) -> Result<(), EngineError> {
+        self.with_healthy_core(|core| {
+            core.maintainer.users.set_pending(users)?;
+            core.maintenance.request_users_write();
             Ok(())
         })
     }

@@ -1,5 +1,5 @@
 //! Background maintenance. It flushes the store and compacts the Raft logs. It also maintains the
-//! incarnations file and the reserve file.
+//! incarnations file, the users file and the reserve file.
 //!
 //! SAFETY: the log is never compacted past the store's flushed index (safety rule 5 in
 //! docs/internals/safety-rules.md).
@@ -29,6 +29,7 @@ use super::options::Options;
 use super::os_error;
 use super::reserve::{DiskSpace, LastProbe};
 use super::store_slot::StoreSlot;
+use super::users_file::UsersFile;
 use crate::store::StoreError;
 use crate::wal::Wal;
 
@@ -63,6 +64,7 @@ struct Requests {
     flush: bool,
     compact: bool,
     write_incarnations: bool,
+    write_users: bool,
     check_space: bool,
 }
 
@@ -122,6 +124,11 @@ impl MaintenanceScheduler {
     /// Schedules a write of the incarnations file.
     pub fn request_incarnations_write(&self) {
         self.requests.lock().write_incarnations = true;
+        self.wake.notify_all();
+    }
+
+    pub fn request_users_write(&self) {
+        self.requests.lock().write_users = true;
         self.wake.notify_all();
     }
 
@@ -246,6 +253,8 @@ pub(crate) struct Maintainer {
     ///          the tests with a full disk in tests/engine/remove.rs and install_failures.rs.
     pub flush_retry: RetryTimer,
     pub incarnations_retry: RetryTimer,
+    pub users: UsersFile,
+    pub users_retry: RetryTimer,
 }
 
 impl Maintainer {
@@ -257,6 +266,9 @@ impl Maintainer {
             self.scheduler.wait_for_request(&self.health);
             let requests = self.take_due_work();
             if !self.health.stopped() {
+                if requests.write_users {
+                    self.write_users();
+                }
                 if requests.write_incarnations {
                     self.write_incarnations();
                 }
@@ -306,6 +318,9 @@ impl Maintainer {
     /// Runs the requested maintenance in stepped mode. Returns false if none was requested.
     pub fn step(&self) -> bool {
         let requests = self.take_due_work();
+        if requests.write_users {
+            self.write_users();
+        }
         if requests.write_incarnations {
             self.write_incarnations();
         }
@@ -313,7 +328,7 @@ impl Maintainer {
             self.run_once(requests.flush);
             return true;
         }
-        false
+        requests.write_users
     }
 
     /// Returns the requests of other threads, and the work that has become due with time.
@@ -325,6 +340,7 @@ impl Maintainer {
         requests.flush |= self.flush_retry.is_due(&self.clock);
         requests.flush |= self.store.get().flusher.poll_deletions(self.clock.ms());
         requests.write_incarnations |= self.incarnations_retry.is_due(&self.clock);
+        requests.write_users |= self.users_retry.is_due(&self.clock);
         requests
     }
 
@@ -425,8 +441,19 @@ impl Maintainer {
         }
     }
 
-    /// Writes any pending change of the incarnations and damage files when the engine closes.
+    fn write_users(&self) {
+        if self.users.write_pending() {
+            self.subscribers.wake_all();
+        }
+        match self.users.has_pending() {
+            true => self.users_retry.start(&self.clock),
+            false => _ = self.users_retry.cancel(),
+        }
+    }
+
+    /// Writes any pending change of the users, damage and incarnations files when the engine closes.
     pub fn on_close(&self) {
+        self.users.write_pending();
         let _ = self.store.damage.save(); // otherwise the damage is found again
         if self.scheduler.take_requests().write_incarnations || self.incarnations_retry.cancel() {
             self.write_incarnations();

@@ -59,6 +59,7 @@ mod snapshots;
 mod split;
 mod store_slot;
 mod unsafe_recovery;
+mod users_file;
 
 pub use self::backup_chain::BackupChain;
 pub use self::backup_filter::{BackupFilter, KeySampler};
@@ -87,3 +88,4 @@ pub use self::snapshots::receive::Announcement;
 pub use self::snapshots::requests::SnapshotRequest;
 pub use self::snapshots::stream::StreamContent;
 pub use self::unsafe_recovery::recover_data_dir;
+pub use self::users_file::SavedUsers;

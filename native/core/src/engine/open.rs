@@ -29,6 +29,7 @@ use super::options::Options;
 use super::os_error::{log_error, store_open_error};
 use super::snapshots::archive::remove_unfinished_archives;
 use super::store_slot::{StoreFiles, StoreSlot};
+use super::users_file::UsersFile;
 use super::{dir_swap, reconcile, repair, reserve};
 use crate::store::{
     AppliedPosition, MemoryDisk, Store, StoreError, StoreLimits, StoreOptions, unlisted_tables,
@@ -60,6 +61,7 @@ pub(crate) struct OpenedDir {
     pub dir_watch: DirWatch,
     pub identity: Identity,
     pub incarnations: Incarnations,
+    pub users: UsersFile,
     pub groups: Groups,
     /// The size of the reserve file.
     pub reserved_bytes: u64,
@@ -186,6 +188,7 @@ fn open_locked(
     remove_unfinished_archives(&*fs, &dir)?;
     let opened = OpenedDir {
         dir_watch: DirWatch::capture(fs.clone(), &dir),
+        users: UsersFile::load(DataDir::new(fs.clone(), dir.clone()))?,
         dir: DataDir::new(fs, dir),
         identity,
         incarnations,

@@ -1,0 +1,11 @@
+/**
+ * A node's own copy of the user table, in disk space that is set aside for it. No method blocks on disk I/O. The table is
+ * opaque to the storage engine.
+ */
+export interface UsersFile {
+  /** Returns the durable table, or null if none was ever saved. */
+  savedUsers(): Uint8Array | null;
+  savedUsersRevision(): number | null;
+  /** Replaces the table in the background. The write is retried until it succeeds, and then causes a turn. */
+  saveUsers(revision: number, table: Uint8Array): void;
+}
