@@ -46,6 +46,11 @@ export function listenOnSharedPort(ipAddress: string, port: number, isFirst: boo
   throw Object.assign(new Error(`listen ${code}`), { code });
 }
 
+/** Returns a function that identifies the socket of a response of uWebSockets.js, or returns null if it cannot. */
+export function loadSocketIdentifier(): (response: object) => number | null {
+  return loadAddon().wrappedAddress;
+}
+
 /**
  * Returns the free pages of glibc's heap to the operating system, and does nothing with other C libraries. It runs on
  * another thread, but locks each arena in turn, so any thread that allocates may have to wait.

@@ -1,10 +1,15 @@
-//! Listening sockets with `SO_REUSEPORT`, which Node 20 does not offer. Linux divides the
-//! connections of a port among all its sockets that have this option.
+//! What the listeners need of their sockets, and neither Node 20 nor uWebSockets.js offers.
 
+use std::ffi::{CStr, c_int, c_void};
 use std::io;
+use std::mem::transmute;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::IntoRawFd;
+use std::sync::LazyLock;
 
+use napi::JsValue;
+use napi::bindgen_prelude::Object;
+use napi::sys::napi_value;
 use napi_derive::napi;
 use socket2::{Domain, Socket, Type};
 
@@ -12,8 +17,9 @@ use socket2::{Domain, Socket, Type};
 const BACKLOG: i32 = 16_384;
 const EINVAL: i32 = 22;
 
-/// Opens a listening socket whose port further sockets may share. Returns its file descriptor,
-/// which the caller must close, and its port. After a failure, returns only a negative `errno`.
+/// Opens a listening socket whose port further sockets may share (`SO_REUSEPORT`). Linux divides
+/// the connections among them. Returns its file descriptor, which the caller must close, and its
+/// port. After a failure, returns only a negative `errno`.
 ///
 /// With `isFirst`, it fails if any socket listens on the port, even one that would share it. The
 /// option is then set only after the socket has begun to listen.
@@ -35,4 +41,29 @@ pub fn listen_on_shared_port(ip_address: String, port: u16, is_first: bool) -> V
         io::Result::Ok(vec![socket.into_raw_fd(), bound.port().into()])
     };
     listen().unwrap_or_else(|error| vec![-error.raw_os_error().unwrap_or(EINVAL)])
+}
+
+/// Returns the address of the native object that a response of uWebSockets.js wraps, which is its
+/// socket. The address is only an identifier, and is never followed. Returns null if the response has
+/// ended, or if this runtime does not export the two methods of V8 that Node-API has no equivalent of.
+#[napi(catch_unwind)]
+pub fn wrapped_address(response: Object<'_>) -> Option<f64> {
+    type FieldCount = unsafe extern "C" fn(napi_value) -> c_int;
+    type FieldAt = unsafe extern "C" fn(napi_value, c_int) -> usize;
+    // SAFETY: each mangled name encodes the parameters of its method, which follow `this`. A
+    // missing symbol is a null pointer, which is `None`.
+    static METHODS: LazyLock<Option<(FieldCount, FieldAt)>> = LazyLock::new(|| unsafe {
+        let find = |name: &CStr| libc::dlsym(libc::RTLD_DEFAULT, name.as_ptr());
+        let count = find(c"_ZNK2v86Object18InternalFieldCountEv");
+        let at = find(c"_ZN2v86Object38SlowGetAlignedPointerFromInternalFieldEi");
+        transmute::<*mut c_void, Option<FieldCount>>(count)
+            .zip(transmute::<*mut c_void, Option<FieldAt>>(at))
+    });
+    let ((field_count, field_at), object) = ((*METHODS)?, response.raw());
+    // SAFETY: in Node.js, a `napi_value` is the `this` of V8's methods. The caller passes only
+    // responses, which are objects whose first internal field is an aligned pointer.
+    let address = unsafe { (field_count(object) > 0).then(|| field_at(object, 0)) }?;
+    (1..1 << f64::MANTISSA_DIGITS)
+        .contains(&address)
+        .then_some(address as f64)
 }

@@ -15,13 +15,11 @@
 // - All pipelined requests of a read are delivered at once, so those without a token are limited by deferring responses.
 // - It accepts connections in a loop until none is waiting, and only closing the listening socket ends that loop.
 //
-// SAFETY: connections without a token cannot exhaust the node, although they can fill this port.
+// SAFETY: connections without a token can neither exhaust the node nor keep new clients out.
 // Claim:   at most `socketsMax` sockets stay open, so the storage and the peers keep their file descriptors.
-// Why:     a further socket is closed as it is accepted. Room returns when the library closes the sockets that have not
-//          completed their TLS handshake and the headers of a request within 8 to 12 s.
-// Limits:  the library does not identify the socket of a request or of a close event, so this code cannot close an
-//          older socket, either to admit a new one or to enforce a deadline. If a handshake is queued behind others
-//          when its deadline passes, the library overlooks that until its timer wraps around, 16 minutes later.
+// Why:     a further socket replaces the oldest one that has not authenticated (uws-sockets.ts), or else is closed.
+// Limits:  the library closes a socket that has not completed its TLS handshake and the headers of a request within 8
+//          to 12 s. If the handshake is queued behind others at that time, it overlooks that for 16 minutes.
 // Tested:  test/integration/server/hostile-clients.test.ts, handshake-timeouts.test.ts
 
 import { type AddressInfo, createServer } from 'node:net';
@@ -43,6 +41,7 @@ import {
   type UwsRequest,
   type UwsResponse,
 } from './uws-loader.js';
+import { UwsSockets } from './uws-sockets.js';
 import { createTlsApp } from './uws-tls-app.js';
 
 /**
@@ -76,6 +75,7 @@ export class UwsBackend implements HttpBackend {
   readonly #handlers: BackendHandlers;
   readonly #warn: Logger['warn'];
   readonly #budgets = { requests: new TurnBudget(), refusals: new TurnBudget() };
+  readonly #httpSockets = new UwsSockets();
   readonly #stopWatchingTls: (() => void) | undefined;
   /** The address to which the host has resolved. */
   #ipAddress: string;
@@ -105,12 +105,8 @@ export class UwsBackend implements HttpBackend {
     const [uws, options, handlers] = [this.#uws, this.#options, this.#handlers];
     const { limits, sockets } = options;
     this.#apps.push(app);
-    const onSocketChange = (socket: UwsResponse, change: number): void => {
-      if (change < 0) sockets.remove();
-      else if (!sockets.add()) this.#refuse(socket);
-    };
     // Despite its name, `filter` registers a listener: `change` is 1 when a socket opens, and -1 when it closes.
-    app.filter(onSocketChange);
+    app.filter((socket, change) => (change > 0 ? this.#onSocketOpened(socket) : this.#onSocketClosed(socket)));
     app.ws<UserData>(options.webSocketPath, {
       maxPayloadLength: options.frameBytesMax,
       maxBackpressure: limits.bufferedBytesMax,
@@ -139,11 +135,22 @@ export class UwsBackend implements HttpBackend {
     app.any('/*', (response, request) => this.#onRequest(response, request));
   }
 
-  #refuse(socket: UwsResponse): void {
-    socket.close();
-    this.#warn('refusing new clients, because all connections are in use. If they are idle, use --server ws', {
-      connectionsMax: this.#options.limits.connectionsMax,
-    });
+  #onSocketClosed(socket: UwsResponse): void {
+    this.#options.sockets.remove();
+    this.#httpSockets.onGone(socket);
+  }
+
+  #onSocketOpened(socket: UwsResponse): void {
+    const { sockets, limits } = this.#options;
+    // A thread can close only its own sockets, so those of another thread must not be able to fill the port.
+    const hasRoom = sockets.add() && this.#httpSockets.unauthenticatedCount < sockets.maxPerThread;
+    const isAdmitted = hasRoom || this.#httpSockets.closeOldest();
+    this.#httpSockets.onOpen(socket);
+    if (hasRoom) return;
+    if (!isAdmitted) {
+      socket.close();
+      this.#warn('refusing new clients, because all connections are in use', { connectionsMax: limits.connectionsMax });
+    }
     // A flood could otherwise keep the library accepting, and the event loop from running anything else.
     if (!this.#budgets.refusals.tryStep()) this.#reopenPort();
   }
@@ -158,8 +165,11 @@ export class UwsBackend implements HttpBackend {
       return;
     }
     this.#handlers.onRequest(request, response);
-    if (request.isAuthenticated) return;
-    // The HTTP API responds in a microtask at the earliest, so this is not too late.
+    // The HTTP API responds in a microtask at the earliest, so the rest is not too late.
+    if (request.isAuthenticated) {
+      this.#httpSockets.onAuthenticated(nativeResponse);
+      return;
+    }
     response.hasUnreadChunks = request.header('transfer-encoding') !== '';
     this.#limitUnauthenticated(response);
   }
@@ -240,6 +250,7 @@ export class UwsBackend implements HttpBackend {
       return;
     }
     const authorization = request.getHeader('authorization');
+    this.#httpSockets.onGone(response);
     response.upgrade(
       { connection: new UwsConnection(this.#options, authorization, this.#sendScheduler) },
       request.getHeader('sec-websocket-key'),
