@@ -17,7 +17,7 @@ const SYSTEM_OFFSET = 145;
 const CONF_LENGTH_OFFSET = 148; // "conf" is the encoded Raft configuration; the start and end keys come after it
 const START_LENGTH_OFFSET = 152;
 const END_LENGTH_OFFSET = 156;
-const CONF_OFFSET = 160;
+const CONF_OFFSET = 176;
 const CHUNK_HEADER_BYTES = 32;
 const TRAILER_BYTES = 40;
 /** The first byte of a row's key gives its kind. This kind holds a client's key and value. */

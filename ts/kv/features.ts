@@ -4,6 +4,7 @@ import type { ReplicaHandle } from '../multiraft/replica-handle.js';
 import type { SnapshotStreams } from '../multiraft/snapshot/streams.js';
 import type { DecodedCommand } from '../proto/command-batch.js';
 import type { BackupOptions, BackupStatus } from '../proto/continuous-backup.js';
+import type { IncarnationStore } from '../storage/index.js';
 import type { FrameRules } from './auth/frame-permissions.js';
 import type { UserStore } from './auth/user-store.js';
 import type { SnapshotCoordinator } from './cross-shard-snapshot/coordinator.js';
@@ -32,6 +33,7 @@ export interface ServiceParts
   readonly router: Pick<Router, 'register'>;
   readonly client: InternalClient;
   readonly forwarder: Forwarder;
+  readonly incarnations: Pick<IncarnationStore, 'current' | 'has'>;
   readonly userStore: UserStore;
   readonly snapshots: SnapshotProvider;
   /** Opens cross-shard snapshots, whereas `snapshots` reads the state of one replica. */

@@ -124,7 +124,7 @@ interface KvServiceDeps
   /** For the placement controller, which merges descriptors into it. All other parts read `cluster.shardMap`. */
   readonly shardMap: ShardMapCache;
   readonly snapshots: SnapshotProvider;
-  readonly storage: Pick<Storage, 'leases' | 'log' | 'stateMachine' | 'identity' | 'usersFile'>;
+  readonly storage: Pick<Storage, 'leases' | 'log' | 'stateMachine' | 'identity' | 'usersFile' | 'incarnations'>;
   readonly counters: Counters;
   readonly events: EventEmitter<KvNodeEvents>;
   /** The TLS configurations of all ports on which the node listens. */
@@ -191,7 +191,7 @@ export class KvService implements MultiRaftService {
     const { tags, bufferPool, wallClocks, storage, network, counters } = deps;
     const { random, unixMs, limits, tls, inflightBatchesMax } = settings;
     const { readSnapshotsMax, readSnapshotIdleMs, segmentBytes } = settings.storage;
-    const { stateMachine, usersFile } = storage;
+    const { stateMachine, usersFile, incarnations } = storage;
     // A timer callback can run into a storage failure before `MultiRaft` has noticed it. Any exception in a timer
     // therefore stops the node in an orderly way.
     const fail = (error: unknown): void => commands.fail(error);
@@ -267,7 +267,7 @@ export class KvService implements MultiRaftService {
     this.snapshots = snapshots;
     const leaderOrForward = (frame: Uint8Array, pending: PendingRequest) =>
       this.#localShards.leaderOrForward(frame, pending)?.replica;
-    const parts = { ...common, router, forwarder, userStore, snapshots, coordinator, leaderOrForward };
+    const parts = { ...common, router, forwarder, incarnations, userStore, snapshots, coordinator, leaderOrForward };
     this.frameRules = frameRules;
     this.backups = features.createBackups(parts);
     this.#controlTurnTask = features.createControlTurnTask(parts);

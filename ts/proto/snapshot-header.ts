@@ -2,7 +2,7 @@
 
 import { u32At } from './integers.js';
 
-const OFFSETS = { id: 56, index: 72, term: 80, time: 88, nextRevision: 104, system: 145, confLength: 148, conf: 160 };
+const OFFSETS = { id: 56, index: 72, term: 80, time: 88, nextRevision: 104, system: 145, confLength: 148, conf: 176 };
 const ID_BYTES = 16;
 
 export interface SnapshotHeader {

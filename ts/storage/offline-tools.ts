@@ -68,6 +68,8 @@ export interface InspectedSnapshot {
   readonly defect?: string;
   /** The Unix time at which the backup was made. Absent for a Raft snapshot. */
   readonly createdAtMs?: number;
+  /** The node that made the backup file, and its incarnation at that time. */
+  readonly origin?: { readonly node: number; readonly incarnation: string };
 }
 
 /** A backup file that holds the snapshots of several shards, in key order. */

@@ -36,9 +36,15 @@ export interface PositionReply extends Omit<GroupPosition, 'group'> {
 /** Requests a `PositionReply`. */
 export const POSITION_CONTENT: Uint8Array = Uint8Array.of(KIND.position);
 
+/** The node that makes a backup file, and its incarnation. See docs/internals/snapshot-format.md. */
+export interface BackupOrigin {
+  readonly node: number;
+  readonly incarnation: string;
+}
+
 /** @param timeMs - The Unix time that the backup records. */
-export function encodeFullContent(timeMs: number): Uint8Array {
-  return encodeContent(KIND.full, [timeMs]);
+export function encodeFullContent(timeMs: number, origin?: BackupOrigin): Uint8Array {
+  return encodeContent(KIND.full, [timeMs, origin?.node ?? 0, BigInt(`0x${origin?.incarnation ?? 0}`)]);
 }
 
 /** @param since - Undefined if a split has created the group after the restore point at `sinceMs`. */
@@ -51,7 +57,7 @@ export function encodeIncrementalContent(
   return encodeContent(KIND.incremental, [timeMs, sinceMs, index, changeLog, queue]);
 }
 
-function encodeContent(kind: number, fields: readonly number[]): Uint8Array {
+function encodeContent(kind: number, fields: readonly (number | bigint)[]): Uint8Array {
   const bytes = Buffer.alloc(1 + 8 * fields.length);
   bytes[0] = kind;
   for (const [i, field] of fields.entries()) bytes.writeBigUInt64LE(BigInt(field), 1 + 8 * i);

@@ -28,6 +28,8 @@ export type BackupControlRequest =
     }
   /** Records that a client begins an import that may overwrite the keys with a prefix, given in base64. */
   | { readonly type: 'import'; readonly prefix: string }
+  /** Fails with ERAFT_DATA_MISMATCH unless `node` is a member, and has had this incarnation. */
+  | { readonly type: 'checkOrigin'; readonly node: number; readonly incarnation: string }
   /** Makes the addressed shard's next revisions exceed `revision`. The client repeats it while it is pending. */
   | { readonly type: 'raiseRevision'; readonly revision: number };
 
@@ -55,6 +57,10 @@ const REQUEST_FIELDS = {
     timeMs: isOptional(isNonNegativeInteger),
   },
   import: { prefix: isString() },
+  checkOrigin: {
+    node: isNonNegativeInteger,
+    incarnation: (id: unknown) => typeof id === 'string' && /^[0-9a-f]{16}$/.test(id),
+  },
   raiseRevision: { revision: (value: unknown) => isNonNegativeInteger(value) && (value as number) <= REVISION_MAX },
 };
 

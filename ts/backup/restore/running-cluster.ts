@@ -1,5 +1,6 @@
 // Restores keys into a running cluster. The whole backup is verified before the first write to the cluster.
 import { copyBytes } from '../../base/bytes.js';
+import { errorMessage } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
 import { type KeyRange, prefixRange } from '../../base/key-range.js';
 import { type ClientFlags, withClient } from '../../cli/commands/client-options.js';
@@ -174,11 +175,20 @@ class RunningClusterRestore {
   }
 
   /** Says why the backup may not be this cluster's. A copy of a data directory has the same id, but another history. */
-  async #describeMismatch(origin: string, { historyId, isAfterFork }: SourcePoint): Promise<string | undefined> {
+  async #describeMismatch(
+    origin: string,
+    { historyId, isAfterFork, madeBy }: SourcePoint,
+  ): Promise<string | undefined> {
     const { clusterId, cluster } = this.#client;
     if (origin !== clusterId)
       return `the backup is from cluster ${origin}, but the endpoints belong to cluster ${clusterId}`;
     if (isAfterFork) return 'the restore point may be that of a copy of this cluster';
+    if (madeBy !== undefined)
+      return await cluster.controlBackup({ type: 'checkOrigin', ...madeBy }).then(
+        () => undefined,
+        (error) =>
+          `the file may be from a copy of this cluster: node ${madeBy.node} made it, but ${errorMessage(error)}`,
+      );
     if (historyId === undefined || this.#flags.history !== undefined) return undefined;
     const { history = historyId } = (await cluster.backupStatus().catch(() => null)) ?? {}; // The user may lack the right.
     if (history === historyId) return undefined;

@@ -12,6 +12,7 @@ import { type Io, resolveRealPath, write } from '../../cli/io.js';
 import { withStatusLine } from '../../cli/progress.js';
 import type { TemporaryDirectory } from '../../cli/temporary-directory.js';
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
+import type { BackupOrigin } from '../proto/content.js';
 import type { Chain, ChainLoader, FoundPoint } from '../target/chain-loader.js';
 import { coverageOf } from '../target/point-index.js';
 import { parseTime } from './time.js';
@@ -26,6 +27,8 @@ export interface SourcePoint {
   readonly isFromLocation: boolean;
   /** Only a location records it. */
   readonly historyId?: string;
+  /** Only a file records it. */
+  readonly madeBy?: BackupOrigin | undefined;
   /** Set if two copies of the cluster were writing the history, so that the point may be that of either. */
   readonly isAfterFork?: boolean;
   /** The Unix times between which the state was captured. A file records only `timeMs`, and a Raft snapshot neither. */
@@ -77,7 +80,8 @@ export async function inspectFile(path: string, name = path): Promise<readonly I
 
 async function readFile(path: string, name = path): Promise<Backup> {
   const snapshots = await inspectFile(path, name);
-  return { full: path, increments: [], snapshots, isFromLocation: false, timeMs: snapshots[0]?.createdAtMs };
+  const { createdAtMs: timeMs, origin: madeBy } = snapshots[0] ?? {};
+  return { full: path, increments: [], snapshots, isFromLocation: false, timeMs, madeBy };
 }
 
 /** Saves the input first, because a backup is read twice: to verify it and to restore it. */

@@ -33,7 +33,7 @@ const EMPTY_BYTES = new Uint8Array(0);
 const WHOLE_STORE = { ranges: [{ first: '', end: '' }] };
 
 type BackupSourceDeps = NodeDeps<'cluster' | 'stateMachine' | 'clock' | 'wallClocks' | 'random'> &
-  Pick<ServiceParts, 'client' | 'userStore' | 'snapshots' | 'coordinator'>;
+  Pick<ServiceParts, 'client' | 'userStore' | 'snapshots' | 'coordinator' | 'incarnations'>;
 
 /**
  * Produces the bytes of a backup: the concatenated Raft snapshots of all shards. Until the store is first split, the
@@ -81,7 +81,7 @@ export class BackupSource {
     const snapshot = await this.#deps.coordinator.acquire(WHOLE_STORE, shouldRetry, onShard, metaGroupIfAvailable);
     const { id } = snapshot;
     const timeMs = this.#timeAfterNow();
-    const content = encodeFullContent(timeMs);
+    const content = this.#fileContent(timeMs);
     const streamPinned = (group: number, node: number): ByteStream => this.#streamPinned(id, group, node, content);
     const mayRetryShard = (error: EraftError): boolean => error.code === 'ERAFT_OVERLOADED' && shouldRetry();
     try {
@@ -161,6 +161,11 @@ export class BackupSource {
     return Math.floor(this.#deps.wallClocks.now().latest) + 1;
   }
 
+  #fileContent(timeMs: number): Uint8Array {
+    const { cluster, incarnations } = this.#deps;
+    return encodeFullContent(timeMs, { node: cluster.nodeId, incarnation: incarnations.current });
+  }
+
   #streamPinned(snapshotId: number, group: number, node: number, content: Uint8Array): ByteStream {
     return node === this.#deps.cluster.nodeId
       ? this.streamLocalShard(snapshotId, group, content)
@@ -168,7 +173,7 @@ export class BackupSource {
   }
 
   #streamApplied(group: number, timeMs = this.#timeAfterNow()): ByteStream {
-    return streamSnapshot(this.#deps.snapshots, group, undefined, encodeFullContent(timeMs));
+    return streamSnapshot(this.#deps.snapshots, group, undefined, this.#fileContent(timeMs));
   }
 
   /**

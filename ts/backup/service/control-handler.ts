@@ -26,11 +26,16 @@ const LEADER_WAIT_MS = 1_000;
 const STOPPING_MS = 3 * POLL_MS;
 
 interface BackupControlHandlerDeps
-  extends Pick<ServiceParts, 'cluster' | 'clock' | 'random' | 'network' | 'client' | 'leaderOrForward'> {
+  extends Pick<
+    ServiceParts,
+    'cluster' | 'clock' | 'random' | 'network' | 'client' | 'leaderOrForward' | 'forwarder' | 'incarnations'
+  > {
   readonly continuousBackup: Pick<ContinuousBackup, 'requestPoint'>;
 }
 
-/** Handles the requests of ts/backup/proto/control.ts, on the leader of their group. */
+type NodeRequest = Extract<BackupControlRequest, { node: number }>;
+
+/** Handles the requests of ts/backup/proto/control.ts: on the node that they name, or else on their group's leader. */
 export class BackupControlHandler {
   readonly #deps: BackupControlHandlerDeps;
   /** When each node that is about to stop last asked for its point. */
@@ -43,12 +48,23 @@ export class BackupControlHandler {
   /** @throws EraftError ERAFT_BAD_REQUEST */
   handle(frame: Uint8Array, pending: PendingRequest): void {
     const request = decodeBackupControlRequest(frameBody(frame));
-    const replica = this.#deps.leaderOrForward(frame, pending);
-    if (replica === undefined) return;
-    this.#serve(request, replica).then(
-      (reply) => pending.reply(encodeJson(reply, FRAME.backupControlReply, pending.group, pending.requestId)),
-      (error) => pending.reject(asEraftError(error)),
-    );
+    const { cluster, forwarder, leaderOrForward } = this.#deps;
+    const respond = (reply: BackupControlReply): void =>
+      pending.reply(encodeJson(reply, FRAME.backupControlReply, pending.group, pending.requestId));
+    if (!('node' in request)) {
+      const replica = leaderOrForward(frame, pending);
+      if (replica !== undefined)
+        this.#serve(request, replica).then(respond, (error) => pending.reject(asEraftError(error)));
+    } else if (request.node === cluster.nodeId) respond(this.#answer(request));
+    else if (!cluster.membership.ids.includes(request.node))
+      throw new EraftError('ERAFT_DATA_MISMATCH', `node ${request.node} is not a member`);
+    else if (pending.mustNotForward || !forwarder.forward(frame, pending, request.node))
+      throw new EraftError('ERAFT_UNAVAILABLE', `node ${request.node} is unreachable`);
+  }
+
+  #answer(request: NodeRequest): BackupControlReply {
+    if (this.#deps.incarnations.has(request.incarnation)) return { state: 'done' };
+    throw new EraftError('ERAFT_DATA_MISMATCH', `the data directory of node ${request.node} has another history`);
   }
 
   /**
@@ -79,7 +95,10 @@ export class BackupControlHandler {
     return undefined;
   }
 
-  async #serve(request: BackupControlRequest, replica: ReplicaHandle): Promise<BackupControlReply> {
+  async #serve(
+    request: Exclude<BackupControlRequest, NodeRequest>,
+    replica: ReplicaHandle,
+  ): Promise<BackupControlReply> {
     switch (request.type) {
       case 'point':
         if (this.#mustWaitForOthers(request.stoppingNode)) return { state: 'pending' };

@@ -21,12 +21,14 @@ function downloadAction(body: Uint8Array): AuditAction | undefined {
 
 function controlPermissions(body: Uint8Array): Permission[] {
   const request = decodeBackupControlRequest(body);
+  if (request.type === 'checkOrigin') return [];
   if (!('prefix' in request)) return [ADMIN];
   return [{ right: 'write', keys: prefixRange(Buffer.from(request.prefix, 'base64')) }];
 }
 
 function controlAction(body: Uint8Array): AuditAction | undefined {
   const request = decodeBackupControlRequest(body);
+  if ('node' in request) return undefined; // It only asks a question.
   if (request.type === 'raiseRevision')
     return { action: 'shards.raiseRevision', details: { revision: request.revision } };
   if (request.type === 'point')

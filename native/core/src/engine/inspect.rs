@@ -155,6 +155,11 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
         .raw_field("keys", keys)
         .raw_field("sessions", sessions)
         .raw_field("largestValueBytes", largest_value_bytes);
+    if let Some(origin) = header.origin() {
+        let (node, id) = (origin.node, origin.incarnation);
+        let json = format!(r#"{{"node":{node},"incarnation":"{id:016x}"}}"#);
+        object.raw_field("origin", json);
+    }
     if let Some(time_ms) = header.created_at_ms() {
         object.raw_field("createdAtMs", time_ms);
     }

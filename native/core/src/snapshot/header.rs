@@ -13,10 +13,10 @@ use crate::command::limits::KEY_BYTES_MAX;
 
 pub use crate::record::CONF_BYTES_MAX;
 
-pub const VERSION: u32 = 8;
+pub const VERSION: u32 = 9;
 
 /// The size of the fields before `conf`.
-pub(super) const HEADER_FIXED_BYTES: usize = 160;
+pub(super) const HEADER_FIXED_BYTES: usize = 176;
 /// The checksum and four zero bytes that end the header.
 const HEADER_SUFFIX_BYTES: usize = 8;
 /// What the headers of all format versions have: the magic number, the version, the length and the
@@ -29,6 +29,22 @@ const HEADER_MAGIC: [u8; 8] = *b"ERAFTSNP";
 /// A random id that distinguishes snapshots, even those with the same index and term.
 pub type SnapshotId = [u8; 16];
 
+/// The node that made a backup file, and its incarnation at that time. A copy of the cluster has the
+/// same ids, but other incarnations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Origin {
+    pub node: u64,
+    pub incarnation: u64,
+}
+
+impl Origin {
+    /// Decodes `| node u64 | incarnation u64 |`, which is all zeros if there is no origin.
+    pub fn decode(bytes: &[u8]) -> Option<Origin> {
+        let (node, incarnation) = (u64_at(bytes, 0), u64_at(bytes, 8));
+        (!is_zero(bytes)).then_some(Origin { node, incarnation })
+    }
+}
+
 /// What a snapshot is for. `created_at_ms` is the Unix time at which the backup was made.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SnapshotKind {
@@ -36,11 +52,10 @@ pub enum SnapshotKind {
     Raft,
     FullBackup {
         created_at_ms: u64,
+        origin: Option<Origin>,
     },
     /// The rows are the changes since an earlier backup.
-    IncrementalBackup {
-        created_at_ms: u64,
-    },
+    IncrementalBackup { created_at_ms: u64 },
 }
 
 /// The metadata of a snapshot.
@@ -87,8 +102,15 @@ impl Header {
     pub fn created_at_ms(&self) -> Option<u64> {
         match self.kind {
             SnapshotKind::Raft => None,
-            SnapshotKind::FullBackup { created_at_ms }
+            SnapshotKind::FullBackup { created_at_ms, .. }
             | SnapshotKind::IncrementalBackup { created_at_ms } => Some(created_at_ms),
+        }
+    }
+
+    pub fn origin(&self) -> Option<Origin> {
+        match self.kind {
+            SnapshotKind::FullBackup { origin, .. } => origin,
+            _ => None,
         }
     }
 
@@ -125,6 +147,10 @@ impl Header {
             SnapshotKind::IncrementalBackup { .. } => 3,
         };
         out[145] = self.system.into();
+        if let Some(origin) = self.origin() {
+            put_u64(&mut out, 160, origin.node);
+            put_u64(&mut out, 168, origin.incarnation);
+        }
         for (offset, field) in [(148, &conf), (152, &self.start), (156, &self.end)] {
             put_u32(&mut out, offset, field.len() as u32);
             out.extend_from_slice(field);
@@ -173,16 +199,20 @@ impl Header {
         let mut take = |offset| rest.split_off(..u32_at(bytes, offset) as usize);
         let (conf, start, end) = (take(148)?, take(152)?, take(156)?);
         let conf_index = u64_at(bytes, 112);
+        let origin = Origin::decode(&bytes[160..176]);
         let is_valid = rest.len() < 8
             && is_zero(rest)
             && bytes[145] <= 1
             && is_zero(&bytes[146..148])
             && (conf_index == 0 || !conf.is_empty());
         is_valid.then_some(Header {
-            kind: match (bytes[144], u64_at(bytes, 136)) {
-                (1, 0) => SnapshotKind::Raft,
-                (2, created_at_ms) => SnapshotKind::FullBackup { created_at_ms },
-                (3, created_at_ms) => SnapshotKind::IncrementalBackup { created_at_ms },
+            kind: match (bytes[144], u64_at(bytes, 136), origin) {
+                (1, 0, None) => SnapshotKind::Raft,
+                (2, created_at_ms, _) => SnapshotKind::FullBackup {
+                    created_at_ms,
+                    origin,
+                },
+                (3, created_at_ms, None) => SnapshotKind::IncrementalBackup { created_at_ms },
                 _ => return None,
             },
             bootstrap_id: *bytes[24..].first_chunk()?,

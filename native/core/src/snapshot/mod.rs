@@ -29,7 +29,7 @@ pub use format::{
     snapshot_name,
 };
 pub use header::{
-    CONF_BYTES_MAX, HEADER_BYTES_MIN, Header, SnapshotId, SnapshotKind, VERSION, part_bytes,
+    CONF_BYTES_MAX, HEADER_BYTES_MIN, Header, Origin, SnapshotId, SnapshotKind, VERSION, part_bytes,
 };
 pub use reader::Reader;
 pub use rows::{Row, Rows};

@@ -3,7 +3,9 @@
 
 use std::path::Path;
 
-use eraft_core::snapshot::{Encoder, Header, Reader, SnapshotError, SnapshotKind, Summary, Writer};
+use eraft_core::snapshot::{
+    Encoder, Header, Origin, Reader, SnapshotError, SnapshotKind, Summary, Writer,
+};
 use eraft_core::sys::{FileSystem, MemoryFileSystem};
 
 use crate::support::disks::TestDisk;
@@ -13,12 +15,16 @@ const FILE: &str = "/snapshots/a.snap";
 /// The writer fills this file, and renames it to `FILE` when it finishes.
 const TEMP_FILE: &str = "/snapshots/a.tmp";
 
-const FORMAT_VERSION: u32 = 8;
+const FORMAT_VERSION: u32 = 9;
 /// The writer's size limit for a chunk, which it states in the file's header.
 const CHUNK_BYTES_MAX: u32 = 2 << 20;
 const LZ4_COMPRESSION: u32 = 1;
 const FULL_BACKUP: u8 = 2;
 const CREATED_AT_MS: u64 = 4321;
+const ORIGIN: Origin = Origin {
+    node: 3,
+    incarnation: 77,
+};
 /// The value of an unused field.
 const RESERVED: u32 = 0;
 
@@ -26,7 +32,7 @@ const RESERVED: u32 = 0;
 const FILE_HEADER_BYTES: usize = 176;
 const HEADER_SIZE_OFFSET: usize = 12;
 const RAFT_CONF_SIZE_OFFSET: usize = 148;
-const HEADER_CRC_OFFSET: usize = 168;
+const HEADER_CRC_OFFSET: usize = 184;
 
 // The layout of a chunk's header.
 const CHUNK_HEADER_BYTES: usize = 32;
@@ -41,6 +47,7 @@ fn sample_header() -> Header {
         cluster_id: Some([8; 16]),
         kind: SnapshotKind::FullBackup {
             created_at_ms: CREATED_AT_MS,
+            origin: Some(ORIGIN),
         },
         group: 1,
         id: [9; 16],
@@ -392,7 +399,10 @@ fn each_kind_and_each_absent_field_is_read_back() {
     let created_at_ms = CREATED_AT_MS;
     for kind in [
         SnapshotKind::Raft,
-        SnapshotKind::FullBackup { created_at_ms },
+        SnapshotKind::FullBackup {
+            created_at_ms,
+            origin: None,
+        },
         SnapshotKind::IncrementalBackup { created_at_ms },
     ] {
         let header = Header {

@@ -189,7 +189,12 @@ fn a_transfer_fails_if_the_parts_do_not_match_the_announcement() {
         |header| header.term -= 1,
         |header| header.group += 1,
         |header| header.id[0] += 1,
-        |header| header.kind = SnapshotKind::FullBackup { created_at_ms: 1 },
+        |header| {
+            header.kind = SnapshotKind::FullBackup {
+                created_at_ms: 1,
+                origin: None,
+            }
+        },
     ];
     for falsify in falsifications {
         let mut header = snapshot.header.clone();

@@ -17,7 +17,7 @@ use super::task::busy_error;
 use crate::bytes::u64_at;
 use crate::engine::completions::CompletionQueues;
 use crate::engine::error::{EngineError, ErrorCode};
-use crate::snapshot::{Encoder, Header, SnapshotKind};
+use crate::snapshot::{Encoder, Header, Origin, SnapshotKind};
 use crate::store::{Export, IncrementExport, Predecessor, probe_for_backup};
 
 /// The most open streams for backups. Each one keeps RocksDB from discarding overwritten data. The
@@ -30,6 +30,7 @@ pub enum StreamContent {
     Snapshot,
     FullBackup {
         time_ms: u64,
+        origin: Option<Origin>,
     },
     IncrementalBackup {
         time_ms: u64,
@@ -44,8 +45,9 @@ impl StreamContent {
     pub fn decode(bytes: &[u8]) -> Result<StreamContent, EngineError> {
         let content = match bytes {
             [] => Some(StreamContent::Snapshot),
-            [1, time @ ..] if time.len() == 8 => Some(StreamContent::FullBackup {
-                time_ms: u64_at(time, 0),
+            [1, rest @ ..] if rest.len() == 24 => Some(StreamContent::FullBackup {
+                time_ms: u64_at(rest, 0),
+                origin: Origin::decode(&rest[8..]),
             }),
             [2, rest @ ..] => rest.get(8..).and_then(Predecessor::decode).map(|since| {
                 StreamContent::IncrementalBackup {
@@ -76,10 +78,11 @@ fn begin(
 ) -> Result<NextPart, EngineError> {
     let (rows, kind) = match content {
         StreamContent::Snapshot => (RowSource::All(export), SnapshotKind::Raft),
-        StreamContent::FullBackup { time_ms } => (
+        StreamContent::FullBackup { time_ms, origin } => (
             RowSource::All(export.without_change_log()),
             SnapshotKind::FullBackup {
                 created_at_ms: time_ms,
+                origin,
             },
         ),
         StreamContent::IncrementalBackup { time_ms, since } => (
