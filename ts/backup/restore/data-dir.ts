@@ -16,7 +16,14 @@ import { computeBootstrapId } from '../../kv/bootstrap-id.js';
 import { decodeGroupConf, encodeGroupConf, type GroupConf, initialConf } from '../../proto/group-conf.js';
 import { readLeaseCommand } from '../../proto/read-lease-setting.js';
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
-import { type Backup, describePoint, fetchBackup, pointToJson, type SourceFlags } from './source.js';
+import {
+  type Backup,
+  describePoint,
+  fetchBackup,
+  pointToJson,
+  requireCurrentUsers,
+  type SourceFlags,
+} from './source.js';
 
 export interface DataDirFlags extends Readonly<Record<string, unknown>>, SourceFlags {
   readonly json?: boolean;
@@ -174,6 +181,7 @@ export async function restoreIntoDataDir(
 ): Promise<ExitCode> {
   const target = resolveRestoreTarget(flags, io);
   const backup = await fetchBackup(source, flags, io, temporary);
+  requireCurrentUsers(backup.snapshots, flags);
   const options = { keepRemainingTtls: flags.keepRemainingTtls, isTemporary: false };
   const describe = () => `restoring ${describePoint(backup)}: ${formatBytes(directoryBytes(target.dataDir))} written`;
   await withStatusLine(io, describe, createDataDir(backup, target, options));

@@ -25,6 +25,7 @@ import {
   describePoint,
   isLocation,
   pointToJson,
+  requireCurrentUsers,
   type SourceFlags,
   type SourcePoint,
   withBackupFiles,
@@ -149,6 +150,7 @@ class RunningClusterRestore {
     const isEmpty = !(await hasKeys(client, this.#range));
     if (!isEmpty) requireModeAndTime(this.#source, this.#flags); // Keys may have been written during the download.
     const isNewCluster = all === true && isEmpty && origin !== client.clusterId;
+    if (isNewCluster) requireCurrentUsers(part.snapshots, this.#flags);
     const mismatch = await this.#describeMismatch(origin, point);
     if (mismatch !== undefined && !isNewCluster) await this.#checkForeignOrigin(mismatch, isEmpty);
     // With the wrong backup or time, --replace would only delete keys.

@@ -6,7 +6,7 @@ import { basename, join } from 'node:path';
 import type { Readable } from 'node:stream';
 import { EraftError, reworded } from '../../base/errors.js';
 import { formatBytes, formatDuration, formatTime } from '../../base/format.js';
-import { warnOfUnconfirmedUsers } from '../../cli/commands/inspect.js';
+import { hasUnconfirmedUsers } from '../../cli/commands/inspect.js';
 import { UsageError } from '../../cli/exit.js';
 import { type Io, resolveRealPath, write } from '../../cli/io.js';
 import { withStatusLine } from '../../cli/progress.js';
@@ -20,6 +20,7 @@ import { parseTime } from './time.js';
 export interface SourceFlags {
   readonly at?: string;
   readonly history?: string;
+  readonly allowOutdatedUsers?: boolean;
 }
 
 /** The state that is restored. */
@@ -64,6 +65,16 @@ export function describePoint({ isFromLocation, timeMs }: SourcePoint): string {
 
 export function pointToJson({ timeMs, startedAtMs }: SourcePoint) {
   return { time: timeMs === undefined ? undefined : formatTime(timeMs), timeMs, startedAtMs };
+}
+
+/** @throws UsageError if restoring the users could bring back access that was revoked before the backup. */
+export function requireCurrentUsers(snapshots: readonly InspectedSnapshot[], flags: SourceFlags): void {
+  if (!hasUnconfirmedUsers(snapshots) || flags.allowOutdatedUsers) return;
+  throw new UsageError(
+    'the users in this backup may be outdated',
+    'the meta group had no leader during the backup, so its users and idempotency keys come from one node, which may have missed revocations',
+    'use another backup. Or add --allow-outdated-users, and check eraft user list before clients can connect',
+  );
 }
 
 /** @param name - Replaces the path of a temporary file in errors. */
@@ -255,7 +266,6 @@ export async function fetchBackup(
   if (flags.history !== undefined)
     throw new UsageError('--history needs a backup location', 'a file holds only one state', 'remove --history');
   const backup = await readFileOrPipe(source, io, temporary);
-  await warnOfUnconfirmedUsers(backup.snapshots, io);
   if (atMs === undefined || (backup.timeMs !== undefined && backup.timeMs <= atMs)) return backup;
   throw new UsageError(
     `the file cannot be restored to ${formatTime(atMs)}`,

@@ -47,7 +47,7 @@ type BackupSourceDeps = NodeDeps<'cluster' | 'stateMachine' | 'clock' | 'wallClo
  *          that the leader has applied. The snapshot starts once the local replica has applied that revision, and is
  *          accepted as the whole backup only if its header shows that it has all keys.
  * Limit:   while the meta group has no leader, the users and idempotency keys come from this node's replica. Their
- *          snapshot then has a later time than those of the shards, which makes the CLI warn.
+ *          snapshot then has a later time than those of the shards, by which a restore recognizes it.
  * Tested:  test/unit/backup/backups.test.ts, test/unit/backup/shard-backups.test.ts,
  *          test/sim/scenarios/shards/cross-shard-snapshots.test.ts
  */

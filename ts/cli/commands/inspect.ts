@@ -51,11 +51,15 @@ export function backupTotals(
 }
 
 /** The meta group's snapshot has another time than those of the shards if it is not from the same point. */
-export async function warnOfUnconfirmedUsers([first, second]: readonly InspectedSnapshot[], io: Io): Promise<void> {
-  if (!first?.system || second === undefined || first.createdAtMs === second.createdAtMs) return;
+export function hasUnconfirmedUsers([first, second]: readonly InspectedSnapshot[]): boolean {
+  return first?.system === true && second !== undefined && first.createdAtMs !== second.createdAtMs;
+}
+
+export async function warnOfUnconfirmedUsers(snapshots: readonly InspectedSnapshot[], io: Io): Promise<void> {
+  if (!hasUnconfirmedUsers(snapshots)) return;
   await write(
     io.stderr,
-    'eraft: warning: the meta group had no leader during this backup. Its keys are complete, but its users and idempotency keys may be older or newer than them. Prefer another backup, or check the users after a restore\n',
+    'eraft: warning: the meta group had no leader during this backup. Its keys are complete, but its users and idempotency keys may be older or newer than them. Restoring those needs --allow-outdated-users\n',
   );
 }
 
