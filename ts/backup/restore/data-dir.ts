@@ -8,6 +8,7 @@ import { BUILD } from '../../base/version.js';
 import { backupTotals } from '../../cli/commands/inspect.js';
 import { loadSettings } from '../../cli/config/load.js';
 import type { Peers } from '../../cli/config/option-types.js';
+import { OPTIONS } from '../../cli/config/options.js';
 import { EXIT, type ExitCode, UsageError } from '../../cli/exit.js';
 import { type Io, resolveRealPath, write, writeResultLine } from '../../cli/io.js';
 import { withStatusLine } from '../../cli/progress.js';
@@ -33,6 +34,7 @@ export interface DataDirFlags extends Readonly<Record<string, unknown>>, SourceF
 
 /** The storage engine creates this file before a restore writes anything, and removes it at the end. */
 const RESTORING_FILE = 'restoring';
+const USED_OPTIONS = OPTIONS.filter(({ name }) => ['dir', 'id', 'peers', 'clusterName', 'join'].includes(name));
 
 /** The node and the cluster for which the data directory is created. */
 interface RestoreTarget {
@@ -49,7 +51,7 @@ interface RestoreTarget {
  * @throws UsageError
  */
 function resolveRestoreTarget(flags: DataDirFlags, { environment }: Io): RestoreTarget {
-  const settings = loadSettings({ flags, environment, file: flags.config ?? environment.ERAFT_CONFIG });
+  const settings = loadSettings({ flags, environment, file: flags.config ?? environment.ERAFT_CONFIG }, USED_OPTIONS);
   const settingValue = <T>(name: string): T => settings.get(name)?.value as T;
   if (settings.get('dir')?.source === 'default')
     throw new UsageError(

@@ -29,8 +29,11 @@ export interface SettingSources {
   readonly file?: string | undefined;
 }
 
-/** @throws UsageError for an unknown key, an invalid value or an unreadable file. */
-export function loadSettings({ flags, environment, file }: SettingSources): Settings {
+/**
+ * @param options - The options to load. The values of the others are not checked.
+ * @throws UsageError for an unknown key, an invalid value or an unreadable file.
+ */
+export function loadSettings({ flags, environment, file }: SettingSources, options = OPTIONS): Settings {
   const fileValues = file === undefined ? {} : readConfigFile(file);
   const load = (option: ServeOption): Setting => {
     const { name } = option;
@@ -41,7 +44,7 @@ export function loadSettings({ flags, environment, file }: SettingSources): Sett
     if (name in fileValues) return parseSetting(option, fileValues[name], `file ${file}`);
     return { option, value: name === 'memoryBytes' ? defaultMemoryBytes() : option.default, source: 'default' };
   };
-  return new Map(OPTIONS.map((option) => [option.name, load(option)]));
+  return new Map(options.map((option) => [option.name, load(option)]));
 }
 
 /** Other unknown variables cause only a warning, but ignoring these would start a node without their settings. */
