@@ -2,6 +2,7 @@
 import { mkdtempSync, renameSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
+import { EraftError, errorMessage } from '../base/errors.js';
 import { exitStatusOfSignal, stopSignals } from './signals.js';
 
 export class TemporaryDirectory {
@@ -12,7 +13,7 @@ export class TemporaryDirectory {
     if (this.#path === undefined) {
       for (const signal of stopSignals()) process.on(signal, this.#onSignal);
       process.on('exit', this.remove);
-      this.#path = mkdtempSync(join(resolve(tmpdir()), 'eraft-'));
+      this.#path = createIn(resolve(tmpdir()));
     }
     return this.#path;
   }
@@ -30,6 +31,16 @@ export class TemporaryDirectory {
     process.kill(process.pid, signal);
     process.exit(exitStatusOfSignal(signal));
   };
+}
+
+function createIn(parent: string): string {
+  try {
+    return mkdtempSync(join(parent, 'eraft-'));
+  } catch (cause) {
+    const summary = `cannot create a temporary directory in ${parent}`;
+    const advice = 'set TMPDIR to a writable directory';
+    throw new EraftError('ERAFT_IO', { summary, reason: errorMessage(cause), advice }, { cause });
+  }
 }
 
 /** Renames the directory first, so that threads of the storage engine cannot add files while it is being removed. */

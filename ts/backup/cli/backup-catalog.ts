@@ -200,6 +200,7 @@ export function addBackupCatalogCommands(backup: CliCommand): void {
     .option('--points', 'also show every restore point');
   addCommand('verify', verify)
     .description('download and check every chain of backups in a location')
+    .addHelpText('after', '\nIt needs a writable TMPDIR, for the headers and the metadata of one chain at a time.')
     .option('--latest', 'check only the chain of the newest restore point')
     .option('--history <id>', 'like --latest, but for the newest restore point of this history');
 }
