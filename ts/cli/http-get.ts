@@ -2,6 +2,7 @@
 import { once } from 'node:events';
 import { get, type IncomingMessage } from 'node:http';
 import { text } from 'node:stream/consumers';
+import { sharedLookup, waitForLookup } from '../base/dns.js';
 import { encodeTlsRejection } from '../proto/http-error.js';
 import { loadTls } from '../tls/load.js';
 import type { ClientTlsOptions } from '../tls/options.js';
@@ -23,7 +24,8 @@ export async function httpGet(
   path: string,
   options: HttpGetOptions,
 ): Promise<{ status: number; body: string }> {
-  const address = parseHostPort(endpoint);
+  const address = { ...parseHostPort(endpoint), lookup: sharedLookup };
+  await waitForLookup(address.host);
   const tls = options.tls && (await loadTls(options.tls));
   const request = get({
     ...address,

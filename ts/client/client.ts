@@ -29,7 +29,10 @@ export interface ClientOptions {
    * Enables TLS; see docs/how-to/deploy/certificates.md. `{}` trusts the default certificate authorities of Node.js.
    */
   tls?: ClientTlsOptions | undefined;
-  /** The timeout in milliseconds for connecting to one endpoint. Default: 2,000. */
+  /**
+   * How long to wait for one endpoint before the next is tried, in milliseconds. The slow attempt continues in the
+   * background, for ten times as long in all. Default: 2,000.
+   */
   connectTimeoutMs?: number;
   /**
    * The client pings a node after this many milliseconds without traffic, and disconnects if the same time passes again

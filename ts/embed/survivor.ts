@@ -3,6 +3,7 @@
 import { readdir, stat, utimes } from 'node:fs/promises';
 import { connect } from 'node:net';
 import { join } from 'node:path';
+import { sharedLookup, waitForLookup } from '../base/dns.js';
 import type { NodeInfo } from '../client/admin/cluster.js';
 import { type Member, ROLE } from '../proto/group-conf.js';
 import type { GroupRecovery, Storage } from '../storage/index.js';
@@ -116,10 +117,12 @@ function checkQuorumIsLost(peers: readonly SurvivorPeer[], isThisNodeVoter: bool
 }
 
 /** Returns true if a TCP connection to `address` succeeds. */
-function isReachable(address: string | undefined): Promise<boolean> {
-  if (address === undefined) return Promise.resolve(false);
-  return new Promise((resolve) => {
-    const socket = connect({ ...parseHostPort(address), timeout: PROBE_TIMEOUT_MS });
+async function isReachable(address: string | undefined): Promise<boolean> {
+  if (address === undefined) return false;
+  const target = parseHostPort(address);
+  await waitForLookup(target.host).catch(() => undefined); // The connection then fails too.
+  return await new Promise((resolve) => {
+    const socket = connect({ ...target, lookup: sharedLookup, timeout: PROBE_TIMEOUT_MS });
     const finish = (isConnected: boolean): void => {
       socket.destroy();
       resolve(isConnected);

@@ -1,4 +1,5 @@
 import { connect } from 'node:net';
+import { sharedLookup } from '../base/dns.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { clearTimeout, setTimeout } from '../base/timers.js';
@@ -23,7 +24,7 @@ export function sendJoinRequest(
   tls?: TlsContext,
 ): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
-    const target = parseHostPort(address);
+    const target = { ...parseHostPort(address), lookup: sharedLookup };
     // Zero is passed as the expected node id, so that the certificate of any node is accepted.
     const socket = tls?.connect(target, 0) ?? connect(target);
     const unexpected = (): never => {

@@ -2,6 +2,7 @@ import { connect } from 'node:net';
 import { isDeepStrictEqual } from 'node:util';
 import { Backoff } from '../base/backoff.js';
 import type { Clock, Random } from '../base/clock.js';
+import { sharedLookup, trackConnectStep } from '../base/dns.js';
 import type { ErrorCode } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import type { Logger } from '../base/logger.js';
@@ -20,9 +21,13 @@ import {
 } from './peer-error.js';
 import { TcpConnection, type TcpConnectionEvents } from './tcp-connection.js';
 
-// A dialled connection that receives nothing for this many watchdog ticks is redialled. This also limits the time for
-// connecting and for the handshake.
+// A dialled connection that receives nothing for this many watchdog ticks is redialled.
 const SILENT_TICKS_MAX = 6;
+/**
+ * A dial has as long at first, and twice as long after each timeout, up to these factors. That of the TCP connection is
+ * low, because the kernel repeats its SYN at growing intervals, which would delay the recovery from a partition.
+ */
+const DIAL_FACTOR_MAX = { connecting: 2, handshake: 8 };
 const REDIAL_BACKOFF = { initialMs: 50, maxMs: 3_000 };
 const STABLE_TICKS = 10; // after being connected for this many watchdog ticks, a peer's backoff is reset
 const DIAL_BACK_INTERVAL_MS = 1_000; // the minimum time between two redials of a peer by `#dialBack`
@@ -86,6 +91,9 @@ export class TcpPeer {
   #addresses: readonly HostPort[] = [];
   /** The number of failed dials since the addresses last changed. It selects the next address to try. */
   #failedDials = 0;
+  /** The number of dials that have timed out since one succeeded, or since the addresses changed. */
+  #timedOutDials = 0;
+  #dialStep: (() => string) | undefined;
   /** The connection that this node dialled, and on which it receives. */
   #receiveConnection: TcpConnection | undefined;
   /** The address at which `receiveConnection` was dialled. */
@@ -132,6 +140,7 @@ export class TcpPeer {
     const hadNoAddress = this.#address === null;
     this.#addresses = addresses;
     this.#failedDials = 0;
+    this.#timedOutDials = 0;
     if (hadNoAddress) this.#dial();
   }
 
@@ -166,9 +175,7 @@ export class TcpPeer {
     const receiveConnection = this.#receiveConnection;
     const sendConnection = this.#sendConnection;
     if (receiveConnection !== undefined && ++receiveConnection.ticksSinceReceive > SILENT_TICKS_MAX) {
-      receiveConnection.close(
-        receiveConnection.isEstablished ? 'the peer has stopped sending' : 'timed out waiting for a response',
-      );
+      this.#onSilence(receiveConnection);
     } else if (receiveConnection?.checkFrameTimeout() === true)
       receiveConnection.close('timed out waiting for the rest of a frame');
     sendConnection?.checkSendQueue();
@@ -176,6 +183,17 @@ export class TcpPeer {
     if (!this.#connected) return;
     if (++this.#connectedTicks === STABLE_TICKS) this.#backoff.reset();
     if (this.#error !== null && this.#deps.clock.now() - this.#errorAt > ERROR_EXPIRY_MS) this.#reportError(null);
+  }
+
+  /** The limit of a dial grows only once all addresses have had their turn, so a dead one does not delay the others. */
+  #onSilence(connection: TcpConnection): void {
+    const rounds = Math.floor(this.#timedOutDials / Math.max(1, this.#addresses.length));
+    const factor = Math.min(2 ** rounds, DIAL_FACTOR_MAX[connection.socket.connecting ? 'connecting' : 'handshake']);
+    if (connection.isEstablished) connection.close('the peer has stopped sending');
+    else if (connection.ticksSinceReceive > factor * SILENT_TICKS_MAX) {
+      this.#timedOutDials++;
+      connection.close(`timed out waiting for ${this.#dialStep?.()}`);
+    }
   }
 
   counters(): PeerCounters {
@@ -220,12 +238,13 @@ export class TcpPeer {
         return true; // keep reading
       },
     };
-    const target = { ...address, noDelay: true, onread };
+    const target = { ...address, noDelay: true, onread, lookup: sharedLookup };
     const socket = tls === null ? connect(target) : tls.connect(target, this.id);
     if (!this.#deps.keepAlive) socket.unref(); // let the process exit
     const connection = new TcpConnection(socket, reader, this.id, this.#dialledEvents);
     this.#receiveConnection = connection;
     this.#dialledAddress = address;
+    this.#dialStep = trackConnectStep(socket, address.host);
     socket.once(tls === null ? 'connect' : 'secureConnect', () => connection.sendHello(this.#handler.hello(this.id)));
   }
 
@@ -235,8 +254,9 @@ export class TcpPeer {
   #dialBack(): void {
     const now = this.#deps.clock.now();
     const receiveConnection = this.#receiveConnection;
-    // An earlier dial counts as stuck if it is still connecting after a watchdog tick.
-    const stuck = receiveConnection?.socket.connecting === true && receiveConnection.ticksSinceReceive > 0;
+    // An earlier dial counts as stuck if it is still connecting after a watchdog tick, or has needed additional time.
+    const ticksMax = receiveConnection?.socket.connecting ? 0 : SILENT_TICKS_MAX;
+    const stuck = receiveConnection !== undefined && receiveConnection.ticksSinceReceive > ticksMax;
     if ((receiveConnection !== undefined && !stuck) || now - this.#lastDialBackAt < DIAL_BACK_INTERVAL_MS) return;
     this.#lastDialBackAt = now;
     receiveConnection?.close('redialling because the peer has connected');
@@ -271,6 +291,7 @@ export class TcpPeer {
       return;
     }
     connection.establish(this.id, hello.incarnation, LIMITS.peerFrameBytesMax);
+    this.#timedOutDials = 0;
     if (this.#sendConnection !== undefined && this.#sendConnection.incarnation !== hello.incarnation) {
       this.#sendConnection.close(PEER_RESTARTED_REASON);
     }

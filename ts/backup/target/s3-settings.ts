@@ -1,5 +1,6 @@
 // Applies the settings of the AWS CLI that the SDK ignores: proxies, a CA bundle, the default region and addressing.
 import { readFile } from 'node:fs/promises';
+import { sharedLookup } from '../../base/dns.js';
 import type { ClientRequest } from 'node:http';
 import { Agent } from 'node:https';
 import { unescape as percentDecode } from 'node:querystring';
@@ -78,11 +79,12 @@ class RoutingHandler implements Handler {
     const usesTls = isSecure || proxy?.protocol === 'https:';
     if (usesTls) assertTlsSupported();
     const ca = usesTls && this.#caPath !== undefined ? await readCaBundle(this.#caPath) : undefined;
+    const agent = { keepAlive: true, lookup: sharedLookup, ca };
     if (proxy !== undefined && isSecure) {
-      const httpsAgent = new TunnelAgent(proxy, { keepAlive: true, timeout: PROXY_TIMEOUT_MS, ca });
+      const httpsAgent = new TunnelAgent(proxy, { ...agent, timeout: PROXY_TIMEOUT_MS });
       return new sdk.NodeHttpHandler({ httpsAgent });
     }
-    const direct = new sdk.NodeHttpHandler(ca && { httpsAgent: new Agent({ keepAlive: true, ca }) });
+    const direct = new sdk.NodeHttpHandler({ httpAgent: agent, httpsAgent: agent });
     return proxy === undefined ? direct : { handle: (request, options) => direct.handle(via(proxy, request), options) };
   }
 }

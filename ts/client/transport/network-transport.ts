@@ -8,6 +8,7 @@
 // - At the start, and after a backoff: dial the last known leader, or else the next endpoint.
 // - The handshake completes: `onUp`.
 // - The dial fails: dial the next endpoint, and back off after a full round.
+// - The dial is slow: the same, but it continues in the background, and is used if no other succeeds first.
 // - All configured endpoints belong to another cluster: `onEnded`, if the client was ever connected.
 // - Some do, and the others are down: `onForeignCluster` after `FOREIGN_CLUSTER_MS`, and keep dialling.
 //
@@ -97,6 +98,12 @@ class DialRound {
   authError: EraftError | undefined;
   /** The endpoints that turned out to belong to another cluster in this round, with their errors. */
   readonly foreignEndpoints = new Map<string, EraftError>();
+
+  onError(address: string, reason: EraftError): void {
+    if (isPermanentError(reason)) this.permanentErrors.set(address, reason);
+    if (reason.code === 'ERAFT_WRONG_CLUSTER') this.foreignEndpoints.set(address, reason);
+    if (reason.code === 'ERAFT_UNAUTHENTICATED') this.authError = reason;
+  }
 }
 
 export class NetworkTransport implements ClientTransport {
@@ -114,6 +121,8 @@ export class NetworkTransport implements ClientTransport {
   readonly #leaderConnections: LeaderConnections;
   /** The socket that becomes the main connection if its handshake succeeds. */
   #diallingSocket: NodeSocket | undefined;
+  /** The oldest attempt for each address that has exceeded `connectTimeoutMs`, and may still succeed. */
+  readonly #slowSockets = new Map<string, NodeSocket>();
   #leader: Leader | undefined;
   /** The index of the next endpoint to dial. */
   #nextEndpointIndex: number;
@@ -163,6 +172,7 @@ export class NetworkTransport implements ClientTransport {
       if (!caRemoved) return;
       const reason = new EraftError('ERAFT_UNAVAILABLE', 'a certificate authority is no longer trusted');
       this.#leaderConnections.failAll(reason);
+      for (const socket of this.#slowSockets.values()) socket.fail(reason);
       this.#diallingSocket?.fail(reason); // Its TLS handshake may have used the removed authority.
       this.#mainSocket?.fail(reason);
     });
@@ -259,10 +269,15 @@ export class NetworkTransport implements ClientTransport {
     this.#cancelLeaderlessTimer();
     this.#leaderDialTimer?.cancel();
     this.#leaderConnections.close();
-    this.#diallingSocket?.close();
+    this.#endAttempts();
     this.#mainSocket?.close();
-    this.#diallingSocket = undefined;
     this.#mainSocket = undefined;
+  }
+
+  #endAttempts(except?: NodeSocket): void {
+    for (const socket of [this.#diallingSocket, ...this.#slowSockets.values()]) if (socket !== except) socket?.close();
+    this.#diallingSocket = undefined;
+    this.#slowSockets.clear();
   }
 
   get #isPinned(): boolean {
@@ -332,6 +347,11 @@ export class NetworkTransport implements ClientTransport {
   #dial(address: string): void {
     this.#diallingSocket = this.#createSocket(address, {
       onWelcome: (socket, welcome) => this.#onWelcome(socket, welcome),
+      onSlow: (socket, reason) => {
+        if (this.#slowSockets.has(address)) socket.close();
+        else this.#slowSockets.set(address, socket);
+        this.#onDialFailed(socket, reason);
+      },
       onFrame: (socket, frame) => {
         if (socket === this.#mainSocket) this.#events?.onFrame(frame);
       },
@@ -349,7 +369,7 @@ export class NetworkTransport implements ClientTransport {
 
   #onWelcome(socket: NodeSocket, welcome: Welcome): void {
     const previousSocket = this.#mainSocket;
-    this.#diallingSocket = undefined;
+    this.#endAttempts(socket);
     // A pinned connection is kept, unless its node has no leader: then no request could make progress there.
     if (previousSocket !== undefined && this.#isPinned && this.#leaderlessTimer === undefined) {
       socket.close();
@@ -380,9 +400,14 @@ export class NetworkTransport implements ClientTransport {
       this.#events?.onDown(reason);
       if (this.#leader?.address === socket.address) this.#leader = undefined;
       this.#reconnect(socket.address);
-      return;
+    } else if (socket === this.#diallingSocket) this.#onDialFailed(socket, reason);
+    else if (this.#slowSockets.delete(socket.address)) {
+      this.#listener.onConnectFailed(reason, socket.address);
+      if (this.#mainSocket === undefined) this.#round.onError(socket.address, reason);
     }
-    if (socket !== this.#diallingSocket) return;
+  }
+
+  #onDialFailed(socket: NodeSocket, reason: EraftError): void {
     this.#diallingSocket = undefined;
     if (this.#mainSocket !== undefined) {
       // A switch to another node has failed, and the current connection stays. If the failed node is not the latest
@@ -392,9 +417,7 @@ export class NetworkTransport implements ClientTransport {
       else if (this.#isNodeRemoved) this.reportNoLeader();
       return;
     }
-    if (isPermanentError(reason)) this.#round.permanentErrors.set(socket.address, reason);
-    if (reason.code === 'ERAFT_WRONG_CLUSTER') this.#round.foreignEndpoints.set(socket.address, reason);
-    if (reason.code === 'ERAFT_UNAUTHENTICATED') this.#round.authError = reason;
+    this.#round.onError(socket.address, reason);
     this.#listener.onConnectFailed(reason, socket.address);
     this.#events?.onDown(reason);
     if (this.#round.attempts < this.#endpoints.length) this.#dialNext();

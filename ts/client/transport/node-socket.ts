@@ -17,12 +17,18 @@ import { FRAME, frameBody, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, readFrame
 import { malformed } from '../../proto/table-reader.js';
 import { describeTlsError } from '../../tls/error-messages.js';
 import type { TlsContext } from '../../tls/tls.js';
+import { TIMEOUT_MS_MAX } from '../options.js';
 import { SOCKET_PATH } from './endpoints.js';
 import { HandshakeRejectedError } from './handshake.js';
 import { WebSocketClient, type WebSocketEvents, type WebSocketOptions } from './web-socket.js';
 
+/** A slow connection attempt goes on in the background, until it has taken this many times `connectTimeoutMs`. */
+const SLOW_CONNECT_FACTOR = 10;
+
 /** A message-oriented connection: a WebSocket, or a simulated one in tests. */
 export interface MessageSocket {
+  /** Names the step for which the connection attempt is waiting. */
+  connectStep?(): string;
   send(payload: Uint8Array): void;
   /** Like `send` for each payload, when no more are expected in this turn. */
   sendNow?(payloads: readonly Uint8Array[]): void;
@@ -60,7 +66,7 @@ export interface SocketOptions {
   readonly cluster: string | undefined;
   /** The client's name, for the node's log. */
   readonly name: string;
-  /** The time allowed for connecting, up to the node's welcome frame. */
+  /** The time after which an attempt without the node's welcome frame is reported as slow. */
   readonly connectTimeoutMs: number;
   /** The node is pinged after this long without traffic, and disconnected if it stays silent for as long again. */
   readonly silenceMs: number;
@@ -73,6 +79,8 @@ export interface SocketOptions {
 
 export interface SocketEvents {
   onWelcome(socket: NodeSocket, welcome: Welcome): void;
+  /** Reports that `connectTimeoutMs` has passed. The attempt continues, unless the socket is closed. */
+  onSlow?(socket: NodeSocket, reason: EraftError): void;
   /** Delivers a frame that arrived after the handshake. The bytes of `frame` are valid only during the call. */
   onFrame(socket: NodeSocket, frame: Uint8Array): void;
   /** Reports that the connection has failed. Called at most once, as the last event, and not after `close()`. */
@@ -100,9 +108,17 @@ export class NodeSocket {
     this.#options = options;
     this.#events = events;
     this.#socket = this.#dial();
-    this.#timer = options.clock.after(options.connectTimeoutMs, () => {
-      this.fail(connectionError(this.address, `no response within ${options.connectTimeoutMs} ms`));
+    const { clock, connectTimeoutMs } = options;
+    const extraMs = Math.min((SLOW_CONNECT_FACTOR - 1) * connectTimeoutMs, TIMEOUT_MS_MAX);
+    this.#timer = clock.after(connectTimeoutMs, () => {
+      this.#timer = clock.after(extraMs, () => this.fail(this.#timeoutError(connectTimeoutMs + extraMs)));
+      events.onSlow?.(this, this.#timeoutError(connectTimeoutMs));
     });
+  }
+
+  #timeoutError(ms: number): EraftError {
+    const step = this.#socket.connectStep?.() ?? 'the handshake';
+    return connectionError(this.address, `no response within ${ms} ms, waiting for ${step}`);
   }
 
   /** The node's handshake response. Undefined until the handshake is complete. */

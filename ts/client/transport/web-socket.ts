@@ -8,6 +8,7 @@
 // validates the server's frames.
 import { randomBytes, randomInt } from 'node:crypto';
 import { connect, type Socket, type TcpSocketConnectOpts } from 'node:net';
+import { sharedLookup, trackConnectStep } from '../../base/dns.js';
 import { EraftError } from '../../base/errors.js';
 import { describeNetworkError } from '../../base/network-errors.js';
 import { SendBuffer } from '../../base/send-buffer.js';
@@ -67,6 +68,7 @@ const CLOSE_NORMAL = 1000;
 type State = 'dialling' | 'open' | 'closed';
 
 export class WebSocketClient implements MessageSink {
+  readonly connectStep: () => string;
   readonly #events: WebSocketEvents;
   readonly #socket: Socket;
   readonly #isEncrypted: boolean;
@@ -90,6 +92,7 @@ export class WebSocketClient implements MessageSink {
       host: address.slice(0, colon).replace(/^\[|\]$/g, ''),
       port: Number(address.slice(colon + 1)),
       noDelay: true,
+      lookup: sharedLookup,
       onread: {
         buffer: () => this.#reader.freeSpace(),
         callback: (bytes, buffer) => {
@@ -100,6 +103,7 @@ export class WebSocketClient implements MessageSink {
       },
     };
     this.#socket = tls?.connect(target) ?? connect(target);
+    this.connectStep = trackConnectStep(this.#socket, target.host);
     this.#sendBuffer = new SendBuffer(this.#socket, SEND_BUFFER_BYTES);
     // An idle client should not keep the process alive, so the socket is unref'd; pending calls do so with their own
     // timers. For a host name with several addresses, each connection attempt creates a new native handle, which has to
