@@ -64,3 +64,18 @@ export class Backoff {
     this.#timer = undefined;
   }
 }
+
+/** Scales the timeouts of a step that each retry repeats from its start, so that a slow step eventually succeeds. */
+export class TimeoutScale {
+  /** From 1 to 8. */
+  factor = 1;
+
+  onTimeout(): void {
+    this.factor = Math.min(8, 2 * this.factor);
+  }
+
+  /** A step that has needed the additional time keeps it, or else every other attempt would fail. */
+  onSuccess(elapsedMs: number, unscaledTimeoutMs: number): void {
+    if (elapsedMs <= unscaledTimeoutMs) this.factor = 1;
+  }
+}

@@ -1,17 +1,27 @@
 // Adds timeouts to a backup target.
 
+import { TimeoutScale } from '../../base/backoff.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { formatDuration } from '../../base/format.js';
 import { MiB } from '../../base/limits.js';
 import { type BackupTarget, type NameRange, type StoredObject, throwIfAborted } from '../target/target.js';
 
-/** An operation fails after this long without progress. */
+/** An operation fails after this long without progress. The next one of its kind then gets more time. */
 const STALL_MS = 30_000;
 /** A large upload gets one more second per MiB, up to this limit, because the target buffers and assembles its parts. */
 const UPLOAD_STALL_MS_MAX = 300_000;
 /** Bounds the time for which a slow upload pins its snapshot. */
 const UPLOAD_MS_MAX = 24 * 3_600_000;
+
+type OperationKind = 'putFull' | 'put' | 'get' | 'list' | 'delete' | 'discard';
+
+/** When an operation last advanced, how long it may now stall, and the longest time that it has stalled. */
+interface Progress {
+  at: number;
+  stallMs: number;
+  longestStallMs: number;
+}
 
 /** Makes every operation of a target end when it stalls or is aborted, even if the target itself never returns. */
 export class GuardedTarget implements BackupTarget {
@@ -23,6 +33,7 @@ export class GuardedTarget implements BackupTarget {
    * past its deadline, because on a hung file system they would accumulate without limit.
    */
   readonly #abandoned = new Map<Promise<unknown>, number>();
+  readonly #timeoutScales = new Map<OperationKind, TimeoutScale>();
 
   constructor(target: BackupTarget, clock: Clock) {
     this.location = target.location;
@@ -32,48 +43,45 @@ export class GuardedTarget implements BackupTarget {
 
   put(name: string, bytes: AsyncIterable<Uint8Array> | Iterable<Uint8Array>, signal?: AbortSignal): Promise<void> {
     const clock = this.#clock;
-    const controller = new AbortController();
-    const startedAt = clock.now();
-    let deadline = startedAt + STALL_MS;
-    async function* trackProgress(): AsyncGenerator<Uint8Array> {
-      let stallMs = STALL_MS;
+    async function* track(inner: AbortSignal, progress: Progress): AsyncGenerator<Uint8Array> {
       for await (const chunk of bytes) {
-        stallMs = Math.min(stallMs + (1_000 * chunk.length) / MiB, UPLOAD_STALL_MS_MAX);
-        deadline = Math.min(clock.now() + stallMs, startedAt + UPLOAD_MS_MAX);
+        progress.stallMs = Math.min(progress.stallMs + (1_000 * chunk.length) / MiB, UPLOAD_STALL_MS_MAX);
+        progress.longestStallMs = Math.max(progress.longestStallMs, clock.now() - progress.at);
+        progress.at = clock.now();
         yield chunk;
-        throwIfAborted(controller.signal);
+        throwIfAborted(inner);
       }
     }
-    return this.#guard(
-      (inner) => this.#target.put(name, trackProgress(), inner),
-      signal,
-      controller,
-      () => deadline,
-    );
+    const kind = name.endsWith('.full') ? 'putFull' : 'put';
+    return this.#guard(kind, (inner, progress) => this.#target.put(name, track(inner, progress), inner), signal);
   }
 
   get(name: string, signal?: AbortSignal): AsyncIterable<Uint8Array> {
-    return this.#guardEach((inner) => this.#target.get(name, inner), signal);
+    return this.#guardEach('get', (inner) => this.#target.get(name, inner), signal);
   }
 
   list(range: NameRange, signal?: AbortSignal): AsyncIterable<readonly StoredObject[]> {
-    return this.#guardEach((inner) => this.#target.list(range, inner), signal);
+    return this.#guardEach('list', (inner) => this.#target.list(range, inner), signal);
   }
 
   delete(name: string, signal?: AbortSignal): Promise<void> {
-    return this.#guard((inner) => this.#target.delete(name, inner), signal);
+    return this.#guard('delete', (inner) => this.#target.delete(name, inner), signal);
   }
 
   discardAbandonedUploads(signal?: AbortSignal): Promise<void> {
-    return this.#guard((inner) => this.#target.discardAbandonedUploads(inner), signal);
+    return this.#guard('discard', (inner) => this.#target.discardAbandonedUploads(inner), signal);
   }
 
-  async *#guardEach<T>(open: (signal: AbortSignal) => AsyncIterable<T>, signal?: AbortSignal): AsyncGenerator<T> {
+  async *#guardEach<T>(
+    kind: OperationKind,
+    open: (signal: AbortSignal) => AsyncIterable<T>,
+    signal?: AbortSignal,
+  ): AsyncGenerator<T> {
     const controller = new AbortController();
     const iterator = open(controller.signal)[Symbol.asyncIterator]();
     try {
       for (;;) {
-        const step = await this.#guard(() => iterator.next(), signal, controller);
+        const step = await this.#guard(kind, () => iterator.next(), signal, controller);
         if (step.done) return;
         yield step.value;
       }
@@ -82,19 +90,26 @@ export class GuardedTarget implements BackupTarget {
     }
   }
 
-  /** @param extendedDeadline - Lets the operation run for longer than `STALL_MS`. */
   #guard<T>(
-    start: (signal: AbortSignal) => Promise<T>,
+    kind: OperationKind,
+    start: (signal: AbortSignal, progress: Progress) => Promise<T>,
     signal: AbortSignal | undefined,
     controller = new AbortController(),
-    extendedDeadline = () => Number.NEGATIVE_INFINITY,
   ): Promise<T> {
+    const scale = this.#timeoutScales.get(kind) ?? new TimeoutScale();
+    this.#timeoutScales.set(kind, scale);
+    const { factor } = scale;
     return new Promise((resolve, reject) => {
       throwIfAborted(signal);
       const startedAt = this.#clock.now();
       if (Math.min(...this.#abandoned.values()) <= startedAt) throw this.#stalledError();
-      const operation = start(controller.signal);
-      const deadline = (): number => Math.max(startedAt + STALL_MS, extendedDeadline());
+      const progress = { at: startedAt, stallMs: STALL_MS, longestStallMs: 0 };
+      const operation = start(controller.signal, progress);
+      const deadline = (): number => Math.min(progress.at + factor * progress.stallMs, startedAt + UPLOAD_MS_MAX);
+      const onSuccess = (result: T): void => {
+        scale.onSuccess(Math.max(progress.longestStallMs, this.#clock.now() - progress.at), STALL_MS);
+        resolve(result);
+      };
       const abandon = (error: unknown): void => {
         this.#abandoned.set(operation, deadline());
         timer.cancel();
@@ -106,11 +121,14 @@ export class GuardedTarget implements BackupTarget {
       const onTimer = (): void => {
         const remainingMs = Math.ceil(deadline() - this.#clock.now());
         if (remainingMs > 0) timer = this.#clock.after(remainingMs, onTimer);
-        else abandon(this.#stalledError());
+        else {
+          scale.onTimeout();
+          abandon(this.#stalledError());
+        }
       };
       let timer = this.#clock.after(STALL_MS, onTimer);
       signal?.addEventListener('abort', onAbort);
-      void operation.then(resolve, reject).finally(() => {
+      void operation.then(onSuccess, reject).finally(() => {
         timer.cancel();
         signal?.removeEventListener('abort', onAbort);
         this.#abandoned.delete(operation);

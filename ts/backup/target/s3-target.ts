@@ -1,6 +1,8 @@
 // The backup target for `s3://` locations. Capitalized variables, such as `UploadId`, are parameters of the S3 API.
 
 import { createHash, getFips, subtle } from 'node:crypto';
+import { now } from '../../base/timers.js';
+import { TimeoutScale } from '../../base/backoff.js';
 import type { Readable } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
 import { types } from 'node:util';
@@ -55,6 +57,8 @@ export class S3Target implements BackupTarget {
   readonly location: string;
   readonly #s3: S3Location;
   readonly #timeoutMs: number;
+  /** By action and order of size, so that quick requests do not take the time from slow ones. */
+  readonly #timeoutScales = new Map<string, TimeoutScale>();
   #client: Promise<S3> | undefined;
   /** Whether the server lists by name, as Amazon S3 does. Undefined until that is known. */
   #listsInOrder: boolean | undefined;
@@ -213,26 +217,37 @@ export class S3Target implements BackupTarget {
     return { Bucket: this.#s3.bucket, Key: this.#s3.prefix + name };
   }
 
+  #scaleOf(kind: string): TimeoutScale {
+    const scale = this.#timeoutScales.get(kind) ?? new TimeoutScale();
+    this.#timeoutScales.set(kind, scale);
+    return scale;
+  }
+
   /** Runs a request with a deadline, which also covers the steps that the SDK cannot abort. */
   async #send<T>(action: string, request: Request<T>, signal?: AbortSignal, extraMs = 0): Promise<T> {
     throwIfAborted(signal);
     const controller = new AbortController();
     const abort = (): void => controller.abort();
     const aborted = new Promise<never>((_, reject) => controller.signal.addEventListener('abort', reject));
-    const timer = setTimeout(abort, this.#timeoutMs + extraMs);
+    const [startedAt, timeoutMs] = [now(), this.#timeoutMs + extraMs];
+    const scale = this.#scaleOf(`${action} ${Math.round(Math.log2(timeoutMs))}`);
+    const timer = setTimeout(abort, scale.factor * timeoutMs);
     signal?.addEventListener('abort', abort);
     try {
       this.#client ??= createClient(this.#s3);
       const response = this.#client.then((client) =>
         retryWhileThrottled(() => request(client, { abortSignal: controller.signal }), 0.75 * this.#timeoutMs),
       );
-      return await Promise.race([response, aborted]);
+      const result = await Promise.race([response, aborted]);
+      scale.onSuccess(now() - startedAt, timeoutMs);
+      return result;
     } catch (error) {
       throwIfAborted(signal);
       if (EraftError.is(error)) throw error;
       // A client keeps credentials without an expiry time forever, so only a new one finds their replacement.
       if (REFUSAL_STATUSES.some((status) => status === httpStatusOf(error)))
         this.#client = this.#client?.then((previous) => createClient(this.#s3, previous));
+      if (controller.signal.aborted) scale.onTimeout();
       const reason = controller.signal.aborted ? 'the server did not respond in time' : describeFailure(error);
       throw new EraftError('ERAFT_IO', `cannot ${action} ${this.location}: ${reason}`);
     } finally {
