@@ -7,7 +7,7 @@ import type { TokenSource } from '../base/token.js';
 import { emitSafely } from '../base/user-callbacks.js';
 import { loadTls } from '../tls/load.js';
 import { type ClientTlsOptions, validateClientTlsOptions } from '../tls/options.js';
-import { CALL_DEFAULTS, KeyValueClient } from './key-value-client.js';
+import { KeyValueClient } from './key-value-client.js';
 import { assertOptionsObject, validateInteger, validateTimeout } from './options.js';
 import { parseEndpoints } from './transport/endpoints.js';
 import { NetworkTransport } from './transport/network-transport.js';
@@ -22,7 +22,7 @@ export interface ClientOptions {
   cluster?: string;
   /**
    * The timeout in milliseconds for `connect`, and the time for which a call without its own `timeoutMs` may make no
-   * progress. Default: 5,000.
+   * progress. Default: 10,000.
    */
   timeoutMs?: number;
   /**
@@ -86,6 +86,8 @@ export type ClientEvents = {
 };
 
 const CLIENT_DEFAULTS = {
+  /** Leaving a frozen leader takes up to three times `silenceMs`, and one `connectTimeoutMs`. */
+  timeoutMs: 10_000,
   connectTimeoutMs: 2_000,
   silenceMs: 1_000,
 } as const;
@@ -117,7 +119,7 @@ export class Client extends KeyValueClient {
       transport,
       traceSource: 'Client',
       waitsInQueue: true,
-      timeoutMs: options.timeoutMs,
+      timeoutMs: options.timeoutMs ?? CLIENT_DEFAULTS.timeoutMs,
       queueCommandsMax: options.queueCommandsMax,
       queueBytesMax: options.queueBytesMax,
       clock: environment.clock,
@@ -153,7 +155,7 @@ export class Client extends KeyValueClient {
     environment: ClientEnvironment = {},
   ): Promise<Client> {
     validateClientOptions(options);
-    const timeoutMs = validateTimeout(options.timeoutMs, CALL_DEFAULTS.timeoutMs);
+    const timeoutMs = validateTimeout(options.timeoutMs, CLIENT_DEFAULTS.timeoutMs);
     const connection = new ConnectionTracker();
     const transport = new NetworkTransport(
       {

@@ -128,7 +128,7 @@ export interface CallOptions {
    * backup, whose pace the caller sets, it is the deadline of each page or chunk.
    *
    * Without it, a call waits as long as the calls ahead of it in its queue complete, and fails after the `timeoutMs` of
-   * the store or client (default: 5,000) has passed without such progress.
+   * the store (default: 5,000) or client (default: 10,000) has passed without such progress.
    */
   timeoutMs?: number | undefined;
 }

@@ -25,7 +25,7 @@ export interface ClientFlags {
   readonly json?: boolean;
 }
 
-export const DEFAULT_TIMEOUT_MS = 5_000;
+export const DEFAULT_TIMEOUT_MS = 10_000;
 
 /**
  * Adds the connection flags to `command` and returns it. `timeoutMs` is only the default that the help text shows: the
