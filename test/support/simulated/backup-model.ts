@@ -2,6 +2,7 @@
 import { setImmediate } from 'node:timers/promises';
 import type { Capture } from '../../../ts/backup/service/capture.js';
 import { BackupSchedule } from '../../../ts/backup/service/continuous-schedule.js';
+import { FullUploads } from '../../../ts/backup/service/full-uploads.js';
 import { GuardedTarget } from '../../../ts/backup/service/guarded-target.js';
 import { PointRequests } from '../../../ts/backup/service/point-requests.js';
 import { ChainLoader, type PointQuery } from '../../../ts/backup/target/chain-loader.js';
@@ -96,7 +97,10 @@ export class ModelCluster {
     this.stop();
     const { clock, time, target, prng } = this.#world;
     const controller = new AbortController();
+    const fullUploads = new FullUploads(/* nodeId */ 1, clock, async () => false);
+    controller.signal.addEventListener('abort', () => fullUploads.abort());
     const schedule = new BackupSchedule({
+      fullUploads,
       source: { capture: async () => this.#capture(), pendingChangeBytes: async () => this.backlogBytes },
       target: new GuardedTarget(target, clock),
       records: {

@@ -30,6 +30,8 @@ export type BackupControlRequest =
   | { readonly type: 'import'; readonly prefix: string }
   /** Fails with ERAFT_DATA_MISMATCH unless `node` is a member, and has had this incarnation. */
   | { readonly type: 'checkOrigin'; readonly node: number; readonly incarnation: string }
+  /** Is pending while `node` uploads the full backup of a point. */
+  | { readonly type: 'fullUpload'; readonly node: number; readonly pointId: string }
   /** Makes the addressed shard's next revisions exceed `revision`. The client repeats it while it is pending. */
   | { readonly type: 'raiseRevision'; readonly revision: number };
 
@@ -61,6 +63,7 @@ const REQUEST_FIELDS = {
     node: isNonNegativeInteger,
     incarnation: (id: unknown) => typeof id === 'string' && /^[0-9a-f]{16}$/.test(id),
   },
+  fullUpload: { node: isNonNegativeInteger, pointId: isString() },
   raiseRevision: { revision: (value: unknown) => isNonNegativeInteger(value) && (value as number) <= REVISION_MAX },
 };
 

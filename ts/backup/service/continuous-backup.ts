@@ -23,7 +23,8 @@ import { type PointRequest, PointRequests } from './point-requests.js';
 const FOLLOWER_CHECK_INTERVAL_MS = 60_000;
 const ROUTINE_EVENTS: readonly BackupEventType[] = ['backup-full', 'backup-resumed', 'backup-expired'];
 
-interface ContinuousBackupDeps extends Pick<BackupScheduleDeps, 'source' | 'records' | 'clock' | 'unixMs' | 'random'> {
+interface ContinuousBackupDeps
+  extends Pick<BackupScheduleDeps, 'source' | 'records' | 'clock' | 'unixMs' | 'random' | 'fullUploads'> {
   readonly cluster: ClusterView;
   readonly logger: Logger;
   readonly openTarget: (location: string) => BackupTarget;
@@ -51,6 +52,7 @@ export class ContinuousBackup {
   /** One controller for each call of `claim` in progress, so that `close` can abort it. */
   readonly #claims = new Set<AbortController>();
   readonly #requests = new PointRequests();
+  #setting: BackupSetting | undefined;
   #task: BackupTask | undefined;
   /** Kept across tasks, because it remembers whether the target hangs. */
   #lastTarget: { readonly location: string; readonly target: BackupTarget } | undefined;
@@ -106,7 +108,7 @@ export class ContinuousBackup {
   /** Asks for a restore point, or returns the earlier request with this id. Call it only on the leader. */
   requestPoint(id: number, isFull: boolean): PointRequest {
     // The schedule of an earlier setting would write the point to its own target. The next tick starts a new one.
-    if (!isDeepStrictEqual(this.#task?.setting, this.#deps.cluster.membership.conf.backup)) this.#endTask();
+    this.#followSetting(this.#deps.cluster.membership.conf.backup);
     return this.#requests.get(id, isFull);
   }
 
@@ -115,7 +117,8 @@ export class ContinuousBackup {
     const { clusterId, conf } = membership;
     const setting = membershipState === 'member' && !isStopped ? conf.backup : undefined;
     const leaderTerm = metaReplica.role === 'leader' ? metaReplica.term : undefined;
-    if (this.#task?.leaderTerm !== leaderTerm || !isDeepStrictEqual(this.#task?.setting, setting)) this.#endTask();
+    this.#followSetting(setting);
+    if (this.#task?.leaderTerm !== leaderTerm) this.#endTask();
     if (setting === undefined || leaderTerm === undefined) this.#requests.clear();
     if (setting === undefined || clusterId === undefined) return;
     this.#task ??= { clusterId, setting, leaderTerm, controller: new AbortController(), nextCheckAt: now };
@@ -124,9 +127,17 @@ export class ContinuousBackup {
 
   /** Aborts all accesses to the target, without waiting for them. */
   close(): void {
-    this.#endTask();
+    this.#followSetting(undefined);
     this.#requests.clear();
     for (const claim of this.#claims) claim.abort();
+  }
+
+  /** Unlike a change of the leader, a change of the setting also aborts a full backup. */
+  #followSetting(setting: BackupSetting | undefined): void {
+    if (isDeepStrictEqual(this.#setting, setting)) return;
+    this.#setting = setting;
+    this.#endTask();
+    this.#deps.fullUploads.abort();
   }
 
   #endTask(): void {
@@ -150,12 +161,13 @@ export class ContinuousBackup {
   }
 
   #runSchedule(task: BackupTask, target: BackupTarget): Promise<void> {
-    const { cluster, source, records, clock, unixMs, random, logger } = this.#deps;
+    const { cluster, source, records, clock, unixMs, random, logger, fullUploads } = this.#deps;
     const { signal } = task.controller;
     task.schedule = new BackupSchedule({
       source,
       target,
       records,
+      fullUploads,
       requests: this.#requests,
       clock,
       unixMs,

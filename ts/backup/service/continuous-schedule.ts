@@ -14,6 +14,7 @@ import type { BackupTarget } from '../target/target.js';
 import { Activities, describeFailure, Pause, type ReportEvent } from './activities.js';
 import type { BackupSource } from './backup-source.js';
 import type { ByteStream, Capture } from './capture.js';
+import type { FullUpload, FullUploads } from './full-uploads.js';
 import { History, type RecordStore, RestartError } from './history.js';
 import { LiveChain, type PositionedPoint } from './live-chain.js';
 import type { PointRequest, PointRequests } from './point-requests.js';
@@ -45,6 +46,7 @@ export interface BackupScheduleDeps {
   readonly target: BackupTarget;
   readonly records: RecordStore;
   readonly requests: PointRequests;
+  readonly fullUploads: FullUploads;
   readonly clusterId: string;
   readonly setting: BackupSetting;
   readonly shards: () => readonly { readonly group: number; readonly leader?: number | undefined }[];
@@ -52,7 +54,7 @@ export interface BackupScheduleDeps {
   readonly unixMs: () => number;
   readonly random: Random;
   readonly report: ReportEvent;
-  /** Ends the schedule, and all its uploads. */
+  /** Ends the schedule, and its uploads except that of a full backup. */
   readonly signal: AbortSignal;
   /** Must abort `signal`, and start a new schedule. Called when this one's history is no longer the cluster's. */
   readonly restart: () => void;
@@ -66,7 +68,8 @@ interface OpenTarget {
 
 /** A full backup that has not been listed yet. The promises resolve with its problem, if it has one. */
 interface RunningFull {
-  readonly chain: LiveChain;
+  /** Undefined if an earlier leader began it, and left no point from which to continue meanwhile. */
+  readonly chain: LiveChain | undefined;
   readonly uploaded: Promise<string | undefined>;
   readonly done: Promise<string | undefined>;
 }
@@ -168,6 +171,11 @@ export class BackupSchedule {
     const capture = await this.#capture();
     let fullUpload: Promise<unknown> | undefined;
     try {
+      if (this.#full !== undefined && this.#full.chain === undefined) {
+        // The record must keep the full backup's point, from which the chain will continue.
+        for (const request of requests) this.#takenRequests.delete(request);
+        return;
+      }
       if (requests.length === 0 && !this.#isFullDue(capture) && (await this.#confirmUnchanged(open, capture))) return;
       const { positions } = capture;
       const point = {
@@ -179,8 +187,14 @@ export class BackupSchedule {
       await this.#extendChain(open, point, capture);
       // A client that waits for a point also waits for the full backup without which it cannot be restored.
       const isFullRequested = requests.some(({ isFull }) => isFull || !this.#chain?.isRestorable);
-      if (this.#full === undefined && (isFullRequested || this.#isFullDue(capture)))
+      if (this.#full === undefined && (isFullRequested || this.#isFullDue(capture))) {
+        const { fullUploads, signal } = this.#deps;
+        await open.history.update({
+          lastFull: { node: fullUploads.nodeId, pointId: point.id, sequence: point.sequence },
+        });
+        signal.throwIfAborted();
         fullUpload = this.#startFull(open, point, capture);
+      }
       for (const request of requests) void this.#settleWhenRestorable(open, request, point);
     } finally {
       void Promise.resolve(fullUpload).then(() => capture.release());
@@ -191,6 +205,7 @@ export class BackupSchedule {
   async #openTarget(): Promise<OpenTarget> {
     const { target, clusterId, signal } = this.#deps;
     if (!(await hasOwnerMarker(target, clusterId, signal))) {
+      this.#deps.fullUploads.abort();
       if (this.#open !== undefined) throw new RestartError(); // What the status offers is gone too.
       throw missingMarkerError(target);
     }
@@ -203,6 +218,7 @@ export class BackupSchedule {
   async #reactToCopies({ history, monitor }: OpenTarget): Promise<void> {
     const { target, report } = this.#deps;
     if (monitor.copySequence !== undefined) {
+      this.#deps.fullUploads.abort();
       await history.leave(monitor.copySequence, this.#chain?.last.timeMs);
       throw new RestartError();
     }
@@ -222,27 +238,48 @@ export class BackupSchedule {
     const history = await History.open({ ...deps, listHistories });
     const [liveChain, onFinding] = [() => this.#chain, () => this.#pause.interrupt()];
     const monitor = new TargetMonitor({ ...deps, catalog, history, activities, liveChain, onFinding });
-    this.#chain = await monitor.findLiveChain();
+    const { lastFull, checks } = history.record;
+    const isUnlisted = lastFull !== undefined && lastFull.sequence > checks.chainStart;
+    const running = isUnlisted && (await deps.fullUploads.mayBeRunning(lastFull)) ? lastFull : undefined;
+    this.#chain = await monitor.findLiveChain(running?.sequence);
     // Retention must not run under a setting that the record does not have.
     await history.update({ checks: monitor.progress });
     monitor.start();
+    if (running !== undefined && running.sequence > monitor.progress.chainStart) this.#awaitFull(running, monitor);
     return { history, monitor };
+  }
+
+  /** Starts no full backup until that of an earlier leader has ended. If it has failed, the next one is due at once. */
+  #awaitFull(upload: FullUpload, monitor: TargetMonitor): void {
+    const { fullUploads, signal, report, target, restart } = this.#deps;
+    const chain = this.#chain;
+    const done = fullUploads.waitUntilEnded(upload, signal).then(async () => {
+      while ((await monitor.nextListing()) !== undefined);
+      if (monitor.chains.some(({ full }) => full.point.id === upload.pointId)) {
+        report('backup-full', `node ${upload.node} has finished a full backup to ${target.location}`);
+        if (chain === undefined) restart();
+      }
+      this.#full = undefined;
+      return undefined;
+    });
+    this.#full = { chain, uploaded: done, done };
   }
 
   async #capture(): Promise<Capture> {
     const { clock, source, shards, signal } = this.#deps;
     signal.throwIfAborted();
-    let deadline = clock.now() + CAPTURE_TIMEOUT_MS;
+    const deadline = clock.now() + CAPTURE_TIMEOUT_MS;
+    let isCaptured = false;
     let awaitedShard: number | undefined;
     try {
       const capture = await source.capture(
-        () => !signal.aborted && clock.now() < deadline,
+        () => isCaptured || (!signal.aborted && clock.now() < deadline),
         (group) => {
           awaitedShard = group;
         },
       );
       // The capture's streams may retry until their upload stalls.
-      deadline = Number.POSITIVE_INFINITY;
+      isCaptured = true;
       this.#blockedShard = undefined;
       return capture;
     } catch (cause) {
@@ -293,14 +330,16 @@ export class BackupSchedule {
 
   /** Uploads a full backup of the chain's last point. Further points are added meanwhile. */
   #startFull(open: OpenTarget, point: PositionedPoint, capture: Capture): Promise<unknown> {
-    const { clock, report, target, setting } = this.#deps;
+    const { clock, report, target, setting, fullUploads } = this.#deps;
     const chain = this.#chain ?? new LiveChain(point);
     invariant(
       this.#full === undefined && chain.last.id === point.id,
       "one full backup runs at a time, of its chain's last point",
     );
     const [startedAt, isRepair] = [clock.now(), chain.state.kind === 'broken'];
-    const upload = this.#upload(open, point, undefined, capture.streamFull());
+    const upload = fullUploads.run(point.id, (signal) =>
+      this.#upload(open, point, undefined, capture.streamFull(), new Catalog(target, { signal })),
+    );
     const attempt = this.#activities.attempt('full', async () => {
       const bytes = await upload;
       while ((await open.monitor.nextListing()) !== undefined);
@@ -327,13 +366,14 @@ export class BackupSchedule {
     { positions, ...point }: PositionedPoint,
     link: ChainLink | undefined,
     file: ByteStream,
+    catalog = this.#catalog,
   ) {
     invariant(
       history.record.pointIds[0] === point.id,
       'a point is committed to the backup record before it is uploaded',
     );
     const description = { clusterId: this.#deps.clusterId, historyId: history.record.id, point, link };
-    return this.#catalog.add(description, positions, file).finally(() => void file.return().catch(() => undefined));
+    return catalog.add(description, positions, file).finally(() => void file.return().catch(() => undefined));
   }
 
   /** Answers a request once a listing has shown that its point can be restored. */

@@ -16,6 +16,7 @@ import {
   encodeBackupControlRequest,
 } from '../proto/control.js';
 import type { ContinuousBackup } from './continuous-backup.js';
+import type { FullUploads } from './full-uploads.js';
 
 /** How long a request for a restore point is held before its client is told to poll. */
 const POLL_MS = 500;
@@ -31,6 +32,7 @@ interface BackupControlHandlerDeps
     'cluster' | 'clock' | 'random' | 'network' | 'client' | 'leaderOrForward' | 'forwarder' | 'incarnations'
   > {
   readonly continuousBackup: Pick<ContinuousBackup, 'requestPoint'>;
+  readonly fullUploads: Pick<FullUploads, 'isUploading'>;
 }
 
 type NodeRequest = Extract<BackupControlRequest, { node: number }>;
@@ -63,6 +65,8 @@ export class BackupControlHandler {
   }
 
   #answer(request: NodeRequest): BackupControlReply {
+    if (request.type === 'fullUpload')
+      return { state: this.#deps.fullUploads.isUploading(request.pointId) ? 'pending' : 'done' };
     if (this.#deps.incarnations.has(request.incarnation)) return { state: 'done' };
     throw new EraftError('ERAFT_DATA_MISMATCH', `the data directory of node ${request.node} has another history`);
   }

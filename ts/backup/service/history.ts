@@ -12,6 +12,7 @@ import { decodeScanPage } from '../../proto/scan-frames.js';
 import { encodeBackupRecordScan, encodeBackupRecordWrite } from '../../proto/system-frames.js';
 import type { RestorePoint } from '../target/object-format.js';
 import type { HistorySummary, ListedPoint } from '../target/point-index.js';
+import type { FullUpload } from './full-uploads.js';
 
 /** What a leader leaves for the next one about one target. Times are Unix milliseconds. */
 export interface HistoryState {
@@ -27,6 +28,7 @@ export interface HistoryState {
   readonly pointIds: readonly string[];
   /** The leader's last confirmation that a point was still the current state. */
   readonly unchanged?: { readonly pointId: string; readonly untilMs: number } | undefined;
+  readonly lastFull?: FullUpload | undefined;
   readonly checks: CheckProgress;
   /** The last writers that made points, each with its last sequence number. They identify a moved target. */
   readonly writers: Readonly<Record<string, number>>;
@@ -177,7 +179,7 @@ export class History {
   async leave(sequence: number, lastPointMs: number | undefined): Promise<void> {
     const next = newHistory(this.#deps, Math.max(sequence < FIRST_SEQUENCE_MAX ? sequence : 0, this.#record.sequence));
     const parent = lastPointMs === undefined ? undefined : { id: this.#record.id, untilMs: lastPointMs };
-    await this.update({ ...next, unchanged: undefined, parent });
+    await this.update({ ...next, unchanged: undefined, lastFull: undefined, parent });
   }
 
   /** @throws RestartError if another schedule has written the record since this one read it. */

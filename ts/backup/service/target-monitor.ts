@@ -76,23 +76,29 @@ export class TargetMonitor {
     this.progress = deps.history.record.checks;
   }
 
-  /** Lists the chain that the previous leader was writing, and returns it if it can be continued. */
-  async findLiveChain(): Promise<LiveChain | undefined> {
+  /**
+   * Lists the chain that the previous leader was writing, and returns it if it can be continued.
+   *
+   * @param uploadSequence - That of a full backup which is still being uploaded. The points from there on can be
+   *   continued, although they are not restorable yet.
+   */
+  async findLiveChain(uploadSequence = Number.POSITIVE_INFINITY): Promise<LiveChain | undefined> {
     const { catalog, history, report } = this.#deps;
     const { pointIds, unchanged } = history.record;
-    const { index, found } = await this.#listFromChainStart(pointIds);
+    const { index, found, newest } = await this.#listFromChainStart(pointIds);
     const defect = this.#defectsIn(index)[0];
     if (defect !== undefined && this.copySequence === undefined) report('backup-damaged', defect.description);
-    const file = found?.increment?.isIntact ? found.increment : found?.full;
-    if (found === undefined || file === undefined) return undefined;
+    const last = found ?? (newest !== undefined && newest.point.sequence >= uploadSequence ? newest : undefined);
+    const file = last?.increment?.isIntact ? last.increment : last?.full;
+    if (last === undefined || file === undefined) return undefined;
     const positions = await this.#unlessLost(
       file,
       readTwiceIfDamaged(() => catalog.readPositions(file)),
     );
     if (positions === undefined) return undefined;
-    const chain = new LiveChain({ ...found.point, positions });
-    chain.onListed(found.chain, found.point);
-    if (unchanged?.pointId === found.point.id) chain.onUnchanged(unchanged.untilMs);
+    const chain = new LiveChain({ ...last.point, positions });
+    if (found !== undefined) chain.onListed(found.chain, found.point);
+    if (unchanged?.pointId === last.point.id) chain.onUnchanged(unchanged.untilMs);
     return chain;
   }
 
@@ -139,14 +145,16 @@ export class TargetMonitor {
     }
   }
 
-  /** Also returns the newest restorable point among `pointIds`, whose chain is where the next listing starts. */
+  /** Also returns the newest of `pointIds`, and the newest restorable one, at whose chain the next listing starts. */
   async #listFromChainStart(pointIds: readonly string[]) {
     const { id } = this.#deps.history.record;
     const from = this.progress.chainStart;
     let found: (ListedPoint & { readonly chain: ChainSummary }) | undefined;
+    let newest: ListedPoint | undefined;
     const index = await this.#list(from, (listed, state) => {
-      if (state.kind === 'restorable' && listed.historyId === id && pointIds.includes(listed.point.id))
-        found = { ...listed, chain: state.chain };
+      if (listed.historyId !== id || !pointIds.includes(listed.point.id)) return;
+      newest = listed;
+      if (state.kind === 'restorable') found = { ...listed, chain: state.chain };
     });
     this.chains = [...this.chains.filter(({ full }) => full.point.sequence < from), ...index.chainsOf(id)];
     const chainStart = found?.chain.full.point.sequence ?? from;
@@ -155,7 +163,7 @@ export class TargetMonitor {
       this.#pauses.verification.interrupt();
       if (this.#defectsIn(index).length > 0) this.#pauses.retention.interrupt();
     }
-    return { index, found };
+    return { index, found, newest };
   }
 
   async #list(from: number, visit?: Parameters<Catalog['index']>[1]): Promise<PointIndex> {
