@@ -140,6 +140,17 @@ export const checkOpenFiles: Check = function* ({ nodesWithVitals }) {
 };
 
 export const checkVersions: Check = function* ({ status: { featureLevel = 0 }, reachableNodes }) {
+  const refusals = reachableNodes.flatMap(({ peers = [] }) =>
+    peers.filter(({ connected, refused }) => !connected && refused?.startsWith('ERAFT_VERSION')),
+  );
+  for (const [id, refused] of new Map(refusals.map(({ id, refused }) => [id, refused])))
+    yield {
+      code: 'versions-incompatible',
+      severity: 'warning',
+      summary: `the version of node ${id} cannot work with that of another node`,
+      explanation: `${refused}.`,
+      remedy: 'Compare `eraft --version` on the nodes, and run the same version on all of them.',
+    };
   const distinctVersions = [...new Set(reachableNodes.flatMap(({ version }) => version ?? []))];
   if (distinctVersions.length > 1) {
     const nodesByVersion = distinctVersions.map(

@@ -18,6 +18,7 @@ import { crc32 } from 'node:zlib';
 import type { Builder } from 'flatbuffers';
 import type { OwnedBytes } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
+import { EraftError } from '../base/errors.js';
 import { HEALTH, type LogEntry, type Message } from '../raft/messages.js';
 import { crc32OfRange } from './crc32.js';
 import { FORWARD, RAFT_FRAME } from './generated/peer/slots.js';
@@ -71,7 +72,8 @@ export function readPeerPrefix(bytes: Uint8Array, offset: number, frameBytesMax:
   }
   const version = bytes[offset + 13];
   if (version !== PEER_VERSION)
-    throw malformed(
+    throw new EraftError(
+      'ERAFT_VERSION',
       `the peer uses version ${version} of the protocol between nodes, but this node uses version ${PEER_VERSION}. Upgrade the older node`,
     );
   const length = u32At(bytes, offset);

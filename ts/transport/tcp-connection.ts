@@ -258,7 +258,7 @@ export class TcpConnection {
       else this.#reader.push(chunk, this.#handleFrame);
     } catch (error) {
       if (!this.#closed) this.#events.onInvalidFrame(this, error);
-      this.close('received an invalid frame');
+      if (!this.#closed) this.close('received an invalid frame');
     }
   }
 

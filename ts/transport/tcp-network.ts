@@ -7,6 +7,7 @@
 // `PeerListener` accepts connections, and this file passes each to the `TcpPeer` that its hello names. A `TcpPeer` owns
 // both `TcpConnection`s to one node.
 import type { Clock, Random, Timer } from '../base/clock.js';
+import { EraftError } from '../base/errors.js';
 import { type Logger, throttledWarn } from '../base/logger.js';
 import { PEER_FRAME } from '../proto/peer-frames.js';
 import type { PeerHello } from '../proto/peer-hello.js';
@@ -197,10 +198,16 @@ export class TcpNetwork implements Network {
     }
   }
 
-  readonly #onInvalidFrame = ({ peerId, remoteAddress }: TcpConnection, error: unknown): void => {
+  readonly #onInvalidFrame = (connection: TcpConnection, error: unknown): void => {
+    const { peerId, remoteAddress } = connection;
     this.#peers.get(peerId)?.countInvalidFrame();
     const fields = { event: 'invalid-frame', from: remoteAddress, peer: peerId, error };
     this.#warn('closed a peer connection after an invalid frame', fields);
+    if (!EraftError.is(error) || error.code !== 'ERAFT_VERSION') return;
+    // The other side cannot read the refusal either, but sees its version. Only the side that dials knows the node id.
+    const refusal = { code: error.code, reason: error.message };
+    this.#peers.get(peerId)?.onRefusedLocally(refusal);
+    connection.refuse(refusal);
   };
 
   /** One timer for all connections. It sends pings on idle ones, and closes dead ones. */
