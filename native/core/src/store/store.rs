@@ -26,6 +26,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once};
 
 use parking_lot::Mutex;
@@ -432,6 +433,9 @@ impl Store {
         );
         // Redis clients expect their data in memory. Other workloads do not pay for a second copy.
         let adds_rows = closed.iter().any(|closed| closed.has_redis_traffic);
+        self.database
+            .has_redis_traffic
+            .fetch_or(adds_rows, Ordering::Relaxed);
         self.row_cache
             .refresh(batch.put_data_rows(), visible_from, adds_rows);
         for timers in closed.iter().map(|closed| closed.timers.writes()) {

@@ -230,7 +230,7 @@ fn a_distant_deletion_does_not_prevent_reclaiming_a_large_one() {
 }
 
 #[test]
-fn flushed_rows_stay_in_memory_and_compacted_ones_do_while_the_store_is_small() {
+fn flushed_and_compacted_rows_stay_in_memory_while_the_store_is_small() {
     let mut db = DiskStore::new();
     let options_contain = |db: &DiskStore, text: &str| {
         let paths = db.dir.path().read_dir().unwrap();
@@ -251,5 +251,5 @@ fn flushed_rows_stay_in_memory_and_compacted_ones_do_while_the_store_is_small() 
     db.write_8_mib("a");
     db.store.flush().unwrap();
     db.store.adjust_compactions(1);
-    assert!(options_contain(&db, "kFlushOnly"));
+    assert!(options_contain(&db, "kDisable"));
 }

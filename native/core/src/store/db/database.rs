@@ -23,7 +23,7 @@ use super::keys::{
     metadata_row_range,
 };
 use super::large_rows::{self, ObsoleteBodies, RowHead};
-use super::options::{COMPACTION_FILES_MAX, DELETIONS_WINDOW};
+use super::options::{BOTTOMMOST_DELAY_SECONDS, COMPACTION_FILES_MAX, DELETIONS_WINDOW};
 use super::rows::{Rows, uncached};
 use super::write_batch::WriteBatchBuilder;
 use crate::store::{InjectedDamage, MemoryDisk, StoreError, StoreOptions};
@@ -32,6 +32,7 @@ use crate::sys::{FileSystem, Quota, RealFileSystem};
 
 /// The format version of keys and values. See docs/internals/log-format.md.
 pub const FORMAT_VERSION: u32 = 13;
+const SMALL_STORE_BYTES: u64 = 128 * 1024 * 1024;
 /// An upper estimate of the bytes that a flush writes in addition to keys and values.
 const FLUSH_OVERHEAD_BYTES: u64 = 256 * 1024;
 /// Deleted ranges smaller than this do not trigger a compaction. Their disk space is reclaimed by
@@ -61,8 +62,10 @@ pub(in crate::store) struct Database {
     quota: Quota,
     block_cache: Cache,
     block_cache_bytes: usize,
-    /// True while compactions put their output into the block cache, as flushes always do.
-    caches_compactions: AtomicBool,
+    /// The last result of `adjust_prepopulation`.
+    prepopulation: Mutex<&'static str>,
+    /// True once a Redis client has written to the store since it was opened.
+    pub has_redis_traffic: AtomicBool,
     write_options: WriteOptions,
     no_slowdown_write_options: WriteOptions,
     /// Options for reads that may access the disk.
@@ -122,7 +125,8 @@ impl Database {
             quota: options.quota.clone(),
             block_cache: rocksdb_options.block_cache,
             block_cache_bytes: options.block_cache_bytes(),
-            caches_compactions: AtomicBool::new(true),
+            prepopulation: Mutex::new("kFlushAndCompaction"),
+            has_redis_traffic: AtomicBool::new(false),
             write_options: write_options(/* no_slowdown */ false),
             no_slowdown_write_options: write_options(/* no_slowdown */ true),
             disk_options: ReadOptions::default(),
@@ -422,18 +426,24 @@ impl Database {
             });
     }
 
-    /// In a store that exceeds the cache, the output of compactions is mostly old data, and would
-    /// evict the blocks that are in use. The factor allows for the compression of the files.
+    /// A small store stays in the block cache. In a larger one, the output of compactions is mostly
+    /// old data, and caching every flush stalls a bulk load, so that is done only for Redis clients.
     fn adjust_prepopulation(&self, store_bytes: u64) {
-        let fits = 2 * store_bytes <= self.block_cache_bytes as u64;
-        let has_changed = self.caches_compactions.swap(fits, Ordering::Relaxed) != fits;
+        // The factor allows for the compression of the files.
+        let is_small = store_bytes <= SMALL_STORE_BYTES.min(self.block_cache_bytes as u64 / 2);
+        let (mode, delay) = match (is_small, self.has_redis_traffic.load(Ordering::Relaxed)) {
+            (true, _) => ("kFlushAndCompaction", BOTTOMMOST_DELAY_SECONDS),
+            (false, true) => ("kFlushOnly", 0),
+            (false, false) => ("kDisable", 0),
+        };
+        let has_changed = std::mem::replace(&mut *self.prepopulation.lock(), mode) != mode;
         if has_changed && self.memory_disk.is_none() {
-            let value = match fits {
-                true => "{prepopulate_block_cache=kFlushAndCompaction}",
-                false => "{prepopulate_block_cache=kFlushOnly}",
-            };
-            // The option changes even if the OPTIONS file cannot be written.
-            let _ = self.db.set_options(&[("block_based_table_factory", value)]);
+            let table_options = format!("{{prepopulate_block_cache={mode}}}");
+            // The options change even if the OPTIONS file cannot be written.
+            let _ = self.db.set_options(&[
+                ("block_based_table_factory", &table_options),
+                ("bottommost_file_compaction_delay", &delay.to_string()),
+            ]);
         }
     }
 

@@ -30,6 +30,9 @@ pub(in crate::store) const DELETIONS_WINDOW: usize = 8 * 1024;
 /// The number of tombstones in one window that triggers the compaction.
 const DELETIONS_IN_WINDOW: usize = 6 * 1024;
 
+/// Only for a small store. In a large one, it would only postpone the work.
+pub(super) const BOTTOMMOST_DELAY_SECONDS: u32 = 600;
+
 /// The partition size of a table file's index and filter.
 const METADATA_BLOCK_BYTES: usize = 16 * 1024;
 
@@ -159,7 +162,7 @@ impl StoreOptions {
         };
         let mut options = options.get_options_from_string(format!(
             "avoid_flush_during_shutdown=true;uncache_aggressiveness=230;\
-             bottommost_file_compaction_delay=600;\
+             bottommost_file_compaction_delay={BOTTOMMOST_DELAY_SECONDS};\
              block_based_table_factory={{prepopulate_block_cache={prepopulate}}}"
         ))?;
         options.create_if_missing(true);
