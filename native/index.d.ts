@@ -120,6 +120,12 @@ export declare class Engine {
    * interpret. They are persisted in the background, without a completion notification.
    */
   setMembershipRecord(bytes: Uint8Array): void
+  /** Returns the table in the users file. */
+  savedUsers(): Uint8Array | null
+  /** Returns the revision of `savedUsers`. */
+  savedUsersRevision(): number | null
+  /** Writes the users file in the background. */
+  saveUsers(revision: number, table: Uint8Array): void
   /**
    * Records that this data directory may have been rolled back, and so may have lost votes or
    * entries. Every later start reports the reason in `EngineGroup.damaged`, until `setRepaired`
@@ -793,8 +799,9 @@ export interface EngineTxnLock {
 export declare function hasSpareCpus(): boolean
 
 /**
- * Opens a listening socket whose port further sockets may share. Returns its file descriptor,
- * which the caller must close, and its port. After a failure, returns only a negative `errno`.
+ * Opens a listening socket whose port further sockets may share (`SO_REUSEPORT`). Linux divides
+ * the connections among them. Returns its file descriptor, which the caller must close, and its
+ * port. After a failure, returns only a negative `errno`.
  *
  * With `isFirst`, it fails if any socket listens on the port, even one that would share it. The
  * option is then set only after the socket has begun to listen.
@@ -818,6 +825,13 @@ export declare function trimNativeHeap(): Promise<void>
  * Node 20, it respects the cgroup quota.
  */
 export declare function usableCpus(): number
+
+/**
+ * Returns the address of the native object that a response of uWebSockets.js wraps, which is its
+ * socket. The address is only an identifier, and is never followed. Returns null if the response has
+ * ended, or if this runtime does not export the two methods of V8 that Node-API has no equivalent of.
+ */
+export declare function wrappedAddress(response: object): number | null
 
 /** Yields the CPU to another runnable thread, if there is one. */
 export declare function yieldCpu(): void

@@ -842,4 +842,5 @@ module.exports.listenOnSharedPort = nativeBinding.listenOnSharedPort
 module.exports.takePanic = nativeBinding.takePanic
 module.exports.trimNativeHeap = nativeBinding.trimNativeHeap
 module.exports.usableCpus = nativeBinding.usableCpus
+module.exports.wrappedAddress = nativeBinding.wrappedAddress
 module.exports.yieldCpu = nativeBinding.yieldCpu
