@@ -130,6 +130,10 @@ export class ObservedStorage implements Storage {
     return output;
   }
 
+  get usersFile(): Storage['usersFile'] {
+    return this.#inner.usersFile;
+  }
+
   /** The random ids (incarnations) that the node has stored in its data directory, one for each time it started. */
   get incarnations(): IncarnationStore {
     return this.#inner.incarnations;

@@ -2,7 +2,6 @@
 import { readFile } from 'node:fs/promises';
 import { sharedLookup } from '../../base/dns.js';
 import type { ClientRequest } from 'node:http';
-import { Agent } from 'node:https';
 import { unescape as percentDecode } from 'node:querystring';
 import type { S3ClientConfig } from '@aws-sdk/client-s3';
 import { EraftError } from '../../base/errors.js';

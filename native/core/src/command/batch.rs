@@ -31,7 +31,7 @@ pub struct SessionHeader {
 }
 
 /// The arguments of a register command.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NewSession {
     pub secret: u64,
     pub owner: Option<u64>,
@@ -41,7 +41,7 @@ pub struct NewSession {
 #[derive(Clone, Copy, Debug)]
 pub struct BatchView<'a> {
     pub session: Option<SessionHeader>,
-    /// The secret of the session that the batch registers, if it does.
+    /// The session that the batch registers, if it does.
     pub new_session: Option<NewSession>,
     /// The number of commands, excluding sub-commands.
     pub count: u32,

@@ -15,8 +15,9 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use eraft_core::engine::{Cause, Engine, ErrorCode, IDENTITY_FILE};
+use eraft_core::engine::{Cause, Engine, ErrorCode, IDENTITY_FILE, SavedUsers};
 use eraft_core::store::internals::{CHANGE_LOG_FAMILY, FORMAT_VERSION};
+use eraft_core::wal::layout::SEGMENT_HEADER_BYTES;
 
 use crate::support::batches::GROUP;
 use crate::support::data_dirs::DataDir;
@@ -387,5 +388,44 @@ fn a_store_of_another_format_is_refused_without_changing_any_data() {
         let before = file_checksums(dir.path());
         assert_eq!(dir.open_error().code, ErrorCode::DataVersion);
         assert_eq!(file_checksums(dir.path()), before);
+    }
+}
+
+#[test]
+fn a_wal_of_another_format_is_refused_without_changing_any_file() {
+    let dir = closed_dir_without_entries().in_repair_mode();
+    let mut files = file_checksums(&dir.join("log")).into_keys();
+    let path = files
+        .find(|path| path.extension() == Some("log".as_ref()))
+        .unwrap();
+    // A segment starts with its checksum, a magic number and the version.
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[8] += 1;
+    let checksum = crc32c::crc32c(&bytes[4..SEGMENT_HEADER_BYTES]);
+    bytes[..4].copy_from_slice(&checksum.to_le_bytes());
+    fs::write(path, bytes).unwrap();
+    let before = file_checksums(dir.path());
+    assert_eq!(dir.open_error().code, ErrorCode::DataVersion);
+    assert_eq!(file_checksums(dir.path()), before);
+}
+
+#[test]
+fn the_saved_users_survive_damage_to_either_copy() {
+    let dir = closed_dir_without_entries();
+    for revision in [1, 2] {
+        let table = b"table".to_vec();
+        dir.open()
+            .save_users(SavedUsers { revision, table })
+            .unwrap();
+    }
+    for half in [0, 1] {
+        let mut bytes = fs::read(dir.join("users")).unwrap();
+        let start_of_copy = half * bytes.len() / 2;
+        bytes[start_of_copy + 8] ^= 4;
+        fs::write(dir.join("users"), bytes).unwrap();
+        assert_eq!(
+            dir.open().saved_users(|users| users.revision).unwrap(),
+            Some(2)
+        );
     }
 }

@@ -29,7 +29,7 @@ const ORIGIN: Origin = Origin {
 const RESERVED: u32 = 0;
 
 // The layout of the header that `sample_header` returns.
-const FILE_HEADER_BYTES: usize = 176;
+const FILE_HEADER_BYTES: usize = 192;
 const HEADER_SIZE_OFFSET: usize = 12;
 const RAFT_CONF_SIZE_OFFSET: usize = 148;
 const HEADER_CRC_OFFSET: usize = 184;
@@ -262,6 +262,7 @@ fn hand_built_sample_header() -> HandBuiltPart {
     bytes.extend(u32s(
         &[&conf, &header.start, &header.end].map(|field| field.len() as u32),
     ));
+    bytes.extend(u64s(&[ORIGIN.node, ORIGIN.incarnation]));
     bytes.extend(conf);
     bytes.extend(&header.start);
     let checksum = crc32c::crc32c(&bytes);

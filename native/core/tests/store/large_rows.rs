@@ -3,9 +3,9 @@
 
 use std::path::Path;
 
-use eraft_core::store::internals::{CHANGE_LOG_FAMILY, FORMAT_VERSION, KEYSPACE_ID_BYTES};
+use eraft_core::store::internals::KEYSPACE_ID_BYTES;
 use eraft_core::store::{Deadlines, Store, StoreLimits, StoreOptions};
-use rocksdb::{DB, IteratorMode};
+use rocksdb::IteratorMode;
 
 use crate::support::batches::{Batch, GROUP, LogBuilder, ScanRequest, encode_read_without_values};
 use crate::support::shards::ShardedStore;

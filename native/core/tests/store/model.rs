@@ -101,7 +101,8 @@ impl Harness {
             commands,
         } = spec
         else {
-            return Batch::open_session();
+            let owner = self.session_ids.last().map_or(0, |id| id % 3);
+            return Batch::open_session_of(owner as i64);
         };
         let commands = commands.iter().fold(Batch::new(), add_command);
         let nth_newest_session = |n| self.session_ids.iter().rev().nth(n);

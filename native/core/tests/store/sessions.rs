@@ -300,6 +300,17 @@ fn the_least_recently_used_session_is_evicted() {
 }
 
 #[test]
+fn a_user_who_opens_many_sessions_evicts_only_its_own() {
+    let db = &mut store_with_room_for_two_sessions();
+    let other = Session::opened_by(&db.apply(Batch::open_session_of(2)));
+    for _ in 0..3 {
+        db.apply_in_one_record(&[Batch::open_session_of(1), Batch::open_session_of(1)]);
+        db.flush_and_reopen();
+    }
+    assert_eq!(db.apply(other.put_batch(1)).status, APPLIED);
+}
+
+#[test]
 fn sessions_are_evicted_in_order_after_a_restart_and_within_one_record() {
     let db = &mut store_with_room_for_two_sessions();
     let (active, idle) = (Session::open(db), Session::open(db));

@@ -98,9 +98,13 @@ impl Batch {
     }
 
     pub fn open_session() -> Batch {
-        const OPEN_SESSION: u8 = kind::REGISTER;
+        Batch::open_session_of(0)
+    }
+
+    /// The owner 0 means none.
+    pub fn open_session_of(owner: i64) -> Batch {
         Batch::new()
-            .command(Command::new(OPEN_SESSION))
+            .command(Command::new(kind::REGISTER).operand(owner))
             .with_secret(SECRET)
     }
 

@@ -38,6 +38,7 @@ pub struct ModelSession {
     pub acknowledged: u64,
     /// The revision at which the session was last used.
     last_used: u64,
+    owner: i64,
     /// The reply to each applied batch, by sequence number.
     replies: BTreeMap<u64, Reply>,
 }
@@ -84,7 +85,7 @@ impl Model {
         // A `REGISTER` command is always alone in its batch.
         let opens_session = batch.headers[0].kind() == kind::REGISTER;
         if opens_session {
-            self.open_session(revision);
+            self.open_session(revision, batch.headers[0].operand());
             return success;
         }
         if batch.session == NO_SESSION {
@@ -125,11 +126,15 @@ impl Model {
     }
 
     /// A session's id is the revision of the command that opens it. If there is no room for another
-    /// session, the least recently used one is evicted.
-    fn open_session(&mut self, id: u64) {
+    /// session, the least recently used one of the owner who has the most is evicted.
+    fn open_session(&mut self, id: u64, owner: i64) {
         while self.sessions.len() >= self.limits.sessions_max {
+            let owners = || self.sessions.values().map(|session| session.owner);
+            let count_of = |of| owners().filter(|each| *each == of).count();
+            let largest = owners().max_by_key(|&each| (count_of(each), each == owner, each));
             let sessions = self.sessions.iter();
             let (&oldest, _) = sessions
+                .filter(|(_, session)| Some(session.owner) == largest)
                 .min_by_key(|(_, session)| session.last_used)
                 .unwrap();
             self.sessions.remove(&oldest);
@@ -138,6 +143,7 @@ impl Model {
             id,
             ModelSession {
                 last_used: id,
+                owner,
                 ..ModelSession::default()
             },
         );
