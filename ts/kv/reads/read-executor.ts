@@ -274,7 +274,10 @@ export class ReadExecutor {
       this.#deps.tags.release(tag);
       failRequest(pending);
     });
-    for (const { pending } of round.scans) failRequest(pending);
+    for (const { pending, onEnded } of round.scans) {
+      failRequest(pending);
+      onEnded?.();
+    }
     round.endBarriers(undefined);
     round.slab.clear();
   }
@@ -327,7 +330,8 @@ export class ReadExecutor {
       const { round, scan } = next;
       if (identityError !== null) scan.pending.reject(identityError);
       else if (round.isInvalid) scan.pending.rejectNotLeader();
-      else this.#startScan(scan, round);
+      else if (this.#tryStartScan(scan, round)) continue;
+      scan.onEnded?.();
     }
   }
 
@@ -426,13 +430,14 @@ export class ReadExecutor {
     if (this.#output.length > OUTPUT_RETAINED_BYTES_MAX) this.#output = new Uint8Array(OUTPUT_BUFFER_BYTES);
   }
 
-  #startScan(scan: PendingScan, round: ReadRound): void {
+  /** Returns false if the scan is abandoned or parked. */
+  #tryStartScan(scan: PendingScan, round: ReadRound): boolean {
     const { pending, body, onSnapshotMissing } = scan;
-    if (pending.releaseIfAbandoned()) return;
+    if (pending.releaseIfAbandoned()) return false;
     if (!canAccept(pending.sink, /* isLarge */ true)) {
       // The scan has no tag yet.
       this.#park({ round, pending, body, tag: 0, scan, isLarge: true });
-      return;
+      return false;
     }
     const { stateMachine, tags } = this.#deps;
     this.#asyncReads.push(pending);
@@ -440,6 +445,7 @@ export class ReadExecutor {
     const tag = tags.register((error, bytes, start, end) => {
       this.#onAsyncDone(pending);
       this.#scansInFlight -= 1;
+      scan.onEnded?.(end - start);
       const isSnapshotMissing = error?.code === 'ERAFT_SNAPSHOT_LOST';
       // `onSnapshotMissing` returns true if it has taken over the request.
       if (isSnapshotMissing && onSnapshotMissing?.() === true) return;
@@ -448,6 +454,7 @@ export class ReadExecutor {
     // A watch reads a page of recent changes, which is scheduled like a scan.
     if (pending.isWatch) stateMachine.readChanges(round.replica.groupId, tag, body);
     else stateMachine.scan(round.replica.groupId, tag, body, 0, body.length);
+    return true;
   }
 
   #park(parked: ParkedRead): void {

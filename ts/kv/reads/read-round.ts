@@ -1,3 +1,4 @@
+import type { EndRead } from '../../base/fan-out-pacer.js';
 import type { Holder } from '../../base/pool.js';
 import { type BufferPool, Slab } from '../../multiraft/log/staging.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
@@ -15,6 +16,8 @@ export interface PendingScan {
    * true if it has handled the request; otherwise the client receives the error.
    */
   readonly onSnapshotMissing: (() => boolean) | null;
+  /** Called when the scan has been read, has failed, or has to wait for its client. */
+  readonly onEnded?: EndRead;
 }
 
 /** A plain read on the node's own thread, with what it needs to be charged to a pool, and to become a request. */

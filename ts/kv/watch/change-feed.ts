@@ -1,5 +1,6 @@
 import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { FanOutPacer } from '../../base/fan-out-pacer.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import type { Pool } from '../../base/pool.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
@@ -68,6 +69,8 @@ export class ChangeFeed {
   readonly #readExecutor: ReadExecutor;
   readonly #pool: Pool;
   readonly #watchers = new WatcherSet();
+  /** By the position from which a page is read. */
+  readonly #pacer: FanOutPacer<number>;
   /** The end of the change log at the last scan. */
   #endPosition = 0;
   /** The applied index when the last scan started, or -1 before the first scan. */
@@ -87,6 +90,7 @@ export class ChangeFeed {
     this.#replica = replica;
     this.#readExecutor = readExecutor;
     this.#pool = pool;
+    this.#pacer = new FanOutPacer(deps.clock);
   }
 
   /** True if this replica is a follower whose disk is full or stalled, so that it cannot apply its leader's entries. */
@@ -135,10 +139,13 @@ export class ChangeFeed {
 
   #servePage(request: ChangeRequest, pending: PendingRequest): void {
     const { turns, bufferPool } = this.#deps;
-    const round = new ReadRound(this.#replica, bufferPool, /* term */ 0);
-    round.scans.push({ pending, body: frameBody(encodeChangeRequest(request)), onSnapshotMissing: null });
-    this.#readExecutor.add(round);
-    turns.requestDataTurn();
+    const body = frameBody(encodeChangeRequest(request));
+    this.#pacer.add(request.position, (onEnded) => {
+      const round = new ReadRound(this.#replica, bufferPool, /* term */ 0);
+      round.scans.push({ pending, body, onSnapshotMissing: null, onEnded });
+      this.#readExecutor.add(round);
+      turns.requestDataTurn();
+    });
   }
 
   #renewRetention(): void {

@@ -12,6 +12,7 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import type { EndRead } from '../../base/fan-out-pacer.js';
 import { invariant } from '../../base/invariant.js';
 import { KiB } from '../../base/limits.js';
 import type { Withdrawal } from '../client/withdrawal.js';
@@ -202,15 +203,20 @@ export class BlockedClient implements Waiter {
   /** Returns undefined if the wait is interrupted. */
   async #retryOnSignals(retry: Attempt): Promise<Reply | undefined> {
     while (this.#interruption === undefined) {
-      if (this.#signalled.size === 0) {
+      const [firstKey] = this.#signalled;
+      if (firstKey === undefined) {
         await new Promise<void>((resolve) => {
           this.#wake = resolve;
         });
         continue;
       }
-      [this.#attempted, this.#signalled] = [this.#signalled, new Set()];
-      const keys = [...this.#keys].filter(([stored]) => this.#attempted.has(stored)).map(([, key]) => key);
-      const reply = await this.#retryKeys(keys, retry);
+      const endAttempt = await new Promise<EndRead>((resolve) => this.#queues.attempts.add(firstKey, resolve));
+      let reply: Reply | undefined;
+      try {
+        if (this.#interruption === undefined) reply = await this.#retrySignalled(retry);
+      } finally {
+        endAttempt(reply?.length);
+      }
       if (reply !== undefined) return reply;
       if (this.#interruption === undefined) this.#attempted.clear();
     }
@@ -218,8 +224,10 @@ export class BlockedClient implements Waiter {
   }
 
   /** As in Redis, a key that has received a value of another type does not end the wait. */
-  async #retryKeys(keys: Args, retry: Attempt): Promise<Reply | undefined> {
+  async #retrySignalled(retry: Attempt): Promise<Reply | undefined> {
     invariant(this.#interruption === undefined, 'no attempt is repeated for a client that has stopped waiting');
+    [this.#attempted, this.#signalled] = [this.#signalled, new Set()];
+    const keys = [...this.#keys].filter(([stored]) => this.#attempted.has(stored)).map(([, key]) => key);
     let reply = await retry(this.#wait.argsFor(keys));
     if (errorOfReply(reply)?.code === 'WRONGTYPE' && !this.#wait.needsKey) {
       const usable = await this.#keysOfAwaitedType(keys);

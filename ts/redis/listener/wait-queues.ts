@@ -15,6 +15,7 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { sleep, type Timer } from '../../base/clock.js';
+import { FanOutPacer } from '../../base/fan-out-pacer.js';
 import { invariant } from '../../base/invariant.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { KiB } from '../../base/limits.js';
@@ -77,6 +78,8 @@ interface WaitQueuesDeps {
 
 /** Keys are stored keys, with one character per byte. */
 export class WaitQueues {
+  /** Paces the attempts of the signalled waiters of each key. All readers of a stream are signalled together. */
+  readonly attempts: FanOutPacer<string>;
   readonly #watchKey: WatchKey;
   readonly #deps: WaitQueuesDeps;
   readonly #keys = new KeyedMap<string, AwaitedKey>();
@@ -88,6 +91,7 @@ export class WaitQueues {
   constructor(watchKey: WatchKey, deps: WaitQueuesDeps) {
     this.#watchKey = watchKey;
     this.#deps = deps;
+    this.attempts = new FanOutPacer(deps.clock);
     this.#announceToSiblings = deps.siblings.update('first waiter', this.#onAnnounced.bind(this));
   }
 
