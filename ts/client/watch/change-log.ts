@@ -24,7 +24,7 @@ import type { WriteRouter } from '../writes/router.js';
  * undefined if none is in progress.
  */
 export interface ChangePage extends Pick<ChangeReader, 'nextPosition' | 'nextUnsentKey' | 'endPosition'> {
-  readonly changes: readonly DecodedChange[];
+  readonly changes: DecodedChange[];
 }
 
 const COMMAND_RESULT_DECODER: ResultDecoder = {

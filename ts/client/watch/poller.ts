@@ -31,6 +31,7 @@ const TOTAL_PAGE_BYTES = 512 * KiB;
 const PAGE_BYTES_MIN = 8 * KiB;
 
 export interface WatchStep {
+  /** Emptied when the next step is requested. */
   readonly changes: readonly RawChange[];
   /** The positions after these changes. */
   readonly shardCursors: readonly ShardCursor[];
@@ -180,7 +181,10 @@ export class ChangePoller {
         const isScanning = page.nextUnsentKey !== undefined;
         const hasMore = page.changes.length > 0 && (isScanning || page.nextPosition < page.endPosition);
         for (const shardCursor of advancedCursors.get(previous) ?? []) poll(shardCursor, /* longPoll */ !hasMore);
+        page.changes.length = 0;
       }
+      // This generator's variables would keep the values in memory while it waits for the next change.
+      changes.length = 0;
     }
   }
 

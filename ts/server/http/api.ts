@@ -44,6 +44,7 @@ import { createSnapshot, streamSnapshot } from './snapshot.js';
 import { transact } from './transact.js';
 import { changeUsers, listUsers, whoami } from './users.js';
 import { adaptErrorForEventSource, watch } from './watch.js';
+import { WatchEventEncoder } from './watch-events.js';
 
 export interface HttpStats {
   requests: number;
@@ -133,7 +134,8 @@ export class HttpApi {
       () => [...contexts.keys()],
     );
     const idempotentWriter = new IdempotentWriter(service, limits, clock);
-    const shared = { service, openClient, clock, reports, closing: this.#closing.signal };
+    const watchEvents = new WatchEventEncoder();
+    const shared = { service, openClient, clock, reports, watchEvents, closing: this.#closing.signal };
     const createContext = (kv: KeyValueClient) => ({
       ...shared,
       kv,

@@ -9,6 +9,7 @@ import type { BackendRequest, BackendResponse, ResponseHeaders } from '../backen
 import type { ListenerService, Reports } from '../node-interface.js';
 import { badRequest, type Query } from './parse.js';
 import type { HttpResponse } from './problem.js';
+import type { WatchEventEncoder } from './watch-events.js';
 import type { Writer } from './writes.js';
 
 export const DEFAULT_TIMEOUT_MS = 5_000;
@@ -45,6 +46,7 @@ export interface HttpContext {
   readonly clock: Clock;
   /** Aborted when the server shuts down. Handlers of endless streams must stop then. */
   readonly closing: AbortSignal;
+  readonly watchEvents: WatchEventEncoder;
   readonly reports: Reports;
 }
 

@@ -6,7 +6,6 @@ import { EraftError } from '../../base/errors.js';
 import { onAbort } from '../../client/abort.js';
 import type { WatchOptions } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
-import { changeToJson } from '../../client/watch/change-json.js';
 import { countCursorShards } from '../../client/watch/cursor.js';
 import type { BackendRequest } from '../backends/backend.js';
 import { type Exchange, type HttpContext, requestTimeoutMs, sendHeadersOnly } from './exchange.js';
@@ -28,7 +27,7 @@ const RETRY_FIELD = 'retry: 500\n';
 
 /** Writes the stream directly to the response, and then returns undefined. */
 export async function watch(exchange: Exchange, context: HttpContext): Promise<HttpResponse | undefined> {
-  const { kv, service: node, clock, closing } = context;
+  const { kv, service: node, clock, closing, watchEvents } = context;
   const { request, response, caller } = exchange;
   const options = parseWatchOptions(exchange, node.shardCount);
   if (request.method === 'HEAD') return sendHeadersOnly(exchange, HEADERS);
@@ -54,7 +53,9 @@ export async function watch(exchange: Exchange, context: HttpContext): Promise<H
       const retry = response.started ? '' : RETRY_FIELD;
       if (!response.started) response.start(200, HEADERS);
       isWaitingForChanges = false;
-      await exchange.writeChunk(`${retry}id: ${cursor}\ndata: ${JSON.stringify(changes.map(changeToJson))}\n\n`);
+      await writeAll(exchange, watchEvents.encode(`${retry}id: ${cursor}\n`, changes));
+      // The suspended generators refer to the array, and would keep its values in memory until the next change.
+      (changes as unknown[]).length = 0;
       if (response.aborted) break;
       isWaitingForChanges = true;
     }
@@ -69,6 +70,11 @@ export async function watch(exchange: Exchange, context: HttpContext): Promise<H
   }
   response.end();
   return undefined;
+}
+
+/** Empties `chunks`. */
+async function writeAll(exchange: Exchange, chunks: (string | Buffer)[]): Promise<void> {
+  for (const chunk of chunks.splice(0)) await exchange.writeChunk(chunk);
 }
 
 /**
