@@ -19,10 +19,11 @@ import { COMMAND_TIMEOUT_MS, isOutage } from './outage.js';
 import { ReadRun } from './read-run.js';
 import { errorReply, type Reply } from './replies.js';
 import { ReplyMemory } from './reply-accounting.js';
-import { ReplyWriter } from './reply-writer.js';
+import { type Output, ReplyWriter } from './reply-writer.js';
 import { RequestQueue, TOO_LARGE } from './request-queue.js';
 import { memoryBytesOf, RequestReader } from './request-reader.js';
 import type { Session, SessionConnection } from './session.js';
+import type { SharedMessage } from './shared-message.js';
 import { fairShareThrottle } from './time-slicer.js';
 import { put, WriteRun } from './write-run.js';
 
@@ -57,6 +58,8 @@ interface RedisConnectionDeps extends RedisContext {
 
 interface ReplySlot {
   reply: Reply | undefined;
+  /** Follows `reply`. */
+  readonly body?: SharedMessage | undefined;
 }
 
 interface RunningCommand extends ReplySlot, InFlight {
@@ -101,6 +104,8 @@ export class RedisConnection implements SessionConnection {
   #unflushedBytes = 0;
   /** The part of them that is counted as pub/sub messages. Replies are taken to be flushed first. */
   #messageBytes = 0;
+  /** The part of them that is in shared messages, which account for their own memory. */
+  #sharedBytes = 0;
   /**
    * Only moves forward, and may skip states:
    * - `open`: requests are read and run.
@@ -195,17 +200,29 @@ export class RedisConnection implements SessionConnection {
   }
 
   /** Sends a pub/sub message after the replies that are already pending, except that of a blocking command. */
-  push(message: Reply): void {
+  push(message: Reply, body?: SharedMessage): void {
     if (this.#isEnding()) return;
     if (this.#unflushedBytes > SUBSCRIBER_BYTES_MAX) this.#evict('the subscriber is not reading its messages');
     else {
-      const slot: ReplySlot = { reply: undefined };
+      const slot: ReplySlot = { reply: undefined, body };
       if (this.#onHangUp === undefined) this.#replySlots.push(slot);
       else this.#replySlots.splice(-1, 0, slot);
+      if (body !== undefined) this.#retainShared(body);
       this.#fillSlot(slot, message, /* isMessage */ true);
       // One message can cause thousands of socket writes, so they take their time from the subscriber's slices.
       this.#deps.timeSlicer.defer(this.#pump, this.session.caller?.fairShare);
     }
+  }
+
+  #retainShared(body: SharedMessage): void {
+    this.session.caller?.recordBytesSent(body.length);
+    this.#unflushedBytes += body.length;
+    this.#sharedBytes += body.length;
+    body.retain(this);
+  }
+
+  #dropRepliesFrom(position: number): void {
+    for (const { body } of this.#replySlots.splice(position)) body?.release(this);
   }
 
   /** See `ClientMemory.addLongLived`. */
@@ -264,7 +281,7 @@ export class RedisConnection implements SessionConnection {
     this.#onHangUp?.();
     this.session.close();
     for (const onClose of this.#pauses) onClose();
-    this.#replySlots.length = 0;
+    this.#dropRepliesFrom(0);
     this.#socket.destroy();
     this.#resumeRun?.();
     this.#resolveClosed?.();
@@ -592,7 +609,7 @@ export class RedisConnection implements SessionConnection {
     const reply = this.#errorToReply(error);
     if (reply === undefined) {
       const position = this.#replySlots.indexOf(running);
-      if (position >= 0) this.#replySlots.length = position;
+      if (position >= 0) this.#dropRepliesFrom(position);
       this.#protocolError = undefined;
       this.session.sequence.close();
       this.end();
@@ -626,25 +643,34 @@ export class RedisConnection implements SessionConnection {
   #sendReadyReplies(): void {
     let text = '';
     let count = 0;
-    for (const { reply } of this.#replySlots) {
+    for (const { reply, body } of this.#replySlots) {
       if (reply === undefined || text.length > UNFLUSHED_PAUSE_BYTES) break;
       text += reply;
       count++;
+      if (body === undefined) continue;
+      this.#writer.write(text);
+      this.#writer.write(body);
+      text = '';
     }
     if (count === 0) return;
     this.#replySlots.splice(0, count);
     this.#writer.write(text);
   }
 
-  #onWritten(writtenBytes: number, releasedBytes: number): void {
+  #onWritten(writtenBytes: number, released: Output): void {
     const wasPaused =
       this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES || this.#resumeRun !== undefined || this.#socket.isPaused();
-    this.#unflushedBytes -= releasedBytes;
+    this.#unflushedBytes -= released.length;
     this.#deps.memory.onTransfer(this.#account, writtenBytes);
-    const messageBytes = Math.max(0, this.#messageBytes - this.#unflushedBytes);
-    this.#messageBytes -= messageBytes;
-    this.trackMemory(-messageBytes);
-    this.#deps.memory.add(this.#account, messageBytes - releasedBytes);
+    if (typeof released === 'string') {
+      const messageBytes = Math.max(0, this.#messageBytes + this.#sharedBytes - this.#unflushedBytes);
+      this.#messageBytes -= messageBytes;
+      this.trackMemory(-messageBytes);
+      this.#deps.memory.add(this.#account, messageBytes - released.length);
+    } else {
+      this.#sharedBytes -= released.length;
+      released.release(this);
+    }
     if (!this.hasBacklog) this.replyMemory.onBacklogRead();
     if (wasPaused || this.#state !== 'open') this.#schedulePump();
   }

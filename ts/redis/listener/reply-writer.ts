@@ -3,17 +3,22 @@
 import type { Socket } from 'node:net';
 import { KiB } from '../../base/limits.js';
 import type { Reply } from './replies.js';
+import type { SharedMessage } from './shared-message.js';
 
 const PIECE_BYTES = 256 * KiB;
+/** TLS makes a copy of each piece, which must not multiply a shared message by its subscribers. */
+const SHARED_TLS_PIECE_BYTES = 16 * KiB;
 
-/** @param releasedBytes - A text stays in memory until its last piece is written. */
-type OnWritten = (writtenBytes: number, releasedBytes: number) => void;
+export type Output = Reply | SharedMessage;
+
+/** @param released - An output stays in memory until its last piece is written. It is empty for the other pieces. */
+type OnWritten = (writtenBytes: number, released: Output) => void;
 
 export class ReplyWriter {
   readonly #socket: Socket;
   readonly #onWritten: OnWritten;
-  readonly #texts: Reply[] = [];
-  /** The part of the first text that the socket already has. */
+  readonly #outputs: Output[] = [];
+  /** The part of the first output that the socket already has. */
   #offset = 0;
   #queuedBytes = 0;
 
@@ -27,27 +32,33 @@ export class ReplyWriter {
     return this.#queuedBytes + this.#socket.writableLength;
   }
 
-  write(text: Reply): void {
-    const last = this.#texts.length - 1;
-    if (last > 0 && (this.#texts[last] as Reply).length < PIECE_BYTES) this.#texts[last] += text;
-    else this.#texts.push(text);
-    this.#queuedBytes += text.length;
+  write(output: Output): void {
+    const outputs = this.#outputs;
+    const last = outputs.length > 1 ? outputs.at(-1) : undefined;
+    if (typeof last === 'string' && typeof output === 'string' && last.length < PIECE_BYTES)
+      outputs[outputs.length - 1] = last + output;
+    else outputs.push(output);
+    this.#queuedBytes += output.length;
     this.#writePieces();
   }
 
   #writePieces(): void {
-    while (this.#texts.length > 0 && (this.#socket.writableLength < PIECE_BYTES || this.#socket.destroyed)) {
-      const text = this.#texts[0] as Reply;
-      const piece = text.slice(this.#offset, this.#offset + PIECE_BYTES);
-      const writtenBytes = piece.length;
-      const isLast = this.#offset + writtenBytes === text.length;
-      const releasedBytes = isLast ? text.length : 0;
-      this.#queuedBytes -= writtenBytes;
-      this.#offset = isLast ? 0 : this.#offset + writtenBytes;
-      if (isLast) this.#texts.shift();
-      this.#socket.write(piece, 'latin1', () => {
+    const socket = this.#socket;
+    while (this.#outputs.length > 0) {
+      const output = this.#outputs[0] as Output;
+      const isText = typeof output === 'string';
+      const pieceBytes = !isText && 'encrypted' in socket ? SHARED_TLS_PIECE_BYTES : PIECE_BYTES;
+      if (socket.writableLength >= pieceBytes && !socket.destroyed) return;
+      const start = this.#offset;
+      const end = socket.destroyed ? output.length : Math.min(start + pieceBytes, output.length);
+      const isLast = end === output.length;
+      const released = isLast ? output : '';
+      this.#queuedBytes -= end - start;
+      this.#offset = isLast ? 0 : end;
+      if (isLast) this.#outputs.shift();
+      socket.write(isText ? output.slice(start, end) : output.bytes.subarray(start, end), 'latin1', () => {
         this.#writePieces();
-        this.#onWritten(writtenBytes, releasedBytes);
+        this.#onWritten(end - start, released);
       });
     }
   }

@@ -1,11 +1,12 @@
 // The subscriptions of one restricted user, or of all administrators, and the messages that wait for delivery to them.
 // Each user has its own queue, so expensive patterns or many subscribers delay only that user's messages.
 import { KeyedMap } from '../../base/keyed-hash.js';
-import { MiB } from '../../base/limits.js';
+import { KiB, MiB } from '../../base/limits.js';
 import type { Caller } from '../../kv/auth/access-control.js';
 import type { FairShare } from '../../kv/auth/quota.js';
 import { literalPrefix, matchesGlob, wildcardBytes } from './glob.js';
 import { bulk, push, type Reply } from './replies.js';
+import { SharedMessage } from './shared-message.js';
 import type { RedisStore } from './store.js';
 import type { TimeSlicer } from './time-slicer.js';
 
@@ -24,7 +25,7 @@ export interface Subscriber {
 export interface SubscriberConnection {
   readonly isClosed: boolean;
   /** Sends a message that is not a reply, such as a pub/sub message, after the replies that are already pending. */
-  push(message: Reply): void;
+  push(message: Reply, body?: SharedMessage): void;
   /** Adds `bytes` to the connection's memory usage. A negative value releases memory. */
   trackMemory(bytes: number): void;
   /** Closes the connection after replying to the commands in flight. */
@@ -50,6 +51,8 @@ interface PublishedMessage {
 const INDEXED_BYTES_MAX = 64;
 const QUEUE_BYTES_MAX = 32 * MiB;
 const MESSAGE_OVERHEAD_BYTES = 128;
+/** A smaller message is copied for each subscriber, so that several share a write. */
+const SHARED_BYTES_MIN = 8 * KiB;
 
 const indexedPrefix = (pattern: string): string => literalPrefix(pattern.slice(0, INDEXED_BYTES_MAX));
 const bytesOf = ({ channel, text }: PublishedMessage): number => MESSAGE_OVERHEAD_BYTES + channel.length + text.length;
@@ -130,12 +133,13 @@ export class UserSubscriptions {
   *#deliverQueued(): Generator<void> {
     for (const message of this.#queue) {
       yield;
-      const { channel, includePattern } = message;
-      yield* send(message, this.byName.channel.get(channel), 'message');
+      const { channel, text, includePattern } = message;
+      const body = text.length < SHARED_BYTES_MIN ? undefined : new SharedMessage(bulk(text), this.#timeSlicer);
+      yield* send(message, body, this.byName.channel.get(channel), 'message');
       for (const [pattern, subscribers] of this.candidatePatterns(channel)) {
         yield;
         if (subscribers.size > 0 && includePattern(pattern) && matchesGlob(pattern, channel))
-          yield* send(message, subscribers, 'pmessage', pattern);
+          yield* send(message, body, subscribers, 'pmessage', pattern);
       }
       this.#queue.delete(message);
       this.#queuedBytes -= bytesOf(message);
@@ -145,15 +149,16 @@ export class UserSubscriptions {
 
 function* send(
   { channel, text, revision }: PublishedMessage,
+  body: SharedMessage | undefined,
   subscribers: Subscribers | undefined,
   ...prefix: string[]
 ): Generator<void> {
   if (subscribers === undefined) return;
-  const items = [...prefix, channel, text].map(bulk);
+  const items = [...prefix.map(bulk), bulk(channel), body === undefined ? bulk(text) : ''];
   // Encode the push message once for each protocol version.
   const [resp2, resp3] = [push(/* resp3 */ false, items), push(/* resp3 */ true, items)];
   for (const [session, sinceRevision] of subscribers) {
-    if (revision > sinceRevision) session.connection.push(session.resp3 ? resp3 : resp2);
+    if (revision > sinceRevision) session.connection.push(session.resp3 ? resp3 : resp2, body);
     yield;
   }
 }
