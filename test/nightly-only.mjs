@@ -24,6 +24,7 @@ export const NIGHTLY_ONLY = [
       'threads/redis/packages',
       'integration/redis/python-queues',
       'threads/redis/python-queues',
+      'nightly/redis/bullmq-restart',
       'nightly/redis/libraries',
       'nightly/redis/outages/outages',
       'test:redis-suite',

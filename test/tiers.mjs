@@ -127,6 +127,7 @@ const INDEPENDENT_OF_THREADS = [
   'server/delete-range-quota',
   'server/handshake-timeouts',
   'server/http-docs',
+  'server/leaked-connections',
   'server/listener-threads',
   'server/origin',
   'tls/chains',

@@ -169,7 +169,8 @@ function* replayRecord(
       revision,
       commands.every((part) => locks.canAccessKeys(part, isCrossShardBatch, context)),
     );
-    if (commands[0]?.kind === COMMAND.register) sessions.register(revision, decodeSecret(body));
+    if (commands[0]?.kind === COMMAND.register)
+      sessions.register(revision, decodeSecret(body), commands[0].operands.owner);
     for (let commandIndex = 0; commandIndex < commands.length; revision++) {
       const command = commands[commandIndex] as DecodedCommand;
       const isRedis = command.kind === COMMAND.redis;
@@ -191,6 +192,7 @@ function* replayRecord(
 }
 
 interface Session {
+  readonly owner: number;
   /** Proves that a batch comes from the client that registered the session. */
   readonly secret: string;
   /** The sequence number of the last applied batch. */
@@ -236,12 +238,18 @@ class SessionModel {
    * Adds a session, whose id is the revision of its registration. If the table is full, evicts the least recently used
    * one.
    */
-  register(revision: number, secret: string): void {
+  register(revision: number, secret: string, owner = 0): void {
     if (this.#sessions.size >= this.#max) {
-      const [oldest] = [...this.#sessions].sort(([, a], [, b]) => a.lastUsed - b.lastUsed);
+      const all = [...this.#sessions];
+      // The new session's owner loses a tie.
+      const weightOf = (of: Session) =>
+        all.filter(([, each]) => each.owner === of.owner).length + (of.owner === owner ? 0.5 : 0);
+      const [oldest] = all.toSorted(
+        ([, a], [, b]) => weightOf(b) - weightOf(a) || b.owner - a.owner || a.lastUsed - b.lastUsed,
+      );
       if (oldest !== undefined) this.#sessions.delete(oldest[0]);
     }
-    this.#sessions.set(revision, { secret, sequence: 0, lastUsed: revision });
+    this.#sessions.set(revision, { owner, secret, sequence: 0, lastUsed: revision });
   }
 }
 

@@ -44,7 +44,7 @@ export const LIMITS = {
   entryBytesMax: 10 * MiB,
   /**
    * The maximum number of client sessions per shard. A session numbers a client's batches, so that a retry is applied
-   * only once. Beyond the limit, the least recently used session is evicted.
+   * only once. Beyond the limit, the user with the most sessions loses its least recently used one.
    */
   sessionsMax: 16_384,
   /** The maximum number of unacknowledged batches per session. */

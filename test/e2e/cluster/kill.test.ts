@@ -64,6 +64,18 @@ test('when the leader is killed, another node is elected and writes continue', a
   });
 });
 
+test('a call with the default options survives a frozen leader', async () => {
+  await withClusterUnderLoad({}, async (cluster) => {
+    const leader = await cluster.leader();
+    const client = await cluster.client(cluster.endpoints.slice(leader - 1, leader));
+    await client.increment('count');
+    cluster.signal(leader, 'SIGSTOP');
+    const [{ value }] = await Promise.all([client.increment('count'), client.get('count')]);
+    cluster.signal(leader, 'SIGCONT');
+    assert.equal(value, 2);
+  });
+});
+
 test('when all nodes are killed at once, every acknowledged write survives the restart', async () => {
   await withClusterUnderLoad({}, async (cluster, load) => {
     await Promise.all(cluster.ids.map((id) => cluster.kill(id)));

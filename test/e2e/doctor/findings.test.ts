@@ -168,6 +168,7 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
     'ok servers-differ',
     diagnoseWith({ httpBackend: { kind: 'uws', reason: 'a' } }, { httpBackend: { kind: 'ws', reason: 'b' } }),
   ],
+  ['warning node-rejected versions-incompatible', diagnoseWith(UNREACHABLE, peer({ refused: 'ERAFT_VERSION: no' }))],
   ['ok versions-differ', diagnoseWith({ version: '2' })],
   ['warning network-slow', diagnoseWith(peer({ id: 2, connected: true }), SLOW_LINK_TO_1, SLOW_LINK_TO_1)],
   ['warning link-broken', diagnoseWith({}, peer({}), peer({}))],

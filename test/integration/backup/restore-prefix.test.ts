@@ -1,6 +1,6 @@
 // Tests `eraft restore` into a running cluster, and its sources other than files.
 import assert from 'node:assert/strict';
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
@@ -228,4 +228,26 @@ test('the settings of a chain are those of its restore point, not of its full ba
   const { code, stderr } = await restore(`${target} --dir ${dir}/from-chain`);
   assert.equal(code, EXIT.ok, stderr);
   assert.match(stderr, /--read-lease-ms 500/);
+});
+
+test('the file of a copy of the data directory needs --from-other-cluster, and an older one of its own does not', async () => {
+  const backUp = async (name: string): Promise<Uint8Array> => {
+    await using source = await Store.open({ dir: join(dir, name), timeoutMs: 60_000 });
+    await source.put('key', name);
+    return await buffer(source.backup());
+  };
+  const own = await backUp('production');
+  cpSync(join(dir, 'production'), join(dir, 'staging'), { recursive: true });
+  const foreign = await backUp('staging');
+  await using production = await Store.open({ dir: join(dir, 'production'), timeoutMs: 60_000 });
+  const args = `- --all --replace --endpoints ${(await production.serve({ listen: '127.0.0.1:0' })).address}`;
+  assert.equal((await restore(args, foreign)).code, EXIT.usage);
+  assert.deepEqual(await restoreCounts(args, own), { ...NONE, unchanged: 1 });
+  assert.deepEqual(await restoreCounts(`${args} --from-other-cluster`, foreign), { ...NONE, overwritten: 1 });
+});
+
+test('a restore ignores the settings that it does not use, and names TMPDIR if it cannot write there', async () => {
+  const [args, input] = [['restore', '-', '--dir', join(dir, 'new')], await buffer(store.backup())] as const;
+  assert.match((await eraft(args, { env: { TMPDIR: join(dir, 'absent') }, input })).stderr, /TMPDIR/);
+  assert.equal((await eraft(args, { env: { ERAFT_LISTEN: 'tcp://10.0.0.1:2460' }, input })).code, EXIT.ok);
 });

@@ -50,8 +50,6 @@ interface HostileClient {
   /** The number of connections that the node must close. Default: 0. */
   readonly closedMin?: number;
   readonly limits?: Partial<ServerLimits>;
-  /** The connections exceed `socketsMax`. uWebSockets.js then admits no new client until the attack has ended. */
-  readonly fillsPort?: boolean;
   /** `attack` gets a plain socket, even if the node requires TLS. */
   readonly skipsTls?: boolean;
   readonly appliesTo?: (setup: Setup) => boolean;
@@ -179,7 +177,7 @@ function withoutReading({ name, listener, attack }: HostileClient): HostileClien
 }
 
 const FEW_SOCKETS = { socketsMax: 32, connectionsMax: 8, redisConnectionsMax: 32 };
-const MORE_THAN_FIT = { connections: 80, closedMin: 8, limits: FEW_SOCKETS, fillsPort: true };
+const MORE_THAN_FIT = { connections: 80, closedMin: 8, limits: FEW_SOCKETS };
 const withTls = ({ hasTls }: Setup): boolean => hasTls;
 
 const HOSTILE_CLIENTS: readonly HostileClient[] = [
@@ -459,22 +457,7 @@ async function assertWrites(http: Socket, redis: Socket): Promise<void> {
   assert.equal(await exchange(redis, `AUTH ${ROOT_TOKEN}\r\nSET key b\r\n`, /\n.*\r\n/), '+OK\r\n+OK\r\n');
 }
 
-/** Checks that a full port of uWebSockets.js refuses new clients, and ends the attack. */
-async function assertRefusedUntilClosed(attackers: readonly Socket[], dial: Dial, signal: AbortSignal): Promise<void> {
-  const isServed = async (): Promise<boolean> => (await exchange(await dial('http'), HEALTH, /ok\n$/)) !== '';
-  while (attackers.filter(({ writable }) => writable).length >= FEW_SOCKETS.socketsMax)
-    await nextTurn(undefined, { signal });
-  assert.equal(await isServed(), false);
-  for (const socket of attackers) socket.destroy();
-  while (!(await isServed())) signal.throwIfAborted();
-}
-
-async function runHostileClient(
-  client: HostileClient,
-  server: BackendKind,
-  dial: Dial,
-  signal: AbortSignal,
-): Promise<void> {
+async function runHostileClient(client: HostileClient, dial: Dial, signal: AbortSignal): Promise<void> {
   const { listener, attack, skipsTls, connections = 4, closedMin = 0 } = client;
   const [http, redis] = [await dial('http'), await dial('redis')];
   await assertWrites(http, redis);
@@ -485,7 +468,6 @@ async function runHostileClient(
 
   // A user is served on its old connections, and on new ones.
   await assertWrites(http, redis);
-  if (client.fillsPort && server === 'uws') await assertRefusedUntilClosed(sockets, dial, signal);
   await assertWrites(await dial('http'), await dial('redis'));
   while (sockets.filter(({ writable }) => !writable).length < closedMin) await nextTurn(undefined, { signal });
 
@@ -503,7 +485,7 @@ async function runHostileClient(
 /** The node closes each connection that it has accepted in vain. Those that it never accepts are reset instead. */
 async function runConnectionBurst(dial: Dial, t: TestContext): Promise<void> {
   const held = await dialMany(dial, FEW_SOCKETS.socketsMax);
-  for (const socket of held) await exchange(socket, HEALTH, /ok\n$/); // shows that a thread has accepted it
+  for (const socket of held) await exchange(socket, request('GET /health', AUTHORIZATION), /ok\n$/);
   const { remotePort: port = 0 } = held[0] as Socket;
   const wereReset = await Promise.all(
     Array.from({ length: 3 * STEPS_PER_TURN }, () => {
@@ -626,7 +608,7 @@ for (const hasTls of [false, true])
         for (const server of HTTP_BACKENDS)
           for (const client of clientsFor({ server, hasTls })) {
             const name = `a client that ${client.name} causes bounded work on the ${client.listener} port`;
-            await run(server, name, (dial, t) => runHostileClient(client, server, dial, t.signal), client.limits);
+            await run(server, name, (dial, t) => runHostileClient(client, dial, t.signal), client.limits);
           }
         for (const server of HTTP_BACKENDS)
           await run(server, 'short pipelines of many users are answered', (dial) => runUserBurst(dial, 200, WHOAMI));

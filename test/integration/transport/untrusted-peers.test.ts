@@ -12,7 +12,13 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import type { Socket } from 'node:net';
 import { test } from 'node:test';
-import { encodeForward, encodeRaftFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
+import {
+  encodeForward,
+  encodeRaftFrame,
+  PEER_FRAME,
+  PEER_PREFIX_BYTES,
+  stampPeerFrameSequence,
+} from '../../../ts/proto/peer-frames.js';
 import { decodePeerRefusal, encodePeerHello, PEER_HELLO_BYTES_MAX } from '../../../ts/proto/peer-hello.js';
 import type { PeerError } from '../../../ts/transport/peer-error.js';
 import {
@@ -202,4 +208,20 @@ test('an unresolvable listen address or peer address is reported without failing
   );
   assert.match((peerErrorEvent.value as PeerError).reason, /unknown\.invalid:2470.*\b(ENOTFOUND|EAI_\w+)\b/);
   await closeAll(a);
+});
+
+test('a node answers another protocol version with its own, and reports that of a peer', async (t) => {
+  const VERSION_OFFSET = 13;
+  const hello = helloOf(new RecordingHandler(2));
+  const version = hello.readUInt8(VERSION_OFFSET);
+  hello[VERSION_OFFSET] = version + 1;
+  stampPeerFrameSequence(hello, 0);
+  const [node, peer] = [createTestNode(1), await startFakePeer((socket) => socket.resume().end(hello))];
+  t.after(() => Promise.all([closeAll(node), peer.server.close()]));
+  await startAndConnect(node);
+  const socket = await dial(node.network);
+  socket.write(hello);
+  assert.equal((await readUntilClose(socket))[VERSION_OFFSET], version);
+  node.network.setAddress(2, peer.address);
+  assert.equal((await node.handler.waitForPeerError('ERAFT_VERSION')).source, 'local');
 });

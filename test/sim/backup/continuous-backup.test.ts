@@ -164,3 +164,49 @@ test('a point that is requested right after a change of the target is written to
     await harness.runFor(2_010); // shifts the next change against the node's ticks
   }
 });
+
+/** Starts a first full backup that takes 25 s. Returns the names of all that are begun. */
+async function beginSlowFullBackup(harness: ShardedHarness, target: MemoryTarget): Promise<string[]> {
+  const begun: string[] = [];
+  target.intercept = (operation, name) =>
+    operation === 'put' && name.endsWith('.full') && begun.push(name) && harness.sleep(25_000);
+  await enable(harness);
+  await harness.runUntil(() => begun.length > 0, 'the full backup to begin');
+  return begun;
+}
+
+const nextNode = ({ sim }: ShardedHarness): number => (sim.leader() % 3) + 1;
+
+for (const termMs of [2_000, 7_000])
+  test(`a full backup finishes although the leader changes every ${termMs} ms, and its chain continues`, async () => {
+    const target = new MemoryTarget();
+    await using harness = await openCluster(() => target);
+    const begun = await beginSlowFullBackup(harness, target);
+    for (let ms = 0; ms < 35_000; ms += termMs) {
+      await harness.runUntilDone(harness.textKv.put('key', String(ms)));
+      await harness.runFor(termMs);
+      await harness.runUntilDone(harness.cluster.lead(nextNode(harness)));
+    }
+    await harness.runFor(2_000);
+    const [status, { index }] = [await statusOf(harness), await survey(target)];
+    assert.deepEqual([begun.length, index.chains.length, index.defects, status?.problem], [1, 1, [], undefined]);
+    assert.ok(Number(status?.ageMs) < 6_000);
+  });
+
+for (const [name, end] of Object.entries({
+  'its node stops': (harness: ShardedHarness, node: number) => harness.shutDown(node),
+  'the setting changes': (harness: ShardedHarness) =>
+    harness.runUntilDone(harness.cluster.setBackup({ target: '/memory', retentionMs: 86_400_000 })),
+}))
+  test(`the full backup of a former leader is replaced when ${name}`, async () => {
+    const target = new MemoryTarget();
+    await using harness = await openCluster(() => target);
+    const [begun, first] = [await beginSlowFullBackup(harness, target), harness.sim.leader()];
+    await harness.runUntilDone(harness.cluster.lead(nextNode(harness)));
+    await end(harness, first);
+    await harness.runFor(70_000);
+    assert.deepEqual(
+      begun.map((each) => target.objects.has(each)),
+      [false, true],
+    );
+  });

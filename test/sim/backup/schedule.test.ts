@@ -5,6 +5,7 @@ import { test } from 'node:test';
 import { GuardedTarget } from '../../../ts/backup/service/guarded-target.js';
 import { ChainLoader } from '../../../ts/backup/target/chain-loader.js';
 import { missingObjectError } from '../../../ts/backup/target/target.js';
+import { sleep } from '../../../ts/base/clock.js';
 import { EraftError } from '../../../ts/base/errors.js';
 import { MiB } from '../../../ts/base/limits.js';
 import { hasOtherWriter } from '../../../ts/proto/continuous-backup.js';
@@ -55,6 +56,15 @@ test('a hanging upload is given up, and nothing else is sent until it returns', 
   cluster.stop();
   await runFor(1);
   assert.equal(cluster.pinnedCount, 0);
+});
+
+test('a full backup that is slower than its first timeout succeeds on a later attempt', async () => {
+  const world = new BackupWorld();
+  world.target.intercept = (operation, name) =>
+    operation === 'put' && name.endsWith('.full') && sleep(world.clock, 50_000);
+  const cluster = new ModelCluster(world).start();
+  await world.runFor(300_000);
+  assert.deepEqual([cluster.status.problem, (await world.restore()).state], [undefined, cluster.state]);
 });
 
 test('restore points continue during a slow full backup, and old chains are deleted with an event', async () => {

@@ -4,7 +4,7 @@
 // frame with its node id, which is the last digit of its address. `followLeader` tells the transport who the leader is.
 
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { mock, test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
 import { seededRandom } from '../../../ts/base/random.js';
 import { NetworkTransport } from '../../../ts/client/transport/network-transport.js';
@@ -259,5 +259,43 @@ test('removing a certificate authority ends a handshake that is in progress', as
   transport.open(IGNORE_EVENTS);
   await clock.advance(1_000);
   assert.deepEqual(connected, [2]);
+  transport.close();
+});
+
+test('an endpoint that never responds does not delay the connection to one that returns after a long outage', async () => {
+  const clock = new VirtualClock();
+  const OUTAGE_MS = 120_000;
+  const silentSockets = new Set<object>();
+  const dial: Dial = ({ address }, events) => {
+    if (address === 'silent:1') silentSockets.add(events);
+    else if (clock.now() < OUTAGE_MS) clock.after(0, () => events.onClosed('refused'));
+    else clock.after(0, () => events.onMessage(encodeWelcome(welcomeFrom(2)), /* binary */ true));
+    assert.ok(silentSockets.size <= 2);
+    return { send: noop, ping: noop, close: noop, terminate: () => silentSockets.delete(events) };
+  };
+  const onConnected = mock.fn();
+  const transport = new NetworkTransport(
+    {
+      endpoints: ['silent:1', 'live:2'],
+      cluster: undefined,
+      name: '',
+      connectTimeoutMs: 2_000,
+      silenceMs: 60_000,
+      clock,
+      random: seededRandom(1),
+      dial,
+    },
+    {
+      onConnected,
+      onDisconnected: noop,
+      onConnectFailed: noop,
+      onLeader: noop,
+      onEnded: noop,
+      onPermanentFailure: noop,
+    },
+  );
+  transport.open(IGNORE_EVENTS);
+  await clock.advance(OUTAGE_MS + 4_100);
+  assert.deepEqual([onConnected.mock.callCount(), silentSockets.size], [1, 0]);
   transport.close();
 });

@@ -2,7 +2,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
-import { assertMentions, rejectionMessage } from '../../support/messages.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 import { fillDisk } from '../../support/simulated/simulation.js';
 
@@ -30,15 +29,17 @@ async function addUser(harness: ShardedHarness, user: string): Promise<() => boo
   return () => !EraftError.is(harness.sim.kvNode(3).service.access.authenticate(connection));
 }
 
+const usersFileOf = ({ sim }: ShardedHarness, id: number) => sim.node(id).storage?.usersFile ?? assert.fail();
+
 test('a node that has refused a token still refuses it after a crash, without a quorum', async (t) => {
   await using harness = await open(7201);
   const [acceptsAda, acceptsEve] = [await addUser(harness, 'ada'), await addUser(harness, 'eve')];
-  const { stateMachine } = harness.sim.node(3).storage ?? assert.fail();
-  const flush = stateMachine.flush.bind(stateMachine);
-  t.mock.method(stateMachine, 'flush', () =>
+  const usersFile = usersFileOf(harness, 3);
+  const { saveUsers } = usersFile;
+  t.mock.method(usersFile, 'saveUsers', (revision: number, table: Uint8Array) =>
     harness
       .sleep(100)
-      .then(flush)
+      .then(() => saveUsers(revision, table))
       .catch(() => undefined),
   );
   harness.client.users.remove('eve').catch(() => undefined);
@@ -64,46 +65,52 @@ test('a node that crashes just after a membership change loads its users without
 
 test('concurrent user changes do not wait for the disk one after another', async (t) => {
   await using harness = await open(7204);
-  for (const id of harness.sim.ids)
-    t.mock.method(harness.sim.node(id).storage?.stateMachine ?? assert.fail(), 'flush', () => undefined);
+  for (const id of harness.sim.ids) t.mock.method(usersFileOf(harness, id), 'saveUsers', () => undefined);
   const add = (i: number) => harness.client.users.add(`user${i}`, {}, { timeoutMs: 5_000 });
   await harness.runUntilDone(Promise.all(Array.from({ length: 10 }, (_, i) => add(i))));
 });
 
-for (const [disk, limitMs] of [
-  ['full', 100],
-  ['stalled', 100],
-  ['slow', 1_100],
-] as const) {
-  test(`a node with a ${disk} disk enforces a revocation within ${limitMs} ms, but does not confirm it`, async (t) => {
+test('a node that cannot write its users file enforces a revocation within 1,100 ms, but does not confirm it', async (t) => {
+  await using harness = await open(7202);
+  const acceptsEve = await addUser(harness, 'eve');
+  t.mock.method(usersFileOf(harness, 3), 'saveUsers', () => undefined);
+  const removal = assert.rejects(harness.client.users.remove('eve'), { code: 'ERAFT_UNCONFIRMED' });
+  await harness.runUntil(() => !acceptsEve(), 'node 3 to refuse the token', 1_100);
+  await harness.runUntilDone(removal);
+});
+
+test('a node with a stalled disk enforces a revocation within 100 ms', async () => {
+  await using harness = await open(7202);
+  const acceptsEve = await addUser(harness, 'eve');
+  harness.sim.node(3).isDiskStalled = true;
+  await harness.runUntilDone(harness.textKv.put('k', 'v'));
+  await harness.runFor(3_000);
+  harness.client.users.remove('eve').catch(() => undefined);
+  await harness.runUntil(() => !acceptsEve(), 'node 3 to refuse the token', 100);
+});
+
+for (const disk of ['low on its reserve', 'full'])
+  test(`a node whose disk is ${disk} confirms a revocation, and keeps it after a crash without a quorum`, async () => {
     await using harness = await open(7202);
-    const acceptsEve = await addUser(harness, 'eve');
-    const node = harness.sim.node(3);
-    t.mock.method(node.storage?.stateMachine ?? assert.fail(), 'flush', () => undefined);
+    const [acceptsAda, acceptsEve] = [await addUser(harness, 'ada'), await addUser(harness, 'eve')];
     if (disk === 'full') fillDisk(harness.sim, 3);
-    node.isDiskStalled = disk === 'stalled';
+    else harness.sim.node(3).diskSpace = { roomBytes: 0, isReserveLow: true };
     await harness.runUntilDone(harness.textKv.put('k', 'v'));
     await harness.runFor(3_000);
-    const removal = assert.rejects(harness.client.users.remove('eve'), { code: 'ERAFT_UNCONFIRMED' });
-    await harness.runUntil(() => !acceptsEve(), 'node 3 to refuse the token', limitMs);
-    await harness.runUntilDone(removal);
+    await harness.runUntilDone(harness.client.users.remove('eve'));
+    await harness.crash(1, 2, 3);
+    await harness.start(3);
+    await harness.runUntil(acceptsAda, 'node 3 to load its users', 5_000);
+    assert.equal(acceptsEve(), false);
   });
-}
 
-test('a revocation names the rebuild that a diverged replica needs before it can confirm', async () => {
+test('a node with a diverged replica confirms a revocation', async () => {
   await using harness = await open(7203);
-  const { users, cluster } = harness.client;
   await harness.runUntilDone(harness.textKv.put('k', 'b'));
   const acceptsEve = await addUser(harness, 'eve');
   harness.sim.node(3).hasAlteredData = true;
   assert.equal(harness.sim.node(3).storage?.alterValue(1, 'k'), true);
-  await harness.runUntilDone(cluster.check());
-  for (const call of [() => users.remove('eve'), () => users.confirm()])
-    assertMentions(
-      await rejectionMessage(harness.runUntilDone(call()), 'ERAFT_UNCONFIRMED'),
-      'eraft shard rebuild 1 3',
-    );
+  await harness.runUntilDone(harness.cluster.check());
+  await harness.runUntilDone(harness.client.users.remove('eve'));
   assert.equal(acceptsEve(), false);
-  await harness.runUntilDone(cluster.rebuild(1, 3));
-  await harness.runUntilDone(users.confirm());
 });

@@ -28,7 +28,7 @@ export interface UserRefresherDeps extends NodeDeps<'cluster' | 'turns' | 'clock
  *          restart loads no table older than that file's. A node that joins later has no such file. It loads no table
  *          from its store until it has applied the configuration that added it, which follows the revocation in the log.
  * Assumes: the data directory is not replaced by an older copy.
- * Tested:  test/integration/auth/cluster.test.ts
+ * Tested:  test/integration/auth/cluster.test.ts, test/unit/scenarios/users.test.ts
  */
 export class UserRefresher {
   readonly #deps: UserRefresherDeps;
@@ -76,14 +76,14 @@ export class UserRefresher {
    * happened by `deadline`.
    */
   waitUntilDurable(deadline: number): Promise<boolean> {
-    return this.#waitUntilSaved(this.#revision, deadline);
+    return this.#waitUntilSaved(this.#revision, () => this.#deps.clock.now() >= deadline);
   }
 
-  async #waitUntilSaved(revision: number, deadline: number): Promise<boolean> {
-    const { turns, cluster, clock, usersFile } = this.#deps;
+  async #waitUntilSaved(revision: number, shouldGiveUp: () => boolean): Promise<boolean> {
+    const { turns, cluster, usersFile } = this.#deps;
     while (!cluster.isStopped) {
       if ((usersFile.savedUsersRevision() ?? 0) >= revision) return true;
-      if (clock.now() >= deadline) break;
+      if (shouldGiveUp()) break;
       await new Promise<void>((resolve) => turns.afterNextTurn(resolve));
     }
     return false;
@@ -125,18 +125,19 @@ export class UserRefresher {
   }
 
   /**
-   * Loads a table once it is durable, so that a crash cannot bring back an older one. If the disk fails or is too
+   * Loads a table once it is durable, so that a crash cannot bring back an older one. If the disk is unhealthy or too
    * slow, the table is loaded without that guarantee, because the node would otherwise keep granting revoked access.
    */
   async loadIfNewer(offered: VersionedUserTable): Promise<void> {
     if (offered.revision <= this.#revision) return;
-    const { clock, usersFile } = this.#deps;
+    const { cluster, clock, usersFile } = this.#deps;
     if (this.#newest === undefined || offered.revision > this.#newest.revision) {
       usersFile.saveUsers(offered.revision, Buffer.from(JSON.stringify(offered.table)));
       this.#newest = offered;
     }
     const { revision, table } = this.#newest;
-    await this.#waitUntilSaved(revision, clock.now() + LOAD_DELAY_MS_MAX);
+    const deadline = clock.now() + LOAD_DELAY_MS_MAX;
+    await this.#waitUntilSaved(revision, () => cluster.metaReplica.isDiskUnhealthy || clock.now() >= deadline);
     if (revision <= this.#revision) return;
     this.#revision = revision;
     this.#loadedTable = table;
