@@ -648,7 +648,7 @@ test(
         const flooder = { name: 'pipelines', listener: 'http', attack: flood(HEALTH) } as const;
         for (const server of HTTP_BACKENDS) {
           await withServer(testNode, server, undefined, (dial) => runUserBurst(dial, 200, request('GET /v1/whoami')));
-          await withServer(testNode, server, undefined, (dial) => runHostileClient(flooder, server, dial, signal));
+          await withServer(testNode, server, undefined, (dial) => runHostileClient(flooder, dial, signal));
         }
       } finally {
         await testNode.node.close();

@@ -8,6 +8,11 @@ import { connectRaw, HTTP_BACKENDS } from '../../support/http.js';
 import { withServedNode } from '../../support/served-node.js';
 
 const LIMITS = { connectionsMax: 4, socketsMax: 8, listenerThreads: 0 };
+/** If its subprotocol were echoed, uWebSockets.js would close the socket during the upgrade. */
+const CLOSING_UPGRADE = [
+  'GET /v1/ws HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13',
+  `Sec-WebSocket-Key: ${'A'.repeat(22)}==\r\nSec-WebSocket-Protocol: ${'p'.repeat(20_000)}\r\n\r\n`,
+].join('\r\n');
 
 async function statusOf(socket: Socket, path: string): Promise<number> {
   socket.write(`HEAD ${path} HTTP/1.1\r\nHost: localhost\r\n\r\n`);
@@ -24,6 +29,8 @@ for (const backend of HTTP_BACKENDS)
         client.on('state', (state) => assert.equal(state, 'closed'));
         const user = await connectRaw(server.port);
         assert.equal(await statusOf(user, '/v1/kv/key'), 404);
+        const upgrading = await connectRaw(server.port);
+        await once(upgrading.end(CLOSING_UPGRADE).resume(), 'close');
         const leaked: Socket[] = [];
         for (let i = 0; i < 5 * LIMITS.socketsMax; i++) {
           const [silent, probe] = [await connectRaw(server.port), await connectRaw(server.port)];

@@ -1,7 +1,8 @@
 // Does for uWebSockets.js what unauthenticated-sockets.ts does for `ws`. The library passes a new response object to
-// each event of a socket, so the addon tells which of them wrap the same one.
+// each event of a socket, so the addon tells which of them wrap the same one. Its id for a socket is the socket's
+// address, which is reused once that is freed, or null if it cannot be read.
 //
-// SAFETY: a response object outlives its event, although the library does not invalidate it when its socket is freed.
+// SAFETY: a response is kept after its event. Using it once its socket is freed would be a use-after-free.
 // Claim:   `closeOldest` closes only a socket that is open, and that has had no request with valid credentials.
 // Why:     an HTTP socket ends in a close event or an upgrade, both of which call `onGone` before it is freed. If any
 //          event has an id that contradicts the earlier ones, as with another design of the library, eviction stops.
@@ -9,11 +10,18 @@
 import { loadSocketIdentifier } from '../../storage/index.js';
 import type { UwsResponse } from './uws-loader.js';
 
+const noId = (): null => null;
+
 export class UwsSockets {
   #idOf = loadSocketIdentifier();
   readonly #open = new Set<number>();
   /** Ordered from oldest to newest. */
   readonly #unauthenticated = new Map<number, UwsResponse>();
+  readonly #onEvictionStopped: () => void;
+
+  constructor(onEvictionStopped: () => void) {
+    this.#onEvictionStopped = onEvictionStopped;
+  }
 
   get unauthenticatedCount(): number {
     return this.#unauthenticated.size;
@@ -28,7 +36,7 @@ export class UwsSockets {
     }
   }
 
-  /** Must be called before the response ends. */
+  /** Must be called before the response ends, which invalidates it. */
   onAuthenticated(response: UwsResponse): void {
     if (this.#unauthenticated.size === 0) return;
     const id = this.#idOf(response);
@@ -45,15 +53,16 @@ export class UwsSockets {
   closeOldest(): boolean {
     for (const [id, response] of this.#unauthenticated) {
       this.#unauthenticated.delete(id);
-      if (this.#idOf(response) !== id) continue;
-      response.close();
+      if (this.#idOf(response) !== id) continue; // The library has invalidated the response.
+      response.close(); // The library owns the descriptor, and reports the close to `onGone`.
       return true;
     }
     return false;
   }
 
   #stopEvicting(): void {
-    this.#idOf = () => null;
+    if (this.#idOf !== noId) this.#onEvictionStopped();
+    this.#idOf = noId;
     this.#open.clear();
     this.#unauthenticated.clear();
   }

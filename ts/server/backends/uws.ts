@@ -75,7 +75,11 @@ export class UwsBackend implements HttpBackend {
   readonly #handlers: BackendHandlers;
   readonly #warn: Logger['warn'];
   readonly #budgets = { requests: new TurnBudget(), refusals: new TurnBudget() };
-  readonly #httpSockets = new UwsSockets();
+  readonly #httpSockets = new UwsSockets(() =>
+    this.#warn(
+      'cannot identify the sockets of uWebSockets.js, so leaked connections can fill the port. Use --server ws',
+    ),
+  );
   readonly #stopWatchingTls: (() => void) | undefined;
   /** The address to which the host has resolved. */
   #ipAddress: string;
@@ -254,7 +258,7 @@ export class UwsBackend implements HttpBackend {
     response.upgrade(
       { connection: new UwsConnection(this.#options, authorization, this.#sendScheduler) },
       request.getHeader('sec-websocket-key'),
-      request.getHeader('sec-websocket-protocol'),
+      '', // No subprotocol. A long one would make the library flush, and perhaps close, a half-upgraded socket.
       request.getHeader('sec-websocket-extensions'),
       context,
     );
