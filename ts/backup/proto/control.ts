@@ -75,8 +75,10 @@ export function encodeBackupControlRequest(request: BackupControlRequest, group 
 export function decodeBackupControlRequest(body: Uint8Array): BackupControlRequest {
   const request = decodeJson(body, JSON_BYTES_MAX) as BackupControlRequest;
   const isKnown = typeof request.type === 'string' && Object.hasOwn(REQUEST_FIELDS, request.type);
-  if (isKnown && hasFields(REQUEST_FIELDS[request.type])(request)) return request;
-  throw malformed('invalid backup request');
+  if (!isKnown || !hasFields(REQUEST_FIELDS[request.type])(request)) throw malformed('invalid backup request');
+  // Permissions and routing depend on which fields are present, so those of other request types must not pass.
+  const isField = ([name]: [string, unknown]) => name === 'type' || Object.hasOwn(REQUEST_FIELDS[request.type], name);
+  return Object.fromEntries(Object.entries(request).filter(isField)) as BackupControlRequest;
 }
 
 /** @throws ERAFT_BAD_REQUEST */
