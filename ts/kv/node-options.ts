@@ -180,9 +180,8 @@ export function dataDirOptionsOf(
   const storageOptions = {
     ...settings.storage,
     dir: options.dir,
-    // A node with a peer address records an incarnation for each start, so that its peers can detect a directory that
-    // was restored from an older copy.
-    trackIncarnations: address !== '',
+    // Peers detect by the incarnations that a directory was rolled back, and a restore that a backup is from a copy.
+    trackIncarnations: true,
     repair: address !== '', // accept a corrupt log, because peers can resend the lost entries
     onProgress: () => void events.emit('progress'),
   };

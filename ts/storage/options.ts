@@ -106,7 +106,7 @@ export interface StorageOptions extends Overrides<StorageTuning> {
   /** Whether to fail with `ERAFT_DATA_MISSING` instead of creating a new store. Default: false. */
   readonly mustExist?: boolean | undefined;
   /**
-   * Whether to record incarnations. Needed if the node has or may get peers. Default: true if `repair` is enabled,
+   * Whether to record incarnations. Every running node does. Default: true if `repair` is enabled,
    * because `repair` implies that the node has peers.
    */
   readonly trackIncarnations?: boolean | undefined;
