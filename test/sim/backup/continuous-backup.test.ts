@@ -191,6 +191,7 @@ for (const termMs of [2_000, 7_000])
     const [status, { index }] = [await statusOf(harness), await survey(target)];
     assert.deepEqual([begun.length, index.chains.length, index.defects, status?.problem], [1, 1, [], undefined]);
     assert.ok(Number(status?.ageMs) < 6_000);
+    assert.ok(Number(index.chains[0]?.pointCount) > 35_000 / termMs, 'points are made during the upload');
   });
 
 for (const [name, end] of Object.entries({

@@ -7,6 +7,7 @@ import { GuardedTarget } from '../../../ts/backup/service/guarded-target.js';
 import { PointRequests } from '../../../ts/backup/service/point-requests.js';
 import { ChainLoader, type PointQuery } from '../../../ts/backup/target/chain-loader.js';
 import { EraftError } from '../../../ts/base/errors.js';
+import { SILENT_LOGGER } from '../../../ts/base/logger.js';
 import { BACKUP_DEFAULTS, type BackupSetting } from '../../../ts/proto/continuous-backup.js';
 import { Prng } from '../../../ts/simulation/prng.js';
 import { ProcessClock, VirtualTime } from '../../../ts/simulation/virtual-clock.js';
@@ -97,7 +98,7 @@ export class ModelCluster {
     this.stop();
     const { clock, time, target, prng } = this.#world;
     const controller = new AbortController();
-    const fullUploads = new FullUploads(/* nodeId */ 1, clock, async () => false);
+    const fullUploads = new FullUploads(/* nodeId */ 1, clock, SILENT_LOGGER, async () => false);
     controller.signal.addEventListener('abort', () => fullUploads.abort());
     const schedule = new BackupSchedule({
       fullUploads,

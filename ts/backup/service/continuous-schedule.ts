@@ -68,7 +68,7 @@ interface OpenTarget {
 
 /** A full backup that has not been listed yet. The promises resolve with its problem, if it has one. */
 interface RunningFull {
-  /** Undefined if an earlier leader began it, and left no point from which to continue meanwhile. */
+  /** Undefined if an earlier leader began it, and its chain cannot be continued. */
   readonly chain: LiveChain | undefined;
   readonly uploaded: Promise<string | undefined>;
   readonly done: Promise<string | undefined>;
@@ -171,11 +171,6 @@ export class BackupSchedule {
     const capture = await this.#capture();
     let fullUpload: Promise<unknown> | undefined;
     try {
-      if (this.#full !== undefined && this.#full.chain === undefined) {
-        // The record must keep the full backup's point, from which the chain will continue.
-        for (const request of requests) this.#takenRequests.delete(request);
-        return;
-      }
       if (requests.length === 0 && !this.#isFullDue(capture) && (await this.#confirmUnchanged(open, capture))) return;
       const { positions } = capture;
       const point = {
@@ -191,6 +186,7 @@ export class BackupSchedule {
         const { fullUploads, signal } = this.#deps;
         await open.history.update({
           lastFull: { node: fullUploads.nodeId, pointId: point.id, sequence: point.sequence },
+          ...(this.#chain === undefined && { pointIds: [point.id], firstPoint: point }),
         });
         signal.throwIfAborted();
         fullUpload = this.#startFull(open, point, capture);
@@ -238,10 +234,11 @@ export class BackupSchedule {
     const history = await History.open({ ...deps, listHistories });
     const [liveChain, onFinding] = [() => this.#chain, () => this.#pause.interrupt()];
     const monitor = new TargetMonitor({ ...deps, catalog, history, activities, liveChain, onFinding });
-    const { lastFull, checks } = history.record;
+    const { lastFull, firstPoint, checks } = history.record;
     const isUnlisted = lastFull !== undefined && lastFull.sequence > checks.chainStart;
     const running = isUnlisted && (await deps.fullUploads.mayBeRunning(lastFull)) ? lastFull : undefined;
     this.#chain = await monitor.findLiveChain(running?.sequence);
+    if (running !== undefined && firstPoint?.id === running.pointId) this.#chain ??= new LiveChain(firstPoint);
     // Retention must not run under a setting that the record does not have.
     await history.update({ checks: monitor.progress });
     monitor.start();
@@ -251,18 +248,20 @@ export class BackupSchedule {
 
   /** Starts no full backup until that of an earlier leader has ended. If it has failed, the next one is due at once. */
   #awaitFull(upload: FullUpload, monitor: TargetMonitor): void {
-    const { fullUploads, signal, report, target, restart } = this.#deps;
-    const chain = this.#chain;
-    const done = fullUploads.waitUntilEnded(upload, signal).then(async () => {
+    const { fullUploads, signal, report, target } = this.#deps;
+    const attempt = this.#activities.attempt('full', async () => {
+      await fullUploads.waitUntilEnded(upload, signal);
       while ((await monitor.nextListing()) !== undefined);
-      if (monitor.chains.some(({ full }) => full.point.id === upload.pointId)) {
-        report('backup-full', `node ${upload.node} has finished a full backup to ${target.location}`);
-        if (chain === undefined) restart();
-      }
+      if (!monitor.chains.some(({ full }) => full.point.id === upload.pointId))
+        throw new EraftError('ERAFT_IO', `node ${upload.node} has not finished its full backup: see its log`);
+      report('backup-full', `node ${upload.node} has finished a full backup to ${target.location}`);
+    });
+    // Requests that wait for it do not fail, but are served by the next full backup.
+    const done = attempt.then(() => {
       this.#full = undefined;
       return undefined;
     });
-    this.#full = { chain, uploaded: done, done };
+    this.#full = { chain: this.#chain, uploaded: done, done };
   }
 
   async #capture(): Promise<Capture> {

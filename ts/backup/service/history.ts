@@ -13,6 +13,7 @@ import { encodeBackupRecordScan, encodeBackupRecordWrite } from '../../proto/sys
 import type { RestorePoint } from '../target/object-format.js';
 import type { HistorySummary, ListedPoint } from '../target/point-index.js';
 import type { FullUpload } from './full-uploads.js';
+import type { PositionedPoint } from './live-chain.js';
 
 /** What a leader leaves for the next one about one target. Times are Unix milliseconds. */
 export interface HistoryState {
@@ -29,6 +30,8 @@ export interface HistoryState {
   /** The leader's last confirmation that a point was still the current state. */
   readonly unchanged?: { readonly pointId: string; readonly untilMs: number } | undefined;
   readonly lastFull?: FullUpload | undefined;
+  /** The start of a new chain, while it is in `pointIds`. The target does not have it until its full backup ends. */
+  readonly firstPoint?: PositionedPoint | undefined;
   readonly checks: CheckProgress;
   /** The last writers that made points, each with its last sequence number. They identify a moved target. */
   readonly writers: Readonly<Record<string, number>>;
@@ -171,7 +174,9 @@ export class History {
     const [id, sequence] = [this.#writer + randomHex(this.#deps.random, 8), this.#record.sequence + 1];
     const newest = Object.entries({ ...this.#record.writers, [this.#writer]: sequence }).sort((a, b) => b[1] - a[1]);
     const writers = Object.fromEntries(newest.slice(0, WRITERS_MAX));
-    await this.update({ sequence, pointIds: previousId === undefined ? [id] : [id, previousId], checks, writers });
+    const pointIds = previousId === undefined ? [id] : [id, previousId];
+    const firstPoint = this.#record.firstPoint?.id === previousId ? this.#record.firstPoint : undefined;
+    await this.update({ sequence, pointIds, firstPoint, checks, writers });
     return { id, sequence, startedAtMs: Math.floor(startedAtMs), timeMs: Math.ceil(timeMs) };
   }
 
