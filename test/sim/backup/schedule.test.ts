@@ -386,3 +386,12 @@ test('an operation that still hangs long after it was aborted prevents further o
   while (time.step());
   await assert.rejects(guarded.put('b', []), { code: 'ERAFT_IO' });
 });
+
+test('a download that is slower than its first timeout succeeds later, despite quick ones in between', async () => {
+  const world = new BackupWorld();
+  world.target.intercept = (operation, name) =>
+    operation === 'get' && name.endsWith('.full') && sleep(world.clock, 40_000);
+  const cluster = new ModelCluster(world).start();
+  await world.runFor(400_000);
+  assert.deepEqual([cluster.status.problem, typeof cluster.status.verifiedAtMs], [undefined, 'number']);
+});

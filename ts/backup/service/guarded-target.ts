@@ -14,7 +14,7 @@ const UPLOAD_STALL_MS_MAX = 300_000;
 /** Bounds the time for which a slow upload pins its snapshot. */
 const UPLOAD_MS_MAX = 24 * 3_600_000;
 
-type OperationKind = 'putFull' | 'put' | 'get' | 'list' | 'delete' | 'discard';
+type OperationKind = 'full backup' | 'write' | 'download' | 'listing' | 'deletion' | 'cleanup';
 
 /** When an operation last advanced, how long it may now stall, and the longest time that it has stalled. */
 interface Progress {
@@ -34,6 +34,8 @@ export class GuardedTarget implements BackupTarget {
    */
   readonly #abandoned = new Map<Promise<unknown>, number>();
   readonly #timeoutScales = new Map<OperationKind, TimeoutScale>();
+  /** The last object or range that was slow. A quick read of another one does not reset the timeout. */
+  readonly #slowSubjects = new Map<OperationKind, string>();
 
   constructor(target: BackupTarget, clock: Clock) {
     this.location = target.location;
@@ -52,36 +54,44 @@ export class GuardedTarget implements BackupTarget {
         throwIfAborted(inner);
       }
     }
-    const kind = name.endsWith('.full') ? 'putFull' : 'put';
+    const kind = name.endsWith('.full') ? 'full backup' : 'write';
     return this.#guard(kind, (inner, progress) => this.#target.put(name, track(inner, progress), inner), signal);
   }
 
   get(name: string, signal?: AbortSignal): AsyncIterable<Uint8Array> {
-    return this.#guardEach('get', (inner) => this.#target.get(name, inner), signal);
+    return this.#guardEach('download', name, (inner) => this.#target.get(name, inner), signal);
   }
 
   list(range: NameRange, signal?: AbortSignal): AsyncIterable<readonly StoredObject[]> {
-    return this.#guardEach('list', (inner) => this.#target.list(range, inner), signal);
+    return this.#guardEach('listing', JSON.stringify(range), (inner) => this.#target.list(range, inner), signal);
   }
 
   delete(name: string, signal?: AbortSignal): Promise<void> {
-    return this.#guard('delete', (inner) => this.#target.delete(name, inner), signal);
+    return this.#guard('deletion', (inner) => this.#target.delete(name, inner), signal);
   }
 
   discardAbandonedUploads(signal?: AbortSignal): Promise<void> {
-    return this.#guard('discard', (inner) => this.#target.discardAbandonedUploads(inner), signal);
+    return this.#guard('cleanup', (inner) => this.#target.discardAbandonedUploads(inner), signal);
   }
 
   async *#guardEach<T>(
     kind: OperationKind,
+    subject: string,
     open: (signal: AbortSignal) => AsyncIterable<T>,
     signal?: AbortSignal,
   ): AsyncGenerator<T> {
     const controller = new AbortController();
     const iterator = open(controller.signal)[Symbol.asyncIterator]();
+    const scale = this.#scaleOf(kind);
+    let longestStallMs = 0;
     try {
       for (;;) {
-        const step = await this.#guard(kind, () => iterator.next(), signal, controller);
+        const startedAt = this.#clock.now();
+        const step = await this.#guard(kind, () => iterator.next(), signal, controller).finally(() => {
+          longestStallMs = Math.max(longestStallMs, this.#clock.now() - startedAt);
+          if (longestStallMs >= STALL_MS) this.#slowSubjects.set(kind, subject);
+        });
+        if (step.done && this.#slowSubjects.get(kind) === subject) scale.onSuccess(longestStallMs, STALL_MS);
         if (step.done) return;
         yield step.value;
       }
@@ -90,24 +100,32 @@ export class GuardedTarget implements BackupTarget {
     }
   }
 
+  #scaleOf(kind: OperationKind): TimeoutScale {
+    const scale = this.#timeoutScales.get(kind) ?? new TimeoutScale();
+    this.#timeoutScales.set(kind, scale);
+    return scale;
+  }
+
+  /** @param iteration - Aborts the download or listing of which this is one step. */
   #guard<T>(
     kind: OperationKind,
     start: (signal: AbortSignal, progress: Progress) => Promise<T>,
     signal: AbortSignal | undefined,
-    controller = new AbortController(),
+    iteration?: AbortController,
   ): Promise<T> {
-    const scale = this.#timeoutScales.get(kind) ?? new TimeoutScale();
-    this.#timeoutScales.set(kind, scale);
+    const [scale, controller] = [this.#scaleOf(kind), iteration ?? new AbortController()];
     const { factor } = scale;
     return new Promise((resolve, reject) => {
       throwIfAborted(signal);
       const startedAt = this.#clock.now();
-      if (Math.min(...this.#abandoned.values()) <= startedAt) throw this.#stalledError();
+      if (Math.min(...this.#abandoned.values()) <= startedAt)
+        throw this.#stalledError('an earlier request has not returned');
       const progress = { at: startedAt, stallMs: STALL_MS, longestStallMs: 0 };
       const operation = start(controller.signal, progress);
       const deadline = (): number => Math.min(progress.at + factor * progress.stallMs, startedAt + UPLOAD_MS_MAX);
       const onSuccess = (result: T): void => {
-        scale.onSuccess(Math.max(progress.longestStallMs, this.#clock.now() - progress.at), STALL_MS);
+        if (iteration === undefined)
+          scale.onSuccess(Math.max(progress.longestStallMs, this.#clock.now() - progress.at), STALL_MS);
         resolve(result);
       };
       const abandon = (error: unknown): void => {
@@ -123,7 +141,7 @@ export class GuardedTarget implements BackupTarget {
         if (remainingMs > 0) timer = this.#clock.after(remainingMs, onTimer);
         else {
           scale.onTimeout();
-          abandon(this.#stalledError());
+          abandon(this.#stalledError(`a ${kind} has timed out after ${formatDuration(deadline() - startedAt)}`));
         }
       };
       let timer = this.#clock.after(STALL_MS, onTimer);
@@ -136,10 +154,7 @@ export class GuardedTarget implements BackupTarget {
     });
   }
 
-  #stalledError(): EraftError {
-    return new EraftError(
-      'ERAFT_IO',
-      `${this.location} is too slow, or has not responded for ${formatDuration(STALL_MS)}`,
-    );
+  #stalledError(problem: string): EraftError {
+    return new EraftError('ERAFT_IO', `${this.location} is too slow, or does not respond: ${problem}`);
   }
 }
