@@ -19,7 +19,7 @@ import { inspectSurvivor, lastLogWriteTime, restoreLogWriteTime, type Survivor }
 /** The subdirectory that holds the copy in which a corrupted log is inspected. */
 const COPY_DIR = 'recovery-inspection';
 /** The parts of a data directory that hold the node's state. */
-const COPIED_NAMES = ['identity', 'incarnations', 'damage', 'log', 'store'];
+const COPIED_NAMES = ['identity', 'incarnations', 'damage', 'users', 'log', 'store'];
 
 /** Options for {@link Store.recover}. */
 export interface RecoverOptions {

@@ -87,6 +87,10 @@ export async function inspectSurvivor(
   for (const corruption of new Set(storage.recoveredGroups().map(({ damaged }) => damaged?.description))) {
     if (corruption !== undefined) problems.push(`its log may lack acknowledged writes: ${corruption}`);
   }
+  const { usersFile } = storage;
+  const lastRevision = Math.max(metaGroupState.nextRevision - 1, metaGroupState.appliedRevision);
+  if ((usersFile.savedUsersRevision() ?? 0) > lastRevision || usersFile.savedUsers()?.length === 0)
+    problems.push('its log may lack the latest changes to users, so revoked tokens could work again');
   problems.push(...shardProblems);
   problems.push(...checkQuorumIsLost(peers, role === 'voter'));
   const committedIndex = Math.max(metaGroupState.commit, metaGroupState.appliedIndex);

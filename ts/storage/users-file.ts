@@ -3,7 +3,7 @@
  * opaque to the storage engine.
  */
 export interface UsersFile {
-  /** Returns the durable table, or null if none was ever saved. */
+  /** Returns the durable table, or null if none was ever saved. It is empty if the file was damaged. */
   savedUsers(): Uint8Array | null;
   savedUsersRevision(): number | null;
   /** Replaces the table in the background. The write is retried until it succeeds, and then causes a turn. */

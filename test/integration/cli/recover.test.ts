@@ -20,6 +20,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { EXIT } from '../../../ts/cli/exit.js';
 import { Client } from '../../../ts/client.js';
 import { Store } from '../../../ts/index.js';
+import { openStorage } from '../../../ts/storage/index.js';
 import { CLI_PATH, cleanEnvironment, eraft } from '../../support/cli.js';
 import { withTempDir } from '../../support/directories.js';
 import { goldenFile } from '../../support/golden.js';
@@ -254,4 +255,13 @@ test('a corrupt log is recovered only with --force, and is unchanged until the r
     const problem = lastLine(forced.stdout.split('\n\n')[0] ?? '');
     assertGolden('forced recovery of a damaged log', problem.replace(/: .*/, ': <damage>'));
     assert.equal(await countKeys(dir), 100, 'the store must still have all keys');
+  }));
+
+test('a survivor that has confirmed a change to users, but lacks it in its log, needs --force', () =>
+  withTempDir(async (dir) => {
+    await createFilledStore(dir);
+    const storage = await openStorage({ dir, onProgress: () => undefined });
+    storage.usersFile.saveUsers(2 ** 50, Buffer.from('{}'));
+    await storage.close();
+    await assert.rejects(Store.recover({ dir, confirm: () => true }), { code: 'ERAFT_CONFIG' });
   }));

@@ -114,3 +114,16 @@ test('a node with a diverged replica confirms a revocation', async () => {
   await harness.runUntilDone(harness.client.users.remove('eve'));
   assert.equal(acceptsEve(), false);
 });
+
+test('a node with a damaged users file does not fall back to the table in its store', async () => {
+  await using harness = await open(7202);
+  const acceptsAda = await addUser(harness, 'ada');
+  usersFileOf(harness, 3).saveUsers(0, new Uint8Array(0));
+  await harness.runFor(1_000);
+  await harness.crash(1, 2, 3);
+  await harness.start(3);
+  await harness.runFor(5_000);
+  assert.equal(acceptsAda(), false);
+  await harness.start(2);
+  await harness.runUntil(acceptsAda, 'node 3 to load the users of the leader');
+});

@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import type { UsersFile } from '../../storage/index.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { Accounts } from './accounts.js';
@@ -20,7 +21,7 @@ export interface UserRefresherDeps extends NodeDeps<'cluster' | 'turns' | 'clock
  *
  * The refresher polls the local store, which works without a quorum. It also queries the leader every few seconds and
  * when a peer reports a change, so that a node with a long apply backlog does not use outdated users. The table with
- * the higher revision wins.
+ * the higher revision wins. To *load* a table is to start enforcing it.
  *
  * SAFETY: a node serves users without a quorum of the meta group.
  * Claim:   once a revocation has reported success, no node accepts the revoked access, even after a crash.
@@ -39,6 +40,10 @@ export class UserRefresher {
   #loadedTable = NO_USERS;
   /** The newest table that is in the users file, or is being written to it. */
   #newest: VersionedUserTable | undefined;
+  /** The store may then lack a confirmed revocation, so only the leader can supply the first table. */
+  readonly #wasFileDamaged: boolean;
+  #hasComparedWithLeader = false;
+  #rejected: VersionedUserTable | undefined;
   /** The applied index at the last poll of the local store. */
   #polledAppliedIndex: number | undefined;
   #leaderPolledAt = Number.NEGATIVE_INFINITY;
@@ -52,7 +57,10 @@ export class UserRefresher {
     this.#accounts = accounts;
     this.#onChange = onChange;
     const [revision, saved] = [deps.usersFile.savedUsersRevision(), deps.usersFile.savedUsers()];
-    if (revision !== null && saved !== null) this.#newest = { revision, table: decodeUserTable(saved) ?? NO_USERS };
+    const table = saved && decodeUserTable(saved);
+    if (revision !== null && table) this.#newest = { revision, table };
+    this.#wasFileDamaged = table === undefined;
+    if (this.#wasFileDamaged) deps.logger.warn('the users file is damaged, so users must wait for a leader');
   }
 
   tick(now: number): void {
@@ -66,8 +74,19 @@ export class UserRefresher {
   /** Loads the latest user table with a linearizable read. The accounts then count as up to date for a limited time. */
   async refresh(): Promise<void> {
     const now = this.#deps.clock.now();
-    if ((await this.#deps.userStore.latestRevision()) > this.#revision)
-      await this.loadIfNewer(await this.#deps.userStore.readLatest());
+    if (!this.#hasComparedWithLeader || (await this.#deps.userStore.latestRevision()) > this.#revision) {
+      const earlier = this.#newest;
+      const latest = await this.#deps.userStore.readLatest();
+      // Only a table that came from a diverged replica can contradict the leader's. It must not outlive a restart.
+      const isWrong =
+        earlier !== undefined && earlier.revision >= latest.revision && !isDeepStrictEqual(earlier, latest);
+      if (isWrong && earlier === this.#newest) {
+        this.#rejected = earlier;
+        [this.#newest, this.#revision] = [undefined, Math.min(this.#revision, latest.revision - 1)];
+      }
+      this.#hasComparedWithLeader = true;
+      await this.loadIfNewer(latest);
+    }
     this.#accounts.markConfirmed(now);
   }
 
@@ -89,14 +108,23 @@ export class UserRefresher {
     return false;
   }
 
+  /** The store lags behind the log after a crash or a join. It may then hold a table that was replaced long ago. */
+  get #mayLoadFirstTable(): boolean {
+    const { metaReplica, membership } = this.#deps.cluster;
+    const { appliedIndex, commitIndex, isDiskUnhealthy, isQuarantined } = metaReplica;
+    // The file has all confirmed changes. Wait for the unconfirmed ones in the log only if they can be applied.
+    if (this.#newest !== undefined) return appliedIndex >= commitIndex || isDiskUnhealthy || isQuarantined;
+    return !this.#wasFileDamaged && appliedIndex > 0 && appliedIndex >= Math.max(commitIndex, membership.index);
+  }
+
+  /** Loads the store's table or the file's, whichever is newer. */
   async #pollLocal(): Promise<void> {
     const { userStore, cluster } = this.#deps;
-    const { appliedIndex, commitIndex } = cluster.metaReplica;
-    // The store lags behind the log after a crash or a join. It may then hold a table that was replaced long ago.
-    const indexMin = this.#newest === undefined ? Math.max(1, commitIndex, cluster.membership.index) : commitIndex;
-    if (appliedIndex === this.#polledAppliedIndex || (this.#revision < 0 && appliedIndex < indexMin)) return;
+    const { appliedIndex, isQuarantined } = cluster.metaReplica;
+    if (appliedIndex === this.#polledAppliedIndex || (this.#revision < 0 && !this.#mayLoadFirstTable)) return;
     this.#isPollingLocal = true;
     try {
+      if (isQuarantined) return await (this.#newest && this.loadIfNewer(this.#newest));
       const revision = await userStore.localRevision();
       const newest = this.#newest;
       await this.loadIfNewer(newest === undefined || revision > newest.revision ? await userStore.readLocal() : newest);
@@ -117,7 +145,7 @@ export class UserRefresher {
     }
   }
 
-  /** Like `loadIfNewer`, but avoids the wait for the disk if the table leaves the user `name` as it is. */
+  /** Calls `loadIfNewer`, which waits for the disk, only if the table changes the user `name`. */
   async loadIfUserChanged(name: string | undefined, latest: VersionedUserTable): Promise<void> {
     const userIn = ({ users }: UserTable) => users.find((user) => user.name === name);
     if (JSON.stringify(userIn(latest.table)) !== JSON.stringify(userIn(this.#loadedTable)))
@@ -138,7 +166,7 @@ export class UserRefresher {
     const { revision, table } = this.#newest;
     const deadline = clock.now() + LOAD_DELAY_MS_MAX;
     await this.#waitUntilSaved(revision, () => cluster.metaReplica.isDiskUnhealthy || clock.now() >= deadline);
-    if (revision <= this.#revision) return;
+    if (revision <= this.#revision || table === this.#rejected?.table) return;
     this.#revision = revision;
     this.#loadedTable = table;
     this.#accounts.setUsers(table.users);

@@ -188,7 +188,7 @@ fn open_locked(
     remove_unfinished_archives(&*fs, &dir)?;
     let opened = OpenedDir {
         dir_watch: DirWatch::capture(fs.clone(), &dir),
-        users: UsersFile::load(DataDir::new(fs.clone(), dir.clone()))?,
+        users: UsersFile::load(DataDir::new(fs.clone(), dir.clone()), identity.directory_id)?,
         dir: DataDir::new(fs, dir),
         identity,
         incarnations,

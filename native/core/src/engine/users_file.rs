@@ -5,8 +5,9 @@
 //! 0        4        8          16
 //! | crc32c | length | revision | table … |
 //! ```
-//! Little-endian; the checksum covers the rest of the record. The file has two copies of the record,
-//! `SLOT_BYTES` apart. They are written and synced in turn, so a crash leaves one intact.
+//! Little-endian; the checksum covers the directory id and the rest of the record. The file has two
+//! copies of the record, `SLOT_BYTES` apart. They are written and synced in turn, so a crash leaves
+//! one intact.
 
 use std::io::{self, IoSlice};
 
@@ -24,26 +25,30 @@ const HEADER_BYTES: usize = 16;
 const SLOT_BYTES: usize = (HEADER_BYTES + VALUE_BYTES_MAX).next_multiple_of(sys::DIRECT_ALIGN);
 
 /// A user table, which is opaque to the engine.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct SavedUsers {
     pub revision: u64,
     pub table: Vec<u8>,
 }
 
+fn checksum(directory_id: u64, record: &[u8]) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c(&directory_id.to_le_bytes()), &record[4..])
+}
+
 impl SavedUsers {
-    fn encode(&self) -> Vec<u8> {
+    fn encode(&self, directory_id: u64) -> Vec<u8> {
         let mut record = [&[0; HEADER_BYTES][..], &self.table].concat();
         put_u32(&mut record, 4, self.table.len() as u32);
         put_u64(&mut record, 8, self.revision);
-        let checksum = crc32c::crc32c(&record[4..]);
+        let checksum = checksum(directory_id, &record);
         put_u32(&mut record, 0, checksum);
         record
     }
 
-    fn decode(slot: &[u8]) -> Option<SavedUsers> {
+    fn decode(slot: &[u8], directory_id: u64) -> Option<SavedUsers> {
         let header = slot.get(..HEADER_BYTES)?;
         let record = slot.get(..HEADER_BYTES + u32_at(header, 4) as usize)?;
-        (crc32c::crc32c(&record[4..]) == u32_at(header, 0)).then(|| SavedUsers {
+        (checksum(directory_id, record) == u32_at(header, 0)).then(|| SavedUsers {
             revision: u64_at(header, 8),
             table: record[HEADER_BYTES..].to_vec(),
         })
@@ -52,6 +57,7 @@ impl SavedUsers {
 
 pub(crate) struct UsersFile {
     dir: DataDir,
+    directory_id: u64,
     /// The table that the file had at the start, and then the last one that was synced.
     pub saved: Mutex<Option<SavedUsers>>,
     pending: Mutex<Option<SavedUsers>>,
@@ -60,15 +66,22 @@ pub(crate) struct UsersFile {
 }
 
 impl UsersFile {
-    /// A file that is missing, or has no intact record, counts as empty.
-    pub fn load(dir: DataDir) -> Result<UsersFile, EngineError> {
+    /// A file that is damaged, or left over from another directory, yields a table of no bytes.
+    pub fn load(dir: DataDir, directory_id: u64) -> Result<UsersFile, EngineError> {
         let path = dir.path().join(USERS_FILE);
-        let bytes = unless_missing(&path, sys::read_file(dir.fs(), &path))?.unwrap_or_default();
-        let records = bytes.chunks(SLOT_BYTES).map(SavedUsers::decode).enumerate();
+        let bytes = unless_missing(&path, sys::read_file(dir.fs(), &path))?;
+        let records = bytes
+            .as_deref()
+            .unwrap_or_default()
+            .chunks(SLOT_BYTES)
+            .map(|slot| SavedUsers::decode(slot, directory_id))
+            .enumerate();
         let newest = records.max_by_key(|(_, users)| users.as_ref().map(|users| users.revision));
         let (slot, saved) = newest.unwrap_or_default();
+        let saved = bytes.map(|_| saved.unwrap_or_default());
         let file = UsersFile {
             dir,
+            directory_id,
             // The process may have stopped before it had synced the record, or written its copy.
             pending: Mutex::new(saved.clone()),
             saved: Mutex::new(saved),
@@ -96,7 +109,7 @@ impl UsersFile {
         let Some(users) = self.pending.lock().take() else {
             return false;
         };
-        if self.write(&users.encode()).is_err() {
+        if self.write(&users.encode(self.directory_id)).is_err() {
             self.pending.lock().get_or_insert(users);
             return false;
         }

@@ -428,4 +428,9 @@ fn the_saved_users_survive_damage_to_either_copy() {
             Some(2)
         );
     }
+    fs::write(dir.join("users"), b"").unwrap();
+    assert_eq!(
+        dir.open().saved_users(|users| users.table.len()).unwrap(),
+        Some(0)
+    );
 }
