@@ -202,9 +202,11 @@ export class BlockedClient implements Waiter {
 
   /** Returns undefined if the wait is interrupted. */
   async #retryOnSignals(retry: Attempt): Promise<Reply | undefined> {
-    while (this.#interruption === undefined) {
+    for (let isLast = false; this.#mayRetry && !isLast; ) {
+      isLast = this.#interruption === 'timeout';
       const [firstKey] = this.#signalled;
       if (firstKey === undefined) {
+        if (isLast) break;
         await new Promise<void>((resolve) => {
           this.#wake = resolve;
         });
@@ -213,25 +215,30 @@ export class BlockedClient implements Waiter {
       const endAttempt = await new Promise<EndRead>((resolve) => this.#queues.attempts.add(firstKey, resolve));
       let reply: Reply | undefined;
       try {
-        if (this.#interruption === undefined) reply = await this.#retrySignalled(retry);
+        if (this.#mayRetry) reply = await this.#retrySignalled(retry);
       } finally {
         endAttempt(reply?.length);
       }
       if (reply !== undefined) return reply;
-      if (this.#interruption === undefined) this.#attempted.clear();
+      if (this.#mayRetry) this.#attempted.clear();
     }
     return undefined;
   }
 
+  /** A signal that came before the timeout gets its attempt, or XREAD with `$` would skip the entry. */
+  get #mayRetry(): boolean {
+    return this.#interruption === undefined || this.#interruption === 'timeout';
+  }
+
   /** As in Redis, a key that has received a value of another type does not end the wait. */
   async #retrySignalled(retry: Attempt): Promise<Reply | undefined> {
-    invariant(this.#interruption === undefined, 'no attempt is repeated for a client that has stopped waiting');
+    invariant(this.#mayRetry, 'no attempt is repeated for a client that has stopped waiting');
     [this.#attempted, this.#signalled] = [this.#signalled, new Set()];
     const keys = [...this.#keys].filter(([stored]) => this.#attempted.has(stored)).map(([, key]) => key);
     let reply = await retry(this.#wait.argsFor(keys));
     if (errorOfReply(reply)?.code === 'WRONGTYPE' && !this.#wait.needsKey) {
       const usable = await this.#keysOfAwaitedType(keys);
-      if (usable.length === 0 || this.#interruption !== undefined) return undefined;
+      if (usable.length === 0 || !this.#mayRetry) return undefined;
       reply = await retry(this.#wait.argsFor(usable));
     }
     return NULL_REPLIES.includes(reply) ? undefined : reply;

@@ -1,13 +1,15 @@
 // Writes replies to a socket in pieces. Node reports only the completion of a whole write, so a client that is reading
 // one large write would look like a client that has stalled.
 import type { Socket } from 'node:net';
-import { KiB } from '../../base/limits.js';
+import { KiB, MiB } from '../../base/limits.js';
 import type { Reply } from './replies.js';
 import type { SharedMessage } from './shared-message.js';
 
 const PIECE_BYTES = 256 * KiB;
 /** TLS makes a copy of each piece, which must not multiply a shared message by its subscribers. */
-const SHARED_TLS_PIECE_BYTES = 16 * KiB;
+function tlsPieceBytes({ receiverCount }: SharedMessage): number {
+  return Math.max(16 * KiB, Math.min(PIECE_BYTES, Math.floor((4 * MiB) / receiverCount)));
+}
 
 export type Output = Reply | SharedMessage;
 
@@ -47,7 +49,7 @@ export class ReplyWriter {
     while (this.#outputs.length > 0) {
       const output = this.#outputs[0] as Output;
       const isText = typeof output === 'string';
-      const pieceBytes = !isText && 'encrypted' in socket ? SHARED_TLS_PIECE_BYTES : PIECE_BYTES;
+      const pieceBytes = !isText && 'encrypted' in socket ? tlsPieceBytes(output) : PIECE_BYTES;
       if (socket.writableLength >= pieceBytes && !socket.destroyed) return;
       const start = this.#offset;
       const end = socket.destroyed ? output.length : Math.min(start + pieceBytes, output.length);

@@ -26,6 +26,10 @@ export class SharedMessage {
     return this.bytes.length;
   }
 
+  get receiverCount(): number {
+    return this.#queuedCounts.size;
+  }
+
   retain(receiver: Receiver): void {
     this.#queuedCounts.set(receiver, (this.#queuedCounts.get(receiver) ?? 0) + 1);
     this.#charge();

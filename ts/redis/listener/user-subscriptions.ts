@@ -42,6 +42,8 @@ type Subscribers = Map<Subscriber, number>;
 interface PublishedMessage {
   readonly channel: string;
   readonly text: string;
+  /** A large text, once the first user's delivery has encoded it. */
+  body?: SharedMessage;
   /** Sessions that subscribed at or after this revision are skipped. */
   readonly revision: number;
   readonly includePattern: (pattern: string) => boolean;
@@ -134,12 +136,12 @@ export class UserSubscriptions {
     for (const message of this.#queue) {
       yield;
       const { channel, text, includePattern } = message;
-      const body = text.length < SHARED_BYTES_MIN ? undefined : new SharedMessage(bulk(text), this.#timeSlicer);
-      yield* send(message, body, this.byName.channel.get(channel), 'message');
+      if (text.length >= SHARED_BYTES_MIN) message.body ??= new SharedMessage(bulk(text), this.#timeSlicer);
+      yield* send(message, this.byName.channel.get(channel), 'message');
       for (const [pattern, subscribers] of this.candidatePatterns(channel)) {
         yield;
         if (subscribers.size > 0 && includePattern(pattern) && matchesGlob(pattern, channel))
-          yield* send(message, body, subscribers, 'pmessage', pattern);
+          yield* send(message, subscribers, 'pmessage', pattern);
       }
       this.#queue.delete(message);
       this.#queuedBytes -= bytesOf(message);
@@ -148,8 +150,7 @@ export class UserSubscriptions {
 }
 
 function* send(
-  { channel, text, revision }: PublishedMessage,
-  body: SharedMessage | undefined,
+  { channel, text, body, revision }: PublishedMessage,
   subscribers: Subscribers | undefined,
   ...prefix: string[]
 ): Generator<void> {

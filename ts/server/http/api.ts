@@ -275,7 +275,7 @@ export class HttpApi {
       const rejection = caller.authorize(requiredHttpPermissions, { request, body }, requestBytes);
       if (rejection !== undefined) throw rejection;
       rejectUnsupportedIdempotencyKey(request, handler);
-      const writeChunk = (chunk: string | Uint8Array) => this.#writeChunk(response, caller, chunk);
+      const writeChunk = this.#writeChunk.bind(this, response, caller);
       const handle = (hasFewSlots = false) => {
         const isBusy = hasFewSlots || memory.used > memory.free;
         const rejectIfBusyAndLeaderless = (key: Bytes): void => {
@@ -294,14 +294,19 @@ export class HttpApi {
     }
   }
 
-  async #writeChunk(response: BackendResponse, caller: Caller, chunk: string | Uint8Array): Promise<void> {
+  async #writeChunk(
+    response: BackendResponse,
+    caller: Caller,
+    chunk: string | Uint8Array,
+    heldBytes = 0,
+  ): Promise<void> {
     caller.recordBytesSent(chunk.length);
     const bytes = typeof chunk === 'string' ? Buffer.from(chunk) : chunk;
     // A stream shows progress only by draining, so a client at the minimum rate must finish a piece in each period.
     const pieceBytes = progressToKeep(bytes.length);
     for (let start = 0; start < bytes.length; start += pieceBytes) {
       if (response.write(bytes.subarray(start, start + pieceBytes))) continue;
-      const release = holdUnread(this.#server.pools.responses, response, bytes.length);
+      const release = holdUnread(this.#server.pools.responses, response, Math.max(heldBytes, bytes.length));
       await response.drained();
       release();
     }

@@ -25,8 +25,12 @@ export interface Exchange {
   readonly caller: Caller;
   /** Aborted when the client disconnects. A request for one key has that of a `CallAbortController`. */
   readonly signal: AbortSignal;
-  /** Writes a chunk of a streamed response, and waits until the client has read enough to accept the next one. */
-  writeChunk(chunk: string | Uint8Array): Promise<void>;
+  /**
+   * Writes a chunk of a streamed response, and waits until the client has read enough to accept the next one.
+   *
+   * @param heldBytes - The memory to charge meanwhile, if the caller holds more than the chunk.
+   */
+  writeChunk(chunk: string | Uint8Array, heldBytes?: number): Promise<void>;
   /**
    * Throws ERAFT_OVERLOADED if the key's shard has no leader, and over half of the memory or slots for requests
    * is in use. Requests that wait for an election thus leave the other half to other shards. A write with an

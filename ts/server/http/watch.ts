@@ -74,7 +74,8 @@ export async function watch(exchange: Exchange, context: HttpContext): Promise<H
 
 /** Empties `chunks`. */
 async function writeAll(exchange: Exchange, chunks: (string | Buffer)[]): Promise<void> {
-  for (const chunk of chunks.splice(0)) await exchange.writeChunk(chunk);
+  const totalBytes = chunks.reduce((sum, { length }) => sum + length, 0);
+  for (const chunk of chunks.splice(0)) await exchange.writeChunk(chunk, totalBytes);
 }
 
 /**
