@@ -6,17 +6,25 @@ import { isIP, type LookupFunction, type Socket } from 'node:net';
 import { type Clock, systemClock } from './clock.js';
 
 /** How long a connection waits for a lookup before it tries the last good addresses. */
-const PATIENCE_MS = 100;
+const PATIENCE_MS = 300;
+const PAUSE_MS_MAX = 5_000;
 const NAMES_MAX = 1_024;
 
 type Addresses = readonly LookupAddress[];
+
+interface KnownHost {
+  readonly addresses: Addresses;
+  /** Before this time, the addresses are used without a lookup. */
+  readonly refreshAt: number;
+  attempts: number;
+}
 
 export class HostResolver {
   readonly #clock: Clock;
   readonly #lookUp: (host: string) => Promise<Addresses>;
   readonly #pending = new Map<string, Promise<Addresses>>();
   /** Ordered from oldest to newest. */
-  readonly #lastGood = new Map<string, { readonly addresses: Addresses; readonly refreshAt: number }>();
+  readonly #lastGood = new Map<string, KnownHost>();
 
   constructor(clock: Clock, lookUp: (host: string) => Promise<Addresses>) {
     this.#clock = clock;
@@ -36,6 +44,17 @@ export class HostResolver {
     });
   }
 
+  /**
+   * Like `resolve`, but each call starts with the next address. Node stays with the first that accepts a connection,
+   * even if its process is frozen, and gives all but the last only 250 ms.
+   */
+  async resolveForAttempt(host: string): Promise<LookupAddress[]> {
+    const addresses = await this.resolve(host);
+    const known = this.#lastGood.get(host);
+    const first = known === undefined ? 0 : known.attempts++ % addresses.length;
+    return [...addresses.slice(first), ...addresses.slice(0, first)];
+  }
+
   async #refresh(host: string): Promise<Addresses> {
     const startedAt = this.#clock.now();
     const addresses = await this.#lookUp(host).catch((error: NodeJS.ErrnoException) => {
@@ -43,16 +62,21 @@ export class HostResolver {
       if (error.code === 'ENOTFOUND') this.#lastGood.delete(host);
       return this.#lastGood.get(host)?.addresses ?? Promise.reject(error);
     });
-    // A lookup holds a thread of Node's pool, so a slow one is followed by a pause of about the same length.
+    // A lookup holds a thread of Node's pool, so a slow one is followed by a pause. A quick one is not cached.
     const now = this.#clock.now();
+    const pauseMs = now - startedAt < PATIENCE_MS ? 0 : Math.min(now - startedAt, PAUSE_MS_MAX);
+    const attempts = this.#lastGood.get(host)?.attempts ?? 0;
     this.#lastGood.delete(host);
-    this.#lastGood.set(host, { addresses, refreshAt: now + (now - startedAt) - PATIENCE_MS });
+    this.#lastGood.set(host, { addresses, refreshAt: now + pauseMs, attempts });
     if (this.#lastGood.size > NAMES_MAX) this.#lastGood.delete(this.#lastGood.keys().next().value ?? host);
     return addresses;
   }
 }
 
-/** All nodes and clients of a thread share it, so that a new client does not start over. The simulator has no names. */
+/**
+ * All nodes and clients of a thread share it, so that a new client does not start over. It can use the real clock,
+ * because the simulator resolves no names.
+ */
 const resolver = new HostResolver(
   systemClock({ keepAlive: false }),
   (host) =>
@@ -65,7 +89,7 @@ const resolver = new HostResolver(
 
 /** The `lookup` option for every outgoing connection. */
 export const sharedLookup: LookupFunction = (host, { all }, callback) => {
-  resolver.resolve(host).then(
+  (all ? resolver.resolveForAttempt(host) : resolver.resolve(host)).then(
     (found) => (all ? callback(null, [...found]) : callback(null, found[0]?.address ?? '', found[0]?.family)),
     (error) => callback(error, []),
   );
@@ -80,8 +104,8 @@ export async function waitForLookup(host: string): Promise<void> {
 export function trackConnectStep(socket: Socket, host: string): () => string {
   let step = isIP(host) === 0 ? 'the DNS lookup' : 'the TCP connection';
   const afterTcp = 'encrypted' in socket ? 'the TLS handshake' : 'the handshake';
-  const steps = { lookup: 'the TCP connection', connect: afterTcp, secureConnect: 'the handshake' };
-  for (const [event, next] of Object.entries(steps))
+  const stepAfter = { lookup: 'the TCP connection', connect: afterTcp, secureConnect: 'the handshake' };
+  for (const [event, next] of Object.entries(stepAfter))
     socket.once(event, () => {
       step = next;
     });

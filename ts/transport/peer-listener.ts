@@ -1,4 +1,4 @@
-import { createServer, type Server, type Socket } from 'node:net';
+import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
@@ -8,7 +8,7 @@ import { PEER_HELLO_BYTES_MAX } from '../proto/peer-hello.js';
 import type { TlsAcceptor } from '../tls/acceptor.js';
 import { authenticatedNodeId } from '../tls/identity.js';
 import type { TlsContext } from '../tls/tls.js';
-import { type HostPort, parseHostPort } from './address.js';
+import { type HostPort, isLoopback, parseHostPort } from './address.js';
 import type { JoinConnection } from './network.js';
 import { encodeTlsRefusal } from './peer-tls.js';
 import { TcpConnection, type TcpConnectionEvents } from './tcp-connection.js';
@@ -150,6 +150,7 @@ export class PeerListener {
       const onListening = (): void => {
         server.off('error', onError);
         server.on('error', (error) => this.#options.logger.warn('cannot accept a peer connection', { error }));
+        this.#warnIfNameIsLoopback();
         if (this.#closed) server.close();
         resolve();
       };
@@ -162,6 +163,15 @@ export class PeerListener {
       // In a node:cluster worker, as under PM2, the primary process would otherwise hold the port.
       server.listen({ ...this.#address, exclusive: true });
     });
+  }
+
+  /** Debian maps a machine's own name to 127.0.1.1. */
+  #warnIfNameIsLoopback(): void {
+    const [{ host }, { address }] = [this.#address, this.#server.address() as AddressInfo];
+    if (isLoopback(address) && !isLoopback(host))
+      this.#options.logger.warn(
+        `${host} resolves to ${address} here, which other machines cannot reach. Correct /etc/hosts, or set --peer-listen`,
+      );
   }
 
   #retryListen(problem: string): void {

@@ -32,7 +32,7 @@ test('attempts share a slow lookup, and use the last good address until a change
   assert.equal(server.queries, 1);
   server.answer = '10.0.0.2';
   await clock.advance(5_000);
-  assert.equal(await resolveWithin(200), '10.0.0.1');
+  assert.equal(await resolveWithin(400), '10.0.0.1');
   await clock.advance(5_000);
   assert.deepEqual([await resolveWithin(1), server.queries], ['10.0.0.2', 2]);
 });
@@ -49,4 +49,10 @@ test('a quick answer is used at once, and only a failure of the name servers kee
     server.answer = answer;
     assert.equal(await resolveWithin(10), expected);
   }
+});
+
+test('each attempt starts with another address of a name', async () => {
+  const addresses = [1, 2, 3].map((host) => ({ address: `10.0.0.${host}`, family: 4 }));
+  const resolver = new HostResolver(new VirtualClock(), async () => addresses);
+  for (const first of [...addresses, ...addresses]) assert.equal((await resolver.resolveForAttempt('all'))[0], first);
 });

@@ -236,6 +236,9 @@ export class NetworkTransport implements ClientTransport {
       return;
     }
     this.#cancelLeaderlessTimer();
+    // A late answer from another node must not replace the connection to the leader.
+    for (const [slowAddress, socket] of this.#mainSocket === undefined ? [] : this.#slowSockets)
+      if (slowAddress !== address && this.#slowSockets.delete(slowAddress)) socket.close();
     if (leader.id !== this.#leader?.id || leader.address !== this.#leader.address) {
       const { clock, random } = this.#options;
       if (this.#leader !== undefined)
