@@ -123,7 +123,7 @@ export const ERRORS = {
   /** An increment would pass its `min`, its `max` or 2^53, or an appended value would exceed the size limit. */
   ERAFT_OUT_OF_RANGE: { wire: 27, retryable: false, outcome: 'not-applied' },
   /**
-   * This version of eraft does not support the cluster's feature level, or the client and the node have no protocol
+   * This version of eraft does not support the cluster's feature level, or the ends of a connection have no protocol
    * version in common.
    */
   ERAFT_VERSION: { wire: 28, retryable: false, outcome: 'not-applied' },
