@@ -8,23 +8,24 @@ import {
   replaceCommands,
 } from '../../proto/command-batch.js';
 import { FRAME_HEADER_BYTES, frameBody } from '../../proto/frame.js';
-import type { Requester } from '../requester.js';
+import { type Requester, userOf } from '../requester.js';
+import { UNRESTRICTED } from './access-control.js';
 
 const EMPTY = new Uint8Array(0);
 const REGISTER = [COMMAND.register];
 
 /**
- * Returns a write frame unchanged, unless it registers a session for a restricted user. That one is encoded again with
+ * Returns a write frame unchanged, unless it registers a session for a user. That one is encoded again with
  * the user as its owner, whichever owner the client has named.
  *
  * @throws EraftError ERAFT_BAD_REQUEST
  */
-export function withSessionOwner(frame: Uint8Array, { caller, user }: Requester): Uint8Array {
-  const name = caller === undefined ? user : caller.fairShare && caller.name;
-  if (name === undefined) return frame;
+export function withSessionOwner(frame: Uint8Array, requester: Requester): Uint8Array {
+  const name = userOf(requester);
+  if (name === undefined || name === UNRESTRICTED.name) return frame;
   const body = frameBody(frame);
   // The leader rejects a register command that is not alone.
-  if (decodeBatchSummary(body).headerCount !== 1 || !hasCommandKind(body, REGISTER)) return frame;
+  if (!hasCommandKind(body, REGISTER) || decodeBatchSummary(body).headerCount !== 1) return frame;
   const owner = 1 + createHash('sha256').update(name).digest().readUIntLE(0, 6);
   const register = createCommand(COMMAND.register, EMPTY, EMPTY, { owner });
   return Buffer.concat([frame.subarray(0, FRAME_HEADER_BYTES), replaceCommands(body, [register])]);
